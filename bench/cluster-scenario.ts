@@ -1,61 +1,76 @@
-import { type Acks, Cluster, type Durability, type TopicConfigInput } from '../src/index.ts';
-import type { Producer } from '../src/transactions/client/producer.ts';
-import type { Load } from './load.ts';
-import type { RoundResult, Scenario } from './scenario.ts';
-import { replicasEqual } from './verify.ts';
+import type { Acks, Producer } from '../src/index.ts';
+import { BenchCluster, type ClusterSetting } from './bench-cluster.ts';
+import { batchLoad, type Load, steadyLoad } from './load.ts';
+import { type RoundResult, rateOf, type Scenario } from './scenario.ts';
 
-export interface ClusterSetting {
-  readonly brokers: number;
-  readonly acks: Acks;
-  readonly load: Load;
-  readonly durability?: Durability;
-  readonly partitions?: number;
-  readonly config?: TopicConfigInput;
+export interface LoadSetting extends ClusterSetting {
+  readonly acks?: Acks;
+  readonly load?: Load;
 }
-
-export const TOPIC = 'bench';
-
-/**
- * Small logs, so that a short warm-up brings every replica to recycled memory: the first write to a page
- * costs more than all other work on its records. Together with the tail ring they are about as large as the
- * rings of the limit scenarios.
- */
-export const TOPIC_CONFIG = { 'retention.bytes': 2 << 20, 'segment.bytes': 1 << 19 };
 
 /** A cluster under load from the main thread, through the public API. */
 export class ClusterScenario implements Scenario {
-  readonly #setting: ClusterSetting;
-  #cluster: Cluster | undefined;
-  #producer: Producer | undefined;
-  #acknowledged = 0;
+  protected bench!: BenchCluster;
+  protected producer!: Producer;
+  readonly #setting: LoadSetting;
 
-  constructor(setting: ClusterSetting) {
+  constructor(setting: LoadSetting) {
     this.#setting = setting;
   }
 
-  get cluster(): Cluster {
-    if (this.#cluster === undefined) throw new Error('the cluster has not been started');
-    return this.#cluster;
-  }
-
   async start(): Promise<void> {
-    const { brokers, acks, durability = 'memory', partitions = 3, config = TOPIC_CONFIG } = this.#setting;
-    this.#cluster = await Cluster.start({ brokers, durability, config });
-    await this.#cluster.admin.createTopic(TOPIC, { partitions, replicationFactor: brokers });
-    this.#producer = this.#cluster.producer({ acks });
+    const { acks = 'all', load: _, ...setting } = this.#setting;
+    this.bench = await BenchCluster.start(setting);
+    this.producer = this.bench.cluster.producer({ acks });
   }
 
-  async round(durationMs: number, recordsPerSecond: number): Promise<RoundResult> {
-    const result = await this.#setting.load(this.#producer as Producer, TOPIC, durationMs, recordsPerSecond);
-    this.#acknowledged += result.records;
-    return result;
+  round(durationMs: number): Promise<RoundResult> {
+    return this.run(this.#setting.load ?? batchLoad, durationMs);
+  }
+
+  afterRound(): Promise<void> {
+    return this.bench.replaceTopicIfLarge();
   }
 
   verify(): Promise<boolean> {
-    return replicasEqual(this.cluster, TOPIC, this.#acknowledged);
+    return this.bench.replaceTopic();
   }
 
   async close(): Promise<void> {
-    await this.#cluster?.close();
+    await this.bench?.close();
+  }
+
+  protected async run(load: Load, durationMs: number): Promise<RoundResult> {
+    const { bench } = this;
+    const newLags = bench.watchLags();
+    const result = await load(this.producer, bench.topic, durationMs, bench.maxRecords);
+    bench.count(result);
+    return this.#setting.brokers === 1 ? result : { ...result, lagsMs: newLags() };
+  }
+}
+
+/** The records per second that the rounds of a curve offer. */
+export const CURVE_LOADS = [1, 10, 100, 200, 400, 800, 1_600, 3_200, 6_400].map((load) => 1000 * load);
+const WARM_UP_LOAD = 100_000;
+
+export class CurveScenario extends ClusterScenario {
+  override round(durationMs: number, index?: number): Promise<RoundResult> {
+    return this.run(steadyLoad(index === undefined ? WARM_UP_LOAD : CURVE_LOADS[index]), durationMs);
+  }
+}
+
+/** Offers half of the rate with which the warm-up ended to one topic, whose retention bounds the disk. */
+export class SoakScenario extends ClusterScenario {
+  #fullRate = 0;
+
+  constructor() {
+    super({ brokers: 3, config: { 'retention.bytes': 128 << 20 } });
+  }
+
+  override async round(durationMs: number, index?: number): Promise<RoundResult> {
+    if (index !== undefined) return this.run(steadyLoad(this.#fullRate / 2), durationMs);
+    const result = await super.round(durationMs);
+    this.#fullRate = rateOf(result);
+    return result;
   }
 }

@@ -1,23 +1,22 @@
 // Compares a run with saved results, and separates changes from noise.
-import { noiseOf, type Report, resultOf } from './report.ts';
-import type { Result } from './scenario.ts';
-import { GROUPS, scenarioNamed } from './scenarios.ts';
-import { median, type Spread, spreadOf } from './statistics.ts';
+import { medianOf, P50, RATE, type Report, type Result, resultOf } from './report.ts';
+import { groupsOf, SCENARIOS, scenarioNamed } from './scenarios.ts';
+import { type Interval, intervalOf } from './statistics.ts';
 import { percent } from './text.ts';
 
 /** Runs of the same code differ by more than the rounds of one run: on a busy machine by up to a quarter. */
 const MIN_CHANGE = 0.3;
 
 /** How fast each round was: by its rate, or by its latencies where the benchmark sets the rate. */
-function speeds({ scenario, rates, medianLatenciesMs }: Result): readonly number[] {
-  const isTimed = scenarioNamed(scenario)?.pace !== undefined || scenario.startsWith('failover.');
-  return isTimed ? medianLatenciesMs.map((ms) => 1 / ms) : rates;
+function speeds({ scenario, rounds }: Result): readonly number[] {
+  const isTimed = rounds[0].offered !== undefined || scenarioNamed(scenario).kind === 'failover';
+  return rounds.map(isTimed ? (round) => 1 / P50(round) : RATE);
 }
 
 /** How fast this machine is now, compared with then. */
-function machineOf(now: readonly Result[], then: readonly Result[]): number {
-  const limits = [now, then].map((results) => resultOf(results, 'limit.3')?.rates);
-  return limits[0] && limits[1] ? median(limits[0]) / median(limits[1]) : 1;
+function machineOf(now: Report, then: Report): number {
+  const limits = [now, then].map((report) => resultOf(report, 'limit.3'));
+  return limits[0] && limits[1] ? medianOf(limits[0]) / medianOf(limits[1]) : 1;
 }
 
 export interface Change {
@@ -27,28 +26,28 @@ export interface Change {
   readonly outcome: 'slower' | 'faster' | 'no difference' | 'too noisy to tell';
 }
 
-type Measured = Pick<Report, 'host' | 'results'>;
-
 /** Only these scenarios alternate with bare copying, which shows how fast the machine was meanwhile. */
-const HAVE_BASELINE = new Set(GROUPS.filter((group) => 'limit.3' in group).flatMap(Object.keys));
+const HAVE_BASELINE = groupsOf(Object.keys(SCENARIOS)).find((group) => group.includes('limit.3')) ?? [];
 
-export function changesOf(now: Measured, then: Measured): Change[] {
-  const machine = machineOf(now.results, then.results);
-  // Two runs of the same code on a busy machine differed by a factor of two in scenarios without a baseline.
-  const isNoisy = [now, then].some((run) => noiseOf(run).length > 0);
+export function changesOf(now: Report, then: Report): Change[] {
+  const machine = machineOf(now, then);
+  const hasBaseline = [now, then].every((report) => resultOf(report, 'limit.3'));
   return now.results.flatMap((result): Change[] => {
     const { scenario } = result;
-    const earlier = resultOf(then.results, scenario);
-    if (earlier === undefined || scenario.startsWith('limit.')) return [];
-    const before = spreadOf(speeds(earlier).map((speed) => speed * machine));
-    const after = spreadOf(speeds(result));
-    const isClear = !isNoisy || HAVE_BASELINE.has(scenario);
+    const earlier = resultOf(then, scenario);
+    if (earlier === undefined || scenario.startsWith('limit.') || scenarioNamed(scenario).kind === 'curve')
+      return [];
+    const before = intervalOf(speeds(earlier).map((speed) => speed * machine));
+    const after = intervalOf(speeds(result));
+    // Two runs of the same code on a busy machine differed by a factor of two in scenarios without a baseline.
+    const isNoisy = [result, earlier].some(({ caveats }) => caveats.includes('busy machine'));
+    const isClear = !isNoisy || (hasBaseline && HAVE_BASELINE.includes(scenario));
     const outcome = isClear ? outcomeOf(before, after) : 'too noisy to tell';
     return [{ scenario, ratio: after.median / before.median, outcome }];
   });
 }
 
-function outcomeOf(before: Spread, after: Spread): Change['outcome'] {
+function outcomeOf(before: Interval, after: Interval): Change['outcome'] {
   if (after.high < before.low && after.median < before.median * (1 - MIN_CHANGE)) return 'slower';
   if (after.low > before.high && after.median > before.median / (1 - MIN_CHANGE)) return 'faster';
   return 'no difference';
@@ -57,13 +56,13 @@ function outcomeOf(before: Spread, after: Spread): Change['outcome'] {
 export function comparisonOf(now: Report, then: Report): string {
   const changes = changesOf(now, then);
   if (changes.length === 0) return 'The saved results have no scenario of this run.';
-  const width = Math.max(...changes.map(({ scenario }) => scenarioNamed(scenario).what.length));
+  const width = Math.max(...changes.map(({ scenario }) => scenario.length));
   return [
-    'Compared with the saved results, after the speed of the machine was taken out',
+    'Compared with the saved results, corrected by limit.3 if both runs have it',
     ...changes.map(({ scenario, ratio, outcome }) => {
       const isChange = outcome === 'slower' || outcome === 'faster';
       const change = isChange ? ` by ${percent(Math.abs(1 - ratio))}` : '';
-      return `  ${scenarioNamed(scenario).what.padEnd(width)}   ${outcome}${change}`;
+      return `  ${scenario.padEnd(width)}   ${outcome}${change}`;
     }),
   ].join('\n');
 }
@@ -72,16 +71,15 @@ export function comparisonOf(now: Report, then: Report): string {
  * Three brokers must not need more than this many times the processor time of bare threads that copy the same bytes.
  * The quietest round counts. It was between 2.7 and 4.3 in thirty runs on a busy machine.
  */
-const MAX_COST = 6;
+export const MAX_COST = 6;
+
+/** The guard leaves out files, whose cost depends on the machine's kernel and disk. */
+export const GUARDED = ['cluster.memory', 'limit.3'];
 
 /** How many times the processor time of bare copying three brokers need. */
-export function costOf(results: readonly Result[]): number | undefined {
-  const [brokers, threads] = ['cluster.acksAll', 'limit.3'].map(
-    (name) => resultOf(results, name)?.cpuNsPerRecord,
+export function costOf(report: Report): number {
+  const [brokers, threads] = GUARDED.map((name) =>
+    Math.min(...(resultOf(report, name) as Result).rounds.map(({ cpuNsPerRecord }) => cpuNsPerRecord)),
   );
-  return brokers && threads && Math.min(...brokers) / Math.min(...threads);
-}
-
-export function isTooSlow(results: readonly Result[]): boolean {
-  return (costOf(results) ?? 0) > MAX_COST;
+  return brokers / threads;
 }

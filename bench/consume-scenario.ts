@@ -1,13 +1,12 @@
 import { once } from 'node:events';
 import type { Consumer, Producer } from '../src/index.ts';
 import { Arrivals, numberedRecords } from './arrivals.ts';
-import { ClusterScenario, TOPIC } from './cluster-scenario.ts';
+import { ClusterScenario } from './cluster-scenario.ts';
 import { CALL_RECORDS } from './load.ts';
-import type { RoundResult, Scenario } from './scenario.ts';
+import type { RoundResult } from './scenario.ts';
 
 /** The records must not fit into the processor's caches. */
 const RECORDS = 200 * CALL_RECORDS;
-const LOG_BYTES = 64 << 20;
 /** A record that is lost must not keep the bench waiting. */
 const LATE_MS = 20_000;
 
@@ -25,27 +24,25 @@ const WAYS = {
 } as const;
 
 /** A consumer of a group reads the same records again and again. */
-export class ConsumeScenario implements Scenario {
+export class ConsumeScenario extends ClusterScenario {
   readonly #way: keyof typeof WAYS;
-  readonly #cluster: ClusterScenario;
   #groups = 0;
   #isValid = true;
 
   constructor(way: keyof typeof WAYS) {
+    super({ brokers: 3 });
     this.#way = way;
-    const config = { 'retention.bytes': LOG_BYTES };
-    this.#cluster = new ClusterScenario({ brokers: 3, acks: 'all', load: fill, config });
   }
 
-  async start(): Promise<void> {
-    await this.#cluster.start();
-    await this.#cluster.round(0, 0);
+  override async start(): Promise<void> {
+    await super.start();
+    await this.run(fill, 0);
   }
 
-  async round(durationMs: number): Promise<RoundResult> {
-    const consumer = this.#cluster.cluster.consumer({
+  override async round(durationMs: number): Promise<RoundResult> {
+    const consumer = this.bench.cluster.consumer({
       group: `bench-${this.#groups++}`,
-      topics: TOPIC,
+      topics: this.bench.topic,
     });
     await once(consumer, 'assigned');
     const arrivals = new Arrivals(RECORDS);
@@ -73,12 +70,8 @@ export class ConsumeScenario implements Scenario {
     return { records, failed: 0, elapsedMs, latenciesMs: [] };
   }
 
-  async verify(): Promise<boolean> {
-    return (await this.#cluster.verify()) && this.#isValid;
-  }
-
-  close(): Promise<void> {
-    return this.#cluster.close();
+  override async verify(): Promise<boolean> {
+    return (await super.verify()) && this.#isValid;
   }
 }
 

@@ -1,82 +1,68 @@
-import { setTimeout as sleep } from 'node:timers/promises';
-import type { Consumer, Producer } from '../src/index.ts';
+import type { Consumer } from '../src/index.ts';
 import { Arrivals, numberedRecords } from './arrivals.ts';
-import { ClusterScenario, TOPIC } from './cluster-scenario.ts';
-import { keepPace } from './load.ts';
-import type { RoundResult, Scenario } from './scenario.ts';
+import { ClusterScenario } from './cluster-scenario.ts';
+import { callOnSchedule, callRecordsAt, type Load } from './load.ts';
+import type { RoundResult } from './scenario.ts';
 
-/** Latencies are sampled, because reporting all of them would take longer than measuring them. */
-const SAMPLE_EVERY = 16;
-const LATE_MS = 10_000;
+/** A record that is lost must not keep the benchmark waiting. */
+const LATE_MS = 30_000;
 
-/**
- * Measures, at a given rate, the time from when a record is due until it reaches the handler of a group's
- * consumer in the same thread.
- */
-export class EndToEndScenario implements Scenario {
-  readonly #cluster: ClusterScenario;
+/** An open loop in which a call ends when the handler of a group's consumer, in the same thread, has its records. */
+export class EndToEndScenario extends ClusterScenario {
+  readonly #offered: number;
   #consumer: Consumer | undefined;
-  #reading: Promise<void> | undefined;
   #onRecord: (value: Uint8Array) => void = () => undefined;
   #isValid = true;
 
-  constructor() {
-    const load = this.#round.bind(this);
-    this.#cluster = new ClusterScenario({ brokers: 3, acks: 'all', load });
+  constructor(offered: number) {
+    super({ brokers: 3 });
+    this.#offered = offered;
   }
 
-  async start(): Promise<void> {
-    await this.#cluster.start();
-    this.#consumer = this.#cluster.cluster.consumer({ group: 'bench', topics: TOPIC });
-    this.#reading = this.#consumer.run(({ value }) => this.#onRecord(value as Uint8Array));
+  override async start(): Promise<void> {
+    await super.start();
+    this.#consumer = this.bench.cluster.consumer({ group: 'bench', topics: this.bench.topic });
+    void this.#consumer.run(({ value }) => this.#onRecord(value as Uint8Array));
   }
 
-  round(durationMs: number, recordsPerSecond: number): Promise<RoundResult> {
-    return this.#cluster.round(durationMs, recordsPerSecond);
+  override round(durationMs: number): Promise<RoundResult> {
+    return this.run(this.#load, durationMs);
   }
 
-  async verify(): Promise<boolean> {
+  /** The consumer stays on its topic. At these rates that remains small. */
+  override async afterRound(): Promise<void> {}
+
+  override async verify(): Promise<boolean> {
     await this.#consumer?.close();
-    await this.#reading;
-    return (await this.#cluster.verify()) && this.#isValid;
+    return (await super.verify()) && this.#isValid;
   }
 
-  close(): Promise<void> {
-    return this.#cluster.close();
-  }
-
-  async #round(
-    producer: Producer,
-    topic: string,
-    durationMs: number,
-    recordsPerSecond: number,
-  ): Promise<RoundResult> {
-    const limit = Math.ceil((durationMs * recordsPerSecond) / 1000);
-    const arrivals = new Arrivals(limit);
-    const dueFromMs = new Float64Array(limit);
-    const latenciesMs: number[] = [];
+  readonly #load: Load = async (producer, topic, durationMs) => {
+    const size = callRecordsAt(this.#offered);
+    const arrivals = new Arrivals(Math.ceil((durationMs * this.#offered) / 1000) + 2 * size);
+    const calls: { left: number; resolve(): void }[] = [];
     this.#onRecord = (value) => {
-      const number = arrivals.add(value);
-      if (number % SAMPLE_EVERY === 0) latenciesMs.push(performance.now() - dueFromMs[number]);
+      const call = calls[Math.floor(arrivals.add(value) / size)];
+      if (call !== undefined && --call.left === 0) call.resolve();
     };
-    let sent = 0;
-    let failed = 0;
-    const startedMs = performance.now();
-    await keepPace(durationMs, recordsPerSecond, async (count, dueMs) => {
-      const records = numberedRecords(sent, count);
-      dueFromMs.fill(dueMs, sent, sent + count);
-      sent += count;
-      await producer.sendBatch(topic, records).catch(() => {
-        failed += count;
-      });
-    });
-    const elapsedMs = performance.now() - startedMs;
-    const acknowledged = sent - failed;
-    for (let waitedMs = 0; arrivals.count < acknowledged && waitedMs < LATE_MS; waitedMs++) await sleep(1);
-    if (!arrivals.isValid || arrivals.count !== acknowledged) {
+    const late = setTimeout(() => {
+      for (const call of calls) call.resolve();
+    }, durationMs + LATE_MS);
+    const result = await callOnSchedule(
+      this.#offered,
+      durationMs,
+      size,
+      (index) =>
+        new Promise<void>((resolve, reject) => {
+          calls[index] = { left: size, resolve };
+          producer.sendBatch(topic, numberedRecords(index * size, size)).catch(reject);
+        }),
+    );
+    clearTimeout(late);
+    if (!arrivals.isValid || arrivals.count !== result.records) {
       this.#isValid = false;
-      console.error(`bench: ${acknowledged} records were acknowledged, and ${arrivals.count} have arrived`);
+      console.error(`bench: ${result.records} records were sent, and ${arrivals.count} have arrived`);
     }
-    return { records: acknowledged, failed, elapsedMs, latenciesMs };
-  }
+    return result;
+  };
 }

@@ -1,173 +1,138 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import { Cluster, type PartitionStatus, type Producer } from '../src/index.ts';
-import {
-  type Details,
-  type FailoverTimeline,
-  RECORD_BYTES,
-  type RoundResult,
-  type Scenario,
-} from './scenario.ts';
-import { median } from './statistics.ts';
-import { replicasEqual } from './verify.ts';
+import type { PartitionStatus, Producer } from '../src/index.ts';
+import { PARTITIONS } from './bench-cluster.ts';
+import { ClusterScenario } from './cluster-scenario.ts';
+import { batchLoad, callRecordsAt, type Load, steadyLoad } from './load.ts';
+import type { Crash, Point, RoundResult } from './scenario.ts';
+import { percentilesOf } from './statistics.ts';
 
-const TOPIC = 'bench';
-const PARTITIONS = 3;
-/** Shorter than the default, which would only make the benchmark longer. */
-const HANG_SESSION_MS = 1_000;
-/** The pause between two records that the background load sends to a partition. */
-const LOAD_INTERVAL_MS = 1;
-/** How long the load runs before the fault, and after the failover. */
-const LOAD_AROUND_MS = 30;
-const IN_SYNC_LIMIT_MS = 20_000;
+/** The load lasts this long. The leader fails after a quarter of it, and returns after half, or after the failover. */
+const LOAD_MS = { kill: 400, pause: 400, steady: 1_600 };
+/** A hang lasts until the broker's session times out, whatever the load. */
+const HANG_LOAD = 1_000;
+const IN_SYNC_LIMIT_MS = 60_000;
 
-/** Measures the time from the death or hang of a leader to the first acknowledgement by the next one. */
-export class FailoverScenario implements Scenario {
-  readonly #kind: 'kill' | 'hang';
-  #cluster: Cluster | undefined;
-  #producer: Producer | undefined;
-  /** Maps each partition to a key that goes there. */
-  #keys: string[] = [];
-  #faultCount = 0;
-  readonly #failovers: FailoverTimeline[] = [];
-  #acknowledged = 0;
-  #failed = 0;
+/**
+ * In each round a leader is killed under full load, or hangs. The round's one latency is the time until another leader
+ * has acknowledged a record.
+ */
+export class FailoverScenario extends ClusterScenario {
+  /** The broker that fails in this round, when it did, and when it was told to return. */
+  protected fault = { broker: -1, atMs: 0, restartMs: 0 };
+  readonly #kind: 'kill' | 'pause';
+  /** Its records do not queue behind those of the load in the producer's buffer. */
+  #probe!: Producer;
+  #faults = 0;
 
-  constructor(kind: 'kill' | 'hang') {
+  constructor(kind: 'kill' | 'pause') {
+    super({ brokers: 3 });
     this.#kind = kind;
   }
 
-  async start(): Promise<void> {
-    const config = { 'min.insync.replicas': 2 };
-    const session =
-      this.#kind === 'hang' ? { config: { 'broker.session.timeout.ms': HANG_SESSION_MS } } : undefined;
-    this.#cluster = await Cluster.start({ brokers: 3, durability: 'os', ...session });
-    await this.#cluster.admin.createTopic(TOPIC, { partitions: PARTITIONS, replicationFactor: 3, config });
-    this.#producer = this.#cluster.producer({ acks: 'all' });
-    this.#keys = [];
-    for (let n = 0; this.#keys.filter((key) => key !== undefined).length < PARTITIONS; n++) {
-      const { partition } = await this.#producer.send(TOPIC, { key: `${n}`, value: '' });
-      this.#keys[partition] ??= `${n}`;
-      this.#acknowledged += 1;
-    }
+  override async start(): Promise<void> {
+    await super.start();
+    this.#probe = this.bench.cluster.producer();
   }
 
-  /**
-   * The faults rotate over the partitions, so that every third one also hits the leader of the metadata
-   * quorum.
-   */
-  async round(durationMs: number): Promise<RoundResult> {
-    const begunMs = performance.now();
-    const acknowledged = this.#acknowledged;
-    const failed = this.#failed;
-    const latenciesMs: number[] = [];
-    do latenciesMs.push(await this.#failover(this.#faultCount++ % PARTITIONS));
-    while (performance.now() - begunMs < durationMs);
-    const elapsedMs = performance.now() - begunMs;
-    return {
-      records: this.#acknowledged - acknowledged,
-      failed: this.#failed - failed,
-      elapsedMs,
-      latenciesMs,
-    };
+  override round(): Promise<RoundResult> {
+    return this.failUnder(this.#kind === 'kill' ? batchLoad : steadyLoad(HANG_LOAD), LOAD_MS[this.#kind]);
   }
 
-  endWarmUp(): void {
-    this.#failovers.length = 0;
+  /** A new topic has its leaders spread evenly again. */
+  override async afterRound(): Promise<void> {
+    await this.bench.replaceTopic();
   }
 
-  /** The median failover. */
-  get details(): Details {
-    const middle = median(this.#failovers.map(({ latencyMs }) => latencyMs));
-    const distance = ({ latencyMs }: FailoverTimeline): number => Math.abs(latencyMs - middle);
-    const [nearest] = [...this.#failovers].sort((one, other) => distance(one) - distance(other));
-    return { failover: nearest };
-  }
-
-  /**
-   * Failed records may be committed all the same. Otherwise the logs must hold exactly the acknowledged
-   * records.
-   */
-  async verify(): Promise<boolean> {
-    const cluster = this.#cluster as Cluster;
-    await this.#inSync();
-    const committed = this.#partitions().reduce((sum, { hwm }) => sum + hwm, 0);
-    const isWithin = committed >= this.#acknowledged && committed <= this.#acknowledged + this.#failed;
-    if (!isWithin) {
-      console.error(
-        `bench: ${this.#acknowledged} records were acknowledged, ${this.#failed} failed, and ${committed} are committed`,
-      );
-    }
-    return isWithin && (await replicasEqual(cluster, TOPIC, committed));
-  }
-
-  async close(): Promise<void> {
-    await this.#cluster?.close();
-  }
-
-  /** Resolves to the time from the fault to the acknowledgement. */
-  async #failover(partition: number): Promise<number> {
-    const { faults } = this.#cluster as Cluster;
-    const { leader } = this.#partitions()[partition];
-    const load = this.#load();
-    await sleep(LOAD_AROUND_MS);
-    const fromMs = performance.now();
-    const faulted = this.#kind === 'kill' ? faults.kill(leader) : faults.pause(leader);
+  protected async failUnder(load: Load, durationMs: number): Promise<RoundResult> {
+    const { faults } = this.bench.cluster;
+    // The faults rotate over the brokers, so that some also hit the leader of the metadata quorum.
+    const partition = this.#faults++ % PARTITIONS;
+    const leader = (): number => this.bench.partitions[partition].leader;
+    const broker = leader();
+    this.fault.broker = broker;
+    await this.#send(partition);
+    const loaded = this.run(load, durationMs);
+    await sleep(durationMs / 4);
+    const atMs = performance.now();
+    const faulted = faults[this.#kind](broker);
     // The old leader may still acknowledge a record in its last moment, which does not count.
-    while (!(await this.#send(this.#keys[partition])) || this.#partitions()[partition].leader === leader);
-    const latencyMs = performance.now() - fromMs;
-    await faulted;
-    await sleep(LOAD_AROUND_MS);
-    const acknowledgedMs = (await load.end()).map((times) =>
-      times.map((atMs) => Math.round((atMs - fromMs) * 10) / 10),
-    );
-    this.#failovers.push({ partition, acknowledgedMs, latencyMs });
-    await (this.#kind === 'kill' ? faults.restart(leader) : faults.resume(leader));
-    await this.#inSync();
-    return latencyMs;
+    do await this.#send(partition);
+    while (leader() === broker);
+    const failoverMs = performance.now() - atMs;
+    await Promise.all([faulted, sleep(Math.max(0, durationMs / 4 - failoverMs))]);
+    this.fault = { broker, atMs, restartMs: performance.now() };
+    await faults[this.#kind === 'kill' ? 'restart' : 'resume'](broker);
+    const result = await loaded;
+    const isInSync = ({ isr, replicas }: PartitionStatus): boolean => isr.length === replicas.length;
+    for (
+      const endMs = performance.now() + IN_SYNC_LIMIT_MS;
+      !this.bench.partitions.every(isInSync);
+      await sleep(5)
+    )
+      if (performance.now() > endMs) throw new Error(`a replica is not in sync after ${IN_SYNC_LIMIT_MS} ms`);
+    // The calls that a hang holds up are no overload.
+    const isReached = this.#kind === 'pause' || result.isReached !== false;
+    return {
+      ...result,
+      isReached,
+      latenciesMs: [failoverMs],
+      stallMs: percentilesOf(result.latenciesMs).max,
+    };
   }
 
-  /** Sends records to each partition in the background. `end` resolves to the times of their acknowledgements. */
-  #load(): { end(): Promise<number[][]> } {
-    let isOver = false;
-    const run = async (key: string): Promise<number[]> => {
-      const acknowledgedMs: number[] = [];
-      while (!isOver) {
-        if (await this.#send(key)) acknowledgedMs.push(performance.now());
-        await sleep(LOAD_INTERVAL_MS);
+  async #send(partition: number): Promise<void> {
+    await this.#probe.send(this.bench.topic, { partition, value: '' });
+    this.bench.count({ records: 1, failed: 0 });
+  }
+}
+
+export const CRASH_LOAD = 100_000;
+const SAMPLE_MS = 10;
+
+/** A leader is killed under a steady load, while latency and lag are recorded over time. */
+export class CrashScenario extends FailoverScenario {
+  constructor() {
+    super('kill');
+  }
+
+  override async round(): Promise<RoundResult> {
+    const latencyMs: Point[] = [];
+    const lagMs: Point[] = [];
+    const behind: Point[] = [];
+    const ends: number[] = [];
+    const newLags = this.bench.watchLags();
+    const timer = setInterval(() => {
+      const [nowMs, lags] = [performance.now(), newLags()];
+      if (lags.length > 0) lagMs.push([nowMs, Math.max(...lags)]);
+      let lacking = 0;
+      for (const { id, hwm, leo } of this.bench.partitions) {
+        // A broker that restarts shows no log end until it has opened its logs.
+        ends[id] = Math.max(ends[id] ?? 0, leo[this.fault.broker] ?? hwm);
+        lacking += Math.max(0, hwm - ends[id]);
       }
-      return acknowledgedMs;
+      behind.push([nowMs, lacking]);
+    }, SAMPLE_MS);
+    const load: Load = async (producer, topic, durationMs) => {
+      const result = await steadyLoad(CRASH_LOAD)(producer, topic, durationMs);
+      const startMs = performance.now() - result.elapsedMs;
+      const calls = (SAMPLE_MS * CRASH_LOAD) / 1000 / callRecordsAt(CRASH_LOAD);
+      for (let at = 0; at * calls < result.latenciesMs.length; at++)
+        latencyMs.push([
+          startMs + at * SAMPLE_MS,
+          Math.max(...result.latenciesMs.slice(at * calls, (at + 1) * calls)),
+        ]);
+      return result;
     };
-    const running = Promise.all(this.#keys.map(run));
-    const end = (): Promise<number[][]> => {
-      isOver = true;
-      return running;
+    const result = await this.failUnder(load, LOAD_MS.steady).finally(() => clearInterval(timer));
+    const { atMs, restartMs } = this.fault;
+    const sinceFault = (points: readonly Point[]): Point[] =>
+      points.map(([ms, value]) => [Math.round(ms - atMs), Math.round(value * 100) / 100]);
+    const crash: Crash = {
+      restartMs: Math.round(restartMs - atMs),
+      latencyMs: sinceFault(latencyMs),
+      lagMs: sinceFault(lagMs),
+      behind: sinceFault(behind),
     };
-    return { end };
-  }
-
-  async #send(key: string): Promise<boolean> {
-    try {
-      await this.#producer?.send(TOPIC, { key, value: new Uint8Array(RECORD_BYTES) });
-      this.#acknowledged += 1;
-      return true;
-    } catch {
-      this.#failed += 1;
-      await sleep(1);
-      return false;
-    }
-  }
-
-  #partitions(): readonly PartitionStatus[] {
-    return this.#cluster?.status().topics.find(({ name }) => name === TOPIC)?.partitions ?? [];
-  }
-
-  async #inSync(): Promise<void> {
-    const isDone = ({ isr, replicas, hwm, leo, leader }: PartitionStatus): boolean =>
-      isr.length === replicas.length && leo[leader] === hwm;
-    for (let waitedMs = 0; !this.#partitions().every(isDone); waitedMs += 5) {
-      if (waitedMs > IN_SYNC_LIMIT_MS)
-        throw new Error(`a replica is not in sync after ${IN_SYNC_LIMIT_MS} ms`);
-      await sleep(5);
-    }
+    return { ...result, crash };
   }
 }

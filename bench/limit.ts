@@ -17,9 +17,10 @@ import type { RoundResult, Scenario } from './scenario.ts';
 // copies it into a ring of its own. The kernels, channels, rings and bells are those of the product. The
 // waits block, and there is nothing else: no encoding, offsets, promises, partitions or responses.
 
-/** About as large as a replica of the cluster scenarios. A smaller ring would fit into faster caches. */
+/** About as large as a replica of the scenario cluster.memory. A smaller ring would fit into faster caches. */
 export const LIMIT_RING_BYTES = 16 << 20;
 export const LIMIT_CHANNEL_BYTES = 4 << 20;
+const REPLICAS = 3;
 
 /** The shared memory of the threads. */
 export interface LimitAddresses {
@@ -44,15 +45,10 @@ export interface LimitThreadData {
 }
 
 export class LimitScenario implements Scenario {
-  readonly #replicas: number;
   readonly #arena = new Arena();
   readonly #workers: Worker[] = [];
   readonly #template = templateBatch();
   #addresses: LimitAddresses | undefined;
-
-  constructor(replicas: number) {
-    this.#replicas = replicas;
-  }
 
   async start(): Promise<void> {
     const arena = this.#arena;
@@ -60,12 +56,12 @@ export class LimitScenario implements Scenario {
       Array.from({ length: count }, () => arena.allocate(bytes));
     const addresses = {
       channel: arena.allocate(channelBytes(LIMIT_CHANNEL_BYTES)),
-      rings: many(this.#replicas, ringBytes(LIMIT_RING_BYTES)),
-      bells: many(this.#replicas + 1, 128),
-      taken: many(this.#replicas, POSITION_BYTES),
+      rings: many(REPLICAS, ringBytes(LIMIT_RING_BYTES)),
+      bells: many(REPLICAS + 1, 128),
+      taken: many(REPLICAS, POSITION_BYTES),
     };
     this.#addresses = addresses;
-    const roles = ['producer', 'leader', ...Array(this.#replicas - 1).fill('follower')];
+    const roles = ['producer', 'leader', ...Array(REPLICAS - 1).fill('follower')];
     roles.forEach((role, index) => {
       const workerData = {
         memory: arena.memory,

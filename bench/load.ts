@@ -1,16 +1,17 @@
+import { once } from 'node:events';
 import { setImmediate } from 'node:timers/promises';
-import { Sleeper } from '../native-free/sharedarraybuffer-utils/index.ts';
+import { Worker } from 'node:worker_threads';
 import { DEFAULT_BATCH_BYTES } from '../src/engine/common/limits.ts';
 import { BatchWriter } from '../src/engine/log/batch/record-batch-writer.ts';
 import type { Producer } from '../src/transactions/client/producer.ts';
 import { RECORD_BYTES, type RoundResult } from './scenario.ts';
 
-/** Sends records for some time: as fast as possible, or at the given rate if the load is a paced one. */
+/** Sends records for some time, or until it has sent `maxRecords`. */
 export type Load = (
   producer: Producer,
   topic: string,
   durationMs: number,
-  recordsPerSecond: number,
+  maxRecords?: number,
 ) => Promise<RoundResult>;
 
 /** Records with different values. */
@@ -46,12 +47,15 @@ export function templateBatch(): TemplateBatch {
 /** The records of one sendBatch() call, as in a program that aims at throughput. */
 export const CALL_RECORDS = 512;
 
-/** Runs `callers` loops until the time is over. Each loop awaits its call before the next one. */
+const CLOCK_EVERY = 1024;
+
+/** A closed loop: each of the callers awaits its call before it makes the next one. */
 export async function callInLoops(
   callers: number,
   durationMs: number,
   callRecords: number,
   call: (caller: number) => Promise<unknown>,
+  maxRecords = Number.POSITIVE_INFINITY,
 ): Promise<RoundResult> {
   // Latencies are sampled, because reporting all of them would take longer than measuring them.
   const sampleEvery = callRecords === 1 ? Math.min(64, callers) : 1;
@@ -72,10 +76,11 @@ export async function callInLoops(
         // A closed client rejects at once, so the loop must yield or it starves the event loop.
         await setImmediate();
       }
-      if (!isSampled) continue;
+      // The others read the clock now and then too: with acks=0 they may never yield to a sampled caller that waits.
+      if (!isSampled && acknowledged % CLOCK_EVERY !== 0) continue;
       const respondedMs = performance.now();
-      latenciesMs.push(respondedMs - calledMs);
-      isOver = respondedMs - startedMs >= durationMs;
+      if (isSampled) latenciesMs.push(respondedMs - calledMs);
+      isOver = respondedMs - startedMs >= durationMs || acknowledged >= maxRecords;
     }
   };
   await Promise.all(Array.from({ length: callers }, loop));
@@ -87,84 +92,100 @@ const BATCH_CALLERS = 64;
 /** 64 callers send 512 records with each sendBatch(), or fewer large ones. */
 export const batchLoad = batchesOf(RECORD_BYTES);
 
-export function batchesOf(recordBytes: number, callers = BATCH_CALLERS) {
+export function batchesOf(recordBytes: number, callers = BATCH_CALLERS): Load {
   const maxBytes = CALL_RECORDS * RECORD_BYTES;
   const records = sampleRecords(Math.max(1, Math.min(CALL_RECORDS, maxBytes / recordBytes)), recordBytes);
-  return (producer: Producer, topic: string, durationMs: number): Promise<RoundResult> =>
-    callInLoops(callers, durationMs, records.length, () => producer.sendBatch(topic, records));
+  return (producer, topic, durationMs, maxRecords) =>
+    callInLoops(callers, durationMs, records.length, () => producer.sendBatch(topic, records), maxRecords);
 }
 
 /** Calls send() for each record, from `callers` loops. */
 export function singleLoad(callers: number, recordBytes = RECORD_BYTES): Load {
   const records = sampleRecords(Math.min(callers, 512), recordBytes);
-  return (producer, topic, durationMs) =>
-    callInLoops(callers, durationMs, 1, (caller) => producer.send(topic, records[caller % records.length]));
+  return (producer, topic, durationMs, maxRecords) =>
+    callInLoops(
+      callers,
+      durationMs,
+      1,
+      (caller) => producer.send(topic, records[caller % records.length]),
+      maxRecords,
+    );
 }
 
-const pacer = new Sleeper(new Int32Array(new SharedArrayBuffer(4)), 0);
-const TICK_MS = 0.05;
-/** How long the thread may block. A response waits for no longer than this. */
-const MAX_PAUSE_MS = 0.5;
-const MAX_PACED_CALL_RECORDS = 2_048;
+const MAX_CALLS_PER_SECOND = 5_000;
+
+/** How many records each call of an open loop has. */
+export function callRecordsAt(recordsPerSecond: number): number {
+  return Math.ceil(recordsPerSecond / MAX_CALLS_PER_SECOND);
+}
+
+const MAX_BACKLOG_SHARE = 0.02;
 
 /**
- * Blocks for a fraction of a millisecond, and yields. A timer's whole milliseconds would turn the load into
- * bursts.
+ * Under overload the backlog only grows, and latencies tell nothing but the length of the round. A load is reached if
+ * the backlog was gone at some time in the last quarter, so a stall that passes counts as latency.
  */
-function pause(ms: number): Promise<void> {
-  pacer.sleepSync(() => false, Math.min(Math.max(TICK_MS, ms), MAX_PAUSE_MS));
-  return setImmediate();
+export function hasKeptUp(latenciesMs: readonly number[], durationMs: number): boolean {
+  return latenciesMs
+    .slice(Math.floor(0.75 * latenciesMs.length))
+    .some((ms) => ms < MAX_BACKLOG_SHARE * durationMs);
 }
 
 /**
- * Calls for as many records as the rate requires, at least `callRecords` at a time, spread evenly. The load
- * does not wait for responses: `dueMs` is when the first record of the call had to be sent, even if this
- * thread was stalled then.
+ * An open loop: calls fall due at even intervals, whether or not earlier ones have returned. None is left out, and
+ * each latency counts from the time at which its call was due, so there is no coordinated omission. The latencies
+ * are in the order of the calls.
  */
-export async function keepPace(
+export async function callOnSchedule(
+  offered: number,
   durationMs: number,
-  recordsPerSecond: number,
-  call: (count: number, dueMs: number) => Promise<void>,
-  callRecords = 1,
-): Promise<void> {
-  const calls: Promise<void>[] = [];
-  let due = 0;
-  const startedMs = performance.now();
-  for (let elapsedMs = 0; elapsedMs < durationMs; elapsedMs = performance.now() - startedMs) {
-    const target = Math.floor((elapsedMs * recordsPerSecond) / 1000);
-    // After a stall of this thread the load catches up, in calls of limited size, to keep the rate.
-    const count = Math.min(target - due, MAX_PACED_CALL_RECORDS);
-    if (count >= callRecords) {
-      calls.push(call(count, startedMs + (due / recordsPerSecond) * 1000));
-      due += count;
-    }
-    await pause(((callRecords - (target - due)) / recordsPerSecond) * 1000);
-  }
-  await Promise.all(calls);
-}
-
-/** Sends records at a given rate, in calls of at least `callRecords` that are spread evenly. */
-export async function pacedLoad(
-  producer: Producer,
-  topic: string,
-  durationMs: number,
-  recordsPerSecond: number,
-  callRecords?: number,
+  callRecords: number,
+  call: (index: number) => Promise<unknown>,
 ): Promise<RoundResult> {
-  const records = sampleRecords(MAX_PACED_CALL_RECORDS);
-  const latenciesMs: number[] = [];
-  let acknowledged = 0;
+  const intervalMs = (1000 * callRecords) / offered;
+  const calls = Math.ceil(durationMs / intervalMs);
+  const latenciesMs: number[] = Array(calls).fill(Number.NaN);
+  const due = new Int32Array(new SharedArrayBuffer(4));
+  const workerData = { due, calls, intervalMs };
+  const metronome = new Worker(new URL('./metronome-worker.js', import.meta.url), {
+    workerData,
+    execArgv: [],
+  });
+  const [startNs] = await once(metronome, 'message');
+  const startMs = performance.now() - Number(process.hrtime.bigint() - startNs) / 1e6;
   let failed = 0;
-  const startedMs = performance.now();
-  const call = async (count: number, dueMs: number): Promise<void> => {
-    try {
-      const places = await producer.sendBatch(topic, records.slice(0, count));
-      acknowledged += places.length;
-    } catch {
-      failed += count;
-    }
-    latenciesMs.push(performance.now() - dueMs);
-  };
-  await keepPace(durationMs, recordsPerSecond, call, callRecords);
-  return { records: acknowledged, failed, elapsedMs: performance.now() - startedMs, latenciesMs };
+  let pending = calls;
+  await new Promise<void>((resolve, reject) => {
+    const makeCall = async (index: number): Promise<void> => {
+      try {
+        await call(index);
+      } catch {
+        failed += callRecords;
+      }
+      latenciesMs[index] = performance.now() - (startMs + index * intervalMs);
+      if (--pending === 0) resolve();
+    };
+    const makeCalls = async (): Promise<void> => {
+      for (let made = 0; made < calls; ) {
+        const { async, value } = Atomics.waitAsync(due, 0, made);
+        // Responses must get their turn, even if the next call is due already.
+        await (async ? value : setImmediate());
+        for (const count = Atomics.load(due, 0); made < count; made++) void makeCall(made);
+      }
+    };
+    makeCalls().catch(reject);
+  });
+  const elapsedMs = Math.max(performance.now() - startMs, calls * intervalMs);
+  metronome.postMessage('end');
+  const isReached = failed === 0 && hasKeptUp(latenciesMs, durationMs);
+  return { records: calls * callRecords - failed, failed, elapsedMs, latenciesMs, offered, isReached };
+}
+
+/** Offers records at this rate, in an open loop. */
+export function steadyLoad(offered: number, callRecords = callRecordsAt(offered)): Load {
+  const records = sampleRecords(callRecords);
+  return (producer, topic, durationMs, maxRecords = Number.POSITIVE_INFINITY) =>
+    callOnSchedule(offered, Math.min(durationMs, (1000 * maxRecords) / offered), callRecords, () =>
+      producer.sendBatch(topic, records),
+    );
 }

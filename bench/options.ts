@@ -1,6 +1,8 @@
+import { readFileSync } from 'node:fs';
 import { Command, CommanderError, InvalidArgumentError, Option } from 'commander';
 import { didYouMean } from '../src/engine/common/did-you-mean.ts';
 import type { Acks } from '../src/index.ts';
+import type { Report } from './report.ts';
 import { RECORD_BYTES, type ScenarioEntry } from './scenario.ts';
 import { checkWorkload, type Workload } from './workload.ts';
 
@@ -11,8 +13,9 @@ export interface BenchOptions {
   readonly guard?: true;
   readonly list?: true;
   readonly only?: string;
-  readonly html?: string;
-  readonly save?: string;
+  readonly rounds?: number;
+  readonly out?: string;
+  readonly svg?: string;
   readonly compare?: string;
   readonly profile?: string;
   /** The options of a custom workload. Omitted ones have defaults. */
@@ -41,6 +44,7 @@ const BENCHMARKS = new Map([
   ['growth', { module: './growth/main.js', measures: 'the cost of more brokers, partitions and clients' }],
   ['kit', { module: './kit/main.js', measures: 'checksums, codecs, batches, compaction and shared memory' }],
   ['processes', { module: './processes.js', measures: 'processes that share a directory, and takeovers' }],
+  ['publish', { module: './publish-run.js', measures: 'nothing: it writes a saved run into the READMEs' }],
   ['queue', { module: './queue.js', measures: 'a queue with a million jobs, and an idle one' }],
   ['rebalance', { module: './rebalance.js', measures: 'rebalances of a group of 100 consumers' }],
   ['replication', { module: './replication.js', measures: 'replica catch-up, and clusters of 21 brokers' }],
@@ -64,7 +68,7 @@ export function benchmarkModule(name: string): string {
 const MAX_BROKERS = 20;
 
 function workloadOption(flags: string, what: string, parse?: (text: string) => unknown): Option {
-  const option = new Option(flags, what).conflicts(['quick', 'all', 'only', 'peers', 'html', 'guard']);
+  const option = new Option(flags, what).conflicts(['quick', 'all', 'only', 'peers', 'rounds', 'guard']);
   return parse === undefined ? option : option.argParser(parse);
 }
 
@@ -105,27 +109,37 @@ function commandLine(): Command {
   return new Command('npm run bench --')
     .usage('[options] | NAME')
     .description(
-      'Measures how fast Tidemark writes with one broker and with three, how far replicas lag, and how soon a new leader is there when one crashes. It takes at most two minutes.',
+      'Measures latency and replication lag against the load, with one broker and with three, and what the crash of a leader costs. It takes at most two minutes.',
     )
     .option('--quick', 'take less than a minute: the figures vary more')
-    .option('--all', 'measure everything, and show a row for each scenario: about ten minutes')
-    .option('--only <names>', 'measure only these scenarios, or groups of them: --only cluster,lag.half')
+    .option(
+      '--all',
+      'also measure the limits of the machine, consumers and 100 failovers: about seven minutes',
+    )
+    .option('--only <names>', 'measure only these scenarios, or groups of them: --only curve,callers.1')
     .option('--list', 'list the scenarios')
-    .option('--html <file>', 'also write a page with charts; measure more for them: two minutes longer')
-    .option('--save <file>', 'also write all results, as JSON')
-    .option('--json <file>', 'the same as --save')
-    .option('--compare <file>', 'compare with saved results: what is slower, and what is noise')
+    .option(
+      '--rounds <number>',
+      'repeat each measurement this often, for narrower intervals (default: 5)',
+      count(1_000),
+    )
+    .option(
+      '--out <directory>',
+      'where to write the page, the JSON and the histograms (default: in dist/runs)',
+    )
+    .option('--svg <file>', 'also write the chart')
+    .option('--compare <file>', 'compare with the JSON of another run: what is slower, and what is noise')
     .addOption(
       new Option(
         '--profile <directory>',
         'write a CPU profile of each thread there, and what took longest; this slows the threads down',
-      ).conflicts(['save', 'json', 'compare', 'guard']),
+      ).conflicts(['compare', 'guard']),
     )
     .addOption(
       new Option(
         '--peers',
-        'measure only other systems beside Tidemark: Redis Streams, BullMQ, plainjob, and Apache Kafka, which needs Java and Maven; a quarter of an hour',
-      ).conflicts(['quick', 'all', 'html', 'guard']),
+        'measure other systems beside Tidemark: Redis Streams, BullMQ, plainjob, and Apache Kafka, which needs a JDK and Maven; about seven minutes',
+      ).conflicts(['quick', 'guard']),
     )
     .optionsGroup('Your own workload, instead of the scenarios:')
     .addOption(
@@ -162,8 +176,7 @@ function commandLine(): Command {
 export function benchOptions(args: readonly string[]): BenchOptions | undefined {
   const command = commandLine();
   try {
-    const { json, ...options } = command.parse(args, { from: 'user' }).opts();
-    return { ...(json !== undefined && { save: json }), ...options };
+    return command.parse(args, { from: 'user' }).opts();
   } catch (error) {
     if (!(error instanceof CommanderError)) throw error;
     process.exitCode = error.exitCode === 0 ? 0 : 2;
@@ -173,16 +186,13 @@ export function benchOptions(args: readonly string[]): BenchOptions | undefined 
 
 /** The names of the scenarios to run. `--only cluster` stands for all whose names begin with `cluster.` */
 export function chosenScenarios(
-  { only, all, peers, html, quick }: BenchOptions,
+  { only, all, peers }: BenchOptions,
   scenarios: Readonly<Record<string, ScenarioEntry>>,
 ): string[] {
   const names = Object.keys(scenarios);
   if (only === undefined) {
-    const adds = { peers, all, html: all || (html !== undefined && !quick) } as const;
-    return names.filter((name) => {
-      const option = scenarios[name].only;
-      return peers ? option === 'peers' : option === undefined || adds[option];
-    });
+    const isChosen = { usual: all || !peers, all, peers, name: false };
+    return names.filter((name) => isChosen[scenarios[name].only ?? 'usual']);
   }
   return only.split(',').flatMap((text) => {
     const wanted = text.trim();
@@ -193,6 +203,17 @@ export function chosenScenarios(
       `There is no scenario '${wanted}'.${didYouMean(wanted, known)} --list shows them all.`,
     );
   });
+}
+
+export function savedReport(path: string | URL): Report {
+  let report: Partial<Report> | null = null;
+  try {
+    report = JSON.parse(readFileSync(path, 'utf8'));
+  } catch (error) {
+    if (!(error instanceof SyntaxError)) throw error;
+  }
+  if (report?.schema === 2 && Array.isArray(report.results)) return report as Report;
+  throw new UsageError(`${path} holds no results of this benchmark. Each run writes them to a run.json.`);
 }
 
 /** For commands that take no arguments: if there are any, prints this text and ends the process. */

@@ -6,11 +6,12 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { connect, type DirectoryClient } from '../src/index.ts';
-import { TOPIC, TOPIC_CONFIG } from './cluster-scenario.ts';
+import { SMALL_LOGS } from './bench-cluster.ts';
 import { batchLoad, callInLoops, singleLoad } from './load.ts';
 import { rejectArguments } from './options.ts';
 import { median } from './statistics.ts';
 
+const TOPIC = 'bench';
 const ROUNDS = 5;
 const ROUND_MS = 1_000;
 const TAKEOVERS = 5;
@@ -75,7 +76,7 @@ async function request<T>(child: ChildProcess, message: string): Promise<T> {
 
 async function compareLoads(dataDir: string, child: ChildProcess): Promise<void> {
   const client = await connect({ dataDir });
-  await client.admin.createTopic(TOPIC, { config: TOPIC_CONFIG });
+  await client.admin.createTopic(TOPIC, { config: SMALL_LOGS });
   const loop = () => request<{ idle: number; active: number }>(child, 'loop');
   for (const load of Object.keys(LOADS) as LoadName[]) {
     const rounds: { own: Figures; other: Figures; busy: number }[] = [];

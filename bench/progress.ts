@@ -12,10 +12,16 @@ export class Progress {
 
   /** Sets the estimated time until the run ends. */
   expect(leftMs: number): void {
-    // Without a terminal, one line tells that the benchmark is running.
-    if (!this.#isLive && this.#endMs === 0)
-      process.stderr.write(`Measuring for about ${Math.round(leftMs / 1000)} s\n`);
     this.#endMs = performance.now() + leftMs;
+  }
+
+  /** Without a terminal, only these steps are shown, each in a line. */
+  begin(what: string): void {
+    const [doneS, leftS] = [performance.now() - this.#startedMs, this.#endMs - performance.now()].map((ms) =>
+      Math.max(0, Math.round(ms / 1000)),
+    );
+    if (!this.#isLive) process.stderr.write(`${doneS} s, about ${leftS} s left: ${what}\n`);
+    this.now(what);
   }
 
   now(what: string, recordsPerSecond?: number): void {

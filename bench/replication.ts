@@ -1,7 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Cluster, type Durability } from '../src/index.ts';
 import type { Producer } from '../src/transactions/client/producer.ts';
-import { batchLoad, CALL_RECORDS, pacedLoad } from './load.ts';
+import { batchLoad, CALL_RECORDS, steadyLoad } from './load.ts';
 import { rejectArguments } from './options.ts';
 import { RECORD_BYTES } from './scenario.ts';
 import { median, percentilesOf } from './statistics.ts';
@@ -66,7 +66,7 @@ async function load(
   const { records, failed } =
     rate === undefined
       ? await batchLoad(producer, CATCHING_UP, durationMs)
-      : await pacedLoad(producer, CATCHING_UP, durationMs, rate, CALL_RECORDS);
+      : await steadyLoad(rate, CALL_RECORDS)(producer, CATCHING_UP, durationMs);
   if (failed > 0) throw new Error(`${failed} records failed`);
   written.records += records;
 }

@@ -1,118 +1,106 @@
-import { cpus, totalmem } from 'node:os';
-import { setTimeout as sleep } from 'node:timers/promises';
-import type { Result } from './scenario.ts';
-import { median, type Spread, spreadOf } from './statistics.ts';
+// What a run has found, as it is saved.
+import { type Crash, rateOf } from './scenario.ts';
+import type { MeasuredRound } from './scenario-process.ts';
+import { type Interval, intervalOf, median, type Percentiles, percentilesOf } from './statistics.ts';
 
-/** The pairs of scenarios whose rates are compared. Both are of one group. */
-export const RATIOS: readonly (readonly [string, string])[] = [
-  ['standalone.acksAll', 'limit.1'],
-  ['cluster.acksAll', 'limit.3'],
-  ['cluster.acksAll', 'standalone.acksAll'],
-  ['cluster.acksAll', 'cluster.acks1'],
-  ['cluster.acksAll', 'cluster.acks0'],
-  ['callers.128', 'callers.128.standalone'],
-  ['callers.1', 'limit.wakeUps'],
-  ['connections.cluster', 'connections.standalone'],
-  ['connections.thin', 'connections.bare'],
-  ['connections.cluster', 'connections.thin'],
-  ['durability.os', 'durability.memory'],
-  ['durability.fsync', 'durability.memory'],
-  ['partitions.1000', 'partitions.3'],
-];
+interface Timed {
+  /** An open loop that did not keep up has neither latencies nor lags. */
+  readonly isReached: boolean;
+  readonly latencyMs?: Percentiles;
+  readonly lagMs?: Percentiles;
+}
 
-/** What a run has found, as `--save` writes it. */
+export interface Round extends Timed {
+  /** Acknowledged records per second. */
+  readonly rate: number;
+  readonly offered?: number;
+  readonly cpuNsPerRecord: number;
+  readonly memoryMiB: number;
+}
+
+/** What makes the figures of a scenario less certain. */
+export type Caveat = 'busy machine' | 'tmpfs' | 'still warming up';
+
+export interface Result extends Timed {
+  readonly scenario: string;
+  readonly records: number;
+  readonly failed: number;
+  /** The scenarios of a group ran their first rounds next to each other, and so on. */
+  readonly rounds: readonly Round[];
+  readonly stallMs?: number;
+  /** The crash with the median failover time. */
+  readonly crash?: Crash;
+  readonly caveats: readonly Caveat[];
+  /** Undefined if the run was interrupted before the check. */
+  readonly isVerified?: boolean;
+}
+
 export interface Report {
-  readonly schema: 1;
-  readonly host: {
-    readonly cpu: string;
-    readonly cores: number;
-    readonly memoryGiB: number;
-    readonly node: string;
-    /** The share of the processors that other programs used when the run began. */
-    readonly busyShare: number;
-  };
-  readonly config: { readonly quick: boolean; readonly roundMs: number; readonly isPartial: boolean };
+  readonly schema: 2;
+  readonly command: string;
+  readonly machine: string;
+  readonly isQuick: boolean;
+  readonly isPartial: boolean;
   readonly results: readonly Result[];
   /** Why scenarios did not run, by their names. */
   readonly skipped: Readonly<Record<string, string>>;
-  /** The ratios of two scenarios' rates, each the median over the rounds. */
-  readonly ratios: Readonly<Record<string, number>>;
 }
 
-const BUSY_SAMPLE_MS = 300;
-
-function processorTimes(): { readonly idle: number; readonly all: number } {
-  const times = cpus().map((cpu) => cpu.times);
-  const sum = (values: readonly number[]): number => values.reduce((total, value) => total + value, 0);
+/** If most rounds kept up, the others count too: leaving them out would hide the tail. */
+function timesOf(rounds: readonly MeasuredRound[]): Timed {
+  const isReached = 2 * rounds.filter((round) => round.isReached !== false).length > rounds.length;
+  if (!isReached) return { isReached };
+  const latencies = rounds.flatMap(({ latenciesMs }) => latenciesMs);
+  const lags = rounds.flatMap(({ lagsMs = [] }) => lagsMs);
   return {
-    idle: sum(times.map(({ idle }) => idle)),
-    all: sum(times.flatMap(({ user, nice, sys, idle, irq }) => [user, nice, sys, idle, irq])),
+    isReached,
+    ...(latencies.length > 0 && { latencyMs: percentilesOf(latencies) }),
+    ...(lags.length > 0 && { lagMs: percentilesOf(lags) }),
   };
 }
 
-/** To be called while the benchmark itself does nothing. */
-export async function hostFacts(): Promise<Report['host']> {
-  const before = processorTimes();
-  await sleep(BUSY_SAMPLE_MS);
-  const after = processorTimes();
-  const busy = 1 - (after.idle - before.idle) / Math.max(1, after.all - before.all);
-  const all = cpus();
+export function summarise(scenario: string, rounds: readonly MeasuredRound[]): Omit<Result, 'caveats'> {
+  const crashes = rounds
+    .filter(({ crash, isReached }) => crash && isReached)
+    .sort((one, other) => one.latenciesMs[0] - other.latenciesMs[0]);
+  const crash = crashes[crashes.length >> 1]?.crash;
+  const stalls = rounds.flatMap(({ stallMs }) => stallMs ?? []);
   return {
-    cpu: all[0]?.model.trim() ?? 'unknown',
-    cores: all.length,
-    memoryGiB: Math.round(totalmem() / 2 ** 30),
-    node: process.versions.node,
-    busyShare: Math.round(busy * 100) / 100,
+    scenario,
+    records: rounds.reduce((sum, { records }) => sum + records, 0),
+    failed: rounds.reduce((sum, { failed }) => sum + failed, 0),
+    ...timesOf(rounds),
+    rounds: rounds.map((round) => ({
+      rate: Math.round(rateOf(round)),
+      ...(round.offered !== undefined && { offered: Math.round(round.offered) }),
+      ...timesOf([round]),
+      cpuNsPerRecord: Math.round((round.usage.cpuMs * 1e6) / Math.max(1, round.records)),
+      memoryMiB: Math.round(round.usage.memoryMiB),
+    })),
+    ...(stalls.length > 0 && { stallMs: Math.max(...stalls) }),
+    ...(crash && { crash }),
   };
 }
 
-export function resultOf(results: readonly Result[], name: string): Result | undefined {
+export function resultOf({ results }: Pick<Report, 'results'>, name: string): Result | undefined {
   return results.find(({ scenario }) => scenario === name);
 }
 
-/**
- * The ratio of two scenarios' rates, round by round: they ran next to each other, so that a change of the
- * machine's speed hits both. Undefined if one of them was not measured.
- */
-export function ratioOf(results: readonly Result[], one: string, other: string): Spread | undefined {
-  // The chain of wake-ups is compared by its p50 latency.
-  const figure = other === 'limit.wakeUps' ? 'medianLatenciesMs' : 'rates';
-  const mine = resultOf(results, one)?.[figure];
-  const theirs = resultOf(results, other)?.[figure];
-  if (mine === undefined || theirs === undefined) return undefined;
-  return spreadOf(mine.map((rate, round) => rate / theirs[round]));
+export type Figure = (round: Round) => number;
+export const RATE: Figure = ({ rate }) => rate;
+export const P50: Figure = ({ latencyMs }) => latencyMs?.p50 ?? Number.POSITIVE_INFINITY;
+
+export function medianOf({ rounds }: Result, figure = RATE): number {
+  return median(rounds.map(figure));
 }
 
-export function isDifference({ low, high }: Spread): boolean {
-  return low > 1 || high < 1;
+/** Compares round by round: the two ran next to each other, so a change of the machine's speed hits both. */
+export function ratioOf(one: Result, other: Result, figure = RATE): Interval {
+  return intervalOf(one.rounds.map((round, index) => figure(round) / figure(other.rounds[index])));
 }
 
-export function ratiosOf(results: readonly Result[]): Record<string, number> {
-  const found: Record<string, number> = {};
-  for (const [one, other] of RATIOS) {
-    const ratio = ratioOf(results, one, other);
-    if (ratio !== undefined) found[`${one} / ${other}`] = Math.round(ratio.median * 1000) / 1000;
-  }
-  return found;
-}
-
-const MAX_BUSY_SHARE = 0.15;
-const MAX_VARIATION = 1.3;
-
-/**
- * Returns messages that say why the figures of this run are less certain than usual; none on a quiet machine.
- */
-export function noiseOf({ host, results }: Pick<Report, 'host' | 'results'>): string[] {
-  const reasons: string[] = [];
-  if (host.busyShare > MAX_BUSY_SHARE)
-    reasons.push(`Other programs used ${Math.round(host.busyShare * 100)} % of its processors.`);
-  const variations = results.map(({ rates }) => Math.max(...rates) / Math.min(...rates));
-  const variation = variations.length === 0 ? 1 : median(variations);
-  if (variation > MAX_VARIATION)
-    reasons.push(
-      `Between rounds, the speed of the same work changed by a factor of ${variation.toFixed(1)}.`,
-    );
-  return reasons.length === 0
-    ? []
-    : ['This machine is noisy: trust the comparisons, not the rates and times.', ...reasons];
+/** Each result has a line of its own, for readable diffs. */
+export function jsonOf({ results, ...rest }: Report): string {
+  const lines = results.map((result) => JSON.stringify(result));
+  return `${JSON.stringify(rest).slice(0, -1)},"results":[\n${lines.join(',\n')}\n]}\n`;
 }

@@ -1,56 +1,43 @@
 // Each scenario runs in a process of its own. The scenarios of a group alternate round by round: on a noisy
 // machine only rates that were measured next to each other can be compared.
+import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { busyShare, isInMemory } from './machine.ts';
+import { withKafka } from './peers/apache-kafka.ts';
 import type { Progress } from './progress.ts';
-import {
-  type Details,
-  type MeasuredRound,
-  Missing,
-  RECORD_BYTES,
-  type Result,
-  rateOf,
-  summarise,
-} from './scenario.ts';
-import { ScenarioProcess } from './scenario-process.ts';
-import { groupsOf, PACED_BY, scenarioNamed } from './scenarios.ts';
-import { median } from './statistics.ts';
-
-export interface Pace {
-  readonly rounds: number;
-  readonly roundMs: number;
-  /** The overhead of each round, for example to start another program. */
-  readonly roundOverheadMs?: number;
-  /**
-   * How long a scenario runs before its round counts. Periodic work, such as housekeeping every few seconds,
-   * is due at once when a stopped cluster continues, and would else fall into every round.
-   */
-  readonly runInMs: number;
-  /** The warm-up ends when the rate no longer rises from round to round, or after `warmUpMaxMs`. */
-  readonly warmUpRoundMs: number;
-  readonly warmUpMaxMs: number;
-  /** The longest warm-up for scenarios that must write a certain number of records. */
-  readonly fillMaxMs: number;
-  /** On a slow machine a run leaves out rounds to end in this time. */
-  readonly limitMs: number;
-}
+import { type Caveat, type Report, type Result, summarise } from './report.ts';
+import { Missing, type Pace, rateOf, type ScenarioEntry } from './scenario.ts';
+import { type MeasuredRound, ScenarioProcess, type Task } from './scenario-process.ts';
+import { groupsOf, scenarioNamed } from './scenarios.ts';
+import { hgrmOf, isRising } from './statistics.ts';
 
 const MIN_ROUNDS = 3;
-/** The time to start a scenario and to compare its replicas. */
-const SCENARIO_OVERHEAD_MS = 900;
-const STEADY_ROUNDS = 3;
-const STEADY_GAIN = 1.05;
+/** Roughly the time to start and warm up a scenario, and to check what a round wrote. */
+const START_MS = 3_000;
+const CHECK_MS = 300;
+const MAX_BUSY_SHARE = 0.25;
+/** A curve ends after a round that has acknowledged less than this share of its load. */
+const SATURATED_SHARE = 0.8;
 
-export interface Run {
-  readonly results: readonly Result[];
-  /** Why scenarios did not run, by their names. */
-  readonly skipped: Readonly<Record<string, string>>;
-  readonly isPartial: boolean;
+export interface Run extends Pick<Report, 'results' | 'skipped' | 'isPartial'> {
+  /** The contents of the `.hgrm` files, by their names. */
+  readonly histograms: ReadonlyMap<string, string>;
 }
 
 interface Running {
   readonly name: string;
+  readonly entry: ScenarioEntry;
+  readonly pace: Pace;
   readonly process: ScenarioProcess;
   readonly rounds: MeasuredRound[];
+  readonly caveats: Caveat[];
+  isVerified?: boolean;
+}
+
+function hasEnded({ entry, pace, rounds }: Running): boolean {
+  const last = rounds.at(-1);
+  const isSaturated = last?.isReached === false && rateOf(last) < SATURATED_SHARE * (last.offered as number);
+  return rounds.length >= pace.rounds || (entry.kind === 'curve' && isSaturated);
 }
 
 export class Bench {
@@ -60,6 +47,7 @@ export class Bench {
   readonly #profileDir: string | undefined;
   readonly #results: Result[] = [];
   readonly #skipped: Record<string, string> = {};
+  readonly #histograms = new Map<string, string>();
   readonly #endMs: number;
   readonly #interrupted: Promise<never>;
 
@@ -78,110 +66,134 @@ export class Bench {
   /** Runs these scenarios. After an interruption it returns what has been measured. */
   async run(names: readonly string[]): Promise<Run> {
     const groups = groupsOf(names);
+    const print = (line: string): void => this.#progress.begin(line);
     for (const [index, group] of groups.entries()) {
-      const later = groups.slice(index + 1).reduce((sum, other) => sum + this.#expectedMs(other), 0);
-      if (group.length > 0 && !this.#interrupt.aborted) await this.#measure(group, later);
+      if (this.#interrupt.aborted) break;
+      const laterMs = this.#expectedMs(groups.slice(index + 1).flat());
+      this.#progress.expect(this.#expectedMs(group) + laterMs);
+      await withKafka(group, print, this.#interrupt, () => this.#measure(group, laterMs));
     }
-    return { results: this.#results, skipped: this.#skipped, isPartial: this.#interrupt.aborted };
+    const isPartial = this.#interrupt.aborted;
+    return { results: this.#results, skipped: this.#skipped, isPartial, histograms: this.#histograms };
   }
 
-  #expectedMs(group: readonly string[], rounds = this.#pace.rounds): number {
-    const { warmUpRoundMs, runInMs, roundMs, roundOverheadMs = 0 } = this.#pace;
-    const roundsMs = 4 * (warmUpRoundMs + roundOverheadMs) + rounds * (runInMs + roundMs + roundOverheadMs);
-    return group.length * (SCENARIO_OVERHEAD_MS + roundsMs);
+  #paceOf(name: string): Pace {
+    return { ...this.#pace, ...scenarioNamed(name).pace?.(this.#pace) };
+  }
+
+  #expectedMs(names: readonly string[]): number {
+    return names.reduce((sum, name) => {
+      const { rounds, roundMs, runInMs, warmUpMinMs } = this.#paceOf(name);
+      return sum + START_MS + warmUpMinMs + rounds * (runInMs + roundMs + CHECK_MS);
+    }, 0);
   }
 
   async #measure(names: readonly string[], laterMs: number): Promise<void> {
     const running: Running[] = [];
-    this.#progress.expect(this.#expectedMs(names) + laterMs);
+    const busyShares: number[] = [];
     try {
       for (const name of names) {
-        const profileDir = this.#profileDir && join(this.#profileDir, name);
-        const scenario = { name, process: new ScenarioProcess(name, profileDir), rounds: [] };
+        busyShares.push(await busyShare());
+        const process = new ScenarioProcess(name, this.#profileDir && join(this.#profileDir, name));
+        const scenario = {
+          name,
+          entry: scenarioNamed(name),
+          pace: this.#paceOf(name),
+          process,
+          rounds: [],
+          caveats: [],
+        };
         running.push(scenario);
-        if (!(await this.#start(scenario))) running.pop();
+        if (await this.#start(scenario)) await this.#warmUp(scenario);
+        else await running.pop()?.process.close();
       }
-      await this.#runRounds(running, laterMs);
-      for (const { name, process, rounds } of running) {
-        this.#progress.now(`compares replicas: ${scenarioNamed(name).what}`);
-        const { isVerified, details } = await this.#orInterrupt(process.finish());
-        this.#report(name, rounds, isVerified, details);
+      for (let index = 0, lastMs = 0; !running.every(hasEnded); index++) {
+        const beganMs = performance.now();
+        // With fewer rounds the intervals are less certain, but the run keeps its time. A curve needs all its rounds.
+        const isLate = beganMs + lastMs + laterMs > this.#endMs;
+        if (isLate && index >= MIN_ROUNDS && running[0].entry.kind !== 'curve') break;
+        busyShares.push(await busyShare());
+        const active = running.filter((scenario) => !hasEnded(scenario));
+        const measured: MeasuredRound[] = [];
+        for (const scenario of active) measured.push(await this.#round(scenario, index));
+        // A round counts only once all scenarios have run it, so that their rounds stay aligned.
+        for (const [at, { rounds }] of active.entries()) rounds.push(measured[at]);
+        lastMs = performance.now() - beganMs;
       }
+      for (const scenario of running)
+        scenario.isVerified = await this.#perform<boolean>(scenario, { do: 'verify' });
     } catch (error) {
       if (!this.#interrupt.aborted) throw error;
-      const isNew = ({ name }: Running): boolean => !this.#results.some(({ scenario }) => scenario === name);
-      for (const { name, rounds } of running.filter(isNew)) this.#report(name, rounds, false);
     } finally {
       await Promise.all(running.map(({ process }) => process.close()));
     }
+    const isBusy = busyShares.reduce((sum, share) => sum + share, 0) > MAX_BUSY_SHARE * busyShares.length;
+    for (const scenario of running) {
+      if (isBusy) scenario.caveats.push('busy machine');
+      if (!scenario.entry.isInMemory && isInMemory(tmpdir())) scenario.caveats.push('tmpfs');
+      if (scenario.rounds.length > 0) this.#report(scenario);
+    }
   }
 
-  #report(name: string, rounds: readonly MeasuredRound[], isVerified: boolean, details?: Details): void {
-    if (rounds.length === 0) return;
-    const { recordBytes = RECORD_BYTES } = scenarioNamed(name);
-    this.#results.push(summarise(name, recordBytes, rounds, isVerified, details));
+  #report({ name, entry, rounds, caveats, isVerified }: Running): void {
+    const result = { ...summarise(name, rounds), caveats, ...(isVerified !== undefined && { isVerified }) };
+    this.#results.push(result);
+    const add = (file: string, samples: readonly number[]): void => {
+      if (samples.length > 0) this.#histograms.set(`${file}.hgrm`, hgrmOf(samples));
+    };
+    if (entry.kind !== 'curve') {
+      if (result.isReached)
+        add(
+          name,
+          rounds.flatMap(({ latenciesMs }) => latenciesMs),
+        );
+      return;
+    }
+    for (const { offered, latenciesMs, lagsMs = [] } of rounds.filter(({ isReached }) => isReached)) {
+      add(`${name}.${offered}`, latenciesMs);
+      add(`${name}.${offered}.lag`, lagsMs);
+    }
   }
 
-  /** Starts a scenario and warms it up. Returns false if this machine lacks what it needs. */
-  async #start({ name, process }: Running): Promise<boolean> {
-    const { warmUpRoundMs, warmUpMaxMs, fillMaxMs } = this.#pace;
-    const { what, warmUpRecords = 0 } = scenarioNamed(name);
-    this.#progress.now(`starts: ${what}`);
+  /** Returns false if this machine lacks what the scenario needs. */
+  async #start(scenario: Running): Promise<boolean> {
+    this.#progress.begin(`starts ${scenario.name}`);
     try {
-      await this.#orInterrupt(process.start());
+      await this.#perform(scenario, { do: 'start' });
+      return true;
     } catch (error) {
-      await process.close();
       if (!(error instanceof Missing)) throw error;
-      this.#skipped[name] = error.message;
+      this.#skipped[scenario.name] = error.message;
       return false;
     }
+  }
+
+  async #warmUp(scenario: Running): Promise<void> {
+    const { warmUpMinMs, warmUpMaxMs } = scenario.pace;
     const startedMs = performance.now();
-    let records = 0;
-    let best = 0;
-    let steadyRounds = 0;
-    for (;;) {
-      const round = await this.#orInterrupt(process.round(warmUpRoundMs, this.#rateFor(name)));
-      const elapsedMs = performance.now() - startedMs;
-      records += round.records;
-      steadyRounds = rateOf(round) > best * STEADY_GAIN ? 0 : steadyRounds + 1;
-      best = Math.max(best, rateOf(round));
-      const isSteady = steadyRounds >= STEADY_ROUNDS || elapsedMs >= warmUpMaxMs;
-      if (isSteady && (records >= warmUpRecords || elapsedMs >= fillMaxMs)) break;
-      this.#progress.now(`warms up: ${what}`, rateOf(round));
-    }
-    await process.endWarmUp();
-    return true;
+    const rates: number[] = [];
+    for (
+      let ms = 0;
+      ms < warmUpMaxMs && (ms < warmUpMinMs || isRising(rates));
+      ms = performance.now() - startedMs
+    )
+      rates.push(rateOf(await this.#round(scenario)));
+    // One fault warms up a failover, whose rate does not matter.
+    if (isRising(rates) && scenario.entry.kind !== 'failover') scenario.caveats.push('still warming up');
   }
 
-  async #runRounds(running: readonly Running[], laterMs: number): Promise<void> {
-    const { rounds, roundMs, runInMs } = this.#pace;
-    let lastRoundMs = 0;
-    for (let completed = 0; completed < rounds; completed++) {
-      const beganMs = performance.now();
-      // With fewer rounds the spreads are wider, but the run keeps its time.
-      if (completed >= MIN_ROUNDS && beganMs + lastRoundMs + laterMs > this.#endMs) break;
-      this.#progress.expect(running.length * (rounds - completed) * (roundMs + runInMs) + laterMs);
-      const measured: MeasuredRound[] = [];
-      for (const { name, process } of running) {
-        const round = await this.#orInterrupt(process.round(roundMs, this.#rateFor(name), runInMs));
-        measured.push(round);
-        this.#progress.now(scenarioNamed(name).what, rateOf(round));
-      }
-      // A round counts only once all scenarios have run it, so that their rounds stay aligned.
-      running.forEach((scenario, index) => {
-        scenario.rounds.push(measured[index]);
-      });
-      lastRoundMs = performance.now() - beganMs;
-    }
-  }
-
-  #rateFor(name: string): number {
-    const base = this.#results.find(({ scenario }) => scenario === PACED_BY)?.rates ?? [];
-    return (scenarioNamed(name).pace ?? 0) * (base.length === 0 ? 0 : median(base));
+  /** A round without an index belongs to the warm-up. */
+  async #round(scenario: Running, index?: number): Promise<MeasuredRound> {
+    const { roundMs, runInMs, warmUpRoundMs } = scenario.pace;
+    const times =
+      index === undefined ? { durationMs: warmUpRoundMs, runInMs: 0 } : { durationMs: roundMs, runInMs };
+    const round = await this.#perform<MeasuredRound>(scenario, { do: 'round', ...times, index });
+    this.#progress.now(`${scenario.name}${index === undefined ? ' warms up' : ''}`, rateOf(round));
+    return round;
   }
 
   /** Rejects as soon as the run is interrupted. */
-  #orInterrupt<T>(work: Promise<T>): Promise<T> {
-    return Promise.race([work, this.#interrupted]);
+  #perform<T>({ process }: Running, task: Task): Promise<T> {
+    return Promise.race([process.perform<T>(task), this.#interrupted]);
   }
 }

@@ -1,64 +1,34 @@
 // One scenario in a process of its own, driven by its parent: node scenario-child.js NAME
-import { PerformanceObserver } from 'node:perf_hooks';
-import { setImmediate } from 'node:timers/promises';
+import { DIRECTORY_VARIABLE, removeDirectory } from './machine.ts';
 import { Missing } from './scenario.ts';
-import type { Reply, Task } from './scenario-process.ts';
+import type { MeasuredRound, Reply, Task } from './scenario-process.ts';
 import { scenarioNamed } from './scenarios.ts';
 
-const [name] = process.argv.slice(2);
-const scenario = scenarioNamed(name).make();
+const scenario = scenarioNamed(process.argv[2]).make();
 
-/** Garbage collections of this thread, which is the producer's. */
-let collectionsMs = 0;
-new PerformanceObserver((list) => {
-  for (const { duration } of list.getEntries()) collectionsMs += duration;
-}).observe({ entryTypes: ['gc'] });
-
-let closed: Promise<void> | undefined;
-
-function close(): Promise<void> {
-  closed ??= scenario.close();
-  return closed;
-}
-
-async function perform(task: Task): Promise<Partial<Reply>> {
-  switch (task.do) {
-    case 'start':
-      await scenario.start();
-      return {};
-    case 'round': {
-      if (task.runInMs > 0) await scenario.round(task.runInMs, task.recordsPerSecond);
-      const collectedMs = collectionsMs;
-      const before = process.cpuUsage();
-      const round = await scenario.round(task.durationMs, task.recordsPerSecond);
-      const { user, system } = process.cpuUsage(before);
-      // The observer is called in a later event loop iteration.
-      await setImmediate();
-      const cpuMs = round.serverCpuMs ?? (user + system) / 1000;
-      return { round: { ...round, cpuMs, gcMs: collectionsMs - collectedMs } };
-    }
-    case 'endWarmUp':
-      scenario.endWarmUp?.();
-      return {};
-    case 'finish':
-      return { isVerified: await scenario.verify(), details: scenario.details };
-    case 'close':
-      await close();
-      process.disconnect();
-      return {};
-  }
+async function perform(task: Task): Promise<unknown> {
+  if (task.do !== 'round') return scenario[task.do]();
+  if (task.runInMs > 0) await scenario.round(task.runInMs, task.index);
+  const before = process.cpuUsage();
+  const round = await scenario.round(task.durationMs, task.index);
+  const { user, system } = process.cpuUsage(before);
+  const usage = { cpuMs: (user + system) / 1000, memoryMiB: process.memoryUsage.rss() / 2 ** 20 };
+  await scenario.afterRound?.();
+  return { usage, ...round } satisfies MeasuredRound;
 }
 
 process.on('message', async (task: Task) => {
   let reply: Reply;
   try {
-    reply = await perform(task);
+    reply = { value: await perform(task) };
   } catch (error) {
     const { message, stack } = error as Error;
     reply = error instanceof Missing ? { missing: message } : { error: stack ?? String(error) };
   }
-  if (process.connected) process.send?.(reply);
+  if (process.connected) process.send?.(reply, undefined, undefined, () => undefined);
 });
 // Ctrl-C ends the parent, whose disconnect ends this process in order.
 process.on('SIGINT', () => undefined);
-process.on('disconnect', () => close().finally(() => process.exit()));
+process.on('disconnect', () => scenario.close().finally(() => process.exit()));
+// The parent removes the files too, unless it was killed.
+process.on('exit', () => removeDirectory(process.env[DIRECTORY_VARIABLE] as string));

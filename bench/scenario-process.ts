@@ -1,113 +1,78 @@
 import { type ChildProcess, fork } from 'node:child_process';
 import { once } from 'node:events';
-import { fileURLToPath } from 'node:url';
-import { type Details, type MeasuredRound, Missing } from './scenario.ts';
-
-/** Windows has no signals to stop and continue a process. There the scenarios just go on. */
-const HAS_STOP = process.platform !== 'win32';
+import { DIRECTORY_VARIABLE, newDirectory, removeDirectory } from './machine.ts';
+import { Missing, type RoundResult, type Usage } from './scenario.ts';
 
 export type Task =
-  | { readonly do: 'start' | 'endWarmUp' | 'finish' | 'close' }
+  | { readonly do: 'start' | 'verify' }
   | {
       readonly do: 'round';
       readonly durationMs: number;
-      readonly recordsPerSecond: number;
-      /** How long the scenario runs before the round counts. */
       readonly runInMs: number;
+      readonly index: number | undefined;
     };
 
+/** A round, with what the scenario's own process used unless the brokers run in another. */
+export type MeasuredRound = RoundResult & { readonly usage: Usage };
+
 export interface Reply {
+  /** Why the task failed: an error, or what this machine lacks. */
   readonly error?: string;
-  /** What this machine lacks. */
   readonly missing?: string;
-  readonly round?: MeasuredRound;
-  readonly isVerified?: boolean;
-  readonly details?: Details | undefined;
+  readonly value?: unknown;
 }
 
-/**
- * A scenario in a process of its own, so that the compiled code and the heap of other scenarios do not
- * influence it. The process is stopped between its rounds, because fifteen idle clusters cost as much as a
- * busy one.
- */
+const isRunning = ({ exitCode, signalCode }: ChildProcess): boolean =>
+  exitCode === null && signalCode === null;
+
+/** Sends a message to a child process, and resolves to its next one. */
+export async function request<T>(child: ChildProcess, name: string, message: object): Promise<T> {
+  if (!child.connected) throw new Error(`the process of ${name} has ended`);
+  const ended = new AbortController();
+  const { signal } = ended;
+  const died = once(child, 'exit', { signal }).then(([code, killedBy]) => {
+    throw new Error(`the process of ${name} ended unexpectedly (${killedBy ?? `exit code ${code}`})`);
+  });
+  child.send(message, () => undefined);
+  const [reply] = await Promise.race([once(child, 'message', { signal }), died]).finally(() => ended.abort());
+  return reply;
+}
+
+const CLOSE_LIMIT_MS = 10_000;
+
+/** A scenario in a process of its own, so that the compiled code and the heap of other scenarios do not influence it. */
 export class ScenarioProcess {
-  readonly name: string;
+  readonly #name: string;
   readonly #child: ChildProcess;
+  readonly #directory = newDirectory();
 
   /** The threads write CPU profiles to this directory, if there is one. */
   constructor(name: string, profileDir?: string) {
-    this.name = name;
-    const script = fileURLToPath(new URL('./scenario-child.js', import.meta.url));
+    this.#name = name;
     const flags = profileDir === undefined ? [] : ['--cpu-prof', `--cpu-prof-dir=${profileDir}`];
-    this.#child = fork(script, [name], {
+    this.#child = fork(new URL('./scenario-child.js', import.meta.url), [name], {
       stdio: ['ignore', 'inherit', 'inherit', 'ipc'],
       execArgv: [...process.execArgv, ...flags],
+      env: { ...process.env, [DIRECTORY_VARIABLE]: this.#directory },
     });
-    // #request() reports the error.
-    this.#child.on('error', () => undefined);
   }
 
-  async start(): Promise<void> {
-    await this.#request({ do: 'start' });
+  async perform<T>(task: Task): Promise<T> {
+    const { missing, error, value } = await request<Reply>(this.#child, this.#name, task);
+    if (missing !== undefined) throw new Missing(missing);
+    if (error !== undefined) throw new Error(`${this.#name}: ${error}`);
+    return value as T;
   }
 
-  async round(durationMs: number, recordsPerSecond: number, runInMs = 0): Promise<MeasuredRound> {
-    const { round } = await this.#request({ do: 'round', durationMs, recordsPerSecond, runInMs });
-    this.#pause();
-    return round as MeasuredRound;
-  }
-
-  async endWarmUp(): Promise<void> {
-    await this.#request({ do: 'endWarmUp' });
-    this.#pause();
-  }
-
-  async finish(): Promise<{ isVerified: boolean; details: Details | undefined }> {
-    const { isVerified, details } = await this.#request({ do: 'finish' });
-    return { isVerified: isVerified === true, details };
-  }
-
-  /** Ends the process in any state. */
+  /** Ends the process in any state, and removes its files. */
   async close(): Promise<void> {
-    if (!this.#isAlive) return;
-    const exited = once(this.#child, 'exit');
-    this.#resume();
-    if (this.#child.connected) this.#child.send({ do: 'close' });
-    const timer = setTimeout(() => this.#child.kill('SIGKILL'), 10_000);
-    await exited;
-    clearTimeout(timer);
-  }
-
-  get #isAlive(): boolean {
-    return this.#child.exitCode === null && this.#child.signalCode === null && this.#child.pid !== undefined;
-  }
-
-  #pause(): void {
-    if (HAS_STOP) this.#child.kill('SIGSTOP');
-  }
-
-  #resume(): void {
-    if (HAS_STOP) this.#child.kill('SIGCONT');
-  }
-
-  async #request(task: Task): Promise<Reply> {
-    if (!this.#isAlive) throw new Error(`the process of ${this.name} has ended`);
-    this.#resume();
-    const ended = new AbortController();
-    const { signal } = ended;
-    const died = once(this.#child, 'exit', { signal }).then(([code, killedBy]) => {
-      throw new Error(`the process of ${this.name} ended unexpectedly (${killedBy ?? `exit code ${code}`})`);
-    });
-    const responded = once(this.#child, 'message', { signal });
-    this.#child.send(task);
-    try {
-      const [reply] = (await Promise.race([responded, died])) as [Reply];
-      if (reply.missing !== undefined) throw new Missing(reply.missing);
-      if (reply.error !== undefined) throw new Error(`${this.name}: ${reply.error}`);
-      return reply;
-    } finally {
-      ended.abort();
-      await Promise.allSettled([responded, died]);
+    if (isRunning(this.#child)) {
+      const exited = once(this.#child, 'exit');
+      if (this.#child.connected) this.#child.disconnect();
+      const timer = setTimeout(() => this.#child.kill('SIGKILL'), CLOSE_LIMIT_MS);
+      await exited;
+      clearTimeout(timer);
     }
+    removeDirectory(this.#directory);
   }
 }

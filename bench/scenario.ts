@@ -1,6 +1,3 @@
-import type { Percentiles } from '../src/engine/shared/metrics.ts';
-import { median, percentilesOf, quantile } from './statistics.ts';
-
 export const RECORD_BYTES = 256;
 
 export interface RoundResult {
@@ -8,45 +5,83 @@ export interface RoundResult {
   readonly records: number;
   readonly failed: number;
   readonly elapsedMs: number;
-  /** Samples, from the call to its acknowledgement. */
+  /** In a closed loop, samples from a call to its acknowledgement. In an open loop, from when each call was due. */
   readonly latenciesMs: readonly number[];
-  /** Processor time of the servers, if they are processes of their own. 0 if it is unknown. */
-  readonly serverCpuMs?: number;
+  /** The records per second that an open loop was to send. */
+  readonly offered?: number;
+  /** Whether an open loop kept up with that rate. */
+  readonly isReached?: boolean;
+  /** For each batch, from the leader's append until all replicas have it. */
+  readonly lagsMs?: readonly number[];
+  /** What the brokers used, if they run in other processes. Both are 0 where the system does not tell. */
+  readonly usage?: Usage;
+  /** The longest call of the load during a failover, and during the return of the broker. */
+  readonly stallMs?: number;
+  readonly crash?: Crash;
 }
 
-/** A round and what it cost the scenario's process. */
-export interface MeasuredRound extends RoundResult {
-  /** Processor time of all threads, or of the servers. */
+export interface Usage {
   readonly cpuMs: number;
-  /** How long garbage collections stopped the thread of the producer. */
-  readonly gcMs: number;
+  /** The resident set size at the end of the round. */
+  readonly memoryMiB: number;
+}
+
+export type Point = readonly [x: number, y: number];
+
+/** What happened around the crash of a leader. Times are milliseconds since the crash. */
+export interface Crash {
+  readonly restartMs: number;
+  /** The highest latency of the calls that were due in each interval. */
+  readonly latencyMs: readonly Point[];
+  /** The highest replication lag of the batches that were committed in each interval. */
+  readonly lagMs: readonly Point[];
+  /** How many committed records the crashed broker lacks. */
+  readonly behind: readonly Point[];
 }
 
 /** One thing to measure. It is started once, and runs in several rounds. */
 export interface Scenario {
   /** Throws `Missing` if this machine lacks what the scenario needs. */
   start(): Promise<void>;
-  /** Runs for some time. Only paced loads use the rate. */
-  round(durationMs: number, recordsPerSecond: number): Promise<RoundResult>;
-  /** Discards what the warm-up rounds have measured. */
-  endWarmUp?(): void;
-  readonly details?: Details;
-  /** Compares every follower's bytes with the leader's. */
+  /** `index` counts the measured rounds, and is undefined in the warm-up. */
+  round(durationMs: number, index?: number): Promise<RoundResult>;
+  /** Runs outside the measured time. */
+  afterRound?(): Promise<void>;
+  /** Whether no acknowledged record is missing, and all replicas hold the same bytes. */
   verify(): Promise<boolean>;
   close(): Promise<void>;
+}
+
+export interface Pace {
+  readonly rounds: number;
+  readonly roundMs: number;
+  /** The length of a round that is a point of a curve, and so is not repeated. */
+  readonly stepMs: number;
+  /** How long a scenario runs before each round counts. */
+  readonly runInMs: number;
+  /** The warm-up ends when the rate no longer rises, within these bounds. */
+  readonly warmUpMinMs: number;
+  readonly warmUpMaxMs: number;
+  readonly warmUpRoundMs: number;
+  /** On a slow machine a run leaves out rounds to end in this time. */
+  readonly limitMs: number;
 }
 
 export interface ScenarioEntry {
   /** A few words, for every place that shows the scenario. */
   readonly what: string;
   readonly make: () => Scenario;
-  /** The option that adds the scenario to a run. Without one it always runs. */
-  readonly only?: 'html' | 'all' | 'peers';
-  readonly recordBytes?: number;
-  /** The scenario runs at this share of the highest rate of three brokers, which are measured before. */
-  readonly pace?: number;
-  /** How many records it writes before anything counts: until its logs use recycled files. */
-  readonly warmUpRecords?: number;
+  /** The option that adds the scenario to a run. Without one it always runs, and with 'name' only if named. */
+  readonly only?: 'all' | 'peers' | 'name';
+  /**
+   * How its rounds are read. By default they repeat one measurement. Those of a 'curve' offer rising loads until
+   * the brokers are saturated, those of a 'soak' follow each other in time, and each of a 'failover' is one fault.
+   */
+  readonly kind?: 'curve' | 'soak' | 'failover';
+  /** It writes no files, so the temporary directory does not matter. */
+  readonly isInMemory?: true;
+  /** What differs from the pace of the run. */
+  readonly pace?: (usual: Pace) => Partial<Pace>;
 }
 
 /** Scenarios, by name, that alternate round by round. */
@@ -55,89 +90,6 @@ export type Group = Readonly<Record<string, ScenarioEntry>>;
 /** The scenario is skipped, and its message says why. */
 export class Missing extends Error {}
 
-export interface Lags {
-  readonly p50: number;
-  readonly p99: number;
-  readonly max: number;
-}
-
-/** What only some scenarios measure. */
-export interface Details {
-  /** From the leader's append to the HWM. */
-  readonly lagMs?: Lags;
-  /** From the leader's append to a follower's LEO. */
-  readonly followerLagMs?: Lags;
-  /** `lagMs` in pieces of the measured time. */
-  readonly lagOverTime?: readonly (Lags & { readonly atMs: number })[];
-  /** The acknowledgements around one failure of a leader, which was the median one. */
-  readonly failover?: FailoverTimeline;
-  readonly serverMemoryMiB?: number;
-}
-
-export interface FailoverTimeline {
-  /** The partition whose leader failed at 0 ms. */
-  readonly partition: number;
-  /** From the failure to the first acknowledgement by another leader. */
-  readonly latencyMs: number;
-  /** Maps each partition to when its records were acknowledged. */
-  readonly acknowledgedMs: readonly (readonly number[])[];
-}
-
-/** A row of the report, as `--save` writes it. */
-export interface Result extends Details {
-  readonly scenario: string;
-  readonly records: number;
-  readonly failed: number;
-  /** The median of the rounds. */
-  readonly recordsPerSecond: number;
-  readonly mbPerSecond: number;
-  /** Records per second in each round. Scenarios of one group ran their first rounds next to each other, and so on. */
-  readonly rates: readonly number[];
-  /** The median latency in each round. */
-  readonly medianLatenciesMs: readonly number[];
-  readonly latencyMs: Percentiles | null;
-  /** The 101 percentiles of the latency, from 0 % to 100 %. */
-  readonly latencyCurveMs: readonly number[];
-  readonly latencySamples: number;
-  /** Processor time of all threads for one record, in each round. */
-  readonly cpuNsPerRecord: readonly number[];
-  /** The share of the time in which garbage collections stopped the producer's thread. */
-  readonly gcShare: number;
-  readonly verified: boolean;
-}
-
 export function rateOf({ records, elapsedMs }: RoundResult): number {
   return (records / elapsedMs) * 1000;
-}
-
-export function summarise(
-  scenario: string,
-  recordBytes: number,
-  rounds: readonly MeasuredRound[],
-  verified: boolean,
-  details: Details = {},
-): Result {
-  const sum = (of: (round: MeasuredRound) => number): number =>
-    rounds.reduce((total, round) => total + of(round), 0);
-  const rates = rounds.map((round) => Math.round(rateOf(round)));
-  const latencies = Float64Array.from(rounds.flatMap(({ latenciesMs }) => latenciesMs)).sort();
-  const curve = Array.from({ length: 101 }, (_, percent) => quantile(latencies, percent / 100));
-  return {
-    scenario,
-    records: sum(({ records }) => records),
-    failed: sum(({ failed }) => failed),
-    recordsPerSecond: Math.round(median(rates)),
-    mbPerSecond: Math.round((median(rates) * recordBytes) / 1e5) / 10,
-    rates,
-    medianLatenciesMs: rounds.flatMap(({ latenciesMs }) =>
-      latenciesMs.length === 0 ? [] : [percentilesOf(latenciesMs).p50],
-    ),
-    latencyMs: latencies.length === 0 ? null : percentilesOf([...latencies]),
-    latencyCurveMs: latencies.length === 0 ? [] : curve,
-    latencySamples: latencies.length,
-    cpuNsPerRecord: rounds.map((round) => Math.round((round.cpuMs * 1e6) / Math.max(1, round.records))),
-    gcShare: Math.round((sum(({ gcMs }) => gcMs) / sum(({ elapsedMs }) => elapsedMs)) * 1000) / 1000,
-    verified,
-    ...details,
-  };
 }

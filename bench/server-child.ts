@@ -1,25 +1,21 @@
-// The other end of the scenarios over TCP: node server-child.js BROKERS, or 0 for a bare server.
+// The other end of the scenarios over TCP. Its argument is a ClusterSetting as JSON; with no brokers, it is a bare server.
 import { once } from 'node:events';
-import { mkdtempSync, rmSync } from 'node:fs';
 import { type AddressInfo, createServer } from 'node:net';
-import { tmpdir } from 'node:os';
-import { join } from 'node:path';
-import { Cluster } from '../src/index.ts';
 import { FrameReader } from '../src/kafka/protocol/frames.ts';
-import { TOPIC } from './cluster-scenario.ts';
-import { ERROR_CODE_AT } from './connections.ts';
-import { replicasEqual } from './verify.ts';
+import { BenchCluster, type ClusterSetting, type Counts, PARTITIONS } from './bench-cluster.ts';
+import type { Target } from './tcp-scenario.ts';
 
 interface Served {
-  /** The address of each partition's leader. */
-  readonly leaders: readonly string[];
-  verify(acknowledged: number): Promise<boolean>;
+  check(counts: Counts, isLast: boolean): Promise<Target>;
   close(): Promise<void>;
 }
 
-/** One thread that answers each frame with the same bytes, as many as a broker's response has. */
+/** A broker's response to one record has about as many bytes. */
+const RESPONSE_BYTES = 64;
+
+/** One thread that answers each frame with zeros, which a thin client reads as an acknowledgement. */
 async function bareServer(): Promise<Served> {
-  const response = Buffer.alloc(ERROR_CODE_AT + 36);
+  const response = Buffer.alloc(RESPONSE_BYTES);
   response.writeInt32BE(response.length - 4);
   let frames = 0;
   const server = createServer({ noDelay: true }, (socket) => {
@@ -30,31 +26,41 @@ async function bareServer(): Promise<Served> {
     socket.on('data', (bytes) => reader.push(bytes)).on('error', () => undefined);
   });
   await once(server.listen(0, '127.0.0.1'), 'listening');
+  const leaders = Array(PARTITIONS).fill(`127.0.0.1:${(server.address() as AddressInfo).port}`);
   return {
-    leaders: [`127.0.0.1:${(server.address() as AddressInfo).port}`],
-    verify: async (acknowledged) => frames === acknowledged,
+    check: async ({ records }) => {
+      frames -= records;
+      return { leaders, topic: 'bench-0', maxRecords: Number.MAX_SAFE_INTEGER, isValid: frames === 0 };
+    },
     close: async () => undefined,
   };
 }
 
-async function brokers(count: number): Promise<Served> {
-  const dataDir = mkdtempSync(join(tmpdir(), 'tidemark-bench-'));
-  const cluster = await Cluster.start({ brokers: count, dataDir, listen: { port: 0 } });
-  await cluster.admin.createTopic(TOPIC, { partitions: 3, replicationFactor: count });
-  const { brokers, topics } = cluster.status();
-  const addressOf = (leader: number): string =>
-    cluster.addresses[brokers.findIndex(({ id }) => id === leader)];
+async function brokers(setting: ClusterSetting): Promise<Served> {
+  const bench = await BenchCluster.start({ ...setting, listen: { port: 0 } });
+  const { addresses } = bench.cluster;
+  const leaders = Array.from(
+    { length: PARTITIONS },
+    (_, partition) => addresses[partition % addresses.length],
+  );
   return {
-    leaders: topics[0].partitions.map(({ leader }) => addressOf(leader)),
-    verify: (acknowledged) => replicasEqual(cluster, TOPIC, acknowledged),
-    close: () => cluster.close().finally(() => rmSync(dataDir, { recursive: true, force: true })),
+    check: async (counts, isLast) => {
+      bench.count(counts);
+      const isValid = isLast
+        ? await bench.replaceTopic()
+        : await bench.replaceTopicIfLarge().then(() => true);
+      return { leaders, topic: bench.topic, maxRecords: bench.maxRecords, isValid };
+    },
+    close: () => bench.close(),
   };
 }
 
 // Ctrl-C ends the parent, whose disconnect ends this process in order.
 process.on('SIGINT', () => undefined);
-const count = Number(process.argv[2]);
-const served = await (count === 0 ? bareServer() : brokers(count));
-process.on('message', async (acknowledged: number) => process.send?.(await served.verify(acknowledged)));
-process.on('disconnect', () => served.close().finally(() => process.exit()));
-process.send?.(served.leaders);
+const setting: ClusterSetting = JSON.parse(process.argv[2]);
+const served = setting.brokers === 0 ? bareServer() : brokers(setting);
+process.on('message', async ([counts, isLast]: Parameters<Served['check']>) => {
+  const target = await (await served).check(counts, isLast);
+  if (process.connected) process.send?.(target);
+});
+process.on('disconnect', async () => (await served).close().finally(() => process.exit()));

@@ -1,4 +1,4 @@
-import type { Percentiles } from '../src/engine/shared/metrics.ts';
+import { createHistogram, type Histogram } from 'node:perf_hooks';
 
 export function median(values: readonly number[]): number {
   const sorted = [...values].sort((one, other) => one - other);
@@ -6,45 +6,105 @@ export function median(values: readonly number[]): number {
   return sorted.length % 2 === 1 ? sorted[middle] : (sorted[middle - 1] + sorted[middle]) / 2;
 }
 
-export interface Spread {
+/** A median, and a confidence interval for it. */
+export interface Interval {
   readonly median: number;
   readonly low: number;
   readonly high: number;
+  /** The probability that the interval contains the true median. */
+  readonly confidence: number;
+  readonly rounds: number;
 }
 
-/** How sure a spread is to contain the true median, if there are enough rounds. */
-const CONFIDENCE = 0.9;
+export const MIN_CONFIDENCE = 0.9;
 
 /**
- * The median of the rounds, and the range in which the true median lies: as many of the lowest and the highest
- * values are left out as the confidence allows. This holds for any distribution. With five rounds or fewer
- * nothing is left out.
+ * The interval of the sign test, which holds for any distribution: it leaves out as many of the lowest and the
+ * highest values as a confidence of 90 % allows. Fewer than five values cannot reach that.
  */
-export function spreadOf(values: readonly number[]): Spread {
+export function intervalOf(values: readonly number[]): Interval {
   const sorted = [...values].sort((one, other) => one - other);
-  const count = sorted.length;
+  const rounds = sorted.length;
   // The true median lies outside if at most `left` of the values fall on one side of it.
   let left = 0;
-  let ways = 1;
-  let outside = 1;
+  let exactly = 0.5 ** rounds;
+  let confidence = 1 - 2 * exactly;
   for (;;) {
-    ways = (ways * (count - left)) / (left + 1);
-    outside += ways;
-    if (left + 1 >= count / 2 || 1 - (2 * outside) / 2 ** count < CONFIDENCE) break;
+    exactly *= (rounds - left) / (left + 1);
+    if (!(confidence - 2 * exactly >= MIN_CONFIDENCE)) break;
+    confidence -= 2 * exactly;
     left++;
   }
-  return { median: median(sorted), low: sorted[left], high: sorted[count - 1 - left] };
+  return { median: median(sorted), low: sorted[left], high: sorted[rounds - 1 - left], confidence, rounds };
 }
 
-/** Returns the quantile at `share`, between 0 and 1. The samples must be sorted. */
-export function quantile(sorted: Float64Array | readonly number[], share: number): number {
-  const index = Math.min(sorted.length - 1, Math.max(0, Math.ceil(sorted.length * share) - 1));
-  return Math.round(sorted[index] * 1000) / 1000;
+const MIN_WINDOW = 3;
+const MIN_GAIN = 1.05;
+
+/**
+ * Whether the last third of a warm-up was faster than the third before it. The windows grow with the warm-up, so
+ * that they notice a slow rise.
+ */
+export function isRising(rates: readonly number[]): boolean {
+  const window = Math.max(MIN_WINDOW, Math.floor(rates.length / 3));
+  if (rates.length < 2 * window) return true;
+  return median(rates.slice(-window)) > MIN_GAIN * median(rates.slice(-2 * window, -window));
+}
+
+const NS_PER_MS = 1e6;
+const nanoseconds = (ms: number): number => Math.max(1, Math.round(ms * NS_PER_MS));
+
+/** Node's histogram is HdrHistogram, here with three significant digits. */
+function histogramOf(samplesMs: readonly number[]): Histogram {
+  const histogram = createHistogram({ figures: 3 });
+  for (const ms of samplesMs) histogram.record(nanoseconds(ms));
+  return histogram;
+}
+
+export interface Percentiles {
+  readonly p50: number;
+  readonly p99: number;
+  readonly p999: number;
+  readonly max: number;
+  readonly count: number;
 }
 
 /** Percentiles of samples in milliseconds, to a microsecond. */
-export function percentilesOf(samples: readonly number[]): Percentiles {
-  const sorted = Float64Array.from(samples).sort();
-  const at = (share: number): number => quantile(sorted, share);
-  return { p50: at(0.5), p95: at(0.95), p99: at(0.99), p999: at(0.999), max: at(1) };
+export function percentilesOf(samplesMs: readonly number[]): Percentiles {
+  const histogram = histogramOf(samplesMs);
+  const [p50, p99, p999, max] = [50, 99, 99.9, 100].map(
+    (percent) => Math.round(histogram.percentile(percent) / 1000) / 1000,
+  );
+  return { p50, p99, p999, max, count: histogram.count };
+}
+
+const TICKS_PER_HALF_DISTANCE = 5;
+/** The layout of a histogram with three digits, up to `Number.MAX_SAFE_INTEGER`. */
+const LAYOUT = { buckets: 43, subBuckets: 2048 };
+
+/** HdrHistogram's percentile distribution, in milliseconds: the `.hgrm` format that its plotters read. */
+export function hgrmOf(samplesMs: readonly number[]): string {
+  const histogram = histogramOf(samplesMs);
+  const sorted = Float64Array.from(samplesMs, nanoseconds).sort();
+  const cell = (value: number, digits: number, width = 12): string => value.toFixed(digits).padStart(width);
+  const ms = (ns: number): string => cell(ns / NS_PER_MS, 3);
+  const lines = ['       Value     Percentile TotalCount 1/(1-Percentile)', ''];
+  let count = 0;
+  for (let share = 0; count < sorted.length; ) {
+    const value = histogram.percentile(
+      (100 * Math.max(1, Math.ceil(share * sorted.length - 1e-6))) / sorted.length,
+    );
+    while (sorted[count] <= value) count++;
+    lines.push(`${ms(value)} ${cell(share, 12)} ${cell(count, 0, 10)} ${cell(1 / (1 - share), 2, 14)}`);
+    const halvings = Math.floor(1e-9 - Math.log2(1 - share)) + 1;
+    share += 1 / (TICKS_PER_HALF_DISTANCE * 2 ** halvings);
+  }
+  return [
+    ...lines,
+    `${ms(histogram.max)} ${cell(1, 12)} ${cell(count, 0, 10)}`,
+    `#[Mean    = ${ms(histogram.mean)}, StdDeviation   = ${ms(histogram.stddev)}]`,
+    `#[Max     = ${ms(histogram.max)}, Total count    = ${cell(count, 0)}]`,
+    `#[Buckets = ${cell(LAYOUT.buckets, 0)}, SubBuckets     = ${cell(LAYOUT.subBuckets, 0)}]`,
+    '',
+  ].join('\n');
 }

@@ -1,5 +1,4 @@
 // How results are written: for the terminal, the page and the READMEs.
-import type { Spread } from './statistics.ts';
 
 /** Two digits are as much as a run on a shared machine can tell. */
 export function rounded(value: number): string {
@@ -10,16 +9,16 @@ export function percent(share: number): string {
   return `${Math.round(share * 100)} %`;
 }
 
-export function rangeOf({ low, high }: Spread): string {
-  return `${percent(low)} to ${percent(high)}`;
-}
-
-/** Aligns the columns of a table: the first one on the left, the others on the right. */
+/** Aligns the columns of a table: those with figures on the right, and the others on the left. */
 export function aligned(rows: readonly (readonly string[])[]): string[] {
-  const widths = rows[0].map((_, column) => Math.max(...rows.map((row) => row[column].length)));
+  const columns = rows[0].map((_, column) => {
+    const cells = rows.map((row) => row[column]);
+    const isFigures = cells.slice(1).every((cell) => /^([\d.,]*|not reached)$/.test(cell));
+    return { width: Math.max(...cells.map(({ length }) => length)), isFigures };
+  });
   return rows.map((row) =>
-    row
-      .map((cell, column) => (column === 0 ? cell.padEnd(widths[column]) : cell.padStart(widths[column])))
+    columns
+      .map(({ width, isFigures }, column) => row[column][isFigures ? 'padStart' : 'padEnd'](width))
       .join('  ')
       .trimEnd(),
   );

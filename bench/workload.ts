@@ -2,12 +2,9 @@
 import { totalmem } from 'node:os';
 import type { Acks } from '../src/index.ts';
 import { ClusterScenario } from './cluster-scenario.ts';
-import { ConnectionsScenario } from './connections.ts';
 import { singleLoad } from './load.ts';
-import { isDifference, ratioOf } from './report.ts';
-import type { Result, ScenarioEntry } from './scenario.ts';
-import type { Spread } from './statistics.ts';
-import { aligned, percent, rangeOf } from './text.ts';
+import type { ScenarioEntry } from './scenario.ts';
+import { producers, TcpScenario, tidemarkServer } from './tcp-scenario.ts';
 
 export interface Workload {
   readonly callers: number;
@@ -32,13 +29,13 @@ export function customScenario(name: string): ScenarioEntry | undefined {
   if (found === null) return undefined;
   const [brokers, callers, size] = found.slice(1, 4).map(Number);
   const acks = found[4] === 'all' ? 'all' : (Number(found[4]) as 0 | 1);
+  const setting = { brokers, recordBytes: size };
   return {
-    what: `${brokers === 1 ? 'one broker' : `${brokers} brokers`}, ${callers} callers`,
-    recordBytes: size,
+    what: 'one record at a time',
     make: () =>
       found[5] === 'tcp'
-        ? new ConnectionsScenario({ brokers, client: 'tidemark', callers, size, acks })
-        : new ClusterScenario({ brokers, acks, load: singleLoad(callers, size) }),
+        ? new TcpScenario(() => tidemarkServer(setting), producers(callers, size, acks))
+        : new ClusterScenario({ ...setting, acks, load: singleLoad(callers, size) }),
   };
 }
 
@@ -53,40 +50,4 @@ export function checkWorkload({ callers, size, over }: Workload): string | undef
   if (needed < totalmem() / 2) return undefined;
   const gib = (bytes: number): string => `${(bytes / 2 ** 30).toFixed(1)} GiB`;
   return `${callers} callers would need about ${gib(needed)}, and this machine has ${gib(totalmem())}. Try fewer --callers.`;
-}
-
-function many(count: number, what: string): string {
-  return `${count.toLocaleString('en-US')} ${what}${count === 1 ? '' : 's'}`;
-}
-
-/** The ratio is measured round by round, so it may differ from that of the two rates in the table. */
-function comparedWithFirst(ratio: Spread): string {
-  return isDifference(ratio)
-    ? `round by round ${percent(ratio.median)} of the first row (${rangeOf(ratio)})`
-    : `no clear difference from the first row (${rangeOf(ratio)})`;
-}
-
-/** A row for each number of brokers. */
-export function workloadTable(results: readonly Result[], { callers, size, acks, over }: Workload): string {
-  const first = results[0]?.scenario;
-  const rows = results.map((result) => {
-    const { scenario, records, failed, recordsPerSecond, latencyMs } = result;
-    const ratio = scenario === first ? undefined : ratioOf(results, scenario, first);
-    return [
-      `${/\d+/.exec(scenario)}`,
-      recordsPerSecond.toLocaleString('en-US', { maximumSignificantDigits: 3 }),
-      latencyMs?.p50.toFixed(2) ?? '-',
-      latencyMs?.p99.toFixed(2) ?? '-',
-      // Rounds down, so that 100 % means all.
-      `${Math.floor((1000 * records) / Math.max(1, records + failed)) / 10} %`,
-      ratio === undefined ? '' : comparedWithFirst(ratio),
-    ];
-  });
-  if (rows.length === 0) return 'Nothing was measured yet.';
-  const head = ['brokers', 'records/s', 'p50 ms', 'p99 ms', acks === 0 ? 'sent' : 'acknowledged', ''];
-  return [
-    `${many(callers, 'caller')}, each with one record of ${many(size, 'byte')} at a time, acks=${acks}, over ${over}`,
-    '',
-    ...aligned([head, ...rows]).map((line) => `  ${line}`),
-  ].join('\n');
 }

@@ -1,5 +1,5 @@
 // The measured sizes as a table for a README, and as a chart.
-import { lineChart } from '../charts.ts';
+import { imageOf } from '../charts.ts';
 import { rounded } from '../text.ts';
 import type { Point } from './child.ts';
 
@@ -46,31 +46,16 @@ const CHARTED: readonly (readonly [
   ['One send, p99', 'ms', ({ sendMs }) => sendMs.p99],
   ['Failover', 'ms', ({ failoverMs }) => failoverMs],
 ];
-const CHART_WIDTH = 360;
-const CHART_HEIGHT = 236;
-const GAP = 20;
-
-/** An image of its own cannot know the colours of the page around it, so they suit light and dark pages. */
-const STYLE = `text { font: 12px system-ui, sans-serif; fill: #7a8694 } .grid { stroke: #7a869455 }
-.line0 { fill: none; stroke: #3d8be8; stroke-width: 2 } .fill0 { fill: #3d8be8 }`;
 
 /** Two rows of charts: memory, throughput, latency and failover by size. Both axes are logarithmic. */
 export function chartOf(what: string, points: readonly Point[]): string {
-  const charts = CHARTED.map(([name, unit, value], index) => {
+  const charts = CHARTED.map(([name, unit, value]) => {
     const measured = points.flatMap((point) => {
       const number = value(point);
       return number === undefined ? [] : [[point.size, number] as const];
     });
-    const series = [{ name, points: measured }];
-    const chart = lineChart(name, series, { unit: what, isLog: true }, { unit, isLog: true });
-    const [x, y] = [(index % 2) * (CHART_WIDTH + GAP), Math.floor(index / 2) * (CHART_HEIGHT + GAP)];
-    const place = `x="${x}" y="${y}" width="${CHART_WIDTH}" height="${CHART_HEIGHT}"`;
-    return chart.replace('<svg', `<svg ${place}`);
+    const axes = { x: { unit: what, isLog: true }, y: { isLog: true } };
+    return { title: `${name}, in ${unit}`, series: [{ points: measured }], ...axes };
   });
-  const [width, height] = [2 * CHART_WIDTH + GAP, 2 * CHART_HEIGHT + GAP];
-  return `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 ${width} ${height}" role="img" aria-label="What each size costs: ${what}">
-<style>${STYLE}</style>
-${charts.join('\n')}
-</svg>
-`;
+  return imageOf(`What each size costs: ${what}`, [charts.slice(0, 2), charts.slice(2)]);
 }

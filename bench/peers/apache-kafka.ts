@@ -1,34 +1,36 @@
-// A cluster of Apache Kafka, and its own clients, for comparisons.
+// A cluster of Apache Kafka, for comparisons.
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { closeSync, mkdirSync, mkdtempSync, openSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { closeSync, mkdirSync, openSync, readFileSync, writeFileSync } from 'node:fs';
 import { connect, createServer } from 'node:net';
-import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { Kafka, logLevel } from 'kafkajs';
 import { findKafka, javaOptions } from '../../test/interop/kafka-tools.ts';
 import { runProgram } from '../../test/interop/programs.ts';
+import { PARTITIONS } from '../bench-cluster.ts';
+import { maxRoundBytes, newDirectory, removeDirectory } from '../machine.ts';
+import { Missing, RECORD_BYTES } from '../scenario.ts';
+import type { Server } from '../tcp-scenario.ts';
 
-const KAFKA_VERSION = '4.4.0';
+export const KAFKA_VERSION = '4.4.0';
 const NODES = [1, 2, 3];
 /** Any 16 bytes, as base64url. */
 const CLUSTER_ID = 'dGlkZW1hcmstYmVuY2gtMQ';
 const START_LIMIT_MS = 120_000;
-const TOOL_LIMIT_MS = 180_000;
-const STOP_LIMIT_MS = 10_000;
 /** The end of a node's output says why it has ended. */
 const OUTPUT_SHOWN = 2_000;
 
 /** What other processes need to know of the cluster, as plain data. */
-export interface KafkaAccess {
+interface KafkaAccess {
   readonly brokers: readonly string[];
   /** The processes of the nodes. */
   readonly pids: readonly number[];
   readonly jars: string;
 }
 
-/** Three nodes, each a broker and a controller, with Kafka's defaults wherever they matter for speed. */
-export class ApacheKafka implements KafkaAccess {
+/** Three nodes, each a broker and a controller, with Kafka's defaults except that logs are synced every second. */
+class ApacheKafka implements KafkaAccess {
   readonly brokers: readonly string[];
   readonly jars: string;
   readonly #children: readonly ChildProcess[];
@@ -52,7 +54,7 @@ export class ApacheKafka implements KafkaAccess {
     if (typeof found === 'string') return found;
     const { jars } = found;
     const ports = await freePorts(2 * NODES.length);
-    const directory = mkdtempSync(join(tmpdir(), 'tidemark-bench-kafka-'));
+    const directory = newDirectory();
     const children: ChildProcess[] = [];
     const brokers = NODES.map((_, index) => `127.0.0.1:${ports[index]}`);
     const kafka = new ApacheKafka(brokers, jars, children, directory);
@@ -61,9 +63,18 @@ export class ApacheKafka implements KafkaAccess {
         const properties = join(directory, `${node}.properties`);
         mkdirSync(join(directory, `${node}`));
         writeFileSync(properties, propertiesOf(node, ports, join(directory, `${node}`)));
-        const format = ['format', '-t', CLUSTER_ID, '-c', properties];
-        await javaTool(jars, 'kafka.tools.StorageTool', format, signal);
-        const options = ['-Xms256m', '-Xmx768m', '-XX:+UseG1GC', '-XX:MaxGCPauseMillis=20'];
+        const format = [
+          ...javaOptions(jars),
+          'kafka.tools.StorageTool',
+          'format',
+          '-t',
+          CLUSTER_ID,
+          '-c',
+          properties,
+        ];
+        const { code, errors } = await runProgram('java', format, START_LIMIT_MS, undefined, signal);
+        if (code !== 0) throw new Error(`Apache Kafka could not format its directory: ${errors}`);
+        const options = ['-Xms1g', '-Xmx1g', '-XX:+UseG1GC', '-XX:MaxGCPauseMillis=20'];
         const command = [...options, ...javaOptions(jars), 'kafka.Kafka', properties];
         const output = openSync(join(directory, `${node}.log`), 'a');
         children.push(spawn('java', command, { stdio: ['ignore', output, output] }));
@@ -97,27 +108,80 @@ export class ApacheKafka implements KafkaAccess {
       this.#children.map(async (child) => {
         if (!isRunning(child)) return;
         const exited = once(child, 'exit');
-        child.kill();
-        const timer = setTimeout(() => child.kill('SIGKILL'), STOP_LIMIT_MS);
+        child.kill('SIGKILL');
         await exited;
-        clearTimeout(timer);
       }),
     );
-    rmSync(this.#directory, { recursive: true, force: true });
+    removeDirectory(this.#directory);
   }
 }
 
-/** Runs a Java program of Apache Kafka, and returns what it printed. */
-export async function javaTool(
-  jars: string,
-  name: string,
-  args: readonly string[],
-  signal?: AbortSignal,
-): Promise<string> {
-  const command = ['-Xmx512m', ...javaOptions(jars), name, ...args];
-  const { code, output, errors } = await runProgram('java', command, TOOL_LIMIT_MS, undefined, signal);
-  if (code !== 0) throw new Error(`${name} ended with exit code ${code}: ${errors || output}`);
-  return output;
+/** Tells the scenarios' processes about the cluster. Its value is a KafkaAccess as JSON, or why there is none. */
+const KAFKA_VARIABLE = 'TIDEMARK_BENCH_KAFKA';
+
+/** Runs `measure` beside a cluster of Apache Kafka, if one of the scenarios needs it. */
+export async function withKafka(
+  names: readonly string[],
+  print: (line: string) => void,
+  interrupt: AbortSignal,
+  measure: () => Promise<void>,
+): Promise<void> {
+  if (!names.some((name) => name.endsWith('.kafka') || name.startsWith('java'))) return measure();
+  const kafka = await ApacheKafka.start(print, interrupt).catch((error: Error) => {
+    if (!interrupt.aborted) throw error;
+    return 'interrupted';
+  });
+  const isThere = typeof kafka !== 'string';
+  process.env[KAFKA_VARIABLE] = isThere ? JSON.stringify({ ...kafka, pids: kafka.pids }) : kafka;
+  try {
+    await measure();
+  } finally {
+    if (isThere) await kafka.close();
+  }
+}
+
+export function kafkaAccess(): KafkaAccess {
+  const text = process.env[KAFKA_VARIABLE] ?? '';
+  if (!text.startsWith('{')) throw new Missing(text);
+  return JSON.parse(text);
+}
+
+export const kafkajsOf = (brokers: readonly string[]): Kafka =>
+  new Kafka({ clientId: 'tidemark-bench', brokers: [...brokers], logLevel: logLevel.NOTHING });
+
+/** A new topic costs Apache Kafka's clients some retries, so it is replaced less often than Tidemark's. */
+const MAX_KEPT_RECORDS = 1_000_000;
+
+/** A topic in the shared cluster. Only its records are counted: a client cannot read single replicas. */
+export function kafkaServer(): Server {
+  const { brokers, pids } = kafkaAccess();
+  const admin = kafkajsOf(brokers).admin();
+  const maxRecords = maxRoundBytes() / (NODES.length * RECORD_BYTES);
+  let [topic, topics, expected, isValid] = ['', 0, 0, true];
+  return {
+    pids,
+    check: async ({ records }, isLast) => {
+      expected += records;
+      if (topic === '') await admin.connect();
+      else if (isLast || expected > MAX_KEPT_RECORDS) {
+        const ends = await admin.fetchTopicOffsets(topic);
+        isValid &&= ends.reduce((sum, { high }) => sum + Number(high), 0) === expected;
+        await admin.deleteTopics({ topics: [topic], timeout: START_LIMIT_MS });
+        [topic, expected] = ['', 0];
+      }
+      if (topic === '' && !isLast) {
+        topic = `bench-${process.pid}-${topics++}`;
+        const created = { topic, numPartitions: PARTITIONS, replicationFactor: NODES.length };
+        await admin.createTopics({ topics: [created], waitForLeaders: false, timeout: START_LIMIT_MS });
+        // All leaders are ready once they answer.
+        const isReady = (): Promise<boolean> => admin.fetchTopicOffsets(topic).then(Boolean, () => false);
+        for (let waitedMs = 0; waitedMs < START_LIMIT_MS && !(await isReady()); waitedMs += 100)
+          await sleep(100);
+      }
+      return { leaders: brokers, topic, maxRecords, isValid };
+    },
+    close: () => admin.disconnect(),
+  };
 }
 
 function propertiesOf(node: number, ports: readonly number[], dataDir: string): string {
@@ -133,6 +197,11 @@ listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT
 log.dirs=${dataDir}
 group.initial.rebalance.delay.ms=0
 offsets.topic.num.partitions=3
+log.flush.interval.ms=1000
+log.flush.scheduler.interval.ms=1000
+log.segment.delete.delay.ms=0
+log.initial.task.delay.ms=0
+auto.create.topics.enable=false
 `;
 }
 

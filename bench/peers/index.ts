@@ -1,113 +1,70 @@
 // The same work done by other systems, for `--peers`. They are no dependencies: what is not installed is skipped.
 import { ClusterScenario } from '../cluster-scenario.ts';
 import { singleLoad } from '../load.ts';
-import { ratioOf, resultOf } from '../report.ts';
-import type { Group, Result } from '../scenario.ts';
-import { median } from '../statistics.ts';
-import { aligned } from '../text.ts';
-import { ApacheKafka } from './apache-kafka.ts';
+import type { Group, Pace, ScenarioEntry } from '../scenario.ts';
+import { type OpenClient, type Server, TcpScenario, tidemarkServer } from '../tcp-scenario.ts';
+import { KAFKA_VERSION, kafkaAccess, kafkaServer } from './apache-kafka.ts';
+import { javaConsumer, javaProducer, kafkajsClient, LARGE_BATCHES, tidemarkClient } from './clients.ts';
 import { JOB_PEERS } from './jobs.ts';
 import { RedisStreams } from './redis.ts';
-import { apacheKafka, type ClientName, KAFKA_VARIABLE, TcpScenario, tidemarkServer } from './tcp.ts';
 
-/** What the clients over TCP do, by the first part of the scenarios' names. */
-const CLIENTS = {
-  java: 'Java producer with its defaults',
-  javaBatches: 'Java producer, linger.ms=5, batches of 128 KiB',
-  javaConsumer: 'Java consumer',
-  tcp: "Tidemark's client, 8 callers with 512 records each",
-  kafkajs: 'kafkajs, 8 callers with 512 records each',
-} as const;
+/** The systems, by the last part of the scenarios' names. The first part names the workload. */
+export const SYSTEMS: Readonly<Record<string, string>> = {
+  tidemark: 'Tidemark',
+  onRedis: 'tidemark/bullmq on Redis',
+  onPostgres: 'tidemark/bullmq on PostgreSQL',
+  redis: 'Redis Streams',
+  bullmq: 'BullMQ on Redis',
+  postgres: 'BullMQ on PostgreSQL',
+  plainjob: 'plainjob on SQLite',
+  kafka: `Apache Kafka ${KAFKA_VERSION}`,
+};
 
-/** A Java virtual machine compiles for a long time: its first rates are a fifth of the later ones. */
-const WARM_UP_RECORDS = 600_000;
+/** The systems that each of ours is compared with. */
+export const RIVALS: Readonly<Record<string, readonly string[]>> = {
+  tidemark: ['redis', 'bullmq', 'plainjob', 'kafka'],
+  onRedis: ['bullmq'],
+  onPostgres: ['postgres'],
+};
 
-function besideKafka([name, what]: [string, string]): Group {
-  const client = (name === 'tcp' ? 'tidemark' : name) as ClientName;
-  const entry = { only: 'peers', warmUpRecords: WARM_UP_RECORDS } as const;
-  return {
-    [`${name}.tidemark`]: {
-      ...entry,
-      what: `${what}: Tidemark, three brokers, in files`,
-      make: () => new TcpScenario(tidemarkServer, client),
-    },
-    [`${name}.kafka`]: {
-      ...entry,
-      what: `${what}: Apache Kafka`,
-      make: () => new TcpScenario(apacheKafka, client),
-    },
+/**
+ * A JVM compiles for a minute or more. All scenarios with Apache Kafka share its brokers, and all are warmed up before
+ * the first round counts.
+ */
+function besideKafka(name: string, what: string, open: OpenClient): Group {
+  const entry = (server: () => Server, warmUpMinMs: number): ScenarioEntry => {
+    const pace: Partial<Pace> = {
+      roundMs: 1_500,
+      runInMs: 300,
+      warmUpRoundMs: 700,
+      warmUpMinMs,
+      warmUpMaxMs: 45_000,
+    };
+    return { what, only: 'peers', make: () => new TcpScenario(server, open), pace: () => pace };
   };
+  const ours = (): Server => {
+    if (name.startsWith('java')) kafkaAccess();
+    return tidemarkServer({ brokers: 3 });
+  };
+  return { [`${name}.tidemark`]: entry(ours, 5_000), [`${name}.kafka`]: entry(kafkaServer, 18_000) };
 }
 
-/** Runs `measure` beside a cluster of Apache Kafka, if one of the scenarios needs it. */
-export async function withPeers<T>(
-  names: readonly string[],
-  print: (line: string) => void,
-  interrupt: AbortSignal,
-  measure: () => Promise<T>,
-): Promise<T> {
-  const isNeeded = names.some((name) => name.endsWith('.kafka') || name.startsWith('java'));
-  if (!isNeeded) return await measure();
-  const kafka = await ApacheKafka.start(print, interrupt).catch((error: Error) => {
-    if (!interrupt.aborted) throw error;
-    return 'interrupted';
-  });
-  const isThere = typeof kafka !== 'string';
-  process.env[KAFKA_VARIABLE] = isThere
-    ? JSON.stringify({ brokers: kafka.brokers, pids: kafka.pids, jars: kafka.jars })
-    : kafka;
-  try {
-    return await measure();
-  } finally {
-    if (isThere) await kafka.close();
-  }
-}
-
-/** A row for each client, with Tidemark's rate first. */
-export function comparedWithKafka(results: readonly Result[]): string[] {
-  const rows = Object.entries(CLIENTS).flatMap(([name, what]) => {
-    const [mine, theirs] = ['tidemark', 'kafka'].map((system) => resultOf(results, `${name}.${system}`));
-    const ratio = ratioOf(results, `${name}.tidemark`, `${name}.kafka`);
-    if (mine === undefined || theirs === undefined || ratio === undefined) return [];
-    const pair = (text: (result: Result) => string): string => `${text(mine)} / ${text(theirs)}`;
-    return [
-      [
-        what,
-        pair(({ recordsPerSecond }) =>
-          recordsPerSecond.toLocaleString('en-US', { maximumSignificantDigits: 3 }),
-        ),
-        `${ratio.median.toFixed(2)} (${ratio.low.toFixed(2)} to ${ratio.high.toFixed(2)})`,
-        // Nanoseconds for a record are milliseconds for a million.
-        pair(({ cpuNsPerRecord }) => (median(cpuNsPerRecord) / 1000).toFixed(1)),
-        pair(({ serverMemoryMiB = 0 }) => `${Math.round(serverMemoryMiB)} MiB`),
-      ],
-    ];
-  });
-  if (rows.length === 0) return [];
-  const head = ['Tidemark / Apache Kafka', 'records/s', 'ratio', 'CPU seconds per million', 'memory'];
-  return [...aligned([head, ...rows]), ''];
-}
+const streams = { what: '128 callers each write a record, one broker', only: 'peers' } as const;
 
 export const PEERS: readonly Group[] = [
   {
     'streams.tidemark': {
-      what: '128 callers write one record each: Tidemark, one broker, in files',
-      make: () =>
-        new ClusterScenario({
-          brokers: 1,
-          acks: 'all',
-          durability: 'os',
-          partitions: 1,
-          load: singleLoad(128),
-        }),
-      only: 'peers',
+      ...streams,
+      make: () => new ClusterScenario({ brokers: 1, load: singleLoad(128) }),
     },
-    'streams.redis': {
-      what: '128 callers write one record each: Redis Streams, append-only file',
-      make: () => new RedisStreams(),
-      only: 'peers',
-    },
+    'streams.redis': { ...streams, make: () => new RedisStreams() },
   },
   ...JOB_PEERS,
-  ...Object.entries(CLIENTS).map(besideKafka),
+  {
+    ...besideKafka('tcp', "Tidemark's client, 8 callers with 512 records each", tidemarkClient),
+    ...besideKafka('kafkajs', 'kafkajs, 8 callers with 512 records each', kafkajsClient),
+    ...besideKafka('javaBatches', 'Java producer, batches of 128 KiB', javaProducer(LARGE_BATCHES)),
+    ...besideKafka('java', 'Java producer with its defaults', javaProducer([])),
+    ...besideKafka('javaConsumer', 'Java consumer', javaConsumer),
+  },
 ];

@@ -1,22 +1,12 @@
 // The same jobs in Tidemark, in BullMQ on Redis, and in plainjob on SQLite. All three acknowledge from the page cache.
 // Tidemark's API on BullMQ is compared with plain BullMQ on the same store.
-import { mkdtempSync, rmSync } from 'node:fs';
-import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { type OpenQueueOptions, openQueue } from '../../src/index.ts';
 import { bullmq as backendOf } from '../../src/queue/backends/bullmq/index.ts';
 import { startPostgres } from '../../test/interop/servers.ts';
 import { callInLoops } from '../load.ts';
-import { ratioOf, resultOf } from '../report.ts';
-import {
-  type Group,
-  Missing,
-  RECORD_BYTES,
-  type Result,
-  type RoundResult,
-  type Scenario,
-} from '../scenario.ts';
-import { aligned } from '../text.ts';
+import { newDirectory } from '../machine.ts';
+import { type Group, Missing, RECORD_BYTES, type RoundResult, type Scenario } from '../scenario.ts';
 import { optionalPackage, RedisServer } from './redis.ts';
 
 /** Tidemark's default. BullMQ keeps as many, and plainjob keeps all jobs but no results. */
@@ -63,16 +53,11 @@ function postgres(): Promise<Server> {
   return startPostgres({ durable: true }).catch((error) => Promise.reject(new Missing(error.message)));
 }
 
-function inFiles(): Promise<Jobs> {
-  const dataDir = mkdtempSync(join(tmpdir(), 'tidemark-bench-jobs-'));
-  return tidemark({ dataDir }, async () => rmSync(dataDir, { recursive: true, force: true }));
-}
-
 function onBackend({ url, stop }: Server): Promise<Jobs> {
   return tidemark({ backend: backendOf({ connection: url }) }, stop);
 }
 
-async function tidemark(options: OpenQueueOptions<Value>, cleanUp: () => Promise<void>): Promise<Jobs> {
+async function tidemark(options: OpenQueueOptions<Value>, cleanUp?: () => Promise<void>): Promise<Jobs> {
   const queue = await openQueue<Value>('jobs', options);
   return {
     add: (value) => queue.send(value),
@@ -86,7 +71,7 @@ async function tidemark(options: OpenQueueOptions<Value>, cleanUp: () => Promise
     },
     close: async () => {
       await queue.close();
-      await cleanUp();
+      await cleanUp?.();
     },
   };
 }
@@ -122,9 +107,8 @@ async function bullmq({ url, stop }: Server): Promise<Jobs> {
 async function plainjob(): Promise<Jobs> {
   const { better, defineQueue, defineWorker } = await optionalPackage('plainjob');
   const { default: Database } = await optionalPackage('better-sqlite3');
-  const directory = mkdtempSync(join(tmpdir(), 'tidemark-bench-sqlite-'));
   const logger = { error: console.error, warn: console.error, info: () => undefined, debug: () => undefined };
-  const queue = defineQueue({ connection: better(new Database(join(directory, 'jobs.db'))), logger });
+  const queue = defineQueue({ connection: better(new Database(join(newDirectory(), 'jobs.db'))), logger });
   return {
     add: async (value) => queue.add('job', value),
     addMany: async (values) => queue.addMany('job', values),
@@ -136,28 +120,18 @@ async function plainjob(): Promise<Jobs> {
       const running = workers.map((worker) => worker.start());
       return () => Promise.all([...workers.map((worker) => worker.stop()), ...running]);
     },
-    close: async () => {
-      queue.close();
-      rmSync(directory, { recursive: true, force: true });
-    },
+    close: async () => queue.close(),
   };
 }
 
 const SYSTEMS = {
-  tidemark: { open: inFiles, name: 'Tidemark, one broker, in files' },
-  bullmq: { open: () => redis().then(bullmq), name: 'BullMQ, append-only file' },
-  plainjob: { open: plainjob, name: 'plainjob, SQLite' },
-  onRedis: { open: () => redis().then(onBackend), name: 'tidemark/bullmq on Redis' },
-  onPostgres: { open: () => postgres().then(onBackend), name: 'tidemark/bullmq on PostgreSQL' },
-  postgres: { open: () => postgres().then(bullmq), name: 'BullMQ on PostgreSQL' },
+  tidemark: () => tidemark({ dataDir: newDirectory() }),
+  bullmq: () => redis().then(bullmq),
+  plainjob,
+  onRedis: () => redis().then(onBackend),
+  onPostgres: () => postgres().then(onBackend),
+  postgres: () => postgres().then(bullmq),
 };
-/** Each table compares its first system with the others. */
-const TABLES = [
-  { tidemark: 'Tidemark', bullmq: 'BullMQ', plainjob: 'plainjob' },
-  { onRedis: 'tidemark/bullmq on Redis', bullmq: 'BullMQ' },
-  { onPostgres: 'tidemark/bullmq on PostgreSQL', postgres: 'BullMQ' },
-];
-const ON_SERVERS = ['bullmq', 'onRedis', 'onPostgres', 'postgres'] as const;
 type System = keyof typeof SYSTEMS;
 
 /** Checks that each job that was added is handled once. */
@@ -170,7 +144,7 @@ abstract class JobScenario implements Scenario {
   #isValid = true;
 
   constructor(system: System) {
-    this.#open = SYSTEMS[system].open;
+    this.#open = SYSTEMS[system];
   }
 
   async start(): Promise<void> {
@@ -265,30 +239,30 @@ interface Workload {
   make(system: System): Scenario;
 }
 
-const backlog = (concurrency: number): Workload => ({
-  what: `a backlog is worked off with concurrency ${concurrency}`,
-  systems: ['tidemark', 'plainjob', ...ON_SERVERS],
+const backlog = (concurrency: number, ...others: readonly System[]): Workload => ({
+  what: `a backlog of jobs, concurrency ${concurrency}`,
+  systems: ['tidemark', 'bullmq', 'plainjob', ...others],
   make: (system) => new BacklogScenario(system, { concurrency }),
 });
 
 /** Maps the first part of a scenario's name to its workload. plainjob polls, so it has no row in which callers wait. */
 const WORKLOADS: Readonly<Record<string, Workload>> = {
   jobs1: backlog(1),
-  jobs16: backlog(16),
+  jobs16: backlog(16, 'onRedis', 'onPostgres', 'postgres'),
   jobs128: backlog(128),
   jobsBatch: {
-    what: `a backlog is worked off in batches of ${BATCH_SIZE}, four at a time`,
+    what: `a backlog of jobs in batches of ${BATCH_SIZE}, four at a time`,
     systems: ['tidemark'],
     make: (system) => new BacklogScenario(system, { concurrency: 4, size: BATCH_SIZE }),
   },
   jobs: {
     what: '128 callers add a job and wait for its handler',
-    systems: ['tidemark', ...ON_SERVERS],
+    systems: ['tidemark', 'bullmq'],
     make: (system) => new CallerScenario(system, 128),
   },
   jobsLatency: {
     what: 'one caller adds a job and waits for its handler',
-    systems: ['tidemark', ...ON_SERVERS],
+    systems: ['tidemark', 'bullmq'],
     make: (system) => new CallerScenario(system, 1),
   },
 };
@@ -297,30 +271,7 @@ export const JOB_PEERS: readonly Group[] = Object.entries(WORKLOADS).map(([name,
   Object.fromEntries(
     systems.map((system) => [
       `${name}.${system}`,
-      { what: `${what}: ${SYSTEMS[system].name}`, make: () => make(system), only: 'peers' },
+      { what, make: () => make(system), only: 'peers', pace: () => ({ runInMs: 0, warmUpMaxMs: 15_000 }) },
     ]),
   ),
 );
-
-/** A row for each workload, with each system's rate and Tidemark's ratio to it. */
-export function comparedQueues(results: readonly Result[]): string[] {
-  return TABLES.flatMap((titles) => compared(results, titles));
-}
-
-function compared(results: readonly Result[], titles: object): string[] {
-  const [ours] = Object.keys(titles);
-  const rows = Object.entries(WORKLOADS).flatMap(([name, { what }]) => {
-    const cells = Object.keys(titles).map((system) => {
-      const result = resultOf(results, `${name}.${system}`);
-      if (result === undefined) return '';
-      const rate = result.recordsPerSecond.toLocaleString('en-US', { maximumSignificantDigits: 3 });
-      const latency = result.latencyMs === null ? '' : `, p50 ${result.latencyMs.p50.toFixed(2)} ms`;
-      const ratio = system === ours ? undefined : ratioOf(results, `${name}.${ours}`, `${name}.${system}`);
-      if (ratio === undefined) return rate + latency;
-      return `${rate}${latency} (${ratio.median.toFixed(2)}x, ${ratio.low.toFixed(2)} to ${ratio.high.toFixed(2)})`;
-    });
-    return cells[0] !== '' ? [[what, ...cells]] : [];
-  });
-  if (rows.length === 0) return [];
-  return [...aligned([["jobs/s (Tidemark's ratio)", ...Object.values(titles)], ...rows]), ''];
-}

@@ -1,9 +1,7 @@
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { mkdtempSync, rmSync } from 'node:fs';
-import { tmpdir } from 'node:os';
-import { join } from 'node:path';
 import { callInLoops, sampleRecords } from '../load.ts';
+import { newDirectory } from '../machine.ts';
 import { Missing, type RoundResult, type Scenario } from '../scenario.ts';
 import { freePorts } from './apache-kafka.ts';
 
@@ -25,20 +23,17 @@ export async function optionalPackage(name: string): Promise<any> {
 export class RedisServer {
   readonly port: number;
   readonly #child: ChildProcess;
-  readonly #directory: string;
 
-  private constructor(port: number, child: ChildProcess, directory: string) {
+  private constructor(port: number, child: ChildProcess) {
     this.port = port;
     this.#child = child;
-    this.#directory = directory;
   }
 
   static async start(): Promise<RedisServer> {
     const [port] = await freePorts(1);
-    const directory = mkdtempSync(join(tmpdir(), 'tidemark-bench-redis-'));
     const options = {
       port,
-      dir: directory,
+      dir: newDirectory(),
       bind: '127.0.0.1',
       appendonly: 'yes',
       appendfsync: 'everysec',
@@ -47,7 +42,7 @@ export class RedisServer {
     };
     const args = Object.entries(options).flatMap(([name, value]) => [`--${name}`, String(value)]);
     const child = spawn('redis-server', args, { stdio: ['ignore', 'pipe', 'inherit'] });
-    const server = new RedisServer(port, child, directory);
+    const server = new RedisServer(port, child);
     try {
       await new Promise<void>((resolve, reject) => {
         child.once('error', () => reject(new Missing('redis-server is not on the PATH')));
@@ -68,13 +63,10 @@ export class RedisServer {
       this.#child.kill();
       await exited;
     }
-    rmSync(this.#directory, { recursive: true, force: true });
   }
 }
 
 const STREAM = 'bench';
-/** Older entries are removed, as in the logs of the other scenarios. */
-const MAX_ENTRIES = 10_000;
 
 interface RedisClient {
   xadd(...parts: readonly (string | number | Uint8Array)[]): Promise<string>;
@@ -100,8 +92,7 @@ export class RedisStreams implements Scenario {
       records.length,
       durationMs,
       1,
-      async (caller) =>
-        await this.#client?.xadd(STREAM, 'MAXLEN', '~', MAX_ENTRIES, '*', 'value', records[caller]),
+      async (caller) => await this.#client?.xadd(STREAM, '*', 'value', records[caller]),
     );
     this.#acknowledged += result.records;
     return result;

@@ -8,15 +8,13 @@ import { changesOf } from '../../bench/compare.ts';
 import type { Report } from '../../bench/report.ts';
 import type { PlantedFault } from '../sim/planted-faults.ts';
 import { withPlanted } from '../sim/planted-tree.ts';
-import { report, result } from './report-fixtures.ts';
-
-const around = (rate: number): number[] => [0.9, 0.95, 1, 1.05, 1.1].map((factor) => rate * factor);
+import { around, atRates, report, withLatencies } from './report-fixtures.ts';
 
 function run(limit: number, brokers: number, failoverMs = 10): Report {
   return report([
-    result('limit.3', { rates: around(limit) }),
-    result('cluster.acksAll', { rates: around(brokers) }),
-    result('failover.kill', { medianLatenciesMs: around(failoverMs) }),
+    atRates('limit.3', around(limit)),
+    atRates('cluster.acksAll', around(brokers)),
+    withLatencies('failover.kill', around(failoverMs)),
   ]);
 }
 
@@ -38,7 +36,7 @@ test('a slower machine is no regression', () => {
 test('on a noisy machine only what ran next to bare copying is compared', () => {
   const then = run(1000, 600);
   const now = run(1000, 400, 30);
-  const busy = { ...now, host: { ...now.host, busyShare: 0.9 } };
+  const busy = report(now.results.map((result) => ({ ...result, caveats: ['busy machine'] })));
   assert.equal(outcomes(busy, then), ['slower', 'too noisy to tell']);
   assert.equal(outcomes(then, busy), ['faster', 'too noisy to tell']);
 });
@@ -53,7 +51,7 @@ const slowFollowers: PlantedFault = {
 
 test('the guard finds a planted slowdown', () =>
   withPlanted(slowFollowers, async (built) => {
-    const args = ['--quick', '--guard', '--only', 'limit.3,cluster.acksAll'];
+    const args = ['--quick', '--guard', '--only', 'limit.3,cluster.memory'];
     const { status, stdout, stderr } = spawnSync(process.execPath, [join(built, 'bench/main.js'), ...args], {
       encoding: 'utf8',
     });

@@ -11,26 +11,37 @@ import {
   UsageError,
   workloadOf,
 } from '../../bench/options.ts';
-import { groupsOf, SCENARIOS, scenarioNamed } from '../../bench/scenarios.ts';
+import { groupsOf, RATIOS, SCENARIOS, scenarioNamed } from '../../bench/scenarios.ts';
 import { scenarioNameOf } from '../../bench/workload.ts';
 
 const chosen = (options: BenchOptions): string[] => chosenScenarios(options, SCENARIOS);
 
 test('options add scenarios to a run', () => {
   const standard = chosen({});
-  assert.ok(standard.includes('cluster.acksAll') && standard.includes('callers.128'));
-  const isStandard = (name: string): boolean => SCENARIOS[name].only === undefined;
-  assert.ok(standard.every(isStandard));
-  assert.ok(chosen({ html: 'x.html' }).includes('size.16'));
-  assert.equal(chosen({ html: 'x.html', quick: true }), standard);
-  assert.ok(chosen({ all: true }).includes('size.16') && chosen({ all: true }).includes('fsync.one'));
-  assert.ok(!chosen({ all: true }).includes('streams.redis'));
-  assert.ok(chosen({ peers: true }).every((name) => SCENARIOS[name].only === 'peers'));
+  assert.ok(standard.includes('curve.acksAll') && standard.includes('connections.cluster'));
+  const kindsOf = (options: BenchOptions) => [
+    ...new Set(chosen(options).map((name) => SCENARIOS[name].only)),
+  ];
+  assert.equal(kindsOf({}), [undefined]);
+  assert.equal(kindsOf({ all: true }), [undefined, 'all']);
+  assert.equal(kindsOf({ peers: true }), ['peers']);
+  assert.equal(kindsOf({ all: true, peers: true }), [undefined, 'all', 'peers']);
+});
+
+test('the scenarios of each ratio alternate in one group', () => {
+  for (const { of, to } of RATIOS)
+    assert.equal(
+      groupsOf([of, to]).map(({ length }) => length),
+      [2],
+      of,
+    );
+  for (const name of [...RATIOS.map(({ of }) => of), ...RATIOS.map(({ to }) => to)])
+    assert.ok(SCENARIOS[name], name);
 });
 
 test('--only takes names and groups of them', () => {
   assert.equal(chosen({ only: 'callers.128' }), ['callers.128']);
-  assert.equal(chosen({ only: 'lag.half, fsync' }), ['lag.half', 'fsync.one', 'fsync.1024']);
+  assert.equal(chosen({ only: 'crash, failover' }), ['crash', 'failover.kill', 'failover.hang']);
 });
 
 test('the benchmarks that --help lists exist, and get the arguments after their names', () => {
@@ -41,7 +52,7 @@ test('the benchmarks that --help lists exist, and get the arguments after their 
     help()
       .split('Other benchmarks')[1]
       .match(/(?<=^ {2})\w+/gm) ?? [];
-  assert.is(names.length, 7);
+  assert.is(names.length, 8);
   for (const name of names) assert.ok(existsSync(join(dirname(main), benchmarkModule(name))), name);
   assert.match(help('rebalance'), /^npm run bench -- rebalance/);
 });
@@ -67,21 +78,15 @@ test('a workload needs only what is unusual', () => {
 test('each cluster of a workload is a scenario that its name describes', () => {
   const workload = workloadOf({ callers: 5, size: 10 });
   const names = workload?.brokers.map((brokers) => scenarioNameOf(workload, brokers)) ?? [];
-  assert.equal(
-    names.map((name) => scenarioNamed(name).recordBytes),
-    [10, 10],
-  );
-  assert.equal(
-    groupsOf([...names, 'lag.half']).filter(({ length }) => length > 0),
-    [['lag.half'], names],
-  );
+  for (const name of names) assert.ok(scenarioNamed(name));
+  assert.equal(groupsOf([...names, 'crash']), [['crash'], names]);
   assert.throws(() => scenarioNamed('brokers=0.5'));
 });
 
 test('an unknown scenario is rejected with the nearest known one', () => {
   const isHelpful = (error: Error): boolean =>
-    error instanceof UsageError && /'lag\.half'/.test(error.message);
-  assert.throws(() => chosen({ only: 'lag.hlaf' }), isHelpful);
+    error instanceof UsageError && /'curve\.acks1'/.test(error.message);
+  assert.throws(() => chosen({ only: 'curve.akcs1' }), isHelpful);
 });
 
 test.run();

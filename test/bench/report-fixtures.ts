@@ -1,34 +1,49 @@
-import type { Report } from '../../bench/report.ts';
-import type { Result } from '../../bench/scenario.ts';
+import { type Report, type Result, summarise } from '../../bench/report.ts';
+import type { MeasuredRound } from '../../bench/scenario-process.ts';
 
-export function result(scenario: string, changes: Partial<Result> = {}): Result {
-  const { rates = [1000, 1000, 1000, 1000, 1000] } = changes;
+/** A round of one second. */
+export function round(records: number, changes: Partial<MeasuredRound> = {}): MeasuredRound {
   return {
-    scenario,
-    records: 5000,
+    records,
     failed: 0,
-    recordsPerSecond: [...rates].sort((one, other) => one - other)[rates.length >> 1],
-    mbPerSecond: 0.3,
-    rates,
-    medianLatenciesMs: [],
-    latencyMs: null,
-    latencyCurveMs: [],
-    latencySamples: 0,
-    cpuNsPerRecord: rates.map(() => 300),
-    gcShare: 0,
-    verified: true,
+    elapsedMs: 1000,
+    latenciesMs: [],
+    usage: { cpuMs: 1, memoryMiB: 100 },
     ...changes,
   };
 }
 
+export const around = (value: number): number[] => [0.9, 0.95, 1, 1.05, 1.1].map((factor) => value * factor);
+
+export function result(
+  scenario: string,
+  rounds: readonly MeasuredRound[],
+  changes: Partial<Result> = {},
+): Result {
+  return { ...summarise(scenario, rounds), caveats: [], isVerified: true, ...changes };
+}
+
+export function atRates(scenario: string, rates: readonly number[], changes: Partial<Result> = {}): Result {
+  return result(
+    scenario,
+    rates.map((rate) => round(rate)),
+    changes,
+  );
+}
+
+export function withLatencies(
+  scenario: string,
+  latenciesMs: readonly number[],
+  changes: Partial<Result> = {},
+): Result {
+  return result(
+    scenario,
+    latenciesMs.map((ms) => round(1000, { latenciesMs: [ms] })),
+    changes,
+  );
+}
+
 export function report(results: readonly Result[], changes: Partial<Report> = {}): Report {
-  return {
-    schema: 1,
-    host: { cpu: 'Test CPU', cores: 2, memoryGiB: 8, node: '20.0.0', busyShare: 0 },
-    config: { quick: false, roundMs: 100, isPartial: false },
-    results,
-    skipped: {},
-    ratios: {},
-    ...changes,
-  };
+  const run = { command: 'npm run bench', machine: '2 cores', isQuick: false, isPartial: false };
+  return { schema: 2, ...run, results, skipped: {}, ...changes };
 }

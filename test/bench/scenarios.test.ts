@@ -12,27 +12,28 @@ const SHORT = {
   roundMs: 50,
   runInMs: 0,
   warmUpRoundMs: 20,
+  stepMs: 5,
+  warmUpMinMs: 0,
   warmUpMaxMs: 0,
-  fillMaxMs: 0,
   limitMs: 60_000,
 };
 
-/** One for each kind of scenario. Two are paced by the first. */
+/** One for each kind of scenario. */
 const NAMES = [
   'cluster.acksAll',
   ...sampleOf(
     [
-      'limit.1',
-      'callers.4096',
-      'lag.half',
-      'size.16384',
-      'brokers.5',
-      'partitions.30',
-      'durability.fsync',
+      'curve.standalone',
+      'crash',
+      'connections.thin',
+      'connections.bare',
+      'brokers=3 callers=4 size=16 acks=1 over=tcp',
+      'cluster.fsync',
+      'limit.wakeUps',
+      'end-to-end.1000',
       'consume.records',
       'consume.batches',
       'consume.run',
-      'end-to-end',
       'failover.hang',
     ],
     4,
@@ -44,8 +45,8 @@ test('each kind of scenario writes records, and its replicas are equal', async (
   const { results } = await new Bench(SHORT, progress, new AbortController().signal).run(NAMES);
   progress.end();
   assert.equal(results.map(({ scenario }) => scenario).sort(), [...NAMES].sort());
-  for (const { scenario, records, verified } of results) {
-    assert.ok(verified, `${scenario} is not verified`);
+  for (const { scenario, records, isVerified } of results) {
+    assert.ok(isVerified, `${scenario} is not verified`);
     assert.ok(records > 0, `${scenario} has no records`);
   }
 });

@@ -1,0 +1,115 @@
+import { bucketEnd } from '../src/engine/shared/metrics.ts';
+import { Cluster, type ClusterOptions, type PartitionStatus } from '../src/index.ts';
+import { maxRoundBytes, newDirectory, removeDirectory } from './machine.ts';
+import { RECORD_BYTES, type RoundResult } from './scenario.ts';
+import { replicasEqual } from './verify.ts';
+
+export interface ClusterSetting extends Pick<ClusterOptions, 'durability' | 'config' | 'listen'> {
+  readonly brokers: number;
+  readonly recordBytes?: number;
+}
+
+export type Counts = Pick<RoundResult, 'records' | 'failed'>;
+
+/**
+ * Logs about as large as the rings of the limit scenarios. They soon reuse their memory, whose first write costs more
+ * than all other work on its records.
+ */
+export const SMALL_LOGS = { 'retention.bytes': 2 << 20, 'segment.bytes': 1 << 19 };
+
+export const PARTITIONS = 3;
+/** Between rounds, a topic whose replicas hold more than this is checked and replaced. */
+const MAX_KEPT_BYTES = 128 << 20;
+
+/**
+ * A cluster with the settings that users get, and a topic with a replica on each broker. By default a topic keeps its
+ * records for a week, so the disk is bounded by replacing the topic, and not by a retention that would reuse files.
+ */
+export class BenchCluster {
+  readonly cluster: Cluster;
+  /** How many records a round may write. */
+  readonly maxRecords: number;
+  readonly #dataDir: string | undefined;
+  readonly #bytesPerRecord: number;
+  #topics = 0;
+  #acknowledged = 0;
+  #failed = 0;
+  #isValid = true;
+
+  private constructor(cluster: Cluster, setting: ClusterSetting, dataDir: string | undefined) {
+    const { brokers, recordBytes = RECORD_BYTES, config } = setting;
+    this.cluster = cluster;
+    this.#dataDir = dataDir;
+    this.#bytesPerRecord = config?.['retention.bytes'] === undefined ? brokers * (recordBytes + 10) : 0;
+    this.maxRecords = Math.min(Number.MAX_SAFE_INTEGER, maxRoundBytes() / this.#bytesPerRecord);
+  }
+
+  static async start(setting: ClusterSetting): Promise<BenchCluster> {
+    const { recordBytes: _, ...options } = setting;
+    const dataDir = setting.durability === 'memory' ? undefined : newDirectory();
+    const cluster = await Cluster.start({ ...options, ...(dataDir !== undefined && { dataDir }) });
+    const started = new BenchCluster(cluster, setting, dataDir);
+    await started.#createTopic();
+    return started;
+  }
+
+  get topic(): string {
+    return `bench-${this.#topics}`;
+  }
+
+  get partitions(): readonly PartitionStatus[] {
+    return this.cluster.status().topics.find(({ name }) => name === this.topic)?.partitions ?? [];
+  }
+
+  count({ records, failed }: Counts): void {
+    this.#acknowledged += records;
+    this.#failed += failed;
+  }
+
+  /** Returns a function that gives the replication lags of the batches that were committed since its last call. */
+  watchLags(): () => number[] {
+    let before = this.cluster.lagHistograms();
+    return () => {
+      const now = this.cluster.lagHistograms();
+      const lagsMs: number[] = [];
+      for (const [broker, { hwm }] of now.entries())
+        for (let bucket = 0; bucket < hwm.length; bucket++)
+          for (let count = before[broker].hwm[bucket]; count < hwm[bucket]; count++)
+            lagsMs.push(bucketEnd(bucket) / 1000);
+      before = now;
+      return lagsMs;
+    };
+  }
+
+  async replaceTopicIfLarge(): Promise<void> {
+    if (this.#acknowledged * this.#bytesPerRecord > MAX_KEPT_BYTES) await this.replaceTopic();
+  }
+
+  /** Checks the topic, and replaces it with an empty one. Returns whether all topics so far were valid. */
+  async replaceTopic(): Promise<boolean> {
+    // A record whose send has failed may be committed all the same.
+    const committed = this.partitions.reduce((sum, { hwm }) => sum + hwm, 0);
+    const expected = Math.max(this.#acknowledged, Math.min(committed, this.#acknowledged + this.#failed));
+    if (!(await replicasEqual(this.cluster, this.topic, expected))) this.#isValid = false;
+    await this.cluster.admin.deleteTopic(this.topic);
+    this.#topics++;
+    this.#acknowledged = 0;
+    this.#failed = 0;
+    await this.#createTopic();
+    return this.#isValid;
+  }
+
+  async close(): Promise<void> {
+    await this.cluster.close();
+    if (this.#dataDir !== undefined) removeDirectory(this.#dataDir);
+  }
+
+  /** Each partition has the same leader in every topic, so that connections to it stay valid. */
+  #createTopic(): Promise<void> {
+    const ids = this.cluster.status().brokers.map(({ id }) => id);
+    const assignments = Array.from({ length: PARTITIONS }, (_, partition) =>
+      ids.map((_id, replica) => ids[(partition + replica) % ids.length]),
+    );
+    return this.cluster.admin.createTopic(this.topic, { assignments });
+  }
+}
