@@ -3,6 +3,7 @@ import type { MetadataCache } from '../../engine/broker/api/handler-host.ts';
 import {
   CONNECTION_BUFFER_BYTES,
   ELEMENTS_PER_PARTITION,
+  ITERATION_BYTES,
   MAX_IN_FLIGHT_REQUESTS,
   MAX_PLAIN_REQUEST_BYTES,
   MAX_REQUEST_BYTES,
@@ -20,6 +21,9 @@ import { FetchSession, type SessionUsage } from './api/fetch-session.ts';
 import type { Login } from './api/login.ts';
 import type { BufferPool } from './buffer-pool.ts';
 import type { TrackedSocket } from './connection-quotas.ts';
+
+/** Larger requests are read in slices. Clients send half as much at most by default. */
+const LARGE_REQUEST_BYTES = 2 << 20;
 
 /**
  * Bounds the memory of unauthenticated clients: the size of a request, and of the buffer in each direction.
@@ -103,6 +107,8 @@ export class Connection implements RemoteClient {
   #state: 'open' | 'closing' | 'closed' = 'open';
   /** The number of hold() calls that have not been released. */
   #mutes = 0;
+  /** How much of large requests has arrived since the socket last gave way to others. */
+  #unyieldedBytes = 0;
 
   constructor(
     socket: Socket,
@@ -224,6 +230,15 @@ export class Connection implements RemoteClient {
     if (this.#requests.length > 0) this.#owner.onRequests(this);
   }
 
+  /** Node.js reads up to 8 MiB from each socket in a row, and other clients would wait for all of that. */
+  #yieldAfter(bytes: number): void {
+    this.#unyieldedBytes += bytes;
+    if (this.#unyieldedBytes < ITERATION_BYTES) return;
+    this.#unyieldedBytes = 0;
+    this.#socket.pause();
+    this.#owner.schedule(0, () => this.#isInputFull || this.#socket.resume());
+  }
+
   #send(piece: Buffer): void {
     const { buffers } = this.#owner;
     if (buffers.owns(piece)) this.#socket.write(piece, () => buffers.release(piece));
@@ -278,6 +293,7 @@ export class Connection implements RemoteClient {
       return;
     }
     if (this.#isInputFull) this.#socket.pause();
+    else if (this.#frames.bufferedBytes > LARGE_REQUEST_BYTES) this.#yieldAfter(bytes.length);
     this.#updateBufferedBytes();
     if (this.#requests.length > 0) this.#owner.onRequests(this);
   }

@@ -34,6 +34,8 @@ interface Served {
   timers: number;
   /** Makes timers this many times slower. */
   slowness: number;
+  /** How often the connection has waited for a timer with its socket paused. */
+  yields: number;
 }
 
 async function withConnection(run: (served: Served) => Promise<void>): Promise<void> {
@@ -43,7 +45,7 @@ async function withConnection(run: (served: Served) => Promise<void>): Promise<v
   const accepted = once(server, 'connection');
   const client = await WireClient.connect(`127.0.0.1:${(server.address() as AddressInfo).port}`);
   const [socket] = await accepted;
-  const state = { bufferedBytes: 0, isClosed: false, timers: 0, slowness: 1 };
+  const state = { bufferedBytes: 0, isClosed: false, timers: 0, slowness: 1, yields: 0 };
   const owner: ConnectionOwner = {
     cluster: {} as MetadataCache,
     buffers: new BufferPool(),
@@ -58,6 +60,7 @@ async function withConnection(run: (served: Served) => Promise<void>): Promise<v
     },
     schedule: (delayMs, callback) => {
       state.timers++;
+      if (socket.isPaused()) state.yields++;
       const end = (): void => {
         state.timers--;
       };
@@ -325,6 +328,15 @@ test('records count even if their client never took the responses before them', 
     connection.reserveResponse()([]);
     connection.flush();
     assert.is(served.bufferedBytes, 0);
+  }));
+
+test('a large request is read in slices, between which other sockets are read', () =>
+  withConnection(async (served) => {
+    const partitionData = [{ index: 0, records: Buffer.alloc(8 * LARGE_BYTES) }];
+    const request = encodeRequest(produce, 9, { acks: 1, topicData: [{ name: 't', partitionData }] });
+    served.client.socket.write(request);
+    await until('it has arrived', () => served.connection.nextRequest()?.length === request.length - 4);
+    assert.ok(served.yields >= 8, `${served.yields} slices`);
   }));
 
 test.run();
