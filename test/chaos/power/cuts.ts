@@ -41,7 +41,8 @@ export async function cutPower(plan: Plan, print: (line: string) => void): Promi
       isLast = cuts === plan.cuts;
       if (!isLast && ++cuts % 10 === 0) print(`cut ${cuts} of ${plan.cuts}`);
       anomalies.push(...(await runUntilCut(device, checker, plan, isLast)));
-      if (anomalies.length > 0) stop();
+      // A disk that stalls can cause a loss, so the run goes on to show how often that happens.
+      if (anomalies.some(({ kind }) => kind !== 'lost')) stop();
     }
   };
   await Promise.all(
