@@ -73,10 +73,11 @@ async function read(topic: Topic, partition = 0, broker?: number): Promise<Store
   }
 }
 
-/** The parent reports the last line on stderr if this takes too long. */
+/** The parent prints stderr if the start takes too long. */
 async function until(awaited: string, isThere: () => boolean | Promise<boolean>): Promise<void> {
-  process.stderr.write(`Waiting until ${awaited}.\n`);
+  process.stderr.write(`${process.uptime().toFixed(1)} s: waiting until ${awaited}`);
   while (!(await isThere())) await sleep(100);
+  process.stderr.write(': done\n');
 }
 
 async function readContents(): Promise<Contents> {

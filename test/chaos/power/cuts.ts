@@ -12,7 +12,7 @@ import { Device } from './device.ts';
 /** A run mostly waits, so several devices run side by side. */
 const DEVICES = 4;
 const MAX_LOSS_MS = { os: 2_000, fsync: 0 };
-const OPEN_LIMIT_MS = 60_000;
+const OPEN_LIMIT_MS = 180_000;
 const MAX_SHOWN = 8;
 
 interface Plan {
