@@ -144,7 +144,13 @@ void every(100, async (id) => {
 await sleep(Math.random() * 1_500);
 queue.process(({ id }) => note({ what: 'ran', id: Number(id) }));
 const consumer = cluster.consumer({ group: GROUP, topics: 'events' });
-void consumer.run(({ value }) => note({ what: 'read', id: Number(`${value}`) }));
+// Until it has read a record, the consumer's position may be an old offset that it is about to give up.
+await new Promise<void>((resolve) => {
+  void consumer.run(({ value }) => {
+    note({ what: 'read', id: Number(`${value}`) });
+    resolve();
+  });
+});
 void every(150, async () => {
   const offset = consumer.lag[0]?.offset ?? -1;
   await consumer.commit();
