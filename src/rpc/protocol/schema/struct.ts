@@ -52,13 +52,17 @@ export function structCodec<F extends Fields>(
   isFlexible: boolean,
 ): Codec<Message<F>> {
   const [plain, tagged] = bind(fields, version, isFlexible);
-  const defaults = defaultsOf(fields);
+  // Messages of all versions have all fields, so that they all have the same shape.
+  const all = Object.entries(fields).map(([name, field]) => ({
+    name,
+    initial: field.default,
+    codec: plain.find((bound) => bound.name === name)?.codec,
+  }));
   const shared = new WeakMap<object, Buffer>();
   const codec: Codec<Message<F>> = {
     read(reader) {
-      // Messages of all versions have all fields, so that they all have the same shape.
-      const value: Record<string, unknown> = { ...defaults };
-      for (const { name, codec } of plain) value[name] = codec.read(reader);
+      const value: Record<string, unknown> = {};
+      for (const { name, initial, codec } of all) value[name] = codec ? codec.read(reader) : initial;
       if (isFlexible) readTagged(reader, tagged, value);
       return value as Message<F>;
     },
@@ -110,9 +114,12 @@ function writeTagged(
   tagged: readonly BoundField[],
   value: Readonly<Record<string, unknown>>,
 ): void {
-  const present = tagged.filter(({ name, field }) => !isDefault(value[name], field));
-  writer.varint(present.length);
-  for (const { name, field, codec } of present) {
+  let count = 0;
+  for (const { name, field } of tagged) if (!isDefault(value[name], field)) count++;
+  writer.varint(count);
+  if (count === 0) return;
+  for (const { name, field, codec } of tagged) {
+    if (isDefault(value[name], field)) continue;
     const content = writer.child();
     codec.write(content, value[name]);
     writer.varint(Number(field.tag));

@@ -1,6 +1,8 @@
 import { MAX_TCP_RESPONSE_BYTES } from '../../../engine/common/limits.ts';
 
 const INITIAL_BYTES = 256;
+/** Up to this size, a loop copies ASCII faster than a call into Node.js. */
+const SHORT_TEXT_BYTES = 32;
 const UUID_BYTES = 16;
 const UUID_CHARACTERS = 22;
 
@@ -110,7 +112,10 @@ export class Writer {
   /** Writes only the text. Its length in bytes must have been written before. */
   text(value: string, byteLength: number): void {
     const at = this.reserve(byteLength);
-    this.#bytes.write(value, at, byteLength, 'utf8');
+    const bytes = this.#bytes;
+    if (byteLength > SHORT_TEXT_BYTES || byteLength !== value.length)
+      bytes.write(value, at, byteLength, 'utf8');
+    else for (let n = 0; n < byteLength; n++) bytes[at + n] = value.charCodeAt(n);
   }
 
   raw(value: Uint8Array): void {
@@ -154,9 +159,8 @@ export class ResponseWriter extends Writer {
   /** Returns the whole response. Nothing may be written afterwards. */
   finish(): readonly Buffer[] {
     const pieces = this.#pieces;
-    pieces.push(this.detach());
-    const length = pieces.reduce((sum, piece) => sum + piece.length, 0) - LENGTH_BYTES;
-    pieces[0].writeInt32BE(length, 0);
+    pieces.push(this.written);
+    pieces[0].writeInt32BE(this.#pieceBytes + this.length - LENGTH_BYTES, 0);
     return pieces;
   }
 }
