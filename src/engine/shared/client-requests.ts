@@ -104,6 +104,8 @@ export interface EncodeOptions {
   readonly correlationId?: number;
   /** The initial size of the buffer. With a good estimate, the bytes are copied only once. */
   readonly expectedBytes?: number | undefined;
+  /** Whether the request starts with its length, as on a TCP connection. */
+  readonly isFramed?: boolean;
 }
 
 /** A kind of request that the engine transports as opaque bytes, for the features above it. */

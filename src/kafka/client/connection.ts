@@ -25,8 +25,9 @@ interface PendingRequest {
   readonly correlationId: number;
   readonly sentAtMs: number;
   readonly expiresAtMs: number;
-  /** Decodes the response, and returns a function that delivers it. */
-  read(response: Buffer): () => void;
+  readonly api: RequestType<never, unknown>;
+  readonly version: number;
+  onResponse(response: unknown): void;
   fail(error: TidemarkError): void;
 }
 
@@ -138,25 +139,12 @@ export class BrokerConnection {
       api.key === apiVersions.key ? 0 : versionFor(api, newest, this.#versions.get(api.key), this.address);
     this.#correlationId = (this.#correlationId + 1) & 0x7fffffff;
     const correlationId = this.#correlationId;
-    const frame = api.encodeRequest(request, version, { clientId, correlationId, expectedBytes });
-    const length = Buffer.allocUnsafe(4);
-    length.writeInt32BE(frame.length);
-    this.#socket.cork();
-    this.#socket.write(length);
-    this.#socket.write(frame);
-    this.#socket.uncork();
+    const options = { clientId, correlationId, expectedBytes, isFramed: true };
+    this.#socket.write(api.encodeRequest(request, version, options));
     if (onResponse === undefined) return;
     const sentAtMs = nowMs();
-    this.#pending.push({
-      correlationId,
-      sentAtMs,
-      expiresAtMs: sentAtMs + timeoutMs,
-      read: (bytes) => {
-        const response = api.decodeResponse(bytes, version);
-        return () => onResponse(response);
-      },
-      fail,
-    });
+    const expiresAtMs = sentAtMs + timeoutMs;
+    this.#pending.push({ correlationId, sentAtMs, expiresAtMs, api, version, onResponse, fail });
     this.#host.onRequestSent();
   }
 
@@ -210,9 +198,9 @@ export class BrokerConnection {
     const correlationId = frame.readInt32BE(0);
     if (oldest?.correlationId !== correlationId)
       throw new MalformedMessageError(`It has responded to request ${correlationId} out of order.`);
-    const deliver = oldest.read(frame);
+    const response = oldest.api.decodeResponse(frame, oldest.version);
     this.#pending.shift();
     this.#responseCount++;
-    deliver();
+    oldest.onResponse(response);
   }
 }

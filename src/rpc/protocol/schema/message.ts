@@ -83,12 +83,15 @@ export function api<Q extends Fields, A extends Fields>(
     flexibleFrom,
     request,
     response,
-    encodeRequest(body, version, { clientId = 'tidemark', correlationId = 0, expectedBytes } = {}) {
+    encodeRequest(body, version, { clientId = 'tidemark', correlationId = 0, expectedBytes, isFramed } = {}) {
       const writer = new Writer(expectedBytes);
+      if (isFramed) writer.int32(0);
       const header = { requestApiKey: key, requestApiVersion: version, correlationId, clientId };
       requestHeader.write(writer, header, requestHeaderVersion(this, version));
       request.write(writer, body, version);
-      return writer.written;
+      const { written } = writer;
+      if (isFramed) written.writeInt32BE(written.length - 4);
+      return written;
     },
     decodeResponse(bytes, version) {
       const reader = new Reader(bytes);
