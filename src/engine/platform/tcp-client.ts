@@ -1,4 +1,5 @@
 import type { Socket } from 'node:net';
+import { READ_BYTES } from './tcp-server.ts';
 
 /** Certificates and keys as PEM text. */
 export interface TlsTrust {
@@ -9,12 +10,24 @@ export interface TlsTrust {
   readonly key?: string | undefined;
 }
 
-/** The socket does not keep the process alive, because a caller that waits for a response does. */
+/** All plain sockets of a thread read into this buffer. Otherwise Node.js allocates 64 KiB for each read. */
+let readBuffer: Buffer | undefined;
+
+/**
+ * The socket does not keep the process alive, because a caller that waits for a response does. The bytes of a
+ * 'data' event are valid only until its listener returns.
+ */
 export function connectToTcp(host: string, port: number, tls?: TlsTrust): Socket {
   // A static import would load these modules in every thread that only uses shared memory.
   if (tls === undefined) {
     const { connect } = process.getBuiltinModule('node:net');
-    return connect({ host, port, noDelay: true, keepAlive: true }).unref();
+    readBuffer ??= Buffer.allocUnsafeSlow(READ_BYTES);
+    const buffer = readBuffer;
+    const callback = (length: number): boolean => socket.emit('data', buffer.subarray(0, length));
+    // Deno reads asynchronously, so its sockets cannot share a buffer.
+    const reading = 'Deno' in globalThis ? undefined : { onread: { buffer, callback } };
+    const socket = connect({ host, port, noDelay: true, keepAlive: true, ...reading });
+    return socket.unref();
   }
   const { isIP } = process.getBuiltinModule('node:net');
   const { connect } = process.getBuiltinModule('node:tls');

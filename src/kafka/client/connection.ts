@@ -7,7 +7,7 @@ import { connectToTcp } from '../../engine/platform/tcp-client.ts';
 import type { RequestType } from '../../engine/shared/client-requests.ts';
 import { MalformedMessageError } from '../../rpc/protocol/schema/reader.ts';
 import { apiVersions } from '../protocol/cluster.ts';
-import { FrameError, FrameReader } from '../protocol/frames.ts';
+import { type BufferSource, FrameError, FrameReader } from '../protocol/frames.ts';
 import { type Address, NO_TLS, reasonOf } from './address.ts';
 import type { ConnectionsHost } from './hosts.ts';
 import { logIn } from './security.ts';
@@ -20,6 +20,9 @@ const MIN_RESPONSE_BYTES = 4;
 const LINGER_MS = 500;
 /** The client logs in again after this fraction of the SASL session's lifetime. */
 const REAUTH_FRACTION = 0.8;
+
+/** Decoded responses keep views of their frames, so these are copied out of the socket's buffer. */
+const OWN_BUFFERS: BufferSource = { acquire: Buffer.allocUnsafe, release: () => undefined };
 
 interface PendingRequest {
   readonly correlationId: number;
@@ -68,6 +71,7 @@ export class BrokerConnection {
       MAX_TCP_RESPONSE_BYTES,
       (frame) => this.#onFrame(frame),
       MIN_RESPONSE_BYTES,
+      OWN_BUFFERS,
     );
     this.#socket.on('data', (bytes: Buffer) => {
       if (!this.isOpen) return;
