@@ -19,7 +19,6 @@ import {
   type RequestType,
   TIMESTAMP,
 } from '../../engine/shared/client-requests.ts';
-import { byTopic } from '../../rpc/protocol/by-topic.ts';
 import { isolationLevelOf } from '../../rpc/protocol/numbers.ts';
 import type { Decoded } from '../../rpc/protocol/schema/message.ts';
 import { listOffsets, offsetForLeaderEpoch, produce } from '../protocol/records.ts';
@@ -31,8 +30,10 @@ import type { LinkHost } from './hosts.ts';
 
 /** Batches are combined up to this size: Kafka's max.request.size. One larger batch is sent alone. */
 const MAX_REQUEST_BYTES = 1 << 20;
-/** Allowance for the names and lengths in a request. */
-const OVERHEAD_BYTES = 512;
+/** A request has few enough batches that searching it is cheaper than indexing it. */
+const MAX_REQUEST_BATCHES = 256;
+/** Allowance for the numbers and lengths of a request, and of each batch in it. */
+const OVERHEAD_BYTES = 32;
 
 export class TcpLink implements Link {
   readonly #connections: Connections;
@@ -202,11 +203,13 @@ class ProduceRequests implements BatchLink {
     if (this.#state !== 'idle') return;
     this.#state = 'scheduled';
     // Other partitions may have batches in the same tick.
-    queueMicrotask(() => {
-      this.#state = 'idle';
-      this.#flush();
-    });
+    queueMicrotask(this.#flushScheduled);
   }
+
+  readonly #flushScheduled = (): void => {
+    this.#state = 'idle';
+    this.#flush();
+  };
 
   abandon(batch: OutboundBatch): void {
     this.#sent.delete(batch);
@@ -247,35 +250,38 @@ class ProduceRequests implements BatchLink {
   }
 
   #nextBatches(): OutboundBatch[] {
-    const [{ acks, timeoutMs, transactionalId }] = this.#queue;
+    const queue = this.#queue;
+    if (queue.length === 1) return queue.splice(0);
+    const [{ acks, timeoutMs, transactionalId }] = queue;
     const partitions = new Set<number>();
     let bytes = 0;
-    let count = 0;
-    for (const batch of this.#queue) {
+    for (const batch of queue) {
       bytes += batch.bytes.length;
-      const fits = count === 0 || bytes <= MAX_REQUEST_BYTES;
+      const fits =
+        partitions.size === 0 || (bytes <= MAX_REQUEST_BYTES && partitions.size < MAX_REQUEST_BATCHES);
       const isCompatible =
         batch.acks === acks && batch.timeoutMs === timeoutMs && batch.transactionalId === transactionalId;
       if (!fits || !isCompatible || partitions.has(batch.partitionId)) break;
       partitions.add(batch.partitionId);
-      count++;
     }
-    return this.#queue.splice(0, count);
+    return queue.splice(0, partitions.size);
   }
 
   #send(connection: BrokerConnection, batches: readonly OutboundBatch[]): void {
     const number = ++this.#requests;
-    const [{ acks, timeoutMs, transactionalId }] = batches;
-    let bytes = OVERHEAD_BYTES;
-    const contents = batches.map((batch) => {
-      const { topic, partition: index } = this.#host.partition(batch.partitionId);
+    const { acks, timeoutMs, transactionalId } = batches[0];
+    const topicData: { name: string; partitionData: { index: number; records: Uint8Array }[] }[] = [];
+    let bytes = OVERHEAD_BYTES + (transactionalId?.length ?? 0);
+    for (const batch of batches) {
+      const { topic: name, partition: index } = this.#host.partition(batch.partitionId);
       const { bytes: records } = batch;
       writeCrc(records, 0, crc32c(records.subarray(CRC_FROM)));
-      bytes += records.length;
+      bytes += OVERHEAD_BYTES + name.length + records.length;
       this.#sent.set(batch, number);
-      return { topic, index, records };
-    });
-    const topicData = Array.from(byTopic(contents), ([name, partitionData]) => ({ name, partitionData }));
+      const known = topicData.findLast((topic) => topic.name === name);
+      if (known === undefined) topicData.push({ name, partitionData: [{ index, records }] });
+      else known.partitionData.push({ index, records });
+    }
     const fail = (error: TidemarkError): void => {
       for (const batch of batches) this.#fail(batch, number, error);
     };
@@ -308,14 +314,10 @@ class ProduceRequests implements BatchLink {
     number: number,
     { responses }: Decoded<typeof produce.response>,
   ): void {
-    const byPartition = new Map(
-      responses.flatMap(({ name, partitionResponses }) =>
-        partitionResponses.map((each) => [`${name} ${each.index}`, each] as const),
-      ),
-    );
     for (const batch of batches) {
       const { topic, partition } = this.#host.partition(batch.partitionId);
-      const result = byPartition.get(`${topic} ${partition}`);
+      const results = responses.find(({ name }) => name === topic)?.partitionResponses;
+      const result = results?.find(({ index }) => index === partition);
       const code = result === undefined ? 'UNKNOWN_SERVER_ERROR' : responseError(result.errorCode);
       if (code !== 'NONE' && code !== 'DUPLICATE_SEQUENCE_NUMBER') {
         this.#host.onError(code);
