@@ -60,11 +60,10 @@ export const produceHandler = (transactions: TransactionCoordinator, checks: Bat
     const { host, version } = context;
     let pending = 1;
     let responses: readonly TopicResponse[] = [];
+    const leaders: number[] = [];
     const finish = (): void => {
       if (--pending > 0 || acks === 0) return;
-      const partitions = responses.flatMap(({ partitionResponses }) => partitionResponses);
-      const leaders = partitions.flatMap(({ currentLeader }) => currentLeader?.leaderId ?? []);
-      respond({ responses, nodeEndpoints: endpointsOf(context, leaders) });
+      respond({ responses, nodeEndpoints: leaders.length === 0 ? [] : endpointsOf(context, leaders) });
     };
     if (acks === 0) context.skipResponse();
     const batches: RequestBatch[] = [];
@@ -84,7 +83,8 @@ export const produceHandler = (transactions: TransactionCoordinator, checks: Bat
           response.errorCode = errorNumber(error);
           response.baseOffset = baseOffset;
           response.logAppendTimeMs = appendTimeOf(host, id, baseOffset);
-          response.currentLeader = currentLeaderOf(context, topic, index, error);
+          if (error !== 'NONE') response.currentLeader = currentLeaderOf(context, topic, index, error);
+          if (response.currentLeader !== undefined) leaders.push(response.currentLeader.leaderId);
           response.logStartOffset = host.replicas[id]?.log.logStart ?? -1;
           finish();
         };
