@@ -217,7 +217,9 @@ export class Connection implements RemoteClient {
 
   /** Sends all responses that do not have to wait for an earlier one, with one system call. */
   flush(): void {
-    this.#socket.cork();
+    // Corking costs more than it saves for a single piece.
+    const isCorked = this.#slots.length > 1 || this.#slots[0]?.pieces?.length !== 1;
+    if (isCorked) this.#socket.cork();
     while (this.#slots[0]?.pieces !== undefined) {
       for (const piece of this.#slots.shift()?.pieces ?? []) {
         this.#responseBytes -= piece.length;
@@ -225,7 +227,7 @@ export class Connection implements RemoteClient {
         if (this.#socket.writable) this.#send(piece);
       }
     }
-    this.#socket.uncork();
+    if (isCorked) this.#socket.uncork();
     this.#updateBufferedBytes();
     if (this.#requests.length > 0) this.#owner.onRequests(this);
   }
