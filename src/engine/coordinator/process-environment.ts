@@ -45,15 +45,19 @@ function withSourceLocations(stack: string): string {
 class BrokerWorker extends Worker {
   /** Undefined once the thread has exited, because its successor uses the same bell. */
   #bell: readonly [int32: Int32Array, index: number] | undefined;
+  /** Closes when the thread has run its last JavaScript. */
+  readonly #liveness: MessagePort;
 
   constructor(script: string | URL, data: BrokerThreadData) {
+    const { port1, port2: liveness } = new MessageChannel();
     super(script, {
       name: `tidemark broker ${data.id}`,
-      workerData: { ...data, maxOpenFiles: openFilesPerBroker(data.brokers.length) },
-      transferList: data.peers.map(([, port]) => port) as unknown as MessagePort[],
+      workerData: { ...data, maxOpenFiles: openFilesPerBroker(data.brokers.length), liveness },
+      transferList: [...(data.peers.map(([, port]) => port) as unknown as MessagePort[]), liveness],
       // A broker must not inherit the caller's loader and inspector flags.
       execArgv: profileFlags(`broker-${data.id}`),
     });
+    this.#liveness = port1;
     const { bell } = data.brokers.find(({ id }) => id === data.id) as BrokerThreadData['brokers'][number];
     this.#bell = [new Int32Array(data.memory.buffer), bell / 4];
     // The process terminates its threads when it exits. So does a worker thread, but then the process
@@ -63,6 +67,7 @@ class BrokerWorker extends Worker {
     this.once('exit', () => {
       if (this.#bell !== undefined) reopenBell(...this.#bell);
       this.#bell = undefined;
+      port1.removeAllListeners().close();
       starting.delete(this);
       if (--running === 0) process.off('exit', beforeThreadExit);
       afterThreadExit();
@@ -78,7 +83,10 @@ class BrokerWorker extends Worker {
   }
 
   override terminate(): Promise<number> {
-    if (this.#bell !== undefined) closeBell(...this.#bell);
+    if (this.#bell === undefined) return super.terminate();
+    closeBell(...this.#bell);
+    // A thread exits only after its syncs have completed. Like a crash, its end is reported before that.
+    this.#liveness.once('close', () => this.emit('error', new Error('the thread was terminated')));
     return terminateSafely(() => super.terminate());
   }
 }
