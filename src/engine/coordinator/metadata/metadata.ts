@@ -14,7 +14,9 @@ import type { NetworkPartitions } from '../../shared/heartbeat.ts';
 import { Controller } from './controller.ts';
 
 /** How long a start waits for the voters to elect a leader. */
-const START_TIMEOUT_MS = 10_000;
+/** A start waits this long for a slow disk, and checks after each attempt whether a disk has failed. */
+const START_TIMEOUT_MS = 120_000;
+const START_ATTEMPT_MS = 10_000;
 /** The delay between two changes to the voter set. */
 const VOTER_CHANGE_DELAY_MS = 200;
 const VOTER_CHANGE_TIMEOUT_MS = 30_000;
@@ -290,14 +292,19 @@ export class Metadata {
   }
 
   async #create(clusterId: string): Promise<void> {
-    try {
-      await this.submit({ type: 'create-cluster', clusterId }, START_TIMEOUT_MS);
-    } catch (cause) {
-      if (!isUndecided(cause)) throw cause;
-      throw unusableError(
-        this.#firstError ?? new Error(`its voters have not elected a leader within ${START_TIMEOUT_MS} ms.`),
-      );
+    for (let waitedMs = 0; waitedMs < START_TIMEOUT_MS; waitedMs += START_ATTEMPT_MS) {
+      try {
+        await this.submit({ type: 'create-cluster', clusterId }, START_ATTEMPT_MS);
+        return;
+      } catch (cause) {
+        if (!isUndecided(cause)) throw cause;
+        if (this.#firstError !== undefined) throw unusableError(this.#firstError);
+      }
     }
+    throw new TidemarkError(
+      'REQUEST_TIMED_OUT',
+      `The cluster could not write its metadata within ${START_TIMEOUT_MS / 1_000} seconds. Nothing was lost. Check whether the disk is overloaded, and start again.`,
+    );
   }
 
   #noMajorityMessage(): string {
