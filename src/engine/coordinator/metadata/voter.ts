@@ -253,6 +253,7 @@ export class Voter {
     if (hasToPersist(out) || out.persist.firstIndex !== undefined) {
       await this.#setup.store.persist(out.persist);
       if (this.#state === 'ended') return;
+      this.node.onPersisted(this.#setup.nowMs() - nowMs);
     }
     for (const message of out.messages) this.#setup.send(message);
     this.#trackAppended(out);

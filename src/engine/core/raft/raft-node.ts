@@ -29,6 +29,10 @@ import { applyConfiguration, becomeFollower, restartElectionTimer } from './role
 import { compact } from './storage.ts';
 import { type Configuration, type Entry, isSameMember, type Member, type Role } from './types.ts';
 
+/** Two votes have to fit into an election timeout, and each takes up to three times as long as an entry. */
+const WRITES_PER_TIMEOUT = 8;
+const MAX_TIMEOUT_FACTOR = 10;
+
 export interface PeerProgress {
   readonly member: Member;
   readonly isVoter: boolean;
@@ -48,6 +52,17 @@ export class RaftNode {
     this.#state = new RaftState(setup);
     becomeFollower(this.#state, this.#state.term, undefined, newOutput());
     assertInvariants(this.#state);
+  }
+
+  /**
+   * Stretches the election timeout to fit the duration of the last write. An election takes several writes, so with
+   * a fixed timeout, voters on a slow disk would start one election after the other.
+   */
+  onPersisted(durationMs: number): void {
+    const state = this.#state;
+    const { electionTimeoutMs } = state.options;
+    const neededMs = Math.min(WRITES_PER_TIMEOUT * durationMs, MAX_TIMEOUT_FACTOR * electionTimeoutMs);
+    state.electionTimeoutMs = Math.max(electionTimeoutMs, neededMs);
   }
 
   /** Applies one event and adds its effects to `out`. See RaftOutput for how to carry them out. */

@@ -79,6 +79,8 @@ export interface RaftSetup {
 export class RaftState {
   readonly self: Member;
   readonly options: RaftOptions;
+  /** That of the options, or more while this node's disk is slow. */
+  electionTimeoutMs: number;
   readonly random: () => number;
   readonly log: RaftLog;
   readonly configurations: ConfigurationHistory;
@@ -110,6 +112,7 @@ export class RaftState {
     const { entries = [] } = setup;
     this.self = setup.self;
     this.options = checkedOptions(setup.options);
+    this.electionTimeoutMs = this.options.electionTimeoutMs;
     this.random = setup.random;
     this.nowMs = setup.nowMs;
     this.log = new RaftLog(setup.snapshot, entries);
@@ -143,7 +146,7 @@ export class RaftState {
   /** Whether the node has heard from a leader within the election timeout, so that no election is needed. */
   get hasLiveLeader(): boolean {
     if (this.leader === undefined) return false;
-    return this.role === 'leader' || this.nowMs - this.leaderHeardMs < this.options.electionTimeoutMs;
+    return this.role === 'leader' || this.nowMs - this.leaderHeardMs < this.electionTimeoutMs;
   }
 
   /** Returns one value per voter: `own` for this node, and `of(progress)` for the others. */

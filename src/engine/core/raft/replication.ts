@@ -57,7 +57,7 @@ export function hasQuorum(state: RaftState): boolean {
 
 export function quorumLostMs(state: RaftState): number {
   const heardMs = reachedByMajority(state.valuesOfVoters(Number.POSITIVE_INFINITY, (peer) => peer.heardMs));
-  return heardMs + state.options.electionTimeoutMs;
+  return heardMs + state.electionTimeoutMs;
 }
 
 export function startRound(state: RaftState, out: RaftOutput): void {

@@ -11,8 +11,7 @@ function saveHardState({ term, vote }: RaftState, out: RaftOutput): void {
 }
 
 export function restartElectionTimer(state: RaftState): void {
-  const { electionTimeoutMs } = state.options;
-  state.electionDueMs = state.nowMs + electionTimeoutMs * (1 + state.random());
+  state.electionDueMs = state.nowMs + state.electionTimeoutMs * (1 + state.random());
 }
 
 /** Campaigns after a short random delay, when waiting for a timeout would gain nothing. */

@@ -176,6 +176,17 @@ test('syncs that take hundreds of milliseconds are slow, but cause no election',
   }
 });
 
+test('voters elect a leader and keep it, even if each write takes longer than the election timeout', async () => {
+  const test = await withSlowDisks(() => 3_000);
+  await test.clock.advance(60_000);
+  const leader = test.quorum.leader?.voter as Voter;
+  const { term } = leader.node;
+  const proposed = leader.propose(Buffer.from('slow'));
+  await Promise.all([proposed, test.clock.advance(30_000)]);
+  assert.equal([leader.isLeader, leader.node.term], [true, term]);
+  await Promise.all([test.quorum.close(), test.clock.advance(30_000)]);
+});
+
 test('a leader that is cut off steps down even while its disk is always busy', async () => {
   let delayMs = 0;
   const test = await withSlowDisks(() => delayMs);
