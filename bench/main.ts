@@ -39,7 +39,7 @@ const QUICK: Partial<Pace> = {
   roundMs: 200,
   stepMs: 300,
   runInMs: 50,
-  warmUpMaxMs: 1_000,
+  warmUpMaxMs: 1_500,
   warmUpRoundMs: 100,
 };
 
@@ -52,9 +52,7 @@ function paceOf({ quick, all, only, peers, rounds }: BenchOptions, workload?: Cu
   const isDefault = !(all || only || peers || rounds);
   return {
     ...STANDARD,
-    ...(isDefault
-      ? { limitMs: 100_000 }
-      : { stepMs: 2_500, warmUpMinMs: quick ? 0 : 1_500, warmUpMaxMs: 10_000 }),
+    ...(isDefault ? { limitMs: 100_000 } : { stepMs: 2_500, warmUpMinMs: 1_500, warmUpMaxMs: 10_000 }),
     ...(quick && QUICK),
     ...(rounds && { rounds }),
   };

@@ -139,7 +139,7 @@ function commandLine(): Command {
       new Option(
         '--peers',
         'measure other systems beside Tidemark: Redis Streams, BullMQ, plainjob, and Apache Kafka, which needs a JDK and Maven; about seven minutes',
-      ).conflicts(['quick', 'guard']),
+      ).conflicts(['guard']),
     )
     .optionsGroup('Your own workload, instead of the scenarios:')
     .addOption(

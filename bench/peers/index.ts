@@ -1,7 +1,7 @@
 // The same work done by other systems, for `--peers`. They are no dependencies: what is not installed is skipped.
 import { ClusterScenario } from '../cluster-scenario.ts';
 import { singleLoad } from '../load.ts';
-import type { Group, Pace, ScenarioEntry } from '../scenario.ts';
+import type { Group, ScenarioEntry } from '../scenario.ts';
 import { type OpenClient, type Server, TcpScenario, tidemarkServer } from '../tcp-scenario.ts';
 import { KAFKA_VERSION, kafkaAccess, kafkaServer } from './apache-kafka.ts';
 import { javaConsumer, javaProducer, kafkajsClient, LARGE_BATCHES, tidemarkClient } from './clients.ts';
@@ -32,21 +32,21 @@ export const RIVALS: Readonly<Record<string, readonly string[]>> = {
  * the first round counts.
  */
 function besideKafka(name: string, what: string, open: OpenClient): Group {
-  const entry = (server: () => Server, warmUpMinMs: number): ScenarioEntry => {
-    const pace: Partial<Pace> = {
-      roundMs: 1_500,
-      runInMs: 300,
-      warmUpRoundMs: 700,
-      warmUpMinMs,
-      warmUpMaxMs: 45_000,
-    };
-    return { what, only: 'peers', make: () => new TcpScenario(server, open), pace: () => pace };
-  };
+  const entry = (server: () => Server, minWarmUpRounds: number): ScenarioEntry => ({
+    what,
+    only: 'peers',
+    make: () => new TcpScenario(server, open),
+    pace: ({ roundMs }) => ({
+      warmUpRoundMs: roundMs,
+      warmUpMinMs: minWarmUpRounds * roundMs,
+      warmUpMaxMs: 45 * roundMs,
+    }),
+  });
   const ours = (): Server => {
     if (name.startsWith('java')) kafkaAccess();
     return tidemarkServer({ brokers: 3 });
   };
-  return { [`${name}.tidemark`]: entry(ours, 5_000), [`${name}.kafka`]: entry(kafkaServer, 18_000) };
+  return { [`${name}.tidemark`]: entry(ours, 6), [`${name}.kafka`]: entry(kafkaServer, 18) };
 }
 
 const streams = { what: '128 callers each write a record, one broker', only: 'peers' } as const;

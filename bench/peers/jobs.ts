@@ -271,7 +271,7 @@ export const JOB_PEERS: readonly Group[] = Object.entries(WORKLOADS).map(([name,
   Object.fromEntries(
     systems.map((system) => [
       `${name}.${system}`,
-      { what, make: () => make(system), only: 'peers', pace: () => ({ runInMs: 0, warmUpMaxMs: 15_000 }) },
+      { what, make: () => make(system), only: 'peers', pace: () => ({ runInMs: 0 }) },
     ]),
   ),
 );
