@@ -131,6 +131,9 @@ export function hasKeptUp(latenciesMs: readonly number[], durationMs: number): b
     .some((ms) => ms < MAX_BACKLOG_SHARE * durationMs);
 }
 
+/** It serves one open loop at a time. */
+let metronome: Worker | undefined;
+
 /**
  * An open loop: calls fall due at even intervals, whether or not earlier ones have returned. None is left out, and
  * each latency counts from the time at which its call was due, so there is no coordinated omission. The latencies
@@ -146,11 +149,9 @@ export async function callOnSchedule(
   const calls = Math.ceil(durationMs / intervalMs);
   const latenciesMs: number[] = Array(calls).fill(Number.NaN);
   const due = new Int32Array(new SharedArrayBuffer(4));
-  const workerData = { due, calls, intervalMs };
-  const metronome = new Worker(new URL('./metronome-worker.js', import.meta.url), {
-    workerData,
-    execArgv: [],
-  });
+  metronome ??= new Worker(new URL('./metronome-worker.js', import.meta.url), { execArgv: [] });
+  metronome.ref();
+  metronome.postMessage({ due, calls, intervalMs });
   const [startNs] = await once(metronome, 'message');
   const startMs = performance.now() - Number(process.hrtime.bigint() - startNs) / 1e6;
   let failed = 0;
@@ -176,7 +177,7 @@ export async function callOnSchedule(
     makeCalls().catch(reject);
   });
   const elapsedMs = Math.max(performance.now() - startMs, calls * intervalMs);
-  metronome.postMessage('end');
+  metronome.unref();
   const isReached = failed === 0 && hasKeptUp(latenciesMs, durationMs);
   return { records: calls * callRecords - failed, failed, elapsedMs, latenciesMs, offered, isReached };
 }

@@ -1,21 +1,24 @@
 // Counts the calls of an open loop as they fall due. A timer's whole milliseconds would turn the load into bursts, and
 // a caller that blocked or spun until the next call would delay the responses or take a core.
-import { parentPort, workerData } from 'node:worker_threads';
+import { parentPort } from 'node:worker_threads';
 
-const { due, calls, intervalMs } = workerData as { due: Int32Array; calls: number; intervalMs: number };
 /** The time for the caller to get ready. */
 const LEAD_NS = 2_000_000n;
 const neverRung = new Int32Array(new SharedArrayBuffer(4));
-const startNs = process.hrtime.bigint() + LEAD_NS;
-parentPort?.postMessage(startNs);
-for (let count = 0; count < calls; ) {
-  const elapsedMs = Number(process.hrtime.bigint() - startNs) / 1e6;
-  if (elapsedMs < count * intervalMs) Atomics.wait(neverRung, 0, 0, count * intervalMs - elapsedMs);
-  else {
-    count = Math.min(calls, Math.max(count, Math.floor(elapsedMs / intervalMs)) + 1);
-    Atomics.store(due, 0, count);
-    Atomics.notify(due, 0);
-  }
-}
-// A thread that ends takes processor time, so this one stays until the last responses have arrived.
-parentPort?.once('message', () => undefined);
+
+parentPort?.on(
+  'message',
+  ({ due, calls, intervalMs }: { due: Int32Array; calls: number; intervalMs: number }) => {
+    const startNs = process.hrtime.bigint() + LEAD_NS;
+    parentPort?.postMessage(startNs);
+    for (let count = 0; count < calls; ) {
+      const elapsedMs = Number(process.hrtime.bigint() - startNs) / 1e6;
+      if (elapsedMs < count * intervalMs) Atomics.wait(neverRung, 0, 0, count * intervalMs - elapsedMs);
+      else {
+        count = Math.min(calls, Math.max(count, Math.floor(elapsedMs / intervalMs)) + 1);
+        Atomics.store(due, 0, count);
+        Atomics.notify(due, 0);
+      }
+    }
+  },
+);
