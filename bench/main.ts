@@ -86,7 +86,8 @@ async function measure(
     process.once(signal, () => interrupt.abort());
   const progress = new Progress();
   const bench = new Bench(pace, progress, interrupt.signal, options.profile);
-  const { histograms, ...run } = await bench.run(chosen).finally(() => progress.end());
+  const { histograms, hasFailed, ...run } = await bench.run(chosen).finally(() => progress.end());
+  if (hasFailed) process.exitCode = 1;
   // The paths of this machine mean nothing to a reader of the report.
   const args = process.argv
     .slice(2)
@@ -155,7 +156,7 @@ async function main(): Promise<void> {
   if (svg !== undefined) writeFileSync(svg, pictureOf(report));
   if (report.isPartial) process.exitCode = 130;
   else if (report.results.some(({ isVerified }) => !isVerified)) process.exitCode = 1;
-  else if (guard) checkCost(report);
+  else if (guard && process.exitCode === undefined) checkCost(report);
 }
 
 try {

@@ -22,6 +22,7 @@ const SATURATED_SHARE = 0.8;
 export interface Run extends Pick<Report, 'results' | 'skipped' | 'isPartial'> {
   /** The contents of the `.hgrm` files, by their names. */
   readonly histograms: ReadonlyMap<string, string>;
+  readonly hasFailed: boolean;
 }
 
 interface Running {
@@ -48,6 +49,7 @@ export class Bench {
   readonly #results: Result[] = [];
   readonly #skipped: Record<string, string> = {};
   readonly #histograms = new Map<string, string>();
+  #hasFailed = false;
   readonly #endMs: number;
   readonly #interrupted: Promise<never>;
 
@@ -71,10 +73,23 @@ export class Bench {
       if (this.#interrupt.aborted) break;
       const laterMs = this.#expectedMs(groups.slice(index + 1).flat());
       this.#progress.expect(this.#expectedMs(group) + laterMs);
-      await withKafka(group, print, this.#interrupt, () => this.#measure(group, laterMs));
+      await withKafka(group, print, this.#interrupt, () => this.#measure(group, laterMs)).catch(
+        (error: Error) => {
+          // The minutes that the other groups take must not be lost.
+          console.error(`bench: ${error.stack}`);
+          this.#hasFailed = true;
+          for (const name of group) this.#skipped[name] ??= 'an error ended its group';
+        },
+      );
     }
     const isPartial = this.#interrupt.aborted;
-    return { results: this.#results, skipped: this.#skipped, isPartial, histograms: this.#histograms };
+    return {
+      results: this.#results,
+      skipped: this.#skipped,
+      isPartial,
+      histograms: this.#histograms,
+      hasFailed: this.#hasFailed,
+    };
   }
 
   #paceOf(name: string): Pace {
