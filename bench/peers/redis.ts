@@ -12,7 +12,9 @@ export async function optionalPackage(name: string): Promise<any> {
     return await import(name);
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code !== 'ERR_MODULE_NOT_FOUND') throw error;
-    throw new Missing(`the package ${name} is not installed (npm install --no-save plainjob better-sqlite3)`);
+    throw new Missing(
+      `the package ${name} is not installed (npm install --no-save plainjob better-sqlite3@12)`,
+    );
   }
 }
 
