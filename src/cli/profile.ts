@@ -16,7 +16,7 @@ const IDLE = new Set(['(idle)', '(root)', 'sleepSync']);
 
 /**
  * Returns the functions with the most self time, as a percentage of busy time. It counts samples instead of
- * time deltas, which would include the time for which the process is suspended between rounds.
+ * time deltas, which would include the time for which the process did not run.
  */
 export function slowestFunctions({ nodes, samples }: CpuProfile): { name: string; percent: number }[] {
   const names = new Map<number, string>();
