@@ -1,8 +1,7 @@
 // `npm run chaos -- --power`: cuts the power of a real file system under a running cluster, again and again.
 import { fork } from 'node:child_process';
 import { once } from 'node:events';
-import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
-import { setPriority } from 'node:os';
+import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Anomaly } from '../processes/journal.ts';
@@ -87,7 +86,6 @@ async function runUntilCut(
   const ended = once(child, 'close');
   const anomalies: Anomaly[] = [];
   const opened = once(child, 'message').then(([contents]) => {
-    raisePriority(child.pid as number);
     anomalies.push(...checker.check(contents as Contents));
     return true;
   });
@@ -115,15 +113,6 @@ async function runUntilCut(
       anomalies.push({ kind: 'failed', message: entry.message });
   checker.add(entries, cutMs);
   return anomalies;
-}
-
-/** The workload needs little CPU time, but the starts on the other devices could keep its syncs from running. */
-function raisePriority(pid: number): void {
-  try {
-    for (const thread of readdirSync(`/proc/${pid}/task`)) setPriority(Number(thread), -15);
-  } catch {
-    // A thread has ended, or the container does not permit it.
-  }
 }
 
 /** Retention first runs after 5 seconds, and compaction after 10. */
