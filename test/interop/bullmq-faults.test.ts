@@ -11,6 +11,7 @@ import { bullmq } from '../../src/queue/backends/bullmq/index.ts';
 import { countsOf, untilState } from '../queue/api-fixtures.ts';
 import { Dice } from '../sim/dice.ts';
 import { sleep, until } from '../threads/fixtures.ts';
+import { sampleOf } from '../tools/quick.ts';
 import type { Task, TaskResult } from './bullmq-worker-child.ts';
 import { type Server, startPostgres, startRedis, testWith } from './servers.ts';
 
@@ -19,6 +20,10 @@ const SEED = Number(process.env.SEED ?? Date.now() % 1_000_000);
 const FAULTS = Number(process.env.FAULTS ?? 6);
 const LIMIT_MS = 90_000;
 const NAME = 'tasks';
+const STORES = [
+  ['Redis', startRedis],
+  ['PostgreSQL', startPostgres],
+] as const;
 console.log(`SEED=${SEED}`);
 
 type Tasks = Queue<Task, TaskResult>;
@@ -64,10 +69,7 @@ function testFaults(
   name: string,
   run: (server: Server, queue: Tasks, start: StartWorker) => Promise<void>,
 ): void {
-  for (const [store, startServer] of [
-    ['Redis', startRedis],
-    ['PostgreSQL', startPostgres],
-  ] as const)
+  for (const [store, startServer] of sampleOf(STORES, 1))
     testWith(store)(`${store}: ${name}`, async () => {
       const server = await startServer({ durable: true });
       const workers: WorkerProcess[] = [];
