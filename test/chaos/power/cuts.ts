@@ -2,6 +2,7 @@
 import { fork } from 'node:child_process';
 import { once } from 'node:events';
 import { readFileSync, writeFileSync } from 'node:fs';
+import { availableParallelism } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Anomaly } from '../processes/journal.ts';
@@ -9,8 +10,8 @@ import { addUp } from '../round.ts';
 import { Checker, type Contents, type Entry } from './checker.ts';
 import { Device } from './device.ts';
 
-/** A run mostly waits, so several devices run side by side. */
-const DEVICES = 4;
+/** Each device needs most of a core. With more of them, the syncs would wait for the CPU. */
+const DEVICES = Math.min(4, availableParallelism());
 const MAX_LOSS_MS = { os: 2_000, fsync: 0 };
 const OPEN_LIMIT_MS = 180_000;
 const MAX_SHOWN = 8;
