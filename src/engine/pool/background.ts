@@ -60,6 +60,8 @@ export class Background {
   #current: Pool | undefined;
   #isClosed = false;
   readonly #running = new Set<RunningTask>();
+  /** Runs the checks without a limit. A decompression bomb blocks its thread for a third of a second. */
+  #unlimited: Background | undefined;
 
   constructor(worker: string | URL = packageFile('./pool-thread.js')) {
     this.#worker = worker;
@@ -122,7 +124,8 @@ export class Background {
     aborts.set(task, abort);
     try {
       const onProgress = (doneBytes: number): void => post({ task, doneBytes });
-      post({ task, result: await this.run(message.request, { signal: abort.signal, onProgress }) });
+      const pool = this.#poolFor(message.request);
+      post({ task, result: await pool.run(message.request, { signal: abort.signal, onProgress }) });
     } catch (error) {
       post({ task, failure: failureOf(error) });
     } finally {
@@ -130,9 +133,19 @@ export class Background {
     }
   }
 
+  #poolFor(request: BackgroundRequest): Background {
+    if (request.kind !== 'check' || request.limitBytes !== undefined || this.#isClosed) return this;
+    this.#unlimited ??= new Background(this.#worker);
+    return this.#unlimited;
+  }
+
   /** Aborts all tasks, and resolves when all threads have exited. */
   async close(): Promise<void> {
     this.#isClosed = true;
+    await Promise.all([this.#closePool(), this.#unlimited?.close()]);
+  }
+
+  async #closePool(): Promise<void> {
     // If the pool failed to open, its callers have received the error.
     const pool = await this.#pool?.catch(() => undefined);
     if (pool === undefined) return;

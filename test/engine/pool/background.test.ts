@@ -225,4 +225,33 @@ function missing(root: string): ScrubRequest {
   return { kind: 'scrub', root, segment, bytesPerSecond: 1 << 30 };
 }
 
+test('a check without a limit blocks no other task', async () => {
+  const root = mkdtempSync(join(tmpdir(), 'tidemark-background-'));
+  const worker = join(root, 'worker.mjs');
+  writeFileSync(
+    worker,
+    `export function run({ request: { batch, limitBytes } }) {
+      return { result: limitBytes ?? Atomics.wait(new Int32Array(batch.buffer), 0, 0, 20_000) };
+    }`,
+  );
+  const background = new Background(pathToFileURL(worker));
+  const gate = new Int32Array(new SharedArrayBuffer(4));
+  const replied: number[] = [];
+  const check = (task: number, limitBytes?: number): Promise<void> => {
+    const request = { kind: 'check', batch: new Uint8Array(gate.buffer), limitBytes } as const;
+    return background.serve({ task, request }, new Map(), () => replied.push(task));
+  };
+  try {
+    const blocked = check(1);
+    await check(2, 100);
+    Atomics.store(gate, 0, 1);
+    Atomics.notify(gate, 0);
+    await blocked;
+    assert.equal(replied, [2, 1]);
+  } finally {
+    await background.close();
+    rmSync(root, { recursive: true });
+  }
+});
+
 test.run();

@@ -52,10 +52,14 @@ export class BatchChecks {
   readonly #scheduler: SliceScheduler;
   /** The size of all requests that are not done. */
   #waitingBytes = 0;
-  /** A broker has one check in the pool at a time, so that scans and compaction do not queue behind many. */
-  #lastInPool: Promise<unknown> = Promise.resolve();
-  /** Only one check of a batch beyond FIRST_CHECK_BYTES is in that queue, so that others wait for one at most. */
-  #lastFullCheck: Promise<unknown> = Promise.resolve();
+  /**
+   * A broker has one first check in the pool at a time, so that scans and compaction do not queue behind many. Full
+   * checks take turns too, on other threads.
+   */
+  readonly #last: Record<'first' | 'full', Promise<unknown>> = {
+    first: Promise.resolve(),
+    full: Promise.resolve(),
+  };
   #isClosed = false;
 
   constructor(scheduler: SliceScheduler) {
@@ -113,21 +117,19 @@ export class BatchChecks {
 
   /** Resolves to undefined if the pool cannot run. The append then checks the batch on this thread. */
   async #checkInPool(context: ConnectionContext, batch: Uint8Array): Promise<number | undefined> {
-    let result = await this.#runInPool(context, batch, FIRST_CHECK_BYTES);
-    if (result?.withoutKey === -1 && result.decompressedBytes >= FIRST_CHECK_BYTES) {
-      const checked = this.#lastFullCheck.then(() => this.#runInPool(context, batch));
-      this.#lastFullCheck = checked;
-      result = await checked;
-    }
+    let result = await this.#runInPool(context, batch, 'first');
+    if (result?.withoutKey === -1 && result.decompressedBytes >= FIRST_CHECK_BYTES)
+      result = await this.#runInPool(context, batch, 'full');
     context.decompressed.bytes += result?.decompressedBytes ?? 0;
     return result?.withoutKey;
   }
 
-  #runInPool({ host }: ConnectionContext, batch: Uint8Array, limitBytes?: number) {
-    const checked = this.#lastInPool
+  #runInPool({ host }: ConnectionContext, batch: Uint8Array, check: 'first' | 'full') {
+    const limitBytes = check === 'first' ? FIRST_CHECK_BYTES : undefined;
+    const checked = this.#last[check]
       .then(() => (this.#isClosed ? undefined : host.background?.run({ kind: 'check', batch, limitBytes })))
       .catch(() => undefined);
-    this.#lastInPool = checked;
+    this.#last[check] = checked;
     return checked;
   }
 }
