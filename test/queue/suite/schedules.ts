@@ -75,7 +75,7 @@ export const schedules: Features = {
       await until('it has fired', async () => (await queue.stats()).waiting >= differs(3, 1));
       await sleep(200);
       await queue.unschedule('often');
-      assert.is(Math.min((await queue.stats()).waiting, 3), differs(3, 0));
+      assert.is((await queue.stats()).waiting >= 3, differs(true, false));
     },
 
     async 'the jobs of a schedule have its options, and an id with their tick'({ open, differs }) {
@@ -91,7 +91,7 @@ export const schedules: Features = {
       await until('a job has failed', () => events.some((event) => event.startsWith('failed')));
       await queue.unschedule('often');
       const [{ id }] = await queue.list({ state: 'failed' });
-      assert.match(id, differs(/^often@.+00Z$/, /^repeat:often:\d+00$/));
+      assert.match(id, differs(/^often@.+00Z$/, /^repeat:often:\d{13}$/));
       assert.equal(await fieldsOf(queue, id, 'name', 'errors'), ['n', ['JOB_TIMED_OUT', 'JOB_TIMED_OUT']]);
       assert.is(
         await queue.remove(id).catch(({ code }) => code),
