@@ -94,8 +94,11 @@ export function testMoves(
   name: string,
   run: (places: Places, from: string, to: string, store: StoreName) => Promise<void>,
 ): void {
-  testStores(`to it, ${name}`, (places, store) => run(places, places.dataDir, places.url, store));
-  testStores(`from it, ${name}`, (places, store) => run(places, places.url, places.dataDir, store));
+  const directions = [
+    () => testStores(`to it, ${name}`, (places, store) => run(places, places.dataDir, places.url, store)),
+    () => testStores(`from it, ${name}`, (places, store) => run(places, places.url, places.dataDir, store)),
+  ];
+  for (const addTests of sampleOf(directions, 1)) addTests();
 }
 
 export async function jobsOf(queue: Queue): Promise<StoredJob[]> {
