@@ -67,7 +67,7 @@ class BrokerWorker extends Worker {
     this.once('exit', () => {
       if (this.#bell !== undefined) reopenBell(...this.#bell);
       this.#bell = undefined;
-      port1.removeAllListeners().close();
+      port1.close();
       starting.delete(this);
       if (--running === 0) process.off('exit', beforeThreadExit);
       afterThreadExit();
@@ -86,7 +86,9 @@ class BrokerWorker extends Worker {
     if (this.#bell === undefined) return super.terminate();
     closeBell(...this.#bell);
     // A thread exits only after its syncs have completed. Like a crash, its end is reported before that.
-    this.#liveness.once('close', () => this.emit('error', new Error('the thread was terminated')));
+    this.#liveness.addEventListener('close', () => {
+      if (this.#bell !== undefined) this.emit('error', new Error('the thread was terminated'));
+    });
     return terminateSafely(() => super.terminate());
   }
 }
