@@ -181,7 +181,7 @@ testFaults(
     const worker = await start(2_000);
     const id = await queue.send({ n: 1, durationMs: 0, holds: true }, { attempts: 1 });
     await untilState(queue, id, 'running');
-    // By then BullMQ has begun to reconnect.
+    // The pause lets BullMQ begin to reconnect before the worker closes.
     await server.restart(() => sleep(1_200).then(() => worker.close()));
     queue.process(({ value }) => ({ n: value.n, pid: process.pid }));
     assert.equal(await queue.result(id, { signal: AbortSignal.timeout(LIMIT_MS) }), {

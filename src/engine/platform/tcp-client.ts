@@ -24,7 +24,7 @@ export function connectToTcp(host: string, port: number, tls?: TlsTrust): Socket
     readBuffer ??= Buffer.allocUnsafeSlow(READ_BYTES);
     const buffer = readBuffer;
     const callback = (length: number): boolean => socket.emit('data', buffer.subarray(0, length));
-    // Deno reads asynchronously, so its sockets cannot share a buffer.
+    // Sharing is safe only if reads are synchronous, which Deno does not promise.
     const reading = 'Deno' in globalThis ? undefined : { onread: { buffer, callback } };
     const socket = connect({ host, port, noDelay: true, keepAlive: true, ...reading });
     return socket.unref();

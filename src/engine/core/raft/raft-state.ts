@@ -79,7 +79,7 @@ export interface RaftSetup {
 export class RaftState {
   readonly self: Member;
   readonly options: RaftOptions;
-  /** That of the options, or more while this node's disk is slow. */
+  /** The configured election timeout, or a longer one while this node's disk is slow. */
   electionTimeoutMs: number;
   readonly random: () => number;
   readonly log: RaftLog;
