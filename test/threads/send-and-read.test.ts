@@ -122,6 +122,20 @@ test('every record is at the offset that its promise returned, with and without 
     await assertReplicated(cluster, 3_000);
   }));
 
+test('records without a key stay on a partition for 16 KiB, and producers start at different ones', () =>
+  withCluster({ partitions: 3 }, async (cluster) => {
+    const record = { value: new Uint8Array(6_000) };
+    const producer = cluster.producer();
+    const partitions: number[] = [];
+    while (partitions.length < 10) partitions.push((await producer.send('t', record)).partition);
+    assert.equal(
+      partitions.map((partition) => (partition - partitions[0] + 3) % 3),
+      [0, 0, 0, 1, 1, 1, 2, 2, 2, 0],
+    );
+    const firsts = await Promise.all(Array.from({ length: 60 }, () => cluster.producer().send('t', record)));
+    assert.is(new Set(firsts.map(({ partition }) => partition)).size, 3);
+  }));
+
 test('records of one key keep their order', () =>
   withCluster({ partitions: 3 }, async (cluster) => {
     const producer = cluster.producer({ batchBytes: 500 });

@@ -60,6 +60,7 @@ export class PartitionSender implements BatchOwner {
   /** Why there was no link to the leader at the last attempt. */
   #noLink: { readonly info: PartitionInfo; readonly error: TidemarkError } | undefined;
   #sealed = 0;
+  #sealedBytes = 0;
 
   constructor(buffer: SendBuffer, info: PartitionInfo, limits: SendLimits) {
     this.#buffer = buffer;
@@ -75,8 +76,8 @@ export class PartitionSender implements BatchOwner {
     return this.#info.id;
   }
 
-  get sealedBatches(): number {
-    return this.#sealed;
+  get sealedBytes(): number {
+    return this.#sealedBytes;
   }
 
   /** Returns the open batch, creating it if necessary. */
@@ -95,6 +96,7 @@ export class PartitionSender implements BatchOwner {
     this.#open = undefined;
     batch.seal();
     batch.order = this.#sealed++;
+    this.#sealedBytes += batch.size;
     this.#buffer.sealed(batch, this);
     this.#queue.push(batch);
     this.#send();

@@ -5,11 +5,18 @@ import { MAX_MESSAGE_BYTES } from '../common/limits.ts';
 import type { RecordInput } from '../common/types.ts';
 import { sinceEpochMs } from '../common/wall-time.ts';
 import { wallClock } from '../platform/clock.ts';
+import { randomFraction } from '../platform/random.ts';
 import type { TopicInfo } from '../shared/client-messages.ts';
 import { PartitionSender, type SendLimits } from './partition-sender.ts';
 import type { BatchCall, Resolve } from './producer-batch.ts';
 import { chosenPartition } from './record-check.ts';
 import type { SendBuffer } from './send-buffer.ts';
+
+/**
+ * The default of Kafka's producer (KIP-794). Changing the partition after each small batch would make a caller use all
+ * its connections in turn, which cost a quarter of its rate.
+ */
+const STICKY_BYTES = 16 << 10;
 
 /** Distributes one producer's records over the partitions of a topic. */
 export class TopicSender {
@@ -19,10 +26,8 @@ export class TopicSender {
   #limits: SendLimits;
   /** The topic as of the last update. A change replaces the object. */
   #topic: TopicInfo;
-  /**
-   * The sticky partition gets the records without a key until it has sealed a batch; then the next one does.
-   */
-  #sticky = 0;
+  /** The partition that gets the records without a key, until it has sealed STICKY_BYTES since it was chosen. */
+  #sticky: number;
   #stickySince = 0;
 
   constructor(buffer: SendBuffer, topic: TopicInfo) {
@@ -31,6 +36,8 @@ export class TopicSender {
     this.#limits = limitsOf(topic.config);
     this.needsKey = isCompacted(topic.config);
     this.partitions = topic.partitions.map((info) => new PartitionSender(buffer, info, this.#limits));
+    // Short-lived producers must not all write to the same partition.
+    this.#sticky = Math.floor(randomFraction() * this.partitions.length);
   }
 
   get maxBytes(): number {
@@ -127,9 +134,9 @@ export class TopicSender {
     const { key } = record;
     if (key !== undefined && key !== null)
       return this.partitions[partitionOfKey(key, this.partitions.length)];
-    if (this.partitions[this.#sticky].sealedBatches !== this.#stickySince) {
+    if (this.partitions[this.#sticky].sealedBytes - this.#stickySince >= STICKY_BYTES) {
       this.#sticky = (this.#sticky + 1) % this.partitions.length;
-      this.#stickySince = this.partitions[this.#sticky].sealedBatches;
+      this.#stickySince = this.partitions[this.#sticky].sealedBytes;
     }
     return this.partitions[this.#sticky];
   }
