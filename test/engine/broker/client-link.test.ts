@@ -3,6 +3,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { BrokerLink } from '../../../src/engine/client/local/broker-link.ts';
 import type { PartitionInfo } from '../../../src/engine/common/types.ts';
+import { BATCH_HEADER_BYTES } from '../../../src/engine/log/batch/record-batch.ts';
 import { encodeBatch } from '../log/batch/record-batch-fixtures.ts';
 import { type Brokers, withBrokers } from './broker-fixtures.ts';
 
@@ -32,6 +33,12 @@ class Client {
 
   /** The broker takes all of them in one iteration. */
   send(...all: readonly Sent[]): (number | string | undefined)[] {
+    const outcomes = this.submit(...all);
+    this.take();
+    return outcomes;
+  }
+
+  submit(...all: readonly Sent[]): (number | string | undefined)[] {
     const outcomes: (number | string | undefined)[] = all.map(() => undefined);
     for (const [n, { producer, records = 1, acks = -1, epoch = EPOCH }] of all.entries()) {
       const value = Buffer.from(`${producer}`);
@@ -54,7 +61,6 @@ class Client {
         },
       });
     }
-    this.take();
     return outcomes;
   }
 
@@ -90,6 +96,19 @@ test('batches of one iteration are checked in their order, and repeated ones are
     assert.is(leo(brokers), 10);
     assert.is(brokers.counters(1).duplicateBatches, 10);
     assert.is(brokers.counters(1).batchesAppended, 5);
+  }));
+
+test('a client stops taking responses once they have acknowledged the given bytes, and continues later', () =>
+  withBrokers({ count: 1 }, (brokers) => {
+    const client = new Client(brokers, brokers.addPartition());
+    const outcomes = client.submit(...batchesOf(3));
+    brokers.get(1).runOnce();
+    // The response alone is smaller than this, and the batch is larger.
+    client.link.pump(BATCH_HEADER_BYTES);
+    assert.equal(outcomes, [0, undefined, undefined]);
+    assert.ok(client.link.hasWork());
+    client.link.pump();
+    assert.equal(outcomes, [0, 2, 4]);
   }));
 
 test('a gap, an older producer epoch and an unknown producer are each rejected with their own code', () =>

@@ -42,6 +42,7 @@ import type { Link, OutboundBatch, RequestOptions, RequestTimeout } from '../lin
 interface PendingRequest {
   readonly expiresAtMs: number;
   readonly batch?: OutboundBatch;
+  readonly batchBytes?: number;
   readonly onRecords?: (response: FetchResponse) => void;
   /** The chunks of a partly received fetch response. */
   chunks?: Uint8Array[];
@@ -175,14 +176,21 @@ export class BrokerLink implements Link {
     });
   }
 
-  /** Handles the responses that have arrived, and sends the requests that waited for capacity. */
-  pump(): void {
-    let hasRead = false;
-    while (this.#responses.next()) {
-      hasRead = true;
-      this.#handleResponse(this.#responses);
+  /**
+   * Handles the responses that have arrived, and sends the requests that waited for capacity. It stops once the
+   * responses have acknowledged or carried `maxBytes`.
+   */
+  pump(maxBytes = Number.POSITIVE_INFINITY): void {
+    const responses = this.#responses;
+    let bytes = 0;
+    while (bytes < maxBytes && responses.next()) {
+      const correlation = correlationOf(this.#pipe.incoming, responses.offset);
+      const pending = this.#pending.get(correlation);
+      bytes += responses.length + (pending?.batchBytes ?? 0);
+      // Otherwise the request was cancelled or has timed out.
+      if (pending !== undefined) this.#handleResponse(responses, correlation, pending);
     }
-    if (hasRead) this.#pipe.release();
+    if (bytes > 0) this.#pipe.release();
     if (this.#waiting.length > 0) this.#sendWaiting();
   }
 
@@ -262,7 +270,12 @@ export class BrokerLink implements Link {
     writeCrc(outgoing.bytes, copy, this.#checksums.crc32c(copy + CRC_FROM, length - CRC_FROM));
     if (batch.acks !== 0) {
       const expiresAtMs = this.#deadlineOf(batch);
-      this.#pending.set(correlation, { expiresAtMs, batch, fail: (error) => batch.fail(error) });
+      this.#pending.set(correlation, {
+        expiresAtMs,
+        batch,
+        batchBytes: length,
+        fail: (error) => batch.fail(error),
+      });
     }
     this.#send(length);
     batch.sent();
@@ -270,12 +283,12 @@ export class BrokerLink implements Link {
     return true;
   }
 
-  #handleResponse({ kind, offset: at, length }: FrameReader): void {
+  #handleResponse(
+    { kind, offset: at, length }: FrameReader,
+    correlation: number,
+    pending: PendingRequest,
+  ): void {
     const { incoming } = this.#pipe;
-    const correlation = correlationOf(incoming, at);
-    const pending = this.#pending.get(correlation);
-    // The request was cancelled or has timed out.
-    if (pending === undefined) return;
     if (kind === RESPONSE_FETCH && toFollowBytes(incoming, at) > 0) {
       const { bytes, from, to } = decodeFetchResponse(incoming, at, length);
       pending.chunks = [...(pending.chunks ?? []), new Uint8Array(bytes.subarray(from, to))];

@@ -13,6 +13,12 @@ import type { Link, RequestLink } from '../link.ts';
 import { type ClientMetadata, type CoordinatedKind, Session } from '../session.ts';
 import { BrokerLink } from './broker-link.ts';
 
+/**
+ * How much a link acknowledges or delivers before the loop checks the time. Callers respond with new records, and the
+ * event loop waits until they are encoded.
+ */
+const PUMP_BYTES = 64 << 10;
+
 /** What a session needs to reach brokers in its own process. */
 interface SharedMemory {
   readonly arena: ArenaView;
@@ -198,7 +204,7 @@ export class LocalSession extends Session {
   async #run(sleeper: Sleeper): Promise<void> {
     let sliceStartedMs = nowMs();
     while (this.isOpen) {
-      for (const { link } of this.#linked.values()) link.pump();
+      for (const { link } of this.#linked.values()) link.pump(PUMP_BYTES);
       this.unrefIfIdle();
       if (!this.#hasWork()) {
         await sleeper.sleep(this.#hasWork);
