@@ -76,10 +76,17 @@ export const MAX_COST = 6;
 /** The guard leaves out files, whose cost depends on the machine's kernel and disk. */
 export const GUARDED = ['cluster.memory', 'limit.3'];
 
+/**
+ * On a slow machine, V8 may need half a minute to optimize the brokers' code. So the guard measures up to this many
+ * rounds, and stops as soon as one is within the limit.
+ */
+export const GUARD_ROUNDS = 100;
+
 /** How many times the processor time of bare copying three brokers need. */
-export function costOf(report: Report): number {
-  const [brokers, threads] = GUARDED.map((name) =>
-    Math.min(...(resultOf(report, name) as Result).rounds.map(({ cpuNsPerRecord }) => cpuNsPerRecord)),
-  );
+export function costOf(results: readonly Pick<Result, 'scenario' | 'rounds'>[]): number {
+  const [brokers, threads] = GUARDED.map((name) => {
+    const rounds = results.flatMap(({ scenario, rounds }) => (scenario === name ? rounds : []));
+    return Math.min(...rounds.map(({ cpuNsPerRecord }) => cpuNsPerRecord));
+  });
   return brokers / threads;
 }

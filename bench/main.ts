@@ -2,7 +2,7 @@ import { closeSync, existsSync, mkdirSync, openSync, rmSync, writeFileSync } fro
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { writeProfileText } from '../src/cli/profile.ts';
-import { comparisonOf, costOf, GUARDED, MAX_COST } from './compare.ts';
+import { comparisonOf, costOf, GUARD_ROUNDS, GUARDED, MAX_COST } from './compare.ts';
 import { machineText } from './machine.ts';
 import {
   type BenchOptions,
@@ -43,17 +43,18 @@ const QUICK: Partial<Pace> = {
   warmUpRoundMs: 100,
 };
 
-function paceOf({ quick, all, only, peers, rounds }: BenchOptions, workload?: CustomBench): Pace {
+function paceOf({ quick, all, only, peers, rounds, guard }: BenchOptions, workload?: CustomBench): Pace {
   if (workload !== undefined) {
     // Rounds of a second, so that an interrupted run has measured most of its time.
     const count = Math.max(STANDARD.rounds, workload.seconds);
     return { ...STANDARD, rounds: count, roundMs: (1_000 * workload.seconds) / count };
   }
-  const isDefault = !(all || only || peers || rounds);
+  const isDefault = !(all || only || peers || rounds || guard);
   return {
     ...STANDARD,
     ...(isDefault ? { limitMs: 100_000 } : { stepMs: 2_500, warmUpMinMs: 1_500, warmUpMaxMs: 10_000 }),
     ...(quick && QUICK),
+    ...(guard && { rounds: GUARD_ROUNDS }),
     ...(rounds && { rounds }),
   };
 }
@@ -68,7 +69,7 @@ function checkWritable(path: string): void {
 const TOO_SLOW = 3;
 
 function checkCost(report: Report): void {
-  const cost = costOf(report);
+  const cost = costOf(report.results);
   const text = `three brokers need ${cost.toFixed(1)} times the processor time of bare copying`;
   console.log(`\nGuard: ${text}${cost > MAX_COST ? ', which is too much: something has become slow' : ''}.`);
   if (cost > MAX_COST) process.exitCode = TOO_SLOW;
@@ -86,7 +87,9 @@ async function measure(
     process.once(signal, () => interrupt.abort());
   const progress = new Progress();
   const bench = new Bench(pace, progress, interrupt.signal, options.profile);
-  const { histograms, hasFailed, ...run } = await bench.run(chosen).finally(() => progress.end());
+  const { histograms, hasFailed, ...run } = await bench
+    .run(chosen, options.guard && ((results) => costOf(results) <= MAX_COST))
+    .finally(() => progress.end());
   if (hasFailed) process.exitCode = 1;
   // The paths of this machine mean nothing to a reader of the report.
   const args = process.argv
@@ -130,8 +133,7 @@ async function main(): Promise<void> {
   const workload = workloadOf(options);
   const chosen =
     workload?.brokers.map((brokers) => scenarioNameOf(workload, brokers)) ??
-    chosenScenarios(options, SCENARIOS);
-  if (guard) chosen.push(...GUARDED);
+    (guard ? GUARDED : chosenScenarios(options, SCENARIOS));
   const earlier = compare === undefined ? undefined : savedReport(compare);
   // Code is colder in short rounds, and so slower.
   if (earlier !== undefined && earlier.isQuick !== (options.quick === true))

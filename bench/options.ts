@@ -166,7 +166,12 @@ function commandLine(): Command {
       ]),
     )
     .optionsGroup('Options:')
-    .option('--guard', 'exit with 3 if three brokers need much more processor time than they should')
+    .addOption(
+      new Option(
+        '--guard',
+        'only check that three brokers need no more processor time than they should, or exit with 3',
+      ).conflicts(['all', 'only']),
+    )
     .helpOption('--help', 'show this text')
     .addHelpText('after', `\n${BENCHMARKS_HELP}`)
     .exitOverride();

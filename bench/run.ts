@@ -25,6 +25,9 @@ export interface Run extends Pick<Report, 'results' | 'skipped' | 'isPartial'> {
   readonly hasFailed: boolean;
 }
 
+/** Whether a group may end before its last round. */
+type IsConclusive = (results: readonly Omit<Result, 'caveats'>[]) => boolean;
+
 interface Running {
   readonly name: string;
   readonly entry: ScenarioEntry;
@@ -39,6 +42,11 @@ function hasEnded({ entry, pace, rounds }: Running): boolean {
   const last = rounds.at(-1);
   const isSaturated = last?.isReached === false && rateOf(last) < SATURATED_SHARE * (last.offered as number);
   return rounds.length >= pace.rounds || (entry.kind === 'curve' && isSaturated);
+}
+
+/** An open loop always has the rate that it is offered, so its speed shows only in the processor time. */
+function speedOf(round: MeasuredRound): number {
+  return round.offered === undefined ? rateOf(round) : round.records / round.usage.cpuMs;
 }
 
 export class Bench {
@@ -66,14 +74,14 @@ export class Bench {
   }
 
   /** Runs these scenarios. After an interruption it returns what has been measured. */
-  async run(names: readonly string[]): Promise<Run> {
+  async run(names: readonly string[], isConclusive?: IsConclusive): Promise<Run> {
     const groups = groupsOf(names);
     const print = (line: string): void => this.#progress.begin(line);
     for (const [index, group] of groups.entries()) {
       if (this.#interrupt.aborted) break;
       const laterMs = this.#expectedMs(groups.slice(index + 1).flat());
       this.#progress.expect(this.#expectedMs(group) + laterMs);
-      await withKafka(group, print, this.#interrupt, () => this.#measure(group, laterMs)).catch(
+      await withKafka(group, print, this.#interrupt, () => this.#measure(group, laterMs, isConclusive)).catch(
         (error: Error) => {
           // The minutes that the other groups take must not be lost.
           console.error(`bench: ${error.stack}`);
@@ -103,7 +111,7 @@ export class Bench {
     }, 0);
   }
 
-  async #measure(names: readonly string[], laterMs: number): Promise<void> {
+  async #measure(names: readonly string[], laterMs: number, isConclusive?: IsConclusive): Promise<void> {
     const running: Running[] = [];
     const busyShares: number[] = [];
     try {
@@ -127,6 +135,8 @@ export class Bench {
         // With fewer rounds the intervals are less certain, but the run keeps its time. A curve needs all its rounds.
         const isLate = beganMs + lastMs + laterMs > this.#endMs;
         if (isLate && index >= MIN_ROUNDS && running[0].entry.kind !== 'curve') break;
+        if (index >= MIN_ROUNDS && isConclusive?.(running.map(({ name, rounds }) => summarise(name, rounds))))
+          break;
         busyShares.push(await busyShare());
         const active = running.filter((scenario) => !hasEnded(scenario));
         const measured: MeasuredRound[] = [];
@@ -192,7 +202,7 @@ export class Bench {
       ms < warmUpMaxMs && (ms < warmUpMinMs || isRising(rates));
       ms = performance.now() - startedMs
     )
-      rates.push(rateOf(await this.#round(scenario)));
+      rates.push(speedOf(await this.#round(scenario)));
     // One fault warms up a failover, whose rate does not matter.
     if (isRising(rates) && scenario.entry.kind !== 'failover') scenario.caveats.push('still warming up');
   }

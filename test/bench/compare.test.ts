@@ -51,7 +51,7 @@ const slowFollowers: PlantedFault = {
 
 test('the guard finds a planted slowdown', () =>
   withPlanted(slowFollowers, async (built) => {
-    const args = ['--quick', '--guard', '--only', 'limit.3,cluster.memory'];
+    const args = ['--quick', '--guard', '--rounds', '5'];
     const { status, stdout, stderr } = spawnSync(process.execPath, [join(built, 'bench/main.js'), ...args], {
       encoding: 'utf8',
     });
