@@ -12,7 +12,7 @@ import { CRASH_LOAD, CrashScenario, FailoverScenario } from './failover-scenario
 import { LimitScenario } from './limit.ts';
 import { singleLoad } from './load.ts';
 import { PEERS } from './peers/index.ts';
-import type { Group, Scenario, ScenarioEntry } from './scenario.ts';
+import type { Group, Pace, Scenario, ScenarioEntry } from './scenario.ts';
 import { type OpenClient, producers, TcpScenario, thinClients, tidemarkServer } from './tcp-scenario.ts';
 import { rounded } from './text.ts';
 import { WakeUpScenario } from './wake-ups.ts';
@@ -20,6 +20,19 @@ import { customScenario } from './workload.ts';
 
 const ALL = { only: 'all' } as const;
 const IN_MEMORY = { ...ALL, isInMemory: true } as const;
+
+/**
+ * V8 optimizes a function after thousands of calls, in each thread. With small requests that takes many seconds, in
+ * which the rate rises in steps.
+ */
+function longWarmUp({ warmUpMinMs, warmUpMaxMs }: Pace): Partial<Pace> {
+  const minMs = 8 * warmUpMinMs;
+  return { warmUpMinMs: minMs, warmUpMaxMs: minMs + warmUpMaxMs };
+}
+
+function callers(what: string, count: number, setting: Partial<LoadSetting> = {}): ScenarioEntry {
+  return { ...ALL, ...cluster(what, { load: singleLoad(count), ...setting }), pace: longWarmUp };
+}
 
 function cluster(what: string, setting: Partial<LoadSetting> = {}): ScenarioEntry {
   return { what, make: () => new ClusterScenario({ brokers: 3, ...setting }) };
@@ -31,7 +44,7 @@ function curve(what: string, setting: LoadSetting): ScenarioEntry {
     what,
     make,
     kind: 'curve',
-    pace: ({ stepMs }) => ({ rounds: CURVE_LOADS.length, roundMs: stepMs }),
+    pace: (usual) => ({ ...longWarmUp(usual), rounds: CURVE_LOADS.length, roundMs: usual.stepMs }),
   };
 }
 
@@ -39,13 +52,15 @@ function connections(what: string, brokers: number, clients: OpenClient): Scenar
   return {
     what,
     make: () => new TcpScenario(() => tidemarkServer({ brokers }), clients),
-    pace: ({ warmUpRoundMs }) => ({ warmUpRoundMs: 2 * warmUpRoundMs }),
+    pace: (usual) => ({ ...longWarmUp(usual), warmUpRoundMs: 2 * usual.warmUpRoundMs }),
   };
 }
 
 function endToEnd(offered: number): Group {
   const what = `${rounded(offered)} records/s, until a consumer's handler has them`;
-  return { [`end-to-end.${offered}`]: { ...ALL, what, make: () => new EndToEndScenario(offered) } };
+  return {
+    [`end-to-end.${offered}`]: { ...ALL, what, make: () => new EndToEndScenario(offered), pace: longWarmUp },
+  };
 }
 
 /** `share` is the number of faults, as a multiple of the usual number of rounds. */
@@ -104,7 +119,7 @@ const GROUPS: readonly Group[] = [
     },
   },
   {
-    'callers.1': { ...ALL, ...cluster('one caller', { load: singleLoad(1) }) },
+    'callers.1': callers('one caller', 1),
     'callers.1.fsync': {
       ...ALL,
       ...cluster('one caller, durability fsync', { load: singleLoad(1), durability: 'fsync' }),
@@ -114,11 +129,8 @@ const GROUPS: readonly Group[] = [
       what: 'bare threads wake each other like one send',
       make: () => new WakeUpScenario(),
     },
-    'callers.128': { ...ALL, ...cluster('128 callers, three brokers', { load: singleLoad(128) }) },
-    'callers.128.standalone': {
-      ...ALL,
-      ...cluster('128 callers, one broker', { brokers: 1, load: singleLoad(128) }),
-    },
+    'callers.128': callers('128 callers, three brokers', 128),
+    'callers.128.standalone': callers('128 callers, one broker', 128, { brokers: 1 }),
   },
   { ...endToEnd(1_000), ...endToEnd(10_000), ...endToEnd(100_000) },
   {
