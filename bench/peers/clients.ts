@@ -32,12 +32,25 @@ export const tidemarkClient: OpenClient = async ({ leaders }) => {
 
 export const kafkajsClient: OpenClient = async ({ leaders }) => {
   const messages = sampleRecords(CALL_RECORDS).map(({ value }) => ({ value: Buffer.from(value) }));
-  const producer = kafkajsOf(leaders).producer({ createPartitioner: Partitioners.DefaultPartitioner });
-  await producer.connect();
-  return inBulk(
+  const newProducer = () =>
+    kafkajsOf(leaders).producer({ createPartitioner: Partitioners.DefaultPartitioner });
+  let [producer, knownTopic] = [newProducer(), ''];
+  const { run, close } = inBulk(
     (topic) => producer.send({ topic, acks: -1, messages }),
     () => producer.disconnect(),
   );
+  return {
+    run: async (target, durationMs) => {
+      // A producer keeps asking for every topic that it has used, and fails once one of them is deleted.
+      if (target.topic !== knownTopic) {
+        await producer.disconnect();
+        [producer, knownTopic] = [newProducer(), target.topic];
+        await producer.connect();
+      }
+      return run(target, durationMs);
+    },
+    close,
+  };
 };
 
 export const LARGE_BATCHES = ['linger.ms=5', 'batch.size=131072'];
