@@ -33,7 +33,11 @@ public class Client {
         consumer.assign(partitions);
         do {
           consumer.seekToBeginning(partitions);
-          for (long end = records + limit; records < end; ) records += consumer.poll(Duration.ofSeconds(1)).count();
+          for (long end = records + limit; records < end; ) {
+            int count = consumer.poll(Duration.ofSeconds(30)).count();
+            if (count == 0) throw new IllegalStateException((end - records) + " records have not arrived");
+            records += count;
+          }
         } while (System.nanoTime() - startNs < durationNs);
       }
       System.out.println((records - failed.get()) + " " + failed + " " + (System.nanoTime() - startNs) / 1e6);

@@ -88,7 +88,8 @@ const FILL_LIMIT_MS = 60_000;
 
 /** Reads the same records again and again, from the page cache. */
 export const javaConsumer: OpenClient = async ({ leaders, topic }) => {
-  const { perform, close } = startJava(leaders, LARGE_BATCHES);
+  // Each pass would otherwise wait for a fetch that the previous one has left at the log end.
+  const { perform, close } = startJava(leaders, [...LARGE_BATCHES, 'fetch.max.wait.ms=1']);
   const { records: filled } = await perform('produce', topic, FILL_LIMIT_MS, CONSUMED_RECORDS);
   return { run: (_, durationMs) => perform('consume', topic, durationMs, filled), filled, close };
 };
