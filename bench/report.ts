@@ -19,7 +19,7 @@ export interface Round extends Timed {
 }
 
 /** What makes the figures of a scenario less certain. */
-export type Caveat = 'busy machine' | 'tmpfs' | 'still warming up';
+export type Caveat = 'busy machine' | 'sends failed' | 'tmpfs' | 'still warming up';
 
 export interface Result extends Timed {
   readonly scenario: string;
