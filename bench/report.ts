@@ -46,6 +46,8 @@ export interface Report {
   readonly skipped: Readonly<Record<string, string>>;
 }
 
+export const GROUP_FAILED = 'an error ended its group';
+
 /** If most rounds kept up, the others count too: leaving them out would hide the tail. */
 function timesOf(rounds: readonly MeasuredRound[]): Timed {
   const isReached = 2 * rounds.filter((round) => round.isReached !== false).length > rounds.length;

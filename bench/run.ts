@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { busyShare, isInMemory } from './machine.ts';
 import { withKafka } from './peers/apache-kafka.ts';
 import type { Progress } from './progress.ts';
-import { type Caveat, type Report, type Result, summarise } from './report.ts';
+import { type Caveat, GROUP_FAILED, type Report, type Result, summarise } from './report.ts';
 import { Missing, type Pace, rateOf, type ScenarioEntry } from './scenario.ts';
 import { type MeasuredRound, ScenarioProcess, type Task } from './scenario-process.ts';
 import { groupsOf, scenarioNamed } from './scenarios.ts';
@@ -86,7 +86,7 @@ export class Bench {
           // The minutes that the other groups take must not be lost.
           console.error(`bench: ${error.stack}`);
           this.#hasFailed = true;
-          for (const name of group) this.#skipped[name] ??= 'an error ended its group';
+          for (const name of group) this.#skipped[name] ??= GROUP_FAILED;
         },
       );
     }
