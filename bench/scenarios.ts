@@ -26,8 +26,8 @@ const IN_MEMORY = { ...ALL, isInMemory: true } as const;
  * which the rate rises in steps.
  */
 function longWarmUp({ warmUpMinMs, warmUpMaxMs }: Pace): Partial<Pace> {
-  const minMs = 8 * warmUpMinMs;
-  return { warmUpMinMs: minMs, warmUpMaxMs: minMs + warmUpMaxMs };
+  const minMs = 5 * warmUpMinMs + warmUpMaxMs / 2;
+  return { warmUpMinMs: minMs, warmUpMaxMs: Math.max(warmUpMaxMs, 1.5 * minMs) };
 }
 
 function callers(what: string, count: number, setting: Partial<LoadSetting> = {}): ScenarioEntry {
