@@ -184,7 +184,7 @@ export const RATIOS: readonly Ratio[] = [
   { of: 'cluster.acksAll', to: 'standalone.acksAll' },
   { of: 'cluster.acksAll', to: 'cluster.acks1' },
   { of: 'cluster.fsync', to: 'cluster.acksAll' },
-  { of: 'cluster.acksAll', to: 'limit.3' },
+  { of: 'cluster.acksAll', to: 'limit.3', aim: 0.55 },
   { of: 'cluster.memory', to: 'limit.3', aim: 0.55 },
   { of: 'callers.1', to: 'limit.wakeUps', isLatency: true, aim: 1.5 },
   { of: 'callers.128', to: 'callers.128.standalone', aim: 0.6 },
