@@ -56,9 +56,9 @@ export async function callInLoops(
   callRecords: number,
   call: (caller: number) => Promise<unknown>,
   maxRecords = Number.POSITIVE_INFINITY,
+  // Callers in one thread share their batches, so few are timed: that would take longer than their sends.
+  sampleEvery = callRecords === 1 ? Math.min(64, callers) : 1,
 ): Promise<RoundResult> {
-  // Latencies are sampled, because reporting all of them would take longer than measuring them.
-  const sampleEvery = callRecords === 1 ? Math.min(64, callers) : 1;
   const latenciesMs: number[] = [];
   let acknowledged = 0;
   let failed = 0;

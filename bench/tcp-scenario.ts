@@ -111,7 +111,7 @@ async function inLoops(opening: readonly Promise<Caller>[]): Promise<TcpClient> 
   const callers = await Promise.all(opening);
   return {
     run: ({ topic, maxRecords }, durationMs) =>
-      callInLoops(callers.length, durationMs, 1, (caller) => callers[caller].send(topic), maxRecords),
+      callInLoops(callers.length, durationMs, 1, (caller) => callers[caller].send(topic), maxRecords, 1),
     close: () => Promise.allSettled(callers.map((caller) => caller.close())),
   };
 }
