@@ -11,6 +11,10 @@ const LOAD_MS = { kill: 400, pause: 400, steady: 1_600 };
 /** A hang lasts until the broker's session times out, whatever the load. */
 const HANG_LOAD = 1_000;
 const IN_SYNC_LIMIT_MS = 60_000;
+/** At full speed, the load may keep a replica from catching up. */
+const MAX_LOAD_PARTS = 5;
+
+const isInSync = ({ isr, replicas }: PartitionStatus): boolean => isr.length === replicas.length;
 
 /**
  * In each round a leader is killed under full load, or hangs. The round's one latency is the time until another leader
@@ -35,8 +39,24 @@ export class FailoverScenario extends ClusterScenario {
   }
 
   override round(): Promise<RoundResult> {
-    return this.failUnder(this.#kind === 'kill' ? batchLoad : steadyLoad(HANG_LOAD), LOAD_MS[this.#kind]);
+    return this.failUnder(
+      this.#kind === 'kill' ? this.#fullLoad : steadyLoad(HANG_LOAD),
+      LOAD_MS[this.#kind],
+    );
   }
+
+  /** Goes on until the broker is in sync again, so that the longest call includes its return. */
+  readonly #fullLoad: Load = async (...args) => {
+    const parts: RoundResult[] = [];
+    const { restartMs } = this.fault;
+    const hasReturned = (): boolean =>
+      this.fault.restartMs !== restartMs && this.bench.partitions.every(isInSync);
+    while (!hasReturned() && parts.length < MAX_LOAD_PARTS) parts.push(await batchLoad(...args));
+    const sum = (key: 'records' | 'failed' | 'elapsedMs'): number =>
+      parts.reduce((total, part) => total + part[key], 0);
+    const latenciesMs = parts.flatMap((part) => part.latenciesMs);
+    return { records: sum('records'), failed: sum('failed'), elapsedMs: sum('elapsedMs'), latenciesMs };
+  };
 
   /** A new topic has its leaders spread evenly again. */
   override async afterRound(): Promise<void> {
@@ -63,7 +83,6 @@ export class FailoverScenario extends ClusterScenario {
     this.fault = { broker, atMs, restartMs: performance.now() };
     await faults[this.#kind === 'kill' ? 'restart' : 'resume'](broker);
     const result = await loaded;
-    const isInSync = ({ isr, replicas }: PartitionStatus): boolean => isr.length === replicas.length;
     for (
       const endMs = performance.now() + IN_SYNC_LIMIT_MS;
       !this.bench.partitions.every(isInSync);
