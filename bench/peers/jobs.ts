@@ -215,17 +215,18 @@ class BacklogScenario extends JobScenario {
     let records = 0;
     for (; records < wanted; records += FILL_CALL_JOBS)
       await this.jobs.addMany(Array.from({ length: FILL_CALL_JOBS }, () => this.newValue()));
-    const startedMs = performance.now();
+    let startedMs = 0;
     let left = records;
     let stop = (): Promise<unknown> => Promise.resolve();
     await new Promise<void>((resolve) => {
       const handle = (value: Value): number => {
+        if (left === records) startedMs = performance.now();
         if (--left === 0) resolve();
         return this.handle(value);
       };
       stop = this.jobs.work({ ...this.#work, handle });
     });
-    // How long a worker takes to stop is no part of its rate.
+    // How long a worker takes to connect and to stop is no part of its rate.
     const elapsedMs = performance.now() - startedMs;
     await stop();
     this.#jobsPerMs = records / elapsedMs;
