@@ -75,7 +75,7 @@ class ApacheKafka implements KafkaAccess {
         const { code, errors } = await runProgram('java', format, START_LIMIT_MS, undefined, signal);
         if (code !== 0) throw new Error(`Apache Kafka could not format its directory: ${errors}`);
         const options = ['-Xms1g', '-Xmx1g', '-XX:+UseG1GC', '-XX:MaxGCPauseMillis=20'];
-        const command = [...options, ...javaOptions(jars), 'kafka.Kafka', properties];
+        const command = [...options, ...javaOptions(jars, 'warn'), 'kafka.Kafka', properties];
         const output = openSync(join(directory, `${node}.log`), 'a');
         children.push(spawn('java', command, { stdio: ['ignore', output, output] }));
         closeSync(output);
