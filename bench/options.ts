@@ -114,7 +114,7 @@ function commandLine(): Command {
     .option('--quick', 'take less than a minute: the figures vary more')
     .option(
       '--all',
-      'also measure the limits of the machine, consumers and 100 failovers: about seven minutes',
+      'also measure the limits of the machine, consumers and 100 failovers: up to twenty minutes',
     )
     .option('--only <names>', 'measure only these scenarios, or groups of them: --only curve,callers.1')
     .option('--list', 'list the scenarios')
@@ -138,7 +138,7 @@ function commandLine(): Command {
     .addOption(
       new Option(
         '--peers',
-        'measure other systems beside Tidemark: Redis Streams, BullMQ, plainjob, and Apache Kafka, which needs a JDK and Maven; about seven minutes',
+        'measure other systems beside Tidemark: Redis Streams, BullMQ, plainjob, and Apache Kafka, which needs a JDK and Maven; up to fifteen minutes',
       ).conflicts(['guard']),
     )
     .optionsGroup('Your own workload, instead of the scenarios:')
