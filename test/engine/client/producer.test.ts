@@ -61,7 +61,7 @@ test('no batch is larger than max.message.bytes', async () => {
 });
 
 test('with acks 0 the offset is unknown and reported as -1', async () => {
-  const bench = new ProducerBench({ acks: 0, partitions: 2 });
+  const bench = new ProducerBench({ acks: 0 });
   bench.responses.set(1, (batch) => {
     assert.is(batch.acks, 0);
     batch.settle(-1);
@@ -89,7 +89,7 @@ test("requests carry acks as Kafka's protocol does", async () => {
   }
 });
 
-test('the key chooses the partition; records without one stay in a partition until its batch is sent', async () => {
+test('the key chooses the partition; records without one stay in a partition until enough is sent', async () => {
   const bench = new ProducerBench({ partitions: 3 });
   const keys = ['a', 'b', 'c', 'd', 'e', 'f'];
   const keyed = keys.map((key) => bench.producer.send('t', { key, value: key }));
@@ -99,7 +99,7 @@ test('the key chooses the partition; records without one stay in a partition unt
   }
   const visited = new Set<number>();
   for (let n = 0; n < 9; n++) {
-    const sends = numbered(3).map((record) => bench.producer.send('t', record));
+    const sends = Array.from({ length: 3 }, () => bench.producer.send('t', { value: 'x'.repeat(2_000) }));
     await bench.reconcileAll();
     const partitions = new Set((await Promise.all(sends)).map(({ partition }) => partition));
     assert.is(partitions.size, 1, 'one batch, one partition');
