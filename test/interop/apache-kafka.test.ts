@@ -123,7 +123,7 @@ async function writeHistory(cluster: Cluster): Promise<void> {
   await producer.sendBatch('orders', orders(0, 1_500));
   const failure = new Error('on purpose');
   const aborting = producer.transaction(async (tx) => {
-    await tx.send('orders', { value: 'aborted' });
+    await tx.send('orders', { partition: 0, value: 'aborted' });
     throw failure;
   });
   assert.is(await outcomeOf(aborting), failure);
