@@ -30,6 +30,10 @@ export function wholeNumbers(text: string): number[] {
   return text.split(',').map(wholeNumber);
 }
 
+export function list(text: string): string[] {
+  return text.split(',').map((each) => each.trim());
+}
+
 /** Collects the values of a repeatable option. */
 export function repeated(text: string, previous: readonly string[] = []): string[] {
   return [...previous, text];

@@ -7,10 +7,23 @@ import { Cluster } from '../cluster/cluster.ts';
 import { TidemarkError } from '../engine/common/errors.ts';
 import type { Logger } from '../engine/common/observers.ts';
 import { packageVersion } from '../engine/common/package-files.ts';
-import type { RecoveryProgress, RecoveryReport, TopicStatus } from '../engine/common/status-types.ts';
+import type {
+  ClusterStatus,
+  RecoveryProgress,
+  RecoveryReport,
+  TopicStatus,
+} from '../engine/common/status-types.ts';
 import type { Durability } from '../engine/common/types.ts';
 import { CLUSTER_FILE } from '../engine/data-directory/cluster-file.ts';
-import { listenAddress, property, type TopicArgument, topic, wholeNumber } from './arguments.ts';
+import {
+  list,
+  listenAddress,
+  property,
+  type TopicArgument,
+  topic,
+  wholeNumber,
+  wholeNumbers,
+} from './arguments.ts';
 import { CommandError, examples, exitCodeOf, type Terminal } from './command-line.ts';
 import { table } from './output.ts';
 import { recordProfiles, writeProfileText } from './profile.ts';
@@ -34,6 +47,8 @@ interface StartOptions {
   readonly host: string;
   readonly advertise?: string;
   readonly brokers?: number;
+  readonly brokerIds?: readonly number[];
+  readonly racks?: readonly string[];
   readonly data?: string;
   readonly durability?: Durability;
   readonly config?: Readonly<Record<string, string>>;
@@ -54,8 +69,17 @@ export function startCommand(terminal: Terminal): Command {
     .description('start a cluster that Kafka clients can connect to')
     .option('--port <port>', 'port of the first broker; 0 picks free ports', wholeNumber, 9092)
     .option('--host <address>', 'address to listen on; 0.0.0.0 for all interfaces', '127.0.0.1')
-    .option('--advertise <host[:port]>', 'address at which clients reach the first broker, if it differs')
+    .option(
+      '--advertise <host[:port]>',
+      'address at which clients reach the first broker, or a comma-separated list with one for each broker',
+    )
     .option('--brokers <number>', 'number of brokers (default: 3, or as many as --data has)', wholeNumber)
+    .addOption(
+      new Option('--broker-ids <ids>', 'comma-separated ids of the brokers (default: 1,2,3)')
+        .argParser(wholeNumbers)
+        .conflicts('brokers'),
+    )
+    .option('--racks <names>', 'comma-separated racks, one for each broker', list)
     .option('--data <directory>', 'the data directory (default: a temporary directory)')
     .addOption(
       new Option(
@@ -120,13 +144,14 @@ async function start(options: StartOptions, terminal: Terminal): Promise<void> {
       );
     } else {
       const { durability, config } = cluster;
+      const { brokers } = cluster.status();
       const hasUsers = options.users !== undefined;
       const hasSuperUsers = config['super.users'].value !== '';
       const security = { hasTls: certificate !== undefined, certificatePath, hasUsers, hasSuperUsers };
       const data = options.data === undefined ? undefined : resolve(options.data);
       terminal.out(
         startText(
-          { addresses, httpAddress, security, data, durability, topics: topics.map(({ name }) => name) },
+          { brokers, httpAddress, security, data, durability, topics: topics.map(({ name }) => name) },
           terminal,
         ),
       );
@@ -152,8 +177,9 @@ async function startCluster(
   logger: Logger | undefined,
 ): Promise<Cluster> {
   const progress = new ProgressLine(terminal);
-  const { port, host, advertise, data, durability, config, http = false } = options;
-  const { brokers = DEFAULT_BROKERS } = options;
+  const { port, host, data, durability, config, brokerIds, racks, http = false } = options;
+  const { brokers = brokerIds?.length ?? DEFAULT_BROKERS } = options;
+  const advertise = options.advertise?.includes(',') ? list(options.advertise) : options.advertise;
   const security = listenSecurity(options);
   const isNew = data === undefined || !existsSync(join(data, CLUSTER_FILE));
   try {
@@ -164,6 +190,8 @@ async function startCluster(
       listen: { port, host, ...(advertise !== undefined && { advertise }), ...security },
       http,
       ...(isNew && { brokers }),
+      brokerIds,
+      racks,
       ...(data !== undefined && { dataDir: data }),
       ...(config !== undefined && { config }),
       ...(logger !== undefined && { logger }),
@@ -335,7 +363,7 @@ interface StartedSecurity {
 }
 
 interface StartedServer {
-  readonly addresses: readonly string[];
+  readonly brokers: ClusterStatus['brokers'];
   /** Undefined without --http. */
   readonly httpAddress: string | undefined;
   readonly security: StartedSecurity;
@@ -347,12 +375,12 @@ interface StartedServer {
 
 /** Returns the startup banner, with client commands to paste. */
 function startText(
-  { addresses, httpAddress, security, data, durability, topics }: StartedServer,
+  { brokers, httpAddress, security, data, durability, topics }: StartedServer,
   { hasColors }: Pick<Terminal, 'hasColors'>,
 ): string {
   const bold = (text: string): string => (hasColors ? `\u001b[1m${text}\u001b[22m` : text);
   // Clients discover the other brokers through the first one.
-  const [first] = addresses;
+  const [{ endpoint: first }] = brokers;
   const topic = topics[0] ?? 'orders';
   const isSecure = security.hasTls || security.hasUsers;
   const consoleAddress = httpAddress && `${httpAddress}${security.hasUsers ? ' (log in as a user)' : ''}`;
@@ -361,7 +389,7 @@ function startText(
   return [
     bold(`Tidemark ${packageVersion()} is ready for Kafka clients`),
     '',
-    ...table([['broker', 'address'], ...addresses.map((address, n) => [n + 1, address])]),
+    ...table([['broker', 'address'], ...brokers.map(({ id, endpoint }) => [id, endpoint ?? ''])]),
     '',
     `data        ${durability === 'memory' ? 'in memory' : location}`,
     `durability  ${durability}: ${DURABILITY_TEXT[durability]}`,

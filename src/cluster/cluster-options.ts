@@ -1,6 +1,6 @@
 import { fileURLToPath } from 'node:url';
 import { checkHttp, type HttpOptions, type HttpSettings } from '../console/http-options.ts';
-import { checkRacks, type Racks } from '../engine/client/argument-checks.ts';
+import { checkBrokerIds, checkRacks, type Racks } from '../engine/client/argument-checks.ts';
 import {
   type ClusterConfigInput,
   clusterConfig,
@@ -34,6 +34,8 @@ import type { MonitorOptions } from '../monitor/monitor.ts';
 export interface ClusterOptions {
   /** The number of brokers, each in its own thread. Default: as many as `dataDir` has, or 1 for a new one. */
   readonly brokers?: number;
+  /** The ids of the brokers, from 1 to 127. Default: as stored in `dataDir`, or 1, 2, 3 and so on. */
+  readonly brokerIds?: readonly number[];
   /**
    * The maximum number of brokers that vote in the metadata quorum: 1, 3 or 5. A majority of them must be
    * running for any change to topics, leaders or in-sync replicas. Default: as stored in `dataDir`, or the
@@ -90,6 +92,7 @@ export interface ClusterOptions {
 
 const OPTIONS = [
   'brokers',
+  'brokerIds',
   'controllers',
   'racks',
   'durability',
@@ -152,7 +155,10 @@ export function checkedOptions(options: ClusterOptions): CheckedOptions {
   }
   if (onRecovery !== undefined && typeof onRecovery !== 'function')
     throw argumentError('onRecovery must be a function', onRecovery);
-  const listen = checkListen(options.listen);
+  const { brokers } = options;
+  if (brokers !== undefined) requireInteger('brokers', brokers, 1, MAX_BROKERS_PER_PROCESS);
+  const ids = checkBrokerIds(options.brokerIds, brokers);
+  const listen = checkListen(options.listen, ids);
   const http = checkHttp(options.http);
   if (http !== undefined && !isLoopback(http.host) && listen?.users === undefined)
     process.emitWarning(
@@ -165,11 +171,8 @@ export function checkedOptions(options: ClusterOptions): CheckedOptions {
   checkConfig(options.config, durability ?? 'os');
   return {
     coordinator: {
-      racks: checkRacks(options.racks),
-      brokers:
-        options.brokers === undefined
-          ? undefined
-          : requireInteger('brokers', options.brokers, 1, MAX_BROKERS_PER_PROCESS),
+      racks: checkRacks(options.racks, ids),
+      brokers: ids ?? brokers,
       onRecovery,
       restartsBrokers: requireOneOf('restartBrokers', options.restartBrokers ?? true, [true, false]),
       maintenance: options.maintenance,

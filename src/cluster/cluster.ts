@@ -39,7 +39,7 @@ import type { TopicResponse } from '../engine/shared/client-messages.ts';
 import type { ClusterView, CredentialRequest } from '../engine/shared/control-messages.ts';
 import type { Consumer } from '../groups/client/consumer.ts';
 import type { ConsumerOptions } from '../groups/client/consumer-options.ts';
-import { isLoopback, type ListenSettings, requiresClientCertificate } from '../kafka/main/listen-options.ts';
+import { checkAdvertise, isLoopback, type ListenSettings, requiresClientCertificate } from '../kafka/main/listen-options.ts';
 import { Listeners } from '../kafka/main/listeners.ts';
 import type { ClusterEvents } from '../monitor/changes.ts';
 import { type Health, type HealthOptions, healthOf, type ProblemsOptions } from '../monitor/health.ts';
@@ -366,9 +366,15 @@ export class Cluster extends EventEmitter<ClusterEvents> {
 
   /** Adds a broker, which receives replicas of new topics. Resolves to its id when it is ready. */
   async addBroker(options: AddBrokerOptions = {}): Promise<number> {
-    const rack = checkAddition(options);
+    checkAddition(options);
+    const address = options.advertise === undefined ? undefined : checkAdvertise(options.advertise, 'advertise');
+    if (address !== undefined && this.#listeners === undefined)
+      throw new TidemarkError('INVALID_ARGUMENT', 'advertise needs a cluster that was started with listen.');
     return this.#whileOpen(async () => {
-      const id = await this.#coordinator.lifecycle.add(rack);
+      const { lifecycle } = this.#coordinator;
+      const id = lifecycle.newId(options.id);
+      this.#listeners?.advertise(id, address);
+      await lifecycle.add(options.rack, id);
       await this.#listeners?.opened(id);
       return id;
     });

@@ -8,6 +8,7 @@ import { argumentError, isPlainObject, requireOptions, TidemarkError } from '../
 import type { PartitionStatus } from '../engine/common/status-types.ts';
 import type { ReadRecord } from '../engine/common/types.ts';
 import { isInternalTopic } from '../engine/core/coordinator-partition.ts';
+import type { ListenOptions } from '../kafka/main/listen-options.ts';
 
 export interface KafkaOptions {
   /**
@@ -17,6 +18,12 @@ export interface KafkaOptions {
   readonly topics?: { readonly [name: string]: number | CreateTopicOptions };
   /** Default: 3. */
   readonly brokers?: number;
+  /** The ids of the brokers. Default: 1, 2, 3 and so on. */
+  readonly brokerIds?: readonly number[];
+  /** The racks of the brokers. */
+  readonly racks?: ClusterOptions['racks'];
+  /** Where the brokers listen, and what they advertise. Default: free ports on 127.0.0.1. */
+  readonly listen?: Pick<ListenOptions, 'port' | 'host' | 'advertise'>;
   /** Topic defaults and cluster properties, under their Kafka names. */
   readonly config?: ClusterOptions['config'];
 }
@@ -30,13 +37,29 @@ const DEFAULT_CONFIG = { 'fetch.max.wait.ms': 100 } as const;
 
 /** Starts in-memory brokers on free local ports. */
 export async function startKafka(options: KafkaOptions = {}): Promise<TestKafka> {
-  requireOptions('startKafka options', options, ['topics', 'brokers', 'config']);
-  const { brokers = DEFAULT_BROKERS, config = {} } = options;
+  requireOptions('startKafka options', options, [
+    'topics',
+    'brokers',
+    'brokerIds',
+    'racks',
+    'listen',
+    'config',
+  ]);
+  const {
+    brokerIds,
+    brokers = brokerIds?.length ?? DEFAULT_BROKERS,
+    racks,
+    listen = {},
+    config = {},
+  } = options;
+  requireOptions('listen', listen, ['port', 'host', 'advertise']);
   const topics = checkTopics(options.topics);
   const cluster = await Cluster.start({
     brokers,
     durability: 'memory',
-    listen: { port: 0 },
+    brokerIds,
+    racks,
+    listen: { ...listen, port: listen.port ?? 0 },
     // The test run exits even if a test forgets to close the cluster.
     ref: false,
     // Cluster.start() rejects anything but an object.

@@ -30,7 +30,6 @@ const publicTypes = readFileSync(new URL('../../../src/build/public-types.txt', 
 /** Codes that brokers, the coordinator and clients use among themselves. */
 const INTERNAL_CODES: readonly ErrorCode[] = [
   'BROKER_ID_NOT_REGISTERED',
-  'DUPLICATE_BROKER_REGISTRATION',
   'DUPLICATE_RESOURCE',
   'DUPLICATE_SEQUENCE_NUMBER',
   'ELECTION_NOT_NEEDED',

@@ -25,6 +25,7 @@ const HEALTH_TIMEOUT_MS = 2_000;
 
 const HOST_OPTIONS = [
   'brokers',
+  'brokerIds',
   'controllers',
   'racks',
   'config',
@@ -38,7 +39,16 @@ const HOST_OPTIONS = [
 /** The cluster options that apply while this process is the host. */
 export type HostOptions = Pick<
   ClusterOptions,
-  'brokers' | 'controllers' | 'racks' | 'config' | 'listen' | 'http' | 'logger' | 'registry' | 'onRecovery'
+  | 'brokers'
+  | 'brokerIds'
+  | 'controllers'
+  | 'racks'
+  | 'config'
+  | 'listen'
+  | 'http'
+  | 'logger'
+  | 'registry'
+  | 'onRecovery'
 >;
 
 export interface DirectoryOptions {

@@ -317,10 +317,10 @@ export class HostFinder implements ClientMetadata {
   async #takeOver(isFirst: boolean): Promise<TidemarkError | undefined> {
     const options = this.#optionsToHost(isFirst);
     try {
-      await this.#startCluster(options).catch(async (error) => {
+      await this.#startCluster(options, isFirst).catch(async (error) => {
         if (isFirst || error.code !== 'ADDRESS_UNAVAILABLE') throw error;
         // The processes that share the directory need no port.
-        await this.#startCluster({ ...options, listen: false, http: false });
+        await this.#startCluster({ ...options, listen: false, http: false }, isFirst);
         this.#warn(`${error.message} This process hosts ${this.#settings.path} without its ports.`);
       });
       return undefined;
@@ -340,19 +340,19 @@ export class HostFinder implements ClientMetadata {
       dataDir: path,
       // Connected processes may rely on the durability of the last host.
       durability: isFirst || durability === 'fsync' ? durability : undefined,
-      // Brokers may have been added or removed since this process started.
-      ...(!isFirst && { brokers: undefined, racks: undefined }),
       deliveryTimeoutMs,
       ref: false,
     };
   }
 
-  async #startCluster(options: ClusterOptions): Promise<void> {
+  async #startCluster(options: ClusterOptions, isFirst: boolean): Promise<void> {
     const checked = checkedOptions(options);
-    const { dataDir, durability, coordinator, controllers } = checked;
+    const { dataDir, durability, controllers } = checked;
+    // Brokers may have been added or removed since this process started.
+    const coordinator = { ...checked.coordinator, ...(!isFirst && { brokers: undefined, racks: undefined }) };
     // The lock is acquired first, because only its holder may bind the ports.
     const directory = await openDataDirectory(dataDir, durability, coordinator.brokers, controllers);
-    this.#use(await Cluster.host(checked, directory, this.session), directory.clusterId);
+    this.#use(await Cluster.host({ ...checked, coordinator }, directory, this.session), directory.clusterId);
   }
 
   #use(host: Host, clusterId: string): void {

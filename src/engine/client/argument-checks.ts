@@ -2,6 +2,7 @@
 
 import {
   argumentError,
+  byBroker,
   isPlainObject,
   requireInteger,
   requireOneOf,
@@ -9,16 +10,21 @@ import {
   show,
   TidemarkError,
 } from '../common/errors.ts';
+import { MAX_BROKERS, MAX_BROKERS_PER_PROCESS } from '../common/limits.ts';
 import type { Isolation } from '../common/types.ts';
 import { RACK } from '../core/metadata/records.ts';
 import type { PartitionName, PartitionReplicas } from '../shared/admin-requests.ts';
 
-/** Maps broker ids to racks, or lists the racks in order, starting with broker 1. */
+/** Maps broker ids to racks, or lists the racks in the order of the option `brokerIds`. */
 export type Racks = readonly string[] | { readonly [broker: number]: string };
 
 export interface AddBrokerOptions {
+  /** From 1 to 127. Default: one more than the highest id. */
+  readonly id?: number;
   /** The broker's rack. A topic's replicas are spread across racks. */
   readonly rack?: string;
+  /** The 'host' or 'host:port' at which clients reach the broker, until the cluster closes. */
+  readonly advertise?: string;
 }
 
 export interface RemoveBrokerOptions {
@@ -47,25 +53,34 @@ export function checkBroker(id: unknown, what = 'the id of a broker'): number {
   return requireInteger(what, id, 1);
 }
 
-export function checkRacks(value: unknown): ReadonlyMap<number, string> {
+/** The ids keep their order, because lists such as `racks` follow it. */
+export function checkBrokerIds(value: unknown, count: number | undefined): readonly number[] | undefined {
+  if (value === undefined) return undefined;
+  if (!Array.isArray(value) || value.length !== (count ?? value.length))
+    throw argumentError('brokerIds must be an array with one id for each broker', value);
+  requireInteger('the number of brokers', value.length, 1, MAX_BROKERS_PER_PROCESS);
+  const ids = Array.from(value, checkNewBroker);
+  const duplicate = ids.find((id, n) => ids.indexOf(id) !== n);
+  if (duplicate === undefined) return ids;
+  throw new TidemarkError(
+    'INVALID_ARGUMENT',
+    `Each broker needs its own id, but ${duplicate} is given twice.`,
+  );
+}
+
+function checkNewBroker(id: unknown): number {
+  return requireInteger('the id of a broker', id, 1, MAX_BROKERS - 1);
+}
+
+export function checkRacks(value: unknown, ids?: readonly number[]): ReadonlyMap<number, string> {
   if (value === undefined) return new Map();
   if (!Array.isArray(value) && !isPlainObject(value))
     throw argumentError(
       "racks must be an array of names, one for each broker, or an object of names by broker id, such as { 1: 'a', 2: 'b' }",
       value,
     );
-  const named = Array.isArray(value)
-    ? Array.from(value, (rack, n): [number, unknown] => [n + 1, rack])
-    : Object.entries(value).map(([id, rack]): [number, unknown] => [checkRackKey(id), rack]);
+  const named = byBroker('racks', value, ids);
   return new Map(named.map(([id, rack]) => [id, checkRack(`the rack of broker ${id}`, rack)]));
-}
-
-function checkRackKey(id: string): number {
-  if (/^[1-9]\d{0,8}$/.test(id)) return Number(id);
-  throw new TidemarkError(
-    'INVALID_ARGUMENT',
-    `racks must have broker ids as keys, such as { 1: 'a', 2: 'b' }; got the key ${show(id)}.`,
-  );
 }
 
 export function checkRack(what: string, rack: unknown): string {
@@ -73,9 +88,10 @@ export function checkRack(what: string, rack: unknown): string {
   throw argumentError(`${what} must be a string of 1 to 255 characters`, rack);
 }
 
-export function checkAddition(options: AddBrokerOptions): string | undefined {
-  requireOptions('addBroker options', options, ['rack']);
-  return options.rack === undefined ? undefined : checkRack('rack', options.rack);
+export function checkAddition(options: AddBrokerOptions): void {
+  requireOptions('addBroker options', options, ['id', 'rack', 'advertise']);
+  if (options.id !== undefined) checkNewBroker(options.id);
+  if (options.rack !== undefined) checkRack('rack', options.rack);
 }
 
 export function checkRemoval(options: RemoveBrokerOptions): {

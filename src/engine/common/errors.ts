@@ -256,6 +256,22 @@ export function requireOptions(
   }
 }
 
+/** Pairs the values of an option with broker ids. A list follows `ids`, or else starts with broker 1. */
+export function byBroker(what: string, values: object, ids?: readonly number[]): [number, unknown][] {
+  if (Array.isArray(values)) {
+    if (ids !== undefined && values.length !== ids.length)
+      throw argumentError(`${what} must have one entry for each of the ${ids.length} brokers`, values);
+    return Array.from(values, (value, n) => [ids?.[n] ?? n + 1, value]);
+  }
+  return Object.entries(values).map(([id, value]) => {
+    if (/^[1-9]\d{0,8}$/.test(id)) return [Number(id), value];
+    throw new TidemarkError(
+      'INVALID_ARGUMENT',
+      `${what} must have broker ids as keys, such as { 1: 'a', 2: 'b' }; got the key ${show(id)}.`,
+    );
+  });
+}
+
 /** Whether the value is an object literal of any realm. A Map or a Date would look like an empty object. */
 export function isPlainObject(value: unknown): value is Record<string, unknown> {
   if (value === null || typeof value !== 'object' || Array.isArray(value)) return false;

@@ -176,8 +176,8 @@ export class BrokerLifecycle {
     this.#reconcileVoters();
   }
 
-  /** Adds a broker, for new topics and reassignments. Returns its id. */
-  async add(rack?: string): Promise<number> {
+  /** Returns the id for a broker that is added now. Throws if `wanted` is taken, or the cluster is full. */
+  newId(wanted?: number): number {
     // Other brokers may be starting or leaving.
     const busy = [...this.#states]
       .filter(([, { pendingOperations }]) => pendingOperations > 0)
@@ -188,8 +188,17 @@ export class BrokerLifecycle {
         'INVALID_ARGUMENT',
         `A cluster has at most ${MAX_BROKERS_PER_PROCESS} brokers.`,
       );
+    if (wanted === undefined || !ids.includes(wanted)) return wanted ?? freeId(ids);
+    throw new TidemarkError(
+      'DUPLICATE_BROKER_REGISTRATION',
+      `There is already a broker ${wanted}. Choose another id, or leave it out. \`npx tidemark brokers\` lists the ids.`,
+    );
+  }
+
+  /** Adds a broker, for new topics and reassignments. Returns its id. */
+  async add(rack?: string, wantedId?: number): Promise<number> {
+    const id = this.newId(wantedId);
     this.#requireQuorum();
-    const id = freeId(ids);
     const entry = this.#stateOf(id);
     entry.desired = 'up';
     const { stops } = entry;

@@ -20,7 +20,12 @@ import type {
   ResultOf,
 } from '../core/metadata/commands.ts';
 import { isReassigning } from '../core/metadata/decide-reassignment.ts';
-import { type DataDirectory, requireBrokerCount } from '../data-directory/data-directory.ts';
+import {
+  brokerIds,
+  type DataDirectory,
+  otherBrokersError,
+  requireBrokerCount,
+} from '../data-directory/data-directory.ts';
 import { Background } from '../pool/background.ts';
 import type { Arena } from '../shared/arena.ts';
 import { type ClusterHandle, newClusterHandle } from '../shared/attach-channel.ts';
@@ -57,8 +62,8 @@ const MAX_ALLOCATE_ATTEMPTS = 5;
 export interface CoordinatorOptions {
   readonly durability: Durability;
   readonly directory: DataDirectory;
-  /** Default: as many as the directory has, or one if it is new. */
-  readonly brokers: number | undefined;
+  /** The number of brokers, or their ids. Default: those of the directory, or one if it is new. */
+  readonly brokers: number | readonly number[] | undefined;
   /** The maximum number of voters in the metadata quorum. */
   readonly controllers?: number | undefined;
   /** New racks of brokers. All other brokers keep theirs. */
@@ -286,6 +291,11 @@ export class Coordinator {
     return this.#metadata.image.broker(id)?.rack ?? null;
   }
 
+  /** The lowest id that the cluster was created with. It stays the same when that broker leaves. */
+  get firstBrokerId(): number {
+    return this.#directory.initialVoters[0].id;
+  }
+
   /** A secret that is unknown outside the cluster, and stays the same across restarts. */
   get secret(): string {
     return this.#directory.initialVoters.map(({ directoryId }) => directoryId).join();
@@ -446,11 +456,21 @@ export class Coordinator {
     return metadata;
   }
 
-  /** Returns the brokers in the metadata, or as many as the options ask for if the cluster is new. */
+  /** Returns the brokers in the metadata, or those that the options ask for if the cluster is new. */
   #brokersToStart(): number[] {
     const { brokers, racks = new Map<number, string>() } = this.#options;
     const existing = this.#metadata.image.brokers().map(({ id }) => id);
-    const ids = existing.length > 0 ? existing : Array.from({ length: brokers ?? 1 }, (_, n) => n + 1);
+    const ids = existing.length > 0 ? existing : brokerIds(brokers);
+    const { path = '', initialVoters } = this.#directory;
+    if (typeof brokers === 'object' && `${brokerIds(brokers)}` !== `${brokerIds(ids)}`)
+      throw otherBrokersError(path, ids, brokers);
+    // An earlier start may have created the voters, and failed before any broker was registered.
+    if (existing.length === 0 && ids[0] !== this.firstBrokerId)
+      throw otherBrokersError(
+        path,
+        initialVoters.map(({ id }) => id),
+        ids,
+      );
     const unknown = [...racks.keys()].find((id) => !ids.includes(id));
     if (unknown !== undefined) {
       throw new TidemarkError(
@@ -458,8 +478,7 @@ export class Coordinator {
         `The option racks names broker ${unknown}, which does not exist. The brokers are ${ids.join(', ')}.`,
       );
     }
-    if (existing.length > 0 && brokers !== undefined)
-      requireBrokerCount(this.#directory.path ?? '', existing, brokers);
+    if (existing.length > 0 && typeof brokers === 'number') requireBrokerCount(path, existing, brokers);
     return ids;
   }
 

@@ -227,22 +227,39 @@ export class DataDirectory {
 }
 
 /**
- * Opens the directory of a cluster. If it is new, creates a cluster with this many brokers (default: 1), the
+ * Opens the directory of a cluster. If it is new, creates a cluster with these brokers (default: one), the
  * first of which are voters. The durability defaults to the stored one. Throws a TidemarkError if the directory
  * cannot be used.
  */
 export async function openDataDirectory(
   dataDir: string | undefined,
   durability: Durability | undefined,
-  brokers: number | undefined,
+  brokers: number | readonly number[] | undefined,
   voters?: number,
 ): Promise<DataDirectory> {
-  const count = votersFor(brokers ?? 1, voters);
-  if (durability === 'memory') return openMemory(count);
+  const ids = brokerIds(brokers);
+  const voterIds = ids.slice(0, votersFor(ids.length, voters));
+  if (durability === 'memory') return openMemory(voterIds);
   requireFileSyncs();
   return dataDir === undefined
-    ? openTemporary(durability, count)
-    : openPersistent(resolve(dataDir), durability, count);
+    ? openTemporary(durability, voterIds)
+    : openPersistent(resolve(dataDir), durability, voterIds);
+}
+
+/** Returns the sorted ids of a new cluster's brokers, from their number or their list. */
+export function brokerIds(brokers: number | readonly number[] = 1): number[] {
+  if (typeof brokers === 'number') return Array.from({ length: brokers }, (_, n) => n + 1);
+  return brokers.toSorted((one, other) => one - other);
+}
+
+export function otherBrokersError(
+  path: string,
+  existing: readonly number[],
+  wanted: readonly number[],
+): Error {
+  return invalidDirectoryError(
+    `The directory ${path} has a cluster with the brokers ${existing.join(', ')}, not ${wanted.join(', ')}. Start it with its own ids, and change them with \`npx tidemark brokers add\` and \`remove\`, or use another directory.`,
+  );
 }
 
 /** Rejects a start with a different number of brokers than the directory has. `existing` is sorted by id. */
@@ -260,16 +277,16 @@ export function requireBrokerCount(path: string, existing: readonly number[], wa
 }
 
 /** Reuses the ids of an interrupted creation, if there was one. */
-function newClusterFile(count: number, interrupted?: ClusterFile): ClusterFile {
-  const initialVoters = Array.from({ length: count }, (_, n): Member => {
-    const known = interrupted?.initialVoters.find(({ id }) => id === n + 1);
-    return known ?? { id: n + 1, directoryId: newUuid() };
-  });
+function newClusterFile(voterIds: readonly number[], interrupted?: ClusterFile): ClusterFile {
+  const initialVoters = voterIds.map(
+    (id): Member =>
+      interrupted?.initialVoters.find((voter) => voter.id === id) ?? { id, directoryId: newUuid() },
+  );
   return { clusterId: interrupted?.clusterId ?? newUuid(), initialVoters, isBootstrapping: true };
 }
 
-async function openMemory(count: number): Promise<DataDirectory> {
-  const cluster = newClusterFile(count);
+async function openMemory(voterIds: readonly number[]): Promise<DataDirectory> {
+  const cluster = newClusterFile(voterIds);
   const disks = new Map<number, Disk>();
   for (const { id, directoryId } of cluster.initialVoters) {
     const disk = new MemoryDisk();
@@ -280,10 +297,13 @@ async function openMemory(count: number): Promise<DataDirectory> {
 }
 
 /** Opens a temporary directory. It is removed when the cluster closes, or else when the process exits. */
-async function openTemporary(durability: Durability | undefined, count: number): Promise<DataDirectory> {
+async function openTemporary(
+  durability: Durability | undefined,
+  voterIds: readonly number[],
+): Promise<DataDirectory> {
   const path = guarded('created', join(tmpdir(), 'tidemark-...'), () => makeTemporaryDirectory());
   void sweepTemporaryDirectories().catch(() => undefined);
-  const cluster = newClusterFile(count);
+  const cluster = newClusterFile(voterIds);
   const close = onceAndAtExit(
     () => removeTemporaryDirectory(path),
     () => removeTemporaryDirectoryNow(path),
@@ -301,7 +321,7 @@ async function openTemporary(durability: Durability | undefined, count: number):
 async function openPersistent(
   path: string,
   given: Durability | undefined,
-  count: number,
+  voterIds: readonly number[],
 ): Promise<DataDirectory> {
   guarded('created', path, () => makeDirectory(path));
   requireAccess(path);
@@ -324,7 +344,7 @@ async function openPersistent(
     if (known !== undefined)
       await new Promise<void>((wake) => systemClock.scheduleKeepAlive(LOCK_CHECK_INTERVAL_MS + 2, wake));
     if (known?.isBootstrapping === false) return new DataDirectory(known, false, layout, durability);
-    const cluster = newClusterFile(count, known);
+    const cluster = newClusterFile(voterIds, known);
     await bootstrap(layout, cluster);
     return new DataDirectory(cluster, true, layout, durability);
   } catch (error) {

@@ -1,5 +1,6 @@
-import { parseAddress } from '../../engine/common/address.ts';
+import { type ParsedAddress, parseAddress } from '../../engine/common/address.ts';
 import {
+  byBroker,
   isPlainObject,
   requireInteger,
   requireOptions,
@@ -11,17 +12,18 @@ import type { TlsOptions } from '../security/certificates.ts';
 
 export interface ListenOptions {
   /**
-   * The port of the first broker. The others get the following ones. Default 9092. With 0, any free ports:
-   * see `cluster.addresses`.
+   * The port of the first broker. A broker whose id is higher by n gets the port that is higher by n. Default
+   * 9092. With 0, any free ports: see `cluster.addresses`.
    */
   readonly port?: number;
   /** The address to listen on. Default 127.0.0.1, which only this machine reaches. */
   readonly host?: string;
   /**
    * The host name under which clients reach the brokers, if it differs from `host`. It may have the first
-   * broker's port, if that differs too: `'kafka.example:19092'`.
+   * broker's port, if that differs too: `'kafka.example:19092'`. For an address of each broker, list them in
+   * the order of the option `brokerIds`, or map broker ids to them.
    */
-  readonly advertise?: string;
+  readonly advertise?: string | readonly string[] | { readonly [broker: number]: string };
   /**
    * Accepts only these users, given as names and passwords: `{ alice: 'secret' }`. More can be added to the
    * cluster with `tidemark users`.
@@ -42,6 +44,8 @@ export interface ListenSettings {
   readonly advertisedHost: string;
   /** The port that clients use for the first broker. Default: the one that it listens on. */
   readonly advertisedPort: number | undefined;
+  /** The addresses of single brokers, by id. They override the two fields above. */
+  readonly advertisedByBroker?: ReadonlyMap<number, ParsedAddress>;
   /** Maps a user to the password. Undefined if clients need no login. */
   readonly users: ReadonlyMap<string, string> | undefined;
   readonly tls: true | TlsOptions | undefined;
@@ -76,7 +80,7 @@ export function serverOptions(name: string, given: unknown): object {
   return given as object;
 }
 
-export function checkListen(listen: unknown = false): ListenSettings | undefined {
+export function checkListen(listen: unknown = false, ids?: readonly number[]): ListenSettings | undefined {
   if (listen === false) return undefined;
   const options: ListenOptions = serverOptions('listen', listen);
   requireOptions('listen', options, ['port', 'host', 'advertise', 'users', 'tls']);
@@ -91,20 +95,25 @@ export function checkListen(listen: unknown = false): ListenSettings | undefined
     process.emitWarning(
       `The brokers listen on ${host}, and everybody who reaches that may read, write and delete. Set listen.users to let only your clients in.`,
     );
-  if (advertise !== undefined) return { host, port, users, tls, ...checkAdvertise(advertise) };
+  const advertisedHost = isWildcard(host) ? DEFAULT_HOST : host;
+  const settings = { host, port, users, tls, advertisedHost, advertisedPort: undefined };
+  if (Array.isArray(advertise) || isPlainObject(advertise)) {
+    const named = byBroker('listen.advertise', advertise, ids);
+    return {
+      ...settings,
+      advertisedByBroker: new Map(named.map(([id, each]) => [id, checkAdvertise(each)])),
+    };
+  }
+  if (advertise !== undefined) {
+    const address = checkAdvertise(advertise);
+    return { ...settings, advertisedHost: address.host, advertisedPort: address.port };
+  }
   if (isWildcard(host)) {
     process.emitWarning(
       `The brokers listen on ${host}, but tell clients to connect to ${DEFAULT_HOST}, which works on this machine only. Set listen.advertise to a host name that the clients can reach.`,
     );
   }
-  return {
-    host,
-    port,
-    users,
-    tls,
-    advertisedHost: isWildcard(host) ? DEFAULT_HOST : host,
-    advertisedPort: undefined,
-  };
+  return settings;
 }
 
 function checkTls(tls: unknown = false): true | TlsOptions | undefined {
@@ -137,13 +146,13 @@ function checkUsers(users: unknown): ReadonlyMap<string, string> {
   return new Map(Object.entries(users as Record<string, string>));
 }
 
-function checkAdvertise(advertise: unknown): Pick<ListenSettings, 'advertisedHost' | 'advertisedPort'> {
+export function checkAdvertise(advertise: unknown, what = 'listen.advertise'): ParsedAddress {
   const address = parseAddress(advertise);
   if (address === undefined) {
     throw new TidemarkError(
       'INVALID_ARGUMENT',
-      `listen.advertise must be a host name, or a host name and a port, such as 'kafka.example:9092'; got ${show(advertise)}.`,
+      `${what} must be a host name, or a host name and a port, such as 'kafka.example:9092'; got ${show(advertise)}.`,
     );
   }
-  return { advertisedHost: address.host, advertisedPort: address.port };
+  return address;
 }

@@ -1,4 +1,4 @@
-import { formatAddress } from '../../engine/common/address.ts';
+import { formatAddress, type ParsedAddress } from '../../engine/common/address.ts';
 import { TidemarkError } from '../../engine/common/errors.ts';
 import type { BrokerEndpoint } from '../../engine/common/types.ts';
 import type { BrokerHandle } from '../../engine/coordinator/broker-handle.ts';
@@ -23,6 +23,8 @@ export class Listeners implements ClusterListener {
   readonly #directory: string | undefined;
   /** A restarted broker gets its port back, because clients know it. */
   readonly #ports = new Map<number, number>();
+  /** The addresses that brokers were added with. */
+  readonly #addedAddresses = new Map<number, ParsedAddress | undefined>();
   /**
    * The latest listen request to each broker. An incarnation listens until it exits, even if it hangs
    * meanwhile.
@@ -71,6 +73,12 @@ export class Listeners implements ClusterListener {
   async start(): Promise<void> {
     await this.#loadKeys();
     this.#coordinator.addListener(this);
+    const { ids } = this.#coordinator.brokers;
+    for (const id of this.#settings.advertisedByBroker?.keys() ?? [])
+      if (!ids.includes(id))
+        this.#warn(
+          `listen.advertise has an address for broker ${id}, but the brokers are ${ids.join(', ')}.`,
+        );
     // This includes brokers that are fenced, as they can be right after the start on an overloaded machine.
     const brokers = this.#coordinator.brokers.all.filter(({ handle }) => !handle.isEnding);
     await Promise.all(brokers.map(({ handle: { id } }) => withListenTimeout(id, this.#listen(id))));
@@ -81,6 +89,11 @@ export class Listeners implements ClusterListener {
 
   close(): void {
     this.#stopReloading?.();
+  }
+
+  /** Call this before a broker is added. Without an address, the settings apply to it. */
+  advertise(id: number, address: ParsedAddress | undefined): void {
+    this.#addedAddresses.set(id, address);
   }
 
   /** Resolves when a broker that has just started is reachable, or on timeout. */
@@ -94,21 +107,18 @@ export class Listeners implements ClusterListener {
   }
 
   addressOf(id: number): string | null {
-    const port = this.#advertisedPort(id);
-    return port === undefined ? null : formatAddress(this.#settings.advertisedHost, port);
+    const { host, port } = this.#advertised(id);
+    return port === undefined ? null : formatAddress(host, port);
   }
 
   /** The brokers that clients can connect to. */
   get endpoints(): BrokerEndpoint[] {
-    const { advertisedHost: host } = this.#settings;
     return [...this.#open]
       .sort((one, other) => one - other)
-      .map((id) => ({
-        id,
-        host,
-        port: this.#advertisedPort(id) as number,
-        rack: this.#coordinator.rackOf(id),
-      }));
+      .map((id) => {
+        const { host, port } = this.#advertised(id);
+        return { id, host, port: port as number, rack: this.#coordinator.rackOf(id) };
+      });
   }
 
   brokerStarted(id: number): void {
@@ -148,7 +158,7 @@ export class Listeners implements ClusterListener {
   async #openPort(handle: BrokerHandle): Promise<void> {
     const { id } = handle;
     const { host, port: first, users } = this.#settings;
-    const port = this.#ports.get(id) ?? (first === 0 ? 0 : first + id - 1);
+    const port = this.#ports.get(id) ?? (first === 0 ? 0 : this.#portFrom(first, id));
     const address = {
       host,
       port,
@@ -164,11 +174,12 @@ export class Listeners implements ClusterListener {
   }
 
   async #loadKeys(): Promise<void> {
-    const { tls, host, advertisedHost } = this.#settings;
+    const { tls, host, advertisedHost, advertisedByBroker } = this.#settings;
     if (tls === undefined) return;
     // Loaded lazily, so that a start without TLS does not wait for it.
     const { Certificates } = await import('../security/certificates.ts');
     const names = new Set([advertisedHost, host, 'localhost', '127.0.0.1', '::1']);
+    for (const address of advertisedByBroker?.values() ?? []) names.add(address.host);
     const own = [...names].filter((name) => !isWildcard(name));
     this.#certificates = Certificates.open(tls, this.#directory, own);
     this.#warn(this.#certificates.warning);
@@ -195,9 +206,16 @@ export class Listeners implements ClusterListener {
     this.#lastWarning = message;
   }
 
-  #advertisedPort(id: number): number | undefined {
-    const { advertisedPort } = this.#settings;
-    return advertisedPort === undefined ? this.#ports.get(id) : advertisedPort + id - 1;
+  #advertised(id: number): ParsedAddress {
+    const { advertisedHost, advertisedPort, advertisedByBroker } = this.#settings;
+    const own = this.#addedAddresses.get(id) ?? advertisedByBroker?.get(id);
+    const port = advertisedPort === undefined ? this.#ports.get(id) : this.#portFrom(advertisedPort, id);
+    return { host: own?.host ?? advertisedHost, port: own?.port ?? port };
+  }
+
+  /** The port depends only on the id, so that a broker keeps it across restarts when others join or leave. */
+  #portFrom(firstPort: number, id: number): number {
+    return firstPort + id - this.#coordinator.firstBrokerId;
   }
 
   /**
