@@ -18,6 +18,7 @@ import { matchesFilter } from '../engine/core/access/acl.ts';
 import { TRANSACTIONS_TOPIC } from '../engine/core/coordinator-partition.ts';
 import type {
   AdminRequest,
+  BrokerRequest,
   ConfigChange,
   CreateTopicRequest,
   DeleteRecordsRequest,
@@ -48,7 +49,7 @@ export class AdminRequests {
     return this.#users;
   }
 
-  async handle(request: AdminRequest): Promise<unknown> {
+  async handle(request: Exclude<AdminRequest, BrokerRequest>): Promise<unknown> {
     protectTransactionsTopic(request);
     const { topicChanges, reassignments, rebalancer } = this.#coordinator;
     switch (request.type) {

@@ -39,7 +39,12 @@ import type { TopicResponse } from '../engine/shared/client-messages.ts';
 import type { ClusterView, CredentialRequest } from '../engine/shared/control-messages.ts';
 import type { Consumer } from '../groups/client/consumer.ts';
 import type { ConsumerOptions } from '../groups/client/consumer-options.ts';
-import { checkAdvertise, isLoopback, type ListenSettings, requiresClientCertificate } from '../kafka/main/listen-options.ts';
+import {
+  checkAdvertise,
+  isLoopback,
+  type ListenSettings,
+  requiresClientCertificate,
+} from '../kafka/main/listen-options.ts';
 import { Listeners } from '../kafka/main/listeners.ts';
 import type { ClusterEvents } from '../monitor/changes.ts';
 import { type Health, type HealthOptions, healthOf, type ProblemsOptions } from '../monitor/health.ts';
@@ -50,6 +55,7 @@ import type { Queue } from '../queue/client/queue.ts';
 import type { QueueOptions } from '../queue/client/types.ts';
 import type { Producer } from '../transactions/client/producer.ts';
 import { AdminRequests } from './admin-requests.ts';
+import { alterBroker, describeBrokers } from './broker-requests.ts';
 import { Admin } from './client/admin.ts';
 import { SessionResources } from './client/session-resources.ts';
 import type { ThreadAttachment } from './client/thread-client.ts';
@@ -115,7 +121,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
     this.config = settings.config;
     this.durability = settings.coordinator.durability;
     this.#requests = new AdminRequests(coordinator);
-    this.admin = new Admin((request) => this.#whileOpen(() => this.#requests.handle(request)), session);
+    this.admin = new Admin((request) => this.#whileOpen(() => this.#administer(request)), session);
     this.#server = new AttachServer(coordinator.handle, (name, argument) => {
       this.#checkOpen();
       return this.#handleThreadRequest(name, argument);
@@ -367,7 +373,8 @@ export class Cluster extends EventEmitter<ClusterEvents> {
   /** Adds a broker, which receives replicas of new topics. Resolves to its id when it is ready. */
   async addBroker(options: AddBrokerOptions = {}): Promise<number> {
     checkAddition(options);
-    const address = options.advertise === undefined ? undefined : checkAdvertise(options.advertise, 'advertise');
+    const address =
+      options.advertise === undefined ? undefined : checkAdvertise(options.advertise, 'advertise');
     if (address !== undefined && this.#listeners === undefined)
       throw new TidemarkError('INVALID_ARGUMENT', 'advertise needs a cluster that was started with listen.');
     return this.#whileOpen(async () => {
@@ -546,6 +553,12 @@ export class Cluster extends EventEmitter<ClusterEvents> {
     return offline.handle.error;
   }
 
+  async #administer(request: AdminRequest): Promise<unknown> {
+    if (request.type === 'describe-brokers') return describeBrokers(this.status());
+    if (request.type === 'alter-broker') return alterBroker(this, this.#coordinator, request);
+    return this.#requests.handle(request);
+  }
+
   /** Handles a request from an attached thread or a broker. */
   #handleThreadRequest(request: string, argument: unknown): unknown {
     switch (request) {
@@ -577,7 +590,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
           .getOrCreate(argument as string)
           .then(() => this.#topicResponse(argument as string));
       case 'admin':
-        return this.#requests.handle(argument as AdminRequest);
+        return this.#administer(argument as AdminRequest);
       case 'producer-id':
         return this.#session.metadata.newProducerId();
       case 'ping':

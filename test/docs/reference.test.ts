@@ -214,6 +214,8 @@ test('the documentation mentions every public method', () => {
   const internal = [
     'constructor',
     'abandon',
+    'alterBroker',
+    'describeBrokers',
     'isWorking',
     'closeFully',
     'commitIn',

@@ -17,7 +17,11 @@ import {
   show,
   TidemarkError,
 } from '../../engine/common/errors.ts';
-import { DEFAULT_ADMIN_TIMEOUT_MS, MAX_PARTITIONS_PER_TOPIC } from '../../engine/common/limits.ts';
+import {
+  DEFAULT_ADMIN_TIMEOUT_MS,
+  MAX_BROKERS,
+  MAX_PARTITIONS_PER_TOPIC,
+} from '../../engine/common/limits.ts';
 import type { ElectionResult, Reassignment, Rebalance } from '../../engine/common/status-types.ts';
 import { type Acl, type AclFilter, checkAcl, checkAclFilter } from '../../engine/core/access/acl.ts';
 import { USER_NAME } from '../../engine/core/metadata/records.ts';
@@ -25,6 +29,9 @@ import { checkNewTopicName, checkTopicName } from '../../engine/core/metadata/to
 import { newSalt } from '../../engine/platform/random.ts';
 import type {
   AdminRequest,
+  BrokerChangeRequest,
+  BrokerChangeResult,
+  BrokerDescription,
   PartitionName,
   PartitionReplicas,
   TopicConfigDescription,
@@ -247,6 +254,20 @@ export class Admin {
     const topics = options.topics === undefined ? undefined : checkNames('topics', 'topics', options.topics);
     const timeoutMs = checkTimeout(options);
     return (await this.#send({ type: 'elect-leaders', topics, election, timeoutMs })) as ElectionResult[];
+  }
+
+  /** @internal */
+  describeBrokers(): Promise<BrokerDescription[]> {
+    return this.#send({ type: 'describe-brokers' }) as Promise<BrokerDescription[]>;
+  }
+
+  /** @internal */
+  async alterBroker(change: Omit<BrokerChangeRequest, 'type' | 'timeoutMs'>): Promise<BrokerChangeResult> {
+    // Larger numbers would wrap around in a request, and name another broker.
+    if (change.id !== undefined) requireInteger('the id of a broker', change.id, 1, MAX_BROKERS - 1);
+    checkThrottle(change.throttle);
+    const request = { ...change, type: 'alter-broker', timeoutMs: DEFAULT_ADMIN_TIMEOUT_MS } as const;
+    return (await this.#send(request)) as BrokerChangeResult;
   }
 
   /** Lists the names of all topics, sorted, except for the consumer offsets topic. */

@@ -199,6 +199,18 @@ export class Reassignments {
     });
   }
 
+  /** Starts moving those replicas of a broker that are not moving away yet: all of them, or none. */
+  async moveAway(broker: number, throttle: number | undefined, timeoutMs: number): Promise<void> {
+    const staying = this.#image.partitionsOn(broker).filter(({ removing }) => !removing.includes(broker));
+    if (staying.length === 0) return;
+    const replacement = this.#replacement();
+    const targets = staying.map(({ topic, partition, replicas, removing }): ReassignTarget => {
+      const remaining = replicas.filter((id) => !removing.includes(id));
+      return { topic, partition, replicas: replacement.replace(remaining, broker) };
+    });
+    await this.reassign(targets, throttle, timeoutMs);
+  }
+
   /** Resolves when no broker is being drained. */
   async settled(): Promise<void> {
     await Promise.allSettled(this.#drains);
@@ -213,15 +225,7 @@ export class Reassignments {
       if (held.length === 0) return;
       const leftMs = deadlineMs - clock.nowMs();
       if (leftMs <= 0) throw drainTimeoutError(broker, held);
-      const staying = held.filter(({ removing }) => !removing.includes(broker));
-      if (staying.length > 0) {
-        const replacement = this.#replacement();
-        const targets = staying.map(({ topic, partition, replicas, removing }): ReassignTarget => {
-          const remaining = replicas.filter((id) => !removing.includes(id));
-          return { topic, partition, replicas: replacement.replace(remaining, broker) };
-        });
-        await this.reassign(targets, throttle, leftMs);
-      }
+      await this.moveAway(broker, throttle, leftMs);
       // This timer keeps the process alive, because the caller may have nothing else that does.
       await new Promise<void>((resolve) => {
         clock.scheduleKeepAlive(DRAIN_POLL_MS, resolve);

@@ -84,6 +84,42 @@ export interface RebalanceRequest {
   readonly timeoutMs: number;
 }
 
+export const BROKER_ACTIONS = ['add', 'remove', 'stop', 'start', 'kill'] as const;
+
+export interface BrokerChangeRequest {
+  readonly type: 'alter-broker';
+  readonly action: (typeof BROKER_ACTIONS)[number];
+  /** Only 'add' may leave it out. */
+  readonly id?: number | undefined;
+  readonly rack?: string | undefined;
+  readonly advertise?: string | undefined;
+  /** Limits the bytes per second that each broker copies for 'remove'. */
+  readonly throttle?: number | undefined;
+  /** Whether 'stop' may make partitions or the metadata quorum unavailable. */
+  readonly force?: boolean | undefined;
+  readonly timeoutMs: number;
+}
+
+export interface BrokerChangeResult {
+  readonly id: number;
+  /** False while a broker that is to be removed has replicas. They are moving: send the request again. */
+  readonly isDone: boolean;
+}
+
+export interface BrokerDescription {
+  readonly id: number;
+  readonly state: string;
+  readonly address: string | null;
+  readonly rack: string | null;
+  readonly leaders: number;
+  readonly replicas: number;
+  /** How many of its replicas have a leader and are not in sync, and how many records those lack. */
+  readonly outOfSync: number;
+  readonly lag: number;
+}
+
+export type BrokerRequest = BrokerChangeRequest | { readonly type: 'describe-brokers' };
+
 /** The voters and observers of the metadata log. */
 export interface QuorumDescription extends Pick<QuorumStatus, 'leaderId' | 'term' | 'offset' | 'voters'> {
   /** Maps a broker to the last entry of the metadata log that it has. */
@@ -111,6 +147,7 @@ export interface UserDescription {
 }
 
 export type AdminRequest =
+  | BrokerRequest
   | UserChange
   /** The response has a UserDescription for each user. Undefined means all users. */
   | { readonly type: 'describe-users'; readonly names: readonly string[] | undefined }

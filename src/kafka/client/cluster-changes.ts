@@ -5,6 +5,7 @@ import { nowMs, systemClock } from '../../engine/platform/clock.ts';
 import { pause } from '../../engine/platform/timers.ts';
 import type { Api } from '../../rpc/protocol/schema/message.ts';
 import type { Fields, Message, Partially } from '../../rpc/protocol/schema/types.ts';
+import type { TcpLink } from './tcp-link.ts';
 import type { TcpSession } from './tcp-session.ts';
 
 /**
@@ -40,18 +41,21 @@ export class ClusterChanges {
     timeoutMs: number,
     outcomesOf: (response: Message<A>) => readonly Outcome[],
   ): Promise<Message<A>> {
-    return this.requestTo(() => this.#connectToController(), api, request, timeoutMs, outcomesOf);
+    return this.requestTo(() => this.connectToController(), api, request, timeoutMs, outcomesOf);
   }
 
   /**
    * Resolves to the controller, with an open connection. Another broker takes over from one that has died.
-   * This connects first, because resending a request might apply a change twice.
+   * This connects first, because resending a request might apply a change twice. Any broker of Tidemark can
+   * stand in for the controller, so `except` can name one that the request may end.
    */
-  async #connectToController(): Promise<RequestLink> {
+  async connectToController(except?: number): Promise<RequestLink> {
     const deadlineMs = nowMs() + FAILOVER_TIMEOUT_MS;
     for (;;) {
       try {
-        const { controller } = this.#session;
+        const other = except === undefined ? undefined : this.#session.brokers.find((id) => id !== except);
+        const controller =
+          other === undefined ? this.#session.controller : (this.#session.link(other) as TcpLink);
         await controller.connect();
         return controller;
       } catch (error) {

@@ -28,6 +28,7 @@ import {
   describeUserScramCredentials,
 } from '../protocol/access.ts';
 import { aclOf, fieldsOf, filterFieldsOf } from '../protocol/access-messages.ts';
+import { alterBroker, describeBrokers } from '../protocol/brokers.ts';
 import { deleteRecords } from '../protocol/records.ts';
 import {
   createPartitions,
@@ -138,6 +139,17 @@ export class TcpAdmin {
       }
       case 'list-acls':
         return this.#listAcls(request.filter);
+      case 'describe-brokers': {
+        const response = await this.#session.cluster.request(describeBrokers, {}, OPTIONS);
+        requireSuccess(response);
+        return response.brokers;
+      }
+      case 'alter-broker': {
+        const broker = () => this.#changes.connectToController(request.id);
+        return this.#changes.requestTo(broker, alterBroker, request, request.timeoutMs, (response) => [
+          response,
+        ]);
+      }
       case 'describe-quorum':
       case 'limit-reassignments':
         throw new TidemarkError('UNSUPPORTED', 'Only brokers send this request.');

@@ -7,7 +7,12 @@ import {
   TRANSACTIONS_TOPIC,
 } from '../../../engine/core/coordinator-partition.ts';
 import { METADATA_TOPIC } from '../../../engine/core/metadata/topic-name.ts';
-import type { QuorumDescription } from '../../../engine/shared/admin-requests.ts';
+import type {
+  BrokerChangeRequest,
+  BrokerChangeResult,
+  BrokerDescription,
+  QuorumDescription,
+} from '../../../engine/shared/admin-requests.ts';
 import { findCoordinator } from '../../../groups/protocol/groups.ts';
 import type { RemoteContext } from '../../../rpc/broker/context.ts';
 import {
@@ -18,8 +23,9 @@ import {
 } from '../../../rpc/broker/context.ts';
 import { operationsOn } from '../../../rpc/broker/permissions.ts';
 import { byTopic } from '../../../rpc/protocol/by-topic.ts';
+import { alterBroker, describeBrokers } from '../../protocol/brokers.ts';
 import { apiVersions, describeCluster, describeLogDirs, describeQuorum } from '../../protocol/cluster.ts';
-import { failure, resultOf } from './admin-results.ts';
+import { adminTimeout, failure, resultOf } from './admin-results.ts';
 import { controllerOf } from './metadata.ts';
 
 /** In version 5, clients name the broker that they mean to reach, and expect an error from any other. */
@@ -207,7 +213,33 @@ const describeLogDirsHandler = handler(
   MAX_DESCRIBE_LOG_DIRS_VERSION,
 );
 
+const describeBrokersHandler = asyncHandler(describeBrokers, ({ cluster }: RemoteContext) =>
+  resultOf(async () => ({
+    brokers: (await cluster.administer({ type: 'describe-brokers' })) as BrokerDescription[],
+  })),
+);
+
+const alterBrokerHandler = asyncHandler(
+  alterBroker,
+  ({ cluster }: RemoteContext, { action, id, rack, advertise, throttle, force, timeoutMs }) =>
+    resultOf(
+      () =>
+        cluster.administer({
+          type: 'alter-broker',
+          action: action as BrokerChangeRequest['action'],
+          id: id === -1 ? undefined : id,
+          rack: rack ?? undefined,
+          advertise: advertise ?? undefined,
+          throttle: throttle > 0 ? throttle : undefined,
+          force,
+          timeoutMs: adminTimeout(timeoutMs),
+        }) as Promise<BrokerChangeResult>,
+    ),
+);
+
 export const clusterHandlers = [
+  describeBrokersHandler,
+  alterBrokerHandler,
   findCoordinatorHandler,
   describeClusterHandler,
   describeQuorumHandler,

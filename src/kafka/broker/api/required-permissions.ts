@@ -323,6 +323,8 @@ export const requiredPermissions: { readonly [api: string]: readonly Check[] } =
   PollJobs: [whole(READ_TOPIC, topicOf)],
   WatchJobs: [whole(READ_TOPIC, topicOf)],
   RebalanceCluster: [whole(ALTER_CLUSTER)],
+  DescribeBrokers: [whole(DESCRIBE_CLUSTER)],
+  AlterBroker: [whole(ALTER_CLUSTER)],
 };
 
 /** The authorized parts of a request, or the response if there are none. */

@@ -7,6 +7,7 @@ import * as assert from 'uvu/assert';
 import type { Acl, Cluster, Operation } from '../../../../src/index.ts';
 import type { RequiredPermission } from '../../../../src/kafka/broker/api/authorization.ts';
 import { requiredPermissions } from '../../../../src/kafka/broker/api/required-permissions.ts';
+import { alterBroker, describeBrokers } from '../../../../src/kafka/protocol/brokers.ts';
 import { apiVersions } from '../../../../src/kafka/protocol/cluster.ts';
 import { rebalanceCluster } from '../../../../src/kafka/protocol/rebalance.ts';
 import {
@@ -105,7 +106,17 @@ const DIFFERENT: Readonly<Record<number, readonly [permissions: string, reason: 
   69: ['describe group', 'Kafka asks for this one'],
 };
 
-const own = [sendJobs, alterQueue, readQueue, settleJobs, pollJobs, watchJobs, rebalanceCluster];
+const own = [
+  sendJobs,
+  alterQueue,
+  readQueue,
+  settleJobs,
+  pollJobs,
+  watchJobs,
+  rebalanceCluster,
+  describeBrokers,
+  alterBroker,
+];
 const all = [...apis, ...own];
 
 const closed = { listen: { port: 0 }, config: { 'allow.everyone.if.no.acl.found': false } };

@@ -1,0 +1,173 @@
+import { setTimeout as pause } from 'node:timers/promises';
+import { Command, Option } from 'commander';
+import type { Admin } from '../cluster/client/admin.ts';
+import type { BrokerDescription } from '../engine/shared/admin-requests.ts';
+import { duration, wholeNumber } from './arguments.ts';
+import { CommandError, ExitCode, type Terminal } from './command-line.ts';
+import { printResults, table } from './output.ts';
+import { ProgressLine } from './progress.ts';
+import { JSON_LINES, type RemoteOptions, remoteCommand, withCluster } from './remote.ts';
+
+const POLL_INTERVAL_MS = 250;
+const TIMEOUT = new Option('--timeout <duration>', 'give up after this long without progress')
+  .argParser(duration)
+  .default(60_000, '1min');
+
+interface BrokerOptions extends RemoteOptions {
+  readonly id?: number;
+  readonly rack?: string;
+  readonly advertise?: string;
+  readonly throttle?: number;
+  readonly force?: true;
+  readonly timeout: number;
+}
+
+/** Resolves to the text to print. */
+type Change = (admin: Admin, id: number, options: BrokerOptions, terminal: Terminal) => Promise<string>;
+
+export function brokersCommand(terminal: Terminal): Command {
+  const changeCommand = (name: string, description: string, change: Change): Command =>
+    remoteCommand(name, description)
+      .argument('<id>', 'the id of the broker', wholeNumber)
+      .action((id: number, options: BrokerOptions) =>
+        withCluster(options, async ({ client: { admin }, describe }) => {
+          const { brokers } = await describe([]);
+          terminal.out(`${await change(admin, id, options, terminal)}\n`);
+          const isOnlyAddress = brokers.find((each) => each.id === id)?.endpoint === options.bootstrap;
+          const other = brokers.find((each) => each.id !== id);
+          if (name !== 'start' && isOnlyAddress && other !== undefined && options.data === undefined)
+            terminal.err(`Further commands need another broker's address: --bootstrap ${other.endpoint}\n`);
+        }),
+      );
+  return new Command('brokers')
+    .description('list, add, remove, stop and start the brokers of a running cluster')
+    .addCommand(listCommand(terminal), { isDefault: true })
+    .addCommand(addCommand(terminal))
+    .addCommand(
+      changeCommand('remove', "move a broker's replicas to the others, and then remove it", remove)
+        .option('--throttle <bytes>', 'maximum bytes per second that each broker copies', wholeNumber)
+        .addOption(TIMEOUT)
+        .addHelpText('after', '\nAfter Ctrl-C, the replicas go on moving. Run the command again to finish.'),
+    )
+    .addCommand(
+      changeCommand('stop', "transfer a broker's leaderships, and stop it", stop).option(
+        '--force',
+        'stop it even if a partition or the metadata quorum becomes unavailable',
+      ),
+    )
+    .addCommand(
+      changeCommand('start', 'start a broker, and wait until it is in sync', start).addOption(TIMEOUT),
+    )
+    .addCommand(changeCommand('kill', 'end a broker as a crash would, to test failover', kill));
+}
+
+function listCommand(terminal: Terminal): Command {
+  return remoteCommand('list', 'list all brokers, including those that are down (default)')
+    .option(...JSON_LINES)
+    .action(async (options: RemoteOptions) => {
+      const brokers = await withCluster(options, ({ client }) => client.admin.describeBrokers());
+      const rows = brokers.map(({ id, address, rack, state, leaders, replicas, outOfSync }) => [
+        id,
+        address ?? '',
+        rack ?? '',
+        state,
+        leaders,
+        replicas,
+        outOfSync,
+      ]);
+      const header = ['broker', 'address', 'rack', 'state', 'leads', 'replicas', 'out of sync'];
+      printResults(terminal, options, brokers, table([header, ...rows]));
+    });
+}
+
+function addCommand(terminal: Terminal): Command {
+  return remoteCommand('add', 'add a broker')
+    .option('--id <id>', 'from 1 to 127 (default: one more than the highest id)', wholeNumber)
+    .option('--rack <name>', 'the rack of the broker')
+    .option('--advertise <host[:port]>', 'address at which clients reach the broker, if it differs')
+    .option(...JSON_LINES)
+    .action((options: BrokerOptions) =>
+      withCluster(options, async ({ client: { admin } }) => {
+        const { rack, advertise } = options;
+        const { id } = await admin.alterBroker({ action: 'add', id: options.id, rack, advertise });
+        const added = (await admin.describeBrokers()).filter((broker) => broker.id === id);
+        if (options.data === undefined && added[0]?.address === null)
+          throw new CommandError(
+            `Broker ${id} has joined, but could not open its port. Run \`tidemark brokers remove ${id}\`, and then free the port or add a broker with another --id.`,
+            ExitCode.FAILED,
+          );
+        const text = `Broker ${id} has joined. \`tidemark rebalance\` gives it its share of the partitions.`;
+        printResults(terminal, options, added, [text]);
+      }),
+    );
+}
+
+const remove: Change = async (admin, id, { throttle, timeout }, terminal) => {
+  const isRemoved = await waitWhileProgressing(terminal, timeout, 'replicas have to move', async () => {
+    // Each request also moves the replicas of topics that were created since the one before.
+    if ((await admin.alterBroker({ action: 'remove', id, throttle })).isDone) return undefined;
+    const brokers = await admin.describeBrokers();
+    const lag = brokers.reduce((sum, broker) => sum + (broker.state === 'running' ? broker.lag : 0), 0);
+    return { replicas: brokers.find((broker) => broker.id === id)?.replicas ?? 0, lag };
+  });
+  if (isRemoved) return `Broker ${id} has left.`;
+  const moving = (await admin.listReassignments()).filter(({ removing }) => removing.includes(id));
+  if (moving.length > 0)
+    await admin.cancelReassignments(moving.map(({ topic, partition }) => ({ topic, partition })));
+  throw new CommandError(
+    `Broker ${id} was not removed, because the drain made no progress. Its ${moving.length} unfinished moves were cancelled. Check with \`tidemark brokers\` that the others run, and try again with a higher --throttle or --timeout.`,
+    ExitCode.FAILED,
+  );
+};
+
+const stop: Change = async (admin, id, { force }) => {
+  await admin.alterBroker({ action: 'stop', id, force });
+  return `Broker ${id} has stopped.`;
+};
+
+const kill: Change = async (admin, id) => {
+  await admin.alterBroker({ action: 'kill', id });
+  return `Broker ${id} was killed.`;
+};
+
+const start: Change = async (admin, id, { timeout }, terminal) => {
+  await admin.alterBroker({ action: 'start', id });
+  const isInSync = await waitWhileProgressing(terminal, timeout, 'replicas have to catch up', async () => {
+    const broker = (await admin.describeBrokers()).find((each) => each.id === id);
+    const isDone = broker?.state === 'running' && broker.outOfSync === 0;
+    return isDone ? undefined : { replicas: broker?.outOfSync ?? 0, lag: broker?.lag ?? 0 };
+  });
+  if (isInSync) return `Broker ${id} runs, and is in sync.`;
+  throw new CommandError(
+    `Broker ${id} was started, but does not catch up. \`tidemark brokers\` shows its state, and whether others are down.`,
+    ExitCode.FAILED,
+  );
+};
+
+type Remaining = Pick<BrokerDescription, 'replicas' | 'lag'>;
+
+/** Polls until nothing remains. Resolves to false if no less remains after a period of `timeoutMs` than before. */
+async function waitWhileProgressing(
+  terminal: Terminal,
+  timeoutMs: number,
+  what: string,
+  poll: () => Promise<Remaining | undefined>,
+): Promise<boolean> {
+  const progress = new ProgressLine(terminal);
+  let before: Remaining | undefined;
+  let checkAtMs = 0;
+  try {
+    for (let now = await poll(); now !== undefined; now = await poll()) {
+      if (performance.now() >= checkAtMs) {
+        if (before !== undefined && now.replicas >= before.replicas && now.lag >= before.lag) return false;
+        before = now;
+        checkAtMs = performance.now() + timeoutMs;
+      }
+      if (progress.isDue) progress.show(`${now.replicas} ${what}, with ${now.lag} records to copy`);
+      await pause(POLL_INTERVAL_MS);
+    }
+    return true;
+  } finally {
+    progress.clear();
+  }
+}
