@@ -50,8 +50,8 @@ export async function runCommandLine(args: readonly string[], terminal: Terminal
     if (error instanceof CommanderError) {
       // Commander has already printed its message. Help is not an error.
       if (error.exitCode === 0) return ExitCode.OK;
-      const parent = parentOf(root, args[0]);
-      if (parent !== undefined) terminal.err(`(did you mean tidemark ${parent.name()} ${args[0]}?)\n`);
+      const meant = parentsOf(root, args[0]).map((parent) => `tidemark ${parent.name()} ${args[0]}`);
+      if (meant.length > 0) terminal.err(`(did you mean ${meant.join(' or ')}?)\n`);
       return ExitCode.USAGE;
     }
     if (error instanceof CommandError) {
@@ -96,9 +96,9 @@ function inheritSettings(command: Command, root: Command): Command {
 }
 
 /**
- * Returns the command that has this subcommand. Commander only suggests commands of the same level, but users
+ * Returns the commands that have this subcommand. Commander only suggests commands of the same level, but users
  * easily omit the `log` of `log verify`.
  */
-function parentOf(root: Command, name: string): Command | undefined {
-  return root.commands.find(({ commands }) => commands.some((command) => command.name() === name));
+function parentsOf(root: Command, name: string): Command[] {
+  return root.commands.filter(({ commands }) => commands.some((command) => command.name() === name));
 }

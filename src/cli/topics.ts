@@ -18,6 +18,7 @@ import {
   withTopic,
 } from './remote.ts';
 import { topicsText } from './status-text.ts';
+import { verifyCommand } from './topics-verify.ts';
 
 interface CreateOptions extends RemoteOptions {
   readonly replicas?: number;
@@ -26,10 +27,11 @@ interface CreateOptions extends RemoteOptions {
 
 export function topicsCommand(context: CommandContext): Command {
   return new Command('topics')
-    .description('list, create, alter and delete topics')
+    .description('list, create, alter, verify and delete topics')
     .addCommand(listCommand(context), { isDefault: true })
     .addCommand(createCommand(context))
     .addCommand(alterCommand(context))
+    .addCommand(verifyCommand(context))
     .addCommand(deleteCommand(context));
 }
 

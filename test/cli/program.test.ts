@@ -43,7 +43,10 @@ test('a wrong command line exits with 2, and similar names are suggested', async
     [[], /^Usage: tidemark/],
     [['log'], /^Usage: tidemark log/],
     [['lgo', 'dump', 'x'], /unknown command 'lgo'\n\(Did you mean log\?\)/],
-    [['verify', 'x'], /unknown command 'verify'\n.*\n\(did you mean tidemark log verify\?\)/],
+    [
+      ['verify', 'x'],
+      /unknown command 'verify'\n.*\n\(did you mean tidemark topics verify or tidemark log verify\?\)/,
+    ],
     [['log', 'verfy', 'x'], /unknown command 'verfy'\n\(Did you mean verify\?\)/],
     [['log', 'dump'], /missing required argument 'path'/],
     [['log', 'dump', 'x', 'y'], /too many arguments/],

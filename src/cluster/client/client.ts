@@ -30,6 +30,11 @@ export class Client {
     this.admin = new Admin(sendAdminRequest, session);
   }
 
+  /** @internal */
+  get session(): Session {
+    return this.#session;
+  }
+
   /** Creates a producer. A serializer sets the value type: `producer<Order>({ value: json })`. */
   producer<V>(options: ProducerOptions<V> & { readonly value: ValueEncoder<V> }): Producer<V>;
   producer(options?: ProducerOptions): Producer;
