@@ -39,11 +39,11 @@ test('every page about queues says that delivery is at least once', () => {
   assert.equal(silent, []);
 });
 
-test('only the pages of security.test.ts and cli.test.ts show the output of commands', () => {
+test('only the pages of security.test.ts, brokers.test.ts and cli.test.ts show the output of commands', () => {
   const pages = listPages().filter((path) =>
     examplesOf(readPage(path), 'sh').some(({ output }) => output !== undefined),
   );
-  assert.equal(pages, ['kafka/security.md', 'reference/cli.md']);
+  assert.equal(pages, ['kafka/security.md', 'operations/brokers.md', 'reference/cli.md']);
 });
 
 for (const { name, program, output, isTyped } of examples) {
