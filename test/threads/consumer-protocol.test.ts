@@ -36,6 +36,11 @@ test('a group in the newer protocol shares the work, and is listed, described an
     const found: string[] = [];
     const first = await consume(cluster, found);
     await until('all have arrived', () => found.length === 100);
+    // A partition that moved before its commit would be read again.
+    await until('all are committed', async () => {
+      const { partitions } = await cluster.admin.describeGroup('billing');
+      return partitions.some(({ offset }) => offset === 100);
+    });
     const second = await consume(cluster, found);
     await until('the two share the partitions', async () => {
       const { members } = await cluster.admin.describeGroup('billing');
