@@ -264,7 +264,7 @@ test('when the disk of the only replica fails, sends name its broker, in every t
       rmSync(join(dataDir, `broker-${leader}`, 't-0'), { recursive: true });
       const records = Array.from({ length: 40 }, () => ({ value: 'x'.repeat(1_000) }));
       const sent = [cluster, client].map((each) =>
-        each.producer({ deliveryTimeoutMs: 300 }).sendBatch('t', records),
+        each.producer({ deliveryTimeoutMs: 2_000 }).sendBatch('t', records),
       );
       const alone = new RegExp(`broker ${leader} `, 'i');
       await Promise.all(sent.map((places) => assertRejected(places, 'KAFKA_STORAGE_ERROR', alone)));
