@@ -26,7 +26,7 @@ interface RebalanceOptions extends ChangeOptions {
 export function rebalanceCommand(terminal: Terminal): Command {
   return remoteCommand(
     'rebalance',
-    'spread partitions evenly over the brokers, and wait until they have moved',
+    'spread leaders, bytes and traffic evenly over the brokers, and wait for the moves',
   )
     .option(
       '--brokers <ids>',
@@ -64,12 +64,13 @@ function planText({ moves, bytes, before, after }: Rebalance): string[] {
     change(({ leaders }) => leaders, n),
     change(({ replicas }) => replicas, n),
     change((load) => mebibytes(load.bytes), n),
+    change((load) => `${mebibytes(load.bytesPerSecond)}/s`, n),
   ]);
   const summary =
     moves.length === 0
       ? 'The brokers are balanced: no partition moves.'
       : `${moves.length} partitions change, and ${mebibytes(bytes)} are copied.`;
-  return [...table([['broker', 'leads', 'replicas', 'stores'], ...rows]), summary];
+  return [...table([['broker', 'leads', 'replicas', 'stores', 'traffic'], ...rows]), summary];
 }
 
 /** Shows progress until all reassignments have ended. Throws if some were cancelled. */

@@ -209,7 +209,12 @@ export class Cluster extends EventEmitter<ClusterEvents> {
       throw error;
     }
     const processes = new ProcessServer(directory, directory.durability);
-    const coordinator = await Coordinator.start({ ...settings.coordinator, directory, environment });
+    const coordinator = await Coordinator.start({
+      ...settings.coordinator,
+      directory,
+      environment,
+      tracksLoad: true,
+    });
     let cluster: Cluster;
     try {
       if (directory.isKept) await storeSettings(directory.path as string, settings.stored);

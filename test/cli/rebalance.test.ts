@@ -22,7 +22,11 @@ test('partitions are spread over all brokers, but not by a dry run', () =>
       planned.before.map(({ leaders }) => leaders),
       [9, 0, 0],
     );
-    assert.match(await run('rebalance', '--dry-run'), /^ +1 {2}9 -> 3 .*\n.*\n.*\n\d partitions change/m);
+    assert.ok(planned.before[0].bytesPerSecond > 0);
+    assert.match(
+      await run('rebalance', '--dry-run'),
+      /^ +1 {2}9 -> 3 .* MiB\/s\n.*\n.*\n\d partitions change/m,
+    );
     // It ends once everything has moved.
     await run('rebalance', '--throttle', '10000000');
     const after = linesOf(await run('rebalance', '--dry-run', '--json'))[0] as unknown as Rebalance;

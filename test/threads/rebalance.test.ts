@@ -3,10 +3,10 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { isBalanced, MAX_IMBALANCE } from '../../src/engine/core/balance/broker-loads.ts';
-import { type Cluster, connect } from '../../src/index.ts';
+import { type Cluster, connect, type Rebalance } from '../../src/index.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
 import { oneIfQuick } from '../tools/quick.ts';
-import { assertReplicated, numbered, stateOf, until, withCluster } from './fixtures.ts';
+import { assertReplicated, numbered, partitionOf, stateOf, until, withCluster } from './fixtures.ts';
 import { Load } from './load.ts';
 
 /** Waits until all moves are complete, and all replicas in sync. */
@@ -29,6 +29,11 @@ async function fill(cluster: Cluster, partitions: number, records: number): Prom
 
 const replicasOf = (cluster: Cluster): (readonly number[])[] =>
   cluster.status().topics.flatMap(({ partitions }) => partitions.map(({ replicas }) => replicas));
+
+/** Traffic is a moving average, so it differs from call to call. */
+function withoutTraffic(plan: Rebalance): unknown {
+  return JSON.parse(JSON.stringify(plan, (key, value) => (key === 'bytesPerSecond' ? value > 0 : value)));
+}
 
 /** Counted without the numbers of the plan. All records have about the same size. */
 function assertEven(cluster: Cluster, brokers: readonly number[]): void {
@@ -100,7 +105,7 @@ test('a rebalance can be tried, cancelled, and limited to some brokers', () =>
       [4, 4, 0],
     );
 
-    assert.equal(await admin.rebalance({ throttleBytesPerSecond: 10_000 }), plan);
+    assert.equal((await admin.rebalance({ throttleBytesPerSecond: 10_000 })).moves, plan.moves);
     const moving = await admin.listReassignments();
     assert.is(moving.length, plan.moves.length);
     assert.is(moving[0].throttleBytesPerSecond, 10_000);
@@ -125,7 +130,7 @@ test('other threads and other processes get the same plan', () =>
       await connect({ brokers: [...cluster.addresses] }),
       await connect(cluster.handle),
     ]) {
-      assert.equal(await client.admin.rebalance({ dryRun: true }), expected);
+      assert.equal(withoutTraffic(await client.admin.rebalance({ dryRun: true })), withoutTraffic(expected));
       await assertRejected(client.admin.rebalance({ brokers: [9] }), 'INVALID_ARGUMENT');
       await client.close();
     }
@@ -165,6 +170,27 @@ test('without a quorum a rebalance is rejected in time, and the next one is poss
     for (const broker of [2, 3]) await cluster.faults.kill(broker);
     for (let attempt = 0; attempt < 2; attempt++)
       await assertRejected(cluster.admin.rebalance({ timeoutMs: 300 }), 'NOT_CONTROLLER');
+  }));
+
+test('new topics avoid the broker with the most traffic, and a rebalance spreads its busy partitions', () =>
+  withCluster({ brokers: 3, partitions: 9, replicationFactor: 1 }, async (cluster) => {
+    const { admin } = cluster;
+    await fill(cluster, 9, 18_000);
+    const busy = cluster.status().topics[0].partitions.filter(({ leader }) => leader === 1);
+    await until('broker 1 is busy', async () => {
+      for (let n = 0; n < 5; n++)
+        for (const { id: partition } of busy) await cluster.read('t', { partition, offset: 0 });
+      const [first, second] = (await admin.rebalance({ dryRun: true })).before;
+      return first.bytesPerSecond > second.bytesPerSecond + 600_000;
+    });
+    await admin.createTopic('u', { replicationFactor: 2 });
+    assert.equal(partitionOf(cluster, 0, 'u').replicas, [2, 3]);
+    await admin.deleteTopic('u');
+
+    await admin.rebalance();
+    await settled(cluster);
+    assert.equal(busy.map(({ id }) => partitionOf(cluster, id).leader).sort(), [1, 2, 3]);
+    assertEven(cluster, [1, 2, 3]);
   }));
 
 test('new topics avoid a disk with little free space', () =>

@@ -209,10 +209,10 @@ export class Admin {
   }
 
   /**
-   * Spreads leaders and replicas evenly over the brokers, for example after adding a broker or replacing a
-   * failed disk. It moves as little data as possible and keeps replicas in different racks. Resolves to the
-   * plan once its moves have started. listReassignments() reports the progress, and cancelReassignments()
-   * stops them.
+   * Spreads leaders, stored bytes and traffic evenly over the brokers, for example after adding a broker or
+   * replacing a failed disk. It moves as little data as possible and keeps replicas in different racks.
+   * Resolves to the plan once its moves have started. listReassignments() reports the progress, and
+   * cancelReassignments() stops them.
    */
   async rebalance(options: RebalanceOptions = {}): Promise<Rebalance> {
     requireOptions('rebalance options', options, [

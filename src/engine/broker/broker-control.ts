@@ -103,6 +103,8 @@ export class BrokerControl {
         return inspectReplica(broker, request.partition, request.offset, request.maxBytes);
       case 'measure':
         return measure(broker, process.memoryUsage());
+      case 'measure-replicas':
+        return measureReplicas(broker);
       case 'metadata':
         return heartbeat.storeMetadata(request.offset);
       case 'inject-disk-fault':
@@ -118,18 +120,22 @@ export class BrokerControl {
 /** Collects the measurements that are not in shared memory. */
 export async function measure(broker: Broker, memory: NodeJS.MemoryUsage): Promise<BrokerMeasurements> {
   const { metrics, messages } = broker;
-  const held = broker.replicas.filter((replica) => replica !== undefined);
   // Jobs have to be counted even if no worker has contacted this leader yet.
-  const leadsQueue = held.some(({ isLeader, config }) => isLeader && isQueue(config));
+  const leadsQueue = broker.replicas.some((replica) => replica?.isLeader === true && isQueue(replica.config));
   const extension = leadsQueue ? await messages.loadExtension() : messages.extension;
   return {
-    replicas: packReplicas(held.map(({ id, log, traffic }) => ({ id, logBytes: log.bytes, ...traffic }))),
+    replicas: measureReplicas(broker),
     requests: metrics.requests.read(),
     loopDelays: metrics.loopDelays.snapshot(),
     heapBytes: memory.heapUsed,
     bufferBytes: memory.external,
     ...((await extension?.measure()) ?? { groups: [], queues: [], limits: UNUSED_LIMITS }),
   };
+}
+
+function measureReplicas({ replicas }: Broker): Float64Array {
+  const held = replicas.filter((replica) => replica !== undefined);
+  return packReplicas(held.map(({ id, log, traffic }) => ({ id, logBytes: log.bytes, ...traffic })));
 }
 
 /** Reads a replica's raw batches, to compare them with its leader's. */

@@ -104,13 +104,18 @@ export interface RecoveryReport {
   readonly reason: string;
 }
 
-/** The replicas and bytes that a broker holds. */
+/** What a broker holds, and how busy it is. */
 export interface BrokerLoad {
   readonly broker: number;
   /** How many partitions the broker leads. */
   readonly leaders: number;
   readonly replicas: number;
   readonly bytes: number;
+  /**
+   * The bytes that it receives and sends, including replication, averaged over about a minute. 0 for Apache
+   * Kafka.
+   */
+  readonly bytesPerSecond: number;
 }
 
 /** A partition whose replicas or preferred leader a rebalance changes. */

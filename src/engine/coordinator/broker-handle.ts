@@ -30,6 +30,7 @@ const ISOLATION_EXEMPT = new Set<ControlRequest['type']>([
   'inspect',
   'inject-disk-fault',
   'measure',
+  'measure-replicas',
   'close',
 ]);
 

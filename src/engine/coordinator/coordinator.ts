@@ -46,6 +46,7 @@ import { recoveryReportsOf, reopenTopics } from './cluster-start.ts';
 import { CorruptionReports } from './corruption-reports.ts';
 import type { ClusterEnvironment } from './environment.ts';
 import { IsrChanges } from './isr-changes.ts';
+import { LoadTracker } from './load-tracker.ts';
 import { Metadata } from './metadata/metadata.ts';
 import { PartitionChanges, ReplicaMoves } from './partition-changes.ts';
 import { Reassignments } from './reassignments.ts';
@@ -70,6 +71,8 @@ export interface CoordinatorOptions {
   readonly racks?: ReadonlyMap<number, string> | undefined;
   /** How often leadership moves back to preferred leaders that are in sync. Default: never. */
   readonly rebalanceIntervalMs?: number | undefined;
+  /** Whether to measure bytes and traffic regularly, so that new replicas go to the least loaded brokers. */
+  readonly tracksLoad?: boolean | undefined;
   /** Default: the settings of clusterConfig(). */
   readonly groups?: GroupSettings | undefined;
   readonly transactions?: TransactionSettings | undefined;
@@ -114,6 +117,7 @@ export class Coordinator {
   readonly #topics: TopicRegistry;
   readonly #changes: PartitionChanges;
   readonly #isr: IsrChanges;
+  readonly #loads: LoadTracker;
   readonly #corruptionReports: CorruptionReports;
   readonly #producerIds: ProducerIds;
   #stopBalancing: (() => void) | undefined;
@@ -135,7 +139,8 @@ export class Coordinator {
 
     const brokers = this.#newBrokers();
     const availability = new BrokerAvailability(brokers);
-    const metadata = this.#newMetadata(brokers, availability);
+    const loads = new LoadTracker(clock, brokers, () => this.image);
+    const metadata = this.#newMetadata(brokers, availability, loads);
     const diskErrorOf = (id: number): string | undefined => {
       const handle = brokers.find(id)?.handle;
       return handle?.state === 'offline' ? handle.error : undefined;
@@ -190,16 +195,18 @@ export class Coordinator {
       listeners,
       changes,
       lifecycle,
+      loads,
     });
     const { topicCreation = clusterConfig(undefined).topicCreation } = options;
     this.provisioner = new TopicProvisioner(topicCreation, topics, this.topicChanges, brokers);
-    this.reassignments = new Reassignments({ clock, metadata, brokers, availability, changes });
+    this.reassignments = new Reassignments({ clock, metadata, brokers, availability, changes, loads });
     this.rebalancer = new Rebalancer({
       metadata,
       brokers,
       availability,
       changes,
       reassignments: this.reassignments,
+      loads,
     });
     this.attachments = new Attachments(this.arena, brokers, environment.sizes, (id) => this.rackOf(id));
     this.#availability = availability;
@@ -207,6 +214,7 @@ export class Coordinator {
     this.#topics = topics;
     this.#changes = changes;
     this.#isr = isr;
+    this.#loads = loads;
     this.#corruptionReports = new CorruptionReports({
       clock,
       topics,
@@ -347,6 +355,7 @@ export class Coordinator {
   async #close(): Promise<void> {
     this.lifecycle.stopWatching();
     this.#stopBalancing?.();
+    this.#loads.stop();
     this.#changes.close();
     for (const id of this.brokers.ids) this.brokers.resume(id);
     this.brokers.heal();
@@ -397,6 +406,7 @@ export class Coordinator {
     this.#completeReplicas();
     const { rebalanceIntervalMs, restartsBrokers } = this.#options;
     this.lifecycle.watch(restartsBrokers);
+    if (this.#options.tracksLoad === true) this.#loads.start();
     if (rebalanceIntervalMs !== undefined)
       this.#stopBalancing = this.#environment.clock.every(rebalanceIntervalMs, () => this.#balanceLeaders());
   }
@@ -428,7 +438,7 @@ export class Coordinator {
     });
   }
 
-  #newMetadata(brokers: BrokerRegistry, availability: BrokerAvailability): Metadata {
+  #newMetadata(brokers: BrokerRegistry, availability: BrokerAvailability, loads: LoadTracker): Metadata {
     const { directory, controllers, config } = this.#options;
     const { clock, random, newUuid } = this.#environment;
     const metadata = new Metadata({
@@ -442,6 +452,7 @@ export class Coordinator {
         hasLog: (id, partition) => availability.hasLog(id, partition),
         logEnd: (id, partition) => brokers.logEnd(id, partition),
         freeBytes: (id) => brokers.diskSpaceOf(id).freeBytes,
+        loadOf: (id) => loads.ofBroker(id),
         newUuid,
         defaults: config,
       },

@@ -1,6 +1,7 @@
 import { type ErrorCode, TidemarkError } from '../common/errors.ts';
 import { CONTROL_TIMEOUT_MS } from '../common/limits.ts';
 import type { ElectionResult, Reassignment, ReplicaProgress } from '../common/status-types.ts';
+import { currentLoad, weighLoads } from '../core/balance/broker-loads.ts';
 import type { ReassignTarget } from '../core/metadata/commands.ts';
 import { noCandidateError } from '../core/metadata/decide-partitions.ts';
 import { isReassigning } from '../core/metadata/decide-reassignment.ts';
@@ -10,6 +11,7 @@ import type { Clock } from '../platform/ports.ts';
 import type { ElectionRequest } from '../shared/admin-requests.ts';
 import type { BrokerAvailability } from './broker-availability.ts';
 import type { BrokerRegistry } from './broker-registry.ts';
+import type { LoadTracker } from './load-tracker.ts';
 import type { Metadata } from './metadata/metadata.ts';
 import type { PartitionChanges } from './partition-changes.ts';
 
@@ -23,6 +25,7 @@ interface Deps {
   readonly brokers: BrokerRegistry;
   readonly availability: BrokerAvailability;
   readonly changes: PartitionChanges;
+  readonly loads: LoadTracker;
 }
 
 /** Handles admin requests about replicas and leaders: reassignments, elections, and draining a broker. */
@@ -239,14 +242,14 @@ export class Reassignments {
 
   /** Chooses replacements among the live brokers that are not being drained. */
   #replacement(): Replacement {
-    const { availability } = this.#deps;
+    const { availability, loads } = this.#deps;
     const image = this.#image;
-    const load = new Map<number, number>();
-    for (const { id } of image.brokers()) load.set(id, image.fields.held.get(id)?.size ?? 0);
-    return new Replacement(
-      image.brokers().filter(({ id }) => availability.isLive(id) && !availability.isDraining(id)),
-      load,
-    );
+    const brokers = image
+      .brokers()
+      .filter(({ id }) => availability.isLive(id) && !availability.isDraining(id));
+    const current = brokers.map(({ id }) => currentLoad(image, id, loads.ofBroker(id)));
+    const counts = new Map(current.map(({ broker, replicas }) => [broker, replicas]));
+    return new Replacement(brokers, weighLoads(current) ?? counts);
   }
 
   /** Returns how many of the leader's current records each new replica has. */

@@ -4,9 +4,9 @@ import type { BalancedBroker } from '../core/balance/broker-loads.ts';
 import { describeRebalance, rebalanceInProgress } from '../core/balance/plan.ts';
 import { isReassigning } from '../core/metadata/decide-reassignment.ts';
 import type { RebalanceRequest } from '../shared/admin-requests.ts';
-import { type BrokerMeasurements, unpackReplicas } from '../shared/measurements.ts';
 import type { BrokerAvailability } from './broker-availability.ts';
 import type { BrokerRegistry, HostedBroker } from './broker-registry.ts';
+import type { LoadTracker } from './load-tracker.ts';
 import type { Metadata } from './metadata/metadata.ts';
 import type { PartitionChanges } from './partition-changes.ts';
 import type { Reassignments } from './reassignments.ts';
@@ -22,6 +22,7 @@ interface Deps {
   readonly availability: BrokerAvailability;
   readonly changes: PartitionChanges;
   readonly reassignments: Reassignments;
+  readonly loads: LoadTracker;
 }
 
 /** Spreads partitions evenly over the brokers. */
@@ -58,7 +59,8 @@ export class Rebalancer {
 
   async #plan(chosen: readonly number[] | undefined): Promise<Rebalance> {
     for (const id of chosen ?? []) this.#requireRunning(id);
-    const sizes = await this.#sizes();
+    const { loads } = this.#deps;
+    await loads.measure(SIZES_TIMEOUT_MS);
     const partitions = this.#deps.metadata.image
       .partitions()
       .map(({ id, topic, partition, replicas, leader }) => ({
@@ -66,7 +68,7 @@ export class Rebalancer {
         partition,
         replicas,
         leader,
-        bytes: sizes.get(id) ?? 0,
+        ...loads.ofPartition(id),
       }));
     const brokers = this.#deps.brokers.all.map((broker) => this.#describe(broker, chosen));
     return describeRebalance(brokers, partitions);
@@ -86,19 +88,5 @@ export class Rebalancer {
       'INVALID_REPLICA_ASSIGNMENT',
       `Broker ${id} cannot take replicas, because it is ${state}. Start it first, or leave it out.`,
     );
-  }
-
-  /** Maps a partition id to the partition's size. */
-  async #sizes(): Promise<ReadonlyMap<number, number>> {
-    const responses = this.#deps.brokers.alive.map(({ handle }) =>
-      handle.request({ type: 'measure' }, SIZES_TIMEOUT_MS),
-    );
-    const sizes = new Map<number, number>();
-    for (const response of await Promise.allSettled(responses)) {
-      if (response.status === 'rejected') continue;
-      for (const { id, logBytes } of unpackReplicas((response.value as BrokerMeasurements).replicas))
-        sizes.set(id, Math.max(logBytes, sizes.get(id) ?? 0));
-    }
-    return sizes;
   }
 }

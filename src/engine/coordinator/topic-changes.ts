@@ -18,6 +18,7 @@ import type { BrokerAvailability } from './broker-availability.ts';
 import type { BrokerLifecycle } from './broker-lifecycle.ts';
 import type { BrokerRegistry } from './broker-registry.ts';
 import type { ClusterListener } from './cluster-listener.ts';
+import type { LoadTracker } from './load-tracker.ts';
 import type { Metadata } from './metadata/metadata.ts';
 import type { PartitionChanges } from './partition-changes.ts';
 import type { KnownTopic, TopicRegistry } from './topic-registry.ts';
@@ -42,6 +43,7 @@ interface Deps {
   readonly availability: BrokerAvailability;
   readonly changes: PartitionChanges;
   readonly lifecycle: BrokerLifecycle;
+  readonly loads: LoadTracker;
   readonly listeners: ReadonlySet<ClusterListener>;
 }
 
@@ -107,7 +109,8 @@ export class TopicChanges {
     commandOf: () => Command,
     deadlineMs: number,
   ): Promise<KnownTopic> {
-    const { clock } = this.#deps;
+    const { clock, loads } = this.#deps;
+    await loads.refresh();
     for (;;) {
       await this.#waitForRunningBroker(deadlineMs);
       // Committed before any log is created: after a crash the next start creates the logs.

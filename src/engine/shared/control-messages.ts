@@ -244,6 +244,8 @@ export type ControlRequest =
     }
   /** The response is BrokerMeasurements. */
   | { readonly type: 'measure' }
+  /** The response is only their `replicas`. */
+  | { readonly type: 'measure-replicas' }
   /** All requests that result from the metadata log up to this offset have been sent. */
   | { readonly type: 'metadata'; readonly offset: number }
   | { readonly type: 'inject-disk-fault'; readonly condition: DiskCondition }

@@ -12,7 +12,14 @@ import {
 } from '../../rpc/protocol/schema/fields.ts';
 import { api } from '../../rpc/protocol/schema/message.ts';
 
-const loads = () => structArray({ broker: int32(), leaders: int32(), replicas: int32(), bytes: int64() });
+const loads = () =>
+  structArray({
+    broker: int32(),
+    leaders: int32(),
+    replicas: int32(),
+    bytes: int64(),
+    bytesPerSecond: int64(),
+  });
 
 /** Can be sent to any broker, which responds once the moves have started. */
 export const rebalanceCluster = api({

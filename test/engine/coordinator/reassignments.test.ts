@@ -49,6 +49,7 @@ test('partitions that were created while brokers were down get their other repli
     clock: systemClock,
     changes: { submit: async (command: Command) => metadata.run(command) },
     availability: { isLive, isDraining: () => false },
+    loads: { ofBroker: (id: number) => metadata.world.loadOf(id) },
     metadata,
   } as never;
   const reassignments = new Reassignments(cluster);

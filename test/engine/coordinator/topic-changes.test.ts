@@ -105,6 +105,7 @@ function creationOn(assign: () => Promise<unknown>, rejection?: ErrorCode): Crea
     },
     availability: { isLive: () => true, isDraining: () => false },
     changes: { isClosing: rejection === 'CLOSED' },
+    loads: { refresh: () => Promise.resolve() },
     lifecycle: { fenceAllLost: () => Promise.resolve() },
     metadata: {
       submit: (command: Command) => {

@@ -4,13 +4,15 @@ import {
   type BalancedBroker,
   type BalancedPartition,
   isBalanced,
+  leaderTraffic,
   loadsOf,
   MAX_IMBALANCE,
   TARGET_IMBALANCE,
+  TRAFFIC_TOLERANCE,
 } from './broker-loads.ts';
 
-// Plans which replicas to move so that all brokers hold about as many bytes and lead about as many
-// partitions, while copying as few bytes as possible.
+// Plans which replicas to move so that all brokers hold about as many bytes, lead about as many partitions
+// and have about as much traffic, while copying as few bytes as possible.
 /** The share of a disk's free space that a plan may use. The logs keep growing meanwhile. */
 const USABLE_SPACE_SHARE = 0.9;
 /** The share of a broker's replicas that move before the candidates are ranked again. */
@@ -27,6 +29,8 @@ interface Placement {
   replicas: readonly number[];
   /** How much the partition adds to `leads` of each broker that holds it. */
   readonly leads: number;
+  /** The same for `traffic`. */
+  readonly traffic: number;
 }
 
 /** A broker's load in the plan so far. */
@@ -39,6 +43,8 @@ interface PlannedBroker {
    * is balanced, leaders can be spread evenly without copying.
    */
   leads: number;
+  /** Its bytes per second, under the same assumption. */
+  traffic: number;
 }
 
 /** The move of one replica. */
@@ -91,10 +97,14 @@ export function planRebalance(
 ): PlannedMove[] {
   const active = brokers.filter(({ role }) => role === 'active');
   if (active.length === 0) return [];
+  const isBusy = loadsOf(brokers, partitions).some(
+    ({ bytesPerSecond }) => bytesPerSecond > TRAFFIC_TOLERANCE,
+  );
   const all = partitions.map((source) => ({
     source,
     replicas: source.replicas,
     leads: 1 / source.replicas.length,
+    traffic: isBusy ? (source.traffic?.written ?? 0) + leaderTraffic(source) / source.replicas.length : 0,
   }));
   // Without a leader there is nothing to copy from.
   const movable = all.filter(({ source }) => source.leader !== -1);
@@ -104,10 +114,12 @@ export function planRebalance(
   plan.balance();
   // A broker that is down leads again when it comes back.
   const down = brokers.filter(({ role }) => role === 'down').map(({ id }) => id);
+  const led = movable.filter(({ replicas }) => !down.includes(replicas[0]));
   spreadLeaders(
-    movable.filter(({ replicas }) => !down.includes(replicas[0])),
+    led,
     active.map(({ id }) => id),
   );
+  spreadBusyLeaders(led, active);
   return movable.flatMap(({ source, replicas }) => moveOf(source, replicas) ?? []);
 }
 
@@ -124,6 +136,9 @@ class Plan {
   /** The load per broker in a perfect balance. */
   readonly #meanBytes: number;
   readonly #meanLeads: number;
+  readonly #meanTraffic: number;
+  /** The traffic of one replica cannot be divided. */
+  readonly #trafficTolerance: number;
   /** Maps a disk to the bytes that the plan may still copy there. */
   readonly #freeBytes = new Map<string, number>();
   /** A partition whose useful move failed for lack of disk space. */
@@ -131,7 +146,10 @@ class Plan {
 
   constructor(brokers: readonly BalancedBroker[], partitions: readonly Placement[]) {
     this.#brokers = new Map(
-      brokers.map((broker) => [broker.id, { broker, placed: new Set<Placement>(), bytes: 0, leads: 0 }]),
+      brokers.map((broker) => [
+        broker.id,
+        { broker, placed: new Set<Placement>(), bytes: 0, leads: 0, traffic: 0 },
+      ]),
     );
     for (const { disk, freeBytes } of brokers) this.#freeBytes.set(disk, freeBytes * USABLE_SPACE_SHARE);
     for (const placed of partitions)
@@ -143,6 +161,11 @@ class Plan {
       moved.reduce((sum, holder) => sum + of(holder), 0) / this.#active.length;
     this.#meanBytes = mean(({ bytes }) => bytes);
     this.#meanLeads = mean(({ leads }) => leads);
+    this.#meanTraffic = mean(({ traffic }) => traffic);
+    this.#trafficTolerance = partitions.reduce(
+      (max, { traffic }) => Math.max(max, traffic),
+      TRAFFIC_TOLERANCE,
+    );
   }
 
   /** Moves the partition off draining brokers, as far as others can take it. */
@@ -181,7 +204,12 @@ class Plan {
   #isBalanced(limit: number): boolean {
     const bytes = this.#active.map((broker) => broker.bytes);
     const leads = this.#active.map((broker) => broker.leads);
-    return isBalanced(bytes, limit, 0) && isBalanced(leads, limit, 1);
+    const traffic = this.#active.map((broker) => broker.traffic);
+    return (
+      isBalanced(bytes, limit, 0) &&
+      isBalanced(leads, limit, 1) &&
+      isBalanced(traffic, limit, this.#trafficTolerance)
+    );
   }
 
   /** Returns the move from one of `sources` that spreads the partition best over racks. Load breaks ties. */
@@ -271,8 +299,8 @@ class Plan {
 
   /** Yields all pairs of brokers, starting with the most and the least loaded one. */
   *#pairs(): Generator<[PlannedBroker, PlannedBroker]> {
-    const load = ({ bytes, leads }: PlannedBroker): number =>
-      ratio(bytes, this.#meanBytes) + ratio(leads, this.#meanLeads);
+    const load = ({ bytes, leads, traffic }: PlannedBroker): number =>
+      ratio(bytes, this.#meanBytes) + ratio(leads, this.#meanLeads) + ratio(traffic, this.#meanTraffic);
     const sorted = [...this.#active].sort((one, other) => load(other) - load(one));
     for (const from of sorted) for (const to of sorted.toReversed()) if (from !== to) yield [from, to];
   }
@@ -298,21 +326,27 @@ class Plan {
     const [{ from, to }] = steps;
     let bytes = 0;
     let leads = 0;
+    let traffic = 0;
     for (const { placed, from: source } of steps) {
       const sign = source === from ? 1 : -1;
       bytes += sign * placed.source.bytes;
       leads += sign * placed.leads;
+      traffic += sign * placed.traffic;
     }
     return (
-      this.#imbalance(from.bytes, from.leads) +
-      this.#imbalance(to.bytes, to.leads) -
-      this.#imbalance(from.bytes - bytes, from.leads - leads) -
-      this.#imbalance(to.bytes + bytes, to.leads + leads)
+      this.#imbalance(from.bytes, from.leads, from.traffic) +
+      this.#imbalance(to.bytes, to.leads, to.traffic) -
+      this.#imbalance(from.bytes - bytes, from.leads - leads, from.traffic - traffic) -
+      this.#imbalance(to.bytes + bytes, to.leads + leads, to.traffic + traffic)
     );
   }
 
-  #imbalance(bytes: number, leads: number): number {
-    return (ratio(bytes, this.#meanBytes) - 1) ** 2 + (ratio(leads, this.#meanLeads) - 1) ** 2;
+  #imbalance(bytes: number, leads: number, traffic: number): number {
+    return (
+      (ratio(bytes, this.#meanBytes) - 1) ** 2 +
+      (ratio(leads, this.#meanLeads) - 1) ** 2 +
+      (ratio(traffic, this.#meanTraffic) - 1) ** 2
+    );
   }
 
   #apply({ placed, from, to }: Step): void {
@@ -321,6 +355,7 @@ class Plan {
     from.placed.delete(placed);
     from.bytes -= bytes;
     from.leads -= placed.leads;
+    from.traffic -= placed.traffic;
     addReplica(to, placed);
     const use = (broker: BalancedBroker, change: number): void => {
       if (!replicas.includes(broker.id))
@@ -344,6 +379,7 @@ function addReplica(holder: PlannedBroker | undefined, placed: Placement): void 
   holder.placed.add(placed);
   holder.bytes += placed.source.bytes;
   holder.leads += placed.leads;
+  holder.traffic += placed.traffic;
 }
 
 function ratio(value: number, mean: number): number {
@@ -387,7 +423,10 @@ interface LeaderStep {
 
 function lead(partition: Placement, leader: number, led: ReadonlyMap<number, Set<Placement>>): void {
   led.get(leader)?.add(partition);
-  if (partition.replicas[0] === leader) return;
+  prefer(partition, leader);
+}
+
+function prefer(partition: Placement, leader: number): void {
   partition.replicas = [leader, ...partition.replicas.filter((id) => id !== leader)];
 }
 
@@ -412,4 +451,47 @@ function stepsTo(end: number, reached: ReadonlyMap<number, LeaderStep | undefine
   const steps: LeaderStep[] = [];
   for (let step = reached.get(end); step !== undefined; step = reached.get(step.from)) steps.push(step);
   return steps;
+}
+
+/**
+ * Evens out the traffic by exchanging the leaders of a busy and a quiet partition. That copies nothing, and
+ * each broker leads as many partitions as before.
+ */
+function spreadBusyLeaders(partitions: readonly Placement[], brokers: readonly BalancedBroker[]): void {
+  const planned = partitions.map(({ source, replicas }) => ({ ...source, replicas, leader: replicas[0] }));
+  const traffic = new Map(loadsOf(brokers, planned).map((load) => [load.broker, load.bytesPerSecond]));
+  const of = (id: number): number => traffic.get(id) ?? 0;
+  const sent = ({ source }: Placement): number => leaderTraffic(source);
+  const quietFirst = partitions.toSorted((one, other) => sent(one) - sent(other));
+  const tolerance = quietFirst.reduce((max, each) => Math.max(max, sent(each)), TRAFFIC_TOLERANCE);
+  const isEven = (limit: number): boolean => isBalanced([...traffic.values()], limit, tolerance);
+  if (isEven(MAX_IMBALANCE)) return;
+  let failures = 0;
+  for (const busy of quietFirst.toReversed()) {
+    const [from, ...followers] = busy.replicas;
+    const [to] = followers.filter((id) => traffic.has(id)).sort((one, other) => of(one) - of(other));
+    if (to === undefined || of(to) >= of(from)) continue;
+    const shiftWith = (other: Placement): number => sent(busy) - sent(other);
+    const helping = quietFirst.filter(
+      (other) =>
+        other.replicas[0] === to &&
+        other.replicas.includes(from) &&
+        shiftWith(other) > 0 &&
+        shiftWith(other) < of(from) - of(to),
+    );
+    if (helping.length === 0) {
+      if (++failures === MAX_SWAP_REPLICAS) return;
+      continue;
+    }
+    // An exchange within a topic keeps its leaders spread.
+    const [quietest] = helping;
+    const quiet =
+      helping.find(
+        (other) => other.source.topic === busy.source.topic && shiftWith(other) >= shiftWith(quietest) / 2,
+      ) ?? quietest;
+    traffic.set(from, of(from) - shiftWith(quiet)).set(to, of(to) + shiftWith(quiet));
+    prefer(busy, to);
+    prefer(quiet, from);
+    if (isEven(TARGET_IMBALANCE)) return;
+  }
 }

@@ -2,6 +2,7 @@ import type { TopicConfig } from '../../common/config.ts';
 import type { TidemarkError } from '../../common/errors.ts';
 import type { ScramCredential, ScramMechanism } from '../../common/types.ts';
 import type { Acl, AclFilter } from '../access/acl.ts';
+import type { MeasuredLoad } from '../balance/broker-loads.ts';
 import type { MetadataPartition } from './image.ts';
 import type { ConfigValues, MetadataRecord, RegistrationState } from './records.ts';
 import type { LogEnd, RecoveredReplica } from './startup-election.ts';
@@ -17,6 +18,8 @@ export interface DecisionContext {
   /** The end of that log, as last published. Used only where records will be lost anyway. */
   logEnd(broker: number, partition: number): LogEnd;
   freeBytes(broker: number): number;
+  /** Without it, all brokers count as idle. */
+  loadOf?(broker: number): MeasuredLoad;
   newUuid(): string;
   /** The topic configuration where neither the topic nor the cluster sets anything. */
   readonly defaults: TopicConfig;

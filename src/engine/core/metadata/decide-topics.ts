@@ -1,5 +1,6 @@
 import { requireInteger, show, TidemarkError } from '../../common/errors.ts';
 import { MAX_PARTITIONS, MAX_PARTITIONS_PER_TOPIC } from '../../common/limits.ts';
+import { weighLoads } from '../balance/broker-loads.ts';
 import type {
   CreatePartitions,
   CreateTopic,
@@ -11,7 +12,7 @@ import type {
 } from './commands.ts';
 import { Eligibility } from './election.ts';
 import { existingTopic, type MetadataImage, type MetadataPartition } from './image.ts';
-import { spreadReplicas, withFreeSpace } from './placement.ts';
+import { spreadByLoad, spreadReplicas, withFreeSpace } from './placement.ts';
 import type { PartitionRecord } from './records.ts';
 import { clusterDefaults, parseConfig, requireOnePartition, withQueueFormat } from './topic-config.ts';
 import { caseCollisionError, checkNewTopicName } from './topic-name.ts';
@@ -92,7 +93,7 @@ export function createPartitions(
   }
   const placement =
     given === undefined
-      ? place(image, count - before, [1, replicationFactor + missing], eligibility)
+      ? place(image, count - before, [1, replicationFactor + missing], eligibility, partitions)
       : { assignments: given, missing: 0 };
   checkPartitionIds(image, placement.assignments.length);
   const records = partitionRecords(image, topicId, before, placement, eligibility);
@@ -143,13 +144,14 @@ function tooFewBrokers(wanted: number, available: number, draining: number): Tid
 
 /**
  * Chooses between `min` and `wanted` replicas among the active brokers. The rest are missing until more
- * brokers run.
+ * brokers run. `existing` has the ids of the topic's earlier partitions.
  */
 function place(
   image: MetadataImage,
   partitions: number,
   [min, wanted]: readonly [number, number],
   eligibility: Eligibility,
+  existing: readonly number[] = [],
 ): Placement {
   const active = image.brokers().filter(({ id }) => eligibility.isActive(id) && !eligibility.isDraining(id));
   const replicationFactor = Math.min(wanted, active.length);
@@ -164,7 +166,12 @@ function place(
     return { id, rack, held, freeBytes: eligibility.freeBytes(id) };
   });
   const candidates = withFreeSpace(available, replicationFactor);
-  const assignments = spreadReplicas(candidates, partitions, replicationFactor, image.fields.nextPartition);
+  const loads = weighLoads(candidates.map(({ id }) => eligibility.loadOf(id)));
+  const leaders = existing.map((id) => (image.partition(id) as MetadataPartition).replicas[0]);
+  const assignments =
+    loads === undefined
+      ? spreadReplicas(candidates, partitions, replicationFactor, image.fields.nextPartition)
+      : spreadByLoad(candidates, partitions, replicationFactor, loads, leaders);
   return { assignments, missing: wanted - replicationFactor };
 }
 

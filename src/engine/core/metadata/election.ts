@@ -1,3 +1,5 @@
+import type { BrokerLoad } from '../../common/status-types.ts';
+import { currentLoad } from '../balance/broker-loads.ts';
 import type { DecisionContext } from './commands.ts';
 import type { BrokerRegistration, MetadataImage, MetadataPartition } from './image.ts';
 import type { PartitionChangeRecord } from './records.ts';
@@ -42,6 +44,10 @@ export class Eligibility {
 
   freeBytes(id: number): number {
     return this.#context.freeBytes(id);
+  }
+
+  loadOf(id: number): BrokerLoad {
+    return currentLoad(this.#image, id, this.#context.loadOf?.(id) ?? { bytes: 0, bytesPerSecond: 0 });
   }
 
   /** Whether the broker can get new replicas, and join an ISR. */

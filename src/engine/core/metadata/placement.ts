@@ -87,6 +87,26 @@ export function spreadReplicas(
   });
 }
 
+/**
+ * Like spreadReplicas(), but the round robin begins with the least loaded brokers, so that they get what does
+ * not divide evenly. The topic's own spread matters more: `leaders` are those of its earlier partitions.
+ */
+export function spreadByLoad(
+  brokers: readonly { readonly id: number; readonly rack: string | null }[],
+  partitions: number,
+  replicationFactor: number,
+  loads: ReadonlyMap<number, number>,
+  leaders: readonly number[],
+): number[][] {
+  const ranked = brokers
+    .map(({ id, rack }) => {
+      const led = leaders.filter((leader) => leader === id).length;
+      return { id, rack, held: 0, led, load: loads.get(id) ?? 0 };
+    })
+    .sort((one, other) => one.led - other.led || one.load - other.load);
+  return spreadReplicas(ranked, partitions, replicationFactor, 0);
+}
+
 /** Picks the first broker of `order` as the leader, and the best followers for it. */
 function pick(
   order: readonly number[],

@@ -6,14 +6,13 @@ interface RackedBroker {
 }
 
 /**
- * Chooses brokers for additional replicas: on as many racks as possible, and on the brokers with the fewest
- * replicas.
+ * Chooses brokers for additional replicas: on as many racks as possible, and on the least loaded brokers.
  */
 export class Replacement {
   readonly #brokers: readonly RackedBroker[];
   readonly #load: Map<number, number>;
 
-  /** `load` is the number of replicas on each broker. Each choice adds to it. */
+  /** `load` is each broker's load, as a number of replicas. Each choice adds to it. */
   constructor(brokers: readonly RackedBroker[], load: ReadonlyMap<number, number>) {
     this.#brokers = brokers;
     this.#load = new Map(load);

@@ -67,6 +67,7 @@ const anyCluster = fc.integer({ min: 1, max: 7 }).chain((count) => {
   const anyPartition = fc.record({
     replicas: fc.shuffledSubarray(ids, { minLength: 1 }),
     bytes: fc.integer({ min: 0, max: 1_000 }),
+    traffic: fc.record({ written: fc.nat(1_000_000), read: fc.nat(1_000_000) }),
     isLed: fc.integer({ min: 0, max: 9 }).map((n) => n > 0),
   });
   return fc
@@ -74,11 +75,12 @@ const anyCluster = fc.integer({ min: 1, max: 7 }).chain((count) => {
     .map(([kinds, partitions]) => ({
       all: kinds.map((kind, n) => broker(n + 1, kind as Partial<BalancedBroker>)),
       partitions: partitions.map(
-        ({ replicas, bytes, isLed }, partition): BalancedPartition => ({
+        ({ replicas, bytes, traffic, isLed }, partition): BalancedPartition => ({
           topic: 't',
           partition,
           replicas,
           leader: isLed ? replicas[0] : -1,
+          traffic,
           bytes,
         }),
       ),
@@ -210,6 +212,49 @@ test('large and small partitions change places where single moves would go too f
   const partitions = partitionsOf([[1], [1], [1], [2], [2], [2]], [90, 80, 70, 30, 20, 10]);
   const all = brokers(2);
   assertEven(all, carriedOut(all, partitions));
+});
+
+const MIB = 2 ** 20;
+
+const trafficOf = (all: readonly BalancedBroker[], partitions: readonly BalancedPartition[]): number[] =>
+  loadsOf(all, partitions).map(({ bytesPerSecond }) => bytesPerSecond);
+
+/** Partitions of equal size. Only those that broker 1 leads have traffic. */
+function busyOnFirst(count: number, partitions: number, factor: number, written: number, read: number) {
+  const ids = brokers(count).map(({ id }) => id);
+  return partitionsOf(placeReplicas(ids, partitions, factor, 0), Array(partitions).fill(100)).map((each) =>
+    each.leader === 1 ? { ...each, traffic: { written, read } } : each,
+  );
+}
+
+test('busy partitions are moved apart, and leaders and bytes stay even', () => {
+  const all = brokers(3);
+  const partitions = busyOnFirst(3, 18, 1, MIB, 0);
+  assert.equal(trafficOf(all, partitions), [6 * MIB, 0, 0]);
+  const after = carriedOut(all, partitions);
+  assert.equal(trafficOf(all, after), [2 * MIB, 2 * MIB, 2 * MIB]);
+  assertEven(all, after);
+  assert.equal(planRebalance(all, after), []);
+});
+
+test('where all brokers hold everything, busy partitions get other leaders, and nothing is copied', () => {
+  const all = brokers(3);
+  const idle = busyOnFirst(3, 9, 3, 0, 0).map((each) => ({
+    ...each,
+    topic: 'idle',
+    partition: 9 + each.partition,
+  }));
+  const partitions = [...idle, ...busyOnFirst(3, 9, 3, MIB, 2 * MIB)];
+  assert.equal(trafficOf(all, partitions), [15 * MIB, 3 * MIB, 3 * MIB]);
+  for (const { topic, bytes } of planRebalance(all, partitions)) assert.equal([topic, bytes], ['t', 0]);
+  const after = carriedOut(all, partitions);
+  assert.equal(trafficOf(all, after), [7 * MIB, 7 * MIB, 7 * MIB]);
+  assertEven(all, after);
+});
+
+test('nothing moves for little traffic, or for that of a single partition', () => {
+  assert.equal(planRebalance(brokers(3), busyOnFirst(3, 18, 1, 1_000, 1_000)), []);
+  assert.equal(planRebalance(brokers(3), busyOnFirst(3, 3, 2, MIB, MIB)), []);
 });
 
 test('a plan stays within the free capacity, and is rejected if that is too little', () => {

@@ -1,7 +1,9 @@
 // The metadata of a cluster, without a controller: decides on commands, and applies their records.
+
 import * as assert from 'uvu/assert';
 import { topicDefaults } from '../../../../src/engine/common/config.ts';
 import type { ErrorCode } from '../../../../src/engine/common/errors.ts';
+import type { MeasuredLoad } from '../../../../src/engine/core/balance/broker-loads.ts';
 import { apply } from '../../../../src/engine/core/metadata/apply.ts';
 import type { Command, DecisionContext, ResultOf } from '../../../../src/engine/core/metadata/commands.ts';
 import { decide } from '../../../../src/engine/core/metadata/controller.ts';
@@ -29,6 +31,7 @@ export class TestWorld implements DecisionContext {
   readonly emptied = new Set<number>();
   /** Maps each broker to the free bytes of its disk. Default: no end. */
   readonly free = new Map<number, number>();
+  readonly loads = new Map<number, MeasuredLoad>();
   /** `broker partition`. */
   readonly closedLogs = new Set<string>();
   /** By `broker partition`. */
@@ -42,6 +45,10 @@ export class TestWorld implements DecisionContext {
 
   freeBytes(broker: number): number {
     return this.free.get(broker) ?? Number.POSITIVE_INFINITY;
+  }
+
+  loadOf(broker: number): MeasuredLoad {
+    return this.loads.get(broker) ?? { bytes: 0, bytesPerSecond: 0 };
   }
 
   isDraining(broker: number): boolean {
