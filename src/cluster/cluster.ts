@@ -264,6 +264,15 @@ export class Cluster extends EventEmitter<ClusterEvents> {
     return this.#http?.address;
   }
 
+  /**
+   * For the test kit.
+   *
+   * @internal
+   */
+  get coordinator(): Coordinator {
+    return this.#coordinator;
+  }
+
   /** Creates a producer. A serializer sets the value type: `producer<Order>({ value: json })`. */
   producer<V>(options: ProducerOptions<V> & { readonly value: ValueEncoder<V> }): Producer<V>;
   producer(options?: ProducerOptions): Producer;

@@ -4,11 +4,18 @@ import { Cluster } from '../cluster/cluster.ts';
 import type { ClusterOptions } from '../cluster/cluster-options.ts';
 import type { Faults } from '../cluster/faults.ts';
 import { unknownPartition, unknownTopic } from '../engine/client/common-errors.ts';
-import { argumentError, isPlainObject, requireOptions, TidemarkError } from '../engine/common/errors.ts';
-import type { PartitionStatus } from '../engine/common/status-types.ts';
+import {
+  argumentError,
+  isPlainObject,
+  requireInteger,
+  requireOptions,
+  TidemarkError,
+} from '../engine/common/errors.ts';
 import type { ReadRecord } from '../engine/common/types.ts';
 import { isInternalTopic } from '../engine/core/coordinator-partition.ts';
 import type { ListenOptions } from '../kafka/main/listen-options.ts';
+import { consumedTopics, emptyTopic } from './emptying.ts';
+import { describeLag, partitionsOf, TopicReader, waitUntil } from './waiting.ts';
 
 export interface KafkaOptions {
   /**
@@ -29,11 +36,15 @@ export interface KafkaOptions {
 }
 
 const DEFAULT_BROKERS = 3;
-/**
- * A kafkajs consumer disconnects only after its last fetch, which waits 5 seconds by default: the whole test
- * timeout of Vitest and Jest.
- */
-const DEFAULT_CONFIG = { 'fetch.max.wait.ms': 100 } as const;
+const DEFAULT_CONFIG = {
+  // A kafkajs consumer disconnects only after its last fetch, which waits 5 seconds by default: the whole
+  // test timeout of Vitest and Jest.
+  'fetch.max.wait.ms': 100,
+  'retention.bytes': -1,
+} as const;
+/** Shorter than that test timeout, whose error would not say what has happened. */
+const DEFAULT_WAIT_MS = 4_000;
+const MAX_WAIT_MS = 24 * 60 * 60 * 1000;
 
 /** Starts in-memory brokers on free local ports. */
 export async function startKafka(options: KafkaOptions = {}): Promise<TestKafka> {
@@ -74,6 +85,11 @@ export async function startKafka(options: KafkaOptions = {}): Promise<TestKafka>
   return new TestKafka(cluster, withAssignments(cluster, topics));
 }
 
+export interface WaitOptions {
+  /** When to reject with REQUEST_TIMED_OUT, whose message says what was seen. Default: 4000. */
+  readonly timeoutMs?: number;
+}
+
 type Topics = ReadonlyMap<string, CreateTopicOptions>;
 
 /** A running cluster with helpers for tests. */
@@ -82,11 +98,16 @@ export class TestKafka {
   readonly cluster: Cluster;
   /** The topics that the cluster was started with. */
   readonly #topics: Topics;
+  /** Their partition counts and properties at the start. */
+  readonly #definitions: ReadonlyMap<string, string>;
+  /** Maps a partition id to the offset at which reset() has last emptied it. */
+  readonly #resetAt = new Map<number, number>();
 
   /** @internal */
   constructor(cluster: Cluster, topics: Topics) {
     this.cluster = cluster;
     this.#topics = topics;
+    this.#definitions = new Map(Array.from(topics.keys(), (name) => [name, this.#definitionOf(name)]));
   }
 
   /** The broker addresses as 'host:port', in the array form that most Node.js clients take. */
@@ -106,8 +127,8 @@ export class TestKafka {
 
   /** Returns the id of a partition's leader, for example to kill it. */
   leaderOf(topic: string, partition = 0): number {
-    const partitions = this.#partitionsOf(topic);
-    if (partitions === undefined) throw unknownTopic(topic);
+    const partitions = partitionsOf(this.cluster, topic);
+    if (partitions.length === 0) throw unknownTopic(topic);
     const status = partitions[partition];
     if (status === undefined) throw unknownPartition(topic, partition, partitions.length);
     if (status.leader === -1)
@@ -117,17 +138,46 @@ export class TestKafka {
 
   /**
    * Returns all committed records of a topic, ordered by partition and offset. A missing topic has none,
-   * because the application under test may not have used it yet.
+   * because the application under test may not have used it yet. Rejects with OFFSET_OUT_OF_RANGE if the
+   * topic has a retention limit, and records were deleted.
    */
-  async records(topic: string): Promise<ReadRecord[]> {
-    const partitions = this.#partitionsOf(topic) ?? [];
-    const all = await Promise.all(partitions.map((status) => this.#recordsOf(topic, status)));
-    return all.flat();
+  records(topic: string): Promise<ReadRecord[]> {
+    return new TopicReader(this.cluster, topic, this.#resetAt).read();
+  }
+
+  /**
+   * Waits until a topic has at least this many records, or until a function accepts its records. Resolves to
+   * all of them, like records().
+   */
+  async waitForRecords(
+    topic: string,
+    until: number | ((records: ReadRecord[]) => boolean),
+    options: WaitOptions = {},
+  ): Promise<ReadRecord[]> {
+    if (typeof until !== 'function') requireInteger('the number of records', until, 0);
+    const what =
+      typeof until === 'function' ? 'matching records' : `${until} ${until === 1 ? 'record' : 'records'}`;
+    const reader = new TopicReader(this.cluster, topic, this.#resetAt);
+    let records: ReadRecord[] = [];
+    await waitUntil(`${what} in '${topic}'`, checkWait(options), async (timeoutMs) => {
+      records = await reader.read(timeoutMs);
+      const isDone = typeof until === 'function' ? until(records) : records.length >= until;
+      return isDone ? undefined : reader.describe();
+    });
+    return records;
+  }
+
+  /** Waits until a consumer group has committed the offsets of all records in the topics that it reads. */
+  async waitForGroup(group: string, options: WaitOptions = {}): Promise<void> {
+    await waitUntil(`group '${group}' to catch up`, checkWait(options), (timeoutMs) =>
+      describeLag(this.cluster, group, timeoutMs),
+    );
   }
 
   /**
    * Restores the initial state: the initial topics exist and are empty, other topics and groups are deleted,
-   * and all faults are cleared. Clients may stay connected; their groups remain, without offsets.
+   * and all faults are cleared. Clients may stay connected: their groups remain, and the topics that they
+   * read are emptied instead of deleted, so offsets continue there.
    */
   async reset(): Promise<void> {
     await this.#clearFaults();
@@ -135,12 +185,21 @@ export class TestKafka {
     // Connected consumers stay in their groups, because rejoining takes kafkajs seconds.
     const groups = await admin.listGroups();
     await Promise.all(groups.map(({ group }) => admin.deleteGroup(group).catch(ignoreInUseOrMissing)));
+    const consumed = await consumedTopics(this.cluster);
     // A deleted topic's offsets do not apply to its successor. The transaction state must be kept.
-    const topics = (await admin.listTopics()).filter((name) => !isInternalTopic(name));
-    const deletions = topics.map((name) => admin.deleteTopic(name));
+    const topics = new Set((await admin.listTopics()).filter((name) => !isInternalTopic(name)));
+    const missing = new Map(this.#topics);
+    for (const name of topics) {
+      const isChanged = missing.has(name) && this.#definitions.get(name) !== this.#definitionOf(name);
+      if (!consumed.has(name) || isChanged || !(await emptyTopic(this.cluster, name, this.#resetAt)))
+        continue;
+      topics.delete(name);
+      missing.delete(name);
+    }
+    const deletions = Array.from(topics, (name) => admin.deleteTopic(name));
     // The topics are recreated concurrently, because a client that finds one missing would create it with
     // other properties.
-    const creations = createTopics(this.cluster, this.#topics);
+    const creations = createTopics(this.cluster, missing);
     await Promise.all([...deletions, creations]);
   }
 
@@ -152,19 +211,9 @@ export class TestKafka {
     return this.close();
   }
 
-  #partitionsOf(topic: string): readonly PartitionStatus[] | undefined {
-    return this.cluster.status().topics.find(({ name }) => name === topic)?.partitions;
-  }
-
-  async #recordsOf(topic: string, { id: partition, logStart }: PartitionStatus): Promise<ReadRecord[]> {
-    const found: ReadRecord[] = [];
-    let offset = Math.max(0, logStart);
-    for (;;) {
-      const { records, nextOffset, hwm } = await this.cluster.read(topic, { partition, offset });
-      found.push(...records);
-      if (nextOffset >= hwm) return found;
-      offset = nextOffset;
-    }
+  #definitionOf(name: string): string {
+    const topic = this.cluster.coordinator.topics.get(name);
+    return JSON.stringify([topic?.partitions.length, topic?.config]);
   }
 
   async #clearFaults(): Promise<void> {
@@ -199,6 +248,11 @@ function withAssignments(cluster: Cluster, topics: Topics): Topics {
 
 function ignoreInUseOrMissing(error: TidemarkError): void {
   if (error.code !== 'NON_EMPTY_GROUP' && error.code !== 'GROUP_ID_NOT_FOUND') throw error;
+}
+
+function checkWait(options: WaitOptions): number {
+  requireOptions('wait options', options, ['timeoutMs']);
+  return requireInteger('timeoutMs', options.timeoutMs ?? DEFAULT_WAIT_MS, 1, MAX_WAIT_MS);
 }
 
 function checkTopics(given: KafkaOptions['topics'] = {}): Topics {

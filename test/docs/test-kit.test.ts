@@ -15,7 +15,7 @@ const RUN_LIMIT_MS = 60_000;
 
 const root = fileURLToPath(new URL('../../../', import.meta.url));
 const examples = examplesOf(readPage('kafka/testing.md'));
-const [first, withNodeTest, withJest, vitestImports] = examples;
+const [first, withNodeTest, withJest, vitestImports, waiting] = examples;
 /** The page shows only the lines that replace the first two of the example for Jest. */
 const withVitest = vitestImports.program + withJest.program.split('\n').slice(2).join('\n');
 
@@ -43,6 +43,10 @@ test('a program that uses the package itself can be tested', async () => {
 
 test('the first example prints what the guide says', async () => {
   assert.is(await runExample(first.program), first.output);
+});
+
+test('the example that waits prints what the guide says', async () => {
+  assert.is(await runExample(waiting.program), waiting.output);
 });
 
 test('the example for node:test passes', () =>
@@ -82,7 +86,7 @@ for (const { name, version, files, args } of [
 }
 
 test('the page has no example besides those that run here', () => {
-  assert.is(examples.length, 4);
+  assert.is(examples.length, 5);
 });
 
 test.run();

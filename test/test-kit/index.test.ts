@@ -6,6 +6,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { connect } from '../../src/index.ts';
 import { startKafka, type TestKafka } from '../../src/test-kit/index.ts';
+import { assertRejected } from '../engine/client/error-assertions.ts';
 import { until } from '../threads/fixtures.ts';
 
 const root = fileURLToPath(new URL('../../../', import.meta.url));
@@ -82,6 +83,29 @@ test('records are complete when they are more than one read returns', () =>
     assert.equal(
       records.map(({ offset, value }) => [offset, value?.length]),
       Array.from({ length: 20 }, (_, offset) => [offset, 300_000]),
+    );
+  }));
+
+test('records are complete when they exceed the default retention of a cluster in memory', () =>
+  withKafka({ topics: { large: 1 }, brokers: 1 }, async (kafka) => {
+    const value = Buffer.alloc(500_000);
+    await kafka.cluster.producer().sendBatch('large', Array(200).fill({ value }));
+    assert.is((await kafka.records('large')).length, 200);
+  }));
+
+test('records() rejects if retention has deleted records, but not if the test has', () =>
+  withKafka({ brokers: 1 }, async (kafka) => {
+    const { admin } = kafka.cluster;
+    const producer = kafka.cluster.producer();
+    await admin.createTopic('short', { config: { 'retention.bytes': 1, 'segment.bytes': 16_384 } });
+    for (const topic of ['short', 'long'])
+      for (let n = 0; n < 4; n++) await producer.send(topic, { value: Buffer.alloc(20_000) });
+    await assertRejected(kafka.records('short'), 'OFFSET_OUT_OF_RANGE');
+    await assertRejected(kafka.waitForRecords('short', 4), 'OFFSET_OUT_OF_RANGE');
+    await admin.deleteRecords('long', { 0: 3 });
+    assert.equal(
+      (await kafka.records('long')).map(({ offset }) => offset),
+      [3],
     );
   }));
 

@@ -99,6 +99,7 @@ export class MessageServer implements BrokerExtension, Services {
     return {
       groups: this.groups.measure(),
       queues: await this.queues.measure(),
+      fetchedTopics: this.#listener?.fetchedTopics ?? [],
       limits: { ...UNUSED_LIMITS, ...this.#listener?.limits, groups: this.groups.utilization },
     };
   }

@@ -77,6 +77,12 @@ export class BrokerControl {
         return broker.reReplicate(request.partition);
       case 'delete-records':
         return broker.deleteRecords(request.partition, request.offset, request.timeoutMs);
+      case 'skip-records':
+        for (const [id, offset] of request.offsets) {
+          const replica = broker.replicas[id];
+          if (replica !== undefined) replica.skipTo = offset;
+        }
+        return undefined;
       case 'remove':
         return broker.remove(request.partitions, request.haveMoved === true);
       case 'add':
@@ -129,7 +135,7 @@ export async function measure(broker: Broker, memory: NodeJS.MemoryUsage): Promi
     loopDelays: metrics.loopDelays.snapshot(),
     heapBytes: memory.heapUsed,
     bufferBytes: memory.external,
-    ...((await extension?.measure()) ?? { groups: [], queues: [], limits: UNUSED_LIMITS }),
+    ...((await extension?.measure()) ?? { groups: [], queues: [], fetchedTopics: [], limits: UNUSED_LIMITS }),
   };
 }
 

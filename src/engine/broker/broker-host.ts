@@ -67,7 +67,7 @@ export interface BrokerExtension {
   clientClosed(clientHost: string): void;
   listen(address: ListenAddress): Promise<ListenResult>;
   renewKeys(keys: TlsKeys): void;
-  measure(): Promise<Pick<BrokerMeasurements, 'groups' | 'queues' | 'limits'>>;
+  measure(): Promise<Pick<BrokerMeasurements, 'groups' | 'queues' | 'fetchedTopics' | 'limits'>>;
   /** Whether clients wait for this thread's event loop. */
   readonly hasSockets: boolean;
   close(): void;

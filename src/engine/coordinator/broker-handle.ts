@@ -31,6 +31,7 @@ const ISOLATION_EXEMPT = new Set<ControlRequest['type']>([
   'inject-disk-fault',
   'measure',
   'measure-replicas',
+  'skip-records',
   'close',
 ]);
 

@@ -213,6 +213,8 @@ export type ControlRequest =
       readonly offset: number;
       readonly timeoutMs: number;
     }
+  /** Sets `skipTo` of replicas. Maps partition ids to offsets. */
+  | { readonly type: 'skip-records'; readonly offsets: ReadonlyMap<number, number> }
   /**
    * Creates the logs of new replicas, and fills them from their leaders. Existing replicas stay as they are.
    */

@@ -71,6 +71,8 @@ export interface BrokerMeasurements {
   readonly groups: readonly MeasuredGroup[];
   /** The queues whose partitions the broker leads. */
   readonly queues: readonly MeasuredQueue[];
+  /** The topics that clients have fetched over TCP connections that are still open. */
+  readonly fetchedTopics: readonly string[];
   /** How late the heartbeats were, as the counts of a Histogram. */
   readonly loopDelays: Uint32Array;
   /** The size of the thread's heap, and of its buffers outside of the heap. */

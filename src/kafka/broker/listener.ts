@@ -117,6 +117,10 @@ export class Listener implements ClientConnection, ConnectionOwner {
     return this.#connections.size > 0;
   }
 
+  get fetchedTopics(): string[] {
+    return [...new Set([...this.#connections].flatMap(({ session }) => [...session.positions.topics]))];
+  }
+
   get limits(): Omit<ClientLimits, 'groups'> {
     const { partitions, waiting } = this.#sessions;
     return {

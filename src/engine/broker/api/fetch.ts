@@ -164,9 +164,11 @@ function transactionsIn({ bytes, from, to }: Extent): { producers: Set<number>; 
   return { producers, to: next };
 }
 
-function validateFetch(host: HandlerHost, request: PartitionFetch): FetchedPartition {
-  const { partitionId, offset } = request;
-  const replica = host.replicas[partitionId];
+function validateFetch(host: HandlerHost, given: PartitionFetch): FetchedPartition {
+  const replica = host.replicas[given.partitionId];
+  const skipTo = replica?.skipTo ?? 0;
+  const request = given.offset >= 0 && given.offset < skipTo ? { ...given, offset: skipTo } : given;
+  const { offset } = request;
   let error = validateReader(host, request);
   if (error === 'NONE') {
     const { log, hwm } = replica as Replica;

@@ -45,6 +45,7 @@ class ReadPositions {
   readonly #positions = new Map<number, Position>();
   /** The id of the partition that the client has read, by topic name and partition number. */
   readonly #ids = new Map<string, number>();
+  readonly topics = new Set<string>();
 
   constructor(usage: SessionUsage) {
     this.#usage = usage;
@@ -67,6 +68,7 @@ class ReadPositions {
     if (this.#usage.positions >= MAX_FETCH_SESSION_PARTITIONS) return false;
     this.#usage.positions++;
     this.#ids.set(name, id);
+    this.topics.add(topic);
     this.#positions.set(id, { from: offset, to: offset, rejections: 0 });
     return false;
   }
@@ -94,6 +96,7 @@ class ReadPositions {
     const name = `${topic} ${partition}`;
     if (this.#positions.delete(this.#ids.get(name) ?? -1)) this.#usage.positions--;
     this.#ids.delete(name);
+    this.topics.delete(topic);
   }
 
   /** Whether the client has already received records from this offset. */
@@ -111,6 +114,7 @@ class ReadPositions {
     this.#usage.positions -= this.#positions.size;
     this.#positions.clear();
     this.#ids.clear();
+    this.topics.clear();
   }
 }
 

@@ -1,0 +1,64 @@
+// A recreated topic has another id and starts at offset 0, which stalls or ends the consumers of many
+// clients. So reset() keeps the topics that consumers read, and only deletes their records.
+import type { Cluster } from '../cluster/cluster.ts';
+import { isQueue } from '../engine/common/config.ts';
+import { DEFAULT_ADMIN_TIMEOUT_MS } from '../engine/common/limits.ts';
+import { nowMs } from '../engine/platform/clock.ts';
+import type { BrokerMeasurements } from '../engine/shared/measurements.ts';
+import { partitionsOf, waitUntil } from './waiting.ts';
+
+/** An election, or the markers of a transaction that has ended, may still be on their way for this long. */
+const GRACE_MS = 1_000;
+
+/** The topics that are read by a group with members, or over an open TCP connection. */
+export async function consumedTopics({ coordinator }: Cluster): Promise<Set<string>> {
+  const responses = coordinator.brokers.alive.map(({ handle }) => handle.request({ type: 'measure' }));
+  const measured = (await Promise.all(responses)) as BrokerMeasurements[];
+  return new Set(
+    measured.flatMap(({ groups, fetchedTopics }) => [
+      ...fetchedTopics,
+      ...groups.flatMap(({ members, offsets }) => (members > 0 ? [...offsets.keys()] : [])),
+    ]),
+  );
+}
+
+/**
+ * Deletes all records of a topic, and records in `resetAt` where each partition now starts. Returns false if
+ * only recreating the topic helps: it is a queue, has lost a partition, or is blocked by an open transaction.
+ */
+export async function emptyTopic(
+  cluster: Cluster,
+  topic: string,
+  resetAt: Map<number, number>,
+): Promise<boolean> {
+  const { coordinator, admin } = cluster;
+  const info = coordinator.topics.get(topic);
+  if (info === undefined || isQueue(info.config)) return false;
+  const written = partitionsOf(cluster, topic).map(({ leo, leader }) => leo[leader] ?? 0);
+  const giveUpAtMs = nowMs() + GRACE_MS;
+  const obstacle = (what: string): string | undefined => (nowMs() < giveUpAtMs ? what : undefined);
+  let isEmptied = false;
+  await waitUntil(`'${topic}' to be emptied`, DEFAULT_ADMIN_TIMEOUT_MS, async (timeoutMs) => {
+    const partitions = partitionsOf(cluster, topic);
+    if (partitions.some(({ leader }) => leader === -1)) return obstacle('A partition has no leader.');
+    // The next test may kill any broker.
+    const behind = partitions.find(({ isr, replicas }) => isr.length < replicas.length);
+    if (behind !== undefined)
+      return `Only brokers ${behind.isr.join(', ')} are in sync with partition ${behind.id}.`;
+    for (const { id: partition, hwm, leo, leader } of partitions) {
+      if (hwm < Math.min(written[partition], leo[leader]))
+        return `Partition ${partition} has uncommitted records.`;
+      const stable = await cluster.read(topic, { partition, offset: hwm, maxBytes: 1, timeoutMs });
+      if (stable.hwm < hwm) return obstacle('A transaction is open.');
+    }
+    const offsets = new Map(partitions.map(({ id, hwm }) => [info.partitions[id].id, hwm]));
+    await Promise.all(
+      coordinator.brokers.alive.map(({ handle }) => handle.request({ type: 'skip-records', offsets })),
+    );
+    await admin.deleteRecords(topic, Object.fromEntries(partitions.map(({ id, hwm }) => [id, hwm])));
+    for (const [id, offset] of offsets) resetAt.set(id, offset);
+    isEmptied = true;
+    return undefined;
+  });
+  return isEmptied;
+}

@@ -1,0 +1,157 @@
+// time limit: 180 s
+// Consumers stay connected during reset(). test/interop/test-kit.ts does the same for other languages.
+import { Consumer, stringDeserializers } from '@platformatic/kafka';
+import { Kafka, logLevel } from 'kafkajs';
+import { test } from 'uvu';
+import * as assert from 'uvu/assert';
+import { connect } from '../../src/index.ts';
+import { startKafka, type TestKafka } from '../../src/test-kit/index.ts';
+import { until } from '../threads/fixtures.ts';
+
+const PATIENT = { timeoutMs: 30_000 };
+
+let kafka: TestKafka;
+test.before(async () => {
+  kafka = await startKafka({ topics: { orders: 2 } });
+});
+test.after(() => kafka.close());
+
+/** Starts a consumer of a group with the client's name. Resolves to a function that closes it. */
+type Listen = (group: string, topics: string[], found: string[]) => Promise<() => Promise<unknown>>;
+
+const clients: Record<string, Listen> = {
+  async kafkajs(groupId, topics, found) {
+    const client = new Kafka({ brokers: kafka.brokers, logLevel: logLevel.NOTHING });
+    const consumer = client.consumer({ groupId, maxWaitTimeInMs: 100 });
+    await consumer.connect();
+    await consumer.subscribe({ topics, fromBeginning: true });
+    await consumer.run({ eachMessage: async ({ message }) => void found.push(String(message.value)) });
+    return () => consumer.disconnect();
+  },
+  async platformatic(groupId, topics, found) {
+    const options = { clientId: 'test', bootstrapBrokers: kafka.brokers, timeout: 30_000 };
+    const consumer = new Consumer({ ...options, groupId, deserializers: stringDeserializers });
+    const stream = await consumer.consume({ topics, mode: 'earliest', autocommit: false });
+    stream.on('data', ({ value }) => found.push(value)).on('error', (error) => found.push(error.message));
+    return async () => consumer.close(true);
+  },
+  async tcp(group, topics, found) {
+    const client = await connect({ brokers: kafka.brokers });
+    const running = client.consumer({ group, topics }).run(({ value }) => found.push(String(value)));
+    return () => Promise.all([client.close(), running]);
+  },
+  async embedded(group, topics, found) {
+    const consumer = kafka.cluster.consumer({ group, topics });
+    const running = consumer.run(({ value }) => found.push(String(value)));
+    return () => Promise.all([consumer.close(), running]);
+  },
+};
+
+const valuesOf = async (topic: string): Promise<string[]> =>
+  (await kafka.records(topic)).map(({ value }) => String(value));
+
+test('the consumers of all clients get what follows a reset(), also in a topic that was created on first use', async () => {
+  const producer = kafka.cluster.producer();
+  const send = async (round: number): Promise<string[]> => {
+    for (const partition of [0, 1])
+      await producer.send('orders', { partition, value: `${round} ${partition}` });
+    await producer.send('used', { value: `${round} used` });
+    return [`${round} 0`, `${round} 1`, `${round} used`];
+  };
+  let sent = await send(0);
+  const consumers = await Promise.all(
+    Object.entries(clients).map(async ([name, listen]) => {
+      const found: string[] = [];
+      return { name, found, close: await listen(name, ['orders', 'used'], found) };
+    }),
+  );
+  try {
+    for (let round = 1; round <= 3; round++) {
+      assert.equal([...(await valuesOf('orders')), ...(await valuesOf('used'))], sent);
+      for (const { name, found } of consumers) {
+        await until(`${name} has the records`, () => found.length >= sent.length);
+        assert.equal([name, ...found.splice(0).sort()], [name, ...sent]);
+      }
+      await kafka.reset();
+      sent = await send(round);
+    }
+  } finally {
+    await Promise.all(consumers.map(({ close }) => close()));
+  }
+});
+
+test('a consumer that is behind during reset() skips the old records, and none of the new ones', async () => {
+  const producer = kafka.cluster.producer();
+  await kafka.cluster.admin.createTopic('paused');
+  const client = new Kafka({ brokers: kafka.brokers, logLevel: logLevel.NOTHING });
+  const consumer = client.consumer({ groupId: 'behind', maxWaitTimeInMs: 100 });
+  const found: string[] = [];
+  let release = (): void => undefined;
+  const released = new Promise<void>((resolve) => {
+    release = resolve;
+  });
+  await kafka.cluster.admin.resetOffsets('behind', { topics: 'paused', to: 'earliest' });
+  await consumer.connect();
+  try {
+    // Without fromBeginning, an offset that is out of range would send it to the end.
+    await consumer.subscribe({ topic: 'paused' });
+    await consumer.run({
+      async eachMessage({ message }) {
+        found.push(String(message.value));
+        await released;
+      },
+    });
+    await producer.send('paused', { value: 'first' });
+    await until('the handler is busy', () => found.length === 1);
+    await producer.send('paused', { value: 'old' });
+    await kafka.reset();
+    await producer.send('paused', { value: 'new' });
+    release();
+    await kafka.waitForGroup('behind', PATIENT);
+    assert.equal(found, ['first', 'new']);
+  } finally {
+    release();
+    await consumer.disconnect();
+  }
+});
+
+test('a topic with consumers is in sync after reset(), and is recreated if emptying it is not enough', async () => {
+  const { cluster } = kafka;
+  const producer = cluster.producer();
+  const orders = () => cluster.status().topics.find(({ name }) => name === 'orders')?.partitions ?? [];
+  const found: string[] = [];
+  const close = await clients.embedded('g', ['orders'], found);
+  const passes = async (value: string): Promise<void> => {
+    await producer.send('orders', { partition: 0, value });
+    assert.equal(await valuesOf('orders'), [value]);
+    await until(`${value} has come`, () => found.includes(value));
+  };
+  try {
+    await kafka.reset();
+    await passes('first');
+    await kafka.faults.kill(kafka.leaderOf('orders'));
+    await kafka.reset();
+    assert.equal(
+      orders().map(({ isr }) => isr.length),
+      [3, 3],
+    );
+    await passes('after a kill');
+
+    await cluster.admin.createPartitions('orders', 3);
+    await kafka.reset();
+    assert.is(orders().length, 2);
+    await passes('after more partitions');
+
+    const aborted = cluster.producer().transaction(async (transaction) => {
+      await transaction.send('orders', { partition: 0, value: 'open' });
+      await kafka.reset();
+      await passes('after an open transaction');
+      throw new Error('aborted');
+    });
+    assert.is(await aborted.catch((error) => error.message), 'aborted');
+  } finally {
+    await close();
+  }
+});
+
+test.run();
