@@ -10,6 +10,7 @@ import { documentFeatures } from './client-features.ts';
 import { dumpLogChecks } from './dump-log.ts';
 import { findKafkaTools } from './kafka-tools.ts';
 import { loginChecks } from './logins.ts';
+import { testKitChecks } from './test-kit.ts';
 
 /** A run that hangs must end by itself. */
 const LIMIT_MS = 600_000;
@@ -32,6 +33,12 @@ async function main(): Promise<void> {
   process.exitCode = checks.end() ? 0 : 1;
 }
 
+async function checkRecipes(): Promise<void> {
+  const checks = new Checks(console.log);
+  await testKitChecks(checks, console.log);
+  if (!checks.end()) process.exitCode = 1;
+}
+
 /** Runs the test files that need servers, or those of them whose path contains one of the parts. */
 function testWithServers(parts: readonly string[]): void {
   const root = fileURLToPath(new URL('../../..', import.meta.url));
@@ -49,7 +56,8 @@ function testWithServers(parts: readonly string[]): void {
 
 const USAGE = `Usage: npm run interop [-- PART...]
 
-Runs the test files that start real servers, or those whose path contains a PART.
+Runs the test files that start real servers, or those whose path contains a PART. The PART "recipes" runs the test suites
+in Java, Python and Go that the documentation shows.
 
 Without a PART, it first tries what Kafka clients can do with a cluster, and writes the table of them in
 src/docs/kafka/README.md. It lets them log in in each way, and with each mistake, and lets Kafka's own tool read files
@@ -58,4 +66,6 @@ that Tidemark has written. Clients and tools are fetched with Maven, pip and Go.
 const parts = process.argv.slice(2);
 if (parts.some((part) => part.startsWith('-'))) rejectArguments(USAGE);
 if (parts.length === 0) await main();
-testWithServers(parts);
+if (parts.length === 0 || parts.includes('recipes')) await checkRecipes();
+const others = parts.filter((part) => part !== 'recipes');
+if (parts.length === 0 || others.length > 0) testWithServers(others);

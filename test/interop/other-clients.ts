@@ -10,9 +10,9 @@ import { findKafkaTools, javaOptions } from './kafka-tools.ts';
 import { isInstalled, runProgram } from './programs.ts';
 import type { Connect, Work, WorkProgress } from './tested-client.ts';
 
-const CONFLUENT_KAFKA = '2.16.2';
+export const CONFLUENT_KAFKA = '2.16.2';
 /** The module of its admin client, which names the version of the rest. */
-const FRANZ_GO_ADMIN = '1.20.1';
+export const FRANZ_GO_ADMIN = '1.20.1';
 const INSTALL_LIMIT_MS = 240_000;
 /** For all calls of one client. */
 const CLIENT_LIMIT_MS = 300_000;
@@ -104,6 +104,10 @@ function connector({ program, args, environment }: Command): Connect {
       transact: (topic, aborted, committed) => call('transact', topic, aborted, committed),
       read: (topic, group, count) => call('read', topic, group, count),
       work,
+      async listen(topic, group = '-') {
+        await call('listen', topic, group);
+        return async () => (await call('received')).filter((value) => value !== '');
+      },
       createTopic: (topic) => call('create', topic),
       deleteTopic: (topic) => call('delete', topic),
       groups: () => call('groups'),

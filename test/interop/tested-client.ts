@@ -36,6 +36,11 @@ export interface TestedClient {
   read(topic: string, group: string, count: number): Promise<string[]>;
   /** Writes numbers, and reads them in a group, until it is told to end. */
   work(topic: string, group: string): Promise<Work>;
+  /**
+   * Reads a topic until the client is closed; without a group, its partition 0. Resolves to a function that
+   * returns the values and errors so far.
+   */
+  listen?(topic: string, group?: string): Promise<() => Promise<string[]>>;
   /** Its work is only to write. */
   readonly canOnlyWrite?: true;
   createTopic(name: string): Promise<unknown>;

@@ -44,7 +44,10 @@ interface Example {
   readonly output: string | undefined;
 }
 
-export function examplesOf(page: string, language: 'js' | 'ts' | 'sh' = 'js'): Example[] {
+export function examplesOf(
+  page: string,
+  language: 'js' | 'ts' | 'sh' | 'java' | 'python' | 'go' = 'js',
+): Example[] {
   const blocks = page.matchAll(
     new RegExp(`^${FENCE}${language}\\n(.*?)^${FENCE}\\n(?:\\n${FENCE}text\\n(.*?)^${FENCE}\\n)?`, 'gms'),
   );

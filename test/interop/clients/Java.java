@@ -10,6 +10,7 @@ import org.apache.kafka.common.serialization.*;
 class Java {
   static String servers;
   static Work work;
+  static final List<String> received = new java.util.concurrent.CopyOnWriteArrayList<>();
 
   public static void main(String[] args) throws Exception {
     servers = args[0];
@@ -37,6 +38,8 @@ class Java {
       case "create": admin.createTopics(List.of(new NewTopic(topic, Optional.empty(), Optional.empty()))).all().get(); break;
       case "delete": admin.deleteTopics(List.of(topic)).all().get(); break;
       case "begin": work = new Work(topic, words.get(1)); break;
+      case "listen": listen(topic, words.get(1)); break;
+      case "received": return List.copyOf(received);
       case "progress": return work.progress();
       case "end": return work.end();
       case "groups": return admin.listConsumerGroups().all().get().stream().map(group -> group.groupId()).toList();
@@ -95,6 +98,20 @@ class Java {
       consumer.commitSync();
     }
     return values;
+  }
+
+  static void listen(String topic, String group) {
+    var reader = new Thread(() -> {
+      var options = with(Map.of("auto.offset.reset", "earliest"));
+      if (!group.equals("-")) options.put("group.id", group);
+      try (var consumer = new KafkaConsumer<>(options, new StringDeserializer(), new StringDeserializer())) {
+        if (group.equals("-")) consumer.assign(List.of(new org.apache.kafka.common.TopicPartition(topic, 0)));
+        else consumer.subscribe(List.of(topic));
+        while (true) consumer.poll(Duration.ofMillis(100)).forEach(record -> received.add(record.value()));
+      } catch (Exception error) { received.add(error.toString()); }
+    });
+    reader.setDaemon(true);
+    reader.start();
   }
 
   /** Writes the numbers from 0 on, and reads them in a group, until it is stopped. */

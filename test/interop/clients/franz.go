@@ -119,6 +119,26 @@ func (w *work) progress() []string {
 	return []string{fmt.Sprint(w.written.Load()), fmt.Sprint(w.read.Load()), w.problem.Load().(string)}
 }
 
+var received struct {
+	sync.Mutex
+	values []string
+}
+
+func listen(topic, group string) {
+	options := []kgo.Opt{kgo.ConsumeTopics(topic)}
+	if group != "-" {
+		options = append(options, kgo.ConsumerGroup(group))
+	}
+	consumer := client(options...)
+	for {
+		fetches := consumer.PollFetches(ctx)
+		received.Lock()
+		fetches.EachError(func(_ string, _ int32, err error) { received.values = append(received.values, err.Error()) })
+		fetches.EachRecord(func(record *kgo.Record) { received.values = append(received.values, string(record.Value)) })
+		received.Unlock()
+	}
+}
+
 func main() {
 	var working *work
 	admin := kadm.NewClient(client())
@@ -135,6 +155,12 @@ func main() {
 			result = read(words[1], words[2], must(strconv.Atoi(words[3])))
 		case "begin":
 			working = begin(words[1], words[2])
+		case "listen":
+			go listen(words[1], words[2])
+		case "received":
+			received.Lock()
+			result = append(result, received.values...)
+			received.Unlock()
 		case "progress":
 			result = working.progress()
 		case "end":

@@ -1,6 +1,6 @@
 # librdkafka, as other-clients.ts tries it: each line of the input is a call, and gets a line with the result.
 import sys, threading
-from confluent_kafka import Consumer, Producer
+from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic
 
 servers = {'bootstrap.servers': sys.argv[1]}
@@ -76,6 +76,18 @@ def begin(topic, group):
     global work
     work = Work(topic, group)
 
+heard = []
+
+def listen(topic, group):
+    consumer = Consumer({**servers, 'group.id': group, 'auto.offset.reset': 'earliest'})
+    consumer.assign([TopicPartition(topic, 0)]) if group == '-' else consumer.subscribe([topic])
+    def consume():
+        while threading.main_thread().is_alive():
+            heard.extend(str(record.error() or record.value().decode()) for record in consumer.consume(1000, 0.1))
+        consumer.close()
+    threading.Thread(target=consume).start()
+
+def received(): return list(heard)
 def progress(): return work.progress()
 def end(): return work.end()
 
