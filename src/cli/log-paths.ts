@@ -4,6 +4,7 @@ import { type Dirent, readdirSync, statSync } from 'node:fs';
 import { basename, dirname, join, resolve } from 'node:path';
 import { topicConfig } from '../engine/common/config.ts';
 import type { MetadataImage } from '../engine/core/metadata/image.ts';
+import { ALL_BROKERS } from '../engine/core/metadata/records.ts';
 import { CLUSTER_FILE } from '../engine/data-directory/cluster-file.ts';
 import { isVoterDirectory } from '../engine/data-directory/voter-files.ts';
 import { META_PROPERTIES_FILE, PARTITION_METADATA_FILE } from '../engine/log/files/checkpoint-files.ts';
@@ -177,7 +178,8 @@ function dataDirectoryOf(candidate: string): string | undefined {
 /** A compacted topic may have offset gaps between its batches. */
 export function isCompacted(image: MetadataImage | undefined, partition: string): boolean {
   const [, topic] = PARTITION_NAME.exec(basename(partition)) ?? [];
-  const policy = image?.topic(topic ?? '')?.config['cleanup.policy'];
+  const policy =
+    image?.topic(topic ?? '')?.config['cleanup.policy'] ?? image?.brokerConfig(ALL_BROKERS)['cleanup.policy'];
   return policy !== undefined && String(policy).includes('compact');
 }
 

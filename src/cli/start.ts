@@ -15,19 +15,12 @@ import type {
 } from '../engine/common/status-types.ts';
 import type { Durability } from '../engine/common/types.ts';
 import { CLUSTER_FILE } from '../engine/data-directory/cluster-file.ts';
-import {
-  list,
-  listenAddress,
-  property,
-  type TopicArgument,
-  topic,
-  wholeNumber,
-  wholeNumbers,
-} from './arguments.ts';
+import { list, listenAddress, type TopicArgument, topic, wholeNumber, wholeNumbers } from './arguments.ts';
 import { CommandError, examples, exitCodeOf, type Terminal } from './command-line.ts';
 import { table } from './output.ts';
 import { recordProfiles, writeProfileText } from './profile.ts';
 import { ProgressLine } from './progress.ts';
+import { propertyOrFile } from './properties-file.ts';
 import { readUsers } from './security-options.ts';
 import { statusText } from './status-text.ts';
 import { StopSignals } from './stop-signals.ts';
@@ -87,7 +80,11 @@ export function startCommand(terminal: Terminal): Command {
         'what an acknowledged record survives (default: as --data has, or os)',
       ).choices(['memory', 'os', 'fsync']),
     )
-    .option('--config <name=value>', 'set a cluster or topic property, by its Kafka name', property)
+    .option(
+      '--config <name=value|file>',
+      'set a broker or topic property by its Kafka name, or read a server.properties',
+      propertyOrFile,
+    )
     .option('--topic <name[:partitions]>', 'create this topic if it does not exist', topic)
     .option(
       '--http [port]',

@@ -1,5 +1,6 @@
 import { Command } from 'commander';
-import { describeProperties } from '../engine/common/config.ts';
+import { describeProperties, propertyNames } from '../engine/common/config.ts';
+import { isIgnored } from '../engine/common/ignored-settings.ts';
 import type { Terminal } from './command-line.ts';
 
 export function topicPropertiesCommand(terminal: Terminal): Command {
@@ -19,5 +20,6 @@ export function topicPropertiesCommand(terminal: Terminal): Command {
         const inMemory = memoryDefault === undefined ? '' : `; in memory ${memoryDefault}`;
         terminal.out(`${name}\n  ${help}\n  Default ${onDisk}${inMemory}. Values: ${values}.\n`);
       }
+      terminal.out(`\nAccepted, but ignored: ${propertyNames().filter(isIgnored).join(', ')}.\n`);
     });
 }

@@ -4,22 +4,30 @@ import {
   unknownPartition,
   unknownTopic,
 } from '../engine/client/common-errors.ts';
+import { type ClusterConfigDescription, parseDynamicProperties } from '../engine/common/cluster-config.ts';
 import {
+  checkPropertyName,
   isQueue,
   type PropertyName,
-  type TopicConfig,
-  type TopicConfigInput,
-  topicConfig,
+  type PropertyValues,
+  parseProperties,
+  propertyNames,
+  topicProperties,
 } from '../engine/common/config.ts';
 import { type ErrorCode, TidemarkError } from '../engine/common/errors.ts';
+import { SettingWarnings } from '../engine/common/ignored-settings.ts';
+import { brokerNameOf, kafkaSetting, topicNameOf } from '../engine/common/kafka-settings.ts';
 import type { PartitionInfo } from '../engine/common/types.ts';
 import type { Coordinator } from '../engine/coordinator/coordinator.ts';
 import { matchesFilter } from '../engine/core/access/acl.ts';
 import { TRANSACTIONS_TOPIC } from '../engine/core/coordinator-partition.ts';
+import { ALL_BROKERS } from '../engine/core/metadata/records.ts';
 import type {
   AdminRequest,
+  BrokerConfigChange,
   BrokerRequest,
   ConfigChange,
+  ConfigOverrides,
   CreateTopicRequest,
   DeleteRecordsRequest,
   QuorumDescription,
@@ -32,15 +40,27 @@ import type { Users } from '../kafka/main/users.ts';
 /** Added to the leader's own timeout, because its response is more informative than a local timeout. */
 const RESPONSE_GRACE_MS = 1_000;
 
+/** Kafka's tools set this on the brokers before they start a reassignment. */
+const THROTTLE_RATE = 'follower.replication.throttled.rate';
+
 /** Handles the requests of Admin, which may come from any thread. */
 export class AdminRequests {
+  readonly warnings = new SettingWarnings((message) => this.#coordinator.warn(message));
   readonly #coordinator: Coordinator;
+  readonly #config: ClusterConfigDescription;
   #users: Promise<Users> | undefined;
-  /** The default throttle for reassignments. */
-  #throttle: number | undefined;
 
-  constructor(coordinator: Coordinator) {
+  constructor(coordinator: Coordinator, config: ClusterConfigDescription = {}) {
     this.#coordinator = coordinator;
+    this.#config = config;
+  }
+
+  /** The default throttle for reassignments: the lowest rate that is set for a broker. */
+  get #throttle(): number | undefined {
+    const { image, brokers } = this.#coordinator;
+    const rates = [ALL_BROKERS, ...brokers.ids].map((id) => Number(image.brokerConfig(id)[THROTTLE_RATE]));
+    const limits = rates.filter(Number.isSafeInteger);
+    return limits.length === 0 ? undefined : Math.max(1, Math.min(...limits));
   }
 
   /** The SCRAM users. Loaded lazily, so that it does not delay startup. */
@@ -56,6 +76,11 @@ export class AdminRequests {
       case 'create-topic':
         return this.#createTopic(request);
       case 'delete-topic':
+        if (this.#config['delete.topic.enable']?.value === 'false')
+          throw new TidemarkError(
+            'TOPIC_DELETION_DISABLED',
+            `Topic '${request.name}' was not deleted. To allow that, start the cluster with delete.topic.enable=true.`,
+          );
         return topicChanges.delete(request.name, request.timeoutMs, request.id);
       case 'create-partitions': {
         const { name, total, assignments, validateOnly, timeoutMs } = request;
@@ -63,11 +88,10 @@ export class AdminRequests {
       }
       case 'alter-config':
         return this.#alterConfig(request);
+      case 'alter-broker-config':
+        return this.#alterBrokerConfig(request);
       case 'reassign':
         return reassignments.reassign(request.targets, request.throttle ?? this.#throttle, request.timeoutMs);
-      case 'limit-reassignments':
-        this.#throttle = request.bytesPerSecond;
-        return undefined;
       case 'resize':
         return reassignments.resize(
           request.topic,
@@ -95,6 +119,14 @@ export class AdminRequests {
         return this.#coordinator.image.acls().filter((acl) => matchesFilter(acl, request.filter));
       case 'describe-config':
         return this.#describeConfig(request.name);
+      case 'describe-overrides': {
+        const { topic, broker = ALL_BROKERS } = request;
+        const { image } = this.#coordinator;
+        const own = topic === undefined ? image.brokerConfig(broker) : image.topic(topic)?.config;
+        if (own === undefined || (topic !== undefined && !this.#coordinator.topics.has(topic)))
+          throw unknownTopic(String(topic));
+        return this.#overrides(own);
+      }
       case 'describe-quorum': {
         const { quorum, metadataLogEnds: logEnds } = this.#coordinator;
         return { ...quorum, logEnds } satisfies QuorumDescription;
@@ -126,30 +158,65 @@ export class AdminRequests {
     const created = await (validateOnly === true
       ? topicChanges.validateCreate(name, topic, timeoutMs)
       : topicChanges.create(name, topic, timeoutMs));
+    if (validateOnly !== true) this.warnings.report(created.config);
     return {
       topicId: created.topicId,
       partitions: created.assignments.length,
       replicationFactor: created.assignments[0].length,
-      config: describeConfig(
-        topicConfig(created.config as TopicConfigInput, this.#coordinator.topicDefaults),
-        created.config,
-      ),
+      config: this.#overrides(created.config),
     };
   }
 
+  #overrides(own: PropertyValues): ConfigOverrides {
+    return { own, shared: this.#coordinator.image.brokerConfig(ALL_BROKERS) };
+  }
+
   async #alterConfig({ name, set, remove, validateOnly, timeoutMs }: ConfigChange): Promise<void> {
-    const known = Object.keys(this.#coordinator.topicDefaults);
-    const unknown = remove.find((property) => !known.includes(property));
-    // This throws the error for an unknown property.
-    if (unknown !== undefined) topicConfig({ [unknown]: '' });
+    for (const property of remove) checkPropertyName(property);
     const options = { validateOnly, timeoutMs };
     await this.#coordinator.topicChanges.configure(name, set, remove as readonly PropertyName[], options);
+    if (validateOnly !== true) this.warnings.report(parseProperties(set));
+  }
+
+  async #alterBrokerConfig({ broker, set: given, remove, ...options }: BrokerConfigChange): Promise<void> {
+    let set: PropertyValues;
+    try {
+      set = parseDynamicProperties(given, broker === undefined);
+    } catch (cause) {
+      // For brokers, Kafka answers with INVALID_REQUEST where it has INVALID_CONFIG for topics.
+      throw cause instanceof TidemarkError ? new TidemarkError('INVALID_ARGUMENT', cause.message) : cause;
+    }
+    // Only the strongest name of a default for topics can be set here, so only that one removes it.
+    const removed =
+      remove === 'others'
+        ? remove
+        : remove.filter((name) => brokerNameOf(topicNameOf(name)) === name).map(topicNameOf);
+    await this.#coordinator.topicChanges.configureBrokers(broker ?? ALL_BROKERS, set, removed, options);
+    if (options.validateOnly) return;
+    const { [THROTTLE_RATE]: _, ...others } = given as PropertyValues;
+    this.warnings.report(others, (name) => {
+      if (!Object.hasOwn(topicProperties, topicNameOf(name))) return 'Set that when the cluster starts.';
+      return broker === undefined ? undefined : 'Set that for all brokers, or for a topic.';
+    });
   }
 
   async #describeConfig(name: string): Promise<TopicConfigDescription> {
     const topic = this.#coordinator.topics.has(name) ? this.#coordinator.knownTopic(name) : undefined;
     if (topic === undefined) throw unknownTopic(name);
-    return describeConfig(topic.config, topic.given);
+    const { own, shared } = this.#overrides(topic.given as PropertyValues);
+    const inherited: PropertyValues = { ...shared, ...topic.config };
+    const rows = propertyNames().map((property) => [
+      property,
+      {
+        value:
+          own[property] ??
+          inherited[property] ??
+          this.#config[property]?.value ??
+          kafkaSetting(property)?.default,
+        source: property in own ? 'topic' : 'default',
+      },
+    ]);
+    return Object.fromEntries(rows);
   }
 
   async #deleteRecords({ topic, offsets, timeoutMs }: DeleteRecordsRequest): Promise<Map<number, number>> {
@@ -199,14 +266,6 @@ function protectTransactionsTopic(request: AdminRequest): void {
   if (topic !== TRANSACTIONS_TOPIC) return;
   const message = `The topic '${TRANSACTIONS_TOPIC}' cannot be deleted, emptied or given more partitions: it records the open transactions, and consumers would wait forever for them to end.`;
   throw new TidemarkError('INVALID_TOPIC_EXCEPTION', message);
-}
-
-function describeConfig(config: TopicConfig, given: object): TopicConfigDescription {
-  const rows = Object.entries(config).map(([property, value]) => {
-    const source = Object.hasOwn(given, property) ? 'topic' : 'default';
-    return [property, { value, source }];
-  });
-  return Object.fromEntries(rows) as TopicConfigDescription;
 }
 
 function partialDeletionMessage({ partition, topic }: PartitionInfo): string {

@@ -5,8 +5,16 @@ import {
   type ClusterConfigInput,
   clusterConfig,
   describeClusterConfig,
+  mergeProperties,
+  parseClusterProperties,
 } from '../engine/common/cluster-config.ts';
-import { isQueue, type TopicConfigInput, topicConfig, topicDefaults } from '../engine/common/config.ts';
+import {
+  isQueue,
+  type PropertyValues,
+  type TopicConfigInput,
+  topicDefaults,
+  withDefaults,
+} from '../engine/common/config.ts';
 import {
   argumentError,
   requireInteger,
@@ -124,7 +132,7 @@ export interface CheckedOptions {
   /** This and the following options are stored in the data directory. */
   readonly durability: Durability | undefined;
   readonly controllers: number | undefined;
-  readonly config: ClusterOptions['config'];
+  readonly config: PropertyValues;
 }
 
 export function directoryPath(dataDir: unknown): string {
@@ -185,13 +193,13 @@ export function checkedOptions(options: ClusterOptions): CheckedOptions {
     isRef: requireOneOf('ref', ref, [true, false]),
     durability,
     controllers,
-    config: options.config,
+    config: parseClusterProperties(options.config),
   };
 }
 
-function checkConfig(given: ClusterOptions['config'], durability: Durability) {
-  const { topics, ...settings } = clusterConfig(given);
-  const config = topicConfig(topics, topicDefaults(durability));
+function checkConfig(given: object | undefined, durability: Durability) {
+  const { values, ...settings } = clusterConfig(given);
+  const config = withDefaults(values, topicDefaults(durability));
   if (isQueue(config))
     throw new TidemarkError(
       'INVALID_CONFIG',
@@ -207,8 +215,7 @@ function checkConfig(given: ClusterOptions['config'], durability: Durability) {
  */
 export function settingsIn({ path, isKept, durability }: DataDirectory, options: CheckedOptions) {
   const before = isKept ? readSettings(path as string) : {};
-  const given = Object.entries(options.config ?? {}).filter(([, value]) => value !== undefined);
-  const config = given.length === 0 ? before.config : { ...before.config, ...Object.fromEntries(given) };
+  const config = mergeProperties(before.config, options.config);
   const controllers = options.controllers ?? before.controllers;
   const checked = checkConfig(config, durability);
   return {

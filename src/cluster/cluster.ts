@@ -120,7 +120,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
     this.faults = new Faults(coordinator, (operation, started) => this.#whileOpen(operation, started));
     this.config = settings.config;
     this.durability = settings.coordinator.durability;
-    this.#requests = new AdminRequests(coordinator);
+    this.#requests = new AdminRequests(coordinator, settings.config);
     this.admin = new Admin((request) => this.#whileOpen(() => this.#administer(request)), session);
     this.#server = new AttachServer(coordinator.handle, (name, argument) => {
       this.#checkOpen();
@@ -222,6 +222,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
         directory.isKept ? processes.processes : undefined,
       );
       cluster = new Cluster(coordinator, session, processes, settings, monitoring);
+      cluster.#requests.warnings.report(options.config);
       if (settings.isLowered)
         coordinator.warn(
           `The durability of ${directory.path} was lowered from 'fsync' to 'os', so a power failure can lose acknowledged records. It stays so until a host asks for 'fsync'.`,

@@ -5,6 +5,7 @@ import { spawnSync } from 'node:child_process';
 import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import { constants, tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { fileURLToPath } from 'node:url';
 import { Kafka, logLevel } from 'kafkajs';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
@@ -164,14 +165,27 @@ test('a port or a directory in use ends the command with exit code 1, and a wron
     });
   }));
 
-test('--config sets properties, and --advertise is what clients are told', async () => {
-  const args = ['--config', 'num.partitions=4', '--topic', 'orders', '--advertise', 'localhost'];
+test('--config sets properties, also from a file, and --advertise is what clients are told', async () => {
+  const file = fileURLToPath(new URL('../../../test/cli/server.properties', import.meta.url));
+  const args = [
+    '--config',
+    file,
+    '--config',
+    'num.partitions=4',
+    '--topic',
+    'orders',
+    '--advertise',
+    'localhost',
+  ];
   await withServer(args, async ({ brokers }) => {
     assert.ok(brokers.every((address) => address.startsWith('localhost:')));
     const admin = clientOf(brokers).admin();
     await admin.connect();
     const [{ partitions }] = (await admin.fetchTopicMetadata({ topics: ['orders'] })).topics;
+    const resources = [{ type: 2, name: 'orders', configNames: ['retention.ms'] }];
+    const described = await admin.describeConfigs({ resources, includeSynonyms: false });
     await admin.disconnect();
+    assert.is(described.resources[0].configEntries[0].configValue, '7200000');
     assert.is(partitions.length, 4);
   });
 });

@@ -7,8 +7,9 @@ import { Client } from '../../src/cluster/client/client.ts';
 import { Cluster } from '../../src/cluster/cluster.ts';
 import { Faults } from '../../src/cluster/faults.ts';
 import { clusterProperties } from '../../src/engine/common/cluster-config.ts';
-import { describeProperties } from '../../src/engine/common/config.ts';
+import { describeProperties, propertyNames } from '../../src/engine/common/config.ts';
 import { type ErrorCode, errorCodes } from '../../src/engine/common/errors.ts';
+import { hintFor, isIgnored } from '../../src/engine/common/ignored-settings.ts';
 import * as limits from '../../src/engine/common/limits.ts';
 import type { Metric } from '../../src/engine/common/observers.ts';
 import { Consumer } from '../../src/groups/client/consumer.ts';
@@ -181,6 +182,16 @@ test('the table of cluster properties equals their definition', () => {
     property.help,
   ]);
   assert.equal(tableOf(page, 'cluster property'), expected);
+});
+
+test('the table of ignored settings has all of them, with what applies instead', () => {
+  const expected = propertyNames(clusterProperties)
+    .filter(isIgnored)
+    .map((name) => [name, hintFor(name)]);
+  const rows = tableOf(page, 'ignored setting').flatMap(([names, hint]) =>
+    names.split(', ').map((name) => [name.slice(1, -1), hint]),
+  );
+  assert.equal(rows.sort(), expected.sort());
 });
 
 test('the table of errors has every code that users meet, and whether it is retriable', () => {

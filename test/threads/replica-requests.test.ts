@@ -42,7 +42,7 @@ test('single properties are set and reset', () =>
 
       assert.is(await change([['retention.ms', SET, '5']], { validateOnly: true }), 'NONE');
       assert.is((await current('retention.ms')).source, 'default');
-      // Kafka's tools reset properties that do not exist here.
+      // Kafka's tools reset properties that were never set.
       const resets: [string, number, null][] = ['segment.ms', 'leader.replication.throttled.replicas'].map(
         (name) => [name, DELETE, null],
       );
@@ -72,8 +72,8 @@ test('single properties are set and reset', () =>
         'NONE',
       );
       assert.is(
-        await change([['num.partitions', SET, '3']], { resourceType: BROKER, resourceName: '1' }),
-        'INVALID_CONFIG',
+        await change([['group.max.size', SET, '3']], { resourceType: BROKER, resourceName: '1' }),
+        'INVALID_ARGUMENT',
       );
     },
   ));
@@ -178,7 +178,7 @@ test('a reassignment is as slow as a tool has asked before', () =>
       await ask(cluster, alterPartitionReassignments, { topics, timeoutMs }, 0);
       return (await cluster.admin.listReassignments()).map((each) => each.throttleBytesPerSecond);
     };
-    assert.equal(await configure('0'), ['INVALID_CONFIG', 'INVALID_CONFIG', 'NONE']);
+    assert.equal(await configure('-1'), ['INVALID_ARGUMENT', 'INVALID_ARGUMENT', 'NONE']);
     assert.equal(await configure('1000'), ['NONE', 'NONE', 'NONE']);
     assert.equal(await move([3 - leader]), [1_000]);
     assert.equal(await configure('2000'), ['NONE', 'NONE', 'NONE']);

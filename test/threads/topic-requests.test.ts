@@ -216,7 +216,7 @@ test('properties are described with their sources, types and defaults', () => {
       ofBroker.configs.map((each) => [each.name, each.value, each.configSource, each.readOnly]).sort(),
       [
         ['auto.create.topics.enable', 'true', 5, true],
-        ['log.retention.ms', '7', 4, true],
+        ['log.retention.ms', '7', 4, false],
         ['num.partitions', '4', 4, true],
       ],
     );

@@ -175,6 +175,7 @@ export class Broker implements BrokerHost {
         logs,
         peers,
         ring,
+        fetchSettings: data.replicaFetch,
         hasWork: this.hasWork,
         serveMessage: this.serveMessage,
         flush: () => this.flush(),

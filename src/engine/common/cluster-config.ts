@@ -1,9 +1,23 @@
-import { type Property, parseProperty, type TopicConfig, type TopicConfigInput } from './config.ts';
-import { isPlainObject } from './errors.ts';
-import { BROKER_SESSION_MS, MAX_PARTITIONS_PER_TOPIC, MIN_BROKER_SESSION_MS } from './limits.ts';
-import type { GroupSettings, TransactionSettings } from './types.ts';
+import {
+  bounded,
+  MAX_INT64,
+  type Property,
+  type PropertyValues,
+  parseProperties,
+  type TopicConfig,
+  topicProperties,
+} from './config.ts';
+import { TidemarkError } from './errors.ts';
+import { brokerSetting, kafkaSettings, topicNameOf } from './kafka-settings.ts';
+import {
+  BROKER_SESSION_MS,
+  CATCH_UP_BYTES,
+  MAX_PARTITIONS_PER_TOPIC,
+  MIN_BROKER_SESSION_MS,
+} from './limits.ts';
+import type { GroupSettings, ReplicaFetchSettings, TransactionSettings } from './types.ts';
 
-/** Cluster properties, with Kafka's names and defaults. */
+/** The cluster properties that take effect, with Kafka's names. */
 export const clusterProperties = {
   'allow.everyone.if.no.acl.found': {
     kind: 'choice',
@@ -45,6 +59,12 @@ export const clusterProperties = {
     min: 1,
     max: 100,
     help: 'The default replication factor of new topics, capped at the number of brokers.',
+  },
+  'delete.topic.enable': {
+    kind: 'choice',
+    default: 'true',
+    choices: ['true', 'false'],
+    help: 'Whether topics can be deleted.',
   },
   'fetch.max.wait.ms': {
     kind: 'whole number',
@@ -128,6 +148,22 @@ export const clusterProperties = {
     max: MAX_PARTITIONS_PER_TOPIC,
     help: 'The number of partitions of the topic that holds committed offsets. It is created with the first group.',
   },
+  'replica.fetch.max.bytes': {
+    kind: 'whole number',
+    unit: 'bytes',
+    default: CATCH_UP_BYTES,
+    min: 1,
+    max: CATCH_UP_BYTES,
+    help: "How much of one partition a follower fetches at a time while it catches up from its leader's log. A larger batch is still fetched.",
+  },
+  'replica.fetch.response.max.bytes': {
+    kind: 'whole number',
+    unit: 'bytes',
+    default: CATCH_UP_BYTES,
+    min: 1,
+    max: CATCH_UP_BYTES,
+    help: 'The same for all partitions of one fetch together.',
+  },
   'super.users': {
     kind: 'text',
     default: '',
@@ -168,6 +204,10 @@ export type ClusterConfigInput = {
     : (typeof clusterProperties)[Name]['kind'] extends 'text'
       ? string
       : number | `${number}`;
+} & {
+  /** A broker's names for the defaults of topics, such as 'log.retention.hours'. */
+  readonly [name: `log.${string}`]: number | string | boolean | undefined;
+  readonly 'message.max.bytes'?: number | `${number}`;
 };
 
 /** Defaults for new topics. */
@@ -188,8 +228,9 @@ export interface ClusterConfig {
   readonly topicCreation: TopicCreation;
   readonly groups: GroupSettings;
   readonly transactions: TransactionSettings;
-  /** The remaining properties, which are defaults for topics. */
-  readonly topics: TopicConfigInput | undefined;
+  readonly replicaFetch: ReplicaFetchSettings;
+  /** All given properties, with the defaults for topics under the names that topics use. */
+  readonly values: PropertyValues;
 }
 
 /** The cluster's properties and its defaults for topics. */
@@ -201,16 +242,70 @@ export interface ClusterConfigDescription {
   };
 }
 
-/** Separates the cluster's own properties from the defaults for topics. */
+/** Validates the properties of a cluster, and returns them in their stored form. */
+export function parseClusterProperties(given: unknown = {}): PropertyValues {
+  return parseProperties(given, clusterProperties);
+}
+
+const UNIT_MS: Readonly<Record<string, number>> = { hours: 3_600_000, minutes: 60_000 };
+
+/** Renames the defaults for topics: 'log.retention.hours' becomes 'retention.ms', unless a stronger name is given. */
+function withTopicNames(values: PropertyValues): PropertyValues {
+  const renamed: Record<string, number | string> = {};
+  for (const [name, value] of Object.entries(values)) {
+    const key =
+      Object.hasOwn(topicProperties, name) || Object.hasOwn(clusterProperties, name)
+        ? name
+        : topicNameOf(name);
+    const names = key === name ? [name] : [key, ...(kafkaSettings().topic.get(key)?.brokerNames ?? [])];
+    if (names.find((each) => Object.hasOwn(values, each)) !== name) continue;
+    const unitMs = key === name ? undefined : UNIT_MS[name.slice(name.lastIndexOf('.') + 1)];
+    // For a broker, any negative time means for ever.
+    if (name !== key && key === 'retention.ms' && Number(value) < 0) renamed[key] = -1;
+    else renamed[key] = unitMs === undefined ? value : Number(value) * unitMs;
+  }
+  return parseClusterProperties(renamed);
+}
+
+/** Validates settings for one running broker or for all of them, and returns them in their stored form. */
+export function parseDynamicProperties(given: unknown, isForAll: boolean): PropertyValues {
+  const values = parseClusterProperties(given);
+  for (const name of Object.keys(values)) {
+    const scope = brokerSetting(name)?.scope;
+    if (scope === 'cluster-wide' || (scope === 'per-broker' && !isForAll)) continue;
+    throw new TidemarkError(
+      'INVALID_CONFIG',
+      scope === 'per-broker'
+        ? `'${name}' can only be set for one broker. Name its id.`
+        : `'${name}' cannot be changed while brokers run. Set it when the cluster starts.`,
+    );
+  }
+  return withTopicNames(values);
+}
+
+/** Returns `stored` with `given` in the place of the same properties, under whichever name they were stored. */
+export function mergeProperties(stored: object | undefined, given: PropertyValues): object | undefined {
+  if (stored === undefined) return Object.keys(given).length === 0 ? undefined : given;
+  const replaced = Object.keys(given).map(topicNameOf);
+  const kept = Object.entries(stored)
+    .filter(([name]) => name in given || !replaced.includes(topicNameOf(name)))
+    // Earlier versions accepted and stored any number of digits for "unlimited".
+    .map(([name, value]) => [name, Number(value) >= 2 ** 63 ? MAX_INT64 : value]);
+  return { ...Object.fromEntries(kept), ...given };
+}
+
 export function clusterConfig(given: unknown): ClusterConfig {
-  const settings = clusterSettings(given);
+  const values = withTopicNames(parseClusterProperties(given));
+  const [waitMs, lagMs] = [values['replica.fetch.wait.max.ms'], values['replica.lag.time.max.ms']];
+  if (Number(waitMs) > Number(lagMs))
+    throw new TidemarkError(
+      'INVALID_CONFIG',
+      `'replica.fetch.wait.max.ms' must not be above 'replica.lag.time.max.ms'; got ${waitMs} and ${lagMs}.`,
+    );
+  const settings = clusterSettings(values);
   const isOn = (name: ClusterPropertyName): boolean => settings[name] === 'true';
   const numberOf = (name: ClusterPropertyName): number => Number(settings[name]);
   const intervalMs = numberOf('leader.imbalance.check.interval.seconds') * 1_000;
-  // A value that is not an object is passed on, so that topicConfig() rejects it.
-  const topics = isPlainObject(given)
-    ? Object.fromEntries(Object.entries(given).filter(([name]) => !Object.hasOwn(clusterProperties, name)))
-    : given;
   return {
     rebalanceIntervalMs: isOn('auto.leader.rebalance.enable') ? intervalMs : undefined,
     sessionMs: numberOf('broker.session.timeout.ms'),
@@ -233,24 +328,26 @@ export function clusterConfig(given: unknown): ClusterConfig {
       maxTimeoutMs: numberOf('transaction.max.timeout.ms'),
       idExpirationMs: numberOf('transactional.id.expiration.ms'),
     },
-    topics: topics as TopicConfigInput | undefined,
+    replicaFetch: {
+      maxBytes: numberOf('replica.fetch.max.bytes'),
+      responseMaxBytes: numberOf('replica.fetch.response.max.bytes'),
+    },
+    values,
   };
 }
 
 /** `topics` holds the topic defaults that were derived from `given`. */
 export function describeClusterConfig(given: unknown, topics: TopicConfig): ClusterConfigDescription {
-  const rows = Object.entries({ ...clusterSettings(given), ...topics });
-  return Object.fromEntries(rows.map(([name, value]) => [name, { value, isGiven: isGiven(given, name) }]));
+  const named = parseClusterProperties(given);
+  const values = { ...named, ...withTopicNames(named) };
+  const rows = Object.entries({ ...values, ...clusterSettings(values), ...topics });
+  return Object.fromEntries(rows.map(([name, value]) => [name, { value, isGiven: name in values }]));
 }
 
-function clusterSettings(given: unknown): Record<ClusterPropertyName, number | string> {
+function clusterSettings(values: PropertyValues): Record<ClusterPropertyName, number | string> {
   const rows = Object.entries(clusterProperties).map(([name, property]) => [
     name,
-    isGiven(given, name) ? parseProperty(name, property, given[name]) : property.default,
+    bounded(property, values[name] ?? property.default),
   ]);
   return Object.fromEntries(rows);
-}
-
-function isGiven(given: unknown, name: string): given is Record<string, unknown> {
-  return isPlainObject(given) && Object.hasOwn(given, name) && given[name] !== undefined;
 }

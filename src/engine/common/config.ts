@@ -1,6 +1,13 @@
 import { didYouMean } from './did-you-mean.ts';
 import { isPlainObject, show, TidemarkError } from './errors.ts';
 import {
+  expectedKafkaValues,
+  kafkaSetting,
+  kafkaSettings,
+  parseKafkaValue,
+  topicNameOf,
+} from './kafka-settings.ts';
+import {
   DEFAULT_MESSAGE_BYTES,
   MAX_LARGE_MESSAGE_BYTES,
   MIN_PRODUCER_EXPIRATION_MS,
@@ -17,6 +24,7 @@ interface WholeNumber {
   readonly default: number;
   /** The default with durability 'memory', where it differs. */
   readonly memoryDefault?: number;
+  /** A value beyond these bounds is accepted if Apache Kafka accepts it, and acts as the nearest bound. */
   readonly min: number;
   readonly max: number;
   /** The meaning of the largest value, or of -1. */
@@ -53,20 +61,15 @@ const HOUR_MS = 3_600_000;
 const DAY_MS = 24 * HOUR_MS;
 /** Kafka uses 2^63 - 1 for "unlimited", which a JavaScript number cannot represent. */
 const UNLIMITED = Number.MAX_SAFE_INTEGER;
+export const MAX_INT64 = '9223372036854775807';
 
-/** Topic properties, with Kafka's names. Each has a row in src/docs/reference/configuration.md. */
+/** The topic properties that take effect, with Kafka's names. Each has a row in src/docs/reference/configuration.md. */
 export const topicProperties = {
   'cleanup.policy': {
     kind: 'list',
     default: 'delete',
-    choices: ['delete', 'compact', 'compact,delete', 'queue'],
-    help: 'What happens to old records: delete removes segments by age and size, compact keeps the last record of each key, queue keeps jobs until they are done.',
-  },
-  'compression.type': {
-    kind: 'choice',
-    default: 'producer',
-    choices: ['producer'],
-    help: 'Batches are stored as the producer compressed them.',
+    choices: ['delete', 'compact', 'compact,delete', 'queue', ''],
+    help: 'What happens to old records: delete removes segments by age and size, compact keeps the last record of each key, queue keeps jobs until they are done. Without a policy, all are kept.',
   },
   'delete.retention.ms': {
     kind: 'whole number',
@@ -223,7 +226,11 @@ type InputOf<Row> = Row extends { readonly kind: 'list' }
 export type TopicConfig = { readonly [name in PropertyName]: ValueOf<Table[name]> };
 export type TopicConfigInput = { readonly [name in PropertyName]?: InputOf<Table[name]> };
 
-const properties: Readonly<Record<string, Property>> = topicProperties;
+/** Validated properties, under the names that they were given. They may include some that have no effect. */
+export type PropertyValues = { readonly [name: string]: number | string };
+export type Properties = Readonly<Record<string, Property>>;
+
+const properties: Properties = topicProperties;
 
 const memoryDefaults = defaultsOf((property) => memoryDefaultOf(property));
 const diskDefaults = defaultsOf((property) => property.default);
@@ -260,23 +267,14 @@ export function topicConfig(
   input: TopicConfigInput | undefined,
   base: TopicConfig = memoryDefaults,
 ): TopicConfig {
-  if (input === undefined) return base;
-  if (!isPlainObject(input)) {
-    throw new TidemarkError(
-      'INVALID_CONFIG',
-      `config must be a plain object of topic properties, such as { 'retention.ms': 60000 }; got ${show(input)}.`,
-    );
-  }
+  return input === undefined ? base : withDefaults(parseProperties(input), base);
+}
+
+/** Merges those values that take effect for a topic over `base`. Throws if they contradict each other. */
+export function withDefaults(values: PropertyValues, base: TopicConfig): TopicConfig {
   const config: Record<string, number | string> = { ...base };
-  for (const [name, value] of Object.entries(input)) {
-    if (value === undefined) continue;
-    if (!Object.hasOwn(properties, name)) {
-      const suggestion = didYouMean(name, Object.keys(properties));
-      const hint = suggestion === '' ? ' `npx tidemark topic-properties` lists all properties.' : suggestion;
-      throw new TidemarkError('INVALID_CONFIG', `Unknown property '${name}'.${hint}`);
-    }
-    config[name] = parseProperty(name, properties[name], value);
-  }
+  for (const [name, value] of Object.entries(values))
+    if (Object.hasOwn(properties, name)) config[name] = bounded(properties[name], value);
   const accepted = config as TopicConfig;
   if (accepted['min.compaction.lag.ms'] > accepted['max.compaction.lag.ms']) {
     throw new TidemarkError(
@@ -288,22 +286,79 @@ export function topicConfig(
   return accepted;
 }
 
-/** Returns the value in its stored form. Throws INVALID_CONFIG if it is invalid. */
-export function parseProperty(name: string, property: Property, value: unknown): number | string {
-  const accepted =
-    property.kind === 'whole number' ? parseInteger(property, value) : parseOther(property, value);
-  if (accepted !== undefined) return accepted;
-  throw new TidemarkError(
-    'INVALID_CONFIG',
-    `'${name}' must be ${expectedValues(property)}; got ${show(value)}.`,
-  );
+/** Returns the value that takes effect. */
+export function bounded(property: Property, value: number | string): number | string {
+  return property.kind === 'whole number'
+    ? Math.min(Math.max(Number(value), property.min), property.max)
+    : value;
+}
+
+/** Returns the names that a topic accepts. With the cluster's properties, returns those that a cluster accepts. */
+export function propertyNames(cluster?: Properties): string[] {
+  const { topic, broker } = kafkaSettings();
+  const others = cluster === undefined ? [] : [...Object.keys(cluster), ...broker.keys()];
+  return [...new Set([...Object.keys(properties), ...topic.keys(), ...others])];
+}
+
+/** Throws unless a topic accepts this name, or with the cluster's properties, unless a cluster does. */
+export function checkPropertyName(name: string, cluster?: Properties): void {
+  if (Object.hasOwn(properties, name) || (cluster !== undefined && Object.hasOwn(cluster, name))) return;
+  const scope = kafkaSetting(name)?.scope;
+  if (scope === 'topic' || (scope !== undefined && cluster !== undefined)) return;
+  const meant = topicNameOf(name);
+  const suggestion = meant === name ? didYouMean(name, propertyNames(cluster)) : ` Did you mean '${meant}'?`;
+  const hint =
+    cluster === undefined
+      ? ' `npx tidemark topic-properties` lists all properties.'
+      : ' A cluster takes the topic and broker settings of Apache Kafka 4, but none of its plugins.';
+  throw new TidemarkError('INVALID_CONFIG', `Unknown property '${name}'.${suggestion || hint}`);
+}
+
+/**
+ * Returns the properties of a topic in their stored form, or with the cluster's properties, those of a cluster.
+ * Throws INVALID_CONFIG if one is unknown or invalid.
+ */
+export function parseProperties(input: unknown, cluster?: Properties): PropertyValues {
+  if (!isPlainObject(input)) {
+    throw new TidemarkError(
+      'INVALID_CONFIG',
+      `config must be a plain object of topic properties, such as { 'retention.ms': 60000 }; got ${show(input)}.`,
+    );
+  }
+  const values: Record<string, number | string> = {};
+  for (const [name, value] of Object.entries(input)) {
+    if (value === undefined) continue;
+    checkPropertyName(name, cluster);
+    values[name] = parseProperty(name, properties[name] ?? cluster?.[name], value);
+  }
+  return values;
+}
+
+/** Accepts what Tidemark can use, and what Apache Kafka accepts. `property` is undefined if only Kafka has the name. */
+function parseProperty(name: string, property: Property | undefined, value: unknown): number | string {
+  const own =
+    property?.kind === 'whole number'
+      ? parseInteger(property, value)
+      : property && parseOther(property, value);
+  if (own !== undefined) return own;
+  const setting = kafkaSetting(name);
+  const text = setting && parseKafkaValue(setting, value);
+  if (text !== undefined) {
+    if (property === undefined) return text;
+    if (property.kind === 'whole number') return Math.max(-UNLIMITED, Math.min(Number(text), UNLIMITED));
+    const other = parseOther(property, property.kind === 'fraction' ? Number(text) : text);
+    if (other !== undefined) return other;
+  }
+  const expected =
+    property === undefined ? setting && expectedKafkaValues(setting) : expectedValues(property);
+  const got = setting?.type === 'password' ? '' : `; got ${show(value)}`;
+  throw new TidemarkError('INVALID_CONFIG', `'${name}' must be ${expected}${got}.`);
 }
 
 function parseInteger({ min, max }: WholeNumber, value: unknown): number | undefined {
-  let number = value;
-  if (typeof value === 'string' && /^\s*[+-]?\d+\s*$/.test(value)) {
-    number = max === UNLIMITED ? Math.min(Number(value), UNLIMITED) : Number(value);
-  }
+  const isText = typeof value === 'string' && /^\s*[+-]?\d+\s*$/.test(value);
+  // Kafka's largest number is how an unlimited value is shown, also for a property that Kafka lacks.
+  const number = isText ? (value === MAX_INT64 ? UNLIMITED : Number(value)) : value;
   const isInRange = typeof number === 'number' && Number.isInteger(number) && number >= min && number <= max;
   return isInRange ? (number as number) : undefined;
 }
@@ -333,8 +388,7 @@ function expectedValues(property: Property): string {
   if (property.kind === 'whole number') return `a whole number from ${property.min} to ${property.max}`;
   if (property.kind === 'fraction') return 'a number from 0 to 1';
   if (property.kind === 'text') return property.values;
-  const { choices } = property;
-  return choices.length === 1 ? `'${choices[0]}'` : `one of ${choices.map(show).join(', ')}`;
+  return `one of ${property.choices.map(show).join(', ')}`;
 }
 
 /** A property as text, for help and documentation. */
@@ -365,7 +419,8 @@ export function describeProperties(): PropertyDescription[] {
 function describeValues(property: Property): string {
   if (property.kind === 'fraction') return '0 to 1';
   if (property.kind === 'text') return property.values;
-  if (property.kind !== 'whole number') return property.choices.join(' | ');
+  if (property.kind !== 'whole number')
+    return property.choices.map((choice) => choice || 'empty').join(' | ');
   const { min, max } = property;
   return max === UNLIMITED ? `from ${min}` : `${min} to ${max}`;
 }

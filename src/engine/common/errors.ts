@@ -56,6 +56,7 @@ export const errorCodes = {
   GROUP_ID_NOT_FOUND: { kafka: 69, retriable: false },
   FETCH_SESSION_ID_NOT_FOUND: { kafka: 70, retriable: true },
   INVALID_FETCH_SESSION_EPOCH: { kafka: 71, retriable: true },
+  TOPIC_DELETION_DISABLED: { kafka: 73, retriable: false },
   FENCED_LEADER_EPOCH: { kafka: 74, retriable: true },
   UNKNOWN_LEADER_EPOCH: { kafka: 75, retriable: true },
   UNSUPPORTED_COMPRESSION_TYPE: { kafka: 76, retriable: false },

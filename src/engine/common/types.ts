@@ -91,6 +91,13 @@ export interface ScramCredential {
 
 export type Durability = 'memory' | 'os' | 'fsync';
 
+/** Bounds the fetches of followers that catch up from a leader's log. One batch may exceed them. */
+export interface ReplicaFetchSettings {
+  /** Per partition. */
+  readonly maxBytes: number;
+  readonly responseMaxBytes: number;
+}
+
 /** A partition's metadata. The coordinator owns it; brokers and clients hold copies. */
 export interface PartitionInfo {
   /**

@@ -2,7 +2,13 @@ import { forceRing, ringBell, ringBytes } from '../../../native-free/sharedarray
 import { TidemarkError } from '../common/errors.ts';
 import { BROKER_STOP_TIMEOUT_MS, PARTITIONS_PER_CHUNK } from '../common/limits.ts';
 import type { DiskCondition } from '../common/status-types.ts';
-import type { Durability, GroupSettings, PartitionInfo, TransactionSettings } from '../common/types.ts';
+import type {
+  Durability,
+  GroupSettings,
+  PartitionInfo,
+  ReplicaFetchSettings,
+  TransactionSettings,
+} from '../common/types.ts';
 import type { LogEnd } from '../core/metadata/startup-election.ts';
 import type { DiskSpace } from '../platform/disk-space.ts';
 import type { Port } from '../platform/ports.ts';
@@ -55,6 +61,7 @@ export interface BrokerRegistryOptions {
   readonly owner: HandleOwner;
   readonly groups: GroupSettings;
   readonly transactions: TransactionSettings;
+  readonly replicaFetch: ReplicaFetchSettings;
   readonly cluster: ClusterHandle;
   readonly maintenance: Partial<MaintenanceSettings> | undefined;
   logDirOf(broker: number): BrokerLogDir | undefined;
@@ -347,7 +354,7 @@ export class BrokerRegistry {
     logDir = this.#options.logDirOf(addresses.id),
   ): HostedBroker {
     const { arena, module, durability, background, owner, maintenance, environment } = this.#options;
-    const { groups, transactions, cluster } = this.#options;
+    const { groups, transactions, replicaFetch, cluster } = this.#options;
     const workspace = arena.allocateWorkspace();
     const heartbeatAt = arena.allocate(HEARTBEAT_BYTES);
     const { id } = addresses;
@@ -360,7 +367,7 @@ export class BrokerRegistry {
     };
     const disk = this.#diskFaults.get(id);
     const startId = this.#startId;
-    const settings = { durability, groups, transactions, cluster, maintenance };
+    const settings = { durability, groups, transactions, replicaFetch, cluster, maintenance };
     const data = { ...memory, ...settings, logDir, disk, id, brokers, peers: [...peers], startId };
     const { clock } = environment;
     const thread = environment.startThread(data);

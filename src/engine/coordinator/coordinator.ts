@@ -9,6 +9,7 @@ import type {
   GroupSettings,
   PartitionInfo,
   ReplicaBytes,
+  ReplicaFetchSettings,
   TransactionSettings,
 } from '../common/types.ts';
 import { isInternalTopic } from '../core/coordinator-partition.ts';
@@ -76,6 +77,7 @@ export interface CoordinatorOptions {
   /** Default: the settings of clusterConfig(). */
   readonly groups?: GroupSettings | undefined;
   readonly transactions?: TransactionSettings | undefined;
+  readonly replicaFetch?: ReplicaFetchSettings | undefined;
   readonly topicCreation?: TopicCreation | undefined;
   /** The default topic configuration. */
   readonly config: TopicConfig;
@@ -256,10 +258,6 @@ export class Coordinator {
     return [...this.topics.keys()].filter((name) => !isInternalTopic(name)).sort();
   }
 
-  get topicDefaults(): TopicConfig {
-    return this.#topics.base;
-  }
-
   /** The committed metadata. */
   get image(): Metadata['image'] {
     return this.#metadata.image;
@@ -432,6 +430,7 @@ export class Coordinator {
       },
       groups,
       transactions,
+      replicaFetch: this.#options.replicaFetch ?? defaults.replicaFetch,
       cluster: this.handle,
       maintenance,
       logDirOf: (id) => this.#directory.logDir(id),

@@ -8,8 +8,8 @@ import { isInternalTopic, OFFSETS_TOPIC } from '../core/coordinator-partition.ts
 import type { Command, CreatedTopic, CreateTopic } from '../core/metadata/commands.ts';
 import { topicExistsError } from '../core/metadata/decide-topics.ts';
 import { requireBrokers } from '../core/metadata/placement.ts';
-import type { ConfigValues } from '../core/metadata/records.ts';
-import { withQueueFormat } from '../core/metadata/topic-config.ts';
+import { ALL_BROKERS, type ConfigValues } from '../core/metadata/records.ts';
+import { clusterDefaults, isSame, parseConfig, withQueueFormat } from '../core/metadata/topic-config.ts';
 import type { Clock } from '../platform/ports.ts';
 import { pause, withTimeout } from '../platform/timers.ts';
 import type { TopicInfo } from '../shared/client-messages.ts';
@@ -126,7 +126,7 @@ export class TopicChanges {
       // All brokers of a partition have died. Other brokers are tried until the deadline.
       if (clock.nowMs() >= deadlineMs) throw notCreatedError(name, first, replicasDiedError(missing));
     }
-    await this.#publish(name);
+    await this.#publish([name]);
     return this.#requireTopic(name);
   }
 
@@ -230,7 +230,8 @@ export class TopicChanges {
       const kept = Object.entries(topic.given).filter(([key]) => !remove.includes(key as PropertyName));
       const given = { ...Object.fromEntries(kept), ...set } as ConfigValues;
       const stored = withQueueFormat(topic.given as ConfigValues, given, topic.partitions.length);
-      const config = topicConfig(stored, this.#deps.topics.base);
+      const defaults = clusterDefaults(this.#deps.metadata.image, this.#deps.topics.base);
+      const config = topicConfig(stored, defaults);
       if (isCompacted(config) !== isCompacted(topic.config)) {
         throw new TidemarkError(
           'INVALID_CONFIG',
@@ -238,15 +239,46 @@ export class TopicChanges {
         );
       }
       const command = { type: 'alter-topic-config', topic: name, set, remove, validateOnly } as const;
-      const isDone = (): boolean => {
-        const current = Object.entries(this.#requireTopic(name).config);
-        return current.every(([key, value]) => String(value) === String(config[key as PropertyName]));
-      };
+      const isDone = (): boolean => isSame(this.#requireTopic(name).given, parseConfig(stored, defaults));
       await this.#submit(command, deadlineMs, isDone);
       if (validateOnly === true) return;
-      await this.#broadcast({ type: 'configure', partitions: topic.partitions.map(({ id }) => id), config });
-      await this.#publish(name);
+      await this.#reconfigure([{ ...topic, config }]);
     });
+  }
+
+  /**
+   * Changes the settings of one broker, or with ALL_BROKERS those of all, which include the defaults for topics.
+   * `remove` may be 'others', for all that are not in `set`.
+   */
+  configureBrokers(
+    broker: number,
+    set: ConfigValues,
+    remove: readonly string[] | 'others',
+    { validateOnly, timeoutMs }: ChangeOptions = {},
+  ): Promise<void> {
+    return this.#enqueue(timeoutMs, async (deadlineMs) => {
+      const { metadata, topics } = this.#deps;
+      const before = metadata.image.brokerConfig(broker);
+      const removed = Object.keys(before).filter(
+        (name) => !(name in set) && (remove === 'others' || remove.includes(name)),
+      );
+      const command = { type: 'alter-broker-config', broker, set, remove: removed, validateOnly } as const;
+      await this.#submit(command, deadlineMs, () => !isSame(metadata.image.brokerConfig(broker), before));
+      if (validateOnly === true || broker !== ALL_BROKERS) return;
+      const isChanged = ({ name, config }: KnownTopic): boolean =>
+        !isSame(config, topics.visible.get(name)?.config ?? config);
+      await this.#reconfigure(topics.committed.filter(isChanged));
+    });
+  }
+
+  /** Passes the new configuration of these topics to the brokers, and then to the clients. */
+  async #reconfigure(topics: readonly KnownTopic[]): Promise<void> {
+    await Promise.all(
+      topics.map(({ partitions, config }) =>
+        this.#broadcast({ type: 'configure', partitions: partitions.map(({ id }) => id), config }),
+      ),
+    );
+    await this.#publish(topics.map(({ name }) => name));
   }
 
   #requireTopic(name: string): KnownTopic {
@@ -365,14 +397,14 @@ export class TopicChanges {
   }
 
   /**
-   * Makes a new or changed topic visible. Brokers that have died since it was committed leave the ISRs of its
+   * Makes new or changed topics visible. Brokers that have died since they were committed leave the ISRs of their
    * partitions.
    */
-  #publish(name: string): Promise<void> {
+  #publish(names: readonly string[]): Promise<void> {
     const { topics, lifecycle, listeners } = this.#deps;
     return lifecycle.fenceAllLost(() => {
-      const topic = topics.publish(name);
-      for (const listener of listeners) listener.topicsChanged?.([topic], []);
+      const published = names.map((name) => topics.publish(name));
+      for (const listener of listeners) listener.topicsChanged?.(published, []);
     });
   }
 }

@@ -1,5 +1,5 @@
 // Admin requests, from callers on any thread.
-import type { PropertyName, TopicConfig, TopicConfigInput } from '../common/config.ts';
+import type { PropertyName, PropertyValues, TopicConfig, TopicConfigInput } from '../common/config.ts';
 import type { QuorumStatus } from '../common/status-types.ts';
 import type { ScramCredential, ScramMechanism } from '../common/types.ts';
 import type { Acl, AclFilter } from '../core/access/acl.ts';
@@ -33,7 +33,15 @@ export interface TopicCreated {
   readonly topicId: string;
   readonly partitions: number;
   readonly replicationFactor: number;
-  readonly config: TopicConfigDescription;
+  readonly config: ConfigOverrides;
+}
+
+/** What was set while the cluster ran. Defaults for topics have the names that topics use. */
+export interface ConfigOverrides {
+  /** For the topic or the broker. */
+  readonly own: PropertyValues;
+  /** For all brokers. */
+  readonly shared: PropertyValues;
 }
 
 export interface CreatePartitionsRequest {
@@ -60,6 +68,17 @@ export interface ConfigChange {
   readonly set: TopicConfigInput;
   readonly remove: readonly string[];
   readonly validateOnly?: boolean;
+  readonly timeoutMs: number;
+}
+
+export interface BrokerConfigChange {
+  readonly type: 'alter-broker-config';
+  /** Undefined means all brokers. */
+  readonly broker: number | undefined;
+  readonly set: Readonly<Record<string, string | null>>;
+  /** 'others' removes all that are not in `set`. */
+  readonly remove: readonly string[] | 'others';
+  readonly validateOnly: boolean;
   readonly timeoutMs: number;
 }
 
@@ -154,6 +173,7 @@ export type AdminRequest =
   | CreateTopicRequest
   | DeleteRecordsRequest
   | ConfigChange
+  | BrokerConfigChange
   | CreatePartitionsRequest
   | ElectionRequest
   | {
@@ -178,8 +198,6 @@ export type AdminRequest =
     }
   | RebalanceRequest
   | { readonly type: 'list-reassignments' }
-  /** Throttles later reassignments that have no throttle of their own. */
-  | { readonly type: 'limit-reassignments'; readonly bytesPerSecond: number | undefined }
   | {
       readonly type: 'cancel-reassignments';
       readonly partitions: readonly PartitionName[] | undefined;
@@ -190,6 +208,8 @@ export type AdminRequest =
   | { readonly type: 'delete-acls'; readonly filters: readonly AclFilter[]; readonly timeoutMs: number }
   | { readonly type: 'list-acls'; readonly filter: AclFilter }
   | { readonly type: 'describe-config'; readonly name: string }
+  /** The response is the ConfigOverrides of a topic, of a broker, or without either, of all brokers. */
+  | { readonly type: 'describe-overrides'; readonly topic?: string; readonly broker?: number | undefined }
   | { readonly type: 'describe-quorum' }
   | { readonly type: 'list-topics' };
 

@@ -7,6 +7,7 @@ import type {
   Durability,
   GroupSettings,
   PartitionInfo,
+  ReplicaFetchSettings,
   ScramMechanism,
   TransactionSettings,
 } from '../common/types.ts';
@@ -60,6 +61,7 @@ export interface BrokerThreadData {
   readonly disk?: DiskCondition | undefined;
   readonly groups: GroupSettings;
   readonly transactions: TransactionSettings;
+  readonly replicaFetch: ReplicaFetchSettings;
   /** Connects the thread to the main thread, to get and change topics. */
   readonly cluster: ClusterHandle;
   /** Identifies one start of the cluster. It is the same for all brokers, and never used again. */

@@ -151,7 +151,8 @@ export class TcpAdmin {
         ]);
       }
       case 'describe-quorum':
-      case 'limit-reassignments':
+      case 'describe-overrides':
+      case 'alter-broker-config':
         throw new TidemarkError('UNSUPPORTED', 'Only brokers send this request.');
       default:
         return this.#replicas.handle(request);
@@ -307,10 +308,13 @@ function entriesOf(config: TopicConfigInput = {}) {
   return Object.entries(config).map(([name, value]) => ({ name, value: String(value) }));
 }
 
-/** Ignores spaces, because brokers may format lists differently. */
+/** Ignores spaces, case, order and duplicates, because brokers may format lists and booleans differently. */
 function isSame(present: unknown, set: unknown): boolean {
-  const textOf = (value: unknown): string => String(value).replaceAll(' ', '');
-  return textOf(present) === textOf(set) || Number(present) === Number(set);
+  const textOf = (value: unknown): string =>
+    [...new Set(String(value).replaceAll(' ', '').toLowerCase().split(','))].sort().join();
+  return (
+    textOf(present) === textOf(set) || Number(present) === Math.min(Number(set), Number.MAX_SAFE_INTEGER)
+  );
 }
 
 /** Apache Kafka has more properties than Tidemark. Their values stay strings. */

@@ -10,7 +10,7 @@ import type { ExtensionLoader } from '../../../src/engine/broker/broker-host.ts'
 import { ClientLink } from '../../../src/engine/broker/client-link.ts';
 import { LogManager } from '../../../src/engine/broker/storage/log-manager.ts';
 import { BrokerLink } from '../../../src/engine/client/local/broker-link.ts';
-import { clusterConfig } from '../../../src/engine/common/cluster-config.ts';
+import { type ClusterConfigInput, clusterConfig } from '../../../src/engine/common/cluster-config.ts';
 import { type TopicConfigInput, topicConfig } from '../../../src/engine/common/config.ts';
 import { CHECKPOINT_INTERVAL_MS, TICK_INTERVAL_MS } from '../../../src/engine/common/limits.ts';
 import type { Durability, PartitionInfo } from '../../../src/engine/common/types.ts';
@@ -50,6 +50,7 @@ export interface BrokersOptions {
   /** The size of the tail rings. Small ones overtake their readers soon. */
   readonly ringCapacity?: number;
   readonly durability?: Durability;
+  readonly config?: ClusterConfigInput;
   /** Where a broker's files lie. Default: in memory. */
   readonly logDirOf?: (brokerId: number) => BrokerLogDir;
   /** Replaces the disk of each broker's directory. */
@@ -130,6 +131,7 @@ export class Brokers {
         peers: [...peers[id - 1]],
         groups: clusterConfig(undefined).groups,
         transactions: clusterConfig(undefined).transactions,
+        replicaFetch: clusterConfig(options.config).replicaFetch,
         cluster: options.cluster ?? newClusterHandle('none'),
         startId: 'start',
       };

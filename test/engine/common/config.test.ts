@@ -34,7 +34,7 @@ test('given properties override the base, which does not change', () => {
   assert.is(topicConfig(undefined, base), base);
 });
 
-test('every number has bounds, which the error names', () => {
+test('every number has bounds, and a value beyond them is rejected unless Kafka accepts it', () => {
   const any = Number.MAX_SAFE_INTEGER;
   const bounds: Record<string, readonly [min: number, max: number]> = {
     'delete.retention.ms': [0, any],
@@ -52,6 +52,10 @@ test('every number has bounds, which the error names', () => {
     'segment.bytes': [MIN_SEGMENT_BYTES, 1024 * 1024 * 1024],
     'segment.ms': [1, any],
   };
+  const acceptedBelow = ['max.message.bytes', 'producer.id.expiration.ms', 'retention.bytes'];
+  const acceptedAbove = Object.keys(bounds).filter(
+    (name) => !/^(index\.interval|producer\.id|queue\.|replica\.lag\.max)/.test(name),
+  );
   const numbers = describeProperties().filter(({ kind }) => kind === 'whole number');
   assert.equal(
     numbers.map(({ name }) => name),
@@ -62,19 +66,16 @@ test('every number has bounds, which the error names', () => {
       assert.is(value, topicConfig(anything({ [name]: value }))[name as PropertyName]);
       assert.is(value, topicConfig(anything({ [name]: ` ${value}` }))[name as PropertyName]);
     }
-    const wrong = [
-      min - 1,
-      max + 1,
-      min + 0.5,
-      NaN,
-      Infinity,
-      '',
-      '1e3',
-      '0x80',
-      '12.5',
-      'many',
-      `${min - 1}`,
-    ];
+    const beyond = [min - 1, `${min - 1}`, max + 1].filter((value) => {
+      const isAccepted = (Number(value) < min ? acceptedBelow : acceptedAbove).includes(name);
+      if (isAccepted)
+        assert.is(
+          topicConfig(anything({ [name]: value }))[name as PropertyName],
+          Number(value) < min ? min : max,
+        );
+      return !isAccepted;
+    });
+    const wrong = [...beyond, `${2n ** 63n}`, min + 0.5, NaN, Infinity, '', '1e3', '0x80', '12.5', 'many'];
     for (const value of [...wrong, null, true, 1n, {}, [128]]) {
       const message = new RegExp(`^'${name}' must be a whole number from ${min} to ${max}; got `);
       assert.throws(
@@ -126,14 +127,13 @@ test('a choice accepts its listed values only', () => {
       /must be one of 'CreateTime', 'LogAppendTime'; got 'createtime'/,
     ],
     ['message.timestamp.type', 0, /must be one of 'CreateTime', 'LogAppendTime'; got 0/],
-    ['compression.type', 'zstd', /'compression.type' must be 'producer'; got 'zstd'/],
-    ['cleanup.policy', 'keep', /must be one of 'delete', 'compact', 'compact,delete', 'queue'; got 'keep'/],
-    ['cleanup.policy', '', /must be one of 'delete'/],
-    ['cleanup.policy', [], /must be one of 'delete'/],
+    [
+      'cleanup.policy',
+      'keep',
+      /must be one of 'delete', 'compact', 'compact,delete', 'queue', ''; got 'keep'/,
+    ],
     ['cleanup.policy', ['delete', 1], /must be one of 'delete'/],
     ['cleanup.policy', 'delete,', /must be one of 'delete'/],
-    ['cleanup.policy', 'delete,delete', /must be one of 'delete'.*; got 'delete,delete'/],
-    ['cleanup.policy', ['compact', 'compact'], /must be one of 'delete'/],
   ];
   for (const [name, value, message] of rejected) {
     assert.throws(() => topicConfig(anything({ [name]: value })), rejection('INVALID_CONFIG', message));
@@ -142,7 +142,6 @@ test('a choice accepts its listed values only', () => {
     topicConfig({ 'message.timestamp.type': 'LogAppendTime' })['message.timestamp.type'],
     'LogAppendTime',
   );
-  assert.is(topicConfig({ 'compression.type': 'producer' })['compression.type'], 'producer');
 });
 
 test('cleanup.policy accepts both policies in any order, as a string or an array', () => {
@@ -150,7 +149,28 @@ test('cleanup.policy accepts both policies in any order, as a string or an array
     assert.is(topicConfig(anything({ 'cleanup.policy': value }))['cleanup.policy'], 'compact,delete');
   }
   assert.is(topicConfig({ 'cleanup.policy': ['compact'] })['cleanup.policy'], 'compact');
-  assert.is(topicConfig({ 'cleanup.policy': 'delete' })['cleanup.policy'], 'delete');
+  for (const value of ['delete', 'delete,delete'])
+    assert.is(topicConfig(anything({ 'cleanup.policy': value }))['cleanup.policy'], 'delete');
+  assert.is(topicConfig({ 'cleanup.policy': [] })['cleanup.policy'], '');
+});
+
+test("Kafka's other settings are validated by their type and range, and stay out of the configuration", () => {
+  const cases: [name: string, valid: unknown[], invalid: unknown[]][] = [
+    ['compression.type', ['zstd', ' producer '], ['ZSTD', 'none', '']],
+    ['compression.gzip.level', [-1, 1, '9'], [0, -2, 10, 1.5]],
+    ['flush.ms', [0, `${2n ** 63n - 1n}`], [-1, `${2n ** 63n}`, null, {}]],
+    ['segment.index.bytes', [1_024, 2 ** 31 - 1], [3, 2 ** 31]],
+    ['preallocate', [true, 'FALSE'], ['yes', 1]],
+    ['leader.replication.throttled.replicas', ['', '*', '0:1, 1:2'], ['0', '0:1,', '0:1,'.repeat(10_000)]],
+  ];
+  for (const [name, valid, invalid] of cases) {
+    for (const value of valid) assert.equal(topicConfig(anything({ [name]: value })), topicConfig(undefined));
+    for (const value of invalid)
+      assert.throws(
+        () => topicConfig(anything({ [name]: value })),
+        rejection('INVALID_CONFIG', new RegExp(name)),
+      );
+  }
 });
 
 test('two properties that contradict each other are rejected', () => {
@@ -193,6 +213,8 @@ test('a misspelt property is rejected with a suggestion', () => {
     'max.mesage.bytes': 'max.message.bytes',
     'Retention.Bytes': 'retention.bytes',
     'segment.byte': 'segment.bytes',
+    prealocate: 'preallocate',
+    'message.max.bytes': 'max.message.bytes',
   };
   for (const [name, right] of Object.entries(meant)) {
     assert.throws(

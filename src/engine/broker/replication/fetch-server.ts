@@ -1,5 +1,5 @@
 import { CATCH_UP_BYTES } from '../../common/limits.ts';
-import type { Extent, PartitionLog } from '../../common/types.ts';
+import type { Extent, PartitionLog, ReplicaFetchSettings } from '../../common/types.ts';
 import type { LogResponse } from '../../core/replication/partition-follower.ts';
 import {
   handleReplicaFetch,
@@ -72,6 +72,7 @@ interface LastResponse {
 export interface FetchServerHost extends Pick<BrokerHost, 'handleReadError'> {
   readonly peers: Peers;
   readonly ring: Pick<TailRing, 'position'>;
+  readonly fetchSettings: ReplicaFetchSettings;
   /** Whether the broker loop has work to do. */
   hasWork(): boolean;
 }
@@ -123,9 +124,11 @@ export class FetchServer {
     if (memory === this.#spare) this.#spare = undefined;
     const target = new Uint8Array(memory);
     const results: CatchUpResult[] = [];
+    const { maxBytes, responseMaxBytes } = this.#host.fetchSettings;
     let used = 0;
     for (const fetch of request.partitions) {
-      const result = this.#read(peer, fetch, target.subarray(used), request.mayRejoin);
+      const limit = Math.min(fetch.maxBytes ?? maxBytes, maxBytes, responseMaxBytes - used);
+      const result = this.#read(peer, fetch, target.subarray(used), limit, request.mayRejoin);
       if (result.ringPosition !== undefined) this.#host.peers.expectRejoin(peer, result.ringPosition);
       results.push(result);
       this.#countRejection(result.error);
@@ -139,9 +142,10 @@ export class FetchServer {
     peer: number,
     fetch: ReplicaFetch,
     target: Uint8Array<ArrayBuffer>,
+    maxBytes: number,
     mayRejoin: boolean,
   ): CatchUpResult {
-    const { id, epoch, leo, maxBytes = CATCH_UP_BYTES } = fetch;
+    const { id, epoch, leo } = fetch;
     const replica = this.#context.replicas[id];
     const response = { id, epoch, leo, ...handleReplicaFetch(replica, fetch) };
     const isOutOfRange = response.error === 'OFFSET_OUT_OF_RANGE';

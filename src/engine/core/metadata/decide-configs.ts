@@ -1,11 +1,12 @@
-import type { TopicConfig } from '../../common/config.ts';
+import { clusterProperties } from '../../common/cluster-config.ts';
+import { isCompacted, type TopicConfig, withDefaults } from '../../common/config.ts';
 import { TidemarkError } from '../../common/errors.ts';
 import { apply } from './apply.ts';
 import type { AlterBrokerConfig, AlterTopicConfig, DecisionContext, Outcome, ResultOf } from './commands.ts';
 import { Eligibility } from './election.ts';
 import { existingTopic, type MetadataImage, type MetadataPartition, registeredBroker } from './image.ts';
 import { ALL_BROKERS, type ConfigValues, type MetadataRecord } from './records.ts';
-import { alterConfig, clusterDefaults, parseConfig, withQueueFormat } from './topic-config.ts';
+import { alterConfig, clusterDefaults, isSame, parseConfig, withQueueFormat } from './topic-config.ts';
 
 export function alterTopicConfig(
   image: MetadataImage,
@@ -33,7 +34,7 @@ export function alterBrokerConfig(
   if (!isForAll) registeredBroker(image, broker);
   const before = image.brokerConfig(broker);
   const base = isForAll ? defaults : clusterDefaults(image, defaults);
-  const config = alterConfig(before, set, remove, base);
+  const config = alterConfig(before, set, remove, base, clusterProperties);
   if (isSame(before, config)) return { records: [], result: { config } };
   if (isForAll) checkTopics(image, config, defaults);
   if (validateOnly === true) return { records: [], result: { config } };
@@ -64,8 +65,15 @@ function withPartitionChanges(
 
 /** New defaults must be valid together with what each topic sets. */
 function checkTopics(image: MetadataImage, config: ConfigValues, defaults: TopicConfig): void {
-  const base = { ...defaults, ...config } as TopicConfig;
+  const base = withDefaults(config, defaults);
+  const changesLayout = isCompacted(base) !== isCompacted(clusterDefaults(image, defaults));
   for (const topic of image.topics()) {
+    if (changesLayout && topic.config['cleanup.policy'] === undefined) {
+      throw new TidemarkError(
+        'INVALID_CONFIG',
+        `Topic '${topic.name}' has the default cleanup.policy, and cannot change between 'delete' and 'compact'. Set its own cleanup.policy first.`,
+      );
+    }
     if (Object.keys(topic.config).length === 0) continue;
     try {
       parseConfig(topic.config, base);
@@ -77,8 +85,4 @@ function checkTopics(image: MetadataImage, config: ConfigValues, defaults: Topic
       );
     }
   }
-}
-
-function isSame(one: ConfigValues, other: ConfigValues): boolean {
-  return JSON.stringify(one) === JSON.stringify(other);
 }

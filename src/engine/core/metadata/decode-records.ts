@@ -19,7 +19,7 @@ type Check = (value: unknown) => string | undefined;
 type Fields = { readonly [name: string]: Check };
 
 const MAX_EPOCH = 2 ** 31 - 1;
-const PROPERTY = /^[a-z0-9.-]{1,100}$/;
+const PROPERTY = /^[a-z0-9._-]{1,200}$/;
 
 const brokerId = integer(1, MAX_BROKER_ID);
 const uuid = text(UUID);

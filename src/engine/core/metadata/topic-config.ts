@@ -1,11 +1,14 @@
 import {
+  checkPropertyName,
+  type Properties,
   type PropertyName,
+  parseProperties,
   QUEUE_FORMAT,
   type TopicConfig,
   type TopicConfigInput,
   topicConfig,
+  withDefaults,
 } from '../../common/config.ts';
-import { didYouMean } from '../../common/did-you-mean.ts';
 import { show, TidemarkError } from '../../common/errors.ts';
 import { existingTopic, type MetadataImage, sortedConfig } from './image.ts';
 import { ALL_BROKERS, type ConfigValues } from './records.ts';
@@ -15,11 +18,11 @@ type HasTopic = { readonly topic: string };
 
 /** A topic's own properties override the cluster's, which override the defaults. */
 export function configOfTopic(image: MetadataImage, name: string, defaults: TopicConfig): TopicConfig {
-  return checked(existingTopic(image, name).config, clusterDefaults(image, defaults));
+  return topicConfig(existingTopic(image, name).config as TopicConfigInput, clusterDefaults(image, defaults));
 }
 
 export function clusterDefaults(image: MetadataImage, defaults: TopicConfig): TopicConfig {
-  return checked(image.brokerConfig(ALL_BROKERS), defaults);
+  return withDefaults(image.brokerConfig(ALL_BROKERS), defaults);
 }
 
 export function minIsrOf(image: MetadataImage, { topic }: HasTopic, defaults: TopicConfig): number {
@@ -41,11 +44,18 @@ function propertyOf(
   return given ?? image.brokerConfig(ALL_BROKERS)[name] ?? defaults[name];
 }
 
-/** Validates properties and normalizes their values, such as numeric strings to numbers. */
-export function parseConfig(given: Overrides | undefined, base: TopicConfig): ConfigValues {
-  const accepted: ConfigValues = checked(given, base);
-  const names = Object.keys(given ?? {}).filter((name) => given?.[name] !== undefined);
-  return sortedConfig(Object.fromEntries(names.map((name) => [name, accepted[name]])));
+/**
+ * Validates properties and normalizes their values, such as numeric strings to numbers. With the cluster's
+ * properties, it accepts those of brokers too.
+ */
+export function parseConfig(
+  given: Overrides | undefined,
+  base: TopicConfig,
+  cluster?: Properties,
+): ConfigValues {
+  const values = given === undefined ? {} : parseProperties(given, cluster);
+  withDefaults(values, base);
+  return sortedConfig(values);
 }
 
 /**
@@ -80,6 +90,7 @@ export function alterConfig(
   set: Overrides | undefined,
   remove: readonly string[] | undefined,
   base: TopicConfig,
+  cluster?: Properties,
 ): ConfigValues {
   if (remove !== undefined && !Array.isArray(remove)) {
     throw new TidemarkError(
@@ -88,22 +99,18 @@ export function alterConfig(
     );
   }
   const removed = new Set<string>(remove ?? []);
-  for (const name of removed) checkRemoved(name, set, base);
-  // Validated before the spread below, which would accept a string or an array.
-  if (set !== undefined) checked(set, undefined);
-  const kept = Object.entries({ ...before, ...set }).filter(([name]) => !removed.has(name));
-  return parseConfig(Object.fromEntries(kept), base);
-}
-
-function checkRemoved(name: string, set: Overrides | undefined, base: TopicConfig): void {
-  if (!Object.hasOwn(base, name)) {
-    const hint = didYouMean(String(name), Object.keys(base));
-    throw new TidemarkError('INVALID_CONFIG', `Unknown configuration property ${show(name)}.${hint}`);
+  for (const name of removed) {
+    checkPropertyName(String(name), cluster);
+    if (set?.[name] !== undefined)
+      throw new TidemarkError('INVALID_CONFIG', `'${name}' cannot be set and removed at the same time.`);
   }
-  if (set?.[name] === undefined) return;
-  throw new TidemarkError('INVALID_CONFIG', `'${name}' cannot be set and removed at the same time.`);
+  // Validated before the spread below, which would accept a string or an array.
+  if (set !== undefined) parseProperties(set, cluster);
+  const kept = Object.entries({ ...before, ...set }).filter(([name]) => !removed.has(name));
+  return parseConfig(Object.fromEntries(kept), base, cluster);
 }
 
-function checked(given: Overrides | undefined, base: TopicConfig | undefined): TopicConfig {
-  return topicConfig(given as TopicConfigInput | undefined, base);
+/** Compares two configurations whose names are in the same order. */
+export function isSame(one: object, other: object): boolean {
+  return JSON.stringify(one) === JSON.stringify(other);
 }

@@ -1,77 +1,101 @@
 // Converts topic and broker configs to response entries.
 import { type ClusterConfigDescription, clusterProperties } from '../../../engine/common/cluster-config.ts';
-import { type Property, type PropertyName, topicProperties } from '../../../engine/common/config.ts';
-import type { TopicConfigDescription } from '../../../engine/shared/admin-requests.ts';
+import {
+  MAX_INT64,
+  type Property,
+  type PropertyValues,
+  propertyNames,
+  topicProperties,
+} from '../../../engine/common/config.ts';
+import { hintFor, isIgnored } from '../../../engine/common/ignored-settings.ts';
+import {
+  brokerNameOf,
+  brokerSetting,
+  type KafkaSetting,
+  kafkaSetting,
+  kafkaSettings,
+  SETTING_TYPES,
+  topicNameOf,
+} from '../../../engine/common/kafka-settings.ts';
+import type { ConfigOverrides } from '../../../engine/shared/admin-requests.ts';
 import { CONFIG_SOURCE } from '../../../rpc/protocol/numbers.ts';
 
-const TYPE = { boolean: 1, string: 2, int: 3, long: 5, double: 6, list: 7 } as const;
 const MAX_INT32 = 0x7fff_ffff;
-/** Kafka's value for a property without a limit. */
-const MAX_INT64 = '9223372036854775807';
-
-/** Kafka's broker-level names of topic defaults, where they differ from the topic-level names. */
-const brokerNames: { readonly [name in PropertyName]?: string } = {
-  'cleanup.policy': 'log.cleanup.policy',
-  'delete.retention.ms': 'log.cleaner.delete.retention.ms',
-  'index.interval.bytes': 'log.index.interval.bytes',
-  'max.compaction.lag.ms': 'log.cleaner.max.compaction.lag.ms',
-  'max.message.bytes': 'message.max.bytes',
-  'message.timestamp.type': 'log.message.timestamp.type',
-  'min.cleanable.dirty.ratio': 'log.cleaner.min.cleanable.ratio',
-  'min.compaction.lag.ms': 'log.cleaner.min.compaction.lag.ms',
-  'retention.bytes': 'log.retention.bytes',
-  'retention.ms': 'log.retention.ms',
-  'segment.bytes': 'log.segment.bytes',
-  'segment.ms': 'log.roll.ms',
-};
 
 interface Synonym {
   readonly name: string;
-  readonly value: string;
+  readonly value: number | string | null;
   readonly source: number;
 }
 
 const properties: Readonly<Record<string, Property>> = { ...topicProperties, ...clusterProperties };
 
-export function topicEntries(config: TopicConfigDescription, cluster: ClusterConfigDescription) {
-  return Object.entries(config).map(([name, { value, source }]) => {
-    const topicLevel = { name, value: textOf(value), source: CONFIG_SOURCE.topic };
-    const clusterLevel = clusterValue(name, cluster);
-    return entryOf(name, source === 'topic' ? [topicLevel, clusterLevel] : [clusterLevel]);
+export function topicEntries({ own, shared }: ConfigOverrides, cluster: ClusterConfigDescription) {
+  return propertyNames().map((name) =>
+    entryOf(name, [
+      ...ifSet(own, name, name, CONFIG_SOURCE.topic),
+      ...ifSet(shared, name, brokerNameOf(name), CONFIG_SOURCE.allBrokers),
+      startValue(name, name, cluster),
+    ]),
+  );
+}
+
+export function brokerEntries({ own, shared }: ConfigOverrides, cluster: ClusterConfigDescription) {
+  const given = Object.keys({ ...cluster, ...shared, ...own }).map(brokerNameOf);
+  return Array.from(new Set([...kafkaSettings().broker.keys(), ...given]), (name) => {
+    // A default for topics is kept under the topic's name for it, and in its unit.
+    const key = brokerNameOf(topicNameOf(name)) === name ? topicNameOf(name) : name;
+    const synonyms = [
+      ...ifSet(own, key, name, CONFIG_SOURCE.broker),
+      ...ifSet(shared, key, name, CONFIG_SOURCE.allBrokers),
+      startValue(key, name, cluster),
+    ];
+    return entryOf(name, synonyms, (brokerSetting(name)?.scope ?? 'read-only') === 'read-only');
   });
 }
 
-/**
- * Returns the properties of a broker. They are the same for all brokers, and read-only because they are set
- * when the cluster starts.
- */
-export function brokerEntries(cluster: ClusterConfigDescription) {
-  return Object.keys(cluster).map((name) => {
-    const value = clusterValue(name, cluster);
-    return { ...entryOf(name, [value]), name: value.name, readOnly: true };
-  });
+/** Returns only what was set for all brokers while the cluster ran. */
+export function allBrokersEntries({ shared }: ConfigOverrides) {
+  return Object.keys(shared).map((key) =>
+    entryOf(brokerNameOf(key), ifSet(shared, key, brokerNameOf(key), CONFIG_SOURCE.allBrokers)),
+  );
 }
 
-function clusterValue(name: string, cluster: ClusterConfigDescription): Synonym {
-  const { value, isGiven } = cluster[name];
-  return {
-    name: brokerNames[name as PropertyName] ?? name,
-    value: textOf(value),
-    source: isGiven ? CONFIG_SOURCE.cluster : CONFIG_SOURCE.default,
-  };
+export function documentationOf(name: string): string {
+  return isIgnored(name)
+    ? `Tidemark ignores this. ${hintFor(name)}`.trim()
+    : properties[topicNameOf(name)].help;
+}
+
+function ifSet(values: PropertyValues, key: string, name: string, source: number): Synonym[] {
+  return Object.hasOwn(values, key) ? [{ name, value: values[key], source }] : [];
+}
+
+/** Returns the value with which the cluster started. */
+function startValue(key: string, name: string, cluster: ClusterConfigDescription): Synonym {
+  const { value, isGiven } = cluster[key] ?? { value: kafkaSetting(name)?.default ?? null };
+  return { name: brokerNameOf(key), value, source: isGiven ? CONFIG_SOURCE.cluster : CONFIG_SOURCE.default };
 }
 
 /** The first synonym is the effective value. The next one would apply if it were removed. */
-function entryOf(name: string, synonyms: readonly Synonym[]) {
+function entryOf(name: string, values: readonly Synonym[], readOnly = false) {
+  const type = kafkaSetting(name)?.type ?? typeOf(properties[name]);
+  const isSensitive = type === 'password';
+  const synonyms = values.map(({ name, value, source }) => ({
+    name,
+    value: isSensitive || value === null ? null : textOf(value),
+    source,
+  }));
   const [{ value, source }] = synonyms;
   return {
     name,
     value,
+    readOnly,
+    isSensitive,
     configSource: source,
     isDefault: source === CONFIG_SOURCE.default,
     synonyms,
-    configType: typeOf(properties[name]),
-    documentation: properties[name].help,
+    configType: SETTING_TYPES.indexOf(type) + 1,
   };
 }
 
@@ -79,10 +103,8 @@ function textOf(value: number | string): string {
   return value === Number.MAX_SAFE_INTEGER ? MAX_INT64 : String(value);
 }
 
-function typeOf(property: Property): number {
-  if (property.kind === 'whole number') return property.max > MAX_INT32 ? TYPE.long : TYPE.int;
-  if (property.kind === 'fraction') return TYPE.double;
-  if (property.kind === 'list') return TYPE.list;
-  if (property.kind === 'text') return TYPE.string;
-  return property.choices.includes('true') ? TYPE.boolean : TYPE.string;
+/** Returns the type of a property that Kafka lacks. */
+function typeOf(property: Property): KafkaSetting['type'] {
+  if (property.kind === 'whole number') return property.max > MAX_INT32 ? 'long' : 'int';
+  return property.kind === 'choice' ? 'boolean' : 'string';
 }

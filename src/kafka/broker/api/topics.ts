@@ -1,13 +1,10 @@
 import type { MetadataCache } from '../../../engine/broker/api/handler-host.ts';
-import { type TopicConfigInput, topicProperties } from '../../../engine/common/config.ts';
+import { propertyNames, type TopicConfigInput } from '../../../engine/common/config.ts';
 import { type ErrorCode, errorNumber, TidemarkError } from '../../../engine/common/errors.ts';
+import { kafkaSetting } from '../../../engine/common/kafka-settings.ts';
 import { DEFAULT_ADMIN_TIMEOUT_MS } from '../../../engine/common/limits.ts';
 import type { ElectionResult, Reassignment, Rebalance } from '../../../engine/common/status-types.ts';
-import type {
-  PartitionName,
-  TopicConfigDescription,
-  TopicCreated,
-} from '../../../engine/shared/admin-requests.ts';
+import type { ConfigOverrides, PartitionName, TopicCreated } from '../../../engine/shared/admin-requests.ts';
 import { asyncHandler, type RemoteContext } from '../../../rpc/broker/context.ts';
 import { operationsOn } from '../../../rpc/broker/permissions.ts';
 import { byTopic } from '../../../rpc/protocol/by-topic.ts';
@@ -29,7 +26,7 @@ import {
   listPartitionReassignments,
 } from '../../protocol/topics.ts';
 import { adminTimeout, mapInBatches, mapPartitionsInBatches, resultOf, resultsOf } from './admin-results.ts';
-import { brokerEntries, topicEntries } from './config-entries.ts';
+import { allBrokersEntries, brokerEntries, documentationOf, topicEntries } from './config-entries.ts';
 import { findTopic } from './metadata.ts';
 
 /** Requests use this value for the cluster's default number of partitions or replicas. */
@@ -178,13 +175,13 @@ const describeConfigsHandler = asyncHandler(
       async ({ resourceType, resourceName, configurationKeys }) => {
         const requested = new Set(configurationKeys);
         const result = await resultOf(async () => {
-          const entries = await entriesOf(context, resourceType, resourceName);
+          const entries = await entriesOf(context.cluster, { resourceType, resourceName });
           const configs = entries
             .filter(({ name }) => requested.size === 0 || requested.has(name))
-            .map(({ synonyms, documentation, ...entry }) => ({
+            .map(({ synonyms, ...entry }) => ({
               ...entry,
               synonyms: includeSynonyms ? synonyms : [],
-              documentation: includeDocumentation ? documentation : null,
+              documentation: includeDocumentation ? documentationOf(entry.name) : null,
             }));
           return { configs };
         });
@@ -195,27 +192,38 @@ const describeConfigsHandler = asyncHandler(
   },
 );
 
-async function entriesOf({ cluster }: RemoteContext, type: number, name: string) {
+async function entriesOf(cluster: MetadataCache, resource: Resource) {
+  const overridesOf = (of: { topic?: string; broker?: number | undefined }) =>
+    cluster.administer({ type: 'describe-overrides', ...of }) as Promise<ConfigOverrides>;
   // Groups have no configs, but Kafka's tools request them.
-  if (type === RESOURCE.group) return [];
-  if (type === RESOURCE.topic) {
-    const config = await cluster.administer({ type: 'describe-config', name });
-    return topicEntries(config as TopicConfigDescription, cluster.config);
-  }
+  if (resource.resourceType === RESOURCE.group) return [];
+  if (resource.resourceType === RESOURCE.topic)
+    return topicEntries(await overridesOf({ topic: resource.resourceName }), cluster.config);
+  const broker = brokerOf(cluster, resource);
+  const overrides = await overridesOf({ broker });
+  return broker === undefined ? allBrokersEntries(overrides) : brokerEntries(overrides, cluster.config);
+}
+
+/** Returns the id of the broker, or undefined for the empty name, which means all brokers. */
+function brokerOf(
+  cluster: MetadataCache,
+  { resourceType: type, resourceName: name }: Resource,
+): number | undefined {
   if (type !== RESOURCE.broker)
     throw new TidemarkError(
       'INVALID_ARGUMENT',
       `Only topics and brokers have properties; got the type ${type}.`,
     );
-  // An empty name requests the cluster-wide dynamic broker configs. There are none.
-  if (name === '') return [];
-  if (cluster.brokers.has(Number(name))) return brokerEntries(cluster.config);
+  if (name === '') return undefined;
+  // With several spellings of an id, a small request could ask for a broker's hundreds of entries many times.
+  if (/^[1-9]\d*$/.test(name) && cluster.brokers.has(Number(name))) return Number(name);
   throw new TidemarkError('INVALID_ARGUMENT', `No broker with the id '${name}' is running.`);
 }
 
 export interface ConfigChange {
   readonly set: ReadonlyMap<string, string | null>;
-  readonly remove: readonly string[];
+  /** 'others' removes all that are not in `set`. */
+  readonly remove: readonly string[] | 'others';
 }
 
 interface Resource {
@@ -223,15 +231,13 @@ interface Resource {
   readonly resourceName: string;
 }
 
-/** Replaces a topic's whole config. Newer clients change single properties with IncrementalAlterConfigs. */
+/** Replaces a whole config. Newer clients change single properties with IncrementalAlterConfigs. */
 const alterConfigsHandler = asyncHandler(
   alterConfigs,
   async (context: RemoteContext, { resources, validateOnly }) => ({
     responses: await resultsOf(resources, nameOfResource, async (resource) => {
       const set = new Map(resource.configs.map(({ name, value }) => [name, value]));
-      const known = [...Object.keys(topicProperties), ...throttleProperties];
-      const remove = known.filter((name) => !set.has(name));
-      return changeConfig(context, resource, { set, remove }, validateOnly);
+      return changeConfig(context, resource, { set, remove: 'others' }, validateOnly);
     }),
   }),
 );
@@ -253,28 +259,17 @@ async function changeConfig(
       `Groups have no properties; got ${[...given.keys()].join(', ')}.`,
     );
   }
-  const set = new Map([...given].filter(([name]) => !throttleProperties.includes(name)));
+  const change = { set: Object.fromEntries(given), validateOnly, timeoutMs: DEFAULT_ADMIN_TIMEOUT_MS };
   if (resourceType === RESOURCE.topic) {
-    await cluster.administer({
-      type: 'alter-config',
-      name: resourceName,
-      set: Object.fromEntries(set),
-      // Tools also reset properties that only Kafka has. They were never set, so nothing changes.
-      remove: remove.filter((name) => Object.hasOwn(topicProperties, name)),
-      validateOnly,
-      timeoutMs: DEFAULT_ADMIN_TIMEOUT_MS,
-    });
-  } else if (resourceType !== RESOURCE.broker) {
-    throw new TidemarkError(
-      'INVALID_ARGUMENT',
-      `Only topics and brokers have properties; got the type ${resourceType}.`,
+    // As in Kafka, removing a property that does not exist changes nothing.
+    const removed = propertyNames().filter((name) =>
+      remove === 'others' ? !given.has(name) : remove.includes(name),
     );
-  } else if (set.size > 0) {
-    throw new TidemarkError(
-      'INVALID_CONFIG',
-      `The properties of brokers cannot be changed while they run: ${[...set.keys()].join(', ')}. Set them when the cluster starts.`,
-    );
-  } else await limitReassignments(cluster, given, remove, validateOnly);
+    await cluster.administer({ type: 'alter-config', name: resourceName, remove: removed, ...change });
+  } else {
+    const broker = brokerOf(cluster, { resourceType, resourceName });
+    await cluster.administer({ type: 'alter-broker-config', broker, remove, ...change });
+  }
   return {};
 }
 
@@ -284,7 +279,7 @@ const incrementalAlterConfigsHandler = asyncHandler(
   incrementalAlterConfigs,
   async (context: RemoteContext, { resources, validateOnly }) => ({
     responses: await resultsOf(resources, nameOfResource, async (resource) => {
-      const change = await changeOf(context.cluster, resource.resourceName, resource.configs);
+      const change = await changeOf(context.cluster, resource, resource.configs);
       return changeConfig(context, resource, change, validateOnly);
     }),
   }),
@@ -292,7 +287,7 @@ const incrementalAlterConfigsHandler = asyncHandler(
 
 async function changeOf(
   cluster: MetadataCache,
-  topic: string,
+  resource: Resource,
   operations: readonly Operation[],
 ): Promise<ConfigChange> {
   const set = new Map<string, string | null>();
@@ -302,24 +297,21 @@ async function changeOf(
       throw new TidemarkError('INVALID_ARGUMENT', `The request changes '${name}' twice.`);
     if (configOperation === CONFIG_OPERATION.delete) remove.push(name);
     else if (configOperation === CONFIG_OPERATION.set) set.set(name, value);
-    else set.set(name, await editedList(cluster, topic, { name, configOperation, value }));
+    else set.set(name, await editedList(cluster, resource, { name, configOperation, value }));
   }
   return { set, remove };
 }
 
-async function editedList(cluster: MetadataCache, topic: string, operation: Operation): Promise<string> {
+async function editedList(cluster: MetadataCache, resource: Resource, operation: Operation): Promise<string> {
   const { name, configOperation, value } = operation;
   const isSubtraction = configOperation === CONFIG_OPERATION.subtract;
   if (!isSubtraction && configOperation !== CONFIG_OPERATION.append)
     throw new TidemarkError('INVALID_ARGUMENT', `There is no operation ${configOperation}.`);
-  const property = Object.entries(topicProperties).find(([each]) => each === name)?.[1];
-  if (property?.kind !== 'list')
+  const setting = kafkaSetting(name);
+  if (setting?.type !== 'list')
     throw new TidemarkError('INVALID_CONFIG', `The value of '${name}' is not a list. Set it as a whole.`);
-  const config = (await cluster.administer({
-    type: 'describe-config',
-    name: topic,
-  })) as TopicConfigDescription;
-  const before = String(config[name as keyof TopicConfigDescription].value).split(',');
+  const entry = (await entriesOf(cluster, resource)).find((each) => each.name === name);
+  const before = (entry?.value ?? setting.default ?? '').split(',').filter((part) => part !== '');
   const given = (value ?? '').split(',').map((part) => part.trim());
   const rest = before.filter((part) => !given.includes(part));
   return (isSubtraction ? rest : [...rest, ...given]).join(',');
@@ -436,43 +428,6 @@ const rebalanceHandler = asyncHandler(
         }) as Promise<Rebalance>,
     ),
 );
-
-// To throttle a reassignment, Kafka's tools first set these broker and topic properties.
-/**
- * The number of bytes per second that each broker fetches for its new replicas. Tools set the same value for
- * all brokers, so only one is kept. It applies to moves that start afterwards.
- */
-const THROTTLE_RATE = 'follower.replication.throttled.rate';
-
-/**
- * These properties set the same limit for leaders, and name the replicas that it applies to. They are
- * ignored, because the limit always applies to all replicas that move.
- */
-const IGNORED_THROTTLES: readonly string[] = [
-  'leader.replication.throttled.rate',
-  'leader.replication.throttled.replicas',
-  'follower.replication.throttled.replicas',
-];
-
-const throttleProperties: readonly string[] = [THROTTLE_RATE, ...IGNORED_THROTTLES];
-
-/** Sets or removes the throttle, if the broker config change contains it. */
-async function limitReassignments(
-  cluster: MetadataCache,
-  set: ReadonlyMap<string, string | null>,
-  remove: readonly string[],
-  validateOnly: boolean,
-): Promise<void> {
-  if (!set.has(THROTTLE_RATE) && !remove.includes(THROTTLE_RATE)) return;
-  const value = set.get(THROTTLE_RATE);
-  const bytesPerSecond = set.has(THROTTLE_RATE) ? Number(value) : undefined;
-  if (bytesPerSecond !== undefined && !(Number.isSafeInteger(bytesPerSecond) && bytesPerSecond > 0))
-    throw new TidemarkError(
-      'INVALID_CONFIG',
-      `'${THROTTLE_RATE}' must be a whole number from 1; got '${value}'.`,
-    );
-  if (!validateOnly) await cluster.administer({ type: 'limit-reassignments', bytesPerSecond });
-}
 
 export const topicHandlers = [
   createTopicsHandler,

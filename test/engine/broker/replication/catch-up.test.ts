@@ -41,6 +41,27 @@ test('many partitions catch up together, several in one response', () =>
     assert.ok(brokers.counters(2).catchUps < 20, `${brokers.counters(2).catchUps} requests`);
   }));
 
+for (const [name, bytes, minRequests] of [
+  ['replica.fetch.max.bytes', 2_500, 10],
+  ['replica.fetch.response.max.bytes', 2_500, 15],
+  // A batch that is larger than the bound still gets through.
+  ['replica.fetch.max.bytes', 0, 30],
+  ['replica.fetch.response.max.bytes', 0, 60],
+] as const) {
+  test(`${name}=${bytes} bounds the fetches of a follower`, () =>
+    withBrokers({ config: { [name]: bytes }, ringCapacity: 1 << 20 }, async (brokers) => {
+      const partitions = [brokers.addPartition(), brokers.addPartition()];
+      for (const partition of partitions) for (let n = 0; n < 30; n++) brokers.append(partition, 1, 1_000);
+      for (const partition of partitions) readLeaderLog(brokers, partition);
+      await until('both have caught up', () =>
+        partitions.every((each) => brokers.replica(2, each).source === 'ring'),
+      );
+      await brokers.settle();
+      for (const partition of partitions) assert.ok(brokers.isEqual(partition));
+      assert.ok(brokers.counters(2).catchUps >= minRequests, `${brokers.counters(2).catchUps} requests`);
+    }));
+}
+
 test('outside the ISR, no replica returns to the ring while its broker has much to read for others', () =>
   withBrokers({ ringCapacity: 8 << 20 }, async (brokers) => {
     const info = { isr: [1] };

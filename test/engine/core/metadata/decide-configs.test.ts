@@ -44,10 +44,10 @@ test('invalid changes of a topic configuration are rejected', () => {
     [{ set: { 'max.compaction.lag.ms': 4 } }, /must not be above/],
     [{ set: 7 }, /must be a plain object/],
     [{ remove: ['retention.mss'] }, /Did you mean 'retention.ms'/],
-    [{ remove: [7] }, /Unknown configuration property 7/],
+    [{ remove: [7] }, /Unknown property '7'/],
     [{ remove: 'retention.ms' }, /must be a list of names/],
     [{ set: { 'retention.ms': 1 }, remove: ['retention.ms'] }, /cannot be set and removed/],
-    [{ remove: ['toString'] }, /Unknown configuration property 'toString'/],
+    [{ remove: ['toString'] }, /Unknown property 'toString'/],
   ];
   for (const [part, message] of wrong) cluster.rejects(altering(part), 'INVALID_CONFIG', message);
 });

@@ -1,0 +1,91 @@
+import { clusterProperties } from './cluster-config.ts';
+import { bounded, type PropertyValues, topicProperties } from './config.ts';
+import { topicNameOf } from './kafka-settings.ts';
+
+/** What applies instead of the settings that have no effect. The first match wins. */
+const HINTS: readonly (readonly [RegExp, string])[] = [
+  [
+    /^flush\./,
+    "With durability 'os', writes are synced within a second. To sync before each acknowledgement, use durability 'fsync'.",
+  ],
+  [/(^|\.)ssl\./, 'Connections are encrypted only with listen.tls, or --tls or --cert.'],
+  [
+    /(^|\.)sasl\.|^delegation\.|^principal\.|^security\./,
+    'Clients must authenticate only with listen.users, or --users.',
+  ],
+  [
+    /listener|^controller\.quorum\.(voters|bootstrap)/,
+    'Use listen, or --port, --host and --advertise. Clients need no encryption and no login, unless you add listen.tls and listen.users, or --tls and --users.',
+  ],
+  [
+    /^authorizer\.|\.policy\.class\./,
+    'No Java class runs. ACLs always apply, and deny by default only with allow.everyone.if.no.acl.found=false.',
+  ],
+  [/log\.dirs?$/, 'Records outlast the cluster only with dataDir.'],
+  [/^(node\.id|broker\.id|broker\.rack|process\.roles)$/, 'The options of the cluster define its brokers.'],
+  [
+    /^(offsets\.topic|transaction\.state\.log)\./,
+    'Internal topics have up to three replicas, and use the default of min.insync.replicas.',
+  ],
+  [/^group\.m(in|ax)\.session\./, 'Session timeouts from 100 ms to 30 minutes are accepted.'],
+  [/^compression\./, 'Batches are stored as the producer compressed them.'],
+  [/^message\.timestamp\./, 'Any timestamp is accepted. To overrule producers, use message.timestamp.type.'],
+  [/^log\.cleaner\./, 'Compaction always runs for topics whose cleanup.policy asks for it.'],
+  [/^(log\.)?(remote|local)\./, 'There is no tiered storage. Use retention.ms and retention.bytes.'],
+  [
+    /\.throttled\./,
+    'Only follower.replication.throttled.rate, set while the cluster runs, limits reassignments.',
+  ],
+  [
+    /^replica\.fetch\.(min\.bytes|wait\.max\.ms)$/,
+    'Followers that are in sync copy each append at once, and the others never wait for more.',
+  ],
+  [
+    /^(max\.connection|max\.decompressed|connections?\.|socket\.request|queued\.|fetch\.max|(client\.)?quota\.)/,
+    'Clients have fixed limits and no quotas. Use max.connections.per.ip and max.message.bytes.',
+  ],
+];
+
+const properties = { ...topicProperties, ...clusterProperties };
+
+export function isIgnored(name: string): boolean {
+  return !Object.hasOwn(properties, topicNameOf(name));
+}
+
+/** Returns what applies instead of an ignored setting, or '' if it only tunes something that Tidemark lacks. */
+export function hintFor(name: string): string {
+  return HINTS.find(([pattern]) => pattern.test(topicNameOf(name)))?.[1] ?? '';
+}
+
+/** Warns of settings that do not have the effect that they have in Kafka, once for each. */
+export class SettingWarnings {
+  readonly #warn: (message: string) => void;
+  readonly #reported = new Set<string>();
+
+  constructor(warn: (message: string) => void) {
+    this.#warn = warn;
+  }
+
+  /** Logs at most one line. `whyUnused` names a reason why a property that Tidemark has does not apply. */
+  report(values: PropertyValues, whyUnused?: (name: string) => string | undefined): void {
+    const ignored = new Map<string, string[]>();
+    const limited: string[] = [];
+    const isNew = (key: string): boolean => !this.#reported.has(key) && Boolean(this.#reported.add(key));
+    for (const [name, value] of Object.entries(values)) {
+      const hint = isIgnored(name) ? hintFor(name) : whyUnused?.(name);
+      if (hint !== undefined) {
+        if (isNew(`${name} ${hint}`)) ignored.set(hint, [...(ignored.get(hint) ?? []), name]);
+        continue;
+      }
+      const property = properties[topicNameOf(name) as keyof typeof properties];
+      // A number of hours or minutes has no upper bound, and Kafka's lower one.
+      if (property.kind !== 'whole number' || /\.(hours|minutes)$/.test(name)) continue;
+      const effective = bounded(property, Number(value));
+      if (effective !== Math.min(Number(value), Number.MAX_SAFE_INTEGER) && isNew(`${name} ${effective}`))
+        limited.push(`${name}=${value} acts as ${effective}.`);
+    }
+    const groups = Array.from(ignored, ([hint, names]) => `Ignored: ${names.join(', ')}. ${hint}`.trim());
+    const notes = [...groups, ...limited];
+    if (notes.length > 0) this.#warn(`Some settings do not work as in Apache Kafka. ${notes.join(' ')}`);
+  }
+}

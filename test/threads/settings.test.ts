@@ -1,0 +1,153 @@
+// Apache Kafka's settings, as its clients set and see them.
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { test } from 'uvu';
+import * as assert from 'uvu/assert';
+import { errorCode } from '../../src/engine/common/errors.ts';
+import { MAX_LARGE_MESSAGE_BYTES } from '../../src/engine/common/limits.ts';
+import { Cluster } from '../../src/index.ts';
+import { alterConfigs, describeConfigs, incrementalAlterConfigs } from '../../src/kafka/protocol/topics.ts';
+import { CONFIG_OPERATION, CONFIG_SOURCE, RESOURCE } from '../../src/rpc/protocol/numbers.ts';
+import { collecting } from '../cluster/processes/process-fixtures.ts';
+import { assertRejected } from '../engine/client/error-assertions.ts';
+import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
+import { withCluster } from './fixtures.ts';
+import { ask } from './wire-client.ts';
+
+const listen = { port: 0 };
+const TOPIC = { resourceType: RESOURCE.topic, resourceName: 't' };
+const BROKER = { resourceType: RESOURCE.broker, resourceName: '1' };
+const ALL_BROKERS = { resourceType: RESOURCE.broker, resourceName: '' };
+type Resource = typeof TOPIC | typeof BROKER;
+
+/** Null removes a setting. */
+async function alter(
+  cluster: Cluster,
+  resource: Resource,
+  values: Record<string, string | null>,
+  validateOnly = false,
+) {
+  const configs = Object.entries(values).map(([name, value]) => ({
+    name,
+    value,
+    configOperation: value === null ? CONFIG_OPERATION.delete : CONFIG_OPERATION.set,
+  }));
+  const { responses } = await ask(cluster, incrementalAlterConfigs, {
+    resources: [{ ...resource, configs }],
+    validateOnly,
+  });
+  return errorCode(responses[0].errorCode);
+}
+
+async function shown(cluster: Cluster, resource: Resource, name: string) {
+  const { results } = await ask(cluster, describeConfigs, {
+    resources: [{ ...resource, configurationKeys: [name] }],
+  });
+  return results[0].configs.flatMap(({ value, configSource }) => [value, configSource]);
+}
+
+test('ignored settings are stored and shown, apart from passwords', () =>
+  withDirectory(async (dataDir) => {
+    const jaas = 'listener.name.sasl_ssl.scram-sha-256.sasl.jaas.config';
+    const config: Record<string, string> = {
+      'log.flush.interval.ms': '7',
+      'log.roll.hours': '1',
+      'ssl.key.password': 'secret',
+    };
+    const logger = collecting([]);
+    {
+      await using cluster = await Cluster.start({ dataDir, listen, config, logger });
+      await cluster.admin.createTopic('t');
+      assert.is(await alter(cluster, TOPIC, { preallocate: 'TRUE' }), 'NONE');
+      assert.is(await alter(cluster, BROKER, { 'num.io.threads': '9', [jaas]: 'secret' }), 'NONE');
+      assert.is(await alter(cluster, ALL_BROKERS, { 'compression.type': 'lz4' }), 'NONE');
+    }
+    assert.not.match(readFileSync(join(dataDir, 'settings.json'), 'utf8'), 'secret');
+    await using cluster = await Cluster.start({ dataDir, listen, logger });
+    for (const [resource, name, value, source] of [
+      [TOPIC, 'preallocate', 'true', 'topic'],
+      [TOPIC, 'compression.type', 'lz4', 'allBrokers'],
+      [TOPIC, 'flush.ms', '7', 'cluster'],
+      [TOPIC, 'segment.ms', '3600000', 'cluster'],
+      [TOPIC, 'segment.jitter.ms', '0', 'default'],
+      [ALL_BROKERS, 'compression.type', 'lz4', 'allBrokers'],
+      [BROKER, 'num.io.threads', '9', 'broker'],
+      [BROKER, jaas, null, 'broker'],
+      [BROKER, 'ssl.key.password', null, 'cluster'],
+      [BROKER, 'log.roll.hours', '1', 'cluster'],
+      [BROKER, 'num.network.threads', '3', 'default'],
+    ] as const)
+      assert.equal(await shown(cluster, resource, name), [value, CONFIG_SOURCE[source]], name);
+  }));
+
+test('one warning names the settings without their effect, each only once', async () => {
+  const warnings: string[] = [];
+  const config: Record<string, string> = {
+    'num.io.threads': '4',
+    'ssl.client.auth': 'required',
+    'log.retention.hours': '1',
+  };
+  const topicConfig: Record<string, string> = { 'flush.messages': '1', 'max.message.bytes': '100000000' };
+  await withCluster(
+    { brokers: 1, listen, config, topicConfig, logger: collecting(warnings) },
+    async (cluster) => {
+      await cluster.admin.createTopic('u', { config: topicConfig });
+      await alter(cluster, TOPIC, { 'flush.ms': '1' }, true);
+      await alter(cluster, BROKER, { 'log.retention.ms': '5' });
+      assert.equal(await shown(cluster, TOPIC, 'max.message.bytes'), ['100000000', CONFIG_SOURCE.topic]);
+      assert.equal(await shown(cluster, TOPIC, 'retention.ms'), ['3600000', CONFIG_SOURCE.cluster]);
+    },
+  );
+  const [atStart, ofTopic, ofBroker, ...others] = warnings.filter((each) => each.includes('Apache Kafka'));
+  assert.match(atStart, /num\.io\.threads.*ssl\.client\.auth.*--tls/);
+  assert.not.match(atStart, 'log.retention');
+  assert.match(
+    ofTopic,
+    new RegExp(`flush\\.messages.*'fsync'.*max\\.message\\.bytes.*${MAX_LARGE_MESSAGE_BYTES}`),
+  );
+  assert.match(ofBroker, 'log.retention.ms');
+  assert.equal(others, []);
+});
+
+test('a default that is set for all brokers applies to existing topics, until it is removed', () =>
+  withCluster({ brokers: 1, listen }, async (cluster) => {
+    const send = (topic = 't') =>
+      cluster.producer({ deliveryTimeoutMs: 60_000 }).send(topic, { value: 'v'.repeat(5_000) });
+    await cluster.admin.createTopic('own', { config: { 'max.message.bytes': 10_000 } });
+    const small = { 'message.max.bytes': '1000' };
+    assert.is(await alter(cluster, ALL_BROKERS, small, true), 'NONE');
+    await send();
+    assert.is(await alter(cluster, ALL_BROKERS, small), 'NONE');
+    await assertRejected(send(), 'MESSAGE_TOO_LARGE');
+    await send('own');
+    // A change of the topic must not bring back the default of the start.
+    await cluster.admin.alterTopicConfig('t', { set: { 'segment.ms': 60_000 } });
+    await assertRejected(send(), 'MESSAGE_TOO_LARGE');
+    assert.is(await alter(cluster, ALL_BROKERS, { 'message.max.bytes': null }), 'NONE');
+    await send();
+
+    // Only the leader stamps records, so this shows that the brokers have the change too.
+    const configs = [{ name: 'log.message.timestamp.type', value: 'LogAppendTime' }];
+    await alter(cluster, ALL_BROKERS, small);
+    await ask(cluster, alterConfigs, { resources: [{ ...ALL_BROKERS, configs }] });
+    assert.equal(await shown(cluster, ALL_BROKERS, 'message.max.bytes'), []);
+    const { offset } = await cluster.producer().send('t', { value: 'v', timestamp: 1 });
+    const { records } = await cluster.read('t', { partition: 0, offset });
+    assert.ok(records[0].timestamp > 1);
+  }));
+
+test('what cannot change is rejected', () =>
+  withCluster({ brokers: 1, listen, config: { 'delete.topic.enable': false } }, async (cluster) => {
+    for (const [resource, name, value, code] of [
+      [ALL_BROKERS, 'log.cleanup.policy', 'compact', 'INVALID_CONFIG'],
+      [ALL_BROKERS, 'log.retention.mss', '1', 'INVALID_ARGUMENT'],
+      [ALL_BROKERS, 'log.retention.hours', '1', 'INVALID_ARGUMENT'],
+      [ALL_BROKERS, 'listeners', 'PLAINTEXT://:1', 'INVALID_ARGUMENT'],
+      [{ ...BROKER, resourceName: '01' }, 'num.io.threads', '9', 'INVALID_ARGUMENT'],
+      [TOPIC, 'num.io.threads', '9', 'INVALID_CONFIG'],
+    ] as const)
+      assert.is(await alter(cluster, resource, { [name]: value }), code, name);
+    await assertRejected(cluster.admin.deleteTopic('t'), 'TOPIC_DELETION_DISABLED');
+  }));
+
+test.run();
