@@ -6,6 +6,8 @@ import { isInstalled, type ProgramEnd, runProgram } from './programs.ts';
 
 /** The dump tool of 4.3 reports a gap before the first record of every segment that does not start at offset 0. */
 const TOOLS_VERSION = '3.9.1';
+/** The release that Tidemark is compared with. */
+const REFERENCE_VERSION = '4.4.0';
 const SCALA = '2.13';
 const LOGGER_VERSION = '1.7.36';
 const FETCH_LIMIT_MS = 240_000;
@@ -61,6 +63,11 @@ export class KafkaTools {
 export async function findKafkaTools(print: (line: string) => void): Promise<KafkaTools | string> {
   const found = await findKafka(TOOLS_VERSION, [], print);
   return typeof found === 'string' ? found : new KafkaTools(found.jars);
+}
+
+/** The jars of the reference release and its tools, or the reason why this machine cannot run them. */
+export function findReferenceKafka(print: (line: string) => void): ReturnType<typeof findKafka> {
+  return findKafka(REFERENCE_VERSION, ['kafka-tools'], print);
 }
 
 /**

@@ -10,6 +10,7 @@ import { documentFeatures } from './client-features.ts';
 import { dumpLogChecks } from './dump-log.ts';
 import { findKafkaTools } from './kafka-tools.ts';
 import { loginChecks } from './logins.ts';
+import { settingChecks } from './settings.ts';
 import { testKitChecks } from './test-kit.ts';
 
 /** A run that hangs must end by itself. */
@@ -26,6 +27,7 @@ async function main(): Promise<void> {
   const checks = new Checks(print);
   await documentFeatures(checks, print);
   await loginChecks(checks, print);
+  await settingChecks(checks, print);
   const tools = await findKafkaTools(print);
   if (typeof tools === 'string') checks.skip("Kafka's DumpLogSegments over our files", tools);
   else await dumpLogChecks(tools, checks);

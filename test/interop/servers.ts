@@ -121,9 +121,12 @@ export async function startPostgres({ password, durable = false }: ServerOptions
   });
 }
 
-/** Starts three brokers of Apache Kafka. The `url` is their addresses, separated by commas. */
-export async function startKafka(): Promise<Server> {
-  const java = await javaCommand();
+/**
+ * Starts three brokers of Apache Kafka. The `url` is their addresses, separated by commas. `jars` is the directory
+ * of another release than the usual one.
+ */
+export async function startKafka(jars?: string): Promise<Server> {
+  const java = await javaCommand(jars);
   const firstPort = await freePorts(4);
   const brokers = [0, 1, 2].map((n) => `127.0.0.1:${firstPort + n}`);
   const controller = `127.0.0.1:${firstPort + 3}`;
@@ -180,13 +183,37 @@ export async function startMirrorMaker(properties: string): Promise<Omit<Server,
 }
 
 /** A JVM with Kafka's classes, tuned for a short life on few cores. */
-async function javaCommand(): Promise<string[]> {
+export async function javaCommand(jars?: string): Promise<string[]> {
   const java = pathOf('java', 'Kafka');
-  const found = await findKafka(KAFKA_VERSION, ['connect-mirror'], console.log);
+  const found =
+    jars !== undefined ? { jars } : await findKafka(KAFKA_VERSION, ['connect-mirror'], console.log);
   if (typeof found === 'string') throw new Error(found);
   const tuning = ['-Xmx768m', '-XX:TieredStopAtLevel=1', '-XX:+UseSerialGC', '-XX:-UsePerfData'];
   // The codecs unpack their native libraries into the temporary directory.
   return [java, ...tuning, '-Djava.io.tmpdir=.', ...javaOptions(found.jars, 'warn')];
+}
+
+/** Starts one node of the release in `jars`, with Kafka's defaults wherever possible. */
+export async function startKafkaNode(jars: string): Promise<Server> {
+  const java = await javaCommand(jars);
+  const port = await freePorts(2);
+  const directory = makeDirectory('kafka');
+  const settings = [
+    'node.id=1',
+    'process.roles=broker,controller',
+    `listeners=PLAINTEXT://127.0.0.1:${port},CONTROLLER://127.0.0.1:${port + 1}`,
+    `controller.quorum.voters=1@127.0.0.1:${port + 1}`,
+    'controller.listener.names=CONTROLLER',
+    `log.dirs=${join(directory, 'data')}`,
+    // A busy machine must not get the broker fenced.
+    'broker.session.timeout.ms=60000',
+  ];
+  writeFileSync(join(directory, 'server.properties'), settings.join('\n'));
+  return serve(`127.0.0.1:${port}`, {
+    directory,
+    command: [...java, KAFKA_CLUSTER, 'server.properties'],
+    ready: 'All nodes have started.',
+  });
 }
 
 interface Launch {
