@@ -40,7 +40,8 @@ const DEFAULT_CONFIG = {
   // A kafkajs consumer disconnects only after its last fetch, which waits 5 seconds by default: the whole
   // test timeout of Vitest and Jest.
   'fetch.max.wait.ms': 100,
-  'retention.bytes': -1,
+  // With the broker's name, either name in the options overrides it.
+  'log.retention.bytes': -1,
 } as const;
 /** Shorter than that test timeout, whose error would not say what has happened. */
 const DEFAULT_WAIT_MS = 4_000;
