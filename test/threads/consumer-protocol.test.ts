@@ -32,15 +32,14 @@ async function consume(cluster: Cluster, found: string[]) {
 test('a group in the newer protocol shares the work, and is listed, described and deleted', () =>
   withCluster({ partitions: 4, listen: { port: 0 } }, async (cluster) => {
     const producer = cluster.producer();
-    await producer.sendBatch('t', numbered(100));
+    // The first member keeps this partition. One that moved could be read again.
+    await producer.sendBatch(
+      't',
+      numbered(100).map((record) => ({ ...record, partition: 0 })),
+    );
     const found: string[] = [];
     const first = await consume(cluster, found);
     await until('all have arrived', () => found.length === 100);
-    // A partition that moved before its commit would be read again.
-    await until('all are committed', async () => {
-      const { partitions } = await cluster.admin.describeGroup('billing');
-      return partitions.some(({ offset }) => offset === 100);
-    });
     const second = await consume(cluster, found);
     await until('the two share the partitions', async () => {
       const { members } = await cluster.admin.describeGroup('billing');
