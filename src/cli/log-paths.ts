@@ -2,7 +2,7 @@
 // cluster. Accepts the files of both Tidemark and Apache Kafka.
 import { type Dirent, readdirSync, statSync } from 'node:fs';
 import { basename, dirname, join, resolve } from 'node:path';
-import { topicConfig } from '../engine/common/config.ts';
+import { type PropertyValues, topicConfig } from '../engine/common/config.ts';
 import type { MetadataImage } from '../engine/core/metadata/image.ts';
 import { ALL_BROKERS } from '../engine/core/metadata/records.ts';
 import { CLUSTER_FILE } from '../engine/data-directory/cluster-file.ts';
@@ -175,11 +175,15 @@ function dataDirectoryOf(candidate: string): string | undefined {
     : candidate;
 }
 
-/** A compacted topic may have offset gaps between its batches. */
-export function isCompacted(image: MetadataImage | undefined, partition: string): boolean {
+/** A compacted topic may have offset gaps between its batches. `defaults` are those of the last start. */
+export function isCompacted(
+  image: MetadataImage | undefined,
+  defaults: PropertyValues | undefined,
+  partition: string,
+): boolean {
   const [, topic] = PARTITION_NAME.exec(basename(partition)) ?? [];
-  const policy =
-    image?.topic(topic ?? '')?.config['cleanup.policy'] ?? image?.brokerConfig(ALL_BROKERS)['cleanup.policy'];
+  const configs = [image?.topic(topic ?? '')?.config, image?.brokerConfig(ALL_BROKERS), defaults];
+  const policy = configs.map((config) => config?.['cleanup.policy']).find((each) => each !== undefined);
   return policy !== undefined && String(policy).includes('compact');
 }
 

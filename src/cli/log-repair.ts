@@ -78,14 +78,14 @@ async function repairAll(
   options: RepairOptions,
   terminal: Terminal,
 ): Promise<ExitCode> {
-  const { image, problem } = await metadataOf(target);
+  const { image, defaults, problem } = await metadataOf(target);
   if (problem !== undefined) throw new CommandError(problem.message, ExitCode.FAILED);
   const disk = new FileDisk(target.root);
   const progress = new ProgressLine(terminal);
   let unrepaired = 0;
   let repaired = 0;
   for (const directory of partitionsAt(target, image)) {
-    const gapsAllowed = options.compacted === true || isCompacted(image, directory);
+    const gapsAllowed = options.compacted === true || isCompacted(image, defaults, directory);
     const leaderEpoch = leaderEpochOf(image, directory);
     const keepsCorrupt = opensWithCorruptBatches(image, join(target.root, directory));
     const inspect = () =>

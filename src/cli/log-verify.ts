@@ -1,9 +1,12 @@
 import { join, relative, sep } from 'node:path';
 import { Command } from 'commander';
+import { clusterConfig } from '../engine/common/cluster-config.ts';
+import type { PropertyValues } from '../engine/common/config.ts';
 import { TidemarkError } from '../engine/common/errors.ts';
 import type { MetadataImage } from '../engine/core/metadata/image.ts';
 import { CLUSTER_FILE } from '../engine/data-directory/cluster-file.ts';
 import { lockHolder } from '../engine/data-directory/directory-lock.ts';
+import { readSettings } from '../engine/data-directory/host-settings.ts';
 import { readMetadata } from '../engine/data-directory/metadata-reader.ts';
 import {
   type InspectedPartition,
@@ -59,12 +62,12 @@ async function verify(path: string, options: VerifyOptions, terminal: Terminal):
       options.json ? `${JSON.stringify(problemLine(target, problem))}\n` : problemText(target, problem),
     );
   };
-  const { image, problem, voterProblems } = await metadataOf(target);
+  const { image, defaults, problem, voterProblems } = await metadataOf(target);
   if (problem !== undefined) report(problem);
   for (const broker of target.brokers) for (const found of inspectBrokerFiles(disk, broker)) report(found);
   const all = partitionsAt(target, image);
   for (const directory of all) {
-    const gapsAllowed = options.compacted === true || isCompacted(image, directory);
+    const gapsAllowed = options.compacted === true || isCompacted(image, defaults, directory);
     const inspected = inspectPartition(disk, directory, {
       gapsAllowed,
       leaderEpoch: leaderEpochOf(image, directory),
@@ -100,6 +103,8 @@ export function logsAt(path: string): { target: DirectoryPath; segment: number |
 }
 
 interface FoundMetadata {
+  /** The config with which the cluster was last started. */
+  readonly defaults?: PropertyValues;
   readonly image?: MetadataImage | undefined;
   /** Why the metadata cannot be read. */
   readonly problem?: Problem;
@@ -125,7 +130,8 @@ export async function metadataOf({
       const isSelected = kind === 'partition' ? partitions.includes(relativePath) : isInside;
       if (isSelected) voterProblems.set(relativePath, message);
     });
-    if (image !== undefined || messages.length === 0) return { image, voterProblems };
+    const defaults = clusterConfig(readSettings(dataDirectory).config).values;
+    if (image !== undefined || messages.length === 0) return { image, defaults, voterProblems };
     const message = `The cluster's metadata cannot be read, so it is unknown which topics are compacted. ${messages[0]}`;
     return { problem: { file: relative(root, dataDirectory), position: undefined, message }, voterProblems };
   } catch (error) {

@@ -2,6 +2,7 @@ import { symlinkSync } from 'node:fs';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { DirectoryLock } from '../../src/engine/data-directory/directory-lock.ts';
+import { storeSettings } from '../../src/engine/data-directory/host-settings.ts';
 import { flip, get, put } from '../engine/log/partition-fixtures.ts';
 import { testWithPosix } from '../tools/platform.ts';
 import { METADATA_LOG, tidemark, withDataDirectory } from './fixtures.ts';
@@ -114,6 +115,20 @@ test('gaps in a compacted topic are not repaired', async () => {
   const gap = (batch: number): number => (batch === 1 ? 4 : 0);
   await withDataDirectory({ gap, config: { 'cleanup.policy': 'compact' } }, async ({ path }) => {
     assert.is((await tidemark('log', 'repair', path)).out, 'There is nothing to repair.\n');
+  });
+});
+
+test('gaps are not repaired if the cluster was started with compaction as its default', async () => {
+  const gap = (batch: number): number => (batch === 1 ? 4 : 0);
+  await withDataDirectory({ gap }, async ({ path, disk, segments }) => {
+    await storeSettings(path, { config: { 'log.cleanup.policy': 'compact' } });
+    const before = segments.map((segment) => get(disk, segment.path));
+    assert.is((await tidemark('log', 'verify', path)).exitCode, 0);
+    assert.is((await tidemark('log', 'repair', path, '--yes')).exitCode, 0);
+    assert.equal(
+      segments.map((segment) => get(disk, segment.path)),
+      before,
+    );
   });
 });
 
