@@ -88,6 +88,12 @@ test('a record that was read and is missing from the log is lost, with any acks'
   assert.equal(kindsOf({ polls: [poll(0, [a0, c0])], logs: [log([a0])] }), ['lost-write']);
 });
 
+test('a record of an aborted transaction must not be read, and may be passed', () => {
+  const logs = [{ partition: 0, offsets: [1], values: [a0], aborted: [0], hwm: 2 }];
+  assert.equal(kindsOf({ polls: [poll(0, [a0, a0])], logs }), ['aborted-read']);
+  assert.equal(kindsOf({ polls: [poll(0, [a0], { offsets: [1], next: 2 })], logs }), []);
+});
+
 test('records with acks=1 may be lost and replaced', () => {
   assert.equal(check(history({ acknowledged: [at(c0, 0), at(a0, 0)], logs: [log([a0])] })), []);
 });

@@ -20,6 +20,8 @@ export type AnomalyKind =
   | 'inconsistent-offset'
   /** A value that was never sent. */
   | 'phantom'
+  /** A reader of committed records got one of an aborted transaction. */
+  | 'aborted-read'
   /** A reader got records before those it already had, or before the requested offset. */
   | 'non-monotonic-poll'
   /** A reader passed a record without getting it. */
@@ -50,6 +52,7 @@ interface Partition {
   readonly places: Map<number, number>;
   /** Maps each offset to the first value that a response reported there, and the source of that response. */
   readonly reported: Map<number, { readonly value: number; readonly by: string }>;
+  aborted: ReadonlySet<number>;
   end: number;
 }
 
@@ -61,7 +64,14 @@ export function check(history: History): Anomaly[] {
   const partitionOf = (id: number): Partition => {
     let partition = partitions.get(id);
     if (partition === undefined) {
-      partition = { id, final: new Map(), places: new Map(), reported: new Map(), end: 0 };
+      partition = {
+        id,
+        final: new Map(),
+        places: new Map(),
+        reported: new Map(),
+        aborted: new Set(),
+        end: 0,
+      };
       partitions.set(id, partition);
     }
     return partition;
@@ -108,6 +118,7 @@ function ofGroup({ isHandled, commits, generations }: GroupHistory, logs: readon
 function readLog(log: FinalLog, partition: Partition, isOnce: (value: number) => boolean): Anomaly[] {
   const found: Anomaly[] = [];
   partition.end = log.hwm;
+  partition.aborted = new Set(log.aborted);
   let before = -1;
   for (const [n, offset] of log.offsets.entries()) {
     const value = log.values[n];
@@ -251,7 +262,9 @@ function ofPoll(poll: Poll, partition: Partition, begun: History['begun']): Anom
     if (!isBegun(value, begun)) add('phantom', `got ${nameOf(value)} at ${offset}, which was never sent`);
     const there = partition.final.get(offset);
     found.push(...compareReports(partition, offset, value, reader));
-    if (there === undefined)
+    if (partition.aborted.has(offset))
+      add('aborted-read', `got ${nameOf(value)} at ${offset}, whose transaction was aborted`);
+    else if (there === undefined)
       add('lost-write', `got ${nameOf(value)} at ${offset}, where the log has nothing`);
     else if (there !== value)
       add('inconsistent-offset', `got ${nameOf(value)} at ${offset}, where the log has ${nameOf(there)}`);

@@ -48,6 +48,8 @@ export interface FinalLog {
   readonly offsets: readonly number[];
   readonly values: readonly number[];
   readonly hwm: number;
+  /** The offsets of the records of aborted transactions, which `offsets` leaves out. */
+  readonly aborted?: readonly number[];
 }
 
 /** What a consumer group did that was to handle every record. */
