@@ -3,6 +3,7 @@
 import { cpSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { basename, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
+import { buildSync } from 'esbuild';
 import { makeTemporaryDirectory } from '../../src/engine/data-directory/data-directory.ts';
 import type { PlantedFault } from './planted-faults.ts';
 
@@ -36,6 +37,18 @@ export function withPlanted<T>(fault: PlantedFault, use: (built: string) => Prom
   });
   planted = run.catch(() => undefined);
   return run;
+}
+
+/** Real broker threads run a bundle, which gets the fault of a copy only through this call. */
+export function bundleBroker(built: string): void {
+  buildSync({
+    entryPoints: [join(built, 'src/cluster/broker/thread.js')],
+    outfile: join(built, 'package/broker-thread.js'),
+    bundle: true,
+    format: 'esm',
+    platform: 'node',
+    packages: 'external',
+  });
 }
 
 function newCopy(): string {

@@ -3,8 +3,7 @@ import { execFile } from 'node:child_process';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { buildSync } from 'esbuild';
-import { withPlanted } from '../../sim/planted-tree.ts';
+import { bundleBroker, withPlanted } from '../../sim/planted-tree.ts';
 import { addUp } from '../round.ts';
 import { checkHistory } from './checker.ts';
 import { Driver, readHistory } from './driver.ts';
@@ -70,15 +69,7 @@ export async function findPlantedFaults(seed: number, only: string, print: Print
 }
 
 function violatedChecks(built: string, seed: number): Promise<string[]> {
-  // Brokers run a bundle, which does not have the fault yet.
-  buildSync({
-    entryPoints: [join(built, 'src/cluster/broker/thread.js')],
-    outfile: join(built, 'package/broker-thread.js'),
-    bundle: true,
-    format: 'esm',
-    platform: 'node',
-    packages: 'external',
-  });
+  bundleBroker(built);
   const args = [join(built, 'test/chaos/main.js'), '--queue', '--seconds', '10', '--seed', String(seed)];
   // The histories of a failed round are removed with the copy.
   const env = { ...process.env, TMPDIR: built };
