@@ -12,62 +12,73 @@ import { findKafkaTools } from './kafka-tools.ts';
 import { loginChecks } from './logins.ts';
 import { settingChecks } from './settings.ts';
 import { testKitChecks } from './test-kit.ts';
+import { verifiableChecks } from './verifiable.ts';
 
-/** A run that hangs must end by itself. */
-const LIMIT_MS = 600_000;
+type Print = (line: string) => void;
 
-async function main(): Promise<void> {
+/** A suite that hangs must end by itself. */
+const LIMIT_MS = 3_600_000;
+
+/** These take too long for CI, or need other languages' tools, so they are not test files. */
+const SUITES: Readonly<Record<string, (checks: Checks, print: Print) => Promise<void>>> = {
+  'client-features': documentFeatures,
+  logins: loginChecks,
+  async 'dump-log'(checks, print) {
+    const tools = await findKafkaTools(print);
+    if (typeof tools === 'string') checks.skip("Kafka's DumpLogSegments over our files", tools);
+    else await dumpLogChecks(tools, checks);
+  },
+  settings: settingChecks,
+  recipes: testKitChecks,
+  verifiable: verifiableChecks,
+};
+
+/** Resolves to whether no check has failed. */
+async function runSuites(names: readonly string[]): Promise<boolean> {
   const print = (line: string): void => {
     process.stdout.write(`${line}\n`);
   };
-  const limit = setTimeout(() => {
-    print(`FAILED  the run took longer than ${LIMIT_MS / 1000} s`);
-    process.exit(1);
-  }, LIMIT_MS);
   const checks = new Checks(print);
-  await documentFeatures(checks, print);
-  await loginChecks(checks, print);
-  await settingChecks(checks, print);
-  const tools = await findKafkaTools(print);
-  if (typeof tools === 'string') checks.skip("Kafka's DumpLogSegments over our files", tools);
-  else await dumpLogChecks(tools, checks);
-  clearTimeout(limit);
-  process.exitCode = checks.end() ? 0 : 1;
+  for (const name of names) {
+    const limit = setTimeout(() => {
+      print(`FAILED  ${name} took longer than ${LIMIT_MS / 1000} s`);
+      process.exit(1);
+    }, LIMIT_MS);
+    await SUITES[name](checks, print);
+    clearTimeout(limit);
+  }
+  return checks.end();
 }
 
-async function checkRecipes(): Promise<void> {
-  const checks = new Checks(console.log);
-  await testKitChecks(checks, console.log);
-  if (!checks.end()) process.exitCode = 1;
-}
-
-/** Runs the test files that need servers, or those of them whose path contains one of the parts. */
-function testWithServers(parts: readonly string[]): void {
+async function main(parts: readonly string[]): Promise<void> {
+  const isChosen = (name: string): boolean => parts.length === 0 || parts.some((part) => name.includes(part));
   const root = fileURLToPath(new URL('../../..', import.meta.url));
+  const suites = Object.keys(SUITES).filter(isChosen);
   const sources = findTestFiles(root, 0)
-    .filter(
-      ({ isInterop, source }) =>
-        isInterop && (parts.length === 0 || parts.some((part) => source.includes(part))),
-    )
+    .filter(({ isInterop, source }) => isInterop && isChosen(source))
     .map(({ source }) => source);
-  if (sources.length === 0) console.error(`No test file that needs servers matches ${parts.join(', ')}.`);
+  if (suites.length + sources.length === 0) {
+    console.error(`No suite, and no test file that needs servers, matches ${parts.join(', ')}.`);
+    process.exitCode = 1;
+  }
+  if (suites.length > 0 && !(await runSuites(suites))) process.exitCode = 1;
   const runner = [join(root, 'dist/test/run.js'), ...sources];
-  if (sources.length === 0 || spawnSync(process.execPath, runner, { stdio: 'inherit' }).status !== 0)
+  if (sources.length > 0 && spawnSync(process.execPath, runner, { stdio: 'inherit' }).status !== 0)
     process.exitCode = 1;
 }
 
 const USAGE = `Usage: npm run interop [-- PART...]
 
-Runs the test files that start real servers, or those whose path contains a PART. The PART "recipes" runs the test suites
-in Java, Python and Go that the documentation shows.
+Runs these suites, and then the test files that start real servers. With a PART, only those whose name or path contains it.
 
-Without a PART, it first tries what Kafka clients can do with a cluster, and writes the table of them in
-src/docs/kafka/README.md. It lets them log in in each way, and with each mistake, and lets Kafka's own tool read files
-that Tidemark has written. Clients and tools are fetched with Maven, pip and Go. What this machine lacks is skipped.`;
+  client-features  tries what Kafka clients can do, and writes the table in src/docs/kafka/README.md
+  logins           lets them log in in each way, and with each mistake
+  dump-log         lets Kafka's own tool read files that Tidemark has written
+  recipes          runs the test suites in Java, Python and Go that the documentation shows
+  verifiable       runs Kafka's verifiable clients while brokers fail, and checks their histories
+
+Clients and tools are fetched with Maven, pip and Go. What this machine lacks is skipped.`;
 
 const parts = process.argv.slice(2);
 if (parts.some((part) => part.startsWith('-'))) rejectArguments(USAGE);
-if (parts.length === 0) await main();
-if (parts.length === 0 || parts.includes('recipes')) await checkRecipes();
-const others = parts.filter((part) => part !== 'recipes');
-if (parts.length === 0 || others.length > 0) testWithServers(others);
+await main(parts);
