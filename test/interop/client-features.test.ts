@@ -1,4 +1,4 @@
-// The table of clients and their features in src/docs/kafka/README.md. `npm run interop` writes it.
+// The table of clients and their features in src/docs/kafka/compatibility.md. `npm run interop` writes it.
 // time limit: 120 s
 // only in test:all: it tries each client with each feature
 import { test } from 'uvu';

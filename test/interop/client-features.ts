@@ -292,7 +292,7 @@ export async function tryClient(connect: Connect): Promise<Readonly<Record<strin
   return cells;
 }
 
-const PAGE = new URL('../../../src/docs/kafka/README.md', import.meta.url);
+const PAGE = new URL('../../../src/docs/kafka/compatibility.md', import.meta.url);
 const FIRST_HEADER = 'feature';
 const NAMES = [...Object.keys(clients), ...otherClients];
 
@@ -308,7 +308,7 @@ export function documentedFeatures(): Readonly<Record<string, Readonly<Record<st
 export async function documentFeatures(checks: Checks, print: (line: string) => void): Promise<void> {
   const columns = { ...documentedFeatures() };
   for (const name of NAMES) {
-    const check = `${name} uses a cluster as src/docs/kafka/README.md says`;
+    const check = `${name} uses a cluster as src/docs/kafka/compatibility.md says`;
     const connect = clients[name] ?? (await findClient(name, print));
     if (typeof connect === 'string') checks.skip(check, connect);
     else

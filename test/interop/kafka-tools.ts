@@ -7,7 +7,7 @@ import { isInstalled, type ProgramEnd, runProgram } from './programs.ts';
 /** The dump tool of 4.3 reports a gap before the first record of every segment that does not start at offset 0. */
 const TOOLS_VERSION = '3.9.1';
 /** The release that Tidemark is compared with, and whose verifiable clients check it. */
-const REFERENCE_VERSION = '4.4.0';
+export const REFERENCE_VERSION = '4.4.0';
 const SCALA = '2.13';
 const LOGGER_VERSION = '1.7.36';
 const FETCH_LIMIT_MS = 240_000;

@@ -5,6 +5,7 @@ import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { rejectArguments } from '../../bench/options.ts';
 import { findTestFiles } from '../tools/test-file.ts';
+import { apiVersionChecks } from './api-versions.ts';
 import { Checks } from './checks.ts';
 import { documentFeatures } from './client-features.ts';
 import { dumpLogChecks } from './dump-log.ts';
@@ -28,6 +29,7 @@ const SUITES: Readonly<Record<string, (checks: Checks, print: Print) => Promise<
     if (typeof tools === 'string') checks.skip("Kafka's DumpLogSegments over our files", tools);
     else await dumpLogChecks(tools, checks);
   },
+  'api-versions': apiVersionChecks,
   settings: settingChecks,
   recipes: testKitChecks,
   verifiable: verifiableChecks,
@@ -71,9 +73,10 @@ const USAGE = `Usage: npm run interop [-- PART...]
 
 Runs these suites, and then the test files that start real servers. With a PART, only those whose name or path contains it.
 
-  client-features  tries what Kafka clients can do, and writes the table in src/docs/kafka/README.md
+  client-features  tries what Kafka clients can do, and writes the table in src/docs/kafka/compatibility.md
   logins           lets them log in in each way, and with each mistake
   dump-log         lets Kafka's own tool read files that Tidemark has written
+  api-versions     compares the recorded ApiVersions response of Apache Kafka with that of a running one
   recipes          runs the test suites in Java, Python and Go that the documentation shows
   verifiable       runs Kafka's verifiable clients while brokers fail, and checks their histories
 
