@@ -32,11 +32,13 @@ async function consume(cluster: Cluster, found: string[]) {
 test('a group in the newer protocol shares the work, and is listed, described and deleted', () =>
   withCluster({ partitions: 4, listen: { port: 0 } }, async (cluster) => {
     const producer = cluster.producer();
-    // The first member keeps this partition. One that moved could be read again.
-    await producer.sendBatch(
-      't',
-      numbered(100).map((record) => ({ ...record, partition: 0 })),
-    );
+    // The first member keeps partitions 0 and 1. With this client, both members may get records of one that moves.
+    const send = (partition: number) =>
+      producer.sendBatch(
+        't',
+        numbered(100, 0, 100 * partition).map((record) => ({ ...record, partition })),
+      );
+    await send(0);
     const found: string[] = [];
     const first = await consume(cluster, found);
     await until('all have arrived', () => found.length === 100);
@@ -50,7 +52,7 @@ test('a group in the newer protocol shares the work, and is listed, described an
       return group.state === 'stable';
     });
 
-    await producer.sendBatch('t', numbered(100, 0, 100));
+    await send(1);
     await until('the others have arrived too', () => new Set(found).size === 200);
     assert.is(found.length, 200);
     await second.close();
