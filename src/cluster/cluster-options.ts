@@ -9,6 +9,7 @@ import {
   parseClusterProperties,
 } from '../engine/common/cluster-config.ts';
 import {
+  isCompacted,
   isQueue,
   type PropertyValues,
   type TopicConfigInput,
@@ -27,6 +28,7 @@ import { checkLogger, type Logger, type MetricRegistry } from '../engine/common/
 import type { RecoveryProgress } from '../engine/common/status-types.ts';
 import type { Durability } from '../engine/common/types.ts';
 import type { CoordinatorOptions } from '../engine/coordinator/coordinator.ts';
+import { ALL_BROKERS } from '../engine/core/metadata/records.ts';
 import type { DataDirectory } from '../engine/data-directory/data-directory.ts';
 import { readSettings } from '../engine/data-directory/host-settings.ts';
 import type { MaintenanceSettings } from '../engine/shared/control-messages.ts';
@@ -213,15 +215,30 @@ function checkConfig(given: object | undefined, durability: Durability) {
  *
  * @internal
  */
-export function settingsIn({ path, isKept, durability }: DataDirectory, options: CheckedOptions) {
+export async function settingsIn({ path, isKept, durability }: DataDirectory, options: CheckedOptions) {
   const before = isKept ? readSettings(path as string) : {};
   const config = mergeProperties(before.config, options.config);
   const controllers = options.controllers ?? before.controllers;
   const checked = checkConfig(config, durability);
+  if (isKept && isCompacted(checked.config) !== isCompacted(checkConfig(before.config, durability).config))
+    await requireOwnPolicies(path as string);
   return {
     coordinator: { ...options.coordinator, ...checked, controllers, durability },
     config: describeClusterConfig(config, checked.config),
     stored: { durability: durability === 'fsync' ? durability : undefined, controllers, config },
     isLowered: before.durability === 'fsync' && durability !== 'fsync',
   };
+}
+
+/** With another default, a topic that inherits it would be compacted, or its gaps would count as corruption. */
+async function requireOwnPolicies(path: string): Promise<void> {
+  const { readMetadata } = await import('../engine/data-directory/metadata-reader.ts');
+  const image = await readMetadata(path, () => undefined);
+  if (image === undefined || 'cleanup.policy' in image.brokerConfig(ALL_BROKERS)) return;
+  const topic = image.topics().find(({ config }) => !('cleanup.policy' in config));
+  if (topic === undefined) return;
+  throw new TidemarkError(
+    'INVALID_CONFIG',
+    `The default cleanup.policy of ${path} cannot change between 'delete' and 'compact', because the topic '${topic.name}' uses it. Start without this setting, and give the policy to new topics instead.`,
+  );
 }

@@ -107,7 +107,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
     coordinator: Coordinator,
     session: LocalSession,
     processes: ProcessServer,
-    settings: ReturnType<typeof settingsIn>,
+    settings: Awaited<ReturnType<typeof settingsIn>>,
     monitoring: MonitorOptions,
   ) {
     super();
@@ -201,9 +201,9 @@ export class Cluster extends EventEmitter<ClusterEvents> {
     const { deliveryTimeoutMs, listen, monitoring, isRef } = options;
     const environment = processEnvironment(packageFile('./broker-thread.js'), isRef);
     const directory = await openDirectory();
-    let settings: ReturnType<typeof settingsIn>;
+    let settings: Awaited<ReturnType<typeof settingsIn>>;
     try {
-      settings = settingsIn(directory, options);
+      settings = await settingsIn(directory, options);
     } catch (error) {
       await directory.close().catch(() => undefined);
       throw error;

@@ -136,6 +136,20 @@ test('a default that is set for all brokers applies to existing topics, until it
     assert.ok(records[0].timestamp > 1);
   }));
 
+test('a start cannot switch existing topics between deletion and compaction', () =>
+  withDirectory(async (dataDir) => {
+    const startWith = (policy: 'delete' | 'compact') =>
+      Cluster.start({ dataDir, config: { 'cleanup.policy': policy } });
+    const first = await startWith('delete');
+    await first.admin
+      .createTopic('own', { config: { 'cleanup.policy': 'delete' } })
+      .finally(() => first.close());
+    const second = await startWith('compact');
+    await second.admin.createTopic('inherits').finally(() => second.close());
+    await assertRejected(startWith('delete'), 'INVALID_CONFIG', /'inherits'/);
+    await (await Cluster.start({ dataDir })).close();
+  }));
+
 test('what cannot change is rejected', () =>
   withCluster({ brokers: 1, listen, config: { 'delete.topic.enable': false } }, async (cluster) => {
     for (const [resource, name, value, code] of [
