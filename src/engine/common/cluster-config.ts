@@ -260,6 +260,11 @@ function withTopicNames(values: PropertyValues): PropertyValues {
     const names = key === name ? [name] : [key, ...(kafkaSettings().topic.get(key)?.brokerNames ?? [])];
     if (names.find((each) => Object.hasOwn(values, each)) !== name) continue;
     const unitMs = key === name ? undefined : UNIT_MS[name.slice(name.lastIndexOf('.') + 1)];
+    if (name !== key && key === 'retention.ms' && Number(value) === 0)
+      throw new TidemarkError(
+        'INVALID_CONFIG',
+        `'${name}' must be at least 1, or -1 for ever. 0 would delete all records.`,
+      );
     // For a broker, any negative time means for ever.
     if (name !== key && key === 'retention.ms' && Number(value) < 0) renamed[key] = -1;
     else renamed[key] = unitMs === undefined ? value : Number(value) * unitMs;

@@ -62,6 +62,7 @@ test("a broker's names set the defaults of topics, and the finest unit wins", ()
   const retentionOf = (given: object) => clusterConfig(given).values['retention.ms'];
   assert.is(retentionOf({ 'log.retention.hours': '2' }), 7_200_000);
   assert.is(retentionOf({ 'log.retention.hours': -1 }), -1);
+  assert.throws(() => retentionOf({ 'log.retention.hours': 0 }), rejection('INVALID_CONFIG', /at least 1/));
   assert.is(retentionOf({ 'log.retention.minutes': 1, 'log.retention.hours': 2 }), 60_000);
   assert.is(retentionOf({ 'log.retention.minutes': 1, 'log.retention.ms': 5 }), 5);
   assert.is(retentionOf({ 'retention.ms': 4, 'log.retention.ms': 5 }), 4);
