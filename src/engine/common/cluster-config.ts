@@ -307,6 +307,10 @@ export function clusterConfig(given: unknown): ClusterConfig {
       'INVALID_CONFIG',
       `'replica.fetch.wait.max.ms' must not be above 'replica.lag.time.max.ms'; got ${waitMs} and ${lagMs}.`,
     );
+  // The nearest value would be less safe than what was meant.
+  for (const name of ['default.replication.factor', 'max.connections.per.ip'])
+    if (Number(values[name]) < 1)
+      throw new TidemarkError('INVALID_CONFIG', `'${name}' must be at least 1; got ${values[name]}.`);
   const settings = clusterSettings(values);
   const isOn = (name: ClusterPropertyName): boolean => settings[name] === 'true';
   const numberOf = (name: ClusterPropertyName): number => Number(settings[name]);

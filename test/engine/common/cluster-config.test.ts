@@ -68,6 +68,11 @@ test("a broker's names set the defaults of topics, and the finest unit wins", ()
   assert.is(retentionOf({ 'retention.ms': 4, 'log.retention.ms': 5 }), 4);
 });
 
+test('a replication factor or connection limit below 1 is rejected', () => {
+  for (const name of ['default.replication.factor', 'max.connections.per.ip'])
+    assert.throws(() => clusterConfig({ [name]: 0 }), rejection('INVALID_CONFIG', /at least 1/));
+});
+
 test('a given property replaces the stored one of any name', () => {
   const stored = { 'retention.ms': 5, 'segment.ms': '9'.repeat(25) };
   const { values } = clusterConfig(mergeProperties(stored, { 'log.retention.hours': 1 }));
