@@ -150,6 +150,12 @@ test('a start cannot switch existing topics between deletion and compaction', ()
     await (await Cluster.start({ dataDir })).close();
   }));
 
+test('a queue opens although the default minimum compaction lag is above its maximum', () =>
+  withCluster({ brokers: 1, config: { 'min.compaction.lag.ms': 7_200_000 } }, async (cluster) => {
+    const queue = await cluster.queue('q');
+    assert.is((await queue.get(await queue.send('v')))?.state, 'waiting');
+  }));
+
 test('what cannot change is rejected', () =>
   withCluster({ brokers: 1, listen, config: { 'delete.topic.enable': false } }, async (cluster) => {
     for (const [resource, name, value, code] of [

@@ -276,7 +276,8 @@ export function withDefaults(values: PropertyValues, base: TopicConfig): TopicCo
   for (const [name, value] of Object.entries(values))
     if (Object.hasOwn(properties, name)) config[name] = bounded(properties[name], value);
   const accepted = config as TopicConfig;
-  if (accepted['min.compaction.lag.ms'] > accepted['max.compaction.lag.ms']) {
+  // A queue sets only the maximum, and must work with any default for the minimum.
+  if (!isQueue(accepted) && accepted['min.compaction.lag.ms'] > accepted['max.compaction.lag.ms']) {
     throw new TidemarkError(
       'INVALID_CONFIG',
       `'min.compaction.lag.ms' must not be above 'max.compaction.lag.ms'; got ` +
