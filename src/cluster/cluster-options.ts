@@ -220,7 +220,8 @@ export async function settingsIn({ path, isKept, durability }: DataDirectory, op
   const config = mergeProperties(before.config, options.config);
   const controllers = options.controllers ?? before.controllers;
   const checked = checkConfig(config, durability);
-  if (isKept && isCompacted(checked.config) !== isCompacted(checkConfig(before.config, durability).config))
+  const previous = checkConfig(mergeProperties(before.config, {}), durability);
+  if (isKept && isCompacted(checked.config) !== isCompacted(previous.config))
     await requireOwnPolicies(path as string);
   return {
     coordinator: { ...options.coordinator, ...checked, controllers, durability },
@@ -239,6 +240,6 @@ async function requireOwnPolicies(path: string): Promise<void> {
   if (topic === undefined) return;
   throw new TidemarkError(
     'INVALID_CONFIG',
-    `The default cleanup.policy of ${path} cannot change between 'delete' and 'compact', because the topic '${topic.name}' uses it. Start without this setting, and give the policy to new topics instead.`,
+    `The default cleanup.policy of ${path} cannot change between 'delete' and 'compact', because the topic '${topic.name}' uses it. Start without this setting, and give the policy to new topics instead. If settings.json was lost, write the old policy into its "config".`,
   );
 }
