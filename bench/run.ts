@@ -154,7 +154,9 @@ export class Bench {
     }
     const isBusy = busyShares.reduce((sum, share) => sum + share, 0) > MAX_BUSY_SHARE * busyShares.length;
     for (const scenario of running) {
-      if (scenario.rounds.some(({ failed }) => failed > 0)) scenario.caveats.push('sends failed');
+      // A load that was not reached has no figures to spoil.
+      if (scenario.rounds.some(({ failed, isReached }) => failed > 0 && isReached !== false))
+        scenario.caveats.push('sends failed');
       if (isBusy) scenario.caveats.push('busy machine');
       if (!scenario.entry.isInMemory && isInMemory(tmpdir())) scenario.caveats.push('tmpfs');
       if (scenario.rounds.length > 0) this.#report(scenario);
