@@ -44,7 +44,7 @@ const BENCHMARKS = new Map([
   ['growth', { module: './growth/main.js', measures: 'the cost of more brokers, partitions and clients' }],
   ['kit', { module: './kit/main.js', measures: 'checksums, codecs, batches, compaction and shared memory' }],
   ['processes', { module: './processes.js', measures: 'processes that share a directory, and takeovers' }],
-  ['publish', { module: './publish-run.js', measures: 'nothing: it writes a saved run into the READMEs' }],
+  ['publish', { module: './publish-run.js', measures: 'writes a saved run into the READMEs' }],
   ['queue', { module: './queue.js', measures: 'a queue with a million jobs, and an idle one' }],
   ['rebalance', { module: './rebalance.js', measures: 'rebalances of a group of 100 consumers' }],
   ['replication', { module: './replication.js', measures: 'replica catch-up, and clusters of 21 brokers' }],
@@ -120,7 +120,7 @@ function commandLine(): Command {
     .option('--list', 'list the scenarios')
     .option(
       '--rounds <number>',
-      'repeat each measurement this often, for narrower intervals (default: 5)',
+      'repeat each measurement this often, for narrower intervals (default: 5, or 3 to keep the two minutes)',
       count(1_000),
     )
     .option(

@@ -67,7 +67,7 @@ function crashCharts(report: Report): Chart[] {
   const behind = [{ points: inSeconds(crash.behind), colour: 3 }];
   return [
     { title: 'A leader crashes: maximum in ms', series: times, x, y: { isLog: true }, events },
-    { title: 'Records that its broker lacks', series: behind, x, y: {}, events },
+    { title: 'Records the crashed broker lacks', series: behind, x, y: {}, events },
   ];
 }
 
