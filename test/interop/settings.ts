@@ -46,6 +46,16 @@ const DIFFERENCES: Readonly<Record<string, (trial: Trial, all: readonly Trial[])
     /^(replica\.(fetch|lag)|broker\.session|log\.(flush|roll))\./.test(name) &&
     Number(value) <= 1 &&
     kafka === 'NONE',
+  'values that would delete all records, or weaken replication or access, are rejected': ({
+    name,
+    value,
+    kafka,
+  }) =>
+    /^(log\.retention\.(hours|minutes|ms)|default\.replication\.factor|max\.connections\.per\.ip)$/.test(
+      name,
+    ) &&
+    Number(value) < 1 &&
+    kafka === 'NONE',
   'Kafka checks more than the type and range when a running broker changes': (trial, all) =>
     /^alter.* brokers?$/.test(trial.kind) &&
     trial.tidemark === 'NONE' &&
