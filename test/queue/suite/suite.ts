@@ -56,7 +56,8 @@ export function testSuite(
       const finding = findings.get(name);
       if (finding?.status !== 'fulfilled') throw finding?.reason;
     });
-  if (WANTED === '')
+  // The table needs the findings of all checks, including the slow ones.
+  if (WANTED === '' && !isQuick)
     test('the table of the guide has a row for each feature, which says what its checks have shown', async () => {
       finished ??= runAll();
       const column = PLACES.indexOf((await finished).name) + 1;
