@@ -77,7 +77,7 @@ export const MAX_COST = 6;
 export const GUARDED = ['cluster.memory', 'limit.3'];
 
 /**
- * On a slow machine, V8 may need half a minute to optimize the brokers' code. So the guard measures up to this many
+ * On a slow machine, V8 may need many seconds to optimize the brokers' code. So the guard measures up to this many
  * rounds, and stops as soon as one is within the limit.
  */
 export const GUARD_ROUNDS = 100;

@@ -14,7 +14,7 @@ import type { SendBuffer } from './send-buffer.ts';
 
 /**
  * The default of Kafka's producer (KIP-794). Changing the partition after each small batch would make a caller use all
- * its connections in turn, which cost a quarter of its rate.
+ * its connections in turn.
  */
 const STICKY_BYTES = 16 << 10;
 
