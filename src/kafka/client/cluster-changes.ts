@@ -70,7 +70,7 @@ export class ClusterChanges {
 
   /**
    * Sends a request to the broker that `broker` returns, which may differ with each attempt. Rejects with the
-   * first error among the outcomes.
+   * first error among the outcomes. An idempotent request is also repeated if its response is lost.
    */
   async requestTo<Q extends Fields, A extends Fields>(
     broker: () => Promise<RequestLink>,
@@ -78,6 +78,7 @@ export class ClusterChanges {
     request: Partially<Message<Q>>,
     timeoutMs: number,
     outcomesOf: (response: Message<A>) => readonly Outcome[],
+    isIdempotent = false,
   ): Promise<Message<A>> {
     const deadlineMs = nowMs() + timeoutMs;
     const options = { timeoutMs: timeoutMs + RESPONSE_GRACE_MS };
@@ -87,7 +88,8 @@ export class ClusterChanges {
         for (const outcome of outcomesOf(response)) requireSuccess(outcome);
         return response;
       } catch (error) {
-        const isRetriable = error instanceof TidemarkError && RETRIABLE.has(error.code);
+        const { code } = error as TidemarkError;
+        const isRetriable = RETRIABLE.has(code) || (isIdempotent && code === 'BROKER_FAILED');
         if (!isRetriable || nowMs() >= deadlineMs) throw error;
       }
       this.#session.outdated();

@@ -185,6 +185,7 @@ export class TcpAdmin {
             errorCode,
             errorMessage: `The records of partition ${partition} of '${topic}' before offset ${offset} were not deleted: ${responseError(errorCode)}.`,
           })),
+        true,
       );
       return [partition, topics[0].partitions[0].lowWatermark];
     });

@@ -26,6 +26,7 @@ function changesWith(...reachable: readonly boolean[]): { changes: ClusterChange
     get controller() {
       return controllers[present];
     },
+    outdated: () => present++,
     metadata: {
       refresh: async () => {
         present++;
@@ -52,6 +53,19 @@ test('a change that may have been made is not sent again', async () => {
   const { changes, sent } = changesWith(true, true);
   await assertRejected(create(changes), 'BROKER_FAILED');
   assert.equal(sent, [0]);
+});
+
+test('an idempotent change is sent again if its connection closes', async () => {
+  const { changes, sent } = changesWith(true, true);
+  await changes.requestTo(
+    () => changes.connectToController(),
+    createTopics,
+    {},
+    30_000,
+    () => [],
+    true,
+  );
+  assert.equal(sent, [0, 1]);
 });
 
 test('new partitions of a topic that is deleted meanwhile are not waited for', () =>
