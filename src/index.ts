@@ -108,15 +108,18 @@ export { METRICS_CONTENT_TYPE } from './monitor/exposition.ts';
 export type { Health, HealthAnswer, HealthOptions, ProblemsOptions } from './monitor/health.ts';
 export type { Latency, Rates, Traffic, TrafficMeter } from './monitor/traffic-meter.ts';
 export type { ExternalBackend } from './queue/client/backend.ts';
-export type { Job, Postponed } from './queue/client/job.ts';
+export type { ChildQueue, Job, Postponed } from './queue/client/job.ts';
 export type { ModuleJob } from './queue/client/module-thread.ts';
 export type { BatchHandler, JobHandler, Queue } from './queue/client/queue.ts';
 export type {
   BatchOptions,
+  CallOptions,
+  Decoded,
   JobDefaults,
   JobError,
   JobInfo,
   JobInput,
+  JobReference,
   ListOptions,
   ProcessOptions,
   QueueEvents,
@@ -125,7 +128,11 @@ export type {
   ResultOptions,
   ScheduleInfo,
   ScheduleOptions,
+  SignalInfo,
   StandardSchema,
+  StepContext,
+  StepInfo,
+  WaitOptions,
 } from './queue/client/types.ts';
 export type { QueueWorker, WorkerEvents } from './queue/client/worker.ts';
 export type { JobState } from './queue/core/job.ts';

@@ -63,6 +63,7 @@ function randomJob(dice: Dice, n: number): StoredJob {
       time: sent + index,
     })),
     times: { sent, ...(state === 'delayed' && { due: Date.now() + 2 * HOUR + dice.below(HOUR) }) },
+    entries: new Map(),
     cursor: '',
     options,
     trace: undefined,

@@ -104,6 +104,7 @@ export const errorCodes = {
   JOB_EXPIRED: { kafka: -1, retriable: false },
   JOB_TIMED_OUT: { kafka: -1, retriable: false },
   JOB_STALLED: { kafka: -1, retriable: false },
+  INVALID_STEP: { kafka: -1, retriable: false },
   CLOSED: { kafka: -1, retriable: false },
   BROKER_FAILED: { kafka: -1, retriable: true },
   DATA_DIRECTORY_INVALID: { kafka: -1, retriable: false },

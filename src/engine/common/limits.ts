@@ -280,6 +280,14 @@ export const MAX_JOB_ERROR_BYTES = 8_000;
 export const MAX_JOB_ERRORS = 50;
 export const MAX_JOB_TRACE_BYTES = 2_000;
 
+/** The steps of one job, and their size in all. Each run of the job reads all of them. */
+export const MAX_JOB_STEPS = 10_000;
+export const MAX_JOB_STEP_BYTES = 64 * MIB;
+
+/** Applies to the body of a signal, and to the number of a job's signals. */
+export const MAX_JOB_SIGNAL_BYTES = 100_000;
+export const MAX_JOB_SIGNALS = 10_000;
+
 /** The memory of all schedules of a queue, at two kilobytes each plus their values. */
 export const MAX_SCHEDULE_BYTES = 64 * MIB;
 

@@ -11,6 +11,7 @@ export const { queueMicrotask } = globalThis;
 const sinceThreadStartMs = performance.now.bind(performance);
 
 const { now } = Date;
+const { nextTick } = process;
 
 export function wallClock(): WallTime {
   return wallTime(now());
@@ -37,6 +38,12 @@ export function yieldToEventLoop(): Promise<void> {
   return new Promise((resolve) => {
     setImmediate(resolve);
   });
+}
+
+/** Calls back once no promise has anything left to do, but before any I/O. */
+export function afterMicrotasks(callback: () => void): void {
+  // A tick that is requested from another tick would run before the microtasks.
+  queueMicrotask(() => nextTick(callback));
 }
 
 export const systemClock: Clock = {

@@ -9,10 +9,17 @@ import {
   MIN_JOB_LEASE_MS,
 } from '../../engine/common/limits.ts';
 import type { RequestClient } from '../../rpc/broker/context.ts';
+import type { Permissions } from '../../rpc/broker/permissions.ts';
 import type { Message } from '../../rpc/protocol/schema/types.ts';
 import { Encoder } from '../core/codec.ts';
 import { requireName } from '../core/job-options.ts';
-import type { JobQueue, LeaseLoss } from '../core/job-queue.ts';
+import {
+  type ErrorData,
+  type JobQueue,
+  type LeaseLoss,
+  type NewChild,
+  queueError,
+} from '../core/job-queue.ts';
 import type { Worker } from '../core/workers.ts';
 import { NO_CONTENT } from '../protocol/entries.ts';
 import {
@@ -33,6 +40,7 @@ const JOB_FIELD_BYTES = 64;
 const MAX_REPORT_BYTES: Readonly<Record<string, number>> = {
   completed: MAX_JOB_RESULT_BYTES,
   progress: MAX_JOB_PROGRESS_BYTES,
+  step: MAX_JOB_RESULT_BYTES,
 };
 
 export interface Leased {
@@ -82,7 +90,7 @@ export class Dispatcher {
     return dueMs;
   }
 
-  settle(request: SettleRequest, client: RequestClient, nowMs: number): Leased {
+  settle(request: SettleRequest, client: RequestClient, nowMs: number, permissions?: Permissions): Leased {
     const queue = this.#queue;
     const reports = parsed(() => checkReports(request.reports));
     let losses = new Map<number, LeaseLoss>();
@@ -90,10 +98,15 @@ export class Dispatcher {
     const connection = this.#connectionOf(request, nowMs);
     const { worker } = connection;
     for (const { lease, report, isRunning } of reports) {
-      const isAccepted =
-        report.type === 'progress'
-          ? queue.progress(worker, lease, report.progress)
-          : queue.settle(worker, lease, report, isRunning);
+      let isAccepted: boolean;
+      if (report.type === 'progress') isAccepted = queue.progress(worker, lease, report.progress);
+      else if (report.type !== 'step') isAccepted = queue.settle(worker, lease, report, isRunning);
+      else {
+        const { name, content, child } = report;
+        const refusal =
+          child && this.#refusalOf(child, request.topic, worker.leases.get(lease)?.key, permissions);
+        isAccepted = queue.step(worker, lease, name, content, child, refusal);
+      }
       if (!isAccepted && !losses.has(lease)) losses.set(lease, 'cancelled');
       this.#log.split();
     }
@@ -150,6 +163,29 @@ export class Dispatcher {
     for (const { end } of this.#polls.values()) end(error);
   }
 
+  /** Returns why a child of the job with this key cannot be sent. */
+  #refusalOf(
+    { to: { queue }, job }: NewChild,
+    topic: string,
+    key: string | undefined,
+    permissions?: Permissions,
+  ): ErrorData | undefined {
+    if (
+      permissions &&
+      !(permissions.allows('write', 'topic', queue) && permissions.allows('read', 'topic', queue))
+    )
+      return queueError(
+        'TOPIC_AUTHORIZATION_FAILED',
+        `A call needs 'read' and 'write' on the queue '${queue}'.`,
+      );
+    if (queue !== topic || key === undefined || key !== job.key || this.#queue.settings.orderBy !== 'key')
+      return undefined;
+    return queueError(
+      'INVALID_STEP',
+      "With orderBy: 'key', a child with its parent's key would wait for its parent. Give it another key.",
+    );
+  }
+
   #join(request: SettleRequest, { clientHost }: RequestClient): Map<number, LeaseLoss> {
     const { epoch } = request;
     const { process, leaseMs, batchSize, nextLease, held } = parsed(() => checkJoin(request.join));
@@ -196,6 +232,7 @@ export class Dispatcher {
       else {
         out.number(worker.nextLease).number((job.history?.failures ?? 0) + 1);
         out.data(job.id).data(job.key).data(job.options.text).data(body).number(queue.waitedMs(job));
+        out.number(job.history?.entries?.size ?? 0);
         queue.start(job, worker);
         taken++;
       }

@@ -5,17 +5,33 @@ import {
   MAX_JOB_ATTEMPTS,
   MAX_JOB_ERROR_BYTES,
   MAX_JOB_ERRORS,
-  MAX_JOB_TRACE_BYTES,
-  MAX_JOB_VALUE_BYTES,
-  MAX_JOBS_PER_WORKER,
-  MAX_QUEUE_REQUEST_BYTES,
+  MAX_JOB_STEPS,
   MAX_QUEUE_RESPONSE_BYTES,
 } from '../../engine/common/limits.ts';
-import { Decoder, type Encoder, readNewJob } from '../core/codec.ts';
-import { isFinished, JOB_STATES, type Job, type JobState, Part } from '../core/job.ts';
-import { requireDelay } from '../core/job-options.ts';
+import type { Encoder } from '../core/codec.ts';
+import {
+  Entry,
+  isEntry,
+  isEvent,
+  isFinished,
+  JOB_STATES,
+  type Job,
+  type JobState,
+  Part,
+  type StoredPart,
+} from '../core/job.ts';
+import { requireDelay, requireName } from '../core/job-options.ts';
 import { JOB_ACTIONS, type JobFilter, JobQueue, type PastAttempts } from '../core/job-queue.ts';
-import type { Call, Commands, JobSummary, Queries, QueueCounts } from '../protocol/requests.ts';
+import {
+  type Call,
+  type Commands,
+  decodeChild,
+  decodeJobs,
+  type JobSummary,
+  type Queries,
+  type QueueCounts,
+  requireEntry,
+} from '../protocol/requests.ts';
 import { parsed } from './dispatcher.ts';
 import type { QueueLog } from './queue-log.ts';
 
@@ -24,8 +40,6 @@ const MAX_JOBS_PER_REQUEST = 1_000;
 const MAX_SCANNED_JOBS = 50_000;
 /** An allowance for the JSON of a job in a response, besides its id, key and options. */
 const SUMMARY_BYTES = 1_000;
-/** An allowance for the fields of a job's body besides its value. */
-const BODY_FIELD_BYTES = MAX_JOB_TRACE_BYTES + 100;
 
 type Result<Calls extends Record<keyof Calls, [unknown, unknown]>> = Calls[keyof Calls][1];
 
@@ -55,24 +69,33 @@ export function runCommand(queue: JobQueue, wallMs: number, command: Call<Comman
       return isDone ? { count: jobs.length } : { count: jobs.length, next: [found.last as number, end] };
     }
     case 'restore': {
-      const jobs = parsed(() => {
-        // Buffer.from would allocate whatever length an object claims to have.
-        if (typeof command.jobs !== 'string') throw argumentError('jobs must be a string', command.jobs);
-        return decodeJobs(Buffer.from(command.jobs, 'base64'));
-      });
+      const jobs = parsed(() => decodeJobs(fromBase64(command.jobs)));
       const attempts = parsed(() => jobs.map((_, index) => checkAttempts(command.attempts[index])));
       return jobs.flatMap((job, index) => (queue.adopt(job, job.body, attempts[index]) ? [] : [index]));
     }
     case 'discard': {
-      const listed = parsed(() => command.jobs.map(([id, sequence]) => ({ id, sequence })));
+      const listed = parsed(() => command.jobs.map(([id, sequence, entries]) => ({ id, sequence, entries })));
       requireInteger('The number of jobs', listed.length, 0, MAX_JOBS_PER_REQUEST);
-      return listed.flatMap(({ id, sequence }, index) => {
+      return listed.flatMap(({ id, sequence, entries }, index) => {
         const job = queue.get(id);
         if (job === undefined) return [];
-        const isSame = job.sequence === sequence && job.part(Part.SUCCESSOR) === undefined;
+        const isSame =
+          job.sequence === sequence &&
+          (job.history?.entries?.size ?? 0) === entries &&
+          job.part(Part.SUCCESSOR) === undefined;
         return isSame && JobQueue.allows('remove', job) && queue.change('remove', id) ? [] : [index];
       });
     }
+    case 'signal': {
+      const { id, name, content } = command;
+      return queue.signal(id, requireEntry(name, sizeOf(content), isEvent), content);
+    }
+    case 'deliver':
+      queue.children.receive(
+        requireName('from', command.from),
+        parsed(() => checkDelivery(command)),
+      );
+      return null;
     case 'schedule':
       queue.schedules.set(requireObject(command.schedule), wallMs);
       return null;
@@ -114,6 +137,24 @@ export function runQuery(
       }
       return { jobs, last: found.last };
     }
+    case 'entries': {
+      const entries = queue.get(query.id)?.history?.entries;
+      const all = [...(entries?.keys() ?? [])]
+        .filter((name) => name > query.after && !name.startsWith(Entry.CALL))
+        .sort();
+      const page: StoredPart[] = [];
+      let bytes = 0;
+      for (const name of all) {
+        const part = entries?.get(name) as StoredPart;
+        bytes += part.bytes + 6 * name.length;
+        if (bytes > MAX_QUEUE_RESPONSE_BYTES && page.length > 0) break;
+        page.push(part);
+      }
+      const last = page.length < all.length ? page.at(-1)?.name : undefined;
+      // In the order of the log, neighbours share the read of their batch.
+      for (const part of page.sort((one, other) => one.offset - other.offset)) data.data(log.read(part));
+      return { names: page.map(({ name }) => name), last };
+    }
     case 'stats':
       return countJobs(queue);
     case 'settings':
@@ -149,7 +190,38 @@ function checkFilter(filter: JobFilter): JobFilter {
   return filter;
 }
 
-function checkAttempts({ failures, isFailed, errors }: PastAttempts): PastAttempts {
+/** Buffer.from would allocate whatever length an object claims to have. */
+function fromBase64(text: unknown): Buffer {
+  if (typeof text !== 'string') throw argumentError('jobs must be a string', text);
+  return Buffer.from(text, 'base64');
+}
+
+function sizeOf(content: unknown): number {
+  return typeof content === 'string' ? Buffer.byteLength(content) : 0;
+}
+
+function checkDelivery({ calls, outcomes }: Commands['deliver'][0]) {
+  requireInteger('The number of messages', calls.length + outcomes.length, 0, 2 * MAX_JOBS_PER_REQUEST);
+  const ids = ({ parent, child }: { parent: unknown; child: unknown }) => ({
+    parent: requireName('parent', parent),
+    child: requireName('child', child),
+  });
+  return {
+    calls: calls.map((call) => ({
+      ...ids(call),
+      sequence: requireInteger('sequence', call.sequence, 0),
+      job: call.job === undefined ? undefined : decodeChild(fromBase64(call.job)),
+    })),
+    outcomes: outcomes.map((outcome) => {
+      requireEntry(Entry.CHILD + outcome.child, sizeOf(outcome.event), isEvent);
+      return { ...ids(outcome), event: outcome.event };
+    }),
+  };
+}
+
+function checkAttempts({ failures, isFailed, errors, entries = [] }: PastAttempts): PastAttempts {
+  requireInteger('The number of entries', entries.length, 0, MAX_JOB_STEPS);
+  const isAllowed = (name: string): boolean => isEntry(name) && !name.startsWith(Entry.CALL);
   requireInteger('The number of errors', errors.length, 0, MAX_JOB_ERRORS);
   for (const error of errors)
     requireInteger(
@@ -162,6 +234,7 @@ function checkAttempts({ failures, isFailed, errors }: PastAttempts): PastAttemp
     failures: requireInteger('failures', failures, 0, MAX_JOB_ATTEMPTS),
     isFailed,
     errors: [...errors],
+    entries: entries.map(([name, content]) => [requireEntry(name, sizeOf(content), isAllowed), content]),
   };
 }
 
@@ -188,21 +261,6 @@ function describe(log: QueueLog, job: Job, data: Encoder): JobSummary {
     stalls: history?.stalls ?? 0,
     parts: parts.map(({ name }) => name),
     hasSuccessor: job.part(Part.SUCCESSOR) !== undefined,
+    hasEntries: history?.entries !== undefined,
   };
-}
-
-export function decodeJobs(encoded: Uint8Array): ReturnType<typeof readNewJob>[] {
-  // The jobs of a request become one batch, which is read for each of them.
-  if (encoded.length > MAX_QUEUE_REQUEST_BYTES + MAX_JOB_VALUE_BYTES)
-    throw argumentError('The request has too many bytes', encoded.length);
-  const jobs: ReturnType<typeof readNewJob>[] = [];
-  for (const decoder = new Decoder(encoded); decoder.hasMore; ) {
-    const job = readNewJob(decoder);
-    const { length } = job.body;
-    if (length === 0 || length > MAX_JOB_VALUE_BYTES + BODY_FIELD_BYTES)
-      throw argumentError('The body of a job has an invalid size', length);
-    if (jobs.push(job) > MAX_JOBS_PER_WORKER)
-      throw argumentError('The request has too many jobs', jobs.length);
-  }
-  return jobs;
 }

@@ -7,6 +7,7 @@ import { DiskError } from '../../engine/log/files/disk.ts';
 import { CorruptSegmentError } from '../../engine/log/segments/segment.ts';
 import { DeadlineTimer } from '../../engine/platform/timers.ts';
 import type { RequestClient } from '../../rpc/broker/context.ts';
+import type { Permissions } from '../../rpc/broker/permissions.ts';
 import type { Api } from '../../rpc/protocol/schema/message.ts';
 import type { Fields, Message } from '../../rpc/protocol/schema/types.ts';
 import { Encoder } from '../core/codec.ts';
@@ -16,6 +17,7 @@ import {
   type alterQueue,
   type Call,
   type Commands,
+  decodeJobs,
   decodeJson,
   encodeJson,
   type pollJobs,
@@ -28,8 +30,9 @@ import {
 } from '../protocol/requests.ts';
 import { Dispatcher, type Leased, parsed } from './dispatcher.ts';
 import { Inbox } from './inbox.ts';
-import { countJobs, decodeJobs, runCommand, runQuery } from './operations.ts';
+import { countJobs, runCommand, runQuery } from './operations.ts';
 import { type LogHost, QueueLog } from './queue-log.ts';
+import { Relay } from './relay.ts';
 import { type Events, Watchers } from './watchers.ts';
 
 /** A timer that fires this late shows that the broker was not running. */
@@ -51,7 +54,8 @@ interface Loaded {
 }
 
 export interface QueueHost {
-  readonly broker: LogHost & Pick<BrokerHost, 'clock' | 'mayHaveBeenReplaced' | 'handleRequestError'>;
+  readonly broker: LogHost &
+    Pick<BrokerHost, 'clock' | 'mayHaveBeenReplaced' | 'handleRequestError' | 'metadata' | 'peerMessages'>;
   /** Whether a client was a thread of an earlier start of the process. */
   isStale(client: string): boolean;
   /** Makes the broker loop call `run` of this queue. */
@@ -69,13 +73,14 @@ export class PartitionQueue {
   readonly #log: QueueLog;
   readonly #inbox: Inbox;
   readonly #watchers: Watchers;
+  readonly #relay: Relay;
   readonly #timer: DeadlineTimer;
   /** Wakes the queue when a producer has written to its topic. */
   readonly #nextRecord: WaitingRead;
   /** Each of its steps loads a slice of the queue. */
   readonly #loading = this.#load();
   #loaded: Loaded | undefined;
-  /** The requests that have arrived while the log is replayed. */
+  /** What waits for the broker loop: the relay's steps, and requests that arrive while the log is replayed. */
   readonly #early: (() => void)[] = [];
   /** The responses of the current step. */
   #responses: ((error: TidemarkError | undefined) => void)[] = [];
@@ -91,6 +96,17 @@ export class PartitionQueue {
     this.#log = new QueueLog(host.broker, replica);
     this.#inbox = new Inbox(this.#log);
     this.#watchers = new Watchers(this.#log, replica, wake);
+    this.#relay = new Relay({
+      broker: host.broker,
+      topic: replica.info.topic,
+      isOpen: () => this.error === undefined,
+      step: (work) =>
+        new Promise((resolve) => {
+          if (this.error !== undefined) return resolve(this.error);
+          this.#early.push(() => this.#step(resolve, ({ jobs }) => work(jobs)));
+          wake();
+        }),
+    });
     this.#timer = new DeadlineTimer(host.broker.clock, wake);
     this.#nextRecord = {
       offset: 0,
@@ -122,8 +138,12 @@ export class PartitionQueue {
   alter(request: RequestOf<typeof alterQueue>, respond: Respond<{ result: Uint8Array }>): void {
     this.#step(respond, ({ jobs }, nowMs) => {
       const command = parsed(() => decodeJson<Call<Commands>>(request.command));
-      const result = this.#once(request, () => runCommand(jobs, this.#log.toWall(nowMs), command));
-      return { result: encodeJson(result) };
+      const run = () => runCommand(jobs, this.#log.toWall(nowMs), command);
+      if (command?.type !== 'deliver') return { result: encodeJson(this.#once(request, run)) };
+      // The sender must start over with a new leader, which may lack the calls before these.
+      if (command.epoch !== this.#replica.info.epoch)
+        throw new TidemarkError('NOT_LEADER_OR_FOLLOWER', 'The queue has another leader.');
+      return { result: encodeJson(run()) };
     });
   }
 
@@ -139,8 +159,13 @@ export class PartitionQueue {
     this.#step(respond, work, true);
   }
 
-  settle(request: RequestOf<typeof settleJobs>, client: RequestClient, respond: Respond<Leased>): void {
-    this.#step(respond, ({ dispatcher }, nowMs) => dispatcher.settle(request, client, nowMs));
+  settle(
+    request: RequestOf<typeof settleJobs>,
+    client: RequestClient,
+    respond: Respond<Leased>,
+    permissions?: Permissions,
+  ): void {
+    this.#step(respond, ({ dispatcher }, nowMs) => dispatcher.settle(request, client, nowMs, permissions));
   }
 
   poll(request: RequestOf<typeof pollJobs>, client: RequestClient, respond: Respond<Leased>): void {
@@ -260,6 +285,8 @@ export class PartitionQueue {
         this.#watchers.serve(nowMs);
         this.#respondOnCommit();
         this.#setTimer(loaded, nowMs);
+        const { routes } = loaded.jobs.children;
+        if (routes.size > 0) this.#relay.wake(routes.values());
       } catch (error) {
         this.#fail(error);
       }

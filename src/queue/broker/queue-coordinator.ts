@@ -5,6 +5,7 @@ import { errorNumber, TidemarkError } from '../../engine/common/errors.ts';
 import type { Replica } from '../../engine/core/replication/replica.ts';
 import type { MeasuredQueue } from '../../engine/shared/measurements.ts';
 import { handler, type RequestClient, type RequestHandler } from '../../rpc/broker/context.ts';
+import type { Permissions } from '../../rpc/broker/permissions.ts';
 import type { Api } from '../../rpc/protocol/schema/message.ts';
 import type { Fields, Message, Partially } from '../../rpc/protocol/schema/types.ts';
 import { alterQueue, pollJobs, readQueue, sendJobs, settleJobs, watchJobs } from '../protocol/requests.ts';
@@ -37,8 +38,8 @@ export class QueueCoordinator implements ClientConnection, QueueHost {
       this.#handler(alterQueue, (queue, request, _, respond) => queue.alter(request, respond)),
       this.#handler(readQueue, (queue, request, _, respond) => queue.read(request, respond)),
       this.#handler(settleJobs, (queue, ...rest) => queue.settle(...rest)),
-      this.#handler(pollJobs, (queue, ...rest) => queue.poll(...rest)),
-      this.#handler(watchJobs, (queue, ...rest) => queue.watch(...rest)),
+      this.#handler(pollJobs, (queue, request, client, respond) => queue.poll(request, client, respond)),
+      this.#handler(watchJobs, (queue, request, client, respond) => queue.watch(request, client, respond)),
     ];
   }
 
@@ -103,9 +104,10 @@ export class QueueCoordinator implements ClientConnection, QueueHost {
       request: Message<Q>,
       client: RequestClient,
       respond: Respond<object>,
+      permissions: Permissions | undefined,
     ) => void,
   ): RequestHandler {
-    return handler(api, ({ client }, request, send) => {
+    return handler(api, ({ client, permissions }, request, send) => {
       const respond: Respond<object> = (response) => {
         const fields =
           response instanceof TidemarkError
@@ -118,7 +120,7 @@ export class QueueCoordinator implements ClientConnection, QueueHost {
       };
       const queue = this.#queueOf(this.broker.replicaOf(request.topic as string, 0));
       if (queue instanceof TidemarkError) respond(queue);
-      else serve(queue, request, client, respond);
+      else serve(queue, request, client, respond, permissions);
     });
   }
 

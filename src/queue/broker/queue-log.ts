@@ -10,14 +10,7 @@ import {
   nextOffset,
   readBaseOffset,
 } from '../../engine/log/batch/record-batch.ts';
-import {
-  type EventType,
-  Job,
-  type Journal,
-  type Location,
-  type StoredPart,
-  type StoredRecord,
-} from '../core/job.ts';
+import { type EventType, Job, type Journal, type Location, type StoredRecord } from '../core/job.ts';
 import { DEFAULT_JOB_OPTIONS, parseJobOptions } from '../core/job-options.ts';
 import { EntryReader, EntryWriter, hasEntries, NO_CONTENT } from '../protocol/entries.ts';
 import { LogUsage } from './log-usage.ts';
@@ -300,17 +293,16 @@ export class QueueLog implements Journal {
   #setPart(job: Job, name: string, offset: number, position: number, bytes: number): void {
     const before = job.part(name);
     if (before === undefined && bytes === 0) return;
-    const history = job.track();
-    const others = before === undefined ? history.parts : history.parts.filter((part) => part !== before);
-    const part: StoredPart = { name, offset, position, bytes };
-    history.parts = bytes === 0 ? others : others.length === 0 ? [part] : [...others, part];
+    job.track().setPart(name, bytes === 0 ? undefined : { name, offset, position, bytes });
     this.#free(before);
     this.#usage.addEntry(offset, bytes);
   }
 
   #release(job: Job): void {
     this.#free(job);
-    if (job.history !== undefined) for (const part of job.history.parts) this.#free(part);
+    if (job.history === undefined) return;
+    for (const part of job.history.parts) this.#free(part);
+    for (const part of job.history.entries?.values() ?? []) this.#free(part);
   }
 
   #free(location: Location | undefined): void {
@@ -401,8 +393,8 @@ export class QueueLog implements Journal {
         continue;
       }
       const job = this.jobs.get(name);
-      const part = job?.history?.parts.find(isHere);
-      if (job === undefined || (part === undefined && !isHere(job))) continue;
+      const part = kind === 'update' ? job?.part(reader.job().part as string) : undefined;
+      if (job === undefined || !isHere(part ?? job)) continue;
       if (reader.content() === undefined) this.reportDamage(offset);
       if (part === undefined) this.add(job, reader.rawContent, reader.contentCrc);
       else this.update(job, undefined, part.name, reader.rawContent, reader.contentCrc);

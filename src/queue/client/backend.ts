@@ -1,7 +1,7 @@
 // The seam between a queue's API and the place where its jobs are kept. Above it are options, schemas,
 // serializers, handlers, timeouts and telemetry. Below it are storage, order, limits and leases.
 
-import type { TidemarkError } from '../../engine/common/errors.ts';
+import { TidemarkError } from '../../engine/common/errors.ts';
 import type { JobWriter } from '../../transactions/client/transaction.ts';
 import type { Body, NewBody } from '../core/codec.ts';
 import type { EventType } from '../core/job.ts';
@@ -9,6 +9,7 @@ import type { JobOptions, NewJob } from '../core/job-options.ts';
 import type { JobAction, JobChanges, JobFilter, Outcome, PastAttempts } from '../core/job-queue.ts';
 import type { NewSchedule, Schedule } from '../core/schedules.ts';
 import type { QueueSettings, SettingChange, SettingsInput } from '../core/settings.ts';
+import type { StepEntries } from './step-entries.ts';
 import type { JobInfo, QueueStats } from './types.ts';
 
 export interface EncodedJob extends NewJob {
@@ -18,7 +19,8 @@ export interface EncodedJob extends NewJob {
 }
 
 /** The value is undefined if it is damaged. */
-export interface StoredJob extends JobInfo<Buffer | null | undefined> {
+export interface StoredJob extends Omit<JobInfo<Buffer | null | undefined>, 'steps' | 'signals'> {
+  readonly entries: StepEntries;
   readonly options: JobOptions;
   readonly trace: string | undefined;
   /**
@@ -26,6 +28,13 @@ export interface StoredJob extends JobInfo<Buffer | null | undefined> {
    * job that will replace it, or the move that has not finished adding it.
    */
   readonly tiedTo: 'flow' | 'schedule' | 'replacement' | 'move' | undefined;
+}
+
+/** A job for the queue that `address()` has described. */
+export interface ChildJob {
+  readonly queue: string;
+  readonly address: string;
+  readonly job: EncodedJob;
 }
 
 /** A job that one worker may run. */
@@ -40,7 +49,18 @@ export interface Lease extends Body {
   listener: LeaseListener | undefined;
   /** Stores JSON. Resolves when it is stored, or no longer can be. */
   progress(progress: string): Promise<void>;
-  /** Reports the outcome. Only the first call counts. The job's key stays held until its slot is free. */
+  /** Resolves to all steps that earlier leases have stored, and to the job's events. */
+  readSteps(): Promise<StepEntries>;
+  /**
+   * Stores a step, and resolves once it is stored. Rejects if the lease no longer counts. Steps are stored in the
+   * order of these calls. A child is sent exactly once if its step is stored, and its outcome becomes the event
+   * `child ID`. It is cancelled if the job completes, is cancelled or is deleted before.
+   */
+  writeStep(name: string, content: string, child?: ChildJob): Promise<void>;
+  /**
+   * Reports the outcome. Only the first call counts. The job's key stays held until its slot is free. A suspended
+   * job resumes once it has more events than its run has seen. The end of its timer is the event `timer NAME`.
+   */
   settle(outcome: Outcome<string>): void;
 }
 
@@ -104,7 +124,10 @@ export interface QueueBackend {
   sendIn(transaction: JobWriter, job: EncodedJob): Promise<void>;
   /** Resolves when the changes so far have succeeded or failed. Reads do not wait for them otherwise. */
   flush(): Promise<void>;
-  get(id: string): Promise<StoredJob | undefined>;
+  /** Resolves to what a backend needs to send a child to this queue. Creates the queue if it does not exist. */
+  address(): Promise<string>;
+  /** Without `withEntries`, the job's entries may be left out. */
+  get(id: string, withEntries?: boolean): Promise<StoredJob | undefined>;
   list(
     filter: JobFilter,
     cursor: string | undefined,
@@ -115,12 +138,14 @@ export interface QueueBackend {
   stats(timeoutMs?: number): Promise<QueueStats>;
   change(action: JobAction, id: string, changes?: JobChanges): Promise<boolean>;
   changeAll(action: JobAction, filter: JobFilter): Promise<number>;
+  /** Stores an event for an unfinished job. Resolves to false if the job has one of this name already. */
+  signal(id: string, name: string, content: string): Promise<boolean>;
   /**
-   * Adds unfinished and failed jobs of another queue, with their attempts and errors. Resolves to the ids of
+   * Adds unfinished and failed jobs of another queue, with their attempts, errors and entries. Resolves to the ids of
    * those that it could not add, such as ids that are taken. It replaces only jobs that are tied to a move.
    */
   restore(jobs: readonly StoredJob[]): Promise<string[]>;
-  /** Removes listed jobs that another queue has restored. Resolves to the ids of those that run or were replaced. */
+  /** Removes listed jobs that another queue has restored. Resolves to the ids of those that run or have changed. */
   discard(jobs: readonly StoredJob[]): Promise<string[]>;
   settings(): Promise<QueueSettings>;
   configure(settings: SettingsInput): Promise<void>;
@@ -144,9 +169,14 @@ export interface ExternalBackend {
   open(queue: string, options: BackendOptions): QueueBackend;
 }
 
-/** Returns a job as it is sent to restore it. A running job will wait again. */
+export function foreignChild(queue: string): TidemarkError {
+  const message = `A job can only call queues that are kept in the same place as its own, and '${queue}' is not. Use job.step() to send a job there, and a signal for its answer.`;
+  return new TidemarkError('UNSUPPORTED', message);
+}
+
+/** Returns a job as it is sent to restore it. A running or suspended job will wait again. */
 export function restoredJob(job: StoredJob, now: number): EncodedJob & PastAttempts {
-  const { id, key, options, state, attempts, errors, trace, value = null, times } = job;
+  const { id, key, options, state, attempts, errors, entries, trace, value = null, times } = job;
   return {
     id,
     key,
@@ -158,5 +188,6 @@ export function restoredJob(job: StoredJob, now: number): EncodedJob & PastAttem
     failures: attempts - Number(state === 'running'),
     isFailed: state === 'failed',
     errors,
+    entries: [...entries] as [string, string][],
   };
 }

@@ -1,19 +1,16 @@
-import { inspect } from 'node:util';
-import { isError, type TidemarkError, textOfThrown } from '../../engine/common/errors.ts';
+import { argumentError, requireInteger, requireOptions, TidemarkError } from '../../engine/common/errors.ts';
 import {
   MAX_JOB_DELAY_MS,
-  MAX_JOB_ERROR_BYTES,
   MAX_JOB_PROGRESS_BYTES,
   MAX_JOB_RESULT_BYTES,
 } from '../../engine/common/limits.ts';
 import { requireDelay } from '../core/job-options.ts';
-import type { ErrorData } from '../core/job-queue.ts';
-import type { Lease, LeaseListener } from './backend.ts';
+import type { ChildJob, Lease, LeaseListener } from './backend.ts';
 import { addJobHints } from './hints.ts';
 import { encodeLimited } from './options.ts';
+import type { Steps } from './steps.ts';
 import type { JobSpan } from './tracing.ts';
-
-const MAX_CAUSES = 4;
+import type { CallOptions, Decoded, StepContext, WaitOptions } from './types.ts';
 
 declare const postponed: unique symbol;
 
@@ -24,6 +21,14 @@ export interface Postponed {
 
 /** @internal */
 export const POSTPONED = Object.freeze({}) as Postponed;
+
+/** A queue, as `job.call()` takes it. */
+export interface ChildQueue<Input, Result> {
+  send(value: Input): Promise<string>;
+  result(id: string): Promise<Result>;
+  /** @internal */
+  prepareChild(value: Input, options: CallOptions, trace: string | undefined): Promise<ChildJob>;
+}
 
 /**
  * A job, as its handler gets it. Delivery is at least once: after a crash or a stall the handler may get a job
@@ -67,13 +72,70 @@ export class Job<Value = unknown> {
 
   /** Stores any JSON as the job's progress, and emits it to all processes. You need not await it. */
   progress(progress: unknown): Promise<void> {
-    return this.#run.lease.progress(encodeProgress(progress));
+    const stored = this.#run.lease.progress(encodeProgress(progress));
+    return this.#run.steps?.track(stored) ?? stored;
   }
 
   /** Runs the job again after a delay, without using an attempt. It takes effect when the handler returns. */
   postpone(delayMs: number): Postponed {
     this.#run.postponedMs = requireDelay(delayMs);
     return POSTPONED;
+  }
+
+  /**
+   * Runs a function, and stores its result as JSON. Later runs of the job get that result instead. The function
+   * runs at least once: again if it throws, or if its worker dies before the result is stored. A name may be used
+   * once in a job.
+   */
+  step<T>(name: string, run: (context: StepContext) => T): Promise<Decoded<Awaited<T>>> {
+    return this.#run.request(name, () => {
+      if (typeof run !== 'function')
+        throw argumentError("step takes a name and a function, such as step('charge', () => pay())", run);
+      return { type: 'step', run };
+    });
+  }
+
+  /** Suspends the job, which frees its slot. After the delay, the handler is called again and gets past this step. */
+  sleep(name: string, delayMs: number): Promise<void> {
+    return this.#run.request(name, () => ({ type: 'sleep', delayMs: requireDelay(delayMs) }));
+  }
+
+  /**
+   * Suspends the job until it has a signal of this name, from `queue.signal()`, and resolves to its body. The
+   * signal may come earlier. Resolves to undefined after the timeout.
+   */
+  waitFor<Body = unknown>(name: string): Promise<Body>;
+  waitFor<Body = unknown>(name: string, options: WaitOptions): Promise<Body | undefined>;
+  waitFor(name: string, options: WaitOptions = {}): Promise<unknown> {
+    return this.#run.request(name, () => {
+      requireOptions('waitFor options', options, ['timeoutMs']);
+      const { timeoutMs } = options;
+      return {
+        type: 'waitFor',
+        delayMs:
+          timeoutMs === undefined ? undefined : requireInteger('timeoutMs', timeoutMs, 0, MAX_JOB_DELAY_MS),
+      };
+    });
+  }
+
+  /**
+   * Sends a child job exactly once, and suspends this job until the child has finished. Resolves and rejects as
+   * `queue.result()` does. The child is cancelled with its parent.
+   */
+  call<Input, Result>(
+    name: string,
+    queue: ChildQueue<Input, Result>,
+    value: NoInfer<Input>,
+    options: CallOptions = {},
+  ): Promise<Decoded<Result>> {
+    return this.#run.request(name, () => {
+      if (typeof queue?.prepareChild !== 'function')
+        throw argumentError(
+          "call takes a name, an open queue and a value, such as call('label', printing, item)",
+          queue,
+        );
+      return { type: 'call', prepare: (trace) => queue.prepareChild(value, options, trace) };
+    });
   }
 
   static {
@@ -83,6 +145,7 @@ export class Job<Value = unknown> {
 
 /** @internal */
 export interface RunListener<Value> {
+  newSteps(run: JobRun<Value>): Steps;
   onCompleted(run: JobRun<Value>): void;
   onLost(run: JobRun<Value>, reason: TidemarkError): void;
 }
@@ -102,6 +165,8 @@ export class JobRun<Value> implements LeaseListener {
   /** Telemetry writes these two. */
   span: JobSpan | undefined = undefined;
   hasFailed = false;
+  /** Created by the first step. */
+  steps: Steps | undefined = undefined;
   readonly #listener: RunListener<Value>;
   /** Most handlers never use their signal, and creating one takes longer than the rest of a job. */
   #controller: AbortController | undefined;
@@ -119,8 +184,15 @@ export class JobRun<Value> implements LeaseListener {
     return this.#controller.signal;
   }
 
+  request<T>(...parameters: Parameters<Steps['request']>): Promise<T> {
+    this.steps ??= this.#listener.newSteps(this);
+    if (this.abortReason !== undefined) this.steps.abort(this.abortReason);
+    return this.steps.request(...parameters) as Promise<T>;
+  }
+
   onAbort(reason: Error): void {
     this.abortReason ??= reason;
+    this.steps?.abort(this.abortReason);
     this.#controller?.abort(this.abortReason);
   }
 
@@ -133,48 +205,10 @@ export class JobRun<Value> implements LeaseListener {
   }
 }
 
-/**
- * Converts whatever a handler has thrown to what is stored. Long texts are cut until it fits.
- *
- * @internal
- */
-export function errorData(thrown: unknown): ErrorData {
-  for (let maxLength = MAX_JOB_ERROR_BYTES / 2; ; maxLength /= 2) {
-    const data = describeThrown(thrown, maxLength, MAX_CAUSES);
-    // The report and the stored error have a few more fields.
-    if (Buffer.byteLength(JSON.stringify(data)) < MAX_JOB_ERROR_BYTES - 100) return data;
-  }
-}
-
-function describeThrown(thrown: unknown, maxLength: number, causes: number): ErrorData {
-  const cut = (text: unknown): string => String(text).slice(0, maxLength);
-  try {
-    if (!isError(thrown))
-      return { name: 'Error', message: cut(typeof thrown === 'string' ? thrown : inspect(thrown)) };
-    const { name, message, stack, cause, code } = thrown as Error & { code?: unknown };
-    return {
-      name: cut(name),
-      message: cut(message),
-      ...(code !== undefined && { code: cut(code) }),
-      ...(stack !== undefined && { stack: cut(stack) }),
-      ...(cause !== undefined && causes > 0 && { cause: describeThrown(cause, maxLength, causes - 1) }),
-    };
-  } catch {
-    // A getter has thrown.
-    return { name: 'Error', message: cut(textOfThrown(thrown)) };
-  }
-}
-
-/** An error can choose the delay before the next attempt, such as that of a Retry-After header. @internal */
-export function retryAfterMs(thrown: unknown): number | undefined {
-  try {
-    const delayMs = (thrown as { retryAfterMs?: unknown } | undefined)?.retryAfterMs;
-    return typeof delayMs === 'number' && delayMs >= 0
-      ? Math.min(Math.ceil(delayMs), MAX_JOB_DELAY_MS)
-      : undefined;
-  } catch {
-    return undefined;
-  }
+/** @internal */
+export function stepsUnsupported(where: string): TidemarkError {
+  const message = `Steps are not available in ${where}. Use process() with a function. It can pass work on with job.call().`;
+  return new TidemarkError('UNSUPPORTED', message);
 }
 
 /** @internal */

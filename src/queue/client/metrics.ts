@@ -47,7 +47,7 @@ class Histogram {
 export class Counters {
   sent = 0;
   lostLeases = 0;
-  readonly attempts = { completed: 0, retrying: 0, failed: 0, postponed: 0, aborted: 0 };
+  readonly attempts = { completed: 0, retrying: 0, failed: 0, postponed: 0, suspended: 0, aborted: 0 };
   readonly duration = new Histogram();
   readonly wait = new Histogram();
   openQueues = 0;
@@ -75,7 +75,7 @@ const PROCESS_METRICS: readonly ProcessMetric[] = [
     name: 'tidemark_queue_attempts_total',
     type: 'counter',
     labels: ['queue', 'outcome'],
-    help: 'Jobs that this process has run, by outcome: completed, retrying, failed, postponed or aborted.',
+    help: 'Jobs that this process has run, by outcome: completed, retrying, failed, postponed, suspended or aborted.',
     samples: ({ attempts }, queue) =>
       Object.entries(attempts).map(([outcome, value]) => ({ labels: { queue, outcome }, value })),
   },

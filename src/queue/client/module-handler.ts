@@ -2,8 +2,8 @@ import type { Piscina } from 'piscina';
 import { messageOfThrown, TidemarkError } from '../../engine/common/errors.ts';
 import { packageFile, packageModule } from '../../engine/common/package-files.ts';
 import { terminateSafely } from '../../engine/platform/thread-end.ts';
-import type { ErrorData } from '../core/job-queue.ts';
 import type { Job } from './job.ts';
+import { toError } from './job-errors.ts';
 import type { handle, ModuleOutcome } from './module-thread.ts';
 
 /** The pool calls the thread's function by its name. */
@@ -69,8 +69,4 @@ export class ModuleHandler {
   async close(): Promise<void> {
     await terminateSafely(() => this.#pool.destroy());
   }
-}
-
-function toError({ cause, ...fields }: ErrorData): Error {
-  return Object.assign(new Error(fields.message, cause && { cause: toError(cause) }), fields);
 }

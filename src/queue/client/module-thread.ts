@@ -4,10 +4,11 @@ import { moduleErrorLocation } from '../../engine/platform/module-error.ts';
 import { requireDelay } from '../core/job-options.ts';
 import type { ErrorData } from '../core/job-queue.ts';
 import { addJobHints } from './hints.ts';
-import { encodeProgress, encodeResult, errorData, type Job, POSTPONED, retryAfterMs } from './job.ts';
+import { encodeProgress, encodeResult, type Job, POSTPONED, stepsUnsupported } from './job.ts';
+import { errorData, retryAfterMs } from './job-errors.ts';
 
-/** A job, as a handler in a worker thread gets it. It has no signal, because its thread is ended instead. */
-export type ModuleJob<Value = unknown> = Omit<Job<Value>, 'signal'>;
+/** A job, as a handler in a worker thread gets it. It has no steps, and no signal, because its thread is ended instead. */
+export type ModuleJob<Value = unknown> = Omit<Job<Value>, 'signal' | 'step' | 'sleep' | 'waitFor' | 'call'>;
 
 interface ModuleTask {
   /** The URL of the module. */
@@ -41,7 +42,9 @@ export async function handle({ module, job, progressPort }: ModuleTask): Promise
   };
   let result: unknown;
   try {
-    result = await handler(addJobHints({ ...job, ...methods }));
+    result = await handler(
+      addJobHints({ ...job, ...methods, step: refuse, sleep: refuse, waitFor: refuse, call: refuse }),
+    );
   } catch (error) {
     return { error: errorData(error), retryAfterMs: retryAfterMs(error) };
   }
@@ -50,6 +53,10 @@ export async function handle({ module, job, progressPort }: ModuleTask): Promise
   } catch (error) {
     return { error: { ...errorData(error), name: 'UnrecoverableError' } };
   }
+}
+
+function refuse(): never {
+  throw stepsUnsupported('worker threads');
 }
 
 async function load(module: string): Promise<unknown> {

@@ -11,14 +11,18 @@ import {
   show,
   TidemarkError,
 } from '../../engine/common/errors.ts';
-import { MAX_JOB_VALUE_BYTES, MAX_SCHEDULE_NAME_BYTES } from '../../engine/common/limits.ts';
+import {
+  MAX_JOB_SIGNAL_BYTES,
+  MAX_JOB_VALUE_BYTES,
+  MAX_SCHEDULE_NAME_BYTES,
+} from '../../engine/common/limits.ts';
 import type { SendOptions } from '../../engine/common/types.ts';
 import { sinceEpochMs } from '../../engine/common/wall-time.ts';
 import { queueMicrotask, systemClock, wallClock } from '../../engine/platform/clock.ts';
 import { newShortId } from '../../engine/platform/random.ts';
 import { throwLater } from '../../engine/platform/timers.ts';
 import type { JobWriter } from '../../transactions/client/transaction.ts';
-import { EVENT_TYPES, type EventType } from '../core/job.ts';
+import { Entry, EVENT_TYPES, type EventType, type JobState } from '../core/job.ts';
 import {
   JOB_OPTIONS,
   jobOptions,
@@ -31,7 +35,14 @@ import {
 import { type JobAction, type JobChanges, type JobFilter, jobNotFound } from '../core/job-queue.ts';
 import { checkRule, type ScheduleRule } from '../core/schedules.ts';
 import type { QueueSettings, SettingChange, SettingsInput } from '../core/settings.ts';
-import type { BackendOptions, EncodedJob, QueueBackend, StoredJob, Subscription } from './backend.ts';
+import type {
+  BackendOptions,
+  ChildJob,
+  EncodedJob,
+  QueueBackend,
+  StoredJob,
+  Subscription,
+} from './backend.ts';
 import { addCallHints, QUEUE_CALL_HINTS, requireEvent } from './hints.ts';
 import type { Job, Postponed } from './job.ts';
 import { ModuleHandler } from './module-handler.ts';
@@ -47,9 +58,11 @@ import {
   type WorkerSettings,
 } from './options.ts';
 import { FINAL_EVENTS, Results } from './results.ts';
+import { describeSteps, type StoredEvent } from './step-entries.ts';
 import { Telemetry } from './telemetry.ts';
 import type {
   BatchOptions,
+  CallOptions,
   JobInfo,
   JobInput,
   ListOptions,
@@ -68,6 +81,9 @@ const DEFAULT_LIST_LIMIT = 100;
 const IDLE_POLL_INTERVAL_MS = 20;
 const BATCH_JOB_FIELDS = ['value', ...SEND_OPTIONS];
 const SCHEDULE_OPTIONS = ['name', 'key', ...JOB_OPTIONS.filter((option) => option !== 'uniqueForMs')];
+const CALL_OPTIONS = [...SCHEDULE_OPTIONS, 'delayMs'];
+/** The state of a filter that has none. */
+const DEFAULT_STATES: Partial<Record<JobAction, JobState>> = { retry: 'failed', promote: 'delayed' };
 /** The field in which each event has its content. */
 const EVENT_FIELDS: Partial<Record<EventType, string>> = { completed: 'result', progress: 'progress' };
 
@@ -183,6 +199,21 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
     return this.#send(value, options, ([job]) => this.#open().sendIn(writer, job));
   }
 
+  /**
+   * Encodes a job for `job.call()`, which sends it through the parent's queue.
+   *
+   * @internal
+   */
+  async prepareChild(value: Input, options: CallOptions, trace: string | undefined): Promise<ChildJob> {
+    requireOptions('call options', options, CALL_OPTIONS);
+    const job = this.#encode(schemaOutput(await this.#validate(value)), options);
+    return {
+      queue: this.name,
+      address: await this.#open().address(),
+      job: { ...job, body: { ...job.body, trace } },
+    };
+  }
+
   /** Waits only for a schema that is asynchronous, so that calls without `await` keep their order. */
   async #send(
     value: Input,
@@ -293,7 +324,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
 
   /** Resolves to undefined if the id was never issued, or its job is no longer kept. */
   async get(id: string): Promise<JobInfo<Value, Result> | undefined> {
-    const job = await this.#open().get(requireId(id));
+    const job = await this.#open().get(requireId(id), true);
     return job && this.#decode(job);
   }
 
@@ -328,7 +359,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
     return this.#open().stats();
   }
 
-  /** Resolves once no job is waiting or running. Delayed jobs do not count, including retries. */
+  /** Resolves once no job is waiting or running. Delayed and suspended jobs do not count, including retries. */
   async idle(): Promise<void> {
     for (;;) {
       await this.#open().flush();
@@ -338,8 +369,11 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
     }
   }
 
-  #decode({ options: _, trace: __, tiedTo: ___, ...job }: StoredJob): JobInfo<Value, Result> {
-    return { ...job, value: this.#decodeValue(job.value) } as JobInfo<Value, Result>;
+  #decode({ options: _, trace: __, tiedTo: ___, entries, ...job }: StoredJob): JobInfo<Value, Result> {
+    return { ...job, ...describeSteps(entries, job.state), value: this.#decodeValue(job.value) } as JobInfo<
+      Value,
+      Result
+    >;
   }
 
   /** One value that cannot be decoded must not hide the other jobs of a list. */
@@ -375,7 +409,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
     return this.#change('remove', jobs);
   }
 
-  /** Ends the delay of a delayed job. */
+  /** Ends the delay of a delayed job, or the next sleep or timeout of a suspended one. A filter's state defaults to 'delayed'. */
   promote(id: string): Promise<boolean>;
   promote(filter: JobFilter): Promise<number>;
   promote(jobs: string | JobFilter): Promise<boolean | number> {
@@ -391,8 +425,22 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
     for (const [field, value] of Object.entries(jobs))
       if (value === undefined)
         throw argumentError(`To ${action} jobs with any ${field}, leave ${field} out of the filter`, value);
-    const { state = action === 'retry' ? 'failed' : undefined } = filter;
+    const { state = DEFAULT_STATES[action] } = filter;
     return this.#open().changeAll(action, { ...filter, state });
+  }
+
+  /**
+   * Sends a signal to an unfinished job, whose `job.waitFor(name)` resolves to the body. The signal is stored with
+   * the job, so it may come before the wait. Resolves to false if the job already has a signal of this name.
+   */
+  async signal(id: string, name: string, body: unknown = null): Promise<boolean> {
+    const event: StoredEvent = { time: sinceEpochMs(wallClock()), content: body };
+    const content = encodeLimited('signal', MAX_JOB_SIGNAL_BYTES, () => JSON.stringify(event));
+    return this.#open().signal(
+      requireId(id),
+      Entry.SIGNAL + requireName('The name of a signal', name),
+      content,
+    );
   }
 
   /** Changes the delay or the priority of a waiting or delayed job. */

@@ -90,7 +90,7 @@ export class Results {
         // has arrived may be that of an earlier job, but a closing queue cannot wait for more.
         if (waiter.event === undefined || this.#closed === undefined) await this.#events.catchUp();
         const { event } = waiter;
-        if (event === undefined || event.type === 'removed') throw jobNotFound(id);
+        if (event === undefined) throw jobNotFound(id);
         return outcome(id, event.type, event.content, []);
       }
       if (this.#closed !== undefined) throw this.#closed;
@@ -108,18 +108,24 @@ function wake(waiter: Waiter): void {
 }
 
 function outcome(id: string, type: EventType, content: unknown, errors: readonly JobError[]): unknown {
+  const error = outcomeError(id, type, content);
+  if (error !== undefined) throw error;
+  if (content !== undefined || errors.at(-1)?.code !== 'CORRUPT_MESSAGE') return content;
+  throw new TidemarkError('CORRUPT_MESSAGE', `The stored result of the job ${show(id)} is damaged.`);
+}
+
+/** Returns why a job has no result. `content` is then its last error, if it has one. */
+export function outcomeError(id: string, type: EventType, content: unknown): TidemarkError | undefined {
   const error = content as JobError | undefined;
-  if (type === 'completed') {
-    if (content !== undefined || errors.at(-1)?.code !== 'CORRUPT_MESSAGE') return content;
-    throw new TidemarkError('CORRUPT_MESSAGE', `The stored result of the job ${show(id)} is damaged.`);
-  }
+  if (type === 'completed') return undefined;
+  if (type === 'removed') return jobNotFound(id);
   if (type === 'failed') {
     const reason = String(error?.message).replace(/\.?$/, '.');
-    throw new TidemarkError('JOB_FAILED', `The job ${show(id)} has failed: ${reason}`, { cause: error });
+    return new TidemarkError('JOB_FAILED', `The job ${show(id)} has failed: ${reason}`, { cause: error });
   }
   if (error?.code === 'JOB_EXPIRED')
-    throw new TidemarkError('JOB_CANCELLED', `The job ${show(id)} has expired. ${error.message}`, {
+    return new TidemarkError('JOB_CANCELLED', `The job ${show(id)} has expired. ${error.message}`, {
       cause: error,
     });
-  throw new TidemarkError('JOB_CANCELLED', `The job ${show(id)} was cancelled.`);
+  return new TidemarkError('JOB_CANCELLED', `The job ${show(id)} was cancelled.`);
 }

@@ -3,7 +3,8 @@ import { show, type TidemarkError, textOfThrown } from '../../engine/common/erro
 import type { Logger, MetricRegistry } from '../../engine/common/observers.ts';
 import { nowMs } from '../../engine/platform/clock.ts';
 import type { EncodedJob } from './backend.ts';
-import { errorData, type JobRun } from './job.ts';
+import type { JobRun } from './job.ts';
+import { errorData } from './job-errors.ts';
 import { QueueMetrics, type ReadStats } from './metrics.ts';
 import { isTracing, JobSpan } from './tracing.ts';
 
@@ -78,6 +79,7 @@ export class Telemetry {
       for (const run of runs) {
         if (run.hasFailed) continue;
         if (run.abortReason !== undefined) counters.attempts.aborted++;
+        else if (run.steps?.isSuspended) counters.attempts.suspended++;
         else if (run.postponedMs !== undefined) counters.attempts.postponed++;
         else counters.attempts.completed++;
       }

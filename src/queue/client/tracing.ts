@@ -9,6 +9,7 @@ import type {
   ContextManager,
   Link,
   Span,
+  SpanOptions,
   TextMapGetter,
   TextMapPropagator,
   TracerProvider,
@@ -39,19 +40,25 @@ export function isTracing(): boolean {
   return registered()?.trace !== undefined;
 }
 
-/** The span of one send, or of one call of a handler. Create it only while `isTracing()`. */
+/** The span of one send, one call of a handler, or one step. Create it only while `isTracing()`. */
 export class JobSpan {
   readonly #span: Span;
   readonly #context: Context;
   #hasFailed = false;
 
-  private constructor(
+  private constructor(name: string, options: SpanOptions, parent: Context) {
+    const { trace: provider } = registered() as Required<Registered>;
+    this.#span = provider.getTracer('tidemark').startSpan(name, options, parent);
+    this.#context = parent.setValue(SPAN_KEY, this.#span);
+  }
+
+  static #messaging(
     operation: keyof typeof SPAN_KINDS,
     queue: string,
     parent: Context,
     own: Attributes,
     links: Link[] = [],
-  ) {
+  ): JobSpan {
     const attributes = {
       'messaging.system': 'tidemark',
       'messaging.destination.name': queue,
@@ -59,16 +66,17 @@ export class JobSpan {
       'messaging.operation.type': operation,
       ...own,
     };
-    const { trace: provider } = registered() as Required<Registered>;
-    this.#span = provider
-      .getTracer('tidemark')
-      .startSpan(`${operation} ${queue}`, { kind: SPAN_KINDS[operation], attributes, links }, parent);
-    this.#context = parent.setValue(SPAN_KEY, this.#span);
+    return new JobSpan(`${operation} ${queue}`, { kind: SPAN_KINDS[operation], attributes, links }, parent);
   }
 
   static send(queue: string, jobs: readonly EncodedJob[], isBatch: boolean): JobSpan {
     const parent = registered()?.context?.active() ?? ROOT_CONTEXT;
-    return new JobSpan('send', queue, parent, isBatch ? batchAttributes(jobs) : jobAttributes(jobs[0]));
+    return JobSpan.#messaging(
+      'send',
+      queue,
+      parent,
+      isBatch ? batchAttributes(jobs) : jobAttributes(jobs[0]),
+    );
   }
 
   /** The parent is never the active context, which belongs to whatever has started or woken the worker. */
@@ -78,9 +86,18 @@ export class JobSpan {
       const span = sender.getValue(SPAN_KEY) as Span | undefined;
       return span === undefined ? [] : [{ context: span.spanContext() }];
     });
-    if (isBatch) return new JobSpan('process', queue, ROOT_CONTEXT, batchAttributes(leases), links);
+    if (isBatch) return JobSpan.#messaging('process', queue, ROOT_CONTEXT, batchAttributes(leases), links);
     const attributes = { ...jobAttributes(leases[0]), 'messaging.tidemark.job.attempt': leases[0].attempt };
-    return new JobSpan('process', queue, senders[0], attributes, links);
+    return JobSpan.#messaging('process', queue, senders[0], attributes, links);
+  }
+
+  /** A wait has started in an earlier call of the handler, so it passes its own time. */
+  step(name: string, type: string, startTime?: number): JobSpan | undefined {
+    const options = {
+      attributes: { 'messaging.tidemark.step.name': name },
+      ...(startTime && { startTime: new Date(startTime) }),
+    };
+    return isTracing() ? new JobSpan(`${type} ${name}`, options, this.#context) : undefined;
   }
 
   /** Returns what travels with a job. */

@@ -78,6 +78,53 @@ export interface JobError extends ErrorData {
   readonly time: number;
 }
 
+export interface JobReference {
+  readonly queue: string;
+  readonly id: string;
+}
+
+/** What the function of a step gets. */
+export interface StepContext {
+  /** The same in each run of this step, and different for all other steps and jobs. It has 32 hex digits. */
+  readonly idempotencyKey: string;
+}
+
+/** A value after a round trip through JSON, which turns a Date into a string. */
+export type Decoded<T> = T extends { toJSON(): infer Json }
+  ? Json
+  : T extends object
+    ? { [Key in keyof T]: Decoded<T[Key]> }
+    : T;
+
+export interface WaitOptions {
+  /** How long to wait, counted from the first run that waits. Default: no limit. */
+  readonly timeoutMs?: number;
+}
+
+/** The options of a child. Its id is chosen by the queue. */
+export type CallOptions = Omit<SendOptions, 'id' | 'ifExists' | 'uniqueForMs'>;
+
+/** A step of a job. One of `job.step()` is shown once it is stored. */
+export interface StepInfo {
+  readonly name: string;
+  /** The method of the job that has created it. */
+  readonly type: 'step' | 'sleep' | 'waitFor' | 'call';
+  /** A step is abandoned if it was still waiting when its job completed or was cancelled. */
+  readonly state: 'waiting' | 'completed' | 'failed' | 'abandoned';
+  readonly result: unknown;
+  readonly error?: ErrorData;
+  readonly child?: JobReference;
+  /** Milliseconds since 1970. `due` is the end of a sleep or of a timeout. */
+  readonly times: { readonly started: number; readonly due?: number; readonly finished?: number };
+}
+
+export interface SignalInfo {
+  readonly name: string;
+  readonly body: unknown;
+  /** Milliseconds since 1970. */
+  readonly time: number;
+}
+
 /** A job as the queue has stored it. */
 export interface JobInfo<Value = unknown, Result = unknown> {
   readonly id: string;
@@ -97,6 +144,11 @@ export interface JobInfo<Value = unknown, Result = unknown> {
   readonly result: Result | undefined;
   /** The oldest first. The last 50 are kept. */
   readonly errors: readonly JobError[];
+  /** In the order in which they started. Those in the state 'waiting' are what a suspended job waits for. */
+  readonly steps: readonly StepInfo[];
+  readonly signals: readonly SignalInfo[];
+  /** The job whose `job.call()` has sent this one. */
+  readonly parent?: JobReference;
   /** Milliseconds since 1970. Only a delayed job has `due`, and `started` refers to the last run. */
   readonly times: {
     readonly sent: number;

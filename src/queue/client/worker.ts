@@ -13,8 +13,10 @@ import { nowMs, systemClock } from '../../engine/platform/clock.ts';
 import { DeadlineTimer, throwLater } from '../../engine/platform/timers.ts';
 import type { Consumer, Lease, QueueBackend } from './backend.ts';
 import { requireEvent, requireOneParameter } from './hints.ts';
-import { encodeResult, errorData, type Job, JobRun, type RunListener, retryAfterMs } from './job.ts';
+import { encodeResult, type Job, JobRun, type RunListener, stepsUnsupported } from './job.ts';
+import { errorData, retryAfterMs } from './job-errors.ts';
 import type { WorkerSettings } from './options.ts';
+import { type Failure, Steps } from './steps.ts';
 import type { Observation, Telemetry } from './telemetry.ts';
 
 /** After this time, close() warns that it is still waiting. */
@@ -46,7 +48,7 @@ export type CloseInTime = (
 /** @internal */
 export interface WorkerHost<Value> {
   readonly queue: string;
-  readonly backend: Pick<QueueBackend, 'consume'>;
+  readonly backend: Pick<QueueBackend, 'consume' | 'signal'>;
   readonly serializer: Serializer<Value>;
   readonly leaseMs: number;
   readonly telemetry: Telemetry;
@@ -77,7 +79,8 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
   readonly #handler: (jobs: never) => unknown;
   readonly #settings: WorkerSettings;
   readonly #consumer: Consumer;
-  readonly #calls = new Set<Call<Value>>();
+  /** By their first runs. */
+  readonly #calls = new Map<JobRun<Value>, Call<Value>>();
   /** One timer serves all calls, because a timer for each would cost more than a quick job. */
   readonly #timer = new DeadlineTimer(systemClock, () => this.#timeOut());
   #isLoaded: boolean;
@@ -182,9 +185,9 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
       const message = `The worker of the queue '${queue}' has closed with ${this.running} running handlers. Their jobs go back to the queue.`;
       this.#shutdown = new TidemarkError('CLOSED', message);
       this.#warn(this.#shutdown);
-      for (const { runs } of this.#calls) for (const run of runs) run.onAbort(this.#shutdown);
+      for (const { runs } of this.#calls.values()) for (const run of runs) run.onAbort(this.#shutdown);
       await this.#whenIdle(ABORT_GRACE_MS);
-      for (const { runs, observation } of this.#calls) {
+      for (const { runs, observation } of this.#calls.values()) {
         for (const { lease } of runs) lease.settle({ type: 'released' });
         observation?.end();
       }
@@ -219,7 +222,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
     }
     const observation = this.#host.telemetry.observe(runs, this.#settings.size !== undefined);
     const call = { runs, timeoutMs, deadlineMs: nowMs() + timeoutMs, freeSlot, observation };
-    this.#calls.add(call);
+    this.#calls.set(runs[0], call);
     this.#timer.set(call.deadlineMs);
     const argument = this.#settings.size === undefined ? runs[0].job : runs.map(({ job }) => job);
     let returned: unknown;
@@ -230,12 +233,40 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
       returned = Promise.reject(error);
     }
     Promise.resolve(returned).then(
-      (result) => this.#onReturned(call, result),
-      (error) => {
-        for (const run of runs) this.#fail(run, error);
-        this.#end(call);
-      },
+      (result) => this.#onSettled(call, result, undefined),
+      (error) => this.#onSettled(call, undefined, { error }),
     );
+  }
+
+  /** A job keeps its slot until its steps have settled too. They may also turn its outcome into a failure. */
+  #onSettled(call: Call<Value>, result: unknown, thrown: Failure | undefined): void {
+    const { steps } = call.runs[0];
+    if (steps === undefined) this.#decide(call, result, thrown);
+    else void steps.end(thrown).then((failure) => this.#decide(call, result, failure ?? thrown));
+  }
+
+  #decide(call: Call<Value>, result: unknown, failure: Failure | undefined): void {
+    if (failure === undefined) this.#onReturned(call, result);
+    else for (const run of call.runs) this.#fail(run, failure.error, failure.isFinal || undefined);
+    this.#end(call);
+  }
+
+  #newSteps(run: JobRun<Value>): Steps {
+    if (this.#settings.size !== undefined) throw stepsUnsupported('processBatch()');
+    const { queue, backend } = this.#host;
+    const { lease, span } = run;
+    return new Steps({
+      queue,
+      lease,
+      span,
+      hasEnded: !this.#calls.has(run),
+      onSuspended: (outcome) => {
+        lease.settle(outcome);
+        this.#end(this.#calls.get(run) as Call<Value>);
+      },
+      signal: (name, content) => backend.signal(lease.id, name, content),
+      onWarning: (error) => this.#warn(error),
+    });
   }
 
   /** A value that cannot be decoded fails its job, because every attempt would. */
@@ -263,7 +294,6 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
         else this.#complete(runs[index], result);
       }
     }
-    this.#end(call);
   }
 
   #complete(run: JobRun<Value>, result: unknown): void {
@@ -303,7 +333,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
 
   #end(call: Call<Value>): void {
     call.observation?.end();
-    this.#calls.delete(call);
+    this.#calls.delete(call.runs[0]);
     call.freeSlot();
     if (this.#calls.size === 0) this.#onIdle?.();
   }
@@ -311,7 +341,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
   /** Fails the attempts that have taken too long. Their slots and keys stay held until their handlers settle. */
   #timeOut(): void {
     const now = nowMs();
-    for (const call of this.#calls) {
+    for (const call of this.#calls.values()) {
       if (call.deadlineMs > now) {
         this.#timer.set(call.deadlineMs);
         continue;
@@ -327,6 +357,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
   }
 
   readonly #runListener: RunListener<Value> = {
+    newSteps: (run) => this.#newSteps(run),
     onCompleted: ({ job, result }) => {
       if (this.listenerCount('completed') > 0)
         this.#emit(() => this.emit('completed', { job, result: result as Result }));

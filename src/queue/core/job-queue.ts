@@ -2,16 +2,25 @@
 //
 //              due             start             its handler returns
 //    delayed ------> waiting --------> running ----------------------> completed
-//       ^               ^                |||    its last attempt fails
-//       |               '-- a stall, ----'|'-------------------------> failed
-//       |                   a shutdown    |
-//       '-- an attempt fails, postpone ---'     cancel, expiry ------> cancelled
+//       ^             ^ ^               ||||    its last attempt fails
+//       |             | '-- a stall, ---'||'-------------------------> failed
+//       |             |     a shutdown   ||
+//       |             '---- suspended <--'|     cancel, expiry ------> cancelled
+//       '-- an attempt fails, postpone ---'
 
 import { type ErrorCode, show, TidemarkError } from '../../engine/common/errors.ts';
-import { MAX_JOB_ERRORS, MAX_JOB_STALLS } from '../../engine/common/limits.ts';
+import {
+  MAX_JOB_DELAY_MS,
+  MAX_JOB_ERRORS,
+  MAX_JOB_SIGNALS,
+  MAX_JOB_STALLS,
+  MAX_JOB_STEPS,
+} from '../../engine/common/limits.ts';
+import { type Address, Children } from './children.ts';
 import { Decoder, Encoder, encodeBody, readNewJob, writeNewJob } from './codec.ts';
 import {
   bySequence,
+  Entry,
   type EventType,
   FINISHED_STATES,
   type FinishedState,
@@ -43,6 +52,8 @@ import { type Worker, type WorkerIdentity, Workers } from './workers.ts';
 const MAX_DUE_PER_CALL = 2_000;
 /** Restoring this many jobs takes some tens of milliseconds. */
 const RESTORED_PER_SLICE = 5_000;
+/** Each step has at most two events of its own, and new code may rename steps. */
+const MAX_ENTRIES = 5 * MAX_JOB_STEPS + MAX_JOB_SIGNALS;
 const NO_BODY = encodeBody({ sentAt: 0, trace: undefined, value: null });
 
 /** What a handler has thrown, or why the queue itself has ended a job. */
@@ -60,10 +71,25 @@ export type Outcome<Data = Uint8Array | string> =
   /** `delayMs` replaces the backoff. */
   | { readonly type: 'failed' | 'unrecoverable'; readonly error: ErrorData; readonly delayMs?: number }
   | { readonly type: 'postponed'; readonly delayMs: number }
+  /** `events` is how many events the run has seen. `timer` is the step that is due first. */
+  | {
+      readonly type: 'suspended';
+      readonly events: number;
+      readonly timer?: { readonly name: string; readonly delayMs: number } | undefined;
+    }
   | { readonly type: 'released' };
 
-/** The attempts that a job has used in the queue from which it is moved. */
+/** A child, which is sent together with the step that calls it. */
+export interface NewChild {
+  readonly to: Address;
+  readonly job: NewJob;
+  /** The job and its body, written by writeNewJob(). */
+  readonly encoded: Uint8Array;
+}
+
+/** The attempts and steps that a job has had in the queue from which it is moved. */
 export interface PastAttempts {
+  readonly entries: readonly (readonly [name: string, content: string])[];
   readonly failures: number;
   readonly isFailed: boolean;
   readonly errors: readonly (ErrorData & { readonly attempt: number; readonly time: number })[];
@@ -86,6 +112,7 @@ export type LeaseLoss = 'cancelled' | 'lost' | 'completed';
 export class JobQueue {
   readonly workers: Workers;
   readonly schedules: Schedules;
+  readonly children: Children;
   readonly #journal: Journal;
   readonly #jobs: Map<string, Job>;
   readonly #byState = Object.fromEntries(
@@ -111,6 +138,7 @@ export class JobQueue {
     this.#wallMs = wallMs;
     this.workers = new Workers(journal);
     this.schedules = new Schedules(journal);
+    this.children = new Children(journal, this);
   }
 
   /**
@@ -132,6 +160,7 @@ export class JobQueue {
         this.#sequence = Math.max(this.#sequence, (value as Start).sequence);
       }
     }
+    this.children.restore(records);
     yield* this.#restoreJobs(leases);
     this.schedules.realign(this.#wallMs);
   }
@@ -203,6 +232,10 @@ export class JobQueue {
 
   // Time
 
+  get wallMs(): number {
+    return this.#wallMs;
+  }
+
   /** When `advance` next has something to do. */
   get dueMs(): number {
     const timer = this.#timers.first;
@@ -231,6 +264,7 @@ export class JobQueue {
     const job = this.#timers.first;
     if (job === undefined || deadlineOf(job) > this.#nowMs) return false;
     if (job.state === 'reserved') this.#delete(job);
+    else if (job.state === 'suspended') this.#endTimer(job);
     else if (job.state === 'delayed') {
       this.#move(job, 'waiting', job.timeMs);
       this.#journal.update(job);
@@ -289,14 +323,16 @@ export class JobQueue {
   }
 
   /** Adds a job that comes from another queue. Returns false if there is a job or a reservation with its id. */
-  adopt(input: NewJob, body: Uint8Array, { failures, isFailed, errors }: PastAttempts): boolean {
+  adopt(input: NewJob, body: Uint8Array, { failures, isFailed, errors, entries }: PastAttempts): boolean {
     if (this.#jobs.has(input.id)) return false;
     this.send(input, body);
     const job = this.#jobs.get(input.id) as Job;
     // A job that has started no longer expires.
     this.#unlink(job);
-    if (failures > 0) Object.assign(job.track(), { failures, startedMs: this.#nowMs });
+    if (failures > 0 || entries.some(([name]) => name.startsWith(Entry.STEP)))
+      Object.assign(job.track(), { failures, startedMs: this.#nowMs });
     this.#link(job);
+    for (const [name, content] of entries) this.#journal.update(job, undefined, name, content);
     for (const [index, error] of errors.entries())
       this.#journal.update(job, undefined, Part.ERROR + (index + 1), JSON.stringify(error));
     if (isFailed) this.#move(job, 'failed', this.#nowMs);
@@ -324,15 +360,16 @@ export class JobQueue {
   }
 
   /** Returns whether `action` applies to a job in this state. */
-  static allows(action: JobAction, { state }: Pick<Job, 'state'>): boolean {
+  static allows(action: JobAction | 'signal', { state }: Pick<Job, 'state'>): boolean {
     if (action === 'remove') return state !== 'running';
     if (action === 'reschedule') return state === 'waiting' || state === 'delayed';
-    if (action === 'promote') return state === 'delayed';
+    if (action === 'promote') return state === 'delayed' || state === 'suspended';
+    if (action === 'signal') return !isFinished(state);
     return isFinished(state) === (action === 'retry');
   }
 
   /** Returns false if the job is already as the action would leave it. Throws if the action does not apply. */
-  static isNeeded(action: JobAction, id: string, job: Pick<Job, 'state'> | undefined): boolean {
+  static isNeeded(action: JobAction | 'signal', id: string, job: Pick<Job, 'state'> | undefined): boolean {
     if (job === undefined && action === 'remove') return false;
     if (job === undefined) throw jobNotFound(id);
     if (job.state === (action === 'cancel' ? 'cancelled' : action === 'promote' && 'waiting')) return false;
@@ -349,7 +386,48 @@ export class JobQueue {
     if (action === 'remove') this.#delete(job, 'removed');
     else if (action === 'cancel') this.#cancel(job);
     else if (action === 'retry') this.#retry(job);
+    else if (job.state === 'suspended') return job.part(Part.NEXT_TIMER) !== undefined && this.#endTimer(job);
     else this.#reschedule(job, action === 'promote' ? { delayMs: 0 } : changes);
+    return true;
+  }
+
+  /** Stores an event for an unfinished job. Returns false if the job has one of this name already. */
+  signal(id: string, name: string, content: string): boolean {
+    const job = this.get(id);
+    if (job?.part(name) !== undefined) return false;
+    if (!JobQueue.isNeeded('signal', id, job) || job === undefined) return false;
+    const { signals = 0, size = 0 } = job.history?.entries ?? {};
+    if (signals >= MAX_JOB_SIGNALS || size >= MAX_ENTRIES) throw tooManySignals(id);
+    this.addEvent(job, name, content);
+    return true;
+  }
+
+  /** Stores an event, and resumes the job if it is suspended. */
+  addEvent(job: Job, name: string, content: string): void {
+    this.#journal.update(job, undefined, name, content);
+    if (job.state === 'suspended') this.#resume(job);
+  }
+
+  /**
+   * Each run reads all steps. So a job with unfinished children resumes only after a millisecond for each of its
+   * entries, and thousands of children cost a few runs instead of one each.
+   */
+  #resume(job: Job): void {
+    const { calls = 0, size = 0 } = job.history?.entries ?? {};
+    const timeMs = this.#after(calls === 0 ? 0 : size);
+    if (calls > 0 && job.timeMs <= timeMs) return;
+    this.#move(job, calls === 0 ? 'waiting' : 'suspended', timeMs);
+    this.#journal.update(job, undefined, Part.NEXT_TIMER, '');
+  }
+
+  /** The end of a timer is an event, so that it does not depend on the wall clock. */
+  #endTimer(job: Job): true {
+    const timer = job.part(Part.NEXT_TIMER);
+    const bytes = timer && this.#journal.read(timer);
+    const name = bytes && Entry.TIMER + Buffer.from(bytes);
+    this.#move(job, 'waiting', this.#nowMs);
+    this.#journal.update(job, undefined, Part.NEXT_TIMER, '');
+    if (name !== undefined) this.addEvent(job, name, JSON.stringify({ time: this.#wallMs }));
     return true;
   }
 
@@ -399,7 +477,7 @@ export class JobQueue {
     for (const start of starts.values()) this.#restoreStart(start);
     for (const { leases } of this.workers.values())
       for (const { key } of leases.values()) this.#scheduler.countRunning(key, 1);
-    for (const state of ['waiting', 'delayed', 'running'] as const)
+    for (const state of ['waiting', 'delayed', 'running', 'suspended'] as const)
       for (const job of this.#byState[state].values()) this.#scheduler.add(job);
     return changes;
   }
@@ -482,6 +560,30 @@ export class JobQueue {
     return job !== undefined;
   }
 
+  /** Stores a step, and sends its child unless `refusal` is set. Returns false if the lease no longer counts. */
+  step(
+    worker: Worker,
+    number: number,
+    name: string,
+    content: Uint8Array,
+    child?: NewChild,
+    refusal?: ErrorData,
+  ): boolean {
+    const job = worker.leases.get(number)?.job;
+    if (job === undefined) return false;
+    if ((job.history?.entries?.size ?? 0) >= MAX_ENTRIES) {
+      this.reject(job, 'INVALID_STEP', 'The job has too many steps.');
+      return false;
+    }
+    // A worker repeats its reports if their response was lost.
+    const isNew = job.part(name) === undefined;
+    this.#journal.update(job, undefined, name, content);
+    if (child === undefined || !isNew) return true;
+    this.children.call(job, child.to, child.job.id, child.encoded);
+    if (refusal !== undefined) this.children.fail(job.id, child.job.id, refusal);
+    return true;
+  }
+
   /**
    * Applies the outcome of a run. Returns false if the lease no longer counts. If the handler is still running,
    * the lease stays until it is settled once more.
@@ -496,7 +598,12 @@ export class JobQueue {
     job.track().lease = undefined;
     if (outcome.type === 'completed') this.#finish(job, 'completed', Part.RESULT, outcome.result);
     else if (outcome.type === 'released') this.#putBack(job);
-    else if (outcome.type === 'postponed') {
+    else if (outcome.type === 'suspended') {
+      const { events, timer } = outcome;
+      this.#move(job, 'suspended', this.#after(timer?.delayMs ?? MAX_JOB_DELAY_MS));
+      this.#journal.update(job, undefined, Part.NEXT_TIMER, timer?.name ?? '');
+      if ((job.history?.entries?.events ?? 0) > events) this.#resume(job);
+    } else if (outcome.type === 'postponed') {
       this.#move(job, outcome.delayMs > 0 ? 'delayed' : 'waiting', this.#after(outcome.delayMs));
       this.#journal.update(job);
     } else {
@@ -607,6 +714,7 @@ export class JobQueue {
   #finish(job: Job, state: FinishedState, part?: string, content?: Uint8Array | string): void {
     this.#move(job, state, this.#nowMs);
     this.#journal.update(job, state, part, content);
+    this.children.onEnded(job, false);
     const successor = job.part(Part.SUCCESSOR);
     if (successor === undefined) {
       this.#evict(state);
@@ -627,14 +735,10 @@ export class JobQueue {
 
   /** Returns the name and the content of the part for a new error, and drops the oldest of too many. */
   #errorPart(job: Job, error: ErrorData): [name: string, content: string] {
-    const { parts, failures } = job.track();
-    const numbers = parts
-      .filter(({ name }) => name.startsWith(Part.ERROR))
-      .map(({ name }) => Number(name.slice(Part.ERROR.length)));
-    if (numbers.length >= MAX_JOB_ERRORS)
-      this.#journal.update(job, undefined, Part.ERROR + Math.min(...numbers), '');
-    const content = JSON.stringify({ ...error, attempt: failures + 1, time: this.#wallMs });
-    return [Part.ERROR + (Math.max(0, ...numbers) + 1), content];
+    const numbers = job.errorNumbers;
+    if (numbers.length >= MAX_JOB_ERRORS) this.#journal.update(job, undefined, Part.ERROR + numbers[0], '');
+    const content = JSON.stringify({ ...error, attempt: job.track().failures + 1, time: this.#wallMs });
+    return [Part.ERROR + ((numbers.at(-1) ?? 0) + 1), content];
   }
 
   #add(job: Job, state: StoredState, timeMs: number, body: Uint8Array): void {
@@ -647,6 +751,7 @@ export class JobQueue {
   }
 
   #delete(job: Job, event?: EventType): void {
+    this.children.onEnded(job, true);
     this.#unlink(job);
     this.#jobs.delete(job.id);
     this.#journal.remove(job, event);
@@ -719,11 +824,12 @@ export interface JobChanges {
   readonly priority?: number;
 }
 
-const STATE_HINTS: Readonly<Record<JobAction, string>> = {
+const STATE_HINTS: Readonly<Record<JobAction | 'signal', string>> = {
   cancel: 'Only unfinished jobs can be cancelled.',
   retry: 'Only finished jobs can be retried. To run a delayed job now, promote it.',
   remove: 'Cancel it first.',
-  promote: 'Only delayed jobs can be promoted.',
+  promote: 'Only delayed and suspended jobs can be promoted.',
+  signal: 'Only unfinished jobs take signals.',
   reschedule: 'Only waiting and delayed jobs can be rescheduled.',
 };
 
@@ -732,6 +838,11 @@ export function jobNotFound(id: string): TidemarkError {
     'JOB_NOT_FOUND',
     `There is no job ${show(id)}. It was never sent, was removed, or is no longer kept: see the queue option keep.`,
   );
+}
+
+export function tooManySignals(id: string): TidemarkError {
+  const message = `The job ${show(id)} takes no more signals: a job may have at most ${MAX_JOB_SIGNALS}.`;
+  return new TidemarkError('INVALID_JOB_STATE', message);
 }
 
 export function queueError(code: ErrorCode, message: string): ErrorData {
@@ -747,9 +858,9 @@ export function stalledError(stalls: number): ErrorData {
   return queueError('JOB_STALLED', message);
 }
 
-/** When a delay, a reservation or the wait of a job with `expiresInMs` ends. */
+/** When a delay, a suspension, a reservation or the wait of a job with `expiresInMs` ends. */
 function deadlineOf(job: Job): number {
-  if (job.state === 'delayed' || job.state === 'reserved') return job.timeMs;
+  if (job.state === 'delayed' || job.state === 'suspended' || job.state === 'reserved') return job.timeMs;
   const { expiresInMs } = job.options;
   const expires = expiresInMs > 0 && job.state === 'waiting' && !job.hasStarted;
   return expires ? job.timeMs + expiresInMs : Number.POSITIVE_INFINITY;

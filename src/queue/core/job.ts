@@ -42,10 +42,52 @@ export interface Location {
 }
 
 /** The parts that a job may have besides its body. The name of an error is this prefix and a number. */
-export const Part = { RESULT: 'result', PROGRESS: 'progress', SUCCESSOR: 'successor', ERROR: 'error ' };
+export const Part = {
+  RESULT: 'result',
+  PROGRESS: 'progress',
+  SUCCESSOR: 'successor',
+  PARENT: 'parent',
+  /** The name of the step whose timer resumes a suspended job. */
+  NEXT_TIMER: 'next',
+  ERROR: 'error ',
+};
+
+/**
+ * The prefixes of the parts that belong to steps. The job's worker writes its steps. A call is a child whose
+ * outcome has not arrived. All others are events, which resume the job.
+ */
+export const Entry = {
+  STEP: 'step ',
+  CALL: 'call ',
+  SIGNAL: 'signal ',
+  TIMER: 'timer ',
+  CHILD: 'child ',
+  BUSY: 'busy ',
+};
+const ENTRY_NAME = new RegExp(`^(?:${Object.values(Entry).join('|')})`);
+
+export const isEntry = (name: string): boolean => ENTRY_NAME.test(name);
+export const isEvent = (name: string): boolean =>
+  isEntry(name) && !name.startsWith(Entry.STEP) && !name.startsWith(Entry.CALL);
 
 export interface StoredPart extends Location {
   readonly name: string;
+}
+
+/** A job may have thousands of these parts, so they are not in its list. */
+export class Entries extends Map<string, StoredPart> {
+  calls = 0;
+  events = 0;
+  signals = 0;
+
+  put(name: string, part: StoredPart | undefined): void {
+    const change = Number(part !== undefined) - Number(this.has(name));
+    if (name.startsWith(Entry.CALL)) this.calls += change;
+    else if (!name.startsWith(Entry.STEP)) this.events += change;
+    if (name.startsWith(Entry.SIGNAL)) this.signals += change;
+    if (part === undefined) this.delete(name);
+    else this.set(name, part);
+  }
 }
 
 /** The fields that a job needs only once it has run. Keeping them apart makes waiting jobs smaller. */
@@ -58,8 +100,19 @@ export class History {
   startedMs: number | undefined = undefined;
   /** The lease of a running job. After a stall it is the expired one, which its worker may take up again. */
   lease: Lease | undefined = undefined;
-  /** Only the journal changes this list. */
   parts: readonly StoredPart[] = NO_PARTS;
+  entries: Entries | undefined = undefined;
+
+  /** Only the journal calls this. Undefined deletes the part. */
+  setPart(name: string, part: StoredPart | undefined): void {
+    if (isEntry(name)) {
+      this.entries ??= new Entries();
+      this.entries.put(name, part);
+      return;
+    }
+    const others = this.parts.length === 0 ? NO_PARTS : this.parts.filter((other) => other.name !== name);
+    this.parts = part === undefined ? others : others.length === 0 ? [part] : [...others, part];
+  }
 }
 
 const NO_PARTS: readonly StoredPart[] = [];
@@ -72,7 +125,7 @@ export class Job implements Location {
   state: StoredState = 'waiting';
   /** Orders the jobs of a queue. A job gets a new number whenever it goes to the back of a line. */
   sequence: number;
-  /** When a delayed job is due, or a reservation ends. Otherwise, when the job entered its state. */
+  /** When a delayed or suspended job is due, or a reservation ends. Otherwise, when the job entered its state. */
   timeMs: number;
   history: History | undefined = undefined;
   offset: number;
@@ -102,7 +155,20 @@ export class Job implements Location {
   }
 
   part(name: string): StoredPart | undefined {
-    return this.history?.parts.find((part) => part.name === name);
+    const { history } = this;
+    return history?.entries?.get(name) ?? history?.parts.find((part) => part.name === name);
+  }
+
+  /** The numbers of its errors, the oldest first. */
+  get errorNumbers(): number[] {
+    return (this.history?.parts ?? NO_PARTS)
+      .filter(({ name }) => name.startsWith(Part.ERROR))
+      .map(({ name }) => Number(name.slice(Part.ERROR.length)))
+      .sort((one, other) => one - other);
+  }
+
+  get lastError(): StoredPart | undefined {
+    return this.part(Part.ERROR + this.errorNumbers.at(-1));
   }
 }
 

@@ -1,4 +1,4 @@
-import { bySequence, type Job, type Journal } from './job.ts';
+import { bySequence, isFinished, type Job, type Journal } from './job.ts';
 import type { Limits, QueueSettings } from './settings.ts';
 import { SortedSet } from './sorted-set.ts';
 
@@ -138,8 +138,7 @@ export class Scheduler {
   /** Returns undefined if the job is in no lane. */
   #laneOf(job: Job): Lane | undefined {
     const { state } = job;
-    if (state !== 'waiting' && !((state === 'running' || state === 'delayed') && this.keepsPlace(job)))
-      return undefined;
+    if (state !== 'waiting' && (isFinished(state) || !this.keepsPlace(job))) return undefined;
     return this.#laneOfKey(job.key) ?? (mustRunAlone(job) ? this.#alone : this.#common);
   }
 

@@ -2,7 +2,15 @@
 // requests, so their keys lie far outside of its range. What exists once per job is encoded with codec.ts, and
 // everything else as JSON.
 
-import { argumentError, isPlainObject, requireOneOf } from '../../engine/common/errors.ts';
+import { argumentError, isPlainObject, requireInteger, requireOneOf } from '../../engine/common/errors.ts';
+import {
+  MAX_JOB_NAME_BYTES,
+  MAX_JOB_RESULT_BYTES,
+  MAX_JOB_TRACE_BYTES,
+  MAX_JOB_VALUE_BYTES,
+  MAX_JOBS_PER_WORKER,
+  MAX_QUEUE_REQUEST_BYTES,
+} from '../../engine/common/limits.ts';
 import {
   bool,
   bytes,
@@ -13,13 +21,16 @@ import {
   string,
 } from '../../rpc/protocol/schema/fields.ts';
 import { api } from '../../rpc/protocol/schema/message.ts';
-import { Decoder, type Encoder } from '../core/codec.ts';
-import type { JobState } from '../core/job.ts';
-import { requireDelay } from '../core/job-options.ts';
-import type { JobAction, JobChanges, JobFilter, Outcome, PastAttempts } from '../core/job-queue.ts';
+import type { Delivery } from '../core/children.ts';
+import { Decoder, type Encoder, readNewJob } from '../core/codec.ts';
+import { Entry, type JobState } from '../core/job.ts';
+import { requireDelay, requireName } from '../core/job-options.ts';
+import type { JobAction, JobChanges, JobFilter, NewChild, Outcome, PastAttempts } from '../core/job-queue.ts';
 import type { NewSchedule, Schedule } from '../core/schedules.ts';
 import type { QueueSettings, SettingChange, SettingsInput } from '../core/settings.ts';
 
+/** An allowance for the fields of a job's body besides its value. */
+const BODY_FIELD_BYTES = MAX_JOB_TRACE_BYTES + 100;
 const VERSIONS = { versions: [0, 0], flexibleFrom: 0 } as const;
 const ERROR = { errorCode: int16(), errorMessage: nullableString() };
 
@@ -50,11 +61,14 @@ export interface Commands {
   ];
   /** `jobs` is written by writeNewJob(), in base64. */
   restore: [fields: { readonly jobs: string; readonly attempts: readonly PastAttempts[] }, skipped: number[]];
-  /** Removes the jobs that still have these sequence numbers. */
+  /** Removes the jobs that still have these sequence numbers, and this many entries. */
   discard: [
-    fields: { readonly jobs: readonly (readonly [id: string, sequence: number])[] },
+    fields: { readonly jobs: readonly (readonly [id: string, sequence: number, entries: number])[] },
     skipped: number[],
   ];
+  signal: [{ readonly id: string; readonly name: string; readonly content: string }, boolean];
+  /** Comes from the leader of another queue, for the leader in `epoch`. It needs no sequence number. */
+  deliver: [Delivery & { readonly from: string; readonly epoch: number }, null];
   schedule: [{ readonly schedule: NewSchedule }, null];
   unschedule: [{ readonly name: string }, boolean];
 }
@@ -99,6 +113,7 @@ export interface JobSummary {
   /** The names of its parts. Their contents follow its body in the response's `data`. */
   readonly parts: readonly string[];
   readonly hasSuccessor: boolean;
+  readonly hasEntries: boolean;
 }
 
 /** Each query, with its arguments and its result. A list continues after `last`, if there is one. */
@@ -112,6 +127,11 @@ export interface Queries {
       readonly isReversed?: boolean;
     },
     { readonly jobs: readonly JobSummary[]; readonly last?: number | undefined },
+  ];
+  /** Lists a job's steps and events by name. Their contents are in the response's `data`. */
+  entries: [
+    { readonly id: string; readonly after: string },
+    { readonly names: readonly string[]; readonly last?: string | undefined },
   ];
   stats: [object, QueueCounts];
   settings: [object, QueueSettings];
@@ -141,7 +161,7 @@ export interface Join {
 const WORKER = { topic: string(), worker: string(), epoch: int32() };
 const LEASED = {
   ...ERROR,
-  /** Each job's lease, attempt, id, key, options, body and wait. Consecutive jobs fill one slot after the other. */
+  /** Each job's lease, attempt, id, key, options, body, wait and number of entries. Consecutive jobs fill one slot after the other. */
   jobs: bytes(),
   /** JSON pairs of a lease and a LeaseLoss. Empty if there are none. */
   losses: bytes(),
@@ -204,16 +224,36 @@ export const TRACE_HEADER = 'tidemark-trace';
 
 export type Report<Data = Uint8Array | string> =
   | Outcome<Data>
-  | { readonly type: 'progress'; readonly progress: Data };
+  | { readonly type: 'progress'; readonly progress: Data }
+  | {
+      readonly type: 'step';
+      readonly name: string;
+      readonly content: Data;
+      readonly child: NewChild | undefined;
+    };
 
-const REPORT_TYPES = ['completed', 'failed', 'unrecoverable', 'postponed', 'released', 'progress'] as const;
+const REPORT_TYPES = [
+  'completed',
+  'failed',
+  'unrecoverable',
+  'postponed',
+  'released',
+  'progress',
+  'suspended',
+  'step',
+] as const;
 
 /** `isRunning` means that the handler has not settled, although its outcome is decided. */
 export function writeReport(encoder: Encoder, lease: number, report: Report, isRunning: boolean): void {
   encoder.number(lease).number(2 * REPORT_TYPES.indexOf(report.type) + Number(isRunning));
   if (report.type === 'completed') encoder.data(report.result);
   else if (report.type === 'progress') encoder.data(report.progress);
-  else encoder.data(JSON.stringify(report));
+  else if (report.type !== 'step') encoder.data(JSON.stringify(report));
+  else {
+    const { content, name, child } = report;
+    encoder.data(content).data(name).data(child?.encoded);
+    if (child !== undefined) encoder.data(child.to.queue).data(child.to.topicId);
+  }
 }
 
 export interface ReadReport {
@@ -232,7 +272,17 @@ export function readReports(encoded: Uint8Array): ReadReport[] {
     let report: Report<Uint8Array>;
     if (type === 'completed') report = { type, result: data };
     else if (type === 'progress') report = { type, progress: data };
-    else {
+    else if (type === 'step') {
+      const name = requireEntry(decoder.text(), data.length, (each) => each.startsWith(Entry.STEP));
+      report = { type, content: data, name, child: readChild(decoder) };
+    } else if (type === 'suspended') {
+      const { events, timer } = JSON.parse(data.toString());
+      const checked = timer && {
+        name: requireName('name', timer.name),
+        delayMs: requireDelay(timer.delayMs),
+      };
+      report = { type, events: requireInteger('events', events, 0), timer: checked || undefined };
+    } else {
       const { error, delayMs } = JSON.parse(data.toString());
       if (type === 'postponed' || delayMs !== undefined) requireDelay(delayMs);
       if (error !== undefined && !isPlainObject(error as unknown))
@@ -242,6 +292,44 @@ export function readReports(encoded: Uint8Array): ReadReport[] {
     reports.push({ lease, report, isRunning: (flags & 1) === 1, bytes: data.length });
   }
   return reports;
+}
+
+function readChild(decoder: Decoder): NewChild | undefined {
+  const encoded = decoder.data();
+  if (encoded === null) return undefined;
+  const to = { queue: requireName('queue', decoder.text()), topicId: requireName('topicId', decoder.text()) };
+  return { to, job: decodeChild(encoded), encoded };
+}
+
+/** Checks the name and the size of a step or an event. */
+export function requireEntry(name: unknown, bytes: number, isAllowed: (name: string) => boolean): string {
+  // The limits leave room for the prefix of the name, and for the fields around a result.
+  requireInteger('The size of an entry', bytes, 1, MAX_JOB_RESULT_BYTES + 100);
+  const checked = requireName('The name of an entry', name, MAX_JOB_NAME_BYTES + 10);
+  if (isAllowed(checked)) return checked;
+  throw argumentError('The name is not that of such an entry', name);
+}
+
+export function decodeJobs(encoded: Uint8Array): ReturnType<typeof readNewJob>[] {
+  // The jobs of a request become one batch, which is read for each of them.
+  if (encoded.length > MAX_QUEUE_REQUEST_BYTES + MAX_JOB_VALUE_BYTES)
+    throw argumentError('The request has too many bytes', encoded.length);
+  const jobs: ReturnType<typeof readNewJob>[] = [];
+  for (const decoder = new Decoder(encoded); decoder.hasMore; ) {
+    const job = readNewJob(decoder);
+    const { length } = job.body;
+    if (length === 0 || length > MAX_JOB_VALUE_BYTES + BODY_FIELD_BYTES)
+      throw argumentError('The body of a job has an invalid size', length);
+    if (jobs.push(job) > MAX_JOBS_PER_WORKER)
+      throw argumentError('The request has too many jobs', jobs.length);
+  }
+  return jobs;
+}
+
+export function decodeChild(encoded: Uint8Array): ReturnType<typeof readNewJob> {
+  const jobs = decodeJobs(encoded);
+  requireInteger('The number of jobs in a call', jobs.length, 1, 1);
+  return jobs[0];
 }
 
 export function encodeJson(value: unknown): Buffer {

@@ -24,8 +24,7 @@ class MemoryJournal implements Journal {
     if (event !== undefined) this.events.push(`${event} ${job.id}`);
     if (name === undefined) return;
     const part = { name, offset: this.#contents.push(Buffer.from(content)) - 1, position: 0, bytes: 0 };
-    const others = job.track().parts.filter((other) => other.name !== name);
-    job.track().parts = content.length === 0 ? others : [...others, part];
+    job.track().setPart(name, content.length === 0 ? undefined : part);
   }
 
   remove(job: Job, event?: EventType): void {

@@ -145,6 +145,28 @@ export const limits: Features = {
   },
 
   "`orderBy: 'key'`": refused(/orderBy/, {
+    async 'a suspended job keeps its place in its key'({ open }) {
+      const queue = await open({ orderBy: 'key' });
+      const order: string[] = [];
+      queue.process(async (job) => {
+        if (job.id === 'a1') await job.waitFor('go');
+        order.push(job.id);
+      });
+      await queue.sendBatch(named('a1', 'a2', 'b1').map((job) => ({ ...job, key: job.id[0] })));
+      await queue.result('b1');
+      await queue.signal('a1', 'go');
+      await queue.result('a2');
+      assert.equal(order, ['b1', 'a1', 'a2']);
+    },
+
+    async "a child with its parent's key is refused, because it would wait for ever"({ open }) {
+      const queue = await open({ orderBy: 'key' });
+      queue.process((job) =>
+        job.call('child', queue, 'c', { key: job.key }).catch(({ cause }) => cause.code),
+      );
+      assert.is(await queue.result(await queue.send('p', { key: 'k' })), 'INVALID_STEP');
+    },
+
     async "with orderBy: 'key', a key waits for its job's backoff, and goes on after its final failure"({
       open,
     }) {

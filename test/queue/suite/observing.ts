@@ -57,7 +57,7 @@ export const observing: Features = {
         assert.equal(job, {
           ...options,
           ...{ state: 'completed', value: 'ä', attempts: 2, maxAttempts: 2, stalls: 0 },
-          ...{ progress: { attempt: 2 }, result: { receipt: 'ä' } },
+          ...{ progress: { attempt: 2 }, result: { receipt: 'ä' }, steps: [], signals: [] },
         });
         assert.match(errors[0].stack ?? '', /^RangeError: not yet\n +at /);
         for (const time of [times.sent, errors[0].time, times.started, times.finished])

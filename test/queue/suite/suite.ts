@@ -11,6 +11,7 @@ import { observing } from './observing.ts';
 import { processing } from './processing.ts';
 import { schedules } from './schedules.ts';
 import { sending } from './sending.ts';
+import { steps } from './steps.ts';
 import { type Cell, PLACES, type Place, runCheck } from './trial.ts';
 
 const SIDE_BY_SIDE = 8;
@@ -18,7 +19,7 @@ const CHECK_LIMIT_MS = 60_000;
 /** What `--name` has chosen. The test of the table needs all checks. */
 const WANTED = (process.env.TIDEMARK_TEST_NAME ?? '').toLowerCase();
 
-const FEATURES = { ...sending, ...processing, ...observing, ...managing, ...limits, ...schedules };
+const FEATURES = { ...sending, ...processing, ...observing, ...managing, ...limits, ...schedules, ...steps };
 
 export const CHECKS = Object.entries(FEATURES).flatMap(([feature, checks]) =>
   Object.entries(checks).map(([name, check]) => ({ feature, name, check })),

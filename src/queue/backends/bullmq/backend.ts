@@ -267,6 +267,14 @@ class BullMQBackend implements QueueBackend {
     throw unsupported('transaction.sendJob()', 'Send the job after the commit, with an id.');
   }
 
+  async address(): Promise<string> {
+    return 'BullMQ';
+  }
+
+  async signal(): Promise<boolean> {
+    throw unsupported('steps', 'Keep this queue in a data directory.');
+  }
+
   async flush(): Promise<void> {
     await this.#lastChange;
   }

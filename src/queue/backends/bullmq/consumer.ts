@@ -256,8 +256,16 @@ class BullMQLease implements Lease {
     await this.writes;
   }
 
+  async readSteps(): Promise<never> {
+    throw new TidemarkError('UNSUPPORTED', 'A queue on BullMQ does not support steps.');
+  }
+
+  writeStep(): Promise<void> {
+    return this.readSteps();
+  }
+
   settle(outcome: Outcome<string>): void {
-    if (this.isSettled) return;
+    if (this.isSettled || outcome.type === 'suspended') return;
     if (outcome.type === 'completed' && !this.#consumer.store.canStore(outcome.result)) {
       const message =
         'PostgreSQL cannot store the result, because it has a NUL character or a lone surrogate.';

@@ -13,6 +13,7 @@ import {
 import { sinceEpochMs } from '../../../engine/common/wall-time.ts';
 import { wallClock } from '../../../engine/platform/clock.ts';
 import type { EncodedJob, StoredJob } from '../../client/backend.ts';
+import { NO_ENTRIES } from '../../client/step-entries.ts';
 import type { JobError } from '../../client/types.ts';
 import { type Body, decodeTrace, encodeTrace } from '../../core/codec.ts';
 import type { JobState } from '../../core/job.ts';
@@ -275,6 +276,7 @@ export async function toStoredJob(store: Store, job: Bull.Job, type: string): Pr
     progress: job.progress === 0 ? undefined : job.progress,
     result: job.returnvalue ?? undefined,
     errors: errorsOf(job),
+    entries: NO_ENTRIES,
     times: {
       sent: job.timestamp,
       ...(state === 'delayed' && { due }),

@@ -19,7 +19,8 @@ import type {
   Subscription,
 } from '../../client/backend.ts';
 import { restoredJob } from '../../client/backend.ts';
-import type { JobError, QueueStats } from '../../client/types.ts';
+import { NO_ENTRIES, type StepEntries } from '../../client/step-entries.ts';
+import type { JobError, JobReference, QueueStats } from '../../client/types.ts';
 import { type Body, Decoder, Encoder, encodeBody, readBody, writeNewJob } from '../../core/codec.ts';
 import { isFinished, Part } from '../../core/job.ts';
 import { parseJobOptions } from '../../core/job-options.ts';
@@ -39,7 +40,7 @@ import {
   sendJobs,
   TRACE_HEADER,
 } from '../../protocol/requests.ts';
-import { TidemarkConsumer } from './consumer.ts';
+import { ADDRESS_PREFIX, TidemarkConsumer } from './consumer.ts';
 import { Leader, type Platform } from './leader.ts';
 import { parseContent, TidemarkSubscription } from './subscription.ts';
 
@@ -156,10 +157,31 @@ export class TidemarkBackend implements QueueBackend {
     await this.#lastChange?.catch(() => undefined);
   }
 
-  async get(id: string): Promise<StoredJob | undefined> {
-    const [{ jobs }, data] = await this.#query('get', { id });
-    return jobs.length === 0 ? undefined : decodeJob(jobs[0], data);
+  async address(): Promise<string> {
+    await this.ready();
+    return ADDRESS_PREFIX + this.#openedId;
   }
+
+  async get(id: string, withEntries = false): Promise<StoredJob | undefined> {
+    const [{ jobs }, data] = await this.#query('get', { id });
+    return (await this.#decode(jobs, data, withEntries))[0];
+  }
+
+  async #decode(jobs: readonly JobSummary[], data: Decoder, withEntries: boolean): Promise<StoredJob[]> {
+    const read = (job: JobSummary) => (withEntries && job.hasEntries ? this.#entries(job.id) : NO_ENTRIES);
+    const entries = await Promise.all(jobs.map(read));
+    return jobs.map((job, index) => decodeJob(job, data, entries[index]));
+  }
+
+  readonly #entries = async (id: string): Promise<StepEntries> => {
+    const entries = new Map<string, string | undefined>();
+    for (let after: string | undefined = ''; after !== undefined; ) {
+      const [page, data]: [Queries['entries'][1], Decoder] = await this.#query('entries', { id, after });
+      for (const name of page.names) entries.set(name, data.text());
+      after = page.last;
+    }
+    return entries;
+  };
 
   async list(
     filter: JobFilter,
@@ -177,7 +199,7 @@ export class TidemarkBackend implements QueueBackend {
         limit: limit - listed.length,
         isReversed,
       });
-      for (const job of page[0].jobs) listed.push(decodeJob(job, page[1]));
+      listed.push(...(await this.#decode(page[0].jobs, page[1], true)));
       after = page[0].last;
     }
     return listed;
@@ -204,6 +226,10 @@ export class TidemarkBackend implements QueueBackend {
     return changed;
   }
 
+  signal(id: string, name: string, content: string): Promise<boolean> {
+    return this.#command('signal', { id, name, content });
+  }
+
   async restore(jobs: readonly StoredJob[]): Promise<string[]> {
     const refused: string[] = [];
     for (let next = 0; next < jobs.length; ) {
@@ -212,10 +238,10 @@ export class TidemarkBackend implements QueueBackend {
       const encoder = new Encoder();
       const attempts: PastAttempts[] = [];
       for (let bytes = 0; next < jobs.length && encoder.at + bytes < MAX_QUEUE_REQUEST_BYTES / 2; next++) {
-        const { failures, isFailed, errors, ...job } = restoredJob(jobs[next], now);
+        const { failures, isFailed, errors, entries, ...job } = restoredJob(jobs[next], now);
         writeNewJob(encoder, job, encodeBody(job.body));
-        attempts.push({ failures, isFailed, errors });
-        bytes += Buffer.byteLength(JSON.stringify(errors));
+        attempts.push({ failures, isFailed, errors, entries });
+        bytes += Buffer.byteLength(JSON.stringify(attempts.at(-1)));
       }
       const skipped = await this.#command('restore', { jobs: encoder.written.toString('base64'), attempts });
       refused.push(...skipped.map((index) => jobs[first + index].id));
@@ -224,7 +250,9 @@ export class TidemarkBackend implements QueueBackend {
   }
 
   async discard(jobs: readonly StoredJob[]): Promise<string[]> {
-    const kept = await this.#command('discard', { jobs: jobs.map(({ id, cursor }) => [id, Number(cursor)]) });
+    const kept = await this.#command('discard', {
+      jobs: jobs.map(({ id, cursor, entries }) => [id, Number(cursor), entries.size]),
+    });
     return kept.map((index) => jobs[index].id);
   }
 
@@ -265,9 +293,11 @@ export class TidemarkBackend implements QueueBackend {
       if (isFirst) await this.#enqueue(async () => undefined);
       await this.#ready(isFirst);
     };
-    const consumer = new TidemarkConsumer(this.#leader, options, ready, () =>
-      this.#consumers.delete(consumer),
-    );
+    const consumer = new TidemarkConsumer(this.#leader, options, {
+      ready,
+      readEntries: this.#entries,
+      onStopped: () => this.#consumers.delete(consumer),
+    });
     this.#consumers.add(consumer);
     return consumer;
   }
@@ -439,7 +469,7 @@ export class TidemarkBackend implements QueueBackend {
 }
 
 /** Reads a job's body and parts from `data`. */
-function decodeJob(summary: JobSummary, data: Decoder): StoredJob {
+function decodeJob(summary: JobSummary, data: Decoder, entries: StepEntries): StoredJob {
   const { id, key, state, sequence, time, startedAt, failures, stalls } = summary;
   const options = parseJobOptions(summary.options);
   const { name, priority, attempts: maxAttempts } = options;
@@ -450,6 +480,7 @@ function decodeJob(summary: JobSummary, data: Decoder): StoredJob {
     .filter((part) => part.startsWith(Part.ERROR))
     .sort((one, other) => numberOf(one) - numberOf(other))
     .map((part) => (parseContent(parts.get(part) ?? null) as JobError) ?? damaged('error', failures, time));
+  const parent = parseContent(parts.get(Part.PARENT) ?? null) as JobReference | undefined;
   if (parts.get(Part.RESULT) === null) errors.push(damaged('result', failures + 1, time));
   return {
     id,
@@ -464,6 +495,8 @@ function decodeJob(summary: JobSummary, data: Decoder): StoredJob {
     progress: parseContent(parts.get(Part.PROGRESS) ?? null),
     result: parseContent(parts.get(Part.RESULT) ?? null),
     errors,
+    entries,
+    ...(parent && { parent }),
     times: {
       sent: body?.sentAt ?? time,
       ...(state === 'delayed' && { due: time }),

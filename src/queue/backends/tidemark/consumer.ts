@@ -5,10 +5,18 @@ import { TidemarkError } from '../../../engine/common/errors.ts';
 import { DEFAULT_REQUEST_TIMEOUT_MS, MAX_QUEUE_REQUEST_BYTES } from '../../../engine/common/limits.ts';
 import { queueMicrotask } from '../../../engine/platform/clock.ts';
 import type { Message } from '../../../rpc/protocol/schema/types.ts';
-import type { Consumer, ConsumerOptions, Lease, LeaseListener } from '../../client/backend.ts';
-import { Decoder, Encoder } from '../../core/codec.ts';
+import {
+  type ChildJob,
+  type Consumer,
+  type ConsumerOptions,
+  foreignChild,
+  type Lease,
+  type LeaseListener,
+} from '../../client/backend.ts';
+import { NO_ENTRIES, type StepEntries } from '../../client/step-entries.ts';
+import { Decoder, Encoder, encodeBody, writeNewJob } from '../../core/codec.ts';
 import { type JobOptions, parseJobOptions } from '../../core/job-options.ts';
-import type { LeaseLoss, Outcome } from '../../core/job-queue.ts';
+import type { LeaseLoss, NewChild, Outcome } from '../../core/job-queue.ts';
 import {
   decodeJson,
   encodeJson,
@@ -27,6 +35,8 @@ const MAX_POLL_MS = 30_000;
 const CONFLICT_DELAY_MS = 500;
 /** Fewer reports than this are not worth a request of their own. */
 const MIN_REPORTS = 32;
+/** The address of a queue is this prefix and the id of its topic. */
+export const ADDRESS_PREFIX = 'topic ';
 const NOTHING = new Uint8Array();
 
 type Response = Message<typeof pollJobs.response.fields>;
@@ -36,8 +46,20 @@ interface PendingReport {
   report: Report<string>;
   /** Whether it was last sent while the handler was still running. */
   isRunning: boolean;
-  /** Resolves the promise of a progress report. */
-  onStored: (() => void) | undefined;
+  /** Only progress and steps have this. It is also called if they can no longer be stored. */
+  onStored: ((isStored: boolean) => void) | undefined;
+}
+
+export interface ConsumerHost {
+  /** Resolves when the worker may join a leader. */
+  ready(isFirst: boolean): Promise<void>;
+  readEntries(id: string): Promise<StepEntries>;
+  onStopped(): void;
+}
+
+interface LeaseHost extends Pick<ConsumerHost, 'readEntries'> {
+  readonly session: Session;
+  report(pending: PendingReport): void;
 }
 
 class HeldLease implements Lease {
@@ -61,10 +83,10 @@ class HeldLease implements Lease {
   loss: LeaseLoss | undefined = undefined;
   /** The progress that has not been sent yet. Newer progress replaces it. */
   unsent: { readonly pending: PendingReport; readonly stored: Promise<void> } | undefined = undefined;
-  readonly #session: Session;
-  readonly #report: (pending: PendingReport) => void;
+  readonly #hasEntries: boolean;
+  readonly #host: LeaseHost;
 
-  constructor(decoder: Decoder, slot: number, session: Session, report: (pending: PendingReport) => void) {
+  constructor(decoder: Decoder, slot: number, host: LeaseHost) {
     this.slot = slot;
     this.number = decoder.number();
     this.attempt = decoder.number();
@@ -86,8 +108,8 @@ class HeldLease implements Lease {
     decoder.at = bodyEnd;
     decoder.end = end;
     this.waitedMs = decoder.number();
-    this.#session = session;
-    this.#report = report;
+    this.#hasEntries = decoder.number() > 0;
+    this.#host = host;
   }
 
   progress(progress: string): Promise<void> {
@@ -96,29 +118,51 @@ class HeldLease implements Lease {
     if (this.unsent === undefined) {
       const pending: PendingReport = { lease: this, report, isRunning: false, onStored: undefined };
       const stored = new Promise<void>((resolve) => {
-        pending.onStored = resolve;
+        pending.onStored = () => resolve();
       });
-      const timeoutMs = Math.min(DEFAULT_REQUEST_TIMEOUT_MS, this.#session.deliveryTimeoutMs);
+      const timeoutMs = Math.min(DEFAULT_REQUEST_TIMEOUT_MS, this.#host.session.deliveryTimeoutMs);
       // It never rejects, because handlers need not await it. The report is still sent after the timeout.
-      this.unsent = { pending, stored: inTime(this.#session, stored, timeoutMs).catch(() => undefined) };
-      this.#report(pending);
+      this.unsent = { pending, stored: inTime(this.#host.session, stored, timeoutMs).catch(() => undefined) };
+      this.#host.report(pending);
     }
     this.unsent.pending.report = report;
     return this.unsent.stored;
   }
 
+  async readSteps(): Promise<StepEntries> {
+    return this.#hasEntries ? this.#host.readEntries(this.id) : NO_ENTRIES;
+  }
+
+  writeStep(name: string, content: string, child?: ChildJob): Promise<void> {
+    return new Promise((resolve, reject) => {
+      const onStored = (isStored: boolean): void =>
+        isStored
+          ? resolve()
+          : reject(new TidemarkError('JOB_STALLED', "The job is no longer this worker's."));
+      const report = { type: 'step', name, content, child: child && encodeChild(child) } as const;
+      if (this.isSettled) onStored(false);
+      else this.#host.report({ lease: this, report, isRunning: false, onStored });
+    });
+  }
+
   settle(outcome: Outcome<string>): void {
     if (this.isSettled) return;
     this.isSettled = true;
-    this.#report({ lease: this, report: outcome, isRunning: false, onStored: undefined });
+    this.#host.report({ lease: this, report: outcome, isRunning: false, onStored: undefined });
   }
 
   /** Call this when the handler has settled. */
   end(): void {
     this.isRunning = false;
     if (this.isOutlived)
-      this.#report({ lease: this, report: { type: 'released' }, isRunning: false, onStored: undefined });
+      this.#host.report({ lease: this, report: { type: 'released' }, isRunning: false, onStored: undefined });
   }
+}
+
+function encodeChild({ queue, address, job }: ChildJob): NewChild {
+  if (!address.startsWith(ADDRESS_PREFIX)) throw foreignChild(queue);
+  const encoded = writeNewJob(new Encoder(), job, encodeBody(job.body)).written;
+  return { to: { queue, topicId: address.slice(ADDRESS_PREFIX.length) }, job, encoded };
 }
 
 /**
@@ -129,9 +173,7 @@ class HeldLease implements Lease {
 export class TidemarkConsumer implements Consumer {
   readonly #leader: Leader;
   readonly #options: ConsumerOptions;
-  /** Resolves when the worker may join a leader. */
-  readonly #ready: (isFirst: boolean) => Promise<void>;
-  readonly #onStopped: () => void;
+  readonly #host: ConsumerHost & LeaseHost;
   readonly #failures: Failures;
   readonly #id: string;
   /** The leases that the leader may still have for this worker. */
@@ -156,17 +198,11 @@ export class TidemarkConsumer implements Consumer {
   #leaving: 'no' | 'idle' | 'now' = 'no';
   #onFlushed: (() => void)[] = [];
 
-  constructor(
-    leader: Leader,
-    options: ConsumerOptions,
-    ready: (isFirst: boolean) => Promise<void>,
-    onStopped: () => void,
-  ) {
+  constructor(leader: Leader, options: ConsumerOptions, host: ConsumerHost) {
     this.#leader = leader;
     this.#id = leader.platform.newId();
     this.#options = options;
-    this.#ready = ready;
-    this.#onStopped = onStopped;
+    this.#host = { ...host, session: leader.session, report: this.#addReport };
     this.#failures = new Failures(leader, 'process the jobs', options.onWarning);
     leader.session.hold();
     void this.#join();
@@ -194,7 +230,7 @@ export class TidemarkConsumer implements Consumer {
     const epoch = this.#epoch;
     try {
       if (this.#failures.count > 1) await this.#leader.backoff(this.#failures.count - 1);
-      if (epoch === this.#epoch) await this.#ready(this.#nextLease === 0 && this.#renewedAtMs === 0);
+      if (epoch === this.#epoch) await this.#host.ready(this.#nextLease === 0 && this.#renewedAtMs === 0);
     } catch (error) {
       this.#onError(epoch, error as TidemarkError);
     }
@@ -232,9 +268,9 @@ export class TidemarkConsumer implements Consumer {
     while (count < Math.min(this.#reports.length, maxReports) && encoder.at < MAX_QUEUE_REQUEST_BYTES) {
       const pending = this.#reports[count++];
       const { lease, report } = pending;
-      pending.isRunning = lease.isRunning && report.type !== 'progress';
+      pending.isRunning = lease.isRunning && pending.onStored === undefined;
       lease.isOutlived ||= pending.isRunning;
-      lease.unsent = undefined;
+      if (lease.unsent?.pending === pending) lease.unsent = undefined;
       writeReport(encoder, lease.number, report, pending.isRunning);
     }
     this.#inFlight = { reports: this.#reports.splice(0, count), after: [] };
@@ -278,7 +314,7 @@ export class TidemarkConsumer implements Consumer {
     this.#inFlight = undefined;
     this.#applyLosses(response.losses);
     for (const { lease, report, isRunning, onStored } of reports) {
-      if (report.type === 'progress') onStored?.();
+      if (onStored !== undefined) onStored(lease.loss === undefined);
       else if (!isRunning) this.#held.delete(lease.number);
       if (report.type === 'completed' && (lease.loss ?? 'completed') === 'completed')
         lease.listener?.onCompleted();
@@ -342,7 +378,7 @@ export class TidemarkConsumer implements Consumer {
       }
       const leases: HeldLease[] = [];
       for (let count = 0; count < batchSize && decoder.hasMore; count++) {
-        const lease = new HeldLease(decoder, this.#filledSlots, this.#leader.session, this.#addReport);
+        const lease = new HeldLease(decoder, this.#filledSlots, this.#host);
         this.#held.set(lease.number, lease);
         this.#nextLease = Math.max(this.#nextLease, lease.number + 1);
         if (this.#isPaused) lease.settle({ type: 'released' });
@@ -374,7 +410,7 @@ export class TidemarkConsumer implements Consumer {
   }
 
   readonly #addReport = (pending: PendingReport): void => {
-    if (this.#state === 'stopped') pending.onStored?.();
+    if (this.#state === 'stopped') pending.onStored?.(false);
     else this.#reports.push(pending);
     this.#flushSoon();
   };
@@ -423,15 +459,15 @@ export class TidemarkConsumer implements Consumer {
     this.#state = 'stopped';
     this.#endEpoch();
     const unstored = this.#reports.filter(
-      ({ report }) => report.type !== 'released' && report.type !== 'progress',
+      ({ report, onStored }) => report.type !== 'released' && onStored === undefined,
     );
     if (unstored.length > 0) {
       const message = `The worker of the queue '${this.#leader.topic}' has closed before it could store the outcomes of ${unstored.length} jobs. They will run again.`;
       this.#options.onWarning(new TidemarkError('CLOSED', message));
     }
-    for (const { onStored } of this.#reports.splice(0)) onStored?.();
+    for (const { onStored } of this.#reports.splice(0)) onStored?.(false);
     for (const onFlushed of this.#onFlushed.splice(0)) onFlushed();
     this.#leader.session.release();
-    this.#onStopped();
+    this.#host.onStopped();
   }
 }

@@ -1,0 +1,53 @@
+import { inspect } from 'node:util';
+import { isError, textOfThrown } from '../../engine/common/errors.ts';
+import { MAX_JOB_DELAY_MS, MAX_JOB_ERROR_BYTES } from '../../engine/common/limits.ts';
+import type { ErrorData } from '../core/job-queue.ts';
+
+const MAX_CAUSES = 4;
+
+/**
+ * Converts whatever a handler has thrown to what is stored. Long texts are cut until it fits.
+ */
+export function errorData(thrown: unknown): ErrorData {
+  for (let maxLength = MAX_JOB_ERROR_BYTES / 2; ; maxLength /= 2) {
+    const data = describeThrown(thrown, maxLength, MAX_CAUSES);
+    // The report and the stored error have a few more fields.
+    if (Buffer.byteLength(JSON.stringify(data)) < MAX_JOB_ERROR_BYTES - 100) return data;
+  }
+}
+
+function describeThrown(thrown: unknown, maxLength: number, causes: number): ErrorData {
+  const cut = (text: unknown): string => String(text).slice(0, maxLength);
+  try {
+    if (!isError(thrown))
+      return { name: 'Error', message: cut(typeof thrown === 'string' ? thrown : inspect(thrown)) };
+    const { name, message, stack, cause, code } = thrown as Error & { code?: unknown };
+    return {
+      name: cut(name),
+      message: cut(message),
+      ...(code !== undefined && { code: cut(code) }),
+      ...(stack !== undefined && { stack: cut(stack) }),
+      ...(cause !== undefined && causes > 0 && { cause: describeThrown(cause, maxLength, causes - 1) }),
+    };
+  } catch {
+    // A getter has thrown.
+    return { name: 'Error', message: cut(textOfThrown(thrown)) };
+  }
+}
+
+/** An error can choose the delay before the next attempt, such as that of a Retry-After header. */
+export function retryAfterMs(thrown: unknown): number | undefined {
+  try {
+    const delayMs = (thrown as { retryAfterMs?: unknown } | undefined)?.retryAfterMs;
+    return typeof delayMs === 'number' && delayMs >= 0
+      ? Math.min(Math.ceil(delayMs), MAX_JOB_DELAY_MS)
+      : undefined;
+  } catch {
+    return undefined;
+  }
+}
+
+/** The inverse of errorData(). */
+export function toError({ cause, ...fields }: ErrorData): Error {
+  return Object.assign(new Error(fields.message, cause && { cause: toError(cause) }), fields);
+}

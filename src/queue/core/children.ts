@@ -1,0 +1,270 @@
+// Parents and their children are usually in different queues, whose leaders send each other messages:
+//
+//    parent's queue --- call: add this child, or cancel it ---> child's queue
+//                   <-- outcome: how the child has ended ------
+//
+// A message is stored together with the change that causes it. A call stays until its outcome has arrived, and
+// is sent again whenever either queue has a new leader. So a lost tail of either log leaves no parent waiting.
+
+import { MAX_QUEUE_REQUEST_BYTES } from '../../engine/common/limits.ts';
+import {
+  Entry,
+  type FinishedState,
+  isFinished,
+  type Job,
+  type Journal,
+  Part,
+  type StoredPart,
+  type StoredRecord,
+} from './job.ts';
+import type { NewJob } from './job-options.ts';
+
+/** An allowance for the fields of a message, which also bounds the number of messages in a request. */
+const MESSAGE_BYTES = 128;
+/** Bounds the work of one call of `abandon`. */
+const MAX_ABANDONED = 1_000;
+
+/** A call has the id of the queue's topic, because its child is gone if the queue is created again. */
+export interface Address {
+  readonly queue: string;
+  readonly topicId?: string;
+}
+
+/** Calls are delivered in the order of their numbers, so their receiver only has to remember the highest. */
+interface Call {
+  readonly parent: string;
+  readonly child: string;
+  readonly sequence: number;
+}
+
+interface ChildOutcome {
+  readonly parent: string;
+  readonly child: string;
+  /** The content of the event that the parent gets. */
+  readonly event: string;
+}
+
+type Message = (Call | ChildOutcome) & { readonly to: Address };
+
+/** A call has its job in base64. Without one, it cancels the child. */
+export interface Delivery<CallJob = string> {
+  readonly calls: readonly (Call & { readonly job?: CallJob | undefined })[];
+  readonly outcomes: readonly ChildOutcome[];
+}
+
+/** The messages for one queue, by the names of their records. */
+export class Route {
+  readonly to: Address;
+  readonly messages = new Map<string, Message>();
+  unsent = new Set<string>();
+
+  constructor(to: Address) {
+    this.to = to;
+  }
+
+  /** Sends all messages again, in their order. */
+  repeat(): void {
+    this.unsent = new Set(this.messages.keys());
+  }
+}
+
+/** What Children needs of its queue. */
+export interface Jobs {
+  get(id: string): Job | undefined;
+  send(job: NewJob, body: Uint8Array): void;
+  change(action: 'cancel', id: string): unknown;
+  /** Stores an event, and resumes the job if it is suspended. */
+  addEvent(job: Job, name: string, content: string): void;
+  readonly wallMs: number;
+}
+
+export class Children {
+  readonly #journal: Journal;
+  readonly #jobs: Jobs;
+  /** A route without messages is deleted. */
+  readonly routes = new Map<string, Route>();
+  /** The route of each message. */
+  readonly #routeOf = new Map<string, Route>();
+  /** The number of the last call from each queue. */
+  readonly #received = new Map<string, number>();
+  #sequence = 0;
+
+  constructor(journal: Journal, jobs: Jobs) {
+    this.#journal = journal;
+    this.#jobs = jobs;
+  }
+
+  restore(records: ReadonlyMap<string, StoredRecord>): void {
+    const messages: [string, Message][] = [];
+    for (const [name, { value }] of records) {
+      const [kind, queue] = name.split(' ', 2);
+      if (kind === 'call' || kind === 'outcome') messages.push([name, value as Message]);
+      else if (kind === 'received') this.#received.set(queue, value as number);
+      else if (kind === 'calls') this.#sequence = value as number;
+    }
+    messages.sort(([, one], [, other]) => ((one as Call).sequence ?? 0) - ((other as Call).sequence ?? 0));
+    for (const [name, message] of messages) this.#add(name, message);
+  }
+
+  // The parent's side
+
+  /** `encoded` is written by writeNewJob(). */
+  call(parent: Job, to: Address, child: string, encoded: Uint8Array): void {
+    // The clock keeps the numbers rising, even if this queue loses the tail of its log or is created again.
+    this.#sequence = Math.max(this.#sequence + 1, 1_000 * this.#jobs.wallMs);
+    this.#journal.put('calls', this.#sequence);
+    this.#journal.update(parent, undefined, Entry.CALL + child, encoded);
+    this.#post(Entry.CALL + child, { to, parent: parent.id, child, sequence: this.#sequence });
+  }
+
+  /** Ends a call whose child cannot be sent, or can no longer be reached. */
+  fail(parent: string, child: string, error: object): void {
+    this.#onOutcome({ parent, child, event: this.#event('failed', JSON.stringify(error)) });
+  }
+
+  #onOutcome({ parent, child, event }: ChildOutcome): void {
+    const job = this.#jobs.get(parent);
+    this.#delete(Entry.CALL + child);
+    if (job === undefined) return;
+    const earlier = job.part(Entry.CHILD + child);
+    if (job.part(Entry.CALL + child) !== undefined)
+      this.#journal.update(job, undefined, Entry.CALL + child, '');
+    // The first outcome counts, unless the child has been retried with success.
+    else if (earlier === undefined || !isSuccess(event) || isSuccess(this.#text(earlier))) return;
+    this.#jobs.addEvent(job, Entry.CHILD + child, event);
+  }
+
+  // Both sides
+
+  /** Call this when a job has finished, and before it is deleted. */
+  onEnded(job: Job, isDeleted: boolean): void {
+    const { entries } = job.history ?? {};
+    if (entries?.calls && (isDeleted || !waitsForChildren(job)))
+      for (const name of entries.keys()) this.#routeOf.get(name)?.unsent.add(name);
+    const part = isDeleted && isFinished(job.state) ? undefined : job.part(Part.PARENT);
+    const parent = part && this.#text(part);
+    if (!parent) return;
+    const { queue, id } = JSON.parse(parent);
+    this.#report(queue, id, job.id, isDeleted ? undefined : job);
+  }
+
+  /** Deletes the outcomes that were delivered, and returns the next messages of a route. */
+  take(route: Route, delivered: Delivery | undefined): Delivery {
+    for (const outcome of delivered?.outcomes ?? []) {
+      const name = `outcome ${outcome.child}`;
+      if (route.messages.get(name) === outcome) this.#delete(name);
+    }
+    const [calls, outcomes]: [Delivery['calls'][number][], ChildOutcome[]] = [[], []];
+    let bytes = 0;
+    for (const name of route.unsent) {
+      if (bytes >= MAX_QUEUE_REQUEST_BYTES) break;
+      const message = route.messages.get(name) as Message;
+      route.unsent.delete(name);
+      if ('event' in message) outcomes.push(message);
+      else {
+        const parent = this.#jobs.get(message.parent);
+        const part = parent && waitsForChildren(parent) ? parent.part(name) : undefined;
+        calls.push({ ...message, job: part && this.#text(part, 'base64') });
+      }
+      bytes += MESSAGE_BYTES + (('event' in message ? message.event : calls.at(-1)?.job)?.length ?? 0);
+    }
+    return { calls, outcomes };
+  }
+
+  /** Ends some of the messages for a queue that no longer exists. */
+  abandon(route: Route): void {
+    const message = `The child's queue '${route.to.queue}' was deleted, or is in another cluster than that of its parent.`;
+    let left = MAX_ABANDONED;
+    for (const [name, { parent, child }] of route.messages) {
+      if (left-- === 0) return;
+      if (name.startsWith(Entry.CALL))
+        this.fail(parent, child, { name: 'TidemarkError', code: 'UNKNOWN_TOPIC_OR_PARTITION', message });
+      else this.#delete(name);
+      this.#journal.split();
+    }
+  }
+
+  /** Applies the messages of another queue. They may arrive more than once. */
+  receive(from: string, { calls, outcomes }: Delivery<NewJob & { readonly body: Uint8Array }>): void {
+    const jobs = this.#jobs;
+    const before = this.#received.get(from) ?? 0;
+    const received = calls.reduce((highest, { sequence }) => Math.max(highest, sequence), before);
+    if (received > before) {
+      this.#received.set(from, received);
+      this.#journal.put(`received ${from}`, received);
+    }
+    for (const { parent, child, sequence, job: sent } of calls) {
+      if (sent !== undefined && sequence > before && jobs.get(child) === undefined) {
+        jobs.send(sent, sent.body);
+        const added = jobs.get(child);
+        if (added)
+          this.#journal.update(added, undefined, Part.PARENT, JSON.stringify({ queue: from, id: parent }));
+      }
+      const found = jobs.get(child);
+      const job = found?.part(Part.PARENT) && found;
+      if (job !== undefined && !isFinished(job.state)) {
+        if (sent === undefined) jobs.change('cancel', child);
+      } else if (!this.#routeOf.has(`outcome ${child}`)) this.#report(from, parent, child, job);
+    }
+    for (const outcome of outcomes) {
+      this.#onOutcome(outcome);
+      this.#journal.split();
+    }
+  }
+
+  /** Posts the outcome of a child that has finished, or is gone. */
+  #report(queue: string, parent: string, child: string, job: Job | undefined): void {
+    const state = (job?.state as FinishedState) ?? 'removed';
+    const part = state === 'completed' ? job?.part(Part.RESULT) : job?.lastError;
+    const content = part && this.#text(part);
+    const isDamaged = part !== undefined && content === undefined;
+    this.#post(`outcome ${child}`, {
+      to: { queue },
+      parent,
+      child,
+      event: this.#event(isDamaged ? 'failed' : state, content),
+    });
+  }
+
+  #event(state: FinishedState | 'removed', content: string | undefined): string {
+    return `{"state":"${state}","time":${this.#jobs.wallMs}${content ? `,"content":${content}` : ''}}`;
+  }
+
+  /** Returns undefined if the part is damaged. */
+  #text(part: StoredPart, encoding: BufferEncoding = 'utf8'): string | undefined {
+    const bytes = this.#journal.read(part);
+    return bytes && Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString(encoding);
+  }
+
+  #post(name: string, message: Message): void {
+    this.#delete(name);
+    this.#journal.put(name, message);
+    this.#add(name, message);
+  }
+
+  #add(name: string, message: Message): void {
+    const key = keyOf(message.to);
+    const route = this.routes.get(key) ?? new Route(message.to);
+    this.routes.set(key, route);
+    this.#routeOf.set(name, route);
+    route.messages.set(name, message);
+    route.unsent.add(name);
+  }
+
+  #delete(name: string): void {
+    const route = this.#routeOf.get(name);
+    if (route === undefined) return;
+    this.#routeOf.delete(name);
+    route.messages.delete(name);
+    route.unsent.delete(name);
+    if (route.messages.size === 0) this.routes.delete(keyOf(route.to));
+    this.#journal.put(name, undefined);
+  }
+}
+
+const keyOf = ({ queue, topicId = '' }: Address): string => `${queue} ${topicId}`;
+
+const isSuccess = (event: string | undefined): boolean => event?.startsWith('{"state":"completed"') === true;
+
+/** The children of a failed job go on, because it may be retried. */
+const waitsForChildren = ({ state }: Job): boolean => state !== 'completed' && state !== 'cancelled';
