@@ -46,6 +46,7 @@ const BENCHMARKS = new Map([
   ['processes', { module: './processes.js', measures: 'processes that share a directory, and takeovers' }],
   ['publish', { module: './publish-run.js', measures: 'writes a saved run into the READMEs' }],
   ['queue', { module: './queue.js', measures: 'a queue with a million jobs, and an idle one' }],
+  ['steps', { module: './steps.js', measures: 'durable steps, sleeping jobs and children' }],
   ['rebalance', { module: './rebalance.js', measures: 'rebalances of a group of 100 consumers' }],
   ['replication', { module: './replication.js', measures: 'replica catch-up, and clusters of 21 brokers' }],
 ]);
