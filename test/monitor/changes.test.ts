@@ -1,6 +1,7 @@
 import { subscribe, unsubscribe } from 'node:diagnostics_channel';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { BROKER_SESSION_MS } from '../../src/engine/common/limits.ts';
 import type { BrokerChange, Cluster, IsrChange, LeaderChange } from '../../src/index.ts';
 import { allInSync, stateOf, until, withCluster } from '../threads/fixtures.ts';
 
@@ -39,7 +40,7 @@ class Listener {
 }
 
 test('a listener knows what the status says, after each failure', () =>
-  withCluster({ partitions: 5 }, async (cluster) => {
+  withCluster({ partitions: 5, sessionMs: BROKER_SESSION_MS }, async (cluster) => {
     await cluster.admin.createTopic('single', { partitions: 3, replicationFactor: 1 });
     const told = new Listener(cluster);
     cluster.on('leader', (change) => told.leader(change));

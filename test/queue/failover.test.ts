@@ -3,6 +3,7 @@
 // only in test:all: it waits for several failovers under load
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { BROKER_SESSION_MS } from '../../src/engine/common/limits.ts';
 import type { Job } from '../../src/index.ts';
 import { allInSync, assertReplicated, partitionOf, sleep, until, withCluster } from '../threads/fixtures.ts';
 import { countsOf, eventsOf } from './api-fixtures.ts';
@@ -13,7 +14,7 @@ const KEYS = 20;
 const runsOf = (value: number): number => (value % 100 === 7 ? 4 : value % 10 === 3 ? 3 : 1);
 
 test('across failovers each attempt runs once, keys keep their order, events come once, and replicas agree', () =>
-  withCluster({ brokers: 3 }, async (cluster) => {
+  withCluster({ brokers: 3, sessionMs: BROKER_SESSION_MS }, async (cluster) => {
     const options = {
       attempts: 4,
       backoff: { baseMs: 1, maxMs: 20 },

@@ -20,7 +20,7 @@ export interface FixtureOptions extends ClusterOptions {
   readonly partitions?: number;
   readonly replicationFactor?: number;
   readonly topicConfig?: TopicConfigInput;
-  /** How long a broker may hang before it is fenced. */
+  /** How long a broker may hang before it is fenced. By default so long that a busy machine fences none. */
   readonly sessionMs?: number;
 }
 
@@ -39,7 +39,7 @@ export async function withCluster(
   run: (cluster: Cluster, fixture: Fixture) => Promise<void>,
 ): Promise<void> {
   const { partitions = 1, replicationFactor, topicConfig, brokers = 3, sessionMs, ...rest } = options;
-  const config = { 'broker.session.timeout.ms': sessionMs, ...rest.config };
+  const config = { 'broker.session.timeout.ms': sessionMs ?? 60_000, ...rest.config };
   const threads: Worker[] = [];
   const collect = (thread: Worker): unknown => threads.push(thread);
   process.on('worker', collect);

@@ -212,7 +212,7 @@ test('isolate() rejects unknown brokers and an empty list', () =>
   }));
 
 test('a cluster can close while some of its brokers are cut off', () =>
-  withCluster({ durability: 'os' }, async (cluster) => {
+  withCluster({ durability: 'os', sessionMs: SESSION_MS }, async (cluster) => {
     await cluster.producer().sendBatch('t', numbered(10));
     await cluster.faults.isolate([2, 3]);
   }));

@@ -6,6 +6,7 @@ import { setImmediate } from 'node:timers/promises';
 import { Worker } from 'node:worker_threads';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { BROKER_SESSION_MS } from '../../src/engine/common/limits.ts';
 import { defaultRaftOptions } from '../../src/engine/core/raft/index.ts';
 import { terminateSafely } from '../../src/engine/platform/thread-end.ts';
 import { Cluster, TidemarkError } from '../../src/index.ts';
@@ -206,7 +207,7 @@ test('a cluster can close while a broker waits for a quorum, and loses no record
   }));
 
 test('a main thread that is blocked for five seconds stops neither records nor elections', () =>
-  withCluster({ partitions: 3 }, async (cluster) => {
+  withCluster({ partitions: 3, sessionMs: BROKER_SESSION_MS }, async (cluster) => {
     const progress = new Int32Array(new SharedArrayBuffer(8));
     const workerData: StallTask = { handle: cluster.handle, progress };
     const worker = new Worker(new URL('./stall-worker.js', import.meta.url), { workerData });

@@ -4,6 +4,7 @@
 import { BroadcastChannel } from 'node:worker_threads';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { BROKER_SESSION_MS } from '../../../src/engine/common/limits.ts';
 import {
   deleteGroups,
   describeGroups,
@@ -84,7 +85,7 @@ const changes = new Set<Api>([
 ]);
 
 test('no thread gets a message for each name, and no broker is fenced', () =>
-  withCluster({ listen: { port: 0 } }, async (cluster) => {
+  withCluster({ listen: { port: 0 }, sessionMs: BROKER_SESSION_MS }, async (cluster) => {
     const client = await WireClient.connect(cluster.addresses[0]);
     // All threads of the cluster hear what each of them asks the main thread.
     const channel = new BroadcastChannel(`tidemark ${cluster.handle.clusterId}`);
