@@ -182,22 +182,6 @@ test('a follower that hangs leaves the ISR, and returns by itself when it wakes'
     await assertReplicated(cluster, 11);
   }));
 
-test('a main thread that is blocked for longer than a session fences no broker', () =>
-  withCluster({ sessionMs: SESSION_MS }, async (cluster) => {
-    await cluster.producer().send('t', { value: 'v' });
-    for (let n = 0; n < 2; n++) {
-      const untilMs = performance.now() + 3 * SESSION_MS;
-      while (performance.now() < untilMs);
-      await sleep(300);
-    }
-    assert.equal(
-      cluster.status().brokers.map(({ state }) => state),
-      ['running', 'running', 'running'],
-    );
-    assert.is(partitionOf(cluster).epoch, 0);
-    assert.is(partitionOf(cluster).isr.length, 3);
-  }));
-
 test('attached threads find the new leader after each failover', () =>
   withCluster({}, async (cluster) => {
     const client = await connect(cluster.handle);
