@@ -20,7 +20,7 @@ import {
 } from './fixtures.ts';
 import { Load } from './load.ts';
 
-const SESSION_MS = 600;
+const SESSION_MS = 2_000;
 
 for (const durability of oneIfQuick(['os', 'memory', 'fsync'] as const)) {
   test(`${durability}: when a leader dies another in-sync replica leads, and the old leader returns as a follower`, () =>
