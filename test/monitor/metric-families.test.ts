@@ -5,10 +5,11 @@ import { execFileSync } from 'node:child_process';
 import { tmpdir } from 'node:os';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { TICK_INTERVAL_MS } from '../../src/engine/common/limits.ts';
 import { batchBytes, readRecordCount } from '../../src/engine/log/batch/record-batch.ts';
 import type { Cluster } from '../../src/index.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
-import { allInSync, numbered, occupy, partitionOf, until, withCluster } from '../threads/fixtures.ts';
+import { allInSync, numbered, partitionOf, sleep, until, withCluster } from '../threads/fixtures.ts';
 import { Scrape } from './samples.ts';
 
 interface LogCount {
@@ -267,9 +268,13 @@ test('a write counts as unsynced until the background sync has covered it', () =
   ));
 
 test('a thread that was busy for a while shows it', () =>
-  withCluster({}, async (cluster, { threads }) => {
-    occupy(threads[1]);
+  withCluster({}, async (cluster) => {
     await until('the delay is seen', async () => {
+      // An idle broker has no timer that would be due during the pause.
+      await cluster.producer().send('t', { value: 'v' });
+      await cluster.faults.pause(2);
+      await sleep(2 * TICK_INTERVAL_MS);
+      await cluster.faults.resume(2);
       const scrape = await Scrape.of(cluster);
       const [worst] = scrape.values('tidemark_event_loop_delay_seconds', { broker: 2, quantile: '0.999' });
       return worst > 0.1;

@@ -127,12 +127,6 @@ export function sleep(milliseconds: number): Promise<void> {
   });
 }
 
-/** Keeps a thread busy for about a second: it has to deserialize this message first. */
-export function occupy(thread: Worker): void {
-  const ballast = Array.from({ length: 2_500_000 }, (_, n) => ({ n }));
-  thread.postMessage({ sequence: 0, request: { type: 'ballast', ballast } });
-}
-
 /**
  * The first of `count` ports that are free, at least a moment ago. They are below those that systems give to connections of
  * clients.

@@ -1,30 +1,25 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { TAIL_RING_BYTES } from '../../src/engine/common/limits.ts';
-import { assertReplicated, occupy, partitionOf, until, withCluster } from './fixtures.ts';
+import { assertReplicated, partitionOf, until, withCluster } from './fixtures.ts';
 
 const value = new Uint8Array(10_000);
 const hundred = Array(100).fill({ value });
 const rounds = Math.ceil((2 * TAIL_RING_BYTES) / (hundred.length * value.length));
 
 test('a follower that the ring has overtaken reads the log, and ends with the same bytes', () =>
-  withCluster({ brokers: 2, topicConfig: { 'retention.bytes': -1 } }, async (cluster, { threads }) => {
+  withCluster({ brokers: 2, topicConfig: { 'retention.bytes': -1 } }, async (cluster) => {
     const producer = cluster.producer({ acks: 1 });
     const counted = (name: 'laps' | 'catchUps' | 'corruptFrames'): number =>
       cluster.metrics().reduce((sum, { counters }) => sum + counters[name], 0);
-    const { leader } = partitionOf(cluster);
-    const follower = threads[2 - leader];
-    let written = 0;
-    for (let attempt = 0; attempt < 5 && counted('laps') === 0; attempt++) {
-      occupy(follower);
-      for (let round = 0; round < rounds; round++) {
-        await producer.sendBatch('t', hundred);
-        written += hundred.length;
-      }
-      await until('the follower has all records', () =>
-        Object.values(partitionOf(cluster).leo).every((leo) => leo === written),
-      );
-    }
+    const follower = 3 - partitionOf(cluster).leader;
+    // The follower reads from the ring only once it has caught up.
+    await cluster.producer().sendBatch('t', hundred);
+    await cluster.faults.pause(follower);
+    for (let round = 0; round < rounds; round++) await producer.sendBatch('t', hundred);
+    await cluster.faults.resume(follower);
+    const written = (1 + rounds) * hundred.length;
+    await until('the follower has all records', () => partitionOf(cluster).leo[follower] === written);
     assert.ok(counted('laps') > 0, 'the follower was not overtaken');
     assert.ok(counted('catchUps') > 0);
     await assertReplicated(cluster, written);
