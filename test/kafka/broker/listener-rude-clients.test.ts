@@ -100,7 +100,7 @@ test('others write and read meanwhile', () =>
     await client.close();
   }));
 
-test('a thousand clients that read slowly take no more memory than is allowed', () =>
+test('hundreds of clients that read slowly take no more memory than is allowed', () =>
   withCluster({ brokers: 1, listen: { port: 0 } }, async (cluster) => {
     const producer = cluster.producer();
     await cluster.admin.createTopic('large', { partitions: 3 });
@@ -122,7 +122,8 @@ test('a thousand clients that read slowly take no more memory than is allowed', 
     const warnings: string[] = [];
     process.on('warning', ({ message }) => warnings.push(message));
     const before = process.memoryUsage.rss();
-    const slow = Array.from({ length: 1_000 }, () => {
+    // One response for each of them is twice as much as the process may grow.
+    const slow = Array.from({ length: 270 }, () => {
       const socket = socketTo(cluster);
       socket.write(everything);
       return socket.on('data', () => {
