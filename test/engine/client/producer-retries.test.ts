@@ -20,6 +20,10 @@ const numbered = (count: number, from = 0): RecordInput[] =>
 const namesOf = (batches: readonly SentBatch[]): number[] =>
   batches.map(({ values }) => Number.parseInt(values[0], 10));
 
+async function untilSent(bench: ProducerBench, batches = 1): Promise<void> {
+  while (bench.sent.length < batches) await sleep(1);
+}
+
 /** Sends each record in a batch of its own. */
 async function benchWith(records: number, options: BenchOptions = {}) {
   const bench = new ProducerBench({ batchBytes: 150, brokers: 1, ...options });
@@ -54,7 +58,7 @@ for (const code of passing) {
       const { bench, sends } = await benchWith(1, options);
       const first = take(bench);
       first.fail(failure(code));
-      await sleep(40);
+      await untilSent(bench);
       const second = take(bench);
       assert.equal(second.values, first.values);
       assert.equal(second.producer, first.producer);
@@ -192,7 +196,7 @@ test('the pauses between attempts grow', async () => {
   for (let tries = 0; tries < 5; tries++) {
     const failedMs = performance.now();
     take(bench).fail(failure('NOT_ENOUGH_REPLICAS'));
-    while (bench.sent.length === 0) await sleep(1);
+    await untilSent(bench);
     timesMs.push(performance.now() - failedMs);
   }
   const least = [8, 16, 32, 64, 128];
@@ -217,7 +221,7 @@ test('after deliveryTimeoutMs a record fails with the last error, which says whe
   // Late copies of them may still arrive: the new epoch keeps later batches apart from those.
   bench.responses.clear();
   const next = outcomeOf(bench.producer.send('t', { value: 'next' }));
-  while (bench.sent.length === 0) await sleep(5);
+  await untilSent(bench);
   const { producer } = bench.sent[0];
   assert.equal(producer, { id: 1, epoch: 1, sequence: 0 });
   bench.settle(9);
@@ -242,14 +246,14 @@ test('after a batch was given up, later ones that may be written are sent with t
   second.fail(failure('BROKER_FAILED'));
   third.fail(failure('BROKER_FAILED'));
   assert.ok(rejection('MESSAGE_TOO_LARGE')(await sends[0]));
-  await sleep(40);
+  await untilSent(bench);
   assert.equal(
     bench.sent.map(({ producer }) => [producer.epoch, producer.sequence]),
     [[0, 1]],
   );
   // The partition does not have it, so it cannot have the later ones either.
   take(bench).fail(failure('OUT_OF_ORDER_SEQUENCE_NUMBER'));
-  await sleep(60);
+  await untilSent(bench, 2);
   assert.equal(
     bench.sent.map(({ producer }) => [producer.epoch, producer.sequence]),
     [
@@ -278,7 +282,7 @@ test('a batch that may be written is given up if the partition has forgotten the
   bench.settle(0);
   // The responses to the second and third batch are lost.
   for (let lost = 0; lost < 2; lost++) take(bench).fail(failure('BROKER_FAILED'));
-  await sleep(40);
+  await untilSent(bench, 2);
   assert.is(bench.sent.length, 2);
   for (const again of bench.sent.splice(0)) {
     assert.is(again.producer.epoch, 0);
@@ -299,10 +303,10 @@ test('a batch that may be written is given up if the partition has forgotten the
 test('a producer whose first batch never arrived goes on with the next ones', async () => {
   const { bench, sends } = await benchWith(2);
   for (let lost = 0; lost < 2; lost++) take(bench).fail(failure('BROKER_FAILED'));
-  await sleep(40);
+  await untilSent(bench, 2);
   take(bench).fail(failure('MESSAGE_TOO_LARGE'));
   take(bench).fail(failure('UNKNOWN_PRODUCER_ID'));
-  while (bench.sent.length === 0) await sleep(5);
+  await untilSent(bench);
   const again = take(bench);
   assert.equal(again.producer, { id: 1, epoch: 1, sequence: 0 });
   again.settle(0);
@@ -328,7 +332,7 @@ test('a failed request for a producer id is repeated, and sends wait for it', as
   };
   const bench = new ProducerBench({ newProducerId });
   const send = outcomeOf(bench.producer.send('t', { value: 'v' }));
-  while (bench.sent.length === 0) await sleep(5);
+  await untilSent(bench);
   assert.is(asked, 3);
   take(bench).settle(3);
   assert.equal(await send, { partition: 0, offset: 3 });
