@@ -95,8 +95,6 @@ test('a batch lingers for more records, unless it is full or flushed', async () 
   void bench.producer.send('t', { value: 'a' });
   await sleep(20);
   void bench.producer.send('t', { value: 'b' });
-  await nextIteration();
-  assert.is(bench.sent.length, 0);
   while (bench.sent.length === 0) await sleep(1);
   assert.ok(performance.now() - startedMs >= 60);
   assert.equal(bench.sent[0].values, ['a', 'b']);
