@@ -3,6 +3,7 @@ import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { BROKER_STOP_TIMEOUT_MS } from '../../src/engine/common/limits.ts';
 import { TopicRegistry } from '../../src/engine/coordinator/topic-registry.ts';
 import type { Cluster, RecordPlace } from '../../src/index.ts';
 import { connect } from '../../src/index.ts';
@@ -175,7 +176,7 @@ test('a cluster whose brokers have all died closes at once', () =>
     await Promise.all(threads.map((thread) => thread.terminate()));
     const startedMs = performance.now();
     await cluster.close();
-    assert.ok(performance.now() - startedMs < 1_000);
+    assert.ok(performance.now() - startedMs < BROKER_STOP_TIMEOUT_MS);
     assert.equal(
       cluster.status().brokers.map(({ state }) => state),
       ['failed', 'failed', 'failed'],

@@ -5,6 +5,7 @@ import * as assert from 'uvu/assert';
 import type { Broker } from '../../../src/engine/broker/broker.ts';
 import { errorNumber } from '../../../src/engine/common/errors.ts';
 import {
+  BROKER_STOP_TIMEOUT_MS,
   ITERATION_BYTES,
   LISTENER_BUFFER_BYTES,
   MAX_REQUEST_BYTES,
@@ -128,7 +129,7 @@ test('a cluster that closes ends its connections, also those with a long poll', 
     const begunMs = performance.now();
     await cluster.close();
     await Promise.all([idle.ended, polling.ended]);
-    assert.ok(performance.now() - begunMs < 3_000);
+    assert.ok(performance.now() - begunMs < BROKER_STOP_TIMEOUT_MS);
     let rejection: unknown;
     await WireClient.connect(`127.0.0.1:${idle.socket.remotePort ?? cluster.addresses[0]}`).catch((error) => {
       rejection = error;
