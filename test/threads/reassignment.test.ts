@@ -98,7 +98,7 @@ for (const [name, victim] of [
       await cluster.producer().sendBatch('t', numbered(2_000, 500));
       const load = new Load(cluster);
       // Slow enough for the kill to come before the end.
-      const slow = { throttleBytesPerSecond: 1_000_000 };
+      const slow = { throttleBytesPerSecond: 20_000 };
       await cluster.admin.reassign([{ topic: 't', partition: 0, replicas: [4, 5, 2] }], slow);
       assert.is((await cluster.admin.listReassignments()).length, 1);
       await cluster.faults.kill(victim);
@@ -171,8 +171,7 @@ test('a throttle slows down only the new replica, and its progress is reported',
     const [{ leader, replicas }] = cluster.status().topics[0].partitions;
     const [third] = [1, 2, 3].filter((id) => !replicas.includes(id));
     const target = { topic: 't', partition: 0, replicas: [...replicas, third] };
-    const startedMs = performance.now();
-    await cluster.admin.reassign([target], { throttleBytesPerSecond: 1_000_000 });
+    await cluster.admin.reassign([target], { throttleBytesPerSecond: 50_000 });
     let least = Number.POSITIVE_INFINITY;
     await until('some records are copied', async () => {
       const [{ progress }] = await cluster.admin.listReassignments();
@@ -180,13 +179,13 @@ test('a throttle slows down only the new replica, and its progress is reported',
       least = Math.min(least, progress[0].doneRecords);
       return progress[0].doneRecords > 0;
     });
-    const sentMs = performance.now();
     await cluster.producer({ acks: 'all' }).send('t', { value: 'v' });
-    assert.ok(performance.now() - sentMs < 1_000, 'the throttle delayed an acknowledgement');
+    await sleep(1_300);
+    // Two megabytes take 40 seconds at this rate.
+    const [{ progress }] = await cluster.admin.listReassignments();
+    assert.ok(progress[0].doneRecords < 1_000, 'the copy was not throttled, or the send has waited for it');
+    await cluster.admin.reassign([target]);
     await settled(cluster);
-    // Two megabytes at one megabyte per second.
-    const tookMs = performance.now() - startedMs;
-    assert.ok(tookMs > 1_300, `it took ${tookMs} ms`);
     assert.is(partitionOf(cluster).leader, leader);
     await assertReplicated(cluster, 1_001);
   }));
