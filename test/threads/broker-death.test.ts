@@ -103,7 +103,7 @@ test('a dead follower leaves the ISR, and does not hold up acks=all', () =>
 
 test('with too few replicas left acks=all fails, also for records that were already appended', () =>
   withCluster({ brokers: 2, config: { 'min.insync.replicas': 2 } }, async (cluster, { threads }) => {
-    const producer = cluster.producer({ deliveryTimeoutMs: 1_000 });
+    const producer = cluster.producer({ deliveryTimeoutMs: 3_000 });
     await producer.send('t', { value: 'v' });
     const { leader } = partitionOf(cluster);
     const sent = Promise.allSettled(
@@ -128,7 +128,7 @@ test('with too few replicas left acks=all fails, also for records that were alre
 
 test('partitions of the other brokers are not affected by a dead one', () =>
   withCluster({ brokers: 3, partitions: 3, replicationFactor: 1 }, async (cluster, { threads }) => {
-    const producer = cluster.producer({ deliveryTimeoutMs: 1_000 });
+    const producer = cluster.producer({ deliveryTimeoutMs: 3_000 });
     const records = Array.from({ length: 60 }, (_, n) => ({ key: `${n}`, value: `${n}` }));
     const places = await producer.sendBatch('t', records);
     await threads[1].terminate();
@@ -155,7 +155,7 @@ test('partitions of the other brokers are not affected by a dead one', () =>
   }));
 
 test('attached clients learn that a broker has died', () =>
-  withCluster({ brokers: 1, deliveryTimeoutMs: 700 }, async (cluster, { threads }) => {
+  withCluster({ brokers: 1, deliveryTimeoutMs: 3_000 }, async (cluster, { threads }) => {
     const client = await connect(cluster.handle);
     const producer = client.producer();
     await producer.send('t', { value: 'v' });

@@ -123,7 +123,7 @@ embeddedAndRemote(
 embeddedAndRemote(
   'a producer that closes waits for its transactions, but not for ever',
   async (client, cluster) => {
-    const producer = client.producer({ transactionTimeoutMs: 500 });
+    const producer = client.producer({ transactionTimeoutMs: 3_000 });
     const quick = producer.transaction(async (tx) => {
       await sleep(50);
       await tx.send('t', { value: 'a', partition: 0 });

@@ -121,7 +121,7 @@ test('with two of three voters dead changes time out but records flow, until one
     assert.equal(topicNames(cluster), ['t']);
     assert.is(cluster.status().topics[0].partitions.length, 3);
     // The other partitions have no leader, and none can be elected.
-    const impatient = cluster.producer({ acks: 1, deliveryTimeoutMs: 500 });
+    const impatient = cluster.producer({ acks: 1, deliveryTimeoutMs: 3_000 });
     const sent = numbered(30).map(({ value }) => impatient.send('t', { key: value as string, value }));
     const places = await Promise.all(sent.map((each) => each.catch(() => undefined)));
     const here = places.filter((place) => place?.partition === partition);

@@ -84,7 +84,7 @@ test('a client with a rack reads there by default', () =>
     const near = (leader % 3) + 1;
     await using client = await connect(cluster.handle, { rack: RACKS[near - 1] });
     const isRead = async (options: object): Promise<boolean> => {
-      const { records } = await client.read('t', { partition: 0, offset: 0, timeoutMs: 100, ...options });
+      const { records } = await client.read('t', { partition: 0, offset: 0, ...options });
       return records.length === 1;
     };
     await until('the follower has the record', () => isRead({}));

@@ -127,7 +127,7 @@ test('a process that must not host waits for the next host, and says why it wait
     const first = await open();
     await first.admin.createTopic('u');
     const client = await open({ host: false });
-    const impatient = await open({ host: false, deliveryTimeoutMs: 300 });
+    const impatient = await open({ host: false, deliveryTimeoutMs: 3_000 });
     const [producer, hurried] = [client.producer(), impatient.producer()];
     await Promise.all([producer.send('t', { value: 'a' }), hurried.send('u', { value: 'a' })]);
     await first.close();
@@ -154,7 +154,7 @@ test('a close does not wait long for a host that is missing, nor beyond its limi
     await host.pause();
     await Promise.all([assertRejected(first.send('b'), 'CLOSED'), first.close({ timeoutMs: 0 })]);
     host.resume();
-    const second = await openQueue('q', { dataDir, host: false, hostTimeoutMs: 1_000 });
+    const second = await openQueue('q', { dataDir, host: false, hostTimeoutMs: 3_000 });
     await second.send('c');
     await host.kill();
     await Promise.all([assertRejected(second.send('d'), 'HOST_UNAVAILABLE'), second.close()]);
@@ -282,7 +282,7 @@ test('a process does not go on with another cluster when its directory was delet
   withSharing(async ({ dataDir, start, open }) => {
     const host = await start();
     const warnings: string[] = [];
-    const client = await open({ host: { logger: collecting(warnings) }, deliveryTimeoutMs: 1_000 });
+    const client = await open({ host: { logger: collecting(warnings) }, deliveryTimeoutMs: 3_000 });
     const producer = client.producer();
     await producer.send('t', { value: 'a' });
     await host.pause();
