@@ -55,17 +55,18 @@ test('a deletion waits until a hanging follower has left the ISR', () =>
   }));
 
 test('a deletion of records whose topic is deleted says that', () =>
-  withCluster({ sessionMs: 600 }, async (cluster) => {
+  withCluster({}, async (cluster) => {
     await cluster.producer().sendBatch('t', numbered(100));
     const { leader, replicas } = partitionOf(cluster);
-    await cluster.faults.pause(replicas.find((id) => id !== leader) as number);
+    const [hanging] = replicas.filter((id) => id !== leader);
+    await cluster.faults.pause(hanging);
     const deletion = assertRejected(
       cluster.admin.deleteRecords('t', { 0: 50 }),
       'UNKNOWN_TOPIC_OR_PARTITION',
       /was deleted/,
     );
-    await cluster.admin.deleteTopic('t');
-    await deletion;
+    // deleteTopic() waits for the hanging broker too.
+    await Promise.all([cluster.admin.deleteTopic('t'), deletion.then(() => cluster.faults.resume(hanging))]);
   }));
 
 test('a deletion times out while a follower hangs, and succeeds later', () =>
