@@ -116,7 +116,7 @@ test('a topic with records for others is not a queue, unless it is made one', ()
 
 /** Runs the lines in a process of their own with an open `queue`. Rejects if that does not end by itself. */
 async function runProgram(dataDir: string, lines: string): Promise<void> {
-  const index = new URL('../../src/index.js', import.meta.url).href;
+  const index = new URL('../../package/index.js', import.meta.url).href;
   const program = `
     const { openQueue } = await import(${JSON.stringify(index)});
     const queue = await openQueue('q', { dataDir: ${JSON.stringify(dataDir)} });

@@ -8,7 +8,7 @@ import * as assert from 'uvu/assert';
 import { withSharing } from '../cluster/processes/process-fixtures.ts';
 import { BUSY } from './api-fixtures.ts';
 
-const INDEX = JSON.stringify(new URL('../../src/index.js', import.meta.url).href);
+const INDEX = JSON.stringify(new URL('../../package/index.js', import.meta.url).href);
 
 /** Rejects if the program does not end by itself, or ends with a top-level await pending. */
 async function outputOf(program: string): Promise<string> {

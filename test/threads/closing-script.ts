@@ -1,6 +1,9 @@
 // A user's program, run as a process of its own. It must end by itself after the cluster is closed, and not
 // before.
-import { Cluster, connect } from '../../src/index.ts';
+import { packageModule } from '../../src/engine/common/package-files.ts';
+import type * as Tidemark from '../../src/index.ts';
+
+const { Cluster, connect } = packageModule('./index.js') as typeof Tidemark;
 
 const cluster = await Cluster.start({ brokers: 3, durability: 'memory' });
 await cluster.admin.createTopic('t', { partitions: 2 });

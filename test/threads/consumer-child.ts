@@ -2,7 +2,10 @@
 //   acked <offset>       a record is written
 //   handled <offset>     the group's member has processed it
 //   committed <offset>   the group will not begin before this one
-import { Cluster } from '../../src/index.ts';
+import { packageModule } from '../../src/engine/common/package-files.ts';
+import type * as Tidemark from '../../src/index.ts';
+
+const { Cluster } = packageModule('./index.js') as typeof Tidemark;
 
 const cluster = await Cluster.start({ brokers: 3, dataDir: process.argv[2] });
 const say = (what: string, offset: number): unknown => process.stdout.write(`${what} ${offset}\n`);

@@ -1,5 +1,8 @@
 // A process that copies records exactly once, until it is killed.
-import { connect } from '../../src/index.ts';
+import { packageModule } from '../../src/engine/common/package-files.ts';
+import type * as Tidemark from '../../src/index.ts';
+
+const { connect } = packageModule('./index.js') as typeof Tidemark;
 
 const client = await connect({ brokers: process.argv.slice(2) });
 const consumer = client.consumer({ group: 'g', topics: 't', sessionTimeoutMs: 1_000 });

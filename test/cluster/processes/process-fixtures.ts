@@ -22,7 +22,7 @@ export const containerObstacle =
 /** Runs each line of its input as the body of a function, with the exports of Tidemark and its `client` at hand. */
 const PROGRAM = `
   import { createInterface } from 'node:readline';
-  Object.assign(globalThis, await import(${JSON.stringify(new URL('../../../src/index.js', import.meta.url).href)}));
+  Object.assign(globalThis, await import(${JSON.stringify(new URL('../../../package/index.js', import.meta.url).href)}));
   const AsyncFunction = (async () => {}).constructor;
   for await (const line of createInterface({ input: process.stdin })) {
     const { sequence, code } = JSON.parse(line);

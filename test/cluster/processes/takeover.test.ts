@@ -208,7 +208,7 @@ test('a paused host keeps the directory, and its workers keep their jobs althoug
 
 test('a worker thread that hosts may be terminated', () =>
   withSharing(async ({ dataDir, open }) => {
-    const index = JSON.stringify(new URL('../../../src/index.js', import.meta.url).href);
+    const index = JSON.stringify(new URL('../../../package/index.js', import.meta.url).href);
     const program = `import(${index}).then(async ({ openQueue }) => {
       await (await openQueue('q', { dataDir: ${JSON.stringify(dataDir)} })).send('a');
       require('node:worker_threads').parentPort.on('message', () => {}).postMessage('hosts');

@@ -13,7 +13,7 @@ import { withDirectory } from '../data-directory/directory-fixtures.ts';
 /** Starts a cluster in another process, and sends a record. Resolves to 'works', or to the error. */
 async function attempt([program, ...args]: readonly string[], options: ClusterOptions): Promise<string> {
   const script = `
-    import { Cluster } from ${JSON.stringify(new URL('../../../src/index.js', import.meta.url).href)};
+    import { Cluster } from ${JSON.stringify(new URL('../../../package/index.js', import.meta.url).href)};
     try {
       const cluster = await Cluster.start(${JSON.stringify(options)});
       await cluster.producer().send('t', { value: 'v' });
