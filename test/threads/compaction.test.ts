@@ -6,7 +6,7 @@ import type { RecordInput, TopicConfigInput } from '../../src/index.ts';
 import { Cluster, TidemarkError } from '../../src/index.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { seededRandom } from '../engine/log/seeded-random.ts';
-import { oneIfQuick } from '../tools/quick.ts';
+import { sampleOf } from '../tools/quick.ts';
 import { partitionOf, sleep, text, until, withCluster } from './fixtures.ts';
 
 const KEYS = 200;
@@ -155,7 +155,7 @@ async function compactUnderLoad(cluster: Cluster, model: Model): Promise<void> {
   assert.equal(cluster.recovery, []);
 }
 
-for (const durability of oneIfQuick(['os', 'memory', 'fsync'] as const)) {
+for (const durability of sampleOf(['os', 'memory', 'fsync'] as const, 1)) {
   test(`${durability}: a topic is compacted under load, and the last value of each key is always there`, async () => {
     const cluster = await Cluster.start({ brokers: 3, durability, maintenance });
     try {

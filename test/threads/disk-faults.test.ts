@@ -4,14 +4,14 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Cluster } from '../../src/index.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
-import { oneIfQuick } from '../tools/quick.ts';
+import { sampleOf } from '../tools/quick.ts';
 import { allInSync, assertReplicated, numbered, partitionOf, text, until, withCluster } from './fixtures.ts';
 
 function brokerOf(cluster: Cluster, broker: number): { readonly state?: string; readonly error?: string } {
   return cluster.status().brokers.find(({ id }) => id === broker) ?? {};
 }
 
-for (const durability of oneIfQuick(['os', 'fsync', 'memory'] as const)) {
+for (const durability of sampleOf(['os', 'fsync', 'memory'] as const, 1)) {
   for (const [fault, code] of [
     ['full', 'ENOSPC'],
     ['failing', 'EIO'],

@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { Cluster } from '../../src/index.ts';
-import { oneIfQuick } from '../tools/quick.ts';
+import { sampleOf } from '../tools/quick.ts';
 import { allInSync, assertReplicated, partitionOf, until, valuesOf, withCluster } from './fixtures.ts';
 import { IdempotentClient } from './idempotent-client.ts';
 
@@ -22,7 +22,7 @@ async function assertOnceEach(cluster: Cluster, client: IdempotentClient): Promi
   for (const [sequence, offset] of client.places) assert.is(found[offset], sequence);
 }
 
-for (const durability of oneIfQuick(['os', 'memory'] as const)) {
+for (const durability of sampleOf(['os', 'memory'] as const, 1)) {
   test(`${durability}: leaders die under load and responses are lost, but no batch is lost or duplicated`, () =>
     withCluster({ durability, topicConfig: CONFIG }, async (cluster) => {
       const client = await IdempotentClient.open(cluster);

@@ -3,7 +3,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { assertRejected, outcomeOf } from '../engine/client/error-assertions.ts';
-import { oneIfQuick } from '../tools/quick.ts';
+import { sampleOf } from '../tools/quick.ts';
 import {
   allInSync,
   assertReplicated,
@@ -22,7 +22,7 @@ function valuesTo(count: number): string[] {
   return Array.from({ length: count }, (_, n) => `${n}`);
 }
 
-for (const durability of oneIfQuick(['memory', 'fsync'] as const)) {
+for (const durability of sampleOf(['memory', 'fsync'] as const, 1)) {
   test(`${durability}: a follower that is cut off leaves the ISR, and catches up when it returns`, () =>
     withCluster({ durability, sessionMs: SESSION_MS }, async (cluster) => {
       const producer = cluster.producer();

@@ -4,7 +4,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Cluster } from '../../src/index.ts';
 import { outcomeOf } from '../engine/client/error-assertions.ts';
-import { oneIfQuick } from '../tools/quick.ts';
+import { sampleOf } from '../tools/quick.ts';
 import { allInSync, assertReplicated, numbered, partitionOf, sleep, until, withCluster } from './fixtures.ts';
 
 const LIMIT_MS = 600;
@@ -36,7 +36,7 @@ function countersOf(cluster: Cluster, broker: number): Readonly<Record<string, n
   >;
 }
 
-for (const durability of oneIfQuick(['memory', 'fsync'] as const)) {
+for (const durability of sampleOf(['memory', 'fsync'] as const, 1)) {
   test(`${durability}: a stuck follower leaves the ISR, which commits the waiting records, and returns later`, () =>
     withCluster({ durability, sessionMs: SESSION_MS, topicConfig }, async (cluster) => {
       const producer = cluster.producer();

@@ -12,7 +12,7 @@ import { terminateSafely } from '../../src/engine/platform/thread-end.ts';
 import { Cluster, TidemarkError } from '../../src/index.ts';
 import { assertRejected, outcomeOf } from '../engine/client/error-assertions.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
-import { oneIfQuick } from '../tools/quick.ts';
+import { sampleOf } from '../tools/quick.ts';
 import {
   allInSync,
   assertReplicated,
@@ -51,7 +51,7 @@ function lose(dataDir: string, ...brokers: number[]): void {
   for (const broker of brokers) rmSync(join(dataDir, `broker-${broker}`), { recursive: true });
 }
 
-for (const durability of oneIfQuick(['os', 'memory', 'fsync'] as const)) {
+for (const durability of sampleOf(['os', 'memory', 'fsync'] as const, 1)) {
   test(`${durability}: when the quorum's leader dies another voter leads, and the metadata can change`, () =>
     withCluster({ durability }, async (cluster) => {
       const { leaderId, term } = cluster.status().quorum;
@@ -160,7 +160,7 @@ async function killAll(cluster: Cluster): Promise<void> {
   for (const id of [1, 2, 3]) await cluster.faults.kill(id);
 }
 
-for (const durability of oneIfQuick(['os', 'fsync'] as const))
+for (const durability of sampleOf(['os', 'fsync'] as const, 1))
   test(`${durability}: after the death of all voters the brokers restart one by one with all records`, () =>
     withCluster({ durability, partitions: 3 }, async (cluster) => {
       await cluster.producer().sendBatch('t', numbered(30));

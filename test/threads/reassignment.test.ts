@@ -7,7 +7,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { Cluster, connect } from '../../src/index.ts';
 import { assertRejected, outcomeOf, rejection } from '../engine/client/error-assertions.ts';
-import { oneIfQuick } from '../tools/quick.ts';
+import { sampleOf } from '../tools/quick.ts';
 import { assertReplicated, numbered, partitionOf, sleep, until, withCluster } from './fixtures.ts';
 import { Load } from './load.ts';
 
@@ -25,7 +25,7 @@ function replicasOf(cluster: Cluster, topic = 't'): (readonly number[])[] {
   return found?.partitions.map(({ replicas }) => replicas) ?? [];
 }
 
-for (const durability of oneIfQuick(['os', 'memory', 'fsync'] as const)) {
+for (const durability of sampleOf(['os', 'memory', 'fsync'] as const, 1)) {
   test(`${durability}: partitions move to other brokers under load, with their leaders`, () =>
     withCluster({ durability, brokers: 6, partitions: 3, replicationFactor: 3 }, async (cluster) => {
       await cluster.producer().sendBatch('t', numbered(3_000, 200));

@@ -5,7 +5,7 @@ import * as assert from 'uvu/assert';
 import { isBalanced, MAX_IMBALANCE } from '../../src/engine/core/balance/broker-loads.ts';
 import { type Cluster, connect, type Rebalance } from '../../src/index.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
-import { oneIfQuick } from '../tools/quick.ts';
+import { sampleOf } from '../tools/quick.ts';
 import { assertReplicated, numbered, partitionOf, stateOf, until, withCluster } from './fixtures.ts';
 import { Load } from './load.ts';
 
@@ -46,7 +46,7 @@ function assertEven(cluster: Cluster, brokers: readonly number[]): void {
   assert.ok(isBalanced(records, MAX_IMBALANCE, 0), `records: ${records}`);
 }
 
-for (const durability of oneIfQuick(['os', 'memory'] as const)) {
+for (const durability of sampleOf(['os', 'memory'] as const, 1)) {
   test(`${durability}: brokers that join get their share under load, and no acknowledged record is lost`, () =>
     withCluster({ durability, brokers: 3, partitions: 30, replicationFactor: 3 }, async (cluster) => {
       await fill(cluster, 30, 30_000);

@@ -15,7 +15,7 @@ import {
   type TidemarkError,
 } from '../../src/index.ts';
 import { assertRejected, outcomeOf } from '../engine/client/error-assertions.ts';
-import { oneIfQuick } from '../tools/quick.ts';
+import { sampleOf } from '../tools/quick.ts';
 import {
   allInSync,
   assertReplicated,
@@ -117,7 +117,7 @@ async function checkWriters(cluster: Cluster, writers: readonly Writer[]): Promi
   await assertReplicated(cluster, total);
 }
 
-for (const durability of oneIfQuick(['os', 'memory', 'fsync'] as const)) {
+for (const durability of sampleOf(['os', 'memory', 'fsync'] as const, 1)) {
   test(`${durability}: clients see no error when leaders are killed under load`, () =>
     withCluster({ durability, partitions: PARTITIONS }, async (cluster) => {
       const client = await connect(cluster.handle);
