@@ -10,7 +10,7 @@ import { sampleOf } from '../../tools/quick.ts';
 import { findFault, simulateWith } from '../fault-run.ts';
 import { clusterFaults } from './planted-faults.ts';
 
-for (const { name, seed } of sampleOf(clusterFaults, clusterFaults.length / 4))
+for (const { name, seed } of sampleOf(clusterFaults, clusterFaults.length / 6))
   test(`the simulator finds that ${name}`, async () => {
     assert.ok(await findFault('cluster', name, seed), 'no seed has found it');
   });

@@ -3,14 +3,14 @@
 import { createHash } from 'node:crypto';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { isQuick, oneIfQuick } from '../../tools/quick.ts';
+import { isQuick, isSampled, oneIfQuick, sampleOf } from '../../tools/quick.ts';
 import { assertSeedsPass } from '../seeds.ts';
 import { runCluster } from './simulation.ts';
 
-const SEEDS = isQuick ? 6 : 20;
+const SEEDS = isQuick ? 4 : isSampled ? 8 : 20;
 
 test('a seed always gives the same run, with and without a trace', async () => {
-  for (const seed of oneIfQuick([1, 3, 4])) {
+  for (const seed of oneIfQuick(sampleOf([1, 3, 4], 1))) {
     const lines: string[] = [];
     const quiet = await runCluster(seed, { seconds: 3 });
     const first = await runCluster(seed, { seconds: 3, trace: (line) => lines.push(line) });

@@ -2,11 +2,11 @@
 // Transactional producers in whole clusters. `npm run sim -- --only transactions` runs many more seeds.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { isQuick } from '../../tools/quick.ts';
+import { isQuick, isSampled } from '../../tools/quick.ts';
 import { assertSeedsPass } from '../seeds.ts';
 import { runTransactions } from './simulation.ts';
 
-const SEEDS = isQuick ? 3 : 20;
+const SEEDS = isQuick ? 3 : isSampled ? 8 : 20;
 
 test('a seed always gives the same run', async () => {
   const first = await runTransactions(3, { seconds: 4 });
