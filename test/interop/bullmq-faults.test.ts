@@ -11,13 +11,13 @@ import { bullmq } from '../../src/queue/backends/bullmq/index.ts';
 import { countsOf, untilState } from '../queue/api-fixtures.ts';
 import { Dice } from '../sim/dice.ts';
 import { sleep, until } from '../threads/fixtures.ts';
-import { sampleOf } from '../tools/quick.ts';
+import { isSampled, sampleOf } from '../tools/quick.ts';
 import type { Task, TaskResult } from './bullmq-worker-child.ts';
 import { type Server, startPostgres, startRedis, testWith } from './servers.ts';
 
 const CHILD = fileURLToPath(new URL('bullmq-worker-child.js', import.meta.url));
 const SEED = Number(process.env.SEED ?? Date.now() % 1_000_000);
-const FAULTS = Number(process.env.FAULTS ?? 6);
+const FAULTS = Number(process.env.FAULTS ?? (isSampled ? 3 : 6));
 const LIMIT_MS = 90_000;
 const NAME = 'tasks';
 const STORES = [

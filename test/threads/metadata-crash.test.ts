@@ -42,8 +42,8 @@ async function killRepeatedly(durability: 'os' | 'fsync', kills: number, seed: n
 }
 
 for (const [durability, kills] of [
-  ['os', isSampled ? 7 : 15],
-  ['fsync', 3],
+  ['os', isSampled ? 4 : 15],
+  ['fsync', isSampled ? 2 : 3],
 ] as const)
   test(`${durability}: ${kills} kills while topics change lose no acknowledged change, and leave none half done`, () =>
     killRepeatedly(durability, kills, randomInt(1_000_000)));

@@ -86,9 +86,10 @@ async function readAll(
 }
 
 for (const part of sampleOf(['first', 'second'], 1))
-  test(`os: 25 kills under load lose no acknowledged record (${part} run)`, () => killRepeatedly('os', 25));
+  test(`os: kills under load lose no acknowledged record (${part} run)`, () =>
+    killRepeatedly('os', isSampled ? 10 : 25));
 
 test('fsync: kills under load lose no acknowledged record', () =>
-  killRepeatedly('fsync', isSampled ? 6 : 10));
+  killRepeatedly('fsync', isSampled ? 4 : 10));
 
 test.run();

@@ -1,9 +1,10 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Worker } from 'node:worker_threads';
 import { terminateSafely } from '../../../src/engine/platform/thread-end.ts';
+import { isSampled } from '../../tools/quick.ts';
 
 // Ends threads while V8 compiles for them, in two sequences at the same time.
-const [ENDS, LEAST_MS, SPREAD_MS] = [60, 5, 35];
+const [ENDS, LEAST_MS, SPREAD_MS] = [isSampled ? 20 : 60, 5, 35];
 
 async function endSome(): Promise<void> {
   for (let n = 0; n < ENDS; n++) {
@@ -18,4 +19,4 @@ async function endSome(): Promise<void> {
 }
 
 await Promise.all([endSome(), endSome()]);
-process.stdout.write(`${2 * ENDS} threads ended\n`);
+process.stdout.write('all threads ended\n');

@@ -44,7 +44,7 @@ test('a process survives ending threads for which V8 is still compiling', async 
   const script = fileURLToPath(new URL('./thread-end-child.js', import.meta.url));
   // Makes V8 schedule marking tasks as often as possible.
   const args = ['--single-threaded-gc', '--initial-old-space-size=40', '--min-semi-space-size=16', script];
-  assert.equal(await said(args), ['120 threads ended\n', 0, null]);
+  assert.equal(await said(args), ['all threads ended\n', 0, null]);
 });
 
 test('V8 schedules no marking tasks while threads end, and does again after the last of them', async () => {

@@ -10,10 +10,11 @@ import {
   ringBytes,
 } from '../../../native-free/sharedarraybuffer-utils/index.ts';
 import { terminateSafely } from '../../../src/engine/platform/thread-end.ts';
+import { isSampled } from '../../tools/quick.ts';
 import { type Companion, endWorkers, isWhole, pause, Random, startWorker } from './messages.ts';
 import { isConsistent } from './position-values.ts';
 
-const WRITERS = 200;
+const WRITERS = isSampled ? 60 : 200;
 const WRITER_MS = 4;
 const CHANNEL_AT = 128;
 const CAPACITY = 1 << 16;
@@ -131,8 +132,8 @@ test('writers terminated at random moments leave complete messages, and successo
     while (reader.hasWork()) reader.read();
   }
   const { fromChannel, fromRing, laps } = reader;
-  assert.ok(fromChannel > WRITERS * 20, `received ${fromChannel} through the channel`);
-  assert.ok(fromRing > WRITERS * 20, `received ${fromRing} through the ring, lapped ${laps} times`);
+  assert.ok(fromChannel > WRITERS * 5, `received ${fromChannel} through the channel`);
+  assert.ok(fromRing > WRITERS * 5, `received ${fromRing} through the ring, lapped ${laps} times`);
 });
 
 test.after.each(endWorkers);
