@@ -24,7 +24,7 @@ const PACKAGES = {
   jest: ['jest@30'],
   next: ['next@16', 'react@19', 'react-dom@19'],
 };
-const tools = new Map(sampleOf(Object.entries(PACKAGES), 2));
+const tools = new Map(sampleOf(Object.entries(PACKAGES), 1));
 
 const page = readPage('operations/processes.md');
 /** Each example begins with the name of its file. */

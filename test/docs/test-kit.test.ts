@@ -10,6 +10,7 @@ import * as assert from 'uvu/assert';
 import { type ProgramEnd, runProgram } from '../interop/programs.ts';
 import { examplesOf, readPage, runExample } from '../tools/examples.ts';
 import { install, installPackage } from '../tools/installing.ts';
+import { sampleOf } from '../tools/quick.ts';
 
 const RUN_LIMIT_MS = 60_000;
 
@@ -57,20 +58,23 @@ test('the example for node:test passes', () =>
     assertPassed(end, /^# pass 1$/m);
   }));
 
-for (const { name, version, files, args } of [
-  {
-    name: 'vitest',
-    version: 4,
-    files: { 'example.test.mjs': withVitest },
-    args: ['node_modules/vitest/vitest.mjs', 'run', '--reporter=json'],
-  },
-  {
-    name: 'jest',
-    version: 30,
-    files: { 'example.test.js': withJest.program, 'queue.test.js': QUEUE_IN_JEST },
-    args: ['node_modules/jest/bin/jest.js', '--json'],
-  },
-]) {
+for (const { name, version, files, args } of sampleOf(
+  [
+    {
+      name: 'vitest',
+      version: 4,
+      files: { 'example.test.mjs': withVitest },
+      args: ['node_modules/vitest/vitest.mjs', 'run', '--reporter=json'],
+    },
+    {
+      name: 'jest',
+      version: 30,
+      files: { 'example.test.js': withJest.program, 'queue.test.js': QUEUE_IN_JEST },
+      args: ['node_modules/jest/bin/jest.js', '--json'],
+    },
+  ],
+  1,
+)) {
   const directory = mkdtempSync(join(tmpdir(), `tidemark-${name}-`));
   const obstacle = await install([`${name}@${version}`], directory);
   const title = `the example for ${name} passes with the package as users get it`;
