@@ -1,5 +1,6 @@
 // time limit: 180 s
 // Consumers stay connected during reset(). test/interop/test-kit.ts does the same for other languages.
+// only in test:all: it waits for the groups of several Kafka clients
 import { Consumer, stringDeserializers } from '@platformatic/kafka';
 import { Kafka, logLevel } from 'kafkajs';
 import { test } from 'uvu';

@@ -1,6 +1,5 @@
 // Clients that log in with SASL: those of others with their own code, and ours where a test needs single messages.
 // time limit: 120 s
-// also in npm test: it covers authentication
 import { join } from 'node:path';
 import { Admin } from '@platformatic/kafka';
 import { Kafka, type KafkaConfig, logLevel } from 'kafkajs';

@@ -1,4 +1,3 @@
-// also in npm test: it covers restarts on a data directory
 import { existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Worker } from 'node:worker_threads';

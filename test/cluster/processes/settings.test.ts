@@ -1,4 +1,5 @@
 // The settings that a directory stores, with each way to open it.
+// only in test:all: it starts many clusters
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'uvu';

@@ -1,3 +1,4 @@
+// only in test:all: it sweeps over crashes
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Entry, Persist } from '../../../src/engine/core/raft/index.ts';

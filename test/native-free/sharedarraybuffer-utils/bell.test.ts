@@ -1,4 +1,5 @@
 // time limit: 90 s
+// only in test:all: it wakes threads many times
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import {

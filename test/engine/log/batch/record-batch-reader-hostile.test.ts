@@ -1,3 +1,4 @@
+// only in test:all: it sweeps over damaged batches
 import { gunzipSync } from 'node:zlib';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';

@@ -1,5 +1,6 @@
 // Compares with the files in test/vectors/segments, which Kafka's own log code has written: Tidemark writes
 // the same bytes for the same batches, and reads the same from them.
+// only in test:all: the file format rarely changes
 import { Buffer } from 'node:buffer';
 import { readFileSync } from 'node:fs';
 import { gunzipSync } from 'node:zlib';
