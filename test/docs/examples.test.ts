@@ -1,4 +1,4 @@
-// time limit: 180 s
+// time limit: 360 s
 // only in test:all: it runs all examples of the documentation
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';

@@ -1,3 +1,4 @@
+// time limit: 180 s
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { rmSync } from 'node:fs';

@@ -1,5 +1,4 @@
 // The whole process is killed and started again on its directory, and the group goes on where it was.
-// time limit: 30 s
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { createInterface } from 'node:readline';

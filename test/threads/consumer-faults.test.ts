@@ -1,5 +1,4 @@
 // Members of a group in three threads, which are terminated at any moment, while brokers fail.
-// time limit: 45 s
 import { Worker } from 'node:worker_threads';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';

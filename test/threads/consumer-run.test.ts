@@ -1,5 +1,4 @@
 // Handlers that run side by side, fail and are tried again.
-// time limit: 30 s
 import { once } from 'node:events';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';

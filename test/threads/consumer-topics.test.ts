@@ -1,4 +1,5 @@
 // What a consumer reads: which topics, from where, and what happens when they change under it.
+// time limit: 120 s
 import { once } from 'node:events';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';

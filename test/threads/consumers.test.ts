@@ -1,5 +1,6 @@
 // What is done when a loop reads a consumer, and what closing it does.
 // also in npm test: it covers consumer groups
+// time limit: 120 s
 import { getEventListeners, once } from 'node:events';
 import { setImmediate } from 'node:timers/promises';
 import { Worker } from 'node:worker_threads';

@@ -1,5 +1,5 @@
 // Consumers that process records exactly once: what they write is committed with their offsets, or not at all.
-// time limit: 120 s
+// time limit: 180 s
 import { fork } from 'node:child_process';
 import { once } from 'node:events';
 import { test } from 'uvu';

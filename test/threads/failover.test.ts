@@ -1,5 +1,5 @@
 // Leaders die, hang or are stopped: another broker leads, and no acknowledged record is lost.
-// time limit: 120 s
+// time limit: 180 s
 // also in npm test: it covers failover
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';

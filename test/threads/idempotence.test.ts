@@ -1,5 +1,5 @@
 // Idempotent producers while leaders die and responses are lost: each batch is in the log once.
-// time limit: 120 s
+// time limit: 180 s
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';

@@ -1,3 +1,4 @@
+// time limit: 120 s
 import { deserialize, serialize } from 'node:v8';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';

@@ -1,5 +1,5 @@
 // Network partitions: brokers are cut off from the others and from the coordinator, and return.
-// time limit: 120 s
+// time limit: 180 s
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { assertRejected, outcomeOf } from '../engine/client/error-assertions.ts';

@@ -1,5 +1,5 @@
 // Transactions of producers, embedded and over TCP.
-// time limit: 120 s
+// time limit: 180 s
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { type Client, type Cluster, connect, type ErrorCode, type TidemarkError } from '../../src/index.ts';

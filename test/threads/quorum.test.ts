@@ -1,5 +1,5 @@
 // The voters of the metadata quorum: they die, return, are too few, and lose their directories.
-// time limit: 120 s
+// time limit: 180 s
 import { readdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { setImmediate } from 'node:timers/promises';

@@ -1,4 +1,5 @@
 // also in npm test: it covers producing and reading
+// time limit: 120 s
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { partitionOfKey } from '../../src/engine/client/topic-sender.ts';

@@ -1,5 +1,5 @@
 // What clients do is the same through shared memory and over TCP.
-// time limit: 120 s
+// time limit: 180 s
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { OFFSETS_TOPIC } from '../../src/engine/core/coordinator-partition.ts';

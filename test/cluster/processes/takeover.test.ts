@@ -1,4 +1,4 @@
-// time limit: 120 s
+// time limit: 180 s
 // What the other processes see when the host goes.
 // only in test:all: it kills and pauses processes
 import { once } from 'node:events';

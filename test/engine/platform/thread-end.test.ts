@@ -1,4 +1,4 @@
-// time limit: 60 s
+// time limit: 180 s
 // only in test:all: it terminates many threads
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';

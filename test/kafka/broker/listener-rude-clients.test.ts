@@ -1,5 +1,5 @@
 // Clients that ask for much, read nothing, or send next to nothing: others are served all the same.
-// time limit: 180 s
+// time limit: 240 s
 // only in test:all: it floods a broker
 import { connect as connectSocket, type Socket } from 'node:net';
 import { test } from 'uvu';

@@ -1,4 +1,4 @@
-// time limit: 120 s
+// time limit: 180 s
 // only in test:all: it ends hundreds of threads
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';

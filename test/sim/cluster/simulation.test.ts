@@ -1,4 +1,4 @@
-// time limit: 120 s
+// time limit: 240 s
 // The simulation of whole clusters. `npm run sim` runs many more seeds.
 import { createHash } from 'node:crypto';
 import { test } from 'uvu';

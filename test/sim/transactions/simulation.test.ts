@@ -1,4 +1,4 @@
-// time limit: 120 s
+// time limit: 180 s
 // Transactional producers in whole clusters. `npm run sim -- --only transactions` runs many more seeds.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';

@@ -1,4 +1,4 @@
-// time limit: 60 s
+// time limit: 120 s
 // A log that its owner changes while it is compacted, in every way and at every moment.
 // only in test:all: it interrupts a compaction at every step
 

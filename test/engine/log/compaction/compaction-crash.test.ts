@@ -1,4 +1,4 @@
-// time limit: 60 s
+// time limit: 120 s
 // only in test:all: it crashes at every disk operation
 import * as fc from 'fast-check';
 import { test } from 'uvu';

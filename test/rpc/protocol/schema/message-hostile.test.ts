@@ -1,5 +1,6 @@
 // only in test:all: it mutates every message many times
 // Whatever bytes arrive: a message comes out, or MalformedMessageError.
+// time limit: 120 s
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { MalformedMessageError, Reader } from '../../../../src/rpc/protocol/schema/reader.ts';
