@@ -34,6 +34,7 @@ import { readSettings } from '../engine/data-directory/host-settings.ts';
 import type { MaintenanceSettings } from '../engine/shared/control-messages.ts';
 import {
   checkListen,
+  checkSecurity,
   isLoopback,
   type ListenOptions,
   type ListenSettings,
@@ -179,6 +180,8 @@ export function checkedOptions(options: ClusterOptions): CheckedOptions {
       ? undefined
       : requireOneOf('controllers', options.controllers, [1, 3, 5] as const);
   checkConfig(options.config, durability ?? 'os');
+  const config = parseClusterProperties(options.config);
+  if (listen !== undefined) checkSecurity(config, listen);
   return {
     coordinator: {
       racks: checkRacks(options.racks, ids),
@@ -195,7 +198,7 @@ export function checkedOptions(options: ClusterOptions): CheckedOptions {
     isRef: requireOneOf('ref', ref, [true, false]),
     durability,
     controllers,
-    config: parseClusterProperties(options.config),
+    config,
   };
 }
 

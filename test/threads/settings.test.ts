@@ -3,13 +3,14 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { checkedOptions } from '../../src/cluster/cluster-options.ts';
 import { errorCode } from '../../src/engine/common/errors.ts';
 import { MAX_LARGE_MESSAGE_BYTES } from '../../src/engine/common/limits.ts';
 import { Cluster } from '../../src/index.ts';
 import { alterConfigs, describeConfigs, incrementalAlterConfigs } from '../../src/kafka/protocol/topics.ts';
 import { CONFIG_OPERATION, CONFIG_SOURCE, RESOURCE } from '../../src/rpc/protocol/numbers.ts';
 import { collecting } from '../cluster/processes/process-fixtures.ts';
-import { assertRejected } from '../engine/client/error-assertions.ts';
+import { assertRejected, rejection } from '../engine/client/error-assertions.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { withCluster } from './fixtures.ts';
 import { ask } from './wire-client.ts';
@@ -84,7 +85,7 @@ test('one warning names the settings without their effect, each only once', asyn
   const warnings: string[] = [];
   const config: Record<string, string> = {
     'num.io.threads': '4',
-    'ssl.client.auth': 'required',
+    'ssl.client.auth': 'requested',
     'log.retention.hours': '1',
   };
   const topicConfig: Record<string, string> = { 'flush.messages': '1', 'max.message.bytes': '100000000' };
@@ -169,5 +170,27 @@ test('what cannot change is rejected', () =>
       assert.is(await alter(cluster, resource, { [name]: value }), code, name);
     await assertRejected(cluster.admin.deleteTopic('t'), 'TOPIC_DELETION_DISABLED');
   }));
+
+test('a cluster does not listen with less security than its settings ask for', () => {
+  const [tls, users] = [{ tls: true }, { users: { alice: 'secret' } }];
+  const clientCa = { tls: { cert: 'c', key: 'k', clientCa: 'a' } };
+  const map = { 'listener.security.protocol.map': 'IN:PLAINTEXT, out:SASL_SSL,SSL:SSL' };
+  const check = (config: Record<string, string>, listen: object | false) =>
+    checkedOptions({ config, listen });
+  for (const [config, lacking, flag, enough] of [
+    [{ listeners: 'PLAINTEXT://:1,ssl://:2' }, users, /--tls/, tls],
+    [{ 'advertised.listeners': 'SASL_PLAINTEXT://a:1' }, tls, /--users/, users],
+    [{ ...map, listeners: 'IN://:1,OUT://:2' }, tls, /--users/, { ...tls, ...users }],
+    [{ 'security.inter.broker.protocol': 'SASL_SSL' }, users, /--tls/, { ...tls, ...users }],
+    [{ 'listener.name.out.sasl.enabled.mechanisms': 'PLAIN' }, {}, /--users/, users],
+    [{ 'ssl.client.auth': 'required' }, tls, /--client-ca/, clientCa],
+    [{ 'authorizer.class.name': 'a.B' }, users, /allow\.everyone/, false],
+  ] as const) {
+    assert.throws(() => check(config, lacking), rejection('INVALID_CONFIG', flag));
+    check(config, enough);
+  }
+  check({ ...map, listeners: 'IN://:1,CONTROLLER://:2', 'authorizer.class.name': '' }, {});
+  check({ 'authorizer.class.name': 'a.B', 'allow.everyone.if.no.acl.found': 'false' }, {});
+});
 
 test.run();

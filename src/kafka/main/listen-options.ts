@@ -1,4 +1,5 @@
 import { type ParsedAddress, parseAddress } from '../../engine/common/address.ts';
+import type { PropertyValues } from '../../engine/common/config.ts';
 import {
   byBroker,
   isPlainObject,
@@ -114,6 +115,30 @@ export function checkListen(listen: unknown = false, ids?: readonly number[]): L
     );
   }
   return settings;
+}
+
+/** Kafka's security settings have no effect, so a cluster must not start with less security than they ask for. */
+export function checkSecurity(config: PropertyValues, listen: ListenSettings): void {
+  const map = String(config['listener.security.protocol.map']).toUpperCase();
+  const protocols = new Map(map.split(',').map((pair) => pair.trim().split(/\s*:\s*/) as [string, string]));
+  for (const [name, given] of Object.entries(config)) {
+    const value = String(given).toUpperCase();
+    const isListeners = /^((advertised\.)?listeners|security\.inter\.broker\.protocol)$/.test(name);
+    const listeners = isListeners ? value.split(',').map((each) => each.split(':')[0]) : [];
+    const uses = (protocol: RegExp) => listeners.some((each) => protocol.test(protocols.get(each) ?? each));
+    const reject = (what: string, option: string): never => {
+      const message = `'${name}' asks for ${what}, but has no effect in Tidemark. Add ${option}, or remove the setting.`;
+      throw new TidemarkError('INVALID_CONFIG', message);
+    };
+    if (uses(/^(SASL_)?SSL$/) && listen.tls === undefined) reject('TLS', 'listen.tls (--tls or --cert)');
+    if ((uses(/^SASL_/) || (name.endsWith('sasl.enabled.mechanisms') && value)) && listen.users === undefined)
+      reject('logins', 'listen.users (--users)');
+    if (name.endsWith('ssl.client.auth') && value === 'REQUIRED' && !requiresClientCertificate(listen))
+      reject('client certificates', 'listen.tls.clientCa (--client-ca)');
+    // With an authorizer, Kafka denies what no ACL allows.
+    if (name === 'authorizer.class.name' && value && !('allow.everyone.if.no.acl.found' in config))
+      reject('denial by default', 'allow.everyone.if.no.acl.found=false to config (--config)');
+  }
 }
 
 function checkTls(tls: unknown = false): true | TlsOptions | undefined {
