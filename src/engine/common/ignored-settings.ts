@@ -21,7 +21,7 @@ const HINTS: readonly (readonly [RegExp, string])[] = [
     /^authorizer\.|\.policy\.class\./,
     'No Java class runs. ACLs always apply, and deny by default only with allow.everyone.if.no.acl.found=false.',
   ],
-  [/log\.dirs?$/, 'Records outlast the cluster only with dataDir.'],
+  [/log\.dirs?$/, 'Without dataDir, all records are deleted when the cluster stops.'],
   [/^(node\.id|broker\.id|broker\.rack|process\.roles)$/, 'The options of the cluster define its brokers.'],
   [
     /^(offsets\.topic|transaction\.state\.log)\./,
