@@ -132,6 +132,7 @@ test('the tables of limits equal their definition', () => {
     'Batch size, Kafka clients': limits.MAX_LARGE_MESSAGE_BYTES,
     'Records waiting per producer': limits.MAX_WAITING_RECORDS,
     'Idempotent producers per partition': limits.MAX_PRODUCERS_PER_PARTITION,
+    'Changed settings per broker': limits.MAX_BROKER_CONFIG_BYTES,
     'Open log files per broker': limits.MAX_OPEN_FILES,
     'Shared memory per broker': limits.TAIL_RING_BYTES,
     'Shared memory per client thread and broker':

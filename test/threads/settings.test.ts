@@ -166,6 +166,9 @@ test('what cannot change is rejected', () =>
       [ALL_BROKERS, 'listeners', 'PLAINTEXT://:1', 'INVALID_ARGUMENT'],
       [{ ...BROKER, resourceName: '01' }, 'num.io.threads', '9', 'INVALID_ARGUMENT'],
       [TOPIC, 'num.io.threads', '9', 'INVALID_CONFIG'],
+      [BROKER, 'listener.name.a.ssl.provider', 'p'.repeat(30_000), 'NONE'],
+      [BROKER, 'listener.name.b.ssl.provider', 'p'.repeat(30_000), 'NONE'],
+      [BROKER, 'listener.name.c.ssl.provider', 'p'.repeat(30_000), 'INVALID_CONFIG'],
     ] as const)
       assert.is(await alter(cluster, resource, { [name]: value }), code, name);
     await assertRejected(cluster.admin.deleteTopic('t'), 'TOPIC_DELETION_DISABLED');

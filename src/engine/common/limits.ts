@@ -199,6 +199,9 @@ export const MAX_TCP_RESPONSE_BYTES = 128 * MIB;
  */
 export const MAX_FETCH_SESSION_PARTITIONS = 200_000;
 
+/** The settings of a broker that were changed while it ran, as JSON. Listener prefixes allow endless names. */
+export const MAX_BROKER_CONFIG_BYTES = 65_536;
+
 /** Partitions in all waiting requests of a broker, at a kilobyte each. */
 export const MAX_WAITING_PARTITIONS = 100_000;
 

@@ -1,6 +1,7 @@
 import { clusterProperties } from '../../common/cluster-config.ts';
 import { isCompacted, type TopicConfig, withDefaults } from '../../common/config.ts';
 import { TidemarkError } from '../../common/errors.ts';
+import { MAX_BROKER_CONFIG_BYTES } from '../../common/limits.ts';
 import { apply } from './apply.ts';
 import type { AlterBrokerConfig, AlterTopicConfig, DecisionContext, Outcome, ResultOf } from './commands.ts';
 import { Eligibility } from './election.ts';
@@ -36,6 +37,12 @@ export function alterBrokerConfig(
   const base = isForAll ? defaults : clusterDefaults(image, defaults);
   const config = alterConfig(before, set, remove, base, clusterProperties);
   if (isSame(before, config)) return { records: [], result: { config } };
+  const [bytes, bytesBefore] = [config, before].map((each) => Buffer.byteLength(JSON.stringify(each)));
+  if (bytes > Math.max(MAX_BROKER_CONFIG_BYTES, bytesBefore))
+    throw new TidemarkError(
+      'INVALID_CONFIG',
+      `The settings of a broker may take ${MAX_BROKER_CONFIG_BYTES} bytes; got ${bytes}. Delete some first.`,
+    );
   if (isForAll) checkTopics(image, config, defaults);
   if (validateOnly === true) return { records: [], result: { config } };
   const record = { type: 'broker-config', id: broker, config } as const;
