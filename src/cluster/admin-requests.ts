@@ -55,10 +55,11 @@ export class AdminRequests {
     this.#config = config;
   }
 
-  /** The default throttle for reassignments: the lowest rate that is set for a broker. */
+  /** The default throttle for reassignments: the lowest rate that is set for a running broker. */
   get #throttle(): number | undefined {
     const { image, brokers } = this.#coordinator;
-    const rates = [ALL_BROKERS, ...brokers.ids].map((id) => Number(image.brokerConfig(id)[THROTTLE_RATE]));
+    const ids = [ALL_BROKERS, ...brokers.alive.map(({ handle }) => handle.id)];
+    const rates = ids.map((id) => Number(image.brokerConfig(id)[THROTTLE_RATE]));
     const limits = rates.filter(Number.isSafeInteger);
     return limits.length === 0 ? undefined : Math.max(1, Math.min(...limits));
   }

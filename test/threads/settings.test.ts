@@ -12,7 +12,7 @@ import { CONFIG_OPERATION, CONFIG_SOURCE, RESOURCE } from '../../src/rpc/protoco
 import { collecting } from '../cluster/processes/process-fixtures.ts';
 import { assertRejected, rejection } from '../engine/client/error-assertions.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
-import { withCluster } from './fixtures.ts';
+import { numbered, partitionOf, withCluster } from './fixtures.ts';
 import { ask } from './wire-client.ts';
 
 const listen = { port: 0 };
@@ -195,5 +195,20 @@ test('a cluster does not listen with less security than its settings ask for', (
   check({ ...map, listeners: 'IN://:1,CONTROLLER://:2', 'authorizer.class.name': '' }, {});
   check({ 'authorizer.class.name': 'a.B', 'allow.everyone.if.no.acl.found': 'false' }, {});
 });
+
+test('the throttle of a broker that is down, which cannot be removed, does not apply', () =>
+  withCluster({ listen, replicationFactor: 1 }, async (cluster) => {
+    const { leader } = partitionOf(cluster);
+    const [target, stopped] = [1, 2, 3].filter((id) => id !== leader);
+    for (let n = 0; n < 3; n++) await cluster.producer().sendBatch('t', numbered(100, 1_000));
+    for (const [resourceName, rate] of [
+      ['', '2'],
+      [`${stopped}`, '1'],
+    ])
+      await alter(cluster, { ...BROKER, resourceName }, { 'follower.replication.throttled.rate': rate });
+    await cluster.stopBroker(stopped);
+    await cluster.admin.reassign([{ topic: 't', partition: 0, replicas: [target] }]);
+    assert.is((await cluster.admin.listReassignments())[0].throttleBytesPerSecond, 2);
+  }));
 
 test.run();
