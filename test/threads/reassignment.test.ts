@@ -190,6 +190,21 @@ test('a throttle slows down only the new replica, and its progress is reported',
     await assertReplicated(cluster, 1_001);
   }));
 
+test('the low throttle of a cancelled move does not delay the next move', () =>
+  withCluster({ brokers: 2, replicationFactor: 1 }, async (cluster) => {
+    for (let n = 0; n < 3; n++) await cluster.producer().sendBatch('t', numbered(100, 1_000));
+    const { leader } = partitionOf(cluster);
+    const targets = [{ topic: 't', partition: 0, replicas: [leader, 3 - leader] }];
+    await cluster.admin.reassign(targets, { throttleBytesPerSecond: 1 });
+    await until(
+      'a batch is copied',
+      async () => (await cluster.admin.listReassignments())[0].progress[0].doneRecords > 0,
+    );
+    await cluster.admin.cancelReassignments();
+    await cluster.admin.reassign(targets, { throttleBytesPerSecond: 10_000_000 });
+    await settled(cluster);
+  }));
+
 test('a cancelled reassignment restores the replicas', () =>
   withCluster({ durability: 'os', brokers: 5, replicationFactor: 3 }, async (cluster) => {
     await cluster.producer().sendBatch('t', numbered(1_000, 1_000));

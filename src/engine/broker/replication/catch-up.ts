@@ -88,10 +88,10 @@ export class CatchUp {
   readonly #failures = new Map<number, number>();
   #busyUntilMs = 0;
   /**
-   * Until this time, nothing is fetched for replicas that are being added under a throttle. They share the
-   * rate.
+   * What the replicas that are being added under a throttle had fetched ahead of their shared rate. It is
+   * kept in bytes, so that a low rate does not delay them after it was raised, or its move was cancelled.
    */
-  #throttledUntilMs = 0;
+  #debt = { atMs: 0, bytes: 0 };
   /** Leaders for which a throttled request is scheduled. */
   readonly #scheduled = new Set<number>();
   /** The number of consecutive responses with corrupt batches. */
@@ -226,12 +226,14 @@ export class CatchUp {
     if (fetching === undefined) return;
     for (const replica of fetching) if (replica.state !== 'online') fetching.delete(replica);
     if (fetching.size === 0 || this.#inFlight.has(leader) || !this.#host.peers.isLinked(leader)) return;
-    const waitMs = this.#throttledUntilMs - this.#context.clock.nowMs();
+    let waitMs = THROTTLE_WINDOW_MS;
     const partitions: ReplicaFetch[] = [];
     for (const replica of fetching) {
       const rate = this.#throttleOf(replica);
       const leo = nextLeos?.has(replica) === true ? nextLeos.get(replica) : replica.log.leo;
-      if (leo === undefined || (rate !== undefined && waitMs > 0)) continue;
+      const owedMs = rate === undefined ? 0 : (this.#owedBytes(rate) / rate) * 1_000;
+      waitMs = Math.min(waitMs, Math.ceil(owedMs));
+      if (leo === undefined || owedMs > 0) continue;
       const maxBytes = rate === undefined ? undefined : Math.ceil((rate * THROTTLE_WINDOW_MS) / 1_000);
       const wasCorrupt = this.#corruptResponses.has(replica);
       partitions.push({ ...replicaFetchOf(replica), leo, maxBytes, wasCorrupt });
@@ -361,8 +363,11 @@ export class CatchUp {
   #chargeThrottle(replica: Replica, bytes: number): void {
     const rate = this.#throttleOf(replica);
     if (rate === undefined) return;
-    const fromMs = Math.max(this.#throttledUntilMs, this.#context.clock.nowMs());
-    this.#throttledUntilMs = fromMs + (bytes / rate) * 1_000;
+    this.#debt = { atMs: this.#context.clock.nowMs(), bytes: this.#owedBytes(rate) + bytes };
+  }
+
+  #owedBytes(rate: number): number {
+    return Math.max(0, this.#debt.bytes - ((this.#context.clock.nowMs() - this.#debt.atMs) * rate) / 1_000);
   }
 
   /** Adopts the leader's HWM, as far as this replica has written its log. */
