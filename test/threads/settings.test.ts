@@ -211,4 +211,17 @@ test('the throttle of a broker that is down, which cannot be removed, does not a
     assert.is((await cluster.admin.listReassignments())[0].throttleBytesPerSecond, 2);
   }));
 
+test('the limits of groups take effect', () => {
+  const config = { 'group.min.session.timeout.ms': 20_000, 'group.max.session.timeout.ms': 30_000 };
+  return withCluster({ brokers: 1, listen, config }, async (cluster) => {
+    for (const sessionTimeoutMs of [19_999, 30_001]) {
+      const consumer = cluster.consumer({ group: 'g', topics: 't', sessionTimeoutMs });
+      await assertRejected(
+        consumer.run(() => undefined),
+        'INVALID_SESSION_TIMEOUT',
+      );
+    }
+  });
+});
+
 test.run();

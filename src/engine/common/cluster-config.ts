@@ -106,12 +106,28 @@ export const clusterProperties = {
     max: 600_000,
     help: 'How long a new consumer group waits for more members before its first rebalance.',
   },
+  'group.max.session.timeout.ms': {
+    kind: 'whole number',
+    unit: 'ms',
+    default: 1_800_000,
+    min: 0,
+    max: 0x7fff_ffff,
+    help: 'The longest session timeout that a member of a classic group may request.',
+  },
   'group.max.size': {
     kind: 'whole number',
     default: 0x7fff_ffff,
     min: 1,
     max: 0x7fff_ffff,
     help: 'The maximum number of members in a consumer group.',
+  },
+  'group.min.session.timeout.ms': {
+    kind: 'whole number',
+    unit: 'ms',
+    default: 100,
+    min: 0,
+    max: 0x7fff_ffff,
+    help: 'The shortest session timeout that a member of a classic group may request.',
   },
   'leader.imbalance.check.interval.seconds': {
     kind: 'whole number',
@@ -328,6 +344,8 @@ export function clusterConfig(given: unknown): ClusterConfig {
     groups: {
       initialRebalanceDelayMs: numberOf('group.initial.rebalance.delay.ms'),
       groupMaxSize: numberOf('group.max.size'),
+      minSessionMs: numberOf('group.min.session.timeout.ms'),
+      maxSessionMs: numberOf('group.max.session.timeout.ms'),
       offsetsRetentionMs: numberOf('offsets.retention.minutes') * 60_000,
       consumerHeartbeatMs: numberOf('group.consumer.heartbeat.interval.ms'),
       consumerAssignmentMs: numberOf('group.consumer.assignment.interval.ms'),

@@ -27,7 +27,6 @@ const HINTS: readonly (readonly [RegExp, string])[] = [
     /^(offsets\.topic|transaction\.state\.log)\./,
     'Internal topics have up to three replicas, and use the default of min.insync.replicas.',
   ],
-  [/^group\.m(in|ax)\.session\./, 'Session timeouts from 100 ms to 30 minutes are accepted.'],
   [/^compression\./, 'Batches are stored as the producer compressed them.'],
   [/^message\.timestamp\./, 'Any timestamp is accepted. To overrule producers, use message.timestamp.type.'],
   [/^log\.cleaner\./, 'Compaction always runs for topics whose cleanup.policy asks for it.'],

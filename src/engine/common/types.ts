@@ -352,6 +352,8 @@ export interface GroupSettings {
   /** How long the first rebalance of an empty group waits for further members. */
   readonly initialRebalanceDelayMs: number;
   readonly groupMaxSize: number;
+  readonly minSessionMs: number;
+  readonly maxSessionMs: number;
   /** How long a group's offsets are kept after it has lost its last member. */
   readonly offsetsRetentionMs: number;
   /** The heartbeat interval for group.protocol=consumer. Members learn of changes from the responses. */

@@ -23,6 +23,7 @@ const COUNT_INTERVAL_MS = 2_000;
 
 /** Coordinates the groups whose partition of __consumer_offsets this broker leads. */
 export class GroupCoordinator {
+  readonly settings: MessageSettings['groups'];
   readonly #shards: LedShards<GroupShard>;
   readonly #broker: BrokerHost;
   #memberBytesByHost = new Map<string, number>();
@@ -31,6 +32,7 @@ export class GroupCoordinator {
   #countedAtMs = 0;
 
   constructor(broker: BrokerHost, settings: MessageSettings, newMemberName: () => string) {
+    this.settings = settings.groups;
     this.#broker = broker;
     const { steadyClock } = broker;
     this.#shards = new LedShards<GroupShard>(broker, {

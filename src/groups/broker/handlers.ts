@@ -37,10 +37,6 @@ export function groupHandlers(coordinator: GroupCoordinator): RequestHandler[] {
   ].map((create) => create(coordinator));
 }
 
-/** Kafka's group.min.session.timeout.ms is 6 s. A lower limit lets tests detect dead members sooner. */
-const MIN_SESSION_TIMEOUT_MS = 100;
-const MAX_SESSION_TIMEOUT_MS = 1_800_000;
-
 /** Responds once all members have joined or the rebalance timeout has expired. */
 const joinGroupHandler = (coordinator: GroupCoordinator) =>
   handler(joinGroup, (context, request, respond) => {
@@ -53,7 +49,8 @@ const joinGroupHandler = (coordinator: GroupCoordinator) =>
       reject(shard);
       return;
     }
-    if (sessionTimeoutMs < MIN_SESSION_TIMEOUT_MS || sessionTimeoutMs > MAX_SESSION_TIMEOUT_MS) {
+    const { minSessionMs, maxSessionMs } = coordinator.settings;
+    if (sessionTimeoutMs < minSessionMs || sessionTimeoutMs > maxSessionMs) {
       reject('INVALID_SESSION_TIMEOUT');
       return;
     }

@@ -305,6 +305,8 @@ function errorMessage(error: ErrorCode, group: string, { assignors, instanceId }
       return `Another member of group '${group}' has joined with the instanceId '${instanceId}'. Give each member an id of its own.`;
     case 'INCONSISTENT_GROUP_PROTOCOL':
       return `The other members of group '${group}' support none of the assignors ${assignors.map(({ name }) => name).join(', ')}. Choose one of theirs with the option assignors.`;
+    case 'INVALID_SESSION_TIMEOUT':
+      return 'sessionTimeoutMs must be between group.min.session.timeout.ms and group.max.session.timeout.ms.';
     case 'GROUP_MAX_SIZE_REACHED':
       return `Group '${group}' has as many members as group.max.size allows.`;
     default:

@@ -1,5 +1,6 @@
 // The groups of one partition without a broker: the test commits the records, and moves the time.
 
+import { clusterConfig } from '../../../src/engine/common/cluster-config.ts';
 import { decodeShardRecord, encodeShardRecord } from '../../../src/groups/broker/shard-records.ts';
 import { matchTopics } from '../../../src/groups/broker/topic-pattern.ts';
 import type { Group } from '../../../src/groups/core/group.ts';
@@ -196,6 +197,7 @@ export class TestCoordinator {
 
   #newShard(): GroupShard {
     return new GroupShard({
+      ...clusterConfig(undefined).groups,
       initialRebalanceDelayMs: 0,
       groupMaxSize: 100,
       offsetsRetentionMs: 1_000_000,

@@ -1,3 +1,4 @@
+import { clusterConfig } from '../../../src/engine/common/cluster-config.ts';
 import type { Clock } from '../../../src/engine/platform/ports.ts';
 import { decodeShardRecord, encodeShardRecord } from '../../../src/groups/broker/shard-records.ts';
 import { matchTopics } from '../../../src/groups/broker/topic-pattern.ts';
@@ -66,6 +67,7 @@ export class SimulatedLog {
 
   #load(): void {
     const shard = new GroupShard({
+      ...clusterConfig(undefined).groups,
       initialRebalanceDelayMs: 0,
       groupMaxSize: 100,
       offsetsRetentionMs: Number.POSITIVE_INFINITY,

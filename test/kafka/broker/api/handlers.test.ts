@@ -2,6 +2,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { MetadataCache } from '../../../../src/engine/broker/api/handler-host.ts';
+import { clusterConfig } from '../../../../src/engine/common/cluster-config.ts';
 import { errorCode, errorNumber } from '../../../../src/engine/common/errors.ts';
 import type { GroupCoordinator } from '../../../../src/groups/broker/group-coordinator.ts';
 import type { GroupShard } from '../../../../src/groups/core/group-shard.ts';
@@ -53,6 +54,7 @@ function call<Q extends Fields, A extends Fields>(
   api.request.write(writer, request, version);
   const shardOf = (): GroupShard | GroupError => (typeof target === 'string' ? target : target.shard);
   const groups = {
+    settings: clusterConfig(undefined).groups,
     shardOf,
     shardToRead: shardOf,
     tryReserve: () => true,
