@@ -6,6 +6,7 @@ import * as assert from 'uvu/assert';
 import { checkedOptions } from '../../src/cluster/cluster-options.ts';
 import { errorCode } from '../../src/engine/common/errors.ts';
 import { MAX_LARGE_MESSAGE_BYTES } from '../../src/engine/common/limits.ts';
+import { offsetCommit } from '../../src/groups/protocol/groups.ts';
 import { Cluster } from '../../src/index.ts';
 import { alterConfigs, describeConfigs, incrementalAlterConfigs } from '../../src/kafka/protocol/topics.ts';
 import { CONFIG_OPERATION, CONFIG_SOURCE, RESOURCE } from '../../src/rpc/protocol/numbers.ts';
@@ -212,7 +213,11 @@ test('the throttle of a broker that is down, which cannot be removed, does not a
   }));
 
 test('the limits of groups take effect', () => {
-  const config = { 'group.min.session.timeout.ms': 20_000, 'group.max.session.timeout.ms': 30_000 };
+  const config = {
+    'group.min.session.timeout.ms': 20_000,
+    'group.max.session.timeout.ms': 30_000,
+    'offset.metadata.max.bytes': 10_000,
+  };
   return withCluster({ brokers: 1, listen, config }, async (cluster) => {
     for (const sessionTimeoutMs of [19_999, 30_001]) {
       const consumer = cluster.consumer({ group: 'g', topics: 't', sessionTimeoutMs });
@@ -221,6 +226,18 @@ test('the limits of groups take effect', () => {
         'INVALID_SESSION_TIMEOUT',
       );
     }
+    const partitions = [10_000, 10_001].map((length) => ({ committedMetadata: '€'.repeat(length) }));
+    const codes = [];
+    for (const partition of partitions) {
+      const { topics } = await ask(
+        cluster,
+        offsetCommit,
+        { groupId: 'g', topics: [{ name: 't', partitions: [partition] }] },
+        9,
+      );
+      codes.push(errorCode(topics[0].partitions[0].errorCode));
+    }
+    assert.equal(codes, ['NONE', 'OFFSET_METADATA_TOO_LARGE']);
   });
 });
 

@@ -150,6 +150,14 @@ export const clusterProperties = {
     max: MAX_PARTITIONS_PER_TOPIC,
     help: 'The default number of partitions of new topics.',
   },
+  'offset.metadata.max.bytes': {
+    kind: 'whole number',
+    default: 4_096,
+    // Tidemark's consumers commit the id of the topic, and a record holds 32 KiB of UTF-8.
+    min: 128,
+    max: 10_000,
+    help: 'The longest metadata that a consumer may commit with an offset, in characters.',
+  },
   'offsets.retention.minutes': {
     kind: 'whole number',
     default: 10_080,
@@ -346,6 +354,7 @@ export function clusterConfig(given: unknown): ClusterConfig {
       groupMaxSize: numberOf('group.max.size'),
       minSessionMs: numberOf('group.min.session.timeout.ms'),
       maxSessionMs: numberOf('group.max.session.timeout.ms'),
+      maxMetadataLength: numberOf('offset.metadata.max.bytes'),
       offsetsRetentionMs: numberOf('offsets.retention.minutes') * 60_000,
       consumerHeartbeatMs: numberOf('group.consumer.heartbeat.interval.ms'),
       consumerAssignmentMs: numberOf('group.consumer.assignment.interval.ms'),

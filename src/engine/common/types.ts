@@ -354,6 +354,7 @@ export interface GroupSettings {
   readonly groupMaxSize: number;
   readonly minSessionMs: number;
   readonly maxSessionMs: number;
+  readonly maxMetadataLength: number;
   /** How long a group's offsets are kept after it has lost its last member. */
   readonly offsetsRetentionMs: number;
   /** The heartbeat interval for group.protocol=consumer. Members learn of changes from the responses. */

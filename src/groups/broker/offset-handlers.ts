@@ -18,8 +18,6 @@ import type { GroupCoordinator } from './group-coordinator.ts';
 
 /** Since this version, OffsetCommit and OffsetFetch identify topics by id. */
 const TOPIC_IDS_VERSION = 10;
-/** Kafka's default for offset.metadata.max.bytes. Like Kafka, this counts characters, not bytes. */
-const MAX_METADATA_LENGTH = 4_096;
 
 export function offsetHandlers(
   groups: GroupCoordinator,
@@ -38,7 +36,8 @@ const offsetCommitHandler = (coordinator: GroupCoordinator) =>
   handler(offsetCommit, (context, request, respond) => {
     const { groupId, memberId, groupInstanceId, generationIdOrMemberEpoch } = request;
     const topics = resolveTopicNames(context, request.topics, context.version >= TOPIC_IDS_VERSION);
-    const respondAll = (error: ErrorCode): void => respond({ topics: commitResults(topics, error) });
+    const respondAll = (error: ErrorCode): void =>
+      respond({ topics: commitResults(coordinator, topics, error) });
     const shard = coordinator.shardOf(context, groupId);
     if (typeof shard === 'string') {
       respondAll(shard);
@@ -52,7 +51,7 @@ const offsetCommitHandler = (coordinator: GroupCoordinator) =>
     }
     const nowMs = context.nowMs();
     const member = { memberId, instanceId: groupInstanceId, generation: generationIdOrMemberEpoch };
-    const offsets = committedOffsets(context, topics, nowMs, shard, request);
+    const offsets = committedOffsets(coordinator, context, topics, nowMs, shard, request);
     throttle(coordinator, context, shard, groupId, offsets);
     shard.commit({ group: groupId, ...member, offsets }, nowMs, (error) => {
       // Clients know GROUP_ID_NOT_FOUND only since version 9.
@@ -72,7 +71,8 @@ const txnOffsetCommitHandler = (coordinator: GroupCoordinator, transactions: Tra
     const { memberId, groupInstanceId: instanceId, generationIdOrMemberEpoch: generation } = request;
     const topics = resolveTopicNames(context, request.topics, context.version >= TXN_TOPIC_IDS_VERSION);
     const producer = { producerId, producerEpoch };
-    const respondAll = (error: ErrorCode): void => respond({ topics: commitResults(topics, error) });
+    const respondAll = (error: ErrorCode): void =>
+      respond({ topics: commitResults(coordinator, topics, error) });
     const commit = async (): Promise<void> => {
       const topic = await offsetsPartitionOf(context, groupId);
       if (topic === undefined) {
@@ -91,7 +91,7 @@ const txnOffsetCommitHandler = (coordinator: GroupCoordinator, transactions: Tra
         return;
       }
       const nowMs = context.nowMs();
-      const offsets = committedOffsets(context, topics, nowMs, shard, request);
+      const offsets = committedOffsets(coordinator, context, topics, nowMs, shard, request);
       throttle(coordinator, context, shard, groupId, offsets);
       shard.commit(
         { group: groupId, memberId, instanceId, generation, offsets, producer },
@@ -148,10 +148,14 @@ function resolveTopicNames<Topic extends RequestedTopic>(
 type CommittedTopic = Decoded<typeof txnOffsetCommit.request>['topics'][number];
 
 /** Builds the topics of a commit response. A partition may have an error of its own. */
-function commitResults(topics: readonly Named<CommittedTopic>[], error: ErrorCode) {
+function commitResults(
+  coordinator: GroupCoordinator,
+  topics: readonly Named<CommittedTopic>[],
+  error: ErrorCode,
+) {
   const errorOf = (name: string | undefined, metadata: string | null): ErrorCode => {
     if (name === undefined) return 'UNKNOWN_TOPIC_ID';
-    return error === 'NONE' && isTooLong(metadata) ? 'OFFSET_METADATA_TOO_LARGE' : error;
+    return error === 'NONE' && isTooLong(coordinator, metadata) ? 'OFFSET_METADATA_TOO_LARGE' : error;
   };
   return topics.map(({ name, topicId, partitions }) => ({
     name: name ?? '',
@@ -169,6 +173,7 @@ function commitResults(topics: readonly Named<CommittedTopic>[], error: ErrorCod
  * to no topic: reading records twice is better than skipping some.
  */
 function committedOffsets(
+  coordinator: GroupCoordinator,
   { cluster }: RequestContext,
   topics: readonly Named<CommittedTopic>[],
   committedAtMs: number,
@@ -183,7 +188,7 @@ function committedOffsets(
   return topics.flatMap(({ name: topic, partitions }) => {
     if (topic === undefined) return [];
     return partitions
-      .filter(({ committedMetadata }) => !isTooLong(committedMetadata))
+      .filter(({ committedMetadata }) => !isTooLong(coordinator, committedMetadata))
       .map(({ partitionIndex, committedOffset, committedLeaderEpoch, committedMetadata }) => ({
         topic,
         partition: partitionIndex,
@@ -201,8 +206,8 @@ function committedOffsets(
   });
 }
 
-function isTooLong(metadata: string | null): boolean {
-  return metadata !== null && metadata.length > MAX_METADATA_LENGTH;
+function isTooLong({ settings }: GroupCoordinator, metadata: string | null): boolean {
+  return metadata !== null && metadata.length > settings.maxMetadataLength;
 }
 
 const NO_ID = '';
