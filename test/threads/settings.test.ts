@@ -6,7 +6,7 @@ import * as assert from 'uvu/assert';
 import { checkedOptions } from '../../src/cluster/cluster-options.ts';
 import { errorCode } from '../../src/engine/common/errors.ts';
 import { MAX_LARGE_MESSAGE_BYTES } from '../../src/engine/common/limits.ts';
-import { offsetCommit } from '../../src/groups/protocol/groups.ts';
+import { findCoordinator, offsetCommit } from '../../src/groups/protocol/groups.ts';
 import { Cluster } from '../../src/index.ts';
 import { alterConfigs, describeConfigs, incrementalAlterConfigs } from '../../src/kafka/protocol/topics.ts';
 import { CONFIG_OPERATION, CONFIG_SOURCE, RESOURCE } from '../../src/rpc/protocol/numbers.ts';
@@ -238,6 +238,25 @@ test('the limits of groups take effect', () => {
       codes.push(errorCode(topics[0].partitions[0].errorCode));
     }
     assert.equal(codes, ['NONE', 'OFFSET_METADATA_TOO_LARGE']);
+  });
+});
+
+test('internal topics get their replication settings, and never need more replicas than they have', () => {
+  const config = {
+    'min.insync.replicas': 2,
+    'offsets.topic.replication.factor': 1,
+    'transaction.state.log.replication.factor': 5,
+    'transaction.state.log.min.isr': 4,
+  };
+  return withCluster({ listen, config }, async (cluster) => {
+    for (const [keyType, topic, expected] of [
+      [0, '__consumer_offsets', 1],
+      [1, '__transaction_state', 3],
+    ] as const) {
+      await ask(cluster, findCoordinator, { key: 'k', keyType }, 3);
+      const { value } = (await cluster.admin.describeTopicConfig(topic))['min.insync.replicas'];
+      assert.equal([partitionOf(cluster, 0, topic).replicas.length, value], [expected, expected], topic);
+    }
   });
 });
 

@@ -172,6 +172,13 @@ export const clusterProperties = {
     max: MAX_PARTITIONS_PER_TOPIC,
     help: 'The number of partitions of the topic that holds committed offsets. It is created with the first group.',
   },
+  'offsets.topic.replication.factor': {
+    kind: 'whole number',
+    default: 3,
+    min: 1,
+    max: 100,
+    help: 'The replication factor of the topic that holds committed offsets when it is created, capped at the number of brokers.',
+  },
   'replica.fetch.max.bytes': {
     kind: 'whole number',
     unit: 'bytes',
@@ -203,12 +210,26 @@ export const clusterProperties = {
     max: 0x7fff_ffff,
     help: 'The maximum transaction timeout that a producer may request.',
   },
+  'transaction.state.log.min.isr': {
+    kind: 'whole number',
+    default: 1,
+    min: 1,
+    max: 100,
+    help: 'Raises min.insync.replicas of the topic that holds the state of transactions when it is created, at most to its replication factor.',
+  },
   'transaction.state.log.num.partitions': {
     kind: 'whole number',
     default: 8,
     min: 1,
     max: MAX_PARTITIONS_PER_TOPIC,
     help: 'The number of partitions of the topic that holds the state of transactions. It is created with the first transactional producer.',
+  },
+  'transaction.state.log.replication.factor': {
+    kind: 'whole number',
+    default: 3,
+    min: 1,
+    max: 100,
+    help: 'The replication factor of the topic that holds the state of transactions when it is created, capped at the number of brokers.',
   },
   'transactional.id.expiration.ms': {
     kind: 'whole number',
@@ -241,7 +262,10 @@ export interface TopicCreation {
   readonly partitions: number;
   readonly replicationFactor: number;
   readonly offsetsPartitions: number;
+  readonly offsetsReplicas: number;
   readonly transactionsPartitions: number;
+  readonly transactionsReplicas: number;
+  readonly transactionsMinIsr: number;
 }
 
 export interface ClusterConfig {
@@ -347,7 +371,10 @@ export function clusterConfig(given: unknown): ClusterConfig {
       partitions: numberOf('num.partitions'),
       replicationFactor: numberOf('default.replication.factor'),
       offsetsPartitions: numberOf('offsets.topic.num.partitions'),
+      offsetsReplicas: numberOf('offsets.topic.replication.factor'),
       transactionsPartitions: numberOf('transaction.state.log.num.partitions'),
+      transactionsReplicas: numberOf('transaction.state.log.replication.factor'),
+      transactionsMinIsr: numberOf('transaction.state.log.min.isr'),
     },
     groups: {
       initialRebalanceDelayMs: numberOf('group.initial.rebalance.delay.ms'),

@@ -23,10 +23,6 @@ const HINTS: readonly (readonly [RegExp, string])[] = [
   ],
   [/log\.dirs?$/, 'Without dataDir, all records are deleted when the cluster stops.'],
   [/^(node\.id|broker\.id|broker\.rack|process\.roles)$/, 'The options of the cluster define its brokers.'],
-  [
-    /^(offsets\.topic|transaction\.state\.log)\./,
-    'Internal topics have up to three replicas, and use the default of min.insync.replicas.',
-  ],
   [/^compression\./, 'Batches are stored as the producer compressed them.'],
   [/^message\.timestamp\./, 'Any timestamp is accepted. To overrule producers, use message.timestamp.type.'],
   [/^log\.cleaner\./, 'Compaction always runs for topics whose cleanup.policy asks for it.'],

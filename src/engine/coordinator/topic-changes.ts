@@ -509,9 +509,16 @@ export class TopicProvisioner {
   }
 
   #internalTopic(name: string): NewTopic {
-    const { offsetsPartitions, transactionsPartitions } = this.#settings;
-    const partitions = name === OFFSETS_TOPIC ? offsetsPartitions : transactionsPartitions;
-    const minReplicas = Math.min(MIN_INTERNAL_REPLICAS, this.#brokers.ids.length);
-    return { partitions, minReplicas, config: INTERNAL_CONFIG };
+    const settings = this.#settings;
+    const [partitions, maxReplicas, wantedIsr] =
+      name === OFFSETS_TOPIC
+        ? [settings.offsetsPartitions, settings.offsetsReplicas, 1]
+        : [settings.transactionsPartitions, settings.transactionsReplicas, settings.transactionsMinIsr];
+    const replicas = Math.min(maxReplicas, this.#brokers.ids.length);
+    const inherited = this.#topics.base['min.insync.replicas'];
+    // A topic with fewer replicas than min.insync.replicas would reject every commit.
+    const minIsr = Math.min(maxReplicas, Math.max(inherited, Math.min(wantedIsr, replicas)));
+    const config = { ...INTERNAL_CONFIG, ...(minIsr !== inherited && { 'min.insync.replicas': minIsr }) };
+    return { partitions, minReplicas: Math.min(MIN_INTERNAL_REPLICAS, replicas), maxReplicas, config };
   }
 }
