@@ -70,8 +70,6 @@ const DIFFERENCES: Readonly<Record<string, (trial: Trial, all: readonly Trial[])
     (value === '' || /\.class(\.name)?$|^controller\.quorum\.(voters|bootstrap)/.test(name)),
   'some defaults are our own': ({ name, value, tidemark }) =>
     value === 'value' && !isIgnored(name) && tidemark !== 'missing',
-  'key stores are shown as read-only': ({ name, value, tidemark }) =>
-    value === 'read-only' && /^ssl\.(key|truststore)/.test(name) && tidemark === 'true',
 };
 
 export async function settingChecks(checks: Checks, print: (line: string) => void): Promise<void> {

@@ -98,6 +98,13 @@ string: listener.security.protocol.map=SASL_SSL:SASL_SSL,PLAINTEXT:PLAINTEXT,SSL
   ssl.secure.random.implementation ssl.trustmanager.algorithm=PKIX
 `;
 
+/** Broker settings that can change while the cluster runs, but only with the prefix of a listener. */
+const PER_LISTENER = `
+password: ssl.key.password ssl.keystore.certificate.chain ssl.keystore.key ssl.keystore.password
+  ssl.truststore.certificates ssl.truststore.password
+string: ssl.keystore.location ssl.keystore.type=JKS ssl.truststore.location ssl.truststore.type=JKS
+`;
+
 const READ_ONLY = `
 boolean: auto.create.topics.enable=true auto.leader.rebalance.enable=true controlled.shutdown.enable=true
   controller.quorum.auto.join.enable=false delete.topic.enable=true log.cleaner.enable=true
@@ -211,8 +218,7 @@ long: connections.max.idle.ms=600000 connections.max.reauth.ms=0 internal.metada
   sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms=10000 sasl.oauthbearer.jwks.endpoint.retry.backoff.ms=100
   socket.connection.setup.timeout.max.ms=30000 socket.connection.setup.timeout.ms=10000
 password: delegation.token.secret.key sasl.oauthbearer.assertion.private.key.passphrase
-  sasl.oauthbearer.client.credentials.client.secret ssl.key.password ssl.keystore.certificate.chain ssl.keystore.key
-  ssl.keystore.password ssl.truststore.certificates ssl.truststore.password
+  sasl.oauthbearer.client.credentials.client.secret
 short(1..): offsets.topic.replication.factor=3 share.coordinator.state.topic.min.isr=2
   share.coordinator.state.topic.replication.factor=3 transaction.state.log.replication.factor=3
 string(.+): remote.log.metadata.manager.class.name=org.apache.kafka.server.log.remote.metadata.storage.TopicBasedRemoteLogMetadataManager
@@ -230,8 +236,7 @@ string: authorizer.class.name= broker.rack
   sasl.oauthbearer.assertion.file sasl.oauthbearer.assertion.private.key.file sasl.oauthbearer.assertion.template.file
   sasl.oauthbearer.client.credentials.client.id sasl.oauthbearer.expected.issuer sasl.oauthbearer.jwks.endpoint.url
   sasl.oauthbearer.scope sasl.oauthbearer.scope.claim.name=scope sasl.oauthbearer.sub.claim.name=sub
-  sasl.oauthbearer.token.endpoint.url security.providers ssl.keystore.location ssl.keystore.type=JKS
-  ssl.principal.mapping.rules=DEFAULT ssl.truststore.location ssl.truststore.type=JKS
+  sasl.oauthbearer.token.endpoint.url security.providers ssl.principal.mapping.rules=DEFAULT
 `;
 
 /** In the order of their numbers in the protocol, from 1. */
@@ -251,7 +256,7 @@ export interface KafkaSetting {
   readonly type: (typeof SETTING_TYPES)[number];
   readonly valid: string | undefined;
   readonly default: string | null;
-  readonly scope: 'topic' | 'cluster-wide' | 'per-broker' | 'read-only';
+  readonly scope: 'topic' | 'cluster-wide' | 'per-broker' | 'per-listener' | 'read-only';
   readonly brokerNames: readonly string[];
 }
 
@@ -275,6 +280,7 @@ function parseTables() {
   const broker = new Map([
     ...parseTable(CLUSTER_WIDE, 'cluster-wide'),
     ...parseTable(PER_BROKER, 'per-broker'),
+    ...parseTable(PER_LISTENER, 'per-listener'),
     ...parseTable(READ_ONLY, 'read-only'),
   ]);
   const inherited = [...topic].flatMap(([name, { brokerNames }]) =>
