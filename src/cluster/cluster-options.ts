@@ -169,7 +169,9 @@ export function checkedOptions(options: ClusterOptions): CheckedOptions {
   const { brokers } = options;
   if (brokers !== undefined) requireInteger('brokers', brokers, 1, MAX_BROKERS_PER_PROCESS);
   const ids = checkBrokerIds(options.brokerIds, brokers);
-  const listen = checkListen(options.listen, ids);
+  const listed =
+    ids ?? (brokers === undefined ? undefined : Array.from({ length: brokers }, (_, n) => n + 1));
+  const listen = checkListen(options.listen, listed);
   const http = checkHttp(options.http);
   if (http !== undefined && !isLoopback(http.host) && listen?.users === undefined)
     process.emitWarning(
@@ -184,7 +186,7 @@ export function checkedOptions(options: ClusterOptions): CheckedOptions {
   if (listen !== undefined) checkSecurity(config, listen);
   return {
     coordinator: {
-      racks: checkRacks(options.racks, ids),
+      racks: checkRacks(options.racks, listed),
       brokers: ids ?? brokers,
       onRecovery,
       restartsBrokers: requireOneOf('restartBrokers', options.restartBrokers ?? true, [true, false]),

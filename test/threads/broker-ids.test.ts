@@ -67,6 +67,8 @@ test('invalid ids and lists are rejected', async () => {
     ...[[], [0], [128], [1, 1], [1.5]].map((brokerIds) => ({ brokerIds })),
     { brokers: 3, brokerIds: [4, 5] },
     { brokerIds: [4, 5], racks: ['a'] },
+    { brokers: 3, racks: ['a', 'b'] },
+    { brokers: 3, listen: { port: 0, advertise: ['a', 'b'] } },
     { brokerIds: [4, 5], listen: { port: 0, advertise: ['a', 'b', 'c'] } },
     { brokerIds: [4], listen: { port: 0, advertise: ['a b'] } },
   ];

@@ -56,7 +56,7 @@ test('invalid racks are rejected', async () => {
   sparse[1] = 'b';
   await assertRejected(start(sparse), 'INVALID_ARGUMENT', /broker 1/);
   await assertRejected(start({ a: 'a' }), 'INVALID_ARGUMENT', /racks/);
-  await assertRejected(start(['a', 'b', 'c']), 'INVALID_ARGUMENT', /broker 3/);
+  await assertRejected(start({ 3: 'c' }), 'INVALID_ARGUMENT', /broker 3/);
   await using cluster = await Cluster.start({ durability: 'memory' });
   await assertRejected(cluster.addBroker({ rack: 7 as never }), 'INVALID_ARGUMENT', /rack/);
   assert.equal(racksOf(cluster), [null]);
