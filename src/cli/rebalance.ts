@@ -68,7 +68,7 @@ function planText({ moves, bytes, before, after }: Rebalance): string[] {
   ]);
   const summary =
     moves.length === 0
-      ? 'The brokers are balanced: no partition moves.'
+      ? 'No partition moves: the brokers are balanced as far as racks and whole partitions allow.'
       : `${moves.length} partitions change, and ${mebibytes(bytes)} are copied.`;
   return [...table([['broker', 'leads', 'replicas', 'stores', 'traffic'], ...rows]), summary];
 }
