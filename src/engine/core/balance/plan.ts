@@ -192,19 +192,18 @@ class Plan {
 
   /** Moves replicas until the brokers are balanced, or no move helps. */
   balance(): void {
-    if (this.#isBalanced(MAX_IMBALANCE)) return;
     this.#unplaced = undefined;
+    let limit = MAX_IMBALANCE;
     // A swap copies many bytes for a small gain, so it is the last resort.
-    while (!this.#isBalanced(TARGET_IMBALANCE))
-      if (!this.#moveSome() && (this.#isBalanced(MAX_IMBALANCE) || !this.#swap())) break;
+    while (this.#moveSome(limit) || this.#swap()) limit = TARGET_IMBALANCE;
     if (this.#unplaced !== undefined && !this.#isBalanced(MAX_IMBALANCE))
       throw this.#noSpaceError(this.#unplaced);
   }
 
-  #isBalanced(limit: number): boolean {
-    const bytes = this.#active.map((broker) => broker.bytes);
-    const leads = this.#active.map((broker) => broker.leads);
-    const traffic = this.#active.map((broker) => broker.traffic);
+  #isBalanced(limit: number, brokers = this.#active): boolean {
+    const bytes = brokers.map((broker) => broker.bytes);
+    const leads = brokers.map((broker) => broker.leads);
+    const traffic = brokers.map((broker) => broker.traffic);
     return (
       isBalanced(bytes, limit, 0) &&
       isBalanced(leads, limit, 1) &&
@@ -256,8 +255,8 @@ class Plan {
   }
 
   /** Moves the replicas with the highest gain per copied byte, between one pair of brokers. */
-  #moveSome(): boolean {
-    for (const [from, to] of this.#pairs()) {
+  #moveSome(limit: number): boolean {
+    for (const [from, to] of this.#pairs(limit)) {
       const score = new Map<Step, number>();
       for (const placed of from.placed) {
         const step = { placed, from, to };
@@ -277,7 +276,7 @@ class Plan {
   /** Swaps two replicas. This helps where any single move would go too far. */
   #swap(): boolean {
     let pairs = 0;
-    for (const [from, to] of this.#pairs()) {
+    for (const [from, to] of this.#pairs(MAX_IMBALANCE)) {
       if (++pairs > MAX_SWAP_PAIRS) return false;
       let best: readonly Step[] = [];
       let bestScore = 0;
@@ -297,12 +296,16 @@ class Plan {
     return false;
   }
 
-  /** Yields all pairs of brokers, starting with the most and the least loaded one. */
-  *#pairs(): Generator<[PlannedBroker, PlannedBroker]> {
+  /**
+   * Yields the pairs of brokers that differ by more than `limit`, starting with the most and the least loaded
+   * one. Racks can keep a cluster uneven, and each plan would otherwise move replicas between even brokers.
+   */
+  *#pairs(limit: number): Generator<[PlannedBroker, PlannedBroker]> {
     const load = ({ bytes, leads, traffic }: PlannedBroker): number =>
       ratio(bytes, this.#meanBytes) + ratio(leads, this.#meanLeads) + ratio(traffic, this.#meanTraffic);
     const sorted = [...this.#active].sort((one, other) => load(other) - load(one));
-    for (const from of sorted) for (const to of sorted.toReversed()) if (from !== to) yield [from, to];
+    for (const from of sorted)
+      for (const to of sorted.toReversed()) if (!this.#isBalanced(limit, [from, to])) yield [from, to];
   }
 
   /** The gain per copied byte. A replica that returns to its original broker copies nothing. */

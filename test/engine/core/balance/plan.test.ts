@@ -208,6 +208,30 @@ test('an even cluster with racks needs no plan', () => {
   assert.equal(planRebalance(all, partitions), []);
 });
 
+test('where racks keep a cluster uneven, nothing moves between brokers that are nearly even', () => {
+  const all = brokers(4, ['a', 'b', 'c', 'b']);
+  const replicas = Array.from(
+    { length: 40 },
+    (_, n) =>
+      [
+        [1, 2, 3],
+        [2, 3, 1],
+        [3, 1, 4],
+        [4, 1, 3],
+      ][n % 4],
+  );
+  const plan = (onSecond: number) =>
+    planRebalance(
+      all,
+      partitionsOf(
+        replicas,
+        replicas.map((ids) => (ids.includes(2) ? onSecond : 100)),
+      ),
+    );
+  assert.equal(plan(115), []);
+  assert.ok(plan(130).some(({ bytes }) => bytes > 0));
+});
+
 test('large and small partitions change places where single moves would go too far', () => {
   const partitions = partitionsOf([[1], [1], [1], [2], [2], [2]], [90, 80, 70, 30, 20, 10]);
   const all = brokers(2);
