@@ -73,10 +73,10 @@ class Step {
   /** How many steps had settled when the handler asked for this one. */
   readonly settledBefore: number;
   resolve!: (result: unknown) => void;
-  reject!: (error: unknown) => void;
+  #reject!: (error: unknown) => void;
   readonly promise = new StepPromise((resolve, reject) => {
     this.resolve = resolve;
-    this.reject = reject;
+    this.#reject = reject;
   });
   isRunning = false;
   stored: StoredStep | undefined;
@@ -90,8 +90,12 @@ class Step {
     this.name = name;
     this.request = request;
     this.settledBefore = settledBefore;
-    // A step that is not awaited fails its job, and not the process.
-    this.promise.catch(() => undefined);
+  }
+
+  /** A step that is not awaited fails its job, and not the process. */
+  reject(error: unknown): void {
+    Promise.prototype.then.call(this.promise, undefined, () => undefined);
+    this.#reject(error);
   }
 }
 
@@ -334,11 +338,11 @@ export class Steps {
   }
 
   async #run(step: Step, run: (context: StepContext) => unknown): Promise<void> {
-    await this.#barrier;
+    if (this.#barrier !== undefined) await this.#barrier;
     if (this.#failure !== undefined) return;
     const { queue, lease } = this.#host;
     const span = this.#host.span?.step(step.name, 'step');
-    const context = stepContext([queue, lease.id, lease.sentAt, step.name]);
+    const context = new Context([queue, lease.id, lease.sentAt, step.name]);
     const call = (): unknown => currentStep.run(step, run, context);
     let end: Partial<StoredStep>;
     step.isRunning = true;
@@ -363,10 +367,10 @@ export class Steps {
     this.#finished.add(step as Finished);
   }
 
-  async #write(step: Step, child?: ChildJob): Promise<void> {
+  #write(step: Step, child?: ChildJob): Promise<void> | undefined {
     // A function that has returned because of the job's signal has probably not finished its work.
-    if (this.#failure !== undefined) return;
-    const what = `result of the step ${show(step.name)}`;
+    if (this.#failure !== undefined) return undefined;
+    const what = `result of the step '${step.name}'`;
     const content = encodeLimited(what, MAX_JOB_RESULT_BYTES, () => JSON.stringify(step.stored));
     this.#bytes += content.length;
     if (this.#bytes > MAX_JOB_STEP_BYTES)
@@ -376,7 +380,7 @@ export class Steps {
     // The first run gets the decoded result too, so that all runs see the same.
     step.stored = JSON.parse(content);
     step.mayRunAgain = false;
-    await this.#host.lease.writeStep(Entry.STEP + step.name, content, child);
+    return this.#host.lease.writeStep(Entry.STEP + step.name, content, child);
   }
 
   #storeCaught(): void {
@@ -447,12 +451,16 @@ function invalidStep(message: string): TidemarkError {
   return new TidemarkError('INVALID_STEP', message);
 }
 
-function stepContext(identity: readonly unknown[]): StepContext {
-  return {
-    // Most steps never use it.
-    get idempotencyKey() {
-      const { createHash } = process.getBuiltinModule('node:crypto');
-      return createHash('sha256').update(JSON.stringify(identity)).digest('hex').slice(0, 32);
-    },
-  };
+class Context implements StepContext {
+  readonly #identity: readonly unknown[];
+
+  constructor(identity: readonly unknown[]) {
+    this.#identity = identity;
+  }
+
+  /** Most steps never use it. */
+  get idempotencyKey(): string {
+    const { createHash } = process.getBuiltinModule('node:crypto');
+    return createHash('sha256').update(JSON.stringify(this.#identity)).digest('hex').slice(0, 32);
+  }
 }
