@@ -5,7 +5,7 @@ import type { Serializer } from '../engine/client/serializers.ts';
 import { isPlainObject, printable, show, TidemarkError } from '../engine/common/errors.ts';
 import type { SendOptions } from '../engine/common/types.ts';
 import type { Queue } from '../queue/client/queue.ts';
-import type { JobInfo } from '../queue/client/types.ts';
+import type { JobInfo, StepInfo } from '../queue/client/types.ts';
 import { FINISHED_STATES, isFinished, JOB_STATES, type JobState } from '../queue/core/job.ts';
 import { type ErrorData, jobNotFound } from '../queue/core/job-queue.ts';
 import type { ScheduleRule } from '../queue/core/schedules.ts';
@@ -39,7 +39,7 @@ const ACTIONS = {
   retry: ['run finished jobs again; a filter without --state selects failed ones', FINISHED_STATES],
   cancel: ['cancel unfinished jobs, even running ones', JOB_STATES.filter((state) => !isFinished(state))],
   remove: ['delete jobs that are not running', JOB_STATES.filter((state) => state !== 'running')],
-  promote: ['end the delay of delayed jobs', ['delayed']],
+  promote: ['end a delay, or the next sleep or timeout of a suspended job', ['delayed', 'suspended']],
 } as const;
 
 /** The application may use any serializer, so values stay bytes until they are printed. */
@@ -87,6 +87,7 @@ export function queuesCommand(context: CommandContext): Command {
     sendCommand(context),
     ...Object.keys(ACTIONS).map((action) => changeCommand(context, action as keyof typeof ACTIONS)),
     rescheduleCommand(context),
+    signalCommand(context),
     pauseCommand(context, 'pause', 'start no more jobs, in any process'),
     pauseCommand(context, 'resume', 'start jobs again'),
     settingsCommand(context),
@@ -179,7 +180,7 @@ function jobsCommand(terminal: Terminal): Command {
 }
 
 function getCommand(terminal: Terminal): Command {
-  return queueCommand('get', 'show a job with its value, progress, result and errors')
+  return queueCommand('get', 'show a job with its value, progress, result, steps and errors')
     .argument('<id>')
     .action(async (name: string, id: string, options: Options) => {
       const job = await withQueue(options, name, (queue) => queue.get(id));
@@ -290,8 +291,9 @@ function jobOptionsOf(options: Options): SendOptions {
 
 function changeCommand(context: CommandContext, action: keyof typeof ACTIONS): Command {
   const [description, states] = ACTIONS[action];
+  const all = action === 'retry' ? 'failed' : action === 'promote' ? 'delayed' : 'such';
   return addFilter(queueCommand(action, description).argument('[id...]'), states)
-    .option('--all', action === 'retry' ? 'all failed jobs' : 'all such jobs')
+    .option('--all', `all ${all} jobs`)
     .action(async (name: string, ids: string[], options: Options) => {
       const given = Object.entries(filterOf(options)).filter(([, value]) => value !== undefined);
       if ([ids.length > 0, given.length > 0, options.all].filter(Boolean).length !== 1)
@@ -323,6 +325,18 @@ function rescheduleCommand(terminal: Terminal): Command {
         throw new CommandError('Nothing to change: specify --delay or --priority.');
       await withQueue(options, name, (queue) => queue.reschedule(id, { delayMs, priority }));
       printResults(terminal, options, [{ id }], []);
+    });
+}
+
+function signalCommand(terminal: Terminal): Command {
+  return queueCommand('signal', 'send a signal to a job; prints 0 if it has one of this name already')
+    .argument('<id>')
+    .argument('<name>', 'the name that the job passes to waitFor')
+    .argument('[body]', 'what waitFor resolves to, as JSON', 'null')
+    .action(async (name: string, id: string, signal: string, text: string, options: Options) => {
+      const body = JSON.parse(`${requireJson(text)}`);
+      const changed = Number(await withQueue(options, name, (queue) => queue.signal(id, signal, body)));
+      printResults(terminal, options, [{ changed }], [`${changed}`]);
     });
 }
 
@@ -478,9 +492,12 @@ function jobRow({ id, state, times, name = '', key = '', attempts, value, errors
 
 function jobText(job: JobInfo<Value>): string[] {
   const { id, state, name, key, priority, stalls } = job;
+  const waits = job.steps.flatMap((step) => (step.state === 'waiting' ? [step.name] : []));
   const fields = {
     ...{ id, state, name, key, priority, attempts: `${job.attempts} of ${job.maxAttempts}`, stalls },
     ...Object.fromEntries(Object.entries(job.times).map(([what, time]) => [what, timeText(time)])),
+    parent: job.parent && `${job.parent.queue} ${job.parent.id}`,
+    'waits for': state === 'suspended' ? shortened(waits.join(', ')) : undefined,
     value: valueText(job.value),
     progress: JSON.stringify(job.progress),
     result: JSON.stringify(job.result),
@@ -493,7 +510,29 @@ function jobText(job: JobInfo<Value>): string[] {
     `attempt ${error.attempt}, ${timeText(error.time)}`,
     ...errorText(error, ''),
   ]);
-  return [...table(rows), ...errors];
+  const tables = [
+    [['step', 'type', 'state', 'started', 'end', 'child', 'result or error'], ...job.steps.map(stepRow)],
+    [
+      ['signal', 'time', 'body'],
+      ...job.signals.map(({ name, time, body }) => [name, timeText(time), jsonCell(body)]),
+    ],
+  ];
+  return [
+    ...table(rows),
+    ...tables.flatMap((each) => (each.length > 1 ? ['', ...table(each)] : [])),
+    ...errors,
+  ];
+}
+
+function stepRow({ name, type, state, times, child, result, error }: StepInfo): string[] {
+  const end = times.finished ?? times.due;
+  const outcome = error ? shortened(`${error.name}: ${error.message}`) : jsonCell(result);
+  const [started, ended] = [timeText(times.started), end === undefined ? '' : timeText(end)];
+  return [name, type, state, started, ended, child ? `${child.queue} ${child.id}` : '', outcome];
+}
+
+function jsonCell(value: unknown): string {
+  return shortened(JSON.stringify(value) ?? '');
 }
 
 function errorText({ name, message, code, stack = '', cause }: ErrorData, prefix: string): string[] {

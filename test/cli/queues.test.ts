@@ -61,6 +61,7 @@ test('only send creates a queue', async () => {
     ...['list', 'jobs', 'pause', 'resume', 'settings', 'schedules'].map((command) => `${command} absent`),
     ...['get', 'retry', 'cancel', 'remove', 'promote', 'unschedule'].map((command) => `${command} absent a`),
     'schedule absent a 1 --every 1h',
+    'signal absent a go',
   ])
     await assertRefused(line, /'absent'/);
   await assertRefused('send absent {to:ada}', /JSON/);
@@ -123,6 +124,57 @@ test('get shows the stack and the causes of each attempt, with control character
   const { cursor: _, ...job } = (await queue.get('a')) ?? {};
   assert.equal(await json('get failing a'), [JSON.parse(JSON.stringify(job))]);
   await assertRefused('get failing b', /'b'/);
+});
+
+test('get shows steps, signals, the parent, and what a suspended job waits for', async () => {
+  const [parents, children] = [cluster.queue('parents'), cluster.queue('children')];
+  await parents.send(1, { id: 'a' });
+  await parents.signal('a', 'early', { by: 'ada' });
+  const worker = parents.process(async (job) => {
+    await job.step('charge', () => ({ cents: 5 }));
+    await job.step('ship', () => Promise.reject(new RangeError('sold out \x1b[2J'))).catch(() => undefined);
+    await Promise.all([job.call('label', children, 1), job.sleep('a day', 86_400_000)]);
+  });
+  await until('the job is suspended', async () => (await parents.stats()).suspended === 1);
+  await until('the child is sent', async () => (await children.stats()).waiting === 1);
+  await worker.close();
+  const [[child], [{ steps }]] = [await children.list(), await parents.list()];
+  const text = await output('get parents a');
+  const due = new Date(steps.find(({ type }) => type === 'sleep')?.times.due ?? 0).toJSON();
+  for (const row of [
+    /^waits for +(label, a day|a day, label)$/m,
+    /^charge +step +completed +\S+Z +\S+Z +{"cents":5}$/m,
+    /^ship +step +failed +\S+Z +\S+Z +RangeError: sold out \\x1b\[2J$/m,
+    new RegExp(`^label +call +waiting +\\S+Z +children ${child.id}$`, 'm'),
+    new RegExp(`^a day +sleep +waiting +\\S+Z +${due}$`, 'm'),
+    /^early +\S+Z +{"by":"ada"}$/m,
+  ])
+    assert.match(text, row);
+  const childText = await output('get children', child.id);
+  assert.match(childText, /^parent +parents a$/m);
+  assert.not.match(childText, /^(waits for|step|signal) /m);
+});
+
+test('signal and promote end the waits of a suspended job', async () => {
+  const queue = cluster.queue('waits');
+  const worker = queue.process(async (job) => {
+    for (const name of ['first', 'second']) await job.sleep(name, 86_400_000);
+    return [await job.waitFor('answer'), await job.waitFor('empty')];
+  });
+  await queue.send(1, { id: 'a' });
+  await queue.idle();
+  assert.is(await output('promote waits --all'), '0\n');
+  assert.is(await output('promote waits --state suspended'), '1\n');
+  await queue.idle();
+  assert.is(await output('promote waits a'), '1\n');
+  await assertRefused('signal waits a answer yes', /JSON/);
+  await assertRefused('signal waits b answer', /'b'/);
+  assert.is(await output('signal waits a answer {"n":1}'), '1\n');
+  assert.equal(await json('signal waits a answer 2'), [{ changed: 0 }]);
+  await output('signal waits a empty');
+  assert.equal(await queue.result('a'), [{ n: 1 }, null]);
+  await assertRefused('signal waits a late', /completed/);
+  await worker.close();
 });
 
 test('values that are not JSON are shown as text or as bytes', async () => {
