@@ -144,6 +144,7 @@ test("BullMQ's commonest names throw an error with ours, and show in no log or c
     assert.throws(job[call], rejection('UNSUPPORTED', /Use/));
   assert.throws(() => job.data, rejection('UNSUPPORTED', /job\.value/));
   assert.throws(() => job.attemptsMade, rejection('UNSUPPORTED', /job\.attempt,/));
+  assert.throws(() => job.parent, rejection('UNSUPPORTED', /queue\.get/));
   for (const field in job) assert.ok(Object.hasOwn(job, field), field);
   assert.not.match(inspect([job, { ...job }]), /data|updateProgress/);
 });

@@ -37,6 +37,7 @@ export const JOB_FIELD_HINTS: Hints = {
   data: 'job.value',
   attemptsMade: 'job.attempt, which starts at 1',
   opts: 'job.maxAttempts and job.priority',
+  parent: 'the parent of queue.get(job.id)',
 };
 
 /** The properties are not enumerable, so logs and spreads do not see them. */
