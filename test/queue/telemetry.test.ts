@@ -126,28 +126,29 @@ test('each attempt is counted once, under its outcome', async () => {
       if (job.value === 'invalid') throw new UnrecoverableError('never');
       if (job.value === 'cancelled') void queue.cancel(job.id);
       if (job.value === 'cancelled' || job.value === 'slow') await aborted(job.signal);
+      if (job.value === 'asleep') await job.sleep('an hour', 3_600_000);
       return job.value === 'later' ? job.postpone(3_600_000) : undefined;
     },
     { concurrency: 4 },
   );
   await queue.send('retried', { attempts: 2 });
   await queue.send('slow', { timeoutMs: 50 });
-  await queue.sendBatch(['good', 'invalid', 'cancelled', 'later'].map((value) => ({ value })));
+  await queue.sendBatch(['good', 'invalid', 'cancelled', 'later', 'asleep'].map((value) => ({ value })));
   await until('all have run', async () => {
-    const { completed, failed, cancelled, delayed } = await queue.stats();
-    return `${[completed, failed, cancelled, delayed, worker.running]}` === '2,2,1,1,0';
+    const { completed, failed, cancelled, delayed, suspended } = await queue.stats();
+    return `${[completed, failed, cancelled, delayed, suspended, worker.running]}` === '2,2,1,1,1,0';
   });
   const scraped = await scrape(registry);
-  const outcomes = ['completed', 'retrying', 'failed', 'postponed', 'aborted'];
+  const outcomes = ['completed', 'retrying', 'failed', 'postponed', 'suspended', 'aborted'];
   assert.equal(
     outcomes.map((outcome) => scraped.sum('tidemark_queue_attempts_total', { queue: queue.name, outcome })),
-    [2, 1, 2, 1, 1],
+    [2, 1, 2, 1, 1, 1],
   );
-  assert.is(scraped.sum('tidemark_queue_sent_total'), 6);
+  assert.is(scraped.sum('tidemark_queue_sent_total'), 7);
   assert.is(scraped.sum('tidemark_queue_jobs', { state: 'failed' }), 2);
-  assert.is(scraped.sum('tidemark_queue_handler_duration_seconds_count'), 7);
-  assert.is(scraped.sum('tidemark_queue_handler_duration_seconds_bucket', { le: '+Inf' }), 7);
-  assert.ok(scraped.sum('tidemark_queue_handler_duration_seconds_bucket', { le: 0.025 }) < 7);
+  assert.is(scraped.sum('tidemark_queue_handler_duration_seconds_count'), 8);
+  assert.is(scraped.sum('tidemark_queue_handler_duration_seconds_bucket', { le: '+Inf' }), 8);
+  assert.ok(scraped.sum('tidemark_queue_handler_duration_seconds_bucket', { le: 0.025 }) < 8);
 });
 
 test('the waiting time covers the backlog, and not the delay', async () => {

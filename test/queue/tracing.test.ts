@@ -1,13 +1,13 @@
 import { execFile } from 'node:child_process';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
-import { SpanKind, SpanStatusCode, trace } from '@opentelemetry/api';
+import { type HrTime, SpanKind, SpanStatusCode, trace } from '@opentelemetry/api';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { Cluster, openQueue } from '../../src/index.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
-import { until } from '../threads/fixtures.ts';
+import { sleep, until } from '../threads/fixtures.ts';
 import { activeTrace, idOf, register, spansOf, unregister, withBaggage } from './tracing-fixtures.ts';
 
 let cluster: Cluster;
@@ -85,6 +85,45 @@ test('a throw, a timeout of a handler that never settles, and a failed send end 
     ]),
     ['RangeError', 'JOB_TIMED_OUT', 'CLOSED'].map((type) => [SpanStatusCode.ERROR, type, ['exception']]),
   );
+});
+
+test('a step is a span in the run that executes it, a wait spans its whole time, and a child continues the trace', async () => {
+  const [queue, children] = [cluster.queue('steps'), cluster.queue('children')];
+  children.process(() => undefined);
+  queue.process(async (job) => {
+    await job.step('charge', () => sleep(1).then(() => inSpan('bank', () => undefined)));
+    await job.step('ship', () => Promise.reject(new RangeError('no'))).catch(() => undefined);
+    await job.waitFor('go');
+    await job.call('label', children, 'child');
+  });
+  const id = await queue.send('job');
+  await queue.idle();
+  await sleep(20);
+  await queue.signal(id, 'go');
+  await queue.result(id);
+  const runs = await spansOf('process steps', 3);
+  const parents = {
+    'step charge': runs[0],
+    bank: (await spansOf('step charge'))[0],
+    'step ship': runs[0],
+    'waitFor go': runs[1],
+    'process children': runs[1],
+    'call label': runs[2],
+  };
+  // spansOf() waits for exactly one span, although the later runs replay the steps.
+  for (const [name, parent] of Object.entries(parents))
+    assert.is((await spansOf(name))[0].parentSpanContext?.spanId, idOf(parent), name);
+  assert.is(new Set(runs.map((run) => run.spanContext().traceId)).size, 1);
+  const [[ship], [wait]] = [await spansOf('step ship'), await spansOf('waitFor go')];
+  assert.equal(
+    [ship, wait, ...runs].map(({ status }) => status.code === SpanStatusCode.ERROR),
+    [true, false, false, false, false],
+  );
+  assert.equal(ship.attributes, { 'messaging.tidemark.step.name': 'ship', 'error.type': 'RangeError' });
+  const { started } = (await queue.get(id))?.steps[2].times ?? {};
+  const msOf = ([seconds, nanoseconds]: HrTime): number => Math.round(1_000 * seconds + nanoseconds / 1e6);
+  assert.is(msOf(wait.startTime), started);
+  assert.ok(msOf(wait.duration) >= 10);
 });
 
 test('a provider that is registered later is used, and a handler never joins the trace that started its worker', async () => {
