@@ -3,7 +3,7 @@ import { readFileSync } from 'node:fs';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { z } from 'zod';
-import { type Cluster, openQueue, text } from '../../src/index.ts';
+import { type Cluster, type Job, openQueue, text } from '../../src/index.ts';
 
 type Same<One, Other> =
   (<T>() => T extends One ? 1 : 2) extends <T>() => T extends Other ? 1 : 2 ? true : false;
@@ -66,7 +66,23 @@ async function typesFlowFromASchema(cluster: Cluster): Promise<void> {
   cluster.queue('untyped').process(({ value }) => typeOf(value).is<unknown>(true));
 }
 
-void [typesFlowFromTypeArguments, typesFlowFromASchema];
+async function typesFlowThroughSteps(cluster: Cluster, job: Job): Promise<void> {
+  const labels = cluster.queue<Order, { printed: Date }>('labels');
+  typeOf(await job.step('key', ({ idempotencyKey }) => idempotencyKey)).is<string>(true);
+  typeOf(await job.step('dates', async () => ({ at: [new Date()] }))).is<{ at: string[] }>(true);
+  typeOf(await job.waitFor('untyped')).is<unknown>(true);
+  typeOf(await job.waitFor<Order>('order')).is<Order>(true);
+  typeOf(await job.waitFor<Order>('order', { timeoutMs: 1 })).is<Order | undefined>(true);
+  typeOf(await job.call('label', labels, { items: 1 })).is<{ printed: string }>(true);
+  // @ts-expect-error The value is not an order.
+  await job.call('label', labels, { items: '1' });
+  // @ts-expect-error The queue chooses the id of a child.
+  await job.call('label', labels, { items: 1 }, { id: 'a' });
+  const schema = z.object({ to: z.string(), copies: z.number().default(1) });
+  await job.call('mail', cluster.queue('mails', { schema }), { to: 'ada' });
+}
+
+void [typesFlowFromTypeArguments, typesFlowFromASchema, typesFlowThroughSteps];
 
 test('the comments of the published types say that delivery is at least once', () => {
   const types = readFileSync(new URL('../../package/index.d.cts', import.meta.url), 'utf8');
