@@ -138,6 +138,10 @@ test('the tables of limits equal their definition', () => {
       limits.REQUEST_CHANNEL_BYTES + limits.RESPONSE_CHANNEL_BYTES,
     'Value of a job': limits.MAX_JOB_VALUE_BYTES,
     Result: limits.MAX_JOB_RESULT_BYTES,
+    'Steps per job': limits.MAX_JOB_STEPS,
+    'All steps of a job': limits.MAX_JOB_STEP_BYTES,
+    'Body of a signal': limits.MAX_JOB_SIGNAL_BYTES,
+    'Signals per job': limits.MAX_JOB_SIGNALS,
     Progress: limits.MAX_JOB_PROGRESS_BYTES,
     'Error, with its stack and causes': limits.MAX_JOB_ERROR_BYTES,
     'Errors kept per job': limits.MAX_JOB_ERRORS,
@@ -236,6 +240,7 @@ test('the documentation mentions every public method', () => {
     'sendEncoded',
     'sendIn',
     'warn',
+    'prepareChild',
     'removeAllListeners',
     ...Object.keys({ ...QUEUE_CALL_HINTS, ...JOB_CALL_HINTS, ...JOB_FIELD_HINTS }),
   ];
