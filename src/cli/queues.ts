@@ -507,7 +507,7 @@ function jobText(job: JobInfo<Value>): string[] {
   );
   const errors = job.errors.flatMap((error) => [
     '',
-    `attempt ${error.attempt}, ${timeText(error.time)}`,
+    `attempt ${error.attempt}, ${timeText(error.time)}${error.step ? `, in the step ${show(error.step)}` : ''}`,
     ...errorText(error, ''),
   ]);
   const tables = [

@@ -8,9 +8,9 @@ const MAX_CAUSES = 4;
 /**
  * Converts whatever a handler has thrown to what is stored. Long texts are cut until it fits.
  */
-export function errorData(thrown: unknown): ErrorData {
+export function errorData(thrown: unknown, step?: string): ErrorData {
   for (let maxLength = MAX_JOB_ERROR_BYTES / 2; ; maxLength /= 2) {
-    const data = describeThrown(thrown, maxLength, MAX_CAUSES);
+    const data = { ...describeThrown(thrown, maxLength, MAX_CAUSES), ...(step !== undefined && { step }) };
     // The report and the stored error have a few more fields.
     if (Buffer.byteLength(JSON.stringify(data)) < MAX_JOB_ERROR_BYTES - 100) return data;
   }

@@ -49,6 +49,8 @@ type StepRequest =
 export interface Failure {
   readonly error: unknown;
   readonly isFinal?: boolean;
+  /** The step whose error the handler has not caught. */
+  readonly step?: string;
 }
 
 /** Reports that it is awaited. `await` calls `then` on every promise that is not a plain one. */
@@ -239,7 +241,11 @@ export class Steps {
   #failureOf(error: unknown): Failure | undefined {
     const step = this.#errors.get(error);
     return (
-      step && { error: step.thrown ?? error, isFinal: step.request.type === 'call' || !step.mayRunAgain }
+      step && {
+        error: step.thrown ?? error,
+        step: step.name,
+        isFinal: step.request.type === 'call' || !step.mayRunAgain,
+      }
     );
   }
 

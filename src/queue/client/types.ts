@@ -76,6 +76,8 @@ export interface JobError extends ErrorData {
   readonly attempt: number;
   /** Milliseconds since 1970. */
   readonly time: number;
+  /** The step that has thrown it, if the handler has not caught it. */
+  readonly step?: string;
 }
 
 export interface JobReference {

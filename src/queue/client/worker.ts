@@ -247,7 +247,8 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
 
   #decide(call: Call<Value>, result: unknown, failure: Failure | undefined): void {
     if (failure === undefined) this.#onReturned(call, result);
-    else for (const run of call.runs) this.#fail(run, failure.error, failure.isFinal || undefined);
+    else
+      for (const run of call.runs) this.#fail(run, failure.error, failure.isFinal || undefined, failure.step);
     this.#end(call);
   }
 
@@ -313,7 +314,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
       }
   }
 
-  #fail(run: JobRun<Value>, error: unknown, isFinal = isUnrecoverable(error)): void {
+  #fail(run: JobRun<Value>, error: unknown, isFinal = isUnrecoverable(error), step?: string): void {
     const { lease, job } = run;
     // The outcome is already decided, or the handler has thrown because its worker is closing.
     if (run.abortReason !== undefined) {
@@ -321,7 +322,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
       return;
     }
     const type = isFinal ? 'unrecoverable' : 'failed';
-    lease.settle({ type, error: errorData(error), delayMs: retryAfterMs(error) });
+    lease.settle({ type, error: errorData(error, step), delayMs: retryAfterMs(error) });
     const willRetry = !isFinal && job.attempt < job.maxAttempts;
     this.#host.telemetry.onFailed(run, error, willRetry);
     if (this.#emit(() => this.emit('failed', { job, error, willRetry }))) return;

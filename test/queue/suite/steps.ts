@@ -66,8 +66,8 @@ export const steps: Features = {
       assert.equal(calls, ['first', 'second', 'second', 'second']);
       const { steps, errors, times } = (await other.get(id)) as JobInfo;
       assert.equal(
-        errors.map(({ message }) => message),
-        ['once more', 'once more'],
+        errors.map(({ step, message }) => `${step}: ${message}`),
+        ['second: once more', 'second: once more'],
       );
       assert.equal(
         steps.map(({ times: _, ...step }) => step),
