@@ -27,7 +27,7 @@ export interface ChildQueue<Input, Result> {
   send(value: Input): Promise<string>;
   result(id: string): Promise<Result>;
   /** @internal */
-  prepareChild(value: Input, options: CallOptions, trace: string | undefined): Promise<ChildJob>;
+  prepareChild(value: Input, options: CallOptions): (trace: string | undefined) => Promise<ChildJob>;
 }
 
 /**
@@ -134,7 +134,7 @@ export class Job<Value = unknown> {
           "call takes a name, an open queue and a value, such as call('label', printing, item)",
           queue,
         );
-      return { type: 'call', prepare: (trace) => queue.prepareChild(value, options, trace) };
+      return { type: 'call', prepare: queue.prepareChild(value, options) };
     });
   }
 

@@ -200,17 +200,26 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
   }
 
   /**
-   * Encodes a job for `job.call()`, which sends it through the parent's queue.
+   * Encodes a job for `job.call()` at once, because the handler may change the value next. The returned function is
+   * called only if the child has not been sent before.
    *
    * @internal
    */
-  async prepareChild(value: Input, options: CallOptions, trace: string | undefined): Promise<ChildJob> {
-    requireOptions('call options', options, CALL_OPTIONS);
-    const job = this.#encode(schemaOutput(await this.#validate(value)), options);
-    return {
-      queue: this.name,
-      address: await this.#open().address(),
-      job: { ...job, body: { ...job.body, trace } },
+  prepareChild(value: Input, options: CallOptions): (trace: string | undefined) => Promise<ChildJob> {
+    const encode = async (): Promise<EncodedJob> => {
+      requireOptions('call options', options, CALL_OPTIONS);
+      const validated = this.#validate(value);
+      return this.#encode(schemaOutput(validated instanceof Promise ? await validated : validated), options);
+    };
+    const encoded = encode();
+    encoded.catch(() => undefined);
+    return async (trace) => {
+      const job = await encoded;
+      return {
+        queue: this.name,
+        address: await this.#open().address(),
+        job: { ...job, body: { ...job.body, trace } },
+      };
     };
   }
 

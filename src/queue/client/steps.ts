@@ -2,11 +2,11 @@
 // step that has finished. Steps are matched by name. Their promises settle one at a time, in the order in which
 // the steps first finished, so a race has the same winner in every run.
 
-import { AsyncLocalStorage } from 'node:async_hooks';
+import { AsyncLocalStorage, AsyncResource } from 'node:async_hooks';
 import { show, TidemarkError } from '../../engine/common/errors.ts';
 import { MAX_JOB_RESULT_BYTES, MAX_JOB_STEP_BYTES, MAX_JOB_STEPS } from '../../engine/common/limits.ts';
 import { sinceEpochMs } from '../../engine/common/wall-time.ts';
-import { afterMicrotasks, wallClock } from '../../engine/platform/clock.ts';
+import { afterMicrotasks, nowMs, systemClock, wallClock } from '../../engine/platform/clock.ts';
 import { Entry } from '../core/job.ts';
 import { requireName } from '../core/job-options.ts';
 import type { ErrorData, Outcome } from '../core/job-queue.ts';
@@ -16,15 +16,19 @@ import { errorData, toError } from './job-errors.ts';
 import { encodeLimited } from './options.ts';
 import { outcomeError } from './results.ts';
 import { readEntry, type StepEntries, type StoredEvent, type StoredStep } from './step-entries.ts';
+import { StepPromise } from './step-promise.ts';
 import type { JobSpan } from './tracing.ts';
 import type { StepContext } from './types.ts';
 
 /** Another attempt would end with these errors too. */
 const FINAL_CODES = /^(INVALID_|UNSUPPORTED$|MESSAGE_TOO_LARGE$|CORRUPT_MESSAGE$)/;
-const currentStep = new AsyncLocalStorage<Step>();
-const now = (): number => sinceEpochMs(wallClock());
+/** How long a run is not suspended where an earlier one was still busy. It doubles each time. */
+const BUSY_MS = 10_000;
 
-type Suspension = Extract<Outcome, { type: 'suspended' }>;
+const now = (): number => sinceEpochMs(wallClock());
+/** Before Node.js 24 this slows down all promises, so it is enabled only while the functions of steps run. */
+const currentStep = new AsyncLocalStorage<Step>();
+let runningSteps = 0;
 
 export interface StepsHost {
   readonly queue: string;
@@ -33,13 +37,16 @@ export interface StepsHost {
   readonly span: JobSpan | undefined;
   /** Whether the handler has settled before its first step. */
   readonly hasEnded: boolean;
-  onSuspended(outcome: Suspension): void;
+  /** The handler waits for a promise that will never settle. */
+  onBlocked(outcome: Outcome<string>): void;
+  /** The attempt fails, whatever the handler does next. */
+  onFailed(failure: Failure): void;
   /** Stores an event for the job. */
   signal(name: string, content: string): Promise<unknown>;
   onWarning(error: TidemarkError): void;
 }
 
-/** What a handler asks for. */
+/** What a handler asks for. All but 'step' are waits. */
 type StepRequest =
   | { readonly type: 'step'; run(context: StepContext): unknown }
   | { readonly type: 'sleep' | 'waitFor'; readonly delayMs: number | undefined }
@@ -53,55 +60,46 @@ export interface Failure {
   readonly step?: string;
 }
 
-/** Reports that it is awaited. `await` calls `then` on every promise that is not a plain one. */
-class StepPromise extends Promise<unknown> {
-  static override readonly [Symbol.species] = Promise;
-  onAwaited: (() => void) | undefined;
-
-  // biome-ignore lint/suspicious/noThenProperty: It is a promise.
-  override then<A, B>(
-    onValue?: ((value: unknown) => A | PromiseLike<A>) | null,
-    onError?: ((error: unknown) => B | PromiseLike<B>) | null,
-  ): Promise<A | B> {
-    this.onAwaited?.();
-    return super.then(onValue, onError);
-  }
-}
+type StepEnd = Pick<StoredStep, 'result' | 'event' | 'error'> & { readonly finished: number };
 
 class Step {
-  readonly owner: Steps;
   readonly name: string;
   readonly request: StepRequest;
   /** How many steps had settled when the handler asked for this one. */
   readonly settledBefore: number;
+  /** The function of a step runs in the asynchronous context in which the handler has asked for it. */
+  readonly scope: AsyncResource | undefined;
   resolve!: (result: unknown) => void;
   #reject!: (error: unknown) => void;
   readonly promise = new StepPromise((resolve, reject) => {
     this.resolve = resolve;
     this.#reject = reject;
   });
-  isRunning = false;
-  stored: StoredStep | undefined;
+  /** What is stored, or will be. */
+  record: StoredStep;
   /** Whether it has failed in this run, and that is not stored. */
   mayRunAgain = false;
   /** What its function has thrown. */
   thrown: unknown;
 
-  constructor(owner: Steps, name: string, request: StepRequest, settledBefore: number) {
-    this.owner = owner;
+  constructor(name: string, request: StepRequest, settledBefore: number) {
+    const { type } = request;
+    const started = now();
+    const delayMs = 'delayMs' in request ? request.delayMs : undefined;
     this.name = name;
     this.request = request;
     this.settledBefore = settledBefore;
+    this.scope = type === 'step' ? new AsyncResource('TidemarkStep') : undefined;
+    this.record = { type, started, due: delayMs === undefined ? undefined : started + delayMs };
   }
 
-  /** A step that is not awaited fails its job, and not the process. */
   reject(error: unknown): void {
-    Promise.prototype.then.call(this.promise, undefined, () => undefined);
+    this.promise.ignoreRejection();
     this.#reject(error);
   }
 }
 
-type Finished = Step & { stored: StoredStep & { order: number } };
+const byName = (one: Step, other: Step): number => (one.name < other.name ? -1 : Number(one !== other));
 
 export class Steps {
   readonly #host: StepsHost;
@@ -111,61 +109,59 @@ export class Steps {
   #events = 0;
   #bytes = 0;
   #lastOrder = 0;
-  readonly #names = new Set<string>();
-  readonly #unsettled = new Set<Step>();
-  readonly #notAwaited = new Set<Step>();
-  #requested: Step[] = [];
-  readonly #finished = new SortedSet<Finished>(
-    (one, other) => one.stored.order - other.stored.order || (one.name < other.name ? -1 : +(one !== other)),
+  readonly #all = new Map<string, Step>();
+  /** A step goes through these, in this order. Only waits end before they finish, and only functions run. */
+  readonly #requested: Step[] = [];
+  readonly #ended = new SortedSet<readonly [Step, StepEnd]>(
+    (one, other) => one[1].finished - other[1].finished || byName(one[0], other[0]),
   );
-  /** Failures are stored only once the handler goes on after them. Otherwise the next attempt runs the step again. */
-  #caught: Step[] = [];
+  readonly #running = new Set<Step>();
+  readonly #finished = new SortedSet<Step>(
+    (one, other) => (one.record.order as number) - (other.record.order as number) || byName(one, other),
+  );
+  readonly #unsettled = new Set<Step>();
+  /** A failure is stored only once the handler goes on after it. Otherwise the next attempt runs the step again. */
+  readonly #unstoredFailures = new Set<Step>();
   readonly #errors = new Map<unknown, Step>();
-  /** No step starts before the failures that led to it are stored. */
+  #lastWrite: Promise<void> | undefined;
+  /** No function starts before the failures that led to it are stored. */
   #barrier: Promise<unknown> | undefined;
-  /** How many tasks are under way, and how many of them are the functions of steps. */
   #tasks = 0;
-  #running = 0;
-  #state: 'running' | 'suspended' | 'returned' | 'thrown';
-  #failure: Failure | undefined;
+  #state: 'running' | 'blocked' | 'settled';
+  /** Once this is set, no step starts or is stored. Functions reject with it, and waits never settle. */
+  #aborted: { readonly error: unknown; rejections: number } | undefined;
+  /** Such steps never settle, because nothing would catch the errors of their callers. */
+  #hasForgottenSteps = false;
   #isScheduled = false;
   #onIdle: (() => void) | undefined;
-  /** The event that says that the handler was still busy where it was suspended. */
-  #busyEvent = '';
+  /** Where the handler seems to be blocked, and since when. */
+  #idle = { point: '', sinceMs: 0 };
+  /** The event that says that the handler was still busy where the job was suspended. */
+  #busyEvent: string | undefined;
 
   constructor(host: StepsHost) {
     this.#host = host;
-    this.#state = host.hasEnded ? 'returned' : 'running';
+    this.#state = host.hasEnded ? 'settled' : 'running';
   }
 
   get isSuspended(): boolean {
-    return this.#state === 'suspended';
+    return this.#state === 'blocked';
   }
 
   /** `check` checks the handler's arguments. A mistake fails the job, even if the handler catches it. */
   request(name: string, check: () => StepRequest): Promise<unknown> {
-    if (this.#state !== 'running') {
-      if (this.#state === 'returned')
-        this.#warn(
-          `has started the step ${show(name)} after it had ended, so that step does not run. Await each step`,
-        );
-      this.#onContinued();
-      return new Promise(() => undefined);
-    }
-    let request = NO_REQUEST;
+    this.#onContinued();
+    let step: Step;
     try {
-      this.#checkName(name);
-      request = check();
+      step = new Step(name, check(), this.#settledCount);
+      if (this.#aborted === undefined) this.#checkName(name);
     } catch (error) {
-      this.abort(error);
+      this.#fail(error);
+      step = new Step(name, { type: 'step', run: () => undefined }, 0);
     }
-    const step = new Step(this, name, request, this.#settled);
-    step.promise.onAwaited = () => {
-      if (this.#notAwaited.delete(step)) this.#schedule();
-    };
-    this.#names.add(name);
+    step.promise.onAwaited = this.#schedule;
+    if (this.#aborted === undefined) this.#all.set(name, step);
     this.#unsettled.add(step);
-    this.#notAwaited.add(step);
     this.#requested.push(step);
     this.#schedule();
     return step.promise;
@@ -174,32 +170,24 @@ export class Steps {
   /** Keeps the job from being suspended until a task has settled. */
   track<T>(task: Promise<T>): Promise<T> {
     this.#tasks++;
-    const onSettled = (): void => {
-      this.#tasks--;
-      this.#schedule();
-    };
-    task.then(onSettled, (error) => {
-      this.abort(error);
-      onSettled();
+    task.then(this.#onTaskSettled, (error) => {
+      this.#fail(error);
+      this.#onTaskSettled();
     });
     return task;
   }
 
-  /** Rejects all steps, and stores no more. A running step rejects once its function has settled. */
   abort(error: unknown): void {
-    this.#failure ??= { error, isFinal: error instanceof TidemarkError && FINAL_CODES.test(error.code) };
+    this.#aborted ??= { error, rejections: 0 };
     this.#schedule();
   }
 
-  /** Call this when the handler has settled. Resolves once no step is running, and never after a suspension. */
+  /** Call this when the handler has settled. Resolves once no step is running, and never if it was blocked. */
   async end(thrown: Failure | undefined): Promise<Failure | undefined> {
-    if (this.isSuspended) {
-      this.#onContinued();
-      return new Promise(() => undefined);
-    }
-    this.#state = thrown === undefined ? 'returned' : 'thrown';
-    const failure =
-      this.#failure ?? (thrown === undefined ? this.#checkAwaited() : this.#failureOf(thrown.error));
+    this.#onContinued();
+    if (this.#state === 'blocked') return new Promise(() => undefined);
+    this.#state = 'settled';
+    const failure = thrown === undefined ? this.#checkAwaited() : this.#failureOf(thrown.error);
     await new Promise<void>((resolve) => {
       this.#onIdle = resolve;
       this.#schedule();
@@ -207,34 +195,50 @@ export class Steps {
     return failure;
   }
 
-  get #settled(): number {
-    return this.#names.size - this.#unsettled.size;
+  get #settledCount(): number {
+    return this.#all.size - this.#unsettled.size;
+  }
+
+  #fail(error: unknown): void {
+    if (this.#aborted !== undefined || this.#state === 'blocked') return;
+    this.abort(error);
+    if (this.#state === 'running')
+      this.#host.onFailed({ error, isFinal: error instanceof TidemarkError && FINAL_CODES.test(error.code) });
   }
 
   #checkName(name: string): void {
     requireName('The name of a step', name);
     const outer = currentStep.getStore();
-    if (outer?.owner === this && outer.isRunning)
+    if (outer !== undefined && this.#running.has(outer))
       throw invalidStep(
         `The step ${show(name)} was started inside the step ${show(outer.name)}. Move it out of that step's function.`,
       );
-    if (this.#names.has(name))
+    if (this.#all.has(name))
       throw invalidStep(
         `The job has two steps named ${show(name)}. In a loop, add an id or an index to the name.`,
       );
-    if (this.#names.size === MAX_JOB_STEPS)
+    if (this.#all.size === MAX_JOB_STEPS)
       throw invalidStep(
         `A job may have at most ${MAX_JOB_STEPS} steps. Move some of them into children, with job.call().`,
       );
   }
 
-  /** A wait may be left behind if it has lost a race, that is, if another step has settled meanwhile. */
+  /** A handler may return before a step that can have lost a race, because another one has settled. */
   #checkAwaited(): Failure | undefined {
-    const isLeft = ({ request, settledBefore }: Step) =>
-      request.type === 'step' || settledBefore === this.#settled;
-    const step = [...this.#notAwaited][0] ?? [...this.#unsettled].find(isLeft);
-    const message = `The handler has returned without awaiting the step ${show(step?.name)}. Await each step, or pass them to Promise.all().`;
-    return step && { error: invalidStep(message), isFinal: true };
+    const count = this.#settledCount;
+    const isForgotten = (step: Step): boolean => {
+      const { promise, settledBefore, request } = step;
+      if (!promise.wasAwaited) return true;
+      // A sleep or a signal that is left behind loses no work, so its rival may also have settled earlier.
+      return (
+        this.#unsettled.has(step) && promise.isAwaited && count === ('delayMs' in request ? 0 : settledBefore)
+      );
+    };
+    const step = [...this.#all.values()].find(isForgotten);
+    if (step === undefined) return undefined;
+    this.#hasForgottenSteps = true;
+    const message = `The handler has returned without awaiting the step ${show(step.name)}. Await each step, or pass them to Promise.all().`;
+    return { error: invalidStep(message), isFinal: true };
   }
 
   /** Another attempt would get the same error from a child, and from a step whose failure is stored. */
@@ -249,30 +253,71 @@ export class Steps {
     );
   }
 
-  #schedule(): void {
+  readonly #onTaskSettled = (): void => {
+    this.#tasks--;
+    this.#schedule();
+  };
+
+  readonly #schedule = (): void => {
     if (this.#isScheduled) return;
     this.#isScheduled = true;
     afterMicrotasks(this.#advance);
-  }
+  };
 
   /** Runs when the handler has got as far as it can without I/O. */
   readonly #advance = (): void => {
     this.#isScheduled = false;
-    if (this.#onIdle !== undefined) {
-      if ((this.#failure === undefined ? this.#tasks : this.#running) === 0) this.#onIdle();
-    } else if (this.#failure !== undefined) {
-      for (const step of this.#unsettled) if (!step.isRunning) step.reject(this.#failure.error);
-    } else if (this.#entries === undefined) {
-      if (this.#tasks === 0) this.track(this.#read());
-    } else if (this.#state === 'running')
-      try {
-        this.#start(this.#entries, this.#requested.splice(0));
-        if (this.#finished.size > 0) this.#settleNext(this.#entries);
-        else if (this.#tasks === 0) this.#suspendIfBlocked(this.#entries);
-      } catch (error) {
-        this.abort(error);
-      }
+    if (this.#state === 'blocked') return;
+    try {
+      if (this.#aborted !== undefined) this.#unwind(this.#aborted);
+      else if (this.#state === 'settled') this.#drain();
+      else if (this.#entries !== undefined) this.#proceed(this.#entries);
+      else if (this.#tasks === 0) this.track(this.#read());
+    } catch (error) {
+      this.#fail(error);
+    }
   };
+
+  #proceed(entries: StepEntries): void {
+    for (const step of this.#requested.splice(0)) this.#start(entries, step);
+    // A timer ends only when nothing else can go on. The handler may yet ask for a signal that came before it.
+    for (let next = this.#ended.first; next !== undefined; next = this.#ended.first) {
+      const [step, end] = next;
+      if ((end.event ?? end.error) === undefined && this.#tasks + this.#finished.size > 0) break;
+      this.#ended.delete(next);
+      this.#host.span?.step(step.name, step.record.type, step.record.started)?.end(end.error);
+      this.track(this.#finish(step, { ...end, finished: Math.max(step.record.started, end.finished) }));
+    }
+    if (this.#finished.size > 0) this.#settleNext();
+    else if (this.#tasks === 0) this.#suspendIfBlocked(entries);
+  }
+
+  /** Lets the functions that were running when the handler settled finish, so that their callers can clean up. */
+  #drain(): void {
+    for (const step of this.#requested.splice(0))
+      if (step.scope !== undefined && !this.#hasForgottenSteps)
+        step.reject(invalidStep(`The step ${show(step.name)} does not run, because its handler has ended.`));
+    if (this.#finished.size > 0 && !this.#hasForgottenSteps) this.#settleNext();
+    else if (this.#tasks === 0) this.#onIdle?.();
+  }
+
+  #unwind(aborted: { readonly error: unknown; rejections: number }): void {
+    let isBlocked = false;
+    for (const step of this.#unsettled) {
+      // A handler that catches these errors in a loop would never let the event loop run.
+      if (step.scope === undefined || aborted.rejections > MAX_JOB_STEPS)
+        isBlocked ||= step.promise.isAwaited;
+      else if (!this.#running.has(step)) {
+        aborted.rejections++;
+        this.#unsettled.delete(step);
+        step.reject(aborted.error);
+        this.#schedule();
+      }
+    }
+    if (this.#running.size > 0 || this.#isScheduled) return;
+    if (this.#state === 'settled') this.#onIdle?.();
+    else if (isBlocked) this.#block({ type: 'released' });
+  }
 
   async #read(): Promise<void> {
     this.#readAt = now();
@@ -280,46 +325,33 @@ export class Steps {
     for (const [name, content = ''] of entries) {
       if (!name.startsWith(Entry.STEP)) this.#events++;
       else this.#bytes += content.length;
+      // `#finish` writes the order first, so steps that the handler no longer asks for need not be parsed.
       this.#lastOrder = Math.max(this.#lastOrder, Number(/^\{"order":(\d+)/.exec(content)?.[1] ?? 0));
     }
     this.#entries = entries;
   }
 
-  #start(entries: StepEntries, steps: readonly Step[]): void {
-    const ended: [Step, Partial<StoredStep> & { finished: number }][] = [];
-    for (const step of steps) {
-      const { name, request } = step;
-      const before = readEntry<StoredStep>(entries, Entry.STEP + name);
-      if (before !== undefined && before.type !== request.type)
-        throw invalidStep(
-          `The step ${show(name)} was stored by job.${before.type}(), and is now job.${request.type}(). Give it a new name.`,
-        );
-      const started = now();
-      const due =
-        'delayMs' in request && request.delayMs !== undefined ? started + request.delayMs : undefined;
-      step.stored = before ?? { type: request.type, started, due };
-      if (before?.order !== undefined) {
-        this.#finished.add(step as Finished);
-        continue;
-      }
-      this.#storeCaught();
-      const end = this.#endOf(entries, name, step.stored);
-      if (request.type === 'step') this.track(this.#run(step, request.run));
-      else if (end !== undefined) ended.push([step, end]);
-      else if (before === undefined) this.track(this.#begin(step));
+  #start(entries: StepEntries, step: Step): void {
+    const { name, request } = step;
+    const stored = readEntry<StoredStep>(entries, Entry.STEP + name);
+    if (stored !== undefined && stored.type !== request.type)
+      throw invalidStep(
+        `The step ${show(name)} was stored by job.${stored.type}(), and is now job.${request.type}(). Give it a new name.`,
+      );
+    step.record = stored ?? step.record;
+    if (stored?.order !== undefined) {
+      this.#finished.add(step);
+      return;
     }
-    ended.sort(([, one], [, other]) => one.finished - other.finished);
-    for (const [step, end] of ended) {
-      const { type, started } = step.stored as StoredStep;
-      const span = this.#host.span?.step(step.name, type, started);
-      if (end.error !== undefined) span?.fail(end.error);
-      span?.end();
-      this.track(this.#finish(step, { ...end, finished: Math.max(started, end.finished) }));
-    }
+    this.#storeFailures();
+    const end = this.#endOf(entries, step);
+    if (request.type === 'step') this.track(this.#run(step, request.run));
+    else if (end !== undefined) this.#ended.add([step, end]);
+    else if (stored === undefined) this.track(this.#begin(step));
   }
 
   /** Returns how a wait has ended, if it has. */
-  #endOf(entries: StepEntries, name: string, { type, due, child }: StoredStep) {
+  #endOf(entries: StepEntries, { name, record: { type, due, child } }: Step): StepEnd | undefined {
     const event = child ? Entry.CHILD + child.id : Entry.SIGNAL + name;
     const found = type === 'waitFor' || child ? readEntry<StoredEvent>(entries, event) : undefined;
     if (found !== undefined) {
@@ -338,67 +370,71 @@ export class Steps {
   async #begin(step: Step): Promise<void> {
     const { request } = step;
     const child = request.type === 'call' ? await request.prepare(this.#host.span?.inject()) : undefined;
-    if (child)
-      step.stored = { ...(step.stored as StoredStep), child: { queue: child.queue, id: child.job.id } };
+    if (child) step.record = { ...step.record, child: { queue: child.queue, id: child.job.id } };
     await this.#write(step, child);
   }
 
   async #run(step: Step, run: (context: StepContext) => unknown): Promise<void> {
     if (this.#barrier !== undefined) await this.#barrier;
-    if (this.#failure !== undefined) return;
+    if (this.#aborted !== undefined) return;
     const { queue, lease } = this.#host;
     const span = this.#host.span?.step(step.name, 'step');
     const context = new Context([queue, lease.id, lease.sentAt, step.name]);
     const call = (): unknown => currentStep.run(step, run, context);
-    let end: Partial<StoredStep>;
-    step.isRunning = true;
-    this.#running++;
+    let end: Omit<StepEnd, 'finished'>;
+    this.#running.add(step);
+    runningSteps++;
     try {
-      end = { result: await (span === undefined ? call() : span.run(call)) };
+      end = { result: await step.scope?.runInAsyncScope(span === undefined ? call : () => span.run(call)) };
     } catch (thrown) {
       step.thrown = thrown;
       end = { error: errorData(thrown) };
     }
-    step.isRunning = false;
-    this.#running--;
-    if (end.error !== undefined) span?.fail(end.error);
-    span?.end();
+    this.#running.delete(step);
+    if (--runningSteps === 0) currentStep.disable();
+    span?.end(end.error);
+    this.#schedule();
     await this.#finish(step, { finished: now(), ...end });
   }
 
-  async #finish(step: Step, end: Partial<StoredStep>): Promise<void> {
-    step.stored = { order: ++this.#lastOrder, ...(step.stored as StoredStep), ...end };
+  async #finish(step: Step, end: StepEnd): Promise<void> {
+    step.record = { order: ++this.#lastOrder, ...step.record, ...end };
     step.mayRunAgain = end.error !== undefined;
-    if (!step.mayRunAgain) await this.#write(step);
-    this.#finished.add(step as Finished);
+    // A failure is not written yet, but must not overtake the steps before it.
+    await (step.mayRunAgain ? this.#lastWrite : this.#write(step));
+    this.#finished.add(step);
   }
 
   #write(step: Step, child?: ChildJob): Promise<void> | undefined {
     // A function that has returned because of the job's signal has probably not finished its work.
-    if (this.#failure !== undefined) return undefined;
-    const what = `result of the step '${step.name}'`;
-    const content = encodeLimited(what, MAX_JOB_RESULT_BYTES, () => JSON.stringify(step.stored));
+    if (this.#aborted !== undefined) return undefined;
+    const content = encodeLimited(`result of the step '${step.name}'`, MAX_JOB_RESULT_BYTES, () =>
+      JSON.stringify(step.record),
+    );
     this.#bytes += content.length;
     if (this.#bytes > MAX_JOB_STEP_BYTES)
       throw invalidStep(
-        `The steps of a job may have ${MAX_JOB_STEP_BYTES} bytes in all. Store large data elsewhere.`,
+        `The steps of a job may have about ${MAX_JOB_STEP_BYTES} bytes in all. Store large data elsewhere.`,
       );
     // The first run gets the decoded result too, so that all runs see the same.
-    step.stored = JSON.parse(content);
+    step.record = JSON.parse(content);
     step.mayRunAgain = false;
-    return this.#host.lease.writeStep(Entry.STEP + step.name, content, child);
+    this.#lastWrite = this.#host.lease.writeStep(Entry.STEP + step.name, content, child);
+    return this.#lastWrite;
   }
 
-  #storeCaught(): void {
-    if (this.#caught.length === 0) return;
-    const writes = this.#caught.splice(0).map((step) => this.#write(step));
-    this.#barrier = this.track(Promise.all([this.#barrier, ...writes]));
+  /** Stores the failures that the handler has seen. */
+  #storeFailures(): void {
+    for (const step of this.#unstoredFailures)
+      if (step.promise.wasAwaited && this.#unstoredFailures.delete(step))
+        this.#barrier = this.track(Promise.resolve(this.#write(step)));
   }
 
-  #settleNext(entries: StepEntries): void {
-    const step = this.#finished.first as Finished;
-    const { result, event, error } = step.stored;
-    const value = event === undefined ? result : readEntry<StoredEvent>(entries, event)?.content;
+  #settleNext(): void {
+    const step = this.#finished.first as Step;
+    const { result, event, error } = step.record;
+    const value =
+      event === undefined ? result : readEntry<StoredEvent>(this.#entries as StepEntries, event)?.content;
     this.#finished.delete(step);
     this.#unsettled.delete(step);
     this.#schedule();
@@ -406,52 +442,62 @@ export class Steps {
     else {
       const decoded = toError(error);
       this.#errors.set(decoded, step);
-      if (step.mayRunAgain) this.#caught.push(step);
+      if (step.mayRunAgain) this.#unstoredFailures.add(step);
       step.reject(decoded);
     }
   }
 
   #suspendIfBlocked(entries: StepEntries): void {
-    const waits = [...this.#unsettled].filter((step) => !this.#notAwaited.has(step));
-    this.#busyEvent = `${Entry.BUSY}${this.#names.size} ${this.#settled}`;
-    if (waits.length === 0 || entries.has(this.#busyEvent)) return;
-    this.#storeCaught();
-    if (this.#tasks > 0) return;
-    let timer: Suspension['timer'];
-    for (const { name, stored } of waits) {
-      const { started, due } = stored as StoredStep;
+    const waits = [...this.#unsettled].filter(({ promise }) => promise.isAwaited);
+    if (waits.length === 0) return;
+    const point = `${Entry.BUSY}${this.#all.size} ${this.#settledCount} `;
+    let busyRuns = 0;
+    while (entries.has(point + busyRuns)) busyRuns++;
+    if (this.#idle.point !== point) this.#idle = { point, sinceMs: nowMs() };
+    const leftMs = this.#idle.sinceMs + BUSY_MS * (2 ** busyRuns - 1) - nowMs();
+    if (leftMs > 0) systemClock.schedule(leftMs, this.#schedule);
+    else this.#storeFailures();
+    if (leftMs > 0 || this.#tasks > 0) return;
+    let timer: { name: string; delayMs: number } | undefined;
+    for (const {
+      name,
+      record: { started, due },
+    } of waits) {
       // The wall clock may have been set back.
       const delayMs = due === undefined ? undefined : Math.max(0, due - Math.max(started, now()));
       if (delayMs !== undefined && (timer === undefined || delayMs < timer.delayMs))
         timer = { name, delayMs };
     }
-    this.#state = 'suspended';
-    this.#host.onSuspended({ type: 'suspended', events: this.#events, timer });
+    this.#busyEvent = point + busyRuns;
+    this.#block({ type: 'suspended', events: this.#events, timer });
+  }
+
+  #block(outcome: Outcome<string>): void {
+    this.#state = 'blocked';
+    this.#host.onBlocked(outcome);
   }
 
   /**
-   * Nothing shows that a handler is waiting for I/O outside of a step, until it goes on. The job then runs again,
-   * and is not suspended at the same point.
+   * Nothing shows that a handler is also waiting for I/O outside of a step, until it goes on. The job then runs
+   * again, and is not suspended at once at the same point.
    */
   #onContinued(): void {
-    if (!this.isSuspended || this.#busyEvent === '') return;
-    // The job may have finished meanwhile.
-    this.#host
-      .signal(this.#busyEvent, JSON.stringify({ time: now() } satisfies StoredEvent))
-      .catch(() => undefined);
-    this.#busyEvent = '';
-    this.#warn('has gone on after the job was suspended, so it runs again. Move its I/O into a job.step()');
-  }
-
-  #warn(what: string): void {
-    const { queue, lease } = this.#host;
-    this.#host.onWarning(
-      invalidStep(`The handler of the job ${show(lease.id)} in the queue '${queue}' ${what}.`),
+    const event = this.#busyEvent;
+    if (event === undefined) return;
+    const { queue, lease, signal, onWarning } = this.#host;
+    const warn = (what: string): void =>
+      onWarning(
+        invalidStep(
+          `The handler of the job ${show(lease.id)} in the queue '${queue}' has gone on after the job was suspended. Move its I/O into a job.step(). ${what}`,
+        ),
+      );
+    this.#busyEvent = undefined;
+    signal(event, JSON.stringify({ time: now() } satisfies StoredEvent)).then(
+      () => warn('The job runs again.'),
+      (error) => warn(`The job could not be resumed: ${error.message}`),
     );
   }
 }
-
-const NO_REQUEST: StepRequest = { type: 'sleep', delayMs: undefined };
 
 function invalidStep(message: string): TidemarkError {
   return new TidemarkError('INVALID_STEP', message);

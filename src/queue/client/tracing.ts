@@ -124,7 +124,8 @@ export class JobSpan {
     this.#span.setAttribute('error.type', code ?? name).setStatus({ code: STATUS_ERROR, message });
   }
 
-  end(): void {
+  end(error?: ErrorData): void {
+    if (error !== undefined) this.fail(error);
     this.#span.end();
   }
 }

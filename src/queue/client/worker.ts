@@ -261,7 +261,11 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
       lease,
       span,
       hasEnded: !this.#calls.has(run),
-      onSuspended: (outcome) => {
+      onFailed: ({ error, isFinal }) => {
+        this.#fail(run, error, isFinal);
+        run.onAbort(error as Error);
+      },
+      onBlocked: (outcome) => {
         lease.settle(outcome);
         this.#end(this.#calls.get(run) as Call<Value>);
       },

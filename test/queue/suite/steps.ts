@@ -1,3 +1,4 @@
+import { AsyncLocalStorage } from 'node:async_hooks';
 import * as assert from 'uvu/assert';
 import { type Job, type JobError, type JobInfo, type Queue, UnrecoverableError } from '../../../src/index.ts';
 import { assertRejected } from '../../engine/client/error-assertions.ts';
@@ -185,6 +186,57 @@ export const steps: Features = {
       held.settle('a', 1);
       assert.equal(await queue.result(id), [1, 2]);
       assert.is(held.jobs.length, 1);
+    },
+
+    async 'a failure lets the other steps of a limiter settle, so that it gets its permits back'({ open }) {
+      const queue = await open(NO_BACKOFF);
+      const lanes: Promise<unknown>[] = [Promise.resolve(), Promise.resolve()];
+      queue.process((job) =>
+        Promise.all(
+          [0, 1, 2, 3].map((n) => {
+            const run = () =>
+              n === 0 && job.attempt === 1 ? Promise.reject(new Error('once more')) : sleep(20).then(() => n);
+            const step = lanes[n % 2].then(() => job.step(`${n}`, run));
+            lanes[n % 2] = step.catch(ignore);
+            return step;
+          }),
+        ),
+      );
+      assert.equal(await queue.result(await queue.send('a')), [0, 1, 2, 3]);
+    },
+
+    async 'a handler may return after a failure while another step is still running'({ open }) {
+      const queue = await open();
+      queue.process((job) =>
+        Promise.all([
+          job.step('fails', () => Promise.reject(new Error('no'))),
+          job.step('slow', () => sleep(50)),
+        ]).catch(() => 'fallback'),
+      );
+      const id = await queue.send('a');
+      assert.is(await queue.result(id), 'fallback');
+      assert.equal(await stepsOf(queue, id), ['slow completed']);
+    },
+
+    async 'a step runs in the asynchronous context of its caller'({ open }) {
+      const queue = await open();
+      const tenant = new AsyncLocalStorage<string>();
+      queue.process((job) =>
+        Promise.all(
+          ['a', 'b'].map((name) => tenant.run(name, () => job.step(name, () => tenant.getStore()))),
+        ),
+      );
+      assert.equal(await queue.result(await queue.send('a')), ['a', 'b']);
+      tenant.disable();
+    },
+
+    async 'a loop that catches the errors of a mistake ends, and frees its slot'({ open }) {
+      const queue = await open();
+      const worker = queue.process(async (job) => {
+        for (;;) await job.step('again', () => Promise.reject(new Error('no'))).catch(ignore);
+      });
+      await assertRejected(queue.result(await queue.send('a')), 'JOB_FAILED');
+      await until('the slot is free', () => worker.running === 0);
     },
 
     async 'a handler that has timed out stores no more steps'({ open }) {
@@ -421,12 +473,93 @@ export const steps: Features = {
     async 'I/O outside of a step causes a warning, and no job that waits for ever'({ open }) {
       const queue = await open();
       const worker = queue.process(async (job) => {
-        await Promise.race([job.waitFor('never'), job.sleep('timeout', 1)]);
+        await Promise.race([job.waitFor('never').then(ignore), job.sleep('timeout', 1)]);
         await until('the job was suspended', () => worker.running === 0 || queue.warnings.length > 0);
         return 'done';
       });
       assert.is(await queue.result(await queue.send('a')), 'done');
+      await until('the worker has warned', () => queue.warnings.length > 0);
       assert.equal(queue.warnings, ['INVALID_STEP']);
+    },
+
+    async 'the loser of a race does not suspend its job'({ open }) {
+      const queue = await open();
+      let mails = 0;
+      queue.process(async (job) => {
+        const answer = await Promise.race([
+          job.waitFor('no'),
+          job.waitFor('yes'),
+          job.sleep('timeout', HOUR),
+        ]);
+        await sleep(20).then(() => mails++);
+        return answer;
+      });
+      const id = await queue.send('a');
+      await queue.signal(id, 'yes', 1);
+      assert.equal([await queue.result(id), mails, queue.warnings], [1, 1, []]);
+    },
+
+    async 'a signal stops a loop of steps and sleeps, whenever it comes'({ open }) {
+      const queue = await open();
+      const id = await queue.send('a');
+      await queue.signal(id, 'stop');
+      queue.process(async (job) => {
+        const stop = job.waitFor('stop').then(() => true);
+        for (let round = 0; ; round++) {
+          await job.step(`poll ${round}`, ignore);
+          if (await Promise.race([stop, job.sleep(`pause ${round}`, HOUR)])) return round;
+        }
+      });
+      assert.is(await queue.result(id), 0);
+    },
+
+    async 'signals that came in time beat a shared deadline'({ open }) {
+      const queue = await open();
+      queue.process(async (job) => {
+        const deadline = job.sleep('deadline', HOUR);
+        return [
+          await Promise.race([job.waitFor('ann'), deadline]),
+          await Promise.race([job.waitFor('bob'), deadline]),
+        ];
+      });
+      const id = await queue.send('a');
+      await untilState(queue, id, 'suspended');
+      await queue.pause();
+      await queue.promote(id);
+      // As if both had come before the deadline, and no worker had been there.
+      for (const name of ['ann', 'bob'])
+        await queue.backend.signal(id, `signal ${name}`, `{"time":1,"content":"${name}"}`);
+      await queue.resume();
+      assert.equal(await queue.result(id), ['ann', 'bob']);
+    },
+
+    async 'a failure that the handler has not seen yet is not stored by a suspension'({ open }) {
+      const queue = await open(NO_BACKOFF);
+      let calls = 0;
+      queue.process(async (job) => {
+        const flaky = job.step('flaky', () =>
+          calls++ === 0 ? Promise.reject(new Error('once more')) : 'done',
+        );
+        await job.sleep('a moment', 1);
+        return flaky;
+      });
+      assert.is(await queue.result(await queue.send('a')), 'done');
+    },
+
+    async 'a cancellation frees the slot of a handler whose wait never settles'({ open }) {
+      const queue = await open();
+      const held = new HeldJobs();
+      const worker = queue.process(async (job) => {
+        const approval = (async () => job.waitFor('approval'))();
+        await job.step('work', () => held.handler(job)).catch(ignore);
+        await approval;
+      });
+      const id = await queue.send('a');
+      await held.started(1);
+      await queue.cancel(id);
+      await until('the signal has aborted', () => held.jobs[0].signal.aborted);
+      held.release();
+      await until('the slot is free', () => worker.running === 0);
     },
 
     async 'a suspended job can be cancelled and removed'({ open, differs }) {
@@ -468,6 +601,38 @@ export const steps: Features = {
         );
       },
     ),
+
+    async 'a child gets its value as it was at the call'({ open }) {
+      const [parents, children] = [await open(), await open<number[]>()];
+      children.process(({ value }) => value);
+      parents.process((job) => {
+        const batch: number[] = [];
+        return Promise.all([1, 2].map((n) => job.call(`${batch.push(n)}`, children, batch)));
+      });
+      assert.equal(await parents.result(await parents.send('p')), [[1], [1, 2]]);
+    },
+
+    async "a child's failure does not overtake an earlier signal in a race"({ open }) {
+      const [parents, children] = [await open(), await open({ attempts: 1 })];
+      const winners: unknown[] = [];
+      parents.process(async (job) => {
+        winners.push(
+          await Promise.race([job.waitFor('go'), job.call('child', children, 'c').catch(() => 'child')]),
+        );
+        await job.sleep('a moment', 1);
+      });
+      const id = await parents.send('p');
+      const child = await childOf(parents, id, 'child');
+      await parents.pause();
+      await parents.signal(id, 'go', 'signal');
+      await sleep(2);
+      children.on('failed', ignore).process(() => Promise.reject(new Error('no')));
+      await untilState(children, child, 'failed');
+      await quiesce(parents);
+      await parents.resume();
+      await parents.result(id);
+      assert.equal(new Set(winners), new Set(['signal']));
+    },
 
     async 'a parent does not hold the only slot that its children need'({ open }) {
       const queue = await open<number, number>({ limit: { running: 1 } });
