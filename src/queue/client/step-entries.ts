@@ -80,6 +80,12 @@ export function describeSteps(entries: StepEntries, state: JobState) {
   return { steps, signals };
 }
 
+/** Returns the number of a job's children whose outcome has not arrived. */
+export function openCalls(entries: StepEntries): number {
+  const steps = entriesOf<StoredStep>(entries, Entry.STEP);
+  return steps.filter(([, { child }]) => child && !entries.has(Entry.CHILD + child.id)).length;
+}
+
 function entriesOf<T>(entries: StepEntries, prefix: string): (readonly [name: string, entry: T])[] {
   return [...entries].flatMap(([name, content]) => {
     const entry = name.startsWith(prefix) ? parse<T>(content) : undefined;

@@ -24,7 +24,14 @@ import type {
 import type { QueueStats } from '../../client/types.ts';
 import type { JobState } from '../../core/job.ts';
 import { parseJobOptions } from '../../core/job-options.ts';
-import { type JobAction, type JobChanges, type JobFilter, JobQueue } from '../../core/job-queue.ts';
+import {
+  type JobAction,
+  type JobChanges,
+  type JobFilter,
+  JobQueue,
+  jobNotFound,
+  tooManySignals,
+} from '../../core/job-queue.ts';
 import type { NewSchedule, Schedule } from '../../core/schedules.ts';
 import {
   DEFAULT_SETTINGS,
@@ -38,10 +45,12 @@ import {
   bullIdOf,
   findJob,
   firstDueAt,
+  isIncomplete,
   keyOf,
   now,
   optionsOf,
   parseObject,
+  requireStorable,
   toBullId,
   toBullJob,
   toBullPriority,
@@ -49,8 +58,9 @@ import {
   toTemplate,
 } from './jobs.ts';
 import { discardJobs, restoreJobs } from './restore.ts';
+import { addSignal, announce, endTimer, readEntries } from './steps.ts';
 import { isPostgres, isRefusal, loadBullMQ, Store } from './store.ts';
-import { BullMQSubscription, CANCELLING, cancelActive } from './subscription.ts';
+import { BullMQSubscription, cancelActive, removeInactive } from './subscription.ts';
 
 const DEFAULT_TIMEOUT_MS = 30_000;
 const JOBS_PER_CALL = 1_000;
@@ -122,11 +132,12 @@ export function bullmq(options: BullMQOptions): ExternalBackend {
   const checked = {
     connection,
     prefix,
+    name: `BullMQ at ${addressOf(connection)} ${prefix ?? ''}`.trim(),
     timeoutMs: requireInteger('timeoutMs', timeoutMs, 1, MAX_JOB_TIMEOUT_MS),
   };
   loadBullMQ();
   return {
-    name: `BullMQ at ${addressOf(connection)} ${prefix ?? ''}`.trim(),
+    name: checked.name,
     open: (name, backendOptions) => {
       requireSupported(backendOptions.settings ?? {});
       return new BullMQBackend(new Store(name, checked, backendOptions.onWarning), backendOptions);
@@ -174,6 +185,10 @@ function requireSupported({ orderBy, limit, keep }: SettingsInput): void {
     throw unsupported('keep.cancelled', 'It deletes a job when it is cancelled.');
 }
 
+function keepOf(meta: object): QueueSettings['keep'] {
+  return parseObject((meta as Record<string, string>)[KEEP_FIELD] ?? '') ?? DEFAULT_KEEP;
+}
+
 /** One change is in flight at a time, which keeps their order. Jobs that are sent meanwhile share the next call. */
 class BullMQBackend implements QueueBackend {
   readonly #store: Store;
@@ -208,17 +223,13 @@ class BullMQBackend implements QueueBackend {
   }
 
   async send(jobs: readonly EncodedJob[]): Promise<void> {
-    for (const { replaces, key, options } of jobs) {
-      if (replaces)
+    for (const job of jobs) {
+      if (job.replaces)
         throw unsupported(
           "ifExists: 'replace'",
           'To debounce a job, call reschedule(id, { delayMs }) after send.',
         );
-      if (!this.#store.canStore(options.text + JSON.stringify(key)))
-        throw new TidemarkError(
-          'INVALID_ARGUMENT',
-          'PostgreSQL cannot store a name or a key with a NUL character or a lone surrogate.',
-        );
+      requireStorable(this.#store, job);
     }
     const stored = new Set<Promise<void>>();
     for (const job of jobs) {
@@ -268,19 +279,35 @@ class BullMQBackend implements QueueBackend {
   }
 
   async address(): Promise<string> {
-    return 'BullMQ';
+    await this.#read(() => this.#store.useSteps());
+    return JSON.stringify([this.#options.hasJsonValues, this.#store.place]);
   }
 
-  async signal(): Promise<boolean> {
-    throw unsupported('steps', 'Keep this queue in a data directory.');
+  signal(id: string, name: string, content: string): Promise<boolean> {
+    return this.#change(async () => {
+      const job = await findJob(this.#store, id);
+      // The next move replaces an incomplete copy, and its signals with it.
+      if (job === undefined || isIncomplete(job)) throw jobNotFound(id);
+      const result = await addSignal(this.#store, job, name, content);
+      if (result !== 'refused') return result === 'done';
+      JobQueue.isNeeded('signal', id, (await this.#withState(job))?.[1]);
+      throw tooManySignals(id);
+    });
   }
 
   async flush(): Promise<void> {
     await this.#lastChange;
   }
 
-  get(id: string): Promise<StoredJob | undefined> {
-    return this.#read(async () => (await this.#withState(await findJob(this.#store, id)))?.[1]);
+  get(id: string, withEntries = false): Promise<StoredJob | undefined> {
+    return this.#read(async () => {
+      const [, job] = (await this.#withState(await findJob(this.#store, id))) ?? [];
+      return job && withEntries ? this.#withEntries(job) : job;
+    });
+  }
+
+  async #withEntries(job: StoredJob): Promise<StoredJob> {
+    return { ...job, entries: await readEntries(this.#store, bullIdOf(job)) };
   }
 
   /** BullMQ reads a job and its state separately, so they are read again until they belong together. */
@@ -308,7 +335,7 @@ class BullMQBackend implements QueueBackend {
       const listed: StoredJob[] = [];
       for await (const page of this.#search(filter, Math.min(limit, JOBS_PER_CALL), cursor, isReversed))
         if (listed.push(...page) >= limit) break;
-      return listed.slice(0, limit);
+      return Promise.all(listed.slice(0, limit).map((job) => this.#withEntries(job)));
     });
   }
 
@@ -401,8 +428,8 @@ class BullMQBackend implements QueueBackend {
         return (await this.#queue.removeDeduplicationKey(toBullId(id))) > 0;
       if (!JobQueue.isNeeded(action, id, stored) || job === undefined || stored === undefined) return false;
       const { state, cursor } = stored;
-      const jobId = job.id as string;
       try {
+        if (action === 'promote' && state === 'suspended') return await endTimer(this.#store, job);
         if (action === 'retry') await job.retry(state as Bull.FinishedStatus, { resetAttemptsMade: true });
         else if (action === 'promote') await job.promote();
         else if (action === 'reschedule') {
@@ -421,11 +448,9 @@ class BullMQBackend implements QueueBackend {
           if (priority !== undefined) await job.changePriority({ priority: toBullPriority(priority) });
         } else if (state === 'running') await cancelActive(job, '0');
         else {
-          if (action === 'cancel') await this.#store.publish(CANCELLING, { jobId });
+          if (action === 'cancel') await announce(this.#store, job, { state: 'cancelled' });
           // In Redis, the lock of a cancelled job with this id remains until its worker notices.
-          if (!(await this.#queue.remove(jobId, { removeChildren: false }))) continue;
-          // BullMQ publishes this event only in Redis.
-          if (this.#store.isPostgres) await this.#store.publish('removed', { jobId, prev: state });
+          if (!(await removeInactive(this.#store, job, action === 'cancel', state))) continue;
         }
         return true;
       } catch (error) {
@@ -482,12 +507,10 @@ class BullMQBackend implements QueueBackend {
   }
 
   async #settings(): Promise<QueueSettings> {
-    const { concurrency = null, max, duration = 0, ...others } = await this.#queue.getMeta();
-    const keep =
-      parseObject<QueueSettings['keep']>((others as Record<string, string>)[KEEP_FIELD] ?? '') ??
-      DEFAULT_KEEP;
+    const meta = await this.#queue.getMeta();
+    const { concurrency = null, max, duration = 0 } = meta;
     const rate = max === undefined ? null : { jobs: max, perMs: duration };
-    return { orderBy: 'none', limit: { running: concurrency, rate, perKey: null }, keep };
+    return { orderBy: 'none', limit: { running: concurrency, rate, perKey: null }, keep: keepOf(meta) };
   }
 
   async configure(settings: SettingsInput): Promise<void> {
@@ -581,12 +604,7 @@ class BullMQBackend implements QueueBackend {
   consume(options: ConsumerOptions): Consumer {
     // Listeners that are added right after the worker is started must not miss its first jobs.
     const ready = Promise.resolve().then(() => this.flush());
-    const consumer = new BullMQConsumer(
-      this.#store,
-      options,
-      ready,
-      async () => (await this.#settings()).keep,
-    );
+    const consumer = new BullMQConsumer(this.#store, options, ready, keepOf);
     this.#consumers.add(consumer);
     return {
       setPaused: (isPaused) => consumer.setPaused(isPaused),

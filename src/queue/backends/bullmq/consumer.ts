@@ -4,7 +4,8 @@ import { MAX_JOB_STALLS } from '../../../engine/common/limits.ts';
 import { nowMs, systemClock } from '../../../engine/platform/clock.ts';
 import { newShortId, randomFraction } from '../../../engine/platform/random.ts';
 import { withTimeout } from '../../../engine/platform/timers.ts';
-import type { Consumer, ConsumerOptions, Lease, LeaseListener } from '../../client/backend.ts';
+import type { ChildJob, Consumer, ConsumerOptions, Lease, LeaseListener } from '../../client/backend.ts';
+import { openCalls, type StepEntries } from '../../client/step-entries.ts';
 import { backoffMs, type JobOptions } from '../../core/job-options.ts';
 import { type Outcome, queueError } from '../../core/job-queue.ts';
 import type { QueueSettings } from '../../core/settings.ts';
@@ -15,11 +16,14 @@ import {
   firstDueAt,
   fromBullId,
   isIncomplete,
+  isInPlainFlow,
   keyOf,
+  NOT_RUN,
   now,
   optionsOf,
 } from './jobs.ts';
-import { isRefusal, type Store } from './store.ts';
+import { addStep, announce, help, prepareChild, readEntries, suspend, watch } from './steps.ts';
+import { HELPER_QUEUE, isRefusal, STEPS_FIELD, type Store } from './store.ts';
 import { cancelActive, RETRYING } from './subscription.ts';
 
 /** At this interval a worker renews its locks, looks for cancellations, and reads the retention. */
@@ -27,8 +31,10 @@ const MAX_TICK_MS = 1_000;
 /** PostgreSQL reads all jobs that it keeps whenever it applies a retention, so a large one applies once a tick. */
 const SMALL_RETENTION = 100;
 const CLOSE_TIMEOUT_MS = 5_000;
-/** A line in the log of a job that can expire. */
-const NOT_RUN = 'A paused worker has given the job back without running it.';
+const HELPER_CONCURRENCY = 8;
+const SWEEP_INTERVAL_MS = 60_000;
+/** Each run reads all entries. So a job that waits for several children resumes only after this time for each. */
+const RESUME_MS_PER_ENTRY = 0.25;
 
 type Keep = QueueSettings['keep'];
 
@@ -37,11 +43,14 @@ export class BullMQConsumer implements Consumer {
   readonly store: Store;
   readonly options: ConsumerOptions;
   readonly held = new Set<BullMQLease>();
-  readonly #readKeep: () => Promise<Keep>;
+  readonly #keepOf: (meta: object) => Keep;
+  readonly #workerOptions: Partial<Bull.WorkerOptions>;
   readonly #worker: Promise<Bull.Worker>;
   readonly #stopTicks: () => void;
   readonly #freeSlots = new Set<() => void>();
   readonly #trimmedMs = { completed: Number.NEGATIVE_INFINITY, failed: Number.NEGATIVE_INFINITY };
+  #helper: Bull.Worker | undefined;
+  #sweptMs = Number.NEGATIVE_INFINITY;
   #keep: Keep | undefined;
   #isPaused = true;
   #isTicking = false;
@@ -52,29 +61,49 @@ export class BullMQConsumer implements Consumer {
     store: Store,
     options: ConsumerOptions,
     ready: Promise<unknown>,
-    readKeep: () => Promise<Keep>,
+    keepOf: (meta: object) => Keep,
   ) {
     const { concurrency, leaseMs } = options;
     this.store = store;
     this.options = options;
-    this.#readKeep = readKeep;
+    this.#keepOf = keepOf;
+    this.#workerOptions = {
+      lockDuration: leaseMs,
+      stalledInterval: Math.min(Math.ceil(leaseMs / 2), 5_000),
+      runRetryDelay: MAX_TICK_MS,
+      // Redis wakes no idle worker for a job that another worker gives back.
+      drainDelay: 1,
+    };
     this.#stopTicks = systemClock.every(Math.min(MAX_TICK_MS, leaseMs / 3), () => void this.#tick());
     this.#worker = ready
       .then(() => this.#tick())
       .then(() =>
-        store.newWorker((job) => this.#process(job), {
-          concurrency,
-          autorun: false,
-          lockDuration: leaseMs,
-          skipLockRenewal: true,
-          stalledInterval: Math.min(Math.ceil(leaseMs / 2), 5_000),
-          maxStalledCount: MAX_JOB_STALLS - 1,
-          runRetryDelay: MAX_TICK_MS,
-          maximumRateLimitDelay: MAX_TICK_MS,
-          // Redis wakes no idle worker for a job that another worker gives back.
-          drainDelay: 1,
-        }),
+        store
+          .newWorker(store.queue.name, (job) => this.#process(job), {
+            ...this.#workerOptions,
+            concurrency,
+            autorun: false,
+            skipLockRenewal: true,
+            maxStalledCount: MAX_JOB_STALLS - 1,
+            maximumRateLimitDelay: MAX_TICK_MS,
+          })
+          .on('error', store.warn),
       );
+  }
+
+  /** Starts to serve the helper queue. See steps.ts. */
+  startHelper(): void {
+    const { store } = this;
+    if (this.#helper !== undefined || this.#closing !== undefined) return;
+    // A timer may be replaced while it runs, and a watcher's job may be retried.
+    const warn = (error: Error) => isRefusal(error) || store.warn(error);
+    this.#helper = store.newWorker(HELPER_QUEUE, (job) => help(store, job), {
+      ...this.#workerOptions,
+      concurrency: HELPER_CONCURRENCY,
+      maxStalledCount: 2 ** 31 - 1,
+      removeOnComplete: { count: 0 },
+    });
+    this.#helper.on('error', warn).on('failed', (_, error) => warn(error));
   }
 
   setPaused(isPaused: boolean): void {
@@ -93,14 +122,19 @@ export class BullMQConsumer implements Consumer {
   async #close(): Promise<void> {
     this.#isPaused = true;
     for (const freeSlot of this.#freeSlots) freeSlot();
-    const worker = await this.#worker;
+    const workers = [await this.#worker, ...(this.#helper ? [this.#helper] : [])];
+    await Promise.all(workers.map((worker) => this.#closeWorker(worker)));
+  }
+
+  async #closeWorker(worker: Bull.Worker): Promise<void> {
     // In PostgreSQL, a worker that closes while it connects would open a connection afterwards.
     const ready = this.store.isPostgres ? worker.waitUntilReady() : undefined;
     const closed = Promise.allSettled([ready]).then(() => worker.close());
     await withTimeout(systemClock, closed, CLOSE_TIMEOUT_MS, Error).catch(() => {
       const message = `The worker of the queue '${worker.name}' has closed before it could store the outcomes of ${this.held.size} jobs. They will run again.`;
-      if (this.held.size > 0) this.options.onWarning(new TidemarkError('CLOSED', message));
-      for (const lease of this.held) lease.isLost = true;
+      const held = worker === this.#helper ? [] : [...this.held];
+      if (held.length > 0) this.options.onWarning(new TidemarkError('CLOSED', message));
+      for (const lease of held) lease.isLost = true;
       worker
         .getBackend()
         .close(true)
@@ -144,10 +178,19 @@ export class BullMQConsumer implements Consumer {
   async #tick(): Promise<void> {
     if (this.#isTicking) return;
     this.#isTicking = true;
-    await Promise.all([this.#renew(), this.store.call(this.#readKeep, CLOSE_TIMEOUT_MS)]).then(([, keep]) => {
-      this.#keep = keep;
-    }, this.store.warn);
+    await Promise.all([this.#renew(), this.#readMeta()]).catch(this.store.warn);
     this.#isTicking = false;
+  }
+
+  async #readMeta(): Promise<void> {
+    const { store } = this;
+    const meta = await store.call(() => store.queue.getMeta(), CLOSE_TIMEOUT_MS);
+    this.#keep = this.#keepOf(meta);
+    if (!(STEPS_FIELD in meta)) return;
+    this.startHelper();
+    if (!store.isPostgres || nowMs() - this.#sweptMs < SWEEP_INTERVAL_MS) return;
+    this.#sweptMs = nowMs();
+    store.runScript('sweep', { now: now() }).catch(store.warn);
   }
 
   /** A cancellation takes a job out of the active ones. In Redis its lock remains, so both are checked. */
@@ -189,6 +232,9 @@ class BullMQLease implements Lease {
   /** Resolves when what was reported so far is stored. PostgreSQL's pool would not keep the order. */
   writes: Promise<unknown> | undefined;
   #progress: string | undefined;
+  #entryCount = 0;
+  #openCalls = 0;
+  #isWatched = false;
   readonly #consumer: BullMQConsumer;
   readonly #job: Bull.Job;
   readonly #isProcessed: boolean;
@@ -256,16 +302,53 @@ class BullMQLease implements Lease {
     await this.writes;
   }
 
-  async readSteps(): Promise<never> {
-    throw new TidemarkError('UNSUPPORTED', 'A queue on BullMQ does not support steps.');
+  async readSteps(): Promise<StepEntries> {
+    const { store } = this.#consumer;
+    this.#consumer.startHelper();
+    const entries = await this.#whileHeld(() => store.useSteps().then(() => readEntries(store, this.jobId)));
+    this.#entryCount = entries.size;
+    this.#openCalls = openCalls(entries);
+    return entries;
   }
 
-  writeStep(): Promise<void> {
-    return this.readSteps();
+  async writeStep(name: string, content: string, child?: ChildJob): Promise<void> {
+    const { store } = this.#consumer;
+    const prepared = child && prepareChild(store, this.#job, child);
+    this.#entryCount++;
+    if (child) this.#openCalls++;
+    await this.#whileHeld(
+      async () =>
+        (!child || (await this.#watch())) && addStep(store, this.#job, this.token, name, content, prepared),
+    );
+  }
+
+  /** If the call fails or resolves to false, the job is given up as in a stall, so an outage costs no attempt. */
+  #whileHeld<T>(call: () => Promise<T | false>): Promise<T> {
+    const { store } = this.#consumer;
+    return new Promise((resolve, reject) =>
+      this.#queue(async () => {
+        const result = !this.isLost && (await store.call(call).catch(store.warn));
+        if (result) return resolve(result);
+        await store.call(() => this.lose()).catch(store.warn);
+        reject(new TidemarkError('JOB_STALLED', 'The job no longer belongs to this worker.'));
+      }),
+    );
+  }
+
+  async #watch(): Promise<boolean> {
+    this.#isWatched ||= await watch(this.#consumer.store, this.#job, this.token);
+    return this.#isWatched;
+  }
+
+  async #suspend(outcome: Extract<Outcome, { type: 'suspended' }>): Promise<void> {
+    // A job has only one parent in BullMQ. Without a watcher, its timer stays until it is due.
+    if (outcome.timer !== undefined && !isInPlainFlow(this.#job)) await this.#watch();
+    const resumeMs = this.#openCalls > 1 ? Math.floor(this.#entryCount * RESUME_MS_PER_ENTRY) : 0;
+    if (!(await suspend(this.#consumer.store, this.#job, this.token, outcome, resumeMs))) await this.lose();
   }
 
   settle(outcome: Outcome<string>): void {
-    if (this.isSettled || outcome.type === 'suspended') return;
+    if (this.isSettled) return;
     if (outcome.type === 'completed' && !this.#consumer.store.canStore(outcome.result)) {
       const message =
         'PostgreSQL cannot store the result, because it has a NUL character or a lone surrogate.';
@@ -277,6 +360,7 @@ class BullMQLease implements Lease {
     if (outcome.type === 'completed')
       this.#complete(outcome.result === '' ? undefined : JSON.parse(outcome.result));
     else if (outcome.type === 'released') this.#queue(() => this.#end(() => job.moveToWait(token)));
+    else if (outcome.type === 'suspended') this.#queue(() => this.#end(() => this.#suspend(outcome)));
     else if (outcome.type === 'postponed')
       this.#queue(() =>
         this.#end(() => job.moveToDelayed(now() + outcome.delayMs + Math.sign(outcome.delayMs), token)),
@@ -329,6 +413,7 @@ class BullMQLease implements Lease {
       : (delayMs ?? backoffMs(options, attempt, randomFraction() * 2 ** 31));
     if (isFinal) this.#job.opts.removeOnFail ??= this.#consumer.retention('failed');
     return this.#end(async () => {
+      if (isFinal) await announce(store, this.#job, { state: 'failed', content: error });
       await failAttempt(this.#job, this.token, error, retryInMs);
       if (!isFinal) await store.publish(RETRYING, { jobId, error: JSON.stringify(error) }).catch(store.warn);
     });

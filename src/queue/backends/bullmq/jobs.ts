@@ -2,6 +2,7 @@
 
 import { isDeepStrictEqual } from 'node:util';
 import type * as Bull from 'bullmq';
+import { TidemarkError } from '../../../engine/common/errors.ts';
 import {
   MAX_JOB_ATTEMPTS,
   MAX_JOB_DELAY_MS,
@@ -19,7 +20,7 @@ import { type Body, decodeTrace, encodeTrace } from '../../core/codec.ts';
 import type { JobState } from '../../core/job.ts';
 import { DEFAULT_JOB_OPTIONS, type JobOptions, jobOptions, parseJobOptions } from '../../core/job-options.ts';
 import { stalledError } from '../../core/job-queue.ts';
-import type { Store } from './store.ts';
+import { HELPER_QUEUE, type Store } from './store.ts';
 
 /** Every job of BullMQ has a name. Bull Board shows this one as none. */
 const NO_NAME = '__default__';
@@ -33,6 +34,16 @@ const BASE_PRIORITY = 2 ** 21 - 1 - MAX_JOB_PRIORITY;
 const UNSAFE_ID =
   /^~|[:\0]|^(-?\d+|NaN|active|completed|de|delayed|events|failed|id|limiter|marker|meta|metrics|paused|pc|prioritized|priority|repeat|stalled(-check)?|wait(ing-children)?)$/;
 
+/** A line in the log of a job that can expire. */
+export const NOT_RUN = 'A paused worker has given the job back without running it.';
+
+/** Tells a job from earlier and later ones with its id. */
+export interface JobRef {
+  readonly queue: string;
+  readonly jobId: string;
+  readonly sent: number;
+}
+
 /** What BullMQ has no option for is stored in a job's option `tidemark`. */
 interface Extras {
   readonly key?: string;
@@ -41,6 +52,7 @@ interface Extras {
   /** How the job's data holds a value that is not JSON. */
   readonly encoding?: 'utf8' | 'base64' | 'null';
   readonly expiresAt?: number;
+  readonly parent?: JobRef;
 }
 
 /** A job, or the template of a scheduler. */
@@ -71,6 +83,14 @@ export function fromBullId(jobId: string): string {
 export async function findJob({ queue }: Store, id: string): Promise<Bull.Job | undefined> {
   const job = await queue.getJob(toBullId(id));
   return job ?? (/^(\d+|repeat:.*:\d+|[^:]+:[^:]+:[^:]+)$/.test(id) ? queue.getJob(id) : undefined);
+}
+
+export function requireStorable(store: Store, { key, options }: EncodedJob): void {
+  if (!store.canStore(options.text + JSON.stringify(key)))
+    throw new TidemarkError(
+      'INVALID_ARGUMENT',
+      'PostgreSQL cannot store a name or a key with a NUL character or a lone surrogate.',
+    );
 }
 
 /** With `isJson`, a value that is text is JSON, and so are bytes if they convert without a loss. */
@@ -146,6 +166,11 @@ export function bodyOf({ data, opts, timestamp = 0 }: JobData & { readonly times
 }
 
 export const keyOf = ({ opts }: JobData): string | undefined => opts.tidemark?.key;
+
+export const parentOf = ({ opts }: JobData): JobRef | undefined => opts.tidemark?.parent;
+
+export const isInPlainFlow = ({ parentKey }: Bull.Job): boolean =>
+  !!parentKey && !parentKey.includes(`${HELPER_QUEUE}:`);
 
 /** Whether a job is a copy that a move has not finished. See restore.ts. */
 export const isIncomplete = ({ opts, priority }: Bull.Job): boolean =>
@@ -261,7 +286,8 @@ export async function toStoredJob(store: Store, job: Bull.Job, type: string): Pr
   const isTick = job.repeatJobKey !== undefined && state === 'delayed' && job.attemptsStarted === 0;
   // Only plain BullMQ adds parents, and no field tells them from other jobs.
   const children = 'tidemark' in job.opts ? {} : await job.getDependenciesCount();
-  const isInFlow = job.parentKey || state === 'suspended' || Object.values(children).some(Boolean);
+  const isInFlow = isInPlainFlow(job) || Object.values(children).some(Boolean);
+  const parent = parentOf(job);
   return {
     id: fromBullId(id),
     name: options.name,
@@ -277,6 +303,7 @@ export async function toStoredJob(store: Store, job: Bull.Job, type: string): Pr
     result: job.returnvalue ?? undefined,
     errors: errorsOf(job),
     entries: NO_ENTRIES,
+    ...(parent && { parent: { queue: parent.queue, id: fromBullId(parent.jobId) } }),
     times: {
       sent: job.timestamp,
       ...(state === 'delayed' && { due }),

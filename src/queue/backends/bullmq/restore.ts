@@ -1,12 +1,15 @@
 // Adds and removes the jobs of a move. BullMQ can neither add a failed job nor set a job's attempts, so those jobs
-// are taken as by a worker, and their attempts fail once more with the errors that they had. Until its last step
+// are taken as by a worker, and their attempts fail once more with the errors that they had. A job with steps or
+// signals gets them while it is taken. Until its last step
 // such a copy has no priority. That keeps our workers from running it, and makes the next move replace it.
 
 import type * as Bull from 'bullmq';
 import { TidemarkError } from '../../../engine/common/errors.ts';
 import { restoredJob, type StoredJob } from '../../client/backend.ts';
+import { Entry, isEvent } from '../../core/job.ts';
 import { queueError } from '../../core/job-queue.ts';
-import { failAttempt, isIncomplete, now, toBullId, toBullJob, toBullPriority } from './jobs.ts';
+import { failAttempt, isIncomplete, NOT_RUN, now, toBullId, toBullJob, toBullPriority } from './jobs.ts';
+import { addEvent, addStep, refOf, removeHelpers, seal } from './steps.ts';
 import { isRefusal, type Store } from './store.ts';
 
 /** All moves share one token, so that each can unlock the jobs of an interrupted one. */
@@ -15,8 +18,8 @@ const CONCURRENCY = 8;
 /** A copy waits for its last step as a job with this delay. */
 const PARKED_MS = 365 * 24 * 3_600_000;
 
-const isFresh = ({ state, attempts }: StoredJob): boolean =>
-  state !== 'failed' && attempts <= Number(state === 'running');
+const isFresh = ({ state, attempts, entries }: StoredJob): boolean =>
+  entries.size === 0 && state !== 'failed' && attempts <= Number(state === 'running');
 
 const convert = (store: Store, job: StoredJob) => toBullJob(store, restoredJob(job, now()), true);
 
@@ -58,7 +61,7 @@ async function replayAll(store: Store, jobs: readonly StoredJob[]): Promise<Map<
   const { paused, max } = await queue.getMeta();
   const unavailable = new TidemarkError(
     'INVALID_JOB_STATE',
-    `Jobs that have failed before can only move to BullMQ while the queue '${queue.name}' there has no workers, no pause and no rate limit. Stop its workers, resume it or remove its rate limit, and move the queue again.`,
+    `Jobs with failed attempts, steps or signals can only move to BullMQ while the queue '${queue.name}' there has no workers, no pause and no rate limit. Stop its workers, resume it or remove its rate limit, and move the queue again.`,
   );
   if (paused || max !== undefined || (await store.countWorkers()) > 0) throw unavailable;
   const isFree = await Promise.all(jobs.map((job) => makeRoom(store, job)));
@@ -81,7 +84,7 @@ async function replayAll(store: Store, jobs: readonly StoredJob[]): Promise<Map<
         inFront++;
         return;
       }
-      if (await replay(job, original)) replayed.set(original.id, job);
+      if (await replay(store, job, original)) replayed.set(original.id, job);
       else inFront++;
     }
   };
@@ -103,8 +106,24 @@ async function makeRoom({ queue }: Store, { id, options }: StoredJob): Promise<b
 }
 
 /** Takes an active job one step further. Resolves to whether it now has all its attempts. */
-async function replay(job: Bull.Job, original: StoredJob): Promise<boolean> {
-  const { failures, isFailed, errors } = restoredJob(original, now());
+async function replay(store: Store, job: Bull.Job, original: StoredJob): Promise<boolean> {
+  const { failures, isFailed, errors, entries } = restoredJob(original, now());
+  for (const [name, content] of job.attemptsMade === 0 ? entries : []) {
+    const added = isEvent(name)
+      ? addEvent(store, refOf(job), name, content)
+      : addStep(store, job, TOKEN, name, content);
+    if (await added) await job.extendLock(TOKEN, store.timeoutMs);
+    else
+      throw new TidemarkError(
+        'INVALID_JOB_STATE',
+        'A copy of a job has changed during the move. Run the move again.',
+      );
+  }
+  if (failures === 0 && !isFailed) {
+    if (!entries.some(([name]) => name.startsWith(Entry.STEP))) await job.log(NOT_RUN);
+    await job.moveToDelayed(now() + PARKED_MS, TOKEN);
+    return true;
+  }
   const left = failures - job.attemptsMade;
   const unknown = {
     ...queueError('JOB_FAILED', 'The error is no longer kept.'),
@@ -124,16 +143,19 @@ async function finish(copy: Bull.Job, { state, times, priority }: StoredJob): Pr
 
 export async function discardJobs(store: Store, jobs: readonly StoredJob[]): Promise<string[]> {
   const { queue } = store;
-  const kept = jobs.map(async ({ id, cursor, times }) => {
+  const kept = jobs.map(async ({ id, cursor, times, entries }) => {
     const [, type, jobId] = /^(\S+) (.*)$/s.exec(cursor) as string[];
     // A producer may have sent the id of a failed job again.
     const job = await queue.getJob(jobId);
     if (job?.timestamp !== times.sent) return job === undefined ? [] : [id];
+    if (!(await seal(store, job, [...entries.keys()].filter(isEvent).length))) return [id];
     try {
       if (job.repeatJobKey !== undefined) await store.detachFromScheduler(jobId);
       // A removal scans Redis's list from its newest job. This call scans from the oldest, and moves the job there.
       else if (type === 'waiting' && !store.isPostgres) await job.changePriority({ priority: 0 });
-      return (await queue.remove(jobId, { removeChildren: false })) > 0 ? [] : [id];
+      if (!(await queue.remove(jobId, { removeChildren: false }))) return [id];
+      await removeHelpers(store, job);
+      return [];
     } catch (error) {
       if (isRefusal(error)) return [id];
       throw error;

@@ -7,7 +7,12 @@ import { type ErrorCode, messageOfThrown, TidemarkError } from '../../../engine/
 import { packageModule } from '../../../engine/common/package-files.ts';
 import { nowMs, systemClock } from '../../../engine/platform/clock.ts';
 import { withTimeout } from '../../../engine/platform/timers.ts';
+import { LUA, type ScriptName, SQL } from './scripts.ts';
 
+/** See steps.ts. No queue of Tidemark can have this name. */
+export const HELPER_QUEUE = 'tidemark~steps';
+/** This field of a queue's metadata tells its workers to serve the helper queue. */
+export const STEPS_FIELD = 'tidemark.steps';
 const RETRY_DELAY_MS = 250;
 /** During an outage each connection reports each attempt, so a warning is not repeated for this long. */
 const WARNING_INTERVAL_MS = 30_000;
@@ -22,6 +27,8 @@ export interface StoreOptions {
   readonly connection: string | object;
   readonly prefix: string | undefined;
   readonly timeoutMs: number;
+  /** Says where the server is. */
+  readonly name: string;
 }
 
 export function loadBullMQ(): typeof Bull {
@@ -55,6 +62,11 @@ export class Store {
   readonly isPostgres: boolean;
   readonly queue: Bull.Queue;
   readonly timeoutMs: number;
+  /** Queues in the same place can call each other. */
+  readonly place: string;
+  readonly #queues = new Map<string, Bull.Queue>();
+  #hasScript = false;
+  #usesSteps = false;
   readonly #options: Pick<Bull.QueueOptions, 'connection' | 'prefix'>;
   readonly #factory: Bull.BackendFactory<Bull.RedisQueueBackend>;
   readonly #secrets: string[];
@@ -88,6 +100,7 @@ export class Store {
     } catch (error) {
       throw this.#convert(error);
     }
+    this.place = `${options.name} ${(this.backend as Bull.PostgresQueueBackend).connection.schema}`;
     const ready = new Promise<void>((resolve, reject) => {
       this.queue.on('error', reject).waitUntilReady().then(resolve, reject);
     });
@@ -105,9 +118,40 @@ export class Store {
     return this.queue.getBackend();
   }
 
-  newWorker(processor: Bull.Processor | null, options: Partial<Bull.WorkerOptions>): Bull.Worker {
-    const all = { ...options, ...this.#options };
-    return new this.bull.Worker(this.queue.name, processor, all, this.#factory).on('error', this.warn);
+  /** Returns a queue that shares this connection. */
+  queueOf(name: string): Bull.Queue {
+    const share = () => this.backend.forQueue(name) as Bull.RedisQueueBackend;
+    const queue = this.#queues.get(name) ?? new this.bull.Queue(name, this.queue.opts, share);
+    this.#queues.set(name, queue);
+    return queue;
+  }
+
+  newWorker(name: string, processor: Bull.Processor, options: Partial<Bull.WorkerOptions>): Bull.Worker {
+    return new this.bull.Worker(name, processor, { ...options, ...this.#options }, this.#factory);
+  }
+
+  async useSteps(): Promise<void> {
+    if (!this.#usesSteps) await this.backend.setQueueMeta({ [STEPS_FIELD]: 1 });
+    this.#usesSteps = true;
+  }
+
+  /** See scripts.ts. */
+  async runScript(script: ScriptName | 'sweep', given: Record<string, unknown>): Promise<string | undefined> {
+    const args: typeof given = { ...given, script, helper: HELPER_QUEUE };
+    if (this.isPostgres) {
+      const values: unknown[] = [];
+      const text = SQL[script].replace(/\$(\w+)/g, (_, name) => `$${values.push(args[name])}`);
+      const { pool } = (this.backend as Bull.PostgresQueueBackend).connection;
+      return (await pool.query<{ result: string }>(text, values)).rows[0]?.result;
+    }
+    const client = await this.queue.getBackend().client;
+    if (!this.#hasScript) client.defineCommand('tidemarkSteps', { numberOfKeys: 1, lua: LUA });
+    this.#hasScript = true;
+    const prefix = this.queue.qualifiedName.slice(0, -this.queue.name.length);
+    const key = `${prefix}${args.queue}:${args.jobId}`;
+    return (
+      (await client.runCommand('tidemarkSteps', [key, JSON.stringify({ ...args, prefix })])) ?? undefined
+    );
   }
 
   /** Opens a connection that may wait for events. */
@@ -121,8 +165,8 @@ export class Store {
   }
 
   /** Adds an event to the queue's stream, and resolves to its id. */
-  publish(event: string, fields: Record<string, string | number>): Promise<string> {
-    return this.backend.publishEvent({ event, ...fields }, NO_TRIMMING);
+  publish(event: string, fields: Record<string, string | number>, queue = this.queue): Promise<string> {
+    return queue.getBackend().publishEvent({ event, ...fields }, NO_TRIMMING);
   }
 
   /** Repeats an operation while the server is unavailable, until the timeout. */

@@ -11,7 +11,7 @@ import type { Store } from './store.ts';
 
 export const RETRYING = 'tidemark:retrying';
 /** The removal of the job that follows this event is a cancellation. */
-export const CANCELLING = 'tidemark:cancelling';
+const CANCELLING = 'tidemark:cancelling';
 /** A reader that gets its own marker has read all earlier events. */
 const MARKER = 'tidemark:marker';
 const CANCELLED_REASON = /^Cancelled by Tidemark(?: after (\d+) ms)?$/;
@@ -29,6 +29,28 @@ export async function cancelActive(job: Bull.Job, token: string, expiresInMs?: n
   const reason = `Cancelled by Tidemark${expiresInMs ? ` after ${expiresInMs} ms` : ''}`;
   await job.moveToFailed(new Error(reason), token);
   await job.removeDeduplicationKey();
+}
+
+/** Resolves to false if the job is locked. */
+export async function removeInactive(
+  store: Store,
+  job: Bull.Job,
+  isCancelled: boolean,
+  prev = 'unknown',
+): Promise<boolean> {
+  const [queue, jobId] = [store.queueOf(job.queueName), job.id as string];
+  if (isCancelled) await store.publish(CANCELLING, { jobId }, queue);
+  if (!(await queue.remove(jobId, { removeChildren: false }))) return false;
+  // BullMQ publishes this event only in Redis.
+  if (store.isPostgres) await store.publish('removed', { jobId, prev }, queue);
+  return true;
+}
+
+/** Returns undefined unless cancelActive() has failed the job. A job that has expired has an error. */
+export function cancellationOf(failedReason: string): { readonly error: unknown } | undefined {
+  const [isCancelled, expiresInMs] = CANCELLED_REASON.exec(failedReason) ?? [];
+  const error = expiresInMs && { ...expiredError(Number(expiresInMs)), attempt: 1, time: now() };
+  return isCancelled ? { error } : undefined;
 }
 
 export class BullMQSubscription implements Subscription {
@@ -134,15 +156,14 @@ export class BullMQSubscription implements Subscription {
       if (this.#types.includes(type)) this.#listener.onEvent(type, fromBullId(jobId), content);
     };
     const isCancelling = ['completed', 'failed', 'removed'].includes(event) && this.#cancelling.delete(jobId);
-    const [isCancelled, expiresInMs] = CANCELLED_REASON.exec(failedReason) ?? [];
+    const cancellation = cancellationOf(failedReason);
     if (event === CANCELLING) this.#cancelling.add(jobId);
     else if (event === RETRYING) emit('retrying', JSON.parse(error));
     else if (event === 'completed') emit(event, JSON.parse(returnvalue || 'null') ?? undefined);
     else if (event === 'progress') emit(event, JSON.parse(data || 'null'));
     else if (event === 'stalled') emit(event);
     else if (event === 'removed') emit(isCancelling ? 'cancelled' : event);
-    else if (isCancelled)
-      emit('cancelled', expiresInMs && { ...expiredError(Number(expiresInMs)), attempt: 1, time: now() });
+    else if (cancellation) emit('cancelled', cancellation.error);
     else if (event === 'failed' && this.#types.includes(event)) {
       const job = await this.#store.call(() => this.#store.queue.getJob(jobId)).catch(() => undefined);
       const unknown = { name: 'Error', message: failedReason, attempt: 1, time: now() };

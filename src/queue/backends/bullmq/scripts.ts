@@ -1,0 +1,137 @@
+// The changes that steps need and BullMQ cannot make atomically, as Lua for Redis and as SQL for PostgreSQL. They
+// depend on how BullMQ 6 stores jobs. Each applies to the job `queue`, `jobId` that was `sent` at that time and, if
+// there is a `token`, is locked with it. Otherwise it changes nothing, and has no result.
+//
+//   step      appends a `row` to the job's log. With a `child`, also adds that job and its watcher, once.
+//   event     appends a `row` unless the job has one of this `name`, and resumes the job if it is suspended.
+//   suspend   suspends the job, replaces its timer, and resumes it at once if it has more than `events`.
+//   watch     makes the job, unless it has completed, the pending dependency of its watcher.
+//   seal      makes the job refuse signals `until` a time, if it has no more than `events`.
+
+export type ScriptName = 'step' | 'event' | 'suspend' | 'watch' | 'seal';
+
+/** The first outcome of a child counts, unless the child has been retried with success. */
+const SUCCESS = '{"state":"completed"';
+
+export const LUA = `
+local a, call, key = cjson.decode(ARGV[1]), redis.call, KEYS[1]
+local queue, helper = a.prefix .. a.queue .. ':', a.prefix .. a.helper .. ':'
+if tonumber(call('HGET', key, 'timestamp')) ~= a.sent then return end
+if a.token and call('GET', key .. ':lock') ~= a.token then return end
+local events = tonumber(call('HGET', key, 'tidemark events')) or 0
+
+local function add(jobKey, name, data, opts, sent, delay, priority)
+  call('HSET', jobKey, 'name', name, 'data', data, 'opts', opts, 'timestamp', sent, 'delay', delay, 'priority', priority)
+end
+local function enqueue(to, id, since)
+  local delay, priority = unpack(call('HMGET', to .. id, 'delay', 'priority'))
+  if tonumber(delay) > 0 then call('ZADD', to .. 'delayed', (since + delay) * 0x1000, id)
+  elseif (tonumber(priority) or 0) == 0 then call('LPUSH', to .. 'wait', id)
+  else call('ZADD', to .. 'prioritized', priority * 0x100000000 + call('INCR', to .. 'pc') % 0x100000000, id) end
+  call('ZADD', to .. 'marker', 0, '0')
+end
+local function watch(jobKey, id, data)
+  local watcher = helper .. id
+  if call('EXISTS', watcher) == 0 then
+    add(watcher, 'watcher', data, a.helperOpts, a.now, 0, 0)
+    call('ZADD', helper .. 'waiting-children', a.now, id)
+  end
+  call('DEL', watcher .. ':failed', watcher .. ':processed')
+  call('SADD', watcher .. ':dependencies', jobKey)
+  call('HSET', jobKey, 'parentKey', watcher, 'parent', cjson.encode({ id = id, queueKey = a.prefix .. a.helper, idof = true }))
+end
+
+if a.script == 'step' then
+  call('RPUSH', key .. ':logs', a.row)
+  if a.child and call('HSETNX', key, 'tidemark call ' .. a.childId, 1) == 1 then
+    local to = a.prefix .. a.childQueue .. ':'
+    add(to .. a.childId, a.childName, a.childData, a.childOpts, a.childSent, a.childDelay, a.childPriority)
+    enqueue(to, a.childId, a.childSent)
+    watch(to .. a.childId, a.childWatcher, a.child)
+    call('RPUSH', helper .. a.watcher .. ':logs', a.child)
+  end
+elseif a.script == 'event' then
+  local field, isSuccess = 'tidemark ' .. a.name, string.sub(a.row, #a.name + 2, #a.name + ${SUCCESS.length + 1}) == '${SUCCESS}'
+  local known, finished, sealed = unpack(call('HMGET', key, field, 'finishedOn', 'tidemark sealed'))
+  if known == '1' or (known and not isSuccess) then return 'known' end
+  if a.maxEvents and (tonumber(sealed) or 0) > a.now then return end
+  if a.maxEvents and (finished or events >= a.maxEvents) then return 'refused' end
+  call('HSET', key, field, isSuccess and 1 or 0, 'tidemark events', known and events or events + 1)
+  call('RPUSH', key .. ':logs', a.row)
+  if call('SCARD', key .. ':dependencies') == 0 and call('ZREM', queue .. 'waiting-children', a.jobId) == 1 then
+    enqueue(queue, a.jobId, a.now)
+  end
+elseif a.script == 'suspend' then
+  if call('LREM', queue .. 'active', -1, a.jobId) == 0 then return end
+  call('DEL', key .. ':lock')
+  call('SREM', queue .. 'stalled', a.jobId)
+  call('HSET', key, 'delay', a.resumeMs)
+  if events > a.events then enqueue(queue, a.jobId, a.now) else call('ZADD', queue .. 'waiting-children', a.now, a.jobId) end
+  local timer = helper .. a.timerId
+  if call('DEL', timer, timer .. ':lock') > 0 and call('ZREM', helper .. 'delayed', a.timerId) == 0 then
+    if call('LREM', helper .. 'active', 1, a.timerId) == 0 then call('LREM', helper .. 'wait', 1, a.timerId) end
+  end
+  if a.timer then
+    add(timer, 'timer', a.timer, a.helperOpts, a.now, a.delayMs, 0)
+    enqueue(helper, a.timerId, a.now)
+  end
+elseif a.script == 'watch' then
+  if call('ZSCORE', queue .. 'completed', a.jobId) then return end
+  watch(key, a.watcher, a.data)
+elseif a.script == 'seal' then
+  if events > a.events then return end
+  call('HSET', key, 'tidemark sealed', a['until'])
+end
+return 'done'`;
+
+const JOB = `job.queue = $queue AND job.id = $jobId AND added_at_ms = $sent AND ($token::text IS NULL OR lock_token = $token)`;
+/**
+ * A statement that has waited for the job's row sees its new version, but no new rows of its log. So an option counts
+ * the events. Its name has the job's id, because the next job of a scheduler may inherit the options.
+ */
+const COUNTER = `('tidemarkEvents ' || job.id)`;
+const EVENTS = `COALESCE((opts->>${COUNTER})::int, 0)`;
+/** The index of an entry is the hash of its name, so the log's primary key keeps names unique. */
+const INDEX = `('x' || encode(sha256(convert_to($name, 'UTF8')), 'hex'))::bit(63)::bigint`;
+const APPEND = `INSERT INTO job_log SELECT $queue, $jobId, ${INDEX}, $row FROM target`;
+const REPLACE = 'ON CONFLICT (queue, job_id, idx) DO UPDATE SET row = EXCLUDED.row';
+const ADD = `INSERT INTO job (queue, seq, opts, added_at_ms, id, name, data, state, pending_deps, process_at_ms)
+  SELECT $helper, nextval('job_seq'), $helperOpts, $now`;
+const RESUME = 'move_parent_to_wait($queue, $jobId, $now)';
+
+export const SQL: Record<ScriptName | 'sweep', string> = {
+  step: `WITH target AS (SELECT FROM job WHERE ${JOB} FOR UPDATE),
+    added AS (${APPEND} ${REPLACE} RETURNING idx, xmax = 0 AND $child::text IS NOT NULL AS sends),
+    listed AS (INSERT INTO job_log SELECT $helper, $watcher, idx, $child FROM added WHERE sends)
+    SELECT 'done' AS result, CASE WHEN sends THEN (SELECT count(*) FROM add_flow($flow)) END FROM added`,
+  event: `WITH target AS (SELECT state NOT IN ('completed', 'failed') AND ${EVENTS} < $maxEvents::int AS takes FROM job
+      WHERE ${JOB} AND ($maxEvents::int IS NULL OR COALESCE((opts->>'tidemarkSealed')::bigint, 0) <= $now) FOR UPDATE),
+    added AS (${APPEND} WHERE takes OR $maxEvents::int IS NULL ${REPLACE}
+      WHERE starts_with(EXCLUDED.row, $name || ' ${SUCCESS}') AND NOT starts_with(job_log.row, $name || ' ${SUCCESS}')
+      RETURNING (xmax = 0)::int AS increase),
+    counted AS (UPDATE job SET opts = opts || jsonb_build_object(${COUNTER}, ${EVENTS} + increase)
+      FROM added WHERE ${JOB} RETURNING pending_deps)
+    SELECT (SELECT ${RESUME} FROM counted WHERE pending_deps = 0), CASE WHEN EXISTS (SELECT FROM counted) THEN 'done'
+      WHEN takes OR EXISTS (SELECT FROM job_log WHERE queue = $queue AND job_id = $jobId AND idx = ${INDEX}) THEN 'known'
+      ELSE 'refused' END AS result FROM target`,
+  suspend: `WITH target AS (UPDATE job SET state = 'waiting-children', lock_token = NULL, locked_until_ms = NULL,
+      delay_ms = $resumeMs WHERE ${JOB} RETURNING ${EVENTS} > $events AS is_late),
+    dropped AS (DELETE FROM job USING target WHERE queue = $helper AND id = $timerId AND $timer::text IS NULL),
+    timer AS (${ADD}, $timerId, 'timer', $timer, 'delayed', 0, $now::bigint + $delayMs::bigint FROM target
+      WHERE $timer::text IS NOT NULL ON CONFLICT (queue, id) DO UPDATE SET data = EXCLUDED.data, state = 'delayed',
+      process_at_ms = EXCLUDED.process_at_ms, lock_token = NULL, locked_until_ms = NULL RETURNING queue)
+    SELECT 'done' AS result, CASE WHEN is_late THEN ${RESUME} END, (SELECT pg_notify('bullmq_jobs', queue) FROM timer) FROM target`,
+  watch: `WITH target AS (UPDATE job SET parent_queue = $helper, parent_id = $watcher, parent_key = $helper || ':' || $watcher,
+      opts = opts || '{"ignoreDependencyOnFailure":true}' WHERE ${JOB} AND state <> 'completed' RETURNING 1),
+    watcher AS (${ADD}, $watcher, 'watcher', $data, 'waiting-children', 1, NULL FROM target
+      ON CONFLICT (queue, id) DO UPDATE SET pending_deps = 1 RETURNING queue, id)
+    INSERT INTO job_dependency SELECT queue, id, $queue, $jobId, $queue || ':' || $jobId FROM watcher
+      ON CONFLICT (parent_queue, parent_id, child_key) DO UPDATE SET status = 'pending', value = NULL RETURNING 'done' AS result`,
+  seal: `UPDATE job SET opts = opts || jsonb_build_object('tidemarkSealed', $until::bigint)
+    WHERE ${JOB} AND ${EVENTS} <= $events RETURNING 'done' AS result`,
+  // In PostgreSQL, a retention deletes jobs without telling their parents. This starts the watchers of such jobs.
+  sweep: `WITH gone AS (DELETE FROM job_dependency d WHERE parent_queue = $helper AND status = 'pending' AND NOT EXISTS
+      (SELECT FROM job WHERE queue = child_queue AND id = child_id AND job.parent_id = d.parent_id) RETURNING parent_id AS watcher),
+    freed AS (UPDATE job SET pending_deps = 0 FROM gone WHERE queue = $helper AND id = watcher RETURNING queue, id)
+    SELECT move_parent_to_wait(queue, id, $now) FROM freed`,
+};

@@ -1,0 +1,260 @@
+// A job's entries are lines of its log, so BullMQ deletes them with the job. A suspended job is in the state
+// 'waiting-children'. One helper queue, which the workers of all queues with steps serve, holds two kinds of jobs:
+//
+// - A timer is delayed until its job's next sleep or timeout ends, and then stores that event.
+// - A watcher is BullMQ's parent of a job that has a parent, children or a timer. So BullMQ starts it however that
+//   job ends. It reports the outcome to the job's parent, cancels the children in its log, and removes the timer.
+
+import type * as Bull from 'bullmq';
+import { TidemarkError } from '../../../engine/common/errors.ts';
+import { MAX_JOB_SIGNALS, MAX_JOB_STEPS } from '../../../engine/common/limits.ts';
+import { type ChildJob, foreignChild } from '../../client/backend.ts';
+import type { StepEntries, StoredEvent } from '../../client/step-entries.ts';
+import { Entry, isEntry } from '../../core/job.ts';
+import { jobNotFound, type Outcome } from '../../core/job-queue.ts';
+import {
+  errorsOf,
+  fromBullId,
+  isInPlainFlow,
+  type JobRef,
+  now,
+  parentOf,
+  parseObject,
+  requireStorable,
+  toBullJob,
+} from './jobs.ts';
+import type { ScriptName } from './scripts.ts';
+import { HELPER_QUEUE, isRefusal, type Store } from './store.ts';
+import { cancelActive, cancellationOf, removeInactive } from './subscription.ts';
+
+const HELPER_OPTS = { attempts: 2 ** 31 - 1, backoff: { type: 'fixed', delay: 1_000 }, stackTraceLimit: 1 };
+const ALL_LINES = 2 ** 31 - 1;
+
+type Helped = JobRef & { readonly parent?: JobRef; readonly event?: string };
+
+export const refOf = ({ queueName, id, timestamp }: Bull.Job): JobRef => ({
+  queue: queueName,
+  jobId: id as string,
+  sent: timestamp,
+});
+
+const helperId = (kind: 'timer' | 'watcher', { queue, jobId, sent }: JobRef): string =>
+  [kind, queue, sent, jobId.replaceAll(':', '%3A')].join('/');
+
+/** JSON escapes the characters of a name that PostgreSQL cannot store. */
+const lineOf = (name: string, content: string) => ({
+  name: JSON.stringify(name),
+  row: `${JSON.stringify(name)} ${content}`,
+});
+
+function run(store: Store, script: ScriptName, job: JobRef, args: object): Promise<string | undefined> {
+  const helperOpts = JSON.stringify(HELPER_OPTS);
+  return store.runScript(script, {
+    ...job,
+    ...args,
+    watcher: helperId('watcher', job),
+    helperOpts,
+    now: now(),
+  });
+}
+
+export async function readEntries({ queue }: Store, jobId: string): Promise<StepEntries> {
+  // With -1, PostgreSQL would count the lines first, and leave out another line if one is added meanwhile.
+  const { logs } = await queue.getJobLogs(jobId, 0, ALL_LINES);
+  const entries = new Map<string, string>();
+  for (const line of logs) {
+    const [quoted] = /^"(?:[^"\\]|\\.)*" /.exec(line) ?? [''];
+    const { name = '' } = parseObject<{ name: string }>(`{"name":${quoted}}`) ?? {};
+    if (isEntry(name)) entries.set(name, line.slice(quoted.length));
+  }
+  return entries;
+}
+
+/** Resolves to false if the job is not locked with the token. `child` comes from prepareChild(). */
+export async function addStep(
+  store: Store,
+  job: Bull.Job,
+  token: string,
+  name: string,
+  content: string,
+  child = {},
+) {
+  return (await run(store, 'step', refOf(job), { token, ...lineOf(name, content), ...child })) === 'done';
+}
+
+export async function addEvent(store: Store, job: JobRef, name: string, content: string): Promise<boolean> {
+  return (await run(store, 'event', job, lineOf(name, content))) === 'done';
+}
+
+/** Resolves to 'refused' if the job is finished, or has too many events. */
+export async function addSignal(store: Store, job: Bull.Job, name: string, content: string): Promise<string> {
+  const maxEvents = MAX_JOB_SIGNALS + MAX_JOB_STEPS;
+  const result = await run(store, 'event', refOf(job), { ...lineOf(name, content), maxEvents });
+  if (result === undefined) throw jobNotFound(fromBullId(job.id as string));
+  return result;
+}
+
+/** Returns the arguments with which the script 'step' sends a child. */
+export function prepareChild(store: Store, parent: Bull.Job, { queue, address, job }: ChildJob): object {
+  const [hasJsonValues, place] = JSON.parse(address.startsWith('[') ? address : '[]');
+  if (place !== store.place) throw foreignChild(queue);
+  if (isInPlainFlow(parent))
+    throw new TidemarkError('UNSUPPORTED', 'A child in a flow of plain BullMQ cannot use job.call().');
+  requireStorable(store, job);
+  const { name, data, opts } = toBullJob(store, job, hasJsonValues);
+  const { jobId = '', timestamp = 0, delay = 0, priority, attempts, telemetry } = opts;
+  const ref = { queue, jobId, sent: timestamp };
+  const [child, id] = [JSON.stringify({ ...ref, parent: refOf(parent) }), helperId('watcher', ref)];
+  const stored = { ...opts, tidemark: { ...opts.tidemark, parent: refOf(parent) } };
+  if (!store.isPostgres)
+    return {
+      child,
+      childWatcher: id,
+      childQueue: queue,
+      childId: jobId,
+      childName: Buffer.from(name).toString(),
+      childData: JSON.stringify(data),
+      childOpts: JSON.stringify({ ...stored, telemetry: undefined, tm: telemetry?.metadata }),
+      childSent: timestamp,
+      childDelay: delay,
+      childPriority: priority,
+    };
+  const flow = [
+    {
+      queue: HELPER_QUEUE,
+      id,
+      name: 'watcher',
+      data: child,
+      opts: HELPER_OPTS,
+      timestamp,
+      addToWaitingChildren: true,
+    },
+    {
+      ...{ queue, id: jobId, name, data: JSON.stringify(data), timestamp, delay, priority, attempts },
+      ...{ parentQueue: HELPER_QUEUE, parentId: id, parentKey: `${HELPER_QUEUE}:${id}` },
+      opts: { ...stored, ignoreDependencyOnFailure: true },
+    },
+  ];
+  return { child, flow: JSON.stringify(flow) };
+}
+
+/** Resolves to false if the job has completed or is gone, or is not locked with the token. */
+export async function watch(store: Store, job: Bull.Job, token?: string): Promise<boolean> {
+  const data = JSON.stringify({ ...refOf(job), parent: parentOf(job) });
+  return (await run(store, 'watch', refOf(job), { token, data })) === 'done';
+}
+
+/** After an event, the job is delayed for `resumeMs`. Resolves to false if it is not locked with the token. */
+export async function suspend(
+  store: Store,
+  job: Bull.Job,
+  token: string,
+  { events, timer: next }: Extract<Outcome, { type: 'suspended' }>,
+  resumeMs: number,
+): Promise<boolean> {
+  const ref = refOf(job);
+  const timer = next && JSON.stringify({ ...ref, event: JSON.stringify(Entry.TIMER + next.name) });
+  // The clock is rounded to milliseconds, so one more keeps a timer from ending early.
+  const args = {
+    token,
+    events,
+    resumeMs,
+    timer,
+    timerId: helperId('timer', ref),
+    delayMs: (next?.delayMs ?? 0) + 1,
+  };
+  return (await run(store, 'suspend', ref, args)) === 'done';
+}
+
+/** Resolves to false if the job has no timer. */
+export async function endTimer(store: Store, job: Bull.Job): Promise<boolean> {
+  const timer = await store.queueOf(HELPER_QUEUE).getJob(helperId('timer', refOf(job)));
+  return timer !== undefined && onTimer(store, timer.data);
+}
+
+function onTimer(store: Store, { event = '', ...job }: Helped): Promise<boolean> {
+  return addEvent(store, job, JSON.parse(event), JSON.stringify({ time: now() }));
+}
+
+/** Makes a job refuse signals while a move removes it. Resolves to false if it has got another event. */
+export async function seal(store: Store, job: Bull.Job, events: number): Promise<boolean> {
+  return (await run(store, 'seal', refOf(job), { events, until: now() + 2 * store.timeoutMs })) === 'done';
+}
+
+/** No worker would run the helpers of a job that has moved. A child's watcher may still have to report. */
+export async function removeHelpers(store: Store, job: Bull.Job): Promise<void> {
+  for (const kind of job.parentKey && !parentOf(job) ? (['timer', 'watcher'] as const) : [])
+    await store.queueOf(HELPER_QUEUE).remove(helperId(kind, refOf(job)), { removeChildren: false });
+}
+
+/** BullMQ tells a watcher only the message of a failure, and nothing of a removal. Call this before either. */
+export async function announce(store: Store, job: Bull.Job, end: Omit<StoredEvent, 'time'>): Promise<void> {
+  if (parentOf(job) === undefined) return;
+  const helper = store.queueOf(HELPER_QUEUE).getBackend();
+  await helper.updateProgress(helperId('watcher', refOf(job)), JSON.stringify(end)).catch((error) => {
+    if (!isRefusal(error)) throw error;
+  });
+}
+
+/** Runs a job of the helper queue. It may run more than once. */
+export async function help(store: Store, helper: Bull.Job<Helped>): Promise<void> {
+  if (helper.name === 'timer') return void (await onTimer(store, helper.data));
+  const { parent, ...ref } = helper.data;
+  const queue = store.queueOf(HELPER_QUEUE);
+  for (;;) {
+    // The job is read first, because its outcome no longer changes once it is gone.
+    const job = await find(store, ref);
+    const { processed = {}, ignored = {} } = await helper.getDependencies();
+    const [results, [reason]] = [Object.values(processed), Object.values(ignored)];
+    const isOver = job === undefined || results.length > 0;
+    if (parent !== undefined && (isOver || reason !== undefined)) {
+      const announced = results.length > 0 ? undefined : (await queue.getJob(helper.id as string))?.progress;
+      const end = outcomeOf(results, reason, parseObject(String(announced)), job ?? helper);
+      await addEvent(
+        store,
+        parent,
+        Entry.CHILD + fromBullId(ref.jobId),
+        JSON.stringify({ ...end, time: now() }),
+      );
+    }
+    if (isOver) break;
+    // A failed job may be retried or removed later. A job has no watcher if it has moved away and back.
+    if (!job.parentKey && !(await watch(store, job))) break;
+    if (job.parentKey && reason !== undefined) await watch(store, job);
+    if (await helper.moveToWaitingChildren(helper.token as string))
+      throw new store.bull.WaitingChildrenError();
+  }
+  for (const child of (await queue.getJobLogs(helper.id as string, 0, ALL_LINES)).logs)
+    await cancel(store, JSON.parse(child));
+  await queue.remove(helperId('timer', ref), { removeChildren: false });
+}
+
+function outcomeOf(
+  results: unknown[],
+  failedReason: string | undefined,
+  announced: Omit<StoredEvent, 'time'> | undefined,
+  job: Bull.Job,
+): Omit<StoredEvent, 'time'> {
+  if (results.length > 0) return { state: 'completed', content: results[0] ?? undefined };
+  if (failedReason === undefined) return announced?.state === 'cancelled' ? announced : { state: 'removed' };
+  const cancellation = cancellationOf(failedReason);
+  if (cancellation !== undefined) return { state: 'cancelled', content: cancellation.error };
+  // Plain workers announce nothing. An error of this list has a code only if the job has stalled too often.
+  const [error] = errorsOf({ ...job, failedReason, stacktrace: [] } as unknown as Bull.Job);
+  return announced?.state === 'failed' && error?.code === undefined
+    ? announced
+    : { state: 'failed', content: error };
+}
+
+async function find(store: Store, { queue, jobId, sent }: JobRef): Promise<Bull.Job | undefined> {
+  const job = await store.queueOf(queue).getJob(jobId);
+  return job?.timestamp === sent ? job : undefined;
+}
+
+async function cancel(store: Store, child: JobRef): Promise<void> {
+  for (let job = await find(store, child); job && !job.finishedOn; job = await find(store, child)) {
+    await announce(store, job, { state: 'cancelled' });
+    if (await job.isActive()) await cancelActive(job, '0');
+    else await removeInactive(store, job, true);
+  }
+}

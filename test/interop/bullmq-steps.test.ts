@@ -1,0 +1,124 @@
+// What steps need on BullMQ beyond the suite: its locks, its helper queue, and plain BullMQ next to them.
+// only in interop: it needs Redis and PostgreSQL
+// time limit: 240 s
+import { test } from 'uvu';
+import * as assert from 'uvu/assert';
+import { openQueue } from '../../src/index.ts';
+import { bullmq } from '../../src/queue/backends/bullmq/index.ts';
+import { HELPER_QUEUE } from '../../src/queue/backends/bullmq/store.ts';
+import { assertRejected } from '../engine/client/error-assertions.ts';
+import { countsOf, HeldJobs, HOUR, ignore, named, untilState } from '../queue/api-fixtures.ts';
+import { until } from '../threads/fixtures.ts';
+import { bull, type Places, testStores } from './move-fixtures.ts';
+
+const LIMIT_MS = 60_000;
+
+/** The tests of this file share the helper queue, so each leaves it empty. */
+function untilNoHelpers(places: Places): Promise<void> {
+  const helpers = places.plain((options, factory) => new bull.Queue(HELPER_QUEUE, options, factory));
+  return until('no helper is left', async () => (await helpers.getJobCountByTypes()) === 0, LIMIT_MS);
+}
+
+testStores('a worker that has lost its lock stores no step, and sends no child', async (places) => {
+  const [queue, plain, held] = [await places.open(places.url), places.plainQueue(), new HeldJobs()];
+  const worker = queue.on('warning', ignore).process(
+    async (job) => {
+      await job.step('first', ignore);
+      await held.handler(job as never);
+      await (job.id === 'step' ? job.step('late', ignore) : job.call('late', queue, 'child'));
+    },
+    { concurrency: 2 },
+  );
+  await queue.sendBatch(named('step', 'call'));
+  await held.started(2);
+  for (const id of ['step', 'call']) await (await plain.getJob(id))?.moveToDelayed(Date.now() + HOUR, '0');
+  // The worker is busy with both jobs, so it cannot take them again.
+  assert.is(await queue.promote({}), 2);
+  const other = places.plain((options, factory) => new bull.Worker(places.name, null, options, factory));
+  assert.ok((await other.getNextJob('other')) && (await other.getNextJob('other')));
+  held.release();
+  await until('the handlers have settled', () => worker.running === 0, LIMIT_MS);
+  const steps = (await queue.list()).map(({ steps }) => steps.map(({ name }) => name));
+  assert.equal(steps, [['first'], ['first']]);
+});
+
+testStores('children and timers go with their job, however it goes', async (places) => {
+  const queue = await places.open(places.url, { attempts: 1, keep: { failed: { count: 1 } } });
+  const first = queue.process(async (job) => {
+    const waits = [job.call('child', queue, 'child', { delayMs: HOUR }), job.sleep('nap', HOUR)];
+    if (await Promise.race([job.waitFor('fail'), ...waits])) throw new Error('planned');
+  });
+  await queue.sendBatch(named('removed', 'trimmed', 'kept'));
+  await until('all are suspended', async () => (await queue.stats()).suspended === 3, LIMIT_MS);
+  await places.plainQueue().remove('removed');
+  for (const id of ['trimmed', 'kept']) {
+    await queue.signal(id, 'fail', true);
+    await untilState(queue, id, 'failed');
+  }
+  await untilState(queue, 'trimmed', undefined);
+  // A worker that runs no job serves the helper queue too. In PostgreSQL, it starts with a sweep.
+  await first.close();
+  queue.process(ignore);
+  await until('two children are cancelled', async () => (await queue.stats()).delayed === 1, LIMIT_MS);
+  assert.equal(await countsOf(queue), { delayed: 1, failed: 1 });
+  await queue.remove('kept');
+  await untilNoHelpers(places);
+  assert.equal(await countsOf(queue), {});
+});
+
+testStores(
+  'a parent learns of a failure that is not kept, and of the outcomes of a plain worker',
+  async (places) => {
+    const queue = await places.open(places.url);
+    const backend = bullmq({ connection: places.url });
+    const children = await openQueue(`${places.name}-children`, {
+      backend,
+      attempts: 1,
+      keep: { failed: { count: 0 } },
+    });
+    try {
+      queue.process((job) =>
+        job.call('child', children, job.value).catch(({ cause }) => `${cause.code} ${cause.message}`),
+      );
+      const ours = children
+        .process(() => Promise.reject(Object.assign(new Error('no'), { code: 'E_NO' })))
+        .on('failed', ignore);
+      assert.is(await queue.result(await queue.send(0)), 'E_NO no');
+      await ours.close();
+      const handler = async ({ data }: { data: unknown }) => data || Promise.reject(new Error('plain'));
+      places.plain((options, factory) => new bull.Worker(children.name, handler, options, factory));
+      assert.equal(await queue.result(await queue.send({ n: 1 })), { n: 1 });
+      assert.is(await queue.result(await queue.send(0)), 'undefined plain');
+      await children.remove({ state: 'failed' });
+      await untilNoHelpers(places);
+    } finally {
+      await children.close({ timeoutMs: 0 });
+    }
+  },
+);
+
+testStores('a call to a queue in another place is refused', async (places) => {
+  const [queue, other] = [await places.open(places.url), await places.open(places.dataDir)];
+  queue.process((job) => job.call('child', other, 1));
+  const { cause } = await assertRejected(queue.result(await queue.send(1)), 'JOB_FAILED');
+  assert.is((cause as { code: string }).code, 'UNSUPPORTED');
+});
+
+testStores("a signal does not start a parent of plain BullMQ before its children's end", async (places) => {
+  const queue = await places.open(places.url);
+  const node = (jobId: string, delay: number) => ({
+    name: jobId,
+    queueName: places.name,
+    opts: { jobId, delay },
+  });
+  const flows = places.plain((options, factory) => new bull.FlowProducer(options, factory));
+  await flows.add({ ...node('parent', 0), children: [node('child', HOUR)] });
+  assert.ok(await queue.signal('parent', 'go', 1));
+  assert.is((await queue.get('parent'))?.state, 'suspended');
+  queue.process((job) => (job.id === 'child' ? job.sleep('nap', 1) : job.waitFor('go')));
+  await queue.promote('child');
+  assert.is(await queue.result('parent'), 1);
+  await untilNoHelpers(places);
+});
+
+test.run();
