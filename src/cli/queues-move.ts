@@ -11,13 +11,16 @@ import {
   MAX_JOB_ERROR_BYTES,
   MAX_JOB_ERRORS,
   MAX_JOB_NAME_BYTES,
+  MAX_JOB_STEPS,
   MAX_JOB_VALUE_BYTES,
 } from '../engine/common/limits.ts';
 import { holdsCluster } from '../engine/data-directory/directory-layout.ts';
 import { DirectoryLock } from '../engine/data-directory/directory-lock.ts';
 import { bullmq } from '../queue/backends/bullmq/index.ts';
 import type { QueueBackend, StoredJob } from '../queue/client/backend.ts';
+import { openCalls } from '../queue/client/step-entries.ts';
 import type { JobError, QueueStats } from '../queue/client/types.ts';
+import { Entry, isFinished } from '../queue/core/job.ts';
 import { checkRule, type Schedule } from '../queue/core/schedules.ts';
 import { type CommandContext, CommandError, ExitCode, examples } from './command-line.ts';
 import { printResults } from './output.ts';
@@ -25,6 +28,8 @@ import { ProgressLine } from './progress.ts';
 import { DRY_RUN, withCluster } from './remote.ts';
 
 const JOBS_PER_PAGE = 500;
+/** A job and its entries must fit into one request. */
+const MAX_ENTRY_BYTES = 400_000;
 const BAR_WIDTH = 30;
 const MAX_SHOWN_PROBLEMS = 20;
 /** Without workers, a job can only go from one of these states to a later one. So one pass finds all jobs. */
@@ -239,7 +244,7 @@ class Move {
     ]);
     if (this.#options.dryRun && theirs.workers > 0 && isUrl(this.#options.to))
       this.#context.err(
-        'The target has workers. Jobs that have failed before can only move once they are stopped.\n',
+        'The target has workers. Jobs with failed attempts, steps or signals can only move once they are stopped.\n',
       );
     const { count } = keep.failed;
     if (ours.failed === 0 || count === null || ours.failed + theirs.failed <= count) return;
@@ -265,7 +270,9 @@ class Move {
   /** Resolves to the jobs that have left the source. */
   async #movePage(page: readonly StoredJob[], target: QueueBackend | undefined): Promise<Set<StoredJob>> {
     const copies = new Map(
-      await Promise.all(page.map(async (job) => [job, await target?.get(job.id)] as const)),
+      await Promise.all(
+        page.map(async (job) => [job, await target?.get(job.id, job.entries.size > 0)] as const),
+      ),
     );
     const ids = new Set<string>();
     const movable = page.filter((job) => {
@@ -288,6 +295,7 @@ class Move {
         missing.map((job) => ({ ...job, errors: job.errors.slice(-MAX_JOB_ERRORS).map(shortened) })),
       ),
     );
+    for (const job of movable) if (!missing.includes(job)) await forwardEvents(job, copies.get(job), target);
     const copied = movable.filter(({ id }) =>
       this.#accept(`job ${show(id)}`, refused.has(id) ? REFUSED : undefined),
     );
@@ -349,14 +357,52 @@ function identityOf({ id, times }: StoredJob): string {
 }
 
 /** Returns why a job cannot move. `copy` is the target's job with the same id. */
-function problemOf({ id, value, times, tiedTo }: StoredJob, copy: StoredJob | undefined): string | undefined {
+function problemOf(job: StoredJob, copy: StoredJob | undefined): string | undefined {
+  const { id, value, times, tiedTo } = job;
   if (tiedTo === 'flow' || tiedTo === 'replacement') return TIES[tiedTo];
   if (tiedTo === 'move' && copy === undefined) return TIES.move;
   if (value === undefined) return 'its value is damaged. Remove it';
   if ((value?.length ?? 0) > MAX_JOB_VALUE_BYTES || Buffer.byteLength(id) > MAX_JOB_NAME_BYTES)
     return 'its value or its id is too large';
   const isCopy = copy === undefined || (copy.times.sent === times.sent && isSameValue(copy.value, value));
-  return isCopy ? undefined : TAKEN;
+  return isCopy ? problemOfSteps(job, copy) : TAKEN;
+}
+
+function problemOfSteps(
+  { state, parent, entries }: StoredJob,
+  copy: StoredJob | undefined,
+): string | undefined {
+  if (parent !== undefined && !isFinished(state)) return 'it is the child of another job. Let it finish';
+  if (openCalls(entries) > 0)
+    return 'the outcome of one of its children has not arrived. Let the child finish';
+  if ([...entries.values()].includes(undefined)) return 'one of its steps or signals is damaged. Remove it';
+  if (entries.size > MAX_JOB_STEPS || Buffer.byteLength(JSON.stringify([...entries])) > MAX_ENTRY_BYTES)
+    return 'its steps and signals are too many or too large. Let it finish';
+  if (
+    copy === undefined ||
+    copy.tiedTo === 'move' ||
+    copy.state === 'completed' ||
+    copy.state === 'cancelled'
+  )
+    return undefined;
+  // Only events can be added to a copy, and none to one that has failed.
+  const isBehind = [...entries.keys()].some(
+    (name) => !copy.entries.has(name) && (name.startsWith(Entry.STEP) || copy.state === 'failed'),
+  );
+  return isBehind
+    ? 'it has steps or signals that its earlier copy in the target lacks. Remove one of them'
+    : undefined;
+}
+
+/** A signal may have arrived after the job was copied. The source has then kept the job. */
+async function forwardEvents(
+  { id, entries }: StoredJob,
+  copy: StoredJob | undefined,
+  target: QueueBackend,
+): Promise<void> {
+  if (copy === undefined || isFinished(copy.state)) return;
+  for (const [name, content] of entries)
+    if (!copy.entries.has(name)) await target.signal(id, name, content as string);
 }
 
 function isSameSchedule(one: Schedule, other: Schedule): boolean {

@@ -127,7 +127,20 @@ export function essenceOf({
   errors,
   options,
   times,
+  entries,
 }: StoredJob) {
   const [hex, sent] = [value?.toString('hex') ?? value, times.sent];
-  return { id, name, key, state, hex, priority, attempts, errors, options: options.text, sent };
+  return {
+    id,
+    name,
+    key,
+    state,
+    hex,
+    priority,
+    attempts,
+    errors,
+    options: options.text,
+    sent,
+    entries: [...entries].sort(),
+  };
 }

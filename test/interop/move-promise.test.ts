@@ -27,6 +27,12 @@ const ODD_IDS = [
   (n: number) => `é 😀/%${n}`,
 ];
 const RESERVED_IDS = ['meta', 'wait', 'events', 'id', 'a\0b', '-1'];
+const ENTRIES: [string, string][] = [
+  ['step a', '{"order":1,"type":"step","started":1,"finished":2,"result":"\\u0000é"}'],
+  ['step "\0', '{"type":"sleep","started":2,"due":3}'],
+  ['timer "\0', '{"time":3}'],
+  ['signal go', '{"time":4,"content":{"b":1,"a":2}}'],
+];
 
 function randomJob(dice: Dice, n: number): StoredJob {
   const kind = dice.below(100);
@@ -41,6 +47,7 @@ function randomJob(dice: Dice, n: number): StoredJob {
     DEFAULT_JOB_OPTIONS,
   );
   const text = dice.pick([`{"n":${n}}`, `[${n},"é"]`, `${n}`, '"\\u0000"', 'null', `text ${n}`, '']);
+  const hasEntries = dice.percent(5);
   const sent = Date.now() - dice.below(HOUR);
   return {
     id: RESERVED_IDS[n] ?? (dice.percent(20) ? dice.pick(ODD_IDS)(n) : `job-${n}`),
@@ -63,7 +70,7 @@ function randomJob(dice: Dice, n: number): StoredJob {
       time: sent + index,
     })),
     times: { sent, ...(state === 'delayed' && { due: Date.now() + 2 * HOUR + dice.below(HOUR) }) },
-    entries: new Map(),
+    entries: new Map(ENTRIES.filter(() => hasEntries && dice.percent(70))),
     cursor: '',
     options,
     trace: undefined,

@@ -5,6 +5,7 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { existsSync, mkdirSync, readdirSync } from 'node:fs';
 import { join } from 'node:path';
+import { isDeepStrictEqual } from 'node:util';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { runCommandLine } from '../../src/cli/program.ts';
@@ -91,6 +92,63 @@ testMoves('a dry run counts what the move then moves, and changes nothing', asyn
   target.process(({ attempt }) => attempt);
   assert.is(await target.result('retrying'), 2);
 });
+
+testMoves(
+  'a job goes on after its stored steps, with the signals that came during the move',
+  async (places, from, to) => {
+    const [source, target] = [await places.open(from), await places.open(to)];
+    const calls: string[] = [];
+    const handler = async (job: Job) => [
+      await job.step('first', () => calls.push(job.id) && job.id),
+      ...(await Promise.all(['early', 'late'].map((name) => job.waitFor(name, { timeoutMs: HOUR })))),
+    ];
+    const worker = source.process(handler);
+    await source.sendBatch(named('a', 'b'));
+    await until('both are suspended', async () => (await source.stats()).suspended === 2, LIMIT_MS);
+    await worker.close();
+    await untilWorkers(source, 0);
+    await source.signal('a', 'early', 1);
+
+    // These are the steps of a move, with a signal between them.
+    const listed = (await jobsOf(source)).filter(({ id }) => id === 'a');
+    assert.equal(await target.backend.restore(listed), []);
+    await source.signal('a', 'late', 2);
+    assert.equal(await source.backend.discard(listed), ['a']);
+
+    await assertMove(places.move(from), { waiting: 2 });
+    await target.signal('b', 'early', 3);
+    await target.signal('b', 'late', 4);
+    target.process(handler);
+    assert.equal(await Promise.all([target.result('a'), target.result('b')]), [
+      ['a', 1, 2],
+      ['b', 3, 4],
+    ]);
+    assert.equal(calls.sort(), ['a', 'b']);
+  },
+);
+
+testMoves(
+  'unfinished children and their parents stay, and so do jobs with too much, or more than their copy',
+  async (places, from, to) => {
+    const [source, target] = [await places.open(from), await places.open(to)];
+    await source.sendBatch(named('parent', 'large', 'ahead'));
+    assert.equal(await target.backend.restore((await jobsOf(source)).slice(2)), []);
+    const worker = source.process(async (job) => {
+      if (job.id === 'parent') await job.call('child', source, 'child', { delayMs: HOUR });
+      await job.step('first', () => 'x'.repeat(job.id === 'large' ? 450_000 : 1));
+      await job.waitFor('go');
+    });
+    await until(
+      'all wait',
+      async () => isDeepStrictEqual(await countsOf(source), { suspended: 3, delayed: 1 }),
+      LIMIT_MS,
+    );
+    await worker.close();
+    await untilWorkers(source, 0);
+    await assertMove(places.move(from), { left: 4, problems: 4 });
+    assert.equal(await statesOf(target), ['ahead waiting']);
+  },
+);
 
 testMoves('a job whose id the target has stays in the source', async (places, from, to) => {
   const source = await places.open(from);
