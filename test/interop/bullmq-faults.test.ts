@@ -3,16 +3,21 @@
 // time limit: 600 s
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
+import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { openQueue, type Queue } from '../../src/index.ts';
 import { bullmq } from '../../src/queue/backends/bullmq/index.ts';
+import { HELPER_QUEUE } from '../../src/queue/backends/bullmq/store.ts';
 import { countsOf, untilState } from '../queue/api-fixtures.ts';
 import { Dice } from '../sim/dice.ts';
 import { sleep, until } from '../threads/fixtures.ts';
 import { isSampled, sampleOf } from '../tools/quick.ts';
 import type { Task, TaskResult } from './bullmq-worker-child.ts';
+import { Places } from './move-fixtures.ts';
 import { type Server, startPostgres, startRedis, testWith } from './servers.ts';
 
 const CHILD = fileURLToPath(new URL('bullmq-worker-child.js', import.meta.url));
@@ -172,6 +177,56 @@ testFaults(
     }
     assert.equal(await countsOf(queue), { completed: producer.sent.size + 1 });
     await Promise.all(workers.map((worker) => worker.close()));
+  },
+);
+
+testFaults(
+  'workflows lose and repeat nothing that is stored while workers are killed',
+  async (server, queue, start) => {
+    const dice = new Dice(SEED);
+    const directory = mkdtempSync(join(tmpdir(), 'tidemark-steps-'));
+    const [notes, places] = [join(directory, 'notes'), new Places(HELPER_QUEUE, server.url)];
+    const workers = await Promise.all([start(), start()]);
+    const signalled = new Map<string, number>();
+    let count = 0;
+    const runOne = async (): Promise<void> => {
+      const n = count++;
+      const id = await queue.send({ n, durationMs: dice.below(50), notes }, { attempts: 1 });
+      await sleep(dice.below(400));
+      if (dice.percent(20)) await queue.cancel(id);
+      else if (await queue.signal(id, 'go', n)) signalled.set(id, n);
+    };
+    try {
+      for (let fault = 0; fault < FAULTS / 3; fault++) {
+        const victim = dice.below(workers.length);
+        await Promise.all([
+          ...Array.from({ length: 10 }, runOne),
+          sleep(dice.below(500)).then(async () => {
+            await workers[victim].kill();
+            workers[victim] = await start();
+          }),
+        ]);
+      }
+      for (const [id, n] of signalled)
+        assert.is((await queue.result(id, { signal: AbortSignal.timeout(LIMIT_MS) })).n, 10 * n + 3);
+      const helpers = places.plainQueue();
+      await until(
+        'no timer and no watcher is left',
+        async () => (await helpers.getJobCountByTypes()) === 0,
+        LIMIT_MS,
+      );
+      assert.equal(Object.keys(await countsOf(queue)), ['completed']);
+      // Each step has had one result, and each call one child.
+      const lines = [...new Set(readFileSync(notes, 'utf8').trim().split('\n'))].map(
+        (line) => line.split('=')[0],
+      );
+      assert.ok(lines.length >= 6 * signalled.size);
+      assert.equal(lines, [...new Set(lines)]);
+      await Promise.all(workers.map((worker) => worker.close()));
+    } finally {
+      await places.close();
+      rmSync(directory, { recursive: true, force: true });
+    }
   },
 );
 
