@@ -129,8 +129,10 @@ export const processing: Features = {
       for (let n = 0; n < 10; n++) await null;
       worker.pause();
       await sent;
-      await until('the job waits', async () => (await queue.stats()).waiting === 1);
-      assert.equal([held.values, await fieldsOf(queue, await sent, 'attempts', 'stalls')], [[], [0, 0]]);
+      // On BullMQ, a request that is under way may take the job at any time, until the worker gives it back.
+      const fields = async () => `${await fieldsOf(queue, await sent, 'state', 'attempts', 'stalls')}`;
+      await until('the job waits', async () => (await fields()) === 'waiting,0,0');
+      assert.equal(held.values, []);
       worker.resume();
       await held.started(1);
       held.release();
