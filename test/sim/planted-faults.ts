@@ -186,7 +186,7 @@ export const queueFaults: readonly PlantedFault[] = [
     name: 'cleaning drops the parts of jobs',
     seed: 1,
     module: 'queue/broker/queue-log',
-    find: 'job?.history?.parts.find(isHere)',
+    find: 'job?.part(reader.job().part)',
     replace: 'undefined',
   },
   {
@@ -235,7 +235,7 @@ export const queueFaults: readonly PlantedFault[] = [
     name: 'a timeout frees the key of a handler that still runs',
     seed: 1,
     module: 'queue/backends/tidemark/consumer',
-    find: "lease.isRunning && report.type !== 'progress'",
+    find: 'lease.isRunning && pending.onStored === undefined',
     replace: 'false',
   },
   {

@@ -47,7 +47,7 @@ export const plantedFaults: readonly PlantedFault[] = [
   {
     name: '5 a timeout frees the key',
     module: 'queue/backends/tidemark/consumer',
-    find: "lease.isRunning && report.type !== 'progress'",
+    find: 'lease.isRunning && pending.onStored === undefined',
     replace: 'false',
   },
   {
