@@ -77,7 +77,7 @@ test('restore adds nothing if one of its jobs is invalid', () => {
 test('discard removes for good only the jobs that are as they were listed', () => {
   const queue = new ServedQueue();
   queue.command(restore(['same'], ['replaced'], ['succeeded', 1], ['gone']));
-  const jobs = ['same', 'replaced', 'succeeded', 'gone'].map((id) => [id, summaryOf(queue, id).sequence]);
+  const jobs = ['same', 'replaced', 'succeeded', 'gone'].map((id) => [id, summaryOf(queue, id).sequence, 0]);
   for (const id of ['replaced', 'succeeded']) queue.send(id, 'new', { ifExists: 'replace' });
   queue.command({ type: 'change', action: 'remove', id: 'gone' });
   assert.equal(queue.command({ type: 'discard', jobs }), [1, 2]);

@@ -158,7 +158,7 @@ export class ServedQueue {
     for (const leased = new Decoder(jobs); leased.hasMore; ) {
       const [lease, , id] = [leased.number(), leased.number(), leased.text()];
       for (const _ of ['key', 'options', 'body']) leased.data();
-      leased.number();
+      for (const _ of ['wait', 'entries']) leased.number();
       ids.push(id as string);
       writeReport(reports, lease, { type: 'completed', result }, false);
     }
