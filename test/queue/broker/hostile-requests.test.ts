@@ -17,7 +17,7 @@ import {
   watchJobs,
   writeReport,
 } from '../../../src/queue/protocol/requests.ts';
-import { codeOf, encodeJob, JOIN, ServedQueue } from './served-queue.ts';
+import { callReport, codeOf, encodeJob, JOIN, ServedQueue } from './served-queue.ts';
 import { producedBatch } from './test-leader.ts';
 
 /** JSON texts. The objects throw when they are converted to a string or a number, or when they are named. */
@@ -57,11 +57,24 @@ const COMMANDS = [
     type: 'restore',
     jobs: encodeJob('moved', 'v').toString('base64'),
     attempts: [
-      { failures: 1, isFailed: true, errors: [{ name: 'Error', message: '', attempt: 1, time: 1 }] },
+      {
+        failures: 1,
+        isFailed: true,
+        errors: [{ name: 'Error', message: '', attempt: 1, time: 1 }],
+        entries: [['step a', '{}']],
+      },
     ],
   },
-  { type: 'discard', jobs: [['target', 2]] },
+  { type: 'discard', jobs: [['target', 2, 0]] },
 ];
+const SIGNAL = { type: 'signal', id: 'target', name: 'signal go', content: '{}' };
+const DELIVERY = {
+  type: 'deliver',
+  from: 'other',
+  epoch: 0,
+  calls: [{ parent: 'p', child: 'c', series: 1, sequence: 1, job: encodeJob('c', 'v').toString('base64') }],
+  outcomes: [{ parent: 'target', child: 'called', event: '{}' }],
+};
 const QUERIES = [
   { type: 'get', id: 'target' },
   { type: 'list', filter: FILTER, after: 0, limit: 1 },
@@ -93,6 +106,7 @@ function assertSurvives<T>(inputs: Iterable<T>, ask: (queue: ServedQueue, input:
   queue.send('bystander', '', { delayMs: 1e9 });
   queue.send('target', '', { key: 'k' });
   queue.command(COMMANDS[5]);
+  queue.command({ ...SIGNAL, name: 'signal first' });
   for (const input of inputs) {
     ask(queue, input);
     assert.equal(queue.errors, [], `after ${String(input).slice(0, 300)}`);
@@ -117,6 +131,17 @@ test('commands with wrong types and huge numbers do no harm', () =>
 test('a hostile restore does no harm to a queue that lacks its job', () => {
   for (const text of mutations(COMMANDS[7]))
     assertSurvives([text], (queue) => queue.ask(alterQueue, { ...queue.once, command: Buffer.from(text) }));
+});
+
+test('hostile signals and deliveries do no harm, and change nothing if they are rejected', () => {
+  for (const text of [SIGNAL, DELIVERY].flatMap((command) => [...mutations(command)]))
+    assertSurvives([text], (queue) => {
+      queue.run(callReport('called'), { type: 'suspended', events: 1 });
+      const state = () => [queue.describe(), queue.entries('target')];
+      const before = state();
+      if (codeOf(queue.ask(alterQueue, { ...queue.once, command: Buffer.from(text) })) !== 'NONE')
+        assert.equal(state(), before, text.slice(0, 300));
+    });
 });
 
 test('queries with wrong types and huge numbers do no harm', () =>
@@ -165,6 +190,25 @@ test('hostile and malformed reports do no harm, and store no more than their lim
     const { bytes } = queue.leader.log;
     queue.ask(settleJobs, { worker, reports, isLeaving: true });
     assert.ok(queue.leader.log.bytes - bytes < MAX_JOB_ERROR_BYTES + 1_000);
+  });
+});
+
+test('hostile steps and suspensions do no harm, and change nothing if they are rejected', () => {
+  const suspension = { type: 'suspended', events: 0, timer: { name: 'nap', delayMs: 0 } } as const;
+  const call = new Encoder();
+  writeReport(call, 0, callReport('c'), false);
+  const hostile = [...mutations(suspension)].map(
+    (text) => new Encoder().number(0).number(12).data(text).written,
+  );
+  let count = 0;
+  assertSurvives([...hostile, ...corruptions(call.written)], (queue, reports) => {
+    const worker = `w${++count}`;
+    queue.send(worker, '', { priority: count });
+    queue.ask(settleJobs, { worker, join: encodeJson(JOIN), slots: 1 });
+    const { leo } = queue.leader.log;
+    if (codeOf(queue.ask(settleJobs, { worker, reports, isLeaving: true })) !== 'NONE')
+      assert.is(queue.leader.log.leo, leo);
+    queue.command({ type: 'change', action: 'cancel', id: worker });
   });
 });
 

@@ -1,5 +1,6 @@
 // A queue on a single broker that commits at once, on a simulated clock.
 
+import type { BrokerHost } from '../../../src/engine/broker/broker-host.ts';
 import type { TopicConfigInput } from '../../../src/engine/common/config.ts';
 import { responseError } from '../../../src/engine/common/errors.ts';
 import type { SendOptions } from '../../../src/engine/common/types.ts';
@@ -11,6 +12,7 @@ import {
   decodeJson,
   encodeJson,
   type Queries,
+  type Report,
   readQueue,
   sendJobs,
   settleJobs,
@@ -29,6 +31,17 @@ export function encodeJob(id: string, value: string, options: SendOptions = {}):
   return writeNewJob(new Encoder(), newJob({ id, ...options }, DEFAULT_JOB_OPTIONS, String), body).written;
 }
 
+export function stepReport(name: string, content = `{"result":"of ${name}"}`): Report {
+  return { type: 'step', name: `step ${name}`, content, child: undefined };
+}
+
+/** A step that sends a child with this id to the peer. */
+export function callReport(id: string, topicId = 'first'): Report {
+  const job = newJob({ id }, DEFAULT_JOB_OPTIONS, String);
+  const child = { to: { queue: TOPIC, topicId }, job, encoded: encodeJob(id, `value of ${id}`) };
+  return { type: 'step', name: `step ${id}`, content: '{}', child };
+}
+
 export function codeOf(response: { readonly errorCode: number } | undefined): string {
   if (response === undefined) return 'waiting';
   return response.errorCode === 0 ? 'NONE' : responseError(response.errorCode);
@@ -40,6 +53,12 @@ export class ServedQueue {
   loadIterations = 0;
   /** What has made the leader drop its state. */
   readonly errors: unknown[] = [];
+  /** Every topic name leads to this queue. Without it, no topic exists. */
+  peer: ServedQueue | undefined;
+  topicId = 'first';
+  /** The commands that this queue has sent to its peer. They are lost while `isCutOff` is set. */
+  readonly sent: Uint8Array[] = [];
+  isCutOff = false;
   readonly #scheduler = new Scheduler(undefined);
   readonly #clock = {
     ...clockOf(this.#scheduler),
@@ -84,10 +103,10 @@ export class ServedQueue {
     this.restartWith(copy);
   }
 
-  restartWith(copy: LogCopy): void {
+  restartWith(copy: LogCopy, epoch = this.leader.replica.info.epoch + 1): void {
     const { info } = this.leader.replica;
     this.leader.resign({ ...info, leader: -1 });
-    this.leader = this.#lead(copy, info.epoch + 1);
+    this.leader = this.#lead(copy, epoch);
   }
 
   /** Starts the broker again, with too few replicas in sync for this long. */
@@ -166,6 +185,38 @@ export class ServedQueue {
     return ids;
   }
 
+  /** Lets a new worker take a job, make these reports and leave. */
+  run(...reports: Report[]): void {
+    const worker = `w${++this.#sequence}`;
+    const { jobs } = requireSuccess(this.ask(settleJobs, { worker, join: encodeJson(JOIN), slots: 1 }));
+    const [lease, encoder] = [new Decoder(jobs).number(), new Encoder()];
+    for (const report of reports) writeReport(encoder, lease, report, false);
+    requireSuccess(this.ask(settleJobs, { worker, reports: encoder.written, isLeaving: true }));
+  }
+
+  /** Returns a job's steps and events by name. Damaged ones are undefined. */
+  entries(id: string): Record<string, string | undefined> {
+    const query = encodeJson({ type: 'entries', id, after: '' });
+    const { result, data } = requireSuccess(this.ask(readQueue, { query }));
+    const contents = new Decoder(data);
+    return Object.fromEntries(
+      decodeJson<Queries['entries'][1]>(result).names.map((name) => [name, contents.text()]),
+    );
+  }
+
+  get #peers() {
+    const find = async () => {
+      const replica = this.peer?.leader.replica;
+      return replica && { topicId: this.peer?.topicId, config: replica.config, partitions: [replica.info] };
+    };
+    const request = async (_peer: number, _api: unknown, { command }: { command: Uint8Array }) => {
+      this.sent.push(command);
+      return this.isCutOff ? undefined : this.peer?.ask(alterQueue, { command });
+    };
+    const peers = { metadata: async () => ({ find }), peerMessages: { request } };
+    return peers as unknown as Pick<BrokerHost, 'metadata' | 'peerMessages'>;
+  }
+
   #lead(copy: LogCopy, epoch: number): TestLeader {
     const clock = this.#clock;
     const leader: TestLeader = new TestLeader({
@@ -183,6 +234,7 @@ export class ServedQueue {
       },
       config: { 'min.insync.replicas': 1, ...this.#config },
       copy,
+      peers: this.#peers,
       onAppend: () => clock.schedule(0, () => leader.commit(leader.log.leo)),
       onWake: () => clock.schedule(0, () => leader.queues.serve()),
       onError: (error) => this.errors.push(error),

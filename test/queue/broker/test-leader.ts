@@ -50,6 +50,8 @@ export interface LeaderOptions {
   readonly info: PartitionInfo;
   readonly config: TopicConfigInput;
   readonly copy: LogCopy;
+  /** How the broker reaches other queues. */
+  readonly peers?: Pick<BrokerHost, 'metadata' | 'peerMessages'>;
   onAppend(batch: Uint8Array): void;
   /** The broker loop should call `queues.serve()`. */
   onWake(): void;
@@ -83,6 +85,7 @@ export class TestLeader {
     replica.hwm = copy.hwm;
     replica.leaderEpochStart = log.leo;
     const host: Partial<BrokerHost> = {
+      ...options.peers,
       clock,
       steadyClock,
       replicas: [replica],

@@ -1,0 +1,267 @@
+// Steps, events and calls in the logs of two queues: replay, cleaning, repeated messages, lost tails and damage.
+import { test } from 'uvu';
+import * as assert from 'uvu/assert';
+import { QueueLog } from '../../../src/queue/broker/queue-log.ts';
+import { alterQueue, type Report } from '../../../src/queue/protocol/requests.ts';
+import { readEntries } from '../protocol/read-entries.ts';
+import { callReport, codeOf, ServedQueue, stepReport } from './served-queue.ts';
+import { EMPTY_LOG, type LogCopy } from './test-leader.ts';
+
+const LAG_MS = 2_000;
+const HOUR = 3_600_000;
+const SUSPENDED: Report = { type: 'suspended', events: 0 };
+const NOTHING_KEPT = { type: 'configure', settings: { keep: { completed: { count: 0 } } } };
+
+class Family {
+  readonly parents = new ServedQueue({ 'max.compaction.lag.ms': LAG_MS });
+  readonly children = new ServedQueue({ 'max.compaction.lag.ms': LAG_MS });
+
+  constructor() {
+    this.parents.peer = this.children;
+    this.children.peer = this.parents;
+  }
+
+  /** Sends a parent that calls these children, and is suspended. */
+  call(parent: string, ...children: string[]): void {
+    this.parents.send(parent);
+    this.parents.run(...children.map((child) => callReport(child, this.children.topicId)), SUSPENDED);
+  }
+
+  /** Each second is long enough for a queue to notice that the other has a new leader. */
+  async pass(seconds = 2): Promise<void> {
+    for (let left = seconds; left > 0; left--)
+      for (const queue of [this.parents, this.children]) await queue.pass(1_100);
+    assert.equal([...this.parents.errors, ...this.children.errors], []);
+  }
+
+  /** Returns the state of each child that the parent has heard of, with its result or the code of its error. */
+  outcomes(parent = 'p'): string[] {
+    return Object.entries(this.parents.entries(parent))
+      .filter(([name]) => name.startsWith('child '))
+      .map(([name, event]) => {
+        const { state, content = '' } = JSON.parse(event as string);
+        return `${name.slice('child '.length)} ${state} ${content.code ?? content}`.trim();
+      })
+      .sort();
+  }
+
+  /** The messages that the two logs still have. */
+  get messages(): string[] {
+    return [this.parents, this.children].flatMap(({ leader: { queues, replica } }) => {
+      const log = new QueueLog(queues.broker, replica);
+      while (log.scannedTo < replica.log.leo) log.scan(true, () => undefined);
+      return [...log.records.keys()].filter((name) => /^(call|outcome) /.test(name));
+    });
+  }
+}
+
+function signal(queue: ServedQueue, id: string, name: string): unknown {
+  return queue.command({ type: 'signal', id, name: `signal ${name}`, content: `{"content":"of ${name}"}` });
+}
+
+/** Flips a bit in the head or in the content of the last entry with content that has this name or part. */
+function damaged(copy: LogCopy, what: string, where: 'head' | 'content', kind = 'update'): LogCopy {
+  const found = copy.batches.flatMap((batch, index) =>
+    readEntries(batch)
+      .filter(
+        (entry) => entry.kind === kind && (entry.job?.part ?? entry.name) === what && entry.content?.length,
+      )
+      .map(({ position, bytes }) => [index, where === 'head' ? position : position + bytes - 1]),
+  );
+  const [index, at] = found[found.length - 1];
+  const batch = copy.batches[index].map((byte, each) => (each === at ? byte ^ 1 : byte));
+  return { ...copy, batches: copy.batches.with(index, batch) };
+}
+
+test('steps, events, timers and pending calls survive cleaning and replay', async () => {
+  const family = new Family();
+  const { parents, children } = family;
+  parents.isCutOff = true;
+  parents.send('p');
+  signal(parents, 'p', 'early');
+  const timer = { name: 'nap', delayMs: 20_000 };
+  parents.run(stepReport('a'), callReport('c'), { type: 'suspended', events: 1, timer });
+  const [entries, { leo }] = [parents.entries('p'), parents.leader.log];
+  assert.equal(Object.keys(entries).sort(), ['signal early', 'step a', 'step c']);
+  parents.send('removed');
+  parents.command({ type: 'change', action: 'remove', id: 'removed' });
+  await family.pass(4);
+  assert.ok(parents.leader.log.logStart >= leo);
+  parents.restart();
+  assert.equal([parents.entries('p'), parents.query('stats', {}).suspended], [entries, 1]);
+  await parents.pass(20_000);
+  assert.ok('timer nap' in parents.entries('p'));
+  parents.run({ type: 'suspended', events: 2 });
+  parents.isCutOff = false;
+  await family.pass();
+  assert.equal(children.work(), ['c']);
+  await family.pass();
+  assert.equal(
+    [family.outcomes(), parents.describe(), family.messages],
+    [['c completed 1'], ['p waiting'], []],
+  );
+});
+
+test('a removed parent leaves nothing on either disk', async () => {
+  const family = new Family();
+  const { parents, children } = family;
+  children.command({
+    type: 'configure',
+    settings: { keep: { completed: { count: 0 }, cancelled: { count: 0 } } },
+  });
+  parents.send('p');
+  signal(parents, 'p', 'secret');
+  parents.run(stepReport('secret'), callReport('secret 1'), callReport('secret 2'), {
+    ...SUSPENDED,
+    events: 1,
+  });
+  await family.pass();
+  children.work(1, '"secret"');
+  await family.pass(1);
+  assert.equal(family.messages, ['call secret 2']);
+  parents.command({ type: 'change', action: 'remove', id: 'p' });
+  await family.pass(8);
+  assert.equal(
+    [family.messages, parents.isOnDisk('secret'), children.isOnDisk('secret')],
+    [[], false, false],
+  );
+  const { length } = parents.sent;
+  await family.pass();
+  assert.is(parents.sent.length, length);
+});
+
+test('an event that the run has not seen resumes its job at once', () => {
+  const queue = new ServedQueue();
+  queue.send('p');
+  signal(queue, 'p', 'a');
+  queue.restart();
+  queue.run(SUSPENDED);
+  assert.equal(queue.describe(), ['p waiting']);
+  queue.run({ ...SUSPENDED, events: 1 });
+  assert.equal([signal(queue, 'p', 'a'), queue.describe()], [false, ['p suspended']]);
+});
+
+test('a step that is reported twice sends its child once', async () => {
+  const family = new Family();
+  family.children.command(NOTHING_KEPT);
+  family.call('p', 'c');
+  await family.pass();
+  assert.equal(family.children.work(), ['c']);
+  await family.pass();
+  family.parents.run(callReport('c'));
+  await family.pass();
+  assert.equal([family.children.work(), family.outcomes()], [[], ['c completed 1']]);
+});
+
+test('messages that come again, in any order, change nothing', async () => {
+  const family = new Family();
+  const { parents, children } = family;
+  children.command(NOTHING_KEPT);
+  for (const id of ['1', '2', '3']) {
+    family.call(`p${id}`, `c${id}`);
+    await family.pass(1);
+  }
+  parents.command({ type: 'change', action: 'cancel', id: 'p3' });
+  await family.pass(1);
+  assert.equal(children.work(1), ['c1']);
+  await family.pass(1);
+  const state = () => [children.describe(), ['p1', 'p2', 'p3'].flatMap((id) => family.outcomes(id))];
+  const before = state();
+  assert.equal(before[1], ['c1 completed 1', 'c3 cancelled']);
+  for (const [from, to] of [
+    [parents, children],
+    [children, parents],
+  ])
+    for (const command of [...from.sent.toReversed(), ...from.sent]) {
+      assert.is(codeOf(to.ask(alterQueue, { command })), 'NONE');
+      await family.pass(1);
+    }
+  assert.equal([state(), family.messages], [before, ['call c2']]);
+});
+
+test('a call that comes after its cancellation adds no child', async () => {
+  const family = new Family();
+  const { parents, children } = family;
+  parents.isCutOff = true;
+  family.call('p', 'c');
+  await family.pass(1);
+  parents.command({ type: 'change', action: 'cancel', id: 'p' });
+  parents.restart();
+  parents.isCutOff = false;
+  await family.pass();
+  assert.is(codeOf(children.ask(alterQueue, { command: parents.sent[0] })), 'NONE');
+  await family.pass();
+  assert.equal([children.describe(), family.messages], [[], []]);
+});
+
+test("a new leader of the child's queue refuses what was meant for the old one", async () => {
+  const family = new Family();
+  const { parents, children } = family;
+  family.call('p1', 'c1');
+  await family.pass(1);
+  family.call('p2', 'c2');
+  await family.pass(1);
+  children.restartWith(EMPTY_LOG);
+  assert.is(codeOf(children.ask(alterQueue, { command: parents.sent[1] })), 'NOT_LEADER_OR_FOLLOWER');
+  await family.pass();
+  assert.equal(children.work(), ['c1', 'c2']);
+});
+
+test('wherever either log loses its tail, no parent is left waiting', async () => {
+  for (const side of ['parents', 'children'] as const)
+    for (let kept = 0, isWhole = false; !isWhole; kept++) {
+      const family = new Family();
+      const { parents, children } = family;
+      family.call('p', 'c1', 'c2');
+      await family.pass(1);
+      children.work(1);
+      await family.pass(1);
+      const { batches } = family[side].leader.copy();
+      isWhole = kept >= batches.length;
+      family[side].restartWith({ start: 0, hwm: kept, batches: batches.slice(0, kept) });
+      await family.pass();
+      children.work();
+      await family.pass();
+      const expected = 'step c1' in parents.entries('p') ? ['c1 completed 1', 'c2 completed 1'] : [];
+      assert.equal([family.outcomes(), family.messages], [expected, []], `${side}, ${kept} batches`);
+    }
+});
+
+test('a sleep keeps its length if the wall clock steps either way', async () => {
+  for (const stepMs of [-HOUR, HOUR]) {
+    const queue = new ServedQueue();
+    queue.send('p');
+    queue.run({ ...SUSPENDED, timer: { name: 'nap', delayMs: 10_000 } });
+    await queue.pass(5_000);
+    queue.stepClock(stepMs);
+    await queue.pass(4_900);
+    assert.equal(queue.query('stats', {}).suspended, 1);
+    await queue.pass(200);
+    assert.equal([queue.describe(), Object.keys(queue.entries('p'))], [['p waiting'], ['timer nap']]);
+  }
+});
+
+test('a sleep is at most as long again if the wall clock is set back before a restart', async () => {
+  const queue = new ServedQueue();
+  queue.send('p');
+  queue.run({ ...SUSPENDED, timer: { name: 'nap', delayMs: 10_000 } });
+  queue.stepClock(-HOUR);
+  queue.restart();
+  await queue.pass(10_100);
+  assert.equal(queue.describe(), ['p waiting']);
+});
+
+test('a step or an event with damaged content is read as damaged, also after cleaning', async () => {
+  const queue = new ServedQueue();
+  queue.send('p');
+  queue.run(stepReport('a'), stepReport('b'), SUSPENDED);
+  signal(queue, 'p', 'go');
+  queue.restartWith(damaged(damaged(queue.leader.copy(), 'step a', 'content'), 'signal go', 'content'));
+  const expected = { 'step a': undefined, 'step b': '{"result":"of b"}', 'signal go': undefined };
+  assert.equal(queue.entries('p'), expected);
+  await queue.pass(1_000);
+  queue.restart();
+  assert.equal([queue.entries('p'), queue.describe()], [expected, ['p waiting']]);
+});
+
+test.run();
