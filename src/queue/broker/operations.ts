@@ -138,9 +138,10 @@ export function runQuery(
       return { jobs, last: found.last };
     }
     case 'entries': {
+      const after = requireString('after', query.after);
       const entries = queue.get(query.id)?.history?.entries;
       const all = [...(entries?.keys() ?? [])]
-        .filter((name) => name > query.after && !name.startsWith(Entry.CALL))
+        .filter((name) => name > after && !name.startsWith(Entry.CALL))
         .sort();
       const page: StoredPart[] = [];
       let bytes = 0;
@@ -160,8 +161,7 @@ export function runQuery(
     case 'settings':
       return queue.settings;
     case 'schedules': {
-      if (typeof query.after !== 'string') throw argumentError('after must be a string', query.after);
-      const schedules = queue.schedules.after(query.after);
+      const schedules = queue.schedules.after(requireString('after', query.after));
       let bytes = 0;
       const end = schedules.findIndex((schedule, index) => {
         bytes += Buffer.byteLength(JSON.stringify(schedule));
@@ -185,6 +185,11 @@ function requireObject<T>(value: T): T {
   throw argumentError('The request must have an object here', value);
 }
 
+function requireString(what: string, value: unknown): string {
+  if (typeof value === 'string') return value;
+  throw argumentError(`${what} must be a string`, value);
+}
+
 function checkFilter(filter: JobFilter): JobFilter {
   if (requireObject(filter).state !== undefined) requireOneOf('state', filter.state, JOB_STATES);
   return filter;
@@ -192,8 +197,7 @@ function checkFilter(filter: JobFilter): JobFilter {
 
 /** Buffer.from would allocate whatever length an object claims to have. */
 function fromBase64(text: unknown): Buffer {
-  if (typeof text !== 'string') throw argumentError('jobs must be a string', text);
-  return Buffer.from(text, 'base64');
+  return Buffer.from(requireString('jobs', text), 'base64');
 }
 
 function sizeOf(content: unknown): number {

@@ -79,6 +79,7 @@ const QUERIES = [
   { type: 'get', id: 'target' },
   { type: 'list', filter: FILTER, after: 0, limit: 1 },
   { type: 'schedules', after: '' },
+  { type: 'entries', id: 'target', after: '' },
 ];
 
 /** Yields the JSON of a value with each of its parts replaced by each hostile text. */
