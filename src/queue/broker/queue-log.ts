@@ -242,8 +242,9 @@ export class QueueLog implements Journal {
 
   #replayJob(job: Job, reader: EntryReader, writtenMs: number): void {
     const { offset, position, bytes } = reader;
+    const fields = reader.job();
     const { state, sequence, timeMs, failures, stalls, sinceStartMs, worker, lease, key, options, part } =
-      reader.job();
+      fields;
     job.state = state;
     job.sequence = sequence;
     job.timeMs = writtenMs + timeMs;
@@ -252,6 +253,7 @@ export class QueueLog implements Journal {
       job.options = parseJobOptions(options);
       this.#locate(job, offset, position, bytes);
     } else if (part) this.#setPart(job, part, offset, position, reader.contentBytes === 0 ? 0 : bytes);
+    if (fields.entries !== undefined) job.track().expectEntries(fields.entries);
     if (sinceStartMs === -1 && job.history === undefined) return;
     const history = job.track();
     history.failures = failures;

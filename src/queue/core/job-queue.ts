@@ -448,6 +448,7 @@ export class JobQueue {
         'INVALID_RECORD',
         'The job cannot run, because its value was not stored. Send it again.',
       );
+    else if (job.history?.entries?.lost) this.rejectDamaged(job);
   }
 
   #reschedule(job: Job, { delayMs, priority }: JobChanges): void {
@@ -780,7 +781,7 @@ export class JobQueue {
     return isFinished(state) ? timeMs + options.uniqueForMs : Number.POSITIVE_INFINITY;
   }
 
-  /** Indexes the restored jobs. Damage to the journal may have cost a job its body or its worker. */
+  /** Indexes the restored jobs. Damage to the journal may have cost a job its body, a step or its worker. */
   *#restoreJobs(leases: Lease[]): Generator<void> {
     const damaged: Job[] = [];
     let count = 0;
@@ -788,7 +789,7 @@ export class JobQueue {
       this.#sequence = Math.max(this.#sequence, job.sequence);
       if (job.sequence > 0) this.#link(job);
       if (job.state === 'running') leases.push(job.track().lease as Lease);
-      if (job.offset === -1) damaged.push(job);
+      if (job.offset === -1 || job.history?.entries?.lost) damaged.push(job);
       if (++count % RESTORED_PER_SLICE === 0) yield;
     }
     // The stand-in for a damaged entry has no number yet.
@@ -807,7 +808,7 @@ export class JobQueue {
       }
     }
     for (const job of damaged) {
-      this.#journal.add(job, NO_BODY);
+      if (job.offset === -1) this.#journal.add(job, NO_BODY);
       if (job.state !== 'reserved' && !isFinished(job.state)) this.rejectDamaged(job);
       this.#journal.split();
     }

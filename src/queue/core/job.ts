@@ -79,6 +79,8 @@ export class Entries extends Map<string, StoredPart> {
   calls = 0;
   events = 0;
   signals = 0;
+  /** How many more the job should have. Damage has made them unreadable, including their names. */
+  lost = 0;
 
   put(name: string, part: StoredPart | undefined): void {
     const change = Number(part !== undefined) - Number(this.has(name));
@@ -102,6 +104,12 @@ export class History {
   lease: Lease | undefined = undefined;
   parts: readonly StoredPart[] = NO_PARTS;
   entries: Entries | undefined = undefined;
+
+  /** A replay calls this with the number that was stored with the job's state. */
+  expectEntries(count: number): void {
+    this.entries ??= new Entries();
+    this.entries.lost = Math.max(0, count - this.entries.size);
+  }
 
   /** Only the journal calls this. Undefined deletes the part. */
   setPart(name: string, part: StoredPart | undefined): void {

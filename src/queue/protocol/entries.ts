@@ -8,7 +8,8 @@
 //                                 '- the head, which the head CRC covers -------'
 //
 //   all:      content size, kind, event, time of writing, name
-//   update:   state, sequence, time, failures, stalls, start time, worker and lease if running, name of a part
+//   update:   state, sequence, time, failures, stalls, start time, worker and lease if running, name of a part,
+//             and the number of the job's steps, events and calls if it has any
 //   add:      the same, with key and options in place of the part
 //   put:      expiry time
 //
@@ -31,7 +32,7 @@ import {
   writeCrc,
 } from '../../engine/log/batch/record-batch.ts';
 import { Decoder, Encoder } from '../core/codec.ts';
-import { EVENT_TYPES, type EventType, JOB_STATES, type Job, type StoredState } from '../core/job.ts';
+import { EVENT_TYPES, type EventType, isEntry, JOB_STATES, type Job, type StoredState } from '../core/job.ts';
 
 /** The type in the key of the control record. Kafka's own control records have low types. */
 const ENTRIES_TYPE = 10_001;
@@ -115,6 +116,10 @@ export class EntryWriter {
     if (job.state === 'running') out.data(history?.lease?.worker).number(history?.lease?.number ?? 0);
     if (part === undefined) out.data(job.key).data(job.options.text);
     else out.data(part);
+    const entries = history?.entries;
+    let count = entries === undefined ? 0 : entries.size + entries.lost;
+    if (part && isEntry(part)) count += Number(content.length > 0) - Number(entries?.has(part) === true);
+    if (count > 0) out.number(count);
     this.#end(crc);
   }
 
@@ -270,6 +275,7 @@ export class EntryReader {
       key: isAdd ? decoder.text() : undefined,
       options: isAdd ? decoder.text() : undefined,
       part: isAdd ? undefined : decoder.text(),
+      entries: decoder.at < this.#contentFrom ? decoder.number() : undefined,
     };
   }
 

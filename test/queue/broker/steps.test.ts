@@ -264,4 +264,19 @@ test('a step or an event with damaged content is read as damaged, also after cle
   assert.equal([queue.entries('p'), queue.describe()], [expected, ['p waiting']]);
 });
 
+test('a job fails if damage has cost it a whole step or event', async () => {
+  for (const name of ['step a', 'step b', 'signal go']) {
+    const queue = new ServedQueue();
+    queue.send('p');
+    queue.run(stepReport('a'), stepReport('b'), SUSPENDED);
+    signal(queue, 'p', 'go');
+    queue.restartWith(damaged(queue.leader.copy(), name, 'head'));
+    await queue.pass(1_000);
+    queue.restart();
+    assert.ok(queue.describe().includes('p failed CORRUPT_MESSAGE'), name);
+    queue.command({ type: 'change', action: 'retry', id: 'p' });
+    assert.equal(queue.work(), []);
+  }
+});
+
 test.run();
