@@ -122,6 +122,13 @@ export class Children {
     this.#onOutcome({ parent, child, event: this.#event('failed', JSON.stringify(error)) });
   }
 
+  /** Ends the calls of a restored job whose messages are damaged. */
+  failLostCalls(job: Job): void {
+    for (const name of job.history?.entries?.keys() ?? [])
+      if (name.startsWith(Entry.CALL) && !this.#routeOf.has(name))
+        this.fail(job.id, name.slice(Entry.CALL.length), damaged('call'));
+  }
+
   #onOutcome({ parent, child, event }: ChildOutcome): void {
     const job = this.#jobs.get(parent);
     this.#delete(Entry.CALL + child);
@@ -164,7 +171,10 @@ export class Children {
       else {
         const parent = this.#jobs.get(message.parent);
         const part = parent && waitsForChildren(parent) ? parent.part(name) : undefined;
-        calls.push({ ...message, job: part && this.#text(part, 'base64') });
+        const job = part && this.#text(part, 'base64');
+        if (part !== undefined && job === undefined)
+          this.fail(message.parent, message.child, damaged('call'));
+        else calls.push({ ...message, job });
       }
       bytes += MESSAGE_BYTES + (('event' in message ? message.event : calls.at(-1)?.job)?.length ?? 0);
     }
@@ -260,6 +270,10 @@ export class Children {
     if (route.messages.size === 0) this.routes.delete(keyOf(route.to));
     this.#journal.put(name, undefined);
   }
+}
+
+function damaged(what: string): object {
+  return { name: 'TidemarkError', code: 'CORRUPT_MESSAGE', message: `The stored ${what} is damaged.` };
 }
 
 const keyOf = ({ queue, topicId = '' }: Address): string => `${queue} ${topicId}`;

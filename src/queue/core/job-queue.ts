@@ -784,12 +784,14 @@ export class JobQueue {
   /** Indexes the restored jobs. Damage to the journal may have cost a job its body, a step or its worker. */
   *#restoreJobs(leases: Lease[]): Generator<void> {
     const damaged: Job[] = [];
+    const parents: Job[] = [];
     let count = 0;
     for (const job of this.#jobs.values()) {
       this.#sequence = Math.max(this.#sequence, job.sequence);
       if (job.sequence > 0) this.#link(job);
       if (job.state === 'running') leases.push(job.track().lease as Lease);
       if (job.offset === -1 || job.history?.entries?.lost) damaged.push(job);
+      if (job.history?.entries?.calls) parents.push(job);
       if (++count % RESTORED_PER_SLICE === 0) yield;
     }
     // The stand-in for a damaged entry has no number yet.
@@ -807,6 +809,7 @@ export class JobQueue {
         if (lease.job !== undefined) this.#putBack(lease.job);
       }
     }
+    for (const job of parents) this.children.failLostCalls(job);
     for (const job of damaged) {
       if (job.offset === -1) this.#journal.add(job, NO_BODY);
       if (job.state !== 'reserved' && !isFinished(job.state)) this.rejectDamaged(job);

@@ -279,4 +279,25 @@ test('a job fails if damage has cost it a whole step or event', async () => {
   }
 });
 
+test('whichever part of a call is damaged, the call or its job fails', async () => {
+  for (const isDelivered of [false, true])
+    for (const kind of ['update', 'put'])
+      for (const where of ['head', 'content'] as const) {
+        const family = new Family();
+        const { parents } = family;
+        parents.isCutOff = !isDelivered;
+        family.call('p', 'c');
+        await family.pass(1);
+        parents.restartWith(damaged(parents.leader.copy(), 'call c', where, kind));
+        parents.isCutOff = false;
+        await family.pass();
+        const isLost = kind === 'update' && where === 'head';
+        assert.equal(
+          [parents.describe().find((job) => job.startsWith('p ')), family.outcomes(), family.messages],
+          isLost ? ['p failed CORRUPT_MESSAGE', [], []] : ['p waiting', ['c failed CORRUPT_MESSAGE'], []],
+          `${isDelivered} ${kind} ${where}`,
+        );
+      }
+});
+
 test.run();
