@@ -232,7 +232,9 @@ export class Children {
       to: { queue },
       parent,
       child,
-      event: this.#event(isDamaged ? 'failed' : state, content),
+      event: isDamaged
+        ? this.#event('failed', JSON.stringify(damaged('outcome')))
+        : this.#event(state, content),
     });
   }
 

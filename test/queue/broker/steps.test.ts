@@ -300,4 +300,19 @@ test('whichever part of a call is damaged, the call or its job fails', async () 
       }
 });
 
+test('a damaged result fails its call with that reason', async () => {
+  const family = new Family();
+  const { children } = family;
+  children.isCutOff = true;
+  family.call('p', 'c');
+  await family.pass(1);
+  children.work();
+  children.restartWith(
+    damaged(damaged(children.leader.copy(), 'result', 'content'), 'outcome c', 'content', 'put'),
+  );
+  children.isCutOff = false;
+  await family.pass();
+  assert.equal(family.outcomes(), ['c failed CORRUPT_MESSAGE']);
+});
+
 test.run();
