@@ -6,7 +6,7 @@
 // A message is stored together with the change that causes it. A call stays until its outcome has arrived, and
 // is sent again whenever either queue has a new leader. So a lost tail of either log leaves no parent waiting.
 
-import { MAX_QUEUE_REQUEST_BYTES } from '../../engine/common/limits.ts';
+import { MAX_JOB_RESULT_BYTES, MAX_QUEUE_REQUEST_BYTES } from '../../engine/common/limits.ts';
 import {
   Entry,
   type FinishedState,
@@ -227,7 +227,9 @@ export class Children {
     const state = (job?.state as FinishedState) ?? 'removed';
     const part = state === 'completed' ? job?.part(Part.RESULT) : job?.lastError;
     const content = part && this.#text(part);
-    const isDamaged = part !== undefined && content === undefined;
+    // Bytes that are not UTF-8 grow when they are decoded, and the parent's queue would refuse their message.
+    const isDamaged =
+      part !== undefined && (content === undefined || Buffer.byteLength(content) > MAX_JOB_RESULT_BYTES);
     this.#post(`outcome ${child}`, {
       to: { queue },
       parent,

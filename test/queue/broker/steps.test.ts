@@ -1,6 +1,7 @@
 // Steps, events and calls in the logs of two queues: replay, cleaning, repeated messages, lost tails and damage.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { MAX_JOB_RESULT_BYTES } from '../../../src/engine/common/limits.ts';
 import { QueueLog } from '../../../src/queue/broker/queue-log.ts';
 import { alterQueue, type Report } from '../../../src/queue/protocol/requests.ts';
 import { readEntries } from '../protocol/read-entries.ts';
@@ -313,6 +314,16 @@ test('a damaged result fails its call with that reason', async () => {
   children.isCutOff = false;
   await family.pass();
   assert.equal(family.outcomes(), ['c failed CORRUPT_MESSAGE']);
+});
+
+test('a result that is not text does not hold up the outcomes of other children', async () => {
+  const family = new Family();
+  family.call('p', 'c1', 'c2');
+  await family.pass(1);
+  family.children.run({ type: 'completed', result: Buffer.alloc(MAX_JOB_RESULT_BYTES, 0xfe) });
+  family.children.work();
+  await family.pass(1);
+  assert.equal(family.outcomes(), ['c1 failed CORRUPT_MESSAGE', 'c2 completed 1']);
 });
 
 test.run();
