@@ -197,14 +197,13 @@ export class Children {
   /** Applies the messages of another queue. They may arrive more than once. */
   receive(from: string, { calls, outcomes }: Delivery<NewJob & { readonly body: Uint8Array }>): void {
     const jobs = this.#jobs;
-    const before = this.#received.get(from) ?? 0;
-    const received = calls.reduce((highest, { sequence }) => Math.max(highest, sequence), before);
-    if (received > before) {
-      this.#received.set(from, received);
-      this.#journal.put(`received ${from}`, received);
-    }
     for (const { parent, child, sequence, job: sent } of calls) {
-      if (sent !== undefined && sequence > before && jobs.get(child) === undefined) {
+      const isNew = sequence > (this.#received.get(from) ?? 0);
+      if (isNew) {
+        this.#received.set(from, sequence);
+        this.#journal.put(`received ${from}`, sequence);
+      }
+      if (sent !== undefined && isNew && jobs.get(child) === undefined) {
         jobs.send(sent, sent.body);
         const added = jobs.get(child);
         if (added)
@@ -215,6 +214,7 @@ export class Children {
       if (job !== undefined && !isFinished(job.state)) {
         if (sent === undefined) jobs.change('cancel', child);
       } else if (!this.#routeOf.has(`outcome ${child}`)) this.#report(from, parent, child, job);
+      this.#journal.split();
     }
     for (const outcome of outcomes) {
       this.#onOutcome(outcome);

@@ -326,4 +326,20 @@ test('a result that is not text does not hold up the outcomes of other children'
   assert.equal(family.outcomes(), ['c1 failed CORRUPT_MESSAGE', 'c2 completed 1']);
 });
 
+test('repeated calls of children with large results do not become one huge batch', async () => {
+  const family = new Family();
+  const { parents, children } = family;
+  family.call('p', 'c1', 'c2', 'c3');
+  await family.pass(1);
+  children.work(3, JSON.stringify('x'.repeat(100_000)));
+  await family.pass(1);
+  const { leo } = children.leader.log;
+  children.ask(alterQueue, { command: parents.sent[0] });
+  const sizes = children.leader.copy(leo).batches.map(({ length }) => length);
+  assert.equal(
+    sizes.map((size) => Math.floor(size / 100_000)),
+    [1, 1, 1],
+  );
+});
+
 test.run();
