@@ -203,14 +203,14 @@ export class Children {
         this.#received.set(from, sequence);
         this.#journal.put(`received ${from}`, sequence);
       }
-      if (sent !== undefined && isNew && jobs.get(child) === undefined) {
-        jobs.send(sent, sent.body);
-        const added = jobs.get(child);
-        if (added)
-          this.#journal.update(added, undefined, Part.PARENT, JSON.stringify({ queue: from, id: parent }));
-      }
+      const isAdded = sent !== undefined && isNew && jobs.get(child) === undefined;
+      if (isAdded) jobs.send(sent, sent.body);
       const found = jobs.get(child);
-      const job = found?.part(Part.PARENT) && found;
+      const part = found?.part(Part.PARENT);
+      const job = isAdded || part !== undefined ? found : undefined;
+      // A call that is repeated also repairs a part that is damaged.
+      if (job !== undefined && (part === undefined || this.#text(part) === undefined))
+        this.#journal.update(job, undefined, Part.PARENT, JSON.stringify({ queue: from, id: parent }));
       if (job !== undefined && !isFinished(job.state)) {
         if (sent === undefined) jobs.change('cancel', child);
       } else if (!this.#routeOf.has(`outcome ${child}`)) this.#report(from, parent, child, job);

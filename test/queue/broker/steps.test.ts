@@ -342,4 +342,16 @@ test('repeated calls of children with large results do not become one huge batch
   );
 });
 
+test("a child whose parent's name is damaged still reports to it", async () => {
+  const family = new Family();
+  const { children } = family;
+  family.call('p', 'c');
+  await family.pass(1);
+  children.restartWith(damaged(children.leader.copy(), 'parent', 'content'));
+  await family.pass();
+  assert.equal(children.work(), ['c']);
+  await family.pass();
+  assert.equal(family.outcomes(), ['c completed 1']);
+});
+
 test.run();
