@@ -213,6 +213,7 @@ function checkDelivery({ calls, outcomes }: Commands['deliver'][0]) {
   return {
     calls: calls.map((call) => ({
       ...ids(call),
+      series: requireInteger('series', call.series, 0),
       sequence: requireInteger('sequence', call.sequence, 0),
       job: call.job === undefined ? undefined : decodeChild(fromBase64(call.job)),
     })),

@@ -235,7 +235,7 @@ export class PartitionQueue {
     }
     const nowMs = log.nowMs();
     const jobs = new JobQueue(log, log.jobs, nowMs, log.toWall(nowMs));
-    yield* jobs.restore(log.records);
+    yield* jobs.restore(log.records, this.#replica.info.epoch);
     log.append();
     this.#dueMs = nowMs;
     this.#expireClients(jobs, (client) => this.#host.isStale(client));

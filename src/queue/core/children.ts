@@ -23,6 +23,8 @@ import type { NewJob } from './job-options.ts';
 const MESSAGE_BYTES = 128;
 /** Bounds the work of one call of `abandon`. */
 const MAX_ABANDONED = 1_000;
+/** Each leader has its own range of numbers, because the log may have lost the last calls of the one before. */
+const CALLS_PER_EPOCH = 2 ** 32;
 
 /** A call has the id of the queue's topic, because its child is gone if the queue is created again. */
 export interface Address {
@@ -31,10 +33,15 @@ export interface Address {
 }
 
 /** Calls are delivered in the order of their numbers, so their receiver only has to remember the highest. */
-interface Call {
+interface CallNumber {
+  /** The time of the queue's first call. If the queue is created again, its numbers start over in a new series. */
+  readonly series: number;
+  readonly sequence: number;
+}
+
+interface Call extends CallNumber {
   readonly parent: string;
   readonly child: string;
-  readonly sequence: number;
 }
 
 interface ChildOutcome {
@@ -85,8 +92,9 @@ export class Children {
   readonly routes = new Map<string, Route>();
   /** The route of each message. */
   readonly #routeOf = new Map<string, Route>();
-  /** The number of the last call from each queue. */
+  /** The number of the last call of each queue and series, by the name of its record. */
   readonly #received = new Map<string, number>();
+  #series: number | undefined;
   #sequence = 0;
 
   constructor(journal: Journal, jobs: Jobs) {
@@ -94,14 +102,16 @@ export class Children {
     this.#jobs = jobs;
   }
 
-  restore(records: ReadonlyMap<string, StoredRecord>): void {
+  restore(records: ReadonlyMap<string, StoredRecord>, epoch: number): void {
     const messages: [string, Message][] = [];
     for (const [name, { value }] of records) {
-      const [kind, queue] = name.split(' ', 2);
+      const [kind] = name.split(' ', 1);
       if (kind === 'call' || kind === 'outcome') messages.push([name, value as Message]);
-      else if (kind === 'received') this.#received.set(queue, value as number);
-      else if (kind === 'calls') this.#sequence = value as number;
+      else if (kind === 'received') this.#received.set(name, value as number);
     }
+    const last = records.get('calls')?.value as CallNumber | undefined;
+    this.#series = last?.series;
+    this.#sequence = Math.max(last?.sequence ?? 0, epoch * CALLS_PER_EPOCH);
     messages.sort(([, one], [, other]) => ((one as Call).sequence ?? 0) - ((other as Call).sequence ?? 0));
     for (const [name, message] of messages) this.#add(name, message);
   }
@@ -110,11 +120,11 @@ export class Children {
 
   /** `encoded` is written by writeNewJob(). */
   call(parent: Job, to: Address, child: string, encoded: Uint8Array): void {
-    // The clock keeps the numbers rising, even if this queue loses the tail of its log or is created again.
-    this.#sequence = Math.max(this.#sequence + 1, 1_000 * this.#jobs.wallMs);
-    this.#journal.put('calls', this.#sequence);
+    this.#series ??= this.#jobs.wallMs;
+    const number: CallNumber = { series: this.#series, sequence: ++this.#sequence };
+    this.#journal.put('calls', number);
     this.#journal.update(parent, undefined, Entry.CALL + child, encoded);
-    this.#post(Entry.CALL + child, { to, parent: parent.id, child, sequence: this.#sequence });
+    this.#post(Entry.CALL + child, { to, parent: parent.id, child, ...number });
   }
 
   /** Ends a call whose child cannot be sent, or can no longer be reached. */
@@ -197,11 +207,12 @@ export class Children {
   /** Applies the messages of another queue. They may arrive more than once. */
   receive(from: string, { calls, outcomes }: Delivery<NewJob & { readonly body: Uint8Array }>): void {
     const jobs = this.#jobs;
-    for (const { parent, child, sequence, job: sent } of calls) {
-      const isNew = sequence > (this.#received.get(from) ?? 0);
+    for (const { parent, child, series, sequence, job: sent } of calls) {
+      const record = `received ${from} ${series}`;
+      const isNew = sequence > (this.#received.get(record) ?? 0);
       if (isNew) {
-        this.#received.set(from, sequence);
-        this.#journal.put(`received ${from}`, sequence);
+        this.#received.set(record, sequence);
+        this.#journal.put(record, sequence);
       }
       const isAdded = sent !== undefined && isNew && jobs.get(child) === undefined;
       if (isAdded) jobs.send(sent, sent.body);

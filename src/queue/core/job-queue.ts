@@ -145,7 +145,7 @@ export class JobQueue {
    * Indexes what the journal contains. It yields now and then, because a broker that blocks for seconds counts
    * as hung. It writes to the journal only after the last yield.
    */
-  *restore(records: ReadonlyMap<string, StoredRecord>): Generator<void> {
+  *restore(records: ReadonlyMap<string, StoredRecord>, epoch: number): Generator<void> {
     this.#settings = (records.get('settings')?.value as QueueSettings) ?? DEFAULT_SETTINGS;
     this.#isPaused = records.has('paused');
     this.#scheduler = new Scheduler(this.#settings);
@@ -160,7 +160,7 @@ export class JobQueue {
         this.#sequence = Math.max(this.#sequence, (value as Start).sequence);
       }
     }
-    this.children.restore(records);
+    this.children.restore(records, epoch);
     yield* this.#restoreJobs(leases);
     this.schedules.realign(this.#wallMs);
   }

@@ -354,4 +354,23 @@ test("a child whose parent's name is damaged still reports to it", async () => {
   assert.equal(family.outcomes(), ['c completed 1']);
 });
 
+test('calls arrive after the wall clock was set back, if the log has lost its tail or is a new one', async () => {
+  for (const isNew of [false, true]) {
+    const family = new Family();
+    const { parents, children } = family;
+    family.call('first', 'c1');
+    const copy = parents.leader.copy();
+    await family.pass(1);
+    if (isNew) parents.restart();
+    family.call('lost', 'c2');
+    await family.pass(1);
+    parents.stepClock(-HOUR);
+    if (isNew) parents.restartWith(EMPTY_LOG, 0);
+    else parents.restartWith(copy);
+    family.call('p', 'c3');
+    await family.pass();
+    assert.equal(children.work(), ['c1', 'c2', 'c3']);
+  }
+});
+
 test.run();
