@@ -1,4 +1,5 @@
 import type { BrokerHost } from '../../engine/broker/broker-host.ts';
+import { isQueue } from '../../engine/common/config.ts';
 import { TidemarkError } from '../../engine/common/errors.ts';
 import { pause } from '../../engine/platform/timers.ts';
 import type { Delivery, Route } from '../core/children.ts';
@@ -53,7 +54,8 @@ export class Relay {
         .then((metadata) => metadata.find(queue))
         .catch(() => null);
       const isMissing =
-        topic === undefined || (topic !== null && (topicId ?? topic.topicId) !== topic.topicId);
+        topic === undefined ||
+        (topic !== null && (!isQueue(topic.config) || (topicId ?? topic.topicId) !== topic.topicId));
       const partition = isMissing ? undefined : topic?.partitions[0];
       if (!isMissing) foundMs = broker.clock.nowMs();
       else if (broker.clock.nowMs() - foundMs > MISSING_MS)

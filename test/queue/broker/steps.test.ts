@@ -1,6 +1,7 @@
 // Steps, events and calls in the logs of two queues: replay, cleaning, repeated messages, lost tails and damage.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { topicConfig } from '../../../src/engine/common/config.ts';
 import { MAX_JOB_RESULT_BYTES } from '../../../src/engine/common/limits.ts';
 import { QueueLog } from '../../../src/queue/broker/queue-log.ts';
 import { alterQueue, type Report } from '../../../src/queue/protocol/requests.ts';
@@ -371,6 +372,19 @@ test('calls arrive after the wall clock was set back, if the log has lost its ta
     await family.pass();
     assert.equal(children.work(), ['c1', 'c2', 'c3']);
   }
+});
+
+test('messages for a topic that is no longer a queue are given up', async () => {
+  const family = new Family();
+  const { parents, children } = family;
+  family.call('p', 'c');
+  await family.pass(1);
+  parents.leader.replica.config = topicConfig({});
+  parents.leader.queues.tick();
+  children.work();
+  assert.equal(family.messages, ['call c', 'outcome c']);
+  await family.pass(3);
+  assert.equal(family.messages, ['call c']);
 });
 
 test.run();
