@@ -156,6 +156,19 @@ export const steps: Features = {
       assert.equal(await stepsOf(queue, id), ['ship failed', 'refund completed', 'a moment completed']);
     },
 
+    async 'a step that fails does not overtake one whose result is being stored'({ open }) {
+      const queue = await open();
+      const winners: unknown[] = [];
+      queue.process(async (job) => {
+        const racers = [job.step('a', () => 'a'), job.step('b', () => Promise.reject(new Error('b')))];
+        winners.push(await Promise.race(racers).catch(({ message }) => message));
+        await Promise.allSettled(racers);
+        await job.sleep('a moment', 1);
+      });
+      await queue.result(await queue.send('a'));
+      assert.equal([...new Set(winners)], ['a']);
+    },
+
     async "a step's own error decides about the retry"({ open }) {
       const queue = await open();
       const errors: unknown[] = [];
