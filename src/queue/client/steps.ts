@@ -359,7 +359,8 @@ export class Steps {
       if (error === undefined) return { finished: found.time, event };
       return { finished: found.time, error: { ...errorData(error), cause: error.cause as ErrorData } };
     }
-    if (due === undefined) return undefined;
+    // A new wait is not over, even if the wall clock has been set back since the entries were read.
+    if (due === undefined || !entries.has(Entry.STEP + name)) return undefined;
     const firedAt = readEntry<StoredEvent>(entries, Entry.TIMER + name)?.time;
     return firedAt !== undefined || due < this.#readAt
       ? { finished: Math.min(due, firedAt ?? due) }
