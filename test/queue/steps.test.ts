@@ -5,10 +5,13 @@ import { rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { responseError } from '../../src/engine/common/errors.ts';
 import { MAX_JOB_RESULT_BYTES, MAX_JOB_VALUE_BYTES } from '../../src/engine/common/limits.ts';
 import { makeTemporaryDirectory } from '../../src/engine/data-directory/data-directory.ts';
 import { Cluster, connect, type Job, type JobError, type Queue } from '../../src/index.ts';
+import { alterQueue, encodeJson } from '../../src/queue/protocol/requests.ts';
 import { allInSync, partitionOf, until } from '../threads/fixtures.ts';
+import { WireClient } from '../threads/wire-client.ts';
 import { countsOf, fieldsOf, HeldJobs, HOUR, named, shareCluster, untilState } from './api-fixtures.ts';
 
 const { cluster, open } = await shareCluster({ brokers: 3, listen: { port: 0 } });
@@ -179,6 +182,19 @@ test("a worker needs 'read' and 'write' on the queue of a child", async () => {
   }
   await worker.close();
   assert.equal(await countsOf(children), { completed: 1 });
+});
+
+test('a client cannot pose as the leader of another queue', async () => {
+  const queue = open();
+  await queue.ready();
+  const { leader, epoch } = partitionOf(cluster, 0, queue.name);
+  const calls = [{ parent: 'p', child: 'c', series: 1, sequence: 2 ** 50 }];
+  const command = encodeJson({ type: 'deliver', from: 'other', epoch, calls, outcomes: [] });
+  const client = await WireClient.connect(cluster.addresses[leader - 1]);
+  const { errorCode } = await client
+    .ask(alterQueue, 0, { topic: queue.name, command })
+    .finally(() => client.close());
+  assert.is(responseError(errorCode), 'CLUSTER_AUTHORIZATION_FAILED');
 });
 
 test('a replacement runs after a suspended job, with none of its steps or signals', async () => {

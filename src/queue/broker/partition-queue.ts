@@ -135,11 +135,20 @@ export class PartitionQueue {
     });
   }
 
-  alter(request: RequestOf<typeof alterQueue>, respond: Respond<{ result: Uint8Array }>): void {
+  alter(
+    request: RequestOf<typeof alterQueue>,
+    respond: Respond<{ result: Uint8Array }>,
+    permissions?: Permissions,
+  ): void {
     this.#step(respond, ({ jobs }, nowMs) => {
       const command = parsed(() => decodeJson<Call<Commands>>(request.command));
       const run = () => runCommand(jobs, this.#log.toWall(nowMs), command);
       if (command?.type !== 'deliver') return { result: encodeJson(this.#once(request, run)) };
+      if (permissions !== undefined)
+        throw new TidemarkError(
+          'CLUSTER_AUTHORIZATION_FAILED',
+          'Only brokers deliver the messages of queues.',
+        );
       // The sender must start over with a new leader, which may lack the calls before these.
       if (command.epoch !== this.#replica.info.epoch)
         throw new TidemarkError('NOT_LEADER_OR_FOLLOWER', 'The queue has another leader.');

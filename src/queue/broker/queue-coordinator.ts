@@ -35,7 +35,7 @@ export class QueueCoordinator implements ClientConnection, QueueHost {
   handlers(): RequestHandler[] {
     return [
       this.#handler(sendJobs, (queue, request, _, respond) => queue.send(request, respond)),
-      this.#handler(alterQueue, (queue, request, _, respond) => queue.alter(request, respond)),
+      this.#handler(alterQueue, (queue, request, _, ...rest) => queue.alter(request, ...rest)),
       this.#handler(readQueue, (queue, request, _, respond) => queue.read(request, respond)),
       this.#handler(settleJobs, (queue, ...rest) => queue.settle(...rest)),
       this.#handler(pollJobs, (queue, request, client, respond) => queue.poll(request, client, respond)),
