@@ -247,4 +247,38 @@ test('close() stores the step that it waits for, and gives up a step at no cost 
     }
 });
 
+test("a call costs no attempt if its child's queue has been closed before the worker", async () => {
+  const [parents, children] = [open({ attempts: 1 }), open()];
+  const held = new HeldJobs();
+  const worker = parents.process(async (job) => {
+    await job.step('held', () => held.handler(job));
+    return job.call('child', children, 'c');
+  });
+  const id = await parents.send('p');
+  await held.started(1);
+  const closing = worker.close({ timeoutMs: HOUR });
+  await children.close();
+  held.release();
+  await closing;
+  assert.equal(await fieldsOf(parents, id, 'attempts', 'errors'), [0, []]);
+});
+
+test('a job whose steps cannot be read during an outage loses no attempt', async () => {
+  const queue = open({ attempts: 1 });
+  const id = await queue.send('a');
+  await queue.signal(id, 'go', 1);
+  await using remote = await connect({ brokers: [...cluster.addresses], deliveryTimeoutMs: 1_000 });
+  let broker = 0;
+  const worker = remote.queue(queue.name, { leaseMs: HOUR }).process(async (job) => {
+    if (broker === 0) {
+      broker = leaderOf(queue);
+      await cluster.faults.pause(broker);
+    }
+    return job.waitFor('go');
+  });
+  worker.on('warning', () => void cluster.faults.resume(broker));
+  assert.is(await queue.result(id), 1);
+  await worker.close();
+});
+
 test.run();

@@ -23,6 +23,8 @@ import type { Observation, Telemetry } from './telemetry.ts';
 const CLOSE_WARNING_MS = 5_000;
 /** How long close() waits for handlers to react to their signals. */
 const ABORT_GRACE_MS = 100;
+/** How long a job waits if its steps could not be read or written. */
+const OUTAGE_DELAY_MS = 1_000;
 const WORKER_EVENTS: readonly (keyof WorkerEvents)[] = ['completed', 'failed', 'warning'];
 
 /** A worker emits the events of the jobs that it runs itself. */
@@ -252,6 +254,14 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
     this.#end(call);
   }
 
+  /** It costs no attempt if a job's steps cannot be reached, or if a shutdown closes the queue of a child first. */
+  #isOutage(error: unknown): error is TidemarkError {
+    return (
+      error instanceof TidemarkError &&
+      (error.retriable || (error.code === 'CLOSED' && this.#closing !== undefined))
+    );
+  }
+
   #newSteps(run: JobRun<Value>): Steps {
     if (this.#settings.size !== undefined) throw stepsUnsupported('processBatch()');
     const { queue, backend } = this.#host;
@@ -262,7 +272,11 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
       span,
       hasEnded: !this.#calls.has(run),
       onFailed: ({ error, isFinal }) => {
-        this.#fail(run, error, isFinal);
+        if (isFinal || !this.#isOutage(error)) this.#fail(run, error, isFinal);
+        else {
+          lease.settle({ type: 'postponed', delayMs: OUTAGE_DELAY_MS });
+          if (this.#closing === undefined) this.#warn(error);
+        }
         run.onAbort(error as Error);
       },
       onBlocked: (outcome) => {
