@@ -1,6 +1,7 @@
 // Checks a history against the queue's promises. A check's name starts with the number of its promise. What
-// concerns one job is in model.ts, and what concerns several is here.
+// concerns one job is in model.ts, what concerns steps in workflow-checks.ts, and the rest is here.
 import type { QueueSettings, QueueStats } from '../../../src/index.ts';
+import { JOB_STATES } from '../../../src/queue/core/job.ts';
 import {
   CONCURRENCY,
   DRIVER,
@@ -15,6 +16,7 @@ import {
 import { checkModel, MODEL_CHECKS } from './model.ts';
 import {
   type Call,
+  type Expect,
   groupBy,
   NEVER,
   overlap,
@@ -24,13 +26,11 @@ import {
   STEP_MARGIN_MS,
   Timeline,
 } from './timeline.ts';
+import { WORKFLOW_CHECKS } from './workflow-checks.ts';
 
 /** A call that has waited for so long may time out. */
 const MIN_TIMEOUT_MS = 10_000;
 const EXPECTED_ERRORS = ['JOB_NOT_FOUND', 'INVALID_JOB_STATE', 'JOB_FAILED', 'JOB_CANCELLED', 'TimeoutError'];
-
-/** Counts one case that a check has looked at. */
-type Expect = (holds: boolean, describe: () => string) => void;
 
 export interface Verdict {
   /** How many cases each check has looked at. */
@@ -64,6 +64,8 @@ const showRuns = (runs: readonly Run[]): string =>
 const succeeded = ({ toMs, error }: Call): boolean => toMs < NEVER && error === undefined;
 
 const CHECKS: Record<string, (timeline: Timeline, expect: Expect) => void> = {
+  ...WORKFLOW_CHECKS,
+
   '1 calls succeed'(timeline, expect) {
     for (const call of timeline.calls) {
       const isExcused =
@@ -83,7 +85,7 @@ const CHECKS: Record<string, (timeline: Timeline, expect: Expect) => void> = {
   '2 stats agree with lists'(timeline, expect) {
     for (const { queue, jobs, toMs } of finalLists(timeline)) {
       const call = timeline.callsOf('stats', queue).find(({ isFinal, fromMs }) => isFinal && fromMs >= toMs);
-      for (const state of ['waiting', 'delayed', 'running', 'completed', 'failed', 'cancelled'] as const) {
+      for (const state of JOB_STATES) {
         const listed = jobs.filter((job) => job.state === state).length;
         expect(
           (call?.result as QueueStats)?.[state] === listed,

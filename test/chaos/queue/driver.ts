@@ -20,6 +20,7 @@ import {
   seenOf,
   TICK_MS,
 } from './history.ts';
+import { signalsOf } from './workflows.ts';
 
 const PROCESSES = 4;
 const FAULT_INTERVAL_MS = 1_200;
@@ -101,6 +102,12 @@ export class Driver {
     await history.call(queues.brief, { op: 'schedule' }, () =>
       queues.brief.schedule(SCHEDULE, { everyMs: TICK_MS }, { token: SCHEDULE, workMs: 0 }),
     );
+    // However slow the machine is, this workflow gives each check of steps a case.
+    const flow = history.newName();
+    await history.send(queues.flows, {
+      id: flow,
+      value: { token: flow, workMs: 0, plan: ['sleep', 'call', 'wait'] },
+    });
     this.#isDraining = false;
     await this.#startAll(PROCESSES);
     const token = history.newName();
@@ -246,7 +253,25 @@ export class Driver {
     await history.call(brief, { op: 'unschedule' }, () => brief.unschedule(SCHEDULE));
     await history.call(rated, { op: 'unlimit' }, () => rated.configure({ limit: null }));
     await until('the processes make no more calls', () => this.#allAre('drained'), START_TIMEOUT_MS);
+    await this.#releaseWorkflows();
     return this.#readAll();
+  }
+
+  /** Sends the signals and cancellations that the processes have not got round to. None of them is a second one. */
+  async #releaseWorkflows(): Promise<void> {
+    const [history, { flows }] = [this.#history, this.#queues];
+    for (const entry of readHistory(this.#root)) {
+      if (entry.what !== 'call' || entry.queue !== 'flows' || entry.request.op !== 'send') continue;
+      const [{ id, value }] = entry.request.jobs;
+      const { state, signals = [] } = (await flows.get(id)) ?? {};
+      if (state === undefined || state === 'completed' || state === 'cancelled') continue;
+      // A job fails only by stalls, and its children then go on until it is cancelled.
+      if (state === 'failed') await flows.retry(id);
+      if (state === 'failed' || value.plan?.includes('doomed')) await history.cancel(flows, id);
+      else
+        for (const name of signalsOf(value))
+          if (!signals.some((signal) => signal.name === name)) await history.signal(flows, id, name);
+    }
   }
 
   /** Waits until all jobs have finished, and lists them. Resolves to whether they have. */
@@ -254,7 +279,7 @@ export class Driver {
     const queues = Object.values(this.#queues);
     const unfinished = await untilZero(async () => {
       const all = await Promise.all(queues.map((queue) => queue.stats()));
-      return all.reduce((sum, { waiting, delayed, running }) => sum + waiting + delayed + running, 0);
+      return all.reduce((sum, each) => sum + each.waiting + each.delayed + each.running + each.suspended, 0);
     });
     for (const queue of queues) {
       const list = async () => (await queue.list({ limit: 1_000_000 })).map(seenOf);

@@ -19,10 +19,20 @@ export const SETTINGS = {
   rated: { limit: { rate: { jobs: 3, perMs: 3_000 } } },
   brief: { keep: { completed: { count: 10 } } },
   damaged: {},
+  /** Workflows, and some of their children. */
+  flows: {},
+  /** The other children, of which nothing is kept. */
+  tasks: { keep: { completed: { count: 0 }, failed: { count: 0 }, cancelled: { count: 0 } } },
 } as const;
 export type QueueName = keyof typeof SETTINGS;
 export const QUEUES = Object.keys(SETTINGS) as QueueName[];
 export const CONCURRENCY = 2;
+
+/** The actions of workflows. Children have none that wait for a signal or have children. */
+export const OF_PARENTS = ['wait', 'wait', 'timeout', 'call', 'call', 'fan out', 'abandon'] as const;
+export const OF_ALL = ['step', 'parallel', 'flaky', 'caught', 'race', 'sleep'] as const;
+/** 'hang' waits until the job is cancelled, and 'doomed' calls a child that does. */
+export type Action = (typeof OF_PARENTS | typeof OF_ALL)[number] | 'fail' | 'hang' | 'doomed';
 
 /** A job's value tells its handler what to do. */
 export interface Value {
@@ -35,6 +45,7 @@ export interface Value {
   readonly hangs?: boolean;
   readonly postpones?: boolean;
   readonly killsProcess?: boolean;
+  readonly plan?: readonly Action[];
 }
 
 export type TestQueue = Queue<Value, string>;
@@ -49,12 +60,15 @@ export interface Sent extends SendOptions {
 export interface Seen extends Pick<JobInfo, 'id' | 'state' | 'attempts' | 'stalls' | 'progress' | 'result'> {
   readonly token: string | undefined;
   readonly errors: readonly string[];
+  /** The results of its steps, by name. */
+  readonly steps?: Readonly<Record<string, string>>;
 }
 
 export type Change = 'cancel' | 'retry' | 'remove' | 'promote';
 export type Request =
   | { readonly op: 'send'; readonly jobs: readonly Sent[] }
   | { readonly op: Change | 'get' | 'result'; readonly id: string }
+  | { readonly op: 'signal'; readonly id: string; readonly name: string; readonly body: string }
   /** A final call is made while nothing else happens, and a final list has all jobs. */
   | { readonly op: 'list' | 'stats'; readonly isFinal?: boolean }
   | { readonly op: 'pause' | 'resume' | 'settings' | 'schedule' | 'unschedule' | 'unlimit' }
@@ -69,6 +83,11 @@ export interface Period {
 export type RunEnd = 'returned' | 'threw' | 'postponed';
 const EVENTS = ['completed', 'failed', 'retrying', 'cancelled', 'progress', 'stalled', 'removed'] as const;
 
+interface StepNote {
+  readonly token: string;
+  readonly step: string;
+}
+
 export type Note =
   | { readonly what: 'call'; readonly call: string; readonly queue: QueueName; readonly request: Request }
   | { readonly what: 'response'; readonly call: string; readonly result?: unknown; readonly error?: string }
@@ -81,6 +100,13 @@ export type Note =
       readonly token: string;
       readonly attempt: number;
     }
+  /** The handler of a workflow was called. */
+  | { readonly what: 'flow'; readonly run: string; readonly id: string; readonly token: string }
+  /** The function of a step was called. */
+  | (StepNote & { readonly what: 'ran'; readonly run: string; readonly result: string })
+  /** A handler has got an outcome, and that is stored. */
+  | (StepNote & { readonly what: 'got'; readonly run: string; readonly outcome: string })
+  | (StepNote & { readonly what: 'sleep' })
   | { readonly what: 'abort'; readonly run: string; readonly code: string }
   | { readonly what: 'end'; readonly run: string; readonly end: RunEnd }
   | {
@@ -148,6 +174,15 @@ export class Recorder {
     });
   }
 
+  async signal(queue: TestQueue, id: string, name: string): Promise<void> {
+    const body = this.newName();
+    await this.call(queue, { op: 'signal', id, name, body }, () => queue.signal(id, name, body));
+  }
+
+  async cancel(queue: TestQueue, id: string): Promise<void> {
+    await this.call(queue, { op: 'cancel', id }, () => queue.cancel(id));
+  }
+
   listen(queue: TestQueue): void {
     for (const type of EVENTS)
       queue.on(type, (event: { id: string; result?: string; progress?: unknown; error?: JobError }) => {
@@ -172,8 +207,22 @@ export function seenOf({
   progress,
   result,
   errors,
+  steps,
 }: JobInfo<Value>): Seen {
-  return { id, state, token: value?.token, attempts, stalls, progress, result, errors: errors.map(nameOf) };
+  const seen = {
+    id,
+    state,
+    token: value?.token,
+    attempts,
+    stalls,
+    progress,
+    result,
+    errors: errors.map(nameOf),
+  };
+  const results = steps
+    .filter((step) => step.state === 'completed')
+    .map((step) => [step.name, `${step.result}`]);
+  return results.length === 0 ? seen : { ...seen, steps: Object.fromEntries(results) };
 }
 
 /** A handler's error has the name of its run as its message, and as that of its cause. */

@@ -18,6 +18,7 @@ import {
   type TestQueue,
   type Value,
 } from './history.ts';
+import { Workflows } from './workflows.ts';
 
 const HEARTBEAT_MS = 25;
 const TIMEOUT_MS = 60;
@@ -27,6 +28,7 @@ const LONG_MS = 1_200;
 const FLOOD_JOBS = 12;
 /** How many calls the process has in flight at most. */
 const CALLERS = 3;
+const WORKFLOW_CONCURRENCY = 8;
 
 const [dataDir, path, name, seed] = process.argv.slice(2);
 const history = new Recorder(path, name);
@@ -38,6 +40,7 @@ process.once('disconnect', () => process.exit(1));
 const queues = {} as Queues;
 for (const each of QUEUES)
   queues[each] = await openQueue(each, { dataDir, leaseMs: LEASE_MS, hostTimeoutMs: 120_000 });
+const workflows = new Workflows(history, queues, random);
 /** The jobs that this process has lately sent or run, which its calls aim at. */
 const recent: { queue: TestQueue; id: string }[] = [{ queue: queues.jobs, id: 'never sent' }];
 
@@ -116,6 +119,7 @@ const OPERATIONS: [number, () => Promise<unknown>][] = [
   // The newest job runs first, so the time of its sending says closely when it can have been leased.
   [6, () => send('rated', plainJob(0, { priority: Math.floor(nowMs() / 10) % 1_000_000 }))],
   [4, () => send('brief', plainJob(0))],
+  [6, () => workflows.send()],
   [
     2,
     async () => {
@@ -168,12 +172,16 @@ const weighted = OPERATIONS.flatMap(([weight, operation]) => Array.from({ length
 history.listen(queues.ordered);
 for (const each of QUEUES) {
   history.noteWarnings(queues[each]);
-  queues[each]
-    .process((job) => handle(each, job), { concurrency: CONCURRENCY })
-    .on('failed', () => undefined);
+  const queue = queues[each];
+  const worker =
+    each === 'flows' || each === 'tasks'
+      ? queue.process((job) => workflows.handle(queue, job), { concurrency: WORKFLOW_CONCURRENCY })
+      : queue.process((job) => handle(each, job), { concurrency: CONCURRENCY });
+  worker.on('failed', () => undefined);
 }
 process.on('message', async (message) => {
   isDraining = true;
+  workflows.drain();
   if (message !== 'close') return;
   history.note({ what: 'closing' });
   await Promise.all(Object.values(queues).map((queue) => queue.close({ timeoutMs: 10 })));

@@ -19,6 +19,9 @@ export const STEP_MARGIN_MS = 1_000;
 export const ROUNDING_MS = 50;
 export const NEVER = Number.POSITIVE_INFINITY;
 
+/** Counts one case that a check has looked at. */
+export type Expect = (holds: boolean, describe: () => string) => void;
+
 export type EntryOf<What extends Entry['what']> = Extract<Entry, { what: What }>;
 
 /** `toMs` is NEVER if the call has no response. */
