@@ -18,7 +18,8 @@ const STALLS_TO_RUN_ALONE = 2;
 const NEXT_STATES: Readonly<Record<string, readonly StoredState[]>> = {
   waiting: ['running', 'delayed', 'cancelled'],
   delayed: ['waiting', 'cancelled'],
-  running: ['waiting', 'delayed', 'completed', 'failed', 'cancelled'],
+  suspended: ['waiting', 'cancelled'],
+  running: ['waiting', 'delayed', 'suspended', 'completed', 'failed', 'cancelled'],
   completed: ['waiting'],
   failed: ['waiting'],
   cancelled: ['waiting'],
@@ -33,6 +34,8 @@ interface Sent {
   stored: 'no' | 'as a successor' | 'as a job';
   /** How often its handlers have failed. */
   failures: number;
+  /** The steps and signals that were acknowledged, in that order. */
+  readonly entries: string[];
 }
 
 /** What the log says of a job. */
@@ -76,6 +79,7 @@ export class QueueChecker {
     stalls: 0,
     adoptions: 0,
     successors: 0,
+    entries: 0,
     failovers: 0,
     deletions: 0,
     replays: 0,
@@ -112,7 +116,14 @@ export class QueueChecker {
   // What clients do and see
 
   onSend(token: string, job: NewJob, isVisible: boolean): void {
-    this.#sent.set(token, { job, sentMs: this.#scheduler.nowMs, isVisible, stored: 'no', failures: 0 });
+    this.#sent.set(token, {
+      job,
+      sentMs: this.#scheduler.nowMs,
+      isVisible,
+      stored: 'no',
+      failures: 0,
+      entries: [],
+    });
   }
 
   onCommitting(token: string): void {
@@ -149,6 +160,21 @@ export class QueueChecker {
   onHandlerFailed(token: string): void {
     const sent = this.#sent.get(token);
     if (sent !== undefined) sent.failures++;
+  }
+
+  onEntryStored(token: string, name: string): void {
+    this.#sent.get(token)?.entries.push(name);
+  }
+
+  /** Returns the check of a read that starts now. A run reads nothing if its job had no entries when it was leased. */
+  onEntriesRead(token: string): (read: ReadonlyMap<string, unknown>) => void {
+    const expected = [...(this.#sent.get(token)?.entries ?? [])];
+    return (read) => {
+      for (const name of read.size === 0 ? [] : expected) {
+        this.counts.entries++;
+        this.#require(read.get(name) !== undefined, 'No step or signal is lost', `${name} of ${token}`);
+      }
+    };
   }
 
   onHandlerSettled(lease: string): void {
@@ -362,7 +388,9 @@ export class QueueChecker {
     const hasKeyRules = orderBy === 'key' || limit.perKey !== null;
     for (const other of this.jobs.values()) {
       const { state, sequence, sinceStartMs } = other.fields;
-      const isInLine = state === 'waiting' || (isOrdered && state === 'delayed' && sinceStartMs !== -1);
+      const isInLine =
+        state === 'waiting' ||
+        (isOrdered && (state === 'delayed' || state === 'suspended') && sinceStartMs !== -1);
       if (!isInLine || (hasKeyRules && other.key !== key)) continue;
       if (!isOrdered && (runsAlone(job) || runsAlone(other))) continue;
       const lead = (isOrdered ? 0 : other.options.priority - options.priority) || fields.sequence - sequence;

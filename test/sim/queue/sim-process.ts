@@ -30,6 +30,7 @@ export interface World {
   readonly partition: SimPartition;
   readonly link: LossyLink;
   readonly checker: QueueChecker;
+  readonly hasSteps: boolean;
 }
 
 /** The fields of all requests and responses that the checker needs. */
@@ -199,12 +200,13 @@ export class SimProcess {
   /** A handler may go on after its outcome, as after a timeout. */
   #runHandler(worker: string, leases: readonly Lease[], freeSlot: () => void): void {
     const dice = this.#dice;
-    const { checker, partition } = this.#world;
+    const { checker, partition, hasSteps } = this.#world;
     const nameOf = (lease: Lease): string => `${worker} ${(lease as Lease & { number: number }).number}`;
     for (const lease of leases) {
       checker.onHandlerCalled(nameOf(lease), lease.id, tokenOf(lease.value), lease.attempt);
       lease.listener = { onAbort: () => undefined, onCompleted: () => checker.onCompleted(nameOf(lease)) };
       if (dice.percent(20)) void lease.progress(String(dice.below(100)));
+      if (hasSteps && lease.id === tokenOf(lease.value)) this.#storeStep(lease).catch(() => undefined);
     }
     const end = (): void => {
       for (const lease of leases) checker.onHandlerSettled(nameOf(lease));
@@ -214,13 +216,28 @@ export class SimProcess {
     this.#clock.schedule(dice.below(isFaulty && dice.percent(15) ? 2_500 : 50), () => {
       for (const lease of leases) {
         const completed = { type: 'completed', result: JSON.stringify(nameOf(lease)) } as const;
-        const outcome = isFaulty && dice.percent(40) ? otherOutcome(dice) : completed;
+        let outcome = isFaulty && dice.percent(40) ? otherOutcome(dice) : completed;
+        if (hasSteps && isFaulty && dice.percent(40))
+          outcome = {
+            type: 'suspended',
+            events: dice.below(3),
+            timer: { name: 'nap', delayMs: dice.below(500) },
+          };
         if ('error' in outcome) checker.onHandlerFailed(tokenOf(lease.value));
         lease.settle(outcome);
       }
       if (isFaulty && dice.percent(10)) this.#clock.schedule(dice.below(1_000), end);
       else end();
     });
+  }
+
+  async #storeStep(lease: Lease): Promise<void> {
+    const { checker } = this.#world;
+    const check = checker.onEntriesRead(lease.id);
+    const entries = await lease.readSteps();
+    check(entries);
+    await lease.writeStep(`step ${entries.size}`, '{}');
+    checker.onEntryStored(lease.id, `step ${entries.size}`);
   }
 
   #newSession(): Session {

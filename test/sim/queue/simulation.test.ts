@@ -16,8 +16,11 @@ test('a seed always gives the same run', async () => {
 
 test('a queue keeps its promises, whatever fails', async () => {
   const { counts } = await assertSeedsPass('queue', SEEDS, 10);
-  const { runs, stalls, failovers, deletions, replays } = counts;
-  assert.ok(Math.min(runs / 30, stalls * 2, failovers, deletions, replays) > SEEDS, JSON.stringify(counts));
+  const { runs, stalls, failovers, deletions, replays, entries } = counts;
+  assert.ok(
+    Math.min(runs / 30, stalls * 2, failovers, deletions, replays, entries) > SEEDS,
+    JSON.stringify(counts),
+  );
 });
 
 test.run();

@@ -43,7 +43,7 @@ export async function runQueue(seed: number, { seconds, trace }: RunOptions): Pr
   const outcome = { processes: 0, counts: {} };
   const result = await runComponent(trace, async (scheduler, violate) => {
     const checker = new QueueChecker(scheduler, violate);
-    const run = new QueueRun(new Dice(seed), scheduler, checker);
+    const run = new QueueRun(new Dice(seed), scheduler, checker, seed % 3 === 0);
     outcome.processes = run.processes.length;
     outcome.counts = checker.counts;
     await run.execute(seconds);
@@ -56,6 +56,7 @@ class QueueRun implements World {
   readonly checker: QueueChecker;
   readonly partition: SimPartition;
   readonly link: LossyLink;
+  readonly hasSteps: boolean;
   readonly processes: SimProcess[];
   readonly #dice: Dice;
   /** The jobs that producers have written and committed. */
@@ -64,7 +65,8 @@ class QueueRun implements World {
   #names = 0;
   #jobs = 0;
 
-  constructor(dice: Dice, scheduler: Scheduler, checker: QueueChecker) {
+  constructor(dice: Dice, scheduler: Scheduler, checker: QueueChecker, hasSteps: boolean) {
+    this.hasSteps = hasSteps;
     this.#dice = dice;
     this.scheduler = scheduler;
     this.checker = checker;
@@ -88,6 +90,7 @@ class QueueRun implements World {
     every(50, 200, 'jobs are sent', () => this.#send());
     every(300, 1_500, 'a producer writes jobs', () => this.#produce());
     every(100, 500, 'an operator changes a job', () => this.#changeJob());
+    if (this.hasSteps) every(50, 300, 'a job gets a signal', () => this.#signal());
     every(500, 3_000, 'an operator changes the queue', () => this.#changeQueue());
     every(500, 4_000, 'the leader ends', () => partition.failOver());
     every(5_000, 30_000, 'the followers are out of sync', () => partition.loseFollowers());
@@ -120,7 +123,7 @@ class QueueRun implements World {
       for (const name of SCHEDULES) await backend.unschedule(name);
     };
     await this.#until('All jobs come to an end', drain, () => [
-      ...jobsLeft((state) => ['waiting', 'delayed', 'running'].includes(state)),
+      ...jobsLeft((state) => ['waiting', 'delayed', 'running', 'suspended'].includes(state)),
       ...(this.#openTransactions > 0 ? ['a transaction'] : []),
     ]);
     partition.compareWithReplay();
@@ -241,6 +244,11 @@ class QueueRun implements World {
     const changes = dice.pick([{ delayMs: dice.below(500) }, { priority: 1 }, { priority: -1, delayMs: 0 }]);
     if (action === 'promote' || action === 'reschedule') this.checker.rescheduled.add(id);
     this.#call((backend) => backend.change(action, id, changes));
+  }
+
+  #signal(): void {
+    const [id, name] = [`job ${this.#jobs - this.#dice.below(15)}`, `signal ${this.#dice.below(3)}`];
+    this.#call((backend) => backend.signal(id, name, '{}').then(() => this.checker.onEntryStored(id, name)));
   }
 
   #changeQueue(): void {
