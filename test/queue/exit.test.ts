@@ -23,6 +23,20 @@ test('a host ends after close()', () =>
     assert.is(await outputOf(open + BUSY), 'CLOSED CLOSED');
   }));
 
+test('a program ends after close() in the middle of a step, with a sleeping job and a call under way', async () => {
+  const program = `
+    const queue = await openQueue('q', { durability: 'memory' });
+    queue.on('warning', () => {});
+    await queue.sendBatch([{ value: 'sleeps', id: 'a' }, { value: 'hangs' }]);
+    const { signal } = await new Promise((resolve) => queue.process((job) => job.value === 'sleeps'
+      ? Promise.all([job.sleep('a day', 86_400_000), job.call('child', queue, '', { delayMs: 86_400_000 })])
+      : job.step('hangs', () => new Promise(() => resolve(job)))));
+    console.log((await queue.get('a')).state);
+    await queue.close({ timeoutMs: 10 });
+    console.log(signal.reason.code);`;
+  assert.is(await outputOf(program), 'suspended\nCLOSED');
+});
+
 test('a call of result() keeps a program alive until it settles, and a listener until it is removed', async () => {
   const program = `
     const queue = await openQueue('q', { durability: 'memory' });
