@@ -4,9 +4,17 @@ import * as assert from 'uvu/assert';
 import { topicConfig } from '../../../src/engine/common/config.ts';
 import { MAX_JOB_RESULT_BYTES } from '../../../src/engine/common/limits.ts';
 import { QueueLog } from '../../../src/queue/broker/queue-log.ts';
-import { alterQueue, type Report } from '../../../src/queue/protocol/requests.ts';
+import { Encoder } from '../../../src/queue/core/codec.ts';
+import {
+  alterQueue,
+  decodeJson,
+  encodeJson,
+  type Report,
+  settleJobs,
+  writeReport,
+} from '../../../src/queue/protocol/requests.ts';
 import { readEntries } from '../protocol/read-entries.ts';
-import { callReport, codeOf, ServedQueue, stepReport } from './served-queue.ts';
+import { callReport, codeOf, JOIN, ServedQueue, stepReport } from './served-queue.ts';
 import { EMPTY_LOG, type LogCopy } from './test-leader.ts';
 
 const LAG_MS = 2_000;
@@ -141,6 +149,23 @@ test('an event that the run has not seen resumes its job at once', () => {
   assert.equal(queue.describe(), ['p waiting']);
   queue.run({ ...SUSPENDED, events: 1 });
   assert.equal([signal(queue, 'p', 'a'), queue.describe()], [false, ['p suspended']]);
+});
+
+test('a worker cannot store a step once another has had its job', async () => {
+  const queue = new ServedQueue();
+  queue.send('p');
+  const join = { ...JOIN, leaseMs: 1_000 };
+  queue.ask(settleJobs, { worker: 'stale', join: encodeJson(join), slots: 1 });
+  await queue.pass(1_100);
+  queue.run(stepReport('a', '{"result":1}'), { type: 'released' });
+  const reports = new Encoder();
+  for (const report of [stepReport('a'), callReport('c')]) writeReport(reports, 0, report, false);
+  const again = { worker: 'stale', epoch: 1, join: encodeJson({ ...join, held: [[0, 'p']] }) };
+  const response = queue.ask(settleJobs, { ...again, reports: reports.written });
+  assert.equal(
+    [decodeJson(response?.losses as Uint8Array), queue.entries('p')],
+    [[[0, 'lost']], { 'step a': '{"result":1}' }],
+  );
 });
 
 test('a step that is reported twice sends its child once', async () => {
