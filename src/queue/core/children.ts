@@ -80,8 +80,7 @@ export interface Jobs {
   get(id: string): Job | undefined;
   send(job: NewJob, body: Uint8Array): void;
   change(action: 'cancel', id: string): unknown;
-  /** Stores an event, and resumes the job if it is suspended. */
-  addEvent(job: Job, name: string, content: string): void;
+  resume(job: Job): void;
   readonly wallMs: number;
 }
 
@@ -144,11 +143,13 @@ export class Children {
     this.#delete(Entry.CALL + child);
     if (job === undefined) return;
     const earlier = job.part(Entry.CHILD + child);
-    if (job.part(Entry.CALL + child) !== undefined)
-      this.#journal.update(job, undefined, Entry.CALL + child, '');
+    const isPending = job.part(Entry.CALL + child) !== undefined;
     // The first outcome counts, unless the child has been retried with success.
-    else if (earlier === undefined || !isSuccess(event) || isSuccess(this.#text(earlier))) return;
-    this.#jobs.addEvent(job, Entry.CHILD + child, event);
+    const counts = earlier === undefined ? isPending : isSuccess(event) && !isSuccess(this.#text(earlier));
+    if (counts) this.#journal.update(job, undefined, Entry.CHILD + child, event);
+    // This entry comes second, so that a replay notices if damage has cost the outcome.
+    if (isPending) this.#journal.update(job, undefined, Entry.CALL + child, '');
+    if (counts || isPending) this.#jobs.resume(job);
   }
 
   // Both sides

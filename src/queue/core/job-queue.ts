@@ -398,21 +398,17 @@ export class JobQueue {
     if (!JobQueue.isNeeded('signal', id, job) || job === undefined) return false;
     const { signals = 0, size = 0 } = job.history?.entries ?? {};
     if (signals >= MAX_JOB_SIGNALS || size >= MAX_ENTRIES) throw tooManySignals(id);
-    this.addEvent(job, name, content);
+    this.#journal.update(job, undefined, name, content);
+    this.resume(job);
     return true;
   }
 
-  /** Stores an event, and resumes the job if it is suspended. */
-  addEvent(job: Job, name: string, content: string): void {
-    this.#journal.update(job, undefined, name, content);
-    if (job.state === 'suspended') this.#resume(job);
-  }
-
   /**
-   * Each run reads all steps. So a job with unfinished children resumes only after a millisecond for each of its
-   * entries, and thousands of children cost a few runs instead of one each.
+   * Call this when a job has a new event. Each run reads all steps. So a job with unfinished children resumes only
+   * after a millisecond for each of its entries, and thousands of children cost a few runs instead of one each.
    */
-  #resume(job: Job): void {
+  resume(job: Job): void {
+    if (job.state !== 'suspended') return;
     const { calls = 0, size = 0 } = job.history?.entries ?? {};
     const timeMs = this.#after(calls === 0 ? 0 : size);
     if (calls > 0 && job.timeMs <= timeMs) return;
@@ -427,7 +423,8 @@ export class JobQueue {
     const name = bytes && Entry.TIMER + Buffer.from(bytes);
     this.#move(job, 'waiting', this.#nowMs);
     this.#journal.update(job, undefined, Part.NEXT_TIMER, '');
-    if (name !== undefined) this.addEvent(job, name, JSON.stringify({ time: this.#wallMs }));
+    if (name !== undefined)
+      this.#journal.update(job, undefined, name, JSON.stringify({ time: this.#wallMs }));
     return true;
   }
 
@@ -603,7 +600,7 @@ export class JobQueue {
       const { events, timer } = outcome;
       this.#move(job, 'suspended', this.#after(timer?.delayMs ?? MAX_JOB_DELAY_MS));
       this.#journal.update(job, undefined, Part.NEXT_TIMER, timer?.name ?? '');
-      if ((job.history?.entries?.events ?? 0) > events) this.#resume(job);
+      if ((job.history?.entries?.events ?? 0) > events) this.resume(job);
     } else if (outcome.type === 'postponed') {
       this.#move(job, outcome.delayMs > 0 ? 'delayed' : 'waiting', this.#after(outcome.delayMs));
       this.#journal.update(job);

@@ -412,4 +412,30 @@ test('messages for a topic that is no longer a queue are given up', async () => 
   assert.equal(family.messages, ['call c']);
 });
 
+test('whichever entry of either log is damaged, the parent fails or gets all its outcomes', async () => {
+  const family = new Family();
+  const { parents, children } = family;
+  family.call('p', 'c1', 'c2', 'c3');
+  for (const slots of [0, 1, 1]) {
+    children.work(slots);
+    await family.pass(1);
+  }
+  const copies = [parents, children].map(({ leader }) => leader.copy());
+  for (const [side, { batches }] of copies.entries())
+    for (const [index, batch] of batches.entries())
+      for (const { name, job, position, content } of readEntries(batch)) {
+        const flipped = batches.with(index, batch.with(position, 0));
+        for (const [each, queue] of [parents, children].entries())
+          queue.restartWith(each === side ? { ...copies[side], batches: flipped } : copies[each]);
+        await family.pass(1);
+        children.work();
+        await family.pass(1);
+        const { state } = parents.query('get', { id: 'p' }).jobs[0];
+        const isOver = state === 'failed' || (state === 'waiting' && family.outcomes().length === 3);
+        assert.ok(isOver, `${name} ${job?.part} in batch ${index} of log ${side}`);
+        if (job?.part === 'call c1' && content?.length === 0)
+          assert.is(family.outcomes()[0], 'c1 completed 1');
+      }
+});
+
 test.run();
