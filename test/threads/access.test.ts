@@ -152,6 +152,7 @@ const MOVED_JOB = {
   options: DEFAULT_JOB_OPTIONS,
   attempts: 0,
   errors: [],
+  entries: new Map(),
   times: { sent: 1 },
   cursor: '1',
 } as unknown as StoredJob;
