@@ -17,7 +17,7 @@ export interface RelayHost {
   readonly broker: Pick<BrokerHost, 'clock' | 'metadata' | 'peerMessages'>;
   readonly topic: string;
   isOpen(): boolean;
-  /** Runs a step of the queue. Resolves once that is committed. */
+  /** Does work on the queue as a request would. Resolves once that is committed. */
   step<T extends object>(work: (jobs: JobQueue) => T): Promise<T | TidemarkError>;
 }
 
@@ -31,7 +31,7 @@ export class Relay {
     this.#host = host;
   }
 
-  /** Call this after each step. */
+  /** Call this whenever the queue may have new messages. */
   wake(routes: Iterable<Route>): void {
     for (const route of routes) {
       const wake = this.#wakers.get(route);
