@@ -224,9 +224,10 @@ export async function help(store: Store, helper: Bull.Job<Helped>): Promise<void
     if (await helper.moveToWaitingChildren(helper.token as string))
       throw new store.bull.WaitingChildrenError();
   }
+  // The children may take seconds, in which the job could be retried and get a new timer.
+  await queue.remove(helperId('timer', ref), { removeChildren: false });
   for (const child of (await queue.getJobLogs(helper.id as string, 0, ALL_LINES)).logs)
     await cancel(store, JSON.parse(child));
-  await queue.remove(helperId('timer', ref), { removeChildren: false });
 }
 
 function outcomeOf(
