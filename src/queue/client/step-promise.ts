@@ -44,7 +44,9 @@ export class StepPromise extends Promise<unknown> {
     onValue?: ((value: unknown) => A | PromiseLike<A>) | null,
     onError?: ((error: unknown) => B | PromiseLike<B>) | null,
   ): Promise<A | B> {
-    if (this.#waiters.at(-1) !== AWAIT) return this.#then([], onValue, onError);
+    // The functions of a combinator have no names. One of the application's may be shared by unrelated waits.
+    const isCombinator = this.#waiters.at(-1) === AWAIT && onValue?.name === '' && onError?.name === '';
+    if (!isCombinator) return this.#then([], onValue, onError);
     this.#waiters.pop();
     return this.#then([onValue, onError], noting(onValue), noting(onError));
   }

@@ -512,6 +512,14 @@ export const steps: Features = {
       assert.equal([await queue.result(id), mails, queue.warnings], [1, 1, []]);
     },
 
+    async 'waits that share a callback each suspend their job'({ open }) {
+      const queue = await open();
+      queue.process(async (job) => {
+        for (const name of ['a', 'b']) await Promise.resolve(job.sleep(name, 1)).then(ignore);
+      });
+      await queue.result(await queue.send('a'));
+    },
+
     async 'a signal stops a loop of steps and sleeps, whenever it comes'({ open }) {
       const queue = await open();
       const id = await queue.send('a');
