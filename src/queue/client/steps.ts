@@ -456,9 +456,10 @@ export class Steps {
     while (entries.has(point + busyRuns)) busyRuns++;
     if (this.#idle.point !== point) this.#idle = { point, sinceMs: nowMs() };
     const leftMs = this.#idle.sinceMs + BUSY_MS * (2 ** busyRuns - 1) - nowMs();
-    if (leftMs > 0) systemClock.schedule(leftMs, this.#schedule);
-    else this.#storeFailures();
-    if (leftMs > 0 || this.#tasks > 0) return;
+    if (leftMs > 0) {
+      systemClock.schedule(leftMs, this.#schedule);
+      return;
+    }
     let timer: { name: string; delayMs: number } | undefined;
     for (const {
       name,

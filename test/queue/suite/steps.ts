@@ -554,14 +554,14 @@ export const steps: Features = {
       assert.equal(await queue.result(id), ['ann', 'bob']);
     },
 
-    async 'a failure that the handler has not seen yet is not stored by a suspension'({ open }) {
+    async 'a suspension stores no failure, so the step runs again'({ open }) {
       const queue = await open(NO_BACKOFF);
       let calls = 0;
       queue.process(async (job) => {
         const flaky = job.step('flaky', () =>
           calls++ === 0 ? Promise.reject(new Error('once more')) : 'done',
         );
-        await job.sleep('a moment', 1);
+        await Promise.allSettled([flaky, job.sleep('a moment', 1)]);
         return flaky;
       });
       assert.is(await queue.result(await queue.send('a')), 'done');
