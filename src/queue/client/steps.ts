@@ -159,7 +159,7 @@ export class Steps {
       this.#fail(error);
       step = new Step(name, { type: 'step', run: () => undefined }, 0);
     }
-    step.promise.onAwaited = this.#schedule;
+    step.promise.onAwaited = () => this.#onAwaited(step);
     if (this.#aborted === undefined) this.#all.set(name, step);
     this.#unsettled.add(step);
     this.#requested.push(step);
@@ -199,6 +199,24 @@ export class Steps {
     return this.#all.size - this.#unsettled.size;
   }
 
+  /** A wait cannot end while a function runs, so one that awaits it would never return. */
+  #onAwaited(step: Step): void {
+    const outer = step.scope === undefined && this.#unsettled.has(step) ? this.#outerStep : undefined;
+    this.#schedule();
+    if (outer === undefined) return;
+    const error = invalidStep(
+      `The step ${show(step.name)} is awaited inside the step ${show(outer.name)}. Await it before that step.`,
+    );
+    this.#fail(error);
+    step.reject(error);
+  }
+
+  /** The step of this job whose function is calling. */
+  get #outerStep(): Step | undefined {
+    const step = currentStep.getStore();
+    return step !== undefined && this.#running.has(step) ? step : undefined;
+  }
+
   #fail(error: unknown): void {
     if (this.#aborted !== undefined || this.#state === 'blocked') return;
     this.abort(error);
@@ -208,8 +226,8 @@ export class Steps {
 
   #checkName(name: string): void {
     requireName('The name of a step', name);
-    const outer = currentStep.getStore();
-    if (outer !== undefined && this.#running.has(outer))
+    const outer = this.#outerStep;
+    if (outer !== undefined)
       throw invalidStep(
         `The step ${show(name)} was started inside the step ${show(outer.name)}. Move it out of that step's function.`,
       );
