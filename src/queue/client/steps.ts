@@ -120,6 +120,7 @@ export class Steps {
     (one, other) => (one.record.order as number) - (other.record.order as number) || byName(one, other),
   );
   readonly #unsettled = new Set<Step>();
+  #settledCount = 0;
   /** A failure is stored only once the handler goes on after it. Otherwise the next attempt runs the step again. */
   readonly #unstoredFailures = new Set<Step>();
   readonly #errors = new Map<unknown, Step>();
@@ -132,6 +133,7 @@ export class Steps {
   #aborted: { readonly error: unknown; rejections: number } | undefined;
   /** Such steps never settle, because nothing would catch the errors of their callers. */
   #hasForgottenSteps = false;
+  #hasThrown = false;
   #isScheduled = false;
   #onIdle: (() => void) | undefined;
   /** Where the handler seems to be blocked, and since when. */
@@ -187,16 +189,13 @@ export class Steps {
     this.#onContinued();
     if (this.#state === 'blocked') return new Promise(() => undefined);
     this.#state = 'settled';
+    this.#hasThrown = thrown !== undefined;
     const failure = thrown === undefined ? this.#checkAwaited() : this.#failureOf(thrown.error);
     await new Promise<void>((resolve) => {
       this.#onIdle = resolve;
       this.#schedule();
     });
     return failure;
-  }
-
-  get #settledCount(): number {
-    return this.#all.size - this.#unsettled.size;
   }
 
   /** A wait cannot end while a function runs, so one that awaits it would never return. */
@@ -312,16 +311,20 @@ export class Steps {
 
   /** Lets the functions that were running when the handler settled finish, so that their callers can clean up. */
   #drain(): void {
-    for (const step of this.#requested.splice(0))
-      if (step.scope !== undefined && !this.#hasForgottenSteps)
-        step.reject(invalidStep(`The step ${show(step.name)} does not run, because its handler has ended.`));
+    for (const step of this.#hasForgottenSteps ? [] : this.#requested.splice(0)) {
+      const message = `The step ${show(step.name)} of the job ${show(this.#host.lease.id)} does not run, because its handler has ended.`;
+      if (step.scope === undefined) continue;
+      // Without a failure, the handler has probably not awaited this branch, and nothing would catch an error.
+      if (this.#errors.size > 0 || this.#hasThrown) step.reject(invalidStep(message));
+      else this.#host.onWarning(invalidStep(`${message} Await each step.`));
+    }
     if (this.#finished.size > 0 && !this.#hasForgottenSteps) this.#settleNext();
     else if (this.#tasks === 0) this.#onIdle?.();
   }
 
   #unwind(aborted: { readonly error: unknown; rejections: number }): void {
     let isBlocked = false;
-    for (const step of this.#unsettled) {
+    for (const step of this.#hasForgottenSteps ? [] : this.#unsettled) {
       // A handler that catches these errors in a loop would never let the event loop run.
       if (step.scope === undefined || aborted.rejections > MAX_JOB_STEPS)
         isBlocked ||= step.promise.isAwaited;
@@ -455,6 +458,7 @@ export class Steps {
     const value =
       event === undefined ? result : readEntry<StoredEvent>(this.#entries as StepEntries, event)?.content;
     this.#finished.delete(step);
+    this.#settledCount++;
     this.#unsettled.delete(step);
     this.#schedule();
     if (error === undefined) step.resolve(value);

@@ -302,10 +302,17 @@ export const steps: Features = {
         ['INVALID_STEP', (job) => Promise.all([job.step('a', ignore), job.sleep('a', 1)])],
         ['INVALID_STEP', (job) => job.step('outer', () => job.step('inner', ignore))],
         ['INVALID_STEP', (job) => job.step('outer', () => sleep(1).then(() => job.sleep('inner', HOUR)))],
-        ['INVALID_STEP', (job) => [job.waitFor('early')].map((wait) => job.step('outer', async () => await wait))[0]],
+        [
+          'INVALID_STEP',
+          (job) => [job.waitFor('early')].map((wait) => job.step('outer', async () => await wait))[0],
+        ],
         ['INVALID_STEP', async (job) => void job.step('forgotten', slow)],
         ['INVALID_STEP', (job) => [job.sleep('forgotten', HOUR), job.step('next', ignore)][1]],
         ['INVALID_STEP', async (job) => void job.waitFor('in a callback').then(ignore, ignore)],
+        [
+          'INVALID_STEP',
+          async (job) => void [1, 2].map(async () => await job.step('twice in callbacks', ignore)),
+        ],
         ['INVALID_RECORD', (job) => job.step('circular', () => circular)],
         ['MESSAGE_TOO_LARGE', (job) => job.step('large', () => 'x'.repeat(500_000))],
         ['INVALID_ARGUMENT', (job) => job.step('', ignore)],
