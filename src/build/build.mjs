@@ -35,6 +35,7 @@ const EXPORTED = {
   index: 'src/index.ts',
   test: 'src/test-kit/index.ts',
   bullmq: 'src/queue/backends/bullmq/index.ts',
+  console: 'src/console/index.ts',
 };
 const MAIN_THREAD = { ...EXPORTED, cli: 'src/cli/main.ts' };
 /** The broker thread is a single file, because each broker waits for its thread to load. */
@@ -157,11 +158,12 @@ async function bundled(entries, options) {
  * has no special meaning.
  */
 async function page() {
-  const entries = [join(PAGE, 'main.ts'), join(PAGE, 'page.css')];
+  const entries = [join(PAGE, 'main.tsx'), join(PAGE, 'page.css')];
   const forBrowsers = {
     format: 'iife',
     platform: 'browser',
     target: 'es2022',
+    packages: 'bundle',
     minify: true,
     sourcemap: false,
   };

@@ -4,12 +4,8 @@
 import type { IncomingHttpHeaders } from 'node:http';
 import { isIP } from 'node:net';
 import { parseAddress } from '../engine/common/address.ts';
-
-/**
- * The page sends this header with every change. A foreign page could only do so after asking for permission,
- * which it does not get.
- */
-const CHANGE_HEADER = 'x-tidemark';
+import { CHANGE_HEADER } from './calls.ts';
+import type { ConsoleRequest } from './transport.ts';
 
 /** These names always mean this machine. Docker gives the second one to it. */
 const OWN_NAMES = /^(([\w-]+\.)*localhost|host\.docker\.internal)$/;
@@ -41,17 +37,28 @@ export function rejectionOf(
   ownHost: string,
   names: readonly string[] = [],
 ): string | undefined {
-  const { host = '', origin } = headers;
-  const isReading = method === 'GET' || method === 'HEAD';
-  const isMonitoring = isReading && MONITORING_PATHS.has(path) && !LOOPBACK.test(ownHost);
+  const isMonitoring =
+    (method === 'GET' || method === 'HEAD') && MONITORING_PATHS.has(path) && !LOOPBACK.test(ownHost);
   if (!isMonitoring && !namesThisServer(headers, [ownHost, ...names])) return foreignHostMessage(headers);
-  if (origin !== undefined && hostOf(origin) !== host.toLowerCase())
+  return crossSiteMessage({ method, header: (name) => headers[name]?.toString() });
+}
+
+/** Returns the message with which a request from a page of another site is rejected. */
+export function crossSiteMessage({
+  method,
+  header,
+}: Pick<ConsoleRequest, 'method' | 'header'>): string | undefined {
+  const [site, origin] = [header('sec-fetch-site'), header('origin')];
+  const isReading = method === 'GET' || method === 'HEAD';
+  // A proxy may change the host, so the origin is compared only if the browser has not done that itself.
+  const hosts = [header('host'), header('x-forwarded-host')].map((host) => host?.toLowerCase());
+  if (site !== 'same-origin' && origin !== undefined && !hosts.includes(hostOf(origin) ?? ''))
     return `Requests of pages from ${origin} are rejected.`;
   const isNavigation =
-    isReading && headers['sec-fetch-mode'] === 'navigate' && headers['sec-fetch-dest'] === 'document';
-  if (/^(cross|same)-site$/.test(String(headers['sec-fetch-site'])) && !isNavigation)
+    isReading && header('sec-fetch-mode') === 'navigate' && header('sec-fetch-dest') === 'document';
+  if ((site === 'cross-site' || site === 'same-site') && !isNavigation)
     return 'Requests of pages from other sites are rejected.';
-  if (!isReading && headers[CHANGE_HEADER] === undefined)
+  if (!isReading && header(CHANGE_HEADER) === undefined)
     return `A request that changes something needs the header ${CHANGE_HEADER}, with any value.`;
   return undefined;
 }

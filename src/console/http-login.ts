@@ -41,6 +41,10 @@ export class HttpLogin {
     return this.#host.asksForLogin;
   }
 
+  get identifiesUsers(): boolean {
+    return this.#host.asksForLogin || this.#host.asksForCertificate;
+  }
+
   /** Returns the reader's principal as Kafka writes it. Undefined if the reader is not known. */
   async principalOf({ headers, socket }: IncomingMessage): Promise<string | undefined> {
     const { asksForCertificate, asksForLogin } = this.#host;

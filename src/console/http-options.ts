@@ -1,5 +1,12 @@
-import { requireInteger, requireOptions, show, TidemarkError } from '../engine/common/errors.ts';
+import {
+  requireInteger,
+  requireOneOf,
+  requireOptions,
+  show,
+  TidemarkError,
+} from '../engine/common/errors.ts';
 import { serverOptions } from '../kafka/main/listen-options.ts';
+import { ROLES, type Role } from './calls.ts';
 
 export interface HttpOptions {
   /** The port to listen on. Default 8080. With 0, any free port: see `cluster.httpAddress`. */
@@ -8,9 +15,16 @@ export interface HttpOptions {
   readonly host?: string;
   /** Further DNS names by which browsers and Prometheus may call this server, without a port. */
   readonly allowedHosts?: readonly string[];
+  /**
+   * What the console's users may do. Default: 'administer' on a loopback address or with a login, and otherwise
+   * 'view'.
+   */
+  readonly role?: Role;
+  /** Adds buttons that kill, pause and isolate brokers, for the role 'administer'. */
+  readonly faults?: boolean;
 }
 
-export type HttpSettings = Required<HttpOptions>;
+export type HttpSettings = Required<Omit<HttpOptions, 'role'>> & { readonly role: Role | undefined };
 
 const PORT_DEFAULT = 8080;
 const HOST_DEFAULT = '127.0.0.1';
@@ -20,8 +34,9 @@ const DNS_NAME = /^[\w.-]+$/;
 export function checkHttp(http: unknown = false): HttpSettings | undefined {
   if (http === false) return undefined;
   const options: HttpOptions = serverOptions('http', http);
-  requireOptions('http', options, ['port', 'host', 'allowedHosts']);
-  const { port = PORT_DEFAULT, host = HOST_DEFAULT, allowedHosts = [] } = options;
+  requireOptions('http', options, ['port', 'host', 'allowedHosts', 'role', 'faults']);
+  const { port = PORT_DEFAULT, host = HOST_DEFAULT, allowedHosts = [], role, faults = false } = options;
+  if (role !== undefined) requireOneOf('http.role', role, ROLES);
   requireInteger('http.port', port, 0, MAX_PORT);
   if (typeof host !== 'string' || host === '')
     throw new TidemarkError('INVALID_ARGUMENT', `http.host must be an address; got ${show(host)}.`);
@@ -33,5 +48,5 @@ export function checkHttp(http: unknown = false): HttpSettings | undefined {
       'INVALID_ARGUMENT',
       `http.allowedHosts must be a list of DNS names without ports; got ${show(allowedHosts)}.`,
     );
-  return { port, host, allowedHosts };
+  return { port, host, allowedHosts, role, faults: faults === true };
 }

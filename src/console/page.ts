@@ -2,18 +2,13 @@ import { createHash } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import { packageFile } from '../engine/common/package-files.ts';
 
-interface Page {
-  readonly html: string;
-  /** Differs for each version of the page. */
-  readonly id: string;
-  readonly headers: Readonly<Record<string, string>>;
-}
+import { type ConsoleResponse, respond } from './transport.ts';
 
 /**
  * Loads the web console, which `src/build/build.mjs` makes from the files in page/. Browsers run no other script and
  * load nothing else.
  */
-export function loadPage(): Page {
+export function loadPage(): { readonly response: ConsoleResponse; readonly version: string } {
   const html = readFileSync(packageFile('./page.html'), 'utf8');
   const hashOf = (element: string): string => {
     const [, content = ''] = new RegExp(`<${element}[^>]*>([^]*?)</${element}>`).exec(html) ?? [];
@@ -32,5 +27,8 @@ export function loadPage(): Page {
     "require-trusted-types-for 'script'",
     "trusted-types 'none'",
   ];
-  return { html, id: hashOf('script'), headers: { 'content-security-policy': policy.join('; ') } };
+  const response = respond(200, 'text/html; charset=utf-8', html, {
+    'content-security-policy': policy.join('; '),
+  });
+  return { response, version: hashOf('script') };
 }

@@ -4,7 +4,8 @@
 // biome-ignore lint/style/noDefaultExport: knip reads the default export.
 export default ({ production }) => ({
   entry: [
-    'src/{index,test-kit/index,queue/backends/bullmq/index,cli/main,console/page/main}.ts!',
+    'src/{index,test-kit/index,queue/backends/bullmq/index,cli/main,console/index}.ts!',
+    'src/console/page/main.tsx!',
     'src/**/{broker/thread,background-worker,module-thread}.ts!',
     'native-free/*/index.ts',
     'test/**/*.test.ts',
@@ -13,7 +14,7 @@ export default ({ production }) => ({
     'test/tools/{by-name,code-cache}.ts',
     'bench/{footprint,footprint-metadata,processes,queue,rebalance,replication,steps,kit/*}.ts',
   ],
-  project: ['src/**/*.ts!', '{native-free,test,bench}/**/*.ts'],
+  project: ['src/**/*.{ts,tsx}!', '{native-free,test,bench}/**/*.ts'],
   ignoreFiles: ['native-free/kernels/assembly/**'],
   // A type may be exported so that callers can name it, and a value that its own file uses, for a test.
   ignoreExportsUsedInFile: production ? true : { interface: true, type: true },

@@ -59,7 +59,7 @@ test.before(() => {
   for (const path of ENTRIES) write(path, 'export {};\n');
   write('src/number.ts', 'export const number: number = 1;\n');
   write('src/cluster/broker/thread.ts', "import { number } from '../../number.ts';\nconsole.log(number);\n");
-  for (const name of ['main.ts', 'page.css']) write(`src/console/page/${name}`, '');
+  for (const name of ['main.tsx', 'page.css']) write(`src/console/page/${name}`, '');
   write('src/console/page/index.html', '<style></style><script></script>');
   write('test/old.test.ts', 'export {};\n');
   write('bench/main.ts', 'export {};\n');

@@ -1,47 +1,37 @@
-const whole = new Intl.NumberFormat('en', { maximumFractionDigits: 0 });
-const precise = new Intl.NumberFormat('en', { maximumSignificantDigits: 2 });
-const clock = new Intl.DateTimeFormat('en-GB', {
-  hour: '2-digit',
-  minute: '2-digit',
-  second: '2-digit',
-  fractionalSecondDigits: 3,
-});
-const day = new Intl.DateTimeFormat('en-CA', { year: 'numeric', month: '2-digit', day: '2-digit' });
+const COUNT = new Intl.NumberFormat('en', { maximumFractionDigits: 0 });
+const COMPACT = new Intl.NumberFormat('en', { notation: 'compact', maximumSignificantDigits: 3 });
+const TIME = new Intl.DateTimeFormat(undefined, { dateStyle: 'medium', timeStyle: 'medium' });
+const UNITS = [
+  ['d', 86_400_000],
+  ['h', 3_600_000],
+  ['min', 60_000],
+  ['s', 1_000],
+] as const;
 
-export function count(n: number): string {
-  return whole.format(n);
+export const count = (value: number): string => COUNT.format(value);
+
+export const compact = (value: number): string => COMPACT.format(value);
+
+export const plural = (value: number, noun: string): string =>
+  `${count(value)} ${noun}${value === 1 ? '' : 's'}`;
+
+export function bytes(value: number): string {
+  const power = Math.min(Math.floor(Math.log10(Math.max(value, 1)) / 3), 4);
+  return `${compact(value / 1_000 ** power)} ${['B', 'kB', 'MB', 'GB', 'TB'][power]}`;
 }
 
-/** Formats a number with its noun: 'one partition', '12 partitions'. */
-export function counted(n: number, noun: string): string {
-  return n === 1 ? `one ${noun}` : `${count(n)} ${noun}s`;
-}
-
-/** Formats milliseconds, as seconds if there are many. */
 export function duration(ms: number): string {
-  if (ms >= 90_000) return `${count(ms / 60_000)} min`;
-  if (ms >= 1_000) return `${(ms / 1_000).toFixed(ms < 10_000 ? 1 : 0)} s`;
-  return `${ms < 10 ? precise.format(ms) : count(ms)} ms`;
+  const [unit, unitMs] = UNITS.find(([, each]) => ms >= each) ?? ['ms', 1];
+  return `${Number((ms / unitMs).toFixed(ms < 10 * unitMs ? 1 : 0))} ${unit}`;
 }
 
-export function bytes(n: number): string {
-  if (n < 1_000) return `${count(n)} B`;
-  const units = ['kB', 'MB', 'GB', 'TB'];
-  const step = Math.min(units.length, Math.floor(Math.log10(n) / 3));
-  const scaled = n / 1_000 ** step;
-  return `${scaled < 10 ? scaled.toFixed(1) : count(scaled)} ${units[step - 1]}`;
+export function relative(time: number): string {
+  const ms = time - Date.now();
+  if (Math.abs(ms) < 1_000) return 'now';
+  const text = duration(1_000 * Math.round(Math.abs(ms) / 1_000));
+  return ms < 0 ? `${text} ago` : `in ${text}`;
 }
 
-export function time(ms: number): string {
-  return clock.format(ms);
-}
-
-export function dateTime(ms: number): string {
-  return `${day.format(ms)} ${clock.format(ms)}`;
-}
-
-/** Shortens a list of names: 'a, b and 3 more'. */
-export function someOf(names: readonly string[], shown: number): string {
-  if (names.length <= shown + 1) return names.join(', ').replace(/, ([^,]*)$/, ' and $1');
-  return `${names.slice(0, shown).join(', ')} and ${names.length - shown} more`;
-}
+/** A producer chooses the timestamp of its record, which need not be a valid date. */
+export const dateTime = (time: number): string =>
+  Math.abs(time) <= 8.64e15 ? TIME.format(time) : String(time);

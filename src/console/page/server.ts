@@ -1,45 +1,94 @@
-import type { PageError } from '../page-data.ts';
-import { byId, setText } from './dom.ts';
+import { useEffect, useState } from 'preact/hooks';
+import { type CallError, CHANGE_HEADER, type Overview, type QueueCalls } from '../calls.ts';
+import type { ClusterCalls } from '../cluster-calls.ts';
 
-type Query = Readonly<Record<string, string | number | undefined>>;
+export type Calls = QueueCalls & ClusterCalls & { overview: [object, Overview] };
 
-const READ_LIMIT_MS = 10_000;
-/** Changes may take long: a broker that starts catches up with the others first. */
-const CHANGE_LIMIT_MS = 120_000;
-const FAILURE_SHOWN_MS = 15_000;
+const POLL_MS = 2_000;
+const HIDDEN_POLL_MS = 30_000;
+const READ_TIMEOUT_MS = 15_000;
 
-export async function read<T>(path: string, query: Query): Promise<T> {
-  return request('GET', path, query, READ_LIMIT_MS);
+/** These codes come from the page itself. They concern all calls, so only the page's banner shows them. */
+export const CONNECTION_ERRORS: Readonly<Record<string, string>> = {
+  OFFLINE: 'The server is not responding. This page keeps trying.',
+  LOGGED_OUT: 'Your login has expired, or you have no access. Reload the page to log in again.',
+};
+
+/** The views that are shown. Each loads its data again after a change. */
+const polls = new Set<() => void>();
+const refresh = (): void => {
+  for (const poll of polls) poll();
+};
+document.addEventListener('visibilitychange', () => document.hidden || refresh());
+
+async function request(query: Record<string, string>, init: RequestInit): Promise<unknown> {
+  const fail = (code: string): never => {
+    throw { code, message: CONNECTION_ERRORS[code] } satisfies CallError;
+  };
+  const url = `${location.origin}${location.pathname}?${new URLSearchParams(query)}`;
+  const response = await fetch(url, { ...init, redirect: 'manual' }).catch(() => fail('OFFLINE'));
+  const body = await response.json().catch(() => undefined);
+  if (response.ok && body !== undefined) return body;
+  if (response.status !== 401 && typeof body?.code === 'string' && typeof body.message === 'string')
+    throw body;
+  // The application's login answers with a redirect, an error or its own page, and a proxy with its own error.
+  return fail(response.status < 404 ? 'LOGGED_OUT' : 'OFFLINE');
 }
 
-/** Asks the server for a change, and shows why if it fails. Resolves to whether it was made. */
-export async function change(path: string, query: Query): Promise<boolean> {
-  try {
-    await request('POST', path, query, CHANGE_LIMIT_MS);
-    say('');
-    return true;
-  } catch (error) {
-    say((error as Error).message);
-    return false;
-  }
+/** Rejects with a CallError. */
+export function read<Name extends keyof Calls>(call: Name, given: Calls[Name][0]): Promise<Calls[Name][1]> {
+  return request(
+    { call, with: JSON.stringify(given) },
+    { signal: AbortSignal.timeout(READ_TIMEOUT_MS) },
+  ) as never;
 }
 
-let silence: number | undefined;
-
-function say(failure: string): void {
-  clearTimeout(silence);
-  setText(byId('failure'), failure);
-  silence = setTimeout(setText, FAILURE_SHOWN_MS, byId('failure'), '');
+/** Rejects with a CallError. The body counts as text, which an application's JSON parser leaves alone. */
+export function change<Name extends keyof Calls>(call: Name, given: Calls[Name][0]): Promise<Calls[Name][1]> {
+  return request(
+    { call },
+    { method: 'POST', headers: { [CHANGE_HEADER]: '1' }, body: JSON.stringify(given) },
+  ).finally(refresh) as never;
 }
 
-async function request<T>(method: string, path: string, query: Query, limitMs: number): Promise<T> {
-  const given = Object.entries(query).filter(([, value]) => value !== undefined);
-  const response = await fetch(`/api/${path}?${new URLSearchParams(given as [string, string][])}`, {
-    method,
-    headers: { 'x-tidemark': 'page' },
-    signal: AbortSignal.timeout(limitMs),
-  });
-  const body: unknown = await response.json();
-  if (!response.ok) throw new Error((body as PageError).message);
-  return body as T;
+export interface Loaded<T> {
+  /** The last result stays while there is an error. */
+  readonly data?: T;
+  readonly loadedAt?: number;
+  readonly error?: CallError;
+}
+
+/** Polls a call while its component is shown. With an interval of Infinity, it loads only after changes. */
+export function useCall<Name extends keyof Calls>(
+  call: Name,
+  given: Calls[Name][0],
+  intervalMs = POLL_MS,
+): Loaded<Calls[Name][1]> {
+  const key = call + JSON.stringify(given);
+  const [state, setState] = useState<Loaded<Calls[Name][1]> & { key?: string }>({});
+  useEffect(() => {
+    let timer: number | undefined;
+    let latest = 0;
+    const poll = async (): Promise<void> => {
+      const number = ++latest;
+      clearTimeout(timer);
+      const update = await read(call, given).then(
+        (data) => ({ data, loadedAt: Date.now(), error: undefined }),
+        (error: CallError) => ({ error }),
+      );
+      if (number !== latest) return;
+      setState((before) => ({ ...(before.key === key && before), ...update, key }));
+      const delayMs = update.error ? POLL_MS : intervalMs;
+      if (Number.isFinite(delayMs))
+        timer = setTimeout(poll, document.hidden ? Math.max(delayMs, HIDDEN_POLL_MS) : delayMs);
+    };
+    polls.add(poll);
+    void poll();
+    return () => {
+      latest++;
+      clearTimeout(timer);
+      polls.delete(poll);
+    };
+  }, [key, intervalMs]);
+  return state.key === key ? state : {};
 }

@@ -1,0 +1,165 @@
+// What the page asks of the server, as JSON. The page runs in a browser and shares this file, so it imports nothing
+// of the server. Times are milliseconds since 1970.
+
+/** 'view' changes nothing, 'operate' manages jobs and produces records, and 'administer' may do everything. */
+export type Role = 'view' | 'operate' | 'administer';
+
+export const ROLES: readonly Role[] = ['view', 'operate', 'administer'];
+
+export const hasRole = (role: Role, needed: Role): boolean => ROLES.indexOf(role) >= ROLES.indexOf(needed);
+
+/** The page sends this header with each change. A page of another site cannot, without a CORS preflight. */
+export const CHANGE_HEADER = 'x-tidemark';
+
+/** The response to a call that has failed. */
+export interface CallError {
+  readonly code: string;
+  readonly message: string;
+}
+
+/** Something that needs attention, with the path of the view that shows it. */
+export interface Problem {
+  readonly text: string;
+  readonly path: readonly string[];
+  readonly query?: Readonly<Record<string, string>>;
+}
+
+/** A value of any size and type, prepared for display. */
+export interface Shown {
+  readonly text: string;
+  readonly type: 'json' | 'text' | 'binary';
+  /** The size of the whole value, if `text` is only its beginning. */
+  readonly fullBytes?: number;
+}
+
+export type JobState = 'waiting' | 'delayed' | 'running' | 'suspended' | 'completed' | 'failed' | 'cancelled';
+export type JobAction = 'retry' | 'cancel' | 'remove' | 'promote';
+
+export interface QueueCounts extends Readonly<Record<JobState, number>> {
+  readonly workers: number;
+  readonly oldestWaitingMs: number;
+  readonly isPaused: boolean;
+}
+
+export interface QueueRow {
+  readonly name: string;
+  /** Missing if the queue has not responded. */
+  readonly counts?: QueueCounts;
+}
+
+/** The rates are per second, since the previous sample. */
+export interface QueueSample {
+  readonly time: number;
+  readonly completed: number;
+  /** Failed attempts, whether or not another follows. */
+  readonly failed: number;
+  readonly waiting: number;
+  readonly oldestWaitingMs: number;
+}
+
+export interface JobFilter {
+  readonly state?: JobState | undefined;
+  readonly name?: string | undefined;
+  readonly key?: string | undefined;
+}
+
+export interface JobRow {
+  readonly id: string;
+  readonly name?: string | undefined;
+  readonly key?: string | undefined;
+  readonly state: JobState;
+  readonly value: Shown;
+  readonly attempts: number;
+  readonly maxAttempts: number;
+  readonly times: {
+    readonly sent: number;
+    readonly due?: number;
+    readonly started?: number;
+    readonly finished?: number;
+  };
+  /** Its last error, what it waits for, or its progress. */
+  readonly note: string;
+  readonly cursor: string;
+}
+
+export interface JobLink {
+  readonly queue: string;
+  readonly id: string;
+}
+
+export interface ShownError {
+  readonly name: string;
+  readonly message: string;
+  readonly code?: string;
+  readonly stack?: string;
+  readonly cause?: ShownError;
+}
+
+export interface ShownStep {
+  readonly name: string;
+  readonly type: 'step' | 'sleep' | 'waitFor' | 'call';
+  readonly state: 'waiting' | 'completed' | 'failed' | 'abandoned';
+  readonly result?: Shown | undefined;
+  readonly error?: ShownError;
+  readonly child?: JobLink;
+  readonly times: { readonly started: number; readonly due?: number; readonly finished?: number };
+}
+
+export interface ShownJob extends JobRow {
+  readonly priority: number;
+  readonly stalls: number;
+  readonly progress?: Shown | undefined;
+  readonly result?: Shown | undefined;
+  readonly errors: readonly (ShownError & {
+    readonly attempt: number;
+    readonly time: number;
+    readonly step?: string;
+  })[];
+  readonly steps: readonly ShownStep[];
+  readonly signals: readonly { readonly name: string; readonly body: Shown; readonly time: number }[];
+  readonly parent?: JobLink | undefined;
+}
+
+export interface ShownSchedule {
+  readonly name: string;
+  readonly rule: string;
+  readonly value: Shown;
+  readonly nextAt?: number | undefined;
+}
+
+/** Names one job by its id, or all that match a filter. */
+export type JobChoice = { readonly queue: string } & (
+  | { readonly id: string }
+  | { readonly filter: JobFilter }
+);
+
+export interface Overview {
+  readonly role: Role;
+  /** Changes with the page itself, in a new version of Tidemark. */
+  readonly version: string;
+  readonly queues: readonly QueueRow[];
+  /** Whether there are views of topics, groups and brokers. */
+  readonly hasCluster: boolean;
+  readonly problems: readonly Problem[];
+}
+
+/** Each call, with its arguments and its result. */
+export interface QueueCalls {
+  queue: [
+    { readonly queue: string },
+    { readonly counts: QueueCounts; readonly samples: readonly QueueSample[] },
+  ];
+  jobs: [
+    { readonly queue: string; readonly filter: JobFilter; readonly after?: string | undefined },
+    { readonly jobs: readonly JobRow[]; readonly hasMore: boolean },
+  ];
+  job: [JobLink, ShownJob | null];
+  schedules: [{ readonly queue: string }, readonly ShownSchedule[]];
+  /** These two resolve to the number of jobs that they have changed. */
+  changeJobs: [JobChoice & { readonly action: JobAction }, number];
+  signalJobs: [JobChoice & { readonly name: string; readonly json: string }, number];
+  /** Sends a copy of a job with another value, and resolves to its id. */
+  sendAgain: [JobLink & { readonly json: string }, string];
+  pauseQueue: [{ readonly queue: string; readonly isPaused: boolean }, null];
+  unschedule: [{ readonly queue: string; readonly name: string }, boolean];
+}

@@ -1,0 +1,52 @@
+import { isUtf8 } from 'node:buffer';
+import { inspect } from 'node:util';
+import { isUint8Array } from 'node:util/types';
+import { argumentError, messageOfThrown, TidemarkError } from '../engine/common/errors.ts';
+import type { Role, Shown } from './calls.ts';
+
+/** The arguments come from anyone, so a handler checks those that it does not pass to a public API. */
+export type Handlers<Calls> = {
+  readonly [Name in keyof Calls]: Calls[Name] extends [infer Arguments, infer Result]
+    ? { readonly role: Role; run(given: Arguments): Promise<Result> }
+    : never;
+};
+
+/** How much of a value a row of a table has, and how much its own view has. */
+export const PREVIEW_LENGTH = 200;
+export const DETAIL_LENGTH = 100_000;
+
+export function shown(value: unknown, maxLength: number): Shown {
+  if (isUint8Array(value)) {
+    const bytes = Buffer.from(value.buffer, value.byteOffset, value.length);
+    const isText = isUtf8(bytes);
+    const end = isText ? maxLength : Math.min(maxLength / 2, 4_096);
+    // A character may be cut in two at the end.
+    const text = bytes.toString(isText ? 'utf8' : 'hex', 0, end).replace(/\ufffd$/, '');
+    return { text, type: isText ? 'text' : 'binary', ...(bytes.length > end && { fullBytes: bytes.length }) };
+  }
+  const json = asJson(value, maxLength > PREVIEW_LENGTH ? 2 : 0);
+  const text = json ?? inspect(value);
+  return {
+    text: text.slice(0, maxLength),
+    type: json === undefined ? 'text' : 'json',
+    ...(text.length > maxLength && { fullBytes: Buffer.byteLength(asJson(value, 0) ?? text) }),
+  };
+}
+
+/** A serializer of the application may return values that JSON cannot represent. */
+function asJson(value: unknown, indent: number): string | undefined {
+  try {
+    return JSON.stringify(value, undefined, indent);
+  } catch {
+    return undefined;
+  }
+}
+
+export function parseJson(text: unknown): unknown {
+  if (typeof text !== 'string') throw argumentError('json must be a string', text);
+  try {
+    return JSON.parse(text);
+  } catch (cause) {
+    throw new TidemarkError('INVALID_ARGUMENT', `That is not JSON: ${messageOfThrown(cause)}.`);
+  }
+}

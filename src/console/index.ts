@@ -1,0 +1,2 @@
+export type { Role } from './calls.ts';
+export { type ConsoleHandler, type ConsoleOptions, createConsole } from './create-console.ts';

@@ -1,0 +1,94 @@
+import { useEffect, useRef } from 'preact/hooks';
+import Plot from 'uplot';
+import { compact } from './format.ts';
+
+const HEIGHT = 130;
+const MIN_WINDOW_S = 60;
+const DARK = matchMedia('(prefers-color-scheme: dark)');
+const CLOCK = new Intl.DateTimeFormat(undefined, { timeStyle: 'medium', hourCycle: 'h23' });
+
+export interface Series {
+  readonly label: string;
+  /** A color of page.css. */
+  readonly color: 'accent' | 'bad' | 'warn' | 'busy' | 'good' | 'soft';
+  readonly values: readonly (number | null)[];
+}
+
+interface ChartProps {
+  title: string;
+  /** Milliseconds since 1970. */
+  times: readonly number[];
+  series: readonly Series[];
+  format?: (value: number) => string;
+}
+
+/** The caption has the latest values, so the chart is of use without seeing it. */
+export function Chart({ title, times, series, format = compact }: ChartProps) {
+  const element = useRef<HTMLDivElement>(null);
+  const plot = useRef<Plot>(undefined);
+  const data = [times.map((time) => time / 1_000), ...series.map(({ values }) => values)] as Plot.AlignedData;
+  useEffect(() => {
+    const parent = element.current as HTMLDivElement;
+    // A canvas cannot use the variables of a style sheet.
+    const color = (name: string) => () => getComputedStyle(parent).getPropertyValue(`--${name}`);
+    const axis = {
+      stroke: color('soft'),
+      grid: { stroke: color('line'), width: 1 },
+      ticks: { show: false },
+      font: '11px system-ui',
+    };
+    const options: Plot.Options = {
+      width: parent.clientWidth,
+      height: HEIGHT,
+      legend: { show: false },
+      cursor: { show: false },
+      scales: {
+        x: {
+          range: (_, min, max) =>
+            max === null
+              ? [Date.now() / 1_000 - MIN_WINDOW_S, Date.now() / 1_000]
+              : [Math.min(min, max - MIN_WINDOW_S), max],
+        },
+        y: { range: (_, __, max) => [0, 1.1 * (max || 1)] },
+      },
+      axes: [
+        {
+          ...axis,
+          size: 24,
+          space: 90,
+          values: (_, ticks) => ticks.map((tick) => CLOCK.format(1_000 * tick)),
+        },
+        { ...axis, size: 52, values: (_, ticks) => ticks.map(format) },
+      ],
+      series: [
+        {},
+        ...series.map((each) => ({ stroke: color(each.color), width: 2, points: { show: false } })),
+      ],
+    };
+    const created = new Plot(options, data, parent);
+    const observer = new ResizeObserver(() => created.setSize({ width: parent.clientWidth, height: HEIGHT }));
+    observer.observe(parent);
+    const redraw = (): void => created.redraw(false);
+    DARK.addEventListener('change', redraw);
+    plot.current = created;
+    return () => {
+      DARK.removeEventListener('change', redraw);
+      observer.disconnect();
+      created.destroy();
+    };
+  }, [series.map(({ label }) => label).join()]);
+  useEffect(() => plot.current?.setData(data), [times.at(-1)]);
+  return (
+    <figure class="card chart">
+      <figcaption>
+        <strong>{title}</strong>
+        {series.map(({ label, color, values }) => (
+          <span key={label} class={`legend ${color}`}>
+            {label} <b>{values.at(-1) == null ? '–' : format(values.at(-1) as number)}</b>
+          </span>
+        ))}
+      </figcaption>
+      <div ref={element} aria-hidden="true" />
+    </figure>
+  );
+}

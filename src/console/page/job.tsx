@@ -1,0 +1,203 @@
+import { useContext, useState } from 'preact/hooks';
+import type { JobLink, ShownError, ShownJob, ShownStep } from '../calls.ts';
+import { count, dateTime, duration } from './format.ts';
+import { JobActions, StateBadge } from './job-actions.tsx';
+import { Action, Badge, Facts, Field, Preview, Shell, Show, Table, Time, Title, Value } from './parts.tsx';
+import { go, href } from './route.ts';
+import { change, useCall } from './server.ts';
+
+const STEPS_PER_PAGE = 200;
+const STEP_TONES = { waiting: 'warn', completed: 'good', failed: 'bad', abandoned: 'plain' } as const;
+
+export function JobView({ queue, id }: JobLink) {
+  const loaded = useCall('job', { queue, id });
+  const job = loaded.data;
+  const sendAgain = async ({ json }: Readonly<Record<string, string>>): Promise<string> => {
+    go(['queues', queue, await change('sendAgain', { queue, id, json })]);
+    return 'Sent a new job.';
+  };
+  return (
+    <>
+      <Title
+        text={`Job ${id}`}
+        above={[
+          ['Queues', '#/'],
+          [queue, href(['queues', queue])],
+        ]}
+      >
+        {job && (
+          <JobActions
+            choice={{ queue, id }}
+            state={job.state}
+            what="this job"
+            signal={job.steps.find(({ type, state }) => type === 'waitFor' && state === 'waiting')?.name}
+          />
+        )}
+        {job?.value.type === 'json' && job.value.fullBytes === undefined && (
+          <Action
+            label="Edit and send again"
+            needs="operate"
+            question="Send a new job with this value?"
+            run={sendAgain}
+          >
+            <Field label="Value, as JSON" name="json" value={job.value.text} type="area" required />
+            <p class="soft">
+              The new job gets the name, key, priority and attempts of this one, which stays as it is.
+            </p>
+          </Action>
+        )}
+      </Title>
+      <Show of={loaded}>
+        {(found) =>
+          found === null ? (
+            <p class="empty">There is no such job. It was never sent, was removed, or is no longer kept.</p>
+          ) : (
+            <Details job={found} />
+          )
+        }
+      </Show>
+    </>
+  );
+}
+
+function Details({ job }: { job: ShownJob }) {
+  const { state, name, key, priority, stalls, parent, times, errors, steps, signals } = job;
+  const time = (of: number | undefined) => (of === undefined ? undefined : dateTime(of));
+  const values = Object.entries({ Value: job.value, Progress: job.progress, Result: job.result });
+  return (
+    <>
+      <Facts
+        of={{
+          State: <StateBadge of={state} />,
+          Name: name,
+          Key: key,
+          Parent: parent && <LinkTo job={parent} />,
+          Attempts: `${job.attempts} of ${job.maxAttempts}`,
+          Stalls: stalls || undefined,
+          Priority: priority || undefined,
+          Sent: time(times.sent),
+          Due: time(times.due),
+          'Last start': time(times.started),
+          Finished: time(times.finished),
+        }}
+      />
+      {steps.length > 0 && <Steps steps={steps} />}
+      {errors.length > 0 && <h2>Errors</h2>}
+      {errors.toReversed().map((error, index) => (
+        <details key={`${error.time} ${error.attempt}`} class="card" open={index === 0}>
+          <summary>
+            Attempt {error.attempt}
+            {error.step !== undefined && `, in the step “${error.step}”`}, <Time of={error.time} />:{' '}
+            <span class="bad">{error.message.slice(0, 200)}</span>
+          </summary>
+          <pre>{stackOf(error)}</pre>
+        </details>
+      ))}
+      <div class="columns">
+        {values.map(
+          ([title, value]) =>
+            value && (
+              <div key={title}>
+                <h2>{title}</h2>
+                <Value of={value} />
+              </div>
+            ),
+        )}
+      </div>
+      {signals.length > 0 && (
+        <>
+          <h2>Signals</h2>
+          <Table label="Signals" columns={['Signal', 'When', 'Body']}>
+            {signals.slice(-STEPS_PER_PAGE).map((signal) => (
+              <tr key={signal.name}>
+                <th scope="row">{signal.name}</th>
+                <td>
+                  <Time of={signal.time} />
+                </td>
+                <td>
+                  <Preview of={signal.body} />
+                </td>
+              </tr>
+            ))}
+          </Table>
+        </>
+      )}
+    </>
+  );
+}
+
+function Steps({ steps }: { steps: readonly ShownStep[] }) {
+  const [shown, setShown] = useState(STEPS_PER_PAGE);
+  const endOf = ({ times, state }: ShownStep): number =>
+    times.finished ?? (state === 'waiting' ? Math.max(Date.now(), times.started) : times.started);
+  const first = steps[0].times.started;
+  const spanMs = Math.max(1, ...steps.map((step) => endOf(step) - first));
+  return (
+    <>
+      <h2>Steps</h2>
+      <Table label="Steps" columns={['Step', 'Type', 'State', 'Timeline', '#Duration', 'Details']}>
+        {steps.slice(0, shown).map((step) => {
+          const { name, type, state, times, result, error, child } = step;
+          const ms = endOf(step) - times.started;
+          return (
+            <tr key={name}>
+              <th scope="row">{name}</th>
+              <td>
+                <code>{type}</code>
+              </td>
+              <td>
+                <Badge tone={STEP_TONES[state]}>{state}</Badge>
+              </td>
+              <td class="lane" title={`Started ${dateTime(times.started)}`}>
+                <div>
+                  <span
+                    class={STEP_TONES[state]}
+                    style={{
+                      left: `${(100 * (times.started - first)) / spanMs}%`,
+                      width: `${(100 * ms) / spanMs}%`,
+                    }}
+                  />
+                </div>
+              </td>
+              <td class="number">{state !== 'abandoned' && duration(ms)}</td>
+              <td>
+                {child && <LinkTo job={child} />} {result && <Preview of={result} />}
+                {error && <span class="preview bad">{error.message}</span>}
+                {state === 'waiting' && times.due !== undefined && (
+                  <>
+                    {type === 'sleep' ? 'Ends' : 'Times out'} <Time of={times.due} />
+                  </>
+                )}
+              </td>
+            </tr>
+          );
+        })}
+      </Table>
+      {steps.length > shown && (
+        <button type="button" onClick={() => setShown(shown + STEPS_PER_PAGE)}>
+          Show more of {count(steps.length)} steps
+        </button>
+      )}
+    </>
+  );
+}
+
+/** A console may have been given only some of the queues. */
+function LinkTo({ job: { queue, id } }: { job: JobLink }) {
+  const isShown = useContext(Shell).overview.queues.some(({ name }) => name === queue);
+  return isShown ? (
+    <a href={href(['queues', queue, id])}>
+      {queue} / {id}
+    </a>
+  ) : (
+    <span>
+      {queue} / {id}
+    </span>
+  );
+}
+
+function stackOf({ name, message, code, stack = '', cause }: ShownError): string {
+  // A stack starts with the message, unless that was changed later.
+  const text = stack !== '' && stack.includes(message) ? stack : `${name}: ${message}\n${stack}`.trimEnd();
+  return `${text}${code ? `\n    code: ${code}` : ''}${cause ? `\nCaused by ${stackOf(cause)}` : ''}`;
+}

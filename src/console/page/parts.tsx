@@ -1,0 +1,247 @@
+// The building blocks of all views. Preact sets every string as text, so no name or value can become markup.
+
+import { type ComponentChildren, createContext } from 'preact';
+import { useContext, useEffect, useId, useRef, useState } from 'preact/hooks';
+import { type CallError, hasRole, type Overview, type Role, type Shown } from '../calls.ts';
+import { bytes, dateTime, relative } from './format.ts';
+import { CONNECTION_ERRORS, type Loaded } from './server.ts';
+
+/** `notify` tells the user what an action has done. */
+export const Shell = createContext<{ overview: Overview; notify(text: string, isError?: boolean): void }>(
+  undefined as never,
+);
+
+/** The heading of a view, below links to the views above it. Its children are the view's actions. */
+export function Title(props: {
+  text: string;
+  above?: readonly (readonly [text: string, href: string])[];
+  children?: ComponentChildren;
+}) {
+  const { text, above = [], children } = props;
+  const { problems } = useContext(Shell).overview;
+  useEffect(() => {
+    document.title = `${problems.length > 0 ? `(${problems.length}) ` : ''}${text} · Tidemark`;
+  }, [text, problems.length]);
+  return (
+    <div class="title">
+      <div>
+        {above.length > 0 && (
+          <nav aria-label="Breadcrumb" class="crumbs">
+            {above.map(([name, href]) => (
+              <a key={href} href={href}>
+                {name}
+              </a>
+            ))}
+          </nav>
+        )}
+        <h1>{text}</h1>
+      </div>
+      <div class="actions">{children}</div>
+    </div>
+  );
+}
+
+/** Shows the result of a call, or that it is loading or has failed. */
+export function Show<T>({
+  of: { data, error },
+  children,
+}: {
+  of: Loaded<T>;
+  children: (data: T) => ComponentChildren;
+}) {
+  return (
+    <>
+      {error && !(error.code in CONNECTION_ERRORS) && (
+        <p class="notice bad" role="alert">
+          {error.message}
+        </p>
+      )}
+      {data === undefined ? !error && <p class="soft">Loading…</p> : children(data)}
+    </>
+  );
+}
+
+/** A column whose title starts with '#' has numbers. A narrow screen scrolls the table, and so can a keyboard. */
+export function Table({
+  label,
+  columns,
+  children,
+}: {
+  label: string;
+  columns: readonly string[];
+  children: ComponentChildren;
+}) {
+  return (
+    // biome-ignore lint/a11y/noNoninteractiveTabindex: A region that scrolls needs the focus.
+    <section class="table" aria-label={label} tabIndex={0}>
+      <table>
+        <thead>
+          <tr>
+            {columns.map((title) => (
+              <th key={title} scope="col" class={title.startsWith('#') ? 'number' : undefined}>
+                {title.replace('#', '')}
+              </th>
+            ))}
+          </tr>
+        </thead>
+        <tbody>{children}</tbody>
+      </table>
+    </section>
+  );
+}
+
+export function Facts({ of }: { of: Readonly<Record<string, ComponentChildren>> }) {
+  const known = Object.entries(of).filter(([, value]) => value !== undefined);
+  return (
+    <dl class="facts">
+      {known.map(([name, value]) => (
+        <div key={name}>
+          <dt>{name}</dt>
+          <dd>{value}</dd>
+        </div>
+      ))}
+    </dl>
+  );
+}
+
+export function Time({ of }: { of: number }) {
+  return <time title={dateTime(of)}>{relative(of)}</time>;
+}
+
+/** The color only repeats what the text says. */
+export function Badge({
+  tone,
+  children,
+}: {
+  tone: 'good' | 'bad' | 'warn' | 'busy' | 'plain';
+  children: ComponentChildren;
+}) {
+  return <span class={`badge ${tone}`}>{children}</span>;
+}
+
+/** A value on one line. */
+export function Preview({ of }: { of: Shown }) {
+  return (
+    <code class="preview">
+      {of.type === 'binary' && 'binary '}
+      {of.text}
+      {of.fullBytes !== undefined && '…'}
+    </code>
+  );
+}
+
+export function Value({ of: { text, type, fullBytes } }: { of: Shown }) {
+  return (
+    <>
+      {type === 'binary' && <p class="soft">Binary data, in hexadecimal digits.</p>}
+      <pre>{text}</pre>
+      {fullBytes !== undefined && <p class="soft">This is only the beginning of {bytes(fullBytes)}.</p>}
+    </>
+  );
+}
+
+export function Field(props: {
+  label: string;
+  name: string;
+  value?: string | undefined;
+  type?: 'text' | 'search' | 'number' | 'datetime-local' | 'area';
+  required?: boolean;
+}) {
+  const { label, name, value = '', type = 'text', required } = props;
+  const id = useId();
+  // A poll renders the field again, which must not undo what the user has typed.
+  const common = { id, name, required, defaultValue: useState(value)[0], spellcheck: false };
+  return (
+    <div class="field">
+      <label for={id}>{label}</label>
+      {type === 'area' ? (
+        <textarea {...common} rows={8} />
+      ) : (
+        <input {...common} type={type as 'text'} autocomplete="off" />
+      )}
+    </div>
+  );
+}
+
+export type Fields = Readonly<Record<string, string>>;
+
+/** Returns a listener for the submission of a form. */
+export function onFields(use: (fields: Fields) => void) {
+  return (event: Event): void => {
+    event.preventDefault();
+    use(Object.fromEntries(new FormData(event.currentTarget as HTMLFormElement)) as Fields);
+  };
+}
+
+interface ActionProps {
+  label: string;
+  /** The button is hidden from lesser roles. The server checks that too. */
+  needs: Role;
+  /** With a question, the action is confirmed in a dialog, which also has the children. */
+  question?: string | undefined;
+  isDestructive?: boolean;
+  /** Resolves to a message that says what has happened. */
+  run(fields: Fields): Promise<string>;
+  children?: ComponentChildren;
+}
+
+export function Action({ label, needs, question, isDestructive, run, children }: ActionProps) {
+  const { overview, notify } = useContext(Shell);
+  const [isAsking, setAsking] = useState(false);
+  const [isBusy, setBusy] = useState(false);
+  const [error, setError] = useState('');
+  const dialog = useRef<HTMLDialogElement>(null);
+  const id = useId();
+  useEffect(() => dialog.current?.showModal(), [isAsking]);
+  if (!hasRole(overview.role, needs)) return null;
+  const start = async (fields: Fields): Promise<void> => {
+    if (isBusy) return;
+    setBusy(true);
+    try {
+      notify(await run(fields));
+      dialog.current?.close();
+    } catch (thrown) {
+      const { message } = thrown as CallError;
+      if (dialog.current) setError(message);
+      else notify(message, true);
+    }
+    setBusy(false);
+  };
+  const onClose = (): void => {
+    setAsking(false);
+    setError('');
+  };
+  return (
+    <>
+      <button
+        type="button"
+        aria-busy={isBusy}
+        onClick={() => (question === undefined ? start({}) : setAsking(true))}
+      >
+        {label}
+        {question !== undefined && '…'}
+      </button>
+      {isAsking && (
+        <dialog ref={dialog} aria-labelledby={id} onClose={onClose}>
+          <form onSubmit={onFields(start)}>
+            <h2 id={id}>{question}</h2>
+            {children}
+            {error && (
+              <p class="notice bad" role="alert">
+                {error}
+              </p>
+            )}
+            <div class="actions">
+              <button type="button" onClick={() => dialog.current?.close()}>
+                Go back
+              </button>
+              <button type="submit" aria-busy={isBusy} class={isDestructive ? 'destructive' : 'primary'}>
+                {label}
+              </button>
+            </div>
+          </form>
+        </dialog>
+      )}
+    </>
+  );
+}

@@ -1,0 +1,271 @@
+// The calls about queues. They use only the public API of a queue, and so work on every backend.
+
+import { requireOneOf, requireOptions, show, TidemarkError } from '../engine/common/errors.ts';
+import { nowMs, systemClock } from '../engine/platform/clock.ts';
+import { withTimeout } from '../engine/platform/timers.ts';
+import { requireId } from '../queue/client/options.ts';
+import type { Queue } from '../queue/client/queue.ts';
+import type { JobInfo } from '../queue/client/types.ts';
+import { isFinished } from '../queue/core/job.ts';
+import { jobNotFound } from '../queue/core/job-queue.ts';
+import type {
+  JobChoice,
+  JobFilter,
+  JobRow,
+  Problem,
+  QueueCalls,
+  QueueCounts,
+  QueueRow,
+  ShownJob,
+} from './calls.ts';
+import { DETAIL_LENGTH, type Handlers, PREVIEW_LENGTH, parseJson, shown } from './handlers.ts';
+import { QueueChart } from './queue-chart.ts';
+
+const JOBS_PER_PAGE = 50;
+/** A queue that does not respond must not hold up the page. */
+const COUNTS_TIMEOUT_MS = 3_000;
+/** A backlog counts as growing if it is longer than it was this long ago, and its first job has waited as long. */
+const BACKLOG_MS = 10_000;
+
+/** The queues that a console shows. */
+export interface QueueSource {
+  /** By name, in the order in which they are shown. */
+  list(): Promise<ReadonlyMap<string, Queue>>;
+  close(): Promise<void>;
+}
+
+export class QueueApi {
+  readonly #source: QueueSource;
+  readonly #charts = new Map<Queue, QueueChart>();
+  /** The number of waiting jobs at two earlier times, at least BACKLOG_MS apart. */
+  readonly #backlogs = new WeakMap<Queue, { before: number; latest: number; latestMs: number }>();
+
+  readonly handlers: Handlers<QueueCalls> = {
+    queue: {
+      role: 'view',
+      run: async ({ queue: name }) => {
+        const queue = await this.#queue(name);
+        const chart =
+          this.#charts.get(queue) ??
+          new QueueChart(
+            queue,
+            async () => countsOf(await this.#queue(name)),
+            () => this.#charts.delete(queue),
+          );
+        this.#charts.set(queue, chart);
+        chart.watch();
+        return { counts: await countsOf(queue), samples: chart.samples };
+      },
+    },
+    jobs: {
+      role: 'view',
+      run: async ({ queue, filter, after }) => {
+        // Unfinished jobs are shown in the order in which they will run.
+        const { state } = filterOf(filter);
+        const order = state === undefined || isFinished(state) ? 'newest' : 'oldest';
+        const options = {
+          ...filter,
+          order,
+          limit: JOBS_PER_PAGE + 1,
+          after: after ? { cursor: after } : undefined,
+        } as const;
+        const jobs = await (await this.#queue(queue)).list(options);
+        return { jobs: jobs.slice(0, JOBS_PER_PAGE).map(jobRow), hasMore: jobs.length > JOBS_PER_PAGE };
+      },
+    },
+    job: {
+      role: 'view',
+      run: async ({ queue, id }) => {
+        const job = await (await this.#queue(queue)).get(id);
+        return job === undefined ? null : shownJob(job);
+      },
+    },
+    schedules: {
+      role: 'view',
+      run: async ({ queue }) =>
+        (await (await this.#queue(queue)).schedules()).map(
+          ({ name, cron, timeZone, everyMs, value, nextAt }) => ({
+            name,
+            rule: cron === undefined ? `every ${everyMs} ms` : `${cron} (${timeZone})`,
+            value: shown(value, PREVIEW_LENGTH),
+            nextAt,
+          }),
+        ),
+    },
+    changeJobs: {
+      role: 'operate',
+      run: async (choice) => {
+        const action = requireOneOf('action', choice.action, [
+          'retry',
+          'cancel',
+          'remove',
+          'promote',
+        ] as const);
+        const queue = await this.#queue(choice.queue);
+        return 'filter' in choice
+          ? queue[action](filterOf(choice.filter))
+          : Number(await queue[action](requireId(choice.id)));
+      },
+    },
+    signalJobs: {
+      role: 'operate',
+      run: (choice) => this.#signal(choice, choice.name, parseJson(choice.json)),
+    },
+    sendAgain: {
+      role: 'operate',
+      run: async ({ queue: queueName, id, json }) => {
+        const queue = await this.#queue(queueName);
+        const job = await queue.get(id);
+        if (job === undefined) throw jobNotFound(id);
+        const { name, key, priority, maxAttempts: attempts } = job;
+        return queue.send(parseJson(json), { name, key, priority, attempts });
+      },
+    },
+    pauseQueue: {
+      role: 'operate',
+      run: async ({ queue, isPaused }) => {
+        await (await this.#queue(queue))[isPaused ? 'pause' : 'resume']();
+        return null;
+      },
+    },
+    unschedule: {
+      role: 'administer',
+      run: async ({ queue, name }) => (await this.#queue(queue)).unschedule(name),
+    },
+  };
+
+  constructor(source: QueueSource) {
+    this.#source = source;
+  }
+
+  async overview(): Promise<{ queues: QueueRow[]; problems: Problem[] }> {
+    const rows = Array.from(await this.#source.list(), async ([name, queue]) => {
+      try {
+        const counts = await countsOf(queue);
+        return { row: { name, counts }, problems: problemsOf(name, counts, this.#isGrowing(queue, counts)) };
+      } catch (error) {
+        return {
+          row: { name },
+          problems: [{ text: `${name} cannot be read. ${(error as Error).message}`, path: ['queues', name] }],
+        };
+      }
+    });
+    const all = await Promise.all(rows);
+    return { queues: all.map(({ row }) => row), problems: all.flatMap(({ problems }) => problems) };
+  }
+
+  close(): Promise<void> {
+    for (const chart of this.#charts.values()) chart.close();
+    return this.#source.close();
+  }
+
+  async #queue(name: string): Promise<Queue> {
+    const queue = (await this.#source.list()).get(name);
+    if (queue !== undefined) return queue;
+    throw new TidemarkError('UNKNOWN_TOPIC_OR_PARTITION', `This console has no queue ${show(name)}.`);
+  }
+
+  #isGrowing(queue: Queue, { waiting, oldestWaitingMs }: QueueCounts): boolean {
+    const known = this.#backlogs.get(queue) ?? { before: waiting, latest: waiting, latestMs: nowMs() };
+    const isDue = nowMs() - known.latestMs >= BACKLOG_MS;
+    this.#backlogs.set(queue, isDue ? { before: known.latest, latest: waiting, latestMs: nowMs() } : known);
+    return waiting > (isDue ? known.latest : known.before) && oldestWaitingMs >= BACKLOG_MS;
+  }
+
+  async #signal(choice: JobChoice, name: string, body: unknown): Promise<number> {
+    const queue = await this.#queue(choice.queue);
+    if (!('filter' in choice)) return Number(await queue.signal(choice.id, name, body));
+    // A job moves in the list when it gets the signal, so the ids are collected first.
+    const ids = new Set<string>();
+    for (let page: JobInfo[] | undefined; page?.length !== 0; ) {
+      page = await queue.list({
+        state: 'suspended',
+        ...filterOf(choice.filter),
+        after: page?.at(-1),
+        limit: 500,
+      });
+      for (const { id } of page) ids.add(id);
+    }
+    let signalled = 0;
+    for (const id of ids) signalled += Number(await queue.signal(id, name, body).catch(ignoreFinishedJob));
+    return signalled;
+  }
+}
+
+function countsOf(queue: Queue): Promise<QueueCounts> {
+  const timedOut = () => new TidemarkError('REQUEST_TIMED_OUT', 'Its host or its server is not responding.');
+  // The processes of the directory are of no use here, and there may be many.
+  return withTimeout(systemClock, queue.stats(), COUNTS_TIMEOUT_MS, timedOut).then(
+    ({ processes: _, ...counts }) => counts,
+  );
+}
+
+function ignoreFinishedJob(error: TidemarkError): false {
+  if (error.code === 'INVALID_JOB_STATE' || error.code === 'JOB_NOT_FOUND') return false;
+  throw error;
+}
+
+/** A misspelt field would widen the filter, and so the change. */
+function filterOf(filter: JobFilter): JobFilter {
+  requireOptions('filter', filter, ['state', 'name', 'key']);
+  return filter;
+}
+
+function problemsOf(
+  name: string,
+  { failed, waiting, workers, isPaused }: QueueCounts,
+  isGrowing: boolean,
+): Problem[] {
+  const jobs = (count: number, state: string): string =>
+    `${count.toLocaleString('en')} ${state} job${count === 1 ? '' : 's'}`;
+  const problems: Problem[] = [];
+  const add = (state: string, text: string) =>
+    problems.push({ text, path: ['queues', name], query: { state } });
+  if (failed > 0) add('failed', `${name} has ${jobs(failed, 'failed')}.`);
+  if (waiting > 0 && isPaused) add('waiting', `${name} is paused, with ${jobs(waiting, 'waiting')}.`);
+  else if (waiting > 0 && workers === 0)
+    add('waiting', `${name} has no workers for its ${jobs(waiting, 'waiting')}.`);
+  else if (isGrowing) add('waiting', `The backlog of ${name} is growing: ${jobs(waiting, 'waiting')}.`);
+  return problems;
+}
+
+function jobRow(job: JobInfo): JobRow {
+  const { id, name, key, state, attempts, maxAttempts, times, cursor } = job;
+  const note = noteOf(job).slice(0, PREVIEW_LENGTH);
+  return {
+    id,
+    name,
+    key,
+    state,
+    attempts,
+    maxAttempts,
+    times,
+    cursor,
+    note,
+    value: shown(job.value, PREVIEW_LENGTH),
+  };
+}
+
+function noteOf({ state, steps, progress, result, errors }: JobInfo): string {
+  const waits = steps.filter((step) => step.state === 'waiting').map((step) => step.name);
+  if (state === 'suspended' && waits.length > 0) return `Waits for ${waits.join(', ')}`;
+  const value = state === 'completed' ? result : state === 'running' ? progress : undefined;
+  if (value !== undefined) return shown(value, PREVIEW_LENGTH).text;
+  const error = state === 'completed' ? undefined : errors.at(-1);
+  return error === undefined ? '' : `${error.name}: ${error.message}`;
+}
+
+function shownJob(job: JobInfo): ShownJob {
+  const { priority, stalls, errors, parent } = job;
+  const optional = (value: unknown, maxLength: number) =>
+    value === undefined ? undefined : shown(value, maxLength);
+  return {
+    ...jobRow(job),
+    ...{ priority, stalls, errors, parent },
+    value: shown(job.value, DETAIL_LENGTH),
+    progress: optional(job.progress, DETAIL_LENGTH),
+    result: optional(job.result, DETAIL_LENGTH),
+    steps: job.steps.map((step) => ({ ...step, result: optional(step.result, PREVIEW_LENGTH) })),
+    signals: job.signals.map((signal) => ({ ...signal, body: shown(signal.body, PREVIEW_LENGTH) })),
+  };
+}

@@ -1,0 +1,113 @@
+// Drives the console in a headless browser: Chromium, from PATH or named by the variable CHROMIUM.
+import { existsSync, readFileSync } from 'node:fs';
+import { createServer, type RequestListener } from 'node:http';
+import { createRequire } from 'node:module';
+import type { AddressInfo } from 'node:net';
+import { delimiter, join } from 'node:path';
+import { type Browser, chromium, type Locator, type Page } from 'playwright-core';
+import { test } from 'uvu';
+import * as assert from 'uvu/assert';
+
+const NAMES = ['chromium', 'chromium-browser', 'google-chrome'];
+/** So that the browser looks for nothing on the internet. */
+const ARGUMENTS = [
+  '--disable-gpu',
+  '--disable-quic',
+  '--disable-background-networking',
+  '--disable-component-update',
+];
+const TIMEOUT_MS = 40_000;
+const AXE = readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8');
+const LOOKS = [
+  { width: 360, colorScheme: 'dark' },
+  { width: 1920, colorScheme: 'light' },
+] as const;
+
+const folders = (process.env.PATH ?? '').split(delimiter);
+const executablePath =
+  process.env.CHROMIUM ??
+  folders.flatMap((folder) => NAMES.map((name) => join(folder, name))).find(existsSync);
+if (executablePath === undefined)
+  console.log(
+    'skipped: the web console: there is no Chromium on PATH. Install it, or set CHROMIUM to its path.',
+  );
+const browser =
+  executablePath === undefined ? undefined : await chromium.launch({ executablePath, args: ARGUMENTS });
+test.after(() => browser?.close());
+
+export const inBrowser = browser === undefined ? test.skip : test;
+
+/** Opens a page. An error in the browser's console fails the test, unless it matches `expected`. */
+export async function withPage(
+  url: string,
+  use: (page: Page) => Promise<void>,
+  expected?: RegExp,
+): Promise<void> {
+  const page = await (browser as Browser).newPage();
+  const errors: string[] = [];
+  page.setDefaultTimeout(TIMEOUT_MS);
+  page.on('pageerror', (error) => errors.push(String(error)));
+  page.on('console', (message) => message.type() === 'error' && errors.push(message.text()));
+  page.on(
+    'request',
+    (request) => new URL(request.url()).hostname !== '127.0.0.1' && errors.push(request.url()),
+  );
+  try {
+    await page.goto(url);
+    await use(page);
+    assert.equal(
+      errors.filter((error) => !expected?.test(error)),
+      [],
+    );
+  } finally {
+    await page.close();
+  }
+}
+
+export async function withServer(
+  listener: RequestListener,
+  use: (origin: string) => Promise<void>,
+): Promise<void> {
+  const server = createServer(listener);
+  await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve));
+  try {
+    await use(`http://127.0.0.1:${(server.address() as AddressInfo).port}`);
+  } finally {
+    server.close();
+    server.closeAllConnections();
+  }
+}
+
+/** Presses the button of an action. If it asks first, this fills in the fields by their labels, and confirms. */
+export async function act(
+  within: Page | Locator,
+  label: string,
+  fields?: Record<string, string>,
+): Promise<void> {
+  await within.getByRole('button', { name: fields === undefined ? label : `${label}…`, exact: true }).click();
+  if (fields === undefined) return;
+  const dialog = within.getByRole('dialog');
+  for (const [name, value] of Object.entries(fields)) await dialog.getByLabel(name).fill(value);
+  await dialog.getByRole('button', { name: label, exact: true }).click();
+  await dialog.waitFor({ state: 'hidden' });
+}
+
+/** Checks the view with axe-core, narrow and wide, dark and light. With SCREENSHOTS, it saves each into that folder. */
+export async function checkLooks(page: Page, name: string): Promise<void> {
+  if (await page.evaluate('typeof axe === "undefined"')) await page.evaluate(AXE);
+  for (const { width, colorScheme } of LOOKS) {
+    await page.setViewportSize({ width, height: 900 });
+    await page.emulateMedia({ colorScheme });
+    const violations = await page.evaluate(
+      'axe.run({ preload: false }).then(({ violations }) => violations.map(({ id, nodes }) => id + ": " + nodes[0].html))',
+    );
+    assert.equal(violations, [], `${name} at ${width} pixels: ${violations}`);
+    assert.ok(
+      await page.evaluate(`document.documentElement.scrollWidth <= ${width}`),
+      `${name} is wider than ${width}`,
+    );
+    const { SCREENSHOTS } = process.env;
+    if (SCREENSHOTS)
+      await page.screenshot({ path: join(SCREENSHOTS, `${name}-${width}.png`), fullPage: true });
+  }
+}

@@ -1,0 +1,225 @@
+// time limit: 300 s
+// only in test:all: it drives a browser
+// The views of queues, mounted under a prefix as in an application.
+import type { Page } from 'playwright-core';
+import { test } from 'uvu';
+import * as assert from 'uvu/assert';
+import { type ConsoleOptions, createConsole } from '../../src/console/index.ts';
+import type { Queue } from '../../src/index.ts';
+import { countsOf, HOUR, ignore, named, shareCluster, untilState } from '../queue/api-fixtures.ts';
+import { until } from '../threads/fixtures.ts';
+import { act, checkLooks, inBrowser, withPage, withServer } from './browser.ts';
+
+const PREFIX = '/admin/queues';
+const MARKUP = '<img src=x onerror="alert(1)">/?#%';
+const { cluster, open } = await shareCluster();
+
+interface Setup {
+  readonly options?: ConsoleOptions;
+  readonly expected?: RegExp;
+  /** What the application answers instead of the console, if anything. */
+  readonly intercept?: () => number | undefined;
+}
+
+async function withConsole(
+  source: Parameters<typeof createConsole>[0],
+  use: (page: Page) => Promise<void>,
+  setup: Setup = {},
+) {
+  const handler = createConsole(source, setup.options ?? { role: 'administer' });
+  await withServer(
+    (request, response) => {
+      const status = request.url?.startsWith(PREFIX) ? setup.intercept?.() : 404;
+      if (status === 0) request.socket.destroy();
+      else if (status === undefined) void handler(request, response);
+      else response.writeHead(status, { location: '/login' }).end();
+    },
+    (origin) => withPage(origin + PREFIX, use, setup.expected),
+  ).finally(() => handler.close());
+}
+
+const link = (page: Page, name: string | RegExp) =>
+  page.getByRole('link', { name, exact: typeof name === 'string' });
+const see = (page: Page, text: string | RegExp) => page.getByText(text).first().waitFor();
+const visit = (page: Page, view: string) => page.goto(`${page.url().split('#')[0]}#/${view}`);
+
+async function withFailedJobs(name: string, ...ids: string[]): Promise<Queue<unknown>> {
+  const queue = open<unknown>({ attempts: 2, backoff: { baseMs: 0 } }, name).on('failed', ignore);
+  const worker = queue.process(() =>
+    Promise.reject(new Error('The mailbox is full', { cause: new Error(MARKUP) })),
+  );
+  await queue.sendBatch(ids.map((id) => ({ id, name: id.split('-')[0], key: 'ada', value: { to: id } })));
+  await queue.idle();
+  await worker.close();
+  return queue;
+}
+
+inBrowser('an empty console says what to do first', () =>
+  withConsole(cluster, async (page) => {
+    await see(page, 'Send your first job');
+    await checkLooks(page, 'empty');
+  }),
+);
+
+inBrowser('the headline leads to failed jobs, which can be read, retried, edited and removed', async () => {
+  const queue = await withFailedJobs('emails', 'welcome-1', 'welcome-2', 'invoice-1', 'invoice-2', MARKUP);
+  await withConsole(queue, async (page) => {
+    await see(page, '1 thing needs attention');
+    await checkLooks(page, 'overview');
+    await link(page, 'emails has 5 failed jobs.').click();
+    await link(page, MARKUP).waitFor();
+    await checkLooks(page, 'failed-jobs');
+    await link(page, MARKUP).click();
+    await page.reload();
+    await see(page, `Caused by Error: ${MARKUP}`);
+    await checkLooks(page, 'failed-job');
+    assert.is(await page.locator('img').count(), 0);
+    await act(page, 'Edit and send again', { Value: '{"to":"bob"}' });
+    await see(page, 'waiting');
+    const [copy] = await queue.list({ state: 'waiting' });
+    assert.equal([copy.value, copy.key], [{ to: 'bob' }, 'ada']);
+    await page.getByRole('heading', { name: `Job ${copy.id}` }).waitFor();
+    await act(page, 'Cancel job', {});
+    await act(page, 'Remove', {});
+    await see(page, 'There is no such job');
+    await visit(page, 'queues/emails?state=failed');
+    await page.getByLabel('Name').fill('invoice');
+    await page.getByRole('button', { name: 'Find' }).click();
+    await link(page, 'welcome-1').waitFor({ state: 'hidden' });
+    await act(page, 'Retry all', {});
+    assert.equal(await countsOf(queue), { failed: 3, waiting: 2 });
+    await page.getByLabel('Id', { exact: true }).fill('welcome-1');
+    await page.keyboard.press('Enter');
+    await act(page, 'Retry');
+    await untilState(queue, 'welcome-1', 'waiting');
+    await visit(page, 'queues/emails?state=failed');
+    await act(page, 'Remove all', {});
+    await link(page, /^waiting/).click();
+    await visit(page, '');
+    await link(page, 'emails has no workers for its 3 waiting jobs.').click();
+    await act(page, 'Cancel all', {});
+    assert.equal(await countsOf(queue), { cancelled: 3 });
+  });
+});
+
+inBrowser('a workflow shows its steps, links to its children, and takes signals', async () => {
+  const [orders, printing] = [open<object>({}, 'orders'), open<string>({}, 'printing')];
+  printing.process(({ value }) => `label for ${value}`);
+  orders.process(async (job) => {
+    await job.step('charge', () => new Promise((resolve) => setTimeout(resolve, 150, { receipt: 4711 })));
+    await Promise.all(['teapot', 'cups'].map((item) => job.call(`label ${item}`, printing, item)));
+    await job.progress({ percent: 60 });
+    const approval = await job.waitFor('approval', { timeoutMs: 24 * HOUR });
+    await job.sleep('before the reminder', 24 * HOUR);
+    return approval;
+  });
+  await orders.sendBatch(
+    ['a', 'b', 'c'].map((id) => ({ id, name: 'checkout', value: { items: ['teapot', 'cups'] } })),
+  );
+  const allWaitFor = (step: string) =>
+    until(`all wait for ${step}`, async () =>
+      (await orders.list()).every(
+        ({ state, steps }) => state === 'completed' || (state === 'suspended' && steps.at(-1)?.name === step),
+      ),
+    );
+  await allWaitFor('approval');
+  await withConsole([orders, printing], async (page) => {
+    await visit(page, 'queues/orders/a');
+    await see(page, 'Times out in');
+    await checkLooks(page, 'workflow');
+    await link(page, /^printing \//)
+      .first()
+      .click();
+    await link(page, 'orders / a').click();
+    await act(page, 'Signal', { Body: '"by ada"' });
+    await see(page, 'Ends in');
+    await untilState(orders, 'a', 'suspended');
+    await act(page, 'Run now', {});
+    assert.is(await orders.result('a'), 'by ada');
+    await visit(page, 'queues/orders?state=suspended');
+    await see(page, 'Waits for approval');
+    await act(page, 'Signal all', { Name: 'approval', Body: '2' });
+    await allWaitFor('before the reminder');
+    await act(page, 'Run all now', {});
+    assert.equal(await Promise.all([orders.result('b'), orders.result('c')]), [2, 2]);
+  });
+});
+
+inBrowser('the keyboard alone pauses a queue, pages through its jobs, and removes a schedule', async () => {
+  const queue = open({}, 'reports');
+  await queue.sendBatch(
+    named(...Array.from({ length: 51 }, (_, n) => `job ${n}`)).map((job) => ({ ...job, delayMs: HOUR })),
+  );
+  await queue.schedule('nightly', { cron: '0 3 1 1 *', timeZone: 'UTC' }, 'all');
+  await withConsole(queue, async (page) => {
+    const press = async (text: string): Promise<void> => {
+      await see(page, text);
+      const hasFocus = () => page.evaluate(`document.activeElement.textContent === ${JSON.stringify(text)}`);
+      await until(
+        `${text} has the focus`,
+        async () => Boolean(await page.keyboard.press('Tab').then(hasFocus)),
+        60_000,
+      );
+      await page.keyboard.press('Enter');
+    };
+    await press('reports');
+    await press('Pause');
+    await see(page, 'Resume');
+    assert.ok((await queue.stats()).isPaused);
+    await press('Next page');
+    await link(page, 'job 50').waitFor({ state: 'hidden' });
+    await press('Unschedule…');
+    await page.getByRole('dialog').waitFor();
+    await checkLooks(page, 'dialog');
+    await page.keyboard.press('Escape');
+    assert.is((await queue.schedules()).length, 1);
+    await page.getByRole('dialog').waitFor({ state: 'hidden' });
+    await page.keyboard.press('Enter');
+    await page.getByRole('dialog').waitFor();
+    await press('Unschedule');
+    await see(page, 'Removed the schedule');
+    assert.equal(await queue.schedules(), []);
+    await press('job 0');
+    await press('Run now');
+    await untilState(queue, 'job 0', 'waiting');
+  });
+});
+
+inBrowser('a viewer gets no buttons, and large and binary values are shown in part', async () => {
+  const value = { encode: (bytes: Buffer) => bytes, decode: (bytes: Buffer | null) => bytes as Buffer };
+  const queue = open<Buffer>({ value }, 'files');
+  await queue.send(Buffer.alloc(1_000_000, 0xff), { id: 'binary' });
+  await withConsole(
+    queue,
+    async (page) => {
+      await visit(page, 'queues/files/binary');
+      await see(page, 'Binary data');
+      await see(page, 'only the beginning of 1 MB');
+      assert.is(await page.getByRole('button').count(), 0);
+    },
+    { options: {} },
+  );
+});
+
+inBrowser('the page says when its login has expired or its server is gone, and recovers', async () => {
+  const queue = open({}, 'outages');
+  let status: number | undefined;
+  await withConsole(
+    queue,
+    async (page) => {
+      await link(page, 'outages').waitFor();
+      for (const [answer, text] of [
+        [302, 'Your login has expired'],
+        [0, 'The server is not responding'],
+      ] as const) {
+        status = answer;
+        await see(page, text);
+      }
+      status = undefined;
+      await page.getByRole('alert').waitFor({ state: 'hidden' });
+    },
+    { intercept: () => status, expected: /ERR_EMPTY_RESPONSE|ERR_CONNECTION_RESET/ },
+  );
+});
+
+test.run();
