@@ -18,19 +18,25 @@ import { type ConsoleRequest, type ConsoleResponse, json, text } from './transpo
 /** Smaller responses fit into a few packets anyway. */
 const MIN_COMPRESSED_BYTES = 8_000;
 
+const STATUS_OF_CODE: Readonly<Record<string, number>> = {
+  INVALID_ARGUMENT: 400,
+  UNKNOWN_TOPIC_OR_PARTITION: 404,
+  MESSAGE_TOO_LARGE: 413,
+};
+
 type AnyHandler = Handlers<{ any: [object, unknown] }>['any'];
 
 export class ConsoleApp {
+  readonly handlers: ReadonlyMap<string, AnyHandler>;
   readonly #page = loadPage();
   readonly #queues: QueueApi;
   readonly #cluster: ClusterApi | undefined;
-  readonly #handlers: ReadonlyMap<string, AnyHandler>;
 
   constructor(source: readonly Queue[] | ConsoleClient, options: ClusterApiOptions) {
     const isClient = 'admin' in source;
     this.#queues = new QueueApi(isClient ? queuesOf(source) : givenQueues(source));
     this.#cluster = isClient ? new ClusterApi(source, options) : undefined;
-    this.#handlers = new Map(
+    this.handlers = new Map(
       Object.entries({ ...this.#queues.handlers, ...this.#cluster?.handlers }) as [string, AnyHandler][],
     );
   }
@@ -39,8 +45,7 @@ export class ConsoleApp {
   async handle(request: ConsoleRequest, role: Role | undefined): Promise<ConsoleResponse> {
     const response = await this.#route(request, role).catch(failed);
     const { body, headers } = response;
-    if (body.length < MIN_COMPRESSED_BYTES || !/\bgzip\b/.test(request.header('accept-encoding') ?? ''))
-      return response;
+    if (body.length < MIN_COMPRESSED_BYTES || !request.takesGzip) return response;
     return {
       ...response,
       body: await promisify(gzip)(body),
@@ -57,13 +62,15 @@ export class ConsoleApp {
     const { method, query } = request;
     const isReading = method === 'GET' || method === 'HEAD';
     const crossSite = crossSiteMessage(request);
-    if (crossSite !== undefined) return text(403, crossSite);
+    if (crossSite !== undefined) return refusal(403, 'FORBIDDEN', crossSite);
     if (role === undefined) return text(403, 'You have no access to this console.');
+    if (!isReading && method !== 'POST')
+      return refusal(405, 'INVALID_ARGUMENT', 'The console takes only GET, HEAD and POST.');
     const name = query.get('call');
     if (name === null)
       return isReading ? this.#page.response : text(405, 'A request that changes something needs ?call=.');
     if (name === 'overview') return json(200, await this.#overview(role));
-    const handler = this.#handlers.get(name);
+    const handler = this.handlers.get(name);
     if (handler === undefined) return refusal(404, 'UNSUPPORTED', 'This console has no such call.');
     if (!hasRole(role, handler.role))
       return refusal(403, 'FORBIDDEN', `This needs the role '${handler.role}', and yours is '${role}'.`);
@@ -90,14 +97,12 @@ export class ConsoleApp {
   }
 }
 
-function refusal(status: number, code: string, message: string): ConsoleResponse {
+export function refusal(status: number, code: string, message: string): ConsoleResponse {
   return json(status, { code, message } satisfies CallError);
 }
 
 export function failed(error: unknown): ConsoleResponse {
   if (!(error instanceof TidemarkError)) return refusal(500, 'UNKNOWN_SERVER_ERROR', messageOfThrown(error));
   const { code, message, retriable } = error;
-  const status =
-    code === 'INVALID_ARGUMENT' ? 400 : code === 'UNKNOWN_TOPIC_OR_PARTITION' ? 404 : retriable ? 503 : 409;
-  return refusal(status, code, message);
+  return refusal(STATUS_OF_CODE[code] ?? (retriable ? 503 : 409), code, message);
 }

@@ -1,15 +1,25 @@
-import type { IncomingMessage, ServerResponse } from 'node:http';
-import { argumentError, requireOneOf, requireOptions } from '../engine/common/errors.ts';
+import { argumentError, messageOfThrown, requireOneOf, requireOptions } from '../engine/common/errors.ts';
 import type { Queue } from '../queue/client/queue.ts';
 import { ROLES, type Role } from './calls.ts';
-import { ConsoleApp } from './console-app.ts';
+import { ConsoleApp, refusal } from './console-app.ts';
 import type { ConsoleClient } from './served-cluster.ts';
-import { type ConsoleRequest, fromFetch, fromNode, text, toFetch, toNode } from './transport.ts';
+import {
+  type ConsoleRequest,
+  type ConsoleResponse,
+  fromFetch,
+  fromNode,
+  toFetch,
+  toNode,
+} from './transport.ts';
 
-export interface ConsoleOptions<AppRequest = never> {
+/** The request of any framework, if TypeScript cannot tell which one it is. */
+// biome-ignore lint/suspicious/noExplicitAny: With `unknown`, a function for roles could not read its request.
+type AnyRequest = any;
+
+export interface ConsoleOptions<AppRequest = AnyRequest> {
   /**
-   * What users may do. A function gets the request as your framework has passed it, and refuses it by returning
-   * undefined. The console has no login of its own. Default: 'view'.
+   * What users may do. A function gets the request as your framework has passed it, or the context of Hono, and
+   * refuses it by returning undefined. The console has no login of its own. Default: 'view'.
    */
   readonly role?: Role | ((request: AppRequest) => Role | undefined | Promise<Role | undefined>);
   /** Adds buttons that kill, pause and isolate the brokers of a `Cluster`, for the role 'administer'. */
@@ -17,10 +27,10 @@ export interface ConsoleOptions<AppRequest = never> {
 }
 
 /** A request handler for `node:http`, Express and Fastify. It ignores the path, so any route will do. */
-export interface ConsoleHandler {
-  (request: object, response: object): Promise<void>;
-  /** The same for Hono, Next.js and other frameworks that use the classes of `fetch()`. */
-  readonly fetch: (request: Request) => Promise<Response>;
+export interface ConsoleHandler<AppRequest = AnyRequest> {
+  (request: AppRequest, response: object): Promise<void>;
+  /** The same for Next.js and other frameworks that pass a `Request`. It also takes the context of Hono. */
+  readonly fetch: (request: AppRequest) => Promise<Response>;
   /** Stops the sampling for charts. The queues and the client that you have passed stay open. */
   close(): Promise<void>;
 }
@@ -33,36 +43,31 @@ type AnyQueue = Queue<any, any, any>;
  * Creates a web console to mount in your application, behind its login. It shows the given queues, or all queues,
  * topics, groups and brokers of a cluster or of a client from `connect()`.
  */
-export function createConsole<AppRequest = never>(
+export function createConsole<AppRequest = AnyRequest>(
   source: AnyQueue | readonly AnyQueue[] | Pick<ConsoleClient, 'admin'>,
   options: ConsoleOptions<AppRequest> = {},
-): ConsoleHandler {
+): ConsoleHandler<AppRequest> {
   requireOptions('console options', options, ['role', 'faults']);
   const { role = 'view', faults = false } = options;
   if (typeof role !== 'function') requireOneOf('role', role, ROLES);
   const app = new ConsoleApp(checkSource(source), { faults: faults === true });
-  const handle = async (request: ConsoleRequest, original: unknown) => {
+  const handle = async (request: ConsoleRequest, original: AppRequest): Promise<ConsoleResponse> => {
+    let granted: unknown;
     try {
-      const granted = typeof role === 'function' ? await role(original as AppRequest) : role;
-      return await app.handle(
-        request,
-        ROLES.find((known) => known === granted),
-      );
+      granted = typeof role === 'function' ? await role(original) : role;
     } catch (error) {
       // The error is the application's, and not for a user who may not be logged in.
-      process.emitWarning(error as Error);
-      return text(500, "The console's function for roles has failed.");
+      const message = "The console's function for roles has failed.";
+      process.emitWarning(message, { detail: messageOfThrown(error) });
+      return refusal(500, 'UNKNOWN_SERVER_ERROR', message);
     }
+    const known = ROLES.find((each) => each === granted);
+    return app.handle(request, known);
   };
-  const handler = async (request: object, response: object): Promise<void> => {
-    // Fastify wraps the objects of Node.js.
-    const { raw = request as IncomingMessage, body } = request as { raw?: IncomingMessage; body?: unknown };
-    const reply = response as { raw?: ServerResponse; hijack?(): void };
-    reply.hijack?.();
-    toNode(reply.raw ?? (response as ServerResponse), await handle(fromNode(raw, body), request));
-  };
+  const handler = async (request: AnyRequest, response: AnyRequest): Promise<void> =>
+    toNode(response, await handle(fromNode(request), request));
   return Object.assign(handler, {
-    fetch: async (request: Request) => toFetch(await handle(fromFetch(request), request)),
+    fetch: async (request: AnyRequest) => toFetch(await handle(fromFetch(request), request)),
     close: () => app.close(),
   });
 }

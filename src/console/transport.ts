@@ -17,6 +17,7 @@ export interface ConsoleRequest {
   readonly query: URLSearchParams;
   header(name: string): string | undefined;
   body(): Promise<string>;
+  readonly takesGzip: boolean;
 }
 
 export interface ConsoleResponse {
@@ -39,8 +40,22 @@ export const json = (status: number, body: unknown): ConsoleResponse =>
 export const text = (status: number, message: string, headers = {}): ConsoleResponse =>
   respond(status, 'text/plain; charset=utf-8', `${message}\n`, headers);
 
-/** `parsed` is the body, if a framework has read it already. */
-export function fromNode(request: IncomingMessage, parsed?: unknown): ConsoleRequest {
+/** The `body` is there if a framework has parsed it. Fastify wraps the request of Node.js. */
+type NodeRequest = (IncomingMessage | { readonly raw: IncomingMessage }) & { readonly body?: unknown };
+
+interface FastifyReply {
+  readonly raw: ServerResponse;
+  code(status: number): this;
+  headers(headers: object): this;
+  send(body: Buffer): PromiseLike<unknown>;
+}
+
+interface HonoContext {
+  readonly req: { readonly raw: Request; text(): Promise<string> };
+}
+
+export function fromNode(given: NodeRequest): ConsoleRequest {
+  const request = 'readableEnded' in given ? given : given.raw;
   const { method = '', url = '', headers } = request;
   return {
     method,
@@ -48,23 +63,35 @@ export function fromNode(request: IncomingMessage, parsed?: unknown): ConsoleReq
     header: (name) => headers[name]?.toString(),
     body: async () => {
       if (!request.readableEnded) return readBody(request);
-      return typeof parsed === 'string' || Buffer.isBuffer(parsed)
-        ? parsed.toString()
-        : JSON.stringify(parsed);
+      const { body = '' } = given;
+      return typeof body === 'string' || Buffer.isBuffer(body) ? body.toString() : JSON.stringify(body);
     },
+    takesGzip: /\bgzip\b/.test(headers['accept-encoding']?.toString() ?? ''),
   };
 }
 
-export function toNode(response: ServerResponse, { status, headers, body }: ConsoleResponse): void {
-  response.writeHead(status, { ...headers, 'content-length': body.length }).end(body);
+export async function toNode(
+  response: ServerResponse | FastifyReply,
+  { status, headers, body }: ConsoleResponse,
+): Promise<void> {
+  // Fastify's hooks must run, because they may renew the cookie of a session.
+  if (!('writeHead' in response)) await response.code(status).headers(headers).send(body);
+  // The application may have responded already, after a timeout of its own.
+  else if (!response.headersSent)
+    response.writeHead(status, { ...headers, 'content-length': body.length }).end(body);
 }
 
-export function fromFetch({ method, url, headers, body }: Request): ConsoleRequest {
+export function fromFetch(given: Request | HonoContext): ConsoleRequest {
+  const request = 'req' in given ? given.req.raw : given;
+  const { method, url, headers } = request;
   return {
     method,
     query: queryOf(url),
     header: (name) => headers.get(name) ?? (name === 'host' ? new URL(url).host : undefined),
-    body: () => readBody(body ?? []),
+    // Hono keeps a body that a middleware has read.
+    body: () => ('req' in given && request.bodyUsed ? given.req.text() : readBody(request.body ?? [])),
+    // Next.js drops the Content-Encoding of a Response, and compresses the body again.
+    takesGzip: false,
   };
 }
 
@@ -81,9 +108,10 @@ async function readBody(body: AsyncIterable<Uint8Array> | Iterable<Uint8Array>):
   let bytes = 0;
   for await (const chunk of body) {
     bytes += chunk.length;
-    if (bytes > MAX_BODY_BYTES)
-      throw new TidemarkError('MESSAGE_TOO_LARGE', `A request may have at most ${MAX_BODY_BYTES} bytes.`);
-    chunks.push(chunk);
+    // The rest is read and dropped, because a client that is still sending may not see the response.
+    if (bytes <= MAX_BODY_BYTES) chunks.push(chunk);
   }
+  if (bytes > MAX_BODY_BYTES)
+    throw new TidemarkError('MESSAGE_TOO_LARGE', `A request may have at most ${MAX_BODY_BYTES} bytes.`);
   return Buffer.concat(chunks).toString();
 }
