@@ -50,10 +50,10 @@ export function crossSiteMessage({
 }: Pick<ConsoleRequest, 'method' | 'header'>): string | undefined {
   const [site, origin] = [header('sec-fetch-site'), header('origin')];
   const isReading = method === 'GET' || method === 'HEAD';
-  // A proxy may change the host, so the origin is compared only if the browser has not done that itself.
-  const hosts = [header('host'), header('x-forwarded-host')].map((host) => host?.toLowerCase());
-  if (site !== 'same-origin' && origin !== undefined && !hosts.includes(hostOf(origin) ?? ''))
-    return `Requests of pages from ${origin} are rejected.`;
+  // A proxy may change the host, so the origin is compared only if the browser has not done that itself, as it does
+  // over HTTPS. X-Forwarded-Host proves nothing: where the application allows CORS, a foreign page can set it.
+  if (site !== 'same-origin' && origin !== undefined && !isOriginOf(origin, header('host')))
+    return `Requests of pages from ${origin} are rejected. If that is this console, use HTTPS, or let your proxy pass on the Host header.`;
   const isNavigation =
     isReading && header('sec-fetch-mode') === 'navigate' && header('sec-fetch-dest') === 'document';
   if ((site === 'cross-site' || site === 'same-site') && !isNavigation)
@@ -77,9 +77,9 @@ export function namesThisServer({ host }: IncomingHttpHeaders, configured: reado
 }
 
 export function foreignHostMessage({ host }: IncomingHttpHeaders): string {
-  return `Requests for the host '${host}' are rejected, because a foreign page could have sent them. Use the IP address of the machine, localhost, or a name in http.allowedHosts or listen.advertise (--advertise).`;
+  return `Requests for the host '${host}' are rejected, because a foreign page could have sent them. Use the IP address of the machine, localhost, or a name in http.allowedHosts or listen.advertise (--advertise of \`tidemark start\`, --allowed-hosts of \`tidemark console\`).`;
 }
 
-function hostOf(origin: string): string | undefined {
-  return URL.canParse(origin) ? new URL(origin).host : undefined;
+function isOriginOf(origin: string, host: string | undefined): boolean {
+  return URL.canParse(origin) && new URL(origin).host === host?.toLowerCase();
 }

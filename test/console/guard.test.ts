@@ -49,7 +49,7 @@ test('monitoring reads a server for other machines by any name', () => {
     for (const own of ['127.0.0.1', '::1', 'localhost'])
       assert.not.ok(isAllowed('GET', host, own, path), own);
   }
-  assert.not.ok(isAllowed('GET', host, '0.0.0.0', '/api/state'));
+  assert.not.ok(isAllowed('GET', host, '0.0.0.0', '/health/other'));
   assert.not.ok(isAllowed('GET', host, '0.0.0.0', '/'));
 });
 
