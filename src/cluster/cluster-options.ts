@@ -175,7 +175,7 @@ export function checkedOptions(options: ClusterOptions): CheckedOptions {
   const http = checkHttp(options.http);
   if (http !== undefined && !isLoopback(http.host) && listen?.users === undefined)
     process.emitWarning(
-      `The web console listens on ${http.host}, and anyone who can reach it can read records and kill brokers. Set listen.users to require a login.`,
+      `The web console listens on ${http.host}, and anyone who can reach it can ${(http.role ?? 'view') === 'view' ? 'read' : 'read and change'} jobs and records. Set listen.users to require a login.`,
     );
   const controllers =
     options.controllers === undefined
