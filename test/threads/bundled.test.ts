@@ -1,6 +1,6 @@
 // Programs that a bundler has put into one file, together with the code of this package.
 import { execFile } from 'node:child_process';
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
@@ -12,9 +12,10 @@ import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 /** A program inside the package finds it by its name, as one that has it in node_modules does. */
 const dist = fileURLToPath(new URL('../../', import.meta.url));
 
-/** Needs the threads of brokers and of the pool, which compacts, and the WebAssembly. */
+/** Needs the threads of brokers and of the pool, which compacts, the WebAssembly and the console's page. */
 const PROGRAM = `
   import { Cluster, connect } from 'tidemark';
+  import { createConsole } from 'tidemark/console';
   async function run() {
     const maintenance = { intervalMs: 30, compactionBytesPerSecond: 1 << 30 };
     const cluster = await Cluster.start({ maintenance, ref: false });
@@ -27,6 +28,8 @@ const PROGRAM = `
       await producer.sendBatch('t', Array.from({ length: 50 }, () => ({ key: 'k', value })));
       isFirstThere = (await client.read('t', { partition: 0, offset: 0 })).records[0]?.offset === 0;
     }
+    const page = await createConsole(client).fetch(new Request('http://localhost/'));
+    if (!(await page.text()).startsWith('<!doctype html>')) console.log('no page');
     await client.close();
     await cluster.close();
     console.log('compacted');
@@ -77,6 +80,18 @@ test('a bundle of webpack, which names the place where it was built, can run els
   } finally {
     rmSync(directory, { recursive: true, force: true });
   }
+});
+
+test("importing 'tidemark' loads only the options of the console", () => {
+  const files = new Set(['index.js']);
+  const sources: string[] = [];
+  const read = (name: string): string => readFileSync(join(dist, 'package', name), 'utf8');
+  for (const file of files) {
+    for (const [, name] of read(file).matchAll(/(?:from|import) "\.\/(.+?)"/g)) files.add(name);
+    sources.push(...JSON.parse(read(`${file}.map`)).sources);
+  }
+  const names = sources.flatMap((path) => path.split('src/console/').slice(1));
+  assert.equal(names.sort(), ['calls.ts', 'http-options.ts']);
 });
 
 test.run();

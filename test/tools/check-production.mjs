@@ -34,8 +34,10 @@ const TRAP = `process.dlopen = (_module, path) => {
 
 /** A class has to be the same type in all entries of the package. */
 const TYPED_PROGRAM = `
+  import { createServer } from 'node:http';
   import { Cluster, type Consumer, json, openQueue, type Queue, TidemarkError } from 'tidemark';
   import { bullmq } from 'tidemark/bullmq';
+  import { type ConsoleHandler, createConsole } from 'tidemark/console';
   import { startKafka, type TestKafka } from 'tidemark/test';
 
   export async function run(): Promise<Cluster> {
@@ -46,7 +48,11 @@ const TYPED_PROGRAM = `
   }
 
   export const open = (connection: string): Promise<Queue<number>> =>
-    openQueue<number>('numbers', { backend: bullmq({ connection }) });`;
+    openQueue<number>('numbers', { backend: bullmq({ connection }) });
+
+  export const show = (cluster: Cluster): ConsoleHandler => createConsole(cluster);
+  export const serve = (queue: Queue<number>) =>
+    createServer(createConsole(queue, { role: ({ headers }) => (headers.authorization ? 'operate' : 'view') }));`;
 
 const COMPILER = [join(root, 'node_modules/typescript/bin/tsc'), '--ignoreConfig'];
 /** Compilers before version 7 can look for types without the exports of package.json. */

@@ -23,7 +23,11 @@ function linesOnlyIn(text: string, other: string, mark: string): string[] {
 }
 
 test('the public types are those in src/build/public-types.txt', () => {
-  const types = [typesOf('tidemark', 'index'), typesOf('tidemark/test', 'test')].join('\n');
+  const types = [
+    typesOf('tidemark', 'index'),
+    typesOf('tidemark/test', 'test'),
+    typesOf('tidemark/console', 'console'),
+  ].join('\n');
   if (process.env.STORE !== undefined) writeFileSync(STORED, types);
   const stored = readFileSync(STORED, 'utf8');
   const differences = [...linesOnlyIn(stored, types, '-'), ...linesOnlyIn(types, stored, '+')].join('\n');

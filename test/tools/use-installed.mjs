@@ -3,6 +3,7 @@ import { throws } from 'node:assert';
 import { once } from 'node:events';
 import { Cluster, TidemarkError } from 'tidemark';
 import { bullmq } from 'tidemark/bullmq';
+import { createConsole } from 'tidemark/console';
 
 throws(
   () => bullmq({ connection: 'redis://localhost' }),
@@ -28,6 +29,11 @@ try {
   const double = await numbers.result(await numbers.send(21), { signal: AbortSignal.timeout(30_000) });
   if (double !== 42) throw new Error(`a thread returned ${double}`);
   console.log('a thread processed a job');
+
+  const overview = await createConsole(numbers).fetch(new Request('http://localhost/?call=overview'));
+  const { queues } = await overview.json();
+  if (queues[0].counts.workers !== 1) throw new Error(`the console shows ${JSON.stringify(queues)}`);
+  console.log('the console shows the queue');
 
   // An invalid control message makes the broker throw.
   const [broker] = await firstThread;
