@@ -185,7 +185,7 @@ async function startCluster(
       // Only called after an unclean shutdown.
       onRecovery: checkedBytes((bytes) => progress.add(bytes)),
       listen: { port, host, ...(advertise !== undefined && { advertise }), ...security },
-      http,
+      http: http && { ...(http !== true && http), faults: true },
       ...(isNew && { brokers }),
       brokerIds,
       racks,
