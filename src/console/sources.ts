@@ -1,9 +1,15 @@
 // Where a console gets its queues: from the application, or from the topics of a cluster.
 
 import type { Serializer } from '../engine/client/serializers.ts';
+import { TidemarkError } from '../engine/common/errors.ts';
+import { systemClock } from '../engine/platform/clock.ts';
+import { withTimeout } from '../engine/platform/timers.ts';
 import type { Queue } from '../queue/client/queue.ts';
 import type { QueueSource } from './queue-api.ts';
 import type { ConsoleClient } from './served-cluster.ts';
+
+/** A client retries for much longer than the page waits. */
+const LIST_TIMEOUT_MS = 5_000;
 
 /** The application may use any serializer, so what is not JSON stays bytes. */
 const ANY_VALUE: Serializer<unknown> = {
@@ -38,16 +44,18 @@ export function queuesOf(client: ConsoleClient): QueueSource {
     topics.delete(name);
     await queue?.then((opened) => opened?.close()).catch(() => undefined);
   };
+  const list = async (): Promise<ReadonlyMap<string, Queue>> => {
+    const names = new Set(await client.admin.listTopics());
+    for (const name of topics.keys()) if (!names.has(name)) void drop(name);
+    for (const name of names) if (!topics.has(name)) topics.set(name, open(name));
+    const queues = (await Promise.all(topics.values())).filter((queue) => queue !== undefined);
+    return new Map(
+      queues.sort((one, other) => (one.name < other.name ? -1 : 1)).map((queue) => [queue.name, queue]),
+    );
+  };
+  const timedOut = () => new TidemarkError('REQUEST_TIMED_OUT', 'The cluster is not responding.');
   return {
-    async list() {
-      const names = new Set(await client.admin.listTopics());
-      for (const name of topics.keys()) if (!names.has(name)) void drop(name);
-      for (const name of names) if (!topics.has(name)) topics.set(name, open(name));
-      const queues = (await Promise.all(topics.values())).filter((queue) => queue !== undefined);
-      return new Map(
-        queues.sort((one, other) => (one.name < other.name ? -1 : 1)).map((queue) => [queue.name, queue]),
-      );
-    },
+    list: () => withTimeout(systemClock, list(), LIST_TIMEOUT_MS, timedOut),
     close: async () => void (await Promise.all([...topics.keys()].map(drop))),
   };
 }
