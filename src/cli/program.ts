@@ -18,6 +18,7 @@ type CommandFactory = (context: CommandContext) => Command;
 /** Commands are imported lazily, so that each loads only its own modules. */
 const COMMANDS: Readonly<Record<string, () => Promise<CommandFactory>>> = {
   start: async () => (await import('./start.ts')).startCommand,
+  console: async () => (await import('./console.ts')).consoleCommand,
   brokers: async () => (await import('./brokers.ts')).brokersCommand,
   topics: async () => (await import('./topics.ts')).topicsCommand,
   configs: async () => (await import('./configs.ts')).configsCommand,

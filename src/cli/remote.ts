@@ -59,7 +59,7 @@ export async function withCluster<T>(
   // Other errors would print the address, and its password.
   if (/^(rediss?|postgres(ql)?):\/\//.test(options.data ?? options.bootstrap))
     throw new CommandError(
-      'Only `tidemark queues move` works with Redis and PostgreSQL. To manage a queue there, use its API or Bull Board.',
+      'Only `tidemark queues move` works with Redis and PostgreSQL. To manage a queue there, use its API or createConsole().',
     );
   const cluster = await (options.data === undefined
     ? connectOverTcp(options)

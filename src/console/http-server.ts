@@ -13,7 +13,7 @@ import { ConsoleApp, failed } from './console-app.ts';
 import { foreignHostMessage, namesThisServer, rejectionOf } from './guard.ts';
 import type { HttpLogin } from './http-login.ts';
 import type { HttpSettings } from './http-options.ts';
-import type { ServedCluster } from './served-cluster.ts';
+import type { ConsoleClient, ServedCluster } from './served-cluster.ts';
 import { type ConsoleResponse, fromNode, json, respond, text, toNode } from './transport.ts';
 
 const LOGIN_NEEDED = text(401, 'Log in as a user of the cluster.', {
@@ -95,7 +95,18 @@ export class HttpServer {
   serve(cluster: ServedCluster, login: HttpLogin): void {
     this.#login = login;
     this.#cluster = cluster;
-    this.#app = new ConsoleApp(cluster, this.#settings);
+    this.serveConsole(cluster);
+  }
+
+  /** Serves only the page, without a login. Health and metrics are for the process that runs the brokers. */
+  serveConsole(client: ConsoleClient): void {
+    this.#app = new ConsoleApp(client, this.#settings);
+  }
+
+  /** What the users of the console may do. */
+  get role(): Role {
+    const { role, host } = this.#settings;
+    return role ?? (isLoopback(host) || this.#login?.identifiesUsers ? 'administer' : 'view');
   }
 
   /** Closes the server and ends all connections. */
@@ -115,7 +126,7 @@ export class HttpServer {
     this.#last.set(socket, new Promise((resolve) => response.once('close', resolve)));
     await before;
     if (socket.destroyed) return;
-    toNode(response, await this.#route(request).catch(failed));
+    await toNode(response, await this.#route(request).catch(failed));
   }
 
   async #route(request: IncomingMessage): Promise<ConsoleResponse> {
@@ -134,15 +145,16 @@ export class HttpServer {
       (principal !== undefined && login.allows(principal, socket.remoteAddress ?? '', operation));
     if (path === '/') {
       if (!allows('alter')) return ALTER_NEEDED;
-      return this.#app?.handle(fromNode(request), this.#role) ?? NOT_READY;
+      return this.#app?.handle(fromNode(request), this.role) ?? NOT_READY;
     }
+    const cluster = this.#cluster;
+    if (cluster === undefined && this.#app !== undefined) return text(404, 'There is nothing here. Try /.');
     // A page that has pointed its own name to this machine has no password.
     const mayBeForeign =
       login?.asksForLogin !== true && !namesThisServer(headers, [this.#settings.host, ...this.#names]);
     const health = ({ ok, problems }: HealthAnswer): ConsoleResponse =>
       json(ok ? 200 : 503, !mayBeForeign && allows('describe') ? { ok, problems } : { ok });
     const route = `${method === 'HEAD' ? 'GET' : method} ${path}`;
-    const cluster = this.#cluster;
     switch (route) {
       case 'GET /health/live':
         return health(cluster?.health().live ?? { ok: true, problems: [] });
@@ -160,11 +172,6 @@ export class HttpServer {
         return respond(200, METRICS_CONTENT_TYPE, await cluster.metricsText());
     }
     return NOT_FOUND;
-  }
-
-  get #role(): Role {
-    const { role, host } = this.#settings;
-    return role ?? (isLoopback(host) || this.#login?.identifiesUsers ? 'administer' : 'view');
   }
 }
 

@@ -42,7 +42,9 @@ test('the examples in the help work, in its order', () =>
   withServer([], ({ bootstrap }) =>
     withDirectory(async (cwd) => {
       // These go on, or need another server.
-      const examples = (await helpExamplesOf()).filter((line) => !/tidemark (start|queues move)/.test(line));
+      const examples = (await helpExamplesOf()).filter(
+        (line) => !/tidemark (start|console|queues move)/.test(line),
+      );
       assert.ok(examples.length > 10, examples.join('\n'));
       const script = [
         'set -e',
@@ -60,6 +62,7 @@ test('the examples in the help work, in its order', () =>
 
 for (const [header, command] of [
   ['option of `start`', 'start'],
+  ['option of `console`', 'console'],
   ['option of `consume`', 'consume'],
   ['option of `queues send`', 'queues send'],
   ['option of `groups reset`', 'groups reset'],
