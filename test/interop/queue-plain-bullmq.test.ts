@@ -15,9 +15,11 @@ import {
 import { Redis } from 'ioredis';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { createConsole } from '../../src/console/index.ts';
 import { packageModule } from '../../src/engine/common/package-files.ts';
 import { openQueue, type QueueOptions } from '../../src/index.ts';
 import { type BullMQOptions, bullmq } from '../../src/queue/backends/bullmq/index.ts';
+import { callsOf } from '../console/fixtures.ts';
 import { assertRejected, rejection } from '../engine/client/error-assertions.ts';
 import {
   countsOf,
@@ -399,6 +401,40 @@ testWith('PostgreSQL')("the user's pool stays open, and a schema separates queue
   assert.equal(await countsOf(await open('shared', { connection: connectionString })), {});
   await assertWorks({ connection: pool });
   assert.equal((await pool.query('SELECT queue FROM mine.job')).rows, [{ queue: 'shared' }]);
+});
+
+testWith('Redis')('the console reads and changes a queue on BullMQ', async () => {
+  const jobs = await open('console', { connection: await urlOf('Redis') }, { attempts: 1 });
+  const call = callsOf(closing(createConsole(jobs, { role: 'administer' })));
+  const queue = jobs.name;
+  await jobs.on('failed', ignore).send('a', { id: 'a', name: 'mail' });
+  const worker = jobs.process(() => Promise.reject(new Error('full')));
+  await untilState(jobs, 'a', 'failed');
+  await worker.close();
+  await jobs.schedule('daily', { cron: '0 3 * * *' }, 'b');
+
+  assert.equal(
+    (await call('overview', {})).problems.map(({ query }) => query),
+    [{ state: 'failed' }],
+  );
+  assert.is((await call('queue', { queue })).counts.failed, 1);
+  const filter = { state: 'failed', name: 'mail' } as const;
+  const [row, ...others] = (await call('jobs', { queue, filter })).jobs;
+  assert.equal([row.id, others], ['a', []]);
+  assert.equal((await call('jobs', { queue, filter, after: row.cursor })).jobs, []);
+  assert.ok((await call('jobs', { queue, filter: {} })).jobs.some(({ id }) => id === 'a'));
+  assert.is((await call('job', { queue, id: 'a' }))?.errors[0].message, 'full');
+  assert.is((await call('schedules', { queue }))[0].name, 'daily');
+
+  assert.is(await call('unschedule', { queue, name: 'daily' }), true);
+  const id = await call('sendAgain', { queue, id: 'a', json: '"c"' });
+  assert.is((await jobs.get(id))?.value, 'c');
+  assert.is(await call('changeJobs', { queue, filter, action: 'retry' }), 1);
+  assert.is(await call('changeJobs', { queue, id, action: 'remove' }), 1);
+  assert.equal(await countsOf(jobs), { waiting: 1 });
+  assert.is(await call('signalJobs', { queue, id: 'a', name: 'go', json: '1' }), 1);
+  await call('pauseQueue', { queue, isPaused: true });
+  assert.ok((await jobs.stats()).isPaused);
 });
 
 testWith('Redis')('the example of the guide prints what the page says', async () => {
