@@ -21,6 +21,8 @@ export default ({ production }) => ({
   ignoreDependencies: [
     // These are run as programs.
     ...['assemblyscript', 'c8', 'no-node-gyp'],
+    // The browser tests read its file.
+    'axe-core',
     // The examples of the documentation import these.
     ...['@nestjs/common', '@nestjs/core', 'node-sqlite3-wasm', 'reflect-metadata', 'rxjs'],
   ],
