@@ -13,7 +13,7 @@ const RUN_ELSEWHERE = [
 ];
 
 /** Asserted so that no example stops running unnoticed, for example when its page moves. */
-const EXAMPLE_COUNT = 53;
+const EXAMPLE_COUNT = 54;
 
 const examples = listPages()
   .filter((path) => !RUN_ELSEWHERE.includes(path))

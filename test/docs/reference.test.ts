@@ -90,6 +90,7 @@ test('the index links to every page', () => {
 for (const [header, type] of [
   ['option of `Cluster.start`', 'ClusterOptions'],
   ['option of `connect({ dataDir })`', 'DirectoryOptions'],
+  ['option of `http`', 'HttpOptions'],
   ['option of `producer`', 'ProducerOptions'],
   ['option of `read`', 'ReadOptions'],
   ['option of `consumer`', 'ConsumerOptions'],
