@@ -39,6 +39,7 @@ export class QueueApi {
   readonly #charts = new Map<Queue, QueueChart>();
   /** The number of waiting jobs at two earlier times, at least BACKLOG_MS apart. */
   readonly #backlogs = new WeakMap<Queue, { before: number; latest: number; latestMs: number }>();
+  #listed: ReadonlyMap<string, Queue> = new Map();
 
   readonly handlers: Handlers<QueueCalls> = {
     queue: {
@@ -139,7 +140,11 @@ export class QueueApi {
   }
 
   async overview(): Promise<{ queues: QueueRow[]; problems: Problem[] }> {
-    const rows = Array.from(await this.#source.list(), async ([name, queue]) => {
+    // While a cluster has no host, the overview must still say so.
+    this.#listed = await withTimeout(systemClock, this.#source.list(), COUNTS_TIMEOUT_MS, Error).catch(
+      () => this.#listed,
+    );
+    const rows = Array.from(this.#listed, async ([name, queue]) => {
       try {
         const counts = await countsOf(queue);
         return { row: { name, counts }, problems: problemsOf(name, counts, this.#isGrowing(queue, counts)) };

@@ -30,7 +30,7 @@ async function withConsole(args: readonly string[], use: (url: string) => Promis
 
 const overviewOf = async (url: string): Promise<Overview> =>
   JSON.parse((await send(`${url}/?call=overview`)).body);
-const waitingIn = async (url: string) => (await overviewOf(url)).queues?.[0].counts?.waiting;
+const waitingIn = async (url: string) => (await overviewOf(url)).queues[0]?.counts?.waiting;
 
 async function pause(url: string): Promise<number> {
   const body = '{"queue":"emails","isPaused":true}';
@@ -82,7 +82,9 @@ test('over TCP and for other machines it is read-only, and a port in use names i
       assert.is(exitCode, 1);
       assert.match(err, '--port');
       await cluster.close();
-      assert.is((await send(`${url}/?call=overview`)).status, 503);
+      const isReported = async () =>
+        (await overviewOf(url)).problems.some(({ path }) => path[0] === 'brokers');
+      await until('the overview says that the cluster is gone', isReported, 60_000);
     });
   } finally {
     await cluster.close();
