@@ -44,10 +44,11 @@ export function Chart({ title, times, series, format = compact }: ChartProps) {
       cursor: { show: false },
       scales: {
         x: {
-          range: (_, min, max) =>
-            max === null
-              ? [Date.now() / 1_000 - MIN_WINDOW_S, Date.now() / 1_000]
-              : [Math.min(min, max - MIN_WINDOW_S), max],
+          // For a single sample, uPlot would suggest a range of years.
+          range: ({ data: [seconds] }) => {
+            const max = seconds[seconds.length - 1] ?? Date.now() / 1_000;
+            return [Math.min(seconds[0] ?? max, max - MIN_WINDOW_S), max];
+          },
         },
         y: { range: (_, __, max) => [0, 1.1 * (max || 1)] },
       },
