@@ -1,9 +1,26 @@
 // The calls about topics, groups and brokers.
 
+import { unknownTopic } from '../engine/client/common-errors.ts';
+import { messageOfThrown, requireOneOf, TidemarkError } from '../engine/common/errors.ts';
+import { isInternalTopic } from '../engine/core/coordinator-partition.ts';
+import { systemClock } from '../engine/platform/clock.ts';
+import { withTimeout } from '../engine/platform/timers.ts';
 import type { Problem } from './calls.ts';
-import type { ClusterCalls } from './cluster-calls.ts';
-import type { Handlers } from './handlers.ts';
-import type { ConsoleClient } from './served-cluster.ts';
+import type { ClusterCalls, GroupRow, Paged, PartitionRow, TopicRow } from './cluster-calls.ts';
+import { ClusterHistory, epochMs } from './cluster-history.ts';
+import { countsOf, readStatus, type Status, sum } from './cluster-status.ts';
+import { DETAIL_LENGTH, type Handlers, PREVIEW_LENGTH, shown } from './handlers.ts';
+import type { QueueSource } from './queue-api.ts';
+import { READ_TIMEOUT_MS, recordRow, searchRecords } from './record-search.ts';
+import type { ClusterClient, ConsoleClient, DescribedGroup, ServedCluster } from './served-cluster.ts';
+
+const ROWS_PER_PAGE = 25;
+/** Of the headers of a record, and of the topics and members of a group. */
+const MAX_LISTED = 100;
+const DELIVERY_TIMEOUT_MS = 10_000;
+/** Describing a group takes two reads for each partition, so the description of a large one is kept longer. */
+const GROUP_MS_PER_PARTITION = 50;
+const MAX_GROUP_AGE_MS = 120_000;
 
 export interface ClusterApiOptions {
   /** Whether brokers can be killed, paused and isolated. */
@@ -11,23 +28,294 @@ export interface ClusterApiOptions {
 }
 
 export class ClusterApi {
-  readonly #client: ConsoleClient;
+  readonly #client: ClusterClient;
+  /** Undefined for a client. */
+  readonly #cluster: ServedCluster | undefined;
+  readonly #faults: ServedCluster['faults'] | undefined;
+  readonly #history: ClusterHistory;
+  readonly #groups = new Map<
+    string,
+    { described: Promise<DescribedGroup & { time: number }>; keptUntil: number }
+  >();
 
   readonly handlers: Handlers<ClusterCalls> = {
-    topics: {
-      role: 'view',
-      run: async () => (await this.#client.admin.listTopics()).map((name) => ({ name })),
+    topics: view(async ({ filter, page, internal }) => {
+      const status = await this.#status();
+      const names = [...status.topics]
+        .filter(
+          ([name, { kind }]) => (kind === 'topic' || (internal && kind === 'internal')) && has(name, filter),
+        )
+        .map(([name]) => name);
+      const found = paged(names, page);
+      return { ...found, rows: found.rows.map((name) => this.#topicRow(status, name)) };
+    }),
+    topic: view(async ({ topic }) => this.#topicRow(await this.#statusWith(topic), topic)),
+    partitions: view(async ({ topic, partition, filter, page }) => {
+      const { partitions } = await (topic === undefined ? this.#status() : this.#statusWith(topic));
+      const matches = (each: PartitionRow): boolean =>
+        each.topic === (topic ?? each.topic) && each.id === (partition ?? each.id) && has(each.topic, filter);
+      return paged((topic ?? filter) === undefined ? partitions : partitions.filter(matches), page);
+    }),
+    records: view(async (query) =>
+      searchRecords(this.#client, await this.#partitions(query.topic, this.#history.freshMs), query),
+    ),
+    record: view(async ({ topic, partition, offset }) => {
+      const options = { partition, offset, maxBytes: 1, timeoutMs: READ_TIMEOUT_MS };
+      const result = await this.#client.read(topic, options).catch((error) => {
+        if (error.code !== 'OFFSET_OUT_OF_RANGE') throw error;
+      });
+      const record = result?.records[0];
+      if (record?.offset !== offset || record === undefined) return null;
+      const headers = record.headers
+        .slice(0, MAX_LISTED)
+        .map(
+          ([name, value]) =>
+            [name.slice(0, PREVIEW_LENGTH), value && shown(value, 10 * PREVIEW_LENGTH)] as const,
+        );
+      return { ...recordRow(record, DETAIL_LENGTH), headers };
+    }),
+    produce: {
+      role: 'operate',
+      run: async ({ topic, key = null, value, headers, partition }) => {
+        // This rejects if the topic is missing, which a send would create.
+        const config = isInternalTopic(topic)
+          ? undefined
+          : await inTime(this.#client.admin.describeTopicConfig(topic));
+        if (config === undefined || config['cleanup.policy'].value === 'queue')
+          throw new TidemarkError('INVALID_ARGUMENT', `'${topic}' is a queue or an internal topic.`);
+        const producer = this.#client.producer({ deliveryTimeoutMs: DELIVERY_TIMEOUT_MS });
+        const record = { key, value, headers, ...(partition !== undefined && { partition }) };
+        try {
+          return await this.#changed(producer.send(topic, record));
+        } finally {
+          await producer.close();
+        }
+      },
+    },
+    groups: view(async ({ filter, page }) => {
+      const all = await inTime(this.#client.admin.listGroups());
+      const found = paged(
+        all.filter(({ group }) => has(group, filter)),
+        page,
+      );
+      const rows = found.rows.map((row) =>
+        this.#describe(row.group, found.rows.length).then(groupRow, () => row),
+      );
+      return { ...found, rows: await Promise.all(rows) };
+    }),
+    group: view(async ({ group, page }) => {
+      const described = await this.#describe(group);
+      const { members, time } = described;
+      const found = paged(
+        [...described.partitions].sort((one, other) => other.lag - one.lag),
+        page,
+      );
+      const rows = found.rows.map((row) => ({
+        ...row,
+        clientId: members.find(({ partitions }) =>
+          partitions.some(({ topic, partition }) => partition === row.partition && topic === row.topic),
+        )?.clientId,
+      }));
+      const clients = members
+        .slice(0, MAX_LISTED)
+        .map((each) => ({ ...each, partitions: each.partitions.length }));
+      return { ...groupRow(described), time, clients, partitions: { ...found, rows } };
+    }),
+    resetGroup: {
+      role: 'administer',
+      run: async ({ group, topic, to, dryRun }) => {
+        const changes = await this.#client.admin.resetOffsets(group, {
+          topics: topic === undefined ? topicsOf(await this.#describe(group)) : [topic],
+          to: typeof to === 'object' && to !== null && 'time' in to ? new Date(to.time) : to,
+          dryRun,
+        });
+        if (!dryRun) this.#groups.delete(group);
+        const moves = changes.map(({ previous, offset }) => (previous < 0 ? 0 : offset - previous));
+        const [repeated, skipped] = [-1, 1].map((sign) => sum(moves, (move) => Math.max(0, sign * move)));
+        return { ...paged(changes), repeated, skipped };
+      },
+    },
+    brokers: view(async () => {
+      const { brokers, partitions, counts, quorum, processes } = await this.#status();
+      const count = (test: (partition: PartitionRow) => boolean): number =>
+        sum(partitions, (each) => +test(each));
+      return {
+        ...counts,
+        brokers: brokers.map(({ id, ...broker }) => ({
+          id,
+          ...broker,
+          leaders: count(({ leader }) => leader === id),
+          replicas: count(({ replicas }) => replicas.includes(id)),
+          inSync: count(({ leader, isr }) => leader !== -1 && isr.includes(id)),
+          alone: count(({ leader, isr }) => leader === id && isr.length === 1),
+        })),
+        hasFaults: this.#faults !== undefined,
+        quorum,
+        processes: processes && [processes.host, ...processes.connected],
+      };
+    }),
+    history: view(async ({ topic, partition = 0 }) =>
+      this.#history.shown(
+        await this.#status(),
+        topic === undefined ? undefined : (await this.#partitions(topic))[partition],
+      ),
+    ),
+    traffic: view(async () => this.#history.traffic()),
+    changeBroker: {
+      role: 'administer',
+      run: async ({ id, action }) => {
+        requireOneOf('action', action, ['start', 'stop']);
+        // The page has said what becomes unavailable. From outside its thread, the last broker cannot be stopped.
+        const stopped = action === 'stop' ? this.#cluster?.stopBroker(id) : undefined;
+        await this.#changed(stopped ?? this.#client.admin.alterBroker({ action, id, force: true }));
+        return null;
+      },
+    },
+    injectFault: {
+      role: 'administer',
+      run: async ({ id, fault }) => {
+        const faults = this.#faults;
+        if (faults === undefined)
+          throw new TidemarkError('UNSUPPORTED', "This needs the console's option faults, and a Cluster.");
+        requireOneOf('fault', fault, ['kill', 'pause', 'resume', 'isolate', 'heal']);
+        await this.#changed(fault === 'isolate' ? faults.isolate([id]) : faults[fault](id));
+        return null;
+      },
     },
   };
 
-  constructor(client: ConsoleClient, _options: ClusterApiOptions) {
-    this.#client = client;
+  constructor(client: ConsoleClient, queues: QueueSource, { faults }: ClusterApiOptions) {
+    this.#client = client as ClusterClient;
+    this.#cluster = 'faults' in client ? (client as ServedCluster) : undefined;
+    this.#faults = faults ? this.#cluster?.faults : undefined;
+    this.#history = new ClusterHistory(() => readStatus(this.#client, queues), this.#cluster);
   }
 
   /** Never rejects: a cluster that does not respond is a problem too. */
-  async problems(): Promise<Problem[]> {
-    return [];
+  problems(): Promise<Problem[]> {
+    return this.#status().then(problemsOf, (error) => [{ text: messageOfThrown(error), path: ['brokers'] }]);
   }
 
-  close(): void {}
+  close(): void {
+    this.#history.close();
+  }
+
+  #status(maxAgeMs?: number): Promise<Status> {
+    return inTime(this.#history.status(maxAgeMs));
+  }
+
+  /** The topic may be newer than the last status. */
+  async #statusWith(topic: string, maxAgeMs?: number): Promise<Status> {
+    const status = await this.#status(maxAgeMs);
+    if (status.topics.has(topic)) return status;
+    if (maxAgeMs === 0 || !(await inTime(this.#client.admin.listTopics())).includes(topic))
+      throw unknownTopic(topic);
+    return this.#statusWith(topic, 0);
+  }
+
+  async #partitions(topic: string, maxAgeMs?: number): Promise<readonly PartitionRow[]> {
+    return (await this.#statusWith(topic, maxAgeMs)).topics.get(topic)?.partitions ?? [];
+  }
+
+  #topicRow({ topics }: Status, name: string): TopicRow {
+    const { kind = 'topic', partitions = [] } = topics.get(name) ?? {};
+    const records = sum(partitions, ({ logStart, hwm }) => hwm - logStart);
+    return { name, kind, records, perSecond: this.#history.perSecond(name), ...countsOf(partitions) };
+  }
+
+  #changed<T>(change: Promise<T>): Promise<T> {
+    return change.finally(() => this.#history.expire());
+  }
+
+  /** `among` is the number of groups that the page shows. */
+  #describe(group: string, among = 1): Promise<DescribedGroup & { time: number }> {
+    for (const [name, { keptUntil }] of this.#groups) if (keptUntil <= epochMs()) this.#groups.delete(name);
+    const known = this.#groups.get(group);
+    if (known !== undefined) return inTime(known.described);
+    const described = this.#client.admin
+      .describeGroup(group)
+      .then((found) => ({ ...found, time: epochMs() }));
+    const entry = { described, keptUntil: Number.POSITIVE_INFINITY };
+    this.#groups.set(group, entry);
+    const keep = (partitions: number): void => {
+      entry.keptUntil = epochMs() + Math.min(among * partitions * GROUP_MS_PER_PARTITION, MAX_GROUP_AGE_MS);
+    };
+    described.then(
+      ({ partitions }) => keep(partitions.length),
+      () => keep(0),
+    );
+    return inTime(described);
+  }
+}
+
+function view<Given, Result>(run: (given: Given) => Promise<Result>) {
+  return { role: 'view', run } as const;
+}
+
+function inTime<T>(promise: Promise<T>): Promise<T> {
+  const message = 'The cluster is not responding. Its brokers or its host process may be down.';
+  return withTimeout(
+    systemClock,
+    promise,
+    READ_TIMEOUT_MS,
+    () => new TidemarkError('REQUEST_TIMED_OUT', message),
+  );
+}
+
+const has = (name: string, filter = ''): boolean =>
+  filter === '' || name.toLowerCase().includes(String(filter).toLowerCase());
+
+function paged<Row>(all: readonly Row[], wanted?: string): Paged<Row> {
+  const pages = Math.max(1, Math.ceil(all.length / ROWS_PER_PAGE));
+  const page = Math.min(Math.max(Math.floor(Number(wanted)) || 0, 0), pages - 1);
+  return {
+    rows: all.slice(page * ROWS_PER_PAGE, (page + 1) * ROWS_PER_PAGE),
+    total: all.length,
+    page,
+    pages,
+  };
+}
+
+const topicsOf = ({ partitions }: DescribedGroup): string[] => [
+  ...new Set(partitions.map(({ topic }) => topic)),
+];
+
+function groupRow(described: DescribedGroup): GroupRow {
+  const { group, state, members, partitions } = described;
+  const isKnown = partitions.length > 0 && partitions.every(({ lag }) => lag >= 0);
+  return {
+    group,
+    state,
+    members: members.length,
+    topics: topicsOf(described).slice(0, MAX_LISTED),
+    lag: isKnown ? sum(partitions, ({ lag }) => lag) : undefined,
+    hasCommitted: partitions.some(({ offset }) => offset >= 0),
+  };
+}
+
+function problemsOf({ brokers, partitions, counts, quorum }: Status): Problem[] {
+  const down = brokers.filter(({ state }) => state !== 'running').map(({ id }) => id);
+  const those = (from: number, count: number, what: string): string | false => {
+    if (count === 0) return false;
+    const first = `${partitions[from].topic}-${partitions[from].id}`;
+    return count === 1
+      ? `${first} has ${what}.`
+      : `${count.toLocaleString('en')} partitions have ${what}, among them ${first}.`;
+  };
+  const texts = [
+    [
+      'brokers',
+      quorum &&
+        quorum.leaderId === undefined &&
+        'The metadata quorum has no leader, so partitions cannot fail over.',
+    ],
+    ['replication', those(0, counts.leaderless, 'no leader')],
+    [
+      'brokers',
+      down.length > 0 &&
+        `${down.length === 1 ? `Broker ${down[0]} is` : `Brokers ${down.join(', ')} are`} not running.`,
+    ],
+    ['replication', those(counts.leaderless, counts.underReplicated, 'too few in-sync replicas')],
+  ] as const;
+  return texts.flatMap(([section, text]) => (text ? [{ text, path: [section] }] : []));
 }

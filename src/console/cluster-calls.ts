@@ -1,6 +1,170 @@
 // The calls about topics, groups and brokers. The page shares this file, as it does calls.ts.
 
+import type { Shown } from './calls.ts';
+
+/** One page of a list. Pages count from 0, and a number beyond the end gets the last one. */
+export interface Paged<Row> {
+  readonly rows: readonly Row[];
+  readonly total: number;
+  readonly page: number;
+  readonly pages: number;
+}
+
+/** `filter` is a part of a name. */
+export type ListQuery = Partial<Record<'filter' | 'page', string | undefined>>;
+
+/** How many partitions there are, and how many of them need attention. */
+export type PartitionCounts = Record<'partitions' | 'leaderless' | 'underReplicated', number>;
+
+export interface TopicRow extends PartitionCounts {
+  readonly name: string;
+  readonly kind: 'topic' | 'queue' | 'internal';
+  /** The number of offsets, which is more than that of records after compaction or transactions. */
+  readonly records: number;
+  readonly perSecond: number;
+}
+
+/** Without a leader, `leader`, `logStart` and `hwm` are -1. */
+export interface PartitionRow extends Record<'id' | 'leader' | 'logStart' | 'hwm', number> {
+  readonly topic: string;
+  readonly replicas: readonly number[];
+  readonly isr: readonly number[];
+  readonly adding?: readonly number[];
+  /** By broker. Kafka's protocol does not report it. */
+  readonly leo: Readonly<Record<number, number>>;
+  readonly error?: string;
+}
+
+export interface RecordRow extends Record<'partition' | 'offset' | 'timestamp', number> {
+  readonly key: Shown | null;
+  readonly value: Shown | null;
+}
+
+export interface RecordQuery
+  extends Partial<Record<'key' | 'text' | 'older' | 'newer', string | undefined>>,
+    Partial<Record<'partition' | 'since' | 'until', number | undefined>> {
+  readonly topic: string;
+}
+
+export interface FoundRecords {
+  /** The newest first. */
+  readonly records: readonly RecordRow[];
+  /** How many records this call has looked at, and how many offsets are left. */
+  readonly searched: number;
+  readonly remaining: number;
+  /** The number of partitions that cannot be searched. */
+  readonly leaderless: number;
+  /** Cursors for the next query: to search further, and to get the records that arrive from now on. */
+  readonly older: string | undefined;
+  readonly newer: string;
+}
+
+/** A search merges this many partitions at a time, and only as many can be followed. */
+export const MERGED_PARTITIONS = 100;
+
+/** `offset` is -1 if nothing was committed, and `lag` is -1 if it is unknown. */
+export type PartitionLag = { readonly topic: string } & Record<'partition' | 'offset' | 'lag', number>;
+
+export interface GroupRow {
+  readonly group: string;
+  readonly state: string;
+  /** The rest is missing if the group has not responded. `lag` is also missing if a part of it is unknown. */
+  readonly members?: number;
+  readonly topics?: readonly string[];
+  readonly lag?: number | undefined;
+  readonly hasCommitted?: boolean;
+}
+
+export interface ShownGroup extends GroupRow {
+  readonly time: number;
+  readonly clients: readonly { memberId: string; clientId: string; partitions: number }[];
+  readonly partitions: Paged<PartitionLag & { readonly clientId: string | undefined }>;
+}
+
+export interface Reset {
+  readonly group: string;
+  readonly topic?: string | undefined;
+  readonly to: 'earliest' | 'latest' | number | { readonly shiftBy: number } | { readonly time: number };
+}
+
+export type OffsetChange = { readonly topic: string } & Record<'partition' | 'previous' | 'offset', number>;
+
+export interface BrokerInfo {
+  readonly id: number;
+  readonly state: string;
+  readonly endpoint: string | null;
+  readonly error?: string;
+  readonly isPaused?: boolean;
+  readonly isIsolated?: boolean;
+}
+
+export interface ShownBrokers extends PartitionCounts {
+  /** `alone` counts the partitions of which the broker has the only in-sync replica. */
+  readonly brokers: readonly (BrokerInfo & Record<'leaders' | 'replicas' | 'inSync' | 'alone', number>)[];
+  readonly hasFaults: boolean;
+  /** These two are missing over TCP. The first process is the host. */
+  readonly quorum: { readonly leaderId: number | undefined; readonly voters: readonly number[] } | undefined;
+  readonly processes: readonly ProcessRow[] | undefined;
+}
+
+type ProcessRow = Record<'pid' | 'threadId', number> & Record<'program' | 'hostname' | 'version', string>;
+
+export type Fault = 'kill' | 'pause' | 'resume' | 'isolate' | 'heal';
+
+/** What has happened to a broker, or to any number of its partitions at about the same time. */
+export type TimelineEvent = { readonly time: number; readonly broker: number } & (
+  | { readonly type: 'broker'; readonly state: string; readonly previous: string }
+  | { readonly type: 'elected' | 'leaderless' | 'left' | 'joined'; readonly first: string; count: number }
+);
+
+export interface ShownHistory {
+  readonly now: number;
+  /** Nothing is known of the time before this. */
+  readonly since: number;
+  /** How often the status is compared with the previous one. Missing if the cluster reports each change. */
+  readonly comparedEveryMs: number | undefined;
+  /** The newest first. */
+  readonly events: readonly TimelineEvent[];
+  /** `lags` has the records that each broker lacks. It is empty over TCP. */
+  readonly samples: readonly (PartitionCounts & {
+    readonly time: number;
+    readonly perSecond: number;
+    readonly lags: Readonly<Record<number, number>>;
+  })[];
+  readonly brokers: readonly BrokerInfo[];
+}
+
+export type TrafficSample = Record<'time' | 'bytesIn' | 'bytesOut' | 'p50' | 'p99', number>;
+
+type PartitionName = { readonly topic: string; readonly partition: number };
+
 /** Each call, with its arguments and its result. */
 export interface ClusterCalls {
-  topics: [object, readonly { readonly name: string }[]];
+  topics: [ListQuery & { readonly internal?: boolean }, Paged<TopicRow>];
+  topic: [{ readonly topic: string }, TopicRow];
+  /** Those that need attention come first. */
+  partitions: [ListQuery & Partial<PartitionName>, Paged<PartitionRow>];
+  records: [RecordQuery, FoundRecords];
+  record: [
+    PartitionName & { readonly offset: number },
+    (RecordRow & { readonly headers: readonly (readonly [string, Shown | null])[] }) | null,
+  ];
+  produce: [
+    Pick<RecordQuery, 'topic' | 'key' | 'partition'> & { value: string; headers: [string, string][] },
+    { readonly partition: number; readonly offset: number },
+  ];
+  groups: [ListQuery, Paged<GroupRow>];
+  group: [ListQuery & { readonly group: string }, ShownGroup];
+  /** Resolves to the first changes, and to how many records the group reads again or skips in all. */
+  resetGroup: [
+    Reset & { readonly dryRun: boolean },
+    Paged<OffsetChange> & { readonly repeated: number; readonly skipped: number },
+  ];
+  brokers: [object, ShownBrokers];
+  /** Of the whole cluster, or of one partition. */
+  history: [Partial<PartitionName>, ShownHistory];
+  /** Null unless the cluster runs in this thread. */
+  traffic: [object, readonly TrafficSample[] | null];
+  changeBroker: [{ readonly id: number; readonly action: 'start' | 'stop' }, null];
+  injectFault: [{ readonly id: number; readonly fault: Fault }, null];
 }

@@ -34,8 +34,9 @@ export class ConsoleApp {
 
   constructor(source: readonly Queue[] | ConsoleClient, options: ClusterApiOptions) {
     const isClient = 'admin' in source;
-    this.#queues = new QueueApi(isClient ? queuesOf(source) : givenQueues(source));
-    this.#cluster = isClient ? new ClusterApi(source, options) : undefined;
+    const queues = isClient ? queuesOf(source) : givenQueues(source);
+    this.#queues = new QueueApi(queues);
+    this.#cluster = isClient ? new ClusterApi(source, queues, options) : undefined;
     this.handlers = new Map(
       Object.entries({ ...this.#queues.handlers, ...this.#cluster?.handlers }) as [string, AnyHandler][],
     );

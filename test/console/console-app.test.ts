@@ -11,7 +11,10 @@ import { CHANGE, type Sent, send, withListener } from './fixtures.ts';
 const { cluster, open } = await shareCluster();
 
 /** The calls that a viewer may make. A call that changes something must never be added here. */
-const READS = ['job', 'jobs', 'queue', 'schedules', 'topics'];
+const READS =
+  'brokers group groups history job jobs partitions queue record records schedules topic topics traffic'.split(
+    ' ',
+  );
 
 /** Serves all calls there are, but only records which of them would have run. */
 async function withAllCalls(

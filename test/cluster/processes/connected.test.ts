@@ -5,6 +5,7 @@ import { mkdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import type { ShownBrokers } from '../../../src/console/cluster-calls.ts';
 import { Cluster, openQueue } from '../../../src/index.ts';
 import { linesOf, tidemark } from '../../cli/fixtures.ts';
 import { assertRejected } from '../../engine/client/error-assertions.ts';
@@ -148,6 +149,11 @@ test('stats, health, status, the page and the command name the host and the conn
         await client.status(),
       ];
       for (const other of others) assert.equal(other.processes, processes);
+      const page = (await (await fetch(`${cluster.httpAddress}/?call=brokers`)).json()) as ShownBrokers;
+      assert.equal(
+        page.processes?.map(({ pid }) => pid),
+        [process.pid, peer.pid, process.pid],
+      );
       assert.match((await tidemark('status', '--data', dataDir)).out, new RegExp(`connected +${peer.pid} `));
       await peer.kill();
       await until(

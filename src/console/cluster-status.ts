@@ -1,0 +1,73 @@
+// The status of a cluster in one form, whether it runs in this thread, in another process or behind TCP.
+
+import type { ClusterStatus, PartitionStatus } from '../engine/common/status-types.ts';
+import { describeCluster } from '../kafka/client/cluster-description.ts';
+import type { TcpSession } from '../kafka/client/tcp-session.ts';
+import { usableTopics } from '../monitor/status.ts';
+import type { BrokerInfo, PartitionCounts, PartitionRow, TopicRow } from './cluster-calls.ts';
+import type { QueueSource } from './queue-api.ts';
+import type { ClusterClient } from './served-cluster.ts';
+
+export interface Status extends Partial<Pick<ClusterStatus, 'quorum' | 'processes'>> {
+  readonly brokers: readonly BrokerInfo[];
+  /** Sorted by name, the internal ones last. */
+  readonly topics: ReadonlyMap<string, { kind: TopicRow['kind']; partitions: readonly PartitionRow[] }>;
+  /** Those without a leader come first, and then the under-replicated ones. */
+  readonly partitions: readonly PartitionRow[];
+  readonly counts: PartitionCounts;
+}
+
+export async function readStatus(client: ClusterClient, source: QueueSource): Promise<Status> {
+  const [status, queues] = await Promise.all([client.status?.() ?? overTcp(client), source.list()]);
+  const topics: Status['topics'] = new Map(
+    usableTopics(status)
+      .sort((one, other) => +one.isInternal - +other.isInternal || (one.name < other.name ? -1 : 1))
+      .map(({ name: topic, isInternal, partitions }) => [
+        topic,
+        {
+          kind: isInternal ? 'internal' : queues.has(topic) ? 'queue' : 'topic',
+          partitions: partitions.map((partition) => Object.assign(partition, { topic })),
+        },
+      ]),
+  );
+  const byUrgency: PartitionRow[][] = [[], [], []];
+  for (const { partitions } of topics.values())
+    for (const each of partitions)
+      byUrgency[isLeaderless(each) ? 0 : isUnderReplicated(each) ? 1 : 2].push(each);
+  const partitions = byUrgency[0].concat(byUrgency[1], byUrgency[2]);
+  return { ...status, topics, partitions, counts: countsOf(partitions) };
+}
+
+/** Kafka's protocol names only the brokers that run. Any other that has replicas counts as stopped. */
+async function overTcp({ session }: ClusterClient): Promise<Pick<ClusterStatus, 'brokers' | 'topics'>> {
+  const { brokers, topics } = await describeCluster(session as TcpSession);
+  const holders = topics.flatMap(({ partitions }) => partitions.flatMap(({ replicas }) => replicas));
+  return {
+    brokers: [...new Set([...brokers.map(({ id }) => id), ...holders])]
+      .sort((one, other) => one - other)
+      .map((id) => {
+        const endpoint = brokers.find((broker) => broker.id === id)?.endpoint ?? null;
+        return { id, endpoint, state: endpoint ? 'running' : 'closed', rack: null, metadataOffset: -1 };
+      }),
+    topics: topics.map((topic) => ({
+      ...topic,
+      partitions: topic.partitions.map(
+        ({ partition: id, ...rest }): PartitionStatus => ({ id, ...rest, epoch: -1, leo: {} }),
+      ),
+    })),
+  };
+}
+
+const isLeaderless = ({ leader }: PartitionRow): boolean => leader === -1;
+
+const isUnderReplicated = ({ leader, replicas, isr, adding }: PartitionRow): boolean =>
+  leader !== -1 && replicas.some((id) => !isr.includes(id) && !adding?.includes(id));
+
+export const countsOf = (all: readonly PartitionRow[]): PartitionCounts => ({
+  partitions: all.length,
+  leaderless: all.filter(isLeaderless).length,
+  underReplicated: all.filter(isUnderReplicated).length,
+});
+
+export const sum = <T>(all: readonly T[], of: (each: T) => number): number =>
+  all.reduce((total, each) => total + of(each), 0);

@@ -1,0 +1,110 @@
+import type { ShownHistory, TimelineEvent } from '../cluster-calls.ts';
+import { duration, plural } from './format.ts';
+import { Table, Time } from './parts.tsx';
+
+const [MIN_WINDOW_MS, MAX_WINDOW_MS] = [60_000, 300_000];
+const LISTED_EVENTS = 50;
+const CLOCK = new Intl.DateTimeFormat(undefined, { timeStyle: 'medium', hourCycle: 'h23' });
+/** For each type of event: its mark, its color, its name, and what it says of a broker. */
+const MARKS = {
+  elected: ['◆', 'busy', 'elected', 'was elected leader of'],
+  leaderless: ['✕', 'bad', 'no leader', 'left no leader for'],
+  left: ['▼', 'warn', 'left the ISR', 'left the ISR of'],
+  joined: ['▲', 'good', 'joined the ISR', 'joined the ISR of'],
+} as const;
+
+export const stateName = (state: string): string => (state === 'closed' ? 'stopped' : state);
+
+export const stateTone = (state: string) =>
+  state === 'running' ? 'good' : state.endsWith('ing') ? 'warn' : 'bad';
+
+function textOf(event: TimelineEvent): string {
+  if (event.type === 'broker')
+    return `Broker ${event.broker} ${event.state === 'failed' ? 'has' : 'is'} ${stateName(event.state)}`;
+  return `Broker ${event.broker} ${MARKS[event.type][3]} ${event.count === 1 ? event.first : plural(event.count, 'partition')}`;
+}
+
+/** A lane for each broker: its states as a band, and marks for its partitions. The table says the same in words. */
+export function Timeline({ of: { now, since, events, brokers, comparedEveryMs } }: { of: ShownHistory }) {
+  const recent = events.filter(({ time }) => now - time < MAX_WINDOW_MS);
+  const windowMs = Math.max(MIN_WINDOW_MS, 1.1 * (now - (recent.at(-1)?.time ?? now)));
+  const ago = (time: number): string => `${(100 * Math.min(now - time, windowMs)) / windowMs}%`;
+  return (
+    <>
+      <h2>Timeline</h2>
+      <div class="card timeline" aria-hidden="true">
+        {brokers.map(({ id, state }) => {
+          const own = recent.filter(({ broker }) => broker === id);
+          return [
+            <b key={id}>Broker {id}</b>,
+            <div key={`lane ${id}`} class="track">
+              <i class={stateTone(state)} />
+              {/* Each band reaches back to the left edge, and the earlier ones cover it. */}
+              {own.map(
+                (event, index) =>
+                  event.type === 'broker' && (
+                    <i key={index} class={stateTone(event.previous)} style={{ right: ago(event.time) }} />
+                  ),
+              )}
+              <i class="unknown" style={{ right: ago(since) }} />
+              {own.map(
+                (event, index) =>
+                  event.type !== 'broker' && (
+                    <span
+                      key={index}
+                      class={`${event.type} ${MARKS[event.type][1]}`}
+                      style={{ right: ago(event.time) }}
+                      title={textOf(event)}
+                      data-mark={MARKS[event.type][0]}
+                    />
+                  ),
+              )}
+            </div>,
+          ];
+        })}
+        <div class="axis soft">
+          {[1, 0.5, 0].map((part) => (
+            <span key={part}>{CLOCK.format(now - part * windowMs)}</span>
+          ))}
+        </div>
+        <div class="marks">
+          {[['▬', 'good', 'running'], ['▬', 'bad', 'down'], ...Object.values(MARKS)].map(
+            ([mark, color, name]) => (
+              <span key={name} class={color} data-mark={mark}>
+                {name}
+              </span>
+            ),
+          )}
+        </div>
+      </div>
+      {events.length > 0 && (
+        <div class="events">
+          <Table label="Events" columns={['When', 'Event']}>
+            {events.slice(0, LISTED_EVENTS).map((event, index) => (
+              <tr key={index}>
+                <td>
+                  {CLOCK.format(event.time)}{' '}
+                  <span class="soft">
+                    <Time of={event.time} />
+                  </span>
+                </td>
+                <td>
+                  <span
+                    class={event.type === 'broker' ? stateTone(event.state) : MARKS[event.type][1]}
+                    data-mark={event.type === 'broker' ? '▬' : MARKS[event.type][0]}
+                  />
+                  {textOf(event)}
+                </td>
+              </tr>
+            ))}
+          </Table>
+        </div>
+      )}
+      <p class="soft note">
+        {events.length === 0 && 'There have been no elections and no changes of an ISR or a broker. '}
+        {comparedEveryMs &&
+          `This console looks for changes every ${duration(comparedEveryMs)} while a page is open, and misses all others.`}
+      </p>
+    </>
+  );
+}

@@ -1,0 +1,171 @@
+// Searches a topic from its end backward. The cursors hold all state, so any process can continue a search.
+
+import { argumentError } from '../engine/common/errors.ts';
+import type { ReadRecord } from '../engine/common/types.ts';
+import { nowMs } from '../engine/platform/clock.ts';
+import {
+  type FoundRecords,
+  MERGED_PARTITIONS,
+  type PartitionRow,
+  type RecordQuery,
+  type RecordRow,
+} from './cluster-calls.ts';
+import { sum } from './cluster-status.ts';
+import { PREVIEW_LENGTH, shown } from './handlers.ts';
+import type { ClusterClient } from './served-cluster.ts';
+
+const RECORDS_PER_CALL = 50;
+/** A call starts no further read after this many records, or after this time. */
+const MAX_READ_RECORDS = 50_000;
+const MAX_SEARCH_MS = 1_000;
+/** A user would rather see that there is no leader than wait. */
+export const READ_TIMEOUT_MS = 5_000;
+
+/** The offsets from `low` to before `high` are still to be read. Without a leader, a range is empty. */
+interface Range {
+  readonly partition: number;
+  readonly low: number;
+  high: number;
+  /** Where the records start that are too new for this search. */
+  end: number;
+  /** How many offsets the next read covers. */
+  step: number;
+  /** What has been read but not merged, the newest last. Only a match has a row. */
+  read: { readonly offset: number; readonly timestamp: number; readonly row: RecordRow | false }[];
+}
+
+export function recordRow(
+  { partition, offset, timestamp, key, value }: ReadRecord,
+  length: number,
+): RecordRow {
+  return {
+    partition,
+    offset,
+    timestamp,
+    key: key && shown(key, length),
+    value: value && shown(value, length),
+  };
+}
+
+export async function searchRecords(
+  client: Pick<ClusterClient, 'read'>,
+  all: readonly PartitionRow[],
+  query: RecordQuery,
+): Promise<FoundRecords> {
+  const deadlineMs = nowMs() + MAX_SEARCH_MS;
+  const chosen = all.filter(({ id }) => id === (query.partition ?? id));
+  let { ranges, later } = await rangesOf(client, chosen, query);
+  const followed = ranges;
+  const [key, text] = [query.key, query.text].map((each) => (each ? Buffer.from(String(each)) : undefined));
+  const matches = (record: ReadRecord): boolean =>
+    (!key || record.key?.equals(key) === true) &&
+    (!text ||
+      [record.key, record.value, ...record.headers.map(([, each]) => each)].some((each) =>
+        each?.includes(text),
+      ));
+
+  /** A log can only be read forward. If the records are too large for one read to reach `high`, the step shrinks. */
+  const readBack = async (range: Range): Promise<void> => {
+    const { partition, low } = range;
+    const offset = Math.max(low, range.high - range.step);
+    const result = await client.read(query.topic, { partition, offset, timeoutMs: READ_TIMEOUT_MS });
+    // An open transaction hides the records after its start.
+    if (result.hwm < range.high) range.end = range.high = Math.max(low, result.hwm);
+    if (result.nextOffset < range.high && result.nextOffset > offset) {
+      range.step = result.nextOffset - offset;
+      return readBack(range);
+    }
+    range.read = result.records
+      .filter((record) => record.offset < range.high)
+      .map((record) => ({
+        offset: record.offset,
+        timestamp: record.timestamp,
+        row: matches(record) && recordRow(record, PREVIEW_LENGTH),
+      }));
+    range.high = Math.min(offset, range.high);
+    range.step = Math.min(
+      2 * range.step,
+      range.read.length > 0 ? MAX_READ_RECORDS / 10 : Number.MAX_SAFE_INTEGER,
+    );
+  };
+
+  const records: RecordRow[] = [];
+  let [searched, reads] = [0, 0];
+  const isSpent = (): boolean => searched >= MAX_READ_RECORDS || nowMs() > deadlineMs;
+  while (records.length < RECORDS_PER_CALL) {
+    let newest: Range | undefined;
+    for (const range of ranges) {
+      while (range.read.length === 0 && range.high > range.low) {
+        if (reads++ > 0 && isSpent()) break;
+        await readBack(range);
+      }
+      if (range.read.length > 0 && (!newest || timeOf(range) > timeOf(newest))) newest = range;
+    }
+    const next = newest?.read.pop();
+    if (next !== undefined) searched++;
+    else if (later.length === 0 || isSpent()) break;
+    else ({ ranges, later } = await rangesOf(client, chosen, { ...query, older: String(later[0].id) }));
+    if (next?.row) records.push(next.row);
+  }
+  const rest = ranges
+    .map(({ partition, low, high, read }) => [partition, low, (read.at(-1)?.offset ?? high - 1) + 1])
+    .filter(([, low, high]) => high > low);
+  return {
+    records,
+    searched,
+    remaining: sum(rest, ([, low, high]) => high - low) + sum(later, ({ logStart, hwm }) => hwm - logStart),
+    leaderless: chosen.filter(({ hwm }) => hwm < 0).length,
+    older: rest.length + later.length > 0 ? encode([[later[0]?.id ?? all.length], ...rest]) : undefined,
+    newer: encode(
+      chosen
+        .slice(0, MERGED_PARTITIONS)
+        .map(({ id, hwm }) => [id, followed.find((each) => each.partition === id)?.end ?? hwm]),
+    ),
+  };
+}
+
+const timeOf = ({ read }: Range): number => read[read.length - 1].timestamp;
+
+const encode = (rows: readonly number[][]): string => rows.map((row) => row.join('.')).join('_');
+
+function decode(cursor: string): number[][] {
+  const rows = String(cursor)
+    .split('_')
+    .map((row) => row.split('.').map(Number));
+  if (rows.length <= MERGED_PARTITIONS + 1 && rows.flat().every(Number.isSafeInteger)) return rows;
+  throw argumentError('A cursor must come from an earlier search', cursor);
+}
+
+/** Returns the ranges to merge now, and the partitions that come after them. */
+async function rangesOf(
+  client: Pick<ClusterClient, 'read'>,
+  chosen: readonly PartitionRow[],
+  { topic, since, until, older, newer }: RecordQuery,
+): Promise<{ ranges: Range[]; later: readonly PartitionRow[] }> {
+  // Retention may have moved the start of a log since the cursor was made.
+  const rangeOf = ([partition, from, to]: readonly number[]): Range => {
+    const { logStart = -1, hwm = -1 } = chosen.find(({ id }) => id === partition) ?? {};
+    const low = Math.max(from, logStart);
+    const high = Math.max(low, Math.min(to ?? hwm, hwm));
+    return { partition, low, high, end: high, step: 16, read: [] };
+  };
+  if (newer !== undefined) return { ranges: decode(newer).map(rangeOf), later: [] };
+  const [[first], ...unfinished] = decode(older ?? '0');
+  const later = chosen.filter(({ id, logStart, hwm }) => id >= first && hwm > logStart);
+  if (unfinished.length > 0) return { ranges: unfinished.map(rangeOf), later };
+  const offsetAt = async (partition: number, timestamp: number): Promise<number> => {
+    const result = await client.read(topic, {
+      partition,
+      timestamp,
+      maxBytes: 1,
+      timeoutMs: READ_TIMEOUT_MS,
+    });
+    return result.records[0]?.offset ?? result.nextOffset;
+  };
+  const ranges: Range[] = [];
+  for (const { id, hwm } of later.splice(0, MERGED_PARTITIONS)) {
+    const low = since === undefined ? 0 : await offsetAt(id, since);
+    ranges.push(rangeOf([id, low, until === undefined ? hwm : await offsetAt(id, until)]));
+  }
+  return { ranges, later };
+}
