@@ -37,6 +37,8 @@ export function useRoute(): Route {
   useEffect(() => {
     const update = (): void => setRoute(currentRoute());
     addEventListener('hashchange', update);
+    // An effect runs after the first paint, and the fragment may have changed before.
+    update();
     return () => removeEventListener('hashchange', update);
   }, []);
   return route;
