@@ -1,4 +1,4 @@
-import type { JobAction, JobChoice, JobState } from '../calls.ts';
+import type { JobAction, JobChoice, JobState, ShownStep } from '../calls.ts';
 import { plural } from './format.ts';
 import { Action, Badge, Field } from './parts.tsx';
 import { change } from './server.ts';
@@ -38,60 +38,80 @@ export function StateBadge({ of }: { of: JobState }) {
   return <Badge tone={TONES[of]}>{of}</Badge>;
 }
 
-/** The actions for the jobs of a state. `what` names them in a question, and `signal` is what they wait for. */
+/** The actions for the jobs of a state. `what` names them in a question. Only a single job has `steps`. */
 export function JobActions(props: {
   choice: JobChoice;
   state: JobState;
   what: string;
-  signal?: string | undefined;
+  steps?: readonly ShownStep[];
 }) {
-  const { choice, state, what, signal } = props;
+  const { choice, state, what, steps } = props;
   const isMany = 'filter' in choice;
-  const all = isMany ? ' all' : '';
-  // Only a single job that has failed or is delayed needs no question, because it was meant to run anyway.
-  const asks = isMany || state === 'completed' || state === 'suspended';
+  const signal = steps?.find((step) => step.type === 'waitFor' && step.state === 'waiting')?.name;
   return (
     <>
       {(isMany ? state === 'suspended' : ACTIONS.cancel[2].includes(state)) && (
         <Action
-          label={`Signal${all}`}
+          label={isMany ? 'Signal all' : 'Signal'}
           needs="operate"
           question={`Send a signal to ${what}?`}
           run={async ({ name, json }) => {
             const sent = await change('signalJobs', { ...choice, name, json });
             return sent === 0
-              ? 'No signal was sent. A job takes only one of each name.'
+              ? 'No signal was sent, because there was one of this name.'
               : `Signalled ${plural(sent, 'job')}.`;
           }}
         >
           <Field label="Name" name="name" value={signal} required />
-          <Field label="Body, as JSON" name="json" value="null" type="area" required />
+          <Field label="Body, as JSON" name="json" type="area" required />
+          <p>
+            The job's code decides what the body means. Only the first signal of a name counts, so it cannot
+            be corrected.
+          </p>
         </Action>
       )}
-      {Object.entries(ACTIONS).map(
-        ([action, [label, done, states, warning]]) =>
+      {(Object.keys(ACTIONS) as JobAction[]).map((action) => {
+        const [label, done, states, always] = ACTIONS[action];
+        const warning = always ?? warningOf(action, state, steps);
+        const [verb, ...rest] = label.split(' ');
+        return (
           states.includes(state) && (
             <Action
               key={action}
-              label={isMany ? label.replace(/^\w+/, '$& all') : label === 'Cancel' ? 'Cancel job' : label}
+              label={isMany ? [verb, 'all', ...rest].join(' ') : action === 'cancel' ? 'Cancel job' : label}
               needs="operate"
-              question={
-                asks || warning
-                  ? `${label.replace(' now', '')} ${what}${action === 'promote' ? ' now' : ''}?`
-                  : undefined
-              }
-              isDestructive={warning !== undefined}
-              run={async () =>
-                `${done} ${plural(await change('changeJobs', { ...choice, action: action as JobAction }), 'job')}.`
-              }
+              question={isMany || warning ? `${[verb, what, ...rest].join(' ')}?` : undefined}
+              isDestructive={always !== undefined}
+              run={async () => `${done} ${plural(await change('changeJobs', { ...choice, action }), 'job')}.`}
             >
               {warning && <p>{warning}</p>}
-              {action === 'promote' && state === 'suspended' && (
-                <p>This ends the next sleep or timeout early.</p>
-              )}
             </Action>
-          ),
-      )}
+          )
+        );
+      })}
     </>
   );
+}
+
+function warningOf(
+  action: JobAction,
+  state: JobState,
+  steps: readonly ShownStep[] | undefined,
+): string | undefined {
+  if (action === 'retry') {
+    const failed = steps?.find((step) => step.state === 'failed');
+    if (failed)
+      return `The failure of the step “${failed.name}” is stored, so the job will get the same error from it.`;
+    return state === 'completed' ? 'The handler runs again. Steps that are stored do not.' : undefined;
+  }
+  if (state !== 'suspended') return undefined;
+  if (steps === undefined)
+    return 'For each job, the next sleep ends, or the next wait for a signal times out as if none had come.';
+  const [next] = steps
+    .filter((step) => step.state === 'waiting' && step.times.due !== undefined)
+    .sort((one, other) => Number(one.times.due) - Number(other.times.due));
+  if (next === undefined) return 'The job has no sleep and no timeout, so this changes nothing.';
+  return next.type === 'sleep'
+    ? `This ends the sleep “${next.name}”.`
+    : `The wait “${next.name}” times out, as if no signal had come. To let it succeed, send the signal.`;
 }

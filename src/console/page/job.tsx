@@ -25,27 +25,28 @@ export function JobView({ queue, id }: JobLink) {
           [queue, href(['queues', queue])],
         ]}
       >
-        {job && (
-          <JobActions
-            choice={{ queue, id }}
-            state={job.state}
-            what="this job"
-            signal={job.steps.find(({ type, state }) => type === 'waitFor' && state === 'waiting')?.name}
-          />
-        )}
-        {job?.value.type === 'json' && job.value.fullBytes === undefined && (
-          <Action
-            label="Edit and send again"
-            needs="operate"
-            question="Send a new job with this value?"
-            run={sendAgain}
-          >
-            <Field label="Value, as JSON" name="json" value={job.value.text} type="area" required />
-            <p class="soft">
-              The new job gets the name, key, priority and attempts of this one, which stays as it is.
-            </p>
-          </Action>
-        )}
+        {job && <JobActions choice={{ queue, id }} state={job.state} what="this job" steps={job.steps} />}
+        {job?.times.finished !== undefined &&
+          job.value.type === 'json' &&
+          job.value.fullBytes === undefined && (
+            <Action
+              label="Edit and send again"
+              needs="operate"
+              question="Send a new job with this value?"
+              run={sendAgain}
+            >
+              <Field label="Value, as JSON" name="json" value={job.value.text} type="area" required />
+              {job.steps.length > 0 && (
+                <p class="notice warn">
+                  The new job starts from the beginning, so “{job.steps[0].name}” and all other steps run
+                  again. To go on after them, retry this job.
+                </p>
+              )}
+              <p class="soft">
+                The new job gets the name, key, priority and attempts of this one, which stays as it is.
+              </p>
+            </Action>
+          )}
       </Title>
       <Show of={loaded}>
         {(found) =>
