@@ -27,6 +27,8 @@ const COUNTS_TIMEOUT_MS = 3_000;
 /** A backlog counts as growing if it is longer than it was this long ago, and its first job has waited as long. */
 const BACKLOG_MS = 10_000;
 
+const WAITS = { step: 'the step', sleep: 'the end of', waitFor: 'the signal', call: 'the child' };
+
 /** The queues that a console shows. */
 export interface QueueSource {
   /** By name, in the order in which they are shown. */
@@ -252,11 +254,15 @@ function jobRow(job: JobInfo): JobRow {
 }
 
 function noteOf({ state, steps, progress, result, errors }: JobInfo): string {
-  const waits = steps.filter((step) => step.state === 'waiting').map((step) => step.name);
+  const waits = steps
+    .filter((step) => step.state === 'waiting')
+    .map(({ type, name }) => `${WAITS[type]} ${name}`);
   if (state === 'suspended' && waits.length > 0) return `Waits for ${waits.join(', ')}`;
   const value = state === 'completed' ? result : state === 'running' ? progress : undefined;
   if (value !== undefined) return shown(value, PREVIEW_LENGTH).text;
   const error = state === 'completed' ? undefined : errors.at(-1);
+  if (error?.step !== undefined)
+    return `${error.step}: ${((error.code === 'JOB_FAILED' && error.cause) || error).message}`;
   return error === undefined ? '' : `${error.name}: ${error.message}`;
 }
 

@@ -137,7 +137,7 @@ inBrowser('a workflow shows its steps, links to its children, and takes signals'
     await act(page, 'Run now', {});
     assert.is(await orders.result('a'), 'by ada');
     await visit(page, 'queues/orders?state=suspended');
-    await see(page, 'Waits for approval');
+    await see(page, 'Waits for the signal approval');
     await act(page, 'Signal all', { Name: 'approval', Body: '2' });
     await allWaitFor('before the reminder');
     await act(page, 'Run all now', {});

@@ -139,6 +139,7 @@ function Steps({ steps }: { steps: readonly ShownStep[] }) {
       <Table label="Steps" columns={['Step', 'Type', 'State', 'Timeline', '#Duration', 'Details']}>
         {steps.slice(0, shown).map((step) => {
           const { name, type, state, times, result, error, child } = step;
+          const isTimedOut = type === 'waitFor' && state === 'completed' && result === undefined;
           const ms = endOf(step) - times.started;
           return (
             <tr key={name}>
@@ -147,7 +148,11 @@ function Steps({ steps }: { steps: readonly ShownStep[] }) {
                 <code>{type}</code>
               </td>
               <td>
-                <Badge tone={STEP_TONES[state]}>{state}</Badge>
+                {isTimedOut ? (
+                  <Badge tone="plain">timed out</Badge>
+                ) : (
+                  <Badge tone={STEP_TONES[state]}>{state}</Badge>
+                )}
               </td>
               <td class="lane" title={`Started ${dateTime(times.started)}`}>
                 <div>
@@ -163,7 +168,11 @@ function Steps({ steps }: { steps: readonly ShownStep[] }) {
               <td class="number">{state !== 'abandoned' && duration(ms)}</td>
               <td>
                 {child && <LinkTo job={child} />} {result && <Preview of={result} />}
-                {error && <span class="preview bad">{error.message}</span>}
+                {error && (
+                  <span class="bad" title={error.message}>
+                    {((child && error.cause) || error).message}
+                  </span>
+                )}
                 {state === 'waiting' && times.due !== undefined && (
                   <>
                     {type === 'sleep' ? 'Ends' : 'Times out'} <Time of={times.due} />
