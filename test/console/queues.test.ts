@@ -88,7 +88,7 @@ inBrowser('the headline leads to failed jobs, which can be read, retried, edited
     await link(page, 'welcome-1').waitFor({ state: 'hidden' });
     await act(page, 'Retry all', {});
     assert.equal(await countsOf(queue), { failed: 3, waiting: 2 });
-    await page.getByLabel('Id', { exact: true }).fill('welcome-1');
+    await page.getByLabel('Exact id').fill('welcome-1');
     await page.keyboard.press('Enter');
     await act(page, 'Retry');
     await untilState(queue, 'welcome-1', 'waiting');

@@ -81,11 +81,11 @@ function Charts({ samples }: { samples: readonly QueueSample[] }) {
   return (
     <div class="charts">
       <Chart
-        title="Jobs per second"
+        title="Attempts per second"
         times={times}
         series={[
           { label: 'completed', color: 'good', values: of('completed') },
-          { label: 'failed attempts', color: 'bad', values: of('failed') },
+          { label: 'failed', color: 'bad', values: of('failed') },
         ]}
       />
       <Chart
@@ -134,7 +134,7 @@ function Jobs({ queue, query, counts }: { queue: string; query: Query; counts: Q
           aria-label="Find jobs"
           onSubmit={onFields(({ id, ...rest }) => (id ? go([...path, id]) : go(path, { state, ...rest })))}
         >
-          <Field label="Id" name="id" type="search" />
+          <Field label="Exact id" name="id" type="search" />
           <Field label="Name" name="name" type="search" value={name} />
           <Field label="Key" name="key" type="search" value={key} />
           <button type="submit">Find</button>
@@ -177,8 +177,19 @@ function Jobs({ queue, query, counts }: { queue: string; query: Query; counts: Q
 }
 
 function JobTable({ queue, jobs }: { queue: string; jobs: readonly JobRow[] }) {
+  const [hasNames, hasKeys] = [jobs.some(({ name }) => name), jobs.some(({ key }) => key)];
+  const columns = [
+    'Id',
+    'State',
+    'When',
+    hasNames && 'Name',
+    hasKeys && 'Key',
+    '#Attempts',
+    'Value',
+    'Details',
+  ];
   return (
-    <Table label="Jobs" columns={['Id', 'State', 'When', 'Name', 'Key', '#Attempts', 'Value', 'Details']}>
+    <Table label="Jobs" columns={columns.filter((title) => title !== false)}>
       {jobs.map(({ id, state, times, name, key, attempts, maxAttempts, value, note }) => (
         <tr key={id}>
           <th scope="row">
@@ -190,8 +201,8 @@ function JobTable({ queue, jobs }: { queue: string; jobs: readonly JobRow[] }) {
           <td>
             <Time of={times.finished ?? times.due ?? times.started ?? times.sent} />
           </td>
-          <td>{name}</td>
-          <td>{key}</td>
+          {hasNames && <td>{name}</td>}
+          {hasKeys && <td>{key}</td>}
           <td class="number">
             {attempts} of {maxAttempts}
           </td>
@@ -199,7 +210,9 @@ function JobTable({ queue, jobs }: { queue: string; jobs: readonly JobRow[] }) {
             <Preview of={value} />
           </td>
           <td>
-            <span class={`preview ${state === 'failed' ? 'bad' : ''}`}>{note}</span>
+            <span class={state === 'failed' ? 'bad' : undefined} title={note}>
+              {note}
+            </span>
           </td>
         </tr>
       ))}
