@@ -335,7 +335,18 @@ function signalCommand(terminal: Terminal): Command {
     .argument('[body]', 'what waitFor resolves to, as JSON', 'null')
     .action(async (name: string, id: string, signal: string, text: string, options: Options) => {
       const body = JSON.parse(`${requireJson(text)}`);
-      const changed = Number(await withQueue(options, name, (queue) => queue.signal(id, signal, body)));
+      const changed = await withQueue(options, name, async (queue) => {
+        const steps = (await queue.get(id))?.steps ?? [];
+        const waits = steps.flatMap((step) =>
+          step.type === 'waitFor' && step.state === 'waiting' ? [step.name] : [],
+        );
+        const isStored = await queue.signal(id, signal, body);
+        if (isStored && waits.length > 0 && !waits.includes(signal))
+          terminal.err(
+            `The signal is stored, but the job is waiting for ${waits.map((wait) => show(wait)).join(', ')}.\n`,
+          );
+        return Number(isStored);
+      });
       printResults(terminal, options, [{ changed }], [`${changed}`]);
     });
 }
