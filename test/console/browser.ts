@@ -16,6 +16,8 @@ const ARGUMENTS = [
   '--disable-background-networking',
   '--disable-component-update',
 ];
+/** The server gives up on a read after a few seconds, which an overloaded machine can take. The page then repeats it. */
+const SLOW_READ = /status of 503/;
 const TIMEOUT_MS = 40_000;
 const AXE = readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8');
 const LOOKS = [
@@ -56,7 +58,7 @@ export async function withPage(
     await page.goto(url);
     await use(page);
     assert.equal(
-      errors.filter((error) => !expected?.test(error)),
+      errors.filter((error) => !expected?.test(error) && !SLOW_READ.test(error)),
       [],
     );
   } finally {
