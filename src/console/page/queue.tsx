@@ -81,7 +81,7 @@ function Charts({ samples }: { samples: readonly QueueSample[] }) {
   return (
     <div class="charts">
       <Chart
-        title="Attempts per second"
+        title="Per second"
         times={times}
         series={[
           { label: 'completed', color: 'good', values: of('completed') },
