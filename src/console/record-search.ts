@@ -15,7 +15,7 @@ import { PREVIEW_LENGTH, shown } from './handlers.ts';
 import type { ClusterClient } from './served-cluster.ts';
 
 const RECORDS_PER_CALL = 50;
-/** A call starts no further read after this many records, or after this time. */
+/** A call starts no further read after this many records, or after this time once it can have read each partition. */
 const MAX_READ_RECORDS = 50_000;
 const MAX_SEARCH_MS = 1_000;
 /** A user would rather see that there is no leader than wait. */
@@ -91,7 +91,8 @@ export async function searchRecords(
 
   const records: RecordRow[] = [];
   let [searched, reads] = [0, 0];
-  const isSpent = (): boolean => searched >= MAX_READ_RECORDS || nowMs() > deadlineMs;
+  const isSpent = (): boolean =>
+    searched >= MAX_READ_RECORDS || (reads > MERGED_PARTITIONS && nowMs() > deadlineMs);
   while (records.length < RECORDS_PER_CALL) {
     let newest: Range | undefined;
     for (const range of ranges) {
