@@ -58,6 +58,8 @@ export async function searchRecords(
   const followed = ranges;
   const [key, text] = [query.key, query.text].map((each) => (each ? Buffer.from(String(each)) : undefined));
   const matches = (record: ReadRecord): boolean =>
+    record.timestamp >= (query.since ?? record.timestamp) &&
+    record.timestamp < (query.until ?? Number.POSITIVE_INFINITY) &&
     (!key || record.key?.equals(key) === true) &&
     (!text ||
       [record.key, record.value, ...record.headers.map(([, each]) => each)].some((each) =>
