@@ -91,7 +91,7 @@ export async function act(
   const dialog = within.getByRole('dialog');
   for (const [name, value] of Object.entries(fields)) await dialog.getByLabel(name).fill(value);
   await dialog.getByRole('button', { name: label, exact: true }).click();
-  await dialog.waitFor({ state: 'hidden' });
+  await within.locator('dialog').waitFor({ state: 'detached' });
 }
 
 /** Checks the view with axe-core, narrow and wide, dark and light. With SCREENSHOTS, it saves each into that folder. */

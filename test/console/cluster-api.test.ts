@@ -18,7 +18,10 @@ test.after(() => handler.close());
 
 async function call<Name extends keyof ClusterCalls>(name: Name, given: ClusterCalls[Name][0]) {
   const init = { method: 'POST', headers: { [CHANGE_HEADER]: '1' }, body: JSON.stringify(given) };
-  const response = await handler.fetch(new Request(`http://127.0.0.1/?call=${name}`, init));
+  const send = () => handler.fetch(new Request(`http://127.0.0.1/?call=${name}`, init));
+  let response = await send();
+  // As the page does, repeat a read that an overloaded machine has not answered in time.
+  if (response.status === 503) response = await send();
   return (await response.json()) as ClusterCalls[Name][1] & { code?: string };
 }
 

@@ -13,15 +13,18 @@ import { act, checkLooks, inBrowser, withPage, withServer } from './browser.ts';
 
 const MARKUP = '<img src=x onerror="alert(1)">/?#%';
 const TIMEOUT_MS = 60_000;
-const { cluster, open } = await shareCluster({ brokers: 3, listen: { port: 0 } });
+const { cluster, open } = await shareCluster({
+  brokers: 3,
+  listen: { port: 0 },
+  config: { 'broker.session.timeout.ms': TIMEOUT_MS },
+});
 const producer = cluster.producer();
 
 async function withConsole(
   source: Parameters<typeof createConsole>[0],
   view: string,
   use: (page: Page) => Promise<void>,
-  // An overloaded machine may miss the time within which the console wants a status.
-  { expected = /503/, ...options }: ConsoleOptions & { expected?: RegExp } = {},
+  { expected, ...options }: ConsoleOptions & { expected?: RegExp } = {},
 ) {
   const handler = createConsole(source, { role: 'administer', ...options });
   await withServer(handler, (origin) => withPage(`${origin}/admin#/${view}`, use, expected)).finally(() =>
@@ -73,7 +76,7 @@ inBrowser('records can be searched, read, followed and produced, until their top
     await page.getByRole('alert').getByText('does not exist').first().waitFor();
     await region(page, 'Records').waitFor({ state: 'hidden' });
   };
-  await withConsole(cluster, 'topics', use, { expected: /404|503/ });
+  await withConsole(cluster, 'topics', use, { expected: /404/ });
 });
 
 inBrowser('a group shows its lag before its first commit, and is reset after a preview', async () => {
@@ -126,7 +129,7 @@ inBrowser('a failover shows in the headline, on the timeline and in the replicas
     await link(page, 'overview').click();
     await link(page, 'Broker 2 is not running.').waitFor();
     await page.getByRole('link', { name: /^\d+ partitions have too few in-sync replicas/ }).click();
-    await page.getByLabel('Topic').fill('pay');
+    await page.getByLabel('Topic', { exact: true }).fill('pay');
     await act(page, 'Filter');
     await link(page, 'emails-0').waitFor({ state: 'hidden' });
     await see(page, /^40 behind$/);

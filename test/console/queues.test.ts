@@ -173,7 +173,7 @@ inBrowser('the keyboard alone pauses a queue, pages through its jobs, and remove
     await checkLooks(page, 'dialog');
     await page.keyboard.press('Escape');
     assert.is((await queue.schedules()).length, 1);
-    await page.getByRole('dialog').waitFor({ state: 'hidden' });
+    await page.locator('dialog').waitFor({ state: 'detached' });
     await page.keyboard.press('Enter');
     await page.getByRole('dialog').waitFor();
     await press('Unschedule');
