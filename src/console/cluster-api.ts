@@ -132,7 +132,8 @@ export class ClusterApi {
         if (!dryRun) this.#groups.delete(group);
         const moves = changes.map(({ previous, offset }) => (previous < 0 ? 0 : offset - previous));
         const [repeated, skipped] = [-1, 1].map((sign) => sum(moves, (move) => Math.max(0, sign * move)));
-        return { ...paged(changes), repeated, skipped };
+        const uncommitted = sum(changes, ({ previous }) => Number(previous < 0));
+        return { ...paged(changes), repeated, skipped, uncommitted };
       },
     },
     brokers: view(async () => {

@@ -155,10 +155,10 @@ export interface ClusterCalls {
   ];
   groups: [ListQuery, Paged<GroupRow>];
   group: [ListQuery & { readonly group: string }, ShownGroup];
-  /** Resolves to the first changes, and to how many records the group reads again or skips in all. */
+  /** Resolves to the first changes, and to how many records the group reads again or skips. Partitions without an offset are counted apart. */
   resetGroup: [
     Reset & { readonly dryRun: boolean },
-    Paged<OffsetChange> & { readonly repeated: number; readonly skipped: number },
+    Paged<OffsetChange> & Readonly<Record<'repeated' | 'skipped' | 'uncommitted', number>>,
   ];
   brokers: [object, ShownBrokers];
   /** Of the whole cluster, or of one partition. */

@@ -104,6 +104,8 @@ inBrowser('a group shows its lag before its first commit, and is reset after a p
     await until('all is handled', () => handled === 30, TIMEOUT_MS);
     await consumer.close();
     await running;
+    await see(page, /^empty$/);
+    await region(page, 'Preview').waitFor({ state: 'hidden' });
     await page.getByLabel('Resume at').selectOption('A shift');
     await page.getByLabel('Records').fill('-4');
     await act(page, 'Preview');

@@ -1,4 +1,4 @@
-import { useContext, useState } from 'preact/hooks';
+import { useContext, useLayoutEffect, useState } from 'preact/hooks';
 import { type CallError, hasRole } from '../calls.ts';
 import type { GroupRow, Reset, ShownGroup } from '../cluster-calls.ts';
 import { count, plural } from './format.ts';
@@ -148,6 +148,8 @@ function GroupView({ group, query }: { group: string; query: Query }) {
 function ResetForm({ of: { group, topics = [], state } }: { of: ShownGroup }) {
   const [target, setTarget] = useState('earliest');
   const [preview, setPreview] = useState<Loaded<Calls['resetGroup'][1] & { reset: Reset }>>();
+  // Consumers commit when they close, so an earlier preview is wrong.
+  useLayoutEffect(() => setPreview(undefined), [state]);
   const [, label, type = 'number'] = TARGETS[target];
   const load = async ({ topic, value }: Fields): Promise<void> => {
     const given = {
@@ -200,8 +202,10 @@ function ResetForm({ of: { group, topics = [], state } }: { of: ShownGroup }) {
       </div>
       {preview && (
         <Show of={preview}>
-          {({ rows, total, repeated, skipped, reset }) => {
-            const effect = `The group will read ${plural(repeated, 'record')} again and skip ${count(skipped)}.`;
+          {({ rows, total, repeated, skipped, uncommitted, reset }) => {
+            const others =
+              uncommitted > 0 ? `, not counting ${plural(uncommitted, 'partition')} without an offset` : '';
+            const effect = `The group will read ${plural(repeated, 'record')} again and skip ${count(skipped)}${others}.`;
             return (
               <>
                 <div class="actions note">
@@ -214,7 +218,11 @@ function ResetForm({ of: { group, topics = [], state } }: { of: ShownGroup }) {
                       isDestructive
                       run={() => apply(reset)}
                     >
-                      <p>{effect} Its present offsets are not kept.</p>
+                      <p>
+                        {effect}{' '}
+                        {reset.to === 'latest' && 'It also skips what has arrived since the preview.'} Its
+                        present offsets are not kept.
+                      </p>
                     </Action>
                   ) : (
                     <strong>Close its consumers first: they would overwrite the new offsets.</strong>
