@@ -1,4 +1,4 @@
-// The calls about queues. They use only the public API of a queue, and so work on every backend.
+// The calls about queues. They know nothing of where jobs are kept, and so work on every backend.
 
 import { requireOneOf, requireOptions, show, TidemarkError } from '../engine/common/errors.ts';
 import { nowMs, systemClock } from '../engine/platform/clock.ts';
@@ -52,7 +52,7 @@ export class QueueApi {
           this.#charts.get(queue) ??
           new QueueChart(
             queue,
-            async () => countsOf(await this.#queue(name)),
+            () => countsOf(queue),
             () => this.#charts.delete(queue),
           );
         this.#charts.set(queue, chart);
@@ -168,8 +168,11 @@ export class QueueApi {
 
   async #queue(name: string): Promise<Queue> {
     const queue = (await this.#source.list()).get(name);
-    if (queue !== undefined) return queue;
-    throw new TidemarkError('UNKNOWN_TOPIC_OR_PARTITION', `This console has no queue ${show(name)}.`);
+    if (queue === undefined)
+      throw new TidemarkError('UNKNOWN_TOPIC_OR_PARTITION', `This console has no queue ${show(name)}.`);
+    // Any other call would create a deleted queue again.
+    await countsOf(queue);
+    return queue;
   }
 
   #isGrowing(queue: Queue, { waiting, oldestWaitingMs }: QueueCounts): boolean {
@@ -199,12 +202,12 @@ export class QueueApi {
   }
 }
 
-function countsOf(queue: Queue): Promise<QueueCounts> {
+async function countsOf(queue: Queue): Promise<QueueCounts> {
   const timedOut = () => new TidemarkError('REQUEST_TIMED_OUT', 'Its host or its server is not responding.');
-  // The processes of the directory are of no use here, and there may be many.
-  return withTimeout(systemClock, queue.stats(), COUNTS_TIMEOUT_MS, timedOut).then(
-    ({ processes: _, ...counts }) => counts,
-  );
+  // With a timeout, this read does not create a queue that was deleted. The processes are of no use here.
+  const stats = withTimeout(systemClock, queue.backend.stats(COUNTS_TIMEOUT_MS), COUNTS_TIMEOUT_MS, timedOut);
+  const { processes: _, ...counts } = await stats;
+  return counts;
 }
 
 function ignoreFinishedJob(error: TidemarkError): false {

@@ -158,4 +158,16 @@ test('the elections of thousands of partitions leave the event that caused them,
   assert.equal([described(0), described(2_001)], [['t-0', 'failed'], ['failed']]);
 });
 
+test('looking at a queue that was deleted does not create it again', async () => {
+  const queue = open({}, 'deleted');
+  await queue.ready();
+  const given = createConsole(queue);
+  await cluster.admin.deleteTopic('deleted');
+  const query = encodeURIComponent('{"queue":"deleted","filter":{},"id":"a"}');
+  for (const name of ['overview', 'queue', 'jobs', 'job', 'schedules'])
+    await given.fetch(new Request(`http://127.0.0.1/?call=${name}&with=${query}`));
+  await given.close();
+  assert.not((await cluster.admin.listTopics()).includes('deleted'));
+});
+
 test.run();
