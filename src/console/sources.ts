@@ -2,7 +2,7 @@
 
 import type { Serializer } from '../engine/client/serializers.ts';
 import { TidemarkError } from '../engine/common/errors.ts';
-import { systemClock } from '../engine/platform/clock.ts';
+import { nowMs, systemClock } from '../engine/platform/clock.ts';
 import { withTimeout } from '../engine/platform/timers.ts';
 import type { Queue } from '../queue/client/queue.ts';
 import type { QueueSource } from './queue-api.ts';
@@ -10,6 +10,9 @@ import type { ConsoleClient } from './served-cluster.ts';
 
 /** A client retries for much longer than the page waits. */
 const LIST_TIMEOUT_MS = 5_000;
+/** A topic may be created again, or become a queue, so its kind is checked again after this time. */
+const KIND_MS = 30_000;
+const KIND_MS_PER_TOPIC = 50;
 
 /** The application may use any serializer, so what is not JSON stays bytes. */
 const ANY_VALUE: Serializer<unknown> = {
@@ -28,34 +31,44 @@ export function givenQueues(queues: readonly Queue[]): QueueSource {
   return { list: async () => byName, close: async () => undefined };
 }
 
-/** Any call creates a queue that is missing, so each one looks for its topic first. */
 export function queuesOf(client: ConsoleClient): QueueSource {
-  /** Undefined for a topic that is not a queue. */
-  const topics = new Map<string, Promise<Queue | undefined>>();
-  const open = async (name: string): Promise<Queue | undefined> => {
-    const config = await client.admin.describeTopicConfig(name).catch(() => void topics.delete(name));
-    // The page reports what goes wrong, so the application's log need not.
-    return config?.['cleanup.policy'].value === 'queue'
-      ? client.queue(name, { value: ANY_VALUE }).on('warning', () => undefined)
-      : undefined;
+  const kinds = new Map<string, { readonly isQueue: Promise<boolean>; readonly untilMs: number }>();
+  const queues = new Map<string, Queue>();
+  const isQueue = (name: string, topics: number): Promise<boolean> => {
+    let kind = kinds.get(name);
+    if (kind === undefined || kind.untilMs <= nowMs()) {
+      const described = client.admin.describeTopicConfig(name).then(
+        (config) => config['cleanup.policy'].value === 'queue',
+        () => kinds.delete(name) && queues.has(name),
+      );
+      kind = { isQueue: described, untilMs: nowMs() + KIND_MS + topics * KIND_MS_PER_TOPIC };
+      kinds.set(name, kind);
+    }
+    return kind.isQueue;
   };
-  const drop = async (name: string): Promise<void> => {
-    const queue = topics.get(name);
-    topics.delete(name);
-    await queue?.then((opened) => opened?.close()).catch(() => undefined);
+  const keepOnly = (names: readonly string[]): Promise<unknown> => {
+    const kept = new Set(names);
+    const dropped = [...queues].filter(([name]) => !kept.has(name) && queues.delete(name));
+    return Promise.allSettled(dropped.map(([, queue]) => queue.close()));
   };
   const list = async (): Promise<ReadonlyMap<string, Queue>> => {
-    const names = new Set(await client.admin.listTopics());
-    for (const name of topics.keys()) if (!names.has(name)) void drop(name);
-    for (const name of names) if (!topics.has(name)) topics.set(name, open(name));
-    const queues = (await Promise.all(topics.values())).filter((queue) => queue !== undefined);
-    return new Map(
-      queues.sort((one, other) => (one.name < other.name ? -1 : 1)).map((queue) => [queue.name, queue]),
-    );
+    const topics = new Set(await client.admin.listTopics());
+    for (const name of kinds.keys()) if (!topics.has(name)) kinds.delete(name);
+    const found = await Promise.all(Array.from(topics, (name) => isQueue(name, topics.size)));
+    const names = [...topics].filter((_, index) => found[index]).sort();
+    void keepOnly(names);
+    // The page reports what goes wrong, so the application's log need not.
+    for (const name of names)
+      if (!queues.has(name))
+        queues.set(
+          name,
+          client.queue(name, { value: ANY_VALUE }).on('warning', () => undefined),
+        );
+    return new Map(names.map((name) => [name, queues.get(name) as Queue]));
   };
   const timedOut = () => new TidemarkError('REQUEST_TIMED_OUT', 'The cluster is not responding.');
   return {
     list: () => withTimeout(systemClock, list(), LIST_TIMEOUT_MS, timedOut),
-    close: async () => void (await Promise.all([...topics.keys()].map(drop))),
+    close: async () => void (await keepOnly([])),
   };
 }
