@@ -14,6 +14,7 @@ export type Handlers<Calls> = {
 /** How much of a value a row of a table has, and how much its own view has. */
 export const PREVIEW_LENGTH = 200;
 export const DETAIL_LENGTH = 100_000;
+const MAX_INDENTED_LENGTH = 20_000;
 
 export function shown(value: unknown, maxLength: number): Shown {
   if (isUint8Array(value)) {
@@ -24,12 +25,16 @@ export function shown(value: unknown, maxLength: number): Shown {
     const text = bytes.toString(isText ? 'utf8' : 'hex', 0, end).replace(/\ufffd$/, '');
     return { text, type: isText ? 'text' : 'binary', ...(bytes.length > end && { fullBytes: bytes.length }) };
   }
-  const json = asJson(value, maxLength > PREVIEW_LENGTH ? 2 : 0);
+  const compact = asJson(value, 0);
+  // Indenting takes time in proportion to a value's size times its depth.
+  const isIndented =
+    maxLength > PREVIEW_LENGTH && compact !== undefined && compact.length <= MAX_INDENTED_LENGTH;
+  const json = isIndented ? asJson(value, 2) : compact;
   const text = json ?? inspect(value);
   return {
     text: text.slice(0, maxLength),
     type: json === undefined ? 'text' : 'json',
-    ...(text.length > maxLength && { fullBytes: Buffer.byteLength(asJson(value, 0) ?? text) }),
+    ...(text.length > maxLength && { fullBytes: Buffer.byteLength(compact ?? text) }),
   };
 }
 
