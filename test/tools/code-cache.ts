@@ -1,7 +1,6 @@
 // The runner loads this module before a test file. A run starts thousands of broker threads, and each would spend a
 // third of its start on compiling the same bundle. So they start in code-cache-worker.ts, which shares V8's code cache.
 // Child processes, such as the CLI and the examples of the documentation, load the bundle as users do.
-import fs from 'node:fs';
 import { syncBuiltinESMExports } from 'node:module';
 import { fileURLToPath } from 'node:url';
 import threads, { type WorkerOptions } from 'node:worker_threads';
@@ -17,11 +16,3 @@ if (process.env.TIDEMARK_CODE_CACHE !== undefined) {
   });
   syncBuiltinESMExports();
 }
-
-// A test file loads hundreds of modules. Node.js 20 reads each by its URL with four calls to the thread pool, which takes
-// a quarter of the time of loading it.
-const { readFile } = fs.promises;
-fs.promises.readFile = (async (...args: Parameters<typeof readFile>) =>
-  args[0] instanceof URL && args.length === 1
-    ? fs.readFileSync(args[0])
-    : readFile(...args)) as typeof readFile;
