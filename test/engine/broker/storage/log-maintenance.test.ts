@@ -15,11 +15,11 @@ interface Bench {
   readonly checks: () => number;
 }
 
-function maintenanceOf(intervalMs: number): Bench {
+function maintenanceOf(intervalMs: number, clock = systemClock): Bench {
   let checks = 0;
   const host = {
     id: 1,
-    clock: systemClock,
+    clock,
     get replicas() {
       checks += 1;
       return [];
@@ -39,8 +39,13 @@ function maintenanceOf(intervalMs: number): Bench {
 }
 
 test('maintenance that is closed while its code is loaded does not begin', async () => {
-  const { maintenance, checks } = maintenanceOf(1);
-  await sleep(2);
+  let tick = (): void => undefined;
+  const every = (_: number, callback: () => void) => {
+    tick = callback;
+    return () => undefined;
+  };
+  const { maintenance, checks } = maintenanceOf(1, { ...systemClock, every });
+  tick();
   await maintenance.close();
   await sleep(100);
   assert.is(checks(), 0);
