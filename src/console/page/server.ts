@@ -5,6 +5,9 @@ import type { ClusterCalls } from '../cluster-calls.ts';
 export type Calls = QueueCalls & ClusterCalls & { overview: [object, Overview] };
 
 const POLL_MS = 2_000;
+/** A page that is only kept open polls less often. */
+const UNTOUCHED_AFTER_MS = 60_000;
+const UNTOUCHED_POLL_MS = 15_000;
 const HIDDEN_POLL_MS = 30_000;
 const READ_TIMEOUT_MS = 15_000;
 
@@ -20,6 +23,14 @@ const refresh = (): void => {
   for (const poll of polls) poll();
 };
 document.addEventListener('visibilitychange', () => document.hidden || refresh());
+
+let touchedMs = performance.now();
+const isUntouched = (): boolean => performance.now() - touchedMs > UNTOUCHED_AFTER_MS;
+for (const event of ['pointermove', 'pointerdown', 'keydown', 'hashchange'])
+  addEventListener(event, () => {
+    if (isUntouched()) refresh();
+    touchedMs = performance.now();
+  });
 
 async function request(query: Record<string, string>, init: RequestInit): Promise<unknown> {
   const fail = (code: string): never => {
@@ -79,8 +90,8 @@ export function useCall<Name extends keyof Calls>(
       if (number !== latest) return;
       setState((before) => ({ ...(before.key === key && before), ...update, key }));
       const delayMs = update.error ? POLL_MS : intervalMs;
-      if (Number.isFinite(delayMs))
-        timer = setTimeout(poll, document.hidden ? Math.max(delayMs, HIDDEN_POLL_MS) : delayMs);
+      const minMs = document.hidden ? HIDDEN_POLL_MS : isUntouched() ? UNTOUCHED_POLL_MS : 0;
+      if (Number.isFinite(delayMs)) timer = setTimeout(poll, Math.max(delayMs, minMs));
     };
     polls.add(poll);
     void poll();
