@@ -15,7 +15,7 @@ import { READ_TIMEOUT_MS, recordRow, searchRecords } from './record-search.ts';
 import type { ClusterClient, ConsoleClient, DescribedGroup, ServedCluster } from './served-cluster.ts';
 
 const ROWS_PER_PAGE = 25;
-/** Of the headers of a record, and of the topics and members of a group. */
+/** Bounds the listed headers of a record, and the topics and members of a group. */
 const MAX_LISTED = 100;
 const DELIVERY_TIMEOUT_MS = 10_000;
 /** Describing a group takes two reads for each partition, so the description of a large one is kept longer. */

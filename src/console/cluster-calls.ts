@@ -30,7 +30,7 @@ export interface PartitionRow extends Record<'id' | 'leader' | 'logStart' | 'hwm
   readonly replicas: readonly number[];
   readonly isr: readonly number[];
   readonly adding?: readonly number[];
-  /** By broker. Kafka's protocol does not report it. */
+  /** The log end offset on each broker. Kafka's protocol does not report it. */
   readonly leo: Readonly<Record<number, number>>;
   readonly error?: string;
 }
@@ -142,7 +142,7 @@ type PartitionName = { readonly topic: string; readonly partition: number };
 export interface ClusterCalls {
   topics: [ListQuery & { readonly internal?: boolean }, Paged<TopicRow>];
   topic: [{ readonly topic: string }, TopicRow];
-  /** Those that need attention come first. */
+  /** Partitions that need attention come first. */
   partitions: [ListQuery & Partial<PartitionName>, Paged<PartitionRow>];
   records: [RecordQuery, FoundRecords];
   record: [
@@ -161,7 +161,7 @@ export interface ClusterCalls {
     Paged<OffsetChange> & Readonly<Record<'repeated' | 'skipped' | 'uncommitted', number>>,
   ];
   brokers: [object, ShownBrokers];
-  /** Of the whole cluster, or of one partition. */
+  /** Resolves to the history of the whole cluster, or of one partition. */
   history: [Partial<PartitionName>, ShownHistory];
   /** Null unless the cluster runs in this thread. */
   traffic: [object, readonly TrafficSample[] | null];

@@ -12,7 +12,7 @@ export interface Status extends Partial<Pick<ClusterStatus, 'quorum' | 'processe
   readonly brokers: readonly BrokerInfo[];
   /** Sorted by name, the internal ones last. */
   readonly topics: ReadonlyMap<string, { kind: TopicRow['kind']; partitions: readonly PartitionRow[] }>;
-  /** Those without a leader come first, and then the under-replicated ones. */
+  /** Partitions without a leader come first, and then the under-replicated ones. */
   readonly partitions: readonly PartitionRow[];
   readonly counts: PartitionCounts;
 }

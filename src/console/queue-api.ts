@@ -31,7 +31,7 @@ const WAITS = { step: 'the step', sleep: 'the end of', waitFor: 'the signal', ca
 
 /** The queues that a console shows. */
 export interface QueueSource {
-  /** By name, in the order in which they are shown. */
+  /** Resolves to the queues by name, in the order in which they are shown. */
   list(): Promise<ReadonlyMap<string, Queue>>;
   close(): Promise<void>;
 }

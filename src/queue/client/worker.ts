@@ -81,7 +81,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
   readonly #handler: (jobs: never) => unknown;
   readonly #settings: WorkerSettings;
   readonly #consumer: Consumer;
-  /** By their first runs. */
+  /** Maps the first run of each call to that call. */
   readonly #calls = new Map<JobRun<Value>, Call<Value>>();
   /** One timer serves all calls, because a timer for each would cost more than a quick job. */
   readonly #timer = new DeadlineTimer(systemClock, () => this.#timeOut());
