@@ -3,11 +3,11 @@
 import { unknownTopic } from '../engine/client/common-errors.ts';
 import { messageOfThrown, requireOneOf, TidemarkError } from '../engine/common/errors.ts';
 import { isInternalTopic } from '../engine/core/coordinator-partition.ts';
-import { systemClock } from '../engine/platform/clock.ts';
+import { epochMs, systemClock } from '../engine/platform/clock.ts';
 import { withTimeout } from '../engine/platform/timers.ts';
 import type { Problem } from './calls.ts';
 import type { ClusterCalls, GroupRow, Paged, PartitionRow, TopicRow } from './cluster-calls.ts';
-import { ClusterHistory, epochMs } from './cluster-history.ts';
+import { ClusterHistory } from './cluster-history.ts';
 import { countsOf, readStatus, type Status, sum } from './cluster-status.ts';
 import { DETAIL_LENGTH, type Handlers, PREVIEW_LENGTH, shown } from './handlers.ts';
 import type { QueueSource } from './queue-api.ts';

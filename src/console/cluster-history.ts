@@ -1,5 +1,4 @@
-import { sinceEpochMs } from '../engine/common/wall-time.ts';
-import { nowMs, systemClock, wallClock } from '../engine/platform/clock.ts';
+import { epochMs, nowMs, systemClock } from '../engine/platform/clock.ts';
 import type { PartitionRow, ShownHistory, TimelineEvent, TrafficSample } from './cluster-calls.ts';
 import { type Status, sum } from './cluster-status.ts';
 import type { ServedCluster } from './served-cluster.ts';
@@ -25,8 +24,6 @@ type Sample = Omit<ShownHistory['samples'][number], 'perSecond' | 'lags'> & {
   readonly rates: ReadonlyMap<string, number>;
   readonly lags: ReadonlyMap<number, { total: number; readonly of: Map<string, number> }>;
 };
-
-export const epochMs = (): number => sinceEpochMs(wallClock());
 
 /**
  * Reads the status of a cluster while a page is open, and keeps what has changed. A Cluster also reports its

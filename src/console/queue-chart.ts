@@ -1,5 +1,4 @@
-import { sinceEpochMs } from '../engine/common/wall-time.ts';
-import { nowMs, systemClock, wallClock } from '../engine/platform/clock.ts';
+import { epochMs, nowMs, systemClock } from '../engine/platform/clock.ts';
 import type { Queue } from '../queue/client/queue.ts';
 import type { QueueCounts, QueueSample } from './calls.ts';
 
@@ -58,7 +57,7 @@ export class QueueChart {
     const { waiting, oldestWaitingMs } = stats;
     this.#counted = { sinceMs: nowMs(), completed: 0, failed: 0 };
     this.samples.push({
-      time: sinceEpochMs(wallClock()),
+      time: epochMs(),
       completed: completed / seconds,
       failed: failed / seconds,
       waiting,

@@ -1,4 +1,4 @@
-import { type WallTime, wallTime } from '../common/wall-time.ts';
+import { sinceEpochMs, type WallTime, wallTime } from '../common/wall-time.ts';
 import type { Clock } from './ports.ts';
 
 /**
@@ -15,6 +15,11 @@ const { nextTick } = process;
 
 export function wallClock(): WallTime {
   return wallTime(now());
+}
+
+/** Returns the wall clock's time in milliseconds since 1970. */
+export function epochMs(): number {
+  return sinceEpochMs(wallClock());
 }
 
 /**

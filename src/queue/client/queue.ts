@@ -17,8 +17,7 @@ import {
   MAX_SCHEDULE_NAME_BYTES,
 } from '../../engine/common/limits.ts';
 import type { SendOptions } from '../../engine/common/types.ts';
-import { sinceEpochMs } from '../../engine/common/wall-time.ts';
-import { queueMicrotask, systemClock, wallClock } from '../../engine/platform/clock.ts';
+import { epochMs, queueMicrotask, systemClock } from '../../engine/platform/clock.ts';
 import { newShortId } from '../../engine/platform/random.ts';
 import { throwLater } from '../../engine/platform/timers.ts';
 import type { JobWriter } from '../../transactions/client/transaction.ts';
@@ -249,7 +248,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
 
   #encode(value: Value, sendOptions: SendOptions): EncodedJob {
     const { id, key, options, delayMs, replaces } = newJob(sendOptions, this.#options.defaults, this.#newId);
-    const body = { sentAt: sinceEpochMs(wallClock()), trace: undefined, value: this.#encodeValue(value) };
+    const body = { sentAt: epochMs(), trace: undefined, value: this.#encodeValue(value) };
     return { id, key, options, delayMs, replaces, body, hasOwnId: sendOptions.id !== undefined };
   }
 
@@ -443,7 +442,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
    * the job, so it may come before the wait. Resolves to false if the job already has a signal of this name.
    */
   async signal(id: string, name: string, body: unknown = null): Promise<boolean> {
-    const event: StoredEvent = { time: sinceEpochMs(wallClock()), content: body };
+    const event: StoredEvent = { time: epochMs(), content: body };
     const content = encodeLimited('signal', MAX_JOB_SIGNAL_BYTES, () => JSON.stringify(event));
     return this.#open().signal(
       requireId(id),

@@ -5,8 +5,7 @@
 import { AsyncLocalStorage, AsyncResource } from 'node:async_hooks';
 import { show, TidemarkError } from '../../engine/common/errors.ts';
 import { MAX_JOB_RESULT_BYTES, MAX_JOB_STEP_BYTES, MAX_JOB_STEPS } from '../../engine/common/limits.ts';
-import { sinceEpochMs } from '../../engine/common/wall-time.ts';
-import { afterMicrotasks, nowMs, systemClock, wallClock } from '../../engine/platform/clock.ts';
+import { afterMicrotasks, epochMs, nowMs, systemClock } from '../../engine/platform/clock.ts';
 import { Entry } from '../core/job.ts';
 import { requireName } from '../core/job-options.ts';
 import type { ErrorData, Outcome } from '../core/job-queue.ts';
@@ -25,7 +24,6 @@ const FINAL_CODES = /^(INVALID_|UNSUPPORTED$|MESSAGE_TOO_LARGE$|CORRUPT_MESSAGE$
 /** How long a run is not suspended where an earlier one was still busy. It doubles each time. */
 const BUSY_MS = 10_000;
 
-const now = (): number => sinceEpochMs(wallClock());
 /** Before Node.js 24 this slows down all promises, so it is enabled only while the functions of steps run. */
 const currentStep = new AsyncLocalStorage<Step>();
 let runningSteps = 0;
@@ -84,7 +82,7 @@ class Step {
 
   constructor(name: string, request: StepRequest, settledBefore: number) {
     const { type } = request;
-    const started = now();
+    const started = epochMs();
     const delayMs = 'delayMs' in request ? request.delayMs : undefined;
     this.name = name;
     this.request = request;
@@ -341,7 +339,7 @@ export class Steps {
   }
 
   async #read(): Promise<void> {
-    this.#readAt = now();
+    this.#readAt = epochMs();
     const entries = await this.#host.lease.readSteps();
     for (const [name, content = ''] of entries) {
       if (!name.startsWith(Entry.STEP)) this.#events++;
@@ -416,7 +414,7 @@ export class Steps {
     if (--runningSteps === 0) currentStep.disable();
     span?.end(end.error);
     this.#schedule();
-    await this.#finish(step, { finished: now(), ...end });
+    await this.#finish(step, { finished: epochMs(), ...end });
   }
 
   async #finish(step: Step, end: StepEnd): Promise<void> {
@@ -488,7 +486,7 @@ export class Steps {
       record: { started, due },
     } of waits) {
       // The wall clock may have been set back.
-      const delayMs = due === undefined ? undefined : Math.max(0, due - Math.max(started, now()));
+      const delayMs = due === undefined ? undefined : Math.max(0, due - Math.max(started, epochMs()));
       if (delayMs !== undefined && (timer === undefined || delayMs < timer.delayMs))
         timer = { name, delayMs };
     }
@@ -516,7 +514,7 @@ export class Steps {
         ),
       );
     this.#busyEvent = undefined;
-    signal(event, JSON.stringify({ time: now() } satisfies StoredEvent)).then(
+    signal(event, JSON.stringify({ time: epochMs() } satisfies StoredEvent)).then(
       () => warn('The job runs again.'),
       (error) => warn(`The job could not be resumed: ${error.message}`),
     );
