@@ -47,7 +47,7 @@ export class QueueApi {
     queue: {
       role: 'view',
       run: async ({ queue: name }) => {
-        const queue = await this.#queue(name);
+        const { queue, counts } = await this.#find(name);
         const chart =
           this.#charts.get(queue) ??
           new QueueChart(
@@ -57,7 +57,7 @@ export class QueueApi {
           );
         this.#charts.set(queue, chart);
         chart.watch();
-        return { counts: await countsOf(queue), samples: chart.samples };
+        return { counts, samples: chart.samples };
       },
     },
     jobs: {
@@ -167,12 +167,15 @@ export class QueueApi {
   }
 
   async #queue(name: string): Promise<Queue> {
+    return (await this.#find(name)).queue;
+  }
+
+  async #find(name: string): Promise<{ queue: Queue; counts: QueueCounts }> {
     const queue = (await this.#source.list()).get(name);
     if (queue === undefined)
       throw new TidemarkError('UNKNOWN_TOPIC_OR_PARTITION', `This console has no queue ${show(name)}.`);
     // Any other call would create a deleted queue again.
-    await countsOf(queue);
-    return queue;
+    return { queue, counts: await countsOf(queue) };
   }
 
   #isGrowing(queue: Queue, { waiting, oldestWaitingMs }: QueueCounts): boolean {
