@@ -122,7 +122,7 @@ export function Badge({
 /** A value on one line. */
 export function Preview({ of }: { of: Shown }) {
   return (
-    <code class="preview">
+    <code>
       {of.type === 'binary' && 'binary '}
       {of.text}
       {of.fullBytes !== undefined && '…'}
