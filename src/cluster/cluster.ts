@@ -531,8 +531,9 @@ export class Cluster extends EventEmitter<ClusterEvents> {
       if (started !== undefined) await this.#listeners?.opened(started);
       return result;
     } catch (error) {
-      const isInterrupted = this.#closing !== undefined && error instanceof TidemarkError && error.retriable;
-      throw isInterrupted ? operationAbortedError(error) : error;
+      throw this.#closing !== undefined && error instanceof TidemarkError
+        ? operationAbortedError(error)
+        : error;
     } finally {
       this.#session.release();
     }

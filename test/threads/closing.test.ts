@@ -151,6 +151,8 @@ test('changes that are under way when the cluster closes fail with CLOSED', () =
     await cluster.faults.pause(2);
     const changes = [
       cluster.admin.createTopic('u', { replicationFactor: 2 }),
+      // This one waits for the first, and finds no running broker when its turn comes.
+      cluster.admin.createTopic('v', { replicationFactor: 2 }),
       cluster.addBroker(),
       cluster.stopBroker(3),
       cluster.faults.disk(2, 'slow'),
