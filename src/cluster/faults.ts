@@ -2,6 +2,8 @@ import { checkBroker } from '../engine/client/argument-checks.ts';
 import { argumentError, requireOneOf } from '../engine/common/errors.ts';
 import type { DiskFault } from '../engine/common/status-types.ts';
 import type { Coordinator } from '../engine/coordinator/coordinator.ts';
+import { systemClock } from '../engine/platform/clock.ts';
+import { pause } from '../engine/platform/timers.ts';
 
 /** Runs an operation while the cluster is open. `started` is the broker that the operation starts. */
 type WhileOpen = <T>(operation: () => Promise<T>, started?: number) => Promise<T>;
@@ -32,10 +34,15 @@ export class Faults {
     await this.#whileOpen(() => this.#coordinator.lifecycle.restart(broker), broker);
   }
 
-  /** Blocks a broker's thread until resume(), like a hang. */
+  /** Blocks a broker's thread until resume(), like a hang. Resolves when the thread has stopped. */
   async pause(broker: number): Promise<void> {
     checkBroker(broker);
-    await this.#whileOpen(async () => this.#coordinator.brokers.pause(broker));
+    await this.#whileOpen(async () => {
+      const { brokers } = this.#coordinator;
+      const { handle, heartbeat } = brokers.get(broker);
+      brokers.pause(broker);
+      while (heartbeat.isPausing && !handle.isEnding) await pause(systemClock, 1);
+    });
   }
 
   async resume(broker: number): Promise<void> {

@@ -140,7 +140,6 @@ test('a leader that hangs is fenced, and cannot commit records when it wakes', (
     await allInSync(cluster);
     const { leader, replicas } = partitionOf(cluster);
     await cluster.faults.pause(leader);
-    await sleep(20);
     // These wait in the channel of the hanging broker, which still takes itself for the leader when it wakes.
     const sent = producer.sendBatch('t', numbered(3, 0, 100));
     await until('it is fenced', () => stateOf(cluster, leader) === 'fenced');

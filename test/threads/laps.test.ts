@@ -28,4 +28,19 @@ test('a follower that the ring has overtaken reads the log, and ends with the sa
     assert.is(counted('corruptFrames'), 0);
   }));
 
+test('a follower appends nothing once pause() has resolved', () =>
+  withCluster({ brokers: 2, topicConfig: { 'retention.bytes': -1 } }, async (cluster) => {
+    const producer = cluster.producer({ acks: 1 });
+    const follower = 3 - partitionOf(cluster).leader;
+    for (let round = 0; round < 20; round++) {
+      // The follower is busy with the records of the round before.
+      await cluster.faults.pause(follower);
+      const { leo } = partitionOf(cluster);
+      await producer.sendBatch('t', hundred);
+      assert.is(partitionOf(cluster).leo[follower], leo[follower]);
+      await cluster.faults.resume(follower);
+      await producer.send('t', { value });
+    }
+  }));
+
 test.run();

@@ -16,8 +16,6 @@ async function createdMeanwhile(
   end: () => Promise<void>,
 ): Promise<void> {
   await cluster.faults.pause(broker);
-  // The broker stops at its next iteration.
-  await sleep(100);
   const created = create();
   const { offset } = cluster.status().quorum;
   await until('the metadata has it', () => cluster.status().quorum.offset > offset);

@@ -8,10 +8,15 @@ import type { ArenaView } from './arena.ts';
  */
 const layout = defineLayout('heartbeat', [
   { field: 'beat', type: 'int32', writer: 'broker' },
-  { field: 'paused', type: 'int32', writer: 'main thread' },
+  { field: 'paused', type: 'int32', writer: 'main thread, and the broker when it blocks' },
   { field: 'bell', type: 'int32', writer: 'broker while it sleeps, main thread while it rings' },
   { field: 'metadata', type: 'int32', writer: 'broker' },
 ]);
+
+/** The values of `paused`. */
+const RUNNING = 0;
+const PAUSING = 1;
+const BLOCKED = 2;
 
 export const HEARTBEAT_BYTES = layout.bytes;
 
@@ -52,21 +57,32 @@ export class Heartbeat {
   }
 
   get isPaused(): boolean {
-    return Atomics.load(this.#int32, this.#base + layout.index.paused) === 1;
+    return Atomics.load(this.#int32, this.#base + layout.index.paused) !== RUNNING;
+  }
+
+  /** Whether the broker was told to pause, but is still in an iteration of its loop. */
+  get isPausing(): boolean {
+    return Atomics.load(this.#int32, this.#base + layout.index.paused) === PAUSING;
   }
 
   pause(): void {
-    Atomics.store(this.#int32, this.#base + layout.index.paused, 1);
+    Atomics.store(this.#int32, this.#base + layout.index.paused, PAUSING);
+    // A broker that is blocked already must confirm this pause too.
+    ringBell(this.#int32, this.#base + layout.index.bell);
   }
 
   resume(): void {
-    Atomics.store(this.#int32, this.#base + layout.index.paused, 0);
+    Atomics.store(this.#int32, this.#base + layout.index.paused, RUNNING);
     ringBell(this.#int32, this.#base + layout.index.bell);
   }
 
   /** Blocks the broker's thread, including its event loop, while it is paused. */
   blockWhilePaused(): void {
-    new Sleeper(this.#int32, this.#base + layout.index.bell).sleepSync(() => !this.isPaused);
+    const paused = this.#base + layout.index.paused;
+    const isResumed = (): boolean =>
+      Atomics.compareExchange(this.#int32, paused, PAUSING, BLOCKED) === RUNNING;
+    const sleeper = new Sleeper(this.#int32, this.#base + layout.index.bell);
+    while (!sleeper.sleepSync(isResumed));
   }
 }
 
