@@ -135,8 +135,9 @@ export type {
   WaitOptions,
 } from './queue/client/types.ts';
 export type { QueueWorker, WorkerEvents } from './queue/client/worker.ts';
+export type { JobChanges } from './queue/core/actions.ts';
 export type { JobState } from './queue/core/job.ts';
-export type { JobChanges, JobFilter } from './queue/core/job-queue.ts';
+export type { JobFilter } from './queue/core/job-queue.ts';
 export type { ScheduleRule } from './queue/core/schedules.ts';
 export type { QueueSettings, RateLimit, SettingsInput } from './queue/core/settings.ts';
 export type { Producer } from './transactions/client/producer.ts';

@@ -6,8 +6,9 @@ import { isPlainObject, printable, show, TidemarkError } from '../engine/common/
 import type { SendOptions } from '../engine/common/types.ts';
 import type { Queue } from '../queue/client/queue.ts';
 import type { JobInfo, StepInfo } from '../queue/client/types.ts';
+import { jobNotFound } from '../queue/core/actions.ts';
 import { FINISHED_STATES, isFinished, JOB_STATES, type JobState } from '../queue/core/job.ts';
-import { type ErrorData, jobNotFound } from '../queue/core/job-queue.ts';
+import type { ErrorData } from '../queue/core/outcomes.ts';
 import type { ScheduleRule } from '../queue/core/schedules.ts';
 import { duration, integer, property, wholeNumber } from './arguments.ts';
 import { type CommandContext, CommandError, ExitCode, examples, type Terminal } from './command-line.ts';

@@ -6,8 +6,8 @@ import { withTimeout } from '../engine/platform/timers.ts';
 import { requireId } from '../queue/client/options.ts';
 import type { Queue } from '../queue/client/queue.ts';
 import type { JobInfo } from '../queue/client/types.ts';
+import { jobNotFound } from '../queue/core/actions.ts';
 import { isFinished } from '../queue/core/job.ts';
-import { jobNotFound } from '../queue/core/job-queue.ts';
 import type {
   JobChoice,
   JobFilter,

@@ -13,13 +13,8 @@ import type { Permissions } from '../../rpc/broker/permissions.ts';
 import type { Message } from '../../rpc/protocol/schema/types.ts';
 import { Encoder } from '../core/codec.ts';
 import { requireName } from '../core/job-options.ts';
-import {
-  type ErrorData,
-  type JobQueue,
-  type LeaseLoss,
-  type NewChild,
-  queueError,
-} from '../core/job-queue.ts';
+import type { JobQueue, LeaseLoss, NewChild } from '../core/job-queue.ts';
+import { type ErrorData, queueError } from '../core/outcomes.ts';
 import type { Worker } from '../core/workers.ts';
 import { NO_CONTENT } from '../protocol/entries.ts';
 import {

@@ -8,6 +8,7 @@ import {
   MAX_JOB_STEPS,
   MAX_QUEUE_RESPONSE_BYTES,
 } from '../../engine/common/limits.ts';
+import { isAllowed, JOB_ACTIONS } from '../core/actions.ts';
 import type { Encoder } from '../core/codec.ts';
 import {
   Entry,
@@ -21,7 +22,7 @@ import {
   type StoredPart,
 } from '../core/job.ts';
 import { requireDelay, requireName } from '../core/job-options.ts';
-import { JOB_ACTIONS, type JobFilter, JobQueue, type PastAttempts } from '../core/job-queue.ts';
+import type { JobFilter, JobQueue, PastAttempts } from '../core/job-queue.ts';
 import {
   type Call,
   type Commands,
@@ -62,7 +63,7 @@ export function runCommand(queue: JobQueue, wallMs: number, command: Call<Comman
       const range = Array.isArray(command.range) ? command.range : [0, queue.sequence];
       const [after, end] = [requireInteger('after', range[0], 0), requireInteger('last', range[1], 0)];
       const found = queue.search(checkFilter(command.filter), after, MAX_JOBS_PER_REQUEST, MAX_SCANNED_JOBS);
-      const jobs = found.jobs.filter((job) => job.sequence <= end && JobQueue.allows(action, job));
+      const jobs = found.jobs.filter((job) => job.sequence <= end && isAllowed(action, job));
       // A cancellation may make retention remove another job, but only a finished one.
       for (const { id } of jobs) queue.change(action, id);
       const isDone = found.last === undefined || found.last >= end;
@@ -83,7 +84,7 @@ export function runCommand(queue: JobQueue, wallMs: number, command: Call<Comman
           job.sequence === sequence &&
           (job.history?.entries?.size ?? 0) === entries &&
           job.part(Part.SUCCESSOR) === undefined;
-        return isSame && JobQueue.allows('remove', job) && queue.change('remove', id) ? [] : [index];
+        return isSame && isAllowed('remove', job) && queue.change('remove', id) ? [] : [index];
       });
     }
     case 'signal': {

@@ -3,10 +3,12 @@
 
 import { TidemarkError } from '../../engine/common/errors.ts';
 import type { JobWriter } from '../../transactions/client/transaction.ts';
+import type { JobAction, JobChanges } from '../core/actions.ts';
 import type { Body, NewBody } from '../core/codec.ts';
 import type { EventType } from '../core/job.ts';
 import type { JobOptions, NewJob } from '../core/job-options.ts';
-import type { JobAction, JobChanges, JobFilter, Outcome, PastAttempts } from '../core/job-queue.ts';
+import type { JobFilter, PastAttempts } from '../core/job-queue.ts';
+import type { Outcome } from '../core/outcomes.ts';
 import type { NewSchedule, Schedule } from '../core/schedules.ts';
 import type { QueueSettings, SettingChange, SettingsInput } from '../core/settings.ts';
 import type { StepEntries } from './step-entries.ts';

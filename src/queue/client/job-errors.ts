@@ -1,7 +1,7 @@
 import { inspect } from 'node:util';
 import { isError, textOfThrown } from '../../engine/common/errors.ts';
 import { MAX_JOB_DELAY_MS, MAX_JOB_ERROR_BYTES } from '../../engine/common/limits.ts';
-import type { ErrorData } from '../core/job-queue.ts';
+import type { ErrorData } from '../core/outcomes.ts';
 
 const MAX_CAUSES = 4;
 

@@ -2,7 +2,7 @@
 import type { MessagePort } from 'node:worker_threads';
 import { moduleErrorLocation } from '../../engine/platform/module-error.ts';
 import { requireDelay } from '../core/job-options.ts';
-import type { ErrorData } from '../core/job-queue.ts';
+import type { ErrorData } from '../core/outcomes.ts';
 import { addJobHints } from './hints.ts';
 import { encodeProgress, encodeResult, type Job, POSTPONED, stepsUnsupported } from './job.ts';
 import { errorData, retryAfterMs } from './job-errors.ts';

@@ -21,6 +21,7 @@ import { epochMs, queueMicrotask, systemClock } from '../../engine/platform/cloc
 import { newShortId } from '../../engine/platform/random.ts';
 import { throwLater } from '../../engine/platform/timers.ts';
 import type { JobWriter } from '../../transactions/client/transaction.ts';
+import { type JobAction, type JobChanges, jobNotFound } from '../core/actions.ts';
 import { Entry, EVENT_TYPES, type EventType, type JobState } from '../core/job.ts';
 import {
   JOB_OPTIONS,
@@ -31,7 +32,7 @@ import {
   SEND_HINTS,
   SEND_OPTIONS,
 } from '../core/job-options.ts';
-import { type JobAction, type JobChanges, type JobFilter, jobNotFound } from '../core/job-queue.ts';
+import type { JobFilter } from '../core/job-queue.ts';
 import { checkRule, type ScheduleRule } from '../core/schedules.ts';
 import type { QueueSettings, SettingChange, SettingsInput } from '../core/settings.ts';
 import type {

@@ -1,6 +1,6 @@
 import { show, TidemarkError } from '../../engine/common/errors.ts';
+import { jobNotFound } from '../core/actions.ts';
 import { type EventType, isFinished } from '../core/job.ts';
-import { jobNotFound } from '../core/job-queue.ts';
 import type { QueueBackend, Subscription } from './backend.ts';
 import type { JobError } from './types.ts';
 

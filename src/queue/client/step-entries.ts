@@ -3,7 +3,7 @@
 
 import { show, TidemarkError } from '../../engine/common/errors.ts';
 import { Entry, type JobState } from '../core/job.ts';
-import type { ErrorData } from '../core/job-queue.ts';
+import type { ErrorData } from '../core/outcomes.ts';
 import type { JobReference, SignalInfo, StepInfo } from './types.ts';
 
 /** Maps the name of an entry to its content, which is undefined if it is damaged. */

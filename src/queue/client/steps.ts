@@ -8,7 +8,7 @@ import { MAX_JOB_RESULT_BYTES, MAX_JOB_STEP_BYTES, MAX_JOB_STEPS } from '../../e
 import { afterMicrotasks, epochMs, nowMs, systemClock } from '../../engine/platform/clock.ts';
 import { Entry } from '../core/job.ts';
 import { requireName } from '../core/job-options.ts';
-import type { ErrorData, Outcome } from '../core/job-queue.ts';
+import type { ErrorData, Outcome } from '../core/outcomes.ts';
 import { SortedSet } from '../core/sorted-set.ts';
 import type { ChildJob, Lease } from './backend.ts';
 import { errorData, toError } from './job-errors.ts';

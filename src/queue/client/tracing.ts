@@ -15,7 +15,7 @@ import type {
   TracerProvider,
 } from '@opentelemetry/api';
 import { decodeTrace, encodeTrace, type TraceFields } from '../core/codec.ts';
-import type { ErrorData } from '../core/job-queue.ts';
+import type { ErrorData } from '../core/outcomes.ts';
 import type { EncodedJob, Lease } from './backend.ts';
 
 interface Registered {

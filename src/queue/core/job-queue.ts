@@ -8,7 +8,7 @@
 //       |             '---- suspended <--'|     cancel, expiry ------> cancelled
 //       '-- an attempt fails, postpone ---'
 
-import { type ErrorCode, show, TidemarkError } from '../../engine/common/errors.ts';
+import type { ErrorCode, TidemarkError } from '../../engine/common/errors.ts';
 import {
   MAX_JOB_DELAY_MS,
   MAX_JOB_ERRORS,
@@ -16,6 +16,7 @@ import {
   MAX_JOB_STALLS,
   MAX_JOB_STEPS,
 } from '../../engine/common/limits.ts';
+import { isNeeded, type JobAction, type JobChanges, tooManySignals } from './actions.ts';
 import { type Address, Children } from './children.ts';
 import { Decoder, Encoder, encodeBody, readNewJob, writeNewJob } from './codec.ts';
 import {
@@ -35,6 +36,7 @@ import {
   type StoredState,
 } from './job.ts';
 import { backoffMs, jobOptions, type NewJob, parseJobOptions } from './job-options.ts';
+import { type ErrorData, expiredError, type Outcome, queueError, stalledError } from './outcomes.ts';
 import { Scheduler, type Start } from './scheduler.ts';
 import { type Schedule, Schedules } from './schedules.ts';
 import {
@@ -55,29 +57,6 @@ const RESTORED_PER_SLICE = 5_000;
 /** Each step has at most two events of its own, and new code may rename steps. */
 const MAX_ENTRIES = 5 * MAX_JOB_STEPS + MAX_JOB_SIGNALS;
 const NO_BODY = encodeBody({ sentAt: 0, trace: undefined, value: null });
-
-/** What a handler has thrown, or why the queue itself has ended a job. */
-export interface ErrorData {
-  readonly name: string;
-  readonly message: string;
-  readonly code?: string;
-  readonly stack?: string;
-  readonly cause?: ErrorData;
-}
-
-/** How a run has ended. 'released' means that the job has not run, or was interrupted by a shutdown. */
-export type Outcome<Data = Uint8Array | string> =
-  | { readonly type: 'completed'; readonly result: Data }
-  /** `delayMs` replaces the backoff. */
-  | { readonly type: 'failed' | 'unrecoverable'; readonly error: ErrorData; readonly delayMs?: number }
-  | { readonly type: 'postponed'; readonly delayMs: number }
-  /** `events` is how many events the run has seen. `timer` is the step that is due first. */
-  | {
-      readonly type: 'suspended';
-      readonly events: number;
-      readonly timer?: { readonly name: string; readonly delayMs: number } | undefined;
-    }
-  | { readonly type: 'released' };
 
 /** A child, which is sent together with the step that calls it. */
 export interface NewChild {
@@ -359,30 +338,11 @@ export class JobQueue {
     this.reject(job, 'CORRUPT_MESSAGE', message);
   }
 
-  /** Returns whether `action` applies to a job in this state. */
-  static allows(action: JobAction | 'signal', { state }: Pick<Job, 'state'>): boolean {
-    if (action === 'remove') return state !== 'running';
-    if (action === 'reschedule') return state === 'waiting' || state === 'delayed';
-    if (action === 'promote') return state === 'delayed' || state === 'suspended';
-    if (action === 'signal') return !isFinished(state);
-    return isFinished(state) === (action === 'retry');
-  }
-
-  /** Returns false if the job is already as the action would leave it. Throws if the action does not apply. */
-  static isNeeded(action: JobAction | 'signal', id: string, job: Pick<Job, 'state'> | undefined): boolean {
-    if (job === undefined && action === 'remove') return false;
-    if (job === undefined) throw jobNotFound(id);
-    if (job.state === (action === 'cancel' ? 'cancelled' : action === 'promote' && 'waiting')) return false;
-    if (JobQueue.allows(action, job)) return true;
-    const message = `Cannot ${action} the job ${show(id)}, because it is ${job.state}. ${STATE_HINTS[action]}`;
-    throw new TidemarkError('INVALID_JOB_STATE', message);
-  }
-
   /** Returns false if the job was already as the action would leave it. */
   change(action: JobAction, id: string, changes: JobChanges = {}): boolean {
     // A removal also frees an id that is only reserved.
     const job = action === 'remove' ? this.#jobs.get(id) : this.get(id);
-    if (!JobQueue.isNeeded(action, id, job) || job === undefined) return false;
+    if (!isNeeded(action, id, job) || job === undefined) return false;
     if (action === 'remove') this.#delete(job, 'removed');
     else if (action === 'cancel') this.#cancel(job);
     else if (action === 'retry') this.#retry(job);
@@ -395,7 +355,7 @@ export class JobQueue {
   signal(id: string, name: string, content: string): boolean {
     const job = this.get(id);
     if (job?.part(name) !== undefined) return false;
-    if (!JobQueue.isNeeded('signal', id, job) || job === undefined) return false;
+    if (!isNeeded('signal', id, job) || job === undefined) return false;
     const { signals = 0, size = 0 } = job.history?.entries ?? {};
     if (signals >= MAX_JOB_SIGNALS || size >= MAX_ENTRIES) throw tooManySignals(id);
     this.#journal.update(job, undefined, name, content);
@@ -813,50 +773,6 @@ export class JobQueue {
       this.#journal.split();
     }
   }
-}
-
-export const JOB_ACTIONS = ['cancel', 'retry', 'remove', 'promote', 'reschedule'] as const;
-export type JobAction = (typeof JOB_ACTIONS)[number];
-
-/** What `reschedule` changes. What is left out stays as it is. */
-export interface JobChanges {
-  /** How long the job waits, counted from now. */
-  readonly delayMs?: number;
-  readonly priority?: number;
-}
-
-const STATE_HINTS: Readonly<Record<JobAction | 'signal', string>> = {
-  cancel: 'Only unfinished jobs can be cancelled.',
-  retry: 'Only finished jobs can be retried. To run a delayed job now, promote it.',
-  remove: 'Cancel it first.',
-  promote: 'Only delayed and suspended jobs can be promoted.',
-  signal: 'Only unfinished jobs take signals.',
-  reschedule: 'Only waiting and delayed jobs can be rescheduled.',
-};
-
-export function jobNotFound(id: string): TidemarkError {
-  return new TidemarkError(
-    'JOB_NOT_FOUND',
-    `There is no job ${show(id)}. It was never sent, was removed, or is no longer kept: see the queue option keep.`,
-  );
-}
-
-export function tooManySignals(id: string): TidemarkError {
-  const message = `The job ${show(id)} takes no more signals: a job may have at most ${MAX_JOB_SIGNALS}.`;
-  return new TidemarkError('INVALID_JOB_STATE', message);
-}
-
-export function queueError(code: ErrorCode, message: string): ErrorData {
-  return { name: 'TidemarkError', code, message };
-}
-
-export function expiredError(expiresInMs: number): ErrorData {
-  return queueError('JOB_EXPIRED', `The job did not start within ${expiresInMs} ms.`);
-}
-
-export function stalledError(stalls: number): ErrorData {
-  const message = `The job's worker died or stopped responding ${stalls} times. The job may crash its process, run out of memory, or block the event loop.`;
-  return queueError('JOB_STALLED', message);
 }
 
 /** When a delay, a suspension, a reservation or the wait of a job with `expiresInMs` ends. */

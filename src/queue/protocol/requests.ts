@@ -21,11 +21,13 @@ import {
   string,
 } from '../../rpc/protocol/schema/fields.ts';
 import { api } from '../../rpc/protocol/schema/message.ts';
+import type { JobAction, JobChanges } from '../core/actions.ts';
 import type { Delivery } from '../core/children.ts';
 import { Decoder, type Encoder, readNewJob } from '../core/codec.ts';
 import { Entry, type JobState } from '../core/job.ts';
 import { requireDelay, requireName } from '../core/job-options.ts';
-import type { JobAction, JobChanges, JobFilter, NewChild, Outcome, PastAttempts } from '../core/job-queue.ts';
+import type { JobFilter, NewChild, PastAttempts } from '../core/job-queue.ts';
+import type { Outcome } from '../core/outcomes.ts';
 import type { NewSchedule, Schedule } from '../core/schedules.ts';
 import type { QueueSettings, SettingChange, SettingsInput } from '../core/settings.ts';
 

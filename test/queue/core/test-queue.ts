@@ -4,7 +4,8 @@ import type { SendOptions } from '../../../src/engine/common/types.ts';
 import { Decoder, encodeBody, readBody } from '../../../src/queue/core/codec.ts';
 import type { EventType, Job, Journal, Location } from '../../../src/queue/core/job.ts';
 import { DEFAULT_JOB_OPTIONS, newJob } from '../../../src/queue/core/job-options.ts';
-import { JobQueue, type Outcome } from '../../../src/queue/core/job-queue.ts';
+import { JobQueue } from '../../../src/queue/core/job-queue.ts';
+import type { Outcome } from '../../../src/queue/core/outcomes.ts';
 import type { SettingsInput } from '../../../src/queue/core/settings.ts';
 import type { Worker } from '../../../src/queue/core/workers.ts';
 

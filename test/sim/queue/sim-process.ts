@@ -7,7 +7,7 @@ import type { Clock } from '../../../src/engine/platform/ports.ts';
 import { TidemarkBackend } from '../../../src/queue/backends/tidemark/backend.ts';
 import type { Consumer, Lease } from '../../../src/queue/client/backend.ts';
 import { EVENT_TYPES } from '../../../src/queue/core/job.ts';
-import type { Outcome } from '../../../src/queue/core/job-queue.ts';
+import type { Outcome } from '../../../src/queue/core/outcomes.ts';
 import type { RequestClient } from '../../../src/rpc/broker/context.ts';
 import type { Api } from '../../../src/rpc/protocol/schema/message.ts';
 import { newClient, QUEUE_CONFIG, TOPIC } from '../../queue/broker/test-leader.ts';

@@ -22,16 +22,17 @@ import type {
   Subscription,
 } from '../../client/backend.ts';
 import type { QueueStats } from '../../client/types.ts';
-import type { JobState } from '../../core/job.ts';
-import { parseJobOptions } from '../../core/job-options.ts';
 import {
+  isAllowed,
+  isNeeded,
   type JobAction,
   type JobChanges,
-  type JobFilter,
-  JobQueue,
   jobNotFound,
   tooManySignals,
-} from '../../core/job-queue.ts';
+} from '../../core/actions.ts';
+import type { JobState } from '../../core/job.ts';
+import { parseJobOptions } from '../../core/job-options.ts';
+import type { JobFilter } from '../../core/job-queue.ts';
 import type { NewSchedule, Schedule } from '../../core/schedules.ts';
 import {
   DEFAULT_SETTINGS,
@@ -290,7 +291,7 @@ class BullMQBackend implements QueueBackend {
       if (job === undefined || isIncomplete(job)) throw jobNotFound(id);
       const result = await addSignal(this.#store, job, name, content);
       if (result !== 'refused') return result === 'done';
-      JobQueue.isNeeded('signal', id, (await this.#withState(job))?.[1]);
+      isNeeded('signal', id, (await this.#withState(job))?.[1]);
       throw tooManySignals(id);
     });
   }
@@ -426,7 +427,7 @@ class BullMQBackend implements QueueBackend {
         return false;
       if (job === undefined && action === 'remove')
         return (await this.#queue.removeDeduplicationKey(toBullId(id))) > 0;
-      if (!JobQueue.isNeeded(action, id, stored) || job === undefined || stored === undefined) return false;
+      if (!isNeeded(action, id, stored) || job === undefined || stored === undefined) return false;
       const { state, cursor } = stored;
       try {
         if (action === 'promote' && state === 'suspended') return await endTimer(this.#store, job);
@@ -475,7 +476,7 @@ class BullMQBackend implements QueueBackend {
         const found: Listed[] = [];
         for await (const page of this.#search(filter, JOBS_PER_CALL))
           for (const job of page)
-            if (JobQueue.allows(action, job))
+            if (isAllowed(action, job))
               found.push({ id: job.id, jobId: bullIdOf(job), sent: job.times.sent, state: filter.state });
         return found;
       }, 10 * this.#store.timeoutMs);

@@ -7,7 +7,7 @@ import { withTimeout } from '../../../engine/platform/timers.ts';
 import type { ChildJob, Consumer, ConsumerOptions, Lease, LeaseListener } from '../../client/backend.ts';
 import { openCalls, type StepEntries } from '../../client/step-entries.ts';
 import { backoffMs, type JobOptions } from '../../core/job-options.ts';
-import { type Outcome, queueError } from '../../core/job-queue.ts';
+import { type Outcome, queueError } from '../../core/outcomes.ts';
 import type { QueueSettings } from '../../core/settings.ts';
 import {
   bodyOf,

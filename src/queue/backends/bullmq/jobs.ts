@@ -19,7 +19,7 @@ import type { JobError } from '../../client/types.ts';
 import { type Body, decodeTrace, encodeTrace } from '../../core/codec.ts';
 import type { JobState } from '../../core/job.ts';
 import { DEFAULT_JOB_OPTIONS, type JobOptions, jobOptions, parseJobOptions } from '../../core/job-options.ts';
-import { stalledError } from '../../core/job-queue.ts';
+import { stalledError } from '../../core/outcomes.ts';
 import { HELPER_QUEUE, type Store } from './store.ts';
 
 /** Every job of BullMQ has a name. Bull Board shows this one as none. */

@@ -7,7 +7,7 @@ import type * as Bull from 'bullmq';
 import { TidemarkError } from '../../../engine/common/errors.ts';
 import { restoredJob, type StoredJob } from '../../client/backend.ts';
 import { Entry, isEvent } from '../../core/job.ts';
-import { queueError } from '../../core/job-queue.ts';
+import { queueError } from '../../core/outcomes.ts';
 import { failAttempt, isIncomplete, NOT_RUN, now, toBullId, toBullJob, toBullPriority } from './jobs.ts';
 import { addEvent, addStep, refOf, removeHelpers, seal } from './steps.ts';
 import { isRefusal, type Store } from './store.ts';

@@ -10,8 +10,9 @@ import { TidemarkError } from '../../../engine/common/errors.ts';
 import { MAX_JOB_SIGNALS, MAX_JOB_STEPS } from '../../../engine/common/limits.ts';
 import { type ChildJob, foreignChild } from '../../client/backend.ts';
 import type { StepEntries, StoredEvent } from '../../client/step-entries.ts';
+import { jobNotFound } from '../../core/actions.ts';
 import { Entry, isEntry } from '../../core/job.ts';
-import { jobNotFound, type Outcome } from '../../core/job-queue.ts';
+import type { Outcome } from '../../core/outcomes.ts';
 import {
   errorsOf,
   fromBullId,

@@ -5,7 +5,7 @@ import { nowMs, systemClock } from '../../../engine/platform/clock.ts';
 import { newShortId } from '../../../engine/platform/random.ts';
 import type { EventListener, Subscription } from '../../client/backend.ts';
 import type { EventType } from '../../core/job.ts';
-import { expiredError } from '../../core/job-queue.ts';
+import { expiredError } from '../../core/outcomes.ts';
 import { errorsOf, fromBullId, now } from './jobs.ts';
 import type { Store } from './store.ts';
 

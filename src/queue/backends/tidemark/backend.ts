@@ -21,10 +21,11 @@ import type {
 import { restoredJob } from '../../client/backend.ts';
 import { NO_ENTRIES, type StepEntries } from '../../client/step-entries.ts';
 import type { JobError, JobReference, QueueStats } from '../../client/types.ts';
+import type { JobAction, JobChanges } from '../../core/actions.ts';
 import { type Body, Decoder, Encoder, encodeBody, readBody, writeNewJob } from '../../core/codec.ts';
 import { isFinished, Part } from '../../core/job.ts';
 import { parseJobOptions } from '../../core/job-options.ts';
-import type { JobAction, JobChanges, JobFilter, PastAttempts } from '../../core/job-queue.ts';
+import type { JobFilter, PastAttempts } from '../../core/job-queue.ts';
 import type { NewSchedule, Schedule } from '../../core/schedules.ts';
 import type { QueueSettings, SettingsInput } from '../../core/settings.ts';
 import {

@@ -16,7 +16,8 @@ import {
 import { NO_ENTRIES, type StepEntries } from '../../client/step-entries.ts';
 import { Decoder, Encoder, encodeBody, writeNewJob } from '../../core/codec.ts';
 import { type JobOptions, parseJobOptions } from '../../core/job-options.ts';
-import type { LeaseLoss, NewChild, Outcome } from '../../core/job-queue.ts';
+import type { LeaseLoss, NewChild } from '../../core/job-queue.ts';
+import type { Outcome } from '../../core/outcomes.ts';
 import {
   decodeJson,
   encodeJson,

@@ -1,0 +1,37 @@
+import type { ErrorCode } from '../../engine/common/errors.ts';
+
+/** What a handler has thrown, or why the queue itself has ended a job. */
+export interface ErrorData {
+  readonly name: string;
+  readonly message: string;
+  readonly code?: string;
+  readonly stack?: string;
+  readonly cause?: ErrorData;
+}
+
+/** How a run has ended. 'released' means that the job has not run, or was interrupted by a shutdown. */
+export type Outcome<Data = Uint8Array | string> =
+  | { readonly type: 'completed'; readonly result: Data }
+  /** `delayMs` replaces the backoff. */
+  | { readonly type: 'failed' | 'unrecoverable'; readonly error: ErrorData; readonly delayMs?: number }
+  | { readonly type: 'postponed'; readonly delayMs: number }
+  /** `events` is how many events the run has seen. `timer` is the step that is due first. */
+  | {
+      readonly type: 'suspended';
+      readonly events: number;
+      readonly timer?: { readonly name: string; readonly delayMs: number } | undefined;
+    }
+  | { readonly type: 'released' };
+
+export function queueError(code: ErrorCode, message: string): ErrorData {
+  return { name: 'TidemarkError', code, message };
+}
+
+export function expiredError(expiresInMs: number): ErrorData {
+  return queueError('JOB_EXPIRED', `The job did not start within ${expiresInMs} ms.`);
+}
+
+export function stalledError(stalls: number): ErrorData {
+  const message = `The job's worker died or stopped responding ${stalls} times. The job may crash its process, run out of memory, or block the event loop.`;
+  return queueError('JOB_STALLED', message);
+}
