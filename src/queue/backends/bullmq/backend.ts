@@ -9,7 +9,7 @@ import {
   TidemarkError,
 } from '../../../engine/common/errors.ts';
 import { MAX_JOB_TIMEOUT_MS } from '../../../engine/common/limits.ts';
-import { nowMs } from '../../../engine/platform/clock.ts';
+import { epochMs, nowMs } from '../../../engine/platform/clock.ts';
 import type {
   BackendOptions,
   Consumer,
@@ -48,7 +48,6 @@ import {
   firstDueAt,
   isIncomplete,
   keyOf,
-  now,
   optionsOf,
   parseObject,
   requireStorable,
@@ -270,7 +269,7 @@ class BullMQBackend implements QueueBackend {
     if (job === undefined) return holder !== jobId;
     if (job.finishedOn === undefined) return false;
     const { uniqueForMs } = optionsOf(job);
-    if (uniqueForMs > 0 && job.finishedOn + uniqueForMs > now()) return false;
+    if (uniqueForMs > 0 && job.finishedOn + uniqueForMs > epochMs()) return false;
     await this.#queue.remove(jobId, { removeChildren: false });
     return true;
   }
@@ -351,7 +350,7 @@ class BullMQBackend implements QueueBackend {
       const readIds = async (end: number): Promise<string[]> => {
         const ids = await this.#queue.getRanges([type as Bull.JobType], 0, end, true);
         const isDueOnly = type === 'delayed' && state === 'waiting';
-        return isDueOnly ? ids.slice(0, await this.#queue.getDelayedCount(now() + 1)) : ids;
+        return isDueOnly ? ids.slice(0, await this.#queue.getDelayedCount(epochMs() + 1)) : ids;
       };
       for await (const ids of pagesOf(
         readIds,
@@ -381,7 +380,7 @@ class BullMQBackend implements QueueBackend {
     return this.#read(async () => {
       const queue = this.#queue;
       // A worker may take a job that is due at any time, so those are counted first.
-      const due = await queue.getDelayedCount(now() + 1);
+      const due = await queue.getDelayedCount(epochMs() + 1);
       const [counts, workers, isPaused, next, [delayed]] = await Promise.all([
         queue.getJobCounts(),
         this.#store.countWorkers(),
@@ -390,7 +389,7 @@ class BullMQBackend implements QueueBackend {
         due > 0 ? queue.getRanges(['delayed'], 0, 0, true) : [],
       ]);
       const since = next.map((job) => job.processedOn ?? firstDueAt(job));
-      if (delayed !== undefined) since.push((await this.#store.dueAt(delayed)) ?? now());
+      if (delayed !== undefined) since.push((await this.#store.dueAt(delayed)) ?? epochMs());
       const stillDue = Math.min(due, counts.delayed);
       return {
         waiting: counts.waiting + counts.prioritized + stillDue,
@@ -401,7 +400,7 @@ class BullMQBackend implements QueueBackend {
         failed: counts.failed,
         cancelled: 0,
         workers,
-        oldestWaitingMs: Math.max(0, ...since.map((time) => now() - time)),
+        oldestWaitingMs: Math.max(0, ...since.map((time) => epochMs() - time)),
         isPaused,
       };
     }, timeoutMs);
@@ -552,9 +551,11 @@ class BullMQBackend implements QueueBackend {
     return this.#change(async () => {
       // BullMQ would start an interval now, where ours count from 1970.
       const repeat =
-        every === undefined ? { pattern, tz } : { every, startDate: (Math.floor(now() / every) + 1) * every };
+        every === undefined
+          ? { pattern, tz }
+          : { every, startDate: (Math.floor(epochMs() / every) + 1) * every };
       try {
-        if (pattern !== undefined) this.#store.bull.defaultRepeatStrategy(now(), repeat);
+        if (pattern !== undefined) this.#store.bull.defaultRepeatStrategy(epochMs(), repeat);
       } catch (error) {
         throw unsupported(`the cron expression ${show(pattern)}`, `${messageOfThrown(error)}.`);
       }
@@ -567,7 +568,7 @@ class BullMQBackend implements QueueBackend {
       const after = [pattern, tz, every, template.data ?? {}, template.opts.tidemark];
       if (tick !== undefined && isDeepStrictEqual(before, after)) return;
       // It adds the job again only if the interval stays the same.
-      if (tick?.attemptsStarted === 0 && next <= now() && (every === undefined || every !== old?.every)) {
+      if (tick?.attemptsStarted === 0 && next <= epochMs() && (every === undefined || every !== old?.every)) {
         const jobId = toBullId(`${name}@${new Date(next).toISOString()}`);
         await this.#queue.add(tick.name, tick.data, { ...opts, jobId });
       }
@@ -596,7 +597,9 @@ class BullMQBackend implements QueueBackend {
           options: optionsOf(job).text,
           value: bodyOf(job).value?.toString('base64') ?? null,
           nextAt: next ?? null,
-          ...(((limit ?? endDate) !== undefined || startDate > now() + (every ?? 0)) && { isBounded: true }),
+          ...(((limit ?? endDate) !== undefined || startDate > epochMs() + (every ?? 0)) && {
+            isBounded: true,
+          }),
         };
       })
       .sort((one, other) => (one.name < other.name ? -1 : 1));

@@ -1,7 +1,7 @@
 import type * as Bull from 'bullmq';
 import { TidemarkError } from '../../../engine/common/errors.ts';
 import { MAX_JOB_STALLS } from '../../../engine/common/limits.ts';
-import { nowMs, systemClock } from '../../../engine/platform/clock.ts';
+import { epochMs, nowMs, systemClock } from '../../../engine/platform/clock.ts';
 import { newShortId, randomFraction } from '../../../engine/platform/random.ts';
 import { withTimeout } from '../../../engine/platform/timers.ts';
 import type { ChildJob, Consumer, ConsumerOptions, Lease, LeaseListener } from '../../client/backend.ts';
@@ -19,7 +19,6 @@ import {
   isInPlainFlow,
   keyOf,
   NOT_RUN,
-  now,
   optionsOf,
 } from './jobs.ts';
 import { addStep, announce, help, prepareChild, readEntries, suspend, watch } from './steps.ts';
@@ -190,7 +189,7 @@ export class BullMQConsumer implements Consumer {
     this.startHelper();
     if (!store.isPostgres || nowMs() - this.#sweptMs < SWEEP_INTERVAL_MS) return;
     this.#sweptMs = nowMs();
-    store.runScript('sweep', { now: now() }).catch(store.warn);
+    store.runScript('sweep', { now: epochMs() }).catch(store.warn);
   }
 
   /** A cancellation takes a job out of the active ones. In Redis its lock remains, so both are checked. */
@@ -250,13 +249,13 @@ class BullMQLease implements Lease {
     this.key = keyOf(job);
     this.options = optionsOf(job);
     this.attempt = job.attemptsMade + 1;
-    this.waitedMs = job.attemptsStarted > 1 ? 0 : Math.max(0, now() - firstDueAt(job));
+    this.waitedMs = job.attemptsStarted > 1 ? 0 : Math.max(0, epochMs() - firstDueAt(job));
     ({ sentAt: this.sentAt, trace: this.trace, value: this.value } = bodyOf(job));
     consumer.held.add(this);
   }
 
   get isOverdue(): boolean {
-    return expiresAt(this.#job, this.options) <= now() && !isIncomplete(this.#job);
+    return expiresAt(this.#job, this.options) <= epochMs() && !isIncomplete(this.#job);
   }
 
   /** Cancels the job unless it has run before. BullMQ also counts a fetch by a paused worker as a start. */
@@ -363,7 +362,7 @@ class BullMQLease implements Lease {
     else if (outcome.type === 'suspended') this.#queue(() => this.#end(() => this.#suspend(outcome)));
     else if (outcome.type === 'postponed')
       this.#queue(() =>
-        this.#end(() => job.moveToDelayed(now() + outcome.delayMs + Math.sign(outcome.delayMs), token)),
+        this.#end(() => job.moveToDelayed(epochMs() + outcome.delayMs + Math.sign(outcome.delayMs), token)),
       );
     else this.#queue(() => this.#fail(outcome));
   }
@@ -406,7 +405,7 @@ class BullMQLease implements Lease {
   #fail({ type, error: thrown, delayMs }: Extract<Outcome, { error: unknown }>): Promise<unknown> {
     const { store } = this.#consumer;
     const { attempt, options, jobId } = this;
-    const error = { ...thrown, attempt, time: now() };
+    const error = { ...thrown, attempt, time: epochMs() };
     const isFinal = type === 'unrecoverable' || attempt >= options.attempts;
     const retryInMs = isFinal
       ? undefined

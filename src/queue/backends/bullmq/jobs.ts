@@ -11,8 +11,7 @@ import {
   MAX_JOB_STALLS,
   MAX_JOB_TIMEOUT_MS,
 } from '../../../engine/common/limits.ts';
-import { sinceEpochMs } from '../../../engine/common/wall-time.ts';
-import { wallClock } from '../../../engine/platform/clock.ts';
+import { epochMs } from '../../../engine/platform/clock.ts';
 import type { EncodedJob, StoredJob } from '../../client/backend.ts';
 import { NO_ENTRIES } from '../../client/step-entries.ts';
 import type { JobError } from '../../client/types.ts';
@@ -61,8 +60,6 @@ interface JobData {
   readonly data: unknown;
   readonly opts: Bull.JobsOptions & { readonly tidemark?: Extras };
 }
-
-export const now = (): number => sinceEpochMs(wallClock());
 
 export const toBullPriority = (priority: number): number => BASE_PRIORITY - priority;
 
@@ -137,7 +134,7 @@ function asJson(bytes: Buffer): string | undefined {
 export function toBullJob(store: Store, job: EncodedJob, isJson: boolean): JobData {
   const { id, options, delayMs, body, hasOwnId } = job;
   const template = toTemplate(store, job, isJson);
-  const dueAt = now() + delayMs;
+  const dueAt = epochMs() + delayMs;
   Object.assign(template.opts, { jobId: toBullId(id), timestamp: body.sentAt });
   // The clock is rounded to milliseconds, so one more keeps a delay from ending early.
   if (delayMs > 0) template.opts.delay = Math.max(1, dueAt + 1 - body.sentAt);
@@ -279,7 +276,7 @@ const STATES: Partial<Record<string, JobState>> = {
 export async function toStoredJob(store: Store, job: Bull.Job, type: string): Promise<StoredJob | undefined> {
   const { id = '', attemptsMade, processedOn: started, finishedOn: finished } = job;
   const due = type === 'delayed' ? await store.dueAt(id) : undefined;
-  const state = due !== undefined && due > now() ? 'delayed' : STATES[type];
+  const state = due !== undefined && due > epochMs() ? 'delayed' : STATES[type];
   if (state === undefined) return undefined;
   const options = optionsOf(job);
   const { value, trace } = bodyOf(job);

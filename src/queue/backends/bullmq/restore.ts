@@ -5,10 +5,11 @@
 
 import type * as Bull from 'bullmq';
 import { TidemarkError } from '../../../engine/common/errors.ts';
+import { epochMs } from '../../../engine/platform/clock.ts';
 import { restoredJob, type StoredJob } from '../../client/backend.ts';
 import { Entry, isEvent } from '../../core/job.ts';
 import { queueError } from '../../core/outcomes.ts';
-import { failAttempt, isIncomplete, NOT_RUN, now, toBullId, toBullJob, toBullPriority } from './jobs.ts';
+import { failAttempt, isIncomplete, NOT_RUN, toBullId, toBullJob, toBullPriority } from './jobs.ts';
 import { addEvent, addStep, refOf, removeHelpers, seal } from './steps.ts';
 import { isRefusal, type Store } from './store.ts';
 
@@ -21,7 +22,7 @@ const PARKED_MS = 365 * 24 * 3_600_000;
 const isFresh = ({ state, attempts, entries }: StoredJob): boolean =>
   entries.size === 0 && state !== 'failed' && attempts <= Number(state === 'running');
 
-const convert = (store: Store, job: StoredJob) => toBullJob(store, restoredJob(job, now()), true);
+const convert = (store: Store, job: StoredJob) => toBullJob(store, restoredJob(job, epochMs()), true);
 
 export async function restoreJobs(store: Store, all: readonly StoredJob[]): Promise<string[]> {
   const { queue } = store;
@@ -107,7 +108,7 @@ async function makeRoom({ queue }: Store, { id, options }: StoredJob): Promise<b
 
 /** Takes an active job one step further. Resolves to whether it now has all its attempts. */
 async function replay(store: Store, job: Bull.Job, original: StoredJob): Promise<boolean> {
-  const { failures, isFailed, errors, entries } = restoredJob(original, now());
+  const { failures, isFailed, errors, entries } = restoredJob(original, epochMs());
   for (const [name, content] of job.attemptsMade === 0 ? entries : []) {
     const added = isEvent(name)
       ? addEvent(store, refOf(job), name, content)
@@ -121,14 +122,14 @@ async function replay(store: Store, job: Bull.Job, original: StoredJob): Promise
   }
   if (failures === 0 && !isFailed) {
     if (!entries.some(([name]) => name.startsWith(Entry.STEP))) await job.log(NOT_RUN);
-    await job.moveToDelayed(now() + PARKED_MS, TOKEN);
+    await job.moveToDelayed(epochMs() + PARKED_MS, TOKEN);
     return true;
   }
   const left = failures - job.attemptsMade;
   const unknown = {
     ...queueError('JOB_FAILED', 'The error is no longer kept.'),
     attempt: job.attemptsMade + 1,
-    time: now(),
+    time: epochMs(),
   };
   const error = errors.at(-Math.max(left, 1)) ?? unknown;
   await failAttempt(job, TOKEN, error, left > 1 ? 0 : isFailed ? undefined : PARKED_MS);
@@ -136,7 +137,7 @@ async function replay(store: Store, job: Bull.Job, original: StoredJob): Promise
 }
 
 async function finish(copy: Bull.Job, { state, times, priority }: StoredJob): Promise<void> {
-  if (state === 'delayed') await copy.changeDelay(Math.max(0, (times.due as number) + 1 - now()));
+  if (state === 'delayed') await copy.changeDelay(Math.max(0, (times.due as number) + 1 - epochMs()));
   else if (state !== 'failed') await copy.promote();
   await copy.changePriority({ priority: toBullPriority(priority) });
 }

@@ -8,6 +8,7 @@
 import type * as Bull from 'bullmq';
 import { TidemarkError } from '../../../engine/common/errors.ts';
 import { MAX_JOB_SIGNALS, MAX_JOB_STEPS } from '../../../engine/common/limits.ts';
+import { epochMs } from '../../../engine/platform/clock.ts';
 import { type ChildJob, foreignChild } from '../../client/backend.ts';
 import type { StepEntries, StoredEvent } from '../../client/step-entries.ts';
 import { jobNotFound } from '../../core/actions.ts';
@@ -18,7 +19,6 @@ import {
   fromBullId,
   isInPlainFlow,
   type JobRef,
-  now,
   parentOf,
   parseObject,
   requireStorable,
@@ -55,7 +55,7 @@ function run(store: Store, script: ScriptName, job: JobRef, args: object): Promi
     ...args,
     watcher: helperId('watcher', job),
     helperOpts,
-    now: now(),
+    now: epochMs(),
   });
 }
 
@@ -174,12 +174,14 @@ export async function endTimer(store: Store, job: Bull.Job): Promise<boolean> {
 }
 
 function onTimer(store: Store, { event = '', ...job }: Helped): Promise<boolean> {
-  return addEvent(store, job, JSON.parse(event), JSON.stringify({ time: now() }));
+  return addEvent(store, job, JSON.parse(event), JSON.stringify({ time: epochMs() }));
 }
 
 /** Makes a job refuse signals while a move removes it. Resolves to false if it has got another event. */
 export async function seal(store: Store, job: Bull.Job, events: number): Promise<boolean> {
-  return (await run(store, 'seal', refOf(job), { events, until: now() + 2 * store.timeoutMs })) === 'done';
+  return (
+    (await run(store, 'seal', refOf(job), { events, until: epochMs() + 2 * store.timeoutMs })) === 'done'
+  );
 }
 
 /** No worker would run the helpers of a job that has moved. A child's watcher may still have to report. */
@@ -215,7 +217,7 @@ export async function help(store: Store, helper: Bull.Job<Helped>): Promise<void
         store,
         parent,
         Entry.CHILD + fromBullId(ref.jobId),
-        JSON.stringify({ ...end, time: now() }),
+        JSON.stringify({ ...end, time: epochMs() }),
       );
     }
     if (isOver) break;

@@ -1,12 +1,12 @@
 // Events come from BullMQ's event stream. It has none for retries and cancellations, so we publish those.
 
 import type * as Bull from 'bullmq';
-import { nowMs, systemClock } from '../../../engine/platform/clock.ts';
+import { epochMs, nowMs, systemClock } from '../../../engine/platform/clock.ts';
 import { newShortId } from '../../../engine/platform/random.ts';
 import type { EventListener, Subscription } from '../../client/backend.ts';
 import type { EventType } from '../../core/job.ts';
 import { expiredError } from '../../core/outcomes.ts';
-import { errorsOf, fromBullId, now } from './jobs.ts';
+import { errorsOf, fromBullId } from './jobs.ts';
 import type { Store } from './store.ts';
 
 export const RETRYING = 'tidemark:retrying';
@@ -49,7 +49,7 @@ export async function removeInactive(
 /** Returns undefined unless cancelActive() has failed the job. A job that has expired has an error. */
 export function cancellationOf(failedReason: string): { readonly error: unknown } | undefined {
   const [isCancelled, expiresInMs] = CANCELLED_REASON.exec(failedReason) ?? [];
-  const error = expiresInMs && { ...expiredError(Number(expiresInMs)), attempt: 1, time: now() };
+  const error = expiresInMs && { ...expiredError(Number(expiresInMs)), attempt: 1, time: epochMs() };
   return isCancelled ? { error } : undefined;
 }
 
@@ -166,7 +166,7 @@ export class BullMQSubscription implements Subscription {
     else if (cancellation) emit('cancelled', cancellation.error);
     else if (event === 'failed' && this.#types.includes(event)) {
       const job = await this.#store.call(() => this.#store.queue.getJob(jobId)).catch(() => undefined);
-      const unknown = { name: 'Error', message: failedReason, attempt: 1, time: now() };
+      const unknown = { name: 'Error', message: failedReason, attempt: 1, time: epochMs() };
       emit(event, (job && errorsOf(job).at(-1)) ?? unknown);
     }
   }
