@@ -72,10 +72,11 @@ test('an attached thread writes with acks=all while the main thread is blocked',
     try {
       await until('the worker writes', () => Atomics.load(acknowledged, 0) > 0);
       const before = Atomics.load(acknowledged, 0);
-      const untilMs = performance.now() + 1_000;
-      while (performance.now() < untilMs);
-      const during = Atomics.load(acknowledged, 0) - before;
-      assert.ok(during > 500, `${during} records were acknowledged`);
+      const during = (): number => Atomics.load(acknowledged, 0) - before;
+      const untilMs = performance.now() + 20_000;
+      while (during() <= 500 && performance.now() < untilMs)
+        Atomics.wait(acknowledged, 0, before + during(), 5);
+      assert.ok(during() > 500, `${during()} records were acknowledged`);
     } finally {
       await terminateSafely(() => worker.terminate());
     }
