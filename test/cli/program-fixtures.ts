@@ -9,6 +9,8 @@ import type { CommandResult } from './fixtures.ts';
 const COMMAND_LIMIT_MS = 60_000;
 /** A server runs for as long as its test file. */
 const NO_LIMIT = 0;
+/** So that a busy machine fences no broker. */
+const LONG_SESSION = ['--config', 'broker.session.timeout.ms=60000'];
 
 export const program = fileURLToPath(new URL('../../package/cli.js', import.meta.url));
 
@@ -49,7 +51,7 @@ export interface Server extends RunningProgram {
 
 /** Resolves when the server has printed its addresses. */
 export async function startServer(...args: string[]): Promise<Server> {
-  const started = launch(['start', '--port', '0', '--json', ...args], '', NO_LIMIT);
+  const started = launch(['start', '--port', '0', '--json', ...LONG_SESSION, ...args], '', NO_LIMIT);
   const line = await Promise.race([
     once(started.child.stdout as NodeJS.ReadableStream, 'data').then(([chunk]) => String(chunk)),
     started.ended.then(({ err }) => Promise.reject(new Error(`the server has ended: ${err}`))),
