@@ -3,8 +3,7 @@
 // The commands that change topics, replicas and leaders of a running cluster.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { Cluster } from '../../src/index.ts';
-import { until } from '../threads/fixtures.ts';
+import { allInSync, partitionOf, until, withCluster } from '../threads/fixtures.ts';
 import { linesOf } from './fixtures.ts';
 import { launch, runOn, type Server, startServer } from './program-fixtures.ts';
 
@@ -93,25 +92,19 @@ test('all topics move together, also those of the cluster', async () => {
   await run(['topics', 'delete', 'm']);
 });
 
-test('a broker that is back leads its partitions again after an election, but not after a dry run', async () => {
-  const cluster = await Cluster.start({ brokers: 2, durability: 'memory', listen: { port: 0 } });
-  try {
+test('a broker that is back leads its partitions again after an election, but not after a dry run', () =>
+  withCluster({ brokers: 2, partitions: 2, listen: { port: 0 } }, async (cluster) => {
     const run = (...args: string[]): Promise<string> =>
       runOn({ bootstrap: cluster.addresses.join(',') }, args);
-    await cluster.admin.createTopic('m', { partitions: 2, replicationFactor: 2 });
-    const elect = ['elect', 'm', '--json'];
-    const [{ replicas }] = (await cluster.status()).topics[0].partitions;
-    const [leader] = replicas;
+    const elect = ['elect', 't', '--json'];
+    const [leader] = partitionOf(cluster).replicas;
     await cluster.stopBroker(leader);
     await cluster.startBroker(leader);
-    await until('the broker is in sync', async () => (await run(...elect, '--dry-run')) !== '');
-    const expected = [{ topic: 'm', partition: 0, leader }];
+    await allInSync(cluster);
+    const expected = [{ topic: 't', partition: 0, leader }];
     assert.equal(linesOf(await run(...elect, '--dry-run')), expected);
     assert.equal(linesOf(await run(...elect)), expected);
-    assert.match(await run('elect', 'm'), /No partition needs/);
-  } finally {
-    await cluster.close();
-  }
-});
+    assert.match(await run('elect', 't'), /No partition needs/);
+  }));
 
 test.run();
