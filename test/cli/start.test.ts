@@ -11,7 +11,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Terminal } from '../../src/cli/command-line.ts';
 import { handleKey } from '../../src/cli/start.ts';
-import { Cluster } from '../../src/cluster/cluster.ts';
+import { withCluster } from '../threads/fixtures.ts';
 import { launch, program, runOn, startServer, withServer } from './program-fixtures.ts';
 
 async function withDirectory(use: (path: string) => Promise<void>): Promise<void> {
@@ -92,9 +92,8 @@ test('a second signal ends the process at once, and the next start still finds e
     await producer.connect();
     await producer.send({ topic: 'orders', messages: [{ value: 'kept' }] });
     await producer.disconnect();
-    // Two of the same kind could arrive as one.
-    first.child.kill('SIGINT');
-    first.child.kill('SIGTERM');
+    // The server is paused, or it could end before the second signal. Two of the same kind would arrive as one.
+    for (const signal of ['SIGSTOP', 'SIGINT', 'SIGTERM', 'SIGCONT'] as const) first.child.kill(signal);
     assert.is((await first.ended).exitCode, 1);
 
     // As many brokers as before, and the topic stays as it is.
@@ -216,9 +215,8 @@ function ownerOf(path: string): number | undefined {
   }
 }
 
-test('keys kill and restart a broker, show the status, and stop the server', async () => {
-  const cluster = await Cluster.start({ brokers: 3, durability: 'memory' });
-  try {
+test('keys kill and restart a broker, show the status, and stop the server', () =>
+  withCluster({}, async (cluster) => {
     const shown: string[] = [];
     const stops: string[] = [];
     const terminal = { err: (text: string) => void shown.push(text) } as unknown as Terminal;
@@ -237,9 +235,6 @@ test('keys kill and restart a broker, show the status, and stop the server', asy
     const stopKeys = ['q', '\u0003', '\u0004'];
     for (const name of stopKeys) await key(name);
     assert.equal(stops, stopKeys);
-  } finally {
-    await cluster.close();
-  }
-});
+  }));
 
 test.run();
