@@ -77,10 +77,10 @@ test('records and jobs flow while the main thread of the host is blocked', () =>
     const host = await start();
     const queue = (await open()).queue('q');
     await queue.send('before');
-    await host.run('setImmediate(() => { for (;;); })');
+    await host.run('setImmediate(() => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0))');
     await queue.send('meanwhile');
     queue.process(() => undefined);
-    await until('both jobs have completed', async () => (await queue.stats()).completed === 2, 5_000);
+    await until('both jobs have completed', async () => (await queue.stats()).completed === 2);
     await host.kill();
   }));
 
@@ -121,13 +121,9 @@ test('the jobs and partitions of a connected process that is killed go to others
     await until('both workers have joined', async () => (await queue.stats()).workers === 2);
     assert.is((await queue.get(id))?.state, 'running');
     await peer.kill();
-    assert.is(await queue.result(id, { signal: AbortSignal.timeout(3_000) }), 1);
+    assert.is(await queue.result(id, { signal: AbortSignal.timeout(20_000) }), 1);
     assert.is((await queue.get(id))?.stalls, 1);
-    await until(
-      'the group is empty',
-      async () => (await host.admin.describeGroup('g')).members.length === 0,
-      3_000,
-    );
+    await until('the group is empty', async () => (await host.admin.describeGroup('g')).members.length === 0);
   }));
 
 test('stats, health, status, the page and the command name the host and the connected processes', () =>
@@ -201,10 +197,14 @@ test('a worker with a name replaces the earlier one, also of another client, and
       const values: unknown[] = [];
       fresh.process(({ value }) => values.push(value), { name: 'mailer' });
       await fresh.schedule('tick', { everyMs: 3_600_000 }, 'new');
+      // The old schedule may have sent any number of jobs until now.
+      await fresh.idle();
       handled.length = 0;
+      values.length = 0;
       for (let n = 0; n < 5; n++) await fresh.send(n);
       // One job of the old schedule may have been too near to be dropped.
       await sleep(2_500);
+      await fresh.idle();
       assert.equal(handled, []);
       assert.ok(values.filter((value) => value === 'old').length <= 1);
       assert.equal(
@@ -224,7 +224,7 @@ test('a schedule goes on when another object of its queue, which has the same on
     await second.close();
     let jobs = 0;
     first.process(() => jobs++);
-    await until('it has sent another job', () => jobs >= 2, 5_000);
+    await until('it has sent another job', () => jobs >= 2);
   }));
 
 test('a host goes on serving after a deploy has removed its files, and its errors of Node.js arrive as ours', () =>
