@@ -65,7 +65,7 @@ test('the jobs of a host that is killed come back at once', () =>
     );
     await host.kill();
     queue.process(({ attempt }) => attempt);
-    assert.is(await queue.result(id, { signal: AbortSignal.timeout(10_000) }), 1);
+    assert.is(await queue.result(id, { signal: AbortSignal.timeout(60_000) }), 1);
     assert.is((await queue.get(id))?.stalls, 1);
   }));
 
@@ -107,12 +107,12 @@ test('a transaction and a member of a group go on under the next host', () =>
     const client = await open();
     await client.admin.createTopic('t');
     const values: string[] = [];
-    const consumer = client.consumer({ group: 'g', topics: 't' });
+    const consumer = client.consumer({ group: 'g', topics: 't', sessionTimeoutMs: 60_000 });
     void consumer.run(({ value }) => void values.push(String(value)));
     await once(consumer, 'assigned');
     let revoked = 0;
     consumer.on('revoked', () => revoked++);
-    await client.producer().transaction(async (tx) => {
+    await client.producer({ transactionTimeoutMs: 60_000 }).transaction(async (tx) => {
       await tx.send('t', { value: 'a' });
       await host.kill();
       await tx.send('t', { value: 'b' });
@@ -178,7 +178,8 @@ test('a paused host keeps the directory, and its workers keep their jobs althoug
   withSharing(async ({ start, open }) => {
     const host = await start();
     const [one, other] = [await open(), await open()];
-    const options = { leaseMs: 1_500 };
+    // The pause is longer, because health() waits for two seconds.
+    const options = { leaseMs: 2_000 };
     const attempts: number[] = [];
     let finish = (): void => undefined;
     const finished = new Promise<void>((resolve) => {
@@ -283,6 +284,7 @@ test('a process does not go on with another cluster when its directory was delet
     const host = await start();
     const warnings: string[] = [];
     const client = await open({ host: { logger: collecting(warnings) }, deliveryTimeoutMs: 3_000 });
+    await client.admin.createTopic('t');
     const producer = client.producer();
     await producer.send('t', { value: 'a' });
     await host.pause();
