@@ -6,7 +6,6 @@ import { measure } from '../../../src/engine/broker/broker-control.ts';
 import type { BrokerLink } from '../../../src/engine/client/local/broker-link.ts';
 import { errorCode } from '../../../src/engine/common/errors.ts';
 import { OFFSETS_TOPIC } from '../../../src/engine/core/coordinator-partition.ts';
-import type { BrokerNotification } from '../../../src/engine/shared/control-messages.ts';
 import { CONSUMER_PROTOCOL } from '../../../src/groups/protocol/consumer-protocol.ts';
 import {
   heartbeat,
@@ -22,6 +21,10 @@ import { type Brokers, withBrokers } from '../../engine/broker/broker-fixtures.t
 
 const CLIENT = 9;
 
+const disconnects = ({ notifications }: Brokers): number =>
+  notifications.filter(({ type }) => type === 'client-disconnected').length;
+
+/** Resolves to undefined if the broker disconnects the client instead of responding. */
 async function ask<Q extends Fields, A extends Fields>(
   brokers: Brokers,
   link: BrokerLink,
@@ -35,7 +38,7 @@ async function ask<Q extends Fields, A extends Fields>(
     response = reply;
   });
   // The first message makes the broker load the code that serves it.
-  for (let rounds = 0; rounds < 1_000 && response === undefined; rounds++) {
+  for (const before = disconnects(brokers); response === undefined && disconnects(brokers) === before; ) {
     await brokers.settle();
     link.pump();
   }
@@ -133,10 +136,8 @@ test('a handler that throws loses its client, and the broker goes on', () =>
       .connect(1, CLIENT + 1)
       .request(offsetCommit, { groupId: 'g' }, options, 0)
       .catch(() => undefined);
-    const seen = (kind: string): BrokerNotification[] =>
-      brokers.notifications.filter(({ type }) => type === kind);
-    while (seen('client-disconnected').length === 0) await brokers.settle();
-    const [warning] = seen('warning') as { message: string }[];
+    while (disconnects(brokers) === 0) await brokers.settle();
+    const warning = brokers.notifications.find(({ type }) => type === 'warning') as { message: string };
     assert.match(warning.message, /OffsetCommit.*a fault of the group/s);
     groups.shardOf = shardOf;
     assert.is.not(await commit(brokers, brokers.connect(1, CLIENT + 2)), undefined);
