@@ -87,7 +87,8 @@ const SITUATIONS = {
   'Backup and restore': SET_UP,
   Upgrade: SET_UP,
   'Full disk': `${SET_UP}touch /var/lib/tidemark.reserve\n`,
-  'Lost broker directory': `${SET_UP}rm -r /var/lib/tidemark/broker-2\n`,
+  // `rm` would fail if the broker wrote a file meanwhile.
+  'Lost broker directory': `${SET_UP}mv /var/lib/tidemark/broker-2 /var/lib/lost\n`,
   'Scale from one broker to three': `sed -i 's/start/start --brokers 1/' ${UNIT}
 ${SET_UP}sed -i 's/ --brokers 1//' ${UNIT}
 `,
