@@ -266,6 +266,16 @@ testFaults(
   },
 );
 
+testFaults('a worker that starts during an outage gets jobs after it', async (server, queue) => {
+  const id = await queue.send({ n: 1, durationMs: 0 });
+  await server.restart(async () => {
+    queue.process(({ value }) => ({ n: value.n, pid: process.pid }));
+    // The worker connects after it has tried for five seconds to read its queue's settings.
+    await sleep(5_500);
+  });
+  assert.is((await queue.result(id, { signal: AbortSignal.timeout(LIMIT_MS) })).n, 1);
+});
+
 testFaults('an outage that outlasts timeoutMs costs a job no attempt', async (server, queue, start) => {
   const worker = await start(2_000);
   const id = await queue.send({ n: 1, durationMs: 1_000 }, { attempts: 1 });

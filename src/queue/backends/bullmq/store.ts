@@ -92,7 +92,7 @@ export class Store {
     };
     if (this.isPostgres && !('query' in connection)) connection = { stream, ...connection } as never;
     this.#options = prefix === undefined ? { connection } : { connection, prefix };
-    this.#factory = this.isPostgres ? (this.bull.createPostgresBackend as never) : redisFactory(this.bull);
+    this.#factory = this.isPostgres ? (postgresFactory(this.bull) as never) : redisFactory(this.bull);
     try {
       // A move takes jobs through this connection, and BullMQ reads the duration of their locks from here.
       const queueOptions = { ...this.#options, lockDuration: timeoutMs, skipMetasUpdate: true };
@@ -263,6 +263,20 @@ export class Store {
       );
     return error('UNKNOWN_SERVER_ERROR', 'BullMQ reports an error');
   }
+}
+
+/**
+ * BullMQ checks the schema on each new connection, which never recovers if the server is down at that moment. So
+ * workers and readers rely on the check of the first connection.
+ */
+function postgresFactory(bull: typeof Bull): typeof Bull.createPostgresBackend {
+  let first: Bull.PostgresConnection | undefined;
+  return (...args) => {
+    const backend = bull.createPostgresBackend(...args);
+    if (first === undefined) first = backend.connection;
+    else backend.connection.waitUntilReady = first.waitUntilReady.bind(first);
+    return backend;
+  };
 }
 
 /** BullMQ's own connections keep a process alive if they are closed during an outage. */
