@@ -51,8 +51,8 @@ test('when a thread is terminated, the others get its partitions long before its
     await until('it has all partitions', () => consumer.assignment.length === 4);
     const workerData = { handle: cluster.handle, options: { ...GROUP, sessionTimeoutMs: 60_000 } };
     const thread = new Worker(new URL('./consumer-thread.js', import.meta.url), { workerData });
-    await until('they share the partitions', () => consumer.assignment.length === 2);
     await once(thread, 'message');
+    await until('they share the partitions', () => consumer.assignment.length === 2);
     await terminateSafely(() => thread.terminate());
     await until('it has all partitions again', () => consumer.assignment.length === 4);
     await consumer.close();
