@@ -162,9 +162,10 @@ test('close() waits for a slow handler, and the record is done', () =>
     const consumer = cluster.consumer(GROUP);
     const warned = once(consumer, 'warning');
     let begun = 0;
-    const run = consumer.run(() => {
+    const run = consumer.run(async () => {
       begun++;
-      return sleep(2_500);
+      await warned;
+      await sleep(50);
     });
     await until('the first record is in hand', () => begun === 1);
     await consumer.close();
