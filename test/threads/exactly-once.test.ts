@@ -232,9 +232,8 @@ test('a process that is killed leaves no record without its output, and none wit
     for (let deaths = 0; deaths < 3; deaths++) {
       const child = fork(new URL('./exactly-once-child.js', import.meta.url), [...cluster.addresses]);
       const ended = once(child, 'exit');
-      await sendInput(cluster, 1_000, sent);
+      await Promise.all([once(child, 'message'), sendInput(cluster, 1_000, sent)]);
       sent += 1_000;
-      await once(child, 'message');
       await sleep(deaths * 30);
       child.kill('SIGKILL');
       await ended;
