@@ -67,6 +67,11 @@ for (const orderBy of ['key', 'partition', 'none'] as const) {
       const records = Array.from({ length: 400 }, (_, n) => ({ key: `k${n % 10}`, value: `${n}` }));
       await cluster.producer().sendBatch('t', records);
       const consumer = cluster.consumer(GROUP);
+      // Otherwise one partition may be done before the records of the other arrive.
+      await until(
+        'both partitions are fetched',
+        () => consumer.lag.filter(({ lag }) => lag > 0).length === 2,
+      );
       const running = new Map<string, number>();
       const last = new Map<string, number>();
       let side = 0;
