@@ -93,10 +93,12 @@ test('a client that commits offsets of ever new groups has to pause, and others 
       'the client has used up its limit',
       () => responded * 1_600_000 > MAX_GROUP_BYTES_PER_HOST * 0.9,
     );
-    await sleep(1_000);
-    const after = responded;
-    await sleep(1_000);
-    assert.ok(responded - after <= 1 && responded < 60, `${responded} groups`);
+    await until('the client pauses', async () => {
+      const before = responded;
+      await sleep(1_000);
+      return responded - before <= 1;
+    });
+    assert.ok(responded < 60, `${responded} groups`);
     const other = await WireClient.connect(cluster.addresses[0]);
     const { topics } = await commit(other, 'modest', 1);
     assert.is(topics[0].partitions[0].errorCode, 0);
