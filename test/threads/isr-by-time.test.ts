@@ -115,7 +115,7 @@ test('a leader that was paused does not blame its followers', () =>
   }));
 
 test('a replica that lost its memory joins the ISR only when it has all records again', () =>
-  withCluster({ durability: 'memory', topicConfig }, async (cluster) => {
+  withCluster({ durability: 'memory' }, async (cluster) => {
     const producer = cluster.producer();
     await producer.sendBatch('t', numbered(2_000, 500));
     const [follower] = followersOf(cluster);
