@@ -16,6 +16,8 @@ const MIN_RECORDS = 3_000;
 const MIN_ROUNDS = 3;
 /** Starts soon, without a limit on its speed. */
 const maintenance = { intervalMs: 50, compactionBytesPerSecond: 1 << 30 };
+/** A busy machine must not fence a broker, because a read from one named broker would fail. */
+const options = { brokers: 3, maintenance, config: { 'broker.session.timeout.ms': 60_000 } };
 const config: TopicConfigInput = {
   'cleanup.policy': 'compact',
   'segment.bytes': 32_768,
@@ -157,7 +159,7 @@ async function compactUnderLoad(cluster: Cluster, model: Model): Promise<void> {
 
 for (const durability of sampleOf(['os', 'memory', 'fsync'] as const, 1)) {
   test(`${durability}: a topic is compacted under load, and the last value of each key is always there`, async () => {
-    const cluster = await Cluster.start({ brokers: 3, durability, maintenance });
+    const cluster = await Cluster.start({ ...options, durability });
     try {
       await compactUnderLoad(cluster, new Map());
     } finally {
@@ -169,13 +171,13 @@ for (const durability of sampleOf(['os', 'memory', 'fsync'] as const, 1)) {
 test('a compacted topic has all its keys after a restart, and is compacted further', () =>
   withDirectory(async (dataDir) => {
     const model: Model = new Map();
-    const first = await Cluster.start({ brokers: 3, dataDir, maintenance });
+    const first = await Cluster.start({ ...options, dataDir });
     try {
       await compactUnderLoad(first, model);
     } finally {
       await first.close();
     }
-    const second = await Cluster.start({ brokers: 3, dataDir, maintenance });
+    const second = await Cluster.start({ ...options, dataDir });
     try {
       assert.equal(second.recovery, []);
       await assertReplicasAgree(second, model);
