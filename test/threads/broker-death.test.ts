@@ -159,11 +159,13 @@ test('attached clients learn that a broker has died', () =>
     const client = await connect(cluster.handle);
     const producer = client.producer();
     await producer.send('t', { value: 'v' });
+    // The broker must not end the short read itself.
+    await cluster.faults.pause(1);
     const poll = outcomeOf(client.read('t', { partition: 0, offset: 1, waitMs: 100 }));
     const patient = outcomeOf(client.read('t', { partition: 0, offset: 1, waitMs: 60_000 }));
     await threads[0].terminate();
-    await assertRejected(Promise.reject(await poll), 'LEADER_NOT_AVAILABLE', /broker 1/);
     await assertRejected(producer.send('t', { value: 'v' }), 'LEADER_NOT_AVAILABLE');
+    await assertRejected(Promise.reject(await poll), 'LEADER_NOT_AVAILABLE', /broker 1/);
     const closed = client.close();
     await assertRejected(Promise.reject(await patient), 'CLOSED');
     await closed;
