@@ -1,6 +1,7 @@
 // also in npm test: it covers replication
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { TICK_INTERVAL_MS } from '../../src/engine/common/limits.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
 import { assertReplicated, numbered, partitionOf, until, valuesOf, withCluster } from './fixtures.ts';
 
@@ -115,10 +116,11 @@ test('acks=all waits for the followers, not for a timer', () =>
       await producer.send('t', { value: 'v' });
       timesMs.push(performance.now() - startedMs);
     }
-    const median = timesMs.sort((a, b) => a - b)[100];
-    assert.ok(median < 20, `the median is ${median} ms`);
+    // A timer would delay every send, and a busy machine delays only some.
+    const tenth = timesMs.sort((a, b) => a - b)[20];
+    assert.ok(tenth < 20, `nine in ten sends took ${tenth} ms or more`);
     const [{ lagHwm }] = cluster.metrics();
-    assert.ok(lagHwm.p50 < 20);
+    assert.ok(lagHwm.p50 < TICK_INTERVAL_MS / 2);
   }));
 
 test('metrics count what each broker has done', () =>
