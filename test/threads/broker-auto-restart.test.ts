@@ -1,10 +1,10 @@
 // time limit: 180 s
-import { existsSync, rmSync } from 'node:fs';
+import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { assertRejected } from '../engine/client/error-assertions.ts';
-import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
+import { removeWhileInUse, withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { allInSync, assertReplicated, partitionOf, sleep, stateOf, until, withCluster } from './fixtures.ts';
 import { Load } from './load.ts';
 
@@ -53,7 +53,7 @@ test('a broker that crashes, or loses its directory, comes back by itself, and n
       await allInSync(cluster);
 
       const logDir = join(dataDir, 'broker-2');
-      rmSync(logDir, { recursive: true });
+      removeWhileInUse(logDir);
       await until('the loss is detected', () => stateOf(cluster, 2) !== 'running');
       await until('the broker runs again', () => stateOf(cluster, 2) === 'running');
       await allInSync(cluster);

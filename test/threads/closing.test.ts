@@ -1,7 +1,6 @@
 // time limit: 180 s
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import type { Worker } from 'node:worker_threads';
@@ -17,7 +16,7 @@ import {
   type TidemarkError,
 } from '../../src/index.ts';
 import { assertRejected, outcomeOf, rejection } from '../engine/client/error-assertions.ts';
-import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
+import { removeWhileInUse, withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { runExample } from '../tools/examples.ts';
 import { numbered, partitionOf, until, withCluster } from './fixtures.ts';
 
@@ -321,7 +320,7 @@ for (const brokers of [1, 3]) {
       const cluster = await Cluster.start({ brokers, dataDir });
       await cluster.admin.createTopic('t');
       await cluster.producer().send('t', { value: 'v' });
-      rmSync(dataDir, { recursive: true });
+      removeWhileInUse(dataDir);
       for (let round = 1; round <= 2; round++)
         await assertRejected(cluster.close(), 'KAFKA_STORAGE_ERROR', new RegExp(dataDir));
       assert.ok(cluster.status().brokers.every(({ state }) => state === 'closed' || state === 'failed'));

@@ -7,7 +7,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { Cluster, type ClusterOptions } from '../../src/index.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
-import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
+import { removeWhileInUse, withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { allInSync, assertReplicated, numbered, partitionOf, stateOf, until } from './fixtures.ts';
 
 const RECORDS = 50;
@@ -53,8 +53,8 @@ for (const [brokers, what] of [
   test(`with ${brokers} brokers: the loss of ${what} is detected without any load, and told once`, () =>
     withDirectory(async (dataDir) => {
       const { cluster, warnings } = await startFilled(dataDir, { brokers });
-      if (brokers === 3) rmSync(dataDir, { recursive: true });
-      else for (const name of namesIn(dataDir)) rmSync(join(dataDir, name), { recursive: true });
+      if (brokers === 3) removeWhileInUse(dataDir);
+      else for (const name of namesIn(dataDir)) removeWhileInUse(join(dataDir, name));
       await until('no broker runs', () => !cluster.health().live.ok);
       assert.not(cluster.health().ready.ok);
       await assertRejected(cluster.producer().send('t', { value: 'v' }), 'KAFKA_STORAGE_ERROR');
@@ -69,7 +69,7 @@ for (const [brokers, what] of [
 test('a topic that is created in a deleted data directory leaves nothing there', () =>
   withDirectory(async (dataDir) => {
     const { cluster } = await startFilled(dataDir, { brokers: 3 });
-    rmSync(dataDir, { recursive: true });
+    removeWhileInUse(dataDir);
     const created = await cluster.admin.createTopic('u', { timeoutMs: 3_000 }).then(
       () => true,
       () => false,
@@ -82,7 +82,7 @@ test('a topic that is created in a deleted data directory leaves nothing there',
 test('a cluster whose data directory was deleted leaves the next one there alone', () =>
   withDirectory(async (dataDir) => {
     const { cluster: old } = await startFilled(dataDir, { brokers: 3 });
-    rmSync(dataDir, { recursive: true });
+    removeWhileInUse(dataDir);
     const { cluster: next } = await startFilled(dataDir, { brokers: 3 });
     await until('the old brokers have stopped', () => !old.health().live.ok);
     await assertRejected(old.close(), 'KAFKA_STORAGE_ERROR');
@@ -124,7 +124,7 @@ test('a cluster writes nothing into a directory that takes the place of its own,
   }));
 
 const losses: Record<string, (logDir: string) => void> = {
-  'its directory': (logDir) => rmSync(logDir, { recursive: true }),
+  'its directory': removeWhileInUse,
   'the segments of a partition': (logDir) => {
     for (const name of readdirSync(join(logDir, 't-0')))
       if (name.endsWith('.log')) rmSync(join(logDir, 't-0', name));

@@ -21,6 +21,16 @@ function remove(path: string): void {
   }
 }
 
+/** Removes a directory in which running brokers may create files meanwhile, such as checkpoints. */
+export function removeWhileInUse(path: string): void {
+  try {
+    rmSync(path, { recursive: true });
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code !== 'ENOTEMPTY') throw error;
+    removeWhileInUse(path);
+  }
+}
+
 /** Writes the files of a data directory of an earlier version, from test/vectors/data-directory. */
 export function restoreVector(name: string, dataDir: string): void {
   const vector = new URL(`../../../../test/vectors/data-directory/${name}`, import.meta.url);
