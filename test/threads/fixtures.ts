@@ -15,6 +15,9 @@ import { Cluster } from '../../src/index.ts';
 /** Why `until` gives up: longer than anything takes on a busy machine. */
 const TIMEOUT_MS = 20_000;
 
+/** For a cluster that a test starts itself: a busy machine must not fence a broker. */
+export const LONG_SESSION = { 'broker.session.timeout.ms': 60_000 } as const;
+
 export interface FixtureOptions extends ClusterOptions {
   /** Of the topic 't', which exists when the test begins. */
   readonly partitions?: number;
@@ -89,6 +92,17 @@ export async function allInSync(cluster: Cluster, topic = 't'): Promise<void> {
     const { partitions = [] } = cluster.status().topics.find(({ name }) => name === topic) ?? {};
     return partitions.every(({ isr, replicas }) => isr.length === replicas.length);
   });
+}
+
+/** Copies or deletes files while no broker creates, renames or removes any. */
+export async function whilePaused(cluster: Cluster, action: () => void): Promise<void> {
+  const { brokers } = cluster.status();
+  await Promise.all(brokers.map(({ id }) => cluster.faults.pause(id)));
+  try {
+    action();
+  } finally {
+    await Promise.all(brokers.map(({ id }) => cluster.faults.resume(id)));
+  }
 }
 
 /** All committed records of a partition, in as many reads as that takes. */

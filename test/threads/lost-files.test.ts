@@ -10,7 +10,15 @@ import { tidemark } from '../cli/fixtures.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { sampleOf } from '../tools/quick.ts';
-import { allInSync, assertReplicated, numbered, partitionOf, until } from './fixtures.ts';
+import {
+  allInSync,
+  assertReplicated,
+  LONG_SESSION,
+  numbered,
+  partitionOf,
+  until,
+  whilePaused,
+} from './fixtures.ts';
 
 const RECORDS = 50;
 const BROKERS = [1, 2, 3];
@@ -21,7 +29,7 @@ async function withKept(
   run: (cluster: Cluster) => Promise<void>,
   brokers = 3,
 ): Promise<void> {
-  const cluster = await Cluster.start({ brokers, dataDir, restartBrokers: false });
+  const cluster = await Cluster.start({ brokers, dataDir, restartBrokers: false, config: LONG_SESSION });
   try {
     await run(cluster);
   } finally {
@@ -207,7 +215,7 @@ for (const brokers of [1, 3])
       await cluster.admin.createTopic('t');
       const producer = cluster.producer();
       await producer.send('t', { value: 'v' });
-      rmSync(dataDir, { recursive: true });
+      await whilePaused(cluster, () => rmSync(dataDir, { recursive: true }));
       const sendOn = async (): Promise<void> => {
         for (;;) await producer.send('t', { value: 'v' });
       };

@@ -10,7 +10,7 @@ import { CLEAN_SHUTDOWN_FILE } from '../../src/engine/log/files/checkpoint-files
 import { Cluster } from '../../src/index.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { isSampled } from '../tools/quick.ts';
-import { numbered, partitionOf } from './fixtures.ts';
+import { LONG_SESSION, numbered, partitionOf, whilePaused } from './fixtures.ts';
 import { drawnFrom, type Expected, faultsOf, runAndKill } from './metadata-changes.ts';
 
 const DELAY_MAX_MS = 200;
@@ -29,7 +29,7 @@ async function killRepeatedly(durability: 'os' | 'fsync', kills: number, seed: n
       // On a slow disk, nothing may be acknowledged within the delay. So every second run waits for a change first.
       const after = kill % 2 === 0 ? 'ready' : 'done';
       acknowledged += await runAndKill(dataDir, run, delayMs, expected, durability, after);
-      const cluster = await Cluster.start({ brokers: 3, dataDir, durability });
+      const cluster = await Cluster.start({ brokers: 3, dataDir, durability, config: LONG_SESSION });
       try {
         const label = `seed ${seed}, kill ${kill} after ${delayMs} ms`;
         assert.equal(await faultsOf(cluster, expected), [], label);
@@ -62,7 +62,7 @@ test('after a crash a new topic is not expected to hold the records of a deleted
     await second.admin.createTopic('t', { replicationFactor: 3 });
     // A copy taken now is what a crash would leave: the next checkpoints come seconds later.
     const crashed = join(root, 'two');
-    cpSync(dataDir, crashed, { recursive: true, filter: isNoLock });
+    await whilePaused(second, () => cpSync(dataDir, crashed, { recursive: true, filter: isNoLock }));
     await second.close();
     const third = await Cluster.start({ brokers: 3, dataDir: crashed });
     try {
@@ -79,13 +79,11 @@ test('a new topic has a leader after a crash, although the directory of a delete
     const [dataDir, left, crashed] = ['data', 'left', 'crashed'].map((name) => join(root, name));
     const cluster = await Cluster.start({ dataDir });
     await cluster.producer().sendBatch('t', numbered(27));
-    cpSync(join(dataDir, 'broker-1', 't-0'), left, { recursive: true });
+    await whilePaused(cluster, () => cpSync(join(dataDir, 'broker-1', 't-0'), left, { recursive: true }));
     await cluster.admin.deleteTopic('t');
     await cluster.admin.createTopic('t');
-    cpSync(dataDir, crashed, {
-      recursive: true,
-      filter: (path) => isNoLock(path) && !/-delete|t-0/.test(basename(path)),
-    });
+    const filter = (path: string): boolean => isNoLock(path) && !/-delete|t-0/.test(basename(path));
+    await whilePaused(cluster, () => cpSync(dataDir, crashed, { recursive: true, filter }));
     await cluster.close();
     // One crash came before the broker removed the old directory, and another before it made the new one.
     cpSync(left, join(crashed, 'broker-1', 't-0'), { recursive: true });
@@ -124,9 +122,9 @@ for (const others of [['u'], []])
       copyCheckpoints(before, dataDir);
       for (const id of [1, 2, 3]) rmSync(join(dataDir, `broker-${id}`, CLEAN_SHUTDOWN_FILE));
       const third = await start();
-      cpSync(dataDir, between, { recursive: true, filter: isNoLock });
+      await whilePaused(third, () => cpSync(dataDir, between, { recursive: true, filter: isNoLock }));
       await third.admin.createTopic('t', { replicationFactor: 3 });
-      cpSync(dataDir, crashed, { recursive: true, filter: isNoLock });
+      await whilePaused(third, () => cpSync(dataDir, crashed, { recursive: true, filter: isNoLock }));
       await third.close();
       // The metadata has the new topic too, and the checkpoints are older.
       copyCheckpoints(between, crashed);

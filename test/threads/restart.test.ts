@@ -8,14 +8,24 @@ import { readMetadata } from '../../src/engine/data-directory/metadata-reader.ts
 import { Cluster, type ClusterOptions, connect } from '../../src/index.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
 import { restoreVector, withDirectory } from '../engine/data-directory/directory-fixtures.ts';
-import { allInSync, assertReplicated, numbered, partitionOf, until, valuesOf } from './fixtures.ts';
+import {
+  allInSync,
+  assertReplicated,
+  LONG_SESSION,
+  numbered,
+  partitionOf,
+  until,
+  valuesOf,
+  whilePaused,
+} from './fixtures.ts';
 
 async function withKept(
   dataDir: string,
   run: (cluster: Cluster) => Promise<void>,
   options: ClusterOptions = {},
 ): Promise<void> {
-  const cluster = await Cluster.start({ brokers: 3, dataDir, restartBrokers: false, ...options });
+  const config = { ...LONG_SESSION, ...options.config };
+  const cluster = await Cluster.start({ brokers: 3, dataDir, restartBrokers: false, ...options, config });
   try {
     await run(cluster);
   } finally {
@@ -210,7 +220,9 @@ test('a broker whose disk fails goes offline with an error, and the others go on
       const producer = cluster.producer();
       await producer.send('t', { value: 'v' });
       const failing = partitionOf(cluster).replicas[1];
-      rmSync(join(dataDir, `broker-${failing}`, 't-0'), { recursive: true });
+      await whilePaused(cluster, () =>
+        rmSync(join(dataDir, `broker-${failing}`, 't-0'), { recursive: true }),
+      );
       // Creating the next segment fails.
       for (let n = 0; n < 40; n++) await producer.send('t', { value: 'x'.repeat(1_000) });
       await until('the broker has left the ISR', () => partitionOf(cluster).isr.length === 2);
@@ -237,7 +249,7 @@ test('a broker whose disk failed returns to the running cluster after a restart'
     await withKept(dataDir, async (cluster) => {
       await cluster.admin.createTopic('t', { config: { 'segment.bytes': 16_384 } });
       const { leader } = partitionOf(cluster);
-      rmSync(join(dataDir, `broker-${leader}`, 't-0'), { recursive: true });
+      await whilePaused(cluster, () => rmSync(join(dataDir, `broker-${leader}`, 't-0'), { recursive: true }));
       const large = numbered(40, 1_000);
       // Creating the next segment fails.
       await cluster.producer().sendBatch('t', large);
@@ -261,7 +273,7 @@ test('when the disk of the only replica fails, sends name its broker, in every t
       const client = await connect(cluster.handle);
       await client.producer().send('t', { value: 'v' });
       const { leader } = partitionOf(cluster);
-      rmSync(join(dataDir, `broker-${leader}`, 't-0'), { recursive: true });
+      await whilePaused(cluster, () => rmSync(join(dataDir, `broker-${leader}`, 't-0'), { recursive: true }));
       const records = Array.from({ length: 40 }, () => ({ value: 'x'.repeat(1_000) }));
       const sent = [cluster, client].map((each) =>
         each.producer({ deliveryTimeoutMs: 2_000 }).sendBatch('t', records),

@@ -8,13 +8,13 @@ import * as assert from 'uvu/assert';
 import { Cluster, type ClusterOptions, connect } from '../../src/index.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
-import { allInSync, assertReplicated, numbered, partitionOf, text, until } from './fixtures.ts';
+import { allInSync, assertReplicated, LONG_SESSION, numbered, partitionOf, text, until } from './fixtures.ts';
 
 const RECORDS = 2_000;
 const maintenance = { intervalMs: 30, scrubIntervalMs: 200, scrubBytesPerSecond: 1 << 30 };
 
 async function withKept(options: ClusterOptions, run: (cluster: Cluster) => Promise<void>): Promise<void> {
-  const cluster = await Cluster.start({ brokers: 3, ...options });
+  const cluster = await Cluster.start({ brokers: 3, config: LONG_SESSION, ...options });
   try {
     await run(cluster);
   } finally {

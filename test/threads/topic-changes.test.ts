@@ -15,7 +15,16 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { Cluster, connect } from '../../src/index.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
-import { assertReplicated, numbered, partitionOf, sleep, text, until, withCluster } from './fixtures.ts';
+import {
+  assertReplicated,
+  numbered,
+  partitionOf,
+  sleep,
+  text,
+  until,
+  whilePaused,
+  withCluster,
+} from './fixtures.ts';
 
 async function withDirectory(run: (path: string) => Promise<void>): Promise<void> {
   const path = mkdtempSync(join(tmpdir(), 'tidemark-topics-'));
@@ -50,7 +59,9 @@ test('a deleted topic is gone for all clients, with its files, and its name can 
         await assertRejected(producer.send('t', { value: 'v' }), 'UNKNOWN_TOPIC_OR_PARTITION');
       await assertRejected(cluster.admin.deleteTopic('t'), 'UNKNOWN_TOPIC_OR_PARTITION');
       await assertRejected(client.read('t', { partition: 0, offset: 0 }), 'UNKNOWN_TOPIC_OR_PARTITION');
-      await until('the files are gone', () => directoriesOf(dataDir, 1).length === 0);
+      await until('the files are gone', () =>
+        [1, 2, 3].every((id) => directoriesOf(dataDir, id).length === 0),
+      );
       await cluster.admin.createTopic('t', { partitions: 1, replicationFactor: 3 });
       for (const [n, producer] of producers.entries())
         assert.equal(await producer.send('t', { value: `${n}` }), { partition: 0, offset: n });
@@ -123,7 +134,9 @@ test('a broker that was offline when a topic was deleted deletes its files when 
       await cluster.admin.createTopic('u');
       await cluster.producer().send('u', { value: 'v' });
       const [, failing] = partitionOf(cluster).replicas;
-      rmSync(join(dataDir, `broker-${failing}`, 't-0'), { recursive: true });
+      await whilePaused(cluster, () =>
+        rmSync(join(dataDir, `broker-${failing}`, 't-0'), { recursive: true }),
+      );
       await cluster.producer().sendBatch('t', numbered(40, 1_000));
       await until('the broker is offline', () => cluster.status().brokers[failing - 1].state === 'offline');
       await cluster.admin.deleteTopic('u');
