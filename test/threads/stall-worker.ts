@@ -15,6 +15,8 @@ for (;;) {
   const values = Array.from({ length: 10 }, (_, n) => ({ value: `${n}` }));
   const places = await producer.sendBatch('t', values);
   Atomics.add(progress, 0, places.length);
+  Atomics.notify(progress, 0);
   const { records } = await client.read('t', places[0]);
   Atomics.add(progress, 1, records.length);
+  if (records.length > 0) Atomics.notify(progress, 1);
 }
