@@ -38,6 +38,8 @@ test('a standalone broker grows to three, and new topics use all of them', () =>
     const total = [0, 1, 2].reduce((sum, partition) => sum + partitionOf(cluster, partition, 'wide').hwm, 0);
     await assertReplicated(cluster, total, 'wide');
     await assertReplicated(cluster, 40);
+    // Voters are added in the background, and two would not survive the death of one.
+    await until('there are three voters', () => cluster.status().quorum.voters.length === 3);
     await cluster.faults.kill(1);
     await producers[0].sendBatch('wide', numbered(30));
     await client.close();
