@@ -19,6 +19,8 @@ process.env.KAFKAJS_NO_PARTITIONER_WARNING = '1';
 const password = 'p=ss,wörd';
 const options = { listen: { port: 0, users: { alice: password } } };
 const mechanisms = ['PLAIN', 'SCRAM-SHA-256', 'SCRAM-SHA-512'] as const;
+/** kafkajs waits one second by default, and does not retry here. */
+const CONNECTION_TIMEOUT_MS = 30_000;
 
 /** The topics that kafkajs finds with this login. */
 async function kafkajsTopics(cluster: Cluster, sasl: KafkaConfig['sasl']): Promise<string[]> {
@@ -26,6 +28,7 @@ async function kafkajsTopics(cluster: Cluster, sasl: KafkaConfig['sasl']): Promi
     brokers: [...cluster.addresses],
     logLevel: logLevel.NOTHING,
     retry: { retries: 0 },
+    connectionTimeout: CONNECTION_TIMEOUT_MS,
     ...(sasl && { sasl }),
   });
   const admin = kafka.admin();
@@ -96,7 +99,7 @@ test('before the login a broker says what it serves, and nothing else', () =>
   }));
 
 test('clients that stay log in again before their session is over, and others are cut off', () =>
-  withCluster({ ...options, config: { 'connections.max.reauth.ms': 1_000 } }, async (cluster) => {
+  withCluster({ ...options, config: { 'connections.max.reauth.ms': 2_000 } }, async (cluster) => {
     const client = await connect({ brokers: cluster.addresses, sasl: { username: 'alice', password } });
     const producer = client.producer();
     const kafka = new Kafka({
@@ -104,14 +107,16 @@ test('clients that stay log in again before their session is over, and others ar
       logLevel: logLevel.NOTHING,
       retry: { retries: 0 },
       sasl: { mechanism: 'plain', username: 'alice', password },
-      reauthenticationThreshold: 500,
+      connectionTimeout: CONNECTION_TIMEOUT_MS,
+      // A request may be delayed by this much after kafkajs has found its session valid.
+      reauthenticationThreshold: 1_800,
     });
     const other = kafka.producer();
     await other.connect();
     const idle = await WireClient.connect(cluster.addresses[0]);
     await idle.ask(saslHandshake, 1, { mechanism: 'PLAIN' });
     const login = await idle.ask(saslAuthenticate, 2, { authBytes: Buffer.from(`\0alice\0${password}`) });
-    assert.is(login.sessionLifetimeMs, 1_000);
+    assert.is(login.sessionLifetimeMs, 2_000);
     assert.ok((await idle.ask(metadata, 9, { topics: null })).topics.length > 0);
     for (let n = 0; n < 12; n++) {
       await producer.send('t', { value: `${n}` });
