@@ -3,7 +3,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { type Client, type Cluster, connect, type ErrorCode, type TidemarkError } from '../../src/index.ts';
-import { partitionOf, sleep, valuesOf, withCluster } from './fixtures.ts';
+import { partitionOf, sleep, until, valuesOf, withCluster } from './fixtures.ts';
 
 const options = { listen: { port: 0 }, partitions: 2 };
 
@@ -29,6 +29,11 @@ async function codeOf(call: Promise<unknown>): Promise<ErrorCode | 'resolved'> {
     () => 'resolved',
     (error: TidemarkError) => error.code,
   );
+}
+
+/** The first transaction of a cluster creates a topic, which a short transactionTimeoutMs must not include. */
+function createTransactionsTopic(client: Cluster | Client): Promise<void> {
+  return client.producer({ transactionTimeoutMs: 60_000 }).transaction(() => undefined);
 }
 
 embeddedAndRemote(
@@ -107,22 +112,25 @@ embeddedAndRemote('a producer is fenced by the next one with its id', async (cli
 embeddedAndRemote(
   'a transaction that takes too long is aborted, and its producer goes on',
   async (client, cluster) => {
-    for (const transactionalId of [undefined, 'slow']) {
-      const producer = client.producer({ transactionalId, transactionTimeoutMs: 2_000 });
+    await createTransactionsTopic(client);
+    const checks = [undefined, 'slow'].map(async (transactionalId, partition) => {
+      const producer = client.producer({ transactionalId, transactionTimeoutMs: 3_000 });
       const late = producer.transaction(async (tx) => {
-        await tx.send('t', { value: 'lost', partition: 0 });
-        await sleep(3_500);
+        await tx.send('t', { value: 'lost', partition });
+        await until('the abort marker follows the record', () => partitionOf(cluster, partition).hwm > 1);
       });
       assert.is(await codeOf(late), 'TRANSACTION_ABORTABLE');
-      await producer.transaction((tx) => void tx.send('t', { value: 'next', partition: 0 }));
-    }
-    assert.equal(await valuesOf(cluster), ['next', 'next']);
+      await producer.transaction((tx) => void tx.send('t', { value: 'next', partition }));
+      assert.equal(await valuesOf(cluster, partition), ['next']);
+    });
+    await Promise.all(checks);
   },
 );
 
 embeddedAndRemote(
   'a producer that closes waits for its transactions, but not for ever',
   async (client, cluster) => {
+    await createTransactionsTopic(client);
     const producer = client.producer({ transactionTimeoutMs: 3_000 });
     const quick = producer.transaction(async (tx) => {
       await sleep(50);
