@@ -181,8 +181,9 @@ test('jobs of a queue are counted by state, also if no worker has ever asked for
     await new Promise((resolve) => {
       setTimeout(resolve, 50);
     });
+    const leastSeconds = (performance.now() - sinceMs) / 1000 - 0.01;
     const [waited] = (await Scrape.of(cluster)).values('tidemark_queue_oldest_waiting_seconds');
-    assert.ok(waited >= (performance.now() - sinceMs) / 1000 - 0.01 && waited < 20, `${waited}`);
+    assert.ok(waited >= leastSeconds && waited < 20, `${waited}`);
   }));
 
 test('through a failover, counts of partitions and in-sync replicas follow from who is down', () =>
