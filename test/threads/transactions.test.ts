@@ -92,6 +92,15 @@ class WireProducer {
     return responseError(errorCode);
   }
 
+  /** A coordinator responds to finish() before the markers are written, if they take long. */
+  async completed(): Promise<void> {
+    await until('the transaction is complete', async () => {
+      const request = { transactionalIds: [this.id] };
+      const { transactionStates } = await this.coordinate(describeTransactions, 0, request);
+      return transactionStates[0].transactionState.startsWith('Complete');
+    });
+  }
+
   async coordinate<Q extends Fields, A extends Fields>(
     api: Api<Q, A>,
     version: number,
@@ -208,6 +217,7 @@ test('an old producer has to name its partitions first, and keeps its epoch', ()
     assert.equal(await producer.add([0, 7]), ['OPERATION_NOT_ATTEMPTED', 'UNKNOWN_TOPIC_OR_PARTITION']);
     assert.is(await producer.send('a', 0, 9), 'NONE');
     assert.is(await producer.finish(true, 3), 'NONE');
+    await producer.completed();
     assert.is(await producer.finish(true, 3), 'NONE', 'it has missed the response');
     assert.is(await producer.finish(false, 3), 'INVALID_TXN_STATE');
     assert.is(await producer.send('late', 1, 9), 'INVALID_TXN_STATE');
@@ -268,9 +278,11 @@ test('offsets become valid with the transaction that commits them', () =>
     assert.equal(await fetch(false), ['NONE', -1]);
     const late = { ...producer.identity };
     assert.is(await producer.finish(true), 'NONE');
+    await producer.completed();
     assert.equal(await fetch(true), ['NONE', 5]);
     assert.is(await commit(6), 'NONE');
     assert.is(await producer.finish(false), 'NONE');
+    await producer.completed();
     assert.equal(await fetch(true), ['NONE', 5]);
     producer.identity = late;
     assert.is(await commit(7), 'PRODUCER_FENCED');
