@@ -16,8 +16,11 @@ import type { TopicRegistry } from './topic-registry.ts';
 /** The timeout of one attempt to commit a change. */
 const ATTEMPT_TIMEOUT_MS = 1_000;
 const RETRY_DELAY_MS = 50;
-/** How long a leadership transfer waits for the new leaders to catch up with the old ones. */
-const LEADER_TRANSFER_TIMEOUT_MS = 500;
+/**
+ * How long a leadership transfer waits for the new leaders to catch up with the old ones. Giving up can lose records
+ * sent with acks 1, so a broker that is only slow must have enough time.
+ */
+const LEADER_TRANSFER_TIMEOUT_MS = 2_000;
 /** How long followers and clients wait for a new leader to confirm that it is ready. */
 const LEADER_READY_TIMEOUT_MS = 1_000;
 /** How long a broker keeps a replica that has moved away, to redirect clients that do not know yet. */
