@@ -10,7 +10,6 @@ import { assertRejected, outcomeOf, rejection } from '../engine/client/error-ass
 import type { AttachedTask } from './attached-worker.ts';
 import { assertReplicated, numbered, partitionOf, recordsOf, text, until, withCluster } from './fixtures.ts';
 
-/** Longer than a busy machine keeps a thread waiting, so that only the hanging broker is fenced. */
 const SESSION_MS = 2_000;
 
 interface Written {

@@ -42,7 +42,7 @@ for (const durability of ['memory', 'os', 'fsync'] as const) {
 }
 
 test('a deletion waits until a hanging follower has left the ISR', () =>
-  withCluster({ sessionMs: 2_000 }, async (cluster) => {
+  withCluster({ sessionMs: 600 }, async (cluster) => {
     await cluster.producer().sendBatch('t', numbered(100));
     const { leader, replicas } = partitionOf(cluster);
     const [hanging] = replicas.filter((id) => id !== leader);

@@ -20,7 +20,7 @@ import {
 } from './fixtures.ts';
 import { Load } from './load.ts';
 
-const SESSION_MS = 2_000;
+const SESSION_MS = 600;
 
 for (const durability of oneIfQuick(['os', 'memory', 'fsync'] as const)) {
   test(`${durability}: when a leader dies another in-sync replica leads, and the old leader returns as a follower`, () =>
@@ -136,8 +136,6 @@ test('a leader that hangs is fenced, and cannot commit records when it wakes', (
   withCluster({ sessionMs: SESSION_MS }, async (cluster) => {
     const producer = cluster.producer();
     await producer.sendBatch('t', numbered(100));
-    // On a busy machine, brokers may have missed such a short session during the start.
-    await allInSync(cluster);
     const { leader, replicas } = partitionOf(cluster);
     await cluster.faults.pause(leader);
     // These wait in the channel of the hanging broker, which still takes itself for the leader when it wakes.

@@ -3,6 +3,7 @@ import type { Worker } from 'node:worker_threads';
 import * as assert from 'uvu/assert';
 import { replicasEqual } from '../../bench/verify.ts';
 import { listenOnTcp } from '../../src/engine/platform/tcp-server.ts';
+import { Heartbeat } from '../../src/engine/shared/heartbeat.ts';
 import type {
   ClusterOptions,
   PartitionStatus,
@@ -18,12 +19,21 @@ const TIMEOUT_MS = 20_000;
 /** For a cluster that a test starts itself: a busy machine must not fence a broker. */
 export const LONG_SESSION = { 'broker.session.timeout.ms': 60_000 } as const;
 
+let ignoresStalls = false;
+const { lastBeatMs } = Heartbeat.prototype;
+Heartbeat.prototype.lastBeatMs = function (nowMs) {
+  return ignoresStalls && !this.isPaused ? nowMs : lastBeatMs.call(this, nowMs);
+};
+
 export interface FixtureOptions extends ClusterOptions {
   /** Of the topic 't', which exists when the test begins. */
   readonly partitions?: number;
   readonly replicationFactor?: number;
   readonly topicConfig?: TopicConfigInput;
-  /** How long a broker may hang before it is fenced. By default so long that a busy machine fences none. */
+  /**
+   * After how long a paused or isolated broker is fenced. Default: a minute. Other brokers never miss a heartbeat then,
+   * however busy the machine is. To test their heartbeats, set the session in `config` instead.
+   */
   readonly sessionMs?: number;
 }
 
@@ -43,6 +53,7 @@ export async function withCluster(
 ): Promise<void> {
   const { partitions = 1, replicationFactor, topicConfig, brokers = 3, sessionMs, ...rest } = options;
   const config = { 'broker.session.timeout.ms': sessionMs ?? 60_000, ...rest.config };
+  ignoresStalls = sessionMs !== undefined;
   const threads: Worker[] = [];
   const collect = (thread: Worker): unknown => threads.push(thread);
   process.on('worker', collect);
@@ -58,6 +69,7 @@ export async function withCluster(
     await cluster.admin.createTopic('t', { partitions, replicationFactor, config: topicConfig });
     await run(cluster, { cluster, threads });
   } finally {
+    ignoresStalls = false;
     await cluster.close();
   }
 }

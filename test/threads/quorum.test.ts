@@ -200,38 +200,41 @@ test('a cluster can close while a broker waits for a quorum, and loses no record
   }));
 
 test('a main thread that is blocked for five seconds stops neither records nor elections', () =>
-  withCluster({ partitions: 3, sessionMs: STALL_MS - 1_000 }, async (cluster) => {
-    const progress = new Int32Array(new SharedArrayBuffer(8));
-    const workerData: StallTask = { handle: cluster.handle, progress };
-    const worker = new Worker(new URL('./stall-worker.js', import.meta.url), { workerData });
-    try {
-      await until('the worker writes and reads', () => Atomics.load(progress, 1) > 0);
-      const quorum = quorumOf(cluster);
-      // Checked four times, to show that records flow during the whole stall.
-      for (let n = 0; n < 4; n++) {
-        Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, STALL_MS / 4);
-        // This thread stays blocked while it waits for the worker.
-        for (const [index, what] of ['written', 'read'].entries()) {
-          const outcome = Atomics.wait(progress, index, Atomics.load(progress, index), 20_000);
-          assert.is.not(outcome, 'timed-out', `no record was ${what} after quarter ${n} of the stall`);
+  withCluster(
+    { partitions: 3, config: { 'broker.session.timeout.ms': STALL_MS - 1_000 } },
+    async (cluster) => {
+      const progress = new Int32Array(new SharedArrayBuffer(8));
+      const workerData: StallTask = { handle: cluster.handle, progress };
+      const worker = new Worker(new URL('./stall-worker.js', import.meta.url), { workerData });
+      try {
+        await until('the worker writes and reads', () => Atomics.load(progress, 1) > 0);
+        const quorum = quorumOf(cluster);
+        // Checked four times, to show that records flow during the whole stall.
+        for (let n = 0; n < 4; n++) {
+          Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, STALL_MS / 4);
+          // This thread stays blocked while it waits for the worker.
+          for (const [index, what] of ['written', 'read'].entries()) {
+            const outcome = Atomics.wait(progress, index, Atomics.load(progress, index), 20_000);
+            assert.is.not(outcome, 'timed-out', `no record was ${what} after quarter ${n} of the stall`);
+          }
         }
+        await sleep(1_000);
+        assert.equal(quorumOf(cluster), quorum);
+        assert.equal(
+          cluster.status().brokers.map(({ state }) => state),
+          ['running', 'running', 'running'],
+        );
+        for (const partition of [0, 1, 2]) {
+          assert.is(partitionOf(cluster, partition).epoch, 0);
+          assert.is(partitionOf(cluster, partition).isr.length, 3);
+        }
+        await cluster.admin.createTopic('u', { replicationFactor: 3 });
+        assert.equal(quorumOf(cluster), quorum);
+      } finally {
+        await terminateSafely(() => worker.terminate());
       }
-      await sleep(1_000);
-      assert.equal(quorumOf(cluster), quorum);
-      assert.equal(
-        cluster.status().brokers.map(({ state }) => state),
-        ['running', 'running', 'running'],
-      );
-      for (const partition of [0, 1, 2]) {
-        assert.is(partitionOf(cluster, partition).epoch, 0);
-        assert.is(partitionOf(cluster, partition).isr.length, 3);
-      }
-      await cluster.admin.createTopic('u', { replicationFactor: 3 });
-      assert.equal(quorumOf(cluster), quorum);
-    } finally {
-      await terminateSafely(() => worker.terminate());
-    }
-  }));
+    },
+  ));
 
 test('the quorum grows from one voter to three and shrinks again, and survives a restart', () =>
   withDirectory(async (dataDir) => {
