@@ -40,8 +40,10 @@ export class ClusterChanges {
     request: Partially<Message<Q>>,
     timeoutMs: number,
     outcomesOf: (response: Message<A>) => readonly Outcome[],
+    isIdempotent = false,
   ): Promise<Message<A>> {
-    return this.requestTo(() => this.connectToController(), api, request, timeoutMs, outcomesOf);
+    const controller = () => this.connectToController();
+    return this.requestTo(controller, api, request, timeoutMs, outcomesOf, isIdempotent);
   }
 
   /**
@@ -83,13 +85,16 @@ export class ClusterChanges {
     const deadlineMs = nowMs() + timeoutMs;
     const options = { timeoutMs: timeoutMs + RESPONSE_GRACE_MS };
     for (;;) {
+      let link: RequestLink | undefined;
       try {
-        const response = await (await broker()).request(api, request, options);
+        link = await broker();
+        const response = await link.request(api, request, options);
         for (const outcome of outcomesOf(response)) requireSuccess(outcome);
         return response;
       } catch (error) {
         const { code } = error as TidemarkError;
-        const isRetriable = RETRIABLE.has(code) || (isIdempotent && code === 'BROKER_FAILED');
+        const isLost = link !== undefined && code === 'BROKER_FAILED';
+        const isRetriable = RETRIABLE.has(code) || (isIdempotent && isLost);
         if (!isRetriable || nowMs() >= deadlineMs) throw error;
       }
       this.#session.outdated();

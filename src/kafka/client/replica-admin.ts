@@ -116,7 +116,7 @@ export class ReplicaAdmin {
     const { brokers, throttle, dryRun, timeoutMs } = request;
     if (!this.#session.serves(rebalanceCluster)) return this.#planAndMove(request);
     const requested = { brokers: brokers && [...brokers], throttle, dryRun, timeoutMs };
-    const response = await this.#changes.request(rebalanceCluster, requested, timeoutMs, asOutcome);
+    const response = await this.#changes.request(rebalanceCluster, requested, timeoutMs, asOutcome, dryRun);
     const { moves, bytes, before, after } = response;
     return { moves, bytes, before, after };
   }
@@ -140,7 +140,13 @@ export class ReplicaAdmin {
 
   /** Lists the reassignments in progress. Brokers do not report how far the new replicas are. */
   async #list(): Promise<Reassignment[]> {
-    const response = await this.#changes.request(listPartitionReassignments, {}, LIST_TIMEOUT_MS, asOutcome);
+    const response = await this.#changes.request(
+      listPartitionReassignments,
+      {},
+      LIST_TIMEOUT_MS,
+      asOutcome,
+      true,
+    );
     return response.topics.flatMap(({ name: topic, partitions }) =>
       partitions.map(({ partitionIndex: partition, replicas, addingReplicas, removingReplicas }) => ({
         topic,

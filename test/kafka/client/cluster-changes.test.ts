@@ -3,7 +3,12 @@ import * as assert from 'uvu/assert';
 import { TidemarkError } from '../../../src/engine/common/errors.ts';
 import { ClusterChanges } from '../../../src/kafka/client/cluster-changes.ts';
 import type { TcpSession } from '../../../src/kafka/client/tcp-session.ts';
-import { createPartitions, createTopics } from '../../../src/kafka/protocol/topics.ts';
+import { rebalanceCluster } from '../../../src/kafka/protocol/rebalance.ts';
+import {
+  createPartitions,
+  createTopics,
+  listPartitionReassignments,
+} from '../../../src/kafka/protocol/topics.ts';
 import { assertRejected } from '../../engine/client/error-assertions.ts';
 import { withFakeBroker } from './fake-broker.ts';
 
@@ -66,6 +71,26 @@ test('an idempotent change is sent again if its connection closes', async () => 
     true,
   );
   assert.equal(sent, [0, 1]);
+});
+
+test('calls that only read from the controller are repeated if their connection closes', () => {
+  let requests = 0;
+  return withFakeBroker(
+    (broker) => {
+      const loseEveryOther = () => {
+        if (++requests % 2 === 1) for (const socket of broker.sockets) socket.destroy();
+        return {};
+      };
+      broker.serve(listPartitionReassignments, loseEveryOther);
+      broker.serve(rebalanceCluster, loseEveryOther);
+    },
+    async ({ admin }) => {
+      assert.equal(await admin.listReassignments(), []);
+      assert.equal((await admin.rebalance({ dryRun: true })).moves, []);
+      assert.is(await admin.rebalance().catch(({ code }) => code), 'BROKER_FAILED');
+      assert.is(requests, 5);
+    },
+  );
 });
 
 test('new partitions of a topic that is deleted meanwhile are not waited for', () =>
