@@ -107,7 +107,8 @@ export const producing: Checks = {
   },
 
   async 'a read begins at an offset or a time, and waits for records'({ client, topic }) {
-    const name = await topic();
+    // Retention would delete records from 1970.
+    const name = await topic(1, { 'retention.ms': -1 });
     const producer = client.producer();
     // Each in a batch of its own.
     for (const timestamp of [10, 20, 30]) await producer.send(name, { value: `${timestamp}`, timestamp });
