@@ -16,13 +16,15 @@ import { assertDocumented, CHECK_NAMES, type Findings, type Place, tryAll } from
 import type { AnyClient } from './trial.ts';
 
 const SIDE_BY_SIDE = 8;
+/** A busy machine must not fence a broker. */
+const config = { 'broker.session.timeout.ms': 60_000 };
 
-const cluster = await Cluster.start({ brokers: 3, durability: 'memory', listen: { port: 0 } });
+const cluster = await Cluster.start({ brokers: 3, durability: 'memory', listen: { port: 0 }, config });
 const client = await connect({ brokers: cluster.addresses });
 const asToKafka = await connectAsToKafka(cluster);
 const root = makeTemporaryDirectory();
 process.once('exit', () => rmSync(root, { recursive: true, force: true }));
-const host = await Cluster.start({ brokers: 3, dataDir: join(root, 'data') });
+const host = await Cluster.start({ brokers: 3, dataDir: join(root, 'data'), config });
 const connected = await connect({ dataDir: join(root, 'data') });
 
 async function tryInThread(names: readonly string[]): Promise<Findings> {

@@ -5,7 +5,9 @@ import { Cluster } from '../../../src/index.ts';
 
 const PARTITIONS = 300;
 
-const cluster = await Cluster.start({ brokers: 3, durability: 'os' });
+// A busy machine must not fence a broker.
+const config = { 'broker.session.timeout.ms': 60_000 };
+const cluster = await Cluster.start({ brokers: 3, durability: 'os', config });
 try {
   await cluster.admin.createTopic('t', { partitions: PARTITIONS, replicationFactor: 3 });
   const producer = cluster.producer();
