@@ -51,7 +51,7 @@ test('clients are told the advertised addresses', async () => {
 test('clients are not told of a broker that hangs, until it is back', () =>
   withCluster({ listen: { port: 0 }, sessionMs: 1_500 }, async (cluster) => {
     const known = async (): Promise<number> => (await ask(cluster, metadata, { topics: [] })).brokers.length;
-    assert.is(await known(), 3);
+    await until('all are known', async () => (await known()) === 3);
     await cluster.faults.pause(3);
     await until('it is gone', async () => (await known()) === 2);
     await cluster.faults.resume(3);
