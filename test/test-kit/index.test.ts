@@ -173,9 +173,11 @@ test('a consumer that stays connected during reset() gets what is written afterw
 test('the consumers of a group get what follows a reset() at once, and nothing twice', () =>
   withKafka({ topics: { orders: 3 } }, async (kafka) => {
     const found: string[] = [];
+    let joins = 0;
     const consumers = await Promise.all(
       [1, 2].map(async () => {
         const consumer = clientOf(kafka).consumer({ groupId: 'g' });
+        consumer.on('consumer.group_join', () => joins++);
         await consumer.connect();
         await consumer.subscribe({ topic: 'orders', fromBeginning: true });
         await consumer.run({ eachMessage: async ({ message }) => void found.push(String(message.value)) });
@@ -191,10 +193,10 @@ test('the consumers of a group get what follows a reset() at once, and nothing t
         'orders',
         sent.map((value, n) => ({ value, partition: n % 3 })),
       );
-      const sentAtMs = performance.now();
       await until('all have come', () => found.length >= sent.length);
       // A consumer that joins its group again may take 5 seconds and more.
-      if (round > 0) assert.ok(performance.now() - sentAtMs < 4_000);
+      if (round === 0) joins = 0;
+      assert.is(joins, 0);
       assert.equal(found.splice(0).sort(), [...sent].sort());
       await kafka.reset();
     }
