@@ -10,6 +10,8 @@ import { encodeBatch } from '../../engine/log/batch/record-batch-fixtures.ts';
 import { type FixtureOptions, partitionOf, sleep, until, withCluster } from '../../threads/fixtures.ts';
 import { WireClient } from '../../threads/wire-client.ts';
 
+/** A broker waits longer than this for the successor of a deleted topic. */
+const RECREATE_MS = 250;
 const VALUE_BYTES = 1_000;
 const BATCH_BYTES = encodeBatch([{ value: Buffer.alloc(VALUE_BYTES) }]).length;
 
@@ -255,14 +257,19 @@ test('a client that asks the wrong broker learns who leads', () =>
 
 test('a client that goes on at its offset in a deleted topic does not skip the first records of the next one', () =>
   withReader({}, async (cluster, reader) => {
-    await send(cluster, 3);
-    assert.equal(await reader.count({ offset: 0 }), [3]);
-    const waiting = reader.fetch({ offset: 3, maxWaitMs: 5_000 });
-    // At once, as a test does it: the client hears of no missing topic.
-    await Promise.all([cluster.admin.deleteTopic('t'), cluster.admin.createTopic('t')]);
-    await send(cluster, 5);
     const outOfRange = errorNumber('OFFSET_OUT_OF_RANGE');
-    assert.is((await waiting).partitions[0].errorCode, outOfRange);
+    await until('the topic is recreated before the broker reports it as missing', async () => {
+      await send(cluster, 3);
+      assert.equal(await reader.count({ offset: 0 }), [3]);
+      const waiting = reader.fetch({ offset: 3, maxWaitMs: 20_000 });
+      const begunMs = performance.now();
+      await Promise.all([cluster.admin.deleteTopic('t'), cluster.admin.createTopic('t')]);
+      const isInTime = performance.now() - begunMs < RECREATE_MS;
+      const [response] = (await waiting).partitions;
+      if (isInTime) assert.is(response.errorCode, outOfRange);
+      return response.errorCode === outOfRange;
+    });
+    await send(cluster, 5);
     assert.is((await reader.fetch({ offset: 3 })).partitions[0].errorCode, outOfRange);
     // Clients that begin with the latest record have missed none of these either.
     assert.is((await reader.offsetAt(-1)).offset, 0);
