@@ -10,6 +10,7 @@ import { requiredPermissions } from '../../../../src/kafka/broker/api/required-p
 import { alterBroker, describeBrokers } from '../../../../src/kafka/protocol/brokers.ts';
 import { apiVersions } from '../../../../src/kafka/protocol/cluster.ts';
 import { rebalanceCluster } from '../../../../src/kafka/protocol/rebalance.ts';
+import { produce } from '../../../../src/kafka/protocol/records.ts';
 import {
   alterQueue,
   pollJobs,
@@ -23,12 +24,11 @@ import type { Field, Fields } from '../../../../src/rpc/protocol/schema/types.ts
 import { encodeBatch } from '../../../engine/log/batch/record-batch-fixtures.ts';
 import { type Random, seededRandom } from '../../../engine/log/seeded-random.ts';
 import { apis } from '../../../rpc/protocol/wire-fixtures.ts';
-import { sleep, valuesOf, withCluster } from '../../../threads/fixtures.ts';
+import { valuesOf, withCluster } from '../../../threads/fixtures.ts';
 import { ask, encodeRequest, WireClient } from '../../../threads/wire-client.ts';
 
 const RUNS = Number(process.env.RUNS ?? 6);
 const SEED = Number(process.env.SEED ?? Math.floor(Math.random() * 1e9));
-const TIMEOUT_MS = 2_000;
 
 /** Maps each API key to the operations and resources that the security chapter of Kafka 4's documentation lists. */
 const DOCUMENTED: Readonly<Record<number, string>> = {
@@ -185,22 +185,19 @@ const seeing = (resourceType: Acl['resourceType'], operation: Operation): Acl =>
   permission: 'allow',
 });
 
-/** Resolves to the response, or to 'ended' if the connection ends instead. */
+/** A produce request with acks 0 gets no response. The response to this one, which follows it, shows that. */
+const NEXT = encodeRequest(apiVersions, 0, {}, 1);
+
+/** Resolves to the response, to 'silent' if there is none, or to 'ended' if the connection ends instead. */
 async function exchange(address: string, request: Buffer): Promise<string> {
   const client = await WireClient.connect(address, true);
-  client.socket.write(request);
-  const endMs = performance.now() + TIMEOUT_MS;
-  let isEnded = false;
-  void client.ended.then(() => {
-    isEnded = true;
-  });
-  const isWhole = (): boolean =>
-    client.text.length >= 4 &&
-    client.text.length >= 4 + Buffer.from(client.text.slice(0, 4), 'latin1').readInt32BE(0);
-  while (!isWhole() && !isEnded && performance.now() < endMs) await sleep(0);
-  await client.close();
-  if (isWhole()) return client.text;
-  return isEnded ? 'ended' : 'silent';
+  client.socket.write(request.readInt16BE(4) === produce.key ? Buffer.concat([request, NEXT]) : request);
+  const int32At = (at: number): number => Buffer.from(client.text.slice(at, at + 4), 'latin1').readInt32BE(0);
+  const isWhole = (): boolean => client.text.length >= 4 && client.text.length >= 4 + int32At(0);
+  client.socket.on('data', () => isWhole() && client.close());
+  await client.ended;
+  if (!isWhole()) return 'ended';
+  return int32At(4) === 0 ? client.text.slice(0, 4 + int32At(0)) : 'silent';
 }
 
 test(`without permissions a client cannot tell what exists from what does not, and changes nothing (SEED=${SEED})`, () =>
