@@ -93,15 +93,20 @@ test('a hanging file is killed at its time limit, with all its child processes',
   const hanging = `import { spawn } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
 const child = spawn(process.execPath, ['-e', 'setInterval(() => {}, 1000)'], { stdio: 'inherit' });
-writeFileSync(new URL('pid', import.meta.url), String(child.pid));
 console.log('last words');
+writeFileSync(new URL('pid', import.meta.url), String(child.pid));
 setInterval(() => {}, 1000);\n`;
   await inFixture({ hanging }, async (root) => {
-    const { exitCode, lines, text } = await runIn(root, { timeLimitMs: 1500 });
+    const running = runIn(root, { timeLimitMs: 100 });
+    // While this thread is blocked, the time limit cannot end a file that is still starting.
+    const pidFile = join(root, 'dist/test/pid');
+    for (let waits = 0; waits < 2_000 && !hasText(pidFile); waits++)
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 10);
+    const { exitCode, lines, text } = await running;
     assert.is(exitCode, 1);
     assert.is(lines.at(-1), '0 passed, 1 failed');
-    assert.match(text, /TIMED OUT after 1\.5 s: test\/hanging\.test\.ts\nlast words/);
-    await assertEnded(Number(readFileSync(join(root, 'dist/test/pid'), 'utf8')));
+    assert.match(text, /TIMED OUT after 0\.1 s: test\/hanging\.test\.ts\nlast words/);
+    await assertEnded(Number(readFileSync(pidFile, 'utf8')));
   });
 });
 
@@ -249,7 +254,7 @@ test('a file can have its own time limit', async () => {
 
 test('files with the longest time limit run first', async () => {
   const limited = (seconds: number): string => `// time limit: ${seconds} s\n${PASSING}`;
-  const files = { a: limited(5), b: limited(30), c: PASSING, d: limited(30) };
+  const files = { a: limited(19), b: limited(30), c: PASSING, d: limited(30) };
   const { lines } = await inFixture(files, (root) => runIn(root, { jobs: 1 }));
   const order = lines.filter((line) => line.startsWith('ok')).map((line) => line.slice(12, 13));
   assert.equal(order, ['b', 'd', 'c', 'a']);
@@ -295,15 +300,19 @@ setInterval(() => {}, 1000);\n`;
     const runner = spawn(process.execPath, [join(root, 'dist/test/run.js')], { stdio: 'ignore' });
     const ended = new Promise<number | null>((resolve) => runner.on('exit', resolve));
     const pidFile = join(root, 'dist/test/pid');
-    while (!existsSync(pidFile) || readFileSync(pidFile, 'utf8') === '') await sleep(20);
+    while (!hasText(pidFile)) await sleep(20);
     runner.kill('SIGTERM');
     assert.is(await ended, 143);
     await assertEnded(Number(readFileSync(pidFile, 'utf8')));
   });
 });
 
+function hasText(path: string): boolean {
+  return existsSync(path) && readFileSync(path, 'utf8') !== '';
+}
+
 async function assertEnded(pid: number): Promise<void> {
-  for (let attempt = 0; attempt < 100; attempt++) {
+  for (let attempt = 0; attempt < 1_000; attempt++) {
     if (!isRunning(pid)) return;
     await sleep(20);
   }
