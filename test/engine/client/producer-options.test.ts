@@ -92,8 +92,10 @@ test('zstd is rejected at once where Node has none', () => {
 test('a batch lingers for more records, unless it is full or flushed', async () => {
   const bench = new ProducerBench({ lingerMs: 60, batchBytes: 400 });
   const startedMs = performance.now();
+  // This timer is set first, so that it fires first however long the send takes.
+  const paused = sleep(20);
   void bench.producer.send('t', { value: 'a' });
-  await sleep(20);
+  await paused;
   void bench.producer.send('t', { value: 'b' });
   while (bench.sent.length === 0) await sleep(1);
   assert.ok(performance.now() - startedMs >= 60);

@@ -116,6 +116,7 @@ test('no batch overtakes the first one where a new producer may begin with any n
   take(bench).settle(0);
   await nextIteration();
   assert.equal(namesOf(bench.sent), [1, 2, 3, 4, 5, 6, 7, 8, 9]);
+  await bench.reconcileAll();
 });
 
 test('after a change of leader, batches in flight go to the new one at once, in order and with the same numbers', async () => {
@@ -205,7 +206,7 @@ test('the pauses between attempts grow', async () => {
 });
 
 test('after deliveryTimeoutMs a record fails with the last error, which says whether it may be written', async () => {
-  const { bench, sends } = await benchWith(2, { deliveryTimeoutMs: 60 });
+  const { bench, sends } = await benchWith(2, { deliveryTimeoutMs: 1_000 });
   const batches = bench.sent.splice(0);
   bench.responses.set(1, (batch) => {
     batch.sent();
@@ -213,10 +214,10 @@ test('after deliveryTimeoutMs a record fails with the last error, which says whe
   });
   batches[0].fail(failure('BROKER_FAILED'));
   batches[1].fail(failure('NOT_ENOUGH_REPLICAS'));
-  await sleep(80);
+  await sleep(1_020);
   bench.tick();
-  assert.ok(rejection('NOT_ENOUGH_REPLICAS', /60 ms.*may have been written/s)(await sends[0]));
-  assert.ok(rejection('NOT_ENOUGH_REPLICAS', /60 ms.*Nothing was written/s)(await sends[1]));
+  assert.ok(rejection('NOT_ENOUGH_REPLICAS', /1000 ms.*may have been written/s)(await sends[0]));
+  assert.ok(rejection('NOT_ENOUGH_REPLICAS', /1000 ms.*Nothing was written/s)(await sends[1]));
   assert.is(bench.producer.bufferedBytes, 0);
   // Late copies of them may still arrive: the new epoch keeps later batches apart from those.
   bench.responses.clear();

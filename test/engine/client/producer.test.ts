@@ -235,13 +235,13 @@ test('a call larger than the whole buffer is sent in parts', async () => {
 test('a send that waits longer than maxBlockMs for capacity fails, and later ones go on', async () => {
   const bench = new ProducerBench({ bufferBytes: 1, maxBlockMs: 20 });
   const first = bench.producer.send('t', { value: 'first' });
-  const late = bench.producer.send('t', { value: 'late' });
-  const lateCall = bench.producer.sendBatch('t', [{ value: 'late too' }]);
+  const late = outcomeOf(bench.producer.send('t', { value: 'late' }));
+  const lateCall = outcomeOf(bench.producer.sendBatch('t', [{ value: 'late too' }]));
   bench.tick();
   await sleep(40);
   bench.tick();
-  await assertRejected(late, 'BUFFER_EXHAUSTED', /1 bytes was full for 20 ms/);
-  await assertRejected(lateCall, 'BUFFER_EXHAUSTED');
+  assert.ok(rejection('BUFFER_EXHAUSTED', /1 bytes was full for 20 ms/)(await late));
+  assert.ok(rejection('BUFFER_EXHAUSTED')(await lateCall));
   const next = bench.producer.send('t', { value: 'next' });
   assert.equal(
     (await bench.reconcileAll()).flatMap(({ values }) => values),
