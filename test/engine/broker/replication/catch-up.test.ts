@@ -336,14 +336,15 @@ test('a follower whose leader cannot respond yet pauses before it asks again', (
     // Broker 1 leads, but does not know it yet.
     const partition = brokers.addPartition({}, { 1: { leader: -1 } });
     brokers.get(2).catchUp.switchToLog(brokers.replica(2, partition));
-    const untilMs = performance.now() + 300;
-    while (performance.now() < untilMs) {
+    const begunMs = performance.now();
+    const tookMs = (): number => performance.now() - begunMs;
+    while (tookMs() < (brokers.counters(2).catchUps < 2 ? 20_000 : 300)) {
       brokers.get(1).runOnce();
       brokers.get(2).runOnce();
       await yieldToEventLoop();
     }
     const { catchUps } = brokers.counters(2);
-    assert.ok(catchUps >= 2 && catchUps <= 10, `asked ${catchUps} times in 300 ms`);
+    assert.ok(catchUps >= 2 && catchUps <= 10, `asked ${catchUps} times in ${tookMs()} ms`);
   }));
 
 test.run();

@@ -34,7 +34,8 @@ async function isWoken(brokers: Brokers): Promise<boolean> {
 }
 
 function nextIteration(): Promise<void> {
-  return new Promise((resolve) => setTimeout(resolve, 5));
+  // After a stall, the timer may fire before the event loop has polled for the wake-up.
+  return new Promise((resolve) => setTimeout(() => setImmediate(resolve), 5));
 }
 
 /** Broker 2 gets a record that broker 1 has not committed yet. */
