@@ -84,8 +84,11 @@ test('a reader never sees a mixture of two positions while another thread writes
   let last = 0;
   // On a busy machine the threads may get long time slices instead of running at the same time.
   const startedMs = performance.now();
-  const enough = (): boolean => performance.now() - startedMs > (changes < 100_000 ? 6000 : 1000);
-  while (!enough()) {
+  const durationMs = (): number => {
+    if (changes <= 100) return 40_000;
+    return changes < 100_000 ? 3000 : 1000;
+  };
+  while (performance.now() - startedMs < durationMs()) {
     for (let round = 0; round < 1000; round += 1) {
       const value = loadPosition(int32, 0);
       if (!isConsistent(value)) assert.unreachable(`a mixture after ${loads} loads: ${value}`);

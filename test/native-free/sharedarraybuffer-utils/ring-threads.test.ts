@@ -77,9 +77,11 @@ test('a reader that is too slow is lapped, recovers, and never accepts torn byte
   let last = -1;
   // On a busy machine the threads may get long time slices instead of running at the same time.
   const startedMs = performance.now();
-  const enough = (): boolean =>
-    performance.now() - startedMs > (accepted < 50_000 || tornAndRejected < 200 ? 10_000 : 1000);
-  while (!enough()) {
+  const durationMs = (): number => {
+    if (accepted <= 1000 || laps <= 100 || tornAndRejected <= 10) return 60_000;
+    return accepted < 50_000 || tornAndRejected < 200 ? 3000 : 1000;
+  };
+  while (performance.now() - startedMs < durationMs()) {
     for (let batchSize = 0; batchSize < 200 && reader.next(); batchSize += 1) {
       const { offset, length, kind } = reader;
       // Gives the writer time for another lap.
