@@ -2,6 +2,7 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
 import * as assert from 'uvu/assert';
 import { MAX_JOB_ERROR_BYTES } from '../../../src/engine/common/limits.ts';
+import type { Job } from '../../../src/index.ts';
 import { assertRejected, outcomeOf, rejection } from '../../engine/client/error-assertions.ts';
 import { sleep, until } from '../../threads/fixtures.ts';
 import {
@@ -30,18 +31,20 @@ export const processing: Features = {
         const ids = await queue.sendBatch(numbers(200));
         const running = new Set<number>();
         let mostRunning = 0;
-        let calls = 0;
-        const handler = async ({ value }: { value: number }): Promise<number> => {
-          calls++;
+        const held = new HeldJobs<number>();
+        const handler = async (job: Job<number>): Promise<number> => {
+          const { value } = job;
           mostRunning = Math.max(mostRunning, running.add(value).size);
+          await held.handler(job);
           await sleep(1);
           running.delete(value);
           return value;
         };
         for (const each of [queue, other]) each.process(handler, { concurrency: 5 });
+        await held.started(10);
+        held.release();
         assert.equal(await Promise.all(ids.map((id) => queue.result(id))), [...ids.keys()]);
-        assert.is(calls, 200);
-        assert.ok(mostRunning >= 5 && mostRunning <= 10, `${mostRunning} jobs ran at the same time`);
+        assert.equal([held.jobs.length, mostRunning], [200, 10]);
       },
     ),
 
