@@ -68,6 +68,7 @@ export const sending: Features = {
       await queue.send('good', { id: 'good' });
       queue.processBatch((jobs) => jobs.map(({ value }) => value));
       assert.is(await queue.result('good'), 'good');
+      await untilState(queue, 'bad', 'failed');
       assert.equal(await fieldsOf(queue, 'bad', 'state', 'errors'), ['failed', ['INVALID_RECORD']]);
       assert.equal((await queue.list()).map(({ value }) => value).sort(), ['good', undefined]);
     },
