@@ -339,8 +339,9 @@ export const managing: Features = {
 
     async 'a job is removed once it is older than ageMs'({ open, differs }) {
       const queue = await open({ keep: { completed: { ageMs: 1_000 } } });
+      const completed = queue.result(await queue.send('old', { id: 'old' }));
       queue.process(ignore);
-      await queue.result(await queue.send('old', { id: 'old' }));
+      await completed;
       await sleep(1_100);
       await untilState(queue, 'old', differs(undefined, 'completed'));
       await queue.send('new');
