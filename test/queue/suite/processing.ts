@@ -476,12 +476,12 @@ export const processing: Features = {
   '`leaseMs`': {
     'a worker that renews its lease keeps its job, and the job of a dead one runs again without costing an attempt':
       tagged('slow', async ({ open, differs, inProcess }) => {
-        const queue = await open({ leaseMs: 2_000, attempts: 1 });
+        const queue = await open({ leaseMs: 3_000, attempts: 1 });
         const events = await eventsOf(queue);
         await queue.send('a', { id: 'a' });
-        await inProcess(queue.name, { leaseMs: 2_000 }, 'queue.process(() => process.exit());');
+        await inProcess(queue.name, { leaseMs: 3_000 }, 'queue.process(() => process.exit());');
         await untilState(queue, 'a', differs('waiting', 'running'));
-        queue.process(({ attempt, signal }) => sleep(3_000).then(() => [attempt, signal.aborted]), {
+        queue.process(({ attempt, signal }) => sleep(4_000).then(() => [attempt, signal.aborted]), {
           concurrency: 2,
         });
         assert.equal([await queue.result('a'), await fieldsOf(queue, 'a', 'stalls')], [[1, false], [1]]);
