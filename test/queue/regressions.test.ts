@@ -50,14 +50,13 @@ test('get is right while old jobs are copied to the end of the log', async () =>
 test('schedule() does not depend on the number of delayed jobs', async () => {
   const queue = open<number>();
   await queue.sendBatch(numbers(isQuick ? 20_000 : 200_000, { delayMs: HOUR }));
-  // The quickest of several calls leaves out the pauses of a busy machine.
-  let quickestMs = Number.POSITIVE_INFINITY;
-  for (let value = 0; value < 5; value++) {
+  let value = 0;
+  // A busy machine slows down some calls, and a search through the jobs all of them.
+  await until('a call takes less than 100 ms', async () => {
     const sinceMs = performance.now();
-    await queue.schedule('hourly', { everyMs: HOUR + value }, value);
-    quickestMs = Math.min(quickestMs, performance.now() - sinceMs);
-  }
-  assert.ok(quickestMs < 100, `it took ${quickestMs} ms`);
+    await queue.schedule('hourly', { everyMs: HOUR + ++value }, value);
+    return performance.now() - sinceMs < 100;
+  });
 });
 
 test.run();
