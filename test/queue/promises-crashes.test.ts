@@ -11,11 +11,13 @@ import { countsOf, eventsOf, fieldsOf, HOUR, named } from './api-fixtures.ts';
 test('every job that was acknowledged runs at least once, although its host is killed under load', () =>
   withSharing(async ({ start, open }) => {
     const host = await start();
-    const queue = (await open()).queue<number>('q', { attempts: 1, keep: { completed: null } });
+    const client = await open();
+    const queue = client.queue<number>('q', { attempts: 1, keep: { completed: null } });
     await host.run(`client.queue('q', { leaseMs: ${HOUR} }).process(
       ({ value }) => value === 100 ? process.kill(process.pid, 'SIGKILL') : value, { concurrency: 8 })`);
     const ids: string[] = [];
     for (let value = 0; value < 300; value++) ids.push(await queue.send(value));
+    await until('the host has been killed', () => client.isHost);
     queue.process(({ value }) => value, { concurrency: 8 });
     assert.equal(await Promise.all(ids.map((id) => queue.result(id))), [...ids.keys()]);
     assert.equal(await countsOf(queue), { completed: 300 });
