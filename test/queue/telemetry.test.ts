@@ -106,7 +106,11 @@ test('a lease that expires while the handler blocks the thread is logged and cou
     void other.cancel('a');
     return new Promise((resolve) => setTimeout(resolve, 0));
   });
-  await queue.send('job', { id: 'a' });
+  // A leader that was held up itself grants the lease again, and the job is then only cancelled.
+  await until('the job has stalled', async () => {
+    await assertRejected(queue.result(await queue.send('job', { id: 'a' })), 'JOB_CANCELLED');
+    return (await queue.get('a'))?.stalls === 1;
+  });
   await until('the loss is logged', () => lines.length > 0);
   assert.equal(
     lines.map(({ level, event, job, err }) => [level, event, job.id, err.code]),
