@@ -49,6 +49,14 @@ async function scrape(registry: Registry): Promise<Scrape> {
   return new Scrape(await registry.metrics());
 }
 
+/** A scrape leaves out the counts of jobs if they take too long. */
+function untilJobs(registry: Registry, state: string, counts: number[]): Promise<void> {
+  return until(
+    `a scrape has ${counts} ${state} jobs`,
+    async () => `${(await scrape(registry)).values('tidemark_queue_jobs', { state })}` === `${counts}`,
+  );
+}
+
 test('a failed attempt is logged as a warning, the last one as an error, and a success not at all', async () => {
   const { logger, lines } = newLogger();
   const queue = newQueue({ logger, attempts: 2, backoff: NO_BACKOFF });
@@ -149,7 +157,7 @@ test('each attempt is counted once, under its outcome', async () => {
     [2, 1, 2, 1, 1, 1],
   );
   assert.is(scraped.sum('tidemark_queue_sent_total'), 7);
-  assert.is(scraped.sum('tidemark_queue_jobs', { state: 'failed' }), 2);
+  await untilJobs(registry, 'failed', [2]);
   assert.is(scraped.sum('tidemark_queue_handler_duration_seconds_count'), 8);
   assert.is(scraped.sum('tidemark_queue_handler_duration_seconds_bucket', { le: '+Inf' }), 8);
   assert.ok(scraped.sum('tidemark_queue_handler_duration_seconds_bucket', { le: 0.025 }) < 8);
@@ -176,8 +184,8 @@ test('queues and a cluster share a registry, and each takes only its own series 
   try {
     const [one, twin] = [own.queue('orders', { registry }), own.queue('orders', { registry })];
     await Promise.all([one.send(1), twin.send(2)]);
-    const values = async (name: string, filter = {}) => (await scrape(registry)).values(name, filter);
-    assert.equal(await values('tidemark_queue_jobs', { state: 'waiting' }), [1, 2]);
+    const values = async (name: string) => (await scrape(registry)).values(name);
+    await untilJobs(registry, 'waiting', [1, 2]);
     assert.equal(await values('tidemark_queue_sent_total'), [1, 2]);
     await one.close();
     assert.equal(await values('tidemark_queue_sent_total'), [1, 2]);
@@ -186,7 +194,7 @@ test('queues and a cluster share a registry, and each takes only its own series 
   } finally {
     await own.close();
   }
-  assert.equal((await scrape(registry)).values('tidemark_queue_jobs', { state: 'waiting' }), [1]);
+  await untilJobs(registry, 'waiting', [1]);
   await early.close();
   assert.is((await registry.metrics()).trim(), '');
 });
@@ -205,7 +213,7 @@ test('while the host is away, a scrape has the counters and no gauges', () =>
     const client = await connect({ dataDir, hostTimeoutMs: 2000 });
     try {
       await client.queue('orders', { registry }).send(1);
-      assert.is((await scrape(registry)).sum('tidemark_queue_jobs'), 1);
+      await untilJobs(registry, 'waiting', [1]);
       await host.close();
       const startMs = performance.now();
       const scraped = await scrape(registry);
