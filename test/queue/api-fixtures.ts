@@ -43,7 +43,8 @@ type AnyQueue = Pick<Queue, 'get' | 'stats'>;
 export async function shareCluster(options: ClusterOptions = {}) {
   // The cluster would warn whenever a test kills its broker.
   const logger = { info: ignore, warn: ignore, error: ignore };
-  const cluster = await Cluster.start({ brokers: 1, durability: 'memory', logger, ...options });
+  const config = { 'broker.session.timeout.ms': 60_000, ...options.config };
+  const cluster = await Cluster.start({ brokers: 1, durability: 'memory', logger, ...options, config });
   const opened: Pick<Queue, 'close'>[] = [];
   let names = 0;
   test.after.each(async () => {
