@@ -125,7 +125,9 @@ export const observing: Features = {
       assert.is(await aborted, 'enough');
       await queue.close();
       assert.ok(rejection('CLOSED')(await closed));
-      assert.equal(await countsOf(await open({}, queue.name)), { waiting: 1 });
+      const other = await open({}, queue.name);
+      assert.equal(await countsOf(other), { waiting: 1 });
+      await Promise.all([assertRejected(other.result(id), 'CLOSED'), other.close()]);
     },
 
     async 'a result and an error may contain a NUL character'({ open, differs }) {

@@ -628,6 +628,8 @@ class BullMQBackend implements QueueBackend {
     await Promise.all([this.#lastChange, ...Array.from(this.#consumers, (consumer) => consumer.close())]);
     await Promise.allSettled(this.#reads);
     await Promise.all(Array.from(this.#subscriptions, (subscription) => subscription.close()));
+    // A call of result() that was waiting for its subscription has only now begun to read its job.
+    await Promise.allSettled(this.#reads);
     await this.#store.close();
   }
 
