@@ -45,7 +45,6 @@ export class Stage {
   readonly #writing: Promise<void>[];
   readonly #watcher: NodeJS.Timeout;
   #states: Map<string, string>;
-  #acknowledgedAtMs = 0;
   #isOver = false;
 
   private constructor(cluster: Cluster, print: (line: string) => void) {
@@ -136,11 +135,14 @@ export class Stage {
     await this.until('a new record is acknowledged', () => this.acknowledged > acknowledged);
   }
 
-  /** Throws if records are still acknowledged in the second half of this time. */
+  /** Throws if a record is both sent and acknowledged in this time. Earlier ones may be committed already. */
   async requireSilence(forMs: number): Promise<void> {
+    const next = WRITERS.map((id) => valueNumbered(id, this.#begun.get(id) ?? 0));
     await sleep(forMs);
-    const silentMs = performance.now() - this.#acknowledgedAtMs;
-    this.require(silentMs >= forMs / 2, `nothing was acknowledged for the last ${(forMs / 2).toFixed(0)} ms`);
+    this.require(
+      !this.#acknowledged.some(({ value }) => next.includes(value)),
+      `no new record was acknowledged for ${forMs} ms`,
+    );
   }
 
   async untilInSync(): Promise<void> {
@@ -190,7 +192,6 @@ export class Stage {
       try {
         const { partition, offset } = await producer.send(TOPIC, { value: `${value}`.padEnd(200) });
         this.#acknowledged.push({ value, partition, offset });
-        this.#acknowledgedAtMs = performance.now();
       } catch (error) {
         this.#logError(error as Error & { readonly code?: string });
         await sleep(ERROR_PAUSE_MS);
