@@ -1,6 +1,6 @@
 // Transactions under faults: producers that commit and abort, readers of committed records, and consumers that copy each record
 // exactly once. In the end each transaction must be there as a whole or not at all, and each of its records once in the copy.
-import type { Client, Cluster, ReadRecord, TopicConfigInput } from '../../src/index.ts';
+import type { Client, Cluster, Isolation, ReadRecord, TopicConfigInput } from '../../src/index.ts';
 import { seededRandom } from '../engine/log/seeded-random.ts';
 import { sleep, until } from '../threads/fixtures.ts';
 import { countError } from './clients.ts';
@@ -130,6 +130,7 @@ export class TransactionClients {
   async stop(cluster: Cluster): Promise<TransactionHistory> {
     this.#state = 'copying';
     await Promise.all(this.#writing);
+    await this.#untilDecided(SOURCE);
     const source = await this.#all(SOURCE);
     let copy: Part[] = [];
     // If some are missing for good, the checker says which.
@@ -142,6 +143,7 @@ export class TransactionClients {
     }).catch((error) => this.#failed(error));
     this.#state = 'over';
     await Promise.all(this.#copying);
+    await this.#untilDecided(COPY);
     copy = await this.#all(COPY);
     return { outcomes: this.#outcomes, seen: this.#seen, source, copy };
   }
@@ -235,6 +237,16 @@ export class TransactionClients {
       }
       clearInterval(leaving);
       await consumer.close();
+    }
+  }
+
+  /** A transaction that has failed may be open until its timeout, and hides the committed ones behind it. */
+  async #untilDecided(topic: string): Promise<void> {
+    for (let partition = 0; partition < this.#partitions; partition++) {
+      const endOf = async (isolation: Isolation): Promise<number> =>
+        (await this.#access.read(topic, { partition, offset: 0, maxBytes: 1, isolation })).hwm;
+      const end = await endOf('read_uncommitted');
+      await until(`${topic} has no open transaction`, async () => (await endOf('read_committed')) >= end);
     }
   }
 
