@@ -1,10 +1,11 @@
 // One round: a new cluster under load and faults for some seconds, and then the checks.
 import { once } from 'node:events';
 import { Worker } from 'node:worker_threads';
-import { replicasEqual } from '../../bench/verify.ts';
+import { isAllCommitted, replicasEqual } from '../../bench/verify.ts';
 import { terminateSafely } from '../../src/engine/platform/thread-end.ts';
 import { Cluster, type TopicConfigInput } from '../../src/index.ts';
 import { seededRandom } from '../engine/log/seeded-random.ts';
+import { until } from '../threads/fixtures.ts';
 import { type Anomaly, check } from './checker.ts';
 import type { WorkerTask } from './client-worker.ts';
 import { ChaosClient, type ClientHistory, type ClientTask, TOPIC } from './clients.ts';
@@ -109,8 +110,11 @@ export async function runRound(
     clearInterval(ticker);
     const histories = await Promise.all([clients.stop(), ...workers.map(stopWorker)]);
     const ofTransactions = await transactions.stop(cluster);
-    // The last calls may have written records that are not replicated yet.
     trouble ??= await nemesis.heal();
+    // The last calls may have written records that are not replicated yet.
+    await until('all records are committed', () => isAllCommitted(cluster)).catch((error: Error) => {
+      trouble ??= error.message;
+    });
     watch('last calls');
     const logs = await readLogs(cluster, partitions);
     const total = logs.reduce((sum, { hwm }) => sum + hwm, 0);
