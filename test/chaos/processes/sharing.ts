@@ -4,7 +4,7 @@ import { once } from 'node:events';
 import { existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { replicasEqual } from '../../../bench/verify.ts';
+import { isAllCommitted, replicasEqual } from '../../../bench/verify.ts';
 import { readHolder } from '../../../src/engine/data-directory/directory-lock.ts';
 import { nowMs } from '../../../src/engine/platform/clock.ts';
 import { Cluster } from '../../../src/index.ts';
@@ -157,6 +157,20 @@ export async function shareDirectory(
   }
 }
 
+/** The brokers still write by themselves, as when a member has left its group. That spoils a comparison. */
+async function areEqualAtRest(cluster: Cluster, topic: string): Promise<boolean> {
+  const count = async (): Promise<number> => {
+    await until('all records are committed', () => isAllCommitted(cluster));
+    const { partitions = [] } = cluster.status().topics.find(({ name }) => name === topic) ?? {};
+    return partitions.reduce((sum, { hwm }) => sum + hwm, 0);
+  };
+  for (;;) {
+    const records = await count();
+    if (await replicasEqual(cluster, topic, records)) return true;
+    if ((await count()) === records) return false;
+  }
+}
+
 /** Does the jobs and reads the records that are left, and checks replicas and files. */
 async function finish(dataDir: string): Promise<{ log: string[]; rest: Entry[]; corruption: Anomaly[] }> {
   const entries: Entry[] = [];
@@ -180,8 +194,7 @@ async function finish(dataDir: string): Promise<{ log: string[]; rest: Entry[]; 
     await until('all jobs are done', isDone, END_LIMIT_MS);
     await Promise.all([queue.close(), consumer.close(), reading]);
     for (const { name, partitions } of cluster.status().topics) {
-      const records = partitions.reduce((sum, { hwm }) => sum + hwm, 0);
-      if (!(await replicasEqual(cluster, name, records)))
+      if (!(await areEqualAtRest(cluster, name)))
         corruption.push({ kind: 'replicas', message: `The replicas of '${name}' differ.` });
       if (name !== TOPIC) continue;
       for (const { id } of partitions) log = log.concat((await valuesOf(cluster, id, TOPIC)) as string[]);
