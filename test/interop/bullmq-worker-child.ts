@@ -3,7 +3,7 @@
 import { randomUUID } from 'node:crypto';
 import { appendFileSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { type Job, openQueue } from '../../src/index.ts';
+import { type Job, openQueue, type Queue } from '../../src/index.ts';
 import { bullmq } from '../../src/queue/backends/bullmq/index.ts';
 
 export interface Task {
@@ -25,7 +25,12 @@ export interface TaskResult {
 
 const [connection, name, timeoutMs] = process.argv.slice(2);
 const backend = bullmq({ connection, timeoutMs: Number(timeoutMs) });
-const queue = await openQueue<Task, TaskResult>(name, { backend, leaseMs: 3_000 });
+// A short timeout is meant for the outages, but on a busy machine it may also end the opening.
+const open = (): Promise<Queue<Task, TaskResult>> =>
+  openQueue<Task, TaskResult>(name, { backend, leaseMs: 3_000 }).catch((error) =>
+    error.code === 'REQUEST_TIMED_OUT' ? open() : Promise.reject(error),
+  );
+const queue = await open();
 const ignore = (): void => undefined;
 const ended = new Promise((resolve) => process.stdin.on('end', resolve).resume());
 queue.on('warning', ignore).on('retrying', ignore);
