@@ -81,7 +81,9 @@ function testFaults(
       let queue: Tasks | undefined;
       try {
         const backend = bullmq({ connection: server.url, timeoutMs: LIMIT_MS });
-        queue = await openQueue<Task, TaskResult>(NAME, { backend, keep: { completed: { count: null } } });
+        // With a short lease, a worker looks for stalled jobs more often.
+        const options = { backend, leaseMs: 3_000, keep: { completed: { count: null } } };
+        queue = await openQueue<Task, TaskResult>(NAME, options);
         queue.on('warning', () => undefined);
         await run(server, queue, async (timeoutMs = 30_000) => {
           const worker = new WorkerProcess(server.url, timeoutMs);
