@@ -139,11 +139,6 @@ for (const store of ['Redis', 'PostgreSQL'] as const) {
       -7,
       1,
     ]);
-    const seen: unknown[] = [];
-    newEvents()
-      .on('failed', ({ failedReason }) => seen.push(failedReason))
-      .on('progress', ({ data }) => seen.push(JSON.stringify(data)))
-      .on('completed', ({ returnvalue }) => seen.push(JSON.stringify(returnvalue)));
     ours.process(async (job) => {
       if (job.name !== 'mail') throw new Error(`attempt ${job.attempt}`);
       await job.progress({ percent: 50 });
@@ -160,6 +155,12 @@ for (const store of ['Redis', 'PostgreSQL'] as const) {
       ['attempt 2', 2, 'delayed'],
     );
     assert.match(failed?.stacktrace?.[0] ?? '', /^Error: attempt 1\n +at /);
+    // In PostgreSQL, BullMQ's reader can pass an event that is committed after a later one.
+    const seen: unknown[] = [];
+    newEvents()
+      .on('failed', ({ failedReason }) => seen.push(failedReason))
+      .on('progress', ({ data }) => seen.push(JSON.stringify(data)))
+      .on('completed', ({ returnvalue }) => seen.push(JSON.stringify(returnvalue)));
     await until('the events have arrived', () => seen.length >= 3);
     assert.equal(seen.sort(), ['attempt 2', '{"percent":50}', '{"to":"ada"}']);
     assert.equal([await ours.remove(id), await plain.getJob(id)], [true, undefined]);
@@ -309,7 +310,7 @@ for (const store of ['Redis', 'PostgreSQL'] as const) {
   });
 
   testStore('a job that has stalled too often fails, and retry() runs it again', async () => {
-    const { ours, plain } = await openBoth(store, { leaseMs: 1_000 });
+    const { ours, plain } = await openBoth(store);
     const id = await ours.send('a');
     // A queue's connection takes the job as a worker would, and never renews its lock.
     Object.assign(plain.opts, { lockDuration: 1, stalledInterval: 1, maxStalledCount: 4 });
