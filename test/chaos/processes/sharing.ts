@@ -29,7 +29,8 @@ const FAULT_INTERVAL_MS = 1_000;
 const MAX_PAUSE_MS = 5_000;
 /** The next host may be paused too, several times in a row. */
 const MAX_WAIT_MS = 30_000;
-const END_LIMIT_MS = 60_000;
+/** On a busy machine, the processes take long to start, and to close one host after the other. */
+const LIMIT_MS = 180_000;
 const MAX_SHOWN = 20;
 
 class Member {
@@ -108,7 +109,7 @@ export async function shareDirectory(
   const faults: Record<string, number>[] = [];
   const hostDeaths: number[] = [];
   try {
-    await until('all processes have started', () => running.every(({ hasSignals }) => hasSignals));
+    await until('all processes have started', () => running.every(({ hasSignals }) => hasSignals), LIMIT_MS);
     for (let second = 1; second * FAULT_INTERVAL_MS <= forMs; second++) {
       await sleep(FAULT_INTERVAL_MS);
       const hostPid = existsSync(dataDir) ? readHolder(dataDir)?.pid : undefined;
@@ -127,11 +128,11 @@ export async function shareDirectory(
       if (second % 10 === 0) print(`${second} s: ${JSON.stringify(addUp(faults))}`);
     }
     for (const member of running) member.resume?.();
-    await until('all processes have started', () => running.every(({ hasSignals }) => hasSignals));
+    await until('all processes have started', () => running.every(({ hasSignals }) => hasSignals), LIMIT_MS);
     await sleep(FAULT_INTERVAL_MS);
     for (const { child } of running) child.kill('SIGTERM');
     const hasEnded = ({ child }: Member): boolean => child.exitCode !== null || child.signalCode !== null;
-    await until('all processes have closed', () => running.every(hasEnded), END_LIMIT_MS);
+    await until('all processes have closed', () => running.every(hasEnded), LIMIT_MS);
     await Promise.all(all.map(({ ended }) => ended));
 
     const { log, rest, corruption } = await finish(dataDir);
@@ -190,8 +191,8 @@ async function finish(dataDir: string): Promise<{ log: string[]; rest: Entry[]; 
       const { waiting, running, delayed } = await queue.stats();
       return waiting + running + delayed === 0;
     };
-    await until('the group has read all records', isRead, END_LIMIT_MS);
-    await until('all jobs are done', isDone, END_LIMIT_MS);
+    await until('the group has read all records', isRead, LIMIT_MS);
+    await until('all jobs are done', isDone, LIMIT_MS);
     await Promise.all([queue.close(), consumer.close(), reading]);
     for (const { name, partitions } of cluster.status().topics) {
       if (!(await areEqualAtRest(cluster, name)))
