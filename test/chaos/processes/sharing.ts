@@ -184,6 +184,8 @@ async function finish(dataDir: string): Promise<{ log: string[]; rest: Entry[]; 
     const consumer = cluster.consumer({ group: GROUP, topics: TOPIC });
     const reading = consumer.run(({ value }) => void entries.push({ what: 'read', record: String(value) }));
     const isRead = async (): Promise<boolean> => {
+      // On a slow machine, this consumer may be the first that joins the group.
+      if (consumer.assignment.length === 0) return false;
       const { partitions } = await cluster.admin.describeGroup(GROUP);
       return partitions.length > 0 && partitions.every(({ lag }) => lag === 0);
     };
