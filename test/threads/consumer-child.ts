@@ -4,8 +4,10 @@
 //   committed <offset>   the group will not begin before this one
 import { packageModule } from '../../src/engine/common/package-files.ts';
 import type * as Tidemark from '../../src/index.ts';
+import { makeStdoutBlocking } from '../tools/blocking-stdout.ts';
 
 const { Cluster } = packageModule('./index.js') as typeof Tidemark;
+makeStdoutBlocking();
 
 const cluster = await Cluster.start({ brokers: 3, dataDir: process.argv[2] });
 const say = (what: string, offset: number): unknown => process.stdout.write(`${what} ${offset}\n`);

@@ -45,12 +45,12 @@ test('a group goes on where it was after the process was killed', () =>
     }
     assert.ok(told.committed > 0);
     const cluster = await Cluster.start({ brokers: 3, dataDir });
-    const consumer = cluster.consumer({ group: 'g', topics: 't' });
-    const run = consumer.run(({ offset }) => void told.handled.add(offset));
-    await until('everything is handled', () => [...told.acked].every((offset) => told.handled.has(offset)));
-    await consumer.close();
-    await run;
-    await cluster.close();
+    try {
+      void cluster.consumer({ group: 'g', topics: 't' }).run(({ offset }) => void told.handled.add(offset));
+      await until('everything is handled', () => [...told.acked].every((offset) => told.handled.has(offset)));
+    } finally {
+      await cluster.close();
+    }
   }));
 
 test.run();

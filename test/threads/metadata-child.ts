@@ -7,10 +7,12 @@
 
 import { packageModule } from '../../src/engine/common/package-files.ts';
 import type * as Tidemark from '../../src/index.ts';
+import { makeStdoutBlocking } from '../tools/blocking-stdout.ts';
 import { type Change, changeAfter, type State, stateAfter, topicOf } from './metadata-changes.ts';
 
 // This process starts many times, and the bundle loads in a third of the time that its modules take.
 const { Cluster } = packageModule('./index.js') as typeof Tidemark;
+makeStdoutBlocking();
 const [dataDir, run, durability] = process.argv.slice(2);
 const TOPICS = 8;
 
