@@ -1,4 +1,5 @@
 // Mounts the console in frameworks. That this file compiles without casts shows that the types fit them.
+// only in test:all: it loads three web frameworks
 import { once } from 'node:events';
 import type { IncomingMessage } from 'node:http';
 import express from 'express';

@@ -1,4 +1,5 @@
 // time limit: 120 s
+// only in test:all: it starts many clusters
 import { execFile } from 'node:child_process';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';

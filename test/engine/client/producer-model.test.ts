@@ -1,6 +1,7 @@
 // A producer against simulated brokers: responses get lost, leaders change and lose uncommitted records,
 // replicas are missing. Each acknowledged record must be in the log once, at its acknowledged offset, and in
 // order. A failure prints its seed; run the test with SEED set to replay it.
+// only in test:all: it takes seconds of CPU time
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { OutboundBatch } from '../../../src/engine/client/link.ts';

@@ -1,3 +1,4 @@
+// only in test:all: it takes seconds of CPU time
 import { spawn } from 'node:child_process';
 import {
   cpSync,

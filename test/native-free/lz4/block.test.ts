@@ -1,3 +1,4 @@
+// only in test:all: it takes seconds of CPU time
 import * as lz4 from 'lz4/lib/binding.js';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';

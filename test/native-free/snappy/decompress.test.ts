@@ -1,3 +1,4 @@
+// only in test:all: it takes seconds of CPU time
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { KernelFault } from '../../../native-free/kernels/index.ts';

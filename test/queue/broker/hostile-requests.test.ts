@@ -1,4 +1,5 @@
 // Anyone who may use a queue can send it any bytes. That must not make its leader drop or corrupt its state.
+// only in test:all: it takes seconds of CPU time
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import {

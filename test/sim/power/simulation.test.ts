@@ -1,12 +1,13 @@
 // time limit: 300 s
 // Power cuts under a mixed workload. `npm run sim -- --only power` runs many more seeds.
+// only in test:all: it simulates whole clusters
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { isQuick, isSampled } from '../../tools/quick.ts';
+import { isSampled } from '../../tools/quick.ts';
 import { assertSeedsPass } from '../seeds.ts';
 
 /** Odd seeds have one broker, and even seeds three. */
-const SEEDS = isQuick ? 1 : isSampled ? 2 : 3;
+const SEEDS = isSampled ? 2 : 3;
 
 test('after a power cut a cluster starts by itself, and has everything but the last two seconds', async () => {
   const { counts } = await assertSeedsPass('power', SEEDS, 10);

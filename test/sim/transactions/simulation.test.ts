@@ -1,12 +1,13 @@
 // time limit: 180 s
 // Transactional producers in whole clusters. `npm run sim -- --only transactions` runs many more seeds.
+// only in test:all: it simulates whole clusters
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { isQuick, isSampled } from '../../tools/quick.ts';
+import { isSampled } from '../../tools/quick.ts';
 import { assertSeedsPass } from '../seeds.ts';
 import { runTransactions } from './simulation.ts';
 
-const SEEDS = isQuick ? 3 : isSampled ? 8 : 20;
+const SEEDS = isSampled ? 8 : 20;
 
 test('a seed always gives the same run', async () => {
   const first = await runTransactions(3, { seconds: 4 });

@@ -1,4 +1,5 @@
 // Files beside the segments say again what the segments say. So whatever has become of them, all records can be read.
+// only in test:all: it takes seconds of CPU time
 import { readdirSync, readFileSync } from 'node:fs';
 import { join, relative } from 'node:path';
 import { test } from 'uvu';

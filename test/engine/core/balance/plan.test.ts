@@ -1,3 +1,4 @@
+// only in test:all: it takes seconds of CPU time
 import * as fc from 'fast-check';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';

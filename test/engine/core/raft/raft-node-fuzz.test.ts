@@ -1,5 +1,6 @@
 // Random schedules for a small cluster. Invariants are checked after every step. `SEED=7` runs one schedule,
 // `SEEDS=1000` runs that many.
+// only in test:all: it takes seconds of CPU time
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Entry, Message, RaftOptions, RaftOutput } from '../../../../src/engine/core/raft/index.ts';

@@ -1,3 +1,4 @@
+// only in test:all: it takes seconds of CPU time
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { GroupTopics } from '../../../../src/groups/core/consumer/target.ts';
