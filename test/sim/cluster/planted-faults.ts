@@ -39,7 +39,7 @@ export const clusterFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a replica with a new directory stays in the ISR',
-    seed: 25,
+    seed: 226,
     module: 'engine/core/metadata/decide-brokers',
     find: 'withDirectory(partition, id, before?.directoryId, directoryId)',
     replace: 'withDirectory(partition, id, directoryId, directoryId)',
@@ -103,7 +103,7 @@ export const clusterFaults: readonly PlantedFault[] = [
   },
   {
     name: 'recovery ignores the batches after the last producer snapshot',
-    seed: 1,
+    seed: 2,
     module: 'engine/log/segments/producer-log',
     find: 'found.apply(batch);',
     replace: 'void batch;',
@@ -167,14 +167,14 @@ export const clusterFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a transaction counts as ended before its marker is committed',
-    seed: 1,
+    seed: 2,
     module: 'engine/core/replication/producer-states',
     find: 'if (markerOffset >= hwm && firstOffset < end)',
     replace: 'if (false)',
   },
   {
     name: 'readers do not hear of aborted transactions',
-    seed: 1,
+    seed: 2,
     module: 'engine/broker/api/fetch',
     find: 'aborted = log.producers.aborted(offset, to)',
     replace: 'aborted = []',
@@ -188,7 +188,7 @@ export const clusterFaults: readonly PlantedFault[] = [
   },
   {
     name: 'recovery takes transactions for those of the scanned segment alone',
-    seed: 1,
+    seed: 2,
     module: 'engine/log/segments/producer-log',
     find: 'scanned.hasTransactions || ',
     replace: '',

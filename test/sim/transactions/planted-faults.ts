@@ -12,7 +12,7 @@ export const transactionFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a new coordinator does not go on with what was decided',
-    seed: 3,
+    seed: 12,
     module: 'transactions/core/transaction-shard',
     find: '?? NO_ID;\n            this.#writeMarkers(entry);',
     replace: '?? NO_ID;',
@@ -40,7 +40,7 @@ export const transactionFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a transaction whose time is up goes on',
-    seed: 38,
+    seed: 39,
     module: 'transactions/core/transaction-shard',
     find: 'startedAtMs + timeoutMs <= nowMs',
     replace: 'false',
@@ -54,7 +54,7 @@ export const transactionFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a new coordinator of groups takes offsets as valid at once',
-    seed: 28,
+    seed: 32,
     module: 'rpc/broker/led-shards',
     find: 'isTransactional(readAttributes(bytes, at)) ? producerId : undefined',
     replace: 'undefined',
