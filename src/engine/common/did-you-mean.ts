@@ -18,6 +18,8 @@ export function didYouMean(name: string, known: Iterable<string>): string {
   // Without the cap at its length, a short name would be close to any other short name.
   let bestDistance = Math.min(Math.max(2, Math.floor(name.length / 3)) + 1, name.length);
   for (const candidate of known) {
+    // A group or topic may have been created since it was found missing.
+    if (candidate === name) return '';
     // The distance is at least the difference in length, which is much cheaper to compute.
     if (Math.abs(name.length - candidate.length) >= bestDistance) continue;
     const distance = editDistance(name.toLowerCase(), candidate.toLowerCase());

@@ -23,6 +23,10 @@ test('nothing is proposed where nothing is near, and nothing where nothing is kn
   assert.is(didYouMean('', options), '');
 });
 
+test('a name is not proposed for itself', () => {
+  assert.is(didYouMean('brokers', options), '');
+});
+
 test('two letters may be wrong in a short name, a third of them in a long one', () => {
   assert.is(didYouMean('abc', ['axy']), " Did you mean 'axy'?");
   assert.is(didYouMean('abc', ['xyz']), '');
