@@ -6,9 +6,8 @@ const SEED = 0x9747b28c;
 const MULTIPLIER = 0x5bd1e995;
 const SHIFT = 24;
 
-/** Kafka's murmur2 hash as a signed 32-bit number. */
-export function murmur2(bytes: Uint8Array): number {
-  const length = bytes.length;
+/** Kafka's murmur2 hash of the first `length` bytes, as a signed 32-bit number. */
+export function murmur2(bytes: Uint8Array, length = bytes.length): number {
   const wordsEnd = length & ~3;
   let hash = SEED ^ length;
   for (let at = 0; at < wordsEnd; at += 4) {

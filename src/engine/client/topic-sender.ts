@@ -163,10 +163,18 @@ function limitsOf(config: TopicConfig): SendLimits {
   };
 }
 
-const encoder = new TextEncoder();
+/** Holds a string key while it is hashed. Allocating its bytes would add a third to the CPU time of a send. */
+const keyBytes = Buffer.allocUnsafeSlow(3 * 256);
+
+function hashOfText(key: string): number {
+  // A UTF-16 code unit takes at most three bytes in UTF-8.
+  return 3 * key.length <= keyBytes.length
+    ? murmur2(keyBytes, keyBytes.write(key))
+    : murmur2(Buffer.from(key));
+}
 
 /** Maps a key to its partition in the same way as Kafka's default partitioner. */
 export function partitionOfKey(key: Uint8Array | string, partitions: number): number {
   if (partitions === 1) return 0;
-  return toPositive(murmur2(typeof key === 'string' ? encoder.encode(key) : key)) % partitions;
+  return toPositive(typeof key === 'string' ? hashOfText(key) : murmur2(key)) % partitions;
 }

@@ -14,7 +14,7 @@ test("a key gets the same partition as with Kafka's own clients", () => {
 });
 
 test('a string gets the partition of its UTF-8 bytes', () => {
-  for (const key of ['', 'a', 'foobar', 'größe', '鍵', '🗝️', 'x'.repeat(1000)]) {
+  for (const key of ['', 'a', 'foobar', 'größe', '鍵', '🗝️', '\ud800', '鍵'.repeat(256), '鍵'.repeat(257)]) {
     const bytes = new Uint8Array(Buffer.from(key));
     for (const partitions of [2, 7, 64]) {
       assert.is(partitionOfKey(key, partitions), partitionOfKey(bytes, partitions), key);
