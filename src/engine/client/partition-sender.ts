@@ -33,7 +33,7 @@ export interface SendLimits {
  * the whole transaction must be aborted.
  */
 export class PartitionSender implements BatchOwner {
-  /** Whether the buffer will check this sender in its next microtask. */
+  /** Whether the buffer is about to check this sender. */
   isMarked = false;
   readonly #buffer: SendBuffer;
   #info: PartitionInfo;

@@ -38,7 +38,10 @@ export interface ProducerOptions<V = Uint8Array | string> {
   readonly idempotent?: boolean;
   /** The compression codec. Default: 'none'. 'zstd' requires Node.js 22.15. */
   readonly compression?: Compression;
-  /** How long a batch that is not full waits for more records. Default: 0, until the next microtask. */
+  /**
+   * How long a batch that is not full waits for more records. Default: 0, until the next microtask, or over TCP until
+   * the event loop has polled its sockets.
+   */
   readonly lingerMs?: number;
   /**
    * A stable id for the producer's transactions. A producer that starts using it fences the previous one,

@@ -2,7 +2,7 @@ import type { TidemarkError } from '../common/errors.ts';
 import type { PartitionInfo } from '../common/types.ts';
 import { BATCH_HEADER_BYTES } from '../log/batch/record-batch.ts';
 import { BatchWriter } from '../log/batch/record-batch-writer.ts';
-import { queueMicrotask, systemClock } from '../platform/clock.ts';
+import { systemClock } from '../platform/clock.ts';
 import { DeadlineTimer } from '../platform/timers.ts';
 import type { NewProducer } from '../shared/client-messages.ts';
 import type { ProducerBatch } from './producer-batch.ts';
@@ -47,7 +47,7 @@ export class SendBuffer {
   readonly #sent = new Map<ProducerBatch, Sender>();
   readonly #onFreed: () => void;
   #bytes = 0;
-  /** Senders to check in the next microtask. */
+  /** Senders to check when the session next sends. */
   #marked: Sender[] = [];
   /** Senders whose open batch is waiting for `lingerMs`. */
   readonly #lingering = new Set<Sender>();
@@ -98,12 +98,11 @@ export class SendBuffer {
     this.#onFreed();
   }
 
-  /** Checks the sender in a microtask, because the caller may still add records to its batch. */
+  /** Checks the sender a little later, because callers may still add records to its batch. */
   mark(sender: Sender): void {
     if (sender.isMarked) return;
     sender.isMarked = true;
-    // A new microtask runs after the callers' continuations, which may add to the same batches.
-    if (this.#marked.push(sender) === 1) queueMicrotask(this.#sealMarked);
+    if (this.#marked.push(sender) === 1) this.session.scheduleSend(this.#sealMarked);
   }
 
   /** Checks the sender again at `untilMs`. */

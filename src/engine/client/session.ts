@@ -1,6 +1,6 @@
 import { type Closed, closedError, TidemarkError } from '../common/errors.ts';
 import type { Processes } from '../common/status-types.ts';
-import { nowMs, systemClock } from '../platform/clock.ts';
+import { nowMs, queueMicrotask, systemClock } from '../platform/clock.ts';
 import { randomFraction } from '../platform/random.ts';
 import { DeadlineTimer, KeepAlive } from '../platform/timers.ts';
 import type { NewProducer, TopicInfo } from '../shared/client-messages.ts';
@@ -82,6 +82,14 @@ export abstract class Session {
    */
   get maxInitialBatchesInFlight(): number {
     return this.maxBatchesInFlight;
+  }
+
+  /**
+   * Calls `send` when batches that are not full should leave. A new microtask runs after the continuations of the
+   * callers that were just acknowledged, which may add to the same batches.
+   */
+  scheduleSend(send: () => void): void {
+    queueMicrotask(send);
   }
 
   /** Whether the brokers support this API. Some APIs exist only in Tidemark. */

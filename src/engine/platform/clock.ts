@@ -5,8 +5,8 @@ import type { Clock } from './ports.ts';
  * The timers are captured at import. Test runners replace the global ones with fake timers, which would stall
  * a broker.
  */
-export const { clearInterval, setInterval } = process.getBuiltinModule('node:timers');
-const { clearTimeout, setImmediate, setTimeout } = process.getBuiltinModule('node:timers');
+export const { clearInterval, setImmediate, setInterval } = process.getBuiltinModule('node:timers');
+const { clearTimeout, setTimeout } = process.getBuiltinModule('node:timers');
 export const { queueMicrotask } = globalThis;
 const sinceThreadStartMs = performance.now.bind(performance);
 

@@ -3,7 +3,7 @@ import { HostWatch } from '../../engine/client/host-watch.ts';
 import type { RequestLink, RequestOptions } from '../../engine/client/link.ts';
 import { backoffMs, type CoordinatedKind, Session } from '../../engine/client/session.ts';
 import { type ErrorCode, responseError, TidemarkError } from '../../engine/common/errors.ts';
-import { nowMs, systemClock } from '../../engine/platform/clock.ts';
+import { nowMs, setImmediate, systemClock } from '../../engine/platform/clock.ts';
 import { randomFraction } from '../../engine/platform/random.ts';
 import { pause } from '../../engine/platform/timers.ts';
 import type { RequestType } from '../../engine/shared/client-requests.ts';
@@ -104,6 +104,14 @@ export class TcpSession extends Session {
       await session.close('client');
       throw error;
     }
+  }
+
+  /**
+   * Each broker's responses arrive in a callback of their own. Sending after the event loop has polled all sockets
+   * makes fewer and larger requests.
+   */
+  override scheduleSend(send: () => void): void {
+    setImmediate(send);
   }
 
   override release(): void {

@@ -98,6 +98,7 @@ export class ProducerBench {
         return found;
       },
       link: (broker: number) => (this.stopped.has(broker) ? undefined : this.#link(broker)),
+      scheduleSend: (send: () => void) => queueMicrotask(send),
       ref: () => {},
       tickSoon: () => undefined,
       retries: this.#retries,

@@ -1,3 +1,4 @@
+import { setImmediate } from 'node:timers/promises';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { readBaseSequence } from '../../../src/engine/log/batch/record-batch.ts';
@@ -50,6 +51,23 @@ test('batches of different partitions go in one request, those of one partition 
       requests.map((request) => valuesOf(request)[1].map((value) => value[0])),
       [['a'], ['b'], ['c']],
     );
+  });
+});
+
+test('records from separate callbacks of one event loop iteration share a batch', async () => {
+  const requests: Request[] = [];
+  const prepare = (broker: FakeBroker): void => {
+    broker.serve(produce, (request) => {
+      requests.push(request);
+      return respondWith(request, { baseOffset: 0 });
+    });
+  };
+  await withFakeBroker(prepare, async (client) => {
+    const producer = client.producer();
+    await producer.send('t', { value: 'first' });
+    // Microtasks run between two immediates, as they do between the callbacks of two sockets.
+    await Promise.all(['a', 'b'].map((value) => setImmediate().then(() => producer.send('t', { value }))));
+    assert.equal(requests.slice(1).map(valuesOf), [[['a', 'b']]]);
   });
 });
 
