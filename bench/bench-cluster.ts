@@ -66,9 +66,13 @@ export class BenchCluster {
     this.#failed += failed;
   }
 
-  /** Returns a function that gives the replication lags of the batches that were committed since its last call. */
+  /**
+   * Returns a function that gives the replication lags of the batches that were committed since its last call. One
+   * broker has none.
+   */
   watchLags(): () => number[] {
     let before = this.cluster.lagHistograms();
+    if (before.length === 1) return () => [];
     return () => {
       const now = this.cluster.lagHistograms();
       const lagsMs: number[] = [];

@@ -45,7 +45,7 @@ export class ClusterScenario implements Scenario {
     const newLags = bench.watchLags();
     const result = await load(this.producer, bench.topic, durationMs, bench.maxRecords);
     bench.count(result);
-    return this.#setting.brokers === 1 ? result : { ...result, lagsMs: newLags() };
+    return { ...result, lagsMs: newLags() };
   }
 }
 

@@ -1,3 +1,4 @@
+import { randomBytes } from 'node:crypto';
 import { once } from 'node:events';
 import { setImmediate } from 'node:timers/promises';
 import { Worker } from 'node:worker_threads';
@@ -108,6 +109,25 @@ export function singleLoad(callers: number, recordBytes = RECORD_BYTES): Load {
       durationMs,
       1,
       (caller) => producer.send(topic, records[caller % records.length]),
+      maxRecords,
+    );
+}
+
+/** A prime, so that a caller's keys do not repeat in step with the number of callers. */
+const KEYS = 65_521;
+
+/** Calls send() for each record, from `callers` loops. Random keys spread each caller's records over all partitions. */
+export function keyedLoad(callers: number, recordBytes = RECORD_BYTES): Load {
+  const records = sampleRecords(Math.min(callers, 512), recordBytes);
+  const keys = Array.from({ length: KEYS }, () => `key-${randomBytes(8).readBigUInt64BE()}`);
+  let sent = 0;
+  return (producer, topic, durationMs, maxRecords) =>
+    callInLoops(
+      callers,
+      durationMs,
+      1,
+      (caller) =>
+        producer.send(topic, { key: keys[sent++ % KEYS], value: records[caller % records.length].value }),
       maxRecords,
     );
 }

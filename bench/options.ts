@@ -146,7 +146,7 @@ function commandLine(): Command {
     .addOption(
       workloadOption(
         '--callers <number>',
-        'callers, each with one record at a time (default: 128)',
+        'callers that share one producer, each with one record at a time (default: 128)',
         count(1e6),
       ),
     )

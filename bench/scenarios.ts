@@ -1,4 +1,5 @@
-import { SMALL_LOGS } from './bench-cluster.ts';
+import type { Acks } from '../src/index.ts';
+import { type ClusterSetting, SMALL_LOGS } from './bench-cluster.ts';
 import {
   ClusterScenario,
   CURVE_LOADS,
@@ -10,10 +11,17 @@ import { ConsumeScenario } from './consume-scenario.ts';
 import { EndToEndScenario } from './end-to-end-scenario.ts';
 import { CRASH_LOAD, CrashScenario, FailoverScenario } from './failover-scenario.ts';
 import { LimitScenario } from './limit.ts';
-import { singleLoad } from './load.ts';
+import { keyedLoad, singleLoad } from './load.ts';
 import { PEERS } from './peers/index.ts';
 import type { Group, Pace, Scenario, ScenarioEntry } from './scenario.ts';
-import { type OpenClient, producers, TcpScenario, thinClients, tidemarkServer } from './tcp-scenario.ts';
+import {
+  type OpenClient,
+  oneProducer,
+  producers,
+  TcpScenario,
+  thinClients,
+  tidemarkServer,
+} from './tcp-scenario.ts';
 import { rounded } from './text.ts';
 import { WakeUpScenario } from './wake-ups.ts';
 import { customScenario } from './workload.ts';
@@ -25,9 +33,9 @@ const IN_MEMORY = { ...ALL, isInMemory: true } as const;
  * V8 optimizes a function after thousands of calls, in each thread. With small requests that takes many seconds, in
  * which the rate rises in steps.
  */
-function longWarmUp({ warmUpMinMs, warmUpMaxMs }: Pace): Partial<Pace> {
+function longWarmUp({ warmUpMinMs, warmUpMaxMs }: Pace): Pick<Pace, 'warmUpMinMs' | 'warmUpMaxMs'> {
   const minMs = 5 * warmUpMinMs + warmUpMaxMs / 2;
-  return { warmUpMinMs: minMs, warmUpMaxMs: Math.max(warmUpMaxMs, 1.5 * minMs) };
+  return { warmUpMinMs: minMs, warmUpMaxMs: Math.max(warmUpMaxMs, 2.5 * minMs) };
 }
 
 function callers(what: string, count: number, setting: Partial<LoadSetting> = {}): ScenarioEntry {
@@ -48,8 +56,22 @@ function curve(what: string, setting: LoadSetting): ScenarioEntry {
   };
 }
 
+/** The workload of Chronik's benchmark: 128 callers share one producer, and each awaits its own record. */
+function tcp(what: string, setting: ClusterSetting, acks?: Acks): ScenarioEntry {
+  return {
+    what: `128 callers on one producer over TCP, ${what}`,
+    make: () => new TcpScenario(() => tidemarkServer(setting), oneProducer(keyedLoad(128), acks)),
+    pace: (usual) => {
+      const warmUpMinMs = longWarmUp(usual).warmUpMinMs + usual.warmUpMaxMs / 2;
+      const warmUpRoundMs = 2 * usual.warmUpRoundMs;
+      return { roundMs: usual.stepMs, warmUpRoundMs, warmUpMinMs, warmUpMaxMs: 2.5 * warmUpMinMs };
+    },
+  };
+}
+
 function connections(what: string, brokers: number, clients: OpenClient): ScenarioEntry {
   return {
+    ...ALL,
     what,
     make: () => new TcpScenario(() => tidemarkServer({ brokers }), clients),
     pace: (usual) => ({ ...longWarmUp(usual), warmUpRoundMs: 2 * usual.warmUpRoundMs }),
@@ -87,17 +109,24 @@ function consume(what: string, way: ConstructorParameters<typeof ConsumeScenario
  */
 const GROUPS: readonly Group[] = [
   {
+    'tcp.standalone': tcp('one broker', { brokers: 1 }),
+    'tcp.cluster': tcp('three brokers', { brokers: 3 }),
+    'tcp.acks1': { ...ALL, ...tcp('acks=1', { brokers: 3 }, 1) },
+    'tcp.standalone.fsync': { ...ALL, ...tcp('one broker, fsync', { brokers: 1, durability: 'fsync' }) },
+    'tcp.cluster.fsync': { ...ALL, ...tcp('three brokers, fsync', { brokers: 3, durability: 'fsync' }) },
+  },
+  {
     'curve.standalone': curve('one broker', { brokers: 1 }),
-    'curve.acks1': curve('three brokers, acks=1', { brokers: 3, acks: 1 }),
+    'curve.acks1': { ...ALL, ...curve('three brokers, acks=1', { brokers: 3, acks: 1 }) },
     'curve.acksAll': curve('three brokers, acks=all', { brokers: 3 }),
   },
   {
     crash: failover(`a leader is killed at ${rounded(CRASH_LOAD)} records/s`, () => new CrashScenario(), 0.6),
   },
   {
-    'connections.standalone': connections('128 producers over TCP, one broker', 1, producers(128)),
-    'connections.cluster': connections('128 producers over TCP, three brokers', 3, producers(128)),
-    'connections.thin': { ...ALL, ...connections('128 thin clients, three brokers', 3, thinClients(128)) },
+    'connections.standalone': connections('128 separate producers over TCP, one broker', 1, producers(128)),
+    'connections.cluster': connections('128 separate producers over TCP, three brokers', 3, producers(128)),
+    'connections.thin': connections('128 thin clients, three brokers', 3, thinClients(128)),
     'connections.bare': {
       ...IN_MEMORY,
       ...connections('128 thin clients, a bare Node.js server', 0, thinClients(128)),
@@ -178,11 +207,14 @@ export interface Ratio {
 
 /** Both scenarios of a ratio are of one group. */
 export const RATIOS: readonly Ratio[] = [
+  { of: 'tcp.cluster', to: 'tcp.standalone' },
+  { of: 'tcp.acks1', to: 'tcp.cluster' },
+  { of: 'tcp.cluster.fsync', to: 'tcp.standalone.fsync' },
   { of: 'connections.cluster', to: 'connections.standalone' },
   { of: 'connections.cluster', to: 'connections.thin', aim: 0.8 },
   { of: 'connections.thin', to: 'connections.bare', aim: 0.6 },
   { of: 'cluster.acksAll', to: 'standalone.acksAll' },
-  { of: 'cluster.acksAll', to: 'cluster.acks1' },
+  { of: 'cluster.acks1', to: 'cluster.acksAll' },
   { of: 'cluster.fsync', to: 'cluster.acksAll' },
   { of: 'cluster.acksAll', to: 'limit.3', aim: 0.55 },
   { of: 'cluster.memory', to: 'limit.3', aim: 0.55 },

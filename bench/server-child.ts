@@ -2,13 +2,10 @@
 import { once } from 'node:events';
 import { type AddressInfo, createServer } from 'node:net';
 import { FrameReader } from '../src/kafka/protocol/frames.ts';
-import { BenchCluster, type ClusterSetting, type Counts, PARTITIONS } from './bench-cluster.ts';
-import type { Target } from './tcp-scenario.ts';
+import { BenchCluster, type ClusterSetting, PARTITIONS } from './bench-cluster.ts';
+import type { Server, ServerRequest } from './tcp-scenario.ts';
 
-interface Served {
-  check(counts: Counts, isLast: boolean): Promise<Target>;
-  close(): Promise<void>;
-}
+type Served = Required<Omit<Server, 'pids'>>;
 
 /** A broker's response to one record has about as many bytes. */
 const RESPONSE_BYTES = 64;
@@ -32,6 +29,7 @@ async function bareServer(): Promise<Served> {
       frames -= records;
       return { leaders, topic: 'bench-0', maxRecords: Number.MAX_SAFE_INTEGER, isValid: frames === 0 };
     },
+    newLags: async () => [],
     close: async () => undefined,
   };
 }
@@ -43,7 +41,9 @@ async function brokers(setting: ClusterSetting): Promise<Served> {
     { length: PARTITIONS },
     (_, partition) => addresses[partition % addresses.length],
   );
+  const newLags = bench.watchLags();
   return {
+    newLags: async () => newLags(),
     check: async (counts, isLast) => {
       bench.count(counts);
       const isValid = isLast
@@ -59,8 +59,9 @@ async function brokers(setting: ClusterSetting): Promise<Served> {
 process.on('SIGINT', () => undefined);
 const setting: ClusterSetting = JSON.parse(process.argv[2]);
 const served = setting.brokers === 0 ? bareServer() : brokers(setting);
-process.on('message', async ([counts, isLast]: Parameters<Served['check']>) => {
-  const target = await (await served).check(counts, isLast);
-  if (process.connected) process.send?.(target);
+process.on('message', async (request: ServerRequest) => {
+  const { check, newLags } = await served;
+  const response = await (request.do === 'check' ? check(request.counts, request.isLast) : newLags());
+  if (process.connected) process.send?.(response);
 });
 process.on('disconnect', async () => (await served).close().finally(() => process.exit()));

@@ -8,7 +8,7 @@ import { type Acks, connect } from '../src/index.ts';
 import { FrameReader } from '../src/kafka/protocol/frames.ts';
 import { produce } from '../src/kafka/protocol/records.ts';
 import type { ClusterSetting, Counts } from './bench-cluster.ts';
-import { callInLoops, sampleRecords } from './load.ts';
+import { callInLoops, type Load, sampleRecords } from './load.ts';
 import { usageOf } from './machine.ts';
 import { RECORD_BYTES, type RoundResult, type Scenario } from './scenario.ts';
 import { request } from './scenario-process.ts';
@@ -27,6 +27,8 @@ export interface Server {
   readonly pids: readonly number[];
   /** Takes what was written since the last call, and may replace the topic to bound the disk. */
   check(counts: Counts, isLast: boolean): Promise<Target>;
+  /** The replication lags of the batches that were committed since the last call, if the server measures them. */
+  newLags?(): Promise<number[]>;
   close(): Promise<void>;
 }
 
@@ -66,7 +68,8 @@ export class TcpScenario implements Scenario {
     const { cpuMs, memoryMiB } = usageOf(this.#server.pids);
     const { records, failed } = this.#written;
     this.#written = { records: records + result.records, failed: failed + result.failed };
-    return { ...result, usage: { cpuMs: cpuMs - before.cpuMs, memoryMiB } };
+    const lagsMs = (await this.#server.newLags?.()) ?? [];
+    return { ...result, lagsMs, usage: { cpuMs: cpuMs - before.cpuMs, memoryMiB } };
   }
 
   async afterRound(): Promise<void> {
@@ -87,13 +90,19 @@ export class TcpScenario implements Scenario {
   }
 }
 
+export type ServerRequest =
+  | { readonly do: 'check'; readonly counts: Counts; readonly isLast: boolean }
+  | { readonly do: 'newLags' };
+
 /** With no brokers, a bare server answers. */
 export function tidemarkServer(setting: ClusterSetting): Server {
   const child = fork(new URL('./server-child.js', import.meta.url), [JSON.stringify(setting)]);
   const exited = once(child, 'exit');
+  const ask = <T>(message: ServerRequest): Promise<T> => request(child, 'the brokers', message);
   return {
     pids: [child.pid as number],
-    check: (counts, isLast) => request(child, 'the brokers', [counts, isLast]),
+    check: (counts, isLast) => ask({ do: 'check', counts, isLast }),
+    newLags: () => ask({ do: 'newLags' }),
     close: async () => {
       if (child.connected) child.disconnect();
       await exited;
@@ -117,15 +126,27 @@ async function inLoops(opening: readonly Promise<Caller>[]): Promise<TcpClient> 
 }
 
 /** After Ctrl-C the brokers may be gone, and records would wait for them. */
-export const CLOSE_SOON = { timeoutMs: 500 };
+const CLOSE_SOON = { timeoutMs: 500 };
 
-/** Tidemark's producers, each with connections of its own. */
-export function producers(count: number, size = RECORD_BYTES, acks: Acks = 'all'): OpenClient {
+/** The load on one of Tidemark's producers, which all its callers share. */
+export function oneProducer(load: Load, acks: Acks = 'all'): OpenClient {
+  return async ({ leaders }) => {
+    const client = await connect({ brokers: [...new Set(leaders)] });
+    const producer = client.producer({ acks });
+    return {
+      run: ({ topic, maxRecords }, durationMs) => load(producer, topic, durationMs, maxRecords),
+      close: () => client.close(CLOSE_SOON),
+    };
+  };
+}
+
+/** Tidemark's producers, each with one caller and connections of its own. */
+export function producers(count: number): OpenClient {
   return ({ leaders }) =>
     inLoops(
-      sampleRecords(count, size).map(async (record): Promise<Caller> => {
+      sampleRecords(count).map(async (record): Promise<Caller> => {
         const client = await connect({ brokers: [...new Set(leaders)] });
-        const producer = client.producer({ acks });
+        const producer = client.producer();
         return { send: (topic) => producer.send(topic, record), close: () => client.close(CLOSE_SOON) };
       }),
     );

@@ -2,9 +2,9 @@
 import { totalmem } from 'node:os';
 import type { Acks } from '../src/index.ts';
 import { ClusterScenario } from './cluster-scenario.ts';
-import { singleLoad } from './load.ts';
+import { keyedLoad } from './load.ts';
 import type { ScenarioEntry } from './scenario.ts';
-import { producers, TcpScenario, tidemarkServer } from './tcp-scenario.ts';
+import { oneProducer, TcpScenario, tidemarkServer } from './tcp-scenario.ts';
 
 export interface Workload {
   readonly callers: number;
@@ -13,8 +13,6 @@ export interface Workload {
   readonly over: 'memory' | 'tcp';
 }
 
-/** Connections to three brokers, and a producer, with what Node.js keeps for them. */
-const TCP_CALLER_BYTES = 400_000;
 /** A promise, the record, and its copies on the way to a broker. */
 const callerBytes = (size: number): number => 2_000 + 4 * size;
 
@@ -31,22 +29,17 @@ export function customScenario(name: string): ScenarioEntry | undefined {
   const acks = found[4] === 'all' ? 'all' : (Number(found[4]) as 0 | 1);
   const setting = { brokers, recordBytes: size };
   return {
-    what: 'one record at a time',
+    what: 'callers share one producer',
     make: () =>
       found[5] === 'tcp'
-        ? new TcpScenario(() => tidemarkServer(setting), producers(callers, size, acks))
-        : new ClusterScenario({ ...setting, acks, load: singleLoad(callers, size) }),
+        ? new TcpScenario(() => tidemarkServer(setting), oneProducer(keyedLoad(callers, size), acks))
+        : new ClusterScenario({ ...setting, acks, load: keyedLoad(callers, size) }),
   };
 }
 
-/** Each caller has at least two connections to a broker, and a broker accepts 2,000. */
-const MAX_TCP_CALLERS = 500;
-
-/** Returns an error message if the workload is more than this machine, or the brokers, can serve. */
-export function checkWorkload({ callers, size, over }: Workload): string | undefined {
-  if (over === 'tcp' && callers > MAX_TCP_CALLERS)
-    return `${callers} callers would need more connections than a broker takes. Over TCP, --callers can be ${MAX_TCP_CALLERS} at most.`;
-  const needed = callers * (callerBytes(size) + (over === 'tcp' ? TCP_CALLER_BYTES : 0));
+/** Returns an error message if the workload needs more memory than this machine has. */
+export function checkWorkload({ callers, size }: Workload): string | undefined {
+  const needed = callers * callerBytes(size);
   if (needed < totalmem() / 2) return undefined;
   const gib = (bytes: number): string => `${(bytes / 2 ** 30).toFixed(1)} GiB`;
   return `${callers} callers would need about ${gib(needed)}, and this machine has ${gib(totalmem())}. Try fewer --callers.`;

@@ -152,11 +152,18 @@ export const kafkajsOf = (brokers: readonly string[]): Kafka =>
 /** A new topic costs Apache Kafka's clients some retries, so it is replaced less often than Tidemark's. */
 const MAX_KEPT_RECORDS = 1_000_000;
 
-/** A topic in the shared cluster. Only its records are counted: a client cannot read single replicas. */
-export function kafkaServer(): Server {
+/**
+ * A topic on the first `nodes` of the shared cluster, with a replica on each. Only its records are counted: a client
+ * cannot read single replicas.
+ */
+export function kafkaServer(nodes: number): Server {
   const { brokers, pids } = kafkaAccess();
   const admin = kafkajsOf(brokers).admin();
-  const maxRecords = maxRoundBytes() / (NODES.length * RECORD_BYTES);
+  const maxRecords = maxRoundBytes() / (nodes * RECORD_BYTES);
+  const replicaAssignment = Array.from({ length: PARTITIONS }, (_, partition) => ({
+    partition,
+    replicas: Array.from({ length: nodes }, (_node, replica) => NODES[(partition + replica) % nodes]),
+  }));
   let [topic, topics, expected, isValid] = ['', 0, 0, true];
   return {
     pids,
@@ -171,7 +178,7 @@ export function kafkaServer(): Server {
       }
       if (topic === '' && !isLast) {
         topic = `bench-${process.pid}-${topics++}`;
-        const created = { topic, numPartitions: PARTITIONS, replicationFactor: NODES.length };
+        const created = { topic, replicaAssignment };
         await admin.createTopics({ topics: [created], waitForLeaders: false, timeout: START_LIMIT_MS });
         // All leaders are ready once they answer.
         const isReady = (): Promise<boolean> => admin.fetchTopicOffsets(topic).then(Boolean, () => false);

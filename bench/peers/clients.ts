@@ -1,86 +1,85 @@
 // The same clients write to Tidemark and to Apache Kafka, or read from them, over TCP and with acks=all.
-import { spawn } from 'node:child_process';
+import { spawn, spawnSync } from 'node:child_process';
+import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { fileURLToPath } from 'node:url';
 import { Partitioners } from 'kafkajs';
-import { connect } from '../../src/index.ts';
 import { javaOptions } from '../../test/interop/kafka-tools.ts';
-import { CALL_RECORDS, callInLoops, sampleRecords } from '../load.ts';
-import type { RoundResult } from '../scenario.ts';
-import { CLOSE_SOON, type OpenClient, type TcpClient } from '../tcp-scenario.ts';
+import { batchesOf, CALL_RECORDS, callInLoops, sampleRecords } from '../load.ts';
+import { newDirectory } from '../machine.ts';
+import { Missing, RECORD_BYTES, type RoundResult } from '../scenario.ts';
+import { type OpenClient, oneProducer, type TcpClient } from '../tcp-scenario.ts';
 import { kafkaAccess, kafkajsOf } from './apache-kafka.ts';
 
 const CALLERS = 8;
 
-function inBulk(send: (topic: string) => Promise<unknown>, close: TcpClient['close']): TcpClient {
-  return {
-    run: ({ topic, maxRecords }, durationMs) =>
-      callInLoops(CALLERS, durationMs, CALL_RECORDS, () => send(topic), maxRecords),
-    close,
-  };
-}
-
-export const tidemarkClient: OpenClient = async ({ leaders }) => {
-  const records = sampleRecords(CALL_RECORDS);
-  const client = await connect({ brokers: [...leaders] });
-  const producer = client.producer();
-  return inBulk(
-    (topic) => producer.sendBatch(topic, records),
-    () => client.close(CLOSE_SOON),
-  );
-};
+export const tidemarkClient: OpenClient = (target) => oneProducer(batchesOf(RECORD_BYTES, CALLERS))(target);
 
 export const kafkajsClient: OpenClient = async ({ leaders }) => {
   const messages = sampleRecords(CALL_RECORDS).map(({ value }) => ({ value: Buffer.from(value) }));
   const newProducer = () =>
     kafkajsOf(leaders).producer({ createPartitioner: Partitioners.DefaultPartitioner });
   let [producer, knownTopic] = [newProducer(), ''];
-  const { run, close } = inBulk(
-    (topic) => producer.send({ topic, acks: -1, messages }),
-    () => producer.disconnect(),
-  );
   return {
-    run: async (target, durationMs) => {
+    run: async ({ topic, maxRecords }, durationMs) => {
       // A producer keeps asking for every topic that it has used, and fails once one of them is deleted.
-      if (target.topic !== knownTopic) {
+      if (topic !== knownTopic) {
         await producer.disconnect();
-        [producer, knownTopic] = [newProducer(), target.topic];
+        [producer, knownTopic] = [newProducer(), topic];
         await producer.connect();
       }
-      return run(target, durationMs);
+      const send = (): Promise<unknown> => producer.send({ topic, acks: -1, messages });
+      return callInLoops(CALLERS, durationMs, CALL_RECORDS, send, maxRecords);
     },
-    close,
+    close: () => producer.disconnect(),
   };
 };
 
 export const LARGE_BATCHES = ['linger.ms=5', 'batch.size=131072'];
 
-function startJava(brokers: readonly string[], properties: readonly string[]) {
-  const source = fileURLToPath(new URL('../../../bench/peers/Client.java', import.meta.url));
-  const args = ['-Xmx512m', ...javaOptions(kafkaAccess().jars), source, brokers.join(','), ...properties];
-  const child = spawn('java', args, { stdio: ['pipe', 'pipe', 'inherit'] });
+const sourceOf = (name: string): string =>
+  fileURLToPath(new URL(`../../../bench/peers/${name}`, import.meta.url));
+
+/** A client in another language, which runs one round for each line of its input. */
+function startProgram(program: string, args: readonly string[], hint = '') {
+  const child = spawn(program, args, { stdio: ['pipe', 'pipe', 'inherit'] });
   child.stdin.on('error', () => undefined);
   const lines = createInterface(child.stdout)[Symbol.asyncIterator]();
-  return {
-    async perform(action: string, topic: string, durationMs: number, limit: number): Promise<RoundResult> {
-      child.stdin.write(`${action} ${topic} ${Math.round(durationMs)} ${Math.round(limit)}\n`);
-      const { done, value } = await lines.next();
-      if (done) throw new Error('The Java client has ended. It needs a JDK, version 17 or later.');
-      const [records, failed, elapsedMs] = value.split(' ').map(Number);
-      return { records, failed, elapsedMs, latenciesMs: [] };
-    },
+  async function perform(
+    action: string,
+    topic: string,
+    durationMs: number,
+    limit: number,
+  ): Promise<RoundResult> {
+    child.stdin.write(`${action} ${topic} ${Math.round(durationMs)} ${Math.round(limit)}\n`);
+    const { done, value } = await lines.next();
+    if (done) throw new Error(`The client ${program} has ended.${hint}`);
+    const [records, failed, elapsedMs, ...latenciesMs] = value.split(' ').map(Number);
+    return { records, failed, elapsedMs, latenciesMs };
+  }
+  const producer: TcpClient = {
+    run: ({ topic, maxRecords }, durationMs) => perform('produce', topic, durationMs, maxRecords),
     close: async () => child.kill(),
   };
+  return { perform, ...producer };
+}
+
+/** 128 callers share one producer, and each awaits its own record. */
+export const librdkafkaClient: OpenClient = async ({ leaders }) => {
+  const program = join(newDirectory(), 'librdkafka');
+  const { status } = spawnSync('cc', ['-O2', '-o', program, sourceOf('librdkafka.c'), '-lrdkafka']);
+  if (status !== 0) throw new Missing('it needs a C compiler and the headers of librdkafka (librdkafka-dev)');
+  return startProgram(program, [leaders.join(','), '128', `${RECORD_BYTES}`]);
+};
+
+function startJava(brokers: readonly string[], properties: readonly string[]) {
+  const options = ['-Xmx512m', ...javaOptions(kafkaAccess().jars)];
+  const args = [...options, sourceOf('Client.java'), brokers.join(','), ...properties];
+  return startProgram('java', args, ' It needs a JDK, version 17 or later.');
 }
 
 export function javaProducer(properties: readonly string[]): OpenClient {
-  return async ({ leaders }) => {
-    const { perform, close } = startJava(leaders, properties);
-    return {
-      run: ({ topic, maxRecords }, durationMs) => perform('produce', topic, durationMs, maxRecords),
-      close,
-    };
-  };
+  return async ({ leaders }) => startJava(leaders, properties);
 }
 
 const CONSUMED_RECORDS = 500_000;

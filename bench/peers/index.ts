@@ -4,7 +4,14 @@ import { singleLoad } from '../load.ts';
 import type { Group, ScenarioEntry } from '../scenario.ts';
 import { type OpenClient, type Server, TcpScenario, tidemarkServer } from '../tcp-scenario.ts';
 import { KAFKA_VERSION, kafkaAccess, kafkaServer } from './apache-kafka.ts';
-import { javaConsumer, javaProducer, kafkajsClient, LARGE_BATCHES, tidemarkClient } from './clients.ts';
+import {
+  javaConsumer,
+  javaProducer,
+  kafkajsClient,
+  LARGE_BATCHES,
+  librdkafkaClient,
+  tidemarkClient,
+} from './clients.ts';
 import { JOB_PEERS } from './jobs.ts';
 import { RedisStreams } from './redis.ts';
 
@@ -31,7 +38,7 @@ export const RIVALS: Readonly<Record<string, readonly string[]>> = {
  * A JVM compiles for a minute or more. All scenarios with Apache Kafka share its brokers, and all are warmed up before
  * the first round counts.
  */
-function besideKafka(name: string, what: string, open: OpenClient): Group {
+function besideKafka(name: string, what: string, open: OpenClient, brokers = 3): Group {
   const entry = (server: () => Server, minWarmUpRounds: number): ScenarioEntry => ({
     what,
     only: 'peers',
@@ -44,9 +51,9 @@ function besideKafka(name: string, what: string, open: OpenClient): Group {
   });
   const ours = (): Server => {
     if (name.startsWith('java')) kafkaAccess();
-    return tidemarkServer({ brokers: 3 });
+    return tidemarkServer({ brokers });
   };
-  return { [`${name}.tidemark`]: entry(ours, 6), [`${name}.kafka`]: entry(kafkaServer, 18) };
+  return { [`${name}.tidemark`]: entry(ours, 6), [`${name}.kafka`]: entry(() => kafkaServer(brokers), 18) };
 }
 
 const streams = { what: '128 callers each write a record, one broker', only: 'peers' } as const;
@@ -61,7 +68,9 @@ export const PEERS: readonly Group[] = [
   },
   ...JOB_PEERS,
   {
-    ...besideKafka('tcp', "Tidemark's client, 8 callers with 512 records each", tidemarkClient),
+    ...besideKafka('librdkafka1', 'librdkafka, 128 callers on one producer, one broker', librdkafkaClient, 1),
+    ...besideKafka('librdkafka3', 'librdkafka, 128 callers on one producer, three brokers', librdkafkaClient),
+    ...besideKafka('bulk', "Tidemark's client, 8 callers with 512 records each", tidemarkClient),
     ...besideKafka('kafkajs', 'kafkajs, 8 callers with 512 records each', kafkajsClient),
     ...besideKafka('javaBatches', 'Java producer, batches of 128 KiB', javaProducer(LARGE_BATCHES)),
     ...besideKafka('java', 'Java producer with its defaults', javaProducer([])),

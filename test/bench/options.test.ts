@@ -18,7 +18,8 @@ const chosen = (options: BenchOptions): string[] => chosenScenarios(options, SCE
 
 test('options add scenarios to a run', () => {
   const standard = chosen({});
-  assert.ok(standard.includes('curve.acksAll') && standard.includes('connections.cluster'));
+  assert.equal(standard.slice(0, 2), ['tcp.standalone', 'tcp.cluster']);
+  assert.not.ok(standard.includes('connections.cluster'));
   const kindsOf = (options: BenchOptions) => [
     ...new Set(chosen(options).map((name) => SCENARIOS[name].only)),
   ];
@@ -70,7 +71,7 @@ test('a workload needs only what is unusual', () => {
   assert.equal(workloadOf({ callers: 128 }), usual);
   assert.equal(workloadOf({ over: 'tcp', brokers: [3] }), { ...usual, over: 'tcp', brokers: [3] });
   assert.throws(
-    () => workloadOf({ callers: 1_000_000, over: 'tcp' }),
+    () => workloadOf({ callers: 1_000_000, size: 1_000_000 }),
     (error: Error) => error instanceof UsageError && /--callers/.test(error.message),
   );
 });

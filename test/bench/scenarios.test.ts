@@ -20,6 +20,7 @@ const SHORT = {
 
 /** One for each kind of scenario. */
 const NAMES = [
+  'tcp.cluster',
   'cluster.acksAll',
   ...sampleOf(
     [

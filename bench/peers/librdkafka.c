@@ -1,0 +1,95 @@
+// Callers that share one librdkafka producer, each with one record at a time: librdkafka BROKERS CALLERS RECORD_BYTES
+// Each line of input is "produce TOPIC MILLISECONDS MAX_RECORDS".
+// Each line of output is "RECORDS FAILED MILLISECONDS LATENCY...", with the latencies of some callers in milliseconds.
+#include <librdkafka/rdkafka.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <time.h>
+
+#define SAMPLE_EVERY 64
+#define MAX_SAMPLES (1 << 20)
+
+typedef struct {
+  int is_sampled;
+  double called_ms;
+} caller_t;
+
+static rd_kafka_topic_t *topic;
+static char *value;
+static size_t value_bytes;
+static long acknowledged, failed, pending, max_records, samples;
+static double end_ms, latencies_ms[MAX_SAMPLES];
+
+static double now_ms(void) {
+  struct timespec now;
+  clock_gettime(CLOCK_MONOTONIC, &now);
+  return now.tv_sec * 1e3 + now.tv_nsec / 1e6;
+}
+
+static void fail(const char *message) {
+  fprintf(stderr, "librdkafka: %s\n", message);
+  exit(1);
+}
+
+static void send_record(caller_t *caller) {
+  char key[32];
+  int key_bytes = snprintf(key, sizeof key, "key-%ld%ld", random(), random());
+  caller->called_ms = now_ms();
+  if (rd_kafka_produce(topic, RD_KAFKA_PARTITION_UA, RD_KAFKA_MSG_F_COPY, value, value_bytes, key, key_bytes, caller))
+    fail(rd_kafka_err2str(rd_kafka_last_error()));
+  pending++;
+}
+
+static void on_delivery(rd_kafka_t *producer, const rd_kafka_message_t *message, void *opaque) {
+  caller_t *caller = message->_private;
+  double responded_ms = now_ms();
+  pending--;
+  if (message->err) failed++;
+  else acknowledged++;
+  if (caller->is_sampled && samples < MAX_SAMPLES) latencies_ms[samples++] = responded_ms - caller->called_ms;
+  if (responded_ms < end_ms && acknowledged < max_records) send_record(caller);
+}
+
+int main(int argc, char **argv) {
+  if (argc != 4) fail("the arguments are BROKERS CALLERS RECORD_BYTES");
+  char error[512], name[256];
+  int count = atoi(argv[2]);
+  caller_t *callers = calloc(count, sizeof *callers);
+  value_bytes = atoi(argv[3]);
+  value = malloc(value_bytes);
+  for (size_t at = 0; at < value_bytes; at++) value[at] = random();
+
+  // Batches are sent as in Chronik's benchmark. The benchmark deletes its old topics, which is no reason to log.
+  const char *settings[][2] = {
+    {"bootstrap.servers", argv[1]}, {"acks", "all"}, {"linger.ms", "0"}, {"batch.size", "16384"}, {"log_level", "2"},
+  };
+  rd_kafka_conf_t *conf = rd_kafka_conf_new();
+  for (size_t at = 0; at < sizeof settings / sizeof *settings; at++)
+    if (rd_kafka_conf_set(conf, settings[at][0], settings[at][1], error, sizeof error)) fail(error);
+  rd_kafka_conf_set_dr_msg_cb(conf, on_delivery);
+  rd_kafka_t *producer = rd_kafka_new(RD_KAFKA_PRODUCER, conf, error, sizeof error);
+  if (!producer) fail(error);
+
+  for (double duration_ms; scanf(" produce %255s %lf %ld", name, &duration_ms, &max_records) == 3;) {
+    topic = rd_kafka_topic_new(producer, name, NULL);
+    // Without this request, the first records of a new topic wait up to a second for its metadata.
+    const struct rd_kafka_metadata *metadata;
+    if (rd_kafka_metadata(producer, 0, topic, &metadata, 30000)) fail("no broker has described the topic");
+    rd_kafka_metadata_destroy(metadata);
+
+    acknowledged = failed = samples = 0;
+    double start_ms = now_ms();
+    end_ms = start_ms + duration_ms;
+    for (int at = 0; at < count; at++) {
+      callers[at].is_sampled = at % SAMPLE_EVERY == 0;
+      send_record(&callers[at]);
+    }
+    while (pending > 0) rd_kafka_poll(producer, 100);
+    printf("%ld %ld %.3f", acknowledged, failed, now_ms() - start_ms);
+    for (long at = 0; at < samples; at++) printf(" %.3f", latencies_ms[at]);
+    printf("\n");
+    fflush(stdout);
+    rd_kafka_topic_destroy(topic);
+  }
+  return 0;
+}
