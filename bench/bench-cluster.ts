@@ -1,3 +1,7 @@
+import { readdirSync } from 'node:fs';
+import { join } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { REMOVED_SUFFIX } from '../src/engine/log/files/file-names.ts';
 import { bucketEnd } from '../src/engine/shared/metrics.ts';
 import { Cluster, type ClusterOptions, type PartitionStatus } from '../src/index.ts';
 import { maxRoundBytes, newDirectory, removeDirectory } from './machine.ts';
@@ -20,6 +24,7 @@ export const SMALL_LOGS = { 'retention.bytes': 2 << 20, 'segment.bytes': 1 << 19
 export const PARTITIONS = 3;
 /** Between rounds, a topic whose replicas hold more than this is checked and replaced. */
 const MAX_KEPT_BYTES = 128 << 20;
+const REMOVAL_LIMIT_MS = 60_000;
 
 /**
  * A cluster with the settings that users get, and a topic with a replica on each broker. By default a topic keeps its
@@ -29,8 +34,9 @@ export class BenchCluster {
   readonly cluster: Cluster;
   /** How many records a round may write. */
   readonly maxRecords: number;
+  /** The disk space that a record keeps on all replicas together. */
+  readonly bytesPerRecord: number;
   readonly #dataDir: string | undefined;
-  readonly #bytesPerRecord: number;
   #topics = 0;
   #acknowledged = 0;
   #failed = 0;
@@ -40,8 +46,8 @@ export class BenchCluster {
     const { brokers, recordBytes = RECORD_BYTES, config } = setting;
     this.cluster = cluster;
     this.#dataDir = dataDir;
-    this.#bytesPerRecord = config?.['retention.bytes'] === undefined ? brokers * (recordBytes + 10) : 0;
-    this.maxRecords = Math.min(Number.MAX_SAFE_INTEGER, maxRoundBytes() / this.#bytesPerRecord);
+    this.bytesPerRecord = config?.['retention.bytes'] === undefined ? brokers * (recordBytes + 10) : 0;
+    this.maxRecords = Math.min(Number.MAX_SAFE_INTEGER, maxRoundBytes() / this.bytesPerRecord);
   }
 
   static async start(setting: ClusterSetting): Promise<BenchCluster> {
@@ -86,7 +92,7 @@ export class BenchCluster {
   }
 
   async replaceTopicIfLarge(): Promise<void> {
-    if (this.#acknowledged * this.#bytesPerRecord > MAX_KEPT_BYTES) await this.replaceTopic();
+    if (this.#acknowledged * this.bytesPerRecord > MAX_KEPT_BYTES) await this.replaceTopic();
   }
 
   /** Checks the topic, and replaces it with an empty one. Returns whether all topics so far were valid. */
@@ -100,12 +106,23 @@ export class BenchCluster {
     this.#acknowledged = 0;
     this.#failed = 0;
     await this.#createTopic();
+    // Brokers remove files in the background, which would take the disk from the next round.
+    const endMs = performance.now() + REMOVAL_LIMIT_MS;
+    while (this.#isRemoving() && performance.now() < endMs) await sleep(20);
     return this.#isValid;
   }
 
   async close(): Promise<void> {
     await this.cluster.close();
     if (this.#dataDir !== undefined) removeDirectory(this.#dataDir);
+  }
+
+  #isRemoving(): boolean {
+    const dataDir = this.#dataDir;
+    if (dataDir === undefined) return false;
+    return readdirSync(dataDir)
+      .filter((name) => name.startsWith('broker-'))
+      .some((broker) => readdirSync(join(dataDir, broker)).some((name) => name.endsWith(REMOVED_SUFFIX)));
   }
 
   /** Each partition has the same leader in every topic, so that connections to it stay valid. */

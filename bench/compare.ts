@@ -1,5 +1,6 @@
 // Compares a run with saved results, and separates changes from noise.
 import { medianOf, P50, RATE, type Report, type Result, resultOf } from './report.ts';
+import { hasOwnLoads } from './scenario.ts';
 import { groupsOf, SCENARIOS, scenarioNamed } from './scenarios.ts';
 import { type Interval, intervalOf } from './statistics.ts';
 import { percent } from './text.ts';
@@ -35,12 +36,14 @@ export function changesOf(now: Report, then: Report): Change[] {
   return now.results.flatMap((result): Change[] => {
     const { scenario } = result;
     const earlier = resultOf(then, scenario);
-    if (earlier === undefined || scenario.startsWith('limit.') || scenarioNamed(scenario).kind === 'curve')
+    if (earlier === undefined || scenario.startsWith('limit.') || hasOwnLoads(scenarioNamed(scenario)))
       return [];
     const before = intervalOf(speeds(earlier).map((speed) => speed * machine));
     const after = intervalOf(speeds(result));
     // Two runs of the same code on a busy machine differed by a factor of two in scenarios without a baseline.
-    const isNoisy = [result, earlier].some(({ caveats }) => caveats.includes('busy machine'));
+    const isNoisy = [result, earlier].some(
+      ({ caveats }) => caveats.includes('busy machine') || caveats.includes('speed changed'),
+    );
     const isClear = !isNoisy || (hasBaseline && HAVE_BASELINE.includes(scenario));
     const outcome = isClear ? outcomeOf(before, after) : 'too noisy to tell';
     return [{ scenario, ratio: after.median / before.median, outcome }];

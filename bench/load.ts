@@ -115,6 +115,7 @@ export function singleLoad(callers: number, recordBytes = RECORD_BYTES): Load {
 
 /** A prime, so that a caller's keys do not repeat in step with the number of callers. */
 const KEYS = 65_521;
+const TIMED_CALLERS = 8;
 
 /** Calls send() for each record, from `callers` loops. Random keys spread each caller's records over all partitions. */
 export function keyedLoad(callers: number, recordBytes = RECORD_BYTES): Load {
@@ -129,6 +130,7 @@ export function keyedLoad(callers: number, recordBytes = RECORD_BYTES): Load {
       (caller) =>
         producer.send(topic, { key: keys[sent++ % KEYS], value: records[caller % records.length].value }),
       maxRecords,
+      Math.ceil(callers / TIMED_CALLERS),
     );
 }
 
@@ -157,49 +159,53 @@ let metronome: Worker | undefined;
 /**
  * An open loop: calls fall due at even intervals, whether or not earlier ones have returned. None is left out, and
  * each latency counts from the time at which its call was due, so there is no coordinated omission. The latencies
- * are in the order of the calls.
+ * are in the order of the calls. `shouldStop` gets each latency, and ends the schedule early if it returns true.
  */
 export async function callOnSchedule(
   offered: number,
   durationMs: number,
   callRecords: number,
   call: (index: number) => Promise<unknown>,
+  shouldStop?: (latencyMs: number) => boolean,
 ): Promise<RoundResult> {
   const intervalMs = (1000 * callRecords) / offered;
   const calls = Math.ceil(durationMs / intervalMs);
   const latenciesMs: number[] = Array(calls).fill(Number.NaN);
-  const due = new Int32Array(new SharedArrayBuffer(4));
+  const [due, stop] = [0, 1].map(() => new Int32Array(new SharedArrayBuffer(4)));
   metronome ??= new Worker(new URL('./metronome-worker.js', import.meta.url), { execArgv: [] });
   metronome.ref();
-  metronome.postMessage({ due, calls, intervalMs });
+  metronome.postMessage({ due, stop, calls, intervalMs });
   const [startNs] = await once(metronome, 'message');
   const startMs = performance.now() - Number(process.hrtime.bigint() - startNs) / 1e6;
-  let failed = 0;
-  let pending = calls;
-  await new Promise<void>((resolve, reject) => {
-    const makeCall = async (index: number): Promise<void> => {
-      try {
-        await call(index);
-      } catch {
-        failed += callRecords;
-      }
-      latenciesMs[index] = performance.now() - (startMs + index * intervalMs);
-      if (--pending === 0) resolve();
-    };
-    const makeCalls = async (): Promise<void> => {
-      for (let made = 0; made < calls; ) {
-        const { async, value } = Atomics.waitAsync(due, 0, made);
-        // Responses must get their turn, even if the next call is due already.
-        await (async ? value : setImmediate());
-        for (const count = Atomics.load(due, 0); made < count; made++) void makeCall(made);
-      }
-    };
-    makeCalls().catch(reject);
-  });
-  const elapsedMs = Math.max(performance.now() - startMs, calls * intervalMs);
+  let [made, failed, pending, isStopped] = [0, 0, 0, false];
+  let onIdle = (): void => undefined;
+  const makeCall = async (index: number): Promise<void> => {
+    pending++;
+    try {
+      await call(index);
+    } catch {
+      failed += callRecords;
+    }
+    latenciesMs[index] = performance.now() - (startMs + index * intervalMs);
+    if (shouldStop?.(latenciesMs[index])) isStopped = true;
+    if (--pending === 0) onIdle();
+  };
+  while (made < calls && !isStopped) {
+    const { async, value } = Atomics.waitAsync(due, 0, made);
+    // Responses must get their turn, even if the next call is due already.
+    await (async ? value : setImmediate());
+    for (const count = Atomics.load(due, 0); made < count; made++) void makeCall(made);
+  }
+  Atomics.store(stop, 0, 1);
+  if (pending > 0)
+    await new Promise<void>((resolve) => {
+      onIdle = resolve;
+    });
+  const elapsedMs = Math.max(performance.now() - startMs, made * intervalMs);
   metronome.unref();
-  const isReached = failed === 0 && hasKeptUp(latenciesMs, durationMs);
-  return { records: calls * callRecords - failed, failed, elapsedMs, latenciesMs, offered, isReached };
+  latenciesMs.length = made;
+  const isReached = failed === 0 && !isStopped && hasKeptUp(latenciesMs, durationMs);
+  return { records: made * callRecords - failed, failed, elapsedMs, latenciesMs, offered, isReached };
 }
 
 /** Offers records at this rate, in an open loop. */

@@ -1,4 +1,5 @@
 // What the figures depend on, besides the code.
+import { createHash } from 'node:crypto';
 import { mkdtempSync, rmSync, statfsSync } from 'node:fs';
 import { cpus, tmpdir, totalmem } from 'node:os';
 import { join } from 'node:path';
@@ -31,16 +32,42 @@ export function isInMemory(directory: string): boolean {
   return process.platform === 'linux' && IN_MEMORY.includes(statfsSync(directory).type);
 }
 
-/** A round ends early once its replicas have written this much. */
-export function maxRoundBytes(): number {
+export function freeBytes(): number {
   const { bavail, bsize } = statfsSync(tmpdir());
-  return Math.min(3 * 2 ** 30, (bavail * bsize) / 8);
+  return bavail * bsize;
+}
+
+/** A burst ends early once its replicas have written this much. */
+export function maxRoundBytes(): number {
+  return Math.min(3 * 2 ** 30, freeBytes() / 8);
+}
+
+export interface MachineSample {
+  /** How long a fixed piece of work took. */
+  readonly workMs: number;
+  /** Whether other programs kept using the processors. */
+  readonly isBusy: boolean;
 }
 
 const BUSY_SAMPLE_MS = 80;
+const MAX_BUSY_SHARE = 0.25;
+/** About 30 ms of hashing. Unlike JavaScript, it has no warm-up and no garbage collection. */
+const WORK = { bytes: Buffer.alloc(1 << 16, 1), times: 256 };
+
+/** Waits until the processors are idle, because syncs and compilation outlast a round, and then times the fixed work. */
+export async function sampleMachine(maxWaitMs: number): Promise<MachineSample> {
+  const endMs = performance.now() + maxWaitMs;
+  let isBusy: boolean;
+  do isBusy = (await busyShare()) > MAX_BUSY_SHARE;
+  while (isBusy && performance.now() < endMs);
+  const hash = createHash('md5');
+  const startedMs = performance.now();
+  for (let count = 0; count < WORK.times; count++) hash.update(WORK.bytes);
+  return { workMs: performance.now() - startedMs, isBusy };
+}
 
 /** The share of the processors that is in use. Call it while the benchmark itself does nothing. */
-export async function busyShare(): Promise<number> {
+async function busyShare(): Promise<number> {
   const busyMs = (): number =>
     cpus().reduce((sum, { times }) => sum + times.user + times.nice + times.sys, 0);
   const [before, startedMs] = [busyMs(), performance.now()];

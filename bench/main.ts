@@ -1,5 +1,5 @@
 import { closeSync, existsSync, mkdirSync, openSync, rmSync, writeFileSync } from 'node:fs';
-import { join } from 'node:path';
+import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { writeProfileText } from '../src/cli/profile.ts';
 import { comparisonOf, costOf, GUARD_ROUNDS, GUARDED, MAX_COST } from './compare.ts';
@@ -8,7 +8,6 @@ import {
   type BenchOptions,
   benchmarkModule,
   benchOptions,
-  type CustomBench,
   chosenScenarios,
   savedReport,
   UsageError,
@@ -17,8 +16,8 @@ import {
 import { pageOf } from './page.ts';
 import { pictureOf } from './picture.ts';
 import { Progress } from './progress.ts';
-import { jsonOf, type Report } from './report.ts';
-import { Bench } from './run.ts';
+import { hasFailed, jsonOf, type Report, spoiledOf } from './report.ts';
+import { type Plan, type Run, realEnvironment, redoPlanOf, runPlan, withRedone } from './run.ts';
 import type { Pace } from './scenario.ts';
 import { SCENARIOS } from './scenarios.ts';
 import { terminalTextOf } from './tables.ts';
@@ -28,34 +27,58 @@ import { scenarioNameOf } from './workload.ts';
 const STANDARD: Pace = {
   rounds: 5,
   roundMs: 1_000,
-  stepMs: 1_200,
+  longRoundMs: 1_200,
   runInMs: 200,
   warmUpMinMs: 0,
   warmUpMaxMs: 4_000,
   warmUpRoundMs: 150,
-  limitMs: Number.POSITIVE_INFINITY,
+  quietWaitMs: 400,
+};
+/** For runs without a time limit. */
+const THOROUGH: Partial<Pace> = {
+  longRoundMs: 4_000,
+  warmUpMinMs: 1_500,
+  warmUpMaxMs: 12_000,
+  quietWaitMs: 3_000,
 };
 const QUICK: Partial<Pace> = {
   roundMs: 200,
-  stepMs: 300,
+  longRoundMs: 300,
   runInMs: 50,
+  warmUpMinMs: 0,
   warmUpMaxMs: 1_500,
   warmUpRoundMs: 100,
+  quietWaitMs: 0,
 };
 
-function paceOf({ quick, all, only, peers, rounds, guard }: BenchOptions, workload?: CustomBench): Pace {
+/** With the build, the last checks and the end of its processes, the default run stays within two minutes. */
+const LIMIT_MS = { standard: 98_000, quick: 40_000 };
+/** After the time limit, the current round and the checks get this much longer. */
+const GRACE_MS = 8_000;
+
+function planOf(options: BenchOptions): Plan {
+  const { quick, all, only, peers, rounds, guard } = options;
+  const workload = workloadOf(options);
   if (workload !== undefined) {
     // Rounds of a second, so that an interrupted run has measured most of its time.
     const count = Math.max(STANDARD.rounds, workload.seconds);
-    return { ...STANDARD, rounds: count, roundMs: (1_000 * workload.seconds) / count };
+    return {
+      scenarios: workload.brokers.map((brokers) => scenarioNameOf(workload, brokers)),
+      pace: { ...STANDARD, ...THOROUGH, rounds: count, roundMs: (1_000 * workload.seconds) / count },
+    };
   }
   const isDefault = !(all || only || peers || rounds || guard);
   return {
-    ...STANDARD,
-    ...(isDefault ? { limitMs: 100_000 } : { stepMs: 2_500, warmUpMinMs: 1_500, warmUpMaxMs: 10_000 }),
-    ...(quick && QUICK),
-    ...(guard && { rounds: GUARD_ROUNDS }),
-    ...(rounds && { rounds }),
+    scenarios: guard ? GUARDED : chosenScenarios(options, SCENARIOS),
+    pace: {
+      ...STANDARD,
+      ...(!isDefault && THOROUGH),
+      ...(quick && QUICK),
+      ...(guard && { rounds: GUARD_ROUNDS }),
+      ...(rounds && { rounds }),
+    },
+    limitMs: isDefault ? LIMIT_MS[quick ? 'quick' : 'standard'] : undefined,
+    isConclusive: guard && ((results) => costOf(results) <= MAX_COST),
   };
 }
 
@@ -75,38 +98,43 @@ function checkCost(report: Report): void {
   if (cost > MAX_COST) process.exitCode = TOO_SLOW;
 }
 
-/** Returns the report, and writes it with its histograms to `directory`. */
-async function measure(
-  options: BenchOptions,
-  chosen: readonly string[],
-  pace: Pace,
-  directory: string,
-): Promise<Report> {
-  const interrupt = new AbortController();
-  for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const)
-    process.once(signal, () => interrupt.abort());
-  const progress = new Progress();
-  const bench = new Bench(pace, progress, interrupt.signal, options.profile);
-  const { histograms, hasFailed, ...run } = await bench
-    .run(chosen, options.guard && ((results) => costOf(results) <= MAX_COST))
-    .finally(() => progress.end());
-  if (hasFailed) process.exitCode = 1;
-  // The paths of this machine mean nothing to a reader of the report.
+/** The command as a reader of the report would type it. The paths of this machine would mean nothing to them. */
+function commandText(): string {
   const args = process.argv
     .slice(2)
     .filter(
       (arg, at, all) => !/^--(out|svg|compare)/.test(arg) && !/^--(out|svg|compare)$/.test(all[at - 1]),
     );
-  const command = ['npm run bench', ...(args.length > 0 ? ['--', ...args] : [])].join(' ');
-  const report: Report = {
-    schema: 2,
-    command,
-    machine: machineText(),
-    isQuick: options.quick === true,
-    ...run,
-  };
-  for (const [name, text] of [...histograms, ['run.json', jsonOf(report)], ['index.html', pageOf(report)]])
-    writeFileSync(join(directory, name), text);
+  return ['npm run bench', ...(args.length > 0 ? ['--', ...args] : [])].join(' ');
+}
+
+/** Runs until the plan is done, its time is over, or the user interrupts it. */
+async function measure(plan: Plan, profileDir?: string): Promise<Run & Pick<Report, 'isPartial'>> {
+  const stop = new AbortController();
+  let isPartial = false;
+  for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const)
+    process.once(signal, () => {
+      isPartial = true;
+      stop.abort();
+    });
+  if (plan.limitMs !== undefined) setTimeout(() => stop.abort(), plan.limitMs + GRACE_MS).unref();
+  const progress = new Progress();
+  const run = await runPlan(plan, realEnvironment(progress, stop.signal, profileDir)).finally(() =>
+    progress.end(),
+  );
+  return { ...run, isPartial };
+}
+
+function runToRedo(path: string): Report {
+  const report = savedReport(path);
+  if (report.machine !== machineText())
+    throw new UsageError(`${path} is from another machine: ${report.machine}. Start a new run.`);
+  if (report.isPartial) throw new UsageError(`${path} is from an interrupted run. Start a new one.`);
+  // A second measurement must not hide lost records.
+  if (report.results.some(({ isVerified }) => isVerified === false))
+    throw new UsageError(
+      `In ${path}, records are missing or replicas differ. That is a fault, and not noise.`,
+    );
   return report;
 }
 
@@ -125,40 +153,58 @@ async function main(): Promise<void> {
   }
   const options = benchOptions(args);
   if (options === undefined) return;
-  const { list, out, svg, compare, guard, profile } = options;
+  const { list, out, svg, compare, redo, guard, profile } = options;
   if (list) {
     for (const [name, { what }] of Object.entries(SCENARIOS)) console.log(`${name.padEnd(24)}${what}`);
     return;
   }
-  const workload = workloadOf(options);
-  const chosen =
-    workload?.brokers.map((brokers) => scenarioNameOf(workload, brokers)) ??
-    (guard ? GUARDED : chosenScenarios(options, SCENARIOS));
+  const first = redo === undefined ? undefined : runToRedo(redo);
+  const plan = first === undefined ? planOf(options) : redoPlanOf(first);
   const earlier = compare === undefined ? undefined : savedReport(compare);
   // Code is colder in short rounds, and so slower.
   if (earlier !== undefined && earlier.isQuick !== (options.quick === true))
     throw new UsageError(
       `${compare} was written ${earlier.isQuick ? 'with' : 'without'} --quick, so this run would not compare.`,
     );
-  if (earlier?.results.every(({ scenario }) => !chosen.includes(scenario)))
+  if (earlier?.results.every(({ scenario }) => !plan.scenarios.includes(scenario)))
     throw new UsageError(
       'The saved results have no scenario of this run. Compare runs with the same options.',
     );
   if (svg !== undefined) checkWritable(svg);
   const time = new Date().toISOString().slice(0, 19).replaceAll(':', '-');
-  const directory = out ?? fileURLToPath(new URL(`../runs/${time}`, import.meta.url));
+  const directory =
+    out ?? (redo === undefined ? fileURLToPath(new URL(`../runs/${time}`, import.meta.url)) : dirname(redo));
   for (const path of [directory, profile]) if (path !== undefined) mkdirSync(path, { recursive: true });
-  checkWritable(join(directory, 'run.json'));
-  const report = await measure(options, chosen, paceOf(options, workload), directory);
-  console.log(
-    `${terminalTextOf(report)}\nCharts: ${join(directory, 'index.html')}, beside run.json and the .hgrm files.`,
-  );
+  const jsonPath = out === undefined && redo !== undefined ? redo : join(directory, 'run.json');
+  checkWritable(jsonPath);
+  const { histograms, ...run } = await measure(plan, profile);
+  if (first !== undefined && run.isPartial) {
+    console.error(`bench: interrupted. ${redo} is unchanged.`);
+    process.exitCode = 130;
+    return;
+  }
+  const facts = {
+    command: commandText(),
+    machine: machineText(),
+    pace: plan.pace,
+    isQuick: options.quick === true,
+  };
+  const report: Report = first === undefined ? { schema: 3, ...facts, ...run } : withRedone(first, run);
+  writeFileSync(jsonPath, jsonOf(report));
+  for (const [name, text] of [...histograms, ['index.html', pageOf(report)]])
+    writeFileSync(join(directory, name), text);
+  console.log(terminalTextOf(report));
+  console.log(`Charts: ${join(directory, 'index.html')}, beside the JSON and the .hgrm files.`);
+  if (report.results.some(({ caveats }) => caveats.includes('tmpfs')))
+    console.log('The temporary directory is in memory. To measure a disk, set TMPDIR to a directory on it.');
+  else if (!guard && !report.isPartial && spoiledOf(report).length > 0)
+    console.log(`To measure what is spoiled or skipped again: npm run bench -- --redo ${jsonPath}`);
   if (earlier !== undefined) console.log(`\n${comparisonOf(report, earlier)}`);
   if (profile !== undefined) showProfiles(profile);
   if (svg !== undefined) writeFileSync(svg, pictureOf(report));
   if (report.isPartial) process.exitCode = 130;
-  else if (report.results.some(({ isVerified }) => !isVerified)) process.exitCode = 1;
-  else if (guard && process.exitCode === undefined) checkCost(report);
+  else if (hasFailed(report)) process.exitCode = 1;
+  else if (guard) checkCost(report);
 }
 
 try {

@@ -17,6 +17,7 @@ export interface BenchOptions {
   readonly out?: string;
   readonly svg?: string;
   readonly compare?: string;
+  readonly redo?: string;
   readonly profile?: string;
   /** The options of a custom workload. Omitted ones have defaults. */
   readonly callers?: number;
@@ -69,7 +70,15 @@ export function benchmarkModule(name: string): string {
 const MAX_BROKERS = 20;
 
 function workloadOption(flags: string, what: string, parse?: (text: string) => unknown): Option {
-  const option = new Option(flags, what).conflicts(['quick', 'all', 'only', 'peers', 'rounds', 'guard']);
+  const option = new Option(flags, what).conflicts([
+    'quick',
+    'all',
+    'only',
+    'peers',
+    'rounds',
+    'guard',
+    'redo',
+  ]);
   return parse === undefined ? option : option.argParser(parse);
 }
 
@@ -110,12 +119,12 @@ function commandLine(): Command {
   return new Command('npm run bench --')
     .usage('[options] | NAME')
     .description(
-      'Measures latency and replication lag against the load, with one broker and with three, and what the crash of a leader costs. It takes at most two minutes.',
+      'Measures throughput, latency and replication lag with one broker and with three, and what the crash of a leader costs. It takes at most two minutes.',
     )
     .option('--quick', 'take less than a minute: the figures vary more')
     .option(
       '--all',
-      'also measure the limits of the machine, consumers and 100 failovers: up to twenty minutes',
+      'also measure the highest sustained load, bursts in bulk, fsync, consumers and 100 failovers: about half an hour',
     )
     .option('--only <names>', 'measure only these scenarios, or groups of them: --only curve,callers.1')
     .option('--list', 'list the scenarios')
@@ -132,6 +141,12 @@ function commandLine(): Command {
     .option('--compare <file>', 'compare with the JSON of another run: what is slower, and what is noise')
     .addOption(
       new Option(
+        '--redo <file>',
+        "measure the spoiled and skipped rows of a run's JSON again, with longer warm-ups where needed, and update that run",
+      ).conflicts(['quick', 'all', 'only', 'peers', 'rounds', 'guard', 'profile']),
+    )
+    .addOption(
+      new Option(
         '--profile <directory>',
         'write a CPU profile of each thread there, and what took longest; this slows the threads down',
       ).conflicts(['compare', 'guard']),
@@ -139,7 +154,7 @@ function commandLine(): Command {
     .addOption(
       new Option(
         '--peers',
-        'measure other systems beside Tidemark: Redis Streams, BullMQ, plainjob, and Apache Kafka, which needs a JDK and Maven; up to fifteen minutes',
+        'measure other systems beside Tidemark: Redis Streams, BullMQ, plainjob, and Apache Kafka with four clients; about twenty minutes',
       ).conflicts(['guard']),
     )
     .optionsGroup('Your own workload, instead of the scenarios:')
@@ -218,7 +233,7 @@ export function savedReport(path: string | URL): Report {
   } catch (error) {
     if (!(error instanceof SyntaxError)) throw error;
   }
-  if (report?.schema === 2 && Array.isArray(report.results)) return report as Report;
+  if (report?.schema === 3 && Array.isArray(report.results)) return report as Report;
   throw new UsageError(`${path} holds no results of this benchmark. Each run writes them to a run.json.`);
 }
 

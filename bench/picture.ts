@@ -4,8 +4,10 @@ import { CRASH_LOAD } from './failover-scenario.ts';
 import { type Report, type Result, type Round, resultOf } from './report.ts';
 import type { Point } from './scenario.ts';
 import { SCENARIOS } from './scenarios.ts';
-import { curvesOf } from './tables.ts';
+import { curvesOf, secondsText } from './tables.ts';
 import { rounded } from './text.ts';
+
+const CURVES = Object.keys(SCENARIOS).filter((name) => SCENARIOS[name].kind === 'curve');
 
 function seriesOf({ scenario, rounds }: Result, figure: (round: Round) => number | undefined): Series {
   const points = rounds.flatMap((round): Point[] => {
@@ -14,7 +16,7 @@ function seriesOf({ scenario, rounds }: Result, figure: (round: Round) => number
   });
   return {
     points,
-    colour: Object.keys(SCENARIOS).indexOf(scenario),
+    colour: CURVES.indexOf(scenario),
     missing: rounds.filter(({ isReached }) => !isReached).map(({ offered }) => offered as number),
   };
 }
@@ -81,7 +83,7 @@ export function pictureOf(report: Report): string {
     'Latency and replication lag against the offered load, and through the crash of a leader',
     rows,
     [
-      'Open loop, records of 256 bytes, default settings. A cross marks a load that was not reached.',
+      `Open loop in bursts of ${secondsText(report.pace.longRoundMs)}, records of 256 bytes, default settings. A cross marks a load that was not reached.`,
       `${report.machine}.${caveats.length > 0 ? ` Caveat: ${caveats.join(', ')}.` : ''}`,
     ],
   );

@@ -1,69 +1,149 @@
 // The figures in the READMEs, and their chart, are rendered from one saved run.
 import { readFileSync } from 'node:fs';
+import { chosenScenarios } from './options.ts';
+import { RIVALS, SYSTEMS } from './peers/index.ts';
 import { pictureOf } from './picture.ts';
-import { jsonOf, medianOf, type Report, resultOf } from './report.ts';
-import { hasRows, ownTables, peerTable, peerTables, remarksOf, type Table } from './tables.ts';
-import { rounded } from './text.ts';
+import { hasFailed, heldRoundOf, jsonOf, type Report, type Result, resultOf } from './report.ts';
+import { SCENARIOS, sustainedMs } from './scenarios.ts';
+import type { Percentiles } from './statistics.ts';
+import { MAX_P99_MS } from './sustained-scenario.ts';
+import {
+  lowestFailureOf,
+  ownTables,
+  peerTables,
+  rateText,
+  remarksOf,
+  secondsText,
+  type Table,
+} from './tables.ts';
+import { quotient, rounded } from './text.ts';
 
 export const ROOT = new URL('../../', import.meta.url);
 export const SAVED_RUN = 'bench/run.json';
 
-/** The comparisons on the first page, besides those that another system wins. */
-const HEADLINE = ['jobs16.bullmq', 'streams.redis', 'javaBatches.kafka', 'javaConsumer.kafka'];
-const NO_PEERS = 'The saved run did not measure other systems.';
-
-function markdownOf({ rows: [head, ...body], note }: Table): string {
-  const lines = [head, head.map(() => '---'), ...body].map((row) => `| ${row.join(' | ')} |`);
-  return [lines.join('\n'), ...(note === undefined ? [] : [note])].join('\n\n');
-}
-
-const titled = (table: Table): string => `**${table.title}**\n\n${markdownOf(table)}`;
-
-function headlineOf(report: Report): string[] {
-  const loads = [
-    ['bulk, in the process', 'standalone.acksAll', 'cluster.acksAll'],
-    ['128 producers over TCP, one record at a time', 'connections.standalone', 'connections.cluster'],
-  ].map(([what, ...names]) => {
-    const results = names.flatMap((name) => resultOf(report, name) ?? []);
-    const cells = results.map((result) => {
-      const { p50 = 0, p99 = 0 } = result.latencyMs ?? {};
-      const caveats = result.caveats.length > 0 ? ` (${result.caveats.join(', ')})` : '';
-      return `${rounded(medianOf(result))}/s, p50 ${rounded(p50)} ms, p99 ${rounded(p99)} ms${caveats}`;
-    });
-    return [what, ...cells];
+/** Returns why a run cannot be published, if so. No row may be left out, so that none is dropped for its result. */
+export function rejectionOf(report: Report): string | undefined {
+  if (report.isPartial || report.isQuick || hasFailed(report))
+    return 'Only a complete run, without --quick and without a failure, can be published.';
+  const faults = chosenScenarios({ all: true, peers: true }, SCENARIOS).flatMap((name) => {
+    const reason = resultOf(report, name)?.caveats.join(', ') ?? report.skipped[name] ?? 'not in this run';
+    return reason === '' ? [] : [`  ${name}: ${reason}`];
   });
-  const peers = peerTable(report, HEADLINE);
+  if (faults.length === 0) return undefined;
   return [
-    `From one run of \`${report.command}\`. With \`--svg chart.svg\`, any run draws this chart.`,
-    markdownOf({ title: '', rows: [['records with acks=all', 'one broker', 'three brokers'], ...loads] }),
-    ...(hasRows(peers) ? [markdownOf(peers)] : []),
-  ];
+    'These rows are spoiled or missing:',
+    ...faults,
+    'Publish a run of --all --peers. --redo FILE measures its spoiled and skipped rows again.',
+  ].join('\n');
 }
 
-/** Replaces the text between `<!-- NAME -->` and `<!-- /NAME -->`. */
-function filled(path: string, blocks: Readonly<Record<string, readonly string[]>>): [string, string] {
+function markdownOf([head, ...body]: Table['rows']): string {
+  return [head, head.map(() => '---'), ...body].map((row) => `| ${row.join(' | ')} |`).join('\n');
+}
+
+function titled({ title, rows, note }: Table): string {
+  return [`**${title}**`, markdownOf(rows), ...(note === undefined ? [] : [note])].join('\n\n');
+}
+
+/** A run that can be published has every scenario. */
+const resultsOf = (report: Report, ...names: readonly string[]): Result[] =>
+  names.map((name) => resultOf(report, name) as Result);
+
+const timesText = (times: Percentiles | undefined): string =>
+  times === undefined ? '' : `${rounded(times.p50)} / ${rounded(times.p99)} ms`;
+
+function replicationTable(report: Report): string {
+  const tcp = resultsOf(report, 'tcp.standalone', 'tcp.cluster');
+  const sustained = resultsOf(report, 'sustained.standalone', 'sustained.cluster');
+  const rates = (what: string, results: readonly Result[]): string[] => {
+    const [one, three] = results.map(rateText);
+    return [what, `${one}/s`, `${three}/s`, quotient(three, one)];
+  };
+  const limitText = (result: Result): string =>
+    lowestFailureOf(result)?.cause === 'processor' ? 'processor' : 'disk';
+  return markdownOf([
+    ['records of 256 bytes, acks=all', 'one broker', 'three brokers', 'ratio'],
+    rates(
+      `**128 callers on one producer, over TCP**, for ${secondsText(report.pace.longRoundMs)} at a time`,
+      tcp,
+    ),
+    ['their latency, p50 / p99', ...tcp.map(({ latencyMs }) => timesText(latencyMs)), ''],
+    ['their replication lag, p50 / p99', ...tcp.map(({ lagMs }) => timesText(lagMs)), ''],
+    rates(
+      `**In the process, sustained** for ${secondsText(sustainedMs(report.pace))} with p99 under ${MAX_P99_MS} ms`,
+      sustained,
+    ),
+    ['what limits that', ...sustained.map(limitText), ''],
+    rates(
+      `**In the process, in bursts** of ${secondsText(report.pace.roundMs)}`,
+      resultsOf(report, 'standalone.acksAll', 'cluster.acksAll'),
+    ),
+  ]);
+}
+
+/** Every system that works off a backlog of jobs, at every concurrency. */
+function queueTable(report: Report): string {
+  const systems = ['tidemark', ...RIVALS.tidemark.filter((rival) => `jobs1.${rival}` in SCENARIOS)];
+  const rows = [1, 16, 128].map((concurrency) => [
+    `concurrency ${concurrency}`,
+    ...resultsOf(report, ...systems.map((system) => `jobs${concurrency}.${system}`)).map(rateText),
+  ]);
+  return markdownOf([
+    ['jobs per second, from a backlog', ...systems.map((system) => SYSTEMS[system])],
+    ...rows,
+  ]);
+}
+
+/** The figures that stand beside the ancestors' targets, by their markers. */
+function targetFigures(report: Report): Record<string, string> {
+  const [one, three, synced] = resultsOf(report, 'tcp.standalone', 'tcp.cluster', 'tcp.cluster.fsync');
+  const [kill, hang] = resultsOf(report, 'failover.kill', 'failover.hang').map(({ latencyMs }) =>
+    secondsText(latencyMs?.max ?? 0),
+  );
+  const [sustained, curve] = resultsOf(report, 'sustained.cluster', 'curve.acksAll');
+  return {
+    lag: timesText(three.lagMs),
+    failover: `${kill} after a crash, and ${hang} after a hang`,
+    'sustained lag': timesText(heldRoundOf(sustained)?.lagMs),
+    'normal lag': timesText(curve.rounds.find(({ offered }) => offered === 100_000)?.lagMs),
+    'acks all': `${rateText(three)} in \`tcp\`, and ${rateText(synced)} with \`fsync\``,
+    both: `${rateText(one)} and ${rateText(three)}`,
+    ratio: `p99 ${rounded(three.latencyMs?.p99 ?? 0)} ms, and a ratio of ${quotient(rateText(three), rateText(one))}`,
+  };
+}
+
+/** Replaces the text between `<!-- NAME -->` and `<!-- /NAME -->`, with words in a line or with paragraphs. */
+function filled(
+  path: string,
+  blocks: Readonly<Record<string, string | readonly string[]>>,
+): [string, string] {
   let text = readFileSync(new URL(path, ROOT), 'utf8');
-  for (const [name, paragraphs] of Object.entries(blocks)) {
+  for (const [name, content] of Object.entries(blocks)) {
     const block = new RegExp(`(?<=<!-- ${name} -->)[^]*(?=<!-- /${name} -->)`);
     if (!block.test(text)) throw new Error(`${path} has no markers for '${name}'.`);
-    text = text.replace(block, () => `\n\n${paragraphs.join('\n\n')}\n\n`);
+    text = text.replace(block, () =>
+      typeof content === 'string' ? content : `\n\n${content.join('\n\n')}\n\n`,
+    );
   }
   return [path, text];
 }
 
 /** The contents of the files that show this run, by their paths in the project. */
 export function publishedFiles(report: Report): Map<string, string> {
-  const peers = peerTables(report).map(titled);
   return new Map([
     [SAVED_RUN, jsonOf(report)],
     ['bench/chart.svg', pictureOf(report)],
-    filled('README.md', { results: headlineOf(report) }),
+    filled('README.md', {
+      results: [replicationTable(report), `Default settings, on ${report.machine}.`],
+      queue: [queueTable(report)],
+    }),
     filled('bench/README.md', {
       results: [
         `From \`${report.command}\`. ${remarksOf(report).join('\n')}`,
         ...ownTables(report).map(titled),
       ],
-      peers: peers.length > 0 ? peers : [NO_PEERS],
+      peers: peerTables(report).map(titled),
+      ...targetFigures(report),
     }),
   ]);
 }

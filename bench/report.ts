@@ -1,5 +1,5 @@
 // What a run has found, as it is saved.
-import { type Crash, rateOf } from './scenario.ts';
+import { type Bottleneck, type Crash, type Pace, rateOf } from './scenario.ts';
 import type { MeasuredRound } from './scenario-process.ts';
 import { type Interval, intervalOf, median, type Percentiles, percentilesOf } from './statistics.ts';
 
@@ -16,12 +16,20 @@ export interface Round extends Timed {
   readonly offered?: number;
   readonly cpuNsPerRecord: number;
   readonly memoryMiB: number;
+  readonly bottleneck?: Bottleneck;
 }
 
-/** What makes the figures of a scenario less certain. */
-export type Caveat = 'busy machine' | 'sends failed' | 'tmpfs' | 'still warming up';
+/** What spoils the figures of a scenario. */
+export type Caveat =
+  | 'busy machine'
+  | 'speed changed'
+  | 'still warming up'
+  | 'cut short'
+  | 'no limit found'
+  | 'sends failed'
+  | 'tmpfs';
 
-export interface Result extends Timed {
+export interface Summary extends Timed {
   readonly scenario: string;
   readonly records: number;
   readonly failed: number;
@@ -30,15 +38,22 @@ export interface Result extends Timed {
   readonly stallMs?: number;
   /** The crash with the median failover time. */
   readonly crash?: Crash;
+}
+
+export interface Result extends Summary {
+  readonly warmUpMs: number;
+  /** How many rounds were repeated, because the machine was busy or changed its speed. */
+  readonly repeats: number;
   readonly caveats: readonly Caveat[];
   /** Undefined if the run was interrupted before the check. */
   readonly isVerified?: boolean;
 }
 
 export interface Report {
-  readonly schema: 2;
+  readonly schema: 3;
   readonly command: string;
   readonly machine: string;
+  readonly pace: Pace;
   readonly isQuick: boolean;
   readonly isPartial: boolean;
   readonly results: readonly Result[];
@@ -47,6 +62,7 @@ export interface Report {
 }
 
 export const GROUP_FAILED = 'an error ended its group';
+export const NO_TIME_LEFT = 'no time was left';
 
 /** If most rounds kept up, the others count too: leaving them out would hide the tail. */
 function timesOf(rounds: readonly MeasuredRound[]): Timed {
@@ -61,7 +77,7 @@ function timesOf(rounds: readonly MeasuredRound[]): Timed {
   };
 }
 
-export function summarise(scenario: string, rounds: readonly MeasuredRound[]): Omit<Result, 'caveats'> {
+export function summarise(scenario: string, rounds: readonly MeasuredRound[]): Summary {
   const crashes = rounds
     .filter(({ crash, isReached }) => crash && isReached)
     .sort((one, other) => one.latenciesMs[0] - other.latenciesMs[0]);
@@ -78,6 +94,7 @@ export function summarise(scenario: string, rounds: readonly MeasuredRound[]): O
       ...timesOf([round]),
       cpuNsPerRecord: Math.round((round.usage.cpuMs * 1e6) / Math.max(1, round.records)),
       memoryMiB: Math.round(round.usage.memoryMiB),
+      ...(round.bottleneck && { bottleneck: round.bottleneck }),
     })),
     ...(stalls.length > 0 && { stallMs: Math.max(...stalls) }),
     ...(crash && { crash }),
@@ -96,9 +113,27 @@ export function medianOf({ rounds }: Result, figure = RATE): number {
   return median(rounds.map(figure));
 }
 
-/** Compares round by round: the two ran next to each other, so a change of the machine's speed hits both. */
-export function ratioOf(one: Result, other: Result, figure = RATE): Interval {
-  return intervalOf(one.rounds.map((round, index) => figure(round) / figure(other.rounds[index])));
+/** The round in which a scenario of the kind 'sustained' held its load. */
+export const heldRoundOf = ({ rounds }: Result): Round | undefined =>
+  rounds.find(({ isReached }) => isReached);
+
+/** The confidence interval for the ratio of two scenarios, from the ratios of their first rounds, and so on. */
+export function ratioIntervalOf(one: Result, other: Result, figure = RATE): Interval {
+  const pairs = one.rounds.slice(0, other.rounds.length);
+  return intervalOf(pairs.map((round, index) => figure(round) / figure(other.rounds[index])));
+}
+
+/** Whether a check has found missing records or differing replicas, or an error has ended a group. */
+export function hasFailed({ results, skipped }: Report): boolean {
+  return (
+    results.some(({ isVerified }) => isVerified === false) || Object.values(skipped).includes(GROUP_FAILED)
+  );
+}
+
+/** The scenarios that have a caveat, or did not run. */
+export function spoiledOf({ results, skipped }: Report): string[] {
+  const spoiled = results.filter(({ caveats }) => caveats.length > 0).map(({ scenario }) => scenario);
+  return [...spoiled, ...Object.keys(skipped)];
 }
 
 /** Each result has a line of its own, for readable diffs. */

@@ -1,227 +1,144 @@
-// Each scenario runs in a process of its own. The scenarios of a group alternate round by round: on a noisy
-// machine only rates that were measured next to each other can be compared.
-import { tmpdir } from 'node:os';
+// Each scenario runs in a process of its own, and only one group of scenarios runs at a time.
 import { join } from 'node:path';
-import { busyShare, isInMemory } from './machine.ts';
-import { withKafka } from './peers/apache-kafka.ts';
+import { type Environment, expectedMs, GroupRun, type IsConclusive, type Measured } from './group-run.ts';
+import { sampleMachine } from './machine.ts';
+import { kafkaWarmUpMs, withKafka } from './peers/apache-kafka.ts';
 import type { Progress } from './progress.ts';
-import { type Caveat, GROUP_FAILED, type Report, type Result, summarise } from './report.ts';
-import { Missing, type Pace, rateOf, type ScenarioEntry } from './scenario.ts';
-import { type MeasuredRound, ScenarioProcess, type Task } from './scenario-process.ts';
+import { GROUP_FAILED, NO_TIME_LEFT, type Report, type Result, spoiledOf } from './report.ts';
+import { hasOwnLoads, type Pace } from './scenario.ts';
+import { ScenarioProcess } from './scenario-process.ts';
 import { groupsOf, scenarioNamed } from './scenarios.ts';
-import { hgrmOf, isRising } from './statistics.ts';
+import { hgrmOf } from './statistics.ts';
 
-const MIN_ROUNDS = 3;
-/** Roughly the time to start and warm up a scenario, and to check what a round wrote. */
-const START_MS = 3_000;
-const CHECK_MS = 300;
-const MAX_BUSY_SHARE = 0.25;
-/** A curve ends after a round that has acknowledged less than this share of its load. */
-const SATURATED_SHARE = 0.8;
+export interface Plan {
+  readonly scenarios: readonly string[];
+  readonly pace: Pace;
+  /** After this time no round begins. */
+  readonly limitMs?: number | undefined;
+  /** The least warm-up of some scenarios, from what an earlier run has shown. */
+  readonly warmUpsMs?: ReadonlyMap<string, number>;
+  readonly isConclusive?: IsConclusive | undefined;
+}
 
-export interface Run extends Pick<Report, 'results' | 'skipped' | 'isPartial'> {
+export interface Run extends Pick<Report, 'results' | 'skipped'> {
   /** The contents of the `.hgrm` files, by their names. */
   readonly histograms: ReadonlyMap<string, string>;
-  readonly hasFailed: boolean;
 }
 
-/** Whether a group may end before its last round. */
-type IsConclusive = (results: readonly Omit<Result, 'caveats'>[]) => boolean;
-
-interface Running {
-  readonly name: string;
-  readonly entry: ScenarioEntry;
-  readonly pace: Pace;
-  readonly process: ScenarioProcess;
-  readonly rounds: MeasuredRound[];
-  readonly caveats: Caveat[];
-  isVerified?: boolean;
+/** With `profileDir`, the threads of each scenario write CPU profiles. */
+export function realEnvironment(progress: Progress, signal: AbortSignal, profileDir?: string): Environment {
+  return {
+    progress,
+    signal,
+    nowMs: () => performance.now(),
+    sampleMachine,
+    spawn: (name) => new ScenarioProcess(name, profileDir && join(profileDir, name)),
+  };
 }
 
-function hasEnded({ entry, pace, rounds }: Running): boolean {
-  const last = rounds.at(-1);
-  const isSaturated = last?.isReached === false && rateOf(last) < SATURATED_SHARE * (last.offered as number);
-  return rounds.length >= pace.rounds || (entry.kind === 'curve' && isSaturated);
+function paceOf(name: string, { scenarios, pace: usual, warmUpsMs }: Plan): Pace {
+  const pace = { ...usual, ...scenarioNamed(name).pace?.(usual) };
+  const leastMs = Math.max(warmUpsMs?.get(name) ?? 0, kafkaWarmUpMs(name, scenarios, usual));
+  const warmUpMinMs = Math.max(pace.warmUpMinMs, leastMs);
+  return { ...pace, warmUpMinMs, warmUpMaxMs: Math.max(pace.warmUpMaxMs, 2 * leastMs) };
 }
 
-/** An open loop always has the rate that it is offered, so its speed shows only in the processor time. */
-function speedOf(round: MeasuredRound): number {
-  return round.offered === undefined ? rateOf(round) : round.records / round.usage.cpuMs;
+/** The scenarios that ratios may tie to this one: its group, or the other systems with the same workload. */
+function partnersOf(name: string, group: readonly string[]): readonly string[] {
+  if (scenarioNamed(name).only !== 'peers') return group;
+  return group.filter((other) => other.split('.')[0] === name.split('.')[0]);
 }
 
-export class Bench {
-  readonly #pace: Pace;
-  readonly #progress: Progress;
-  readonly #interrupt: AbortSignal;
-  readonly #profileDir: string | undefined;
-  readonly #results: Result[] = [];
-  readonly #skipped: Record<string, string> = {};
-  readonly #histograms = new Map<string, string>();
-  #hasFailed = false;
-  readonly #endMs: number;
-  readonly #interrupted: Promise<never>;
+/**
+ * Plans to measure the spoiled scenarios of a run again. Their partners run too, because a ratio needs figures that
+ * were measured next to each other. A warm-up that was too short is doubled.
+ */
+export function redoPlanOf(report: Report): Plan {
+  const spoiled = spoiledOf(report);
+  const groups = groupsOf([
+    ...report.results.map(({ scenario }) => scenario),
+    ...Object.keys(report.skipped),
+  ]);
+  const warmUpOf = ({ caveats, warmUpMs }: Result): number =>
+    (caveats.includes('still warming up') ? 2 : 1) * warmUpMs;
+  return {
+    scenarios: groups.flatMap((group) =>
+      group.filter((name) => partnersOf(name, group).some((one) => spoiled.includes(one))),
+    ),
+    pace: report.pace,
+    warmUpsMs: new Map(report.results.map((result) => [result.scenario, warmUpOf(result)])),
+  };
+}
 
-  constructor(pace: Pace, progress: Progress, interrupt: AbortSignal, profileDir?: string) {
-    this.#pace = pace;
-    this.#profileDir = profileDir;
-    this.#progress = progress;
-    this.#interrupt = interrupt;
-    this.#endMs = performance.now() + pace.limitMs;
-    this.#interrupted = new Promise((_, reject) => {
-      interrupt.addEventListener('abort', () => reject(new Error('interrupted')), { once: true });
-    });
-    this.#interrupted.catch(() => undefined);
-  }
+/** Replaces the scenarios of a report with those that were measured again. */
+export function withRedone(report: Report, { results, skipped }: Pick<Run, 'results' | 'skipped'>): Report {
+  const redone = [...results.map(({ scenario }) => scenario), ...Object.keys(skipped)];
+  const all = [...report.results.filter(({ scenario }) => !redone.includes(scenario)), ...results];
+  const order = groupsOf(all.map(({ scenario }) => scenario)).flat();
+  const stillSkipped = Object.entries(report.skipped).filter(([name]) => !redone.includes(name));
+  return {
+    ...report,
+    results: all.sort((one, other) => order.indexOf(one.scenario) - order.indexOf(other.scenario)),
+    skipped: { ...Object.fromEntries(stillSkipped), ...skipped },
+  };
+}
 
-  /** Runs these scenarios. After an interruption it returns what has been measured. */
-  async run(names: readonly string[], isConclusive?: IsConclusive): Promise<Run> {
-    const groups = groupsOf(names);
-    const print = (line: string): void => this.#progress.begin(line);
-    for (const [index, group] of groups.entries()) {
-      if (this.#interrupt.aborted) break;
-      const laterMs = this.#expectedMs(groups.slice(index + 1).flat());
-      this.#progress.expect(this.#expectedMs(group) + laterMs);
-      await withKafka(group, print, this.#interrupt, () => this.#measure(group, laterMs, isConclusive)).catch(
-        (error: Error) => {
-          // The minutes that the other groups take must not be lost.
-          console.error(`bench: ${error.stack}`);
-          this.#hasFailed = true;
-          for (const name of group) this.#skipped[name] ??= GROUP_FAILED;
-        },
+/** Runs the scenarios of a plan. If the environment's signal aborts, it returns what has been measured. */
+export async function runPlan(plan: Plan, environment: Environment): Promise<Run> {
+  const { progress, signal, nowMs } = environment;
+  const groups = groupsOf(plan.scenarios).map(
+    (names) => new Map(names.map((name) => [name, paceOf(name, plan)])),
+  );
+  const endMs = nowMs() + (plan.limitMs ?? Number.POSITIVE_INFINITY);
+  const results: Result[] = [];
+  const skipped: Record<string, string> = {};
+  const histograms = new Map<string, string>();
+  for (const [index, group] of groups.entries()) {
+    const names = [...group.keys()];
+    const leftMs = endMs - nowMs();
+    if (leftMs <= 0) for (const name of names) skipped[name] = NO_TIME_LEFT;
+    if (leftMs <= 0 || signal.aborted) continue;
+    const remainingMs = expectedMs(groups.slice(index).flatMap((later) => [...later.values()]));
+    progress.expect(Math.min(leftMs, remainingMs));
+    const shareMs = (leftMs * expectedMs([...group.values()])) / remainingMs;
+    const run = new GroupRun(group, { shareMs, endMs }, environment, plan.isConclusive);
+    try {
+      await withKafka(
+        names,
+        (line) => progress.begin(line),
+        signal,
+        () => run.measure(),
       );
-    }
-    const isPartial = this.#interrupt.aborted;
-    return {
-      results: this.#results,
-      skipped: this.#skipped,
-      isPartial,
-      histograms: this.#histograms,
-      hasFailed: this.#hasFailed,
-    };
-  }
-
-  #paceOf(name: string): Pace {
-    return { ...this.#pace, ...scenarioNamed(name).pace?.(this.#pace) };
-  }
-
-  #expectedMs(names: readonly string[]): number {
-    return names.reduce((sum, name) => {
-      const { rounds, roundMs, runInMs, warmUpMinMs } = this.#paceOf(name);
-      return sum + START_MS + warmUpMinMs + rounds * (runInMs + roundMs + CHECK_MS);
-    }, 0);
-  }
-
-  async #measure(names: readonly string[], laterMs: number, isConclusive?: IsConclusive): Promise<void> {
-    const running: Running[] = [];
-    const busyShares: number[] = [];
-    try {
-      for (const name of names) {
-        busyShares.push(await busyShare());
-        const process = new ScenarioProcess(name, this.#profileDir && join(this.#profileDir, name));
-        const scenario = {
-          name,
-          entry: scenarioNamed(name),
-          pace: this.#paceOf(name),
-          process,
-          rounds: [],
-          caveats: [],
-        };
-        running.push(scenario);
-        if (await this.#start(scenario)) await this.#warmUp(scenario);
-        else await running.pop()?.process.close();
-      }
-      for (let index = 0, lastMs = 0; !running.every(hasEnded); index++) {
-        const beganMs = performance.now();
-        // With fewer rounds the intervals are less certain, but the run keeps its time. A curve needs all its rounds.
-        const isLate = beganMs + lastMs + laterMs > this.#endMs;
-        if (isLate && index >= MIN_ROUNDS && running[0].entry.kind !== 'curve') break;
-        if (index >= MIN_ROUNDS && isConclusive?.(running.map(({ name, rounds }) => summarise(name, rounds))))
-          break;
-        busyShares.push(await busyShare());
-        const active = running.filter((scenario) => !hasEnded(scenario));
-        const measured: MeasuredRound[] = [];
-        for (const scenario of active) measured.push(await this.#round(scenario, index));
-        // A round counts only once all scenarios have run it, so that their rounds stay aligned.
-        for (const [at, { rounds }] of active.entries()) rounds.push(measured[at]);
-        lastMs = performance.now() - beganMs;
-      }
-      for (const scenario of running)
-        scenario.isVerified = await this.#perform<boolean>(scenario, { do: 'verify' });
     } catch (error) {
-      if (!this.#interrupt.aborted) throw error;
-    } finally {
-      await Promise.all(running.map(({ process }) => process.close()));
+      // The minutes that the other groups take must not be lost.
+      console.error(`bench: ${(error as Error).stack}`);
+      for (const name of names) skipped[name] = GROUP_FAILED;
+      continue;
     }
-    const isBusy = busyShares.reduce((sum, share) => sum + share, 0) > MAX_BUSY_SHARE * busyShares.length;
-    for (const scenario of running) {
-      // A load that was not reached has no figures to spoil.
-      if (scenario.rounds.some(({ failed, isReached }) => failed > 0 && isReached !== false))
-        scenario.caveats.push('sends failed');
-      if (isBusy) scenario.caveats.push('busy machine');
-      if (!scenario.entry.isInMemory && isInMemory(tmpdir())) scenario.caveats.push('tmpfs');
-      if (scenario.rounds.length > 0) this.#report(scenario);
+    for (const measured of run.measured) {
+      results.push(measured.result);
+      for (const [file, samples] of distributionsOf(measured))
+        if (samples.length > 0) histograms.set(`${file}.hgrm`, hgrmOf(samples));
     }
-  }
-
-  #report({ name, entry, rounds, caveats, isVerified }: Running): void {
-    const result = { ...summarise(name, rounds), caveats, ...(isVerified !== undefined && { isVerified }) };
-    this.#results.push(result);
-    const add = (file: string, samples: readonly number[]): void => {
-      if (samples.length > 0) this.#histograms.set(`${file}.hgrm`, hgrmOf(samples));
-    };
-    if (entry.kind !== 'curve') {
-      if (result.isReached)
-        add(
-          name,
-          rounds.flatMap(({ latenciesMs }) => latenciesMs),
-        );
-      return;
-    }
-    for (const { offered, latenciesMs, lagsMs = [] } of rounds.filter(({ isReached }) => isReached)) {
-      add(`${name}.${offered}`, latenciesMs);
-      add(`${name}.${offered}.lag`, lagsMs);
+    for (const name of names) {
+      if (run.measured.some(({ result }) => result.scenario === name)) continue;
+      const isInterrupted = signal.aborted && nowMs() < endMs;
+      const reason = run.missing.get(name) ?? (isInterrupted ? undefined : NO_TIME_LEFT);
+      if (reason !== undefined) skipped[name] = reason;
     }
   }
+  return { results, skipped, histograms };
+}
 
-  /** Returns false if this machine lacks what the scenario needs. */
-  async #start(scenario: Running): Promise<boolean> {
-    this.#progress.begin(`starts ${scenario.name}`);
-    try {
-      await this.#perform(scenario, { do: 'start' });
-      return true;
-    } catch (error) {
-      if (!(error instanceof Missing)) throw error;
-      this.#skipped[scenario.name] = error.message;
-      return false;
-    }
-  }
-
-  async #warmUp(scenario: Running): Promise<void> {
-    const { warmUpMinMs, warmUpMaxMs } = scenario.pace;
-    const startedMs = performance.now();
-    const rates: number[] = [];
-    for (
-      let ms = 0;
-      ms < warmUpMaxMs && (ms < warmUpMinMs || isRising(rates));
-      ms = performance.now() - startedMs
-    )
-      rates.push(speedOf(await this.#round(scenario)));
-    // One fault warms up a failover, whose rate does not matter.
-    if (isRising(rates) && scenario.entry.kind !== 'failover') scenario.caveats.push('still warming up');
-  }
-
-  /** A round without an index belongs to the warm-up. */
-  async #round(scenario: Running, index?: number): Promise<MeasuredRound> {
-    const { roundMs, runInMs, warmUpRoundMs } = scenario.pace;
-    const times =
-      index === undefined ? { durationMs: warmUpRoundMs, runInMs: 0 } : { durationMs: roundMs, runInMs };
-    const round = await this.#perform<MeasuredRound>(scenario, { do: 'round', ...times, index });
-    this.#progress.now(`${scenario.name}${index === undefined ? ' warms up' : ''}`, rateOf(round));
-    return round;
-  }
-
-  /** Rejects as soon as the run is interrupted. */
-  #perform<T>({ process }: Running, task: Task): Promise<T> {
-    return Promise.race([process.perform<T>(task), this.#interrupted]);
-  }
+function distributionsOf({ result, rounds }: Measured): [name: string, samplesMs: readonly number[]][] {
+  const { scenario, isReached } = result;
+  const parts = hasOwnLoads(scenarioNamed(scenario))
+    ? rounds
+        .filter((round) => round.isReached)
+        .map((round) => [`${scenario}.${round.offered}`, [round]] as const)
+    : [[scenario, isReached ? rounds : []] as const];
+  return parts.flatMap(([name, part]) => [
+    [name, part.flatMap(({ latenciesMs }) => latenciesMs)],
+    [`${name}.lag`, part.flatMap(({ lagsMs = [] }) => lagsMs)],
+  ]);
 }

@@ -26,10 +26,15 @@ const isRunning = ({ exitCode, signalCode }: ChildProcess): boolean =>
   exitCode === null && signalCode === null;
 
 /** Sends a message to a child process, and resolves to its next one. */
-export async function request<T>(child: ChildProcess, name: string, message: object): Promise<T> {
+export async function request<T>(
+  child: ChildProcess,
+  name: string,
+  message: object,
+  abort?: AbortSignal,
+): Promise<T> {
   if (!child.connected) throw new Error(`the process of ${name} has ended`);
   const ended = new AbortController();
-  const { signal } = ended;
+  const signal = abort === undefined ? ended.signal : AbortSignal.any([ended.signal, abort]);
   const died = once(child, 'exit', { signal }).then(([code, killedBy]) => {
     throw new Error(`the process of ${name} ended unexpectedly (${killedBy ?? `exit code ${code}`})`);
   });
@@ -38,7 +43,8 @@ export async function request<T>(child: ChildProcess, name: string, message: obj
   return reply;
 }
 
-const CLOSE_LIMIT_MS = 10_000;
+/** How long a process may take to end by itself. */
+const CLOSE_LIMIT_MS = { usual: 10_000, urgent: 3_000 };
 
 /** A scenario in a process of its own, so that the compiled code and the heap of other scenarios do not influence it. */
 export class ScenarioProcess {
@@ -57,19 +63,22 @@ export class ScenarioProcess {
     });
   }
 
-  async perform<T>(task: Task): Promise<T> {
-    const { missing, error, value } = await request<Reply>(this.#child, this.#name, task);
+  async perform<T>(task: Task, signal: AbortSignal): Promise<T> {
+    const { missing, error, value } = await request<Reply>(this.#child, this.#name, task, signal);
     if (missing !== undefined) throw new Missing(missing);
     if (error !== undefined) throw new Error(`${this.#name}: ${error}`);
     return value as T;
   }
 
   /** Ends the process in any state, and removes its files. */
-  async close(): Promise<void> {
+  async close(isUrgent = false): Promise<void> {
     if (isRunning(this.#child)) {
       const exited = once(this.#child, 'exit');
       if (this.#child.connected) this.#child.disconnect();
-      const timer = setTimeout(() => this.#child.kill('SIGKILL'), CLOSE_LIMIT_MS);
+      const timer = setTimeout(
+        () => this.#child.kill('SIGKILL'),
+        CLOSE_LIMIT_MS[isUrgent ? 'urgent' : 'usual'],
+      );
       await exited;
       clearTimeout(timer);
     }

@@ -18,6 +18,15 @@ export interface RoundResult {
   /** The longest call of the load during a failover, and during the return of the broker. */
   readonly stallMs?: number;
   readonly crash?: Crash;
+  /** Why a load was not sustained. */
+  readonly bottleneck?: Bottleneck;
+}
+
+export interface Bottleneck {
+  /** The disk's syncs fell behind, its writes blocked the threads, or the threads ran all the time. */
+  readonly cause: 'syncs' | 'writes' | 'processor';
+  /** How many cores the process kept busy while its slowest call waited. */
+  readonly cores: number;
 }
 
 export interface Usage {
@@ -55,16 +64,16 @@ export interface Scenario {
 export interface Pace {
   readonly rounds: number;
   readonly roundMs: number;
-  /** The length of a round that is a point of a curve, and so is not repeated. */
-  readonly stepMs: number;
+  /** The length of a round of the `tcp` scenarios, and of a point of a curve. */
+  readonly longRoundMs: number;
   /** How long a scenario runs before each round counts. */
   readonly runInMs: number;
   /** The warm-up ends when the rate no longer rises, within these bounds. */
   readonly warmUpMinMs: number;
   readonly warmUpMaxMs: number;
   readonly warmUpRoundMs: number;
-  /** On a slow machine a run leaves out rounds to end in this time. */
-  readonly limitMs: number;
+  /** How long to wait between rounds for the processors to become idle. */
+  readonly quietWaitMs: number;
 }
 
 export interface ScenarioEntry {
@@ -75,14 +84,18 @@ export interface ScenarioEntry {
   readonly only?: 'all' | 'peers' | 'name';
   /**
    * How its rounds are read. By default they repeat one measurement. Those of a 'curve' offer rising loads until
-   * the brokers are saturated, those of a 'soak' follow each other in time, and each of a 'failover' is one fault.
+   * the brokers are saturated, and 'sustained' offers falling loads until one is held. The rounds of a 'soak' follow
+   * each other in time, and each of a 'failover' is one fault.
    */
-  readonly kind?: 'curve' | 'soak' | 'failover';
+  readonly kind?: 'curve' | 'sustained' | 'soak' | 'failover';
   /** It writes no files, so the temporary directory does not matter. */
   readonly isInMemory?: true;
   /** What differs from the pace of the run. */
   readonly pace?: (usual: Pace) => Partial<Pace>;
 }
+
+/** Whether each round offers another load, so that no round stands for the others. */
+export const hasOwnLoads = ({ kind }: ScenarioEntry): boolean => kind === 'curve' || kind === 'sustained';
 
 /** Scenarios, by name, that alternate round by round. */
 export type Group = Readonly<Record<string, ScenarioEntry>>;

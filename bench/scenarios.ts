@@ -14,6 +14,7 @@ import { LimitScenario } from './limit.ts';
 import { keyedLoad, singleLoad } from './load.ts';
 import { PEERS } from './peers/index.ts';
 import type { Group, Pace, Scenario, ScenarioEntry } from './scenario.ts';
+import { SustainedScenario } from './sustained-scenario.ts';
 import {
   type OpenClient,
   oneProducer,
@@ -33,7 +34,7 @@ const IN_MEMORY = { ...ALL, isInMemory: true } as const;
  * V8 optimizes a function after thousands of calls, in each thread. With small requests that takes many seconds, in
  * which the rate rises in steps.
  */
-function longWarmUp({ warmUpMinMs, warmUpMaxMs }: Pace): Pick<Pace, 'warmUpMinMs' | 'warmUpMaxMs'> {
+function longWarmUp({ warmUpMinMs, warmUpMaxMs }: Pace): Partial<Pace> {
   const minMs = 5 * warmUpMinMs + warmUpMaxMs / 2;
   return { warmUpMinMs: minMs, warmUpMaxMs: Math.max(warmUpMaxMs, 2.5 * minMs) };
 }
@@ -52,7 +53,7 @@ function curve(what: string, setting: LoadSetting): ScenarioEntry {
     what,
     make,
     kind: 'curve',
-    pace: (usual) => ({ ...longWarmUp(usual), rounds: CURVE_LOADS.length, roundMs: usual.stepMs }),
+    pace: (usual) => ({ ...longWarmUp(usual), rounds: CURVE_LOADS.length, roundMs: usual.longRoundMs }),
   };
 }
 
@@ -61,11 +62,13 @@ function tcp(what: string, setting: ClusterSetting, acks?: Acks): ScenarioEntry 
   return {
     what: `128 callers on one producer over TCP, ${what}`,
     make: () => new TcpScenario(() => tidemarkServer(setting), oneProducer(keyedLoad(128), acks)),
-    pace: (usual) => {
-      const warmUpMinMs = longWarmUp(usual).warmUpMinMs + usual.warmUpMaxMs / 2;
-      const warmUpRoundMs = 2 * usual.warmUpRoundMs;
-      return { roundMs: usual.stepMs, warmUpRoundMs, warmUpMinMs, warmUpMaxMs: 2.5 * warmUpMinMs };
-    },
+    pace: ({ longRoundMs, warmUpRoundMs, warmUpMaxMs }) => ({
+      roundMs: longRoundMs,
+      // Requests over TCP take the most code, and so the longest time to be optimized.
+      warmUpRoundMs: 2 * warmUpRoundMs,
+      warmUpMinMs: 1.5 * warmUpMaxMs,
+      warmUpMaxMs: 4 * warmUpMaxMs,
+    }),
   };
 }
 
@@ -75,6 +78,20 @@ function connections(what: string, brokers: number, clients: OpenClient): Scenar
     what,
     make: () => new TcpScenario(() => tidemarkServer({ brokers }), clients),
     pace: (usual) => ({ ...longWarmUp(usual), warmUpRoundMs: 2 * usual.warmUpRoundMs }),
+  };
+}
+
+/** Thirty seconds, except with --quick. */
+export const sustainedMs = ({ roundMs }: Pace): number => 30 * roundMs;
+
+function sustained(what: string, brokers: number): ScenarioEntry {
+  return {
+    ...ALL,
+    what,
+    make: () => new SustainedScenario({ brokers }),
+    kind: 'sustained',
+    // Twenty loads span a factor of a hundred.
+    pace: (usual) => ({ rounds: 20, roundMs: sustainedMs(usual), runInMs: 0 }),
   };
 }
 
@@ -133,8 +150,8 @@ const GROUPS: readonly Group[] = [
     },
   },
   {
-    'standalone.acksAll': cluster('bulk, one broker', { brokers: 1 }),
-    'cluster.acksAll': cluster('bulk, three brokers'),
+    'standalone.acksAll': { ...ALL, ...cluster('bulk, one broker', { brokers: 1 }) },
+    'cluster.acksAll': { ...ALL, ...cluster('bulk, three brokers') },
     'cluster.acks1': { ...ALL, ...cluster('bulk, acks=1', { acks: 1 }) },
     'cluster.fsync': { ...ALL, ...cluster('bulk, durability fsync', { durability: 'fsync' }) },
     'cluster.memory': {
@@ -146,6 +163,10 @@ const GROUPS: readonly Group[] = [
       what: 'bare threads copy the same bytes to three places',
       make: () => new LimitScenario(),
     },
+  },
+  {
+    'sustained.standalone': sustained('one broker', 1),
+    'sustained.cluster': sustained('three brokers', 3),
   },
   {
     'callers.1': callers('one caller', 1),
@@ -200,9 +221,8 @@ const GROUPS: readonly Group[] = [
 export interface Ratio {
   readonly of: string;
   readonly to: string;
-  /** It compares the p50 latencies, and not the rates. Its aim is then an upper bound. */
+  /** It compares the p50 latencies, and not the rates. */
   readonly isLatency?: true;
-  readonly aim?: number;
 }
 
 /** Both scenarios of a ratio are of one group. */
@@ -211,15 +231,16 @@ export const RATIOS: readonly Ratio[] = [
   { of: 'tcp.acks1', to: 'tcp.cluster' },
   { of: 'tcp.cluster.fsync', to: 'tcp.standalone.fsync' },
   { of: 'connections.cluster', to: 'connections.standalone' },
-  { of: 'connections.cluster', to: 'connections.thin', aim: 0.8 },
-  { of: 'connections.thin', to: 'connections.bare', aim: 0.6 },
+  { of: 'connections.cluster', to: 'connections.thin' },
+  { of: 'connections.thin', to: 'connections.bare' },
   { of: 'cluster.acksAll', to: 'standalone.acksAll' },
   { of: 'cluster.acks1', to: 'cluster.acksAll' },
   { of: 'cluster.fsync', to: 'cluster.acksAll' },
-  { of: 'cluster.acksAll', to: 'limit.3', aim: 0.55 },
-  { of: 'cluster.memory', to: 'limit.3', aim: 0.55 },
-  { of: 'callers.1', to: 'limit.wakeUps', isLatency: true, aim: 1.5 },
-  { of: 'callers.128', to: 'callers.128.standalone', aim: 0.6 },
+  { of: 'cluster.acksAll', to: 'limit.3' },
+  { of: 'cluster.memory', to: 'limit.3' },
+  { of: 'sustained.cluster', to: 'sustained.standalone' },
+  { of: 'callers.1', to: 'limit.wakeUps', isLatency: true },
+  { of: 'callers.128', to: 'callers.128.standalone' },
 ];
 
 export const SCENARIOS: Readonly<Record<string, ScenarioEntry>> = Object.assign({}, ...GROUPS);

@@ -16,7 +16,7 @@ export interface Interval {
   readonly rounds: number;
 }
 
-export const MIN_CONFIDENCE = 0.9;
+const MIN_CONFIDENCE = 0.9;
 
 /**
  * The interval of the sign test, which holds for any distribution: it leaves out as many of the lowest and the

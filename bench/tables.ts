@@ -1,9 +1,20 @@
 // The results as tables, for the terminal, the page and the READMEs.
 import { RIVALS, SYSTEMS } from './peers/index.ts';
-import { medianOf, P50, RATE, type Report, type Result, ratioOf, resultOf } from './report.ts';
-import { RATIOS, type Ratio, SCENARIOS, scenarioNamed } from './scenarios.ts';
-import { type Interval, MIN_CONFIDENCE, type Percentiles } from './statistics.ts';
-import { aligned, percent, rounded } from './text.ts';
+import {
+  heldRoundOf,
+  medianOf,
+  P50,
+  RATE,
+  type Report,
+  type Result,
+  ratioIntervalOf,
+  resultOf,
+} from './report.ts';
+import { type Bottleneck, RECORD_BYTES } from './scenario.ts';
+import { RATIOS, type Ratio, SCENARIOS, scenarioNamed, sustainedMs } from './scenarios.ts';
+import type { Interval, Percentiles } from './statistics.ts';
+import { MAX_P99_MS } from './sustained-scenario.ts';
+import { aligned, percent, quotient, ratioText, rounded } from './text.ts';
 
 export interface Table {
   readonly title: string;
@@ -35,6 +46,14 @@ function times(percentiles: Percentiles | undefined, ...names: readonly (keyof P
   return names.map((name) => (percentiles === undefined ? '' : rounded(percentiles[name])));
 }
 
+/** The records per second of a scenario, as printed. Empty if it has sustained no load. */
+export function rateText(result: Result): string {
+  if (scenarioNamed(result.scenario).kind !== 'sustained') return rounded(medianOf(result), 3);
+  return heldRoundOf(result)?.offered?.toLocaleString('en-US') ?? '';
+}
+
+export const secondsText = (ms: number): string => `${rounded(ms / 1000)} s`;
+
 const caveatsOf = (...results: readonly Result[]): string =>
   [...new Set(results.flatMap(({ caveats }) => caveats))].join(', ');
 
@@ -47,7 +66,7 @@ function barOf({ p50, p99, p999 }: Percentiles): string {
   return '█'.repeat(end(p50)).padEnd(end(p99), '▒').padEnd(end(p999), '·');
 }
 
-function curveTable(curve: Result, hasBars: boolean): Table {
+function curveTable(curve: Result, roundMs: number, hasBars: boolean): Table {
   const rows = curve.rounds.map(({ offered = 0, rate, latencyMs, lagMs }) => {
     if (latencyMs === undefined) return [rounded(offered), rounded(rate), NOT_REACHED];
     const figures = [...times(latencyMs, 'p50', 'p99', 'p999'), ...times(lagMs, 'p50', 'p99')];
@@ -64,22 +83,74 @@ function curveTable(curve: Result, hasBars: boolean): Table {
     'lag p99',
     '█ p50 ▒ p99 · p99.9, log',
   ];
-  return table(`Latency in ms, open loop: ${SCENARIOS[curve.scenario].what}${caveat}`, head, rows);
+  const title = `Latency in ms, in bursts of ${secondsText(roundMs)}: ${SCENARIOS[curve.scenario].what}${caveat}`;
+  return table(title, head, rows);
 }
 
 function scenarioTable(report: Report): Table {
   const rows = report.results.flatMap((result) => {
-    const { scenario, records, failed, isReached, latencyMs } = result;
+    const { scenario, records, failed, isReached, latencyMs, lagMs } = result;
     const { what, kind, only } = scenarioNamed(scenario);
     if (kind !== undefined || only === 'peers') return [];
     const latencies = isReached ? times(latencyMs, 'p50', 'p99') : [NOT_REACHED, ''];
     // Rounds down, so that 100 % means all.
     const success = `${Math.floor((1000 * records) / Math.max(1, records + failed)) / 10}`;
-    return [[scenario, what, rounded(medianOf(result)), ...latencies, success, caveatsOf(result)]];
+    const lags = times(lagMs, 'p50', 'p99');
+    return [[scenario, what, rateText(result), ...latencies, ...lags, success, caveatsOf(result)]];
   });
+  const head = [
+    'scenario',
+    'what runs',
+    'records/s',
+    'p50',
+    'p99',
+    'lag p50',
+    'lag p99',
+    '% acked',
+    'caveat',
+  ];
+  return table('Throughput in bursts of seconds, with latency and replication lag in ms', head, rows);
+}
+
+/** The lowest load that was tried and not held. */
+export function lowestFailureOf({ rounds }: Result) {
+  const round = rounds.findLast(({ bottleneck }) => bottleneck !== undefined);
+  return round && { offered: round.offered as number, ...(round.bottleneck as Bottleneck) };
+}
+
+function bottleneckText({ cause, cores }: Bottleneck): string {
+  if (cause === 'syncs') return 'disk: syncs fell behind';
+  return `${cause === 'writes' ? 'disk: writes blocked' : 'processor'}, with ${cores.toFixed(1)} cores busy`;
+}
+
+function sustainedTable(report: Report): Table {
+  const rows = ofKind(report, 'sustained').map((result) => {
+    const [held, failure] = [heldRoundOf(result), lowestFailureOf(result)];
+    return [
+      SCENARIOS[result.scenario].what,
+      rateText(result) || NOT_REACHED,
+      held === undefined ? '' : rounded((held.rate * RECORD_BYTES) / 1e6),
+      ...times(held?.latencyMs, 'p50', 'p99'),
+      ...times(held?.lagMs, 'p99'),
+      failure?.offered.toLocaleString('en-US') ?? '',
+      failure === undefined ? 'no higher load was tried' : bottleneckText(failure),
+      caveatsOf(result),
+    ];
+  });
+  const head = [
+    'cluster',
+    'records/s',
+    'MB/s per replica',
+    'p50',
+    'p99',
+    'lag p99',
+    'fails at',
+    'what ends it',
+    'caveat',
+  ];
   return table(
-    'Throughput and latency',
-    ['scenario', 'what runs', 'records/s', 'p50 ms', 'p99 ms', '% acked', 'caveat'],
+    `Sustained for ${secondsText(sustainedMs(report.pace))} with p99 under ${MAX_P99_MS} ms`,
+    head,
     rows,
   );
 }
@@ -117,22 +188,14 @@ function soakTable(soak: Result): Table {
   return table(`Soak at ${rounded(early.offered ?? 0)} records/s`, head, rows, note);
 }
 
-function ratioText({ median, low, high }: Interval): string {
-  return `${median.toFixed(2)} (${low.toFixed(2)} to ${high.toFixed(2)})`;
-}
+const intervalText = ({ low, high }: Interval): string => `${ratioText(low)} to ${ratioText(high)}`;
 
-function intervalNote(intervals: readonly Interval[]): string {
+function intervalNote(intervals: readonly Interval[]): string | undefined {
   const kinds = new Set(
     intervals.map(({ confidence, rounds }) => `${percent(confidence)} with ${rounds} rounds`),
   );
-  return `A ratio is the median of alternating rounds, with its confidence interval (sign test, ${[...kinds].join('; ')}).`;
-}
-
-function aimText({ aim, isLatency }: Ratio, { low, high, confidence }: Interval): string {
-  if (aim === undefined) return '';
-  const isUnclear = confidence < MIN_CONFIDENCE || (low <= aim && aim <= high);
-  const outcome = isUnclear ? 'unclear' : low > aim === !isLatency ? 'met' : 'missed';
-  return `at ${isLatency ? 'most' : 'least'} ${aim}: ${outcome}`;
+  if (kinds.size === 0) return undefined;
+  return `The interval is from the ratios of single rounds (sign test, ${[...kinds].join('; ')}). If it includes 1, there is no clear difference.`;
 }
 
 function ratioTable(report: Report): Table {
@@ -143,16 +206,24 @@ function ratioTable(report: Report): Table {
   const found = [...RATIOS, ...custom.map((of): Ratio => ({ of, to: first }))].flatMap((ratio) => {
     const [one, other] = [resultOf(report, ratio.of), resultOf(report, ratio.to)];
     if (one === undefined || other === undefined) return [];
-    const interval = ratioOf(one, other, ratio.isLatency ? P50 : RATE);
-    const name = `${ratio.of.split(' ')[0]} / ${ratio.to.split(' ')[0]}${ratio.isLatency ? ', p50' : ''}`;
-    return [{ interval, row: [name, ratioText(interval), aimText(ratio, interval), caveatsOf(one, other)] }];
+    const figures = [one, other].map((result) =>
+      ratio.isLatency ? times(result.latencyMs, 'p50')[0] : rateText(result),
+    );
+    const isPaired = scenarioNamed(ratio.of).kind === undefined;
+    const interval = isPaired ? ratioIntervalOf(one, other, ratio.isLatency ? P50 : RATE) : undefined;
+    const name = `${ratio.of.split(' ')[0]} / ${ratio.to.split(' ')[0]}${ratio.isLatency ? ', p50 in ms' : ''}`;
+    const cells = [
+      quotient(figures[0], figures[1]),
+      interval ? intervalText(interval) : '',
+      caveatsOf(one, other),
+    ];
+    return [{ interval, row: [name, ...figures, ...cells] }];
   });
-  const note = intervalNote(found.map(({ interval }) => interval));
   return table(
     'Ratios',
-    ['scenarios', 'ratio', 'aim', 'caveat'],
+    ['scenarios', 'first', 'second', 'ratio', 'interval', 'caveat'],
     found.map(({ row }) => row),
-    note,
+    intervalNote(found.flatMap(({ interval }) => interval ?? [])),
   );
 }
 
@@ -162,16 +233,15 @@ function matchesOf(report: Report) {
     const [workload, system] = ours.scenario.split('.');
     return (RIVALS[system] ?? []).flatMap((rival) => {
       const theirs = resultOf(report, `${workload}.${rival}`);
-      return theirs === undefined ? [] : [{ system, rival, ours, theirs, interval: ratioOf(ours, theirs) }];
+      return theirs === undefined
+        ? []
+        : [{ system, rival, ours, theirs, interval: ratioIntervalOf(ours, theirs) }];
     });
   });
 }
 
-/** With `headline`, it has only those scenarios of other systems, and every row that another system wins. */
-export function peerTable(report: Report, headline?: readonly string[]): Table {
-  const matches = matchesOf(report).filter(
-    ({ theirs, interval }) => (headline?.includes(theirs.scenario) ?? true) || interval.median < 1,
-  );
+function peerTable(report: Report): Table {
+  const matches = matchesOf(report);
   const rows = matches.map(({ system, rival, ours, theirs, interval }) => {
     const what = `${SCENARIOS[ours.scenario].what}${system === 'tidemark' ? '' : `, ${SYSTEMS[system]}`}`;
     const caveats = [
@@ -183,19 +253,28 @@ export function peerTable(report: Report, headline?: readonly string[]): Table {
         ),
       ),
     ];
+    const [own, other] = [rateText(ours), rateText(theirs)];
     return [
       what,
-      rounded(medianOf(ours)),
+      own,
       SYSTEMS[rival],
-      rounded(medianOf(theirs)),
-      ratioText(interval),
+      other,
+      quotient(own, other),
+      intervalText(interval),
       caveats.join(', '),
     ];
   });
   const alone = resultOf(report, 'jobsBatch.tidemark');
-  if (alone && !headline)
-    rows.push([SCENARIOS[alone.scenario].what, rounded(medianOf(alone)), '', '', '', caveatsOf(alone)]);
-  const head = ['workload', 'Tidemark, per second', 'other system', 'per second', 'ratio', 'caveat'];
+  if (alone) rows.push([SCENARIOS[alone.scenario].what, rateText(alone), '', '', '', '', caveatsOf(alone)]);
+  const head = [
+    'workload',
+    'Tidemark, per second',
+    'other system',
+    'per second',
+    'ratio',
+    'interval',
+    'caveat',
+  ];
   return table('Other systems', head, rows, intervalNote(matches.map(({ interval }) => interval)));
 }
 
@@ -204,27 +283,32 @@ function costTable(report: Report): Table {
   const cpu = (result: Result): string =>
     rounded(medianOf(result, ({ cpuNsPerRecord }) => cpuNsPerRecord / 1000));
   const memory = (result: Result): string => rounded(medianOf(result, ({ memoryMiB }) => memoryMiB));
+  const latency = ({ latencyMs }: Result): string =>
+    latencyMs ? times(latencyMs, 'p50', 'p99').join(' / ') : '';
   const rows = matchesOf(report)
     .filter(({ rival, ours }) => rival === 'kafka' && ours.rounds[0].memoryMiB > 0)
     .map(({ ours, theirs }) => [
       SCENARIOS[ours.scenario].what,
-      cpu(ours),
-      cpu(theirs),
-      memory(ours),
-      memory(theirs),
+      ...[latency, cpu, memory].flatMap((cell) => [cell(ours), cell(theirs)]),
     ]);
-  const head = ['workload', 'CPU seconds per million records', 'Kafka', 'memory in MiB', 'Kafka'];
-  return table('What three brokers use, beside Apache Kafka', head, rows);
+  const figures = ['p50 / p99 in ms', 'CPU seconds per million records', 'memory in MiB'];
+  const head = ['workload', ...figures.flatMap((figure) => [figure, 'Kafka'])];
+  return table("Latency, and what the brokers use, beside Apache Kafka's three nodes", head, rows);
 }
 
-export const hasRows = ({ rows }: Table): boolean => rows.length > 1;
+const hasRows = ({ rows }: Table): boolean => rows.length > 1;
 
 export function ownTables(report: Report, hasBars = false): Table[] {
-  const curves = curvesOf(report).map((curve) => curveTable(curve, hasBars));
+  const curves = curvesOf(report).map((curve) => curveTable(curve, report.pace.longRoundMs, hasBars));
   const soaks = ofKind(report, 'soak').map(soakTable);
-  return [...curves, failoverTable(report), scenarioTable(report), ...soaks, ratioTable(report)].filter(
-    hasRows,
-  );
+  return [
+    scenarioTable(report),
+    sustainedTable(report),
+    ...curves,
+    failoverTable(report),
+    ...soaks,
+    ratioTable(report),
+  ].filter(hasRows);
 }
 
 export function peerTables(report: Report): Table[] {
@@ -235,14 +319,22 @@ function checksOf({ results, isPartial }: Report): string {
   const wrong = results.filter(({ isVerified }) => isVerified === false).map(({ scenario }) => scenario);
   if (wrong.length > 0) return `WRONG: records are missing, or replicas differ, in ${wrong.join(', ')}.`;
   if (isPartial) return 'Interrupted: this is what was measured until then, and not all of it was checked.';
+  const unchecked = results.filter(({ isVerified }) => !isVerified).map(({ scenario }) => scenario);
+  if (unchecked.length > 0) return `The time was over before ${unchecked.join(', ')} could be checked.`;
   return "Checked: no acknowledged record is missing, and Tidemark's replicas hold the same bytes.";
 }
 
 /** What holds for the whole run. */
 export function remarksOf(report: Report): string[] {
   const skipped = Object.entries(report.skipped).map(([name, reason]) => `Skipped ${name}: ${reason}.`);
+  const repeats = report.results.reduce((sum, result) => sum + result.repeats, 0);
+  const spoiled = report.results
+    .filter(({ caveats }) => caveats.length > 0)
+    .map((result) => `Spoiled ${result.scenario}: ${caveatsOf(result)}.`);
   return [
     ...(report.results.length > 0 || report.isPartial ? [checksOf(report)] : []),
+    ...(repeats > 0 ? [`Rounds that the machine disturbed, and that were repeated: ${repeats}.`] : []),
+    ...spoiled,
     ...skipped,
     `${report.machine}.`,
   ];

@@ -1,8 +1,18 @@
 // How results are written: for the terminal, the page and the READMEs.
 
-/** Two digits are as much as a run on a shared machine can tell. */
-export function rounded(value: number): string {
-  return value.toLocaleString('en-US', { maximumSignificantDigits: 2 });
+/** Two digits are as much as a run on a shared machine can tell. Figures that a ratio divides get a third. */
+export function rounded(value: number, digits = 2): string {
+  return value.toLocaleString('en-US', { maximumSignificantDigits: digits });
+}
+
+/** The quotient of two figures as they are printed, so that a reader who divides them gets the same. */
+export function quotient(one: string, other: string): string {
+  const [dividend, divisor] = [one, other].map((text) => Number(text.replaceAll(',', '')));
+  return dividend > 0 && divisor > 0 ? ratioText(dividend / divisor) : '';
+}
+
+export function ratioText(ratio: number): string {
+  return ratio.toLocaleString('en-US', { minimumSignificantDigits: 2, maximumSignificantDigits: 2 });
 }
 
 export function percent(share: number): string {

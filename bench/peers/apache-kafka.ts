@@ -10,7 +10,7 @@ import { findKafka, javaOptions } from '../../test/interop/kafka-tools.ts';
 import { runProgram } from '../../test/interop/programs.ts';
 import { PARTITIONS } from '../bench-cluster.ts';
 import { maxRoundBytes, newDirectory, removeDirectory } from '../machine.ts';
-import { Missing, RECORD_BYTES } from '../scenario.ts';
+import { Missing, type Pace, RECORD_BYTES } from '../scenario.ts';
 import type { Server } from '../tcp-scenario.ts';
 
 export const KAFKA_VERSION = '4.4.0';
@@ -118,6 +118,15 @@ class ApacheKafka implements KafkaAccess {
 
 /** Tells the scenarios' processes about the cluster. Its value is a KafkaAccess as JSON, or why there is none. */
 const KAFKA_VARIABLE = 'TIDEMARK_BENCH_KAFKA';
+
+/** A JVM compiles for minutes, so the cluster is under load for this many rounds before the first one counts. */
+const WARM_UP_ROUNDS = 210;
+
+/** The least warm-up of a scenario. Those of a run that use Apache Kafka share its brokers, and so their warm-up. */
+export function kafkaWarmUpMs(name: string, scenarios: readonly string[], { roundMs }: Pace): number {
+  const sharing = scenarios.filter((other) => other.endsWith('.kafka'));
+  return sharing.includes(name) ? (WARM_UP_ROUNDS * roundMs) / sharing.length : 0;
+}
 
 /** Runs `measure` beside a cluster of Apache Kafka, if one of the scenarios needs it. */
 export async function withKafka(

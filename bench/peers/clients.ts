@@ -67,8 +67,9 @@ function startProgram(program: string, args: readonly string[], hint = '') {
 /** 128 callers share one producer, and each awaits its own record. */
 export const librdkafkaClient: OpenClient = async ({ leaders }) => {
   const program = join(newDirectory(), 'librdkafka');
-  const { status } = spawnSync('cc', ['-O2', '-o', program, sourceOf('librdkafka.c'), '-lrdkafka']);
-  if (status !== 0) throw new Missing('it needs a C compiler and the headers of librdkafka (librdkafka-dev)');
+  const { status, stderr } = spawnSync('cc', ['-O2', '-o', program, sourceOf('librdkafka.c'), '-lrdkafka']);
+  const [reason = 'cc is not on the PATH'] = /error.*/.exec(`${stderr}`) ?? [];
+  if (status !== 0) throw new Missing(`it needs a C compiler and librdkafka-dev (${reason})`);
   return startProgram(program, [leaders.join(','), '128', `${RECORD_BYTES}`]);
 };
 

@@ -34,26 +34,23 @@ export const RIVALS: Readonly<Record<string, readonly string[]>> = {
   onPostgres: ['postgres'],
 };
 
-/**
- * A JVM compiles for a minute or more. All scenarios with Apache Kafka share its brokers, and all are warmed up before
- * the first round counts.
- */
+/** The clients need a long warm-up too, most of all those in a JVM. */
 function besideKafka(name: string, what: string, open: OpenClient, brokers = 3): Group {
-  const entry = (server: () => Server, minWarmUpRounds: number): ScenarioEntry => ({
+  const entry = (server: () => Server): ScenarioEntry => ({
     what,
     only: 'peers',
     make: () => new TcpScenario(server, open),
     pace: ({ roundMs }) => ({
       warmUpRoundMs: roundMs,
-      warmUpMinMs: minWarmUpRounds * roundMs,
-      warmUpMaxMs: 45 * roundMs,
+      warmUpMinMs: 25 * roundMs,
+      warmUpMaxMs: 90 * roundMs,
     }),
   });
   const ours = (): Server => {
     if (name.startsWith('java')) kafkaAccess();
     return tidemarkServer({ brokers });
   };
-  return { [`${name}.tidemark`]: entry(ours, 6), [`${name}.kafka`]: entry(() => kafkaServer(brokers), 18) };
+  return { [`${name}.tidemark`]: entry(ours), [`${name}.kafka`]: entry(() => kafkaServer(brokers)) };
 }
 
 const streams = { what: '128 callers each write a record, one broker', only: 'peers' } as const;
@@ -68,12 +65,12 @@ export const PEERS: readonly Group[] = [
   },
   ...JOB_PEERS,
   {
-    ...besideKafka('librdkafka1', 'librdkafka, 128 callers on one producer, one broker', librdkafkaClient, 1),
-    ...besideKafka('librdkafka3', 'librdkafka, 128 callers on one producer, three brokers', librdkafkaClient),
     ...besideKafka('bulk', "Tidemark's client, 8 callers with 512 records each", tidemarkClient),
     ...besideKafka('kafkajs', 'kafkajs, 8 callers with 512 records each', kafkajsClient),
     ...besideKafka('javaBatches', 'Java producer, batches of 128 KiB', javaProducer(LARGE_BATCHES)),
     ...besideKafka('java', 'Java producer with its defaults', javaProducer([])),
     ...besideKafka('javaConsumer', 'Java consumer', javaConsumer),
+    ...besideKafka('librdkafka1', 'librdkafka, 128 callers on one producer, one broker', librdkafkaClient, 1),
+    ...besideKafka('librdkafka3', 'librdkafka, 128 callers on one producer, three brokers', librdkafkaClient),
   },
 ];

@@ -6,7 +6,7 @@
 #include <stdlib.h>
 #include <time.h>
 
-#define SAMPLE_EVERY 64
+#define SAMPLE_EVERY 16
 #define MAX_SAMPLES (1 << 20)
 
 typedef struct {

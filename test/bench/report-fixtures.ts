@@ -1,5 +1,17 @@
 import { type Report, type Result, summarise } from '../../bench/report.ts';
+import type { Pace } from '../../bench/scenario.ts';
 import type { MeasuredRound } from '../../bench/scenario-process.ts';
+
+export const PACE: Pace = {
+  rounds: 5,
+  roundMs: 1_000,
+  longRoundMs: 1_200,
+  runInMs: 200,
+  warmUpMinMs: 0,
+  warmUpMaxMs: 4_000,
+  warmUpRoundMs: 150,
+  quietWaitMs: 400,
+};
 
 /** A round of one second. */
 export function round(records: number, changes: Partial<MeasuredRound> = {}): MeasuredRound {
@@ -20,7 +32,14 @@ export function result(
   rounds: readonly MeasuredRound[],
   changes: Partial<Result> = {},
 ): Result {
-  return { ...summarise(scenario, rounds), caveats: [], isVerified: true, ...changes };
+  return {
+    ...summarise(scenario, rounds),
+    warmUpMs: 1000,
+    repeats: 0,
+    caveats: [],
+    isVerified: true,
+    ...changes,
+  };
 }
 
 export function atRates(scenario: string, rates: readonly number[], changes: Partial<Result> = {}): Result {
@@ -45,5 +64,5 @@ export function withLatencies(
 
 export function report(results: readonly Result[], changes: Partial<Report> = {}): Report {
   const run = { command: 'npm run bench', machine: '2 cores', isQuick: false, isPartial: false };
-  return { schema: 2, ...run, results, skipped: {}, ...changes };
+  return { schema: 3, ...run, pace: PACE, results, skipped: {}, ...changes };
 }

@@ -4,10 +4,10 @@ import * as assert from 'uvu/assert';
 import { savedReport } from '../../bench/options.ts';
 import { pageOf } from '../../bench/page.ts';
 import { pictureOf } from '../../bench/picture.ts';
-import { publishedFiles, ROOT, SAVED_RUN } from '../../bench/publish.ts';
-import type { Result } from '../../bench/report.ts';
-import { ownTables, peerTable, remarksOf, terminalTextOf } from '../../bench/tables.ts';
-import { around, atRates, report, result, round, withLatencies } from './report-fixtures.ts';
+import { publishedFiles, ROOT, rejectionOf, SAVED_RUN } from '../../bench/publish.ts';
+import type { Report, Result } from '../../bench/report.ts';
+import { ownTables, peerTables, remarksOf, terminalTextOf } from '../../bench/tables.ts';
+import { atRates, report, result, round } from './report-fixtures.ts';
 
 const saved = savedReport(new URL(SAVED_RUN, ROOT));
 const lastTable = (...results: Result[]) => ownTables(report(results)).at(-1);
@@ -46,15 +46,76 @@ test('a round that fell behind counts for the tail if most rounds kept up', () =
   assert.is(Math.round(latencyMs?.max ?? 0), 700);
 });
 
-test('a ratio is taken round by round, and meets its aim only with its whole interval', () => {
-  const aimOf = (rates: number[]) =>
-    lastTable(atRates('cluster.memory', rates), atRates('limit.3', around(1000)))?.rows[1].slice(1);
-  assert.equal(aimOf(around(600)), ['0.60 (0.60 to 0.60)', 'at least 0.55: met']);
-  assert.equal(aimOf([600, 600, 600, 600, 600]), ['0.60 (0.55 to 0.67)', 'at least 0.55: unclear']);
-  assert.equal(aimOf(around(500)), ['0.50 (0.50 to 0.50)', 'at least 0.55: missed']);
-  const table = lastTable(withLatencies('callers.1', around(2)), withLatencies('limit.wakeUps', around(1)));
-  assert.is(table?.rows[1][2], 'at most 1.5: missed');
-  assert.match(table?.note ?? '', /94 % with 5 rounds/);
+/** The Markdown tables of a page, each with its head as the first row. */
+function tablesOf(path: string): string[][][] {
+  const tables = readFileSync(new URL(path, ROOT), 'utf8').match(/(^\|.*\n)+/gm) ?? [];
+  const cellsOf = (line: string): string[] =>
+    line
+      .split('|')
+      .slice(1, -1)
+      .map((cell) => cell.trim());
+  return tables.map((table) => table.trim().split('\n').toSpliced(1, 1).map(cellsOf));
+}
+
+/** The columns that a ratio divides, by the first column of its table. */
+const DIVIDED: Readonly<Record<string, readonly [dividend: string, divisor: string]>> = {
+  'records of 256 bytes, acks=all': ['three brokers', 'one broker'],
+  scenarios: ['first', 'second'],
+  workload: ['Tidemark, per second', 'per second'],
+};
+
+test('each published ratio is the quotient of the two figures beside it', () => {
+  const numberOf = (cell: string): number => Number.parseFloat(cell.replaceAll(',', ''));
+  const tables = ['README.md', 'bench/README.md']
+    .flatMap(tablesOf)
+    .filter(([head]) => head.includes('ratio'));
+  assert.equal(
+    tables.map(([head]) => head[0]),
+    Object.keys(DIVIDED),
+  );
+  for (const [head, ...rows] of tables) {
+    const columns = [...DIVIDED[head[0]], 'ratio'].map((name) => head.indexOf(name));
+    const figures = rows
+      .filter((row) => row[columns[2]] !== '')
+      .map((row) => columns.map((at) => numberOf(row[at])));
+    assert.ok(figures.length >= 3, head[0]);
+    for (const [dividend, divisor, ratio] of figures)
+      assert.ok(
+        Math.abs(dividend / divisor - ratio) <= 0.0501 * 10 ** Math.floor(Math.log10(ratio)),
+        `${[dividend, divisor, ratio]}`,
+      );
+  }
+});
+
+test('a ratio divides the printed medians, and its interval comes from the pairs of rounds', () => {
+  // The median of the pairs' ratios is 1.
+  const ours = atRates('tcp.cluster', [1000, 1000, 3020, 3020, 3020]);
+  const theirs = atRates('tcp.standalone', [1000, 1000, 1640, 3020, 3020]);
+  assert.equal(lastTable(ours, theirs)?.rows[1].slice(1), ['3,020', '1,640', '1.8', '1.0 to 1.8']);
+});
+
+test('the sustained load is the highest that was held, beside what ended the next one', () => {
+  const failure = (offered: number, cause: 'syncs' | 'processor') =>
+    round(1, { offered, isReached: false, bottleneck: { cause, cores: 1.9 } });
+  const rounds = [failure(200_000, 'processor'), failure(160_000, 'syncs'), offer(true, 3, 125_000)];
+  const [head, row] = lastTable(result('sustained.cluster', rounds))?.rows ?? [];
+  const cell = (name: string): string => row[head.indexOf(name)];
+  assert.equal([cell('records/s'), cell('p99'), cell('fails at')], ['125,000', '3', '160,000']);
+  assert.match(cell('what ends it'), /^disk/);
+});
+
+test('a run with a spoiled, skipped or missing row is not published', () => {
+  assert.is(rejectionOf(saved), undefined);
+  const name = 'jobs1.plainjob';
+  const others = saved.results.filter(({ scenario }) => scenario !== name);
+  const changes: Partial<Report>[] = [
+    { results: [...others, atRates(name, [1], { caveats: ['speed changed'] })] },
+    { results: others, skipped: { [name]: 'it is not installed' } },
+    { results: others },
+  ];
+  for (const change of changes)
+    assert.equal(rejectionOf({ ...saved, ...change })?.match(/(?<=^ {2})\S+(?=:)/gm), [name]);
+  assert.ok(rejectionOf({ ...saved, results: [...others, atRates(name, [1], { isVerified: false })] }));
 });
 
 test('a caveat stands beside the figures that it spoils', () => {
@@ -69,19 +130,20 @@ test('a caveat stands beside the figures that it spoils', () => {
   assert.match(pictureOf(report([result('curve.acks1', [offer(true, 1)], { caveats: ['tmpfs'] })])), 'tmpfs');
 });
 
-test('the first page keeps every row that another system wins', () => {
+test('a row that another system wins is shown like any other', () => {
   const rates = { 'java.tidemark': 2, 'java.kafka': 1, 'kafkajs.tidemark': 3, 'kafkajs.kafka': 4 };
-  const run = report(Object.entries(rates).map(([name, rate]) => atRates(name, [rate])));
-  const ours = (headline?: string[]) =>
-    peerTable(run, headline)
-      .rows.slice(1)
-      .map((row) => row[1]);
-  assert.equal([ours(), ours([]), ours(['java.kafka'])], [['2', '3'], ['3'], ['2', '3']]);
+  const [{ rows }] = peerTables(report(Object.entries(rates).map(([name, rate]) => atRates(name, [rate]))));
+  assert.equal(
+    rows.map((row) => row[4]),
+    ['ratio', '2.0', '0.75'],
+  );
 });
 
 test('scenarios whose replicas differ are named, and an interrupted run is not called checked', () => {
   const results = [atRates('cluster.acks1', [1]), atRates('cluster.acksAll', [1], { isVerified: false })];
   assert.match(remarksOf(report(results))[0], /^WRONG\b.* in cluster\.acksAll\.$/);
+  const [{ isVerified: _, ...unchecked }] = results;
+  assert.not.match(remarksOf(report([unchecked]))[0], /^Checked/);
   assert.match(remarksOf(report([results[0]], { isPartial: true }))[0], /^Interrupted/);
 });
 

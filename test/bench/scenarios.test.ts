@@ -4,7 +4,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { Progress } from '../../bench/progress.ts';
-import { Bench } from '../../bench/run.ts';
+import { realEnvironment, runPlan } from '../../bench/run.ts';
 import { sampleOf } from '../tools/quick.ts';
 
 const SHORT = {
@@ -12,10 +12,10 @@ const SHORT = {
   roundMs: 50,
   runInMs: 0,
   warmUpRoundMs: 20,
-  stepMs: 5,
+  longRoundMs: 5,
   warmUpMinMs: 0,
   warmUpMaxMs: 0,
-  limitMs: 60_000,
+  quietWaitMs: 0,
 };
 
 /** One for each kind of scenario. */
@@ -43,7 +43,10 @@ const NAMES = [
 
 test('each kind of scenario writes records, and its replicas are equal', async () => {
   const progress = new Progress();
-  const { results } = await new Bench(SHORT, progress, new AbortController().signal).run(NAMES);
+  const { results } = await runPlan(
+    { scenarios: NAMES, pace: SHORT },
+    realEnvironment(progress, new AbortController().signal),
+  );
   progress.end();
   assert.equal(results.map(({ scenario }) => scenario).sort(), [...NAMES].sort());
   for (const { scenario, records, isVerified } of results) {

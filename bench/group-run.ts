@@ -1,0 +1,283 @@
+// The scenarios of a group alternate round by round: on a noisy machine, only rates that were measured next to each
+// other can be compared. The machine is sampled between rounds, and a round that it has disturbed is repeated.
+import { tmpdir } from 'node:os';
+import { isInMemory, type MachineSample } from './machine.ts';
+import type { Progress } from './progress.ts';
+import { type Caveat, type Result, type Summary, summarise } from './report.ts';
+import { hasOwnLoads, Missing, type Pace, rateOf, type ScenarioEntry } from './scenario.ts';
+import type { MeasuredRound, ScenarioProcess, Task } from './scenario-process.ts';
+import { scenarioNamed } from './scenarios.ts';
+import { isRising, median } from './statistics.ts';
+
+const MIN_ROUNDS = 3;
+/** Roughly the time to start and warm up a scenario, and to check what a round wrote. */
+const START_MS = 3_000;
+const CHECK_MS = 400;
+/** A curve ends after a round that has acknowledged less than this share of its load. */
+const SATURATED_SHARE = 0.8;
+/** The machine's speed has changed if the fixed work takes this much longer, or shorter, than usual in the group. */
+const MAX_SPEED_CHANGE = 1.25;
+/** A group's repeats are bounded by this multiple of its rounds. A lasting change of speed can need almost two. */
+const MAX_REPEATS_PER_ROUND = 2;
+/** Warm-ups may take this much of a group's share of the time limit. */
+const WARM_UP_SHARE = 0.55;
+
+/** The effects of a run. Tests simulate them. */
+export interface Environment {
+  readonly progress: Pick<Progress, 'expect' | 'begin' | 'now'>;
+  /** Ends the run at once, even during a round. */
+  readonly signal: AbortSignal;
+  nowMs(): number;
+  sampleMachine(maxWaitMs: number): Promise<MachineSample>;
+  spawn(name: string): Pick<ScenarioProcess, 'perform' | 'close'>;
+}
+
+/** Both are infinite in a run without a time limit. */
+interface Budget {
+  /** The group's share of the time. It takes more only for the rounds that it needs to have a result. */
+  readonly shareMs: number;
+  /** No round begins after this time. */
+  readonly endMs: number;
+}
+
+/** Whether a group may end before its last round. */
+export type IsConclusive = (results: readonly Summary[]) => boolean;
+
+export interface Measured {
+  readonly result: Result;
+  readonly rounds: readonly MeasuredRound[];
+}
+
+interface SampledRound extends MeasuredRound {
+  /** The machine before and after the round. */
+  readonly samples: readonly MachineSample[];
+}
+
+interface Running {
+  readonly name: string;
+  readonly entry: ScenarioEntry;
+  readonly pace: Pace;
+  readonly process: ReturnType<Environment['spawn']>;
+  readonly rounds: SampledRound[];
+  warmUpMs: number;
+  repeats: number;
+  isWarm: boolean;
+  isVerified?: boolean;
+}
+
+type DueRound = readonly [scenario: Running, index: number];
+
+export function expectedMs(paces: readonly Pace[]): number {
+  return paces.reduce(
+    (sum, { rounds, roundMs, runInMs, warmUpMinMs }) =>
+      sum + START_MS + warmUpMinMs + rounds * (runInMs + roundMs + CHECK_MS),
+    0,
+  );
+}
+
+/** Whether this round answers the question of a scenario that tries one load after another. */
+function isFinal({ kind }: ScenarioEntry, round: MeasuredRound): boolean {
+  if (kind === 'sustained') return round.isReached === true;
+  return kind === 'curve' && !round.isReached && rateOf(round) < SATURATED_SHARE * (round.offered as number);
+}
+
+function hasEnded({ entry, pace, rounds }: Running): boolean {
+  return rounds.length >= pace.rounds || rounds.some((round) => isFinal(entry, round));
+}
+
+/** With fewer rounds the intervals are less certain, but there is a result. A curve needs all its rounds. */
+function hasEnough(scenario: Running): boolean {
+  const { entry, rounds } = scenario;
+  return hasEnded(scenario) || (!hasOwnLoads(entry) && rounds.length >= MIN_ROUNDS);
+}
+
+/** Such a round is never repeated, so that its failures stay in the report. Under overload, failures are expected. */
+const hasFailedSends = ({ failed, isReached }: MeasuredRound): boolean => failed > 0 && isReached !== false;
+
+/** An open loop always has the rate that it is offered, so its speed shows only in the processor time. */
+function speedOf(round: MeasuredRound): number {
+  return round.offered === undefined ? rateOf(round) : round.records / round.usage.cpuMs;
+}
+
+export class GroupRun {
+  /** What this machine lacks, by the scenarios that need it. */
+  readonly missing = new Map<string, string>();
+  readonly #paces: ReadonlyMap<string, Pace>;
+  readonly #budget: Budget;
+  readonly #environment: Environment;
+  readonly #isConclusive: IsConclusive | undefined;
+  readonly #running: Running[] = [];
+  /** All samples of the machine, including those of rounds that were repeated. */
+  readonly #samples: MachineSample[] = [];
+
+  constructor(
+    paces: ReadonlyMap<string, Pace>,
+    budget: Budget,
+    environment: Environment,
+    isConclusive?: IsConclusive,
+  ) {
+    this.#paces = paces;
+    this.#budget = budget;
+    this.#environment = environment;
+    this.#isConclusive = isConclusive;
+  }
+
+  /** The scenarios that have completed a round. */
+  get measured(): Measured[] {
+    return this.#running
+      .filter(({ rounds }) => rounds.length > 0)
+      .map((scenario) => {
+        const { name, rounds, warmUpMs, repeats, isVerified } = scenario;
+        const facts = { warmUpMs: Math.round(warmUpMs), repeats, caveats: this.#caveatsOf(scenario) };
+        const result = {
+          ...summarise(name, rounds),
+          ...facts,
+          ...(isVerified !== undefined && { isVerified }),
+        };
+        return { result, rounds };
+      });
+  }
+
+  async measure(): Promise<void> {
+    const { nowMs, signal } = this.#environment;
+    const { shareMs, endMs } = this.#budget;
+    const shareEndMs = nowMs() + shareMs;
+    try {
+      for (const [name, pace] of this.#paces) {
+        const warmUpEndMs = nowMs() + (WARM_UP_SHARE * shareMs) / this.#paces.size;
+        const scenario = await this.#start(name, pace);
+        if (scenario !== undefined) await this.#warmUp(scenario, warmUpEndMs);
+      }
+      for (let due = this.#nextRounds(); due.length > 0; due = this.#nextRounds()) {
+        const limitMs = this.#running.every(hasEnough) ? shareEndMs : endMs;
+        const roundsMs = due.reduce((sum, [{ pace }]) => sum + pace.runInMs + pace.roundMs + CHECK_MS, 0);
+        if (nowMs() + roundsMs > limitMs) break;
+        for (const [scenario, index] of due) await this.#measureRound(scenario, index);
+      }
+      for (const scenario of this.#running)
+        scenario.isVerified = await this.#perform<boolean>(scenario, { do: 'verify' });
+    } catch (error) {
+      if (!signal.aborted) throw error;
+    } finally {
+      await Promise.all(this.#running.map(({ process }) => process.close(signal.aborted)));
+    }
+  }
+
+  /** First come the rounds that a result needs, then the repeats of disturbed ones, and then all others. */
+  #nextRounds(): DueRound[] {
+    const running = this.#running;
+    const next = running.filter((one) => !hasEnded(one)).map((one): DueRound => [one, one.rounds.length]);
+    // The order alternates, so that what a scenario leaves to the disk does not always slow down the same neighbour.
+    if (next.length > 0 && next[0][1] % 2 === 1) next.reverse();
+    if (!running.every(hasEnough)) return next;
+    if (this.#isConclusive !== undefined)
+      return this.#isConclusive(running.map(({ name, rounds }) => summarise(name, rounds))) ? [] : next;
+    const all = running.flatMap((one) => one.rounds.map((_, index): DueRound => [one, index]));
+    const repeats = running.reduce((sum, one) => sum + one.repeats, 0);
+    if (repeats >= MAX_REPEATS_PER_ROUND * all.length) return next;
+    const disturbed = all.find(
+      ([{ entry, rounds }, index]) =>
+        entry.kind !== 'soak' && !hasFailedSends(rounds[index]) && this.#disturbanceOf(rounds[index].samples),
+    );
+    return disturbed === undefined ? next : [disturbed];
+  }
+
+  /** All rounds are held against one speed, so that the medians of two scenarios are from the same machine. */
+  #disturbanceOf(samples: readonly MachineSample[]): Caveat | undefined {
+    if (samples.some(({ isBusy }) => isBusy)) return 'busy machine';
+    const usualMs = median(this.#samples.map(({ workMs }) => workMs));
+    const hasChanged = samples.some(
+      ({ workMs }) => Math.max(workMs / usualMs, usualMs / workMs) > MAX_SPEED_CHANGE,
+    );
+    return hasChanged ? 'speed changed' : undefined;
+  }
+
+  #caveatsOf(scenario: Running): Caveat[] {
+    const { entry, rounds, isWarm, isVerified } = scenario;
+    const caveats = new Set(rounds.flatMap(({ samples }) => this.#disturbanceOf(samples) ?? []));
+    if (!isWarm) caveats.add('still warming up');
+    if (!hasEnough(scenario) || isVerified === undefined) caveats.add('cut short');
+    if (rounds.some(hasFailedSends)) caveats.add('sends failed');
+    // The sustained load must lie between one that was held and one that was not.
+    if (entry.kind === 'sustained' && (rounds[0].isReached || !rounds.some(({ isReached }) => isReached)))
+      caveats.add('no limit found');
+    if (!entry.isInMemory && isInMemory(tmpdir())) caveats.add('tmpfs');
+    return [...caveats];
+  }
+
+  /** Returns undefined if this machine lacks what the scenario needs. */
+  async #start(name: string, pace: Pace): Promise<Running | undefined> {
+    const { progress, spawn } = this.#environment;
+    progress.begin(`starts ${name}`);
+    const entry = scenarioNamed(name);
+    const scenario: Running = {
+      name,
+      entry,
+      pace,
+      process: spawn(name),
+      rounds: [],
+      warmUpMs: 0,
+      repeats: 0,
+      isWarm: false,
+    };
+    this.#running.push(scenario);
+    try {
+      await this.#perform(scenario, { do: 'start' });
+      return scenario;
+    } catch (error) {
+      if (!(error instanceof Missing)) throw error;
+      this.missing.set(name, error.message);
+      await this.#running.pop()?.process.close();
+      return undefined;
+    }
+  }
+
+  async #warmUp(scenario: Running, endMs: number): Promise<void> {
+    const { nowMs } = this.#environment;
+    const startedMs = nowMs();
+    const maxMs = Math.min(scenario.pace.warmUpMaxMs, endMs - startedMs);
+    const rates: number[] = [];
+    // Under a time limit, the end of the warm-up is left for the rate to stop rising.
+    const minMs = Math.min(scenario.pace.warmUpMinMs, 0.6 * maxMs);
+    while (scenario.warmUpMs < maxMs && (scenario.warmUpMs < minMs || isRising(rates))) {
+      rates.push(speedOf(await this.#round(scenario)));
+      scenario.warmUpMs = nowMs() - startedMs;
+    }
+    // One fault warms up a failover, whose rate does not matter.
+    scenario.isWarm = !isRising(rates) || scenario.entry.kind === 'failover';
+  }
+
+  async #measureRound(scenario: Running, index: number): Promise<void> {
+    const { entry, rounds } = scenario;
+    const last = this.#samples.at(-1);
+    // A disturbed sample would spoil this round too, although the disturbance may be over.
+    const before = last === undefined || this.#disturbanceOf([last]) ? await this.#sample(scenario) : last;
+    const round = await this.#round(scenario, index);
+    if (index < rounds.length) scenario.repeats++;
+    rounds[index] = { ...round, samples: [before, await this.#sample(scenario)] };
+    if (isFinal(entry, round)) rounds.length = index + 1;
+  }
+
+  async #sample({ pace }: Running): Promise<MachineSample> {
+    const sample = await this.#environment.sampleMachine(pace.quietWaitMs);
+    this.#samples.push(sample);
+    return sample;
+  }
+
+  /** A round without an index belongs to the warm-up. */
+  async #round(scenario: Running, index?: number): Promise<MeasuredRound> {
+    const { roundMs, runInMs, warmUpRoundMs } = scenario.pace;
+    const times =
+      index === undefined ? { durationMs: warmUpRoundMs, runInMs: 0 } : { durationMs: roundMs, runInMs };
+    const round = await this.#perform<MeasuredRound>(scenario, { do: 'round', ...times, index });
+    this.#environment.progress.now(
+      `${scenario.name}${index === undefined ? ' warms up' : ''}`,
+      rateOf(round),
+    );
+    return round;
+  }
+
+  #perform<T>({ process }: Running, task: Task): Promise<T> {
+    return process.perform<T>(task, this.#environment.signal);
+  }
+}

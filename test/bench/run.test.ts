@@ -1,0 +1,204 @@
+// The order, repetition and time limit of rounds, on a simulated machine.
+import { test } from 'uvu';
+import * as assert from 'uvu/assert';
+import type { Environment } from '../../bench/group-run.ts';
+import { chosenScenarios } from '../../bench/options.ts';
+import { kafkaWarmUpMs } from '../../bench/peers/apache-kafka.ts';
+import { NO_TIME_LEFT, type Result, spoiledOf } from '../../bench/report.ts';
+import { type Plan, redoPlanOf, runPlan, withRedone } from '../../bench/run.ts';
+import type { Task } from '../../bench/scenario-process.ts';
+import { SCENARIOS } from '../../bench/scenarios.ts';
+import { atRates, PACE, report, round } from './report-fixtures.ts';
+
+const PAIR = ['standalone.acksAll', 'cluster.acksAll'];
+
+interface Machine {
+  /** How many times longer all work takes, after this many measured rounds. */
+  slowdown?(rounds: number): number;
+  readonly isBusy?: boolean;
+  /** The changes to a round of 1,000 records per second. */
+  changes?(index: number | undefined, nowMs: number): Parameters<typeof round>[1];
+  /** When the run's signal aborts. */
+  readonly abortMs?: number;
+}
+
+async function simulate(plan: Partial<Plan>, machine: Machine = {}) {
+  const { slowdown = () => 1, isBusy = false, changes, abortMs = Number.POSITIVE_INFINITY } = machine;
+  const abort = new AbortController();
+  const measured: string[] = [];
+  let [nowMs, open] = [0, 0];
+  const perform = (name: string, task: Task): unknown => {
+    if (task.do === 'round' && task.index !== undefined) measured.push(name);
+    const factor = slowdown(measured.length);
+    nowMs = Math.min(
+      abortMs,
+      nowMs + 300 * factor + (task.do === 'round' ? task.runInMs + task.durationMs : 0),
+    );
+    if (nowMs === abortMs) abort.abort();
+    abort.signal.throwIfAborted();
+    return task.do === 'round' ? round(1000 / factor, changes?.(task.index, nowMs)) : true;
+  };
+  const environment: Environment = {
+    progress: { expect: () => undefined, begin: () => undefined, now: () => undefined },
+    signal: abort.signal,
+    nowMs: () => nowMs,
+    sampleMachine: async (maxWaitMs) => {
+      nowMs += isBusy ? maxWaitMs : 100;
+      return { workMs: 30 * slowdown(measured.length), isBusy };
+    },
+    spawn: (name) => {
+      open++;
+      return { perform: async <T>(task: Task) => perform(name, task) as T, close: async () => void open-- };
+    },
+  };
+  const { results, skipped } = await runPlan({ scenarios: PAIR, pace: PACE, ...plan }, environment);
+  assert.is(open, 0);
+  // Whether the temporary directory is in memory depends on the real machine.
+  const own = results.map((result) => ({
+    ...result,
+    caveats: result.caveats.filter((one) => one !== 'tmpfs'),
+  }));
+  return { results: own, skipped, measured, nowMs };
+}
+
+const ratesOf = ({ rounds }: Result): number[] => rounds.map(({ rate }) => rate);
+
+test('on a steady machine each round runs once, in alternating order', async () => {
+  const { results, measured } = await simulate({});
+  assert.is(measured.map((name) => name[0]).join(''), 'sccssccssc');
+  assert.equal(
+    results.map(({ caveats, isVerified }) => [caveats, isVerified]),
+    [
+      [[], true],
+      [[], true],
+    ],
+  );
+});
+
+test("a round during which the machine's speed changed is repeated, and leaves no trace", async () => {
+  const { results, measured } = await simulate({}, { slowdown: (rounds) => (rounds === 4 ? 2 : 1) });
+  assert.ok(measured.length > 10);
+  for (const result of results) assert.equal([ratesOf(result), result.caveats], [Array(5).fill(1000), []]);
+});
+
+test('after a lasting change of speed, all rounds are from the same machine', async () => {
+  for (const from of [2, 5, 6, 9]) {
+    const { results } = await simulate({}, { slowdown: (rounds) => (rounds >= from ? 2 : 1) });
+    assert.is(new Set(results.flatMap(ratesOf)).size, 1, `from round ${from}`);
+    assert.equal(
+      results.flatMap(({ caveats }) => caveats),
+      [],
+    );
+  }
+});
+
+test('on a machine whose speed keeps changing, the repeats end and the rows are spoiled', async () => {
+  const { results, measured } = await simulate({}, { slowdown: (rounds) => 1 + (rounds % 2) });
+  assert.is(measured.length, 30);
+  assert.equal(
+    results.map(({ caveats }) => caveats),
+    [['speed changed'], ['speed changed']],
+  );
+});
+
+test('a round with failed sends is not repeated, even if it was disturbed', async () => {
+  const changes = (index?: number) => ({ failed: index === 1 ? 7 : 0 });
+  const { results } = await simulate({}, { changes, slowdown: (rounds) => (rounds === 3 ? 2 : 1) });
+  assert.equal(
+    [results[1].failed, results[1].repeats, results[1].caveats],
+    [7, 0, ['speed changed', 'sends failed']],
+  );
+});
+
+test('every scenario has a result or is named as skipped, whenever the time is over', async () => {
+  for (let limitMs = 500; limitMs < 15_000; limitMs += 500) {
+    const { results, skipped } = await simulate({ limitMs });
+    assert.equal(
+      [...results.map(({ scenario }) => scenario), ...Object.keys(skipped)],
+      PAIR,
+      `${limitMs} ms`,
+    );
+  }
+});
+
+test('on a machine that never gets quiet, the default run ends in time and names every row', async () => {
+  const scenarios = chosenScenarios({}, SCENARIOS);
+  for (const factor of [1, 4, 16]) {
+    const machine = { isBusy: true, slowdown: () => factor, abortMs: 106_000 };
+    const { results, skipped, nowMs } = await simulate({ scenarios, limitMs: 98_000 }, machine);
+    assert.ok(nowMs <= 106_500, `${nowMs} ms`);
+    assert.equal(spoiledOf(report(results, { skipped })).sort(), [...scenarios].sort());
+    assert.ok(Object.values(skipped).every((reason) => reason === NO_TIME_LEFT));
+    assert.equal(
+      results.slice(0, 2).map(({ scenario, isVerified }) => [scenario, isVerified]),
+      [
+        ['tcp.standalone', true],
+        ['tcp.cluster', true],
+      ],
+    );
+  }
+});
+
+test('a run that is stopped during a round keeps the earlier ones, as unchecked', async () => {
+  const { nowMs } = await simulate({});
+  const { results } = await simulate({}, { abortMs: nowMs - 2_000 });
+  assert.equal(
+    results.map(({ rounds, caveats, isVerified }) => [rounds.length, caveats, isVerified]),
+    [
+      [5, ['cut short'], undefined],
+      [4, ['cut short'], undefined],
+    ],
+  );
+});
+
+test('the search for the sustained load ends with the first that is held', async () => {
+  const changes = (index?: number) =>
+    index === undefined ? {} : { offered: 900 - 100 * index, isReached: index >= 3 };
+  const { results } = await simulate({ scenarios: ['sustained.cluster'] }, { changes });
+  assert.equal(
+    results[0].rounds.map(({ offered }) => offered),
+    [900, 800, 700, 600],
+  );
+  assert.equal(results[0].caveats, []);
+  for (const isReached of [true, false]) {
+    const unbounded = await simulate(
+      { scenarios: ['sustained.cluster'] },
+      { changes: () => ({ offered: 1, isReached }) },
+    );
+    assert.equal(unbounded.results[0].caveats, ['no limit found']);
+  }
+});
+
+test('a redo measures the groups of spoiled rows again, with a longer warm-up where it was too short', async () => {
+  const changes = (_: unknown, nowMs: number) => ({ records: 2 ** (Math.min(nowMs, 5_000) / 1000) });
+  const first = await simulate({}, { changes });
+  assert.equal(
+    first.results.map(({ caveats }) => caveats),
+    [['still warming up'], []],
+  );
+  const crash = atRates('crash', [1]);
+  const saved = report([crash, ...first.results], { skipped: { 'consume.run': NO_TIME_LEFT } });
+  const plan = redoPlanOf(saved);
+  assert.equal(plan.scenarios, [...PAIR, 'consume.run']);
+  const updated = withRedone(saved, await simulate(plan, { changes }));
+  assert.equal(
+    updated.results.map(({ scenario }) => scenario),
+    ['crash', ...PAIR, 'consume.run'],
+  );
+  assert.equal([updated.results[0], spoiledOf(updated)], [crash, []]);
+});
+
+test('a redo of another system measures only that workload, and Apache Kafka keeps its whole warm-up', () => {
+  const names = ['java.tidemark', 'java.kafka', 'kafkajs.tidemark', 'kafkajs.kafka'];
+  const results = names.map((name) =>
+    atRates(name, [1], { caveats: name === 'java.kafka' ? ['busy machine'] : [] }),
+  );
+  const { scenarios } = redoPlanOf(report(results));
+  assert.equal(scenarios, names.slice(0, 2));
+  assert.equal(
+    [scenarios, names].map((run) => kafkaWarmUpMs('java.kafka', run, PACE)),
+    [210_000, 105_000],
+  );
+});
+
+test.run();
