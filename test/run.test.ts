@@ -1,6 +1,6 @@
 // only in test:all: it starts many processes
 import { spawn, spawnSync } from 'node:child_process';
-import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { cpSync, existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -49,6 +49,7 @@ async function runIn(root: string, changes: Partial<RunOptions> = {}): Promise<O
     only: [],
     all: false,
     name: undefined,
+    seed: 1,
     jobs: 2,
     timeLimitMs: 20_000,
     print,
@@ -72,6 +73,25 @@ test('a failing test fails the run, and the output of its file is printed', asyn
   assert.is(lines.at(-1), '3 passed, 1 failed');
   assert.match(text, /FAILED test\/failing\.test\.ts .*: 1 of 2 tests failed/);
   assert.match(text, /planted/);
+});
+
+test('the seed decides the samples and the inputs of fast-check, and a failure prints it', async () => {
+  const tool = (name: string): URL => new URL(`./tools/${name}.js`, import.meta.url);
+  const choosing = `import * as fc from '${tool('fast-check')}';
+import { sampleOf } from '${tool('quick')}';
+console.log('sample', sampleOf(Array.from({ length: 1000 }, (_, n) => n), 3).join());
+console.log('inputs', fc.sample(fc.integer(), 3).join());
+process.exitCode = 1;\n`;
+  const [first, again, other] = await inFixture({ choosing }, (root) =>
+    Promise.all([7, 7, 8].map((seed) => runIn(root, { all: true, seed }))),
+  );
+  const choices = ({ lines }: Outcome): string[] => lines.filter((line) => /^(sample|inputs) /.test(line));
+  assert.equal(choices(again), choices(first));
+  assert.equal(
+    choices(other).map((line, index) => line === choices(first)[index]),
+    [false, false],
+  );
+  assert.match(first.text, '--seed 7');
 });
 
 test('the last lines of a failing file are printed at once', async () => {
@@ -293,10 +313,9 @@ setInterval(() => {}, 1000);\n`;
   await inFixture({ hanging }, async (root) => {
     // The runner finds the tests relative to its own path, so the fixture gets a copy of it.
     const here = dirname(fileURLToPath(import.meta.url));
-    mkdirSync(join(root, 'dist/test/tools'), { recursive: true });
-    for (const name of ['run.js', 'tools/test-file.js', 'tools/code-cache.js']) {
-      writeFileSync(join(root, 'dist/test', name), readFileSync(join(here, name)));
-    }
+    const tools = ['tools/test-file.js', 'tools/code-cache.js', 'tools/seed.js'];
+    for (const name of ['run.js', ...tools, 'sim/dice.js', 'engine/log/seeded-random.js'])
+      cpSync(join(here, name), join(root, 'dist/test', name));
     const runner = spawn(process.execPath, [join(root, 'dist/test/run.js')], { stdio: 'ignore' });
     const ended = new Promise<number | null>((resolve) => runner.on('exit', resolve));
     const pidFile = join(root, 'dist/test/pid');

@@ -5,6 +5,7 @@ import { availableParallelism, tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { parseArgs } from 'node:util';
+import { DEFAULT_SEED } from './tools/seed.ts';
 import {
   findTestFiles,
   killGroup,
@@ -24,6 +25,8 @@ export type RunOptions = {
   readonly interop?: boolean;
   /** Run only the tests whose names contain this text. */
   readonly name: string | undefined;
+  /** All random choices of the tests derive from it. */
+  readonly seed: number;
   readonly jobs: number;
   /** For the files that do not state a limit of their own. */
   readonly timeLimitMs: number;
@@ -40,11 +43,12 @@ Builds, and runs the tests that most often find mistakes. With parts of paths, i
 
   npm test -- raft                 files whose path contains "raft"
   npm test -- --name "a leader"    tests whose name contains "a leader"
-  npm run test:all                 every file, with a random sample of the longest sweeps
+  npm run test:all                 every file, with a sample of the longest sweeps
 
   --all                 run everything that needs only Node.js
   --interop             also run the files that need servers, as npm run interop does
   --name TEXT           run the tests whose names contain this text
+  --seed S              the seed of all random choices (default: ${DEFAULT_SEED}); npm run soak tries fresh ones
   --jobs N              how many files to run at a time (default: two more than there are cores)
   --time-limit SECONDS  for each file that does not state its own limit (default: 60)
   --help                show this text
@@ -97,6 +101,10 @@ export async function run(options: RunOptions): Promise<number> {
   await Promise.all(Array.from({ length: Math.min(options.jobs, fileCount) }, worker));
   showProgress?.('');
   report(results, Date.now() - startedMs, print);
+  if (results.some(({ failure }) => failure !== undefined))
+    print(
+      `\nThe seed was ${options.seed}. To make the same random choices again, add --seed ${options.seed}.`,
+    );
   if (isQuick && fileCount < files.length)
     print(
       `\nThese were the quick tests. \`npm run test:all\` runs ${files.length - fileCount} more files, and some of these for longer.`,
@@ -162,7 +170,7 @@ function positive(text: string, option: string): number {
   throw new Error(`--${option} must be a number above 0; got '${text}'.`);
 }
 
-type Arguments = Pick<RunOptions, 'only' | 'all' | 'interop' | 'name' | 'jobs' | 'timeLimitMs'> & {
+type Arguments = Pick<RunOptions, 'only' | 'all' | 'interop' | 'name' | 'seed' | 'jobs' | 'timeLimitMs'> & {
   readonly help: boolean;
 };
 
@@ -174,6 +182,7 @@ function readArguments(): Arguments {
       all: { type: 'boolean', default: false },
       interop: { type: 'boolean', default: false },
       name: { type: 'string' },
+      seed: { type: 'string', default: String(DEFAULT_SEED) },
       // Many files spend a third of their time waiting for timeouts.
       jobs: { type: 'string', default: String(availableParallelism() + 2) },
       'time-limit': { type: 'string', default: '60' },
@@ -185,6 +194,7 @@ function readArguments(): Arguments {
     all: values.all,
     interop: values.interop,
     name: values.name,
+    seed: positive(values.seed, 'seed'),
     jobs: positive(values.jobs, 'jobs'),
     timeLimitMs: positive(values['time-limit'], 'time-limit') * 1000,
     help: values.help,

@@ -1,5 +1,6 @@
 // `npm run chaos`: real threads under random faults, and a checker for what the clients saw.
 import { parseArgs } from 'node:util';
+import { SEED, SEED_VARIABLE } from '../tools/seed.ts';
 import { beGreedy } from './greedy/greedy.ts';
 import { replaySteps, runLifecycles } from './lifecycle/runner.ts';
 import { cutPower } from './power/cuts.ts';
@@ -17,7 +18,7 @@ const PROGRESS_INTERVAL_MS = 5_000;
 const USAGE = `Usage: npm run chaos -- [options]
 
   --seconds N    how long to inject faults, in rounds of about ${ROUND_SECONDS} s with a new cluster each (default: 45)
-  --seed S       the seed of the first round; the next round has S + 1 (default: random)
+  --seed S       the seed of the first round; the next round has S + 1 (default: ${SEED})
   --verbose      print every fault with its time
   --life         test the lifecycle instead: public calls in random order, checked against a model
   --processes    let eight processes share a directory, and kill or pause one of them each second
@@ -50,7 +51,7 @@ async function main(): Promise<number> {
   const { values } = parseArgs({
     options: {
       seconds: { type: 'string', default: '45' },
-      seed: { type: 'string', default: String(1 + Math.floor(Math.random() * 1e9)) },
+      seed: { type: 'string', default: String(SEED) },
       verbose: { type: 'boolean', default: false },
       life: { type: 'boolean', default: false },
       processes: { type: 'boolean', default: false },
@@ -72,14 +73,15 @@ async function main(): Promise<number> {
   if (values.help) print(USAGE);
   if (values.list) for (const { name, description } of SCENARIOS) print(`${name.padEnd(26)} ${description}`);
   if (values.help || values.list) return 0;
+  const seed = wholeNumber(values.seed, 'seed');
+  process.env[SEED_VARIABLE] = `${seed}`;
   if (values.scenario !== undefined) return showScenario(values.scenario);
   if (values.steps !== undefined) return replaySteps(values.steps, print);
   if (values.power) {
     const [cuts, brokers] = [wholeNumber(values.cuts, 'cuts'), wholeNumber(values.brokers, 'brokers')];
-    return cutPower({ cuts, brokers, durability: values.fsync ? 'fsync' : 'os' }, print);
+    return cutPower({ cuts, brokers, seed, durability: values.fsync ? 'fsync' : 'os' }, print);
   }
   const seconds = wholeNumber(values.seconds, 'seconds');
-  const seed = wholeNumber(values.seed, 'seed');
   if (values.greedy) {
     const clients = wholeNumber(values.clients, 'clients');
     return beGreedy(seconds * 1_000, clients, seed, values.only, print);

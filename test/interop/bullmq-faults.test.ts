@@ -16,12 +16,12 @@ import { countsOf, untilState } from '../queue/api-fixtures.ts';
 import { Dice } from '../sim/dice.ts';
 import { sleep, until } from '../threads/fixtures.ts';
 import { isSampled, sampleOf } from '../tools/quick.ts';
+import { SEED } from '../tools/seed.ts';
 import type { Task, TaskResult } from './bullmq-worker-child.ts';
 import { Places } from './move-fixtures.ts';
 import { type Server, startPostgres, startRedis, testWith } from './servers.ts';
 
 const CHILD = fileURLToPath(new URL('bullmq-worker-child.js', import.meta.url));
-const SEED = Number(process.env.SEED ?? Date.now() % 1_000_000);
 const FAULTS = Number(process.env.FAULTS ?? (isSampled ? 3 : 6));
 const LIMIT_MS = 90_000;
 const NAME = 'tasks';
@@ -29,7 +29,6 @@ const STORES = [
   ['Redis', startRedis],
   ['PostgreSQL', startPostgres],
 ] as const;
-console.log(`SEED=${SEED}`);
 
 type Tasks = Queue<Task, TaskResult>;
 

@@ -1,5 +1,5 @@
 // A move that is killed at random points and repeated ends with each job in the target once, and unchanged.
-// MOVED_JOBS sets the number of jobs, and SEED repeats the choices of a run.
+// MOVED_JOBS sets the number of jobs.
 // only in interop: it needs Redis and PostgreSQL
 // time limit: 600 s
 import { isDeepStrictEqual } from 'node:util';
@@ -12,13 +12,12 @@ import { launch } from '../cli/program-fixtures.ts';
 import { countsOf, HOUR } from '../queue/api-fixtures.ts';
 import { Dice } from '../sim/dice.ts';
 import { sleep, until } from '../threads/fixtures.ts';
+import { SEED } from '../tools/seed.ts';
 import { essenceOf, jobsOf, type Places, testMoves, testStores } from './move-fixtures.ts';
 
 const JOBS = Number(process.env.MOVED_JOBS ?? 1_500);
-const SEED = Number(process.env.SEED ?? Date.now() % 1_000_000);
 const KILLS = JOBS > 10_000 ? 12 : 4;
 const LIMIT_MS = 1_800_000;
-console.log(`SEED=${SEED}`);
 
 const ODD_IDS = [
   (n: number) => `${n}`,

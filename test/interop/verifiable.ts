@@ -2,6 +2,7 @@
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { bundleBroker, withPlanted } from '../sim/planted-tree.ts';
+import { dice } from '../tools/seed.ts';
 import type { Checks } from './checks.ts';
 import { findReferenceKafka } from './kafka-tools.ts';
 import { runProgram } from './programs.ts';
@@ -20,7 +21,7 @@ export async function verifiableChecks(checks: Checks, print: (line: string) => 
     await checks.check(
       `Kafka's verifiable clients see no anomaly with group.protocol=${protocol}`,
       async () => {
-        const result = await runRound({ java, protocol, seed: Math.floor(Math.random() * 1e9) }, progress);
+        const result = await runRound({ java, protocol, seed: dice.below(1e9) }, progress);
         report(result, progress);
         assert.is(result.anomalies.length, 0, 'the histories have anomalies');
         assert.ok(result.replicasEqual, 'the replicas differ');

@@ -7,6 +7,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { Cluster } from '../../src/index.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
+import { dice } from '../tools/seed.ts';
 import { until } from './fixtures.ts';
 
 const child = fileURLToPath(new URL('./consumer-child.js', import.meta.url));
@@ -40,7 +41,7 @@ test('a group goes on where it was after the process was killed', () =>
     const told: Told = { acked: new Set(), handled: new Set(), committed: 0 };
     for (let kill = 0; kill < KILLS; kill++) {
       const { committed } = told;
-      const first = await runAndKill(dataDir, told, 200 + Math.floor(Math.random() * 500));
+      const first = await runAndKill(dataDir, told, 200 + dice.below(500));
       assert.ok(first >= committed, `${first} was handled again, and ${committed} committed`);
     }
     assert.ok(told.committed > 0);

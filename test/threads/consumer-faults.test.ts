@@ -11,6 +11,7 @@ import { drain, newHandled, readGroup } from '../chaos/group.ts';
 import { readLogs } from '../chaos/logs.ts';
 import { Nemesis } from '../chaos/nemesis.ts';
 import { seededRandom } from '../engine/log/seeded-random.ts';
+import { dice } from '../tools/seed.ts';
 import { sleep } from './fixtures.ts';
 
 const PARTITIONS = 6;
@@ -20,7 +21,7 @@ const CATCH_UP_MS = 12_000;
 const THREADS = 3;
 
 test('every acknowledged record is handled, and commits never go back', async () => {
-  const seed = Math.floor(Math.random() * 1e9);
+  const seed = dice.below(1e9);
   const random = seededRandom(seed);
   const sessionMs = 1_000;
   const cluster = await Cluster.start({

@@ -4,6 +4,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { ConsumedRecord } from '../../src/index.ts';
 import { assertRejected, outcomeOf } from '../engine/client/error-assertions.ts';
+import { dice } from '../tools/seed.ts';
 import { GROUP, nextOfGroup } from './consumer-fixtures.ts';
 import { numbered, sleep, text, until, withCluster } from './fixtures.ts';
 
@@ -89,7 +90,7 @@ for (const orderBy of ['key', 'partition', 'none'] as const) {
           }
           running.set(lane, 1);
           last.set(lane, record.offset);
-          await sleep(Math.random() * 3);
+          await sleep(dice.fraction() * 3);
           running.set(lane, 0);
           side--;
           if (++handled === 400) void consumer.close();

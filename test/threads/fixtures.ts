@@ -1,4 +1,6 @@
 // A cluster of real threads for one test, and what most of these tests ask of it.
+
+import { randomInt } from 'node:crypto';
 import type { Worker } from 'node:worker_threads';
 import * as assert from 'uvu/assert';
 import { replicasEqual } from '../../bench/verify.ts';
@@ -158,7 +160,8 @@ export function sleep(milliseconds: number): Promise<void> {
  * clients.
  */
 export async function freePorts(count = 3): Promise<number> {
-  const first = 10_000 + Math.floor(Math.random() * 20_000);
+  // Not from the seed: runs on one machine would compete for the same ports.
+  const first = randomInt(10_000, 30_000);
   const probes = await Promise.allSettled(
     Array.from({ length: count }, (_, n) => listenOnTcp('127.0.0.1', first + n, () => undefined)),
   );

@@ -1,7 +1,6 @@
 // time limit: 240 s
 // The whole process is killed at random moments while topics are created, changed and deleted. The next start
 // must find every acknowledged change, and no change that took place only in part.
-import { randomInt } from 'node:crypto';
 import { cpSync, readdirSync, rmSync } from 'node:fs';
 import { basename, join } from 'node:path';
 import { test } from 'uvu';
@@ -10,6 +9,7 @@ import { CLEAN_SHUTDOWN_FILE } from '../../src/engine/log/files/checkpoint-files
 import { Cluster } from '../../src/index.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { isSampled } from '../tools/quick.ts';
+import { dice } from '../tools/seed.ts';
 import { LONG_SESSION, numbered, partitionOf, whilePaused } from './fixtures.ts';
 import { drawnFrom, type Expected, faultsOf, runAndKill } from './metadata-changes.ts';
 
@@ -46,7 +46,7 @@ for (const [durability, kills] of [
   ['fsync', isSampled ? 2 : 3],
 ] as const)
   test(`${durability}: ${kills} kills while topics change lose no acknowledged change, and leave none half done`, () =>
-    killRepeatedly(durability, kills, randomInt(1_000_000)));
+    killRepeatedly(durability, kills, dice.below(1_000_000)));
 
 test('after a crash a new topic is not expected to hold the records of a deleted one with its name', () =>
   withDirectory(async (root) => {

@@ -1,11 +1,11 @@
 // Brokers are killed, stopped and paused at random under load. Afterwards every record that was acknowledged
-// with acks=all is at its offset, and all replicas are equal. A failure prints its seed: set SEED to repeat
-// it.
+// with acks=all is at its offset, and all replicas are equal.
 // time limit: 120 s
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { type Client, type Cluster, connect } from '../../src/index.ts';
 import { seededRandom } from '../engine/log/seeded-random.ts';
+import { SEED } from '../tools/seed.ts';
 import { allInSync, assertReplicated, partitionOf, recordsOf, sleep, text, withCluster } from './fixtures.ts';
 
 const PARTITIONS = 4;
@@ -103,10 +103,9 @@ async function assertKept(cluster: Cluster, acknowledged: Acknowledged): Promise
 
 const MIN_RECORDS = 500;
 const MAX_ROUNDS = 5;
-const SEED = Number(process.env.SEED ?? 1 + Math.floor(Math.random() * 1e9));
 
 for (const durability of ['os', 'memory'] as const) {
-  test(`${durability}: no acknowledged record is lost while brokers die, stop, hang and return (seed ${SEED})`, () =>
+  test(`${durability}: no acknowledged record is lost while brokers die, stop, hang and return`, () =>
     withCluster({ durability, partitions: PARTITIONS, sessionMs: SESSION_MS }, async (cluster) => {
       const acknowledged: Acknowledged = new Map();
       const client = await connect(cluster.handle);
@@ -130,7 +129,7 @@ for (const durability of ['os', 'memory'] as const) {
         await assertReplicated(cluster, await assertKept(cluster, acknowledged));
       } catch (error) {
         const { topics, brokers } = cluster.status();
-        throw new Error(`seed ${SEED}: ${story.join(', ')}: ${JSON.stringify({ topics, brokers })}`, {
+        throw new Error(`${story.join(', ')}: ${JSON.stringify({ topics, brokers })}`, {
           cause: error,
         });
       } finally {

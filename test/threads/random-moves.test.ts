@@ -1,11 +1,11 @@
 // Partitions are reassigned at random while brokers are killed, stopped and paused under load. Afterwards
-// every record that was acknowledged with acks=all is at its offset, and all replicas are equal. A failure
-// prints its seed: set SEED to repeat it.
+// every record that was acknowledged with acks=all is at its offset, and all replicas are equal.
 // time limit: 120 s
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Cluster } from '../../src/index.ts';
 import { type Random, seededRandom } from '../engine/log/seeded-random.ts';
+import { dice } from '../tools/seed.ts';
 import { assertReplicated, partitionOf, sleep, until, withCluster } from './fixtures.ts';
 import { Load } from './load.ts';
 
@@ -133,8 +133,8 @@ class Mover {
 
 // Without durability memory: there two deaths may lose records.
 for (const durability of ['os', 'fsync'] as const) {
-  const seed = Number(process.env.SEED ?? Math.floor(Math.random() * 1e6));
-  test(`${durability}: no acknowledged record is lost while partitions move and brokers die (seed ${seed})`, () =>
+  const seed = dice.below(1e6);
+  test(`${durability}: no acknowledged record is lost while partitions move and brokers die`, () =>
     withCluster(
       {
         durability,

@@ -9,6 +9,7 @@ import { isAllCommitted, replicasEqual } from '../../bench/verify.ts';
 import { Cluster } from '../../src/index.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { isSampled, sampleOf } from '../tools/quick.ts';
+import { dice } from '../tools/seed.ts';
 import { type Acknowledged, hashOf, PARTITIONS, runAndKill, TOPIC } from './crash-records.ts';
 import { until } from './fixtures.ts';
 
@@ -23,7 +24,7 @@ async function killRepeatedly(durability: string, kills: number): Promise<void> 
     const acknowledged: Acknowledged = new Map();
     const delays: number[] = [];
     for (let kill = 0; kill < kills; kill++) {
-      delays.push(Math.round(Math.random() * DELAY_MAX_MS));
+      delays.push(Math.round(dice.fraction() * DELAY_MAX_MS));
       // On a slow disk, nothing may be acknowledged within the delay. So every second run waits for a record first.
       const after = kill % 2 === 0 ? 'ready' : 'acked';
       await runAndKill(dataDir, `${durability}${kill}`, delays[kill], acknowledged, durability, after);

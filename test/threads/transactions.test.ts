@@ -150,7 +150,7 @@ function withProducer(
 /** What a consumer sees that reads committed records only. */
 async function committed(cluster: Cluster, count: number): Promise<string[]> {
   const kafka = new Kafka({ brokers: [...cluster.addresses], logLevel: logLevel.NOTHING });
-  const consumer = kafka.consumer({ groupId: `reader ${Math.random()}`, maxWaitTimeInMs: 50 });
+  const consumer = kafka.consumer({ groupId: `reader ${crypto.randomUUID()}`, maxWaitTimeInMs: 50 });
   const found: string[] = [];
   await consumer.connect();
   await consumer.subscribe({ topic: 't', fromBeginning: true });

@@ -195,7 +195,13 @@ test('time, randomness, I/O and blocking waits are only where they may be', () =
   assertBiome(/plugin|noRestrictedGlobals/, [
     ...each(pure, [...effects, ...waits], true),
     ...each(['src/engine/log'], harmless, false),
-    ...each(['src/engine/platform', 'src/cli', 'test', 'bench'], effects, false),
+    ...each(['src/engine/platform', 'src/cli', 'bench'], effects, false),
+    // Tests have their own rule for Math.random.
+    ...each(
+      ['test'],
+      effects.filter((line) => line !== 'Math.random();'),
+      false,
+    ),
     ...each(['src/engine/platform', 'src/cli'], waits, true),
     ...each(['test', 'bench'], waits, false),
     ['src/queue/core/a.ts', "import * as crypto from 'node:crypto'; crypto.randomInt(1);", true],
@@ -224,6 +230,15 @@ test('import cycles, incomplete imports, skipped tests and syntax that cannot be
     ['test/a.ts', "test.skip('b', f);", true],
     ['test/a.ts', "suite.skip('b', f);", true],
     ['test/a.ts', 'const chosen = found ? test : test.skip; bytes.skip(3);', false],
+  ]);
+});
+
+test('random choices of tests that do not derive from the seed are reported', () => {
+  assertBiome(/plugin/, [
+    ['test/a.ts', 'Math.random();', true],
+    ['test/a.ts', "import * as fc from 'fast-check';", true],
+    ['test/a.ts', "import * as seeded from './tools/fast-check.ts';", false],
+    ['test/tools/fast-check.ts', "import { configureGlobal } from 'fast-check';", false],
   ]);
 });
 

@@ -1,3 +1,5 @@
+import { dice } from './seed.ts';
+
 /**
  * `npm test` runs the tests that most often find mistakes, in a few minutes. Long ones take fewer rounds there, or are left
  * out.
@@ -9,12 +11,12 @@ export function oneIfQuick<T>(variants: readonly T[]): readonly T[] {
   return isQuick ? variants.slice(0, 1) : variants;
 }
 
-/** `npm run test:all` takes another sample of the longest sweeps in each run. A run of named files takes all of them. */
+/** `npm run test:all` takes a sample of the longest sweeps. A run of named files takes all of them. */
 export const isSampled = process.env.TIDEMARK_TESTS === 'all';
 
-/** All variants of a test, or a random choice of `count`. A failed one is repeated by running its file. */
+/** All variants of a test, or `count` of them that the seed chooses. */
 export function sampleOf<T>(variants: readonly T[], count: number): readonly T[] {
   const chosen = [...variants];
-  while (isSampled && chosen.length > count) chosen.splice(Math.floor(Math.random() * chosen.length), 1);
+  while (isSampled && chosen.length > count) chosen.splice(dice.below(chosen.length), 1);
   return chosen;
 }

@@ -3,6 +3,7 @@
 import { type ChildProcess, spawn } from 'node:child_process';
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { join, relative, sep } from 'node:path';
+import { SEED_VARIABLE } from './seed.ts';
 
 export type TestFile = {
   /** Path of the TypeScript source relative to the root, with forward slashes. */
@@ -23,6 +24,7 @@ export type TestFileOptions = {
   readonly extent: 'quick' | 'all' | 'named';
   /** Runs only the tests whose names contain this text. */
   readonly name: string | undefined;
+  readonly seed: number;
   /** The running test processes, which a caller may have to end early. */
   readonly running: Set<ChildProcess>;
 };
@@ -93,7 +95,7 @@ function stripColours(text: string): string {
 }
 
 export function runTestFile(file: TestFile, options: TestFileOptions): Promise<TestFileResult> {
-  const { root, extent, name, running } = options;
+  const { root, extent, name, seed, running } = options;
   const startedMs = Date.now();
   if (!existsSync(file.script)) {
     return Promise.resolve(
@@ -112,6 +114,7 @@ export function runTestFile(file: TestFile, options: TestFileOptions): Promise<T
         ...process.env,
         TIDEMARK_TESTS: extent,
         TIDEMARK_TEST_NAME: name,
+        [SEED_VARIABLE]: `${seed}`,
         // With extra certificates, every process loads all root certificates when it starts, which doubles
         // the start-up time of Node.js. Only installing.ts needs them.
         NODE_EXTRA_CA_CERTS: undefined,

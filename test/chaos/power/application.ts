@@ -4,6 +4,7 @@ import { deepStrictEqual } from 'node:assert';
 import { openSync, writeSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Cluster, type Durability, type JobInfo, type TopicConfigInput } from '../../../src/index.ts';
+import { dice } from '../../tools/seed.ts';
 import type { Acknowledged, Contents, Effect, StoredRecord, Topic } from './checker.ts';
 
 const GROUP = 'readers';
@@ -116,7 +117,7 @@ async function readContents(): Promise<Contents> {
 }
 
 async function every(meanMs: number, act: (id: number) => Promise<void>): Promise<never> {
-  for (; ; await sleep(Math.random() * 2 * meanMs)) await act(++lastId);
+  for (; ; await sleep(dice.fraction() * 2 * meanMs)) await act(++lastId);
 }
 
 process.send?.(await readContents());
@@ -127,21 +128,21 @@ for (const topic of ['events', 'retained'] as const)
     note({ what: 'record', topic, offset, id });
   });
 void every(80, async (id) => {
-  const key = `${Math.floor(Math.random() * KEYS)}`;
+  const key = `${dice.below(KEYS)}`;
   await producer.send('compacted', { key, value: id + FILLER });
   note({ what: 'update', key, id });
 });
-void every(250, (id) => transact(id, Math.random() < 0.3));
+void every(250, (id) => transact(id, dice.percent(30)));
 // The delayed jobs stay, so the queue has to copy them as it cleans up after the others.
 void every(100, async (id) => {
-  const isDelayed = Math.random() < 0.1;
+  const isDelayed = dice.percent(10);
   await queue.send(isDelayed ? '' : FILLER, { id: `${id}`, delayMs: isDelayed ? 86_400_000 : 0 });
   note({ what: 'job', id });
   if (!isDelayed) void queue.result(`${id}`).then(() => note({ what: 'result', id }));
 });
 
 // In the meantime, jobs wait, and new records take the offsets of those that were lost.
-await sleep(Math.random() * 1_500);
+await sleep(dice.fraction() * 1_500);
 queue.process(({ id }) => note({ what: 'ran', id: Number(id) }));
 const consumer = cluster.consumer({ group: GROUP, topics: 'events' });
 // Until it has read a record, the consumer's position may be an old offset that it is about to give up.

@@ -5,6 +5,8 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { Dice } from '../../sim/dice.ts';
+import { SEED_VARIABLE } from '../../tools/seed.ts';
 import type { Anomaly } from '../processes/journal.ts';
 import { addUp } from '../round.ts';
 import { Checker, type Contents, type Entry } from './checker.ts';
@@ -19,6 +21,7 @@ const MAX_SHOWN = 8;
 interface Plan {
   readonly cuts: number;
   readonly brokers: number;
+  readonly seed: number;
   readonly durability: keyof typeof MAX_LOSS_MS;
 }
 
@@ -35,13 +38,15 @@ export async function cutPower(plan: Plan, print: (line: string) => void): Promi
     isStopped = true;
   };
   process.once('SIGINT', stop).once('SIGTERM', stop);
+  const seeds = new Dice(plan.seed);
   const runOn = async (device: Device, checker: Checker): Promise<void> => {
+    const dice = seeds.fork();
     await device.format();
     for (let isLast = false; !isLast && !isStopped; ) {
       // The last start only verifies.
       isLast = cuts === plan.cuts;
       if (!isLast && ++cuts % 10 === 0) print(`cut ${cuts} of ${plan.cuts}`);
-      anomalies.push(...(await runUntilCut(device, checker, plan, isLast)));
+      anomalies.push(...(await runUntilCut(device, checker, plan, dice, isLast)));
       // A disk that stalls can cause a loss, so the run goes on to show how often that happens.
       if (anomalies.some(({ kind }) => kind !== 'lost')) stop();
     }
@@ -71,6 +76,7 @@ async function runUntilCut(
   device: Device,
   checker: Checker,
   plan: Plan,
+  dice: Dice,
   isLast: boolean,
 ): Promise<Anomaly[]> {
   await device.mount();
@@ -79,6 +85,7 @@ async function runUntilCut(
   const args = [join(device.mountPoint, 'data'), journal, `${plan.brokers}`, plan.durability];
   const child = fork(new URL('./application.js', import.meta.url), args, {
     stdio: ['ignore', 'ignore', 'pipe', 'ipc'],
+    env: { ...process.env, [SEED_VARIABLE]: `${dice.below(1e9)}` },
   });
   let errors = '';
   child.stderr?.on('data', (text) => {
@@ -93,11 +100,11 @@ async function runUntilCut(
   let cutMs: number;
   try {
     // One in ten cuts hits the start, and with it the recovery from the previous cut.
-    if (!isLast && Math.random() < 0.1) await sleep(200 + Math.random() * 1_300);
+    if (!isLast && dice.percent(10)) await sleep(dice.between(200, 1_500));
     else if (
       await Promise.race([opened, ended.then(() => false), sleep(OPEN_LIMIT_MS, false, { ref: false })])
     )
-      await sleep(isLast ? 0 : workMs());
+      await sleep(isLast ? 0 : workMs(dice));
     else anomalies.push({ kind: 'not-opened', message: errors });
     if (child.exitCode !== null || child.signalCode !== null)
       anomalies.push({ kind: 'ended', message: errors });
@@ -117,6 +124,6 @@ async function runUntilCut(
 }
 
 /** Retention first runs after 5 seconds, and compaction after 10. */
-function workMs(): number {
-  return Math.random() < 0.25 ? 8_000 + Math.random() * 5_000 : 1_000 + Math.random() * 5_500;
+function workMs(dice: Dice): number {
+  return dice.percent(25) ? dice.between(8_000, 13_000) : dice.between(1_000, 6_500);
 }

@@ -5,6 +5,7 @@ import { openSync, writeSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { nowMs } from '../../../src/engine/platform/clock.ts';
 import { connect } from '../../../src/index.ts';
+import { dice } from '../../tools/seed.ts';
 import { type Entry, GROUP, QUEUE, QUEUE_OPTIONS, TOPIC } from './journal.ts';
 
 const SEND_INTERVAL_MS = 20;
@@ -27,7 +28,7 @@ const producer = client.producer();
 
 queue.process(
   async ({ id, value }) => {
-    await sleep(Number(value.split(':')[1]) % LONG_EVERY === LONG_EVERY - 1 ? LONG_MS : Math.random() * 20);
+    await sleep(Number(value.split(':')[1]) % LONG_EVERY === LONG_EVERY - 1 ? LONG_MS : dice.fraction() * 20);
     note({ what: 'done', id, job: value });
   },
   { concurrency: 16 },

@@ -1,6 +1,6 @@
 // A producer against simulated brokers: responses get lost, leaders change and lose uncommitted records,
 // replicas are missing. Each acknowledged record must be in the log once, at its acknowledged offset, and in
-// order. A failure prints its seed; run the test with SEED set to replay it.
+// order.
 // only in test:all: it takes seconds of CPU time
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
@@ -12,6 +12,7 @@ import {
   readProducerEpoch,
   readProducerId,
 } from '../../../src/engine/log/batch/record-batch.ts';
+import { SEED } from '../../tools/seed.ts';
 import { seededRandom } from '../log/seeded-random.ts';
 import { ProducerBench, type SentBatch, sleep, valuesOf } from './producer-fixtures.ts';
 
@@ -182,8 +183,7 @@ function check(
   }
 }
 
-const SEED = Number(process.env.SEED ?? 1 + Math.floor(Math.random() * 1e9));
-const ROUNDS = process.env.SEED === undefined ? 30 : 1;
+const ROUNDS = 30;
 
 const simulations: Readonly<Record<string, Simulation>> = {
   'each record is written once and in order': { isHasty: false, isForgetful: false },
@@ -204,7 +204,7 @@ for (const [promise, options] of Object.entries(simulations)) {
       try {
         await simulate(SEED + round, story, options);
       } catch (error) {
-        throw new Error(`SEED=${SEED + round}: ${(error as Error).message}\n${story.join('\n')}`);
+        throw new Error(`round ${round}: ${(error as Error).message}\n${story.join('\n')}`);
       }
     }
   });

@@ -1,9 +1,9 @@
-import * as fc from 'fast-check';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { checkFields, checkRecord } from '../../../src/engine/client/record-check.ts';
 import type { RecordInput } from '../../../src/engine/common/types.ts';
 import { BatchWriter } from '../../../src/engine/log/batch/record-batch-writer.ts';
+import * as fc from '../../tools/fast-check.ts';
 import { rejection } from './error-assertions.ts';
 
 const MAX_BYTES = 1_000;

@@ -1,6 +1,5 @@
 import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import * as fc from 'fast-check';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { TidemarkError } from '../../../src/engine/common/errors.ts';
@@ -11,6 +10,7 @@ import {
   writeClusterFile,
 } from '../../../src/engine/data-directory/cluster-file.ts';
 import { newUuid } from '../../../src/engine/platform/random.ts';
+import * as fc from '../../tools/fast-check.ts';
 import { assertRejected } from '../client/error-assertions.ts';
 import { withDirectory } from './directory-fixtures.ts';
 

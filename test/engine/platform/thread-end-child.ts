@@ -2,6 +2,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { Worker } from 'node:worker_threads';
 import { terminateSafely } from '../../../src/engine/platform/thread-end.ts';
 import { isSampled } from '../../tools/quick.ts';
+import { dice } from '../../tools/seed.ts';
 
 // Ends threads while V8 compiles for them, in two sequences at the same time.
 const [ENDS, LEAST_MS, SPREAD_MS] = [isSampled ? 20 : 60, 5, 35];
@@ -13,7 +14,7 @@ async function endSome(): Promise<void> {
       workerData: begun.buffer,
     });
     while (Atomics.load(begun, 0) === 0) await sleep(1);
-    await sleep(LEAST_MS + Math.random() * SPREAD_MS);
+    await sleep(LEAST_MS + dice.fraction() * SPREAD_MS);
     await terminateSafely(() => worker.terminate());
   }
 }

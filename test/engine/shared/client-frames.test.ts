@@ -1,4 +1,3 @@
-import * as fc from 'fast-check';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import {
@@ -34,6 +33,7 @@ import {
   REQUEST_BLOCKED_AT,
   RESPONSE_BLOCKED_AT,
 } from '../../../src/engine/shared/client-frames.ts';
+import * as fc from '../../tools/fast-check.ts';
 
 const arena = new Arena();
 const frame = arena.allocate(256);

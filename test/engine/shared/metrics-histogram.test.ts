@@ -1,4 +1,3 @@
-import * as fc from 'fast-check';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import {
@@ -8,6 +7,7 @@ import {
   Histogram,
   percentiles,
 } from '../../../src/engine/shared/metrics.ts';
+import * as fc from '../../tools/fast-check.ts';
 
 const AT = 128;
 

@@ -1,4 +1,3 @@
-import * as fc from 'fast-check';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { decodeShardRecord, encodeShardRecord } from '../../../src/groups/broker/shard-records.ts';
@@ -6,6 +5,7 @@ import type { ShardRecord } from '../../../src/groups/core/group-shard.ts';
 import { offsetKey } from '../../../src/groups/protocol/group-records.ts';
 import { steadyClock } from '../../engine/coordinator/environment-fixtures.ts';
 import { type GroupCoordinator, readVectors } from '../../rpc/protocol/wire-fixtures.ts';
+import * as fc from '../../tools/fast-check.ts';
 
 const { records } = readVectors<GroupCoordinator>('kafka-group-coordinator-4.4.0.json');
 const keyOf = (name: string) => Buffer.from(records[name].key, 'base64');

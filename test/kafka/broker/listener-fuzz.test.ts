@@ -1,5 +1,5 @@
 // Thousands of corrupt requests against live brokers: they go on serving, and keep neither memory nor handles.
-// FRAMES=100000 sends more of them, SEED=... the same again.
+// FRAMES=100000 sends more of them.
 // time limit: 600 s
 // only in test:all: it sends thousands of requests
 import { existsSync, readdirSync, readlinkSync } from 'node:fs';
@@ -13,9 +13,9 @@ import { type Random, seededRandom } from '../../engine/log/seeded-random.ts';
 import { apis, versionsOf } from '../../rpc/protocol/wire-fixtures.ts';
 import { assertReplicated, numbered, sleep, until, withCluster } from '../../threads/fixtures.ts';
 import { encodeRequest, WireClient } from '../../threads/wire-client.ts';
+import { SEED } from '../../tools/seed.ts';
 
 const FRAMES = Number(process.env.FRAMES ?? 5_000);
-const SEED = Number(process.env.SEED ?? Math.floor(Math.random() * 1e9));
 const FRAMES_A_CONNECTION = 5;
 /** The length, API key, version, correlation id, and client id. */
 const HEADER_BYTES = 18;
@@ -117,7 +117,7 @@ function openSockets(): number {
   return readdirSync(DESCRIPTORS).filter(isSocket).length;
 }
 
-test(`${FRAMES} corrupt requests end no broker, and take no memory (SEED=${SEED})`, async () => {
+test(`${FRAMES} corrupt requests end no broker, and take no memory`, async () => {
   const below = seededRandom(SEED);
   const ignore = (): void => undefined;
   process.on('warning', ignore);

@@ -1,7 +1,7 @@
-import fc from 'fast-check';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { FrameError, FrameReader } from '../../../src/kafka/protocol/frames.ts';
+import * as fc from '../../tools/fast-check.ts';
 
 const MAX_BYTES = 1_000;
 

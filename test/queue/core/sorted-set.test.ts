@@ -1,8 +1,9 @@
 // Compares SortedSet with a sorted array. Each operation covers a run of numbers, so chunks split and vanish.
-import fc from 'fast-check';
+
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { SortedSet } from '../../../src/queue/core/sorted-set.ts';
+import * as fc from '../../tools/fast-check.ts';
 
 const ascending = (one: number, other: number): number => one - other;
 const run = fc.record({

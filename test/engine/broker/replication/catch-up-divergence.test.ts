@@ -1,5 +1,5 @@
 // Logs that diverged under different leaders. A follower drops, by epoch, what its new leader does not have.
-import * as fc from 'fast-check';
+
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { PartitionInfo, PartitionLog } from '../../../../src/engine/common/types.ts';
@@ -10,6 +10,7 @@ import {
   writeBaseOffset,
   writeLeaderEpoch,
 } from '../../../../src/engine/log/batch/record-batch.ts';
+import * as fc from '../../../tools/fast-check.ts';
 import { encodeBatch } from '../../log/batch/record-batch-fixtures.ts';
 import { type Brokers, withBrokers } from '../broker-fixtures.ts';
 

@@ -1,7 +1,7 @@
-import * as fc from 'fast-check';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { ScrubSchedule } from '../../../../src/engine/broker/storage/log-scrubber.ts';
+import * as fc from '../../../tools/fast-check.ts';
 
 test('segments are due in order, and again after the interval', () => {
   const schedule = new ScrubSchedule<string>(100);

@@ -1,5 +1,5 @@
 // only in test:all: it takes seconds of CPU time
-import * as fc from 'fast-check';
+
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import {
@@ -12,6 +12,7 @@ import {
 import { planRebalance } from '../../../../src/engine/core/balance/plan.ts';
 import { placeReplicas, spreadReplicas } from '../../../../src/engine/core/metadata/placement.ts';
 import { cpuMs } from '../../../tools/cpu-time.ts';
+import * as fc from '../../../tools/fast-check.ts';
 import { rejection } from '../../client/error-assertions.ts';
 
 const ENDLESS = Number.POSITIVE_INFINITY;

@@ -1,5 +1,5 @@
 // only in test:all: it searches many random cases
-import * as fc from 'fast-check';
+
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { apply } from '../../../../src/engine/core/metadata/apply.ts';
@@ -8,6 +8,7 @@ import { decide } from '../../../../src/engine/core/metadata/controller.ts';
 import { decodeRecords } from '../../../../src/engine/core/metadata/decode-records.ts';
 import { emptyImage, type MetadataImage, recordsOf } from '../../../../src/engine/core/metadata/image.ts';
 import { encodeRecords, type MetadataRecord } from '../../../../src/engine/core/metadata/records.ts';
+import * as fc from '../../../tools/fast-check.ts';
 import { directoryOf, TestCluster, type TestWorld, uuidOf } from './fixtures.ts';
 import { InvariantChecker } from './invariants.ts';
 import { isSameImage } from './same-image.ts';

@@ -1,10 +1,10 @@
-import * as fc from 'fast-check';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { TidemarkError } from '../../../../src/engine/common/errors.ts';
 import type { Acl } from '../../../../src/engine/core/access/acl.ts';
 import { decodeRecords } from '../../../../src/engine/core/metadata/decode-records.ts';
 import { encodeRecords, type MetadataRecord } from '../../../../src/engine/core/metadata/records.ts';
+import * as fc from '../../../tools/fast-check.ts';
 import { rejection } from '../../client/error-assertions.ts';
 import { directoryOf, uuidOf } from './fixtures.ts';
 

@@ -1,7 +1,7 @@
-import * as fc from 'fast-check';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { IdSet } from '../../../../src/engine/core/metadata/persistent-map.ts';
+import * as fc from '../../../tools/fast-check.ts';
 
 const id = fc.oneof(fc.integer({ min: 0, max: 100 }), fc.integer({ min: 0, max: 2 ** 20 }));
 

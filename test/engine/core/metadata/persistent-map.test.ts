@@ -1,7 +1,7 @@
-import * as fc from 'fast-check';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { PersistentMap } from '../../../../src/engine/core/metadata/persistent-map.ts';
+import * as fc from '../../../tools/fast-check.ts';
 
 type Change = readonly ['set', string | number, number] | readonly ['delete', string | number];
 

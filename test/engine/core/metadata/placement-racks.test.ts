@@ -1,4 +1,3 @@
-import * as fc from 'fast-check';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import {
@@ -6,6 +5,7 @@ import {
   spreadReplicas,
   withFreeSpace,
 } from '../../../../src/engine/core/metadata/placement.ts';
+import * as fc from '../../../tools/fast-check.ts';
 
 const rack = fc.option(fc.constantFrom('a', 'b', 'c', 'd'), { nil: null });
 const cluster = fc.array(rack, { minLength: 1, maxLength: 9 }).chain((racks) =>

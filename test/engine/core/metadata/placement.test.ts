@@ -1,7 +1,7 @@
-import * as fc from 'fast-check';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { placeReplicas, requireBrokers } from '../../../../src/engine/core/metadata/placement.ts';
+import * as fc from '../../../tools/fast-check.ts';
 import { rejection } from '../../client/error-assertions.ts';
 
 const cluster = fc.integer({ min: 1, max: 12 }).chain((count) =>

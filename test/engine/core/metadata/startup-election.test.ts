@@ -1,10 +1,10 @@
-import * as fc from 'fast-check';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import {
   electAtStart,
   type RecoveredReplica,
 } from '../../../../src/engine/core/metadata/startup-election.ts';
+import * as fc from '../../../tools/fast-check.ts';
 
 const found = (broker: number, leo: number, lastEpoch = 0, hwm = 0): RecoveredReplica => ({
   broker,

@@ -1,7 +1,7 @@
-import * as fc from 'fast-check';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { majorityOf, reachedByMajority } from '../../../../src/engine/core/raft/configuration.ts';
+import * as fc from '../../../tools/fast-check.ts';
 
 test('a majority is more than half', () => {
   assert.equal([1, 2, 3, 4, 5, 6, 7].map(majorityOf), [1, 2, 2, 3, 3, 4, 4]);

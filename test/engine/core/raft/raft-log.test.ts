@@ -1,8 +1,8 @@
-import * as fc from 'fast-check';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { RaftLog } from '../../../../src/engine/core/raft/raft-log.ts';
 import type { Snapshot } from '../../../../src/engine/core/raft/types.ts';
+import * as fc from '../../../tools/fast-check.ts';
 import { bytes, entry, isInvariantError, votersOf } from './raft-cluster.ts';
 
 function logOf(...terms: number[]): RaftLog {

@@ -1,9 +1,10 @@
-// Random schedules for a small cluster. Invariants are checked after every step. `SEED=7` runs one schedule,
-// `SEEDS=1000` runs that many.
+// Random schedules for a small cluster. Invariants are checked after every step. `SEEDS=1000` runs that
+// many schedules.
 // only in test:all: it takes seconds of CPU time
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Entry, Message, RaftOptions, RaftOutput } from '../../../../src/engine/core/raft/index.ts';
+import { SEED } from '../../../tools/seed.ts';
 import { seededRandom } from '../../log/seeded-random.ts';
 import { bytes, cutOff, member, RaftCluster, type TestHost, text } from './raft-cluster.ts';
 
@@ -233,8 +234,7 @@ class Schedule {
 }
 
 test('no schedule of losses, crashes, network partitions and changes of voters violates an invariant', () => {
-  const only = process.env.SEED;
-  const seeds = only === undefined ? Array.from({ length: SEEDS }, (_, seed) => seed) : [Number(only)];
+  const seeds = Array.from({ length: SEEDS }, (_, n) => SEED + n);
   let committed = 0;
   let terms = 0;
   for (const seed of seeds) {
@@ -242,7 +242,7 @@ test('no schedule of losses, crashes, network partitions and changes of voters v
     try {
       schedule.run();
     } catch (error) {
-      (error as Error).message = `SEED=${seed}: ${(error as Error).message}`;
+      (error as Error).message = `seed ${seed}: ${(error as Error).message}`;
       throw error;
     }
     committed += schedule.truth.end;

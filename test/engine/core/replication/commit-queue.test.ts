@@ -1,6 +1,5 @@
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
-import * as fc from 'fast-check';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import {
@@ -9,6 +8,7 @@ import {
   type PendingBatch,
   UnpublishedBatches,
 } from '../../../../src/engine/core/replication/commit-queue.ts';
+import * as fc from '../../../tools/fast-check.ts';
 
 function batch(baseOffset: number, records: number, deadlineMs = 1_000): PendingBatch {
   const nextOffset = baseOffset + records;

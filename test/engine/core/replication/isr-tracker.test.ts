@@ -1,8 +1,8 @@
-import * as fc from 'fast-check';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { IsrTracker } from '../../../../src/engine/core/replication/isr-tracker.ts';
 import type { Replica } from '../../../../src/engine/core/replication/replica.ts';
+import * as fc from '../../../tools/fast-check.ts';
 import { append, replicaOf } from './partition-fixtures.ts';
 
 const EVERY_MS = 100;

@@ -1,5 +1,5 @@
 // The decisions of leader and follower, connected by nothing but the test: no ports, rings or threads.
-import * as fc from 'fast-check';
+
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { PartitionInfo } from '../../../../src/engine/common/types.ts';
@@ -19,6 +19,7 @@ import {
   type ReplicaFetchError,
 } from '../../../../src/engine/core/replication/partition-leader.ts';
 import type { Replica } from '../../../../src/engine/core/replication/replica.ts';
+import * as fc from '../../../tools/fast-check.ts';
 import { append, batchesOf, copyFrom, replicaOf } from './partition-fixtures.ts';
 
 const info: PartitionInfo = {

@@ -1,9 +1,9 @@
-import * as fc from 'fast-check';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { MAX_IN_FLIGHT_BATCHES, MAX_PRODUCERS_PER_PARTITION } from '../../../../src/engine/common/limits.ts';
 import type { ProducedBatch, SequenceResult } from '../../../../src/engine/common/types.ts';
 import { ProducerStates, sequenceAfter } from '../../../../src/engine/core/replication/producer-states.ts';
+import * as fc from '../../../tools/fast-check.ts';
 
 const LAST_SEQUENCE = 2 ** 31 - 1;
 

@@ -1,9 +1,9 @@
-import * as fc from 'fast-check';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { topicConfig } from '../../../../src/engine/common/config.ts';
 import type { PartitionInfo, PartitionLog } from '../../../../src/engine/common/types.ts';
 import { Replica } from '../../../../src/engine/core/replication/replica.ts';
+import * as fc from '../../../tools/fast-check.ts';
 
 /** A log that has nothing but its ends. */
 interface Ends {

@@ -1,5 +1,4 @@
 import { runInNewContext } from 'node:vm';
-import fc from 'fast-check';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { crc32cByTable } from '../../../../native-free/crc32c/index.ts';
@@ -16,6 +15,7 @@ import {
   type RecordData,
   singleRecordBatchBytes,
 } from '../../../../src/engine/log/batch/record-batch-writer.ts';
+import * as fc from '../../../tools/fast-check.ts';
 import { type PlainRecord, readBatch } from './record-batch-fixtures.ts';
 
 const NOW = 1_700_000_000_000;

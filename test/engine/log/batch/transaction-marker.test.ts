@@ -1,4 +1,3 @@
-import * as fc from 'fast-check';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { wallTime } from '../../../../src/engine/common/wall-time.ts';
@@ -12,6 +11,7 @@ import {
   isMarkerHeader,
   readMarker,
 } from '../../../../src/engine/log/batch/transaction-marker.ts';
+import * as fc from '../../../tools/fast-check.ts';
 import { encodeBatch, goldenBatches } from './record-batch-fixtures.ts';
 
 const markers = goldenBatches().filter(({ golden }) => golden.control !== undefined);

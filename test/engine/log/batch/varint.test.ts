@@ -1,4 +1,3 @@
-import fc from 'fast-check';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import {
@@ -8,6 +7,7 @@ import {
   writeVarint,
   writeVarlong,
 } from '../../../../src/engine/log/batch/varint.ts';
+import * as fc from '../../../tools/fast-check.ts';
 
 /** The definition with BigInt, independent of the code under test. */
 function expectedBytes(value: number, bits: bigint): number[] {

@@ -1,11 +1,12 @@
 // time limit: 120 s
 // only in test:all: it crashes at every disk operation
-import * as fc from 'fast-check';
+
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { BatchAttribute } from '../../../../src/engine/log/batch/record-batch.ts';
 import { finishSwaps, swapIn } from '../../../../src/engine/log/compaction/compaction-swap.ts';
 import { DiskError } from '../../../../src/engine/log/files/disk.ts';
+import * as fc from '../../../tools/fast-check.ts';
 import { type Fault, FaultyDisk, type OperationKind } from '../files/faulty-disk.ts';
 import {
   batchOf,

@@ -1,7 +1,7 @@
-import * as fc from 'fast-check';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { KeyOffsets } from '../../../../src/engine/log/compaction/compaction-keys.ts';
+import * as fc from '../../../tools/fast-check.ts';
 
 function put(keys: KeyOffsets, key: Uint8Array, offset: number): void {
   const around = Buffer.concat([Buffer.from('<<'), key, Buffer.from('>>')]);

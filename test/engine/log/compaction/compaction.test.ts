@@ -1,4 +1,3 @@
-import * as fc from 'fast-check';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { AbortedTransaction } from '../../../../src/engine/common/types.ts';
@@ -26,6 +25,7 @@ import {
 } from '../../../../src/engine/log/files/file-names.ts';
 import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
 import { decodeAborted } from '../../../../src/engine/log/segments/aborted-index.ts';
+import * as fc from '../../../tools/fast-check.ts';
 import {
   type BatchShape,
   basesOf,

@@ -1,5 +1,4 @@
 import { Buffer } from 'node:buffer';
-import * as fc from 'fast-check';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import {
@@ -23,6 +22,7 @@ import {
 } from '../../../../src/engine/log/files/checkpoint-files.ts';
 import { DiskError } from '../../../../src/engine/log/files/disk.ts';
 import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
+import * as fc from '../../../tools/fast-check.ts';
 import { textOf } from './disk-contract.ts';
 import { FaultyDisk } from './faulty-disk.ts';
 

@@ -2,10 +2,10 @@
 
 import { Buffer } from 'node:buffer';
 import { sep } from 'node:path';
-import * as fc from 'fast-check';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { type Disk, DiskError, type DiskFile } from '../../../../src/engine/log/files/disk.ts';
+import * as fc from '../../../tools/fast-check.ts';
 import { isWindows, testWithPosix } from '../../../tools/platform.ts';
 
 /** Creates an empty disk for a test, and removes it afterwards. */

@@ -1,9 +1,9 @@
-import * as fc from 'fast-check';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { type Disk, DiskError, type DiskFile } from '../../../../src/engine/log/files/disk.ts';
 import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
 import { OpenFiles } from '../../../../src/engine/log/files/open-files.ts';
+import * as fc from '../../../tools/fast-check.ts';
 
 /** A disk with a limit for open files, which counts them. */
 function limitedDisk(descriptors = Number.POSITIVE_INFINITY) {

@@ -1,5 +1,5 @@
 // only in test:all: it takes seconds of CPU time
-import * as fc from 'fast-check';
+
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import {
@@ -12,6 +12,7 @@ import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
 import { inspectPartition } from '../../../../src/engine/log/recovery/inspection.ts';
 import { planRepair, repairPartition } from '../../../../src/engine/log/recovery/repair.ts';
 import { walkSegment } from '../../../../src/engine/log/segments/segment-walk.ts';
+import * as fc from '../../../tools/fast-check.ts';
 import { flip, get, put, putCleanEnd, type WrittenSegment, writePartition } from '../partition-fixtures.ts';
 
 const strict = { gapsAllowed: false };

@@ -1,9 +1,9 @@
-import * as fc from 'fast-check';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { crc32cByTable } from '../../../../native-free/crc32c/index.ts';
 import { ProducerStates } from '../../../../src/engine/core/replication/producer-states.ts';
 import { decodeProducers, encodeProducers } from '../../../../src/engine/log/segments/producer-snapshot.ts';
+import * as fc from '../../../tools/fast-check.ts';
 
 const batches = fc.array(
   fc.record({

@@ -1,7 +1,7 @@
-import * as fc from 'fast-check';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { SegmentLog } from '../../../../src/engine/log/segments/segment-log.ts';
+import * as fc from '../../../tools/fast-check.ts';
 import { append, batchAt, bytesOf, type ModelBatch, newTestLog, readAll } from '../log-fixtures.ts';
 
 type Step =

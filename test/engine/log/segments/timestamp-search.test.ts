@@ -1,4 +1,3 @@
-import * as fc from 'fast-check';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import {
@@ -8,6 +7,7 @@ import {
   writeBaseOffset,
 } from '../../../../src/engine/log/batch/record-batch.ts';
 import { firstRecordIn } from '../../../../src/engine/log/segments/timestamp-search.ts';
+import * as fc from '../../../tools/fast-check.ts';
 import { encodeBatch } from '../batch/record-batch-fixtures.ts';
 import { newTestLog } from '../log-fixtures.ts';
 

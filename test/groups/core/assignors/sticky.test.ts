@@ -1,4 +1,3 @@
-import * as fc from 'fast-check';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type {
@@ -7,6 +6,7 @@ import type {
   TopicPartitions,
 } from '../../../../src/groups/core/assignors/assignor.ts';
 import { cooperativeSticky, sticky } from '../../../../src/groups/core/assignors/sticky.ts';
+import * as fc from '../../../tools/fast-check.ts';
 import { names, namesOf, rebalancesOf } from './rebalances.ts';
 
 const TOPICS = ['a', 'b', 'c'];

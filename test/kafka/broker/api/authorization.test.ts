@@ -1,5 +1,5 @@
 // What clients in other processes may do: the permission table against Kafka's, and unauthorized requests.
-// RUNS=100 sends more requests of each version, SEED=... the same again.
+// RUNS=100 sends more requests of each version.
 // time limit: 300 s
 // only in test:all: it sends thousands of requests
 import { test } from 'uvu';
@@ -26,9 +26,9 @@ import { type Random, seededRandom } from '../../../engine/log/seeded-random.ts'
 import { apis } from '../../../rpc/protocol/wire-fixtures.ts';
 import { valuesOf, withCluster } from '../../../threads/fixtures.ts';
 import { ask, encodeRequest, WireClient } from '../../../threads/wire-client.ts';
+import { SEED } from '../../../tools/seed.ts';
 
 const RUNS = Number(process.env.RUNS ?? 6);
-const SEED = Number(process.env.SEED ?? Math.floor(Math.random() * 1e9));
 
 /** Maps each API key to the operations and resources that the security chapter of Kafka 4's documentation lists. */
 const DOCUMENTED: Readonly<Record<number, string>> = {
@@ -200,7 +200,7 @@ async function exchange(address: string, request: Buffer): Promise<string> {
   return int32At(4) === 0 ? client.text.slice(0, 4 + int32At(0)) : 'silent';
 }
 
-test(`without permissions a client cannot tell what exists from what does not, and changes nothing (SEED=${SEED})`, () =>
+test(`without permissions a client cannot tell what exists from what does not, and changes nothing`, () =>
   withCluster(closed, async (cluster) => {
     const below = seededRandom(SEED);
     const { admin } = cluster;

@@ -1,4 +1,4 @@
-// Logins without sockets and without waiting. FRAMES=100000 tries more of them, SEED=... the same again.
+// Logins without sockets and without waiting. FRAMES=100000 tries more of them.
 // time limit: 300 s
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
@@ -7,9 +7,9 @@ import { metadata } from '../../../../src/kafka/protocol/topics.ts';
 import { FailedLogins } from '../../../../src/kafka/security/failed-logins.ts';
 import { credentialOf, ScramClient, saltPassword } from '../../../../src/kafka/security/scram.ts';
 import { type Random, seededRandom } from '../../../engine/log/seeded-random.ts';
+import { SEED } from '../../../tools/seed.ts';
 
 const LOGINS = Number(process.env.FRAMES ?? 3_000);
-const SEED = Number(process.env.SEED ?? Math.floor(Math.random() * 1e9));
 const PASSWORD = 'right';
 const salt = Buffer.from('salt');
 const ITERATIONS = 4_096;
@@ -55,7 +55,7 @@ function corrupted(message: Buffer, below: Random): Buffer {
   return below(4) === 0 ? copy.subarray(0, below(copy.length + 1)) : copy;
 }
 
-test(`${LOGINS} corrupt, replayed and disordered logins let no client in (SEED=${SEED})`, async () => {
+test(`${LOGINS} corrupt, replayed and disordered logins let no client in`, async () => {
   const below = seededRandom(SEED);
   const host = await newHost();
   const known = new Login(host, '/1');

@@ -1,9 +1,9 @@
-import * as fc from 'fast-check';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { Reader } from '../../../../src/rpc/protocol/schema/reader.ts';
 import type { Field, Fields } from '../../../../src/rpc/protocol/schema/types.ts';
 import { Writer } from '../../../../src/rpc/protocol/schema/writer.ts';
+import * as fc from '../../../tools/fast-check.ts';
 import { schemas, versionsOf } from '../wire-fixtures.ts';
 
 const RUNS_PER_VERSION = 40;
