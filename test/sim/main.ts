@@ -86,7 +86,7 @@ async function main(): Promise<number> {
   const seconds = values.seconds === undefined ? undefined : wholeNumber(values.seconds, 'seconds');
   const only = values.only === undefined ? undefined : kindOf(values.only);
   const kinds = only === undefined ? KINDS : [only];
-  if (values.planted) return findPlantedFaults(kinds, positionals, print);
+  if (values.planted) return findPlantedFaults(kinds, positionals, wholeNumber(values.from, 'from'), print);
   if (values.fault !== undefined) {
     const args = tokens.flatMap((token) => {
       if (token.kind !== 'option' || token.name === 'fault') return [];

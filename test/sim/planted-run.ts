@@ -6,6 +6,7 @@ import type { Kind } from './kinds.ts';
 export async function findPlantedFaults(
   kinds: readonly Kind[],
   parts: readonly string[],
+  firstSeed: number,
   print: (line: string) => void,
 ): Promise<number> {
   const wanted = kinds.flatMap((kind) =>
@@ -19,7 +20,7 @@ export async function findPlantedFaults(
   let found = 0;
   for (const { kind, name } of wanted) {
     const startedMs = performance.now();
-    const finding = await findFault(kind, name);
+    const finding = await findFault(kind, name, firstSeed);
     const seconds = ((performance.now() - startedMs) / 1000).toFixed(1);
     if (finding !== undefined) found += 1;
     print(`${kind.padEnd(12)} ${name.padEnd(width)} ${describe(finding, seconds)}`);

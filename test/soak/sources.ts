@@ -1,0 +1,92 @@
+// Everything that takes a seed, in jobs of about 20 seconds.
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { plantedFaults as queueFaults } from '../chaos/queue/planted-faults.ts';
+import type { Dice } from '../sim/dice.ts';
+import { FAULTS } from '../sim/fault-run.ts';
+import { KINDS, type Kind } from '../sim/kinds.ts';
+import { findTestFiles } from '../tools/test-file.ts';
+import { MAX_SEED, type Source } from './soak.ts';
+
+/** A job that takes this long hangs. */
+const HANG_MS = 600_000;
+const SEARCH_MS = 90_000;
+const SEEDS_PER_JOB: Readonly<Record<Kind, number>> = {
+  quorum: 60,
+  cluster: 30,
+  queue: 60,
+  transactions: 20,
+  groups: 60,
+  power: 4,
+};
+
+const seedOf = (dice: Dice): string => `${1 + dice.below(MAX_SEED)}`;
+
+function simulation(kind: Kind): Source {
+  return {
+    name: `sim ${kind}`,
+    jobOf: (dice) => ({
+      script: 'sim',
+      args: ['--only', kind, '--from', seedOf(dice), '--seeds', `${SEEDS_PER_JOB[kind]}`, '--brief'],
+      limitMs: HANG_MS,
+      replayOf: (output) => {
+        const seed = /^Seed (\d+) violates/m.exec(output)?.[1];
+        return seed && `npm run sim -- --only ${kind} --seed ${seed}`;
+      },
+    }),
+  };
+}
+
+function chaos(mode?: string): Source {
+  return {
+    name: `chaos ${mode ?? 'brokers'}`,
+    jobOf: (dice) => ({
+      script: 'chaos',
+      args: [...(mode === undefined ? [] : [`--${mode}`]), '--seconds', '20', '--seed', seedOf(dice)],
+      limitMs: HANG_MS,
+    }),
+  };
+}
+
+const plantedInSimulator: Source = {
+  name: 'planted sim',
+  jobOf: (dice) => {
+    const { kind, name } = dice.pick(
+      KINDS.flatMap((kind) => FAULTS[kind].map(({ name }) => ({ kind, name }))),
+    );
+    const args = ['--only', kind, '--from', seedOf(dice), '--planted', name];
+    return { script: 'sim', args, limitMs: SEARCH_MS, isSearch: true };
+  },
+};
+
+const plantedInQueue: Source = {
+  name: 'planted queue',
+  jobOf: (dice) => {
+    const args = ['--queue', '--planted', '--only', dice.pick(queueFaults).name, '--seed', seedOf(dice)];
+    return { script: 'chaos', args, limitMs: HANG_MS };
+  },
+};
+
+/** The test files that make random choices, or that `test:all` runs only in part. A named file runs in full. */
+function testFiles(root: string): Source {
+  const files = findTestFiles(root, 0).filter(
+    ({ source, isInterop }) =>
+      !isInterop &&
+      !source.endsWith('planted-faults.test.ts') &&
+      /tools\/(seed|fast-check)\.ts'|sampleOf\(/.test(readFileSync(join(root, source), 'utf8')),
+  );
+  return {
+    name: 'test files',
+    jobOf: (dice) => ({
+      script: 'test',
+      args: [dice.pick(files).source, '--seed', seedOf(dice)],
+      limitMs: HANG_MS,
+    }),
+  };
+}
+
+/** `root` is the directory that holds test/ and dist/. */
+export function sourcesIn(root: string): Source[] {
+  const modes = [undefined, 'life', 'processes', 'queue'];
+  return [...KINDS.map(simulation), ...modes.map(chaos), testFiles(root), plantedInSimulator, plantedInQueue];
+}
