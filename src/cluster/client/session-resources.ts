@@ -3,7 +3,6 @@ import { closeInTime } from '../../engine/client/host-watch.ts';
 import type { ProducerOptions } from '../../engine/client/producer-options.ts';
 import type { Session } from '../../engine/client/session.ts';
 import { FLUSH_TIMEOUT_MS } from '../../engine/common/limits.ts';
-import { systemClock } from '../../engine/platform/clock.ts';
 import { Consumer } from '../../groups/client/consumer.ts';
 import type { ConsumerOptions } from '../../groups/client/consumer-options.ts';
 import { TidemarkBackend } from '../../queue/backends/tidemark/backend.ts';
@@ -72,7 +71,7 @@ export class SessionResources {
     if (options.timeoutMs === undefined) return closed;
     let cancel = (): void => undefined;
     const timeout = new Promise<void>((resolve) => {
-      cancel = systemClock.scheduleKeepAlive(timeoutMs + FLUSH_TIMEOUT_MS, resolve);
+      cancel = this.#session.clock.scheduleKeepAlive(timeoutMs + FLUSH_TIMEOUT_MS, resolve);
     });
     await Promise.race([closed, timeout]).finally(cancel);
   }

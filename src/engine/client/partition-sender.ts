@@ -1,7 +1,7 @@
 import type { TidemarkError } from '../common/errors.ts';
 import type { PartitionInfo } from '../common/types.ts';
 import type { BatchWriter } from '../log/batch/record-batch-writer.ts';
-import { nowMs } from '../platform/clock.ts';
+import type { Clock } from '../platform/ports.ts';
 import type { NewProducer } from '../shared/client-messages.ts';
 import { leaderStopped, noLeader } from './common-errors.ts';
 import { deliveryError, isMinIsrUnreachable, RETRIABLE_ERRORS } from './delivery-errors.ts';
@@ -36,6 +36,7 @@ export class PartitionSender implements BatchOwner {
   /** Whether the buffer is about to check this sender. */
   isMarked = false;
   readonly #buffer: SendBuffer;
+  readonly #clock: Clock;
   #info: PartitionInfo;
   #limits: SendLimits;
   #open: ProducerBatch | undefined;
@@ -64,6 +65,7 @@ export class PartitionSender implements BatchOwner {
 
   constructor(buffer: SendBuffer, info: PartitionInfo, limits: SendLimits) {
     this.#buffer = buffer;
+    this.#clock = buffer.session.clock;
     this.#info = info;
     this.#limits = limits;
   }
@@ -84,7 +86,7 @@ export class PartitionSender implements BatchOwner {
   batch(): ProducerBatch {
     if (this.#open === undefined) {
       const writer = this.#buffer.writers.acquire(this.#limits.maxBytes);
-      this.#open = new ProducerBatch(this, writer, nowMs() + this.settings.deliveryTimeoutMs);
+      this.#open = new ProducerBatch(this, writer, this.#clock.nowMs() + this.settings.deliveryTimeoutMs);
     }
     return this.#open;
   }
@@ -116,7 +118,7 @@ export class PartitionSender implements BatchOwner {
     if (this.#open === undefined || !this.#buffer.hasCapacity) return false;
     const { lingerMs, deliveryTimeoutMs } = this.settings;
     const untilMs = this.#open.deadlineMs - deliveryTimeoutMs + lingerMs;
-    if (nowMs() >= untilMs) return false;
+    if (this.#clock.nowMs() >= untilMs) return false;
     this.#buffer.linger(this, untilMs);
     return true;
   }
@@ -149,7 +151,7 @@ export class PartitionSender implements BatchOwner {
   /** Retries after a backoff or a metadata change. */
   resume(): void {
     if (this.#state === 'ended' || this.#inFlight.length > 0) return;
-    this.expire(nowMs());
+    this.expire(this.#clock.nowMs());
     this.#becomeSending();
   }
 
@@ -174,7 +176,7 @@ export class PartitionSender implements BatchOwner {
       !RETRIABLE_ERRORS.has(code) ||
       isMinIsrUnreachable(code, this.#info, this.#limits.minIsr);
     const isFinal = this.#state === 'ended' || isFatal;
-    if (isFinal || batch.deadlineMs <= nowMs()) {
+    if (isFinal || batch.deadlineMs <= this.#clock.nowMs()) {
       // The error that stopped the sender is more informative than the leader's last response.
       this.#failBatch(batch, isFatal ? error : (this.#endError ?? error), !isFinal);
     } else {

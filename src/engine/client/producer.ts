@@ -1,7 +1,7 @@
 import { argumentError, requireInteger, TidemarkError } from '../common/errors.ts';
 import { DEFAULT_MAX_BLOCK_MS, MAX_WAITING_RECORDS } from '../common/limits.ts';
 import type { RecordInput, RecordPlace } from '../common/types.ts';
-import { nowMs } from '../platform/clock.ts';
+import type { Clock } from '../platform/ports.ts';
 import { Backlog } from './backlog.ts';
 import { deletedTopic } from './common-errors.ts';
 import { closeInTime, inTime } from './host-watch.ts';
@@ -57,7 +57,7 @@ export class BaseProducer<V = Uint8Array | string> {
     this.#encoder = options.value;
     this.session = session;
     this.#onClosed = onClosed;
-    this.#waiting = new WaitingSends(settings.bufferBytes, maxBlockMs);
+    this.#waiting = new WaitingSends(session.clock, settings.bufferBytes, maxBlockMs);
     this.#buffer = new SendBuffer(session, settings, () => this.#waiting.resume(), transaction);
     this.#listener = {
       tick: () => this.#expire(),
@@ -293,7 +293,7 @@ export class BaseProducer<V = Uint8Array | string> {
   #expire(): void {
     // Calls that have timed out must fail before expired batches free buffer space for them.
     this.#waiting.expire();
-    this.#buffer.expire(nowMs());
+    this.#buffer.expire(this.session.clock.nowMs());
     if (!this.#waiting.isEmpty) this.session.tickSoon();
   }
 
@@ -322,13 +322,15 @@ interface WaitingSend {
 
 /** The FIFO queue of a producer's calls that cannot append their records yet. */
 class WaitingSends {
+  readonly #clock: Clock;
   readonly #bufferBytes: number;
   readonly #maxBlockMs: number;
   readonly #queue = new Backlog<{ readonly send: WaitingSend; readonly sinceMs: number }>();
   #records = 0;
   #isResuming = false;
 
-  constructor(bufferBytes: number, maxBlockMs: number) {
+  constructor(clock: Clock, bufferBytes: number, maxBlockMs: number) {
+    this.#clock = clock;
     this.#bufferBytes = bufferBytes;
     this.#maxBlockMs = maxBlockMs;
   }
@@ -346,7 +348,7 @@ class WaitingSends {
     );
   }
 
-  add(send: WaitingSend, sinceMs = nowMs()): void {
+  add(send: WaitingSend, sinceMs = this.#clock.nowMs()): void {
     this.#queue.push({ send, sinceMs });
     this.#records += send.records;
   }
@@ -391,7 +393,7 @@ class WaitingSends {
   }
 
   expire(): void {
-    const latestMs = nowMs() - this.#maxBlockMs;
+    const latestMs = this.#clock.nowMs() - this.#maxBlockMs;
     while (this.#queue.first !== undefined && this.#queue.first.sinceMs < latestMs) {
       const message = `The producer's buffer of ${this.#bufferBytes} bytes was full for ${this.#maxBlockMs} ms. Await earlier sends before sending more, or increase bufferBytes.`;
       this.#failFirst(new TidemarkError('BUFFER_EXHAUSTED', message));

@@ -2,7 +2,6 @@ import { type ErrorCode, TidemarkError } from '../common/errors.ts';
 import { DEFAULT_REQUEST_TIMEOUT_MS } from '../common/limits.ts';
 import type { Isolation, PartitionInfo, ReadResult } from '../common/types.ts';
 import { ANY_EPOCH } from '../core/replication/partition-leader.ts';
-import { nowMs } from '../platform/clock.ts';
 import type { FetchResponse } from '../shared/client-requests.ts';
 import {
   deletedTopic,
@@ -100,7 +99,7 @@ export class ReadOperation implements SessionListener {
     this.#request = request;
     this.#offset = request.offset;
     this.leaderEpoch = request.leaderEpoch ?? -1;
-    this.#waitUntilMs = nowMs() + request.waitMs;
+    this.#waitUntilMs = this.#session.clock.nowMs() + request.waitMs;
     this.#deadlineMs = this.#waitUntilMs + request.timeoutMs;
     this.result = new Promise((resolve, reject) => {
       this.#resolve = resolve;
@@ -123,7 +122,7 @@ export class ReadOperation implements SessionListener {
 
   tick(): void {
     if (this.#state !== 'waiting') return;
-    if (nowMs() >= this.#deadlineMs) this.#fail(this.#lastError);
+    if (this.#session.clock.nowMs() >= this.#deadlineMs) this.#fail(this.#lastError);
     else this.#session.tickSoon();
   }
 
@@ -229,7 +228,7 @@ export class ReadOperation implements SessionListener {
       partitionId: info.id,
       offset,
       maxBytes: this.#request.maxBytes,
-      waitMs: Math.max(0, Math.ceil(this.#waitUntilMs - nowMs())),
+      waitMs: Math.max(0, Math.ceil(this.#waitUntilMs - this.#session.clock.nowMs())),
       ...this.#requestFields(info),
     };
     this.#cancel = link.fetch(
@@ -309,7 +308,10 @@ export class ReadOperation implements SessionListener {
     timeoutMs: number;
   } {
     const fromAnyReplica = this.#request.broker !== undefined || this.#isFollowerRead;
-    const timeoutMs = Math.min(DEFAULT_REQUEST_TIMEOUT_MS, Math.max(1, this.#deadlineMs - nowMs()));
+    const timeoutMs = Math.min(
+      DEFAULT_REQUEST_TIMEOUT_MS,
+      Math.max(1, this.#deadlineMs - this.#session.clock.nowMs()),
+    );
     const { isolation } = this.#request;
     return { fromAnyReplica, epoch: fromAnyReplica ? ANY_EPOCH : epoch, isolation, timeoutMs };
   }
@@ -330,7 +332,8 @@ export class ReadOperation implements SessionListener {
     this.#session.tickSoon();
     const isRetriable =
       RETRIABLE.has(error.code) && this.#request.broker === undefined && this.#session.isOpen;
-    if (isRetriable && nowMs() < this.#deadlineMs) this.#session.retries.waitAfter(++this.#failures, this);
+    if (isRetriable && this.#session.clock.nowMs() < this.#deadlineMs)
+      this.#session.retries.waitAfter(++this.#failures, this);
     else this.#fail(error);
   }
 

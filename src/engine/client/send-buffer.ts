@@ -2,7 +2,6 @@ import type { TidemarkError } from '../common/errors.ts';
 import type { PartitionInfo } from '../common/types.ts';
 import { BATCH_HEADER_BYTES } from '../log/batch/record-batch.ts';
 import { BatchWriter } from '../log/batch/record-batch-writer.ts';
-import { systemClock } from '../platform/clock.ts';
 import { DeadlineTimer } from '../platform/timers.ts';
 import type { NewProducer } from '../shared/client-messages.ts';
 import type { ProducerBatch } from './producer-batch.ts';
@@ -51,7 +50,7 @@ export class SendBuffer {
   #marked: Sender[] = [];
   /** Senders whose open batch is waiting for `lingerMs`. */
   readonly #lingering = new Set<Sender>();
-  readonly #lingerTimer = new DeadlineTimer(systemClock, () => this.#endLinger());
+  readonly #lingerTimer: DeadlineTimer;
 
   /** `onFreed` is called whenever a batch leaves the buffer. */
   constructor(
@@ -63,6 +62,7 @@ export class SendBuffer {
     this.session = session;
     this.settings = settings;
     this.#onFreed = onFreed;
+    this.#lingerTimer = new DeadlineTimer(session.clock, () => this.#endLinger());
     this.writers = new WriterPool(settings.batchBytes, settings.bufferBytes);
     this.identity = new ProducerIdentity(session, (error) => this.#identityChanged(error));
     this.transaction = transaction;

@@ -1,7 +1,8 @@
 import { type Closed, closedError, TidemarkError } from '../common/errors.ts';
 import type { Processes } from '../common/status-types.ts';
-import { nowMs, queueMicrotask, systemClock } from '../platform/clock.ts';
-import { randomFraction } from '../platform/random.ts';
+import { queueMicrotask, systemClock } from '../platform/clock.ts';
+import type { Clock } from '../platform/ports.ts';
+import { newUuid, randomFraction } from '../platform/random.ts';
 import { DeadlineTimer, KeepAlive } from '../platform/timers.ts';
 import type { NewProducer, TopicInfo } from '../shared/client-messages.ts';
 import { requestAbortedError, requireTopicName, unknownTopic } from './common-errors.ts';
@@ -14,6 +15,16 @@ const INITIAL_BACKOFF_MS = 10;
 const MAX_BACKOFF_MS = 1_000;
 /** Each backoff varies by up to this fraction, so that clients that failed together do not retry together. */
 const BACKOFF_JITTER = 0.2;
+
+/** The time and the randomness of a client. The simulator replaces them. */
+export interface ClientPlatform {
+  readonly clock: Clock;
+  /** Returns a number in [0, 1). */
+  readonly random: () => number;
+  readonly newUuid: () => string;
+}
+
+export const SYSTEM_PLATFORM: ClientPlatform = { clock: systemClock, random: randomFraction, newUuid };
 
 export interface SessionListener {
   /** Checks the listener's timeouts. A listener that has some calls tickSoon() for each next tick. */
@@ -47,16 +58,19 @@ export interface ClientMetadata {
 
 /**
  * A client's connection to a cluster. It gives producers and reads the topic metadata, a link to each broker,
- * and retry timers. There is one implementation for the cluster's machine and one for TCP.
+ * the clock, and retry timers. There is one implementation for the cluster's machine and one for TCP.
  */
-export abstract class Session {
+export abstract class Session implements ClientPlatform {
+  readonly clock: Clock;
+  readonly random: () => number;
+  readonly newUuid: () => string;
   abstract readonly metadata: ClientMetadata;
   /** The limit per partition: as many batches as brokers can deduplicate on a retry. */
   abstract readonly maxBatchesInFlight: number;
   readonly deliveryTimeoutMs: number;
   /** Reads prefer a replica in this rack, unless they specify another. */
   readonly rack: string | undefined;
-  readonly retries = new Retries();
+  readonly retries: Retries;
   /** The queues that this client has opened, by name. A send to one of them first creates it as a queue. */
   readonly queues = new Map<string, { ready(): Promise<void> }>();
   /** Maps a name to the function that closes the worker which has it. */
@@ -64,14 +78,19 @@ export abstract class Session {
   /** Set if the brokers may run in another process. */
   watch: HostWatch | undefined;
   readonly #keepAlive = new KeepAlive();
-  readonly #tickTimer = new DeadlineTimer(systemClock, () => this.#tick());
+  readonly #tickTimer: DeadlineTimer;
   readonly #listeners = new Set<SessionListener>();
   /** The number of producers and reads with work that no link knows of yet. */
   #holders = 0;
   /** Whether the client or the cluster was closed. Undefined while the session is open. */
   #closed: Closed | undefined;
 
-  constructor(deliveryTimeoutMs: number, rack: string | undefined) {
+  constructor(deliveryTimeoutMs: number, rack: string | undefined, platform = SYSTEM_PLATFORM) {
+    this.clock = platform.clock;
+    this.random = platform.random;
+    this.newUuid = platform.newUuid;
+    this.retries = new Retries(platform);
+    this.#tickTimer = new DeadlineTimer(platform.clock, () => this.#tick());
     this.deliveryTimeoutMs = deliveryTimeoutMs;
     this.rack = rack;
   }
@@ -198,7 +217,7 @@ export abstract class Session {
   }
 
   /** Schedules one tick. Without this call, the session sleeps until a request times out. */
-  readonly tickSoon = (): void => this.#tickTimer.set(nowMs() + TICK_INTERVAL_MS);
+  readonly tickSoon = (): void => this.#tickTimer.set(this.clock.nowMs() + TICK_INTERVAL_MS);
 
   /** Call when the metadata has changed. */
   topicsChanged(): void {
@@ -230,11 +249,11 @@ export abstract class Session {
   #tick(): void {
     if (!this.isOpen || !this.#keepAlive.isHeld) return;
     for (const listener of this.#listeners) listener.tick();
-    const dueMs = this.expire(nowMs());
+    const dueMs = this.expire(this.clock.nowMs());
     this.unrefIfIdle();
     // Without a holder, only requests keep the process alive, and they can be cancelled unnoticed.
     if (this.#holders === 0) this.tickSoon();
-    else this.#tickTimer.set(Math.max(dueMs, nowMs() + TICK_INTERVAL_MS));
+    else this.#tickTimer.set(Math.max(dueMs, this.clock.nowMs() + TICK_INTERVAL_MS));
   }
 }
 
@@ -245,11 +264,17 @@ interface Retryable {
 /** Schedules the retries of sends and reads. */
 export class Retries {
   readonly #dueMs = new Map<Retryable, number>();
-  readonly #timer = new DeadlineTimer(systemClock, () => this.#resumeDue());
+  readonly #platform: ClientPlatform;
+  readonly #timer: DeadlineTimer;
+
+  constructor(platform: ClientPlatform) {
+    this.#platform = platform;
+    this.#timer = new DeadlineTimer(platform.clock, () => this.#resumeDue());
+  }
 
   /** Calls `resume` once, after an exponential backoff, or earlier if a broker starts. */
   waitAfter(failures: number, retryable: Retryable): void {
-    const atMs = nowMs() + backoffMs(failures, randomFraction());
+    const atMs = this.#platform.clock.nowMs() + backoffMs(failures, this.#platform.random());
     this.#dueMs.set(retryable, atMs);
     this.#timer.set(atMs);
   }
@@ -269,7 +294,7 @@ export class Retries {
   }
 
   #resumeDue(): void {
-    const now = nowMs();
+    const now = this.#platform.clock.nowMs();
     const due: Retryable[] = [];
     let nextMs = Number.POSITIVE_INFINITY;
     for (const [retryable, atMs] of this.#dueMs) {

@@ -4,8 +4,6 @@ import type { TidemarkError } from '../common/errors.ts';
 import { MAX_MESSAGE_BYTES } from '../common/limits.ts';
 import type { RecordInput } from '../common/types.ts';
 import { sinceEpochMs } from '../common/wall-time.ts';
-import { wallClock } from '../platform/clock.ts';
-import { randomFraction } from '../platform/random.ts';
 import type { TopicInfo } from '../shared/client-messages.ts';
 import { PartitionSender, type SendLimits } from './partition-sender.ts';
 import type { BatchCall, Resolve } from './producer-batch.ts';
@@ -37,7 +35,7 @@ export class TopicSender {
     this.needsKey = isCompacted(topic.config);
     this.partitions = topic.partitions.map((info) => new PartitionSender(buffer, info, this.#limits));
     // Short-lived producers must not all write to the same partition.
-    this.#sticky = Math.floor(randomFraction() * this.partitions.length);
+    this.#sticky = Math.floor(buffer.session.random() * this.partitions.length);
   }
 
   get maxBytes(): number {
@@ -75,7 +73,7 @@ export class TopicSender {
   /** Appends a validated record. `resolve` settles its promise. */
   append(record: RecordInput, resolve: Resolve): void {
     const partition = this.#partitionFor(record);
-    const timestamp = sinceEpochMs(wallClock());
+    const timestamp = sinceEpochMs(this.#buffer.session.clock.wallClock());
     let added = this.#add(partition, record, timestamp);
     if (added === 0) {
       partition.seal();
@@ -92,7 +90,7 @@ export class TopicSender {
    * first one that did not fit. `written` records of the same call came before these.
    */
   appendRun(records: readonly RecordInput[], first: number, call: BatchCall, written = 0): number {
-    const timestamp = sinceEpochMs(wallClock());
+    const timestamp = sinceEpochMs(this.#buffer.session.clock.wallClock());
     let next = first;
     while (next < records.length && this.#buffer.hasCapacity) {
       next = this.#appendTo(this.#partitionFor(records[next]), records, next, timestamp, call, written);

@@ -3,7 +3,6 @@ import { type CloseOptions, checkClose } from '../../engine/client/argument-chec
 import { closeInTime, inTime } from '../../engine/client/host-watch.ts';
 import type { Session, SessionListener } from '../../engine/client/session.ts';
 import { show, TidemarkError } from '../../engine/common/errors.ts';
-import { systemClock } from '../../engine/platform/clock.ts';
 import { pause } from '../../engine/platform/timers.ts';
 import { CoordinatorClient } from '../../rpc/client/coordinator-client.ts';
 import type { RecordPosition } from '../../transactions/client/transaction.ts';
@@ -174,7 +173,11 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
     const { offsets, membership } = this.#requireGroup('commitOffsets');
     const fetchers = [...this.#assignment.fetchers, ...this.#revoking];
     const part = new TransactionPart(offsets, records, fetchers);
-    await retryDuringRebalance(() => part.commit(id, () => membership.identity), COMMIT_TIMEOUT_MS);
+    await retryDuringRebalance(
+      this.#session.clock,
+      () => part.commit(id, () => membership.identity),
+      COMMIT_TIMEOUT_MS,
+    );
     return part;
   }
 
@@ -299,7 +302,11 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
    */
   async #commit(fetchers: () => readonly PartitionFetcher[], timeoutMs: number): Promise<void> {
     const { offsets, membership } = this.#requireGroup('commit');
-    await retryDuringRebalance(() => offsets.commit(fetchers, () => membership.identity), timeoutMs);
+    await retryDuringRebalance(
+      this.#session.clock,
+      () => offsets.commit(fetchers, () => membership.identity),
+      timeoutMs,
+    );
   }
 
   #requireGroup(call: string): { offsets: OffsetStore; membership: Membership } {
@@ -318,7 +325,7 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
 
   async #autoCommit(): Promise<void> {
     while (this.#state === 'open' && this.#error === undefined) {
-      await pause(systemClock, this.#options.commitEveryMs);
+      await pause(this.#session.clock, this.#options.commitEveryMs);
       this.#warnIfUnread();
       await this.#commit(() => this.#assignment.fetchers, COMMIT_TIMEOUT_MS).catch((error) => {
         // A member that the group has removed rejoins, and the 'lost' event reports its partitions.
@@ -332,7 +339,7 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
   #warnIfUnread(): void {
     const isUnread =
       !this.#delivery.isActive && this.#assignment.fetchers.some(({ hasRecords }) => hasRecords);
-    const nowMs = systemClock.nowMs();
+    const nowMs = this.#session.clock.nowMs();
     this.#unreadSinceMs = isUnread ? (this.#unreadSinceMs ?? nowMs) : undefined;
     if (!isUnread || nowMs - (this.#unreadSinceMs ?? nowMs) < UNREAD_WARNING_MS) return;
     this.#unreadSinceMs = Number.POSITIVE_INFINITY;
@@ -411,13 +418,13 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
     const { rebalanceTimeoutMs } = this.#options;
     const isClosing = (): boolean => this.#state !== 'open';
     const timeoutMs = isClosing() ? Math.min(this.#closeTimeoutMs, rebalanceTimeoutMs) : rebalanceTimeoutMs;
-    if (await waitForIdle(fetchers, Math.min(timeoutMs, CLOSE_WARNING_MS))) return;
+    if (await waitForIdle(this.#session.clock, fetchers, Math.min(timeoutMs, CLOSE_WARNING_MS))) return;
     if (isClosing() && timeoutMs > CLOSE_WARNING_MS) {
       const warning =
         'close() waits for a record that is still being processed. Do not await it inside a handler.';
       this.#warn(new TidemarkError('REQUEST_TIMED_OUT', warning));
     }
-    if (await waitForIdle(fetchers, timeoutMs - CLOSE_WARNING_MS)) return;
+    if (await waitForIdle(this.#session.clock, fetchers, timeoutMs - CLOSE_WARNING_MS)) return;
     const message = isClosing()
       ? `The consumer closed while a record was still being processed after ${timeoutMs} ms; the record will be delivered again.`
       : `A record was still being processed after ${timeoutMs} ms, and its partition was revoked; another member may process it too. Raise rebalanceTimeoutMs.`;

@@ -1,7 +1,6 @@
 import type { Session } from '../../engine/client/session.ts';
 import { messageOfThrown, TidemarkError } from '../../engine/common/errors.ts';
 import type { ReadRecord } from '../../engine/common/types.ts';
-import { systemClock } from '../../engine/platform/clock.ts';
 import { pause } from '../../engine/platform/timers.ts';
 import { Producer } from '../../transactions/client/producer.ts';
 import type { Assignment } from './assignment.ts';
@@ -123,6 +122,7 @@ export class Delivery<V> {
         ? call(this.#decode(record))
         : rounds.handle(record, (output) => call(this.#decode(record), output));
     const processor = new RecordProcessor(handle, checked, {
+      platform: session,
       onAttemptFailed: (attempt) => this.#host.onAttemptFailed(attempt),
       warn: (error) => this.#host.warn(error),
       sendDeadLetter: async (topic, record, from) =>
@@ -142,7 +142,7 @@ export class Delivery<V> {
       }
     } finally {
       // A handler that never finishes delays the end of the run no longer than it delays close().
-      while (runner.isBusy && this.#host.state !== 'closed') await pause(systemClock, IDLE_POLL_MS);
+      while (runner.isBusy && this.#host.state !== 'closed') await pause(session.clock, IDLE_POLL_MS);
       for (const fetcher of assignment.fetchers) fetcher.rewind();
       await producer?.close();
       this.#isActive = false;
@@ -156,7 +156,14 @@ export class Delivery<V> {
     const { assignment, group } = this.#host;
     if (group === undefined) throw new Error('checked before: there is a group');
     const isCancelled = (): boolean => this.#host.state === 'closed' || this.#host.error !== undefined;
-    return new ExactlyOnce({ ...group, assignment, producer, concurrency, isCancelled });
+    return new ExactlyOnce({
+      ...group,
+      clock: this.#host.session.clock,
+      assignment,
+      producer,
+      concurrency,
+      isCancelled,
+    });
   }
 
   #activate(): void {

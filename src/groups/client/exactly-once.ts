@@ -13,7 +13,7 @@ import {
 } from '../../engine/client/record-check.ts';
 import { TidemarkError } from '../../engine/common/errors.ts';
 import type { ReadRecord, RecordInput } from '../../engine/common/types.ts';
-import { nowMs, systemClock } from '../../engine/platform/clock.ts';
+import type { Clock } from '../../engine/platform/ports.ts';
 import { pause } from '../../engine/platform/timers.ts';
 import type { Producer } from '../../transactions/client/producer.ts';
 import type { Assignment } from './assignment.ts';
@@ -38,6 +38,7 @@ const REBALANCE_ERRORS: ReadonlySet<string> = new Set([
 ]);
 
 export interface ExactlyOnceHost {
+  readonly clock: Clock;
   readonly assignment: Assignment;
   readonly offsets: OffsetStore;
   member(): MemberIdentity;
@@ -76,7 +77,7 @@ export class ExactlyOnce {
   /** Processes these records and others that are ready, and commits what is done. */
   async round(first: FetchedBatch, runner: RecordRunner): Promise<void> {
     const { assignment, concurrency } = this.#host;
-    const endMs = nowMs() + ROUND_MS;
+    const endMs = this.#host.clock.nowMs() + ROUND_MS;
     try {
       let batch: FetchedBatch | undefined = first;
       // Slices start small and grow, because the handler's duration is not known in advance.
@@ -88,7 +89,8 @@ export class ExactlyOnce {
         }
         await runner.add(part.take(batch, size));
         await runner.settled();
-        if (runner.isFailed || nowMs() >= endMs || this.#output.length >= MAX_OUTPUT_RECORDS) break;
+        if (runner.isFailed || this.#host.clock.nowMs() >= endMs || this.#output.length >= MAX_OUTPUT_RECORDS)
+          break;
         batch = assignment.take();
       }
       await this.#commit();
@@ -127,7 +129,7 @@ export class ExactlyOnce {
           throw error;
         if (isCancelled()) throw error;
       }
-      await pause(systemClock, RETRY_MS);
+      await pause(this.#host.clock, RETRY_MS);
       // If the response was lost, the transaction may have committed anyway.
       if (await this.#isCommitted(parts)) {
         for (const part of parts) part.committed();
@@ -154,7 +156,7 @@ export class ExactlyOnce {
       } catch (error) {
         if (!(error instanceof TidemarkError) || !error.retriable || this.#host.isCancelled()) throw error;
       }
-      await pause(systemClock, RETRY_MS);
+      await pause(this.#host.clock, RETRY_MS);
     }
   }
 

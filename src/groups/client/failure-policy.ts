@@ -1,3 +1,4 @@
+import type { ClientPlatform } from '../../engine/client/session.ts';
 import {
   requireInteger,
   requireOneOf,
@@ -8,8 +9,6 @@ import {
 } from '../../engine/common/errors.ts';
 import type { ReadRecord, RecordInput } from '../../engine/common/types.ts';
 import { checkTopicName } from '../../engine/core/metadata/topic-name.ts';
-import { systemClock } from '../../engine/platform/clock.ts';
-import { randomFraction } from '../../engine/platform/random.ts';
 import { pause } from '../../engine/platform/timers.ts';
 import type { CheckedOptions } from './consumer-options.ts';
 import { matches } from './topic-watch.ts';
@@ -95,6 +94,7 @@ function checkDeadLetterTopic(name: string, { names, patterns }: RunningConsumer
 }
 
 export interface FailureHost {
+  readonly platform: ClientPlatform;
   /** Returns whether the event had a listener. */
   onAttemptFailed(attempt: FailedAttempt): boolean;
   warn(error: TidemarkError): void;
@@ -131,13 +131,14 @@ export class RecordProcessor {
 
   async #retry(record: ReadRecord, firstError: unknown, isCancelled: () => boolean): Promise<boolean> {
     const { retries, onFailure } = this.#options;
+    const { clock, random } = this.#host.platform;
     let error = firstError;
     let hasListener = this.#report(record, error, 1);
     for (let n = 0; n < retries; n++) {
-      const endMs = systemClock.nowMs() + backoffMs(n);
-      while (systemClock.nowMs() < endMs) {
+      const endMs = clock.nowMs() + backoffMs(n, random());
+      while (clock.nowMs() < endMs) {
         if (isCancelled()) return false;
-        await pause(systemClock, POLL_INTERVAL_MS);
+        await pause(clock, POLL_INTERVAL_MS);
       }
       try {
         await this.#handler(record);
@@ -173,8 +174,8 @@ export function isPromise(value: unknown): value is PromiseLike<unknown> {
   return typeof (value as { then?: unknown } | null | undefined)?.then === 'function';
 }
 
-function backoffMs(failures: number): number {
-  return Math.min(MAX_BACKOFF_MS, BACKOFF_MS * 2 ** failures) * (0.5 + randomFraction());
+function backoffMs(failures: number, random: number): number {
+  return Math.min(MAX_BACKOFF_MS, BACKOFF_MS * 2 ** failures) * (0.5 + random);
 }
 
 /** Returns the original record with headers that describe its origin and the error. */

@@ -1,5 +1,4 @@
 import { type ErrorCode, TidemarkError } from '../../engine/common/errors.ts';
-import { systemClock } from '../../engine/platform/clock.ts';
 import { pause } from '../../engine/platform/timers.ts';
 import type { CoordinatorClient } from '../../rpc/client/coordinator-client.ts';
 import type { Decoded } from '../../rpc/protocol/schema/message.ts';
@@ -131,7 +130,7 @@ export class Membership {
           this.#host.onError(error as TidemarkError);
           return;
         }
-        await pause(systemClock, RETRY_MS);
+        await pause(this.#client.clock, RETRY_MS);
       }
     }
   }
@@ -169,7 +168,7 @@ export class Membership {
   async #sendHeartbeats(): Promise<void> {
     const { heartbeatIntervalMs, instanceId, sessionTimeoutMs } = this.#options;
     for (;;) {
-      await pause(systemClock, heartbeatIntervalMs);
+      await pause(this.#client.clock, heartbeatIntervalMs);
       if (this.#state === 'left') return;
       const { memberId, generation } = this.identity;
       // Heartbeats continue during a rebalance, because draining may take longer than the session timeout.

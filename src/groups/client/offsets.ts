@@ -1,5 +1,5 @@
 import { type ErrorCode, errorNumber, TidemarkError } from '../../engine/common/errors.ts';
-import { systemClock } from '../../engine/platform/clock.ts';
+import type { Clock } from '../../engine/platform/ports.ts';
 import { pause } from '../../engine/platform/timers.ts';
 import type { CoordinatorClient } from '../../rpc/client/coordinator-client.ts';
 import type { TransactionalId } from '../../transactions/client/transactional-id.ts';
@@ -78,16 +78,20 @@ function errorOf({
 }
 
 /** Retries a commit during a rebalance, until the group reaches its next generation. */
-export async function retryDuringRebalance(commit: () => Promise<void>, timeoutMs: number): Promise<void> {
-  const endMs = systemClock.nowMs() + timeoutMs;
+export async function retryDuringRebalance(
+  clock: Clock,
+  commit: () => Promise<void>,
+  timeoutMs: number,
+): Promise<void> {
+  const endMs = clock.nowMs() + timeoutMs;
   for (;;) {
     try {
       await commit();
       return;
     } catch (error) {
       const isRebalancing = error instanceof TidemarkError && REBALANCE_ERRORS.has(error.code);
-      if (!isRebalancing || systemClock.nowMs() >= endMs) throw error;
-      await pause(systemClock, RETRY_MS);
+      if (!isRebalancing || clock.nowMs() >= endMs) throw error;
+      await pause(clock, RETRY_MS);
     }
   }
 }

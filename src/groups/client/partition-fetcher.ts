@@ -3,7 +3,6 @@ import type { RecordDecoder } from '../../engine/client/record-decoding.ts';
 import type { Session } from '../../engine/client/session.ts';
 import { TidemarkError, UnreadableBatchError } from '../../engine/common/errors.ts';
 import type { Isolation, ReadRecord, ReadResult } from '../../engine/common/types.ts';
-import { systemClock } from '../../engine/platform/clock.ts';
 import { TIMESTAMP } from '../../engine/shared/client-requests.ts';
 import { PartitionProgress } from './progress.ts';
 import type { StartPosition } from './types.ts';
@@ -289,7 +288,7 @@ export class PartitionFetcher {
       if (error.code !== 'UNKNOWN_TOPIC_OR_PARTITION' && error.code !== this.#lastError)
         this.#host.warn(error);
       this.#lastError = error.code;
-      systemClock.schedule(RETRY_MS, () => this.#fetch());
+      this.#host.session.clock.schedule(RETRY_MS, () => this.#fetch());
     } else {
       this.#host.onError(error);
     }

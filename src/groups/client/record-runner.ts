@@ -1,5 +1,5 @@
 import type { ReadRecord } from '../../engine/common/types.ts';
-import { systemClock } from '../../engine/platform/clock.ts';
+import type { Clock } from '../../engine/platform/ports.ts';
 import { pause } from '../../engine/platform/timers.ts';
 import type { FetchedBatch, PartitionFetcher } from './partition-fetcher.ts';
 import type { PartitionProgress, Ticket } from './progress.ts';
@@ -168,11 +168,12 @@ export class RecordRunner {
 
 /** Waits for the in-flight records of these partitions. Returns false on timeout. */
 export async function waitForIdle(
+  clock: Clock,
   fetchers: readonly PartitionFetcher[],
   timeoutMs: number,
 ): Promise<boolean> {
-  const endMs = systemClock.nowMs() + timeoutMs;
+  const endMs = clock.nowMs() + timeoutMs;
   const isBusy = (): boolean => fetchers.some(({ inFlight }) => inFlight > 0);
-  while (isBusy() && systemClock.nowMs() < endMs) await pause(systemClock, 5);
+  while (isBusy() && clock.nowMs() < endMs) await pause(clock, 5);
   return !isBusy();
 }

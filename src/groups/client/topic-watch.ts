@@ -2,7 +2,6 @@ import type { Session } from '../../engine/client/session.ts';
 import { didYouMean } from '../../engine/common/did-you-mean.ts';
 import { TidemarkError } from '../../engine/common/errors.ts';
 import { isInternalTopic } from '../../engine/core/coordinator-partition.ts';
-import { nowMs, systemClock } from '../../engine/platform/clock.ts';
 
 /** How often to poll for topics that do not exist yet, or that a pattern may match. */
 const POLL_INTERVAL_MS = 500;
@@ -25,7 +24,7 @@ export class TopicWatch {
    * the topics of the other members.
    */
   readonly #counts = new Map<string, number>();
-  readonly #sinceMs = nowMs();
+  readonly #sinceMs: number;
   readonly #stop: () => void;
   /** The topics that existed when the consumer started. */
   readonly #initial = new Map<string, { readonly id: string; readonly partitions: number }>();
@@ -42,8 +41,9 @@ export class TopicWatch {
     this.#names = names;
     this.#patterns = patterns;
     this.#host = host;
+    this.#sinceMs = session.clock.nowMs();
     for (const name of names) this.#counts.set(name, 0);
-    this.#stop = systemClock.every(POLL_INTERVAL_MS, () => {
+    this.#stop = session.clock.every(POLL_INTERVAL_MS, () => {
       if (this.#patterns.length > 0 || [...this.#counts.values()].includes(0)) void this.refresh();
     });
     this.#firstRefresh = this.refresh();
@@ -120,7 +120,12 @@ export class TopicWatch {
 
   async #warnIfMissing(): Promise<void> {
     const missing = this.#names.find((name) => this.#counts.get(name) === 0);
-    if (missing === undefined || this.#hasWarned || nowMs() - this.#sinceMs < WARN_AFTER_MS) return;
+    if (
+      missing === undefined ||
+      this.#hasWarned ||
+      this.#session.clock.nowMs() - this.#sinceMs < WARN_AFTER_MS
+    )
+      return;
     this.#hasWarned = true;
     const hint = didYouMean(missing, await this.#session.metadata.names());
     const message = `Topic '${missing}' does not exist yet; the consumer waits for it.${hint}`;

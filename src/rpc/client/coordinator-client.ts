@@ -2,7 +2,7 @@ import { inTime } from '../../engine/client/host-watch.ts';
 import type { CoordinatedKind, Session } from '../../engine/client/session.ts';
 import { type ErrorCode, responseError, TidemarkError } from '../../engine/common/errors.ts';
 import { REQUEST_GRACE_MS } from '../../engine/common/limits.ts';
-import { nowMs, systemClock } from '../../engine/platform/clock.ts';
+import type { Clock } from '../../engine/platform/ports.ts';
 import { pause } from '../../engine/platform/timers.ts';
 import type { Api } from '../protocol/schema/message.ts';
 import type { Fields, Message, Partially } from '../protocol/schema/types.ts';
@@ -41,15 +41,15 @@ export async function retryTransient<T>(
   isCancelled: () => boolean = () => false,
   isTransient: (code: ErrorCode) => boolean = (code) => TRANSIENT.has(code),
 ): Promise<T> {
-  const deadlineMs = nowMs() + timeoutMs;
+  const deadlineMs = session.clock.nowMs() + timeoutMs;
   for (;;) {
     try {
       return await attempt();
     } catch (error) {
       if (!(error instanceof TidemarkError) || !isTransient(error.code)) throw error;
-      if (nowMs() >= deadlineMs || isCancelled() || !session.isOpen) throw error;
+      if (session.clock.nowMs() >= deadlineMs || isCancelled() || !session.isOpen) throw error;
     }
-    await pause(systemClock, RETRY_MS);
+    await pause(session.clock, RETRY_MS);
   }
 }
 
@@ -58,11 +58,13 @@ export class CoordinatorClient {
   /** The name of the group, or the transactional id. */
   readonly key: string;
   readonly clientId: string;
+  readonly clock: Clock;
   readonly #kind: CoordinatedKind;
   readonly #session: Session;
 
   constructor(session: Session, key: string, clientId: string, kind: CoordinatedKind = 'group') {
     this.#session = session;
+    this.clock = session.clock;
     this.key = key;
     this.clientId = clientId;
     this.#kind = kind;
@@ -78,14 +80,14 @@ export class CoordinatorClient {
     options: CoordinatorRequestOptions<A>,
   ): Promise<{ readonly response: Message<A>; readonly error: ErrorCode }> {
     const { timeoutMs, attemptMs, version, isCancelled } = options;
-    const deadlineMs = nowMs() + timeoutMs;
+    const deadlineMs = this.clock.nowMs() + timeoutMs;
     const errorOf = options.errorOf ?? ((response) => (response as { errorCode: number }).errorCode);
     const { key, clientId } = this;
     let attempts = 0;
     const attempt = async (): Promise<{ response: Message<A>; error: ErrorCode }> => {
       const found = this.#session.coordinatorOf(key, attempts++ > 0, this.#kind);
-      const coordinator = await inTime(this.#session, found, deadlineMs - nowMs());
-      const leftMs = Math.max(REQUEST_GRACE_MS, Math.ceil(deadlineMs - nowMs()));
+      const coordinator = await inTime(this.#session, found, deadlineMs - this.clock.nowMs());
+      const leftMs = Math.max(REQUEST_GRACE_MS, Math.ceil(deadlineMs - this.clock.nowMs()));
       const settings = { clientId, version, timeoutMs: Math.min(attemptMs ?? timeoutMs, timeoutMs, leftMs) };
       const response = await coordinator.request(api, request, settings);
       const error = responseError(errorOf(response));

@@ -4,8 +4,6 @@ import { BaseProducer } from '../../engine/client/producer.ts';
 import type { ProducerOptions } from '../../engine/client/producer-options.ts';
 import type { Session } from '../../engine/client/session.ts';
 import { requireInteger, show, TidemarkError } from '../../engine/common/errors.ts';
-import { systemClock } from '../../engine/platform/clock.ts';
-import { newUuid } from '../../engine/platform/random.ts';
 import { pause } from '../../engine/platform/timers.ts';
 import { Transaction } from './transaction.ts';
 import { TransactionalId } from './transactional-id.ts';
@@ -62,7 +60,7 @@ export class Producer<V = Uint8Array | string> extends BaseProducer<V> {
       const message = `A transaction of '${transactionalId}' is in progress, and a transactionalId allows one at a time. Await it first, and do not nest transactions. Producers without a transactionalId can run transactions concurrently.`;
       throw new TidemarkError('INVALID_TXN_STATE', message);
     }
-    const runner = this.#idle.pop() ?? this.#newRunner(`tidemark-${newUuid()}`);
+    const runner = this.#idle.pop() ?? this.#newRunner(`tidemark-${this.session.newUuid()}`);
     this.session.hold();
     const running = runner.run(work);
     this.#running.add(running);
@@ -82,7 +80,7 @@ export class Producer<V = Uint8Array | string> extends BaseProducer<V> {
    */
   protected override async drain(): Promise<void> {
     if (this.#running.size > 0)
-      await Promise.race([Promise.allSettled(this.#running), pause(systemClock, this.#timeoutMs)]);
+      await Promise.race([Promise.allSettled(this.#running), pause(this.session.clock, this.#timeoutMs)]);
     for (const runner of this.#idle) runner.close();
     await super.drain();
   }
@@ -116,7 +114,7 @@ class TransactionRunner<V> {
   async run<T>(work: (transaction: Transaction<V>) => T | Promise<T>): Promise<T> {
     const { session, timeoutMs } = this.#id;
     await inTime(session, this.#id.begin(), timeoutMs);
-    const deadlineMs = systemClock.nowMs() + timeoutMs;
+    const deadlineMs = session.clock.nowMs() + timeoutMs;
     this.#producer ??= this.#open();
     const transaction = new Transaction(this.#producer, this.#id);
     try {
@@ -143,6 +141,8 @@ class TransactionRunner<V> {
     const message = 'The transaction was aborted: readers of committed records do not see this record.';
     this.#producer?.abandon(new TidemarkError('INVALID_TXN_STATE', message));
     this.#producer = undefined;
-    await inTime(this.#id.session, this.#id.abort(), deadlineMs - systemClock.nowMs()).catch(() => undefined);
+    await inTime(this.#id.session, this.#id.abort(), deadlineMs - this.#id.session.clock.nowMs()).catch(
+      () => undefined,
+    );
   }
 }

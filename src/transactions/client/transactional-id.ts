@@ -3,7 +3,6 @@ import type { TransactionContext } from '../../engine/client/send-buffer.ts';
 import type { Session } from '../../engine/client/session.ts';
 import { type ErrorCode, errorNumber, responseError, TidemarkError } from '../../engine/common/errors.ts';
 import type { PartitionInfo } from '../../engine/common/types.ts';
-import { nowMs } from '../../engine/platform/clock.ts';
 import type { NewProducer } from '../../engine/shared/client-messages.ts';
 import { CoordinatorClient } from '../../rpc/client/coordinator-client.ts';
 import { byTopic } from '../../rpc/protocol/by-topic.ts';
@@ -191,7 +190,7 @@ export class TransactionalId implements TransactionContext {
   }
 
   get #isOverdue(): boolean {
-    return this.#startedAtMs >= 0 && nowMs() - this.#startedAtMs >= this.timeoutMs;
+    return this.#startedAtMs >= 0 && this.session.clock.nowMs() - this.#startedAtMs >= this.timeoutMs;
   }
 
   /**
@@ -232,7 +231,7 @@ export class TransactionalId implements TransactionContext {
   /** From this call on, the coordinator may know of the transaction. */
   #markStarted(): NewProducer {
     if (this.#identity === undefined) throw new Error('the transaction has not begun');
-    if (this.#startedAtMs < 0) this.#startedAtMs = nowMs();
+    if (this.#startedAtMs < 0) this.#startedAtMs = this.session.clock.nowMs();
     return this.#identity;
   }
 

@@ -2,7 +2,12 @@
 
 import type { BatchLink, OutboundBatch } from '../../../src/engine/client/link.ts';
 import type { ProducerOptions } from '../../../src/engine/client/producer-options.ts';
-import { Retries, type Session, type SessionListener } from '../../../src/engine/client/session.ts';
+import {
+  Retries,
+  type Session,
+  type SessionListener,
+  SYSTEM_PLATFORM,
+} from '../../../src/engine/client/session.ts';
 import { type TopicConfigInput, topicConfig } from '../../../src/engine/common/config.ts';
 import { closedError, TidemarkError } from '../../../src/engine/common/errors.ts';
 import { MAX_IN_FLIGHT_BATCHES } from '../../../src/engine/common/limits.ts';
@@ -54,7 +59,7 @@ export class ProducerBench {
   /** Brokers to which there is no link. */
   readonly stopped = new Set<number>();
   #identities = 0;
-  readonly #retries = new Retries();
+  readonly #retries = new Retries(SYSTEM_PLATFORM);
   #topic: TopicInfo | undefined;
   readonly #listeners = new Set<SessionListener>();
 
@@ -77,6 +82,7 @@ export class ProducerBench {
     };
     const bench = this;
     const session = {
+      ...SYSTEM_PLATFORM,
       get isOpen() {
         return bench.isOpen;
       },

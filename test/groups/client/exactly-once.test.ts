@@ -2,6 +2,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { TidemarkError } from '../../../src/engine/common/errors.ts';
 import type { RecordInput } from '../../../src/engine/common/types.ts';
+import { systemClock } from '../../../src/engine/platform/clock.ts';
 import { ExactlyOnce, type ExactlyOnceHost } from '../../../src/groups/client/exactly-once.ts';
 import type { FetchedBatch, PartitionFetcher } from '../../../src/groups/client/partition-fetcher.ts';
 import { PartitionProgress } from '../../../src/groups/client/progress.ts';
@@ -40,6 +41,7 @@ test('output whose commit got no response is not written again after another mem
     [1, { offset: 2 }],
   ]);
   const once = new ExactlyOnce({
+    clock: systemClock,
     assignment: { take: () => batches.pop() },
     offsets: { commitIn: () => Promise.resolve(), fetch: () => Promise.resolve(new Map([['t', committed]])) },
     producer: { transaction },

@@ -2,7 +2,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { crc32c } from '../../../native-free/crc32c/index.ts';
 import type { Link } from '../../../src/engine/client/link.ts';
-import { Retries, type Session } from '../../../src/engine/client/session.ts';
+import { Retries, type Session, SYSTEM_PLATFORM } from '../../../src/engine/client/session.ts';
 import type { TidemarkError, UnreadableBatchError } from '../../../src/engine/common/errors.ts';
 import { BATCH_HEADER_BYTES, CRC_FROM, writeCrc } from '../../../src/engine/log/batch/record-batch.ts';
 import type { FetchResponse } from '../../../src/engine/shared/client-requests.ts';
@@ -69,9 +69,10 @@ function sessionWith(
     isReplaced: () => false,
   };
   const session = {
+    ...SYSTEM_PLATFORM,
     ...calls,
     ...topics,
-    retries: new Retries(),
+    retries: new Retries(SYSTEM_PLATFORM),
     isOpen: true,
     deliveryTimeoutMs: 1_000,
     link: () => link,

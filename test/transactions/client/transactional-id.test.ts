@@ -1,6 +1,6 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { Session } from '../../../src/engine/client/session.ts';
+import { type Session, SYSTEM_PLATFORM } from '../../../src/engine/client/session.ts';
 import { errorNumber, TidemarkError } from '../../../src/engine/common/errors.ts';
 import { TransactionalId } from '../../../src/transactions/client/transactional-id.ts';
 import { initProducerId } from '../../../src/transactions/protocol/transactions.ts';
@@ -10,7 +10,7 @@ test('a producer whose transactional id was forgotten, because it was idle for l
     api === initProducerId
       ? { errorCode: 0, producerId: 1, producerEpoch: 0 }
       : { transactionStates: [{ errorCode: errorNumber('TRANSACTIONAL_ID_NOT_FOUND') }] };
-  const session = { isOpen: true, coordinatorOf: async () => ({ request }) };
+  const session = { ...SYSTEM_PLATFORM, isOpen: true, coordinatorOf: async () => ({ request }) };
   const id = new TransactionalId(session as unknown as Session, 'orders', true, 1_000);
   await id.begin();
   const reason = await id.diagnose(

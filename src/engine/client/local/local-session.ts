@@ -3,14 +3,13 @@ import { ringBell, Sleeper } from '../../../../native-free/sharedarraybuffer-uti
 import { TidemarkError } from '../../common/errors.ts';
 import { MAX_IN_FLIGHT_BATCHES, YIELD_INTERVAL_MS } from '../../common/limits.ts';
 import { coordinatorPartition, OFFSETS_TOPIC, TRANSACTIONS_TOPIC } from '../../core/coordinator-partition.ts';
-import { nowMs, yieldToEventLoop } from '../../platform/clock.ts';
 import { keepProcessAlive } from '../../platform/timers.ts';
 import { type ArenaView, createKernels } from '../../shared/arena.ts';
 import type { Attachment, ClientEndpoint } from '../../shared/client-messages.ts';
 import { MemoryPipe } from '../../shared/frame-pipe.ts';
 import { requireLeader } from '../common-errors.ts';
 import type { Link, RequestLink } from '../link.ts';
-import { type ClientMetadata, type CoordinatedKind, Session } from '../session.ts';
+import { type ClientMetadata, type ClientPlatform, type CoordinatedKind, Session } from '../session.ts';
 import { BrokerLink } from './broker-link.ts';
 
 /**
@@ -47,8 +46,8 @@ export class LocalSession extends Session {
   readonly #incarnations = new Map<number, number>();
   #memory: SharedMemory | undefined;
 
-  constructor(metadata: ClientMetadata, deliveryTimeoutMs: number, rack?: string) {
-    super(deliveryTimeoutMs, rack);
+  constructor(metadata: ClientMetadata, deliveryTimeoutMs: number, rack?: string, platform?: ClientPlatform) {
+    super(deliveryTimeoutMs, rack, platform);
     this.metadata = metadata;
   }
 
@@ -107,7 +106,10 @@ export class LocalSession extends Session {
     const { arena, kernels } = this.#memory;
     this.#incarnations.set(broker, incarnation);
     if (this.isOpen)
-      this.addLink(new BrokerLink(broker, new MemoryPipe(arena, addresses, 'client'), kernels, nowMs), rack);
+      this.addLink(
+        new BrokerLink(broker, new MemoryPipe(arena, addresses, 'client'), kernels, this.clock.nowMs),
+        rack,
+      );
   }
 
   /** Closes the link to a broker that has stopped. The link's memory is not accessed afterwards. */
@@ -202,19 +204,19 @@ export class LocalSession extends Session {
   };
 
   async #run(sleeper: Sleeper): Promise<void> {
-    let sliceStartedMs = nowMs();
+    let sliceStartedMs = this.clock.nowMs();
     while (this.isOpen) {
       for (const { link } of this.#linked.values()) link.pump(PUMP_BYTES);
       this.unrefIfIdle();
       if (!this.#hasWork()) {
         await sleeper.sleep(this.#hasWork);
-        sliceStartedMs = nowMs();
-      } else if (nowMs() - sliceStartedMs < YIELD_INTERVAL_MS) {
+        sliceStartedMs = this.clock.nowMs();
+      } else if (this.clock.nowMs() - sliceStartedMs < YIELD_INTERVAL_MS) {
         // Lets the callers' continuations run first: they may have more to send.
         await null;
       } else {
-        await yieldToEventLoop();
-        sliceStartedMs = nowMs();
+        await this.clock.yieldToEventLoop();
+        sliceStartedMs = this.clock.nowMs();
       }
     }
   }
