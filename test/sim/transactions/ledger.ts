@@ -21,7 +21,7 @@ const READ_BYTES = 1 << 20;
 export class Ledger {
   readonly #transactions: KnownTransaction[] = [];
   /** Maps each transactional id to the last producer that has begun, and that has told so. */
-  readonly #present = new Map<string, string>();
+  readonly #present = new Map<string, { producer: string; producerId: number; producerEpoch: number }>();
   readonly violate: (invariant: string, detail: string) => void;
   fenced = 0;
 
@@ -50,13 +50,15 @@ export class Ledger {
     return known;
   }
 
-  /** A producer uses the id from now on. */
-  initialized(transactionalId: string, producer: string): void {
-    this.#present.set(transactionalId, producer);
+  /** A producer uses the id from now on, unless the response to a later producer has overtaken its own. */
+  initialized(transactionalId: string, producer: string, producerId: number, producerEpoch: number): void {
+    const present = this.#present.get(transactionalId);
+    if (present?.producerId === producerId && present.producerEpoch > producerEpoch) return;
+    this.#present.set(transactionalId, { producer, producerId, producerEpoch });
   }
 
   isPresent(transactionalId: string, producer: string): boolean {
-    return this.#present.get(transactionalId) === producer;
+    return this.#present.get(transactionalId)?.producer === producer;
   }
 
   /** `offsets`: by transactional id, what its group has as the committed offset; -1 if it has none. */

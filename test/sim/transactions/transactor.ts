@@ -107,7 +107,7 @@ export class Transactor {
     this.#producer = `${this.#client.name}.${++this.#producers}`;
     const request = { transactionalId: this.id, transactionTimeoutMs: TRANSACTION_TIMEOUT_MS };
     const { producerId, producerEpoch } = await this.#request(TRANSACTIONS_TOPIC, initProducerId, 5, request);
-    this.#ledger.initialized(this.id, this.#producer);
+    this.#ledger.initialized(this.id, this.#producer, producerId, producerEpoch);
     return { producerId, producerEpoch };
   }
 
