@@ -30,7 +30,6 @@ import type { Durability } from '../engine/common/types.ts';
 import type { CoordinatorOptions } from '../engine/coordinator/coordinator.ts';
 import { ALL_BROKERS } from '../engine/core/metadata/records.ts';
 import type { DataDirectory } from '../engine/data-directory/data-directory.ts';
-import { readSettings } from '../engine/data-directory/host-settings.ts';
 import type { MaintenanceSettings } from '../engine/shared/control-messages.ts';
 import {
   checkListen,
@@ -220,8 +219,9 @@ function checkConfig(given: object | undefined, durability: Durability) {
  *
  * @internal
  */
-export async function settingsIn({ path, isKept, durability }: DataDirectory, options: CheckedOptions) {
-  const before = isKept ? readSettings(path as string) : {};
+export async function settingsIn(directory: DataDirectory, options: CheckedOptions) {
+  const { path, isKept, durability } = directory;
+  const before = directory.readSettings();
   const config = mergeProperties(before.config, options.config);
   const controllers = options.controllers ?? before.controllers;
   const checked = checkConfig(config, durability);

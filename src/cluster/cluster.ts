@@ -26,11 +26,10 @@ import type { BrokerMetrics, ClusterStatus, RecoveryReport } from '../engine/com
 import type { Durability, ReadResult, ReplicaBytes } from '../engine/common/types.ts';
 import { clusterNotifications } from '../engine/coordinator/cluster-listener.ts';
 import { Coordinator } from '../engine/coordinator/coordinator.ts';
+import type { ClusterEnvironment } from '../engine/coordinator/environment.ts';
 import { processEnvironment } from '../engine/coordinator/process-environment.ts';
 import { type DataDirectory, openDataDirectory } from '../engine/data-directory/data-directory.ts';
-import { storeSettings } from '../engine/data-directory/host-settings.ts';
 import { attachSession, openLocalSession } from '../engine/open-session.ts';
-import { nowMs, systemClock } from '../engine/platform/clock.ts';
 import { watchThreads } from '../engine/platform/thread-end.ts';
 import { keepProcessAlive, withTimeout } from '../engine/platform/timers.ts';
 import type { AdminRequest } from '../engine/shared/admin-requests.ts';
@@ -122,7 +121,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
     this.durability = settings.coordinator.durability;
     this.#requests = new AdminRequests(coordinator, settings.config);
     this.admin = new Admin((request) => this.#whileOpen(() => this.#administer(request)), session);
-    this.#server = new AttachServer(coordinator.handle, (name, argument) => {
+    this.#server = new AttachServer(coordinator.platform, coordinator.handle, (name, argument) => {
       this.#checkOpen();
       return this.#handleThreadRequest(name, argument);
     });
@@ -175,7 +174,8 @@ export class Cluster extends EventEmitter<ClusterEvents> {
 
   static async #open(options: CheckedOptions, openDirectory: () => Promise<DataDirectory>): Promise<Cluster> {
     const { http, listen, isRef } = options;
-    if (http === undefined) return Cluster.#start(options, openDirectory);
+    const environment = processEnvironment(packageFile('./broker-thread.js'), isRef);
+    if (http === undefined) return Cluster.startIn(environment, options, openDirectory);
     const { HttpServer } = await import('../console/http-server.ts');
     // The web console may need the brokers' certificate, which exists only once they listen.
     const isSecure =
@@ -183,7 +183,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
     let server = isSecure ? undefined : await HttpServer.listen(http, listen?.advertisedHost, isRef);
     let cluster: Cluster | undefined;
     try {
-      cluster = await Cluster.#start(options, openDirectory);
+      cluster = await Cluster.startIn(environment, options, openDirectory);
       server ??= await HttpServer.listen(http, listen?.advertisedHost, isRef, cluster.#listeners?.keys);
       await cluster.#serveHttp(server, listen);
       return cluster;
@@ -194,12 +194,17 @@ export class Cluster extends EventEmitter<ClusterEvents> {
     }
   }
 
-  static async #start(
+  /**
+   * Starts the brokers, without serving other processes. The simulator passes its own environment.
+   *
+   * @internal
+   */
+  static async startIn(
+    environment: ClusterEnvironment,
     options: CheckedOptions,
     openDirectory: () => Promise<DataDirectory>,
   ): Promise<Cluster> {
     const { deliveryTimeoutMs, listen, monitoring, isRef } = options;
-    const environment = processEnvironment(packageFile('./broker-thread.js'), isRef);
     const directory = await openDirectory();
     let settings: Awaited<ReturnType<typeof settingsIn>>;
     try {
@@ -217,7 +222,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
     });
     let cluster: Cluster;
     try {
-      if (directory.isKept) await storeSettings(directory.path as string, settings.stored);
+      await directory.storeSettings(settings.stored);
       const session = await openLocalSession(coordinator, deliveryTimeoutMs, () =>
         directory.isKept ? processes.processes : undefined,
       );
@@ -481,7 +486,8 @@ export class Cluster extends EventEmitter<ClusterEvents> {
   }
 
   async #close(options: CloseOptions): Promise<void> {
-    const filesDeadlineMs = nowMs() + checkClose(options) + FLUSH_TIMEOUT_MS + FILE_CLOSE_TIMEOUT_MS;
+    const { clock } = this.#session;
+    const filesDeadlineMs = clock.nowMs() + checkClose(options) + FLUSH_TIMEOUT_MS + FILE_CLOSE_TIMEOUT_MS;
     this.#http?.close();
     this.#listeners?.close();
     this.#monitor.close();
@@ -493,9 +499,9 @@ export class Cluster extends EventEmitter<ClusterEvents> {
     await this.#session.close('cluster');
     // A thread cannot exit while it is blocked on an unresponsive disk.
     const timeoutMs =
-      options.timeoutMs === undefined ? DEFAULT_FILE_CLOSE_TIMEOUT_MS : filesDeadlineMs - nowMs();
+      options.timeoutMs === undefined ? DEFAULT_FILE_CLOSE_TIMEOUT_MS : filesDeadlineMs - clock.nowMs();
     try {
-      await withTimeout(systemClock, this.#coordinator.close(), timeoutMs, filesStillOpenError);
+      await withTimeout(clock, this.#coordinator.close(), timeoutMs, filesStillOpenError);
     } finally {
       this.#server.close();
       this.#unref();
@@ -507,11 +513,12 @@ export class Cluster extends EventEmitter<ClusterEvents> {
    * close, so the wait would last until the delivery timeout.
    */
   #abortIfStuck(): () => void {
-    let storedAtMs = nowMs();
-    return systemClock.every(STUCK_CHECK_INTERVAL_MS, () => {
+    const { clock } = this.#session;
+    let storedAtMs = clock.nowMs();
+    return clock.every(STUCK_CHECK_INTERVAL_MS, () => {
       if (this.#resources.hasRunningHandlers || healthOf(this.#coordinator, true).ready.ok)
-        storedAtMs = nowMs();
-      else if (nowMs() - storedAtMs >= FLUSH_TIMEOUT_MS) void this.#session.close('cluster');
+        storedAtMs = clock.nowMs();
+      else if (clock.nowMs() - storedAtMs >= FLUSH_TIMEOUT_MS) void this.#session.close('cluster');
     });
   }
 

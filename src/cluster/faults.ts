@@ -2,7 +2,6 @@ import { checkBroker } from '../engine/client/argument-checks.ts';
 import { argumentError, requireOneOf } from '../engine/common/errors.ts';
 import type { DiskFault } from '../engine/common/status-types.ts';
 import type { Coordinator } from '../engine/coordinator/coordinator.ts';
-import { systemClock } from '../engine/platform/clock.ts';
 import { pause } from '../engine/platform/timers.ts';
 
 /** Runs an operation while the cluster is open. `started` is the broker that the operation starts. */
@@ -38,10 +37,10 @@ export class Faults {
   async pause(broker: number): Promise<void> {
     checkBroker(broker);
     await this.#whileOpen(async () => {
-      const { brokers } = this.#coordinator;
+      const { brokers, platform } = this.#coordinator;
       const { handle, heartbeat } = brokers.get(broker);
       brokers.pause(broker);
-      while (heartbeat.isPausing && !handle.isEnding) await pause(systemClock, 1);
+      while (heartbeat.isPausing && !handle.isEnding) await pause(platform.clock, 1);
     });
   }
 

@@ -3,6 +3,7 @@ import type { HttpOptions } from '../console/http-options.ts';
 import { requireTopicName } from '../engine/client/common-errors.ts';
 import { requireOptions, show, TidemarkError } from '../engine/common/errors.ts';
 import type { Durability } from '../engine/common/types.ts';
+import { systemPlatform } from '../engine/platform/system.ts';
 import type { ListenOptions } from '../kafka/main/listen-options.ts';
 import type { ExternalBackend } from '../queue/client/backend.ts';
 import { QUEUE_HINTS, QUEUE_OPTIONS } from '../queue/client/options.ts';
@@ -106,7 +107,7 @@ function onBackend<Value, Result, Input>(
     );
   const openBackend = backend.open.bind(backend, name);
   return new Queue(
-    { openBackend, named: namedIn(backend.name), onClosed: () => undefined },
+    { platform: systemPlatform, openBackend, named: namedIn(backend.name), onClosed: () => undefined },
     name,
     queueOptions,
   );

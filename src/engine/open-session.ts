@@ -17,7 +17,7 @@ export async function openLocalSession(
     newProducerId: () => coordinator.newProducerId(),
     processes,
   };
-  const session = new LocalSession(metadata, deliveryTimeoutMs);
+  const session = new LocalSession(metadata, deliveryTimeoutMs, undefined, coordinator.platform);
   try {
     await attachSession(coordinator, session);
     return session;

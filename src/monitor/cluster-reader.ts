@@ -4,7 +4,6 @@ import type { PartitionInfo } from '../engine/common/types.ts';
 import { sinceEpochMs } from '../engine/common/wall-time.ts';
 import type { Coordinator } from '../engine/coordinator/coordinator.ts';
 import { coordinatorPartition, OFFSETS_TOPIC } from '../engine/core/coordinator-partition.ts';
-import { systemClock } from '../engine/platform/clock.ts';
 import {
   type BrokerMeasurements,
   type MeasuredGroup,
@@ -150,7 +149,7 @@ export class ClusterReader {
           incarnation,
           state,
           metrics: metrics.read(id),
-          unsyncedMs: handle.isAlive ? metrics.unsyncedMs(systemClock.nowMs()) : 0,
+          unsyncedMs: handle.isAlive ? metrics.unsyncedMs(this.#coordinator.platform.clock.nowMs()) : 0,
           commitTimes: metrics.lagHwm.snapshot(),
           replicationTimes: metrics.lagFollower.snapshot(),
           measured,
@@ -183,8 +182,8 @@ export class ClusterReader {
       }
     }
     return {
-      atMs: sinceEpochMs(systemClock.wallClock()),
-      nowMs: systemClock.nowMs(),
+      atMs: sinceEpochMs(this.#coordinator.platform.clock.wallClock()),
+      nowMs: this.#coordinator.platform.clock.nowMs(),
       controller: status.quorum.leaderId,
       diskFreeBytes,
       partitions,

@@ -4,7 +4,6 @@ import type { Processes } from '../engine/common/status-types.ts';
 import type { PartitionInfo } from '../engine/common/types.ts';
 import type { BrokerHandle } from '../engine/coordinator/broker-handle.ts';
 import type { Coordinator } from '../engine/coordinator/coordinator.ts';
-import { nowMs } from '../engine/platform/clock.ts';
 import type { ClusterReading, GroupReading } from './cluster-reader.ts';
 import { countOf } from './event-log.ts';
 
@@ -79,9 +78,9 @@ export function healthOf(coordinator: Coordinator, isOpen: boolean, options: Hea
   return { live: resultOf(dead), ready: resultOf(problems), durable: resultOf(syncProblems(coordinator)) };
 }
 
-function syncProblems({ brokers }: Coordinator): string[] {
+function syncProblems({ brokers, platform }: Coordinator): string[] {
   return brokers.all.flatMap(({ handle, metrics }) => {
-    const unsyncedMs = handle.isAlive ? metrics.unsyncedMs(nowMs()) : 0;
+    const unsyncedMs = handle.isAlive ? metrics.unsyncedMs(platform.clock.nowMs()) : 0;
     if (unsyncedMs <= MAX_UNSYNCED_MS) return [];
     return `Broker ${handle.id} has not synced what it wrote ${(unsyncedMs / 1000).toFixed(1)} seconds ago, and a power failure would lose that. Its disk is too slow for the load: write less, use fewer partitions, or use a faster disk.`;
   });

@@ -1,8 +1,10 @@
 // A minimal idempotent producer. It repeats each batch unchanged until the batch is acknowledged.
+
 import * as assert from 'uvu/assert';
 import { KnownTopics, type ThreadAttachment } from '../../src/cluster/client/thread-client.ts';
 import { LocalSession } from '../../src/engine/client/local/local-session.ts';
 import type { ErrorCode } from '../../src/engine/common/errors.ts';
+import { systemPlatform } from '../../src/engine/platform/system.ts';
 import { ArenaView } from '../../src/engine/shared/arena.ts';
 import { AttachClient } from '../../src/engine/shared/attach-channel.ts';
 import type {
@@ -52,7 +54,7 @@ export class IdempotentClient {
    */
   static async open({ handle }: Cluster, before?: IdempotentClient): Promise<IdempotentClient> {
     let session: LocalSession | undefined;
-    const channel = new AttachClient(handle, (name, argument) => {
+    const channel = new AttachClient(systemPlatform, handle, (name, argument) => {
       if (name !== 'broker') return;
       const { what, broker, incarnation, message } = argument as BrokerEvent;
       if (what === 'ended') session?.brokerEnded(broker, incarnation, new Error(message));

@@ -47,6 +47,7 @@ export class SessionResources {
     const session = this.#session;
     const { queues } = session;
     const host: QueueHost = {
+      platform: session.platform,
       openBackend: (backendOptions) => new TidemarkBackend(session, admin, name, backendOptions),
       named: session.named,
       closeInTime: (work, closeOptions) => closeInTime(session, work, closeOptions),

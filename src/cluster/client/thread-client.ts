@@ -4,6 +4,7 @@ import type { Session } from '../../engine/client/session.ts';
 import { TidemarkError } from '../../engine/common/errors.ts';
 import { findKernels } from '../../engine/common/package-files.ts';
 import type { ClusterStatus } from '../../engine/common/status-types.ts';
+import { systemPlatform } from '../../engine/platform/system.ts';
 import { ArenaView } from '../../engine/shared/arena.ts';
 import { AttachClient, type ClusterHandle } from '../../engine/shared/attach-channel.ts';
 import {
@@ -68,7 +69,11 @@ function requireShared(handle: ClusterHandle): void {
 }
 
 /** Connects the calling thread to a cluster that was started by another thread of this process. */
-export async function attach(handle: ClusterHandle, rack: string | undefined): Promise<ThreadClient> {
+export async function attach(
+  handle: ClusterHandle,
+  rack: string | undefined,
+  platform = systemPlatform,
+): Promise<ThreadClient> {
   requireShared(handle);
   findKernels();
   const topics = new KnownTopics();
@@ -77,7 +82,7 @@ export async function attach(handle: ClusterHandle, rack: string | undefined): P
   let client: ThreadClient | undefined;
   let session: LocalSession | undefined;
   let clientId = 0;
-  const channel = new AttachClient(handle, (name, argument) => {
+  const channel = new AttachClient(platform, handle, (name, argument) => {
     if (name === 'closing') {
       if (client === undefined) channel.close();
       else void client.abandon().then(() => channel.close());
@@ -109,7 +114,7 @@ export async function attach(handle: ClusterHandle, rack: string | undefined): P
       channel.threadId,
     )) as ThreadAttachment;
     clientId = attachment.client;
-    session = new LocalSession(metadataOver(channel, topics), deliveryTimeoutMs, rack);
+    session = new LocalSession(metadataOver(channel, topics), deliveryTimeoutMs, rack, platform);
     session.useMemory(new ArenaView(memory), module, attachment);
     client = new ThreadClient(session, channel, topics, clientId);
     for (const apply of pendingNotifications) apply();

@@ -190,7 +190,7 @@ export class HostFinder implements ClientMetadata {
     };
     const { path, deliveryTimeoutMs } = this.#settings;
     const host = { isLocal: () => this.isHost, ping, isRunning: watchTouches(path), error };
-    return new HostWatch(host, maxSilenceMs, deliveryTimeoutMs);
+    return new HostWatch(systemClock, host, maxSilenceMs, deliveryTimeoutMs);
   }
 
   #timeoutError(forMs: number): TidemarkError {

@@ -3,7 +3,7 @@
 // reasons, so they end when the host stays silent.
 import { TidemarkError } from '../common/errors.ts';
 import { FLUSH_TIMEOUT_MS, REQUEST_GRACE_MS } from '../common/limits.ts';
-import { nowMs, systemClock } from '../platform/clock.ts';
+import type { Clock } from '../platform/ports.ts';
 import { withTimeout } from '../platform/timers.ts';
 import { type CloseOptions, checkClose, MAX_TIMEOUT_MS } from './argument-checks.ts';
 
@@ -33,6 +33,7 @@ interface Wait {
 /** Measures a host's silence while something waits for it. All steps of a close share one measurement. */
 export class HostWatch {
   readonly host: WatchedHost;
+  readonly #clock: Clock;
   readonly #maxSilenceMs: number;
   readonly #maxBusyMs: number;
   readonly #waits = new Set<Wait>();
@@ -46,7 +47,8 @@ export class HostWatch {
   #diskError: TidemarkError | undefined;
 
   /** A running host whose main thread is busy counts as silent only after `maxBusyMs`. */
-  constructor(host: WatchedHost, maxSilenceMs: number, maxBusyMs: number) {
+  constructor(clock: Clock, host: WatchedHost, maxSilenceMs: number, maxBusyMs: number) {
+    this.#clock = clock;
     this.host = host;
     this.#maxSilenceMs = maxSilenceMs;
     this.#maxBusyMs = maxBusyMs;
@@ -60,9 +62,9 @@ export class HostWatch {
   wait(work: Promise<unknown>, deadlineMs = Number.POSITIVE_INFINITY): Promise<TidemarkError | undefined> {
     if (this.#stop === undefined) {
       // A host that was missing during an earlier wait may be back.
-      if (!this.#isPinging && nowMs() - this.#checkedAtMs > MAX_GAP_MS) this.#reset();
-      this.#checkedAtMs = nowMs();
-      this.#stop = systemClock.every(CHECK_INTERVAL_MS, () => this.#check());
+      if (!this.#isPinging && this.#clock.nowMs() - this.#checkedAtMs > MAX_GAP_MS) this.#reset();
+      this.#checkedAtMs = this.#clock.nowMs();
+      this.#stop = this.#clock.every(CHECK_INTERVAL_MS, () => this.#check());
     }
     let wait: Wait;
     return new Promise<TidemarkError | undefined>((resolve, reject) => {
@@ -78,7 +80,7 @@ export class HostWatch {
   }
 
   #check(): void {
-    const now = nowMs();
+    const now = this.#clock.nowMs();
     const gapMs = Math.min(now - this.#checkedAtMs, MAX_GAP_MS);
     this.#checkedAtMs = now;
     const isBusy = this.host.isRunning() && now - (this.#pingedAtMs ?? now) < this.#maxBusyMs;
@@ -95,7 +97,7 @@ export class HostWatch {
   }
 
   async #ping(): Promise<void> {
-    this.#pingedAtMs ??= nowMs();
+    this.#pingedAtMs ??= this.#clock.nowMs();
     this.#isPinging = true;
     try {
       this.#diskError = await this.host.ping();
@@ -115,6 +117,7 @@ export class HostWatch {
 
 /** A session. It has no watch if its brokers are always in this process. */
 interface Watched {
+  readonly clock: Clock;
   readonly watch?: HostWatch | undefined;
 }
 
@@ -122,19 +125,19 @@ interface Watched {
  * Bounds a step of a call by the time that the call has left. The step goes on, so it must be harmless when it
  * is late. The grace period lets its own error come first, which says more.
  */
-export function inTime<T>({ watch }: Watched, step: Promise<T>, leftMs: number): Promise<T> {
+export function inTime<T>({ clock, watch }: Watched, step: Promise<T>, leftMs: number): Promise<T> {
   if (watch === undefined) return step;
   const limitMs = Math.min(Math.ceil(Math.max(0, leftMs)) + REQUEST_GRACE_MS, MAX_TIMEOUT_MS);
-  return withTimeout(systemClock, step, limitMs, () => watch.host.error(limitMs));
+  return withTimeout(clock, step, limitMs, () => watch.host.error(limitMs));
 }
 
 /** Waits for the work of a close(). Resolves to an error if the caller must abandon that work instead. */
 export async function closeInTime(
-  { watch }: Watched,
+  { clock, watch }: Watched,
   work: Promise<unknown>,
   options: CloseOptions = {},
 ): Promise<TidemarkError | undefined> {
   if (watch === undefined) return void (await work);
   if (options.timeoutMs === undefined) return watch.wait(work);
-  return watch.wait(work, nowMs() + checkClose(options) + FLUSH_TIMEOUT_MS);
+  return watch.wait(work, clock.nowMs() + checkClose(options) + FLUSH_TIMEOUT_MS);
 }

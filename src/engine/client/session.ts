@@ -1,8 +1,8 @@
 import { type Closed, closedError, TidemarkError } from '../common/errors.ts';
 import type { Processes } from '../common/status-types.ts';
-import { queueMicrotask, systemClock } from '../platform/clock.ts';
-import type { Clock } from '../platform/ports.ts';
-import { newUuid, randomFraction } from '../platform/random.ts';
+import { queueMicrotask } from '../platform/clock.ts';
+import type { Clock, Platform } from '../platform/ports.ts';
+import { systemPlatform } from '../platform/system.ts';
 import { DeadlineTimer, KeepAlive } from '../platform/timers.ts';
 import type { NewProducer, TopicInfo } from '../shared/client-messages.ts';
 import { requestAbortedError, requireTopicName, unknownTopic } from './common-errors.ts';
@@ -15,16 +15,6 @@ const INITIAL_BACKOFF_MS = 10;
 const MAX_BACKOFF_MS = 1_000;
 /** Each backoff varies by up to this fraction, so that clients that failed together do not retry together. */
 const BACKOFF_JITTER = 0.2;
-
-/** The time and the randomness of a client. The simulator replaces them. */
-export interface ClientPlatform {
-  readonly clock: Clock;
-  /** Returns a number in [0, 1). */
-  readonly random: () => number;
-  readonly newUuid: () => string;
-}
-
-export const SYSTEM_PLATFORM: ClientPlatform = { clock: systemClock, random: randomFraction, newUuid };
 
 export interface SessionListener {
   /** Checks the listener's timeouts. A listener that has some calls tickSoon() for each next tick. */
@@ -60,10 +50,9 @@ export interface ClientMetadata {
  * A client's connection to a cluster. It gives producers and reads the topic metadata, a link to each broker,
  * the clock, and retry timers. There is one implementation for the cluster's machine and one for TCP.
  */
-export abstract class Session implements ClientPlatform {
+export abstract class Session {
+  readonly platform: Platform;
   readonly clock: Clock;
-  readonly random: () => number;
-  readonly newUuid: () => string;
   abstract readonly metadata: ClientMetadata;
   /** The limit per partition: as many batches as brokers can deduplicate on a retry. */
   abstract readonly maxBatchesInFlight: number;
@@ -85,10 +74,9 @@ export abstract class Session implements ClientPlatform {
   /** Whether the client or the cluster was closed. Undefined while the session is open. */
   #closed: Closed | undefined;
 
-  constructor(deliveryTimeoutMs: number, rack: string | undefined, platform = SYSTEM_PLATFORM) {
+  constructor(deliveryTimeoutMs: number, rack: string | undefined, platform = systemPlatform) {
+    this.platform = platform;
     this.clock = platform.clock;
-    this.random = platform.random;
-    this.newUuid = platform.newUuid;
     this.retries = new Retries(platform);
     this.#tickTimer = new DeadlineTimer(platform.clock, () => this.#tick());
     this.deliveryTimeoutMs = deliveryTimeoutMs;
@@ -264,10 +252,10 @@ interface Retryable {
 /** Schedules the retries of sends and reads. */
 export class Retries {
   readonly #dueMs = new Map<Retryable, number>();
-  readonly #platform: ClientPlatform;
+  readonly #platform: Platform;
   readonly #timer: DeadlineTimer;
 
-  constructor(platform: ClientPlatform) {
+  constructor(platform: Platform) {
     this.#platform = platform;
     this.#timer = new DeadlineTimer(platform.clock, () => this.#resumeDue());
   }

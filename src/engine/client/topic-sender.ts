@@ -35,7 +35,7 @@ export class TopicSender {
     this.needsKey = isCompacted(topic.config);
     this.partitions = topic.partitions.map((info) => new PartitionSender(buffer, info, this.#limits));
     // Short-lived producers must not all write to the same partition.
-    this.#sticky = Math.floor(buffer.session.random() * this.partitions.length);
+    this.#sticky = Math.floor(buffer.session.platform.random() * this.partitions.length);
   }
 
   get maxBytes(): number {

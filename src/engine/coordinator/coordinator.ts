@@ -27,6 +27,7 @@ import {
   otherBrokersError,
   requireBrokerCount,
 } from '../data-directory/data-directory.ts';
+import type { Platform } from '../platform/ports.ts';
 import { Background } from '../pool/background.ts';
 import type { Arena } from '../shared/arena.ts';
 import { type ClusterHandle, newClusterHandle } from '../shared/attach-channel.ts';
@@ -98,6 +99,7 @@ export class Coordinator {
   readonly clusterId: string;
   /** Other threads find the cluster by this. */
   readonly handle: ClusterHandle;
+  readonly platform: Platform;
   readonly arena: Arena;
   readonly module = compileKernels();
   /** What was truncated from the brokers' files at startup, and corruption that was found since. */
@@ -110,7 +112,6 @@ export class Coordinator {
   readonly reassignments: Reassignments;
   readonly rebalancer: Rebalancer;
   readonly #options: CoordinatorOptions;
-  readonly #environment: ClusterEnvironment;
   readonly #directory: DataDirectory;
   readonly #background = new Background();
   readonly #listeners = new Set<ClusterListener>();
@@ -130,7 +131,7 @@ export class Coordinator {
     const { directory, durability, config, environment } = options;
     const { clock } = environment;
     this.#options = options;
-    this.#environment = environment;
+    this.platform = environment;
     this.#directory = directory;
     this.clusterId = directory.clusterId;
     this.handle = newClusterHandle(directory.clusterId);
@@ -347,7 +348,7 @@ export class Coordinator {
 
   /** Keeps the process alive until `done` resolves: without running brokers, nothing else may do so. */
   #keepAliveUntil(done: Promise<void>): Promise<void> {
-    return done.finally(this.#environment.clock.scheduleKeepAlive(KEEP_ALIVE_MS, () => undefined));
+    return done.finally(this.platform.clock.scheduleKeepAlive(KEEP_ALIVE_MS, () => undefined));
   }
 
   async #close(): Promise<void> {
@@ -406,7 +407,7 @@ export class Coordinator {
     this.lifecycle.watch(restartsBrokers);
     if (this.#options.tracksLoad === true) this.#loads.start();
     if (rebalanceIntervalMs !== undefined)
-      this.#stopBalancing = this.#environment.clock.every(rebalanceIntervalMs, () => this.#balanceLeaders());
+      this.#stopBalancing = this.platform.clock.every(rebalanceIntervalMs, () => this.#balanceLeaders());
   }
 
   #newBrokers(): BrokerRegistry {
@@ -414,7 +415,7 @@ export class Coordinator {
     const { durability, maintenance } = this.#options;
     const { groups = defaults.groups, transactions = defaults.transactions } = this.#options;
     return new BrokerRegistry({
-      environment: this.#environment,
+      environment: this.#options.environment,
       arena: this.arena,
       module: this.module,
       durability,
@@ -439,7 +440,7 @@ export class Coordinator {
 
   #newMetadata(brokers: BrokerRegistry, availability: BrokerAvailability, loads: LoadTracker): Metadata {
     const { directory, controllers, config } = this.#options;
-    const { clock, random, newUuid } = this.#environment;
+    const { clock, random, newUuid } = this.platform;
     const metadata = new Metadata({
       clock,
       random,

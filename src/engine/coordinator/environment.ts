@@ -1,6 +1,6 @@
 import type { EventEmitter } from 'node:events';
 import type { DiskSpace } from '../platform/disk-space.ts';
-import type { Clock, Port } from '../platform/ports.ts';
+import type { Platform, Port } from '../platform/ports.ts';
 import type { Arena } from '../shared/arena.ts';
 import type { BrokerThreadData } from '../shared/control-messages.ts';
 
@@ -14,16 +14,12 @@ export interface BrokerThread extends EventEmitter {
 }
 
 /** What the coordinator needs from the process, or from the simulator. */
-export interface ClusterEnvironment {
-  readonly clock: Clock;
+export interface ClusterEnvironment extends Platform {
   readonly sizes: {
     readonly tailRingBytes: number;
     readonly requestChannelBytes: number;
     readonly responseChannelBytes: number;
   };
-  /** Returns a number in [0, 1). */
-  random(): number;
-  newUuid(): string;
   newArena(): Arena;
   /** Measures the disk that holds this directory. */
   diskSpaceAt(path: string): DiskSpace;

@@ -4,12 +4,11 @@ import { isMainThread, MessageChannel, type MessagePort, Worker } from 'node:wor
 import { closeBell, reopenBell } from '../../../native-free/sharedarraybuffer-utils/index.ts';
 import { REQUEST_CHANNEL_BYTES, RESPONSE_CHANNEL_BYTES, TAIL_RING_BYTES } from '../common/limits.ts';
 import { findKernels, packageFile } from '../common/package-files.ts';
-import { systemClock } from '../platform/clock.ts';
 import { openFilesPerBroker } from '../platform/descriptors.ts';
 import { diskSpaceOf } from '../platform/disk-space.ts';
 import { requireAddressSpace } from '../platform/process-limits.ts';
 import { profileFlags } from '../platform/profile-flags.ts';
-import { newUuid } from '../platform/random.ts';
+import { systemPlatform } from '../platform/system.ts';
 import { afterThreadExit, beforeThreadExit, terminateSafely } from '../platform/thread-end.ts';
 import { Arena } from '../shared/arena.ts';
 import type { BrokerNotification, BrokerThreadData } from '../shared/control-messages.ts';
@@ -100,14 +99,12 @@ class BrokerWorker extends Worker {
 export function processEnvironment(script: string | URL, isRef = true): ClusterEnvironment {
   findKernels();
   return {
-    clock: systemClock,
+    ...systemPlatform,
     sizes: {
       tailRingBytes: TAIL_RING_BYTES,
       requestChannelBytes: REQUEST_CHANNEL_BYTES,
       responseChannelBytes: RESPONSE_CHANNEL_BYTES,
     },
-    random: Math.random,
-    newUuid,
     newArena: () => new Arena(),
     diskSpaceAt: diskSpaceOf,
     connect: () => {

@@ -42,7 +42,7 @@ import {
   readIfExists,
 } from './directory-layout.ts';
 import { DirectoryLock, type HostSocket, isLockFile } from './directory-lock.ts';
-import { readSettings } from './host-settings.ts';
+import { type HostSettings, readSettings, storeSettings } from './host-settings.ts';
 import {
   createVoterFiles,
   hasVoterFiles,
@@ -203,6 +203,15 @@ export class DataDirectory {
       return `The lock of ${path} was deleted, or another process has taken it, so its host (pid ${process.pid}) writes nothing there any more. What it has acknowledged is kept. Restart the host.`;
     }
     return `The directory ${lost} was deleted or replaced while the cluster used it, so no records can be kept there. Put it back, or start again with an empty data directory.`;
+  }
+
+  /** The options with which the directory was last hosted. */
+  readSettings(): HostSettings {
+    return this.isKept ? readSettings(this.path as string) : {};
+  }
+
+  async storeSettings(settings: HostSettings): Promise<void> {
+    if (this.isKept) await storeSettings(this.path as string, settings);
   }
 
   /** Records that all brokers have recovered their logs. */

@@ -18,8 +18,8 @@ export function wallClock(): WallTime {
 }
 
 /** Returns the wall clock's time in milliseconds since 1970. */
-export function epochMs(): number {
-  return sinceEpochMs(wallClock());
+export function epochMs(clock: Clock = systemClock): number {
+  return sinceEpochMs(clock.wallClock());
 }
 
 /**

@@ -1,9 +1,10 @@
 // The interfaces that the simulator replaces. The other files of this folder wrap what Node and the operating
 // system provide: time, randomness, files, threads and processes.
 
+import type { Sleeper } from '../../../native-free/sharedarraybuffer-utils/index.ts';
 import type { WallTime } from '../common/wall-time.ts';
 
-/** Time for brokers and the coordinator: the time of the process, or a simulated one. */
+/** The time of the process, or a simulated one. */
 export interface Clock {
   /** Returns milliseconds on the same scale in all threads of a cluster. */
   nowMs(): number;
@@ -27,4 +28,25 @@ export interface Port {
   postMessage(message: unknown, transfer?: readonly object[]): void;
   on(event: 'message', listener: (message: unknown) => void): unknown;
   close(): void;
+}
+
+/** A BroadcastChannel, or a simulated one. It keeps its thread alive until unref() or close(). */
+export interface Channel {
+  postMessage(message: unknown): void;
+  unref(): void;
+  close(): void;
+}
+
+/** What clients and the coordinator take from their thread. */
+export interface Platform {
+  readonly clock: Clock;
+  /** Returns a number in [0, 1). */
+  readonly random: () => number;
+  readonly newUuid: () => string;
+  /** Returns a name that all threads of the process share. */
+  readonly processName: () => string;
+  /** Lets the thread wait until another one rings the bell at this index. */
+  readonly newSleeper: (int32: Int32Array, bell: number) => Pick<Sleeper, 'sleep'>;
+  /** Receives what the process's other channels of this name post. */
+  readonly openChannel: (name: string, onMessage: (message: unknown) => void) => Channel;
 }

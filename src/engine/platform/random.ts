@@ -22,6 +22,6 @@ export function newSalt(): Uint8Array {
 }
 
 /** Returns 11 letters and digits with about 60 random bits. */
-export function newShortId(): string {
-  return newUuid().replace(/[-_]/g, '').slice(0, 11);
+export function newShortId(platform = { newUuid }): string {
+  return platform.newUuid().replace(/[-_]/g, '').slice(0, 11);
 }

@@ -1,7 +1,7 @@
-import { BroadcastChannel, threadId } from 'node:worker_threads';
+import { threadId } from 'node:worker_threads';
 import { closedError, TidemarkError } from '../common/errors.ts';
 import { CONTROL_TIMEOUT_MS } from '../common/limits.ts';
-import { systemClock } from '../platform/clock.ts';
+import type { Channel, Clock, Platform } from '../platform/ports.ts';
 import { randomFraction } from '../platform/random.ts';
 import { withTimeout } from '../platform/timers.ts';
 
@@ -70,21 +70,24 @@ function channelName({ clusterId, state }: ClusterHandle): string {
 /** The cluster's side of the broadcast channel. It serves requests, and notifies all attached threads. */
 export class AttachServer {
   readonly handle: ClusterHandle;
-  readonly #channel: BroadcastChannel;
+  readonly #channel: Channel;
   readonly #handler: (name: string, argument: unknown) => unknown;
   #responses: AttachResponse[] = [];
   #isClosed = false;
 
-  constructor(handle: ClusterHandle, handler: (name: string, argument: unknown) => unknown) {
+  constructor(
+    platform: Platform,
+    handle: ClusterHandle,
+    handler: (name: string, argument: unknown) => unknown,
+  ) {
     this.handle = handle;
     this.#handler = handler;
-    this.#channel = new BroadcastChannel(channelName(handle));
-    this.#channel.unref();
-    this.#channel.onmessage = (event) => {
-      const message = (event as { data: Message }).data;
+    this.#channel = platform.openChannel(channelName(handle), (data) => {
+      const message = data as Message;
       if (message.type !== 'requests') return;
       for (const request of message.requests) void this.#serve(message.from, request);
-    };
+    });
+    this.#channel.unref();
     // Brokers may have sent requests before this thread could receive them.
     this.notify(OPENED, undefined);
   }
@@ -141,7 +144,8 @@ export class AttachServer {
 export class AttachClient {
   readonly threadId = threadId;
   readonly #handle: ClusterHandle;
-  readonly #channel: BroadcastChannel;
+  readonly #clock: Clock;
+  readonly #channel: Channel;
   /** Unique among the threads of this process. A UUID would load node:crypto with every broker. */
   readonly #self = `${threadId} ${randomFraction()}`;
   readonly #pending = new Map<number, PendingRequest>();
@@ -149,12 +153,16 @@ export class AttachClient {
   #sequence = 0;
   #isClosed = false;
 
-  constructor(handle: ClusterHandle, onNotification: (name: string, argument: unknown) => void) {
+  constructor(
+    platform: Platform,
+    handle: ClusterHandle,
+    onNotification: (name: string, argument: unknown) => void,
+  ) {
     if (!isOpen(handle)) throw closedErrorOf(handle);
     this.#handle = handle;
-    this.#channel = new BroadcastChannel(channelName(handle));
-    this.#channel.onmessage = (event) => {
-      const message = (event as { data: Message }).data;
+    this.#clock = platform.clock;
+    this.#channel = platform.openChannel(channelName(handle), (data) => {
+      const message = data as Message;
       if (message.type === 'notification') {
         if (message.name === OPENED) this.#resendPending();
         else onNotification(message.name, message.argument);
@@ -165,7 +173,7 @@ export class AttachClient {
         if (error === undefined) pending?.resolve(value);
         else pending?.reject(new TidemarkError(error.code, error.message));
       }
-    };
+    });
   }
 
   request(name: string, argument: unknown): Promise<unknown> {
@@ -181,7 +189,7 @@ export class AttachClient {
         'REQUEST_TIMED_OUT',
         `The cluster did not respond within ${CONTROL_TIMEOUT_MS} ms. Is the thread that started it blocked?`,
       );
-    return withTimeout(systemClock, result, CONTROL_TIMEOUT_MS, timeoutError).finally(() =>
+    return withTimeout(this.#clock, result, CONTROL_TIMEOUT_MS, timeoutError).finally(() =>
       this.#pending.delete(sequence),
     );
   }

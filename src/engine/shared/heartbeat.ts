@@ -76,13 +76,16 @@ export class Heartbeat {
     ringBell(this.#int32, this.#base + layout.index.bell);
   }
 
+  /** Tells the main thread that the broker has stopped, if it is paused. Returns whether it is. */
+  confirmPause(): boolean {
+    const paused = this.#base + layout.index.paused;
+    return Atomics.compareExchange(this.#int32, paused, PAUSING, BLOCKED) !== RUNNING;
+  }
+
   /** Blocks the broker's thread, including its event loop, while it is paused. */
   blockWhilePaused(): void {
-    const paused = this.#base + layout.index.paused;
-    const isResumed = (): boolean =>
-      Atomics.compareExchange(this.#int32, paused, PAUSING, BLOCKED) === RUNNING;
     const sleeper = new Sleeper(this.#int32, this.#base + layout.index.bell);
-    while (!sleeper.sleepSync(isResumed));
+    while (!sleeper.sleepSync(() => !this.confirmPause()));
   }
 }
 

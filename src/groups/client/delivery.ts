@@ -122,7 +122,7 @@ export class Delivery<V> {
         ? call(this.#decode(record))
         : rounds.handle(record, (output) => call(this.#decode(record), output));
     const processor = new RecordProcessor(handle, checked, {
-      platform: session,
+      platform: session.platform,
       onAttemptFailed: (attempt) => this.#host.onAttemptFailed(attempt),
       warn: (error) => this.#host.warn(error),
       sendDeadLetter: async (topic, record, from) =>

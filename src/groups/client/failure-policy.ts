@@ -1,4 +1,3 @@
-import type { ClientPlatform } from '../../engine/client/session.ts';
 import {
   requireInteger,
   requireOneOf,
@@ -9,6 +8,7 @@ import {
 } from '../../engine/common/errors.ts';
 import type { ReadRecord, RecordInput } from '../../engine/common/types.ts';
 import { checkTopicName } from '../../engine/core/metadata/topic-name.ts';
+import type { Platform } from '../../engine/platform/ports.ts';
 import { pause } from '../../engine/platform/timers.ts';
 import type { CheckedOptions } from './consumer-options.ts';
 import { matches } from './topic-watch.ts';
@@ -94,7 +94,7 @@ function checkDeadLetterTopic(name: string, { names, patterns }: RunningConsumer
 }
 
 export interface FailureHost {
-  readonly platform: ClientPlatform;
+  readonly platform: Platform;
   /** Returns whether the event had a listener. */
   onAttemptFailed(attempt: FailedAttempt): boolean;
   warn(error: TidemarkError): void;

@@ -4,7 +4,6 @@ import type { RequestLink, RequestOptions } from '../../engine/client/link.ts';
 import { backoffMs, type CoordinatedKind, Session } from '../../engine/client/session.ts';
 import { type ErrorCode, responseError, TidemarkError } from '../../engine/common/errors.ts';
 import { nowMs, setImmediate, systemClock } from '../../engine/platform/clock.ts';
-import { randomFraction } from '../../engine/platform/random.ts';
 import { pause } from '../../engine/platform/timers.ts';
 import type { RequestType } from '../../engine/shared/client-requests.ts';
 import { findCoordinator } from '../../groups/protocol/groups.ts';
@@ -86,7 +85,7 @@ export class TcpSession extends Session {
       error: (forMs: number) =>
         new TidemarkError('REQUEST_TIMED_OUT', `The cluster at ${names} has not responded in ${forMs} ms.`),
     };
-    this.watch = new HostWatch(host, MAX_SILENCE_MS, 0);
+    this.watch = new HostWatch(this.clock, host, MAX_SILENCE_MS, 0);
   }
 
   /** Rejects if no broker can be reached. */
@@ -210,7 +209,7 @@ export class TcpSession extends Session {
       }
       if (this.metadata.isIncomplete) this.#isOutdated = true;
       if (!this.isBusy) break;
-      if (this.#isOutdated) await pause(systemClock, backoffMs(attempts, randomFraction()));
+      if (this.#isOutdated) await pause(this.clock, backoffMs(attempts, this.platform.random()));
     }
     this.#isRefreshing = false;
   }

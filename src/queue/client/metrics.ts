@@ -7,7 +7,7 @@ import {
   QUEUE_OLDEST_WAITING,
   type Sample,
 } from '../../engine/common/observers.ts';
-import { systemClock } from '../../engine/platform/clock.ts';
+import type { Clock } from '../../engine/platform/ports.ts';
 import { JOB_STATES } from '../core/job.ts';
 import type { QueueStats } from './types.ts';
 
@@ -103,17 +103,19 @@ export type ReadStats = (timeoutMs: number) => Promise<QueueStats>;
 /** Keeps the series of one Queue object in a registry, until it is closed. */
 export class QueueMetrics {
   readonly counters: Counters;
+  readonly #clock: Clock;
   readonly #readStats: ReadStats;
   readonly #onClose: (() => void)[];
   /** The metrics of one scrape share a request. */
   #reading: Promise<QueueStats | undefined> | undefined;
 
-  constructor(registry: MetricRegistry, queue: string, readStats: ReadStats) {
+  constructor(clock: Clock, registry: MetricRegistry, queue: string, readStats: ReadStats) {
     const byQueue = countersByRegistry.get(registry) ?? new Map<string, Counters>();
     const counters = byQueue.get(queue) ?? new Counters();
     countersByRegistry.set(registry, byQueue.set(queue, counters));
     counters.openQueues++;
     this.counters = counters;
+    this.#clock = clock;
     this.#readStats = readStats;
     this.#onClose = [
       addMetric(registry, QUEUE_JOBS, async () => {
@@ -137,7 +139,7 @@ export class QueueMetrics {
 
   #stats(): Promise<QueueStats | undefined> {
     this.#reading ??= new Promise<QueueStats | undefined>((resolve) => {
-      const cancel = systemClock.scheduleKeepAlive(STATS_TIMEOUT_MS, () => resolve(undefined));
+      const cancel = this.#clock.scheduleKeepAlive(STATS_TIMEOUT_MS, () => resolve(undefined));
       this.#readStats(STATS_TIMEOUT_MS)
         .then(resolve, () => resolve(undefined))
         .finally(cancel);

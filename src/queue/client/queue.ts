@@ -17,7 +17,8 @@ import {
   MAX_SCHEDULE_NAME_BYTES,
 } from '../../engine/common/limits.ts';
 import type { SendOptions } from '../../engine/common/types.ts';
-import { epochMs, queueMicrotask, systemClock } from '../../engine/platform/clock.ts';
+import { epochMs, queueMicrotask } from '../../engine/platform/clock.ts';
+import type { Clock, Platform } from '../../engine/platform/ports.ts';
 import { newShortId } from '../../engine/platform/random.ts';
 import { throwLater } from '../../engine/platform/timers.ts';
 import type { JobWriter } from '../../transactions/client/transaction.ts';
@@ -100,6 +101,7 @@ export type BatchHandler<Value> = (jobs: Job<Value>[]) => unknown;
 
 /** @internal */
 export interface QueueHost {
+  readonly platform: Platform;
   openBackend(options: BackendOptions): QueueBackend;
   /** Maps the name of a worker to the function that closes it. */
   readonly named: Map<string, () => void>;
@@ -117,6 +119,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
 > {
   readonly name: string;
   readonly #host: QueueHost;
+  readonly #clock: Clock;
   readonly #options: CheckedOptions<Value>;
   readonly #backend: QueueBackend;
   readonly #subscription: Subscription;
@@ -125,7 +128,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
   readonly #workers = new Set<Pick<QueueWorker, 'close' | 'abandon' | 'running'>>();
   /** Called in this order once the queue has closed. */
   readonly #onClosed: (() => unknown)[];
-  readonly #idPrefix = newShortId();
+  readonly #idPrefix: string;
   #sentJobs = 0;
   /** While the queue is closing, its handlers may still use it, but no worker starts. */
   #state: 'open' | 'closing' | 'closed' = 'open';
@@ -137,6 +140,8 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
     super();
     this.name = name;
     this.#host = host;
+    this.#clock = host.platform.clock;
+    this.#idPrefix = newShortId(host.platform);
     this.#options = checkQueueOptions(options);
     this.#onClosed = [() => host.onClosed()];
     this.#backend = host.openBackend({
@@ -145,7 +150,9 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
       onSettingsChanged: (changes) => this.#onSettingsChanged(changes),
       onWarning: this.#warn,
     });
-    this.#telemetry = new Telemetry(name, this.#options, (timeoutMs) => this.#backend.stats(timeoutMs));
+    this.#telemetry = new Telemetry(this.#clock, name, this.#options, (timeoutMs) =>
+      this.#backend.stats(timeoutMs),
+    );
     this.#subscription = this.#backend.subscribe({
       onEvent: (type, id, content) => this.#onEvent(type, id, content),
       onGap: () => this.#results.onGap(),
@@ -249,7 +256,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
 
   #encode(value: Value, sendOptions: SendOptions): EncodedJob {
     const { id, key, options, delayMs, replaces } = newJob(sendOptions, this.#options.defaults, this.#newId);
-    const body = { sentAt: epochMs(), trace: undefined, value: this.#encodeValue(value) };
+    const body = { sentAt: epochMs(this.#clock), trace: undefined, value: this.#encodeValue(value) };
     return { id, key, options, delayMs, replaces, body, hasOwnId: sendOptions.id !== undefined };
   }
 
@@ -304,6 +311,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
     const name = `${this.name} ${settings.name}`;
     const close = (): void => void worker.close();
     const host = {
+      clock: this.#clock,
       queue: this.name,
       backend,
       serializer: this.#options.serializer,
@@ -374,7 +382,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
       await this.#open().flush();
       const { waiting, running } = await this.stats();
       if (waiting + running === 0) return;
-      await new Promise<void>((resolve) => systemClock.scheduleKeepAlive(IDLE_POLL_INTERVAL_MS, resolve));
+      await new Promise<void>((resolve) => this.#clock.scheduleKeepAlive(IDLE_POLL_INTERVAL_MS, resolve));
     }
   }
 
@@ -443,7 +451,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
    * the job, so it may come before the wait. Resolves to false if the job already has a signal of this name.
    */
   async signal(id: string, name: string, body: unknown = null): Promise<boolean> {
-    const event: StoredEvent = { time: epochMs(), content: body };
+    const event: StoredEvent = { time: epochMs(this.#clock), content: body };
     const content = encodeLimited('signal', MAX_JOB_SIGNAL_BYTES, () => JSON.stringify(event));
     return this.#open().signal(
       requireId(id),
@@ -485,7 +493,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
     );
     const message = `Opening the queue '${this.name}' has changed ${described.join(', and ')}, for all processes. If that is not intended, pass the same settings everywhere, or only in one process.`;
     // The caller of openQueue() cannot have added a listener yet.
-    systemClock.scheduleKeepAlive(0, () => this.#warn(new TidemarkError('INVALID_CONFIG', message)));
+    this.#clock.scheduleKeepAlive(0, () => this.#warn(new TidemarkError('INVALID_CONFIG', message)));
   }
 
   // Schedules

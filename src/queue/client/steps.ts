@@ -5,7 +5,8 @@
 import { AsyncLocalStorage, AsyncResource } from 'node:async_hooks';
 import { show, TidemarkError } from '../../engine/common/errors.ts';
 import { MAX_JOB_RESULT_BYTES, MAX_JOB_STEP_BYTES, MAX_JOB_STEPS } from '../../engine/common/limits.ts';
-import { afterMicrotasks, epochMs, nowMs, systemClock } from '../../engine/platform/clock.ts';
+import { afterMicrotasks, epochMs } from '../../engine/platform/clock.ts';
+import type { Clock } from '../../engine/platform/ports.ts';
 import { Entry } from '../core/job.ts';
 import { requireName } from '../core/job-options.ts';
 import type { ErrorData, Outcome } from '../core/outcomes.ts';
@@ -29,6 +30,7 @@ const currentStep = new AsyncLocalStorage<Step>();
 let runningSteps = 0;
 
 export interface StepsHost {
+  readonly clock: Clock;
   readonly queue: string;
   readonly lease: Lease;
   /** The span of the handler's call. */
@@ -80,9 +82,8 @@ class Step {
   /** What its function has thrown. */
   thrown: unknown;
 
-  constructor(name: string, request: StepRequest, settledBefore: number) {
+  constructor(name: string, request: StepRequest, settledBefore: number, started: number) {
     const { type } = request;
-    const started = epochMs();
     const delayMs = 'delayMs' in request ? request.delayMs : undefined;
     this.name = name;
     this.request = request;
@@ -153,11 +154,11 @@ export class Steps {
     this.#onContinued();
     let step: Step;
     try {
-      step = new Step(name, check(), this.#settledCount);
+      step = new Step(name, check(), this.#settledCount, epochMs(this.#host.clock));
       if (this.#aborted === undefined) this.#checkName(name);
     } catch (error) {
       this.#fail(error);
-      step = new Step(name, { type: 'step', run: () => undefined }, 0);
+      step = new Step(name, { type: 'step', run: () => undefined }, 0, epochMs(this.#host.clock));
     }
     step.promise.onAwaited = () => this.#onAwaited(step);
     if (this.#aborted === undefined) this.#all.set(name, step);
@@ -339,7 +340,7 @@ export class Steps {
   }
 
   async #read(): Promise<void> {
-    this.#readAt = epochMs();
+    this.#readAt = epochMs(this.#host.clock);
     const entries = await this.#host.lease.readSteps();
     for (const [name, content = ''] of entries) {
       if (!name.startsWith(Entry.STEP)) this.#events++;
@@ -414,7 +415,7 @@ export class Steps {
     if (--runningSteps === 0) currentStep.disable();
     span?.end(end.error);
     this.#schedule();
-    await this.#finish(step, { finished: epochMs(), ...end });
+    await this.#finish(step, { finished: epochMs(this.#host.clock), ...end });
   }
 
   async #finish(step: Step, end: StepEnd): Promise<void> {
@@ -474,10 +475,10 @@ export class Steps {
     const point = `${Entry.BUSY}${this.#all.size} ${this.#settledCount} `;
     let busyRuns = 0;
     while (entries.has(point + busyRuns)) busyRuns++;
-    if (this.#idle.point !== point) this.#idle = { point, sinceMs: nowMs() };
-    const leftMs = this.#idle.sinceMs + BUSY_MS * (2 ** busyRuns - 1) - nowMs();
+    if (this.#idle.point !== point) this.#idle = { point, sinceMs: this.#host.clock.nowMs() };
+    const leftMs = this.#idle.sinceMs + BUSY_MS * (2 ** busyRuns - 1) - this.#host.clock.nowMs();
     if (leftMs > 0) {
-      systemClock.schedule(leftMs, this.#schedule);
+      this.#host.clock.schedule(leftMs, this.#schedule);
       return;
     }
     let timer: { name: string; delayMs: number } | undefined;
@@ -486,7 +487,8 @@ export class Steps {
       record: { started, due },
     } of waits) {
       // The wall clock may have been set back.
-      const delayMs = due === undefined ? undefined : Math.max(0, due - Math.max(started, epochMs()));
+      const delayMs =
+        due === undefined ? undefined : Math.max(0, due - Math.max(started, epochMs(this.#host.clock)));
       if (delayMs !== undefined && (timer === undefined || delayMs < timer.delayMs))
         timer = { name, delayMs };
     }
@@ -514,7 +516,7 @@ export class Steps {
         ),
       );
     this.#busyEvent = undefined;
-    signal(event, JSON.stringify({ time: epochMs() } satisfies StoredEvent)).then(
+    signal(event, JSON.stringify({ time: epochMs(this.#host.clock) } satisfies StoredEvent)).then(
       () => warn('The job runs again.'),
       (error) => warn(`The job could not be resumed: ${error.message}`),
     );

@@ -1,7 +1,7 @@
 // Reports what a queue does to the caller's logger, registry and tracer provider. It only observes.
 import { show, type TidemarkError, textOfThrown } from '../../engine/common/errors.ts';
 import type { Logger, MetricRegistry } from '../../engine/common/observers.ts';
-import { nowMs } from '../../engine/platform/clock.ts';
+import type { Clock } from '../../engine/platform/ports.ts';
 import type { EncodedJob } from './backend.ts';
 import type { JobRun } from './job.ts';
 import { errorData } from './job-errors.ts';
@@ -23,14 +23,16 @@ export interface Observation {
 type Store = (jobs: readonly EncodedJob[]) => Promise<void>;
 
 export class Telemetry {
+  readonly #clock: Clock;
   readonly #queue: string;
   readonly #logger: Logger | undefined;
   readonly #metrics: QueueMetrics | undefined;
 
-  constructor(queue: string, { logger, registry }: TelemetryOptions, readStats: ReadStats) {
+  constructor(clock: Clock, queue: string, { logger, registry }: TelemetryOptions, readStats: ReadStats) {
+    this.#clock = clock;
     this.#queue = queue;
     this.#logger = logger;
-    this.#metrics = registry && new QueueMetrics(registry, queue, readStats);
+    this.#metrics = registry && new QueueMetrics(clock, registry, queue, readStats);
   }
 
   get isLogging(): boolean {
@@ -66,7 +68,7 @@ export class Telemetry {
       run.span = span;
       counters?.wait.observe(run.lease.waitedMs);
     }
-    const startMs = nowMs();
+    const startMs = this.#clock.nowMs();
     let hasEnded = false;
     const end = (): void => {
       if (hasEnded) return;
@@ -75,7 +77,7 @@ export class Telemetry {
       if (abortReason !== undefined) span?.fail(errorData(abortReason));
       span?.end();
       if (counters === undefined) return;
-      counters.duration.observe(nowMs() - startMs);
+      counters.duration.observe(this.#clock.nowMs() - startMs);
       for (const run of runs) {
         if (run.hasFailed) continue;
         if (run.abortReason !== undefined) counters.attempts.aborted++;

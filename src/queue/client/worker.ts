@@ -9,7 +9,7 @@ import {
   TidemarkError,
   textOfThrown,
 } from '../../engine/common/errors.ts';
-import { nowMs, systemClock } from '../../engine/platform/clock.ts';
+import type { Clock } from '../../engine/platform/ports.ts';
 import { DeadlineTimer, throwLater } from '../../engine/platform/timers.ts';
 import type { Consumer, Lease, QueueBackend } from './backend.ts';
 import { requireEvent, requireOneParameter } from './hints.ts';
@@ -49,6 +49,7 @@ export type CloseInTime = (
 
 /** @internal */
 export interface WorkerHost<Value> {
+  readonly clock: Clock;
   readonly queue: string;
   readonly backend: Pick<QueueBackend, 'consume' | 'signal'>;
   readonly serializer: Serializer<Value>;
@@ -84,7 +85,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
   /** Maps the first run of each call to that call. */
   readonly #calls = new Map<JobRun<Value>, Call<Value>>();
   /** One timer serves all calls, because a timer for each would cost more than a quick job. */
-  readonly #timer = new DeadlineTimer(systemClock, () => this.#timeOut());
+  readonly #timer: DeadlineTimer;
   #isLoaded: boolean;
   #isPaused = false;
   #hasWarnedOfFailure = false;
@@ -101,6 +102,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
       requireOneParameter(event, listener);
     });
     this.#host = host;
+    this.#timer = new DeadlineTimer(host.clock, () => this.#timeOut());
     this.#handler = handler;
     this.#settings = settings;
     this.#consumer = host.backend.consume({
@@ -177,7 +179,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
 
   async #drain(timeoutMs: number): Promise<void> {
     const { queue } = this.#host;
-    const cancelWarning = systemClock.schedule(CLOSE_WARNING_MS, () => {
+    const cancelWarning = this.#host.clock.schedule(CLOSE_WARNING_MS, () => {
       const message = `The worker of the queue '${queue}' closes once ${this.running} handlers have settled. Do not await close() in a handler.`;
       this.#warn(new TidemarkError('REQUEST_TIMED_OUT', message));
     });
@@ -202,7 +204,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
   #whenIdle(timeoutMs: number): Promise<void> | undefined {
     if (this.#calls.size === 0) return undefined;
     return new Promise((resolve) => {
-      const cancel = systemClock.scheduleKeepAlive(timeoutMs, resolve);
+      const cancel = this.#host.clock.scheduleKeepAlive(timeoutMs, resolve);
       this.#onIdle = () => {
         cancel();
         resolve();
@@ -223,7 +225,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
       return;
     }
     const observation = this.#host.telemetry.observe(runs, this.#settings.size !== undefined);
-    const call = { runs, timeoutMs, deadlineMs: nowMs() + timeoutMs, freeSlot, observation };
+    const call = { runs, timeoutMs, deadlineMs: this.#host.clock.nowMs() + timeoutMs, freeSlot, observation };
     this.#calls.set(runs[0], call);
     this.#timer.set(call.deadlineMs);
     const argument = this.#settings.size === undefined ? runs[0].job : runs.map(({ job }) => job);
@@ -264,9 +266,10 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
 
   #newSteps(run: JobRun<Value>): Steps {
     if (this.#settings.size !== undefined) throw stepsUnsupported('processBatch()');
-    const { queue, backend } = this.#host;
+    const { clock, queue, backend } = this.#host;
     const { lease, span } = run;
     return new Steps({
+      clock,
       queue,
       lease,
       span,
@@ -359,7 +362,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
 
   /** Fails the attempts that have taken too long. Their slots and keys stay held until their handlers settle. */
   #timeOut(): void {
-    const now = nowMs();
+    const now = this.#host.clock.nowMs();
     for (const call of this.#calls.values()) {
       if (call.deadlineMs > now) {
         this.#timer.set(call.deadlineMs);

@@ -60,7 +60,7 @@ export class Producer<V = Uint8Array | string> extends BaseProducer<V> {
       const message = `A transaction of '${transactionalId}' is in progress, and a transactionalId allows one at a time. Await it first, and do not nest transactions. Producers without a transactionalId can run transactions concurrently.`;
       throw new TidemarkError('INVALID_TXN_STATE', message);
     }
-    const runner = this.#idle.pop() ?? this.#newRunner(`tidemark-${this.session.newUuid()}`);
+    const runner = this.#idle.pop() ?? this.#newRunner(`tidemark-${this.session.platform.newUuid()}`);
     this.session.hold();
     const running = runner.run(work);
     this.#running.add(running);

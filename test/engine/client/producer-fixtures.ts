@@ -2,12 +2,7 @@
 
 import type { BatchLink, OutboundBatch } from '../../../src/engine/client/link.ts';
 import type { ProducerOptions } from '../../../src/engine/client/producer-options.ts';
-import {
-  Retries,
-  type Session,
-  type SessionListener,
-  SYSTEM_PLATFORM,
-} from '../../../src/engine/client/session.ts';
+import { Retries, type Session, type SessionListener } from '../../../src/engine/client/session.ts';
 import { type TopicConfigInput, topicConfig } from '../../../src/engine/common/config.ts';
 import { closedError, TidemarkError } from '../../../src/engine/common/errors.ts';
 import { MAX_IN_FLIGHT_BATCHES } from '../../../src/engine/common/limits.ts';
@@ -17,6 +12,7 @@ import {
   readProducerEpoch,
   readProducerId,
 } from '../../../src/engine/log/batch/record-batch.ts';
+import { systemPlatform } from '../../../src/engine/platform/system.ts';
 import type { NewProducer, TopicInfo } from '../../../src/engine/shared/client-messages.ts';
 import { Producer } from '../../../src/transactions/client/producer.ts';
 import { readBatch } from '../log/batch/record-batch-fixtures.ts';
@@ -59,7 +55,7 @@ export class ProducerBench {
   /** Brokers to which there is no link. */
   readonly stopped = new Set<number>();
   #identities = 0;
-  readonly #retries = new Retries(SYSTEM_PLATFORM);
+  readonly #retries = new Retries(systemPlatform);
   #topic: TopicInfo | undefined;
   readonly #listeners = new Set<SessionListener>();
 
@@ -82,7 +78,8 @@ export class ProducerBench {
     };
     const bench = this;
     const session = {
-      ...SYSTEM_PLATFORM,
+      platform: systemPlatform,
+      clock: systemPlatform.clock,
       get isOpen() {
         return bench.isOpen;
       },

@@ -2,21 +2,17 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Link } from '../../../src/engine/client/link.ts';
 import { ReadOperation } from '../../../src/engine/client/read-operation.ts';
-import {
-  Retries,
-  type Session,
-  type SessionListener,
-  SYSTEM_PLATFORM,
-} from '../../../src/engine/client/session.ts';
+import { Retries, type Session, type SessionListener } from '../../../src/engine/client/session.ts';
 import { TidemarkError } from '../../../src/engine/common/errors.ts';
+import { systemPlatform } from '../../../src/engine/platform/system.ts';
 import type { FetchResponse } from '../../../src/engine/shared/client-requests.ts';
 import { assertRejected, outcomeOf } from './error-assertions.ts';
 
 /** A session whose brokers respond to every fetch with the same error. */
 class RejectingSession {
   readonly listeners = new Set<SessionListener>();
-  readonly retries = new Retries(SYSTEM_PLATFORM);
-  readonly clock = SYSTEM_PLATFORM.clock;
+  readonly retries = new Retries(systemPlatform);
+  readonly clock = systemPlatform.clock;
   readonly isOpen = true;
   readonly metadata: { known(): unknown };
   holders = 0;

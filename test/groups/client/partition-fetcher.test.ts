@@ -2,9 +2,10 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { crc32c } from '../../../native-free/crc32c/index.ts';
 import type { Link } from '../../../src/engine/client/link.ts';
-import { Retries, type Session, SYSTEM_PLATFORM } from '../../../src/engine/client/session.ts';
+import { Retries, type Session } from '../../../src/engine/client/session.ts';
 import type { TidemarkError, UnreadableBatchError } from '../../../src/engine/common/errors.ts';
 import { BATCH_HEADER_BYTES, CRC_FROM, writeCrc } from '../../../src/engine/log/batch/record-batch.ts';
+import { systemPlatform } from '../../../src/engine/platform/system.ts';
 import type { FetchResponse } from '../../../src/engine/shared/client-requests.ts';
 import {
   type FetchedBatch,
@@ -69,10 +70,11 @@ function sessionWith(
     isReplaced: () => false,
   };
   const session = {
-    ...SYSTEM_PLATFORM,
+    platform: systemPlatform,
+    clock: systemPlatform.clock,
     ...calls,
     ...topics,
-    retries: new Retries(SYSTEM_PLATFORM),
+    retries: new Retries(systemPlatform),
     isOpen: true,
     deliveryTimeoutMs: 1_000,
     link: () => link,

@@ -11,6 +11,7 @@ import {
   MAX_REQUEST_BYTES,
   MIN_BATCH_COST_BYTES,
 } from '../../../src/engine/common/limits.ts';
+import { systemPlatform } from '../../../src/engine/platform/system.ts';
 import { AttachServer, newClusterHandle } from '../../../src/engine/shared/attach-channel.ts';
 import type { ListenResult } from '../../../src/engine/shared/control-messages.ts';
 import { type Cluster, connect as connectTo } from '../../../src/index.ts';
@@ -190,7 +191,7 @@ function withBroker(
       access: { acls: [] },
       version: 0,
     };
-    const server = new AttachServer(cluster, () => view);
+    const server = new AttachServer(systemPlatform, cluster, () => view);
     await run(broker, (port) => broker.messages.listen({ host: '127.0.0.1', port }));
     await broker.close();
     server.close();

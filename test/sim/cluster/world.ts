@@ -6,6 +6,7 @@ import type { ClusterEnvironment } from '../../../src/engine/coordinator/environ
 import type { MetadataPartition } from '../../../src/engine/core/metadata/image.ts';
 import type { Replica } from '../../../src/engine/core/replication/replica.ts';
 import { MemoryDisk } from '../../../src/engine/log/files/memory-disk.ts';
+import { systemPlatform } from '../../../src/engine/platform/system.ts';
 import { pause } from '../../../src/engine/platform/timers.ts';
 import type { MaintenanceSettings } from '../../../src/engine/shared/control-messages.ts';
 import type { FaultyDisk } from '../../engine/log/files/faulty-disk.ts';
@@ -245,6 +246,7 @@ export class World implements WorldView, StorageUsers {
       }),
     };
     return {
+      ...systemPlatform,
       clock: process.main.clock,
       sizes: {
         tailRingBytes: plan.ringBytes,

@@ -82,13 +82,12 @@ export class SimProcess {
     this.#client = newClient(name);
     this.#info = world.partition.info;
     const ignore = (): void => undefined;
-    this.backend = new TidemarkBackend(
-      this.#newSession(),
-      { createTopic: async () => undefined },
-      TOPIC,
-      { settings: undefined, hasJsonValues: true, onSettingsChanged: ignore, onWarning: ignore },
-      { clock: this.#clock, newId: () => `${name}.${++this.#ids}`, processName: () => name },
-    );
+    this.backend = new TidemarkBackend(this.#newSession(), { createTopic: async () => undefined }, TOPIC, {
+      settings: undefined,
+      hasJsonValues: true,
+      onSettingsChanged: ignore,
+      onWarning: ignore,
+    });
   }
 
   /** How many committed events have not reached its listener yet. */
@@ -246,6 +245,12 @@ export class SimProcess {
     const ignore = (): void => undefined;
     const session = {
       isOpen: true,
+      clock: this.#clock,
+      platform: {
+        clock: this.#clock,
+        newUuid: () => `${this.#name}.${++this.#ids}`,
+        processName: () => this.#name,
+      },
       deliveryTimeoutMs: this.#dice.pick([1_000, 30_000, 30_000]),
       metadata: { known: topic, find: async () => topic() },
       retries: {

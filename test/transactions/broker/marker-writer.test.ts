@@ -3,6 +3,7 @@ import * as assert from 'uvu/assert';
 import type { BrokerHost } from '../../../src/engine/broker/broker-host.ts';
 import { ThreadMetadataCache } from '../../../src/engine/broker/metadata-cache.ts';
 import { systemClock } from '../../../src/engine/platform/clock.ts';
+import { systemPlatform } from '../../../src/engine/platform/system.ts';
 import { AttachServer, newClusterHandle } from '../../../src/engine/shared/attach-channel.ts';
 import { writeMarkers } from '../../../src/transactions/broker/marker-writer.ts';
 
@@ -20,7 +21,7 @@ function topicWith(partitions: number) {
 
 /** Ends a transaction in two partitions of a topic, and returns which of them were told. */
 async function markedAfter(view: number, now: number): Promise<number[]> {
-  const server = new AttachServer(newClusterHandle(crypto.randomUUID()), (request) =>
+  const server = new AttachServer(systemPlatform, newClusterHandle(crypto.randomUUID()), (request) =>
     request === 'view'
       ? {
           clusterId: 'c',

@@ -1,7 +1,8 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { type Session, SYSTEM_PLATFORM } from '../../../src/engine/client/session.ts';
+import type { Session } from '../../../src/engine/client/session.ts';
 import { errorNumber, TidemarkError } from '../../../src/engine/common/errors.ts';
+import { systemPlatform } from '../../../src/engine/platform/system.ts';
 import { TransactionalId } from '../../../src/transactions/client/transactional-id.ts';
 import { initProducerId } from '../../../src/transactions/protocol/transactions.ts';
 
@@ -10,7 +11,12 @@ test('a producer whose transactional id was forgotten, because it was idle for l
     api === initProducerId
       ? { errorCode: 0, producerId: 1, producerEpoch: 0 }
       : { transactionStates: [{ errorCode: errorNumber('TRANSACTIONAL_ID_NOT_FOUND') }] };
-  const session = { ...SYSTEM_PLATFORM, isOpen: true, coordinatorOf: async () => ({ request }) };
+  const session = {
+    platform: systemPlatform,
+    clock: systemPlatform.clock,
+    isOpen: true,
+    coordinatorOf: async () => ({ request }),
+  };
   const id = new TransactionalId(session as unknown as Session, 'orders', true, 1_000);
   await id.begin();
   const reason = await id.diagnose(

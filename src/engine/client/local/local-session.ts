@@ -1,15 +1,16 @@
 import type { Kernels } from '../../../../native-free/kernels/index.ts';
-import { ringBell, Sleeper } from '../../../../native-free/sharedarraybuffer-utils/index.ts';
+import { ringBell, type Sleeper } from '../../../../native-free/sharedarraybuffer-utils/index.ts';
 import { TidemarkError } from '../../common/errors.ts';
 import { MAX_IN_FLIGHT_BATCHES, YIELD_INTERVAL_MS } from '../../common/limits.ts';
 import { coordinatorPartition, OFFSETS_TOPIC, TRANSACTIONS_TOPIC } from '../../core/coordinator-partition.ts';
+import type { Platform } from '../../platform/ports.ts';
 import { keepProcessAlive } from '../../platform/timers.ts';
 import { type ArenaView, createKernels } from '../../shared/arena.ts';
 import type { Attachment, ClientEndpoint } from '../../shared/client-messages.ts';
 import { MemoryPipe } from '../../shared/frame-pipe.ts';
 import { requireLeader } from '../common-errors.ts';
 import type { Link, RequestLink } from '../link.ts';
-import { type ClientMetadata, type ClientPlatform, type CoordinatedKind, Session } from '../session.ts';
+import { type ClientMetadata, type CoordinatedKind, Session } from '../session.ts';
 import { BrokerLink } from './broker-link.ts';
 
 /**
@@ -46,7 +47,7 @@ export class LocalSession extends Session {
   readonly #incarnations = new Map<number, number>();
   #memory: SharedMemory | undefined;
 
-  constructor(metadata: ClientMetadata, deliveryTimeoutMs: number, rack?: string, platform?: ClientPlatform) {
+  constructor(metadata: ClientMetadata, deliveryTimeoutMs: number, rack?: string, platform?: Platform) {
     super(deliveryTimeoutMs, rack, platform);
     this.metadata = metadata;
   }
@@ -55,7 +56,9 @@ export class LocalSession extends Session {
   useMemory(arena: ArenaView, module: WebAssembly.Module, attachment: Attachment): void {
     const kernels = createKernels(arena, attachment.workspace, module);
     const bell = attachment.bell / 4;
-    const ended = this.#run(new Sleeper(arena.int32, bell)).catch((cause) => this.#closeOnInvalidData(cause));
+    const ended = this.#run(this.platform.newSleeper(arena.int32, bell)).catch((cause) =>
+      this.#closeOnInvalidData(cause),
+    );
     this.#memory = { arena, kernels, bell, ended };
     for (const endpoint of attachment.endpoints) this.brokerStarted(endpoint);
   }
@@ -203,7 +206,7 @@ export class LocalSession extends Session {
     return false;
   };
 
-  async #run(sleeper: Sleeper): Promise<void> {
+  async #run(sleeper: Pick<Sleeper, 'sleep'>): Promise<void> {
     let sliceStartedMs = this.clock.nowMs();
     while (this.isOpen) {
       for (const { link } of this.#linked.values()) link.pump(PUMP_BYTES);

@@ -7,6 +7,7 @@ import { argumentError, TidemarkError } from '../../../engine/common/errors.ts';
 import { DEFAULT_ADMIN_TIMEOUT_MS, MAX_QUEUE_REQUEST_BYTES } from '../../../engine/common/limits.ts';
 import { sinceEpochMs } from '../../../engine/common/wall-time.ts';
 import { checkNewTopicName } from '../../../engine/core/metadata/topic-name.ts';
+import { newShortId } from '../../../engine/platform/random.ts';
 import type { JobWriter } from '../../../transactions/client/transaction.ts';
 import type {
   BackendOptions,
@@ -42,7 +43,7 @@ import {
   TRACE_HEADER,
 } from '../../protocol/requests.ts';
 import { ADDRESS_PREFIX, TidemarkConsumer } from './consumer.ts';
-import { Leader, type Platform } from './leader.ts';
+import { Leader } from './leader.ts';
 import { parseContent, TidemarkSubscription } from './subscription.ts';
 
 /** The log is freed by whole segments, so they are small. What is removed leaves it within an hour. */
@@ -90,13 +91,7 @@ export class TidemarkBackend implements QueueBackend {
   readonly #consumers = new Set<TidemarkConsumer>();
   readonly #subscriptions = new Set<TidemarkSubscription>();
 
-  constructor(
-    session: Session,
-    admin: TopicAdmin,
-    topic: string,
-    options: BackendOptions,
-    platform?: Platform,
-  ) {
+  constructor(session: Session, admin: TopicAdmin, topic: string, options: BackendOptions) {
     requireTopicName(topic, 'queue');
     checkNewTopicName(topic, 'queue');
     if (!session.serves(sendJobs))
@@ -108,8 +103,8 @@ export class TidemarkBackend implements QueueBackend {
     this.#admin = admin;
     this.#topic = topic;
     this.#options = options;
-    this.#leader = new Leader(session, topic, platform);
-    this.#client = this.#leader.platform.newId();
+    this.#leader = new Leader(session, topic);
+    this.#client = newShortId(this.#session.platform);
   }
 
   async ready(): Promise<void> {
@@ -235,7 +230,7 @@ export class TidemarkBackend implements QueueBackend {
     const refused: string[] = [];
     for (let next = 0; next < jobs.length; ) {
       const first = next;
-      const now = sinceEpochMs(this.#leader.platform.clock.wallClock());
+      const now = sinceEpochMs(this.#session.clock.wallClock());
       const encoder = new Encoder();
       const attempts: PastAttempts[] = [];
       for (let bytes = 0; next < jobs.length && encoder.at + bytes < MAX_QUEUE_REQUEST_BYTES / 2; next++) {
@@ -438,7 +433,7 @@ export class TidemarkBackend implements QueueBackend {
       // This request does not take its turn with the others, so it has its own sequence.
       const request = {
         topic,
-        client: this.#leader.platform.newId(),
+        client: newShortId(this.#session.platform),
         command: encodeJson({ type: 'configure', settings }),
       };
       const { result } = await this.#leader.request(

@@ -4,6 +4,7 @@ import type { Session } from '../../../engine/client/session.ts';
 import { TidemarkError } from '../../../engine/common/errors.ts';
 import { DEFAULT_REQUEST_TIMEOUT_MS, MAX_QUEUE_REQUEST_BYTES } from '../../../engine/common/limits.ts';
 import { queueMicrotask } from '../../../engine/platform/clock.ts';
+import { newShortId } from '../../../engine/platform/random.ts';
 import type { Message } from '../../../rpc/protocol/schema/types.ts';
 import {
   type ChildJob,
@@ -201,7 +202,7 @@ export class TidemarkConsumer implements Consumer {
 
   constructor(leader: Leader, options: ConsumerOptions, host: ConsumerHost) {
     this.#leader = leader;
-    this.#id = leader.platform.newId();
+    this.#id = newShortId(leader.session.platform);
     this.#options = options;
     this.#host = { ...host, session: leader.session, report: this.#addReport };
     this.#failures = new Failures(leader, 'process the jobs', options.onWarning);
@@ -222,7 +223,7 @@ export class TidemarkConsumer implements Consumer {
     if (this.#state === 'stopped') return Promise.resolve();
     this.#flushSoon();
     return new Promise((resolve) => {
-      const cancel = this.#leader.platform.clock.scheduleKeepAlive(CLOSE_TIMEOUT_MS, () => this.stop());
+      const cancel = this.#leader.session.clock.scheduleKeepAlive(CLOSE_TIMEOUT_MS, () => this.stop());
       this.#onFlushed.push(cancel, resolve);
     });
   }
@@ -301,7 +302,7 @@ export class TidemarkConsumer implements Consumer {
     const { leaseMs, batchSize } = this.#options;
     const held = Array.from(this.#held.values(), ({ number, id }) => [number, id] as const);
     return encodeJson({
-      process: this.#leader.platform.processName(),
+      process: this.#leader.session.platform.processName(),
       leaseMs,
       batchSize,
       nextLease: this.#nextLease,

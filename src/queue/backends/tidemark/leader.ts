@@ -9,24 +9,11 @@ import type { Session, SessionListener } from '../../../engine/client/session.ts
 import { responseError, TidemarkError } from '../../../engine/common/errors.ts';
 import { DEFAULT_REQUEST_TIMEOUT_MS } from '../../../engine/common/limits.ts';
 import type { PartitionInfo } from '../../../engine/common/types.ts';
-import { systemClock } from '../../../engine/platform/clock.ts';
-import type { Clock } from '../../../engine/platform/ports.ts';
-import { processName } from '../../../engine/platform/process-identity.ts';
-import { newShortId } from '../../../engine/platform/random.ts';
 import type { RequestType } from '../../../engine/shared/client-requests.ts';
 
 /** A takeover or a failover takes less time than this, and needs no warning. */
 const QUIET_FAILURE_MS = 10_000;
 const MIN_ATTEMPT_MS = 1_000;
-
-/** What the backend takes from its process. The simulator replaces it. */
-export interface Platform {
-  readonly clock: Clock;
-  newId(): string;
-  processName(): string;
-}
-
-const SYSTEM: Platform = { clock: systemClock, newId: newShortId, processName };
 
 export interface Response {
   readonly errorCode: number;
@@ -37,15 +24,13 @@ export interface Response {
 export class Leader implements SessionListener {
   readonly session: Session;
   readonly topic: string;
-  readonly platform: Platform;
   /** Rejects the attempts in flight. A leader that was replaced may never respond to them. */
   readonly #attempts = new Map<(error: TidemarkError) => void, number>();
   readonly #backoffs = new Set<{ resume(): void }>();
   /** Why the session has closed, or the queue has stopped waiting for its host. */
   #endedBy: TidemarkError | undefined;
 
-  constructor(session: Session, topic: string, platform = SYSTEM) {
-    this.platform = platform;
+  constructor(session: Session, topic: string) {
     this.session = session;
     this.topic = topic;
     session.listen(this);
@@ -56,7 +41,7 @@ export class Leader implements SessionListener {
   }
 
   nowMs(): number {
-    return this.platform.clock.nowMs();
+    return this.session.clock.nowMs();
   }
 
   /** Sends a request once. Rejects if the response has an error. */

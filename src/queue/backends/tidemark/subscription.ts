@@ -1,4 +1,5 @@
 import { TidemarkError } from '../../../engine/common/errors.ts';
+import { newShortId } from '../../../engine/platform/random.ts';
 import { pause } from '../../../engine/platform/timers.ts';
 import type { EventListener, Subscription } from '../../client/backend.ts';
 import { Decoder } from '../../core/codec.ts';
@@ -46,7 +47,7 @@ export class TidemarkSubscription implements Subscription {
 
   constructor(leader: Leader, listener: EventListener, host: SubscriptionHost) {
     this.#leader = leader;
-    this.#id = leader.platform.newId();
+    this.#id = newShortId(leader.session.platform);
     this.#listener = listener;
     this.#host = host;
     this.#failures = new Failures(leader, 'receive the events', host.onWarning);
@@ -163,7 +164,7 @@ export class TidemarkSubscription implements Subscription {
       this.#interrupt = undefined;
       while (isPolling) {
         await this.#end().catch(() => undefined);
-        if (isPolling) await pause(this.#leader.platform.clock, INTERRUPT_INTERVAL_MS);
+        if (isPolling) await pause(this.#leader.session.clock, INTERRUPT_INTERVAL_MS);
       }
     };
     if (maxWaitMs > 0) this.#interrupt = interrupt;

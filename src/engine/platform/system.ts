@@ -1,0 +1,20 @@
+import { BroadcastChannel } from 'node:worker_threads';
+import { Sleeper } from '../../../native-free/sharedarraybuffer-utils/index.ts';
+import { systemClock } from './clock.ts';
+import type { Platform } from './ports.ts';
+import { processName } from './process-identity.ts';
+import { newUuid, randomFraction } from './random.ts';
+
+/** The platform of a real thread. */
+export const systemPlatform: Platform = {
+  clock: systemClock,
+  random: randomFraction,
+  newUuid,
+  processName,
+  newSleeper: (int32, bell) => new Sleeper(int32, bell),
+  openChannel: (name, onMessage) => {
+    const channel = new BroadcastChannel(name);
+    channel.onmessage = (event) => onMessage((event as { data: unknown }).data);
+    return channel;
+  },
+};
