@@ -2,6 +2,8 @@ import { Arena } from '../../../src/engine/shared/arena.ts';
 
 /** Shared memories are freed late, so each is reused for many clusters. */
 const free: Arena[] = [];
+/** Clearing more than this takes longer than a scenario does. */
+const MAX_REUSED_BYTES = 24 << 20;
 
 export function takeArena(): Arena {
   const used = free.pop();
@@ -13,5 +15,5 @@ export function takeArena(): Arena {
 
 /** Returns an arena that is no longer in use. */
 export function giveArena(arena: Arena): void {
-  free.push(arena);
+  if (arena.allocate(0) <= MAX_REUSED_BYTES) free.push(arena);
 }

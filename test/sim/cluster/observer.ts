@@ -67,6 +67,8 @@ export interface Observer {
   /** The metadata of a partition has changed. `before` is undefined for a new partition. */
   changed?(partition: MetadataPartition, before: MetadataPartition | undefined): void;
   acknowledged?(batch: Acknowledged): void;
+  /** A send has failed, and its error says that the record was not written. */
+  rejected?(id: string): void;
   read?(record: ReadRecord): void;
   /** A reader's next offset was deleted, and it continues at the start of the log. */
   skipped?(reader: string, partition: number, offset: number): void;

@@ -3,35 +3,39 @@ import type { Dice } from '../dice.ts';
 
 type Span = readonly [number, number];
 
-/** The plan of a run, drawn from its seed. Rates are average times between two faults of a kind. */
-export interface Plan {
-  readonly brokers: number;
-  readonly durability: Durability;
-  readonly partitions: number;
-  /** The replicas of each partition at first. */
-  readonly replicas: number;
-  readonly segmentBytes: number;
+/** The sizes and speeds of a simulated machine. */
+export interface Hardware {
   readonly ringBytes: number;
   readonly channelBytes: number;
-  readonly sessionMs: number;
   /** The time between two loop iterations of a busy thread. */
   readonly iterationMs: Span;
   /** The time from the bell to the first iteration of a sleeping thread. */
   readonly wakeMs: Span;
   /** The delay of a message between two threads. */
   readonly portMs: Span;
-  /** The delay of a notification to a client. */
-  readonly newsMs: Span;
   readonly syncMs: Span;
   /** The percentage of disk calls during which other threads run. */
   readonly meanwhilePercent: number;
+}
+
+/** The plan of a run, drawn from its seed. Rates are average times between two faults of a kind. */
+export interface Plan extends Hardware {
+  readonly brokers: number;
+  readonly durability: Durability;
+  readonly partitions: number;
+  /** The replicas of each partition at first. */
+  readonly replicas: number;
+  readonly segmentBytes: number;
+  readonly sessionMs: number;
+  /** The delay of a notification to a client. */
+  readonly newsMs: Span;
   readonly producers: number;
   /** The number of additional idempotent producers. */
   readonly idempotent: number;
   /** The topic's replica.lag.time.max.ms. */
   readonly lagMs: number;
   readonly readers: number;
-  /** The possible acks of a batch. */
+  /** The possible acks of a producer. */
   readonly acks: readonly (0 | 1 | -1)[];
   readonly sendEveryMs: number;
   readonly valueBytes: readonly number[];

@@ -1,20 +1,49 @@
 import { ASLEEP, AWAKE } from '../../../native-free/sharedarraybuffer-utils/index.ts';
+import type { OutboundBatch } from '../../../src/engine/client/link.ts';
 import { BrokerLink } from '../../../src/engine/client/local/broker-link.ts';
-import { TidemarkError } from '../../../src/engine/common/errors.ts';
+import { LocalSession } from '../../../src/engine/client/local/local-session.ts';
+import type { ClientMetadata } from '../../../src/engine/client/session.ts';
+import { type ErrorCode, TidemarkError } from '../../../src/engine/common/errors.ts';
 import type { PartitionInfo } from '../../../src/engine/common/types.ts';
 import type { Coordinator } from '../../../src/engine/coordinator/coordinator.ts';
 import { type ArenaView, createKernels } from '../../../src/engine/shared/arena.ts';
-import type { ClientEndpoint } from '../../../src/engine/shared/client-messages.ts';
+import type { ClientEndpoint, TopicInfo } from '../../../src/engine/shared/client-messages.ts';
 import { MemoryPipe } from '../../../src/engine/shared/frame-pipe.ts';
 import type { Dice } from '../dice.ts';
 import { TOPIC } from './observer.ts';
 import { Line } from './sim-port.ts';
-import { Strand } from './strand.ts';
+import type { Strand } from './strand.ts';
 import type { World } from './world.ts';
 
 /** The timeout of a request. */
 export const REQUEST_TIMEOUT_MS = 500;
 const EXPIRY_MS = 100;
+/** More than the header of a frame in a ring or a channel. */
+const RING_FRAME_BYTES = 64;
+
+/** The errors after which a producer tries again. */
+export const RETRIED: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
+  'BROKER_FAILED',
+  'KAFKA_STORAGE_ERROR',
+  'LEADER_NOT_AVAILABLE',
+  'NOT_ENOUGH_REPLICAS',
+  'NOT_ENOUGH_REPLICAS_AFTER_APPEND',
+  'NOT_LEADER_OR_FOLLOWER',
+  'FENCED_LEADER_EPOCH',
+  'REQUEST_TIMED_OUT',
+  'UNKNOWN_LEADER_EPOCH',
+  'UNKNOWN_TOPIC_OR_PARTITION',
+]);
+
+/** Shows each attempt to send a batch to the checkers. */
+class ObservedLink extends BrokerLink {
+  onAttempt: ((batch: OutboundBatch) => void) | undefined;
+
+  override produce(batch: OutboundBatch): void {
+    this.onAttempt?.(batch);
+    super.produce(batch);
+  }
+}
 
 interface Linked {
   readonly incarnation: number;
@@ -31,7 +60,9 @@ export class SimClient {
   readonly #news: Line;
   /** The topics whose metadata the client receives. */
   readonly #follows: (topic: string) => boolean;
-  readonly #topics = new Map<string, readonly PartitionInfo[]>();
+  readonly #topics = new Map<string, TopicInfo>();
+  #session: LocalSession | undefined;
+  #onAttempt: ObservedLink['onAttempt'];
   #coordinator: Coordinator | undefined;
   #client = 0;
   #bell = 0;
@@ -51,12 +82,7 @@ export class SimClient {
     this.#follows = follows;
     const { scheduler, plan } = world;
     this.#news = new Line(scheduler, dice.fork(), plan.newsMs, () => `main to ${name}`);
-    this.strand = new Strand(
-      name,
-      scheduler,
-      () => undefined,
-      (error) => world.unhandled(error),
-    );
+    this.strand = world.newClientThread(name);
     world.onUp((coordinator) => void this.#attach(coordinator));
     world.onPoll(() => this.#poll());
     this.strand.clock.every(EXPIRY_MS, () => this.#expire());
@@ -64,7 +90,38 @@ export class SimClient {
 
   /** The partitions as this client knows them. They may have new leaders already. */
   partitions(topic = TOPIC): readonly PartitionInfo[] {
-    return (this.#coordinator && this.#topics.get(topic)) ?? [];
+    return (this.#coordinator && this.#topics.get(topic)?.partitions) ?? [];
+  }
+
+  /** The id of a partition of the clients' topic, also while the cluster is down. */
+  partitionId(partition: number): number {
+    return (this.#topics.get(TOPIC) as TopicInfo).partitions[partition].id;
+  }
+
+  /**
+   * Opens the session of the product's clients, on this thread's clock. It outlives the cluster's process, as that of
+   * a process that shares a directory does.
+   */
+  openSession(onAttempt: (batch: OutboundBatch) => void): LocalSession {
+    const { world, strand } = this;
+    const known = (name: string): TopicInfo | undefined => this.#topics.get(name);
+    const metadata: ClientMetadata = {
+      known,
+      find: async (name) => known(name),
+      provide: async (name) => known(name),
+      names: async () => [...this.#topics.keys()],
+      newProducerId: () =>
+        new Promise((resolve, reject) => {
+          // A process that ends never responds.
+          strand.clock.schedule(REQUEST_TIMEOUT_MS, () => reject(lost('The coordinator has not responded.')));
+          world.coordinator?.newProducerId().then(resolve, reject);
+        }),
+    };
+    const session = new LocalSession(metadata, 60_000, undefined, world.platformOf(strand));
+    world.onClose(() => void session.close('client'));
+    this.#session = session;
+    this.#onAttempt = onAttempt;
+    return session;
   }
 
   link(broker: number): BrokerLink | undefined {
@@ -107,17 +164,26 @@ export class SimClient {
         this.#news.send('news', () => {
           if (isCurrent())
             this.strand.run(() => {
-              for (const { name, partitions } of known) this.#topics.set(name, partitions);
+              this.#learn(known);
             });
         });
       },
     });
     this.#topics.clear();
-    for (const [name, { partitions }] of coordinator.topics) this.#topics.set(name, partitions);
+    this.#learn([...coordinator.topics.values()]);
     for (const endpoint of attachment.endpoints) this.#linkTo(endpoint);
     // Brokers may have started while this client was being attached.
     for (const { handle } of coordinator.brokers.alive) void this.#started(coordinator, handle.id);
     this.#schedulePump(0);
+  }
+
+  #learn(topics: readonly TopicInfo[]): void {
+    const { ringBytes, channelBytes } = this.world.plan;
+    // Simulated rings and channels are smaller than the batches that a topic allows by default.
+    const limit = { 'max.message.bytes': Math.min(ringBytes, channelBytes) / 4 - RING_FRAME_BYTES };
+    for (const topic of topics)
+      this.#topics.set(topic.name, { ...topic, config: { ...topic.config, ...limit } });
+    this.#session?.topicsChanged();
   }
 
   async #started(coordinator: Coordinator, broker: number): Promise<void> {
@@ -130,23 +196,29 @@ export class SimClient {
     const arena = this.#arena as ArenaView;
     const now = (): number => this.world.nowMs;
     const kernels = this.#kernels as ReturnType<typeof createKernels>;
-    const link = new BrokerLink(broker, new MemoryPipe(arena, addresses, 'client'), kernels, now);
-    this.#links.get(broker)?.link.fail(lost(`Broker ${broker} has restarted.`));
+    const link = new ObservedLink(broker, new MemoryPipe(arena, addresses, 'client'), kernels, now);
+    link.onAttempt = this.#onAttempt;
+    this.#unlink(broker, `Broker ${broker} has restarted.`);
     this.#links.set(broker, { incarnation, link });
+    this.#session?.addLink(link, null);
   }
 
   #ended(broker: number, incarnation: number): void {
     const linked = this.#links.get(broker);
     if (linked === undefined || linked.incarnation > incarnation) return;
-    this.#links.delete(broker);
-    linked.link.fail(lost(`Broker ${broker} has ended.`));
+    this.#unlink(broker, `Broker ${broker} has ended.`);
   }
 
   /** Fails all requests, because the process has ended. */
   #fail(): void {
-    const links = [...this.#links.values()];
-    this.#links.clear();
-    for (const { link } of links) link.fail(lost('The process has ended.'));
+    for (const broker of [...this.#links.keys()]) this.#unlink(broker, 'The process has ended.');
+  }
+
+  #unlink(broker: number, reason: string): void {
+    const link = this.#links.get(broker)?.link;
+    this.#links.delete(broker);
+    this.#session?.dropLink(broker);
+    link?.fail(lost(reason));
   }
 
   #expire(): void {
@@ -160,7 +232,6 @@ export class SimClient {
   }
 
   #poll(): void {
-    this.strand.poll();
     if (this.#isWaiting || this.#arena === undefined || this.world.coordinator !== this.#coordinator) return;
     if (Atomics.load(this.#arena.int32, this.#bell / 4) === AWAKE)
       this.#schedulePump(this.dice.between(...this.world.plan.wakeMs));

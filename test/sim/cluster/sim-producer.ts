@@ -1,136 +1,119 @@
-import type { ErrorCode, TidemarkError } from '../../../src/engine/common/errors.ts';
-import { encodeBatch } from '../../engine/log/batch/record-batch-fixtures.ts';
+import { crc32c } from '../../../native-free/crc32c/index.ts';
+import type { OutboundBatch } from '../../../src/engine/client/link.ts';
+import { BaseProducer } from '../../../src/engine/client/producer.ts';
+import type { TidemarkError } from '../../../src/engine/common/errors.ts';
+import type { RecordPlace } from '../../../src/engine/common/types.ts';
+import { CRC_FROM, readProducerEpoch, writeCrc } from '../../../src/engine/log/batch/record-batch.ts';
+import { recordsIn } from './canon.ts';
+import { TOPIC } from './observer.ts';
 import { NumberedRecords } from './sim-batches.ts';
-import { REQUEST_TIMEOUT_MS, type SimClient } from './sim-client.ts';
+import { REQUEST_TIMEOUT_MS, RETRIED, type SimClient } from './sim-client.ts';
 
-/** How many batches of a partition may wait for a response. */
-const MAX_IN_FLIGHT = 5;
-/** With so many waiting batches no more are created. */
-const MAX_WAITING = 10;
-const RETRY_MS = [2, 60] as const;
+/** With so many records that wait for an outcome, no more are sent. */
+const MAX_PENDING = 30;
+const BURST_BATCHES = 5;
+/** Most producers wait longer than any run lasts. The others give up on records while a leader is missing. */
+const DELIVERY_TIMEOUT_MS = { long: 900_000, short: 1_000 };
 
-/** The errors after which a producer tries again. */
-export const RETRIED: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
-  'BROKER_FAILED',
-  'KAFKA_STORAGE_ERROR',
-  'LEADER_NOT_AVAILABLE',
-  'NOT_ENOUGH_REPLICAS',
-  'NOT_ENOUGH_REPLICAS_AFTER_APPEND',
-  'NOT_LEADER_OR_FOLLOWER',
-  'FENCED_LEADER_EPOCH',
-  'REQUEST_TIMED_OUT',
-  'UNKNOWN_LEADER_EPOCH',
-  'UNKNOWN_TOPIC_OR_PARTITION',
-]);
-
-interface Outgoing {
-  readonly partition: number;
-  readonly ids: readonly string[];
-  readonly acks: 0 | 1 | -1;
-  readonly bytes: Uint8Array;
-}
-
-/** Sends numbered records, and repeats failed batches until they succeed. */
+/** Sends numbered records through the real producer, and reports their outcomes to the checkers. */
 export class SimProducer {
   readonly #client: SimClient;
   readonly #records: NumberedRecords;
-  readonly #waiting: Outgoing[] = [];
-  readonly #inFlight = new Map<number, number>();
+  readonly #producer: BaseProducer;
+  readonly #acks: 0 | 1 | -1;
+  readonly #isIdempotent: boolean;
+  readonly #mayGiveUp: boolean;
+  /** The records that wait for an outcome, each with the leader epoch of its last attempt. */
+  readonly #pending = new Map<string, number>();
   readonly #stop: () => void;
-  #underWay = 0;
-  #isLater = false;
   #isEnded = false;
 
-  constructor(client: SimClient) {
+  constructor(client: SimClient, isIdempotent: boolean) {
+    const { dice, world, strand } = client;
     this.#client = client;
     this.#records = new NumberedRecords(client);
-    this.#stop = client.strand.clock.every(client.world.plan.sendEveryMs, () => this.#write());
+    this.#isIdempotent = isIdempotent;
+    this.#acks = isIdempotent ? -1 : dice.pick(world.plan.acks);
+    this.#mayGiveUp = dice.percent(30);
+    this.#producer = new BaseProducer(
+      client.openSession((batch) => this.#onAttempt(batch)),
+      {
+        acks: this.#acks === -1 ? 'all' : this.#acks,
+        idempotent: isIdempotent,
+        requestTimeoutMs: REQUEST_TIMEOUT_MS,
+        deliveryTimeoutMs: DELIVERY_TIMEOUT_MS[this.#mayGiveUp ? 'short' : 'long'],
+        // Small batches are sealed at once, so that several are in flight.
+        batchBytes: dice.pick([1, 1, 200, 1 << 20]),
+      },
+    );
+    this.#stop = strand.clock.every(world.plan.sendEveryMs, () => this.#write());
   }
 
-  /** Stops creating batches. */
+  /** Stops sending records. */
   end(): void {
     this.#isEnded = true;
     this.#stop();
   }
 
   get pending(): number {
-    return this.#waiting.length + this.#underWay;
+    return this.#pending.size;
   }
 
   /** Sends several batches at once, while another thread is within a call. */
   burst(): void {
-    for (let n = 0; n < MAX_IN_FLIGHT && !this.#isEnded; n++) this.#write();
+    for (let n = 0; n < BURST_BATCHES && !this.#isEnded; n++) this.#write();
   }
 
   #write(): void {
-    const { dice, world } = this.#client;
-    if (this.#waiting.length >= MAX_WAITING) return;
+    if (this.pending >= MAX_PENDING || this.#client.partitions().length === 0) return;
     const { partition, ids, values } = this.#records.next();
-    const bytes = encodeBatch(values.map((value) => ({ value })));
-    this.#waiting.push({ partition, ids, acks: dice.pick(world.plan.acks), bytes });
-    this.#send();
-  }
-
-  #send(): void {
-    if (this.#waiting.length === 0) return;
-    const infos = this.#client.partitions();
-    for (const outgoing of this.#waiting.splice(0)) {
-      const info = infos[outgoing.partition];
-      const link = info === undefined ? undefined : this.#client.link(info.leader);
-      const inFlight = this.#inFlight.get(outgoing.partition) ?? 0;
-      if (info === undefined || link === undefined || inFlight >= MAX_IN_FLIGHT) this.#waiting.push(outgoing);
-      else this.#produce(outgoing, info.id, info.epoch, info.leader);
+    for (const [n, id] of ids.entries()) {
+      this.#pending.set(id, -1);
+      this.#producer.send(TOPIC, { partition, value: values[n] }).then(
+        (place) => this.#onAcknowledged(id, place),
+        (error) => this.#onFailed(id, error),
+      );
     }
-    this.#later();
   }
 
-  /** Schedules one retry for all waiting batches. */
-  #later(): void {
-    if (this.#waiting.length === 0 || this.#isLater) return;
-    this.#isLater = true;
-    this.#client.strand.clock.schedule(this.#client.dice.between(...RETRY_MS), () => {
-      this.#isLater = false;
-      this.#send();
-    });
-  }
-
-  #produce(outgoing: Outgoing, partitionId: number, epoch: number, leader: number): void {
-    const { partition, acks, ids, bytes } = outgoing;
-    const { world } = this.#client;
-    this.#underWay += 1;
-    this.#inFlight.set(partition, (this.#inFlight.get(partition) ?? 0) + 1);
-    const done = (): void => {
-      this.#underWay -= 1;
-      this.#inFlight.set(partition, (this.#inFlight.get(partition) ?? 0) - 1);
-    };
-    this.#client.link(leader)?.produce({
-      partitionId,
-      epoch,
-      acks,
-      timeoutMs: REQUEST_TIMEOUT_MS,
-      bytes,
-      sent: () => undefined,
-      settle: (baseOffset) => {
-        done();
-        world.scheduler.mix(baseOffset + 7);
-        if (acks === 0) return;
-        const batch = { partition: partitionId, baseOffset, ids, acks, epoch };
-        for (const observer of world.observers) observer.acknowledged?.(batch);
-      },
-      fail: (error) => {
-        done();
-        this.#failed(outgoing, error);
-      },
-    });
-  }
-
-  #failed(outgoing: Outgoing, error: TidemarkError): void {
+  #onAttempt({ bytes, epoch }: OutboundBatch): void {
     const { world, name } = this.#client;
-    world.scheduler.mix(error.code.length);
-    if (world.scheduler.isTraced) world.scheduler.note(`${name}: ${outgoing.ids.join(' ')}: ${error.code}`);
-    if (!RETRIED.has(error.code))
-      world.violate('A producer gets only retriable errors', `${error.code}: ${error.message}`);
-    this.#waiting.push(outgoing);
-    this.#later();
+    // The link computes the checksum only while it copies the batch.
+    writeCrc(bytes, 0, crc32c(bytes.subarray(CRC_FROM)));
+    const ids = recordsIn(bytes).map(({ id }) => id);
+    for (const id of ids) this.#pending.set(id, epoch);
+    // A producer begins a new epoch only after it has given up on a batch, or a partition has rejected its sequence.
+    if (this.#isIdempotent && !this.#mayGiveUp && readProducerEpoch(bytes, 0) > 0)
+      world.violate('The next batch of an idempotent producer is not rejected', `${name}: ${ids.join(' ')}`);
+  }
+
+  #onAcknowledged(id: string, { partition, offset }: RecordPlace): void {
+    const { world } = this.#client;
+    const epoch = this.#pending.get(id) as number;
+    this.#pending.delete(id);
+    world.scheduler.mix(offset + 7);
+    if (this.#acks === 0) return;
+    const batch = {
+      partition: this.#client.partitionId(partition),
+      baseOffset: offset,
+      ids: [id],
+      acks: this.#acks,
+      epoch,
+    };
+    for (const observer of world.observers) observer.acknowledged?.(batch);
+  }
+
+  #onFailed(id: string, { code, message }: TidemarkError): void {
+    const { world, name } = this.#client;
+    this.#pending.delete(id);
+    // The session closes when the run is over.
+    if (code === 'CLOSED') return;
+    world.scheduler.mix(code.length);
+    world.scheduler.note(`${name} gives up on ${id}: ${code}`);
+    const isSequenceError = code === 'OUT_OF_ORDER_SEQUENCE_NUMBER' || code === 'UNKNOWN_PRODUCER_ID';
+    if (!this.#mayGiveUp || !(RETRIED.has(code) || isSequenceError))
+      world.violate('A send fails only after its delivery timeout', `${id}: ${code}: ${message}`);
+    if (message.endsWith('Nothing was written.'))
+      for (const observer of world.observers) observer.rejected?.(id);
   }
 }

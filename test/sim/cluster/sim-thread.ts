@@ -3,7 +3,8 @@ import { ASLEEP, AWAKE } from '../../../native-free/sharedarraybuffer-utils/inde
 import { Broker } from '../../../src/engine/broker/broker.ts';
 import { BrokerControl } from '../../../src/engine/broker/broker-control.ts';
 import type { BrokerEnvironment } from '../../../src/engine/broker/broker-host.ts';
-import { MAX_THROTTLE_MS, TICK_INTERVAL_MS } from '../../../src/engine/common/limits.ts';
+import { Ticker } from '../../../src/engine/broker/ticker.ts';
+import { MAX_THROTTLE_MS } from '../../../src/engine/common/limits.ts';
 import type { BrokerThread } from '../../../src/engine/coordinator/environment.ts';
 import type {
   BrokerAddresses,
@@ -14,13 +15,13 @@ import type {
 } from '../../../src/engine/shared/control-messages.ts';
 import { Heartbeat } from '../../../src/engine/shared/heartbeat.ts';
 import type { Dice } from '../dice.ts';
-import type { Plan } from './plan.ts';
+import type { Hardware } from './plan.ts';
 import type { Line, SimPort } from './sim-port.ts';
 import type { Strand } from './strand.ts';
 
 /** The environment of a simulated thread. */
 export interface ThreadWorld {
-  readonly plan: Plan;
+  readonly hardware: Hardware;
   readonly dice: Dice;
   readonly main: Strand;
   newStrand(thread: SimThread): Strand;
@@ -33,6 +34,8 @@ type Control = { readonly sequence: number; readonly request: ControlRequest };
 /** Simulates the Worker of a broker. The broker itself is that of the product. */
 export class SimThread extends EventEmitter implements BrokerThread {
   readonly id: number;
+  /** Unique for each thread. */
+  readonly incarnation: number;
   readonly strand: Strand;
   broker: Broker | undefined;
   readonly #world: ThreadWorld;
@@ -42,16 +45,18 @@ export class SimThread extends EventEmitter implements BrokerThread {
   readonly #toMain: Line;
   readonly #ports: SimPort[] = [];
   #heartbeat: Heartbeat | undefined;
+  #ticker: Ticker | undefined;
   #control: BrokerControl | undefined;
   #int32: Int32Array | undefined;
   /** waiting: the next iteration is scheduled. */
   #state: 'starting' | 'waiting' | 'asleep' | 'closing' | 'ended' = 'starting';
   #hasExited = false;
 
-  constructor(world: ThreadWorld, data: BrokerThreadData, startMs: number) {
+  constructor(world: ThreadWorld, data: BrokerThreadData, incarnation: number, startMs: number) {
     super();
     this.#world = world;
     this.id = data.id;
+    this.incarnation = incarnation;
     this.#data = { ...data, brokers: structuredClone(data.brokers) };
     this.#own = this.#data.brokers.find(({ id }) => id === data.id) as BrokerAddresses;
     this.strand = world.newStrand(this);
@@ -101,10 +106,11 @@ export class SimThread extends EventEmitter implements BrokerThread {
 
   /** Schedules an iteration if another thread has rung the bell. */
   poll(): void {
+    this.#heartbeat?.confirmPause();
     this.strand.poll();
     if (this.#state !== 'asleep' || this.#int32 === undefined) return;
     const isRung = Atomics.load(this.#int32, this.#own.bell / 4) === AWAKE;
-    if (isRung) this.#scheduleIteration(this.#world.dice.between(...this.#world.plan.wakeMs), false);
+    if (isRung) this.#scheduleIteration(this.#world.dice.between(...this.#world.hardware.wakeMs), false);
   }
 
   /** Runs an iteration while another thread is within a disk call. */
@@ -124,11 +130,10 @@ export class SimThread extends EventEmitter implements BrokerThread {
     this.#heartbeat = new Heartbeat(this.broker.arena, this.#data.heartbeat);
     const heartbeat = this.#heartbeat;
     this.strand.isBlocked = () => heartbeat.isPaused;
-    const { clock } = this.strand;
-    clock.every(TICK_INTERVAL_MS, () => {
-      if (this.#state !== 'closing') this.broker?.tick();
-      heartbeat.beat(clock.nowMs());
-    });
+    const { broker } = this;
+    const onTick = (): boolean => this.#state === 'closing' || broker.tick();
+    this.#ticker = new Ticker(this.strand.clock, heartbeat, broker.metrics.loopDelays, onTick);
+    if (this.#data.disk !== undefined) void broker.injectDiskFault(this.#data.disk);
     this.#control = new BrokerControl({
       broker: this.broker,
       heartbeat,
@@ -155,10 +160,11 @@ export class SimThread extends EventEmitter implements BrokerThread {
   #iterate(isForced: boolean): void {
     const { broker } = this;
     if (broker === undefined || this.#state !== 'waiting') return;
+    this.#ticker?.markActive();
     const worked = (isForced || broker.hasWork()) && broker.runOnce();
     if (this.#state !== 'waiting' || this.strand.isDead) return;
     this.#state = 'asleep';
-    if (worked) this.#scheduleIteration(this.#world.dice.between(...this.#world.plan.iterationMs), true);
+    if (worked) this.#scheduleIteration(this.#world.dice.between(...this.#world.hardware.iterationMs), true);
     else this.#sleep(broker);
   }
 
@@ -167,7 +173,7 @@ export class SimThread extends EventEmitter implements BrokerThread {
     Atomics.store(int32, this.#own.bell / 4, ASLEEP);
     if (broker.hasWork()) {
       Atomics.store(int32, this.#own.bell / 4, AWAKE);
-      this.#scheduleIteration(this.#world.dice.between(...this.#world.plan.iterationMs), true);
+      this.#scheduleIteration(this.#world.dice.between(...this.#world.hardware.iterationMs), true);
     } else if (broker.isThrottled) {
       this.strand.clock.schedule(MAX_THROTTLE_MS, () => this.#scheduleIteration(0, true));
     }

@@ -8,9 +8,8 @@ import { writeTxnMarkersHandler } from '../../../src/transactions/broker/handler
 import { encodeBatch } from '../../engine/log/batch/record-batch-fixtures.ts';
 import { TOPIC } from './observer.ts';
 import { type NewBatch, NumberedRecords } from './sim-batches.ts';
-import { REQUEST_TIMEOUT_MS, type SimClient } from './sim-client.ts';
+import { REQUEST_TIMEOUT_MS, RETRIED, type SimClient } from './sim-client.ts';
 import { Line } from './sim-port.ts';
-import { RETRIED } from './sim-producer.ts';
 
 const MAX_BATCHES = 6;
 const COMMITTED_PERCENT = 60;

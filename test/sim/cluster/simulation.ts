@@ -1,17 +1,8 @@
 // Runs one seed: first with faults, then without. In the end the cluster must recover with all its records.
-// These imports load the modules that the product loads lazily. Loading them within a run would take real
-// time.
-import '../../../src/engine/log/recovery/open-log.ts';
-import '../../../src/engine/log/files/closed-logs.ts';
-import '../../../src/engine/platform/file-stamps.ts';
-import '../../../src/engine/broker/storage/log-compactor.ts';
-import '../../../src/engine/broker/storage/log-scans.ts';
-import '../../../src/engine/broker/storage/log-scrubber.ts';
 import { Dice } from '../dice.ts';
 import { Scheduler } from '../scheduler.ts';
 import type { Violation } from '../world.ts';
 import { describeWorld, isSettled } from './describe.ts';
-import { IdempotentProducer } from './idempotent-producer.ts';
 import { Nemesis } from './nemesis.ts';
 import { drawPlan, type Plan } from './plan.ts';
 import { SimClient } from './sim-client.ts';
@@ -19,10 +10,9 @@ import { SimDeleter } from './sim-deleter.ts';
 import { SimProducer } from './sim-producer.ts';
 import { SimReader } from './sim-reader.ts';
 import { TransactionalProducer } from './sim-transactions.ts';
-import { Killed } from './strand.ts';
 import { World } from './world.ts';
 
-type AnyProducer = SimProducer | IdempotentProducer | TransactionalProducer;
+type AnyProducer = SimProducer | TransactionalProducer;
 
 const TRANSACTIONS_PERCENT = 50;
 const FAULTY_PART = 0.75;
@@ -58,15 +48,12 @@ export async function runCluster(seed: number, options: ClusterOptions): Promise
   const scheduler = new Scheduler(options.trace);
   options.trace?.(JSON.stringify(plan));
   const world = new World(plan, dice, scheduler);
-  const unhandled = (error: unknown): void => {
-    if (!(error instanceof Killed)) world.unhandled(error);
-  };
-  process.on('unhandledRejection', unhandled);
+  process.on('unhandledRejection', world.unhandled);
   try {
     await simulate(world, dice, options.seconds);
   } finally {
     Error.stackTraceLimit = stackTraceLimit;
-    process.off('unhandledRejection', unhandled);
+    process.off('unhandledRejection', world.unhandled);
     world.close();
   }
   const { hash, events, nowMs } = scheduler;
@@ -80,8 +67,8 @@ async function simulate(world: World, dice: Dice, seconds: number): Promise<void
   const clients = (kind: string, count: number): SimClient[] =>
     Array.from({ length: count }, (_, n) => new SimClient(`${kind}${n + 1}`, world, dice.fork()));
   const producers: AnyProducer[] = [
-    ...clients('p', plan.producers).map((client) => new SimProducer(client)),
-    ...clients('i', plan.idempotent).map((client) => new IdempotentProducer(client)),
+    ...clients('p', plan.producers).map((client) => new SimProducer(client, false)),
+    ...clients('i', plan.idempotent).map((client) => new SimProducer(client, true)),
   ];
   for (const producer of producers) world.onMeanwhile(() => producer.burst());
   const readers = clients('r', plan.readers).map((client) => new SimReader(client));
@@ -132,7 +119,7 @@ export async function recover(
   await waitUntil(
     () => producers.every(({ pending }) => pending === 0),
     () =>
-      `${producers.map(({ pending }) => pending).join(' ')} batches have no response; ${describeWorld(world, world.coordinator)}`,
+      `${producers.map(({ pending }) => pending).join(' ')} sends have no outcome; ${describeWorld(world, world.coordinator)}`,
   );
   await waitUntil(
     () => isRecovered(world) && isSettled(world),

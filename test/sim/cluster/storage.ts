@@ -1,14 +1,15 @@
 // The disks of a simulated cluster, which outlive its brokers, and their faults.
-import type { Member } from '../../../src/engine/core/raft/index.ts';
+import type { Durability } from '../../../src/engine/common/types.ts';
 import { DataDirectory } from '../../../src/engine/data-directory/data-directory.ts';
 import type { DirectoryLayout } from '../../../src/engine/data-directory/directory-layout.ts';
+import type { HostSettings } from '../../../src/engine/data-directory/host-settings.ts';
 import { createVoterFiles } from '../../../src/engine/data-directory/voter-files.ts';
 import type { Disk } from '../../../src/engine/log/files/disk.ts';
 import { MemoryDisk } from '../../../src/engine/log/files/memory-disk.ts';
 import { type Fault, FaultyDisk } from '../../engine/log/files/faulty-disk.ts';
 import type { Dice } from '../dice.ts';
 import type { Scheduler } from '../scheduler.ts';
-import { healedSyncMs, type Plan } from './plan.ts';
+import { type Hardware, healedSyncMs } from './plan.ts';
 import { uuidOf } from './sim-process.ts';
 import type { SimThread } from './sim-thread.ts';
 import type { Strand } from './strand.ts';
@@ -30,15 +31,13 @@ export interface StorageUsers {
 export class Storage implements Device {
   /** Called after each change of a disk, and after each sync. */
   onStep: (() => void) | undefined;
-  readonly #plan: Plan;
+  readonly #hardware: Hardware;
   readonly #dice: Dice;
   readonly #scheduler: Scheduler;
   readonly #users: StorageUsers;
   /** Maps each broker to its files. */
   readonly #disks = new Map<number, FaultyDisk>();
-  /** Maps each broker to the files of its voter, with durability memory. */
-  readonly #voterDisks = new Map<number, Disk>();
-  readonly #initialVoters: readonly Member[];
+  #settings: HostSettings = {};
   /** Maps each thread to the number of disk calls until it dies. */
   readonly #doomed = new Map<Strand, number>();
   /** Maps each broker to how many times slower its syncs are. */
@@ -49,27 +48,18 @@ export class Storage implements Device {
   #isHealed = false;
 
   constructor(
-    plan: Plan,
+    hardware: Hardware,
     dice: Dice,
     scheduler: Scheduler,
     users: StorageUsers,
     disks?: ReadonlyMap<number, FaultyDisk>,
   ) {
-    this.#plan = plan;
+    this.#hardware = hardware;
     this.#dice = dice;
     this.#scheduler = scheduler;
     this.#users = users;
-    this.#initialVoters = Array.from({ length: plan.brokers }, (_, n) => ({
-      id: n + 1,
-      directoryId: uuidOf(-1 - n),
-    }));
-    for (const id of this.ids) this.wipe(id);
     for (const [id, disk] of disks ?? []) this.#disks.set(id, held(disk));
     this.#isMade = disks !== undefined;
-  }
-
-  get ids(): number[] {
-    return this.#initialVoters.map(({ id }) => id);
   }
 
   get isInspecting(): boolean {
@@ -77,39 +67,46 @@ export class Storage implements Device {
   }
 
   diskOf(id: number, strand: Strand): Disk {
+    if (!this.#disks.has(id)) this.wipe(id);
     return new StrandDisk(this.#disks.get(id) as FaultyDisk, strand, this);
   }
 
-  async openDirectory(main: Strand): Promise<DataDirectory> {
-    const origin = { clusterId: CLUSTER_ID, initialVoters: this.#initialVoters, isBootstrapping: false };
+  /** Creates a cluster with these voters, unless the disks have one. */
+  async openDirectory(
+    main: Strand,
+    durability: Durability,
+    voters: readonly number[],
+  ): Promise<DataDirectory> {
+    const initialVoters = voters.map((id) => ({ id, directoryId: uuidOf(-id) }));
+    const origin = { clusterId: CLUSTER_ID, initialVoters, isBootstrapping: false };
     const isNew = !this.#isMade;
-    if (this.#plan.durability === 'memory') {
-      for (const { id, directoryId } of this.#initialVoters) {
-        const disk = new MemoryDisk();
-        await createVoterFiles(disk, directoryId, false);
-        this.#voterDisks.set(id, disk);
-      }
+    if (durability === 'memory') {
+      const disks = new Map(voters.map((id) => [id, new MemoryDisk()]));
+      for (const [id, disk] of disks) await createVoterFiles(disk, uuidOf(-id), false);
       this.#isMade = true;
-      return new DataDirectory(origin, isNew, undefined, 'memory', this.#voterDisks);
+      return new DataDirectory(origin, isNew, undefined, 'memory', disks);
     }
-    if (isNew)
-      for (const { id, directoryId } of this.#initialVoters)
-        await createVoterFiles(this.diskOf(id, main), directoryId, true);
+    if (isNew) for (const id of voters) await createVoterFiles(this.diskOf(id, main), uuidOf(-id), true);
     this.#isMade = true;
-    const place: DirectoryLayout = {
+    const layout: DirectoryLayout = {
       path: '/simulated',
       root: '/simulated',
       lock: {},
       close: async () => undefined,
       isOurs: () => true,
-      brokers: () => this.ids,
+      brokers: () => [...this.#disks.keys()],
       rootOf: () => '/simulated',
       disk: (id) => this.diskOf(id, main),
       voterDisk: (id) => this.diskOf(id, main),
       makeLogDir: () => Promise.resolve(),
       wipe: async (id) => this.wipe(id),
     };
-    return new DataDirectory(origin, isNew, place, this.#plan.durability);
+    return Object.assign(new DataDirectory(origin, isNew, layout, durability), {
+      readSettings: () => this.#settings,
+      storeSettings: async (settings: HostSettings) => {
+        this.#settings = settings;
+      },
+    });
   }
 
   touch(strand: Strand): void {
@@ -125,7 +122,7 @@ export class Storage implements Device {
   sync(strand: Strand, disk: Disk, path: string, begin: () => Promise<void>): Promise<void> {
     const done = begin();
     const id = this.#users.threadOf(strand)?.id;
-    const [least, most] = this.#isHealed ? healedSyncMs : this.#plan.syncMs;
+    const [least, most] = this.#isHealed ? healedSyncMs : this.#hardware.syncMs;
     const slower = id === undefined || this.#isHealed ? 1 : (this.#slow.get(id) ?? 1);
     const delayMs = this.#dice.between(least, most) * slower;
     const describe = (): string => `${strand.name} has synced ${path}`;
@@ -179,7 +176,7 @@ export class Storage implements Device {
   healAll(): void {
     this.#isHealed = true;
     this.#doomed.clear();
-    for (const id of this.ids) this.heal(id);
+    for (const id of this.#disks.keys()) this.heal(id);
   }
 
   /** Replaces the directory of a broker that is down by an empty one. */

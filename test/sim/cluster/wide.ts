@@ -3,7 +3,6 @@
 import { percentiles } from '../../../src/engine/shared/metrics.ts';
 import { Dice } from '../dice.ts';
 import { Scheduler } from '../scheduler.ts';
-import { IdempotentProducer } from './idempotent-producer.ts';
 import type { Plan } from './plan.ts';
 import { SimClient } from './sim-client.ts';
 import { SimProducer } from './sim-producer.ts';
@@ -141,8 +140,8 @@ class Wide {
     const clients = (kind: string, count: number): SimClient[] =>
       Array.from({ length: count }, (_, n) => new SimClient(`${kind}${n + 1}`, world, this.#dice.fork()));
     const producers = [
-      ...clients('p', plan.producers).map((client) => new SimProducer(client)),
-      ...clients('i', plan.idempotent).map((client) => new IdempotentProducer(client)),
+      ...clients('p', plan.producers).map((client) => new SimProducer(client, false)),
+      ...clients('i', plan.idempotent).map((client) => new SimProducer(client, true)),
     ];
     const readers = clients('r', plan.readers).map((client) => new SimReader(client));
     world.boot();

@@ -1,34 +1,30 @@
-// The simulated cluster: its process, brokers, disks and clients.
-import { MessageServer } from '../../../src/cluster/broker/message-server.ts';
+// A simulated cluster under random faults: it restarts its process, and runs the checkers after every event.
+import type { BrokerMetadataCache } from '../../../src/engine/broker/broker-host.ts';
 import { topicConfig, topicDefaults } from '../../../src/engine/common/config.ts';
 import { Coordinator, type CoordinatorOptions } from '../../../src/engine/coordinator/coordinator.ts';
 import type { ClusterEnvironment } from '../../../src/engine/coordinator/environment.ts';
 import type { MetadataPartition } from '../../../src/engine/core/metadata/image.ts';
 import type { Replica } from '../../../src/engine/core/replication/replica.ts';
-import { MemoryDisk } from '../../../src/engine/log/files/memory-disk.ts';
-import { systemPlatform } from '../../../src/engine/platform/system.ts';
+import { brokerIds } from '../../../src/engine/data-directory/data-directory.ts';
 import { pause } from '../../../src/engine/platform/timers.ts';
 import type { MaintenanceSettings } from '../../../src/engine/shared/control-messages.ts';
 import type { FaultyDisk } from '../../engine/log/files/faulty-disk.ts';
 import type { Dice } from '../dice.ts';
 import type { Scheduler } from '../scheduler.ts';
-import type { Violation } from '../world.ts';
-import { giveArena, takeArena } from './arena-pool.ts';
 import { Canon } from './canon.ts';
 import { allCheckers } from './checkers/index.ts';
 import { describePartition, describeReplica } from './describe.ts';
+import { Host } from './host.ts';
 import { type BrokerView, type Observer, TOPIC, type WorldView } from './observer.ts';
 import type { Plan } from './plan.ts';
 import { SimDirectory } from './sim-directory.ts';
-import { Line, SimPort } from './sim-port.ts';
-import { SimProcess, uuidOf } from './sim-process.ts';
-import { SimThread, type ThreadWorld } from './sim-thread.ts';
-import { type End, Storage, type StorageUsers } from './storage.ts';
-import { Strand } from './strand.ts';
-import { StrandDisk } from './strand-disk.ts';
+import type { Line } from './sim-port.ts';
+import type { SimProcess } from './sim-process.ts';
+import type { SimThread } from './sim-thread.ts';
+import type { End } from './storage.ts';
+import type { Strand } from './strand.ts';
 
 const RESTART_AFTER_MS = 300;
-const START_MS = [1, 30] as const;
 
 export interface WorldOptions {
   /** Whether the checkers run. They assume that nothing committed is ever lost. Default: true. */
@@ -39,19 +35,12 @@ export interface WorldOptions {
   readonly disks?: ReadonlyMap<number, FaultyDisk>;
 }
 
-export class World implements WorldView, StorageUsers {
+export class World extends Host implements WorldView {
   readonly plan: Plan;
-  readonly scheduler: Scheduler;
+  readonly ids: readonly number[];
   readonly canon = new Canon();
-  violation: Violation | undefined;
-  isInspecting = false;
-  readonly #dice: Dice;
   readonly #checkers: readonly Observer[];
   readonly #options: WorldOptions;
-  readonly storage: Storage;
-  /** Maps each broker to its present thread. */
-  readonly threads = new Map<number, SimThread>();
-  readonly #incarnations = new Map<SimThread, number>();
   readonly #seenDead = new WeakSet<SimThread>();
   readonly #dirty = new Set<SimThread>();
   readonly #known = new Map<number, MetadataPartition>();
@@ -59,56 +48,23 @@ export class World implements WorldView, StorageUsers {
   readonly #excused = new Set<string>();
   readonly #attachers: ((coordinator: Coordinator) => void)[] = [];
   readonly #described = new WeakMap<Replica, string>();
-  readonly #bursts: (() => void)[] = [];
-  readonly #watchers: (() => void)[] = [];
-  #process: SimProcess | undefined;
   #isMainDirty = false;
-  #uuids = 0;
-  #depth = 0;
 
   constructor(plan: Plan, dice: Dice, scheduler: Scheduler, options: WorldOptions = {}) {
+    super(plan, dice, scheduler, options.disks);
     this.plan = plan;
-    this.#dice = dice.fork();
-    this.scheduler = scheduler;
-    this.storage = new Storage(plan, this.#dice, scheduler, this, options.disks);
+    this.ids = brokerIds(plan.brokers);
     this.#checkers = options.isChecked === false ? [] : allCheckers(this);
     this.#options = options;
-    // The ids on those disks must not come again.
-    if (options.disks !== undefined) this.#uuids = 1 << 20;
-    scheduler.between = () => this.#poll();
-    scheduler.stuck = (message) => this.violate('No endless loop', message);
-  }
-
-  get nowMs(): number {
-    return this.scheduler.nowMs;
-  }
-
-  get ids(): number[] {
-    return this.storage.ids;
   }
 
   /** Undefined while the cluster is down or starting. */
   get coordinator(): Coordinator | undefined {
-    return this.#process?.coordinator;
-  }
-
-  get main(): Strand | undefined {
-    return this.#process?.main;
-  }
-
-  violate(invariant: string, detail: string): void {
-    if (this.violation !== undefined) return;
-    this.violation = { invariant, detail, atMs: this.nowMs };
-    this.scheduler.note(`VIOLATED: ${invariant}: ${detail}`);
-    this.scheduler.stop();
+    return this.process?.coordinator;
   }
 
   brokers(): BrokerView[] {
-    return [...this.threads.values()].flatMap((thread) => {
-      const { broker, id } = thread;
-      const incarnation = this.#incarnations.get(thread) as number;
-      return broker === undefined || thread.isDead ? [] : [{ id, incarnation, broker }];
-    });
+    return [...this.threads.values()].flatMap((thread) => (thread.isDead ? [] : (viewOf(thread) ?? [])));
   }
 
   partitions(): readonly MetadataPartition[] {
@@ -129,42 +85,23 @@ export class World implements WorldView, StorageUsers {
     this.#attachers.push(attach);
   }
 
-  /** Calls `burst` while a thread is within a disk call. */
-  onMeanwhile(burst: () => void): void {
-    this.#bursts.push(burst);
-  }
-
-  /** Calls `watch` between two events. */
-  onPoll(watch: () => void): void {
-    this.#watchers.push(watch);
-  }
-
   // The process.
 
   boot(): void {
-    if (this.#process !== undefined) return;
-    const main = new Strand(
-      'main',
-      this.scheduler,
-      () => {
-        this.#isMainDirty = true;
-      },
-      (error) => this.#broken('the main thread', error),
-    );
-    const process = new SimProcess(main, takeArena());
-    this.#process = process;
-    main.run(() => {
-      this.#start(process).catch((error: unknown) => {
-        if (main.isDead) return;
+    if (this.process !== undefined) return;
+    const { process, environment } = this.startProcess();
+    process.main.run(() => {
+      this.#start(process, environment).catch((error: unknown) => {
+        if (process.main.isDead) return;
         this.scheduler.note(`the start has failed: ${(error as Error).message}`);
         this.endProcess('kill');
       });
     });
   }
 
-  async #start(process: SimProcess): Promise<void> {
+  async #start(process: SimProcess, environment: ClusterEnvironment): Promise<void> {
     const { plan } = this;
-    const directory = await this.storage.openDirectory(process.main);
+    const directory = await this.storage.openDirectory(process.main, plan.durability, this.ids);
     const coordinator = await Coordinator.start({
       durability: plan.durability,
       directory,
@@ -177,7 +114,7 @@ export class World implements WorldView, StorageUsers {
       sessionMs: plan.sessionMs,
       maintenance: this.#options.maintenance,
       topicCreation: this.#options.topicCreation,
-      environment: this.#environment(process),
+      environment,
     });
     if (process.main.isDead) return;
     process.coordinator = coordinator;
@@ -204,18 +141,12 @@ export class World implements WorldView, StorageUsers {
     for (const attach of this.#attachers) attach(coordinator);
   }
 
-  /** Ends all threads at once. The process restarts after some time. */
-  endProcess(end: End): void {
-    const process = this.#process;
-    if (process === undefined) return;
-    this.#process = undefined;
-    process.main.isDead = true;
-    for (const thread of this.threads.values()) thread.strand.isDead = true;
+  /** The process restarts after some time. */
+  override endProcess(end: End): void {
+    if (this.process === undefined) return;
     for (const checker of this.#checkers) checker.processEnded?.();
-    this.threads.clear();
     this.#dirty.clear();
-    this.storage.endProcess(end);
-    giveArena(process.arena);
+    super.endProcess(end);
     this.scheduler.schedule(
       RESTART_AFTER_MS,
       'fault',
@@ -224,86 +155,18 @@ export class World implements WorldView, StorageUsers {
     );
   }
 
-  #environment(process: SimProcess): ClusterEnvironment {
-    const { plan, scheduler } = this;
-    const dice = this.#dice.fork();
-    const threadWorld: ThreadWorld = {
-      plan,
-      dice: dice.fork(),
-      main: process.main,
-      newStrand: (thread) => this.#newStrand(thread),
-      newLine: (name) => new Line(scheduler, dice.fork(), plan.portMs, () => name),
-      environmentOf: (thread) => ({
-        clock: thread.strand.clock,
-        newUuid: () => this.#newUuid(),
-        openDisk: (root) =>
-          root === undefined
-            ? new StrandDisk(new MemoryDisk(), thread.strand, this.storage)
-            : this.storage.diskOf(thread.id, thread.strand),
-        openMetadata: () => SimDirectory.open(this, thread.strand, threadWorld.newLine),
-        // The module is imported statically, because the time that an import takes would change the schedule.
-        loadExtension: async (...args) => new MessageServer(...args),
-      }),
-    };
-    return {
-      ...systemPlatform,
-      clock: process.main.clock,
-      sizes: {
-        tailRingBytes: plan.ringBytes,
-        requestChannelBytes: plan.channelBytes,
-        responseChannelBytes: plan.channelBytes,
-      },
-      random: () => dice.fraction(),
-      newUuid: () => this.#newUuid(),
-      newArena: () => process.arena,
-      connect: () => SimPort.pair(scheduler, dice, plan.portMs),
-      diskSpaceAt: (path) => ({ disk: path, freeBytes: Number.POSITIVE_INFINITY }),
-      startThread: (data) => {
-        const thread = new SimThread(threadWorld, data, dice.between(...START_MS));
-        this.threads.set(data.id, thread);
-        this.#incarnations.set(thread, this.#incarnations.size + 1);
-        return thread;
-      },
-    };
+  /** There is no Cluster here that would serve the brokers' requests. */
+  protected override openMetadata(
+    _cluster: unknown,
+    strand: Strand,
+    newLine: (name: string) => Line,
+  ): Promise<BrokerMetadataCache> {
+    return SimDirectory.open(this, strand, newLine);
   }
 
-  #newStrand(thread: SimThread): Strand {
-    return new Strand(
-      `broker ${thread.id}`,
-      this.scheduler,
-      () => this.#dirty.add(thread),
-      (error) => this.#broken(`broker ${thread.id}`, error),
-    );
-  }
-
-  #newUuid(): string {
-    this.#uuids += 1;
-    return uuidOf(this.#uuids);
-  }
-
-  #broken(who: string, error: unknown): void {
-    const message = error instanceof Error ? (error.stack ?? error.message) : String(error);
-    this.violate('The product has no uncaught errors and failed assertions', `${who}: ${message}`);
-  }
-
-  /** Reports an unhandled rejection in the product. */
-  readonly unhandled = (error: unknown): void => this.#broken('an unknown thread', error);
-
-  // Threads.
-
-  /** Lets other threads run while this one is within a disk call. */
-  runOthers(strand: Strand): void {
-    if (this.#depth > 0 || !this.#dice.percent(this.plan.meanwhilePercent)) return;
-    this.#depth += 1;
-    for (const burst of this.#bursts) if (this.#dice.percent(30)) burst();
-    for (const thread of this.threads.values())
-      if (thread.strand !== strand && this.#dice.percent(50)) thread.iterateMeanwhile();
-    this.#depth -= 1;
-  }
-
-  threadOf(strand: Strand): SimThread | undefined {
-    for (const thread of this.threads.values()) if (thread.strand === strand) return thread;
-    return undefined;
+  protected override onAction(thread: SimThread | undefined): void {
+    if (thread === undefined) this.#isMainDirty = true;
+    else this.#dirty.add(thread);
   }
 
   // Faults.
@@ -323,21 +186,12 @@ export class World implements WorldView, StorageUsers {
 
   heal(): void {
     this.storage.healAll();
-    this.#process?.main.resume();
+    this.process?.main.resume();
     for (const thread of this.threads.values()) thread.strand.resume();
     this.coordinator?.brokers.heal();
     for (const id of this.ids) {
       if (this.coordinator?.brokers.find(id) !== undefined) this.coordinator.brokers.resume(id);
     }
-  }
-
-  /** Releases the memory for the next cluster. */
-  close(): void {
-    const process = this.#process;
-    if (process === undefined) return;
-    process.main.isDead = true;
-    for (const thread of this.threads.values()) thread.strand.isDead = true;
-    giveArena(process.arena);
   }
 
   /** Runs the expensive checks, when nothing happens any more. */
@@ -359,30 +213,23 @@ export class World implements WorldView, StorageUsers {
 
   // Between two events.
 
-  #poll(): void {
+  protected override poll(): void {
     this.#whileInspecting(() => this.#checkAll());
-    for (const watch of this.#watchers) watch();
-    this.#process?.main.poll();
     for (const thread of this.threads.values()) {
+      if (!thread.isDead || this.#seenDead.has(thread)) continue;
+      this.#seenDead.add(thread);
       // With durability memory its records are lost.
-      if (thread.isDead && this.plan.durability === 'memory' && !this.#seenDead.has(thread))
-        this.excuse(thread.id);
-      if (thread.isDead) this.#seenDead.add(thread);
-      thread.poll();
+      if (this.plan.durability === 'memory') this.excuse(thread.id);
     }
+    super.poll();
   }
 
   #checkAll(): void {
-    const views = [...this.#dirty].flatMap((thread) => this.#viewOf(thread) ?? []);
+    const views = [...this.#dirty].flatMap((thread) => viewOf(thread) ?? []);
     this.#dirty.clear();
     for (const view of views) for (const checker of this.#checkers) checker.moved?.(view);
     for (const view of views) this.#checkBroker(view);
     if (this.#isMainDirty) this.#checkMetadata();
-  }
-
-  #viewOf(thread: SimThread): BrokerView | undefined {
-    const { broker, id } = thread;
-    return broker && { id, broker, incarnation: this.#incarnations.get(thread) as number };
   }
 
   #checkBroker(view: BrokerView): void {
@@ -418,4 +265,8 @@ export class World implements WorldView, StorageUsers {
         if (!partition.isr.includes(id)) this.#excused.delete(`${id} ${partition.id}`);
     }
   }
+}
+
+function viewOf({ id, broker, incarnation }: SimThread): BrokerView | undefined {
+  return broker && { id, broker, incarnation };
 }

@@ -1,11 +1,9 @@
 // Cuts the power of a cluster under a mixed workload. At many steps of its disks, a second cluster starts from what a
 // cut would have left. The first cluster also loses power itself, so that cuts hit logs that were just recovered.
-import '../cluster/simulation.ts';
 import { clusterConfig } from '../../../src/engine/common/cluster-config.ts';
 import { TRANSACTIONS_TOPIC } from '../../../src/engine/core/coordinator-partition.ts';
 import type { FaultyDisk } from '../../engine/log/files/faulty-disk.ts';
 import { drawPlan, type Plan } from '../cluster/plan.ts';
-import { Killed } from '../cluster/strand.ts';
 import { World } from '../cluster/world.ts';
 import { Dice } from '../dice.ts';
 import { Scheduler } from '../scheduler.ts';
@@ -37,9 +35,6 @@ export async function runPower(
   const scheduler = new Scheduler(trace);
   const world = new World(plan, dice, scheduler, OPTIONS);
   const workload = new Workload(dice.fork());
-  const unhandled = (error: unknown): void => {
-    if (!(error instanceof Killed)) world.unhandled(error);
-  };
   const cuts: Cut[] = [];
   const cutter = dice.fork();
   const counts = { steps: 0, cuts: 0, promises: 0 };
@@ -53,7 +48,7 @@ export async function runPower(
     world.endProcess('power loss');
   };
   scheduler.schedule(dice.between(0.3, 0.9) * seconds * 1_000, 'fault', () => 'the power is cut', cutPower);
-  process.on('unhandledRejection', unhandled);
+  process.on('unhandledRejection', world.unhandled);
   try {
     world.boot();
     while (!scheduler.isStopped && scheduler.nowMs < seconds * 1_000) {
@@ -64,7 +59,7 @@ export async function runPower(
       }
     }
   } finally {
-    process.off('unhandledRejection', unhandled);
+    process.off('unhandledRejection', world.unhandled);
     world.close();
   }
   const { hash, events, nowMs: simulatedMs } = scheduler;

@@ -7,7 +7,6 @@ import { Nemesis } from '../cluster/nemesis.ts';
 import { drawPlan, type Plan } from '../cluster/plan.ts';
 import { SimClient } from '../cluster/sim-client.ts';
 import { recover } from '../cluster/simulation.ts';
-import { Killed } from '../cluster/strand.ts';
 import { World } from '../cluster/world.ts';
 import { Dice } from '../dice.ts';
 import { Scheduler } from '../scheduler.ts';
@@ -41,14 +40,11 @@ export async function runTransactions(
   trace?.(JSON.stringify(plan));
   const world = new World(plan, dice, scheduler);
   const ledger = new Ledger((invariant, detail) => world.violate(invariant, detail));
-  const unhandled = (error: unknown): void => {
-    if (!(error instanceof Killed)) world.unhandled(error);
-  };
-  process.on('unhandledRejection', unhandled);
+  process.on('unhandledRejection', world.unhandled);
   try {
     await simulate(world, dice, ledger, seconds);
   } finally {
-    process.off('unhandledRejection', unhandled);
+    process.off('unhandledRejection', world.unhandled);
     world.close();
   }
   const { hash, events, nowMs: simulatedMs } = scheduler;

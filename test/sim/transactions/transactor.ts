@@ -17,8 +17,7 @@ import {
   txnOffsetCommit,
 } from '../../../src/transactions/protocol/transactions.ts';
 import { encodeBatch } from '../../engine/log/batch/record-batch-fixtures.ts';
-import { REQUEST_TIMEOUT_MS, type SimClient } from '../cluster/sim-client.ts';
-import { RETRIED } from '../cluster/sim-producer.ts';
+import { REQUEST_TIMEOUT_MS, RETRIED, type SimClient } from '../cluster/sim-client.ts';
 import type { KnownTransaction, Ledger } from './ledger.ts';
 
 /** The topic to which the transactions write. */

@@ -13,6 +13,7 @@ import { LeadershipTransfers } from './leadership-transfers.ts';
 import { OneLeader } from './one-leader.ts';
 import { PartitionEpochs } from './partition-epochs.ts';
 import { Reads } from './reads.ts';
+import { Rejections } from './rejections.ts';
 import { RisingHwm } from './rising-hwm.ts';
 import { Transactions } from './transactions.ts';
 
@@ -32,6 +33,7 @@ export function allCheckers(world: WorldView): Observer[] {
     new Reads(world),
     new Deletions(world),
     new ExactlyOnce(world),
+    new Rejections(world),
     new Transactions(world),
     new EndState(world),
   ];
