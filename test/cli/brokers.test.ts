@@ -4,17 +4,9 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { runCommandLine } from '../../src/cli/program.ts';
 import type { Cluster } from '../../src/index.ts';
+import { numbered, partitionOf, stateOf, valuesOf } from '../cluster/helpers.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
-import {
-  type FixtureOptions,
-  freePorts,
-  numbered,
-  partitionOf,
-  stateOf,
-  until,
-  valuesOf,
-  withCluster,
-} from '../threads/fixtures.ts';
+import { type FixtureOptions, freePorts, until, withCluster } from '../threads/fixtures.ts';
 import { type CommandResult, linesOf, tidemark } from './fixtures.ts';
 
 /** No broker is fenced, however slow the machine is. */

@@ -3,7 +3,8 @@
 // The commands that change topics, replicas and leaders of a running cluster.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { allInSync, partitionOf, until, withCluster } from '../threads/fixtures.ts';
+import { partitionOf } from '../cluster/helpers.ts';
+import { allInSync, until, withCluster } from '../threads/fixtures.ts';
 import { linesOf } from './fixtures.ts';
 import { launch, runOn, type Server, startServer } from './program-fixtures.ts';
 

@@ -4,7 +4,8 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { connect } from '../../src/index.ts';
-import { stateOf, until, withCluster } from '../threads/fixtures.ts';
+import { stateOf } from '../cluster/helpers.ts';
+import { until, withCluster } from '../threads/fixtures.ts';
 import { linesOf, tidemark } from './fixtures.ts';
 import { launch, runOn, type Server, startServer } from './program-fixtures.ts';
 

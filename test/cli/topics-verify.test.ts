@@ -7,9 +7,10 @@ import * as assert from 'uvu/assert';
 import { compareReplicas, type ReadReplicas } from '../../src/cli/replica-comparison.ts';
 import { nextOffset, writeLeaderEpoch, writeProducer } from '../../src/engine/log/batch/record-batch.ts';
 import type { Cluster, TopicConfigInput } from '../../src/index.ts';
+import { numbered, partitionOf } from '../cluster/helpers.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { encodeBatch } from '../engine/log/batch/record-batch-fixtures.ts';
-import { numbered, partitionOf, sleep, until, withCluster } from '../threads/fixtures.ts';
+import { sleep, until, withCluster } from '../threads/fixtures.ts';
 import { linesOf, tidemark } from './fixtures.ts';
 
 /** Records are written as 'key=value', and a tombstone as 'key'. */

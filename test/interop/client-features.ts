@@ -12,7 +12,8 @@ import {
 import { CompressionTypes, Kafka, logLevel } from 'kafkajs';
 import * as assert from 'uvu/assert';
 import { type Cluster, connect } from '../../src/index.ts';
-import { numbered, partitionOf, until, valuesOf, withCluster } from '../threads/fixtures.ts';
+import { numbered, partitionOf, valuesOf } from '../cluster/helpers.ts';
+import { until, withCluster } from '../threads/fixtures.ts';
 import { tableOf } from '../tools/examples.ts';
 import type { Checks } from './checks.ts';
 import { findClient, otherClients } from './other-clients.ts';

@@ -8,8 +8,9 @@ import { faultsOf } from '../chaos/faults.ts';
 import type { FinalLog } from '../chaos/history.ts';
 import { readLogs } from '../chaos/logs.ts';
 import { Nemesis } from '../chaos/nemesis.ts';
+import { partitionOf, text } from '../cluster/helpers.ts';
 import { seededRandom } from '../engine/log/seeded-random.ts';
-import { partitionOf, text, until } from '../threads/fixtures.ts';
+import { until } from '../threads/fixtures.ts';
 import { SESSION_MS, type Tool, Tools } from './verifiable-clients.ts';
 import { checkTools, parseValue, type ToolAnomaly } from './verifiable-history.ts';
 

@@ -3,7 +3,8 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { BROKER_SESSION_MS } from '../../src/engine/common/limits.ts';
 import type { BrokerChange, Cluster, IsrChange, LeaderChange } from '../../src/index.ts';
-import { allInSync, stateOf, until, withCluster } from '../threads/fixtures.ts';
+import { stateOf } from '../cluster/helpers.ts';
+import { allInSync, until, withCluster } from '../threads/fixtures.ts';
 
 /** Leaders, in-sync replicas and brokers, as known to a listener that was notified of each change. */
 class Listener {

@@ -2,8 +2,9 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { Cluster, type Logger } from '../../src/index.ts';
+import { numbered, partitionOf } from '../cluster/helpers.ts';
 import { rejection } from '../engine/client/error-assertions.ts';
-import { allInSync, numbered, partitionOf, until, withCluster } from '../threads/fixtures.ts';
+import { allInSync, until, withCluster } from '../threads/fixtures.ts';
 
 const isRejected = rejection('INVALID_ARGUMENT');
 

@@ -3,8 +3,9 @@ import { Registry } from 'prom-client';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { Cluster, METRICS_CONTENT_TYPE } from '../../src/index.ts';
+import { numbered } from '../cluster/helpers.ts';
 import { rejection } from '../engine/client/error-assertions.ts';
-import { numbered, withCluster } from '../threads/fixtures.ts';
+import { withCluster } from '../threads/fixtures.ts';
 import { cpuMs } from '../tools/cpu-time.ts';
 import { Scrape } from './samples.ts';
 

@@ -6,8 +6,9 @@ import { Arena } from '../../src/engine/shared/arena.ts';
 import { METRICS_BYTES, Metrics } from '../../src/engine/shared/metrics.ts';
 import { Cluster } from '../../src/index.ts';
 import { healthOf } from '../../src/monitor/health.ts';
+import { partitionOf } from '../cluster/helpers.ts';
 import { rejection } from '../engine/client/error-assertions.ts';
-import { allInSync, partitionOf, until, withCluster } from '../threads/fixtures.ts';
+import { allInSync, until, withCluster } from '../threads/fixtures.ts';
 
 const WELL = { ok: true, problems: [] };
 

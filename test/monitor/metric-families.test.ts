@@ -8,8 +8,9 @@ import * as assert from 'uvu/assert';
 import { TICK_INTERVAL_MS } from '../../src/engine/common/limits.ts';
 import { batchBytes, readRecordCount } from '../../src/engine/log/batch/record-batch.ts';
 import type { Cluster } from '../../src/index.ts';
+import { numbered, partitionOf } from '../cluster/helpers.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
-import { allInSync, numbered, partitionOf, sleep, until, withCluster } from '../threads/fixtures.ts';
+import { allInSync, sleep, until, withCluster } from '../threads/fixtures.ts';
 import { Scrape } from './samples.ts';
 
 interface LogCount {

@@ -1,6 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { numbered, partitionOf, recordsOf, until, withCluster } from '../threads/fixtures.ts';
+import { numbered, partitionOf, recordsOf } from '../cluster/helpers.ts';
+import { until, withCluster } from '../threads/fixtures.ts';
 
 test('rates are those of the time between two reads, also if a broker starts again in between', () =>
   withCluster({ partitions: 3 }, async (cluster) => {

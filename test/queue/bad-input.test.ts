@@ -6,9 +6,10 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { EPOCHS_FILE } from '../../src/engine/log/files/file-names.ts';
 import { Cluster, openQueue } from '../../src/index.ts';
+import { valuesOf } from '../cluster/helpers.ts';
 import { assertRejected, rejection } from '../engine/client/error-assertions.ts';
 import { restoreVector, withDirectory } from '../engine/data-directory/directory-fixtures.ts';
-import { until, valuesOf } from '../threads/fixtures.ts';
+import { until } from '../threads/fixtures.ts';
 import { oneIfQuick } from '../tools/quick.ts';
 import { countsOf, HeldJobs, named, shareCluster } from './api-fixtures.ts';
 

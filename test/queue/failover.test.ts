@@ -5,7 +5,8 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { BROKER_SESSION_MS } from '../../src/engine/common/limits.ts';
 import type { Job } from '../../src/index.ts';
-import { allInSync, assertReplicated, partitionOf, sleep, until, withCluster } from '../threads/fixtures.ts';
+import { partitionOf } from '../cluster/helpers.ts';
+import { allInSync, assertReplicated, sleep, until, withCluster } from '../threads/fixtures.ts';
 import { countsOf, eventsOf } from './api-fixtures.ts';
 
 const KEYS = 20;

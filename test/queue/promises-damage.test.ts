@@ -6,9 +6,10 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { BatchAttribute, CRC_FROM } from '../../src/engine/log/batch/record-batch.ts';
 import { Cluster, type Queue } from '../../src/index.ts';
+import { partitionOf } from '../cluster/helpers.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
-import { allInSync, assertReplicated, partitionOf, until } from '../threads/fixtures.ts';
+import { allInSync, assertReplicated, until } from '../threads/fixtures.ts';
 import { isQuick, oneIfQuick } from '../tools/quick.ts';
 import { countsOf, fieldsOf } from './api-fixtures.ts';
 

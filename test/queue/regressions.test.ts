@@ -1,7 +1,8 @@
 // Faults of the queue that prefetched jobs. Those that need other processes are in regressions-processes.test.ts.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { partitionOf, until } from '../threads/fixtures.ts';
+import { partitionOf } from '../cluster/helpers.ts';
+import { until } from '../threads/fixtures.ts';
 import { isQuick } from '../tools/quick.ts';
 import { HeldJobs, HOUR, named, numbers, quiesce, shareCluster, untilState } from './api-fixtures.ts';
 

@@ -10,7 +10,8 @@ import { MAX_JOB_RESULT_BYTES, MAX_JOB_VALUE_BYTES } from '../../src/engine/comm
 import { makeTemporaryDirectory } from '../../src/engine/data-directory/data-directory.ts';
 import { Cluster, connect, type Job, type JobError, type Queue } from '../../src/index.ts';
 import { alterQueue, encodeJson } from '../../src/queue/protocol/requests.ts';
-import { allInSync, partitionOf, until } from '../threads/fixtures.ts';
+import { partitionOf } from '../cluster/helpers.ts';
+import { allInSync, until } from '../threads/fixtures.ts';
 import { WireClient } from '../threads/wire-client.ts';
 import { countsOf, fieldsOf, HeldJobs, HOUR, named, shareCluster, untilState } from './api-fixtures.ts';
 

@@ -5,8 +5,9 @@ import { Kafka, logLevel, Partitioners } from 'kafkajs';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { connect, json } from '../../src/index.ts';
+import { partitionOf, valuesOf } from '../cluster/helpers.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
-import { allInSync, partitionOf, until, valuesOf } from '../threads/fixtures.ts';
+import { allInSync, until } from '../threads/fixtures.ts';
 import { countsOf, eventsOf, fieldsOf, HeldJobs, HOUR, shareCluster } from './api-fixtures.ts';
 
 const { cluster, open } = await shareCluster({ brokers: 3, listen: { port: 0 } });

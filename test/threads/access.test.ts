@@ -18,8 +18,9 @@ import { metadata } from '../../src/kafka/protocol/topics.ts';
 import type { StoredJob } from '../../src/queue/client/backend.ts';
 import { DEFAULT_JOB_OPTIONS } from '../../src/queue/core/job-options.ts';
 import { pollJobs, watchJobs } from '../../src/queue/protocol/requests.ts';
+import { valuesOf } from '../cluster/helpers.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
-import { sleep, until, valuesOf, withCluster } from './fixtures.ts';
+import { sleep, until, withCluster } from './fixtures.ts';
 import { ask, WireClient } from './wire-client.ts';
 
 const { AclOperationTypes, AclPermissionTypes, AclResourceTypes, Kafka, logLevel, ResourcePatternTypes } =

@@ -2,8 +2,9 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { TICK_INTERVAL_MS } from '../../src/engine/common/limits.ts';
+import { numbered, partitionOf, valuesOf } from '../cluster/helpers.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
-import { assertReplicated, numbered, partitionOf, until, valuesOf, withCluster } from './fixtures.ts';
+import { assertReplicated, until, withCluster } from './fixtures.ts';
 
 test('with acks=0 the records arrive, and their offsets are reported as -1', () =>
   withCluster({}, async (cluster) => {

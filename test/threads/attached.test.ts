@@ -6,9 +6,10 @@ import * as assert from 'uvu/assert';
 import { Client } from '../../src/cluster/client/client.ts';
 import { terminateSafely } from '../../src/engine/platform/thread-end.ts';
 import { type Cluster, connect } from '../../src/index.ts';
+import { numbered, partitionOf, recordsOf, text } from '../cluster/helpers.ts';
 import { assertRejected, outcomeOf, rejection } from '../engine/client/error-assertions.ts';
 import type { AttachedTask } from './attached-worker.ts';
-import { assertReplicated, numbered, partitionOf, recordsOf, text, until, withCluster } from './fixtures.ts';
+import { assertReplicated, until, withCluster } from './fixtures.ts';
 
 const SESSION_MS = 2_000;
 

@@ -1,8 +1,9 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { RecordPlace } from '../../src/index.ts';
+import { numbered, partitionOf } from '../cluster/helpers.ts';
 import { outcomeOf, rejection } from '../engine/client/error-assertions.ts';
-import { assertReplicated, numbered, partitionOf, until, withCluster } from './fixtures.ts';
+import { assertReplicated, until, withCluster } from './fixtures.ts';
 
 test('sends beyond a small buffer wait, and all records arrive in order', () =>
   withCluster({}, async (cluster) => {

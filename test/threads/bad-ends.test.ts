@@ -13,9 +13,10 @@ import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { Cluster } from '../../src/index.ts';
+import { numbered, partitionOf } from '../cluster/helpers.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
-import { assertReplicated, numbered, partitionOf, until, withCluster } from './fixtures.ts';
+import { assertReplicated, until, withCluster } from './fixtures.ts';
 
 const RECORDS = 200;
 const PARTITIONS = 8;

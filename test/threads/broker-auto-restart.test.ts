@@ -3,9 +3,10 @@ import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { partitionOf, stateOf } from '../cluster/helpers.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
 import { removeWhileInUse, withDirectory } from '../engine/data-directory/directory-fixtures.ts';
-import { allInSync, assertReplicated, partitionOf, sleep, stateOf, until, withCluster } from './fixtures.ts';
+import { allInSync, assertReplicated, sleep, until, withCluster } from './fixtures.ts';
 import { Load } from './load.ts';
 
 /** Undoes the setting of the fixture. */

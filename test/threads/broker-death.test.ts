@@ -7,8 +7,9 @@ import { BROKER_STOP_TIMEOUT_MS } from '../../src/engine/common/limits.ts';
 import { TopicRegistry } from '../../src/engine/coordinator/topic-registry.ts';
 import type { Cluster, RecordPlace } from '../../src/index.ts';
 import { connect } from '../../src/index.ts';
+import { partitionOf, stateOf, text } from '../cluster/helpers.ts';
 import { assertRejected, outcomeOf } from '../engine/client/error-assertions.ts';
-import { allInSync, partitionOf, sleep, stateOf, text, until, withCluster } from './fixtures.ts';
+import { allInSync, sleep, until, withCluster } from './fixtures.ts';
 
 /** The partition of the topic that a broker leads. */
 function ledBy(cluster: Cluster, broker: number): number {

@@ -5,9 +5,10 @@ import { Cluster, type ClusterOptions } from '../../src/index.ts';
 import { metadata } from '../../src/kafka/protocol/topics.ts';
 import { startKafka } from '../../src/test-kit/index.ts';
 import { withServer } from '../cli/program-fixtures.ts';
+import { valuesOf } from '../cluster/helpers.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
-import { freePorts, valuesOf } from './fixtures.ts';
+import { freePorts } from './fixtures.ts';
 import { WireClient } from './wire-client.ts';
 
 /** What a Kafka client learns from the broker at this port. */

@@ -7,8 +7,9 @@ import { ArenaView } from '../../src/engine/shared/arena.ts';
 import { AttachClient } from '../../src/engine/shared/attach-channel.ts';
 import { channelsOf } from '../../src/engine/shared/client-frames.ts';
 import { connect } from '../../src/index.ts';
+import { partitionOf } from '../cluster/helpers.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
-import { partitionOf, until, withCluster } from './fixtures.ts';
+import { until, withCluster } from './fixtures.ts';
 
 /** Connects a client, and returns the addresses of its links too. */
 async function attached<T>(attach: () => Promise<T>): Promise<[T, ThreadAttachment]> {

@@ -5,7 +5,8 @@ import { Kafka, logLevel } from 'kafkajs';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { type Cluster, connect } from '../../src/index.ts';
-import { allInSync, numbered, partitionOf, sleep, until, valuesOf, withCluster } from './fixtures.ts';
+import { numbered, partitionOf, valuesOf } from '../cluster/helpers.ts';
+import { allInSync, sleep, until, withCluster } from './fixtures.ts';
 
 process.env.KAFKAJS_NO_PARTITIONER_WARNING = '1';
 

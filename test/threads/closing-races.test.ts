@@ -1,8 +1,9 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { connect } from '../../src/index.ts';
+import { numbered, partitionOf } from '../cluster/helpers.ts';
 import { assertRejected, outcomeOf } from '../engine/client/error-assertions.ts';
-import { numbered, partitionOf, sleep, withCluster } from './fixtures.ts';
+import { sleep, withCluster } from './fixtures.ts';
 
 /** Rejections that would end a user's process. */
 const unhandled: unknown[] = [];

@@ -15,10 +15,11 @@ import {
   type QueueWorker,
   type TidemarkError,
 } from '../../src/index.ts';
+import { numbered, partitionOf } from '../cluster/helpers.ts';
 import { assertRejected, outcomeOf, rejection } from '../engine/client/error-assertions.ts';
 import { removeWhileInUse, withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { runExample } from '../tools/examples.ts';
-import { numbered, partitionOf, until, withCluster } from './fixtures.ts';
+import { until, withCluster } from './fixtures.ts';
 
 interface Ended {
   readonly code: number | null;

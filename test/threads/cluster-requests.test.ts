@@ -12,7 +12,8 @@ import {
 } from '../../src/kafka/protocol/topics.ts';
 import { CONFIG_OPERATION, RESOURCE } from '../../src/rpc/protocol/numbers.ts';
 import type { Decoded } from '../../src/rpc/protocol/schema/message.ts';
-import { partitionOf, withCluster } from './fixtures.ts';
+import { partitionOf } from '../cluster/helpers.ts';
+import { withCluster } from './fixtures.ts';
 import { ask } from './wire-client.ts';
 
 type Page = Decoded<typeof describeTopicPartitions.response>;

@@ -4,7 +4,8 @@ import { Kafka, logLevel } from 'kafkajs';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { type Client, type Cluster, connect, type Isolation } from '../../src/index.ts';
-import { partitionOf, text, until, withCluster } from './fixtures.ts';
+import { partitionOf, text } from '../cluster/helpers.ts';
+import { until, withCluster } from './fixtures.ts';
 
 process.env.KAFKAJS_NO_PARTITIONER_WARNING = '1';
 const options = { listen: { port: 0 } };

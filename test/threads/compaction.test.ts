@@ -4,10 +4,11 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { RecordInput, TopicConfigInput } from '../../src/index.ts';
 import { Cluster, TidemarkError } from '../../src/index.ts';
+import { partitionOf, text } from '../cluster/helpers.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { seededRandom } from '../engine/log/seeded-random.ts';
 import { sampleOf } from '../tools/quick.ts';
-import { partitionOf, sleep, text, until, withCluster } from './fixtures.ts';
+import { sleep, until, withCluster } from './fixtures.ts';
 
 const KEYS = 200;
 const WRITE_MS = 1_000;

@@ -3,8 +3,9 @@ import * as assert from 'uvu/assert';
 import { isCodecAvailable } from '../../src/engine/log/batch/codecs.ts';
 import { CODECS } from '../../src/engine/log/batch/record-batch.ts';
 import { type Compression, json } from '../../src/index.ts';
+import { partitionOf } from '../cluster/helpers.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
-import { assertReplicated, partitionOf, withCluster } from './fixtures.ts';
+import { assertReplicated, withCluster } from './fixtures.ts';
 
 const compressions = (Object.keys(CODECS) as Compression[]).filter((name) => isCodecAvailable(CODECS[name]));
 

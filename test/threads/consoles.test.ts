@@ -8,8 +8,9 @@ import { listOffsets } from '../../src/kafka/protocol/records.ts';
 import { metadata } from '../../src/kafka/protocol/topics.ts';
 import { type Decoded, requestHeader, requestHeaderVersion } from '../../src/rpc/protocol/schema/message.ts';
 import { Reader } from '../../src/rpc/protocol/schema/reader.ts';
+import { numbered } from '../cluster/helpers.ts';
 import { apis, readVectors } from '../rpc/protocol/wire-fixtures.ts';
-import { numbered, withCluster } from './fixtures.ts';
+import { withCluster } from './fixtures.ts';
 import { WireClient } from './wire-client.ts';
 
 interface RecordedRequest {

@@ -1,5 +1,5 @@
 import type { Cluster, Consumer } from '../../src/index.ts';
-import { text } from './fixtures.ts';
+import { text } from '../cluster/helpers.ts';
 
 export const GROUP = { group: 'g', topics: 't' } as const;
 

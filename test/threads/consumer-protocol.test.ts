@@ -3,7 +3,8 @@ import { Consumer, stringDeserializers } from '@platformatic/kafka';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Cluster } from '../../src/index.ts';
-import { numbered, until, withCluster } from './fixtures.ts';
+import { numbered } from '../cluster/helpers.ts';
+import { until, withCluster } from './fixtures.ts';
 
 /** Reads topic 't' until it is closed. */
 async function consume(cluster: Cluster, found: string[]) {

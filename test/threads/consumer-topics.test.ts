@@ -4,8 +4,9 @@ import { once } from 'node:events';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { type Cluster, type Consumer, type ConsumerOptions, connect } from '../../src/index.ts';
+import { numbered, text } from '../cluster/helpers.ts';
 import { assertRejected, rejection } from '../engine/client/error-assertions.ts';
-import { numbered, sleep, text, until, withCluster } from './fixtures.ts';
+import { sleep, until, withCluster } from './fixtures.ts';
 
 /** Everything that the consumer gets, as it comes. It goes on until the consumer closes. */
 function collect(consumer: Consumer): string[] {

@@ -4,9 +4,10 @@ import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { Cluster, type Consumer, connect } from '../../src/index.ts';
+import { numbered, partitionOf } from '../cluster/helpers.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { GROUP, take, texts } from './consumer-fixtures.ts';
-import { numbered, partitionOf, until, withCluster } from './fixtures.ts';
+import { until, withCluster } from './fixtures.ts';
 
 const GROUPS = ['loop', 'transaction', 'exactly-once'];
 

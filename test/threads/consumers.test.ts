@@ -8,9 +8,10 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { terminateSafely } from '../../src/engine/platform/thread-end.ts';
 import { connect, json } from '../../src/index.ts';
+import { numbered, text } from '../cluster/helpers.ts';
 import { assertRejected, outcomeOf } from '../engine/client/error-assertions.ts';
 import { GROUP, nextOfGroup, take, texts } from './consumer-fixtures.ts';
-import { numbered, sleep, text, until, withCluster } from './fixtures.ts';
+import { sleep, until, withCluster } from './fixtures.ts';
 
 test('a record is done when the loop asks for the next one; break and throw leave it undone', () =>
   withCluster({}, async (cluster) => {

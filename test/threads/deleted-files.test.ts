@@ -6,9 +6,10 @@ import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { Cluster, type ClusterOptions } from '../../src/index.ts';
+import { numbered, partitionOf, stateOf } from '../cluster/helpers.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
 import { removeWhileInUse, withDirectory } from '../engine/data-directory/directory-fixtures.ts';
-import { allInSync, assertReplicated, numbered, partitionOf, stateOf, until } from './fixtures.ts';
+import { allInSync, assertReplicated, until } from './fixtures.ts';
 
 const RECORDS = 50;
 

@@ -3,8 +3,9 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { type Cluster, connect } from '../../src/index.ts';
+import { numbered, partitionOf, text } from '../cluster/helpers.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
-import { numbered, partitionOf, text, until, withCluster } from './fixtures.ts';
+import { until, withCluster } from './fixtures.ts';
 
 async function assertBeginsAt(cluster: Cluster, offset: number): Promise<void> {
   await assertRejected(cluster.read('t', { partition: 0, offset: offset - 1 }), 'OFFSET_OUT_OF_RANGE');

@@ -3,9 +3,10 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Cluster } from '../../src/index.ts';
+import { numbered, partitionOf, text } from '../cluster/helpers.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
 import { sampleOf } from '../tools/quick.ts';
-import { allInSync, assertReplicated, numbered, partitionOf, text, until, withCluster } from './fixtures.ts';
+import { allInSync, assertReplicated, until, withCluster } from './fixtures.ts';
 
 function brokerOf(cluster: Cluster, broker: number): { readonly state?: string; readonly error?: string } {
   return cluster.status().brokers.find(({ id }) => id === broker) ?? {};

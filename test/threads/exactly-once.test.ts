@@ -13,7 +13,8 @@ import {
   type RecordOutput,
   type RunOptions,
 } from '../../src/index.ts';
-import { allInSync, numbered, sleep, text, until, valuesOf, withCluster } from './fixtures.ts';
+import { numbered, text, valuesOf } from '../cluster/helpers.ts';
+import { allInSync, sleep, until, withCluster } from './fixtures.ts';
 
 const options = { listen: { port: 0 }, partitions: 4 };
 const exactlyOnce = true as const;

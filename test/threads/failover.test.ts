@@ -4,20 +4,10 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { connect } from '../../src/index.ts';
+import { numbered, partitionOf, stateOf, text, valuesOf } from '../cluster/helpers.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
 import { oneIfQuick } from '../tools/quick.ts';
-import {
-  allInSync,
-  assertReplicated,
-  numbered,
-  partitionOf,
-  sleep,
-  stateOf,
-  text,
-  until,
-  valuesOf,
-  withCluster,
-} from './fixtures.ts';
+import { allInSync, assertReplicated, sleep, until, withCluster } from './fixtures.ts';
 import { Load } from './load.ts';
 
 const SESSION_MS = 600;

@@ -1,7 +1,8 @@
 import timers from 'node:timers';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { numbered, withCluster } from './fixtures.ts';
+import { numbered } from '../cluster/helpers.ts';
+import { withCluster } from './fixtures.ts';
 
 const TIMERS = ['clearInterval', 'clearTimeout', 'setImmediate', 'setInterval', 'setTimeout'] as const;
 

@@ -6,14 +6,8 @@ import * as assert from 'uvu/assert';
 import { replicasEqual } from '../../bench/verify.ts';
 import { listenOnTcp } from '../../src/engine/platform/tcp-server.ts';
 import { Heartbeat } from '../../src/engine/shared/heartbeat.ts';
-import type {
-  ClusterOptions,
-  PartitionStatus,
-  ReadRecord,
-  RecordInput,
-  TopicConfigInput,
-} from '../../src/index.ts';
-import { Cluster } from '../../src/index.ts';
+import { Cluster, type ClusterOptions } from '../../src/index.ts';
+import { isInSync, type TopicOptions } from '../cluster/helpers.ts';
 
 /** Why `until` gives up: longer than anything takes on a busy machine. */
 const TIMEOUT_MS = 20_000;
@@ -27,11 +21,7 @@ Heartbeat.prototype.lastBeatMs = function (nowMs) {
   return ignoresStalls && !this.isPaused ? nowMs : lastBeatMs.call(this, nowMs);
 };
 
-export interface FixtureOptions extends ClusterOptions {
-  /** Of the topic 't', which exists when the test begins. */
-  readonly partitions?: number;
-  readonly replicationFactor?: number;
-  readonly topicConfig?: TopicConfigInput;
+export interface FixtureOptions extends ClusterOptions, TopicOptions {
   /**
    * After how long a paused or isolated broker is fenced. Default: a minute. Other brokers never miss a heartbeat then,
    * however busy the machine is. To test their heartbeats, set the session in `config` instead.
@@ -76,16 +66,6 @@ export async function withCluster(
   }
 }
 
-export function partitionOf(cluster: Cluster, partition = 0, topic = 't'): PartitionStatus {
-  const found = cluster.status().topics.find(({ name }) => name === topic)?.partitions[partition];
-  if (found === undefined) throw new Error(`no partition ${partition} of ${topic}`);
-  return found;
-}
-
-export function stateOf(cluster: Cluster, broker: number): string | undefined {
-  return cluster.status().brokers.find(({ id }) => id === broker)?.state;
-}
-
 /** Waits until a condition holds. `what` names it in the error. */
 export async function until(
   what: string,
@@ -100,12 +80,8 @@ export async function until(
   throw new Error(`timed out after ${timeoutMs} ms waiting until ${what}`);
 }
 
-/** Waits until every replica of a topic is in the ISR of its partition. */
-export async function allInSync(cluster: Cluster, topic = 't'): Promise<void> {
-  await until('all replicas are in sync', () => {
-    const { partitions = [] } = cluster.status().topics.find(({ name }) => name === topic) ?? {};
-    return partitions.every(({ isr, replicas }) => isr.length === replicas.length);
-  });
+export function allInSync(cluster: Cluster, topic = 't'): Promise<void> {
+  return until('all replicas are in sync', () => isInSync(cluster, topic));
 }
 
 /** Copies or deletes files while no broker creates, renames or removes any. */
@@ -119,34 +95,9 @@ export async function whilePaused(cluster: Cluster, action: () => void): Promise
   }
 }
 
-/** All committed records of a partition, in as many reads as that takes. */
-export async function recordsOf(cluster: Cluster, partition = 0, topic = 't'): Promise<ReadRecord[]> {
-  const found: ReadRecord[] = [];
-  const { logStart, hwm } = partitionOf(cluster, partition, topic);
-  for (let offset = logStart; offset < hwm; ) {
-    const { records, nextOffset } = await cluster.read(topic, { partition, offset });
-    found.push(...records);
-    offset = nextOffset;
-  }
-  return found;
-}
-
-export async function valuesOf(cluster: Cluster, partition = 0, topic = 't'): Promise<(string | null)[]> {
-  return (await recordsOf(cluster, partition, topic)).map(({ value }) => text(value));
-}
-
 /** All replicas must hold the same bytes, with so many records. */
 export async function assertReplicated(cluster: Cluster, records: number, topic = 't'): Promise<void> {
   assert.is(await replicasEqual(cluster, topic, records), true, 'the replicas differ');
-}
-
-/** Records with the values "0", "1" and so on, from `from`, padded with dots to `size` bytes. */
-export function numbered(count: number, size = 0, from = 0): RecordInput[] {
-  return Array.from({ length: count }, (_, n) => ({ value: `${from + n}`.padEnd(size, '.') }));
-}
-
-export function text(bytes: Uint8Array | null): string | null {
-  return bytes === null ? null : Buffer.from(bytes).toString();
 }
 
 export function sleep(milliseconds: number): Promise<void> {

@@ -3,8 +3,9 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { type Cluster, connect } from '../../src/index.ts';
+import { numbered } from '../cluster/helpers.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
-import { numbered, until, withCluster } from './fixtures.ts';
+import { until, withCluster } from './fixtures.ts';
 
 const OFFSETS_TOPIC = '__consumer_offsets';
 

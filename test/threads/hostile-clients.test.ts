@@ -8,8 +8,9 @@ import { MAX_CONNECTIONS, MAX_GROUP_BYTES_PER_HOST } from '../../src/engine/comm
 import { findCoordinator, joinGroup, offsetCommit } from '../../src/groups/protocol/groups.ts';
 import { type Cluster, connect } from '../../src/index.ts';
 import { deleteRecords, describeProducers, produce } from '../../src/kafka/protocol/records.ts';
+import { valuesOf } from '../cluster/helpers.ts';
 import { encodeBatch } from '../engine/log/batch/record-batch-fixtures.ts';
-import { sleep, until, valuesOf, withCluster } from './fixtures.ts';
+import { sleep, until, withCluster } from './fixtures.ts';
 import { ask, WireClient } from './wire-client.ts';
 
 const sasl = { username: 'alice', password: 'secret' } as const;

@@ -6,8 +6,9 @@ import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { Cluster } from '../../src/index.ts';
+import { partitionOf, valuesOf } from '../cluster/helpers.ts';
 import { sampleOf } from '../tools/quick.ts';
-import { allInSync, assertReplicated, partitionOf, until, valuesOf, withCluster } from './fixtures.ts';
+import { allInSync, assertReplicated, until, withCluster } from './fixtures.ts';
 import { IdempotentClient } from './idempotent-client.ts';
 
 const CONFIG = { 'min.insync.replicas': 2, 'segment.bytes': 16_384 } as const;

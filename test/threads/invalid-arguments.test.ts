@@ -3,8 +3,9 @@ import { deserialize, serialize } from 'node:v8';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { Cluster, type ClusterOptions, connect } from '../../src/index.ts';
+import { numbered, partitionOf } from '../cluster/helpers.ts';
 import { assertRejected, rejection } from '../engine/client/error-assertions.ts';
-import { assertReplicated, numbered, partitionOf, withCluster } from './fixtures.ts';
+import { assertReplicated, withCluster } from './fixtures.ts';
 
 /** Lets a test pass what a caller without types might pass. */
 // biome-ignore lint/suspicious/noExplicitAny: the tests pass values of wrong types on purpose.

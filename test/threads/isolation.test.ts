@@ -2,19 +2,10 @@
 // time limit: 180 s
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { numbered, partitionOf, stateOf, valuesOf } from '../cluster/helpers.ts';
 import { assertRejected, outcomeOf } from '../engine/client/error-assertions.ts';
 import { sampleOf } from '../tools/quick.ts';
-import {
-  allInSync,
-  assertReplicated,
-  numbered,
-  partitionOf,
-  sleep,
-  stateOf,
-  until,
-  valuesOf,
-  withCluster,
-} from './fixtures.ts';
+import { allInSync, assertReplicated, sleep, until, withCluster } from './fixtures.ts';
 
 const SESSION_MS = 2_000;
 

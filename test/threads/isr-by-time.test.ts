@@ -3,9 +3,10 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Cluster } from '../../src/index.ts';
+import { numbered, partitionOf } from '../cluster/helpers.ts';
 import { outcomeOf } from '../engine/client/error-assertions.ts';
 import { sampleOf } from '../tools/quick.ts';
-import { allInSync, assertReplicated, numbered, partitionOf, sleep, until, withCluster } from './fixtures.ts';
+import { allInSync, assertReplicated, sleep, until, withCluster } from './fixtures.ts';
 
 const LIMIT_MS = 600;
 /** So long that no broker is fenced: replicas leave the ISR only because of their lag. */

@@ -2,7 +2,8 @@
 import { Kafka, logLevel } from 'kafkajs';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { numbered, withCluster } from './fixtures.ts';
+import { numbered } from '../cluster/helpers.ts';
+import { withCluster } from './fixtures.ts';
 
 /** The type of a resource, whose name kafkajs exports in a way that modules cannot import. */
 const TOPIC = 2;

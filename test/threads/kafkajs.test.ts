@@ -5,7 +5,8 @@ import { type Consumer, Kafka, type KafkaMessage, logLevel, type Producer } from
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Cluster } from '../../src/index.ts';
-import { allInSync, partitionOf, sleep, until, valuesOf, withCluster } from './fixtures.ts';
+import { partitionOf, valuesOf } from '../cluster/helpers.ts';
+import { allInSync, sleep, until, withCluster } from './fixtures.ts';
 
 process.env.KAFKAJS_NO_PARTITIONER_WARNING = '1';
 const options = { listen: { port: 0 } };

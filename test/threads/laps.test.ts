@@ -1,7 +1,8 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { TAIL_RING_BYTES } from '../../src/engine/common/limits.ts';
-import { assertReplicated, partitionOf, until, withCluster } from './fixtures.ts';
+import { partitionOf } from '../cluster/helpers.ts';
+import { assertReplicated, until, withCluster } from './fixtures.ts';
 
 const value = new Uint8Array(10_000);
 const hundred = Array(100).fill({ value });

@@ -5,8 +5,9 @@ import { Worker } from 'node:worker_threads';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Cluster } from '../../src/index.ts';
+import { partitionOf, recordsOf, text } from '../cluster/helpers.ts';
 import type { AttachedTask } from './attached-worker.ts';
-import { allInSync, partitionOf, recordsOf, text, until, withCluster } from './fixtures.ts';
+import { allInSync, until, withCluster } from './fixtures.ts';
 
 const CHANGES = 3;
 const WRITERS = ['a', 'b'];

@@ -1,7 +1,8 @@
 // Producers that send records until they are stopped, whatever happens to the brokers.
 import * as assert from 'uvu/assert';
 import type { Acks, Cluster, Producer } from '../../src/index.ts';
-import { partitionOf, recordsOf, sleep, text, until } from './fixtures.ts';
+import { partitionOf, recordsOf, text } from '../cluster/helpers.ts';
+import { sleep, until } from './fixtures.ts';
 
 interface LoadOptions {
   /** How many records are on their way at a time. */

@@ -11,8 +11,9 @@ import { saslAuthenticate, saslHandshake } from '../../src/kafka/protocol/access
 import { apiVersions } from '../../src/kafka/protocol/cluster.ts';
 import { metadata } from '../../src/kafka/protocol/topics.ts';
 import { METADATA_LOG, tidemark } from '../cli/fixtures.ts';
+import { valuesOf } from '../cluster/helpers.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
-import { sleep, valuesOf, withCluster } from './fixtures.ts';
+import { sleep, withCluster } from './fixtures.ts';
 import { WireClient } from './wire-client.ts';
 
 process.env.KAFKAJS_NO_PARTITIONER_WARNING = '1';

@@ -7,18 +7,11 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { Cluster } from '../../src/index.ts';
 import { tidemark } from '../cli/fixtures.ts';
+import { numbered, partitionOf } from '../cluster/helpers.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { sampleOf } from '../tools/quick.ts';
-import {
-  allInSync,
-  assertReplicated,
-  LONG_SESSION,
-  numbered,
-  partitionOf,
-  until,
-  whilePaused,
-} from './fixtures.ts';
+import { allInSync, assertReplicated, LONG_SESSION, until, whilePaused } from './fixtures.ts';
 
 const RECORDS = 50;
 const BROKERS = [1, 2, 3];

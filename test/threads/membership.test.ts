@@ -7,8 +7,9 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { readMetadata } from '../../src/engine/data-directory/metadata-reader.ts';
 import { Cluster, connect } from '../../src/index.ts';
+import { numbered, partitionOf } from '../cluster/helpers.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
-import { assertReplicated, numbered, partitionOf, until, withCluster } from './fixtures.ts';
+import { assertReplicated, until, withCluster } from './fixtures.ts';
 
 test('a standalone broker grows to three, and new topics use all of them', () =>
   withCluster({ brokers: 1, durability: 'os' }, async (cluster) => {

@@ -7,10 +7,11 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { CLEAN_SHUTDOWN_FILE } from '../../src/engine/log/files/checkpoint-files.ts';
 import { Cluster } from '../../src/index.ts';
+import { numbered, partitionOf } from '../cluster/helpers.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { isSampled } from '../tools/quick.ts';
 import { dice } from '../tools/seed.ts';
-import { LONG_SESSION, numbered, partitionOf, whilePaused } from './fixtures.ts';
+import { LONG_SESSION, whilePaused } from './fixtures.ts';
 import { drawnFrom, type Expected, faultsOf, runAndKill } from './metadata-changes.ts';
 
 const DELAY_MAX_MS = 200;

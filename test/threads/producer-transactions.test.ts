@@ -3,7 +3,8 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { type Client, type Cluster, connect, type ErrorCode, type TidemarkError } from '../../src/index.ts';
-import { partitionOf, sleep, until, valuesOf, withCluster } from './fixtures.ts';
+import { partitionOf, valuesOf } from '../cluster/helpers.ts';
+import { sleep, until, withCluster } from './fixtures.ts';
 
 const options = { listen: { port: 0 }, partitions: 2 };
 

@@ -7,19 +7,11 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { terminateSafely } from '../../src/engine/platform/thread-end.ts';
 import { Cluster, TidemarkError } from '../../src/index.ts';
+import { numbered, partitionOf, stateOf } from '../cluster/helpers.ts';
 import { assertRejected, outcomeOf } from '../engine/client/error-assertions.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { sampleOf } from '../tools/quick.ts';
-import {
-  allInSync,
-  assertReplicated,
-  numbered,
-  partitionOf,
-  sleep,
-  stateOf,
-  until,
-  withCluster,
-} from './fixtures.ts';
+import { allInSync, assertReplicated, sleep, until, withCluster } from './fixtures.ts';
 import type { StallTask } from './stall-worker.ts';
 
 const STALL_MS = 5_000;

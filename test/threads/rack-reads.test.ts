@@ -1,8 +1,9 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { type Client, type Cluster, connect } from '../../src/index.ts';
+import { partitionOf, text } from '../cluster/helpers.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
-import { partitionOf, sleep, text, until, withCluster } from './fixtures.ts';
+import { sleep, until, withCluster } from './fixtures.ts';
 
 const RACKS = ['a', 'b', 'c'];
 

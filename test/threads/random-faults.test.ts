@@ -4,9 +4,10 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { type Client, type Cluster, connect } from '../../src/index.ts';
+import { partitionOf, recordsOf, text } from '../cluster/helpers.ts';
 import { seededRandom } from '../engine/log/seeded-random.ts';
 import { SEED } from '../tools/seed.ts';
-import { allInSync, assertReplicated, partitionOf, recordsOf, sleep, text, withCluster } from './fixtures.ts';
+import { allInSync, assertReplicated, sleep, withCluster } from './fixtures.ts';
 
 const PARTITIONS = 4;
 const RUN_MS = 5_000;

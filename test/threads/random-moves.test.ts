@@ -4,9 +4,10 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Cluster } from '../../src/index.ts';
+import { partitionOf } from '../cluster/helpers.ts';
 import { type Random, seededRandom } from '../engine/log/seeded-random.ts';
 import { dice } from '../tools/seed.ts';
-import { assertReplicated, partitionOf, sleep, until, withCluster } from './fixtures.ts';
+import { assertReplicated, sleep, until, withCluster } from './fixtures.ts';
 import { Load } from './load.ts';
 
 const BROKERS = 5;

@@ -1,8 +1,9 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { ReadOptions } from '../../src/index.ts';
+import { text } from '../cluster/helpers.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
-import { text, until, withCluster } from './fixtures.ts';
+import { until, withCluster } from './fixtures.ts';
 
 const TIMES = [100, 300, 200, 400, 2 ** 33, 2 ** 33];
 

@@ -6,9 +6,10 @@ import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { Cluster, connect } from '../../src/index.ts';
+import { numbered, partitionOf } from '../cluster/helpers.ts';
 import { assertRejected, outcomeOf, rejection } from '../engine/client/error-assertions.ts';
 import { sampleOf } from '../tools/quick.ts';
-import { assertReplicated, numbered, partitionOf, sleep, until, withCluster } from './fixtures.ts';
+import { assertReplicated, sleep, until, withCluster } from './fixtures.ts';
 import { Load } from './load.ts';
 
 /** Waits until all reassignments are complete, and all replicas in sync. */

@@ -4,9 +4,10 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { isBalanced, MAX_IMBALANCE } from '../../src/engine/core/balance/broker-loads.ts';
 import { type Cluster, connect, type Rebalance } from '../../src/index.ts';
+import { numbered, partitionOf, stateOf } from '../cluster/helpers.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
 import { sampleOf } from '../tools/quick.ts';
-import { assertReplicated, numbered, partitionOf, stateOf, until, withCluster } from './fixtures.ts';
+import { assertReplicated, until, withCluster } from './fixtures.ts';
 import { Load } from './load.ts';
 
 /** Waits until all moves are complete, and all replicas in sync. */

@@ -3,18 +3,9 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Cluster } from '../../src/index.ts';
+import { numbered, partitionOf, text, valuesOf } from '../cluster/helpers.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
-import {
-  allInSync,
-  assertReplicated,
-  numbered,
-  partitionOf,
-  sleep,
-  text,
-  until,
-  valuesOf,
-  withCluster,
-} from './fixtures.ts';
+import { allInSync, assertReplicated, sleep, until, withCluster } from './fixtures.ts';
 import { Load } from './load.ts';
 
 function followersOf(cluster: Cluster): number[] {

@@ -11,8 +11,9 @@ import {
   incrementalAlterConfigs,
   listPartitionReassignments,
 } from '../../src/kafka/protocol/topics.ts';
+import { numbered, partitionOf } from '../cluster/helpers.ts';
 import { encodeBatch } from '../engine/log/batch/record-batch-fixtures.ts';
-import { allInSync, assertReplicated, numbered, partitionOf, until, withCluster } from './fixtures.ts';
+import { allInSync, assertReplicated, until, withCluster } from './fixtures.ts';
 import { ask, WireClient } from './wire-client.ts';
 
 const timeoutMs = 10_000;

@@ -6,18 +6,10 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { readMetadata } from '../../src/engine/data-directory/metadata-reader.ts';
 import { Cluster, type ClusterOptions, connect } from '../../src/index.ts';
+import { numbered, partitionOf, valuesOf } from '../cluster/helpers.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
 import { restoreVector, withDirectory } from '../engine/data-directory/directory-fixtures.ts';
-import {
-  allInSync,
-  assertReplicated,
-  LONG_SESSION,
-  numbered,
-  partitionOf,
-  until,
-  valuesOf,
-  whilePaused,
-} from './fixtures.ts';
+import { allInSync, assertReplicated, LONG_SESSION, until, whilePaused } from './fixtures.ts';
 
 async function withKept(
   dataDir: string,

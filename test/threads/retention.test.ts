@@ -4,7 +4,8 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Durability } from '../../src/index.ts';
 import { type Cluster, TidemarkError } from '../../src/index.ts';
-import { numbered, partitionOf, sleep, text, until, withCluster } from './fixtures.ts';
+import { numbered, partitionOf, text } from '../cluster/helpers.ts';
+import { sleep, until, withCluster } from './fixtures.ts';
 
 const WRITE_MS = 2_500;
 const SLOW_MS = 60;

@@ -14,19 +14,10 @@ import {
   type RecordPlace,
   type TidemarkError,
 } from '../../src/index.ts';
+import { numbered, partitionOf, recordsOf, text } from '../cluster/helpers.ts';
 import { assertRejected, outcomeOf } from '../engine/client/error-assertions.ts';
 import { sampleOf } from '../tools/quick.ts';
-import {
-  allInSync,
-  assertReplicated,
-  numbered,
-  partitionOf,
-  recordsOf,
-  sleep,
-  text,
-  until,
-  withCluster,
-} from './fixtures.ts';
+import { allInSync, assertReplicated, sleep, until, withCluster } from './fixtures.ts';
 
 const PARTITIONS = 2;
 const SESSION_MS = 600;

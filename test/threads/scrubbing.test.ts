@@ -6,9 +6,10 @@ import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { Cluster, type ClusterOptions, connect } from '../../src/index.ts';
+import { numbered, partitionOf, text } from '../cluster/helpers.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
-import { allInSync, assertReplicated, LONG_SESSION, numbered, partitionOf, text, until } from './fixtures.ts';
+import { allInSync, assertReplicated, LONG_SESSION, until } from './fixtures.ts';
 
 const RECORDS = 2_000;
 const maintenance = { intervalMs: 30, scrubIntervalMs: 200, scrubBytesPerSecond: 1 << 30 };

@@ -4,8 +4,9 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { partitionOfKey } from '../../src/engine/client/topic-sender.ts';
 import type { Cluster, ReadRecord, RecordInput } from '../../src/index.ts';
+import { numbered, partitionOf, text } from '../cluster/helpers.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
-import { assertReplicated, numbered, partitionOf, sleep, text, until, withCluster } from './fixtures.ts';
+import { assertReplicated, sleep, until, withCluster } from './fixtures.ts';
 
 /** All committed records of a partition. `maxBytes` makes the reads small. */
 async function readAll(cluster: Cluster, partition = 0, maxBytes?: number): Promise<ReadRecord[]> {

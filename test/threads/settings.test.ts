@@ -10,10 +10,11 @@ import { findCoordinator, offsetCommit } from '../../src/groups/protocol/groups.
 import { Cluster } from '../../src/index.ts';
 import { alterConfigs, describeConfigs, incrementalAlterConfigs } from '../../src/kafka/protocol/topics.ts';
 import { CONFIG_OPERATION, CONFIG_SOURCE, RESOURCE } from '../../src/rpc/protocol/numbers.ts';
+import { numbered, partitionOf } from '../cluster/helpers.ts';
 import { collecting } from '../cluster/processes/process-fixtures.ts';
 import { assertRejected, rejection } from '../engine/client/error-assertions.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
-import { numbered, partitionOf, withCluster } from './fixtures.ts';
+import { withCluster } from './fixtures.ts';
 import { ask } from './wire-client.ts';
 
 const listen = { port: 0 };

@@ -14,17 +14,9 @@ import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { Cluster, connect } from '../../src/index.ts';
+import { numbered, partitionOf, text } from '../cluster/helpers.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
-import {
-  assertReplicated,
-  numbered,
-  partitionOf,
-  sleep,
-  text,
-  until,
-  whilePaused,
-  withCluster,
-} from './fixtures.ts';
+import { assertReplicated, sleep, until, whilePaused, withCluster } from './fixtures.ts';
 
 async function withDirectory(run: (path: string) => Promise<void>): Promise<void> {
   const path = mkdtempSync(join(tmpdir(), 'tidemark-topics-'));

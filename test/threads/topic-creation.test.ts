@@ -3,7 +3,8 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Cluster } from '../../src/index.ts';
-import { assertReplicated, numbered, partitionOf, sleep, until, withCluster } from './fixtures.ts';
+import { numbered, partitionOf } from '../cluster/helpers.ts';
+import { assertReplicated, sleep, until, withCluster } from './fixtures.ts';
 
 /** Longer than any test: a paused broker is not fenced. */
 const PATIENT_MS = 60_000;

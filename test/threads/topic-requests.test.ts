@@ -9,7 +9,8 @@ import {
   deleteTopics,
   describeConfigs,
 } from '../../src/kafka/protocol/topics.ts';
-import { type FixtureOptions, numbered, partitionOf, withCluster } from './fixtures.ts';
+import { numbered, partitionOf } from '../cluster/helpers.ts';
+import { type FixtureOptions, withCluster } from './fixtures.ts';
 import { ask } from './wire-client.ts';
 
 const options: FixtureOptions = {

@@ -3,7 +3,8 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { checkTransactions, TransactionClients } from '../chaos/transactions.ts';
-import { allInSync, partitionOf, sleep, withCluster } from './fixtures.ts';
+import { partitionOf } from '../cluster/helpers.ts';
+import { allInSync, sleep, withCluster } from './fixtures.ts';
 
 const partitions = 3;
 const options = { durability: 'os', config: { 'broker.session.timeout.ms': 1_500 } } as const;

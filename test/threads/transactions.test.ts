@@ -23,8 +23,9 @@ import {
   listTransactions,
   txnOffsetCommit,
 } from '../../src/transactions/protocol/transactions.ts';
+import { partitionOf } from '../cluster/helpers.ts';
 import { encodeBatch } from '../engine/log/batch/record-batch-fixtures.ts';
-import { partitionOf, until, withCluster } from './fixtures.ts';
+import { until, withCluster } from './fixtures.ts';
 import { WireClient } from './wire-client.ts';
 
 process.env.KAFKAJS_NO_PARTITIONER_WARNING = '1';

@@ -5,19 +5,11 @@ import * as assert from 'uvu/assert';
 import { OFFSETS_TOPIC } from '../../src/engine/core/coordinator-partition.ts';
 import type { Client, Cluster } from '../../src/index.ts';
 import { connect, json } from '../../src/index.ts';
+import { numbered, partitionOf, text, valuesOf } from '../cluster/helpers.ts';
 import { assertRejected, outcomeOf, rejection } from '../engine/client/error-assertions.ts';
 import { runExample } from '../tools/examples.ts';
 import { GROUP, take, texts } from './consumer-fixtures.ts';
-import {
-  allInSync,
-  type FixtureOptions,
-  numbered,
-  partitionOf,
-  text,
-  until,
-  valuesOf,
-  withCluster,
-} from './fixtures.ts';
+import { allInSync, type FixtureOptions, until, withCluster } from './fixtures.ts';
 
 const transports: Readonly<Record<string, (cluster: Cluster) => Promise<Client>>> = {
   'through shared memory': (cluster) => connect(cluster.handle),

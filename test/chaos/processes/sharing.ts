@@ -9,8 +9,9 @@ import { readHolder } from '../../../src/engine/data-directory/directory-lock.ts
 import { nowMs } from '../../../src/engine/platform/clock.ts';
 import { Cluster } from '../../../src/index.ts';
 import { tidemark } from '../../cli/fixtures.ts';
+import { valuesOf } from '../../cluster/helpers.ts';
 import { seededRandom } from '../../engine/log/seeded-random.ts';
-import { sleep, until, valuesOf } from '../../threads/fixtures.ts';
+import { sleep, until } from '../../threads/fixtures.ts';
 import { addUp } from '../round.ts';
 import {
   type Anomaly,

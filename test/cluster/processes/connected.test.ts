@@ -9,7 +9,8 @@ import type { ShownBrokers } from '../../../src/console/cluster-calls.ts';
 import { Cluster, openQueue } from '../../../src/index.ts';
 import { linesOf, tidemark } from '../../cli/fixtures.ts';
 import { assertRejected } from '../../engine/client/error-assertions.ts';
-import { assertReplicated, numbered, sleep, until } from '../../threads/fixtures.ts';
+import { assertReplicated, sleep, until } from '../../threads/fixtures.ts';
+import { numbered } from '../helpers.ts';
 import { valuesIn, withSharing } from './process-fixtures.ts';
 
 test('a connected process has producers, consumers, transactions and admin', () =>

@@ -15,8 +15,9 @@ import {
   type TidemarkError,
 } from '../../../src/index.ts';
 import { program } from '../../cli/program-fixtures.ts';
-import { allInSync, partitionOf, sleep, until } from '../../threads/fixtures.ts';
+import { allInSync, sleep, until } from '../../threads/fixtures.ts';
 import { testWithPosix } from '../../tools/platform.ts';
+import { partitionOf } from '../helpers.ts';
 import { collecting, withSharing } from './process-fixtures.ts';
 
 const LIMIT_MS = 1_000;

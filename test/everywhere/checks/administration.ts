@@ -1,7 +1,8 @@
 import * as assert from 'uvu/assert';
 import type { Acl } from '../../../src/index.ts';
+import { numbered } from '../../cluster/helpers.ts';
 import { assertRejected } from '../../engine/client/error-assertions.ts';
-import { numbered, until } from '../../threads/fixtures.ts';
+import { until } from '../../threads/fixtures.ts';
 import { attempt, type Checks } from '../trial.ts';
 
 export const administration: Checks = {

@@ -1,7 +1,8 @@
 import * as assert from 'uvu/assert';
+import { numbered } from '../../cluster/helpers.ts';
 import { assertRejected } from '../../engine/client/error-assertions.ts';
 import { take, texts } from '../../threads/consumer-fixtures.ts';
-import { numbered, until } from '../../threads/fixtures.ts';
+import { until } from '../../threads/fixtures.ts';
 import type { Checks } from '../trial.ts';
 
 export const consuming: Checks = {

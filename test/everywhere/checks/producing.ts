@@ -2,8 +2,8 @@ import * as zlib from 'node:zlib';
 import * as assert from 'uvu/assert';
 import { partitionOfKey } from '../../../src/engine/client/topic-sender.ts';
 import { json, type TidemarkError } from '../../../src/index.ts';
+import { numbered } from '../../cluster/helpers.ts';
 import { assertRejected, outcomeOf } from '../../engine/client/error-assertions.ts';
-import { numbered } from '../../threads/fixtures.ts';
 import type { Checks } from '../trial.ts';
 
 const CODECS = ['none', 'gzip', 'snappy', 'lz4', ...('zstdCompressSync' in zlib ? ['zstd'] : [])] as const;

@@ -1,6 +1,7 @@
 import * as assert from 'uvu/assert';
+import { numbered } from '../../cluster/helpers.ts';
 import { assertRejected } from '../../engine/client/error-assertions.ts';
-import { numbered, until } from '../../threads/fixtures.ts';
+import { until } from '../../threads/fixtures.ts';
 import type { Checks, Trial } from '../trial.ts';
 
 /** Apache Kafka shows the end of a transaction a moment after its producer has heard of it. */

@@ -8,10 +8,11 @@ import * as assert from 'uvu/assert';
 import { type Admin, type Cluster, connect } from '../../../src/index.ts';
 import { deleteTopics } from '../../../src/kafka/protocol/topics.ts';
 import type { Fields } from '../../../src/rpc/protocol/schema/types.ts';
+import { numbered } from '../../cluster/helpers.ts';
 import { encodeBatch } from '../../engine/log/batch/record-batch-fixtures.ts';
 import { type Random, seededRandom } from '../../engine/log/seeded-random.ts';
 import { apis, versionsOf } from '../../rpc/protocol/wire-fixtures.ts';
-import { assertReplicated, numbered, sleep, until, withCluster } from '../../threads/fixtures.ts';
+import { assertReplicated, sleep, until, withCluster } from '../../threads/fixtures.ts';
 import { encodeRequest, WireClient } from '../../threads/wire-client.ts';
 import { SEED } from '../../tools/seed.ts';
 

@@ -6,8 +6,9 @@ import { errorCode, errorNumber } from '../../../src/engine/common/errors.ts';
 import type { Cluster } from '../../../src/index.ts';
 import { fetch, listOffsets, offsetForLeaderEpoch, produce } from '../../../src/kafka/protocol/records.ts';
 import { metadata } from '../../../src/kafka/protocol/topics.ts';
+import { partitionOf } from '../../cluster/helpers.ts';
 import { encodeBatch } from '../../engine/log/batch/record-batch-fixtures.ts';
-import { type FixtureOptions, partitionOf, sleep, until, withCluster } from '../../threads/fixtures.ts';
+import { type FixtureOptions, sleep, until, withCluster } from '../../threads/fixtures.ts';
 import { WireClient } from '../../threads/wire-client.ts';
 
 /** A broker waits longer than this for the successor of a deleted topic. */

@@ -8,7 +8,8 @@ import { LISTENER_BUFFER_BYTES } from '../../../src/engine/common/limits.ts';
 import { type Cluster, connect } from '../../../src/index.ts';
 import { fetch } from '../../../src/kafka/protocol/records.ts';
 import { metadata } from '../../../src/kafka/protocol/topics.ts';
-import { numbered, sleep, until, withCluster } from '../../threads/fixtures.ts';
+import { numbered } from '../../cluster/helpers.ts';
+import { sleep, until, withCluster } from '../../threads/fixtures.ts';
 import { encodeRequest, WireClient } from '../../threads/wire-client.ts';
 import { cpuMs } from '../../tools/cpu-time.ts';
 

@@ -1,4 +1,5 @@
 // A whole cluster, asked by clients over sockets.
+
 import { randomBytes } from 'node:crypto';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
@@ -18,9 +19,10 @@ import { type Cluster, connect as connectTo } from '../../../src/index.ts';
 import { apiVersions } from '../../../src/kafka/protocol/cluster.ts';
 import { fetch, produce } from '../../../src/kafka/protocol/records.ts';
 import { metadata } from '../../../src/kafka/protocol/topics.ts';
+import { partitionOf } from '../../cluster/helpers.ts';
 import { withBrokers } from '../../engine/broker/broker-fixtures.ts';
 import { encodeBatch } from '../../engine/log/batch/record-batch-fixtures.ts';
-import { assertReplicated, partitionOf, sleep, until, withCluster } from '../../threads/fixtures.ts';
+import { assertReplicated, sleep, until, withCluster } from '../../threads/fixtures.ts';
 import { encodeRequest, WireClient } from '../../threads/wire-client.ts';
 
 const options = { brokers: 1, listen: { port: 0 } };

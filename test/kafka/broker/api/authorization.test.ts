@@ -21,10 +21,11 @@ import {
 } from '../../../../src/queue/protocol/requests.ts';
 import { ZERO_UUID } from '../../../../src/rpc/protocol/schema/fields.ts';
 import type { Field, Fields } from '../../../../src/rpc/protocol/schema/types.ts';
+import { valuesOf } from '../../../cluster/helpers.ts';
 import { encodeBatch } from '../../../engine/log/batch/record-batch-fixtures.ts';
 import { type Random, seededRandom } from '../../../engine/log/seeded-random.ts';
 import { apis } from '../../../rpc/protocol/wire-fixtures.ts';
-import { valuesOf, withCluster } from '../../../threads/fixtures.ts';
+import { withCluster } from '../../../threads/fixtures.ts';
 import { ask, encodeRequest, WireClient } from '../../../threads/wire-client.ts';
 import { SEED } from '../../../tools/seed.ts';
 

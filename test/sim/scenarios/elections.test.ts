@@ -1,10 +1,10 @@
 // Preferred and unclean elections, on request and automatic.
-// time limit: 120 s
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { type Cluster, connect } from '../../src/index.ts';
-import { assertRejected } from '../engine/client/error-assertions.ts';
-import { assertReplicated, numbered, partitionOf, sleep, until, valuesOf, withCluster } from './fixtures.ts';
+import type { Cluster } from '../../../src/index.ts';
+import { numbered, partitionOf, valuesOf } from '../../cluster/helpers.ts';
+import { assertRejected } from '../../engine/client/error-assertions.ts';
+import { assertReplicated, connect, nowMs, sleep, until, withCluster } from './fixtures.ts';
 
 async function inSync(cluster: Cluster, count: number, partition = 0): Promise<void> {
   await until(`${count} replicas are in sync`, () => partitionOf(cluster, partition).isr.length === count);
@@ -214,16 +214,13 @@ test('an election reports the partitions whose replicas are all dead, and skips 
     assert.equal(await elect('unclean'), [{ ...dead, code: 'ELIGIBLE_LEADERS_NOT_AVAILABLE' }]);
     assert.equal(await elect('preferred'), [{ ...dead, code: 'PREFERRED_LEADER_NOT_AVAILABLE' }]);
     await cluster.faults.kill(1);
-    const startedMs = performance.now();
+    const startedMs = nowMs();
     assert.equal(await elect('unclean'), [
       { ...dead, code: 'ELIGIBLE_LEADERS_NOT_AVAILABLE' },
       { ...dead, topic: 'u', code: 'ELIGIBLE_LEADERS_NOT_AVAILABLE' },
     ]);
     assert.is((await elect('preferred')).length, 2);
-    assert.ok(
-      performance.now() - startedMs < 10_000,
-      'the election waited for a quorum that cannot come back',
-    );
+    assert.ok(nowMs() - startedMs < 10_000, 'the election waited for a quorum that cannot come back');
   }));
 
 test('after the loss of all voters an election reports every partition as leaderless', () =>
