@@ -31,12 +31,20 @@ export interface ReadRecord {
   readonly partition: number;
   readonly offset: number;
   readonly id: string;
-  /** The HWM of the response. */
+  readonly isolation: Isolation;
+}
+
+/** A broker's response with records. */
+export interface Fetched {
+  readonly reader: string;
+  readonly partition: number;
+  /** The requested offset, and the one after the last batch. */
+  readonly offset: number;
+  readonly nextOffset: number;
   readonly hwm: number;
   readonly requestedAtMs: number;
   /** The epoch of the leader that was asked, or ANY_EPOCH for any replica. */
   readonly epoch: number;
-  readonly isolation: Isolation;
 }
 
 export interface WorldView {
@@ -69,9 +77,11 @@ export interface Observer {
   acknowledged?(batch: Acknowledged): void;
   /** A send has failed, and its error says that the record was not written. */
   rejected?(id: string): void;
+  fetched?(response: Fetched): void;
+  /** A consumer has delivered a record. */
   read?(record: ReadRecord): void;
-  /** A reader's next offset was deleted, and it continues at the start of the log. */
-  skipped?(reader: string, partition: number, offset: number): void;
+  /** A consumer was told to continue at this offset. */
+  sought?(reader: string, partition: number, offset: number): void;
   /** The deletion of all records below the offset was acknowledged. */
   deleted?(partition: number, offset: number): void;
   /** The marker of a transaction was acknowledged in this partition. `offsets` are those of its records there. */

@@ -235,4 +235,18 @@ export const clusterFaults: readonly PlantedFault[] = [
     find: 'producerEpoch: producerEpoch + 1',
     replace: 'producerEpoch',
   },
+  {
+    name: 'a consumer keeps the records that it has fetched ahead after a seek',
+    seed: 1,
+    module: 'groups/client/partition-fetcher',
+    find: 'this.#fetched.length = 0;\n        this.#next = start;',
+    replace: 'this.#next = start;',
+  },
+  {
+    name: 'a consumer whose offset was deleted continues at the end',
+    seed: 1,
+    module: 'groups/client/partition-fetcher',
+    find: 'this.seek(this.#host.from);',
+    replace: "this.seek('latest');",
+  },
 ];

@@ -6,8 +6,10 @@ import type { ClientMetadata } from '../../../src/engine/client/session.ts';
 import { type ErrorCode, TidemarkError } from '../../../src/engine/common/errors.ts';
 import type { PartitionInfo } from '../../../src/engine/common/types.ts';
 import type { Coordinator } from '../../../src/engine/coordinator/coordinator.ts';
+import { batchBytes, nextOffset } from '../../../src/engine/log/batch/record-batch.ts';
 import { type ArenaView, createKernels } from '../../../src/engine/shared/arena.ts';
 import type { ClientEndpoint, TopicInfo } from '../../../src/engine/shared/client-messages.ts';
+import type { FetchResponse } from '../../../src/engine/shared/client-requests.ts';
 import { MemoryPipe } from '../../../src/engine/shared/frame-pipe.ts';
 import type { Dice } from '../dice.ts';
 import { TOPIC } from './observer.ts';
@@ -35,13 +37,38 @@ export const RETRIED: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
   'UNKNOWN_TOPIC_OR_PARTITION',
 ]);
 
-/** Shows each attempt to send a batch to the checkers. */
+/** Shows each attempt to send a batch, and each response with records, to the checkers. */
 class ObservedLink extends BrokerLink {
-  onAttempt: ((batch: OutboundBatch) => void) | undefined;
+  client!: SimClient;
 
   override produce(batch: OutboundBatch): void {
-    this.onAttempt?.(batch);
+    this.client.onAttempt?.(batch);
     super.produce(batch);
+  }
+
+  override fetch(...[request, onResponse, fail]: Parameters<BrokerLink['fetch']>): () => void {
+    const { name: reader, world } = this.client;
+    const { partitionId: partition, offset, epoch } = request;
+    const requestedAtMs = world.nowMs;
+    const observe = (response: FetchResponse): void => {
+      const { error, bytes, from, to, hwm } = response;
+      let last = from;
+      for (let at = from; error === 'NONE' && at < to; at += batchBytes(bytes, at)) last = at;
+      if (error === 'NONE' && from < to) {
+        const fetched = {
+          reader,
+          partition,
+          offset,
+          nextOffset: nextOffset(bytes, last),
+          hwm,
+          requestedAtMs,
+          epoch,
+        };
+        for (const observer of world.observers) observer.fetched?.(fetched);
+      }
+      onResponse(response);
+    };
+    return super.fetch(request, observe, fail);
   }
 }
 
@@ -56,13 +83,13 @@ export class SimClient {
   readonly strand: Strand;
   readonly world: World;
   readonly dice: Dice;
+  onAttempt: ((batch: OutboundBatch) => void) | undefined;
   readonly #links = new Map<number, Linked>();
   readonly #news: Line;
   /** The topics whose metadata the client receives. */
   readonly #follows: (topic: string) => boolean;
   readonly #topics = new Map<string, TopicInfo>();
   #session: LocalSession | undefined;
-  #onAttempt: ObservedLink['onAttempt'];
   #coordinator: Coordinator | undefined;
   #client = 0;
   #bell = 0;
@@ -102,7 +129,7 @@ export class SimClient {
    * Opens the session of the product's clients, on this thread's clock. It outlives the cluster's process, as that of
    * a process that shares a directory does.
    */
-  openSession(onAttempt: (batch: OutboundBatch) => void): LocalSession {
+  openSession(rack?: string): LocalSession {
     const { world, strand } = this;
     const known = (name: string): TopicInfo | undefined => this.#topics.get(name);
     const metadata: ClientMetadata = {
@@ -117,10 +144,9 @@ export class SimClient {
           world.coordinator?.newProducerId().then(resolve, reject);
         }),
     };
-    const session = new LocalSession(metadata, 60_000, undefined, world.platformOf(strand));
+    const session = new LocalSession(metadata, 60_000, rack, world.platformOf(strand));
     world.onClose(() => void session.close('client'));
     this.#session = session;
-    this.#onAttempt = onAttempt;
     return session;
   }
 
@@ -197,10 +223,10 @@ export class SimClient {
     const now = (): number => this.world.nowMs;
     const kernels = this.#kernels as ReturnType<typeof createKernels>;
     const link = new ObservedLink(broker, new MemoryPipe(arena, addresses, 'client'), kernels, now);
-    link.onAttempt = this.#onAttempt;
+    link.client = this;
     this.#unlink(broker, `Broker ${broker} has restarted.`);
     this.#links.set(broker, { incarnation, link });
-    this.#session?.addLink(link, null);
+    this.#session?.addLink(link, `${broker}`);
   }
 
   #ended(broker: number, incarnation: number): void {

@@ -35,17 +35,15 @@ export class SimProducer {
     this.#isIdempotent = isIdempotent;
     this.#acks = isIdempotent ? -1 : dice.pick(world.plan.acks);
     this.#mayGiveUp = dice.percent(30);
-    this.#producer = new BaseProducer(
-      client.openSession((batch) => this.#onAttempt(batch)),
-      {
-        acks: this.#acks === -1 ? 'all' : this.#acks,
-        idempotent: isIdempotent,
-        requestTimeoutMs: REQUEST_TIMEOUT_MS,
-        deliveryTimeoutMs: DELIVERY_TIMEOUT_MS[this.#mayGiveUp ? 'short' : 'long'],
-        // Small batches are sealed at once, so that several are in flight.
-        batchBytes: dice.pick([1, 1, 200, 1 << 20]),
-      },
-    );
+    client.onAttempt = (batch) => this.#onAttempt(batch);
+    this.#producer = new BaseProducer(client.openSession(), {
+      acks: this.#acks === -1 ? 'all' : this.#acks,
+      idempotent: isIdempotent,
+      requestTimeoutMs: REQUEST_TIMEOUT_MS,
+      deliveryTimeoutMs: DELIVERY_TIMEOUT_MS[this.#mayGiveUp ? 'short' : 'long'],
+      // Small batches are sealed at once, so that several are in flight.
+      batchBytes: dice.pick([1, 1, 200, 1 << 20]),
+    });
     this.#stop = strand.clock.every(world.plan.sendEveryMs, () => this.#write());
   }
 

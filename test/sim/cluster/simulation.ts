@@ -6,9 +6,9 @@ import { describeWorld, isSettled } from './describe.ts';
 import { Nemesis } from './nemesis.ts';
 import { drawPlan, type Plan } from './plan.ts';
 import { SimClient } from './sim-client.ts';
+import { SimConsumer } from './sim-consumer.ts';
 import { SimDeleter } from './sim-deleter.ts';
 import { SimProducer } from './sim-producer.ts';
-import { SimReader } from './sim-reader.ts';
 import { TransactionalProducer } from './sim-transactions.ts';
 import { World } from './world.ts';
 
@@ -71,13 +71,13 @@ async function simulate(world: World, dice: Dice, seconds: number): Promise<void
     ...clients('i', plan.idempotent).map((client) => new SimProducer(client, true)),
   ];
   for (const producer of producers) world.onMeanwhile(() => producer.burst());
-  const readers = clients('r', plan.readers).map((client) => new SimReader(client));
+  const readers = clients('r', plan.readers).map((client) => new SimConsumer(client));
   const nemesis = new Nemesis(world, dice.fork());
   const deleter = new SimDeleter(world, dice.fork());
   // Last, so that the other half of the seeds stays as it is without transactions.
   if (dice.fork().percent(TRANSACTIONS_PERCENT)) {
     producers.push(...clients('t', 1).map((client) => new TransactionalProducer(client)));
-    readers.push(...clients('c', 1).map((client) => new SimReader(client, 'read_committed')));
+    readers.push(...clients('c', 1).map((client) => new SimConsumer(client, 'read_committed')));
   }
   world.boot();
   nemesis.begin();
@@ -96,7 +96,7 @@ async function simulate(world: World, dice: Dice, seconds: number): Promise<void
 export async function recover(
   world: World,
   producers: readonly AnyProducer[],
-  readers: readonly SimReader[],
+  readers: readonly SimConsumer[],
 ): Promise<void> {
   const { scheduler } = world;
   let limitMs = scheduler.nowMs + RECOVERY_LIMIT_MS;
@@ -115,7 +115,7 @@ export async function recover(
     () => isRecovered(world),
     () => describeWorld(world, world.coordinator),
   );
-  for (const producer of producers) producer.end();
+  for (const client of [...producers, ...readers]) client.end();
   await waitUntil(
     () => producers.every(({ pending }) => pending === 0),
     () =>

@@ -5,8 +5,8 @@ import { Dice } from '../dice.ts';
 import { Scheduler } from '../scheduler.ts';
 import type { Plan } from './plan.ts';
 import { SimClient } from './sim-client.ts';
+import { SimConsumer } from './sim-consumer.ts';
 import { SimProducer } from './sim-producer.ts';
-import { SimReader } from './sim-reader.ts';
 import { recover } from './simulation.ts';
 import { World } from './world.ts';
 
@@ -143,7 +143,7 @@ class Wide {
       ...clients('p', plan.producers).map((client) => new SimProducer(client, false)),
       ...clients('i', plan.idempotent).map((client) => new SimProducer(client, true)),
     ];
-    const readers = clients('r', plan.readers).map((client) => new SimReader(client));
+    const readers = clients('r', plan.readers).map((client) => new SimConsumer(client));
     world.boot();
     await this.#until(() => this.#inSync === world.plan.brokers && world.canon.endOf(0) > 0);
     this.#nextSampleMs = scheduler.nowMs;

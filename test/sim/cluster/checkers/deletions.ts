@@ -1,5 +1,5 @@
 import type { MetadataPartition } from '../../../../src/engine/core/metadata/image.ts';
-import type { BrokerView, Observer, ReadRecord, WorldView } from '../observer.ts';
+import type { BrokerView, Fetched, Observer, WorldView } from '../observer.ts';
 
 interface Deletion {
   /** All records below it are deleted. */
@@ -48,7 +48,7 @@ export class Deletions implements Observer {
     }
   }
 
-  read({ partition, offset, reader, requestedAtMs, epoch }: ReadRecord): void {
+  fetched({ partition, offset, reader, requestedAtMs, epoch }: Fetched): void {
     const last = this.#last.get(partition);
     if (last === undefined || offset >= last.offset || requestedAtMs <= last.atMs || epoch < last.epoch)
       return;
