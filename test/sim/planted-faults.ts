@@ -245,4 +245,18 @@ export const queueFaults: readonly PlantedFault[] = [
     find: 'this.#renewedAtMs >= leaseMs',
     replace: 'this.#renewedAtMs >= Infinity',
   },
+  {
+    name: 'a worker frees the slot of a handler that has timed out',
+    seed: 1,
+    module: 'queue/client/worker',
+    find: 'call.deadlineMs = Number.POSITIVE_INFINITY;',
+    replace: 'this.#end(call);',
+  },
+  {
+    name: 'a handler that throws because its worker closes costs an attempt',
+    seed: 1,
+    module: 'queue/client/worker',
+    find: 'if (run.abortReason !== undefined) {',
+    replace: 'if (false) {',
+  },
 ];

@@ -1,13 +1,16 @@
-// A process that has the queue open, with the product's backend on a simulated session. It may freeze or die.
+// A process that has the queue open, with the product's workers and backend on a simulated session. It may freeze or die.
 
 import type { Session, SessionListener } from '../../../src/engine/client/session.ts';
 import { topicConfig } from '../../../src/engine/common/config.ts';
-import { responseError, TidemarkError } from '../../../src/engine/common/errors.ts';
+import { responseError, TidemarkError, UnrecoverableError } from '../../../src/engine/common/errors.ts';
 import type { Clock } from '../../../src/engine/platform/ports.ts';
+import { pause } from '../../../src/engine/platform/timers.ts';
 import { TidemarkBackend } from '../../../src/queue/backends/tidemark/backend.ts';
-import type { Consumer, Lease } from '../../../src/queue/client/backend.ts';
+import type { Lease } from '../../../src/queue/client/backend.ts';
+import type { Job } from '../../../src/queue/client/job.ts';
+import { Telemetry } from '../../../src/queue/client/telemetry.ts';
+import { QueueWorker, type WorkerHost } from '../../../src/queue/client/worker.ts';
 import { EVENT_TYPES } from '../../../src/queue/core/job.ts';
-import type { Outcome } from '../../../src/queue/core/outcomes.ts';
 import type { RequestClient } from '../../../src/rpc/broker/context.ts';
 import type { Api } from '../../../src/rpc/protocol/schema/message.ts';
 import { newClient, QUEUE_CONFIG, TOPIC } from '../../queue/broker/test-leader.ts';
@@ -55,7 +58,7 @@ export class SimProcess {
   readonly #dice: Dice;
   readonly #clock: Clock;
   readonly #client: RequestClient;
-  readonly #workers = new Map<string, Consumer>();
+  readonly #workers = new Map<string, QueueWorker<Lease, string>>();
   readonly #listeners = new Set<SessionListener>();
   /** The partition as this process knows it. */
   #info: SimPartition['info'];
@@ -120,42 +123,41 @@ export class SimProcess {
   addWorker(): void {
     const dice = this.#dice;
     const { checker } = this.#world;
-    const [concurrency, batchSize] = [1 + dice.below(4), dice.pick([1, 1, 3])];
+    const [concurrency, size] = [1 + dice.below(4), dice.pick([undefined, undefined, 3])];
     const leaseMs = 1_000 + dice.below(1_000);
+    const timeoutMs = dice.pick([1_000, 60_000]);
     let busy = 0;
-    const run = (leases: Lease[], freeSlot: () => void): void => {
-      if (++busy > concurrency || leases.length > batchSize)
+    const handle = async (given: Job<Lease> | Job<Lease>[]): Promise<unknown> => {
+      const jobs = [given].flat();
+      if (++busy > concurrency || jobs.length > (size ?? 1))
         checker.violate('A worker holds no more jobs than it has slots', id);
-      this.#runHandler(id, leases, () => {
-        busy--;
-        freeSlot();
-      });
+      const results = await this.#runHandler(id, jobs, timeoutMs);
+      busy--;
+      if (size !== undefined) return results;
+      if (results[0] instanceof Error) throw results[0];
+      return results[0];
     };
-    const consumer = this.backend.consume({
-      concurrency,
-      batchSize,
-      leaseMs,
-      run,
-      onWarning: () => undefined,
-    });
+    const settings = { concurrency, size, timeoutMs, name: undefined };
+    const worker = new QueueWorker<Lease, string>(this.#workerHost(leaseMs), handle, settings);
     const id = `${this.#name}.${this.#ids}`;
+    worker.on('completed', ({ result }) => checker.onCompleted(result));
     checker.workers.set(id, { process: this.#name, leaseMs, heardMs: Number.NEGATIVE_INFINITY });
-    this.#workers.set(id, consumer);
-    consumer.setPaused(false);
+    this.#workers.set(id, worker);
   }
 
   /** Pauses a worker for a while, or closes it and starts another. */
   disturbWorker(): void {
-    const [id, consumer] = this.#dice.pick([...this.#workers]);
+    const dice = this.#dice;
+    const [id, worker] = dice.pick([...this.#workers]);
     this.#whenAwake(() => {
       if (!this.#workers.has(id)) return;
-      if (this.#dice.percent(50)) {
-        consumer.setPaused(true);
-        this.#clock.schedule(this.#dice.below(500), () => this.#workers.has(id) && consumer.setPaused(false));
+      if (dice.percent(50)) {
+        worker.pause();
+        this.#clock.schedule(dice.below(500), () => worker.resume());
         return;
       }
       this.#workers.delete(id);
-      void consumer.close();
+      void worker.close({ timeoutMs: dice.pick([0, 500, 30_000]) });
       this.addWorker();
     });
   }
@@ -196,37 +198,67 @@ export class SimProcess {
     }
   }
 
-  /** A handler may go on after its outcome, as after a timeout. */
-  #runHandler(worker: string, leases: readonly Lease[], freeSlot: () => void): void {
+  /** The value of each job is its lease, which the checker needs to know. */
+  #workerHost(leaseMs: number): WorkerHost<Lease> {
+    const { backend } = this;
+    const opening: Lease[] = [];
+    return {
+      clock: this.#clock,
+      queue: TOPIC,
+      backend: {
+        signal: (...signal) => backend.signal(...signal),
+        consume: ({ run, ...options }) =>
+          backend.consume({
+            ...options,
+            run: (leases, freeSlot) => {
+              opening.push(...leases);
+              run(leases, freeSlot);
+            },
+          }),
+      },
+      serializer: { encode: () => null, decode: () => opening.shift() as Lease },
+      leaseMs,
+      telemetry: new Telemetry(this.#clock, TOPIC, { logger: undefined, registry: undefined }, () =>
+        backend.stats(),
+      ),
+      loaded: undefined,
+      reportsFailures: () => true,
+      onWarning: () => undefined,
+      closeInTime: async (work) => void (await work),
+      onClosed: () => undefined,
+    };
+  }
+
+  /** Resolves to the result or the error of each job. It does not react to a timeout or a signal. */
+  async #runHandler(worker: string, jobs: readonly Job<Lease>[], timeoutMs: number): Promise<unknown[]> {
     const dice = this.#dice;
     const { checker, partition, hasSteps } = this.#world;
     const nameOf = (lease: Lease): string => `${worker} ${(lease as Lease & { number: number }).number}`;
-    for (const lease of leases) {
-      checker.onHandlerCalled(nameOf(lease), lease.id, tokenOf(lease.value), lease.attempt);
-      lease.listener = { onAbort: () => undefined, onCompleted: () => checker.onCompleted(nameOf(lease)) };
-      if (dice.percent(20)) void lease.progress(String(dice.below(100)));
-      if (hasSteps && lease.id === tokenOf(lease.value)) this.#storeStep(lease).catch(() => undefined);
+    for (const job of jobs) {
+      const lease = job.value;
+      checker.onHandlerCalled(nameOf(lease), job.id, tokenOf(lease.value), job.attempt);
+      if (dice.percent(20)) void job.progress(dice.below(100));
+      if (hasSteps && job.id === tokenOf(lease.value)) this.#storeStep(lease).catch(() => undefined);
     }
-    const end = (): void => {
-      for (const lease of leases) checker.onHandlerSettled(nameOf(lease));
-      freeSlot();
-    };
     const isFaulty = !partition.areFaultsOver;
-    this.#clock.schedule(dice.below(isFaulty && dice.percent(15) ? 2_500 : 50), () => {
-      for (const lease of leases) {
-        const completed = { type: 'completed', result: JSON.stringify(nameOf(lease)) } as const;
-        let outcome = isFaulty && dice.percent(40) ? otherOutcome(dice) : completed;
-        if (hasSteps && isFaulty && dice.percent(40))
-          outcome = {
-            type: 'suspended',
-            events: dice.below(3),
-            timer: { name: 'nap', delayMs: dice.below(500) },
-          };
-        if ('error' in outcome) checker.onHandlerFailed(tokenOf(lease.value));
-        lease.settle(outcome);
+    const workMs = dice.below(isFaulty && dice.percent(15) ? 2_500 : 50);
+    const stopTimer = this.#clock.schedule(timeoutMs, () => {
+      for (const { value } of jobs) checker.onHandlerFailed(tokenOf(value.value));
+    });
+    await pause(this.#clock, workMs);
+    stopTimer();
+    return jobs.map((job) => {
+      const lease = job.value;
+      checker.onHandlerSettled(nameOf(lease));
+      if (hasSteps && isFaulty && dice.percent(40)) {
+        const timer = { name: 'nap', delayMs: dice.below(500) };
+        lease.settle({ type: 'suspended', events: dice.below(3), timer });
       }
-      if (isFaulty && dice.percent(10)) this.#clock.schedule(dice.below(1_000), end);
-      else end();
+      if (!isFaulty || dice.percent(60)) return nameOf(lease);
+      if (dice.percent(20)) return job.postpone(dice.below(500));
+      if (!job.signal.aborted) checker.onHandlerFailed(tokenOf(lease.value));
+      if (dice.percent(25)) return new UnrecoverableError('It failed.');
+      return Object.assign(new Error('It failed.'), dice.percent(30) && { retryAfterMs: dice.below(500) });
     });
   }
 
@@ -301,16 +333,4 @@ export class SimProcess {
     if (code === 'NONE' || code === 'JOB_NOT_FOUND' || code === 'INVALID_JOB_STATE')
       checker.onResponse(`${client} ${sequence}`, `${code} ${Buffer.from(result ?? [])}`);
   }
-}
-
-function otherOutcome(dice: Dice): Outcome<string> {
-  const error = { name: 'Error', message: 'It failed.' };
-  return dice.pick<Outcome<string>>([
-    { type: 'failed', error },
-    { type: 'failed', error },
-    { type: 'failed', error, delayMs: dice.below(500) },
-    { type: 'unrecoverable', error },
-    { type: 'postponed', delayMs: dice.below(500) },
-    { type: 'released' },
-  ]);
 }
