@@ -28,7 +28,7 @@ test('the top level has only known files', () => assertNone(topLevelNames(readdi
 
 test('no file is larger than a megabyte', () => assertNone(largeFiles(root, paths)));
 
-test('the lock file has no addresses', () => assertNone(lockedAddresses(root)));
+test('the lock files have no addresses', () => assertNone(lockedAddresses(root)));
 
 test('documentation names files, pages and headings that exist', () => {
   const pages = paths.filter((path) => path.endsWith('.md'));

@@ -16,15 +16,8 @@ import { install, installPackage } from '../tools/installing.ts';
 import { sampleOf } from '../tools/quick.ts';
 
 const LIMIT_MS = 90_000;
-/** The packages of each tool. Installing them takes longer than the tests. */
-const PACKAGES = {
-  pm2: ['pm2@6'],
-  vite: ['vite@7'],
-  vitest: ['vitest@4'],
-  jest: ['jest@30'],
-  next: ['next@16', 'react@19', 'react-dom@19'],
-};
-const tools = new Map(sampleOf(Object.entries(PACKAGES), 1));
+/** Installing a tool takes longer than its test. */
+const tools = sampleOf(['pm2', 'vite', 'vitest', 'jest', 'next'], 1);
 
 const page = readPage('operations/processes.md');
 /** Each example begins with the name of its file. */
@@ -33,21 +26,22 @@ const examples = new Map(
 );
 const root = mkdtempSync(join(tmpdir(), 'tidemark-tools-'));
 process.once('exit', () => rmSync(root, { recursive: true, force: true, maxRetries: 5 }));
-const obstacle = await install([...tools.values()].flat(), root);
-mkdirSync(join(root, 'node_modules'), { recursive: true });
 await installPackage(root);
-const withTool = (name: string) => (tools.has(name) ? testUnless(obstacle) : () => undefined);
-const tool = (path: string): string => join(root, 'node_modules', path);
+/** The path of a tool's file, which begins with the tool's name. Each tool is installed in a directory of that name. */
+const tool = (path: string): string => join(root, path.split('/')[0], 'node_modules', path);
+const obstacles = new Map<string, string | undefined>();
+for (const name of tools) obstacles.set(name, await install(name, join(root, name)));
 
 /** A directory with the examples, and the programs that run in it. */
 class Project {
-  readonly path = mkdtempSync(join(root, 'project-'));
+  readonly path: string;
   /** What all programs have printed. */
   output = '';
   readonly #children: ChildProcess[] = [];
   #client: DirectoryClient | undefined;
 
-  constructor() {
+  constructor(parent: string) {
+    this.path = mkdtempSync(join(parent, 'project-'));
     for (const [name, { program }] of examples) this.write(name, program);
   }
 
@@ -122,11 +116,20 @@ function killGroup({ pid }: ChildProcess): void {
   }
 }
 
-function inProject(run: (project: Project) => Promise<void>): () => Promise<void> {
+function inProject(run: (project: Project) => Promise<void>, parent = root): () => Promise<void> {
   return async () => {
-    const project = new Project();
+    const project = new Project(parent);
     await run(project).finally(() => project.end());
   };
+}
+
+function testWithTool(name: string, title: string, run: (project: Project) => Promise<void>): void {
+  if (!tools.includes(name)) return;
+  testUnless(obstacles.get(name))(title, async () => {
+    // Next.js finds no packages above the directory of the lock file.
+    await installPackage(join(root, name));
+    await inProject(run, join(root, name))();
+  });
 }
 
 test(
@@ -188,9 +191,10 @@ testUnless(containerObstacle)(
   }),
 );
 
-withTool('pm2')(
+testWithTool(
+  'pm2',
   'pm2 reloads all processes of its cluster mode, while another one sends',
-  inProject(async (project) => {
+  async (project) => {
     const [, args] = /^pm2 start (.*?) +#/m.exec(page) ?? [];
     project.start(process.execPath, tool('pm2/bin/pm2'), 'start', ...args.split(' '), '--no-daemon');
     const before = await project.pids(4);
@@ -201,7 +205,7 @@ withTool('pm2')(
       (await project.pids(4)).every((pid) => !before.includes(pid)),
     );
     await project.assertWorks();
-  }),
+  },
 );
 
 /** Changes the handler, and expects that the old one gets no more jobs. `send` makes the server send one. */
@@ -236,19 +240,21 @@ createHttpServer(async (_, response) => {
   response.end(await (await POST()).text());
 }).listen(process.argv[2], '127.0.0.1');`;
 
-withTool('vite')(
+testWithTool(
+  'vite',
   'when Vite reloads a module, its old handler goes and the queue stays',
-  inProject(async (project) => {
+  async (project) => {
     const port = await freePorts();
     project.write('server.mjs', VITE_SERVER);
     project.start(process.execPath, 'server.mjs', String(port));
     await assertReloads(project, post(port));
-  }),
+  },
 );
 
-withTool('next')(
+testWithTool(
+  'next',
   'when Next.js reloads a module, its old handler goes and the queue stays',
-  inProject(async (project) => {
+  async (project) => {
     const port = await freePorts();
     project.start(
       process.execPath,
@@ -260,7 +266,7 @@ withTool('next')(
       String(port),
     );
     await assertReloads(project, post(port));
-  }),
+  },
 );
 
 for (const [name, ...args] of [
@@ -282,17 +288,14 @@ for (const [name, ...args] of [
     '--testTimeout=60000',
   ],
 ])
-  withTool(name)(
-    `the workers of ${name} share a directory`,
-    inProject(async (project) => {
-      project.write('package.json', '{}');
-      for (const copy of ['second', 'third'])
-        project.write(`${copy}.test.js`, examples.get('emails.test.js')?.program as string);
-      const { code, output, errors } = await runProgram(process.execPath, args, LIMIT_MS, project.path);
-      assert.is(code, 0, `${output}${errors}`);
-      assert.match(output, '"numPassedTests":3,');
-    }),
-  );
+  testWithTool(name, `the workers of ${name} share a directory`, async (project) => {
+    project.write('package.json', '{}');
+    for (const copy of ['second', 'third'])
+      project.write(`${copy}.test.js`, examples.get('emails.test.js')?.program as string);
+    const { code, output, errors } = await runProgram(process.execPath, args, LIMIT_MS, project.path);
+    assert.is(code, 0, `${output}${errors}`);
+    assert.match(output, '"numPassedTests":3,');
+  });
 
 test('the page has exactly the examples that run here', () => {
   assert.equal(

@@ -58,17 +58,15 @@ test('the example for node:test passes', () =>
     assertPassed(end, /^# pass 1$/m);
   }));
 
-for (const { name, version, files, args } of sampleOf(
+for (const { name, files, args } of sampleOf(
   [
     {
       name: 'vitest',
-      version: 4,
       files: { 'example.test.mjs': withVitest },
       args: ['node_modules/vitest/vitest.mjs', 'run', '--reporter=json'],
     },
     {
       name: 'jest',
-      version: 30,
       files: { 'example.test.js': withJest.program, 'queue.test.js': QUEUE_IN_JEST },
       args: ['node_modules/jest/bin/jest.js', '--json'],
     },
@@ -76,7 +74,7 @@ for (const { name, version, files, args } of sampleOf(
   1,
 )) {
   const directory = mkdtempSync(join(tmpdir(), `tidemark-${name}-`));
-  const obstacle = await install([`${name}@${version}`], directory);
+  const obstacle = await install(name, directory);
   const title = `the example for ${name} passes with the package as users get it`;
   if (obstacle !== undefined) console.log(`skipped: ${title}: ${obstacle}`);
   (obstacle === undefined ? test : test.skip)(title, async () => {

@@ -1,4 +1,4 @@
-// Rules for files: the top level, their size, notes about unfinished work, and the lock file.
+// Rules for files: the top level, their size, notes about unfinished work, and the lock files.
 import { readdirSync, readFileSync, statSync } from 'node:fs';
 import { join, relative, sep } from 'node:path';
 
@@ -59,12 +59,14 @@ export function leftoversInText(path: string, text: string): string[] {
   });
 }
 
-/** Addresses in the lock file would tie every installation to one registry. Local paths do not. */
+/** Addresses in a lock file would tie every installation to one registry. Local paths do not. */
 export function lockedAddresses(root: string): string[] {
-  const lock = readFileSync(join(root, 'package-lock.json'), 'utf8');
-  return lock
-    .split('\n')
-    .flatMap((line, i) =>
-      /"resolved": "(?!file:)/.test(line) ? [`package-lock.json:${i + 1}: ${line.trim()}`] : [],
-    );
+  const locks = listFiles(root).filter((path) => path.endsWith('package-lock.json'));
+  return locks.flatMap((path) =>
+    readFileSync(join(root, path), 'utf8')
+      .split('\n')
+      .flatMap((line, i) =>
+        /"resolved": "(?!file:)/.test(line) ? [`${path}:${i + 1}: ${line.trim()}`] : [],
+      ),
+  );
 }

@@ -1,5 +1,5 @@
-// Makes a user's project, for examples that need other tools. Their many packages are needed nowhere else.
-import { mkdirSync, symlinkSync, writeFileSync } from 'node:fs';
+// Installs the packages that only tests against other software need, so that `npm ci` does not have to.
+import { cpSync, mkdirSync, symlinkSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import * as assert from 'uvu/assert';
@@ -9,13 +9,16 @@ const INSTALL_LIMIT_MS = 120_000;
 
 const root = fileURLToPath(new URL('../../../', import.meta.url));
 
-/** Installs packages from the registry. Returns why that was not possible. */
-export async function install(names: readonly string[], directory: string): Promise<string | undefined> {
-  writeFileSync(join(directory, 'package.json'), '{ "private": true }');
+/** Each folder of test/packages is a set of packages, with a lock file. */
+const SETS = join(root, 'test', 'packages');
+
+/** Makes the directory a project with the locked packages of a set. Returns why that was not possible. */
+export async function install(set: string, directory: string): Promise<string | undefined> {
+  cpSync(join(SETS, set), directory, { recursive: true });
   const options = ['--no-audit', '--no-fund', '--ignore-scripts', '--prefer-offline', '--fetch-retries=1'];
   try {
-    const { code, errors } = await npm(['install', ...options, ...names], directory);
-    return code === 0 ? undefined : `npm could not install ${names.join(', ')}: ${errors.split('\n')[0]}`;
+    const { code, errors } = await npm(['ci', '--loglevel=error', ...options], directory);
+    return code === 0 ? undefined : `npm could not install test/packages/${set}: ${errors.split('\n')[0]}`;
   } catch (error) {
     return (error as Error).message;
   }
@@ -31,7 +34,7 @@ export async function installPackage(directory: string): Promise<void> {
   const [{ filename }] = JSON.parse(packed.output);
   const modules = join(directory, 'node_modules');
   const target = join(modules, 'tidemark');
-  mkdirSync(target);
+  mkdirSync(target, { recursive: true });
   const args = ['-xzf', join(directory, filename), '-C', target, '--strip-components=1'];
   const unpacked = await runProgram('tar', args, INSTALL_LIMIT_MS);
   assert.is(unpacked.code, 0, unpacked.errors);
