@@ -1,13 +1,22 @@
 // Drives the console in a headless browser: Chromium, from PATH or named by the variable CHROMIUM.
-import { existsSync, readFileSync } from 'node:fs';
+import { existsSync } from 'node:fs';
 import { createServer, type RequestListener } from 'node:http';
-import { createRequire } from 'node:module';
 import type { AddressInfo } from 'node:net';
 import { delimiter, join } from 'node:path';
-import { type Browser, chromium, type Locator, type Page } from 'playwright-core';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { installCached } from '../tools/installing.ts';
+import { testUnless } from '../tools/platform.ts';
 import { sampleOf } from '../tools/quick.ts';
+import {
+  type Browser,
+  type ConsoleMessage,
+  type Locator,
+  loadAxeSource,
+  loadChromium,
+  type Page,
+  type Request,
+} from './packages.ts';
 
 const NAMES = ['chromium', 'chromium-browser', 'google-chrome'];
 /** So that the browser looks for nothing on the internet. */
@@ -20,7 +29,6 @@ const ARGUMENTS = [
 /** The server gives up on a read after a few seconds, which an overloaded machine can take. The page then repeats it. */
 const SLOW_READ = /status of 503/;
 const TIMEOUT_MS = 40_000;
-const AXE = readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8');
 const LOOKS = [
   { width: 360, colorScheme: 'dark' },
   { width: 1920, colorScheme: 'light' },
@@ -30,15 +38,15 @@ const folders = (process.env.PATH ?? '').split(delimiter);
 const executablePath =
   process.env.CHROMIUM ??
   folders.flatMap((folder) => NAMES.map((name) => join(folder, name))).find(existsSync);
-if (executablePath === undefined)
-  console.log(
-    'skipped: the web console: there is no Chromium on PATH. Install it, or set CHROMIUM to its path.',
-  );
+const obstacle =
+  executablePath === undefined
+    ? 'there is no Chromium on PATH. Install it, or set CHROMIUM to its path.'
+    : await installCached('browser');
 const browser =
-  executablePath === undefined ? undefined : await chromium.launch({ executablePath, args: ARGUMENTS });
+  obstacle === undefined ? await loadChromium().launch({ executablePath, args: ARGUMENTS }) : undefined;
 test.after(() => browser?.close());
 
-export const inBrowser = browser === undefined ? test.skip : test;
+export const inBrowser = testUnless(obstacle);
 
 /** Opens a page. An error in the browser's console fails the test, unless it matches `expected`. */
 export async function withPage(
@@ -49,11 +57,11 @@ export async function withPage(
   const page = await (browser as Browser).newPage();
   const errors: string[] = [];
   page.setDefaultTimeout(TIMEOUT_MS);
-  page.on('pageerror', (error) => errors.push(String(error)));
-  page.on('console', (message) => message.type() === 'error' && errors.push(message.text()));
+  page.on('pageerror', (error: Error) => errors.push(String(error)));
+  page.on('console', (message: ConsoleMessage) => message.type() === 'error' && errors.push(message.text()));
   page.on(
     'request',
-    (request) => new URL(request.url()).hostname !== '127.0.0.1' && errors.push(request.url()),
+    (request: Request) => new URL(request.url()).hostname !== '127.0.0.1' && errors.push(request.url()),
   );
   try {
     await page.goto(url);
@@ -97,7 +105,7 @@ export async function act(
 
 /** Checks the view with axe-core, narrow and wide, dark and light. With SCREENSHOTS, it saves each into that folder. */
 export async function checkLooks(page: Page, name: string): Promise<void> {
-  if (await page.evaluate('typeof axe === "undefined"')) await page.evaluate(AXE);
+  if (await page.evaluate('typeof axe === "undefined"')) await page.evaluate(loadAxeSource());
   // A run of axe-core takes seconds.
   const audited = sampleOf(LOOKS, 1);
   for (const look of LOOKS) {

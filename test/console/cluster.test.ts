@@ -1,7 +1,6 @@
 // time limit: 300 s
 // only in test:all: it drives a browser
 // The views of topics, groups, replication and brokers.
-import type { Page } from 'playwright-core';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { type ConsoleOptions, createConsole } from '../../src/console/index.ts';
@@ -10,6 +9,7 @@ import { withSharing } from '../cluster/processes/process-fixtures.ts';
 import { shareCluster } from '../queue/api-fixtures.ts';
 import { until } from '../threads/fixtures.ts';
 import { act, checkLooks, inBrowser, withPage, withServer } from './browser.ts';
+import type { Page } from './packages.ts';
 
 const MARKUP = '<img src=x onerror="alert(1)">/?#%';
 const TIMEOUT_MS = 60_000;

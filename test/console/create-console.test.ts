@@ -1,22 +1,31 @@
-// Mounts the console in frameworks. That this file compiles without casts shows that the types fit them.
-// only in test:all: it loads three web frameworks
+// Mounts the console in frameworks. That this file passes types.test.ts without casts shows that the types fit them.
+// only in test:all: it installs three web frameworks
+// time limit: 180 s
 import { once } from 'node:events';
 import type { IncomingMessage } from 'node:http';
-import express from 'express';
-import Fastify, { type FastifyRequest } from 'fastify';
-import { type Context, Hono } from 'hono';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Overview, ShownJob } from '../../src/console/calls.ts';
 import { createConsole, type Role } from '../../src/console/index.ts';
 import type { Queue } from '../../src/index.ts';
 import { shareCluster } from '../queue/api-fixtures.ts';
+import { installCached } from '../tools/installing.ts';
+import { testUnless } from '../tools/platform.ts';
 import { CHANGE, send, withListener } from './fixtures.ts';
+import {
+  type Context,
+  type FastifyReply,
+  type FastifyRequest,
+  loadExpress,
+  loadFastify,
+  loadHono,
+} from './packages.ts';
 
 const PATH = '/admin/queues';
 /** More than Express parses by default, and enough for a compressed response. */
 const LARGE = 'é"'.repeat(150_000);
 const ROLE_OF_USER: Readonly<Record<string, Role>> = { ada: 'operate', bob: 'view' };
+const testWithFrameworks = testUnless(await installCached('frameworks'));
 const { open } = await shareCluster();
 
 type Fetch = (query: string, init: RequestInit) => Response | Promise<Response>;
@@ -59,27 +68,36 @@ test('node:http', () => {
 });
 
 const everything = { type: '*/*', limit: '5mb' };
-for (const [name, parsers] of Object.entries({
-  'without a parser': [],
-  'with the usual parsers': [express.json(), express.urlencoded()],
-  'with a parser of JSON for all types': [express.json(everything)],
-  'with a parser of text': [express.text(everything)],
-  'with a parser of bytes': [express.raw(everything)],
-}))
-  test(`Express ${name}`, () => {
+for (const [name, parsers, options] of [
+  ['without a parser', []],
+  ['with the usual parsers', ['json', 'urlencoded']],
+  ['with a parser of JSON for all types', ['json'], everything],
+  ['with a parser of text', ['text'], everything],
+  ['with a parser of bytes', ['raw'], everything],
+] as const)
+  testWithFrameworks(`Express ${name}`, () => {
     const queue = open();
+    const express = loadExpress();
     const app = express();
-    for (const parser of parsers) app.use(parser);
+    for (const parser of parsers) app.use(express[parser](options));
     app.use(PATH, createConsole(queue, { role: async (request) => ROLE_OF_USER[request.get('user') ?? ''] }));
     return withListener(app, (origin) => assertMounted(queue, over(origin)));
   });
 
 for (const hasParser of [true, false])
-  test(`Fastify ${hasParser ? 'with' : 'without'} its parser, and with its hooks`, async () => {
+  testWithFrameworks(`Fastify ${hasParser ? 'with' : 'without'} its parser, and with its hooks`, async () => {
     const queue = open();
-    const app = Fastify({ forceCloseConnections: true });
-    if (!hasParser) app.addContentTypeParser('text/plain', (_request, _body, done) => done(null));
-    app.addHook('onSend', async (_request, reply) => void reply.header('set-cookie', 'session=renewed'));
+    const app = loadFastify()({ forceCloseConnections: true });
+    if (!hasParser)
+      app.addContentTypeParser(
+        'text/plain',
+        (_request: FastifyRequest, _body: unknown, done: (error: null) => void) => done(null),
+      );
+    app.addHook(
+      'onSend',
+      async (_request: FastifyRequest, reply: FastifyReply) =>
+        void reply.header('set-cookie', 'session=renewed'),
+    );
     const role = ({ headers }: FastifyRequest) => ROLE_OF_USER[String(headers.user)];
     app.all(PATH, createConsole(queue, { role }));
     app.all('/default', createConsole([queue]));
@@ -94,10 +112,11 @@ for (const hasParser of [true, false])
   });
 
 for (const readsBody of [false, true])
-  test(`Hono, with a login that ${readsBody ? 'reads' : 'does not read'} the body`, () => {
+  testWithFrameworks(`Hono, with a login that ${readsBody ? 'reads' : 'does not read'} the body`, () => {
     type Env = { Variables: { role: Role | undefined } };
     const queue = open();
-    const app = new Hono<Env>().use(async (context, next) => {
+    const Hono = loadHono();
+    const app = new Hono<Env>().use(async (context: Context<Env>, next: () => Promise<void>) => {
       if (readsBody) await context.req.text();
       context.set('role', ROLE_OF_USER[context.req.header('user') ?? '']);
       await next();

@@ -1,7 +1,6 @@
 // time limit: 300 s
 // only in test:all: it drives a browser
 // The views of queues, mounted under a prefix as in an application.
-import type { Page } from 'playwright-core';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { type ConsoleOptions, createConsole } from '../../src/console/index.ts';
@@ -9,6 +8,7 @@ import type { Queue } from '../../src/index.ts';
 import { countsOf, HOUR, ignore, named, shareCluster, untilState } from '../queue/api-fixtures.ts';
 import { until } from '../threads/fixtures.ts';
 import { act, checkLooks, inBrowser, withPage, withServer } from './browser.ts';
+import type { Page } from './packages.ts';
 
 const PREFIX = '/admin/queues';
 const MARKUP = '<img src=x onerror="alert(1)">/?#%';

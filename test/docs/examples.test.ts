@@ -3,6 +3,8 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { compileExample, examplesOf, listPages, readPage, runExample } from '../tools/examples.ts';
+import { cacheOf, installCached } from '../tools/installing.ts';
+import { testUnless } from '../tools/platform.ts';
 
 /** Pages whose programs need other tools or each other. Their own test files run and count them. */
 const RUN_ELSEWHERE = [
@@ -14,6 +16,9 @@ const RUN_ELSEWHERE = [
 
 /** Asserted so that no example stops running unnoticed, for example when its page moves. */
 const EXAMPLE_COUNT = 54;
+
+const IMPORTS_FRAMEWORK = /from '(express'|@nestjs\/)/;
+const testWithFrameworks = testUnless(await installCached('frameworks'));
 
 const examples = listPages()
   .filter((path) => !RUN_ELSEWHERE.includes(path))
@@ -47,8 +52,9 @@ test('only the pages of security.test.ts, brokers.test.ts and cli.test.ts show t
 });
 
 for (const { name, program, output, isTyped } of examples) {
-  test(`${name} prints what the page says`, async () => {
-    const printed = await runExample(isTyped ? await compileExample(program) : program);
+  const project = IMPORTS_FRAMEWORK.test(program) ? cacheOf('frameworks') : undefined;
+  (project === undefined ? test : testWithFrameworks)(`${name} prints what the page says`, async () => {
+    const printed = await runExample(isTyped ? await compileExample(program, project) : program, project);
     // The output of node:test contains durations, so only its exit code is checked.
     if (!program.includes("'node:test'")) assert.is(printed, output);
   });

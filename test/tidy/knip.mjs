@@ -21,10 +21,10 @@ export default ({ production }) => ({
   ignoreDependencies: [
     // These are run as programs.
     ...['assemblyscript', 'c8', 'no-node-gyp'],
-    // The browser tests read its file.
-    'axe-core',
-    // The examples of the documentation import these.
-    ...['@nestjs/common', '@nestjs/core', 'node-sqlite3-wasm', 'reflect-metadata', 'rxjs'],
+    // An example of the documentation imports this.
+    'node-sqlite3-wasm',
+    // Tests install these from test/packages.
+    ...['express', 'fastify', 'hono', 'playwright-core'],
   ],
   include: production
     ? ['files', 'exports', 'types']

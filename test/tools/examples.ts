@@ -1,7 +1,7 @@
 // Runs the examples of a Markdown page. Each ```js block is a program, and a ```text block after it its
 // expected output.
 import { execFile } from 'node:child_process';
-import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdtempSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join, sep } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
@@ -54,14 +54,20 @@ export function examplesOf(
   return Array.from(blocks, ([, program, output]) => ({ program, output }));
 }
 
-/** Returns a new directory in which programs can import the package and its development dependencies. */
-export function exampleDirectory(): string {
-  return mkdtempSync(join(dist, 'example-'));
+/**
+ * Returns a new directory in which programs can import the package, its development dependencies, and the packages
+ * that are installed in `project`.
+ */
+export function exampleDirectory(project?: string): string {
+  const directory = mkdtempSync(join(dist, 'example-'));
+  if (project !== undefined)
+    symlinkSync(join(project, 'node_modules'), join(directory, 'node_modules'), 'junction');
+  return directory;
 }
 
 /** Type-checks a TypeScript program against the published types, and resolves to it as JavaScript. */
-export async function compileExample(program: string): Promise<string> {
-  const directory = exampleDirectory();
+export async function compileExample(program: string, project?: string): Promise<string> {
+  const directory = exampleDirectory(project);
   try {
     writeFileSync(join(directory, 'example.mts'), program);
     writeFileSync(join(directory, 'tsconfig.json'), JSON.stringify({ compilerOptions: COMPILER_OPTIONS }));
@@ -75,8 +81,8 @@ export async function compileExample(program: string): Promise<string> {
 }
 
 /** Resolves to the output of the program. Rejects if it fails, writes to stderr or does not end. */
-export async function runExample(program: string): Promise<string> {
-  const directory = exampleDirectory();
+export async function runExample(program: string, project?: string): Promise<string> {
+  const directory = exampleDirectory(project);
   try {
     writeFileSync(join(directory, 'example.mjs'), program);
     const options = { cwd: directory, timeout: LIMIT_MS, killSignal: 'SIGKILL' } as const;

@@ -1,5 +1,14 @@
 // Installs the packages that only tests against other software need, so that `npm ci` does not have to.
-import { cpSync, mkdirSync, symlinkSync } from 'node:fs';
+import {
+  cpSync,
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  symlinkSync,
+} from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import * as assert from 'uvu/assert';
@@ -11,6 +20,7 @@ const root = fileURLToPath(new URL('../../../', import.meta.url));
 
 /** Each folder of test/packages is a set of packages, with a lock file. */
 const SETS = join(root, 'test', 'packages');
+const CACHE = join(root, 'node_modules', '.cache', 'test-packages');
 
 /** Makes the directory a project with the locked packages of a set. Returns why that was not possible. */
 export async function install(set: string, directory: string): Promise<string | undefined> {
@@ -21,6 +31,46 @@ export async function install(set: string, directory: string): Promise<string | 
     return code === 0 ? undefined : `npm could not install test/packages/${set}: ${errors.split('\n')[0]}`;
   } catch (error) {
     return (error as Error).message;
+  }
+}
+
+/** The directory in which installCached() installs a set. Tests must not change it. */
+export function cacheOf(set: string): string {
+  return join(CACHE, set);
+}
+
+/**
+ * Installs a set once for all test files and runs. Returns why that was not possible, or throws it if CI is set.
+ * Several files may do this at the same time, so an installation only appears or disappears by a rename.
+ */
+export async function installCached(set: string): Promise<string | undefined> {
+  const cache = cacheOf(set);
+  const cachedLock = lockIn(cache);
+  if (cachedLock === lockIn(join(SETS, set))) return undefined;
+  mkdirSync(CACHE, { recursive: true });
+  const scratch = mkdtempSync(`${cache}-`);
+  try {
+    if (cachedLock !== undefined) renameUnlessRaced(cache, join(scratch, 'outdated'));
+    const obstacle = await install(set, join(scratch, set));
+    if (obstacle === undefined) renameUnlessRaced(join(scratch, set), cache);
+    else if (process.env.CI) throw new Error(obstacle);
+    return obstacle;
+  } finally {
+    rmSync(scratch, { recursive: true, force: true });
+  }
+}
+
+function lockIn(directory: string): string | undefined {
+  const path = join(directory, 'package-lock.json');
+  return existsSync(path) ? readFileSync(path, 'utf8') : undefined;
+}
+
+/** It is no error if another process has taken the source or filled the target first. */
+function renameUnlessRaced(source: string, target: string): void {
+  try {
+    renameSync(source, target);
+  } catch (error) {
+    if (existsSync(source) && !existsSync(target)) throw error;
   }
 }
 
