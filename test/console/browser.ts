@@ -7,7 +7,6 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { installCached } from '../tools/installing.ts';
 import { testUnless } from '../tools/platform.ts';
-import { sampleOf } from '../tools/quick.ts';
 import {
   type Browser,
   type ConsoleMessage,
@@ -29,6 +28,9 @@ const ARGUMENTS = [
 /** The server gives up on a read after a few seconds, which an overloaded machine can take. The page then repeats it. */
 const SLOW_READ = /status of 503/;
 const TIMEOUT_MS = 40_000;
+/** With resultTypes, axe-core runs all rules, but does not describe each element that has passed. */
+const AUDIT = `axe.run({ preload: false, resultTypes: ['violations'] })
+  .then(({ violations }) => violations.map(({ id, nodes }) => id + ': ' + nodes[0].html))`;
 const LOOKS = [
   { width: 360, colorScheme: 'dark' },
   { width: 1920, colorScheme: 'light' },
@@ -106,18 +108,11 @@ export async function act(
 /** Checks the view with axe-core, narrow and wide, dark and light. With SCREENSHOTS, it saves each into that folder. */
 export async function checkLooks(page: Page, name: string): Promise<void> {
   if (await page.evaluate('typeof axe === "undefined"')) await page.evaluate(loadAxeSource());
-  // A run of axe-core takes seconds.
-  const audited = sampleOf(LOOKS, 1);
-  for (const look of LOOKS) {
-    const { width, colorScheme } = look;
+  for (const { width, colorScheme } of LOOKS) {
     await page.setViewportSize({ width, height: 900 });
     await page.emulateMedia({ colorScheme });
-    if (audited.includes(look)) {
-      const violations = await page.evaluate(
-        'axe.run({ preload: false }).then(({ violations }) => violations.map(({ id, nodes }) => id + ": " + nodes[0].html))',
-      );
-      assert.equal(violations, [], `${name} at ${width} pixels: ${violations}`);
-    }
+    const violations = await page.evaluate(AUDIT);
+    assert.equal(violations, [], `${name} at ${width} pixels: ${violations}`);
     assert.ok(
       await page.evaluate(`document.documentElement.scrollWidth <= ${width}`),
       `${name} is wider than ${width}`,
