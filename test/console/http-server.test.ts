@@ -5,7 +5,7 @@ import { subscribe, unsubscribe } from 'node:diagnostics_channel';
 import { type EventEmitter, once } from 'node:events';
 import { request } from 'node:http';
 import { request as secureRequest } from 'node:https';
-import { connect } from 'node:net';
+import { connect, type Socket } from 'node:net';
 import { text } from 'node:stream/consumers';
 import { promisify } from 'node:util';
 import { test } from 'uvu';
@@ -14,7 +14,7 @@ import type { Overview } from '../../src/console/calls.ts';
 import { HttpServer } from '../../src/console/http-server.ts';
 import { Cluster, type ClusterOptions } from '../../src/index.ts';
 import { type KeyPair, selfSigned } from '../../src/kafka/security/self-signed.ts';
-import { sleep, until } from '../threads/fixtures.ts';
+import { until } from '../threads/fixtures.ts';
 import { CHANGE, type Sent, send } from './fixtures.ts';
 
 const OVERVIEW = '/?call=overview';
@@ -286,6 +286,12 @@ test('closing the cluster ends the server and its connections, and leaves nothin
 test('the remaining requests of a connection are dropped when it has closed', () =>
   withHttp({}, async (cluster) => {
     const { hostname, port } = new URL(cluster.httpAddress ?? '');
+    const accepted = new Promise<Socket>((resolve) => {
+      subscribe('net.server.socket', function take(message) {
+        unsubscribe('net.server.socket', take);
+        resolve((message as { readonly socket: Socket }).socket);
+      });
+    });
     const socket = connect({ host: hostname, port: Number(port) }).on('error', () => undefined);
     let served = 0;
     const health = cluster.health.bind(cluster);
@@ -295,9 +301,9 @@ test('the remaining requests of a connection are dropped when it has closed', ()
       return health();
     };
     socket.write(`GET /health/live HTTP/1.1\r\nHost: ${hostname}\r\n\r\n`.repeat(2_000));
-    await until('the first is served', () => served > 0);
-    await sleep(200);
-    assert.ok(served < 1_000, `${served} requests`);
+    const serverSide = await accepted;
+    await until('the server has closed the connection', () => serverSide.closed);
+    assert.ok(served > 0 && served < 1_000, `${served} requests`);
   }));
 
 test.run();

@@ -106,7 +106,7 @@ inBrowser('a workflow shows its steps, links to its children, and takes signals'
   const [orders, printing] = [open<object>({}, 'orders'), open<string>({}, 'printing')];
   printing.process(({ value }) => `label for ${value}`);
   orders.process(async (job) => {
-    await job.step('charge', () => new Promise((resolve) => setTimeout(resolve, 150, { receipt: 4711 })));
+    await job.step('charge', () => ({ receipt: 4711 }));
     await Promise.all(['teapot', 'cups'].map((item) => job.call(`label ${item}`, printing, item)));
     await job.progress({ percent: 60 });
     const approval = await job.waitFor('approval', { timeoutMs: 24 * HOUR });
