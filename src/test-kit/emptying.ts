@@ -3,7 +3,6 @@
 import type { Cluster } from '../cluster/cluster.ts';
 import { isQueue } from '../engine/common/config.ts';
 import { DEFAULT_ADMIN_TIMEOUT_MS } from '../engine/common/limits.ts';
-import { nowMs } from '../engine/platform/clock.ts';
 import type { BrokerMeasurements } from '../engine/shared/measurements.ts';
 import { partitionsOf, waitUntil } from './waiting.ts';
 
@@ -35,10 +34,11 @@ export async function emptyTopic(
   const info = coordinator.topics.get(topic);
   if (info === undefined || isQueue(info.config)) return false;
   const written = partitionsOf(cluster, topic).map(({ leo, leader }) => leo[leader] ?? 0);
-  const giveUpAtMs = nowMs() + GRACE_MS;
-  const obstacle = (what: string): string | undefined => (nowMs() < giveUpAtMs ? what : undefined);
+  const { clock } = coordinator.platform;
+  const giveUpAtMs = clock.nowMs() + GRACE_MS;
+  const obstacle = (what: string): string | undefined => (clock.nowMs() < giveUpAtMs ? what : undefined);
   let isEmptied = false;
-  await waitUntil(`'${topic}' to be emptied`, DEFAULT_ADMIN_TIMEOUT_MS, async (timeoutMs) => {
+  await waitUntil(cluster, `'${topic}' to be emptied`, DEFAULT_ADMIN_TIMEOUT_MS, async (timeoutMs) => {
     const partitions = partitionsOf(cluster, topic);
     if (partitions.some(({ leader }) => leader === -1)) return obstacle('A partition has no leader.');
     // The next test may kill any broker.

@@ -160,7 +160,7 @@ export class TestKafka {
       typeof until === 'function' ? 'matching records' : `${until} ${until === 1 ? 'record' : 'records'}`;
     const reader = new TopicReader(this.cluster, topic, this.#resetAt);
     let records: ReadRecord[] = [];
-    await waitUntil(`${what} in '${topic}'`, checkWait(options), async (timeoutMs) => {
+    await waitUntil(this.cluster, `${what} in '${topic}'`, checkWait(options), async (timeoutMs) => {
       records = await reader.read(timeoutMs);
       const isDone = typeof until === 'function' ? until(records) : records.length >= until;
       return isDone ? undefined : reader.describe();
@@ -170,7 +170,7 @@ export class TestKafka {
 
   /** Waits until a consumer group has committed the offsets of all records in the topics that it reads. */
   async waitForGroup(group: string, options: WaitOptions = {}): Promise<void> {
-    await waitUntil(`group '${group}' to catch up`, checkWait(options), (timeoutMs) =>
+    await waitUntil(this.cluster, `group '${group}' to catch up`, checkWait(options), (timeoutMs) =>
       describeLag(this.cluster, group, timeoutMs),
     );
   }

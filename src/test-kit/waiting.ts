@@ -3,7 +3,6 @@ import type { Cluster } from '../cluster/cluster.ts';
 import { TidemarkError } from '../engine/common/errors.ts';
 import type { PartitionStatus } from '../engine/common/status-types.ts';
 import type { ReadRecord } from '../engine/common/types.ts';
-import { nowMs, systemClock } from '../engine/platform/clock.ts';
 import { withTimeout } from '../engine/platform/timers.ts';
 
 const POLL_MS = 10;
@@ -21,11 +20,13 @@ export function partitionsOf(cluster: Cluster, topic: string): readonly Partitio
  * retriable error counts as something seen.
  */
 export async function waitUntil(
+  cluster: Cluster,
   what: string,
   timeoutMs: number,
   check: (timeoutMs: number) => Promise<string | undefined>,
 ): Promise<void> {
-  const deadlineMs = nowMs() + timeoutMs;
+  const { clock } = cluster.coordinator.platform;
+  const deadlineMs = clock.nowMs() + timeoutMs;
   let seen: string | undefined = 'The brokers have not responded.';
   const timeoutError = (): Error =>
     new TidemarkError('REQUEST_TIMED_OUT', `Timed out after ${timeoutMs} ms waiting for ${what}. ${seen}`);
@@ -35,13 +36,13 @@ export async function waitUntil(
     throw error;
   };
   for (;;) {
-    const leftMs = Math.ceil(Math.max(0, deadlineMs - nowMs()));
+    const leftMs = Math.ceil(Math.max(0, deadlineMs - clock.nowMs()));
     // The check's own timeout comes first, because its error says more.
     const checked = check(leftMs + MIN_CHECK_MS / 2).catch(describe);
-    seen = await withTimeout(systemClock, checked, leftMs + MIN_CHECK_MS, timeoutError);
+    seen = await withTimeout(clock, checked, leftMs + MIN_CHECK_MS, timeoutError);
     if (seen === undefined) return;
-    if (nowMs() >= deadlineMs) throw timeoutError();
-    await new Promise<void>((resolve) => systemClock.scheduleKeepAlive(POLL_MS, resolve));
+    if (clock.nowMs() >= deadlineMs) throw timeoutError();
+    await new Promise<void>((resolve) => clock.scheduleKeepAlive(POLL_MS, resolve));
   }
 }
 
