@@ -1,4 +1,4 @@
-// Helpers for the tests that use queues through the public API, with real brokers.
+// Helpers for the tests that use queues through the public API.
 import { test } from 'uvu';
 import {
   Cluster,
@@ -9,7 +9,8 @@ import {
   type QueueOptions,
 } from '../../src/index.ts';
 import { EVENT_TYPES, JOB_STATES } from '../../src/queue/core/job.ts';
-import { sleep, until } from '../threads/fixtures.ts';
+import { LONG_SESSION } from '../threads/fixtures.ts';
+import { letWorkersAct, until } from './time.ts';
 
 export const HOUR = 3_600_000;
 export const NO_BACKOFF = { backoff: { baseMs: 0 } };
@@ -36,21 +37,16 @@ export const BUSY = `
 
 type AnyQueue = Pick<Queue, 'get' | 'stats'>;
 
+/** Without a logger, a cluster would warn whenever a test kills its broker. */
+export const SILENT = { info: ignore, warn: ignore, error: ignore };
+
 /**
- * Starts a cluster for all tests of a file. `open` opens a new queue, or with a name another object of an earlier
- * one, which shares nothing with the first but the broker. Both close after their test.
+ * `open` opens a new queue, or with a name another object of an earlier one, which shares nothing with the first but
+ * the broker.
  */
-export async function shareCluster(options: ClusterOptions = {}) {
-  // The cluster would warn whenever a test kills its broker.
-  const logger = { info: ignore, warn: ignore, error: ignore };
-  const config = { 'broker.session.timeout.ms': 60_000, ...options.config };
-  const cluster = await Cluster.start({ brokers: 1, durability: 'memory', logger, ...options, config });
+export function openerOf(cluster: Cluster) {
   const opened: Pick<Queue, 'close'>[] = [];
   let names = 0;
-  test.after.each(async () => {
-    await Promise.all(opened.splice(0).map((queue) => queue.close({ timeoutMs: 0 })));
-  });
-  test.after(() => cluster.close());
   function open<Value = string, Result = unknown>(given: QueueOptions<Value> = {}, name = `q${++names}`) {
     const queue = cluster.queue<Value, Result>(name, given);
     const warnings: string[] = [];
@@ -58,6 +54,25 @@ export async function shareCluster(options: ClusterOptions = {}) {
     opened.push(queue);
     return Object.assign(queue, { warnings });
   }
+  async function closeAll(): Promise<void> {
+    await Promise.all(opened.splice(0).map((queue) => queue.close({ timeoutMs: 0 })));
+  }
+  return { open, closeAll };
+}
+
+/** Starts a cluster of real threads for all tests of a file. The queues close after their test. */
+export async function shareCluster(options: ClusterOptions = {}) {
+  const config = { ...LONG_SESSION, ...options.config };
+  const cluster = await Cluster.start({
+    brokers: 1,
+    durability: 'memory',
+    logger: SILENT,
+    ...options,
+    config,
+  });
+  const { open, closeAll } = openerOf(cluster);
+  test.after.each(closeAll);
+  test.after(() => cluster.close());
   return { cluster, open };
 }
 
@@ -139,9 +154,9 @@ export async function eventsOf(queue: Pick<Queue, 'configure'> & NodeJS.EventEmi
   return events;
 }
 
-/** Gives workers the time to start a job that they must not start. A test cannot wait for that otherwise. */
+/** Gives workers the time to start a job that they must not start. */
 export async function quiesce(queue: AnyQueue): Promise<void> {
   await queue.stats();
-  await sleep(30);
+  await letWorkersAct();
   await queue.stats();
 }

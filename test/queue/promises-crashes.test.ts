@@ -6,7 +6,7 @@ import * as assert from 'uvu/assert';
 import { MAX_JOB_STALLS } from '../../src/engine/common/limits.ts';
 import { withSharing } from '../cluster/processes/process-fixtures.ts';
 import { until } from '../threads/fixtures.ts';
-import { countsOf, eventsOf, fieldsOf, HOUR, named } from './api-fixtures.ts';
+import { countsOf, eventsOf, fieldsOf, HOUR, named, numbers } from './api-fixtures.ts';
 
 test('every job that was acknowledged runs at least once, although its host is killed under load', () =>
   withSharing(async ({ start, open }) => {
@@ -31,9 +31,11 @@ test('a job that keeps killing its process stalls, then runs alone, and then fai
     await queue.sendBatch(named('poison', 'innocent'));
     for (let stalls = 1; stalls <= MAX_JOB_STALLS; stalls++) {
       const peer = await start({ host: false });
-      void peer.run(`client.queue('q').process(async ({ value }) => {
-        await new Promise((resolve) => setTimeout(resolve, value === 'poison' ? 20 : 200));
+      void peer.run(`const queue = client.queue('q');
+      queue.process(async ({ value }) => {
+        const { running } = await queue.stats();
         if (value === 'poison') process.kill(process.pid, 'SIGKILL');
+        if (running > 1) await new Promise(() => {});
       }, { concurrency: 2 })`);
       await until(`stall ${stalls} is counted`, async () => (await queue.get('poison'))?.stalls === stalls);
     }
@@ -67,6 +69,26 @@ test('a schedule fires once per tick for all processes, also after the one that 
     await queues[0].idle();
     assert.is(new Set(ticks).size, ticks.length);
     assert.equal(await countsOf(queues[0]), { completed: ticks.length });
+  }));
+
+test('with attempts: 1, the crash of a quick worker fails no job, and stalls only the one that ran', () =>
+  withSharing(async ({ start, open }) => {
+    const queue = (await open()).queue<number>('q', { attempts: 1 });
+    await queue.sendBatch(numbers(1_000));
+    const peer = await start();
+    void peer.run(
+      `client.queue('q').process(({ value }) => value === 300 && process.kill(process.pid, 'SIGKILL'))`,
+    );
+    await until('the worker has gone', async () => {
+      const { completed, workers } = await queue.stats();
+      return completed > 0 && workers === 0;
+    });
+    assert.equal(await countsOf(queue), { waiting: 700, completed: 300 });
+    const stalled = (await queue.list({ limit: 1_000 })).filter(({ stalls }) => stalls > 0);
+    assert.equal(
+      stalled.map(({ value, attempts }) => [value, attempts]),
+      [[300, 0]],
+    );
   }));
 
 test.run();

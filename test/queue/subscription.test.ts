@@ -2,10 +2,11 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { TidemarkError } from '../../src/engine/common/errors.ts';
-import { systemClock } from '../../src/engine/platform/clock.ts';
+import { yieldToEventLoop } from '../../src/engine/platform/clock.ts';
 import type { Leader } from '../../src/queue/backends/tidemark/leader.ts';
 import { TidemarkSubscription } from '../../src/queue/backends/tidemark/subscription.ts';
-import { sleep, until } from '../threads/fixtures.ts';
+import { FakeClock } from '../engine/coordinator/environment-fixtures.ts';
+import { until } from '../threads/fixtures.ts';
 
 const ignore = (): void => undefined;
 
@@ -17,9 +18,10 @@ interface Request {
 function subscribe() {
   const requests: Request[] = [];
   const seen = { gaps: 0, backoffs: 0 };
+  const clock = new FakeClock();
   const leader = {
-    platform: { clock: systemClock, newId: () => 'watcher' },
-    session: { isOpen: true, hold: ignore, release: ignore, topicId: () => 'id' },
+    platform: { clock, newId: () => 'watcher' },
+    session: { clock, isOpen: true, hold: ignore, release: ignore, topicId: () => 'id' },
     nowMs: () => 0,
     mayPass: ({ retriable }: TidemarkError) => retriable,
     backoff: async () => seen.backoffs++,
@@ -44,7 +46,7 @@ function subscribe() {
     await until('another request was sent', () => requests.length > 0);
   }
   void subscription.setTypes(['completed']).catch(ignore);
-  return { subscription, requests, seen, respond };
+  return { subscription, requests, seen, respond, clock };
 }
 
 test('while a new leader cannot commit its log, the subscription backs off', async () => {
@@ -67,14 +69,22 @@ test('a subscription that starts late reports the gap once it has its offset, so
 });
 
 test('a leader that does not respond gets one request to end the poll', async () => {
-  const { subscription, requests, respond } = subscribe();
+  const { subscription, requests, respond, clock } = subscribe();
   await respond(-1, 5);
   void subscription.setTypes([]);
-  await sleep(120);
+  const pass = async (milliseconds: number): Promise<void> => {
+    await yieldToEventLoop();
+    clock.advance(milliseconds);
+    await yieldToEventLoop();
+  };
+  for (let n = 0; n < 3; n++) await pass(1_000);
   assert.is(requests.length, 2);
   // That request has overtaken the poll, so it is repeated.
   requests[1].respond(5);
-  await until('it was repeated', () => requests.length === 3);
+  await pass(49);
+  assert.is(requests.length, 2);
+  await pass(1);
+  assert.is(requests.length, 3);
   requests[0].respond(5);
 });
 

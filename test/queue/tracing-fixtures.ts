@@ -6,7 +6,7 @@ import {
   type ReadableSpan,
   SimpleSpanProcessor,
 } from '@opentelemetry/sdk-trace-node';
-import { until } from '../threads/fixtures.ts';
+import { sleep, until } from './time.ts';
 
 const exporter = new InMemorySpanExporter();
 
@@ -25,6 +25,13 @@ export async function spansOf(name: string, count = 1): Promise<ReadableSpan[]> 
   return found();
 }
 
+export function inSpan<T>(name: string, run: () => T): T {
+  return trace.getTracer('test').startActiveSpan(name, (span) => {
+    span.end();
+    return run();
+  });
+}
+
 export function withBaggage<T>(user: string, run: () => T): T {
   const baggage = propagation.createBaggage({ user: { value: user } });
   return context.with(propagation.setBaggage(context.active(), baggage), run);
@@ -32,7 +39,7 @@ export function withBaggage<T>(user: string, run: () => T): T {
 
 /** A handler that returns what it sees of the trace. */
 export async function activeTrace() {
-  await new Promise(setImmediate);
+  await sleep(0);
   const { traceId, traceState } = trace.getActiveSpan()?.spanContext() ?? {};
   const user = propagation.getActiveBaggage()?.getEntry('user')?.value;
   return { traceId: traceId ?? null, state: traceState?.serialize() ?? null, user: user ?? null };

@@ -1,16 +1,19 @@
-// The suite in a data directory. test/interop/queue-suite-*.test.ts run it on Redis and on PostgreSQL.
+// The checks of the suite that need real threads and processes. test/sim/scenarios/queue-suite.test.ts runs the
+// others, and test/interop/queue-suite-*.test.ts run all on Redis and on PostgreSQL.
+// only in test:all: it starts many threads and processes
 // time limit: 120 s
 import { rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'uvu';
 import { makeTemporaryDirectory } from '../../../src/engine/data-directory/data-directory.ts';
 import { Cluster, type QueueOptions } from '../../../src/index.ts';
-import { testSuite } from './suite.ts';
+import { LONG_SESSION } from '../../threads/fixtures.ts';
+import { CHECKS, testSuite } from './suite.ts';
 
 const root = makeTemporaryDirectory();
 const dataDir = join(root, 'data');
 process.once('exit', () => rmSync(root, { recursive: true, force: true }));
-const cluster = await Cluster.start({ brokers: 1, dataDir });
+const cluster = await Cluster.start({ brokers: 1, dataDir, config: LONG_SESSION });
 test.after(() => cluster.close());
 
 async function open<Value, Result>(name: string, options: QueueOptions<Value>) {
@@ -19,6 +22,10 @@ async function open<Value, Result>(name: string, options: QueueOptions<Value>) {
   return queue;
 }
 
-testSuite(test, async () => ({ name: 'data directory', client: cluster, address: dataDir, open }));
+testSuite(
+  test,
+  async () => ({ name: 'data directory', client: cluster, address: dataDir, open }),
+  CHECKS.filter(({ check }) => check.isReal),
+);
 
 test.run();

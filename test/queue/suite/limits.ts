@@ -1,6 +1,5 @@
 import * as assert from 'uvu/assert';
 import type { JobInput, Queue } from '../../../src/index.ts';
-import { until } from '../../threads/fixtures.ts';
 import {
   countsOf,
   HeldJobs,
@@ -12,6 +11,7 @@ import {
   quiesce,
   untilState,
 } from '../api-fixtures.ts';
+import { assertDelay, until } from '../time.ts';
 import { everywhere, type Features, refused } from './trial.ts';
 
 /** Parses jobs such as 'a1' or 'b2+5': the letter is the key, unless it is '_', and the priority follows. */
@@ -130,8 +130,7 @@ export const limits: Features = {
       const starts = (await queue.list()).map(({ times }) => times.started ?? 0).sort((a, b) => a - b);
       // Two fixed windows can start their jobs close together. Each conversion to the wall clock may be off by a millisecond.
       const apart = differs(3, 6);
-      for (let n = apart; n < 9; n++)
-        assert.ok(starts[n] - starts[n - apart] >= 58, `the starts were ${starts}`);
+      for (let n = apart; n < 9; n++) assertDelay(starts[n] - starts[n - apart], 58);
 
       await queue.configure({ limit: { rate: { jobs: 1, perMs: HOUR } } });
       await queue.sendBatch(numbers(3));

@@ -2,7 +2,6 @@ import * as assert from 'uvu/assert';
 import { UnrecoverableError } from '../../../src/index.ts';
 import { JOB_STATES } from '../../../src/queue/core/job.ts';
 import { assertRejected } from '../../engine/client/error-assertions.ts';
-import { sleep, until } from '../../threads/fixtures.ts';
 import {
   countsOf,
   eventsOf,
@@ -16,6 +15,7 @@ import {
   quiesce,
   untilState,
 } from '../api-fixtures.ts';
+import { epochMs, sleep, until } from '../time.ts';
 import { everywhere, type Features, refused } from './trial.ts';
 
 export const managing: Features = {
@@ -305,7 +305,7 @@ export const managing: Features = {
       await queue.send('a', { id: 'a', delayMs: HOUR, priority: 1 });
       const read = async () => {
         const { times, priority } = (await queue.get('a')) ?? {};
-        return [Math.round(((times?.due ?? 0) - Date.now()) / HOUR), priority];
+        return [Math.round(((times?.due ?? 0) - epochMs()) / HOUR), priority];
       };
       await queue.reschedule('a', { delayMs: 3 * HOUR });
       assert.equal(await read(), [3, 1]);

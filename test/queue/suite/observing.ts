@@ -10,7 +10,6 @@ import {
 import type { TidemarkError } from '../../../src/index.ts';
 import { assertRejected, outcomeOf, rejection } from '../../engine/client/error-assertions.ts';
 import { Scrape } from '../../monitor/samples.ts';
-import { sleep, until } from '../../threads/fixtures.ts';
 import {
   circular,
   countsOf,
@@ -23,6 +22,7 @@ import {
   numbers,
   quiesce,
 } from '../api-fixtures.ts';
+import { epochMs, sleep, until } from '../time.ts';
 import { activeTrace, idOf, register, spansOf, unregister, withBaggage } from '../tracing-fixtures.ts';
 import { type Check, everywhere, type Features, tagged } from './trial.ts';
 
@@ -61,7 +61,7 @@ export const observing: Features = {
         });
         assert.match(errors[0].stack ?? '', /^RangeError: not yet\n +at /);
         for (const time of [times.sent, errors[0].time, times.started, times.finished])
-          assert.ok(Math.abs((time ?? 0) - Date.now()) < 60_000, `the job has the time ${time}`);
+          assert.ok(Math.abs((time ?? 0) - epochMs()) < 60_000, `the job has the time ${time}`);
       },
     ),
 

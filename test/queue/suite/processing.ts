@@ -4,7 +4,6 @@ import * as assert from 'uvu/assert';
 import { MAX_JOB_ERROR_BYTES } from '../../../src/engine/common/limits.ts';
 import type { Job } from '../../../src/index.ts';
 import { assertRejected, outcomeOf, rejection } from '../../engine/client/error-assertions.ts';
-import { sleep, until } from '../../threads/fixtures.ts';
 import {
   BUSY,
   circular,
@@ -21,7 +20,8 @@ import {
   quiesce,
   untilState,
 } from '../api-fixtures.ts';
-import { everywhere, type Features, tagged } from './trial.ts';
+import { sleep, until } from '../time.ts';
+import { everywhere, type Features, real, tagged } from './trial.ts';
 
 export const processing: Features = {
   'Workers, batches, threads, `close()`': {
@@ -274,7 +274,7 @@ export const processing: Features = {
       }
     },
 
-    async "a handler does not inherit the asynchronous context of another job's handler"({ open }) {
+    "a handler does not inherit the asynchronous context of another job's handler": real(async ({ open }) => {
       const queue = await open();
       const tenant = new AsyncLocalStorage<string>();
       const inherited: unknown[] = [];
@@ -285,33 +285,29 @@ export const processing: Features = {
       });
       await queue.idle();
       assert.equal(inherited, [undefined, undefined, undefined]);
-    },
-
-    'a handler runs in a thread': everywhere<number>({}, async (queue, other) => {
-      other.process(new URL('data:text/javascript,export default ({ value }) => 2 * value'));
-      assert.is(await queue.result(await queue.send(21)), 42);
     }),
 
-    'an exit, an uncaught exception or a throw costs one attempt of its own job': tagged(
-      'slow',
-      async ({ open }) => {
-        const queue = await open(NO_BACKOFF);
-        const module = moduleOf(`export default async ({ value, attempt }) => {
+    'a handler runs in a thread': real(
+      everywhere<number>({}, async (queue, other) => {
+        other.process(new URL('data:text/javascript,export default ({ value }) => 2 * value'));
+        assert.is(await queue.result(await queue.send(21)), 42);
+      }),
+    ),
+
+    'an exit, an uncaught exception or a throw costs one attempt of its own job': real(async ({ open }) => {
+      const queue = await open(NO_BACKOFF);
+      const module = moduleOf(`export default async ({ value, attempt }) => {
     if (attempt === 1 && value.startsWith('exit')) process.exit(Number(value.slice(5)));
     if (attempt === 1 && value === 'throw') throw undefined;
     if (attempt === 1 && value === 'uncaught') await new Promise(() => setTimeout(() => { throw new Error(); }));
     return attempt;
   };`);
-        const ids = await queue.sendBatch(
-          named('good', 'exit 0', 'exit 1', 'throw', 'uncaught', 'also good'),
-        );
-        queue.process(module, { concurrency: 2 });
-        assert.equal(await Promise.all(ids.map((id) => queue.result(id))), [1, 2, 2, 2, 2, 1]);
-      },
-    ),
+      const ids = await queue.sendBatch(named('good', 'exit 0', 'exit 1', 'throw', 'uncaught', 'also good'));
+      queue.process(module, { concurrency: 2 });
+      assert.equal(await Promise.all(ids.map((id) => queue.result(id))), [1, 2, 2, 2, 2, 1]);
+    }),
 
-    'a timeout, a cancellation and a shutdown end a thread that is in an endless loop': tagged(
-      'slow',
+    'a timeout, a cancellation and a shutdown end a thread that is in an endless loop': real(
       async ({ open }) => {
         const queue = await open({ attempts: 1 });
         const module = moduleOf(
@@ -333,8 +329,7 @@ export const processing: Features = {
       },
     ),
 
-    "a job's fields, progress, postponing and errors cross the boundary of a thread, which is reused": tagged(
-      'slow',
+    "a job's fields, progress, postponing and errors cross the boundary of a thread, which is reused": real(
       async ({ open }) => {
         const queue = await open<string, { job: object; calls: number }>({ attempts: 2, ...NO_BACKOFF });
         const progress: unknown[] = [];
@@ -377,8 +372,7 @@ export const processing: Features = {
       },
     ),
 
-    'a process ends by itself after close(), and the job of its hung handler waits again': tagged(
-      'slow',
+    'a process ends by itself after close(), and the job of its hung handler waits again': real(
       async ({ open, inProcess }) => {
         const queue = await open();
         assert.is(await inProcess(queue.name, {}, BUSY), 'CLOSED CLOSED');
@@ -474,19 +468,29 @@ export const processing: Features = {
   },
 
   '`leaseMs`': {
-    'a worker that renews its lease keeps its job, and the job of a dead one runs again without costing an attempt':
-      tagged('slow', async ({ open, differs, inProcess }) => {
+    async 'a worker that renews its lease keeps its job'({ open }) {
+      // In real time, a stall of the machine may end a lease. Without renewals, every round fails.
+      await until('a job has outlasted its lease', async () => {
+        const queue = await open({ leaseMs: 1_000, attempts: 1 });
+        queue.process(({ signal }) => sleep(2_500).then(() => signal.aborted), { concurrency: 2 });
+        const id = await queue.send('a');
+        const isAborted = await queue.result(id).catch(() => true);
+        return !isAborted && (await queue.get(id))?.stalls === 0;
+      });
+    },
+
+    'the job of a dead worker runs again without costing an attempt': real(
+      async ({ open, differs, inProcess }) => {
         const queue = await open({ leaseMs: 3_000, attempts: 1 });
         const events = await eventsOf(queue);
         await queue.send('a', { id: 'a' });
         await inProcess(queue.name, { leaseMs: 3_000 }, 'queue.process(() => process.exit());');
         await untilState(queue, 'a', differs('waiting', 'running'));
-        queue.process(({ attempt, signal }) => sleep(4_000).then(() => [attempt, signal.aborted]), {
-          concurrency: 2,
-        });
-        assert.equal([await queue.result('a'), await fieldsOf(queue, 'a', 'stalls')], [[1, false], [1]]);
+        queue.process(({ attempt }) => attempt);
+        assert.equal([await queue.result('a'), await fieldsOf(queue, 'a', 'stalls')], [1, [1]]);
         await until('the events have arrived', () => events.length >= 2);
         assert.equal(events, ['stalled a', 'completed a']);
-      }),
+      },
+    ),
   },
 };

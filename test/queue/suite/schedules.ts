@@ -1,8 +1,8 @@
 import { Cron } from 'croner';
 import * as assert from 'uvu/assert';
 import { assertRejected } from '../../engine/client/error-assertions.ts';
-import { sleep, until } from '../../threads/fixtures.ts';
 import { countsOf, eventsOf, fieldsOf, HeldJobs, HOUR, NO_BACKOFF } from '../api-fixtures.ts';
+import { epochMs, sleep, until } from '../time.ts';
 import { everywhere, type Features, refused } from './trial.ts';
 
 export const schedules: Features = {
@@ -59,7 +59,7 @@ export const schedules: Features = {
       const [interval, { nextAt = 0, ...cron }, ...others] = await queue.schedules();
       assert.equal(
         [interval, others],
-        [{ name: 'a:b', everyMs: year, value: 'second', nextAt: Math.ceil(Date.now() / year) * year }, []],
+        [{ name: 'a:b', everyMs: year, value: 'second', nextAt: Math.ceil(epochMs() / year) * year }, []],
       );
       assert.equal(cron, { name: 'new year', cron: '0 3 1 1 *', timeZone: 'Asia/Tokyo', value: 'second' });
       assert.match(new Date(nextAt).toISOString(), '-12-31T18:00:00.000Z');
@@ -113,7 +113,11 @@ export const schedules: Features = {
       for (const cron of crons) {
         await queue.schedule('s', { cron, timeZone: 'Europe/Berlin' }, 'a');
         const [{ nextAt }] = await queue.schedules();
-        assert.is(nextAt, new Cron(cron, { timezone: 'Europe/Berlin' }).nextRun()?.getTime(), cron);
+        assert.is(
+          nextAt,
+          new Cron(cron, { timezone: 'Europe/Berlin' }).nextRun(new Date(epochMs()))?.getTime(),
+          cron,
+        );
       }
     },
   },

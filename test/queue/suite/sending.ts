@@ -3,7 +3,6 @@ import { z } from 'zod';
 import { MAX_JOB_VALUE_BYTES } from '../../../src/engine/common/limits.ts';
 import { json, type TidemarkError, text } from '../../../src/index.ts';
 import { assertRejected, outcomeOf } from '../../engine/client/error-assertions.ts';
-import { sleep, until } from '../../threads/fixtures.ts';
 import {
   circular,
   countsOf,
@@ -18,7 +17,8 @@ import {
   quiesce,
   untilState,
 } from '../api-fixtures.ts';
-import { everywhere, type Features, refused, tagged } from './trial.ts';
+import { assertDelay, epochMs, nowMs, sleep, until } from '../time.ts';
+import { everywhere, type Features, refused } from './trial.ts';
 
 /** BullMQ refuses some of these, and others are the names of its keys in Redis, or look like escaped ids. */
 const ODD_IDS = [
@@ -238,15 +238,15 @@ export const sending: Features = {
       assert.equal(await fieldsOf(queue, 'fails', 'attempts', 'errors'), [1, []]);
     },
 
-    'uniqueForMs counts from the end of a job that is not kept': tagged('slow', async ({ open, differs }) => {
+    async 'uniqueForMs counts from the end of a job that is not kept'({ open, differs }) {
       const queue = await open({ keep: { completed: { count: 0 } } });
-      await queue.send('first', { id: 'a', uniqueForMs: 3_000 });
-      await sleep(3_100);
+      await queue.send('first', { id: 'a', uniqueForMs: 300 });
+      await sleep(400);
       const worker = queue.process(ignore);
       await until('the job has gone', async () => (await queue.get('a')) === undefined);
       await Promise.all([worker.close(), queue.send('second', { id: 'a' })]);
       assert.equal(await countsOf(queue), differs<object>({}, { waiting: 1 }));
-    }),
+    },
   },
 
   '`priority`, `delayMs`, order of calls': {
@@ -261,11 +261,11 @@ export const sending: Features = {
 
     async 'a near delay ends on time after a far one, and never early'({ open }) {
       const queue = await open();
-      queue.process(() => performance.now());
+      queue.process(() => nowMs());
       await queue.send('far', { delayMs: 2 ** 32 });
-      const sentMs = performance.now();
+      const sentMs = nowMs();
       const startedMs = (await queue.result(await queue.send('near', { delayMs: 50 }))) as number;
-      assert.ok(startedMs - sentMs >= 50, `it started after ${startedMs - sentMs} ms`);
+      assertDelay(startedMs - sentMs, 50);
       assert.equal(await countsOf(queue), { delayed: 1, completed: 1 });
     },
 
@@ -326,18 +326,23 @@ export const sending: Features = {
       open,
       differs,
     }) {
-      const queue = await open({ expiresInMs: 2_000, ...NO_BACKOFF });
+      const queue = await open({ expiresInMs: 500, ...NO_BACKOFF });
       const held = new HeldJobs();
-      await queue.send('started', { id: 'started', delayMs: HOUR });
       const worker = queue.process(held.handler);
-      await until('the worker has joined', async () => (await queue.stats()).workers === 1);
-      await queue.promote('started');
-      await held.started(1);
+      // In real time, a stall of the machine may let the job expire.
+      await until('a job has started in time', async () => {
+        await queue.promote(await queue.send('started', { id: 'started', delayMs: HOUR }));
+        await until(
+          'it has started or expired',
+          async () => held.jobs.length > 0 || !(await queue.get('started')),
+        );
+        return held.jobs.length > 0;
+      });
       worker.pause();
       held.settle('started', new Error('once more'));
       await untilState(queue, 'started', 'waiting');
       const expired = outcomeOf(queue.result(await queue.send('expires', { id: 'expires' })));
-      await sleep(2_050);
+      await sleep(550);
       await untilState(queue, 'expires', differs('cancelled', 'waiting'));
       held.release();
       worker.resume();
@@ -362,7 +367,7 @@ export const sending: Features = {
       await replace('later', 2 * HOUR);
       const { value, times } = (await queue.get('a')) ?? {};
       assert.is(value, 'later');
-      assert.ok((times?.due ?? 0) > Date.now() + 1.5 * HOUR);
+      assert.ok((times?.due ?? 0) > epochMs() + 1.5 * HOUR);
       await replace('runs');
       await held.started(1);
       await replace('superseded');

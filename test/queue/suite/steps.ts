@@ -2,7 +2,6 @@ import { AsyncLocalStorage } from 'node:async_hooks';
 import * as assert from 'uvu/assert';
 import { type Job, type JobError, type JobInfo, type Queue, UnrecoverableError } from '../../../src/index.ts';
 import { assertRejected } from '../../engine/client/error-assertions.ts';
-import { sleep, until } from '../../threads/fixtures.ts';
 import {
   circular,
   countsOf,
@@ -16,7 +15,8 @@ import {
   quiesce,
   untilState,
 } from '../api-fixtures.ts';
-import { everywhere, type Features, type Trial, tagged } from './trial.ts';
+import { assertDelay, epochMs, sleep, until } from '../time.ts';
+import { everywhere, type Features, real, type Trial } from './trial.ts';
 
 type AnyQueue = Pick<Queue, 'get' | 'stats'>;
 
@@ -282,7 +282,7 @@ export const steps: Features = {
       assert.is(await queue.result('x'), 'new');
     },
 
-    'a job may have many large steps': tagged('slow', async ({ open }) => {
+    async 'a job may have many large steps'({ open }) {
       const queue = await open(NO_BACKOFF);
       let calls = 0;
       queue.process(async (job) => {
@@ -294,7 +294,7 @@ export const steps: Features = {
       });
       assert.is(await queue.result(await queue.send('a')), '01234567');
       assert.is(calls, 8);
-    }),
+    },
 
     async 'a mistake with steps fails the job at once, even if the handler catches it'(trial) {
       const slow = (): Promise<void> => sleep(50);
@@ -335,7 +335,7 @@ export const steps: Features = {
       assert.equal(await fieldsOf(queue, id, 'errors'), [['once more', 'INVALID_STEP']]);
     },
 
-    'batches and worker threads refuse steps': tagged('slow', async ({ open }) => {
+    'batches and worker threads refuse steps': real(async ({ open }) => {
       for (const isBatch of [true, false]) {
         const queue = await open({ attempts: 1 });
         if (isBatch) queue.processBatch(([job]) => job.step('a', ignore));
@@ -375,11 +375,11 @@ export const steps: Features = {
     async 'a sleep does not end early'({ open }) {
       const queue = await open({ attempts: 1 });
       queue.process(async (job) => {
-        const before = await job.step('before', () => Date.now());
+        const before = await job.step('before', () => epochMs());
         await Promise.all([job.sleep('short', 20), job.sleep('long', 300)]);
-        return Date.now() - before;
+        return epochMs() - before;
       });
-      assert.ok(((await queue.result(await queue.send('a'))) as number) >= 300);
+      assertDelay((await queue.result(await queue.send('a'))) as number, 300);
     },
 
     'a signal counts whether it comes before, during or after the wait begins': everywhere(
@@ -416,7 +416,9 @@ export const steps: Features = {
       const queue = await open<number>();
       queue.process(
         (job) => {
-          setTimeout(() => queue.signal(job.id, 'go', job.value).catch(ignore), job.value % 8);
+          sleep(job.value % 8)
+            .then(() => queue.signal(job.id, 'go', job.value))
+            .catch(ignore);
           return job.waitFor('go');
         },
         { concurrency: 4 },

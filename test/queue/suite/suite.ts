@@ -4,7 +4,6 @@ import * as assert from 'uvu/assert';
 import { systemClock } from '../../../src/engine/platform/clock.ts';
 import { withTimeout } from '../../../src/engine/platform/timers.ts';
 import { readPage, tableOf } from '../../tools/examples.ts';
-import { isQuick } from '../../tools/quick.ts';
 import { limits } from './limits.ts';
 import { managing } from './managing.ts';
 import { observing } from './observing.ts';
@@ -16,7 +15,7 @@ import { type Cell, PLACES, type Place, runCheck } from './trial.ts';
 
 const SIDE_BY_SIDE = 8;
 const CHECK_LIMIT_MS = 60_000;
-/** What `--name` has chosen. The test of the table needs all checks. */
+/** What `--name` has chosen. */
 const WANTED = (process.env.TIDEMARK_TEST_NAME ?? '').toLowerCase();
 
 const FEATURES = { ...sending, ...processing, ...observing, ...managing, ...limits, ...schedules, ...steps };
@@ -25,14 +24,27 @@ export const CHECKS = Object.entries(FEATURES).flatMap(([feature, checks]) =>
   Object.entries(checks).map(([name, check]) => ({ feature, name, check })),
 );
 
-/** Adds a test for each check, and one for the table. The first of them to run calls `start`, and runs all checks. */
+/** The table must have a row for each feature, which says what its checks have shown in this place. */
+export function assertTable(place: Place['name'], cellOf: (check: string) => Cell | undefined): void {
+  const column = PLACES.indexOf(place) + 1;
+  const shown = Object.entries(FEATURES).map(([feature, checks]) => {
+    const cells = Object.keys(checks).map(cellOf);
+    return [feature, (['refused', 'differs', 'yes'] as const).find((cell) => cells.includes(cell))];
+  });
+  const stated = tableOf(readPage('queue/backends.md'), 'feature').map((row) => [row[0], row[column]]);
+  assert.equal(stated.sort(), shown.sort());
+}
+
+/**
+ * Adds a test in real time for each check, and with all checks one for the table. The first of them to run calls
+ * `start`, and runs the checks.
+ */
 export function testSuite(
   test: (name: string, run: () => Promise<void>) => void,
   start: () => Promise<Place>,
+  checks = CHECKS,
 ): void {
-  const chosen = CHECKS.filter(
-    ({ name, check }) => (!isQuick || check.tag !== 'slow') && name.toLowerCase().includes(WANTED),
-  );
+  const chosen = checks.filter(({ name }) => name.toLowerCase().includes(WANTED));
   const findings = new Map<string, PromiseSettledResult<Cell>>();
   const work = async (place: Place, waiting: typeof CHECKS): Promise<void> => {
     for (let next = waiting.shift(); next !== undefined; next = waiting.shift()) {
@@ -57,16 +69,9 @@ export function testSuite(
       const finding = findings.get(name);
       if (finding?.status !== 'fulfilled') throw finding?.reason;
     });
-  // The table needs the findings of all checks, including the slow ones.
-  if (WANTED === '' && !isQuick)
-    test('the table of the guide has a row for each feature, which says what its checks have shown', async () => {
+  if (chosen.length === CHECKS.length)
+    test('the table of the guide says what the checks of each feature have shown', async () => {
       finished ??= runAll();
-      const column = PLACES.indexOf((await finished).name) + 1;
-      const shown = Object.entries(FEATURES).map(([feature, checks]) => {
-        const cells = Object.keys(checks).map((name) => (findings.get(name) as { value?: Cell })?.value);
-        return [feature, (['refused', 'differs', 'yes'] as const).find((cell) => cells.includes(cell))];
-      });
-      const stated = tableOf(readPage('queue/backends.md'), 'feature').map((row) => [row[0], row[column]]);
-      assert.equal(stated.sort(), shown.sort());
+      assertTable((await finished).name, (name) => (findings.get(name) as { value?: Cell })?.value);
     });
 }

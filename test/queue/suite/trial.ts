@@ -20,11 +20,10 @@ export interface Place {
 
 export interface Check {
   (trial: Trial): Promise<void>;
-  /**
-   * 'alone' changes the whole process, or keeps it busy. 'slow' is left out of `npm test`. 'everywhere' runs in
-   * test/everywhere too.
-   */
-  readonly tag?: 'alone' | 'slow' | 'everywhere';
+  /** 'alone' changes the whole process, or keeps it busy. 'everywhere' runs in test/everywhere too. */
+  readonly tag?: 'alone' | 'everywhere';
+  /** Whether it needs threads, processes or the event loop of Node.js, which the simulator does not have. */
+  readonly isReal?: boolean;
 }
 
 /** Checks by their names, under the rows of the table. */
@@ -92,6 +91,7 @@ export async function runCheck(check: Check, place: Place, prefix: string): Prom
 }
 
 export const tagged = (tag: NonNullable<Check['tag']>, check: Check): Check => Object.assign(check, { tag });
+export const real = (check: Check): Check => Object.assign(check, { isReal: true });
 
 /** Gives a check a new queue and another object of it, and lets it run through each kind of client too. */
 export function everywhere<Value = string>(

@@ -1,17 +1,18 @@
-// A flipped bit in a queue's log costs at most the job that it hits.
+// A queue's real files: a flipped bit costs at most the job that it hits, and what is removed leaves the disk.
 // time limit: 120 s
+// only in test:all: it starts many clusters
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { BatchAttribute, CRC_FROM } from '../../src/engine/log/batch/record-batch.ts';
-import { Cluster, type Queue } from '../../src/index.ts';
-import { partitionOf } from '../cluster/helpers.ts';
+import { EPOCHS_FILE } from '../../src/engine/log/files/file-names.ts';
+import { Cluster, openQueue, type Queue } from '../../src/index.ts';
+import { partitionOf, valuesOf } from '../cluster/helpers.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
-import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
-import { allInSync, assertReplicated, until } from '../threads/fixtures.ts';
-import { isQuick, oneIfQuick } from '../tools/quick.ts';
-import { countsOf, fieldsOf } from './api-fixtures.ts';
+import { restoreVector, withDirectory } from '../engine/data-directory/directory-fixtures.ts';
+import { allInSync, assertReplicated, LONG_SESSION, until } from '../threads/fixtures.ts';
+import { countsOf, fieldsOf, HOUR } from './api-fixtures.ts';
 
 const JOBS = 32;
 /** Finds the byte that gets a flipped bit, in the log of the queue with that name. */
@@ -65,7 +66,7 @@ function withDamage(
   check: (cluster: Cluster) => Promise<void>,
 ): Promise<void> {
   return withDirectory(async (dataDir) => {
-    const options = { brokers, dataDir };
+    const options = { brokers, dataDir, config: LONG_SESSION };
     let cluster = await Cluster.start(options);
     try {
       await Promise.all(Object.keys(TARGETS).map((name) => fill(cluster.queue(name))));
@@ -86,7 +87,7 @@ function withDamage(
 
 const allValues = Array.from({ length: JOBS + 1 }, (_, n) => label('value', n));
 
-for (const stop of oneIfQuick(['a clean close', 'a kill']))
+for (const stop of ['a clean close', 'a kill'])
   test(`after ${stop}, a damaged value, head or result costs its own job, and its neighbours run`, () =>
     withDamage(1, stop, async (cluster) => {
       for (const [name, victim] of Object.entries({ value: 7, head: 9 })) {
@@ -112,7 +113,7 @@ for (const stop of oneIfQuick(['a clean close', 'a kill']))
       );
     }));
 
-for (const stop of isQuick ? [] : ['a clean close', 'a kill'])
+for (const stop of ['a clean close', 'a kill'])
   test(`after ${stop}, damage to one of three replicas costs no job`, () =>
     withDamage(3, stop, async (cluster) => {
       for (const name of Object.keys(TARGETS)) {
@@ -131,6 +132,70 @@ for (const stop of isQuick ? [] : ['a clean close', 'a kill'])
         await allInSync(cluster, name);
         await assertReplicated(cluster, partitionOf(cluster, 0, name).hwm, name);
       }
+    }));
+
+test('what is removed leaves the disk within max.compaction.lag.ms, and the rest stays', () =>
+  withDirectory(async (dataDir) => {
+    await using cluster = await Cluster.start({ brokers: 1, dataDir, config: LONG_SESSION });
+    const queue = cluster.queue<string>('q', { keep: { completed: { count: 0 } } });
+    await queue.send('kept value', { id: 'kept', delayMs: HOUR });
+    await queue.send('removed secret', { id: 'removed', delayMs: HOUR });
+    await queue.send('completed secret');
+    queue.process(() => 'returned secret');
+    await queue.idle();
+    await cluster.admin.alterTopicConfig(queue.name, { set: { 'max.compaction.lag.ms': 100 } });
+    const directory = join(dataDir, 'broker-1', `${queue.name}-0`);
+    const isOnDisk = (): boolean => {
+      try {
+        return readdirSync(directory).some((name) => readFileSync(join(directory, name)).includes('secret'));
+      } catch {
+        // A file was deleted meanwhile.
+        return true;
+      }
+    };
+    assert.ok(isOnDisk());
+    await queue.remove('removed');
+    await until('no file contains a secret', () => !isOnDisk());
+    assert.equal(await fieldsOf(queue, 'kept', 'state', 'value'), ['delayed', 'kept value']);
+  }));
+
+for (const file of ['paused-queue.json', 'share-groups.json'])
+  test(`${file}: a queue in the old format is refused, its files stay, and other topics work`, () =>
+    withDirectory(async (dataDir) => {
+      restoreVector(file, dataDir);
+      const directory = join(dataDir, 'broker-1', 'jobs-0');
+      // Each start elects a leader for each partition, which adds a line to that file.
+      const files = () =>
+        readdirSync(directory)
+          .filter((name) => name !== EPOCHS_FILE)
+          .map((name) => [name, readFileSync(join(directory, name), 'hex')]);
+      const before = files();
+      const old = await Cluster.start({
+        brokers: 1,
+        dataDir,
+        config: LONG_SESSION,
+        maintenance: { intervalMs: 10 },
+      });
+      try {
+        const queue = old.queue('jobs', { limit: { running: 1 } });
+        const warnings: string[] = [];
+        queue.process(() => warnings.push('a job has run')).on('warning', ({ code }) => warnings.push(code));
+        for (const call of [
+          () => queue.ready(),
+          () => queue.send(1),
+          () => queue.list(),
+          () => queue.resume(),
+        ])
+          await assertRejected(call(), 'UNSUPPORTED', /another version/);
+        await until('the worker has warned', () => warnings.length > 0);
+        assert.equal(warnings, ['UNSUPPORTED']);
+        assert.is((await valuesOf(old)).length, 5);
+        await old.queue('new').send(1);
+      } finally {
+        await old.close();
+      }
+      await assertRejected(openQueue('jobs', { dataDir }), 'UNSUPPORTED');
+      assert.equal(files(), before);
     }));
 
 test.run();

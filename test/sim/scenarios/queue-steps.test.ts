@@ -1,0 +1,197 @@
+// Workflows while topics are deleted, workers close, and brokers or clocks fail.
+import { test } from 'uvu';
+import * as assert from 'uvu/assert';
+import { wallTime } from '../../../src/engine/common/wall-time.ts';
+import type { Job, JobError, Queue } from '../../../src/index.ts';
+import { countsOf, fieldsOf, HeldJobs, HOUR, named, quiesce, untilState } from '../../queue/api-fixtures.ts';
+import { epochMs } from '../../queue/time.ts';
+import { until } from './fixtures.ts';
+import { connectThread, withQueues } from './queue-fixtures.ts';
+
+/** A handler that resolves to its child's result, or to the code of the reason why there is none. */
+const calling = (children: Queue<string>) => (job: Job<string>) =>
+  job.call('child', children, job.value).catch(({ cause }) => (cause as JobError).code);
+
+function untilCount(
+  queue: Pick<Queue, 'stats'>,
+  state: 'waiting' | 'suspended',
+  count: number,
+): Promise<void> {
+  return until(`${count} jobs are ${state}`, async () => (await queue.stats())[state] === count);
+}
+
+test("a call fails if its child's topic is deleted or created again", () =>
+  withQueues({}, async ({ cluster, open }) => {
+    const [deleted, recreated] = [open(), open()];
+    const targets = { deleted, recreated };
+    const parents = open();
+    parents.process((job) => calling(targets[job.id as keyof typeof targets])(job));
+    const ids = await parents.sendBatch(named(...Object.keys(targets)));
+    for (const queue of [deleted, recreated]) {
+      await untilCount(queue, 'waiting', 1);
+      await cluster.admin.deleteTopic(queue.name);
+    }
+    await recreated.ready();
+    for (const id of ids) assert.is(await parents.result(id), 'UNKNOWN_TOPIC_OR_PARTITION');
+    assert.equal(await countsOf(recreated), {});
+    recreated.process(() => 'done');
+    assert.is(await parents.result(await parents.send('again', { id: 'recreated' })), 'done');
+  }));
+
+test("a child outlives its parent's topic, and a new parent with the same id gets its own child's result", () =>
+  withQueues({}, async ({ cluster, open }) => {
+    const [parents, children] = [open(), open()];
+    const worker = parents.process(calling(children));
+    await parents.send('old', { id: 'p' });
+    await untilCount(children, 'waiting', 1);
+    await worker.close();
+    await cluster.admin.deleteTopic(parents.name);
+    await parents.send('new', { id: 'p' });
+    parents.process(calling(children));
+    await untilCount(children, 'waiting', 2);
+    children.process(({ value }) => value);
+    assert.is(await parents.result('p'), 'new');
+    assert.equal(await countsOf(children), { completed: 2 });
+  }));
+
+test('suspended jobs and their calls go on after a restart of the whole cluster', () =>
+  withQueues({}, async ({ cluster, simulation }) => {
+    const runs: string[] = [];
+    async function start(run: (parents: Queue<string>, children: Queue<string>) => Promise<void>) {
+      await using restarted = await simulation.start({ brokers: 1 });
+      const [parents, children] = ['parents', 'children'].map((name) => restarted.queue<string>(name));
+      parents.process(async (job) => {
+        await job.step('step', () => runs.push('step'));
+        return Promise.all([
+          job.waitFor('early'),
+          job.waitFor('late'),
+          calling(children)(job),
+          job.sleep('nap', HOUR),
+        ]);
+      });
+      await run(parents, children);
+    }
+    await cluster.close();
+    await start(async (parents, children) => {
+      await parents.send('child', { id: 'p' });
+      await parents.signal('p', 'early', 1);
+      await untilCount(children, 'waiting', 1);
+      await untilState(parents, 'p', 'suspended');
+    });
+    await start(async (parents, children) => {
+      children.process(({ value }) => runs.push(value));
+      await parents.signal('p', 'late', 2);
+      await until('the sleep has ended', () => parents.promote('p').catch(() => false));
+      assert.equal(
+        [await parents.result('p'), runs],
+        [
+          [1, 2, 2, null],
+          ['step', 'child'],
+        ],
+      );
+    });
+  }));
+
+test('a replacement runs after a suspended job, with none of its steps or signals', () =>
+  withQueues({}, async ({ open }) => {
+    const queue = open();
+    const seen: unknown[] = [];
+    queue.process(async (job) =>
+      seen.push([await job.step('value', () => job.value), await job.waitFor('go')]),
+    );
+    await queue.send('old', { id: 'x' });
+    await untilState(queue, 'x', 'suspended');
+    await queue.send('new', { id: 'x', ifExists: 'replace' });
+    assert.equal(await fieldsOf(queue, 'x', 'value', 'state'), ['old', 'suspended']);
+    await queue.signal('x', 'go', 1);
+    await until(
+      'the replacement waits',
+      async () => `${await fieldsOf(queue, 'x', 'value', 'state')}` === 'new,suspended',
+    );
+    await queue.signal('x', 'go', 2);
+    await queue.result('x');
+    assert.equal(seen, [
+      ['old', 1],
+      ['new', 2],
+    ]);
+  }));
+
+test('close() stores the step that it waits for, and gives up a step at no cost after its timeout', () =>
+  withQueues({}, async ({ open }) => {
+    for (const what of ['worker', 'queue'])
+      for (const timeoutMs of [HOUR, 0]) {
+        const queue = open({ attempts: 1 });
+        const closed = open({}, queue.name);
+        const held = new HeldJobs();
+        const handler = async (job: Job<string>) => {
+          const result = await job.step('held', () => held.handler(job));
+          await job.sleep('a moment', 1);
+          return result;
+        };
+        const worker = closed.process(handler);
+        const id = await queue.send('a');
+        await held.started(1);
+        const closing = (what === 'worker' ? worker : closed).close({ timeoutMs });
+        if (timeoutMs === 0) await closing;
+        held.settle('a', 'first');
+        await closing;
+        held.release();
+        queue.process(handler);
+        assert.equal(
+          [await queue.result(id), held.jobs.length],
+          timeoutMs === 0 ? [undefined, 2] : ['first', 1],
+        );
+      }
+  }));
+
+test("a call costs no attempt if its child's queue has been closed before the worker", () =>
+  withQueues({}, async ({ open }) => {
+    const [parents, children] = [open({ attempts: 1 }), open()];
+    const held = new HeldJobs();
+    const worker = parents.process(async (job) => {
+      await job.step('held', () => held.handler(job));
+      return job.call('child', children, 'c');
+    });
+    const id = await parents.send('p');
+    await held.started(1);
+    const closing = worker.close({ timeoutMs: HOUR });
+    await children.close();
+    held.release();
+    await closing;
+    assert.equal(await fieldsOf(parents, id, 'attempts', 'errors'), [0, []]);
+  }));
+
+test('a job whose steps cannot be read during an outage loses no attempt', () =>
+  withQueues({ deliveryTimeoutMs: 1_000 }, async ({ open, simulation }) => {
+    const queue = open({ attempts: 1, leaseMs: HOUR });
+    const id = await queue.send('a');
+    await queue.signal(id, 'go', 1);
+    let runs = 0;
+    queue.process((job) => {
+      if (++runs === 1) simulation.threadOf(1).strand.stall(5_000);
+      return job.waitFor('go');
+    });
+    await until('the job runs again', () => runs === 2);
+    assert.is(await queue.result(id), 1);
+    assert.ok(queue.warnings.length > 0);
+  }));
+
+test('a sleep is not skipped if the wall clock was set back since the run began', () =>
+  withQueues({}, async ({ cluster, simulation }) => {
+    let aheadMs = 0;
+    await using client = await connectThread(simulation, cluster, {
+      wallClock: () => wallTime(epochMs() + aheadMs),
+    });
+    const queue = client.queue('q');
+    queue.process(async (job) => {
+      await job.step('long', () => {
+        aheadMs = -2 * HOUR;
+      });
+      await job.sleep('nap', HOUR);
+    });
+    const id = await queue.send('a');
+    await quiesce(queue);
+    assert.is((await queue.get(id))?.state, 'suspended');
+  }));
+
+test.run();

@@ -1,0 +1,54 @@
+// only in test:all: it sends many jobs, and large ones
+import { test } from 'uvu';
+import * as assert from 'uvu/assert';
+import { MAX_JOB_RESULT_BYTES, MAX_JOB_VALUE_BYTES } from '../../../src/engine/common/limits.ts';
+import { HeldJobs, HOUR, numbers, quiesce } from '../../queue/api-fixtures.ts';
+import { cpuMs } from '../../tools/cpu-time.ts';
+import { withQueues } from './queue-fixtures.ts';
+
+test('keys take turns: a key with 50,000 waiting jobs does not delay the one job of another', () =>
+  withQueues({}, async ({ cluster, open }) => {
+    const queue = open<number>({ limit: { perKey: { running: 2 } } });
+    await queue.sendBatch(numbers(50_000, { key: 'large' }));
+    await queue.send(0, { key: 'small' });
+    const held = new HeldJobs<number>();
+    const worker = queue.process(held.handler, { concurrency: 5 });
+    await held.started(3);
+    await quiesce(queue);
+    assert.equal(
+      held.jobs.map(({ key }) => key),
+      ['large', 'small', 'large'],
+    );
+    worker.pause();
+    held.release();
+    await queue.close();
+    await cluster.admin.deleteTopic(queue.name);
+  }));
+
+test('the largest value and the largest result get from one queue to the other', () =>
+  withQueues({ brokers: 3 }, async ({ open }) => {
+    const [parents, children] = [open(), open<string, string>()];
+    // Each of these characters doubles whenever it is encoded as JSON.
+    const result = '"'.repeat(MAX_JOB_RESULT_BYTES / 2 - 1);
+    children.process(() => result);
+    parents.process(
+      async (job) => (await job.call('child', children, 'x'.repeat(MAX_JOB_VALUE_BYTES - 2))) === result,
+    );
+    assert.is(await parents.result(await parents.send('p')), true);
+  }));
+
+test('schedule() does not depend on the number of delayed jobs', () =>
+  withQueues({}, async ({ open }) => {
+    const queue = open<number>();
+    await queue.sendBatch(numbers(200_000, { delayMs: HOUR }));
+    const times: number[] = [];
+    for (let value = 1; value <= 9; value++) {
+      const before = cpuMs();
+      await queue.schedule('hourly', { everyMs: HOUR + value }, value);
+      times.push(cpuMs() - before);
+    }
+    // A garbage collection slows down some calls, and a search through the jobs all of them.
+    assert.ok(Math.min(...times) < 20, `${times} ms`);
+  }));
+
+test.run();
