@@ -1,14 +1,10 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { Coordinator } from '../../src/engine/coordinator/coordinator.ts';
-import { nowMs } from '../../src/engine/platform/clock.ts';
-import { Arena } from '../../src/engine/shared/arena.ts';
-import { METRICS_BYTES, Metrics } from '../../src/engine/shared/metrics.ts';
-import { Cluster } from '../../src/index.ts';
-import { healthOf } from '../../src/monitor/health.ts';
-import { partitionOf } from '../cluster/helpers.ts';
-import { rejection } from '../engine/client/error-assertions.ts';
-import { allInSync, until, withCluster } from '../threads/fixtures.ts';
+import { TICK_INTERVAL_MS } from '../../../src/engine/common/limits.ts';
+import { partitionOf } from '../../cluster/helpers.ts';
+import { rejection } from '../../engine/client/error-assertions.ts';
+import { Scrape } from '../../monitor/samples.ts';
+import { allInSync, takes, until, withCluster } from './fixtures.ts';
 
 const WELL = { ok: true, problems: [] };
 
@@ -93,12 +89,12 @@ test('it is not live once the disk of the only broker has failed', () =>
     assert.equal([cluster.health().live.ok, cluster.health().ready.ok], [false, false]);
   }));
 
-test('a closed cluster is neither', async () => {
-  const cluster = await Cluster.start({ durability: 'memory' });
-  await cluster.close();
-  const { live, ready } = cluster.health();
-  assert.equal([live.ok, ready.ok], [false, false]);
-});
+test('a closed cluster is neither', () =>
+  withCluster({ brokers: 1 }, async (cluster) => {
+    await cluster.close();
+    const { live, ready } = cluster.health();
+    assert.equal([live.ok, ready.ok], [false, false]);
+  }));
 
 test('thresholds out of range are rejected', () =>
   withCluster({ brokers: 1 }, async (cluster) => {
@@ -110,16 +106,25 @@ test('thresholds out of range are rejected', () =>
     assert.throws(() => cluster.health({ brokers: 3 } as never), rejection('INVALID_ARGUMENT'));
   }));
 
-test('a write that has waited too long for its sync shows in health(), but the cluster stays ready', () => {
-  const arena = new Arena();
-  const metrics = new Metrics(arena, arena.allocate(METRICS_BYTES));
-  const brokers = { all: [{ handle: { id: 1, state: 'running', isAlive: true }, metrics }] };
-  const coordinator = { brokers, hasQuorum: true, topics: new Map() } as unknown as Coordinator;
-  metrics.storeUnsyncedSince(nowMs() - 3_000);
-  const { ready, durable } = healthOf(coordinator, true);
-  assert.equal([ready.ok, durable.ok], [true, false]);
-  metrics.storeUnsyncedSince(undefined);
-  assert.equal(healthOf(coordinator, true).durable, WELL);
-});
+test('a write that has waited two seconds for its sync shows in health() and the metrics, but the cluster stays ready', () =>
+  withCluster({ brokers: 1, durability: 'os' }, async (cluster, { host }) => {
+    const unsynced = async () => (await Scrape.of(cluster)).sum('tidemark_unsynced_seconds');
+    const producer = cluster.producer();
+    await producer.send('t', { value: 'v' });
+    await until('it is synced', async () => (await unsynced()) === 0);
+    host.storage.slowDown(1, 20_000);
+    await producer.send('t', { value: 'v' });
+    // The broker notes the write at its next tick, and the test looks again at the next event.
+    await takes(
+      2_000,
+      2_000 + 2 * TICK_INTERVAL_MS,
+      until('it is not durable', () => !cluster.health().durable.ok),
+    );
+    assert.is(cluster.health().ready.ok, true);
+    assert.is(Math.floor(await unsynced()), 2);
+    host.storage.slowDown(1, 1);
+    await until('it is durable', () => cluster.health().durable.ok);
+    assert.is(await unsynced(), 0);
+  }));
 
 test.run();

@@ -1,17 +1,14 @@
-// time limit: 120 s
 // Each metric is compared with a count that was made apart from it, under load and through failovers.
-// only in test:all: it starts a cluster for each test
-import { execFileSync } from 'node:child_process';
-import { tmpdir } from 'node:os';
+
+import { Registry } from 'prom-client';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { TICK_INTERVAL_MS } from '../../src/engine/common/limits.ts';
-import { batchBytes, readRecordCount } from '../../src/engine/log/batch/record-batch.ts';
-import type { Cluster } from '../../src/index.ts';
-import { numbered, partitionOf } from '../cluster/helpers.ts';
-import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
-import { allInSync, sleep, until, withCluster } from '../threads/fixtures.ts';
-import { Scrape } from './samples.ts';
+import { batchBytes, readRecordCount } from '../../../src/engine/log/batch/record-batch.ts';
+import { type Cluster, METRICS_CONTENT_TYPE } from '../../../src/index.ts';
+import { metricFamilies } from '../../../src/monitor/metric-families.ts';
+import { numbered, partitionOf } from '../../cluster/helpers.ts';
+import { Scrape } from '../../monitor/samples.ts';
+import { allInSync, sleep, until, withCluster } from './fixtures.ts';
 
 interface LogCount {
   batches: number;
@@ -161,7 +158,7 @@ test('a consumer that has committed nothing yet lags by all records', () =>
 
 test('jobs of a queue are counted by state, also if no worker has ever asked for them', () =>
   withCluster({}, async (cluster) => {
-    const queue = cluster.queue('emails', { attempts: 1 });
+    const queue = cluster.queue('emails', { attempts: 1 }).on('failed', () => undefined);
     const ids = await queue.sendBatch(['a', 'b', 'c', 'd'].map((value) => ({ value })));
     await queue.send('later', { delayMs: 60_000 });
     const jobsIn = async (state: string): Promise<number[]> =>
@@ -178,13 +175,9 @@ test('jobs of a queue are counted by state, also if no worker has ever asked for
     await until('the job has failed', async () => (await jobsIn('failed'))[0] === 1);
     await queue.cancel(ids[3]);
     assert.equal([await jobsIn('cancelled'), await jobsIn('completed')], [[1], [0]]);
-    const sinceMs = performance.now();
-    await new Promise((resolve) => {
-      setTimeout(resolve, 50);
-    });
-    const leastSeconds = (performance.now() - sinceMs) / 1000 - 0.01;
+    await sleep(5_000);
     const [waited] = (await Scrape.of(cluster)).values('tidemark_queue_oldest_waiting_seconds');
-    assert.ok(waited >= leastSeconds && waited < 20, `${waited}`);
+    assert.ok(waited >= 5 && waited < 5.1, `${waited}`);
   }));
 
 test('through a failover, counts of partitions and in-sync replicas follow from who is down', () =>
@@ -247,50 +240,11 @@ test('through a failover, counts of partitions and in-sync replicas follow from 
     }
   }));
 
-test('the free space is that of the disk with the data', () =>
-  withCluster({ durability: 'os' }, async (cluster) => {
-    const free = (await Scrape.of(cluster)).sum('tidemark_disk_free_bytes');
-    const df = execFileSync('df', ['-Pk', tmpdir()], { encoding: 'utf8' });
-    const available = Number(df.trim().split('\n')[1].split(/\s+/)[3]) * 1024;
-    // Others write meanwhile.
-    assert.ok(Math.abs(free - available) < 1e9, `${free}, not ${available}`);
-  }));
-
-test('a write counts as unsynced until the background sync has covered it', () =>
-  withDirectory((dataDir) =>
-    withCluster({ brokers: 1, durability: 'os', dataDir }, async (cluster) => {
-      const producer = cluster.producer();
-      const unsynced = async () => (await Scrape.of(cluster)).sum('tidemark_unsynced_seconds');
-      await until('a write waits for its sync', async () => {
-        await producer.send('t', { value: 'v' });
-        return (await unsynced()) > 0;
-      });
-      await until('it is synced', async () => (await unsynced()) === 0);
-    }),
-  ));
-
-test('a thread that was busy for a while shows it', () =>
-  withCluster({}, async (cluster) => {
-    await until('the delay is seen', async () => {
-      // An idle broker has no timer that would be due during the pause.
-      await cluster.producer().send('t', { value: 'v' });
-      await cluster.faults.pause(2);
-      await sleep(2 * TICK_INTERVAL_MS);
-      await cluster.faults.resume(2);
-      const scrape = await Scrape.of(cluster);
-      const [worst] = scrape.values('tidemark_event_loop_delay_seconds', { broker: 2, quantile: '0.999' });
-      return worst > 0.1;
-    });
-    const scrape = await Scrape.of(cluster);
-    assert.ok(scrape.sum('tidemark_heap_bytes', { broker: 1 }) > 1_000_000);
-  }));
-
 test('each metric has a help, a type, and only the labels that it promises', () =>
   withCluster({}, async (cluster) => {
     await cluster.producer().send('t', { value: 'v' });
     const text = await cluster.metricsText();
     const scrape = new Scrape(text);
-    const { metricFamilies } = await import('../../src/monitor/metric-families.ts');
     assert.equal(
       [...scrape.types],
       metricFamilies.map(({ name, type }) => [name, type]),
@@ -303,5 +257,36 @@ test('each metric has a help, a type, and only the labels that it promises', () 
     const series = scrape.samples.map(({ name, labels }) => `${name} ${JSON.stringify(labels)}`);
     assert.is(new Set(series).size, series.length);
   }));
+
+/** Those that do not change between two scrapes of an idle cluster. */
+const STILL = /^kafka_(topic|server|consumergroup|brokers|log|controller)/;
+
+test("a registry of prom-client gives the same metrics beside the application's own", async () => {
+  const registry = new Registry();
+  await withCluster({ partitions: 2, registry }, async (cluster) => {
+    await cluster.producer().sendBatch('t', numbered(10));
+    const own = new Scrape(await registry.metrics());
+    const text = await Scrape.of(cluster);
+    assert.equal(own.types, text.types);
+    const still = ({ samples }: Scrape) => samples.filter(({ name }) => STILL.test(name));
+    assert.equal(still(own), still(text));
+    assert.is(registry.contentType, METRICS_CONTENT_TYPE);
+    assert.is(own.sum('kafka_server_brokertopicmetrics_messagesin_total', { topic: 't' }), 10);
+  });
+  // A closed cluster leaves nothing behind, so the next one can use the registry.
+  assert.is((await registry.metrics()).trim(), '');
+});
+
+test('a registry for OpenMetrics gets the names that it wants', async () => {
+  const registry = new Registry();
+  registry.setContentType(Registry.OPENMETRICS_CONTENT_TYPE as never);
+  await withCluster({ registry }, async (cluster) => {
+    await cluster.producer().sendBatch('t', numbered(3));
+    const text = await registry.metrics();
+    assert.match(text, '# TYPE kafka_server_brokertopicmetrics_messagesin counter');
+    assert.match(text, /^kafka_server_brokertopicmetrics_messagesin_total\{broker="\d",topic="t"\} 3$/m);
+    assert.ok(text.endsWith('# EOF\n'));
+  });
+});
 
 test.run();

@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { numbered, partitionOf, recordsOf } from '../cluster/helpers.ts';
-import { until, withCluster } from '../threads/fixtures.ts';
+import { numbered, partitionOf, recordsOf } from '../../cluster/helpers.ts';
+import { takes, until, withCluster } from './fixtures.ts';
 
 test('rates are those of the time between two reads, also if a broker starts again in between', () =>
   withCluster({ partitions: 3 }, async (cluster) => {
@@ -47,10 +47,8 @@ test('a broker that hangs is not reached, and its records are not counted twice 
     await cluster.producer().sendBatch('t', numbered(100));
     await meter.read();
     await cluster.faults.pause(leader);
-    await until('it is not reached', async () => {
-      const { brokers } = await meter.read();
-      return brokers.find(({ id }) => id === leader)?.isReached === false;
-    });
+    const { brokers: hung } = await takes(1_000, 1_001, meter.read());
+    assert.is(hung.find(({ id }) => id === leader)?.isReached, false);
     await cluster.faults.resume(leader);
     await until('it is reached', async () => {
       const { recordsIn, brokers } = await meter.read();
@@ -64,11 +62,8 @@ test('what a broker counted before it was first reached is no traffic of now', (
     const { leader } = partitionOf(cluster);
     await cluster.producer().sendBatch('t', numbered(100));
     await cluster.faults.pause(leader);
-    let meter = cluster.meter();
-    await until('a meter does not reach it at first', async () => {
-      meter = cluster.meter();
-      return (await meter.read()).brokers.find(({ id }) => id === leader)?.isReached === false;
-    });
+    const meter = cluster.meter();
+    assert.is((await meter.read()).brokers.find(({ id }) => id === leader)?.isReached, false);
     await cluster.faults.resume(leader);
     await until('it is reached', async () => {
       const { recordsIn, brokers } = await meter.read();
