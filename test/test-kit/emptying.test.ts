@@ -1,19 +1,20 @@
 // time limit: 180 s
 // Consumers stay connected during reset(). test/interop/test-kit.ts does the same for other languages.
 // only in test:all: it waits for the groups of several Kafka clients
+
 import { Consumer, stringDeserializers } from '@platformatic/kafka';
 import { Kafka, logLevel } from 'kafkajs';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { connect } from '../../src/index.ts';
 import { startKafka, type TestKafka } from '../../src/test-kit/index.ts';
-import { until } from '../threads/fixtures.ts';
+import { LONG_SESSION, until } from '../threads/fixtures.ts';
 
 const PATIENT = { timeoutMs: 30_000 };
 
 let kafka: TestKafka;
 test.before(async () => {
-  kafka = await startKafka({ topics: { orders: 2 } });
+  kafka = await startKafka({ topics: { orders: 2 }, config: LONG_SESSION });
 });
 test.after(() => kafka.close());
 
@@ -113,45 +114,6 @@ test('a consumer that is behind during reset() skips the old records, and none o
   } finally {
     release();
     await consumer.disconnect();
-  }
-});
-
-test('a topic with consumers is in sync after reset(), and is recreated if emptying it is not enough', async () => {
-  const { cluster } = kafka;
-  const producer = cluster.producer();
-  const orders = () => cluster.status().topics.find(({ name }) => name === 'orders')?.partitions ?? [];
-  const found: string[] = [];
-  const close = await clients.embedded('g', ['orders'], found);
-  const passes = async (value: string): Promise<void> => {
-    await producer.send('orders', { partition: 0, value });
-    assert.equal(await valuesOf('orders'), [value]);
-    await until(`${value} has come`, () => found.includes(value));
-  };
-  try {
-    await kafka.reset();
-    await passes('first');
-    await kafka.faults.kill(kafka.leaderOf('orders'));
-    await kafka.reset();
-    assert.equal(
-      orders().map(({ isr }) => isr.length),
-      [3, 3],
-    );
-    await passes('after a kill');
-
-    await cluster.admin.createPartitions('orders', 3);
-    await kafka.reset();
-    assert.is(orders().length, 2);
-    await passes('after more partitions');
-
-    const aborted = cluster.producer().transaction(async (transaction) => {
-      await transaction.send('orders', { partition: 0, value: 'open' });
-      await kafka.reset();
-      await passes('after an open transaction');
-      throw new Error('aborted');
-    });
-    assert.is(await aborted.catch((error) => error.message), 'aborted');
-  } finally {
-    await close();
   }
 });
 

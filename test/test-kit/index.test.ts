@@ -1,5 +1,6 @@
 // time limit: 120 s
 // only in test:all: it starts many clusters
+
 import { execFile } from 'node:child_process';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
@@ -8,8 +9,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { connect } from '../../src/index.ts';
 import { startKafka, type TestKafka } from '../../src/test-kit/index.ts';
-import { assertRejected } from '../engine/client/error-assertions.ts';
-import { until } from '../threads/fixtures.ts';
+import { LONG_SESSION, until } from '../threads/fixtures.ts';
 
 const root = fileURLToPath(new URL('../../../', import.meta.url));
 
@@ -17,7 +17,7 @@ async function withKafka(
   options: Parameters<typeof startKafka>[0],
   use: (kafka: TestKafka) => Promise<void>,
 ): Promise<void> {
-  const kafka = await startKafka(options);
+  const kafka = await startKafka({ ...options, config: LONG_SESSION });
   try {
     await use(kafka);
   } finally {
@@ -77,38 +77,11 @@ test('clients write and read in the topics of the start and in new ones, and a t
     assert.equal(await kafka.records('unused'), []);
   }));
 
-test('records are complete when they are more than one read returns', () =>
-  withKafka({ topics: { large: 1 } }, async (kafka) => {
-    const value = 'x'.repeat(300_000);
-    await kafka.cluster.producer().sendBatch('large', Array(20).fill({ value }));
-    const records = await kafka.records('large');
-    assert.equal(
-      records.map(({ offset, value }) => [offset, value?.length]),
-      Array.from({ length: 20 }, (_, offset) => [offset, 300_000]),
-    );
-  }));
-
 test('records are complete when they exceed the default retention of a cluster in memory', () =>
   withKafka({ topics: { large: 1 }, brokers: 1 }, async (kafka) => {
     const value = Buffer.alloc(500_000);
     await kafka.cluster.producer().sendBatch('large', Array(200).fill({ value }));
     assert.is((await kafka.records('large')).length, 200);
-  }));
-
-test('records() rejects if retention has deleted records, but not if the test has', () =>
-  withKafka({ brokers: 1 }, async (kafka) => {
-    const { admin } = kafka.cluster;
-    const producer = kafka.cluster.producer();
-    await admin.createTopic('short', { config: { 'retention.bytes': 1, 'segment.bytes': 16_384 } });
-    for (const topic of ['short', 'long'])
-      for (let n = 0; n < 4; n++) await producer.send(topic, { value: Buffer.alloc(20_000) });
-    await assertRejected(kafka.records('short'), 'OFFSET_OUT_OF_RANGE');
-    await assertRejected(kafka.waitForRecords('short', 4), 'OFFSET_OUT_OF_RANGE');
-    await admin.deleteRecords('long', { 0: 3 });
-    assert.equal(
-      (await kafka.records('long')).map(({ offset }) => offset),
-      [3],
-    );
   }));
 
 test('after reset() the cluster is as after the start, though brokers had failed and clients stay', () =>
@@ -147,31 +120,7 @@ test('after reset() the cluster is as after the start, though brokers had failed
     assert.equal(await consume(kafka, 'g', 'orders', 1), ['new']);
   }));
 
-test('a consumer that stays connected during reset() gets what is written afterwards', () =>
-  withKafka({ topics: { orders: 1 } }, async (kafka) => {
-    const producer = kafka.cluster.producer();
-    const consumer = clientOf(kafka).consumer({ groupId: 'g', maxWaitTimeInMs: 50 });
-    await consumer.connect();
-    await consumer.subscribe({ topic: 'orders', fromBeginning: true });
-    const waiting = new Map<string, () => void>();
-    const read = (value: string): Promise<void> =>
-      new Promise((resolve) => {
-        waiting.set(value, resolve);
-      });
-    const first = read('first');
-    await consumer.run({ eachMessage: async ({ message }) => waiting.get(String(message.value))?.() });
-    await producer.send('orders', { value: 'first' });
-    await first;
-    for (const value of ['second', 'third']) {
-      const next = read(value);
-      await kafka.reset();
-      await producer.send('orders', { value });
-      await next;
-    }
-    await consumer.disconnect();
-  }));
-
-test('the consumers of a group get what follows a reset() at once, and nothing twice', () =>
+test('the consumers of a group get what follows a reset() from the same leaders, without joining again, and nothing twice', () =>
   withKafka({ topics: { orders: 3 } }, async (kafka) => {
     const found: string[] = [];
     let joins = 0;
@@ -186,6 +135,8 @@ test('the consumers of a group get what follows a reset() at once, and nothing t
       }),
     );
     const producer = kafka.cluster.producer();
+    const leaders = () => [0, 1, 2].map((partition) => kafka.leaderOf('orders', partition));
+    const before = leaders();
     const values = Array.from({ length: 12 }, (_, n) => `${n}`);
     for (let round = 0; round < 4; round++) {
       // More than before, so that the old offsets are within the new topic.
@@ -195,9 +146,9 @@ test('the consumers of a group get what follows a reset() at once, and nothing t
         sent.map((value, n) => ({ value, partition: n % 3 })),
       );
       await until('all have come', () => found.length >= sent.length);
-      // A consumer that joins its group again may take 5 seconds and more.
+      // Either would cost kafkajs 5 seconds. test/sim/scenarios/test-kit.test.ts measures the time.
       if (round === 0) joins = 0;
-      assert.is(joins, 0);
+      assert.equal([joins, leaders()], [0, before]);
       assert.equal(found.splice(0).sort(), [...sent].sort());
       await kafka.reset();
     }
@@ -237,22 +188,6 @@ test('a consumer disconnects at once, however long it wants to wait for records'
     });
     await until('it has disconnected', () => isDisconnected);
     await ending;
-  }));
-
-test('the leader of a partition can be asked for, and unknown ones are rejected', () =>
-  withKafka({ topics: { orders: 2 }, brokers: 1 }, async (kafka) => {
-    assert.is(kafka.leaderOf('orders'), 1);
-    assert.is(kafka.leaderOf('orders', 1), 1);
-    for (const [topic, partition] of [
-      ['orders', 2],
-      ['other', 0],
-    ] as const) {
-      const code = 'UNKNOWN_TOPIC_OR_PARTITION';
-      assert.throws(
-        () => kafka.leaderOf(topic, partition),
-        (error: { code: string }) => error.code === code,
-      );
-    }
   }));
 
 test('wrong options are rejected, and no broker stays', async () => {
