@@ -1,3 +1,4 @@
+// only in test:all: it starts many clusters
 import { execFile } from 'node:child_process';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';

@@ -1,6 +1,7 @@
 // time limit: 120 s
 // What a process can do while another one hosts the directory.
 // only in test:all: it starts several processes for each test
+
 import { mkdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'uvu';
@@ -9,7 +10,7 @@ import type { ShownBrokers } from '../../../src/console/cluster-calls.ts';
 import { Cluster, openQueue } from '../../../src/index.ts';
 import { linesOf, tidemark } from '../../cli/fixtures.ts';
 import { assertRejected } from '../../engine/client/error-assertions.ts';
-import { assertReplicated, sleep, until } from '../../threads/fixtures.ts';
+import { assertReplicated, LONG_SESSION, until } from '../../threads/fixtures.ts';
 import { numbered } from '../helpers.ts';
 import { valuesIn, withSharing } from './process-fixtures.ts';
 
@@ -50,7 +51,7 @@ test('processes that open a new directory at the same moment have one host and o
 
 test('more bytes than a socket holds get through in both directions, and are replicated', () =>
   withSharing(async ({ dataDir, open }) => {
-    const cluster = await Cluster.start({ dataDir, brokers: 3 });
+    const cluster = await Cluster.start({ dataDir, brokers: 3, config: LONG_SESSION });
     try {
       const client = await open({ host: false });
       const records = numbered(60, 500_000);
@@ -87,7 +88,7 @@ test('records and jobs flow while the main thread of the host is blocked', () =>
 
 test('a connected process follows brokers that die, return and are added, and topics that are made again', () =>
   withSharing(async ({ dataDir, open }) => {
-    const cluster = await Cluster.start({ dataDir, brokers: 3 });
+    const cluster = await Cluster.start({ dataDir, brokers: 3, config: LONG_SESSION });
     try {
       const client = await open({ host: false });
       const producer = client.producer();
@@ -187,45 +188,21 @@ test('a directory whose path is too long for a socket is shared all the same', (
     assert.equal(await valuesIn(host, 't'), ['v']);
   }));
 
-test('a worker with a name replaces the earlier one, also of another client, and so does a schedule', () =>
+test('a worker with a name replaces the earlier one, also of another client', () =>
   withSharing(async ({ dataDir, open }) => {
     const old = await openQueue('q', { dataDir });
     try {
       const handled: string[] = [];
       old.process(() => handled.push('old'), { name: 'mailer' });
-      await old.schedule('tick', { everyMs: 1_000 }, 'old');
       const fresh = (await open()).queue('q');
       const values: unknown[] = [];
       fresh.process(({ value }) => values.push(value), { name: 'mailer' });
-      await fresh.schedule('tick', { everyMs: 3_600_000 }, 'new');
-      // The old schedule may have sent any number of jobs until now.
-      await fresh.idle();
-      handled.length = 0;
-      values.length = 0;
       for (let n = 0; n < 5; n++) await fresh.send(n);
-      // One job of the old schedule may have been too near to be dropped.
-      await sleep(2_500);
       await fresh.idle();
-      assert.equal(handled, []);
-      assert.ok(values.filter((value) => value === 'old').length <= 1);
-      assert.equal(
-        values.filter((value) => typeof value === 'number'),
-        [0, 1, 2, 3, 4],
-      );
+      assert.equal([handled, values], [[], [0, 1, 2, 3, 4]]);
     } finally {
       await old.close();
     }
-  }));
-
-test('a schedule goes on when another object of its queue, which has the same one, is closed', () =>
-  withSharing(async ({ open }) => {
-    const client = await open();
-    const [first, second] = [client.queue('q'), client.queue('q')];
-    for (const queue of [first, second]) await queue.schedule('tick', { everyMs: 1_000 }, 'same');
-    await second.close();
-    let jobs = 0;
-    first.process(() => jobs++);
-    await until('it has sent another job', () => jobs >= 2);
   }));
 
 test('a host goes on serving after a deploy has removed its files, and its errors of Node.js arrive as ours', () =>

@@ -1,6 +1,7 @@
 // time limit: 120 s
 // only in test:all: it starts many processes
 // A directory has one host whatever happens, and a process that cannot use it writes nothing there.
+
 import { spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import {
@@ -31,7 +32,7 @@ import { Cluster, connect, openQueue } from '../../../src/index.ts';
 import { QueueCoordinator } from '../../../src/queue/broker/queue-coordinator.ts';
 import { tidemark } from '../../cli/fixtures.ts';
 import { assertRejected } from '../../engine/client/error-assertions.ts';
-import { sleep, until } from '../../threads/fixtures.ts';
+import { until } from '../../threads/fixtures.ts';
 import {
   CONTAINER,
   collecting,
@@ -47,12 +48,14 @@ const asRoot = testUnless(process.getuid?.() === 0 ? undefined : 'only root can 
 
 /** Makes a process behave as if its data directory were on a file system without sockets. */
 const WITHOUT_SOCKETS = `
-  const { Server } = await import('node:net');
-  const { listen } = Server.prototype;
-  Server.prototype.listen = function (options, ...rest) {
-    if (!options.path.startsWith('/proc/')) return listen.call(this, options, ...rest);
-    process.nextTick(() => this.emit('error', Object.assign(new Error('not supported'), { code: 'EOPNOTSUPP' })));
-  };`;
+  const net = process.getBuiltinModule('node:net');
+  class WithoutSockets extends net.Server {
+    listen(options, ...rest) {
+      if (!options.path.startsWith('/proc/')) return super.listen(options, ...rest);
+      process.nextTick(() => this.emit('error', Object.assign(new Error('not supported'), { code: 'EOPNOTSUPP' })));
+    }
+  }
+  net.createServer = (...args) => new WithoutSockets(...args);`;
 
 const ON_NFS = `
   const fs = (await import('node:fs')).default;
@@ -98,7 +101,7 @@ test('a paused host whose lock was deleted is not replaced, and acknowledges not
       globalThis.failure = (async () => {
         for (; ; acknowledged++) await producer.send('t', { value: String(acknowledged + 1) });
       })().catch((error) => error.code);`);
-    await sleep(100);
+    await until('records are acknowledged', () => old.run('return acknowledged > 10'));
     await old.pause();
     rmSync(join(dataDir, '.lock'));
     await assertRejected(open(), 'DATA_DIRECTORY_LOCKED', /was deleted/);

@@ -125,6 +125,21 @@ export function withSharing(run: (sharing: Sharing) => Promise<void>): Promise<v
   });
 }
 
+/** Repeats a call until it succeeds. Its short timeout is meant for a later fault, but a busy machine may exceed it. */
+export async function eventually<T>(call: () => Promise<T>): Promise<T> {
+  const results: T[] = [];
+  await until(
+    'a call succeeds',
+    () =>
+      call().then(
+        (result) => results.push(result) > 0,
+        () => false,
+      ),
+    60_000,
+  );
+  return results[0];
+}
+
 /** Returns a logger that collects its warnings. */
 export function collecting(warnings: string[]) {
   const ignore = (): void => undefined;

@@ -1,6 +1,7 @@
 // time limit: 240 s
 // only in test:all: it waits for the default timeouts
 // What the other processes see when the host is alive, but does not respond.
+
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { text } from 'node:stream/consumers';
@@ -15,10 +16,10 @@ import {
   type TidemarkError,
 } from '../../../src/index.ts';
 import { program } from '../../cli/program-fixtures.ts';
-import { allInSync, sleep, until } from '../../threads/fixtures.ts';
+import { allInSync, LONG_SESSION, sleep, until } from '../../threads/fixtures.ts';
 import { testWithPosix } from '../../tools/platform.ts';
 import { partitionOf } from '../helpers.ts';
-import { collecting, withSharing } from './process-fixtures.ts';
+import { collecting, eventually, withSharing } from './process-fixtures.ts';
 
 const LIMIT_MS = 1_000;
 const RECORD = { value: 'v' };
@@ -43,19 +44,6 @@ async function outcomesWithin(limitMs: number, calls: Record<string, Call>): Pro
 
 function allBut(expected: RegExp, outcomes: Record<string, string>): [string, string][] {
   return Object.entries(outcomes).filter(([, outcome]) => !expected.test(outcome));
-}
-
-/** A short timeout may also pass while the host is healthy, if the machine is busy. */
-function succeed(call: Call): Promise<void> {
-  return until(
-    'a call succeeds',
-    () =>
-      call().then(
-        () => true,
-        () => false,
-      ),
-    60_000,
-  );
 }
 
 /** Resolves to a consumer that has processed a record, and has not committed it. */
@@ -96,7 +84,7 @@ async function callsOf(open: (options?: { deliveryTimeoutMs: number }) => Promis
     const queue = hurried.queue('reporting').on('warning', ignore);
     queue.process((running) => Promise.resolve(resolve(running)).then(never));
   });
-  await Promise.all([succeed(() => known.ready()), succeed(() => watched.ready())]);
+  await Promise.all([eventually(() => known.ready()), eventually(() => watched.ready())]);
   const abort = new AbortController();
   const [consumer, limitedConsumer, abortedConsumer, committing, worker, limitedWorker] = await Promise.all([
     consumerOf(patient, 'a'),
@@ -182,9 +170,26 @@ async function violationsOf({ failing, ending, lost, closes }: Calls): Promise<[
   return violations.flat();
 }
 
-const CONFIG = { 'offsets.topic.num.partitions': 1 };
+const CONFIG = { 'offsets.topic.num.partitions': 1, ...LONG_SESSION };
 
-testWithPosix('SIGSTOP')(
+const starts: (() => Promise<void>)[] = [];
+
+/** Most of each test is waiting for the product's timeouts, so the first one to run starts them all. */
+function sideBySide(name: string, run: () => Promise<void>, needsSignals = false): void {
+  const add = needsSignals ? testWithPosix('SIGSTOP') : test;
+  let running: Promise<void> | undefined;
+  const start = (): Promise<void> => {
+    running ??= run();
+    return running;
+  };
+  if (!needsSignals || process.platform !== 'win32') starts.push(start);
+  add(name, () => {
+    for (const each of starts) each().catch(ignore);
+    return start();
+  });
+}
+
+sideBySide(
   'with a paused host, each call ends by its timeout or signal, and each close() within ten seconds',
   () =>
     withSharing(async ({ dataDir, start, open }) => {
@@ -204,31 +209,40 @@ testWithPosix('SIGSTOP')(
       assert.equal(violations, []);
       await client.producer().send('t', RECORD);
     }),
+  true,
 );
 
-testWithPosix('SIGSTOP')('the same holds over TCP', () =>
-  withSharing(async ({ start }) => {
-    const host = await start({ host: { config: CONFIG, listen: { port: 0 } } });
-    const brokers = [await host.run<string>('return (await client.status()).brokers[0].endpoint')];
-    const clients: Client[] = [];
-    try {
-      const calls = await callsOf(
-        async (options) => clients[clients.push(await connect({ brokers, ...options })) - 1],
-      );
-      await host.pause();
-      assert.equal(await violationsOf(calls), []);
-    } finally {
-      host.resume();
-      await Promise.all(clients.map((client) => client.close({ timeoutMs: 0 })));
-    }
-  }),
+sideBySide(
+  'the same holds over TCP',
+  () =>
+    withSharing(async ({ start }) => {
+      const host = await start({ host: { config: CONFIG, listen: { port: 0 } } });
+      const brokers = [await host.run<string>('return (await client.status()).brokers[0].endpoint')];
+      const clients: Client[] = [];
+      try {
+        const calls = await callsOf(
+          async (options) => clients[clients.push(await connect({ brokers, ...options })) - 1],
+        );
+        await host.pause();
+        assert.equal(await violationsOf(calls), []);
+      } finally {
+        host.resume();
+        await Promise.all(clients.map((client) => client.close({ timeoutMs: 0 })));
+      }
+    }),
+  true,
 );
 
-test('close() gives up on a host whose disk is full, which still lets processes in', () =>
+sideBySide('close() gives up on a host whose disk is full, which still lets processes in', () =>
   withSharing(async ({ dataDir, open }) => {
-    const cluster = await Cluster.start({ brokers: 3, dataDir, logger: collecting([]) });
+    const cluster = await Cluster.start({
+      brokers: 3,
+      dataDir,
+      logger: collecting([]),
+      config: LONG_SESSION,
+    });
     try {
-      const client = await open({ host: false, hostTimeoutMs: 3_000 });
+      const client = await eventually(() => open({ host: false, hostTimeoutMs: 3_000 }));
       const producer = client.producer();
       await producer.send('t', RECORD);
       await allInSync(cluster);
@@ -245,22 +259,26 @@ test('close() gives up on a host whose disk is full, which still lets processes 
     } finally {
       await cluster.close().catch(ignore);
     }
-  }));
+  }),
+);
 
-test('while the main thread of the host is busy, opening waits, and close() gives handlers their time', () =>
-  withSharing(async ({ start, open }) => {
-    const host = await start();
-    const queue = (await open({ host: false })).queue('q');
-    const id = await queue.on('warning', ignore).send('a');
-    const worker = queue.process(() => sleep(12_000).then(() => 'done'));
-    await until('the job runs', () => worker.running === 1);
-    await host.run(
-      'setImmediate(() => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 15_000))',
-    );
-    const [late] = await Promise.all([open(), worker.close()]);
-    assert.not(late.isHost);
-    assert.is((await late.queue('q').get(id))?.result, 'done');
-  }));
+sideBySide(
+  'while the main thread of the host is busy, opening waits, and close() gives handlers their time',
+  () =>
+    withSharing(async ({ start, open }) => {
+      const host = await start();
+      const queue = (await open({ host: false })).queue('q');
+      const id = await queue.on('warning', ignore).send('a');
+      const worker = queue.process(() => sleep(12_000).then(() => 'done'));
+      await until('the job runs', () => worker.running === 1);
+      await host.run(
+        'setImmediate(() => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 13_000))',
+      );
+      const [late] = await Promise.all([open(), worker.close()]);
+      assert.not(late.isHost);
+      assert.is((await late.queue('q').get(id))?.result, 'done');
+    }),
+);
 
 test('a command that hosts serves other processes while its output is not read', () =>
   withSharing(async ({ dataDir, open }) => {
