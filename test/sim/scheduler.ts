@@ -60,10 +60,6 @@ export class Scheduler {
     this.#trace = trace;
   }
 
-  get nextEventMs(): number {
-    return this.#heap[0]?.atMs ?? Number.POSITIVE_INFINITY;
-  }
-
   get isTraced(): boolean {
     return this.#trace !== undefined;
   }

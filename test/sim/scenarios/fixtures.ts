@@ -162,8 +162,20 @@ export async function until(
   const endMs = nowMs() + limitMs;
   while (!(await holds())) {
     if (nowMs() > endMs) throw new Error(`timed out after ${limitMs} simulated ms waiting until ${what}`);
-    await sleep(Math.min(current.host.scheduler.nextEventMs, endMs) - nowMs() + 1);
+    await afterNextEvent();
   }
+}
+
+function afterNextEvent(): Promise<void> {
+  const { host } = current;
+  const { events } = host.scheduler;
+  return new Promise((resolve) => {
+    const unwatch = host.onPoll(() => {
+      if (host.scheduler.events === events) return;
+      unwatch();
+      host.scheduler.schedule(1, 'check', () => 'the test checks its condition', resolve);
+    });
+  });
 }
 
 /** Waits for work that has just begun, and asserts how much simulated time it takes. */
