@@ -88,6 +88,8 @@ export class Simulation {
 
   async #close(): Promise<void> {
     for (const opened of this.#opened.reverse()) await opened.close();
+    // A client that its cluster has closed keeps the process alive until its thread has woken up.
+    await pause(this.strand.clock, 1);
   }
 
   /** Lets time pass until the work is done. */
