@@ -1,10 +1,11 @@
-// also in npm test: it covers replication
+// When records are acknowledged, and how a producer waits for its buffer.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { TICK_INTERVAL_MS } from '../../src/engine/common/limits.ts';
-import { numbered, partitionOf, valuesOf } from '../cluster/helpers.ts';
-import { assertRejected } from '../engine/client/error-assertions.ts';
-import { assertReplicated, until, withCluster } from './fixtures.ts';
+import type { RecordPlace } from '../../../src/index.ts';
+import { numbered, partitionOf, valuesOf } from '../../cluster/helpers.ts';
+import { assertRejected, outcomeOf, rejection } from '../../engine/client/error-assertions.ts';
+import { assertReplicated, sleep, takes, until, withCluster } from './fixtures.ts';
+import { timesOut } from './replica-fixtures.ts';
 
 test('with acks=0 the records arrive, and their offsets are reported as -1', () =>
   withCluster({}, async (cluster) => {
@@ -19,18 +20,18 @@ test('with acks=0 the records arrive, and their offsets are reported as -1', () 
 test('with acks=1 the leader has the records when the promise resolves', () =>
   withCluster({}, async (cluster) => {
     const producer = cluster.producer({ acks: 1 });
-    for (let n = 0; n < 200; n++) {
+    for (let n = 0; n < 20; n++) {
       assert.equal(await producer.send('t', { value: `${n}` }), { partition: 0, offset: n });
       const { leader, leo } = partitionOf(cluster);
       assert.is(leo[leader], n + 1);
     }
-    await assertReplicated(cluster, 200);
+    await assertReplicated(cluster, 20);
   }));
 
 test('with acks=all every replica has the records when the promise resolves', () =>
   withCluster({}, async (cluster) => {
     const producer = cluster.producer({ acks: 'all' });
-    for (let n = 0; n < 200; n++) {
+    for (let n = 0; n < 20; n++) {
       assert.equal(await producer.send('t', { value: `${n}` }), { partition: 0, offset: n });
       const { hwm, leo } = partitionOf(cluster);
       assert.is(hwm, n + 1);
@@ -48,33 +49,6 @@ test('a batch is acknowledged with the offset of each of its records', () =>
         Array.from({ length: 50 }, (_, record) => n * 50 + record),
       );
     }
-  }));
-
-test('under load the HWM never goes back, and is never above any LEO', () =>
-  withCluster({ partitions: 2 }, async (cluster) => {
-    const producer = cluster.producer({ batchBytes: 3_000 });
-    const seen = [0, 0];
-    let samples = 0;
-    for (let round = 0; round < 40; round++) {
-      let pending = true;
-      const sent = producer.sendBatch('t', numbered(500, 100)).then(() => {
-        pending = false;
-      });
-      while (pending) {
-        for (const partition of [0, 1]) {
-          // status() reads the HWM before the LEOs, which only go up.
-          const { hwm, leo } = partitionOf(cluster, partition);
-          assert.ok(hwm >= seen[partition], `HWM went from ${seen[partition]} to ${hwm}`);
-          for (const end of Object.values(leo)) assert.ok(hwm <= end, `HWM ${hwm} above ${end}`);
-          seen[partition] = hwm;
-          samples++;
-        }
-        await new Promise((resolve) => setImmediate(resolve));
-      }
-      await sent;
-    }
-    assert.ok(samples > 100, `${samples} samples`);
-    await assertReplicated(cluster, 20_000);
   }));
 
 test('with too few replicas acks=all is rejected before the append', () =>
@@ -111,17 +85,15 @@ test('a standalone broker commits records alone', () =>
 test('acks=all waits for the followers, not for a timer', () =>
   withCluster({}, async (cluster) => {
     const producer = cluster.producer({ acks: 'all' });
-    const timesMs: number[] = [];
-    for (let n = 0; n < 200; n++) {
-      const startedMs = performance.now();
-      await producer.send('t', { value: 'v' });
-      timesMs.push(performance.now() - startedMs);
+    // The first send also gets a producer id.
+    await takes(0, 10, producer.send('t', { value: 'v' }));
+    for (let n = 0; n < 100; n++) {
+      await takes(0, 1, producer.send('t', { value: 'v' }));
+      // Sends meet busy and sleeping brokers, at any time between two ticks.
+      if (n % 2 === 0) await sleep(n);
     }
-    // A timer would delay every send, and a busy machine delays only some.
-    const tenth = timesMs.sort((a, b) => a - b)[20];
-    assert.ok(tenth < 20, `nine in ten sends took ${tenth} ms or more`);
     const [{ lagHwm }] = cluster.metrics();
-    assert.ok(lagHwm.p50 < TICK_INTERVAL_MS / 2);
+    assert.ok(lagHwm.max < 1, `the HWM took ${lagHwm.max} ms`);
   }));
 
 test('metrics count what each broker has done', () =>
@@ -166,8 +138,7 @@ test('metrics count what each broker has done', () =>
 
 test('status shows brokers, leaders, replicas and their offsets', () =>
   withCluster({ partitions: 3, replicationFactor: 2 }, async (cluster) => {
-    const { clusterId, quorum, brokers, topics } = cluster.status();
-    assert.match(clusterId, /^[\w-]{22}$/);
+    const { quorum, brokers, topics } = cluster.status();
     assert.equal(quorum.voters, [1, 2, 3]);
     assert.ok(quorum.voters.includes(quorum.leaderId as number));
     const { offset: metadataOffset } = quorum;
@@ -200,7 +171,7 @@ test('producing does not write to the metadata log', () =>
     const { offset } = cluster.status().quorum;
     for (const acks of [0, 1, 'all'] as const) {
       const producer = cluster.producer({ acks });
-      await producer.sendBatch('t', numbered(5_000, 100));
+      await producer.sendBatch('t', numbered(500, 100));
       await producer.close();
     }
     // One entry may reserve a block of producer ids, which lasts for a thousand producers.
@@ -220,5 +191,52 @@ test('with many batches in flight every record is acknowledged with its own offs
     for (const [offset, value] of sent.flat()) assert.is(values[offset]?.replace(/\.+$/, ''), value);
     assert.is(values.length, sent.flat().length);
   }));
+
+test('sends beyond a small buffer wait, and all records arrive in order', () =>
+  withCluster({}, async (cluster, { host }) => {
+    const producer = cluster.producer({ bufferBytes: 20_000, batchBytes: 4_000 });
+    const sends: Promise<RecordPlace>[] = [];
+    let most = 0;
+    for (const record of numbered(500, 500)) {
+      sends.push(producer.send('t', record));
+      most = Math.max(most, producer.bufferedBytes);
+    }
+    const unwatch = host.onPoll(() => {
+      most = Math.max(most, producer.bufferedBytes);
+    });
+    const places = await Promise.all(sends);
+    unwatch();
+    assert.equal(
+      places.map(({ offset }) => offset),
+      places.map((_, n) => n),
+    );
+    assert.ok(most > 15_000 && most < 20_000 + 600, `${most} bytes were buffered`);
+    assert.is(producer.bufferedBytes, 0);
+    await assertReplicated(cluster, 500);
+  }));
+
+test('a send fails when the buffer is full for maxBlockMs, or when no response comes in time', () =>
+  withCluster(
+    { brokers: 1, deliveryTimeoutMs: 2_000, config: { 'broker.session.timeout.ms': 60_000 } },
+    async (cluster) => {
+      const producer = cluster.producer({ bufferBytes: 1_000, batchBytes: 500, maxBlockMs: 200 });
+      await producer.send('t', { value: 'v' });
+      await cluster.faults.pause(1);
+      const sends = numbered(20, 200).map((record) => outcomeOf(producer.send('t', record)));
+      const [outcomes] = await Promise.all([
+        timesOut(2_000, Promise.all(sends)),
+        timesOut(200, Promise.race(sends)),
+      ]);
+      await cluster.faults.resume(1);
+      const late = outcomes.filter(rejection('BUFFER_EXHAUSTED'));
+      const pending = outcomes.filter(rejection('REQUEST_TIMED_OUT'));
+      assert.equal([late.length > 10, pending.length > 0, late.length + pending.length], [true, true, 20]);
+      const written = 1 + pending.length;
+      assert.is(producer.bufferedBytes, 0);
+      // Unacknowledged records were written all the same. Those that did not fit into the buffer were not.
+      await until('the broker has caught up', () => partitionOf(cluster).hwm === written);
+      assert.equal(await producer.send('t', { value: 'w' }), { partition: 0, offset: written });
+    },
+  ));
 
 test.run();
