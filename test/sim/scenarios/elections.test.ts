@@ -4,7 +4,8 @@ import * as assert from 'uvu/assert';
 import type { Cluster } from '../../../src/index.ts';
 import { numbered, partitionOf, valuesOf } from '../../cluster/helpers.ts';
 import { assertRejected } from '../../engine/client/error-assertions.ts';
-import { assertReplicated, connect, nowMs, sleep, until, withCluster } from './fixtures.ts';
+import { assertReplicated, connect, nowMs, sleep, takes, until, withCluster } from './fixtures.ts';
+import { moveTo } from './replica-fixtures.ts';
 
 async function inSync(cluster: Cluster, count: number, partition = 0): Promise<void> {
   await until(`${count} replicas are in sync`, () => partitionOf(cluster, partition).isr.length === count);
@@ -21,7 +22,7 @@ test('electLeaders() lets the preferred leader lead again, if it is in sync', ()
     await cluster.faults.restart(victim);
     for (const partition of [0, 1, 2]) await inSync(cluster, 3, partition);
     const client = await connect(cluster.handle);
-    assert.equal(await client.admin.electLeaders({ topics: ['t'], type: 'preferred' }), [
+    assert.equal(await takes(0, 10, client.admin.electLeaders({ topics: ['t'], type: 'preferred' })), [
       { topic: 't', partition: 0, leader: victim },
     ]);
     assert.equal(
@@ -50,8 +51,7 @@ const TWO = { durability: 'os', brokers: 3, controllers: 1, replicationFactor: 2
 /** Two replicas, on brokers without a vote: their deaths do not touch the metadata. */
 async function withTwo(topicConfig: object, run: (cluster: Cluster) => Promise<void>): Promise<void> {
   await withCluster({ ...TWO, topicConfig }, async (cluster) => {
-    await cluster.admin.reassign([{ topic: 't', partition: 0, replicas: [2, 3] }]);
-    await until('the partition has moved', () => partitionOf(cluster).replicas.join() === '2,3');
+    await moveTo(cluster, [2, 3]);
     await run(cluster);
   });
 }
@@ -81,30 +81,25 @@ test('a replica that lacks acknowledged records leads only after an unclean elec
   }));
 
 test('an unclean election chooses the running replica with the longest log', () =>
-  withCluster(
-    { durability: 'os', brokers: 4, controllers: 1, config: { 'auto.leader.rebalance.enable': false } },
-    async (cluster) => {
-      await cluster.admin.reassign([{ topic: 't', partition: 0, replicas: [2, 3, 4] }]);
-      await until('the partition has moved', () => partitionOf(cluster).replicas.join() === '2,3,4');
-      await cluster.admin.electLeaders();
-      const producer = cluster.producer();
-      await producer.sendBatch('t', numbered(10));
-      await cluster.stopBroker(3);
-      await producer.sendBatch('t', numbered(100, 0, 10));
-      await cluster.stopBroker(4);
-      await producer.sendBatch('t', numbered(1, 0, 110));
-      await cluster.faults.kill(2);
-      for (const id of [3, 4]) await cluster.startBroker(id);
-      const { leader, leo } = partitionOf(cluster);
-      assert.equal([leader, leo[3], leo[4]], [-1, 10, 110]);
-      assert.equal(await cluster.admin.electLeaders({ type: 'unclean' }), [
-        { topic: 't', partition: 0, leader: 4 },
-      ]);
-      await cluster.faults.restart(2);
-      await inSync(cluster, 3);
-      await assertReplicated(cluster, 110);
-    },
-  ));
+  withCluster({ durability: 'os', brokers: 4, controllers: 1 }, async (cluster) => {
+    await moveTo(cluster, [2, 3, 4]);
+    const producer = cluster.producer();
+    await producer.sendBatch('t', numbered(10));
+    await cluster.stopBroker(3);
+    await producer.sendBatch('t', numbered(100, 0, 10));
+    await cluster.stopBroker(4);
+    await producer.sendBatch('t', numbered(1, 0, 110));
+    await cluster.faults.kill(2);
+    for (const id of [3, 4]) await cluster.startBroker(id);
+    const { leader, leo } = partitionOf(cluster);
+    assert.equal([leader, leo[3], leo[4]], [-1, 10, 110]);
+    assert.equal(await cluster.admin.electLeaders({ type: 'unclean' }), [
+      { topic: 't', partition: 0, leader: 4 },
+    ]);
+    await cluster.faults.restart(2);
+    await inSync(cluster, 3);
+    await assertReplicated(cluster, 110);
+  }));
 
 async function preferredError(cluster: Cluster): Promise<object> {
   const [{ code, error }] = await cluster.admin.electLeaders();
@@ -117,17 +112,17 @@ test('an unclean election is automatic once the topic allows it', async () => {
   await withTwo({ [property]: true }, async (cluster) => {
     const { behind } = await leaveBehind(cluster);
     assert.is(partitionOf(cluster).leader, behind);
-    // The client may not know yet that the broker is back.
-    await until('the first ten records are read', async () => {
-      const values = await valuesOf(cluster).catch(() => []);
-      return values.length === 10;
-    });
+    assert.is((await valuesOf(cluster)).length, 10);
   });
   await withTwo({}, async (cluster) => {
     const { behind } = await leaveBehind(cluster);
     assert.is(partitionOf(cluster).leader, -1);
     await cluster.admin.alterTopicConfig('t', { set: { [property]: 'true' } });
-    await until('the broker leads', () => partitionOf(cluster).leader === behind);
+    await takes(
+      0,
+      10,
+      until('the broker leads', () => partitionOf(cluster).leader === behind),
+    );
     await cluster.producer().send('t', { value: 'v' });
   });
 });
@@ -136,9 +131,7 @@ test('when the last in-sync replica dies, an eligible replica leads, with all co
   withCluster(
     { durability: 'os', brokers: 5, controllers: 1, topicConfig: { 'min.insync.replicas': 2 } },
     async (cluster) => {
-      await cluster.admin.reassign([{ topic: 't', partition: 0, replicas: [2, 3, 4] }]);
-      await until('the partition has moved', () => partitionOf(cluster).replicas.join() === '2,3,4');
-      await cluster.admin.electLeaders();
+      await moveTo(cluster, [2, 3, 4]);
       const producer = cluster.producer({ acks: 'all' });
       await producer.sendBatch('t', numbered(100));
       await cluster.faults.kill(4);
@@ -167,23 +160,30 @@ test('when the last in-sync replica dies, an eligible replica leads, with all co
     },
   ));
 
-for (const enable of [true, 'false'] as const) {
-  test(`a preferred leader that returns ${enable === true ? 'leads again by itself' : 'stays a follower if rebalancing is off'}`, () =>
-    withCluster(
-      {
-        config: { 'auto.leader.rebalance.enable': enable, 'leader.imbalance.check.interval.seconds': 1 },
-      },
-      async (cluster) => {
-        const { leader } = partitionOf(cluster);
-        await cluster.faults.kill(leader);
-        await cluster.faults.restart(leader);
-        await inSync(cluster, 3);
-        if (enable === true) await until('the broker leads', () => partitionOf(cluster).leader === leader);
-        else await sleep(1_500);
-        assert.is(partitionOf(cluster).leader === leader, enable === true);
-      },
-    ));
-}
+/** The default of `leader.imbalance.check.interval.seconds`. */
+const IMBALANCE_CHECK_MS = 300_000;
+
+for (const [outcome, config, checkMs] of [
+  ['leads again at the next check', {}, IMBALANCE_CHECK_MS],
+  ['leads again after the configured interval', { 'leader.imbalance.check.interval.seconds': 5 }, 5_000],
+  [
+    'stays a follower if rebalancing is off',
+    { 'auto.leader.rebalance.enable': 'false', 'leader.imbalance.check.interval.seconds': 5 },
+    5_000,
+  ],
+] as const)
+  test(`a preferred leader that returns ${outcome}`, () =>
+    withCluster({ brokers: 2, controllers: 1, config }, async (cluster) => {
+      // The interval has begun during the start of the cluster.
+      const dueMs = nowMs() + checkMs;
+      await moveTo(cluster, [2, 1]);
+      await cluster.faults.restart(2);
+      await inSync(cluster, 2);
+      await sleep(dueMs - 50 - nowMs());
+      assert.is(partitionOf(cluster).leader, 1);
+      await sleep(60);
+      assert.is(partitionOf(cluster).leader, 'auto.leader.rebalance.enable' in config ? 1 : 2);
+    }));
 
 test('an election for an unknown topic is rejected', () =>
   withCluster({ brokers: 2 }, async (cluster) => {
@@ -214,13 +214,12 @@ test('an election reports the partitions whose replicas are all dead, and skips 
     assert.equal(await elect('unclean'), [{ ...dead, code: 'ELIGIBLE_LEADERS_NOT_AVAILABLE' }]);
     assert.equal(await elect('preferred'), [{ ...dead, code: 'PREFERRED_LEADER_NOT_AVAILABLE' }]);
     await cluster.faults.kill(1);
-    const startedMs = nowMs();
-    assert.equal(await elect('unclean'), [
+    // An election does not wait for a quorum that cannot come back.
+    assert.equal(await takes(0, 1, elect('unclean')), [
       { ...dead, code: 'ELIGIBLE_LEADERS_NOT_AVAILABLE' },
       { ...dead, topic: 'u', code: 'ELIGIBLE_LEADERS_NOT_AVAILABLE' },
     ]);
-    assert.is((await elect('preferred')).length, 2);
-    assert.ok(nowMs() - startedMs < 10_000, 'the election waited for a quorum that cannot come back');
+    assert.is((await takes(0, 1, elect('preferred'))).length, 2);
   }));
 
 test('after the loss of all voters an election reports every partition as leaderless', () =>
