@@ -1,28 +1,26 @@
 // Network partitions: brokers are cut off from the others and from the coordinator, and return.
-// time limit: 180 s
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { numbered, partitionOf, stateOf, valuesOf } from '../cluster/helpers.ts';
-import { assertRejected, outcomeOf } from '../engine/client/error-assertions.ts';
-import { sampleOf } from '../tools/quick.ts';
-import { allInSync, assertReplicated, sleep, until, withCluster } from './fixtures.ts';
-
-const SESSION_MS = 2_000;
+import { BROKER_SESSION_MS, TICK_INTERVAL_MS } from '../../../src/engine/common/limits.ts';
+import { numbered, partitionOf, stateOf, valuesOf } from '../../cluster/helpers.ts';
+import { assertRejected, outcomeOf } from '../../engine/client/error-assertions.ts';
+import { allInSync, assertReplicated, sleep, takes, until, withCluster } from './fixtures.ts';
+import { untilFenced } from './replica-fixtures.ts';
 
 function valuesTo(count: number): string[] {
   return Array.from({ length: count }, (_, n) => `${n}`);
 }
 
-for (const durability of sampleOf(['memory', 'fsync'] as const, 1)) {
+for (const durability of ['memory', 'fsync'] as const) {
   test(`${durability}: a follower that is cut off leaves the ISR, and catches up when it returns`, () =>
-    withCluster({ durability, sessionMs: SESSION_MS }, async (cluster) => {
+    withCluster({ durability }, async (cluster) => {
       const producer = cluster.producer();
       await producer.sendBatch('t', numbered(100));
       const { leader, epoch, replicas } = partitionOf(cluster);
       const follower = replicas.find((id) => id !== leader) as number;
       await cluster.faults.isolate([follower]);
       // Committed only when the coordinator has removed the follower from the ISR.
-      await producer.sendBatch('t', numbered(100, 0, 100));
+      await Promise.all([untilFenced(cluster, follower), producer.sendBatch('t', numbered(100, 0, 100))]);
       await until('it is out of the ISR', () => !partitionOf(cluster).isr.includes(follower));
       assert.is(stateOf(cluster, follower), 'fenced');
       assert.ok(cluster.status().brokers.find(({ id }) => id === follower)?.error);
@@ -36,7 +34,7 @@ for (const durability of sampleOf(['memory', 'fsync'] as const, 1)) {
     }));
 
   test(`${durability}: a leader that is cut off cannot commit, and truncates its log when it returns`, () =>
-    withCluster({ durability, sessionMs: SESSION_MS }, async (cluster) => {
+    withCluster({ durability }, async (cluster) => {
       const producer = cluster.producer();
       await producer.sendBatch('t', numbered(100));
       const { leader } = partitionOf(cluster);
@@ -61,12 +59,13 @@ for (const durability of sampleOf(['memory', 'fsync'] as const, 1)) {
 }
 
 test('records that a cut-off leader acknowledges with acks=1 are lost', () =>
-  withCluster({ sessionMs: 2_500 }, async (cluster) => {
+  withCluster({}, async (cluster) => {
     await cluster.producer().sendBatch('t', numbered(10));
     const { leader } = partitionOf(cluster);
     await cluster.faults.isolate([leader]);
     const { offset } = await cluster.producer({ acks: 1 }).send('t', { value: 'lost' });
     assert.is(offset, 10);
+    await untilFenced(cluster, leader);
     await until('another broker leads', () => ![leader, -1].includes(partitionOf(cluster).leader));
     await cluster.producer().send('t', { value: '10' });
     await cluster.faults.heal();
@@ -76,13 +75,15 @@ test('records that a cut-off leader acknowledges with acks=1 are lost', () =>
   }));
 
 test('brokers that are cut off together go on committing without the coordinator', () =>
-  withCluster({ sessionMs: SESSION_MS }, async (cluster) => {
+  withCluster({}, async (cluster) => {
     const producer = cluster.producer();
     // The first send gets a producer id, which needs the metadata.
     await producer.send('t', { value: '0' });
     await cluster.faults.isolate([1, 2, 3]);
     await producer.sendBatch('t', numbered(99, 0, 1));
-    await until('all are fenced', () => [1, 2, 3].every((id) => stateOf(cluster, id) === 'fenced'));
+    // Brokers that fall silent together get a second session.
+    const fenced = until('all are fenced', () => [1, 2, 3].every((id) => stateOf(cluster, id) === 'fenced'));
+    await takes(2 * BROKER_SESSION_MS - TICK_INTERVAL_MS, 2 * BROKER_SESSION_MS + TICK_INTERVAL_MS, fenced);
     assert.is(partitionOf(cluster).hwm, 100);
     assert.is(partitionOf(cluster).isr.length, 3);
     await cluster.faults.heal();
@@ -102,7 +103,7 @@ test('a rejected restart leaves the broker running', () =>
   }));
 
 test('without a majority of voters the ISR stays and nothing is committed, until they return', () =>
-  withCluster({ sessionMs: SESSION_MS }, async (cluster) => {
+  withCluster({}, async (cluster) => {
     const producer = cluster.producer();
     await producer.sendBatch('t', numbered(10));
     const { leader, replicas, epoch } = partitionOf(cluster);
@@ -110,7 +111,11 @@ test('without a majority of voters the ISR stays and nothing is committed, until
     await cluster.faults.isolate(others);
     const sent = outcomeOf(producer.send('t', { value: '10' }));
     await until('they are fenced', () => others.every((id) => stateOf(cluster, id) === 'fenced'));
-    await assertRejected(cluster.admin.createTopic('u', { timeoutMs: 500 }), 'NOT_CONTROLLER');
+    await takes(
+      400,
+      501,
+      assertRejected(cluster.admin.createTopic('u', { timeoutMs: 500 }), 'NOT_CONTROLLER'),
+    );
     assert.is(partitionOf(cluster).isr.length, 3);
     assert.is(partitionOf(cluster).hwm, 10);
     assert.equal(await valuesOf(cluster), valuesTo(10));
@@ -124,13 +129,14 @@ test('without a majority of voters the ISR stays and nothing is committed, until
   }));
 
 test('when the leading voter is cut off another one leads, and still leads when it returns', () =>
-  withCluster({ sessionMs: SESSION_MS }, async (cluster) => {
+  withCluster({}, async (cluster) => {
     const { leaderId } = cluster.status().quorum;
     await cluster.faults.isolate([leaderId as number]);
     await cluster.admin.createTopic('u', { replicationFactor: 2 });
     const { quorum } = cluster.status();
     assert.is.not(quorum.leaderId, leaderId);
-    await sleep(500);
+    // Its voter has time to campaign.
+    await sleep(10_000);
     await cluster.faults.heal();
     await until('it runs again', () => stateOf(cluster, leaderId as number) === 'running');
     assert.is(cluster.status().quorum.term, quorum.term);
@@ -139,7 +145,7 @@ test('when the leading voter is cut off another one leads, and still leads when 
   }));
 
 test('each call of isolate() makes a separate partition of the network', () =>
-  withCluster({ sessionMs: 60_000 }, async (cluster) => {
+  withCluster({ config: { 'broker.session.timeout.ms': 60_000 } }, async (cluster) => {
     const { leader, replicas } = partitionOf(cluster);
     const [one, other] = replicas.filter((id) => id !== leader);
     await cluster.faults.isolate([leader, one]);
@@ -149,7 +155,7 @@ test('each call of isolate() makes a separate partition of the network', () =>
     assert.is(partitionOf(cluster).leo[other], 0);
     await cluster.faults.isolate([one]);
     await cluster.producer({ acks: 1 }).send('t', { value: '1' });
-    await sleep(50);
+    await sleep(1_000);
     assert.is(partitionOf(cluster).leo[one], 1);
     await cluster.faults.heal();
     await until('both records are committed', () => partitionOf(cluster).hwm === 2);
@@ -157,7 +163,7 @@ test('each call of isolate() makes a separate partition of the network', () =>
   }));
 
 test('a broker that is cut off can be killed, and restarted after heal()', () =>
-  withCluster({ durability: 'os', sessionMs: SESSION_MS }, async (cluster) => {
+  withCluster({ durability: 'os' }, async (cluster) => {
     const { leader } = partitionOf(cluster);
     await cluster.producer().sendBatch('t', numbered(10));
     await cluster.faults.isolate([leader]);
@@ -171,7 +177,7 @@ test('a broker that is cut off can be killed, and restarted after heal()', () =>
   }));
 
 test('a broker that was cut off learns of all changes, also of restarts of another broker', () =>
-  withCluster({ brokers: 5, durability: 'os', sessionMs: SESSION_MS }, async (cluster) => {
+  withCluster({ brokers: 5, durability: 'os' }, async (cluster) => {
     const producer = cluster.producer();
     await producer.sendBatch('t', numbered(10));
     const { leader, replicas } = partitionOf(cluster);
@@ -203,7 +209,7 @@ test('isolate() rejects unknown brokers and an empty list', () =>
   }));
 
 test('a cluster can close while some of its brokers are cut off', () =>
-  withCluster({ durability: 'os', sessionMs: SESSION_MS }, async (cluster) => {
+  withCluster({ durability: 'os' }, async (cluster) => {
     await cluster.producer().sendBatch('t', numbered(10));
     await cluster.faults.isolate([2, 3]);
   }));
