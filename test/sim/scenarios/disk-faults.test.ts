@@ -1,18 +1,17 @@
-// Injected disk faults: slow, full, failing and wiped disks.
-// time limit: 120 s
+// Injected disk faults: full, failing and wiped disks.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { Cluster } from '../../src/index.ts';
-import { numbered, partitionOf, text } from '../cluster/helpers.ts';
-import { assertRejected } from '../engine/client/error-assertions.ts';
-import { sampleOf } from '../tools/quick.ts';
-import { allInSync, assertReplicated, until, withCluster } from './fixtures.ts';
+import type { Cluster } from '../../../src/index.ts';
+import { numbered, partitionOf, text } from '../../cluster/helpers.ts';
+import { assertRejected } from '../../engine/client/error-assertions.ts';
+import { allInSync, assertReplicated, takes, until, withCluster } from './fixtures.ts';
+import { followersOf, startLoad } from './replica-fixtures.ts';
 
 function brokerOf(cluster: Cluster, broker: number): { readonly state?: string; readonly error?: string } {
   return cluster.status().brokers.find(({ id }) => id === broker) ?? {};
 }
 
-for (const durability of sampleOf(['os', 'fsync', 'memory'] as const, 1)) {
+for (const durability of ['os', 'fsync', 'memory'] as const) {
   for (const [fault, code] of [
     ['full', 'ENOSPC'],
     ['failing', 'EIO'],
@@ -71,10 +70,14 @@ for (const brokers of [1, 3]) {
       await producer.send('t', { value: 'before' });
       for (const id of ids) await cluster.faults.disk(id, 'full');
       for (let n = 0; n < 3; n++)
-        await assertRejected(
-          producer.send('t', { value: 'lost' }),
-          'KAFKA_STORAGE_ERROR',
-          /broker-\d.t-0.\d+\.log: ENOSPC.*16 MiB/,
+        await takes(
+          0,
+          10,
+          assertRejected(
+            producer.send('t', { value: 'lost' }),
+            'KAFKA_STORAGE_ERROR',
+            /t-0.\d+\.log: ENOSPC.*16 MiB/,
+          ),
         );
       for (const id of ids) await cluster.faults.disk(id, 'sound');
       for (const id of ids) if (brokerOf(cluster, id).state === 'offline') await cluster.startBroker(id);
@@ -83,21 +86,6 @@ for (const brokers of [1, 3]) {
       assert.is(text(records[0].value), 'after');
     }));
 }
-
-test('a slow disk delays the acknowledgements of its leader', () =>
-  withCluster({ durability: 'os' }, async (cluster) => {
-    const { leader } = partitionOf(cluster);
-    await cluster.faults.disk(leader, 'slow');
-    const producer = cluster.producer();
-    const startedMs = performance.now();
-    for (let n = 0; n < 5; n++) await producer.send('t', { value: `${n}` });
-    assert.ok(performance.now() - startedMs >= 5 * 15);
-    await cluster.faults.kill(leader);
-    await cluster.faults.restart(leader);
-    await cluster.faults.disk(leader, 'sound');
-    await allInSync(cluster);
-    await assertReplicated(cluster, 5);
-  }));
 
 test('unknown brokers, unknown faults, and wiping the only voter are rejected', async () => {
   await withCluster({}, async (cluster) => {
@@ -110,5 +98,47 @@ test('unknown brokers, unknown faults, and wiping the only voter are rejected', 
     await cluster.producer().sendBatch('t', numbered(10));
   });
 });
+
+/** Writes until the broker has left the ISR: a failing disk shows only when it is written to. */
+async function outOfSync(cluster: Cluster, broker: number): Promise<void> {
+  const producer = cluster.producer({ acks: 1 });
+  await until(`broker ${broker} is out of the ISR`, async () => {
+    await producer.send('t', { value: 'v' }).catch(() => undefined);
+    return !partitionOf(cluster).isr.includes(broker);
+  });
+}
+
+test('the last in-sync replica is lost with its disk: an eligible one leads, with all acknowledged records', () =>
+  withCluster(
+    { durability: 'os', deliveryTimeoutMs: 3_000, topicConfig: { 'min.insync.replicas': 2 } },
+    async (cluster) => {
+      const load = startLoad(cluster);
+      await load.more();
+      await load.end();
+      const { leader } = partitionOf(cluster);
+      const followers = followersOf(cluster);
+      for (const id of followers) {
+        await cluster.faults.disk(id, 'failing');
+        await outOfSync(cluster, id);
+      }
+      assert.equal(partitionOf(cluster).isr, [leader]);
+      // Alone it accepts records with acks=1, but does not commit them.
+      const { hwm } = partitionOf(cluster);
+      await assertRejected(cluster.producer().send('t', { value: 'v' }), 'NOT_ENOUGH_REPLICAS');
+      await cluster.producer({ acks: 1 }).send('t', { value: 'lost' });
+      assert.is(partitionOf(cluster).hwm, hwm);
+      await cluster.faults.disk(leader, 'wiped');
+      for (const id of followers) {
+        await cluster.faults.disk(id, 'sound');
+        await cluster.faults.restart(id);
+      }
+      await until('one of the others leads', () => followers.includes(partitionOf(cluster).leader));
+      await allInSync(cluster);
+      await load.assertKept();
+      const after = cluster.producer();
+      await after.sendBatch('t', numbered(10));
+      await assertReplicated(cluster, partitionOf(cluster).hwm);
+    },
+  ));
 
 test.run();

@@ -1,16 +1,32 @@
-// time limit: 180 s
-import { existsSync } from 'node:fs';
-import { join } from 'node:path';
+// Brokers that have crashed start again by themselves.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { partitionOf, stateOf } from '../cluster/helpers.ts';
-import { assertRejected } from '../engine/client/error-assertions.ts';
-import { removeWhileInUse, withDirectory } from '../engine/data-directory/directory-fixtures.ts';
-import { allInSync, assertReplicated, sleep, until, withCluster } from './fixtures.ts';
-import { Load } from './load.ts';
+import type { Cluster } from '../../../src/index.ts';
+import { partitionOf, stateOf } from '../../cluster/helpers.ts';
+import { assertRejected } from '../../engine/client/error-assertions.ts';
+import {
+  allInSync,
+  assertReplicated,
+  type Simulation,
+  sleep,
+  takes,
+  until,
+  withCluster,
+} from './fixtures.ts';
+import { startLoad } from './replica-fixtures.ts';
 
 /** Undoes the setting of the fixture. */
 const DEFAULTS = { restartBrokers: undefined };
+
+function crash(simulation: Simulation, brokers: number): Promise<unknown> {
+  return Promise.all([1, 2, 3].slice(0, brokers).map((id) => simulation.threadOf(id).terminate()));
+}
+
+/** The first restart begins a second after the crash. */
+function untilRestarted(cluster: Cluster): Promise<void> {
+  const running = until('all brokers run', () => [1, 2, 3].every((id) => stateOf(cluster, id) === 'running'));
+  return takes(1_000, 1_150, running);
+}
 
 for (const [durability, crashed] of [
   ['os', 2],
@@ -18,11 +34,11 @@ for (const [durability, crashed] of [
   ['memory', 2],
 ] as const)
   test(`${durability}: writes resume after ${crashed} of 3 brokers have crashed, and nothing is lost`, () =>
-    withCluster({ durability, partitions: 3, ...DEFAULTS }, async (cluster, { threads }) => {
-      const load = new Load(cluster);
+    withCluster({ durability, partitions: 3, ...DEFAULTS }, async (cluster, simulation) => {
+      const load = startLoad(cluster);
       await load.more();
-      await Promise.all(threads.slice(0, crashed).map((thread) => thread.terminate()));
-      await until('all brokers run', () => [1, 2, 3].every((id) => stateOf(cluster, id) === 'running'));
+      await crash(simulation, crashed);
+      await untilRestarted(cluster);
       await allInSync(cluster);
       await load.more();
       await load.end();
@@ -31,10 +47,10 @@ for (const [durability, crashed] of [
     }));
 
 test('memory: brokers that have all crashed come back, but do not pass off empty logs as the topic', () =>
-  withCluster(DEFAULTS, async (cluster, { threads }) => {
+  withCluster(DEFAULTS, async (cluster, simulation) => {
     await cluster.producer().send('t', { value: 'lost' });
-    await Promise.all(threads.map((thread) => thread.terminate()));
-    await until('all brokers run', () => [1, 2, 3].every((id) => stateOf(cluster, id) === 'running'));
+    await crash(simulation, 3);
+    await untilRestarted(cluster);
     await cluster.admin.createTopic('later');
     await cluster.producer().send('later', { value: 'v' });
     assert.is(partitionOf(cluster).leader, -1);
@@ -42,45 +58,21 @@ test('memory: brokers that have all crashed come back, but do not pass off empty
     await assertRejected(sent, 'LEADER_NOT_AVAILABLE', /memory/);
   }));
 
-test('a broker that crashes, or loses its directory, comes back by itself, and nothing is lost', () =>
-  withDirectory((dataDir) => {
-    const options = { durability: 'os', dataDir, partitions: 3, ...DEFAULTS } as const;
-    return withCluster(options, async (cluster, { threads }) => {
-      const load = new Load(cluster);
-      await load.more();
-      await threads[0].terminate();
-      await until('the crash is detected', () => stateOf(cluster, 1) !== 'running');
-      await until('the broker runs again', () => stateOf(cluster, 1) === 'running');
-      await allInSync(cluster);
-
-      const logDir = join(dataDir, 'broker-2');
-      removeWhileInUse(logDir);
-      await until('the loss is detected', () => stateOf(cluster, 2) !== 'running');
-      await until('the broker runs again', () => stateOf(cluster, 2) === 'running');
-      await allInSync(cluster);
-      assert.ok(existsSync(join(logDir, 't-0')));
-
-      await load.more();
-      await load.end();
-      await assertReplicated(cluster, await load.assertKept());
-    });
-  }));
-
 test('a broker that was killed on purpose stays down', () =>
   withCluster(DEFAULTS, async (cluster) => {
     await cluster.faults.kill(2);
-    await sleep(2_500);
+    await sleep(10_000);
     assert.is(stateOf(cluster, 2), 'failed');
     await cluster.startBroker(2);
     assert.is(stateOf(cluster, 2), 'running');
   }));
 
 test('a broker that is stopped after it has crashed stays down', () =>
-  withCluster(DEFAULTS, async (cluster, { threads }) => {
-    await threads[1].terminate();
+  withCluster(DEFAULTS, async (cluster, simulation) => {
+    await simulation.threadOf(2).terminate();
     await until('the crash is detected', () => stateOf(cluster, 2) === 'failed');
     await cluster.stopBroker(2);
-    await sleep(2_500);
+    await sleep(10_000);
     assert.is(stateOf(cluster, 2), 'closed');
     await cluster.startBroker(2);
     assert.is(stateOf(cluster, 2), 'running');

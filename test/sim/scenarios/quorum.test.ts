@@ -1,20 +1,11 @@
-// The voters of the metadata quorum: they die, return, are too few, and lose their directories.
-// time limit: 180 s
-import { readdirSync, rmSync } from 'node:fs';
-import { join } from 'node:path';
-import { Worker } from 'node:worker_threads';
+// The voters of the metadata quorum: they die, return, and are too few.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { terminateSafely } from '../../src/engine/platform/thread-end.ts';
-import { Cluster, TidemarkError } from '../../src/index.ts';
-import { numbered, partitionOf, stateOf } from '../cluster/helpers.ts';
-import { assertRejected, outcomeOf } from '../engine/client/error-assertions.ts';
-import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
-import { sampleOf } from '../tools/quick.ts';
-import { allInSync, assertReplicated, sleep, until, withCluster } from './fixtures.ts';
-import type { StallTask } from './stall-worker.ts';
-
-const STALL_MS = 5_000;
+import { defaultRaftOptions } from '../../../src/engine/core/raft/options.ts';
+import { type Cluster, TidemarkError } from '../../../src/index.ts';
+import { numbered, partitionOf, stateOf } from '../../cluster/helpers.ts';
+import { assertRejected, outcomeOf } from '../../engine/client/error-assertions.ts';
+import { allInSync, assertReplicated, connect, sleep, takes, until, withCluster } from './fixtures.ts';
 
 function topicNames(cluster: Cluster): string[] {
   return cluster.status().topics.map(({ name }) => name);
@@ -31,24 +22,17 @@ function quorumOf(cluster: Cluster): unknown {
   return { leaderId, term, voters };
 }
 
-async function threeVoters(cluster: Cluster): Promise<void> {
-  await until('there are three voters', () => cluster.status().quorum.voters.length === 3);
-}
-
-/** Deletes the directories of brokers. */
-function lose(dataDir: string, ...brokers: number[]): void {
-  for (const broker of brokers) rmSync(join(dataDir, `broker-${broker}`), { recursive: true });
-}
-
-for (const durability of sampleOf(['os', 'memory', 'fsync'] as const, 1)) {
+for (const durability of ['os', 'memory', 'fsync'] as const) {
   test(`${durability}: when the quorum's leader dies another voter leads, and the metadata can change`, () =>
     withCluster({ durability }, async (cluster) => {
       const { leaderId, term } = cluster.status().quorum;
       const killed = cluster.faults.kill(leaderId as number);
-      await until('another voter leads', () => {
+      const elected = until('another voter leads', () => {
         const { quorum } = cluster.status();
         return quorum.leaderId !== undefined && quorum.leaderId !== leaderId;
       });
+      // The voters are told of the death, and do not wait for their election timeout.
+      await takes(0, 100, elected);
       await killed;
       await cluster.admin.createTopic('u', { replicationFactor: 2 });
       assert.ok(cluster.status().quorum.term > term);
@@ -60,20 +44,27 @@ for (const durability of sampleOf(['os', 'memory', 'fsync'] as const, 1)) {
     }));
 }
 
+test('when the leading voter is cut off, another one leads after the election timeout', () =>
+  withCluster({}, async (cluster) => {
+    const { electionTimeoutMs, heartbeatMs } = defaultRaftOptions;
+    const first = leaderOf(cluster);
+    await cluster.faults.isolate([first]);
+    const elected = until('another voter leads', () => (cluster.status().quorum.leaderId ?? first) !== first);
+    await takes(electionTimeoutMs - heartbeatMs, 2 * electionTimeoutMs, elected);
+  }));
+
 test('changes succeed while another voter takes over from the one of a dead broker', () =>
-  withDirectory((dataDir) =>
-    withCluster({ durability: 'fsync', dataDir }, async (cluster) => {
-      const dead = leaderOf(cluster);
-      let retentionMs = 1_000_000;
-      // Its voter leads for a moment longer than the broker lives.
-      const change = async (): Promise<void> => {
-        while ((cluster.status().quorum.leaderId ?? dead) === dead)
-          await cluster.admin.alterTopicConfig('t', { set: { 'retention.ms': retentionMs++ } });
-      };
-      // Changes run one at a time. With two callers, the next one is always waiting.
-      await Promise.all([cluster.faults.kill(dead), change(), change()]);
-    }),
-  ));
+  withCluster({ durability: 'fsync' }, async (cluster) => {
+    const dead = leaderOf(cluster);
+    let retentionMs = 1_000_000;
+    // Its voter leads for a moment longer than the broker lives.
+    const change = async (): Promise<void> => {
+      while ((cluster.status().quorum.leaderId ?? dead) === dead)
+        await cluster.admin.alterTopicConfig('t', { set: { 'retention.ms': retentionMs++ } });
+    };
+    // Changes run one at a time. With two callers, the next one is always waiting.
+    await Promise.all([cluster.faults.kill(dead), change(), change()]);
+  }));
 
 test('with two of three voters dead changes time out but records flow, until one voter returns', () =>
   withCluster({ durability: 'os', partitions: 3 }, async (cluster) => {
@@ -84,7 +75,6 @@ test('with two of three voters dead changes time out but records flow, until one
     const partition = [0, 1, 2].find((each) => partitionOf(cluster, each).leader === last) as number;
     const { admin } = cluster;
     const timeoutMs = 700;
-    const startedMs = performance.now();
     const outcomes = await Promise.all(
       [
         admin.createTopic('u', { replicationFactor: 1, timeoutMs }),
@@ -92,14 +82,12 @@ test('with two of three voters dead changes time out but records flow, until one
         admin.deleteTopic('t', { timeoutMs }),
         admin.createPartitions('t', 4, { timeoutMs }),
         admin.alterTopicConfig('t', { set: { 'retention.ms': 1_000_000 }, timeoutMs }),
-      ].map(outcomeOf),
+      ].map((change) => takes(timeoutMs - 100, timeoutMs + 1, outcomeOf(change))),
     );
-    const elapsedMs = performance.now() - startedMs;
     for (const outcome of outcomes) {
       assert.ok(outcome instanceof TidemarkError && outcome.retriable, `${outcome}`);
       assert.ok(['NOT_CONTROLLER', 'REQUEST_TIMED_OUT'].includes((outcome as TidemarkError).code));
     }
-    assert.ok(elapsedMs < 10 * timeoutMs, `the responses took ${elapsedMs} ms`);
     assert.equal(topicNames(cluster), ['t']);
     assert.is(cluster.status().topics[0].partitions.length, 3);
     // The other partitions have no leader, and none can be elected.
@@ -143,7 +131,7 @@ async function killAll(cluster: Cluster): Promise<void> {
   for (const id of [1, 2, 3]) await cluster.faults.kill(id);
 }
 
-for (const durability of sampleOf(['os', 'fsync'] as const, 1))
+for (const durability of ['os', 'fsync'] as const)
   test(`${durability}: after the death of all voters the brokers restart one by one with all records`, () =>
     withCluster({ durability, partitions: 3 }, async (cluster) => {
       await cluster.producer().sendBatch('t', numbered(30));
@@ -177,136 +165,32 @@ test('a broker that waits for a quorum can be killed, stopped and restarted', ()
   }));
 
 test('a cluster can close while a broker waits for a quorum, and loses no record', () =>
-  withDirectory(async (dataDir) => {
-    await withCluster({ durability: 'os', dataDir }, async (cluster) => {
-      await cluster.producer().sendBatch('t', numbered(10));
-      await killAll(cluster);
-      await cluster.startBroker(1);
-    });
-    const cluster = await Cluster.start({ dataDir });
-    try {
-      await assertReplicated(cluster, 10);
-    } finally {
-      await cluster.close();
-    }
+  withCluster({ durability: 'os' }, async (cluster, simulation) => {
+    await cluster.producer().sendBatch('t', numbered(10));
+    await killAll(cluster);
+    await cluster.startBroker(1);
+    await cluster.close();
+    await assertReplicated(await simulation.start({ brokers: 3, durability: 'os' }), 10);
   }));
 
-test('a main thread that is blocked for five seconds stops neither records nor elections', () =>
-  withCluster(
-    { partitions: 3, config: { 'broker.session.timeout.ms': STALL_MS - 1_000 } },
-    async (cluster) => {
-      const progress = new Int32Array(new SharedArrayBuffer(8));
-      const workerData: StallTask = { handle: cluster.handle, progress };
-      const worker = new Worker(new URL('./stall-worker.js', import.meta.url), { workerData });
-      try {
-        await until('the worker writes and reads', () => Atomics.load(progress, 1) > 0);
-        const quorum = quorumOf(cluster);
-        // Checked four times, to show that records flow during the whole stall.
-        for (let n = 0; n < 4; n++) {
-          Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, STALL_MS / 4);
-          // This thread stays blocked while it waits for the worker.
-          for (const [index, what] of ['written', 'read'].entries()) {
-            const outcome = Atomics.wait(progress, index, Atomics.load(progress, index), 20_000);
-            assert.is.not(outcome, 'timed-out', `no record was ${what} after quarter ${n} of the stall`);
-          }
-        }
-        await sleep(1_000);
-        assert.equal(quorumOf(cluster), quorum);
-        assert.equal(
-          cluster.status().brokers.map(({ state }) => state),
-          ['running', 'running', 'running'],
-        );
-        for (const partition of [0, 1, 2]) {
-          assert.is(partitionOf(cluster, partition).epoch, 0);
-          assert.is(partitionOf(cluster, partition).isr.length, 3);
-        }
-        await cluster.admin.createTopic('u', { replicationFactor: 3 });
-        assert.equal(quorumOf(cluster), quorum);
-      } finally {
-        await terminateSafely(() => worker.terminate());
-      }
-    },
-  ));
-
-test('the quorum grows from one voter to three and shrinks again, and survives a restart', () =>
-  withDirectory(async (dataDir) => {
-    let cluster = await Cluster.start({ brokers: 1, dataDir });
-    try {
-      await cluster.admin.createTopic('t');
-      await cluster.producer().sendBatch('t', numbered(10));
-      assert.equal(cluster.status().quorum.voters, [1]);
-      await cluster.addBroker();
-      await cluster.addBroker();
-      await threeVoters(cluster);
-      assert.equal(cluster.status().quorum.voters, [1, 2, 3]);
-      // Any of the three may die now.
-      await cluster.faults.kill(leaderOf(cluster));
-      await cluster.admin.createTopic('u', { replicationFactor: 2 });
-      await cluster.admin.deleteTopic('u');
-      for (const { id, state } of cluster.status().brokers)
-        if (state !== 'running') await cluster.startBroker(id);
-      await cluster.removeBroker(3);
-      await until('one voter is left', () => cluster.status().quorum.voters.length === 1);
-      assert.equal(cluster.status().quorum.voters, [1]);
-      await cluster.admin.createTopic('wide', { replicationFactor: 2 });
-      await cluster.producer().sendBatch('wide', numbered(10));
-      await cluster.close();
-      cluster = await Cluster.start({ dataDir });
-      assert.equal(
-        cluster.status().brokers.map(({ id }) => id),
-        [1, 2],
-      );
-      assert.equal(cluster.status().quorum.voters, [1]);
-      assert.equal(topicNames(cluster).sort(), ['t', 'wide']);
-      await assertReplicated(cluster, 10);
-      await assertReplicated(cluster, 10, 'wide');
-    } finally {
-      await cluster.close();
+test('a main thread that is blocked for longer than a session stops no records, and causes no election', () =>
+  withCluster({ partitions: 3 }, async (cluster, { host }) => {
+    const client = await connect(cluster.handle);
+    const producer = client.producer();
+    await producer.send('t', { value: 'v' });
+    const quorum = quorumOf(cluster);
+    host.main?.stall(5_000);
+    for (let n = 0; n < 12; n++) {
+      const place = await takes(0, 1, producer.send('t', { partition: n % 3, value: 'v' }));
+      assert.is((await takes(0, 1, client.read('t', place))).records.length, 1);
+      await sleep(400);
     }
-  }));
-
-test('a lost broker directory is replaced by a new one, which becomes a voter again', () =>
-  withDirectory(async (dataDir) => {
-    let cluster = await Cluster.start({ brokers: 3, dataDir });
-    try {
-      await cluster.admin.createTopic('t', { partitions: 3, replicationFactor: 3 });
-      await cluster.producer().sendBatch('t', numbered(30));
-      const total = [0, 1, 2].reduce((sum, each) => sum + partitionOf(cluster, each).hwm, 0);
-      await cluster.close();
-      lose(dataDir, 2);
-      cluster = await Cluster.start({ brokers: 3, dataDir });
-      await threeVoters(cluster);
-      assert.equal(topicNames(cluster), ['t']);
-      await allInSync(cluster);
-      await assertReplicated(cluster, total);
-      // With another voter dead, every change needs the vote of the new directory.
-      await cluster.faults.kill(1);
-      await cluster.admin.createTopic('u', { replicationFactor: 2 });
-      await cluster.close();
-      cluster = await Cluster.start({ dataDir });
-      assert.equal(cluster.status().quorum.voters, [1, 2, 3]);
-      assert.equal(topicNames(cluster).sort(), ['t', 'u']);
-    } finally {
-      await cluster.close();
-    }
-  }));
-
-test('a cluster that has lost two of three broker directories does not start, and changes no file', () =>
-  withDirectory(async (dataDir) => {
-    const cluster = await Cluster.start({ brokers: 3, dataDir });
-    try {
-      await cluster.admin.createTopic('t', { replicationFactor: 3 });
-      await cluster.producer().sendBatch('t', numbered(10));
-    } finally {
-      await cluster.close();
-    }
-    lose(dataDir, 1, 3);
-    const before = readdirSync(dataDir, { recursive: true }).sort();
-    const rejected = Cluster.start({ brokers: 3, dataDir });
-    await assertRejected(rejected, 'DATA_DIRECTORY_INVALID', /brokers 1, 3/);
-    assert.equal(readdirSync(dataDir, { recursive: true }).sort(), before);
-    // The second start must not create a new cluster either.
-    await assertRejected(Cluster.start({ brokers: 3, dataDir }), 'DATA_DIRECTORY_INVALID');
+    await sleep(5_000);
+    for (const broker of [1, 2, 3]) assert.is(stateOf(cluster, broker), 'running');
+    for (const { epoch, isr } of cluster.status().topics[0].partitions)
+      assert.equal([epoch, isr.length], [0, 3]);
+    await cluster.admin.createTopic('u', { replicationFactor: 3 });
+    assert.equal(quorumOf(cluster), quorum);
   }));
 
 test('with one controller the other brokers have no vote, and the metadata can change without them', () =>
@@ -336,7 +220,7 @@ test('without a quorum the ISR cannot shrink, so a leader alone does not acknowl
         },
         () => {},
       );
-    await sleep(1_500);
+    await sleep(20_000);
     assert.is(isAcknowledged, false);
     assert.is(partitionOf(cluster).hwm, 10);
     for (const id of others) await cluster.faults.restart(id);

@@ -1,0 +1,82 @@
+// Brokers are added and removed while the cluster runs.
+import { test } from 'uvu';
+import * as assert from 'uvu/assert';
+import { numbered, partitionOf } from '../../cluster/helpers.ts';
+import { assertReplicated, connect, simulate, takes, until, withCluster } from './fixtures.ts';
+
+test('a standalone broker grows to three, and new topics use all of them', () =>
+  withCluster({ brokers: 1, durability: 'os' }, async (cluster) => {
+    const client = await connect(cluster.handle);
+    const producers = [cluster.producer(), client.producer()];
+    for (const producer of producers) await producer.sendBatch('t', numbered(10));
+    assert.is(await takes(0, 50, cluster.addBroker()), 2);
+    assert.is(await cluster.addBroker(), 3);
+    await cluster.admin.createTopic('wide', { partitions: 3, replicationFactor: 3 });
+    const keyed = numbered(30).map(({ value }) => ({ key: value as string, value }));
+    for (const producer of producers) await producer.sendBatch('wide', keyed);
+    for (const producer of producers) await producer.sendBatch('t', numbered(10));
+    assert.equal(
+      new Set([0, 1, 2].map((partition) => partitionOf(cluster, partition, 'wide').leader)).size,
+      3,
+    );
+    await assertReplicated(cluster, 60, 'wide');
+    await assertReplicated(cluster, 40);
+    // Voters are added in the background, and two would not survive the death of one.
+    await until('there are three voters', () => cluster.status().quorum.voters.length === 3);
+    await cluster.faults.kill(1);
+    await producers[0].sendBatch('wide', numbered(30));
+    await client.close();
+  }));
+
+test('a broker can die before it learns of a new one', async () => {
+  await withCluster({}, async (cluster) => {
+    await cluster.faults.pause(2);
+    const added = cluster.addBroker();
+    await cluster.faults.kill(2);
+    assert.is(await added, 4);
+    await cluster.faults.restart(2);
+    await cluster.producer().sendBatch('t', numbered(5));
+    await assertReplicated(cluster, 5);
+  });
+});
+
+test('the quorum grows from one voter to three and shrinks again, and survives a restart', () =>
+  simulate(async (simulation) => {
+    let cluster = await simulation.start({ brokers: 1, durability: 'os' });
+    await cluster.admin.createTopic('t');
+    await cluster.producer().sendBatch('t', numbered(10));
+    assert.equal(cluster.status().quorum.voters, [1]);
+    await cluster.addBroker();
+    await cluster.addBroker();
+    await until('there are three voters', () => cluster.status().quorum.voters.length === 3);
+    assert.equal(cluster.status().quorum.voters, [1, 2, 3]);
+    // Any of the three may die now.
+    await cluster.faults.kill(cluster.status().quorum.leaderId as number);
+    await cluster.admin.createTopic('u', { replicationFactor: 2 });
+    await cluster.admin.deleteTopic('u');
+    for (const { id, state } of cluster.status().brokers)
+      if (state !== 'running') await cluster.startBroker(id);
+    await cluster.removeBroker(3);
+    await until('one voter is left', () => cluster.status().quorum.voters.length === 1);
+    assert.equal(cluster.status().quorum.voters, [1]);
+    await cluster.admin.createTopic('wide', { replicationFactor: 2 });
+    await cluster.producer().sendBatch('wide', numbered(10));
+    await cluster.close();
+    cluster = await simulation.start({ durability: 'os' });
+    assert.equal(
+      cluster.status().brokers.map(({ id }) => id),
+      [1, 2],
+    );
+    assert.equal(cluster.status().quorum.voters, [1]);
+    assert.equal(
+      cluster
+        .status()
+        .topics.map(({ name }) => name)
+        .sort(),
+      ['t', 'wide'],
+    );
+    await assertReplicated(cluster, 10);
+    await assertReplicated(cluster, 10, 'wide');
+  }));
+
+test.run();
