@@ -1,36 +1,18 @@
 // Partitions are reassigned while clients use them, through failures and restarts.
-// time limit: 180 s
-import { existsSync, mkdtempSync, readdirSync, rmSync } from 'node:fs';
-import { tmpdir } from 'node:os';
-import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { Cluster, connect } from '../../src/index.ts';
-import { numbered, partitionOf } from '../cluster/helpers.ts';
-import { assertRejected, outcomeOf, rejection } from '../engine/client/error-assertions.ts';
-import { sampleOf } from '../tools/quick.ts';
-import { assertReplicated, sleep, until, withCluster } from './fixtures.ts';
-import { Load } from './load.ts';
+import type { Cluster } from '../../../src/index.ts';
+import { numbered, partitionOf } from '../../cluster/helpers.ts';
+import { assertRejected, outcomeOf, rejection } from '../../engine/client/error-assertions.ts';
+import { assertReplicated, connect, simulate, sleep, takes, until, withCluster } from './fixtures.ts';
+import { moveTo, partitionDirectoriesOf, replicasOf, settled, startLoad } from './replica-fixtures.ts';
 
-/** Waits until all reassignments are complete, and all replicas in sync. */
-async function settled(cluster: Cluster, topic = 't'): Promise<void> {
-  await until('all reassignments are complete', async () => {
-    if ((await cluster.admin.listReassignments()).length > 0) return false;
-    const { partitions = [] } = cluster.status().topics.find(({ name }) => name === topic) ?? {};
-    return partitions.every(({ isr, replicas }) => isr.length === replicas.length);
-  });
-}
-
-function replicasOf(cluster: Cluster, topic = 't'): (readonly number[])[] {
-  const found = cluster.status().topics.find(({ name }) => name === topic);
-  return found?.partitions.map(({ replicas }) => replicas) ?? [];
-}
-
-for (const durability of sampleOf(['os', 'memory', 'fsync'] as const, 1)) {
+for (const durability of ['os', 'memory', 'fsync'] as const) {
   test(`${durability}: partitions move to other brokers under load, with their leaders`, () =>
     withCluster({ durability, brokers: 6, partitions: 3, replicationFactor: 3 }, async (cluster) => {
-      await cluster.producer().sendBatch('t', numbered(3_000, 200));
-      const load = new Load(cluster);
+      await cluster.producer().sendBatch('t', numbered(300, 200));
+      const load = startLoad(cluster);
+      await load.more();
       const wanted = [
         [4, 5, 6],
         [5, 6, 4],
@@ -41,7 +23,7 @@ for (const durability of sampleOf(['os', 'memory', 'fsync'] as const, 1)) {
       );
       await settled(cluster);
       assert.equal(replicasOf(cluster), wanted);
-      await sleep(50);
+      await load.more();
       await load.end();
       await assertReplicated(cluster, await load.assertKept());
       for (const [partition, replicas] of wanted.entries())
@@ -49,33 +31,31 @@ for (const durability of sampleOf(['os', 'memory', 'fsync'] as const, 1)) {
     }));
 }
 
-test('a removed replica deletes its files, and starts empty when it returns', async () => {
-  const dataDir = mkdtempSync(join(tmpdir(), 'tidemark-moves-'));
-  const there = (broker: number): boolean => existsSync(join(dataDir, `broker-${broker}`, 't-0'));
-  try {
-    await using cluster = await Cluster.start({ brokers: 3, dataDir });
-    await cluster.admin.createTopic('t', { replicationFactor: 1 });
+test('a removed replica deletes its files after half a second, and starts empty when it returns', () =>
+  withCluster({ durability: 'os', replicationFactor: 1 }, async (cluster, simulation) => {
+    const holders = () => [1, 2, 3].filter((id) => partitionDirectoriesOf(simulation, id).includes('t-0'));
     const first = partitionOf(cluster).leader;
     const [next] = [1, 2, 3].filter((id) => id !== first);
     const producer = cluster.producer();
     for (const [round, to] of [next, first, next].entries()) {
       await producer.sendBatch('t', numbered(100));
-      await cluster.admin.reassign([{ topic: 't', partition: 0, replicas: [to] }]);
-      await settled(cluster);
-      await until('only the replica has files', () => [1, 2, 3].every((id) => there(id) === (id === to)));
+      await moveTo(cluster, [to]);
+      await takes(
+        490,
+        510,
+        until('only the replica has files', () => holders().join() === `${to}`),
+      );
       assert.is(partitionOf(cluster).hwm, 100 * (round + 1));
     }
     const { records } = await cluster.read('t', { partition: 0, offset: 200 });
     assert.is(records.length, 100);
-  } finally {
-    rmSync(dataDir, { recursive: true });
-  }
-});
+  }));
 
 test('the replication factor of a topic can be raised and lowered under load', () =>
   withCluster({ durability: 'os', brokers: 4, partitions: 4, replicationFactor: 1 }, async (cluster) => {
-    const load = new Load(cluster);
+    const load = startLoad(cluster);
     for (const replicationFactor of [3, 2, 4, 1, 3]) {
+      await load.more();
       await cluster.admin.reassign('t', { replicationFactor });
       await settled(cluster);
       for (const replicas of replicasOf(cluster)) assert.is(replicas.length, replicationFactor);
@@ -92,12 +72,9 @@ for (const [name, victim] of [
 ] as const) {
   test(`a reassignment completes although ${name} dies meanwhile`, () =>
     withCluster({ durability: 'os', brokers: 5 }, async (cluster) => {
-      await cluster.admin.createTopic('u', { partitions: 1, replicationFactor: 1 });
-      await cluster.admin.reassign([{ topic: 't', partition: 0, replicas: [1, 2, 3] }]);
-      await settled(cluster);
-      await cluster.admin.electLeaders();
-      await cluster.producer().sendBatch('t', numbered(2_000, 500));
-      const load = new Load(cluster);
+      await moveTo(cluster, [1, 2, 3]);
+      await cluster.producer().sendBatch('t', numbered(200, 5_000));
+      const load = startLoad(cluster);
       // Slow enough for the kill to come before the end.
       const slow = { throttleBytesPerSecond: 20_000 };
       await cluster.admin.reassign([{ topic: 't', partition: 0, replicas: [4, 5, 2] }], slow);
@@ -114,81 +91,56 @@ for (const [name, victim] of [
     }));
 }
 
-test('a reassignment continues after a restart of the cluster, and removed replicas are deleted', async () => {
-  const dataDir = mkdtempSync(join(tmpdir(), 'tidemark-moves-'));
-  try {
-    let cluster = await Cluster.start({ brokers: 4, dataDir });
+test('a reassignment continues after a restart of the cluster, and removed replicas are deleted', () =>
+  simulate(async (simulation) => {
+    const start = () => simulation.start({ brokers: 4, durability: 'os' });
+    let cluster = await start();
     await cluster.admin.createTopic('t', { partitions: 2, replicationFactor: 2 });
-    await cluster.producer().sendBatch('t', numbered(4_000, 500));
-    const before = replicasOf(cluster);
-    const targets = before.map((replicas, partition) => ({
-      topic: 't',
-      partition,
-      replicas: [1, 2, 3, 4].filter((id) => !replicas.includes(id)),
-    }));
+    await cluster.producer().sendBatch(
+      't',
+      numbered(200, 10_000).map((record, n) => ({ ...record, partition: n % 2 })),
+    );
+    const wanted = replicasOf(cluster).map((replicas) => [1, 2, 3, 4].filter((id) => !replicas.includes(id)));
+    const targets = wanted.map((replicas, partition) => ({ topic: 't', partition, replicas }));
     await cluster.admin.reassign(targets, { throttleBytesPerSecond: 100_000 });
-    const hwms = [0, 1].map((partition) => partitionOf(cluster, partition).hwm);
     await cluster.close();
-    cluster = await Cluster.start({ brokers: 4, dataDir });
-    try {
-      const [one] = await cluster.admin.listReassignments();
-      assert.is(one?.throttleBytesPerSecond, 100_000);
-      await cluster.admin.reassign(targets);
-      await settled(cluster);
-      assert.equal(
-        replicasOf(cluster),
-        targets.map(({ replicas }) => replicas),
-      );
-      assert.equal(
-        [0, 1].map((partition) => partitionOf(cluster, partition).hwm),
-        hwms,
-      );
-      await assertReplicated(cluster, hwms[0] + hwms[1]);
-    } finally {
-      // The removed replicas may still have files.
-      await cluster.close();
-    }
-    cluster = await Cluster.start({ brokers: 4, dataDir });
-    try {
-      await until('only the new replicas have files', () =>
-        [1, 2, 3, 4].every((id) =>
-          targets.every(
-            ({ partition, replicas }) =>
-              readdirSync(join(dataDir, `broker-${id}`)).includes(`t-${partition}`) === replicas.includes(id),
-          ),
+    cluster = await start();
+    const [one] = await cluster.admin.listReassignments();
+    assert.is(one?.throttleBytesPerSecond, 100_000);
+    await cluster.admin.reassign(targets);
+    await settled(cluster);
+    assert.equal(replicasOf(cluster), wanted);
+    await assertReplicated(cluster, 200);
+    // The removed replicas still have their files.
+    await cluster.close();
+    await start();
+    await until('only the new replicas have files', () =>
+      [1, 2, 3, 4].every((id) =>
+        wanted.every(
+          (replicas, n) =>
+            partitionDirectoriesOf(simulation, id).includes(`t-${n}`) === replicas.includes(id),
         ),
-      );
-    } finally {
-      await cluster.close();
-    }
-  } finally {
-    rmSync(dataDir, { recursive: true });
-  }
-});
+      ),
+    );
+  }));
 
-test('a throttle slows down only the new replica, and its progress is reported', () =>
-  withCluster({ durability: 'os', brokers: 3, replicationFactor: 2 }, async (cluster) => {
-    await cluster.producer().sendBatch('t', numbered(1_000, 2_000));
-    const [{ leader, replicas }] = cluster.status().topics[0].partitions;
+test('a throttle sets the pace of only the new replica, and its progress is reported', () =>
+  withCluster({ durability: 'os', replicationFactor: 2 }, async (cluster) => {
+    const producer = cluster.producer();
+    for (const record of numbered(100, 5_000)) await producer.send('t', record);
+    const { leader, replicas } = partitionOf(cluster);
     const [third] = [1, 2, 3].filter((id) => !replicas.includes(id));
     const target = { topic: 't', partition: 0, replicas: [...replicas, third] };
     await cluster.admin.reassign([target], { throttleBytesPerSecond: 50_000 });
-    let least = Number.POSITIVE_INFINITY;
-    await until('some records are copied', async () => {
-      const [{ progress }] = await cluster.admin.listReassignments();
-      assert.equal([progress.length, progress[0].broker, progress[0].inSync], [1, third, false]);
-      least = Math.min(least, progress[0].doneRecords);
-      return progress[0].doneRecords > 0;
-    });
-    await cluster.producer({ acks: 'all' }).send('t', { value: 'v' });
-    await sleep(1_300);
-    // Two megabytes take 40 seconds at this rate.
+    // The copy of 500 kB takes ten seconds.
+    await sleep(5_000);
     const [{ progress }] = await cluster.admin.listReassignments();
-    assert.ok(progress[0].doneRecords < 1_000, 'the copy was not throttled, or the send has waited for it');
-    await cluster.admin.reassign([target]);
-    await settled(cluster);
+    assert.equal([progress.length, progress[0].broker, progress[0].inSync], [1, third, false]);
+    assert.ok(Math.abs(progress[0].doneRecords - 50) <= 5, `${progress[0].doneRecords} records are copied`);
+    await takes(0, 1, producer.send('t', { value: 'v' }));
+    await takes(4_500, 5_500, settled(cluster));
     assert.is(partitionOf(cluster).leader, leader);
-    await assertReplicated(cluster, 1_001);
+    await assertReplicated(cluster, 101);
   }));
 
 test('the low throttle of a cancelled move does not delay the next move', () =>
@@ -203,7 +155,7 @@ test('the low throttle of a cancelled move does not delay the next move', () =>
     );
     await cluster.admin.cancelReassignments();
     await cluster.admin.reassign(targets, { throttleBytesPerSecond: 10_000_000 });
-    await settled(cluster);
+    await takes(0, 250, settled(cluster));
   }));
 
 test('a cancelled reassignment restores the replicas', () =>
@@ -228,7 +180,8 @@ test('a cancelled reassignment restores the replicas', () =>
 
 test('removeBroker() with reassign: true moves the replicas of the broker first', () =>
   withCluster({ durability: 'os', brokers: 4, partitions: 4, replicationFactor: 3 }, async (cluster) => {
-    const load = new Load(cluster);
+    const load = startLoad(cluster);
+    await load.more();
     await assertRejected(cluster.removeBroker(2), 'INVALID_ARGUMENT', /reassign: true/);
     await cluster.removeBroker(2, { reassign: true });
     assert.equal(
@@ -249,7 +202,7 @@ test('removeBroker() with reassign: true moves the replicas of the broker first'
 /** Runs a test while a broker is being removed, so slowly that the removal does not end before the test. */
 function whileRemoving(run: (cluster: Cluster, broker: number, removed: Promise<unknown>) => Promise<void>) {
   return withCluster({ brokers: 4, replicationFactor: 3 }, async (cluster) => {
-    await cluster.producer().sendBatch('t', numbered(2_000, 1_000));
+    await cluster.producer().sendBatch('t', numbered(200, 10_000));
     const broker = replicasOf(cluster)[0][2];
     const slowly = { reassign: true, throttleBytesPerSecond: 1_000 };
     const removed = outcomeOf(cluster.removeBroker(broker, slowly));
@@ -261,12 +214,12 @@ function whileRemoving(run: (cluster: Cluster, broker: number, removed: Promise<
 test('a pending removeBroker() fails with CLOSED before the cluster has closed', () =>
   whileRemoving(async (cluster, _, removed) => {
     let outcome: unknown;
-    const settled = removed.then((value) => {
+    const ended = removed.then((value) => {
       outcome = value;
     });
     await cluster.close();
     assert.ok(rejection('CLOSED')(outcome), `${outcome}`);
-    await settled;
+    await ended;
   }));
 
 test('a broker that is being removed gets no new replicas', () =>

@@ -1,9 +1,10 @@
+// Replicas are spread over racks, and clients read from the replica on theirs.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { type Client, type Cluster, connect } from '../../src/index.ts';
-import { partitionOf, text } from '../cluster/helpers.ts';
-import { assertRejected } from '../engine/client/error-assertions.ts';
-import { sleep, until, withCluster } from './fixtures.ts';
+import type { Client, Cluster } from '../../../src/index.ts';
+import { partitionOf, text } from '../../cluster/helpers.ts';
+import { assertRejected } from '../../engine/client/error-assertions.ts';
+import { connect, simulate, sleep, takes, until, withCluster } from './fixtures.ts';
 
 const RACKS = ['a', 'b', 'c'];
 
@@ -15,13 +16,13 @@ async function readFromRackAlone(
 ): Promise<string[]> {
   const others = [1, 2, 3].filter((id) => RACKS[id - 1] !== rack);
   for (const broker of others) await cluster.faults.pause(broker);
-  const { records } = await client.read('t', { partition: 0, offset: 0, rack });
+  const { records } = await takes(0, 1, client.read('t', { partition: 0, offset: 0, rack }));
   for (const broker of others) await cluster.faults.resume(broker);
   return records.map(({ value }) => text(value) as string);
 }
 
 test('a read with a rack is served by the replica on that rack alone', () =>
-  withCluster({ racks: RACKS, sessionMs: 60_000 }, async (cluster) => {
+  withCluster({ racks: RACKS }, async (cluster) => {
     await cluster.producer().send('t', { value: 'v' });
     const client = await connect(cluster.handle);
     for (const rack of RACKS) {
@@ -36,16 +37,14 @@ test('a waiting read at a replica on the rack completes once the record is commi
     const { leader } = partitionOf(cluster);
     const rack = RACKS[leader % 3];
     const producer = cluster.producer();
-    const startedMs = performance.now();
     for (let n = 0; n < 30; n++) {
       const poll = cluster.read('t', { partition: 0, offset: n, rack, waitMs: 20_000 });
       await producer.send('t', { value: `${n}` });
       assert.equal(
-        (await poll).records.map(({ offset, value }) => [offset, text(value)]),
+        (await takes(0, 1, poll)).records.map(({ offset, value }) => [offset, text(value)]),
         [[n, `${n}`]],
       );
     }
-    assert.ok(performance.now() - startedMs < 15_000);
   }));
 
 test('if the rack has no in-sync replica the leader serves reads, also those that already wait', () =>
@@ -79,17 +78,16 @@ test('offsets that the replica on the rack does not have are read from the leade
   }));
 
 test('a client with a rack reads there by default', () =>
-  withCluster({ racks: RACKS, sessionMs: 60_000 }, async (cluster) => {
+  withCluster({ racks: RACKS }, async (cluster) => {
     await cluster.producer().send('t', { value: 'v' });
     const { leader } = partitionOf(cluster);
     const near = (leader % 3) + 1;
     await using client = await connect(cluster.handle, { rack: RACKS[near - 1] });
     const isRead = async (options: object): Promise<boolean> => {
-      const { records } = await client.read('t', { partition: 0, offset: 0, ...options });
+      const { records } = await takes(0, 1, client.read('t', { partition: 0, offset: 0, ...options }));
       return records.length === 1;
     };
     await until('the follower has the record', () => isRead({}));
-    // Paused brokers keep their session for a minute.
     await cluster.faults.pause(leader);
     try {
       assert.ok(await isRead({}));
@@ -103,9 +101,6 @@ test('a client with a rack reads there by default', () =>
     } finally {
       await cluster.faults.resume(near);
     }
-    for (const rack of ['', 1] as unknown as string[])
-      await assertRejected(connect(cluster.handle, { rack }), 'INVALID_ARGUMENT', /rack/);
-    await assertRejected(connect(cluster.handle, { racks: 'a' } as never), 'INVALID_ARGUMENT', /racks/);
   }));
 
 test('an invalid rack is rejected', () =>
@@ -116,6 +111,56 @@ test('an invalid rack is rejected', () =>
       cluster.read('t', { partition: 0, offset: 0, rack: 'a', broker: 1 }),
       'INVALID_ARGUMENT',
     );
+  }));
+
+function racksOf(cluster: Cluster): (string | null)[] {
+  return cluster.status().brokers.map(({ rack }) => rack);
+}
+
+/** Every partition must have its replicas on that many racks. */
+function assertSpread(cluster: Cluster, topic: string, racks: number): void {
+  const rackOf = new Map(cluster.status().brokers.map(({ id, rack }) => [id, rack]));
+  const found = cluster.status().topics.find(({ name }) => name === topic);
+  for (const { replicas } of found?.partitions ?? [])
+    assert.is(new Set(replicas.map((id) => rackOf.get(id))).size, racks, `${topic} on ${replicas}`);
+}
+
+test('replicas are spread over racks, which survive restarts and can be given to new brokers', () =>
+  simulate(async (simulation) => {
+    let cluster = await simulation.start({ brokers: 4, durability: 'os', racks: ['a', 'a', 'b', 'b'] });
+    await cluster.admin.createTopic('t', { partitions: 8, replicationFactor: 2 });
+    assertSpread(cluster, 't', 2);
+    assert.is(await cluster.addBroker({ rack: 'c' }), 5);
+    assert.equal(racksOf(cluster), ['a', 'a', 'b', 'b', 'c']);
+    await cluster.admin.createTopic('u', { partitions: 8, replicationFactor: 3 });
+    assertSpread(cluster, 'u', 3);
+    await cluster.faults.restart(3);
+    assert.equal(racksOf(cluster), ['a', 'a', 'b', 'b', 'c']);
+    await cluster.close();
+    cluster = await simulation.start({ durability: 'os' });
+    assert.equal(racksOf(cluster), ['a', 'a', 'b', 'b', 'c']);
+    await cluster.close();
+    cluster = await simulation.start({ durability: 'os', racks: { 5: 'a' } });
+    assert.equal(racksOf(cluster), ['a', 'a', 'b', 'b', 'a']);
+    await cluster.admin.reassign('t', { replicationFactor: 1 });
+    await cluster.admin.reassign('t', { replicationFactor: 2 });
+    assertSpread(cluster, 't', 2);
+  }));
+
+test('invalid racks are rejected', () =>
+  simulate(async (simulation) => {
+    const start = (racks: unknown) =>
+      simulation.start({ brokers: 2, durability: 'memory', racks: racks as string[] });
+    await assertRejected(start('a'), 'INVALID_ARGUMENT', /racks/);
+    await assertRejected(start(['a', '']), 'INVALID_ARGUMENT', /broker 2/);
+    const sparse: string[] = [];
+    sparse[1] = 'b';
+    await assertRejected(start(sparse), 'INVALID_ARGUMENT', /broker 1/);
+    await assertRejected(start({ a: 'a' }), 'INVALID_ARGUMENT', /racks/);
+    await assertRejected(start({ 3: 'c' }), 'INVALID_ARGUMENT', /broker 3/);
+    const cluster = await simulation.start({ durability: 'memory' });
+    await assertRejected(cluster.addBroker({ rack: 7 as never }), 'INVALID_ARGUMENT', /rack/);
+    assert.equal(racksOf(cluster), [null]);
   }));
 
 test.run();

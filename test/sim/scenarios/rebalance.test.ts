@@ -1,39 +1,17 @@
 // Partitions are spread over the brokers while clients use them.
-// time limit: 120 s
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { isBalanced, MAX_IMBALANCE } from '../../src/engine/core/balance/broker-loads.ts';
-import { type Cluster, connect, type Rebalance } from '../../src/index.ts';
-import { numbered, partitionOf, stateOf } from '../cluster/helpers.ts';
-import { assertRejected } from '../engine/client/error-assertions.ts';
-import { sampleOf } from '../tools/quick.ts';
-import { assertReplicated, until, withCluster } from './fixtures.ts';
-import { Load } from './load.ts';
-
-/** Waits until all moves are complete, and all replicas in sync. */
-async function settled(cluster: Cluster): Promise<void> {
-  await until('all partitions have moved', async () => {
-    if ((await cluster.admin.listReassignments()).length > 0) return false;
-    return cluster
-      .status()
-      .topics.every(({ partitions }) =>
-        partitions.every(({ isr, replicas }) => isr.length === replicas.length),
-      );
-  });
-}
+import { isBalanced, MAX_IMBALANCE } from '../../../src/engine/core/balance/broker-loads.ts';
+import type { Cluster } from '../../../src/index.ts';
+import { numbered, partitionOf, stateOf } from '../../cluster/helpers.ts';
+import { assertRejected } from '../../engine/client/error-assertions.ts';
+import { assertReplicated, sleep, takes, until, withCluster } from './fixtures.ts';
+import { replicasOf, settled, startLoad } from './replica-fixtures.ts';
 
 /** Gives each partition as many records. */
 async function fill(cluster: Cluster, partitions: number, records: number): Promise<void> {
-  const spread = numbered(records, 300).map((record, n) => ({ ...record, partition: n % partitions }));
+  const spread = numbered(records, 3_000).map((record, n) => ({ ...record, partition: n % partitions }));
   await cluster.producer().sendBatch('t', spread);
-}
-
-const replicasOf = (cluster: Cluster): (readonly number[])[] =>
-  cluster.status().topics.flatMap(({ partitions }) => partitions.map(({ replicas }) => replicas));
-
-/** Traffic is a moving average, so it differs from call to call. */
-function withoutTraffic(plan: Rebalance): unknown {
-  return JSON.parse(JSON.stringify(plan, (key, value) => (key === 'bytesPerSecond' ? value > 0 : value)));
 }
 
 /** Counted without the numbers of the plan. All records have about the same size. */
@@ -47,36 +25,34 @@ function assertEven(cluster: Cluster, brokers: readonly number[]): void {
   assert.ok(isBalanced(records, MAX_IMBALANCE, 0), `records: ${records}`);
 }
 
-for (const durability of sampleOf(['os', 'memory'] as const, 1)) {
-  test(`${durability}: brokers that join get their share under load, and no acknowledged record is lost`, () =>
-    withCluster({ durability, brokers: 3, partitions: 30, replicationFactor: 3 }, async (cluster) => {
-      await fill(cluster, 30, 30_000);
-      const load = new Load(cluster);
-      await cluster.addBroker();
-      await cluster.addBroker();
-      const plan = await cluster.admin.rebalance();
-      assert.ok(plan.moves.length > 0);
-      assert.ok(plan.bytes > 0);
-      await settled(cluster);
-      for (const { partition, after } of plan.moves) {
-        const now = cluster.status().topics[0].partitions[partition];
-        assert.equal(now.replicas, after);
-      }
-      await until('the preferred leaders lead', () =>
-        cluster.status().topics[0].partitions.every(({ leader, replicas }) => leader === replicas[0]),
-      );
-      await load.more();
-      await load.end();
-      assertEven(cluster, [1, 2, 3, 4, 5]);
-      await assertReplicated(cluster, await load.assertKept());
-      assert.equal((await cluster.admin.rebalance()).moves, []);
-    }));
-}
+test('brokers that join get their share under load, and no acknowledged record is lost', () =>
+  withCluster({ durability: 'os', brokers: 3, partitions: 30, replicationFactor: 3 }, async (cluster) => {
+    await fill(cluster, 30, 3_000);
+    const load = startLoad(cluster);
+    await cluster.addBroker();
+    await cluster.addBroker();
+    const plan = await cluster.admin.rebalance();
+    assert.ok(plan.moves.length > 0);
+    assert.ok(plan.bytes > 0);
+    await settled(cluster);
+    for (const { partition, after } of plan.moves) {
+      const now = cluster.status().topics[0].partitions[partition];
+      assert.equal(now.replicas, after);
+    }
+    await until('the preferred leaders lead', () =>
+      cluster.status().topics[0].partitions.every(({ leader, replicas }) => leader === replicas[0]),
+    );
+    await load.more();
+    await load.end();
+    assertEven(cluster, [1, 2, 3, 4, 5]);
+    await assertReplicated(cluster, await load.assertKept());
+    assert.equal((await cluster.admin.rebalance()).moves, []);
+  }));
 
 test('replicas leave a broker whose disk has failed', () =>
   withCluster({ durability: 'os', brokers: 4, partitions: 12, replicationFactor: 2 }, async (cluster) => {
-    await fill(cluster, 12, 6_000);
-    const load = new Load(cluster);
+    await fill(cluster, 12, 600);
+    const load = startLoad(cluster);
     await cluster.faults.disk(2, 'failing');
     await until('the disk has failed', () => stateOf(cluster, 2) === 'offline');
     await cluster.admin.rebalance();
@@ -95,7 +71,7 @@ test('replicas leave a broker whose disk has failed', () =>
 test('a rebalance can be tried, cancelled, and limited to some brokers', () =>
   withCluster({ durability: 'os', brokers: 2, partitions: 8, replicationFactor: 1 }, async (cluster) => {
     const { admin } = cluster;
-    await fill(cluster, 8, 8_000);
+    await fill(cluster, 8, 800);
     await cluster.addBroker();
     const before = replicasOf(cluster);
     const plan = await admin.rebalance({ dryRun: true });
@@ -121,31 +97,10 @@ test('a rebalance can be tried, cancelled, and limited to some brokers', () =>
     await cluster.removeBroker(1);
   }));
 
-test('other threads and other processes get the same plan', () =>
-  withCluster({ durability: 'os', brokers: 1, partitions: 6, listen: { port: 0 } }, async (cluster) => {
-    await fill(cluster, 6, 6_000);
-    await cluster.addBroker({ rack: 'b' });
-    const expected = await cluster.admin.rebalance({ dryRun: true });
-    assert.ok(expected.moves.length > 0);
-    for (const client of [
-      await connect({ brokers: [...cluster.addresses] }),
-      await connect(cluster.handle),
-    ]) {
-      assert.equal(withoutTraffic(await client.admin.rebalance({ dryRun: true })), withoutTraffic(expected));
-      await assertRejected(client.admin.rebalance({ brokers: [9] }), 'INVALID_ARGUMENT');
-      await client.close();
-    }
-    const client = await connect({ brokers: [...cluster.addresses] });
-    await client.admin.rebalance({ throttleBytesPerSecond: 50_000_000 });
-    await settled(cluster);
-    assertEven(cluster, [1, 2]);
-    await client.close();
-  }));
-
 test('a rebalance that cannot work is rejected', () =>
   withCluster({ durability: 'os', brokers: 2, partitions: 8, replicationFactor: 1 }, async (cluster) => {
     const { admin } = cluster;
-    await fill(cluster, 8, 8_000);
+    await fill(cluster, 8, 800);
     const third = await cluster.addBroker();
     await cluster.faults.disk(third, 'full');
     await assertRejected(admin.rebalance(), 'KAFKA_STORAGE_ERROR');
@@ -170,17 +125,18 @@ test('without a quorum a rebalance is rejected in time, and the next one is poss
   withCluster({}, async (cluster) => {
     for (const broker of [2, 3]) await cluster.faults.kill(broker);
     for (let attempt = 0; attempt < 2; attempt++)
-      await assertRejected(cluster.admin.rebalance({ timeoutMs: 300 }), 'NOT_CONTROLLER');
+      await takes(300, 301, assertRejected(cluster.admin.rebalance({ timeoutMs: 300 }), 'NOT_CONTROLLER'));
   }));
 
 test('new topics avoid the broker with the most traffic, and a rebalance spreads its busy partitions', () =>
   withCluster({ brokers: 3, partitions: 9, replicationFactor: 1 }, async (cluster) => {
     const { admin } = cluster;
-    await fill(cluster, 9, 18_000);
+    await fill(cluster, 9, 1_800);
     const busy = cluster.status().topics[0].partitions.filter(({ leader }) => leader === 1);
     await until('broker 1 is busy', async () => {
       for (let n = 0; n < 5; n++)
         for (const { id: partition } of busy) await cluster.read('t', { partition, offset: 0 });
+      await sleep(1_000);
       const [first, second] = (await admin.rebalance({ dryRun: true })).before;
       return first.bytesPerSecond > second.bytesPerSecond + 600_000;
     });

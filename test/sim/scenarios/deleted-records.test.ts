@@ -1,11 +1,11 @@
 // Deleted records stay deleted, whichever replica leads next.
-// time limit: 60 s
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { type Cluster, connect } from '../../src/index.ts';
-import { numbered, partitionOf, text } from '../cluster/helpers.ts';
-import { assertRejected } from '../engine/client/error-assertions.ts';
-import { until, withCluster } from './fixtures.ts';
+import type { Cluster } from '../../../src/index.ts';
+import { numbered, partitionOf, text } from '../../cluster/helpers.ts';
+import { assertRejected } from '../../engine/client/error-assertions.ts';
+import { takes, until, withCluster } from './fixtures.ts';
+import { followersOf, untilFenced } from './replica-fixtures.ts';
 
 async function assertBeginsAt(cluster: Cluster, offset: number): Promise<void> {
   await assertRejected(cluster.read('t', { partition: 0, offset: offset - 1 }), 'OFFSET_OUT_OF_RANGE');
@@ -32,8 +32,7 @@ for (const durability of ['memory', 'os', 'fsync'] as const) {
   test(`${durability}: a replica that was down during a deletion applies it before it can lead`, () =>
     withCluster({ durability }, async (cluster) => {
       await cluster.producer().sendBatch('t', numbered(100));
-      const { leader, replicas } = partitionOf(cluster);
-      const [away] = replicas.filter((id) => id !== leader);
+      const [away] = followersOf(cluster);
       await cluster.faults.kill(away);
       await cluster.admin.deleteRecords('t', { 0: 50 });
       await cluster.faults.restart(away);
@@ -43,12 +42,11 @@ for (const durability of ['memory', 'os', 'fsync'] as const) {
 }
 
 test('a deletion waits until a hanging follower has left the ISR', () =>
-  withCluster({ sessionMs: 600 }, async (cluster) => {
+  withCluster({}, async (cluster) => {
     await cluster.producer().sendBatch('t', numbered(100));
-    const { leader, replicas } = partitionOf(cluster);
-    const [hanging] = replicas.filter((id) => id !== leader);
+    const [hanging] = followersOf(cluster);
     await cluster.faults.pause(hanging);
-    await cluster.admin.deleteRecords('t', { 0: 50 });
+    await Promise.all([untilFenced(cluster, hanging), cluster.admin.deleteRecords('t', { 0: 50 })]);
     assert.not(partitionOf(cluster).isr.includes(hanging));
     await cluster.faults.resume(hanging);
     await letLead(cluster, hanging);
@@ -58,8 +56,7 @@ test('a deletion waits until a hanging follower has left the ISR', () =>
 test('a deletion of records whose topic is deleted says that', () =>
   withCluster({}, async (cluster) => {
     await cluster.producer().sendBatch('t', numbered(100));
-    const { leader, replicas } = partitionOf(cluster);
-    const [hanging] = replicas.filter((id) => id !== leader);
+    const [hanging] = followersOf(cluster);
     await cluster.faults.pause(hanging);
     const deletion = assertRejected(
       cluster.admin.deleteRecords('t', { 0: 50 }),
@@ -73,11 +70,10 @@ test('a deletion of records whose topic is deleted says that', () =>
 test('a deletion times out while a follower hangs, and succeeds later', () =>
   withCluster({}, async (cluster) => {
     await cluster.producer().sendBatch('t', numbered(100));
-    const { leader, replicas } = partitionOf(cluster);
-    const [hanging] = replicas.filter((id) => id !== leader);
+    const [hanging] = followersOf(cluster);
     await cluster.faults.pause(hanging);
     const impatient = cluster.admin.deleteRecords('t', { 0: 50 }, { timeoutMs: 50 });
-    await assertRejected(impatient, 'REQUEST_TIMED_OUT');
+    await takes(50, 51, assertRejected(impatient, 'REQUEST_TIMED_OUT'));
     await cluster.faults.resume(hanging);
     assert.equal(await cluster.admin.deleteRecords('t', { 0: 50 }), { 0: 50 });
     await letLead(cluster, hanging);
@@ -91,16 +87,6 @@ test('nothing is deleted while a replica outside the ISR could still lead', () =
     await cluster.faults.kill(replicas.find((id) => id !== leader) as number);
     await assertRejected(cluster.admin.deleteRecords('t', { 0: 50 }), 'NOT_ENOUGH_REPLICAS');
     assert.is(partitionOf(cluster).logStart, 0);
-  }));
-
-test('a client in another process deletes records although their leader has just stopped', () =>
-  withCluster({ listen: { port: 0 } }, async (cluster) => {
-    await cluster.producer().sendBatch('t', numbered(10));
-    const client = await connect({ brokers: cluster.addresses });
-    await client.read('t', { partition: 0, offset: 0 });
-    await cluster.stopBroker(partitionOf(cluster).leader);
-    assert.equal(await client.admin.deleteRecords('t', { 0: 5 }), { 0: 5 });
-    await client.close();
   }));
 
 test('a single broker remembers a deletion after a restart', () =>
