@@ -1,13 +1,10 @@
-// time limit: 60 s
 // Retention while producers write and consumers read.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { Durability } from '../../src/index.ts';
-import { type Cluster, TidemarkError } from '../../src/index.ts';
-import { numbered, partitionOf, text } from '../cluster/helpers.ts';
+import { type Cluster, type Durability, TidemarkError } from '../../../src/index.ts';
+import { numbered, partitionOf, text } from '../../cluster/helpers.ts';
 import { sleep, until, withCluster } from './fixtures.ts';
 
-const WRITE_MS = 2_500;
 const SLOW_MS = 60;
 
 interface Reader {
@@ -57,9 +54,6 @@ async function readOn(
       continue;
     }
     if (pauseMs > 0) await sleep(pauseMs);
-    // On a busy machine the producer is slow too, so a pause alone does not let it get ahead.
-    if (pauseMs === SLOW_MS && reader.overtaken === 0)
-      await until('the slow reader is overtaken', () => partitionOf(cluster).logStart > reader.next);
   }
 }
 
@@ -76,7 +70,7 @@ for (const durability of ['memory', 'os'] satisfies Durability[]) {
           while (!isOver) {
             await producer.sendBatch('t', numbered(50, 100, sent));
             sent += 50;
-            await sleep(1);
+            await sleep(2);
           }
         };
         const readers = [0, 0, SLOW_MS].map((): Reader => ({ records: 0, overtaken: 0, next: 0 }));
@@ -84,15 +78,15 @@ for (const durability of ['memory', 'os'] satisfies Durability[]) {
           readOn(cluster, reader, [0, 1, SLOW_MS][index], ended),
         );
         const all = [write(), ...reading];
-        const isEnough = (): boolean =>
-          readers.every(({ records }) => records > 100) && readers[2].overtaken > 0;
-        const watched = sleep(WRITE_MS).then(() =>
-          until('all have read, and the slow one was overtaken', isEnough),
-        );
-        await Promise.race([watched, ...all]).finally(() => {
+        await Promise.race([sleep(3 * SLOW_MS), ...all]).finally(() => {
           isOver = true;
         });
         await Promise.all(all);
+        assert.ok(readers.every(({ records }) => records > 100));
+        assert.equal(
+          readers.map(({ overtaken }) => overtaken > 0),
+          [false, false, true],
+        );
         const { logStart, hwm } = partitionOf(cluster);
         assert.is(hwm, sent);
         assert.ok(logStart > 0 && hwm - logStart < 2_500, `${logStart} to ${hwm}`);

@@ -1,8 +1,9 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { ReadOptions } from '../../src/index.ts';
-import { text } from '../cluster/helpers.ts';
-import { assertRejected } from '../engine/client/error-assertions.ts';
+import { sinceEpochMs } from '../../../src/engine/common/wall-time.ts';
+import type { ReadOptions } from '../../../src/index.ts';
+import { text } from '../../cluster/helpers.ts';
+import { assertRejected } from '../../engine/client/error-assertions.ts';
 import { until, withCluster } from './fixtures.ts';
 
 const TIMES = [100, 300, 200, 400, 2 ** 33, 2 ** 33];
@@ -52,12 +53,14 @@ test('a read by timestamp begins at the end if every record is older, and can wa
   }));
 
 test('LogAppendTime: records have the time at which the leader appended them', () =>
-  withCluster({ topicConfig: { 'message.timestamp.type': 'LogAppendTime' } }, async (cluster) => {
-    const before = Date.now();
+  withCluster({ topicConfig: { 'message.timestamp.type': 'LogAppendTime' } }, async (cluster, { strand }) => {
+    const before = sinceEpochMs(strand.clock.wallClock());
     await cluster.producer().send('t', { value: 'a', timestamp: 5 });
     const { records } = await cluster.read('t', { partition: 0, timestamp: before });
     assert.is(records.length, 1);
-    assert.ok(records[0].timestamp >= before && records[0].timestamp <= Date.now());
+    assert.ok(
+      records[0].timestamp >= before && records[0].timestamp <= sinceEpochMs(strand.clock.wallClock()),
+    );
   }));
 
 test('a read takes either an offset or a timestamp', () =>

@@ -1,0 +1,117 @@
+// The real files of deleted topics are removed.
+
+import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { test } from 'uvu';
+import * as assert from 'uvu/assert';
+import { Cluster, connect } from '../../src/index.ts';
+import { numbered, partitionOf } from '../cluster/helpers.ts';
+import { assertRejected } from '../engine/client/error-assertions.ts';
+import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
+import { assertReplicated, LONG_SESSION, until, whilePaused, withCluster } from './fixtures.ts';
+
+/** The partition directories of a broker. */
+function directoriesOf(path: string, broker: number): string[] {
+  return readdirSync(join(path, `broker-${broker}`), { withFileTypes: true })
+    .filter((entry) => entry.isDirectory() && entry.name !== '__cluster_metadata-0')
+    .map(({ name }) => name);
+}
+
+test('a deleted topic is gone for all clients, with its files, and its name can be used again', () =>
+  withDirectory((dataDir) => {
+    const config = { 'auto.create.topics.enable': false } as const;
+    return withCluster({ durability: 'os', dataDir, partitions: 2, config }, async (cluster) => {
+      const client = await connect(cluster.handle);
+      const producers = [cluster.producer(), client.producer()];
+      for (const producer of producers) await producer.sendBatch('t', numbered(100));
+      const poll = cluster.read('t', { partition: 0, offset: partitionOf(cluster).hwm, waitMs: 60_000 });
+      const polled = poll.catch((error) => error.code);
+      // The broker serves the requests of a client in order.
+      await cluster.read('t', { partition: 0, offset: 0 });
+      await cluster.admin.deleteTopic('t');
+      assert.equal(await client.admin.listTopics(), []);
+      assert.is(await polled, 'UNKNOWN_TOPIC_OR_PARTITION');
+      for (const producer of producers)
+        await assertRejected(producer.send('t', { value: 'v' }), 'UNKNOWN_TOPIC_OR_PARTITION');
+      await assertRejected(cluster.admin.deleteTopic('t'), 'UNKNOWN_TOPIC_OR_PARTITION');
+      await assertRejected(client.read('t', { partition: 0, offset: 0 }), 'UNKNOWN_TOPIC_OR_PARTITION');
+      await until('the files are gone', () =>
+        [1, 2, 3].every((id) => directoriesOf(dataDir, id).length === 0),
+      );
+      await cluster.admin.createTopic('t', { partitions: 1, replicationFactor: 3 });
+      for (const [n, producer] of producers.entries())
+        assert.equal(await producer.send('t', { value: `${n}` }), { partition: 0, offset: n });
+      await assertReplicated(cluster, 2);
+      assert.equal(directoriesOf(dataDir, 2), ['t-0']);
+      await client.close();
+    });
+  }));
+
+test('files of a deleted topic that a crash left behind are deleted after the next start', () =>
+  withDirectory(async (dataDir) => {
+    await withCluster({ durability: 'os', dataDir }, async (cluster) => {
+      await cluster.producer().send('t', { value: 'v' });
+    });
+    const left = join(dataDir, 'broker-2', 'AAAAAAAAAAAAAAAAAAAAAA-delete');
+    mkdirSync(left);
+    writeFileSync(join(left, '00000000000000000000.log'), 'x');
+    const cluster = await Cluster.start({ dataDir, config: LONG_SESSION });
+    try {
+      assert.is(cluster.status().brokers.length, 3);
+      await until(
+        'the directory is gone',
+        () => !directoriesOf(dataDir, 2).some((name) => name.endsWith('-delete')),
+      );
+      await cluster.producer().send('t', { value: 'v' });
+    } finally {
+      await cluster.close();
+    }
+  }));
+
+test('a broker that was offline when a topic was deleted deletes its files when it starts', () =>
+  withDirectory((dataDir) =>
+    withCluster({ durability: 'os', dataDir, topicConfig: { 'segment.bytes': 16_384 } }, async (cluster) => {
+      await cluster.admin.createTopic('u');
+      await cluster.producer().send('u', { value: 'v' });
+      const [, failing] = partitionOf(cluster).replicas;
+      await whilePaused(cluster, () =>
+        rmSync(join(dataDir, `broker-${failing}`, 't-0'), { recursive: true }),
+      );
+      await cluster.producer().sendBatch('t', numbered(40, 1_000));
+      await until('the broker is offline', () => cluster.status().brokers[failing - 1].state === 'offline');
+      await cluster.admin.deleteTopic('u');
+      assert.equal(directoriesOf(dataDir, failing), ['u-0']);
+      await cluster.faults.restart(failing);
+      await until('the broker is in sync again', () => partitionOf(cluster).isr.length === 3);
+      await until('the files are gone', () => !directoriesOf(dataDir, failing).includes('u-0'));
+      await assertReplicated(cluster, 40);
+    }),
+  ));
+
+test('a topic whose only replica is corrupt can be deleted and created again', () =>
+  withDirectory(async (dataDir) => {
+    await withCluster({ brokers: 1, durability: 'os', dataDir }, async (cluster) => {
+      for (let n = 0; n < 20; n++) await cluster.producer().send('t', { value: 'x'.repeat(1_000) });
+    });
+    const logDir = join(dataDir, 'broker-1');
+    const file = join(logDir, 't-0', '00000000000000000000.log');
+    const bytes = readFileSync(file);
+    bytes[5_000] ^= 1;
+    writeFileSync(file, bytes);
+    for (const name of ['.kafka_cleanshutdown', 'recovery-point-offset-checkpoint'])
+      rmSync(join(logDir, name));
+    const cluster = await Cluster.start({ dataDir, config: LONG_SESSION });
+    try {
+      assert.is(partitionOf(cluster).leader, -1);
+      await cluster.admin.deleteTopic('t');
+      await until('the files are gone', () => directoriesOf(dataDir, 1).length === 0);
+      await cluster.admin.createTopic('t');
+      await cluster.producer().send('t', { value: 'v' });
+    } finally {
+      await cluster.close();
+    }
+    assert.equal(directoriesOf(dataDir, 1), ['t-0']);
+    assert.ok(existsSync(join(logDir, '.kafka_cleanshutdown')));
+  }));
+
+test.run();
