@@ -8,7 +8,7 @@ import { withServer } from '../cli/program-fixtures.ts';
 import { valuesOf } from '../cluster/helpers.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
-import { freePorts } from './fixtures.ts';
+import { freePorts, LONG_SESSION } from './fixtures.ts';
 import { WireClient } from './wire-client.ts';
 
 /** What a Kafka client learns from the broker at this port. */
@@ -27,6 +27,7 @@ test('ids, racks and ports stay the same after the first broker has left and the
       brokerIds: [126, 125],
       racks: ['b', 'a'],
       listen: { port },
+      config: LONG_SESSION,
     });
     try {
       await first.producer().send('t', { value: 'kept' });
@@ -40,7 +41,11 @@ test('ids, racks and ports stay the same after the first broker has left and the
       await first.close();
     }
     await assertRejected(Cluster.start({ dataDir, brokerIds: [125, 126] }), 'DATA_DIRECTORY_INVALID');
-    const second = await Cluster.start({ dataDir, listen: { port, advertise: { 127: 'd.example:1' } } });
+    const second = await Cluster.start({
+      dataDir,
+      listen: { port, advertise: { 127: 'd.example:1' } },
+      config: LONG_SESSION,
+    });
     try {
       assert.equal(await brokersAt(port + 1), [`126 b 127.0.0.1:${port + 1}`, '127 c d.example:1']);
       assert.equal(await valuesOf(second), ['kept']);
@@ -53,7 +58,12 @@ test('startKafka and the command take the same ids, racks and addresses', async 
   const expected = ['7 a a.example:1', '8 b b.example:2'];
   const advertise = ['a.example:1', 'b.example:2'];
   const port = await freePorts();
-  const kafka = await startKafka({ brokerIds: [7, 8], racks: ['a', 'b'], listen: { port, advertise } });
+  const kafka = await startKafka({
+    brokerIds: [7, 8],
+    racks: ['a', 'b'],
+    listen: { port, advertise },
+    config: LONG_SESSION,
+  });
   try {
     assert.equal(await brokersAt(port), expected);
   } finally {
