@@ -296,7 +296,7 @@ export class QueueChecker {
       if (isFinished(fields.state)) this.#takenUntil.set(name, this.#atMs + job.options.uniqueForMs);
       if (isFinished(before.state)) this.rescheduled.add(name);
       job.changedMs = this.#atMs;
-    }
+    } else if (fields.sequence !== before.sequence && this.rescheduled.has(name)) job.changedMs = this.#atMs;
     job.fields = fields;
   }
 
