@@ -23,6 +23,7 @@ export class SimConsumer {
     const session = client.openSession(dice.percent(50) ? `${dice.pick(world.ids)}` : undefined);
     const options = { topics: TOPIC, isolation, maxBytes: world.plan.channelBytes / 4 };
     this.#consumer = new Consumer(session, options, () => undefined);
+    this.#consumer.on('warning', ({ code }) => world.scheduler.note(`${client.name} warns of ${code}`));
     this.#read().catch((error) => {
       // The session closes when the run is over.
       if (error.code !== 'CLOSED')
