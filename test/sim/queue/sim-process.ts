@@ -245,8 +245,10 @@ export class SimProcess {
     const stopTimer = this.#clock.schedule(timeoutMs, () => {
       for (const { value } of jobs) checker.onHandlerFailed(tokenOf(value.value));
     });
+    const deadlineMs = this.#clock.nowMs() + timeoutMs;
     await pause(this.#clock, workMs);
-    stopTimer();
+    // In a process that was frozen, both timers are overdue.
+    if (this.#clock.nowMs() < deadlineMs) stopTimer();
     return jobs.map((job) => {
       const lease = job.value;
       checker.onHandlerSettled(nameOf(lease));
