@@ -5,7 +5,7 @@ import { type TopicConfig, topicConfig } from '../../engine/common/config.ts';
 import { responseError, TidemarkError } from '../../engine/common/errors.ts';
 import type { PartitionInfo } from '../../engine/common/types.ts';
 import { checkTopicName } from '../../engine/core/metadata/topic-name.ts';
-import { nowMs, systemClock } from '../../engine/platform/clock.ts';
+import type { Clock } from '../../engine/platform/ports.ts';
 import { pause } from '../../engine/platform/timers.ts';
 import type { NewProducer, TopicInfo } from '../../engine/shared/client-messages.ts';
 import { RESOURCE } from '../../rpc/protocol/numbers.ts';
@@ -28,6 +28,7 @@ const MAX_NAMES_AGE_MS = 2_000;
 const NOT_READY: ReadonlySet<string> = new Set(['UNKNOWN_TOPIC_OR_PARTITION', 'LEADER_NOT_AVAILABLE']);
 
 export interface MetadataHost {
+  readonly clock: Clock;
   /** Sends to any broker. */
   readonly cluster: RequestLink;
   onBrokers(response: Metadata): void;
@@ -72,12 +73,12 @@ export class TcpMetadata implements ClientMetadata {
   }
 
   async provide(name: string): Promise<TopicInfo | undefined> {
-    const deadlineMs = nowMs() + CREATION_TIMEOUT_MS;
+    const deadlineMs = this.#host.clock.nowMs() + CREATION_TIMEOUT_MS;
     for (;;) {
       const topic = await this.#lookUp(name, true);
       const isReady = topic?.partitions.every(({ leader }) => leader !== -1) === true;
-      if (isReady || nowMs() >= deadlineMs) return topic;
-      await pause(systemClock, CREATION_POLL_MS);
+      if (isReady || this.#host.clock.nowMs() >= deadlineMs) return topic;
+      await pause(this.#host.clock, CREATION_POLL_MS);
     }
   }
 
@@ -91,7 +92,7 @@ export class TcpMetadata implements ClientMetadata {
    * be many topics, so the list is cached.
    */
   async names(): Promise<readonly string[]> {
-    return nowMs() - this.#listedAtMs < MAX_NAMES_AGE_MS ? this.#names : this.list();
+    return this.#host.clock.nowMs() - this.#listedAtMs < MAX_NAMES_AGE_MS ? this.#names : this.list();
   }
 
   /** The names of all topics, bypassing the cache. */
@@ -100,7 +101,7 @@ export class TcpMetadata implements ClientMetadata {
     this.#names = topics
       .flatMap(({ name, isInternal }) => (name === null || isInternal ? [] : [name]))
       .sort();
-    this.#listedAtMs = nowMs();
+    this.#listedAtMs = this.#host.clock.nowMs();
     return this.#names;
   }
 
@@ -170,9 +171,9 @@ export class TcpMetadata implements ClientMetadata {
 
   #markMissing(name: string, errorCode: number): boolean {
     if (responseError(errorCode) !== 'UNKNOWN_TOPIC_OR_PARTITION') return false;
-    const sinceMs = this.#missingSinceMs.get(name) ?? nowMs();
+    const sinceMs = this.#missingSinceMs.get(name) ?? this.#host.clock.nowMs();
     this.#missingSinceMs.set(name, sinceMs);
-    if (nowMs() - sinceMs < DELETED_AFTER_MS) return false;
+    if (this.#host.clock.nowMs() - sinceMs < DELETED_AFTER_MS) return false;
     this.#missingSinceMs.delete(name);
     return this.#topics.delete(name);
   }

@@ -73,6 +73,7 @@ export class TcpSession extends Session {
     this.#seeds = seeds;
     this.cluster = { request: (api, request, options) => this.#requestAny(api, request, options) };
     this.metadata = new TcpMetadata({
+      clock: this.clock,
       cluster: this.cluster,
       onBrokers: (response) => this.#updateBrokers(response),
       topicsChanged: () => this.topicsChanged(),

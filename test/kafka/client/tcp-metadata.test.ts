@@ -3,7 +3,7 @@ import * as assert from 'uvu/assert';
 import type { RequestLink } from '../../../src/engine/client/link.ts';
 import { type Metadata, TcpMetadata } from '../../../src/kafka/client/tcp-metadata.ts';
 import { metadata } from '../../../src/kafka/protocol/topics.ts';
-import { sleep } from '../../engine/client/producer-fixtures.ts';
+import { FakeClock } from '../../engine/coordinator/environment-fixtures.ts';
 
 interface FakeResponse {
   readonly clusterId?: string;
@@ -19,12 +19,14 @@ const IDS = ['A', 'B'].map((letter) => letter.repeat(22));
 class Bench {
   response: FakeResponse = { leaders: [[1, 0]] };
   changes = 0;
+  readonly clock = new FakeClock();
   readonly metadata: TcpMetadata;
 
   constructor() {
     const request = async (api: { readonly key: number }): Promise<unknown> =>
       api.key === metadata.key ? this.#response() : { results: [] };
     this.metadata = new TcpMetadata({
+      clock: this.clock,
       cluster: { request } as unknown as RequestLink,
       onBrokers: () => undefined,
       topicsChanged: () => {
@@ -97,7 +99,7 @@ test('partitions keep their ids until their topic is created again', async () =>
   );
 });
 
-test('a topic counts as deleted only if it stays unknown for a while', async () => {
+test('a topic counts as deleted only if it stays unknown for a second', async () => {
   const bench = new Bench();
   const unknown = { errorCode: 3 };
   await bench.metadata.find('t');
@@ -106,7 +108,9 @@ test('a topic counts as deleted only if it stays unknown for a while', async () 
   await bench.learn({ leaders: [[1, 0]] });
   assert.not(bench.metadata.isIncomplete);
   await bench.learn(unknown);
-  await sleep(1_100);
+  bench.clock.advance(999);
+  await bench.learn(unknown);
+  bench.clock.advance(1);
   assert.equal(bench.leaders, [1]);
   await bench.learn(unknown);
   assert.is(bench.leaders, undefined);
