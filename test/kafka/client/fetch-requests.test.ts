@@ -1,22 +1,28 @@
+import { setImmediate } from 'node:timers/promises';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { errorNumber } from '../../../src/engine/common/errors.ts';
 import { fetch, listOffsets } from '../../../src/kafka/protocol/records.ts';
 import type { Decoded } from '../../../src/rpc/protocol/schema/message.ts';
 import { assertRejected } from '../../engine/client/error-assertions.ts';
-import { sleep } from '../../engine/client/producer-fixtures.ts';
 import { encodeBatch } from '../../engine/log/batch/record-batch-fixtures.ts';
+import { sleep, until } from '../../threads/fixtures.ts';
 import { type FakeBroker, withFakeBroker } from './fake-broker.ts';
 
 type Request = Decoded<typeof fetch.request>;
 
 const VALUE = Buffer.from('v');
 
+/** One more than a client has requests in flight. */
 const WAITING = 9;
-const HELD_MS = 20_000;
 
 /** A broker whose partitions hold one record each, from the time on that they are in `filled`. */
-function serveRecords(broker: FakeBroker, filled: ReadonlySet<number>, polls: number[][] = []): void {
+function serveRecords(
+  broker: FakeBroker,
+  filled: ReadonlySet<number>,
+  polls: number[][] = [],
+  isHeld = (_partitions: number[]) => false,
+): void {
   const respond = ({ topics }: Request) => ({
     responses: topics.map(({ topic, partitions }) => ({
       topic,
@@ -35,9 +41,7 @@ function serveRecords(broker: FakeBroker, filled: ReadonlySet<number>, polls: nu
   broker.serve(fetch, async (request) => {
     const asked = request.topics.flatMap(({ partitions }) => partitions.map(({ partition }) => partition));
     polls.push(asked);
-    // A request for all the waiting reads is held, so that a read which waits for it gets no response.
-    const endMs = performance.now() + (asked.length === WAITING ? HELD_MS : request.maxWaitMs);
-    while (performance.now() < endMs && !asked.some((partition) => filled.has(partition))) await sleep(2);
+    await until('the request ends', () => !isHeld(asked) || asked.some((partition) => filled.has(partition)));
     return respond(request);
   });
 }
@@ -45,21 +49,29 @@ function serveRecords(broker: FakeBroker, filled: ReadonlySet<number>, polls: nu
 test('reads that find no records end up in one request, and a new read does not wait for them', async () => {
   const polls: number[][] = [];
   const filled = new Set<number>();
+  let holdsAll = true;
   const prepare = (broker: FakeBroker): void => {
     broker.topics.set('t', WAITING + 1);
-    serveRecords(broker, filled, polls);
+    serveRecords(broker, filled, polls, (partitions) => holdsAll || partitions.length === WAITING);
   };
   await withFakeBroker(prepare, async (client) => {
     const reads: Promise<unknown>[] = [];
     for (let partition = 0; partition < WAITING; partition++) {
-      reads.push(client.read('t', { partition, offset: 0, waitMs: 20_000 }));
-      await sleep(5);
+      await until('each read has a request of its own', () => polls.length === partition);
+      reads.push(client.read('t', { partition, offset: 0, waitMs: 60_000 }));
     }
-    while (polls.at(-1)?.length !== WAITING) await sleep(5);
+    await setImmediate();
+    holdsAll = false;
+    await until('one request has all reads', () => polls.some(({ length }) => length === WAITING));
     filled.add(WAITING);
-    const beginMs = performance.now();
-    assert.is((await client.read('t', { partition: WAITING, offset: 0, waitMs: 20_000 })).records.length, 1);
-    assert.ok(performance.now() - beginMs < HELD_MS / 2, 'it has waited for the others');
+    assert.is((await client.read('t', { partition: WAITING, offset: 0, waitMs: 60_000 })).records.length, 1);
+    // The request with all reads is still held, and the new read was sent alone.
+    assert.equal(
+      polls
+        .filter((partitions) => partitions.length >= WAITING || partitions.includes(WAITING))
+        .map(({ length }) => length),
+      [WAITING, 1],
+    );
     for (let partition = 0; partition < WAITING; partition++) filled.add(partition);
     await Promise.all(reads);
   });
@@ -84,12 +96,16 @@ test('a read goes on neither at its offset nor elsewhere in a new topic of the s
   const [old, next] = ['A', 'B'].map((letter) => letter.repeat(21).concat('A'));
   const records = (offset: number, count: number): Uint8Array =>
     encodeBatch(Array(count).fill({ value: VALUE }), { baseOffset: offset });
+  /** Tells the read's requests from the consumer's. */
+  const readBytes = 12_345;
+  let hasRead = false;
   const prepare = (broker: FakeBroker): void => {
     broker.topicIds.set('t', old);
     const earliest = [{ name: 't', partitions: [{ partitionIndex: 0, offset: 0 }] }];
     broker.serve(listOffsets, () => ({ topics: earliest }));
     broker.serve(fetch, async ({ topics: [{ topicId, partitions }], maxWaitMs }) => {
-      const [{ fetchOffset }] = partitions;
+      const [{ fetchOffset, partitionMaxBytes }] = partitions;
+      hasRead ||= partitionMaxBytes === readBytes;
       const isKnown = broker.topicIds.get('t') === topicId;
       const end = topicId === old ? 2 : 5;
       if (isKnown && fetchOffset === end) await sleep(Math.min(maxWaitMs, 20));
@@ -109,15 +125,15 @@ test('a read goes on neither at its offset nor elsewhere in a new topic of the s
     const offsets: number[] = [];
     const consumer = client.consumer({ topics: 't' });
     const running = consumer.run(({ offset }) => void offsets.push(offset));
-    while (offsets.length < 2) await sleep(2);
+    await until('the old topic is consumed', () => offsets.length >= 2);
     const rejected = assertRejected(
-      client.read('t', { partition: 0, offset: 2, waitMs: 20_000 }),
+      client.read('t', { partition: 0, offset: 2, maxBytes: readBytes, waitMs: 60_000 }),
       'UNKNOWN_TOPIC_OR_PARTITION',
     );
-    await sleep(5);
+    await until('the read has arrived', () => hasRead);
     broker.topicIds.set('t', next);
     await rejected;
-    while (offsets.length < 7) await sleep(2);
+    await until('the new topic is consumed', () => offsets.length >= 7);
     assert.equal(offsets, [0, 1, 0, 1, 2, 3, 4]);
     await consumer.close();
     await running;

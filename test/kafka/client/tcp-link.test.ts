@@ -5,8 +5,8 @@ import { readBaseSequence } from '../../../src/engine/log/batch/record-batch.ts'
 import { produce } from '../../../src/kafka/protocol/records.ts';
 import type { Decoded } from '../../../src/rpc/protocol/schema/message.ts';
 import { assertRejected } from '../../engine/client/error-assertions.ts';
-import { sleep } from '../../engine/client/producer-fixtures.ts';
 import { readBatch } from '../../engine/log/batch/record-batch-fixtures.ts';
+import { until } from '../../threads/fixtures.ts';
 import { type FakeBroker, withFakeBroker } from './fake-broker.ts';
 
 type Request = Decoded<typeof produce.request>;
@@ -91,13 +91,15 @@ test('no more batches of a partition are under way than Apache Kafka recognises,
     const producer = client.producer({ batchBytes: 100 });
     const sent = Array.from({ length: 20 }, () => producer.send('t', { value: 'x'.repeat(90) }));
     const arrived = (): number => broker.arrived.filter((key) => key === produce.key).length;
-    while (arrived() < 1) await sleep(5);
-    await sleep(100);
-    assert.is(arrived(), 1);
+    const assertArrived = async (count: number): Promise<void> => {
+      await until(`${count} batches have arrived`, () => arrived() >= count);
+      // What the client has sent before this request arrives before its response.
+      await client.admin.listTopics();
+      assert.is(arrived(), count);
+    };
+    await assertArrived(1);
     letFirst();
-    while (arrived() < 6) await sleep(5);
-    await sleep(100);
-    assert.is(arrived(), 6);
+    await assertArrived(6);
     respond();
     await Promise.all(sent);
     assert.is(arrived(), 20);
