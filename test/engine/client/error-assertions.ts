@@ -2,8 +2,8 @@
 import * as assert from 'uvu/assert';
 import { type ErrorCode, TidemarkError } from '../../../src/engine/common/errors.ts';
 
-/** After this time a call counts as hanging. */
-const TIMEOUT_MS = 10_000;
+/** After this time a call counts as hanging. It is longer than a stall, and shorter than a request's timeout. */
+const TIMEOUT_MS = 25_000;
 
 /** For assert.throws: expects a TidemarkError with this code, and a message that matches. */
 export function rejection(code: ErrorCode, message?: RegExp): (error: unknown) => boolean {

@@ -1,4 +1,4 @@
-// A producer without threads: the test simulates the brokers, and decides when and how they respond.
+// A producer without threads: the test simulates the brokers, decides how they respond, and moves the clock.
 
 import type { BatchLink, OutboundBatch } from '../../../src/engine/client/link.ts';
 import type { ProducerOptions } from '../../../src/engine/client/producer-options.ts';
@@ -12,9 +12,9 @@ import {
   readProducerEpoch,
   readProducerId,
 } from '../../../src/engine/log/batch/record-batch.ts';
-import { systemPlatform } from '../../../src/engine/platform/system.ts';
 import type { NewProducer, TopicInfo } from '../../../src/engine/shared/client-messages.ts';
 import { Producer } from '../../../src/transactions/client/producer.ts';
+import { FakeClock, fakePlatform } from '../coordinator/environment-fixtures.ts';
 import { readBatch } from '../log/batch/record-batch-fixtures.ts';
 
 export interface BenchOptions extends ProducerOptions {
@@ -45,6 +45,7 @@ export interface SentBatch {
 
 export class ProducerBench {
   readonly producer: Producer;
+  readonly clock = new FakeClock();
   /** What was sent and has no response, the oldest first. */
   readonly sent: SentBatch[] = [];
   /** How a broker responds to a batch. Without an entry here it waits until the test responds. */
@@ -55,7 +56,8 @@ export class ProducerBench {
   /** Brokers to which there is no link. */
   readonly stopped = new Set<number>();
   #identities = 0;
-  readonly #retries = new Retries(systemPlatform);
+  readonly #platform = fakePlatform(this.clock);
+  readonly #retries = new Retries(this.#platform);
   #topic: TopicInfo | undefined;
   readonly #listeners = new Set<SessionListener>();
 
@@ -78,8 +80,8 @@ export class ProducerBench {
     };
     const bench = this;
     const session = {
-      platform: systemPlatform,
-      clock: systemPlatform.clock,
+      platform: this.#platform,
+      clock: this.clock,
       get isOpen() {
         return bench.isOpen;
       },
@@ -116,6 +118,24 @@ export class ProducerBench {
   /** The session does this twice a second. */
   tick(): void {
     for (const listener of this.#listeners) listener.tick();
+  }
+
+  /** Lets time pass, and then ticks. */
+  async pass(milliseconds: number): Promise<void> {
+    await nextIteration();
+    this.clock.advance(milliseconds);
+    this.tick();
+    await nextIteration();
+  }
+
+  /** Lets time pass until so many batches wait for a response. Resolves to the time that this took. */
+  async untilSent(batches = 1): Promise<number> {
+    for (let passedMs = 0; passedMs < 10_000; passedMs++) {
+      await nextIteration();
+      if (this.sent.length >= batches) return passedMs;
+      this.clock.advance(1);
+    }
+    throw new Error(`${this.sent.length} of ${batches} batches were sent`);
   }
 
   /** Announces a change of a partition. */
@@ -213,12 +233,6 @@ export function valuesOf(batch: OutboundBatch): string[] {
 export function nextIteration(): Promise<void> {
   return new Promise((resolve) => {
     setImmediate(resolve);
-  });
-}
-
-export function sleep(milliseconds: number): Promise<void> {
-  return new Promise((resolve) => {
-    setTimeout(resolve, milliseconds);
   });
 }
 

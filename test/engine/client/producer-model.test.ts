@@ -1,7 +1,6 @@
 // A producer against simulated brokers: responses get lost, leaders change and lose uncommitted records,
 // replicas are missing. Each acknowledged record must be in the log once, at its acknowledged offset, and in
 // order.
-// only in test:all: it takes seconds of CPU time
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { OutboundBatch } from '../../../src/engine/client/link.ts';
@@ -12,9 +11,10 @@ import {
   readProducerEpoch,
   readProducerId,
 } from '../../../src/engine/log/batch/record-batch.ts';
+import { isQuick } from '../../tools/quick.ts';
 import { SEED } from '../../tools/seed.ts';
 import { seededRandom } from '../log/seeded-random.ts';
-import { ProducerBench, type SentBatch, sleep, valuesOf } from './producer-fixtures.ts';
+import { ProducerBench, type SentBatch, valuesOf } from './producer-fixtures.ts';
 
 interface Written {
   readonly values: readonly string[];
@@ -146,11 +146,11 @@ async function simulate(seed: number, story: string[], { isHasty, isForgetful }:
     } else {
       serve();
     }
-    if (random(4) === 0) await (random(8) === 0 ? sleep(random(20)) : Promise.resolve());
-    if (step % 20 === 0) {
-      await sleep(0);
-      bench.tick();
+    if (random(4) === 0) {
+      if (random(8) === 0) bench.clock.advance(random(20));
+      await Promise.resolve();
     }
+    if (step % 20 === 0) await bench.pass(1);
   }
   check(partition, await Promise.all(outcomes), isHasty || isForgetful);
 }
@@ -183,7 +183,7 @@ function check(
   }
 }
 
-const ROUNDS = 30;
+const ROUNDS = isQuick ? 10 : 100;
 
 const simulations: Readonly<Record<string, Simulation>> = {
   'each record is written once and in order': { isHasty: false, isForgetful: false },

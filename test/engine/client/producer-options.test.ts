@@ -18,7 +18,7 @@ import type { Producer } from '../../../src/transactions/client/producer.ts';
 import { readBatch } from '../log/batch/record-batch-fixtures.ts';
 import { seededRandom } from '../log/seeded-random.ts';
 import { assertRejected, outcomeOf, rejection } from './error-assertions.ts';
-import { nextIteration, ProducerBench, sleep } from './producer-fixtures.ts';
+import { nextIteration, ProducerBench } from './producer-fixtures.ts';
 
 const MAX_BYTES = 2_000;
 const codecs = Object.entries(CODECS).filter(([, codec]) => isCodecAvailable(codec));
@@ -34,7 +34,10 @@ function startBench(options: ProducerOptions) {
     batch.sent();
     const isFirst = attempts.length % 2 === 1;
     queueMicrotask(() => {
-      if (isFirst) return batch.fail(rejected());
+      if (isFirst) {
+        batch.fail(rejected());
+        return bench.clock.advance(1_000);
+      }
       const base = offset;
       offset += readRecordCount(batch.bytes, 0);
       batch.settle(base);
@@ -91,14 +94,11 @@ test('zstd is rejected at once where Node has none', () => {
 
 test('a batch lingers for more records, unless it is full or flushed', async () => {
   const bench = new ProducerBench({ lingerMs: 60, batchBytes: 400 });
-  const startedMs = performance.now();
-  // This timer is set first, so that it fires first however long the send takes.
-  const paused = sleep(20);
   void bench.producer.send('t', { value: 'a' });
-  await paused;
+  await bench.pass(20);
   void bench.producer.send('t', { value: 'b' });
-  while (bench.sent.length === 0) await sleep(1);
-  assert.ok(performance.now() - startedMs >= 60);
+  // The timer adds a millisecond.
+  assert.is(await bench.untilSent(), 41);
   assert.equal(bench.sent[0].values, ['a', 'b']);
   bench.settle(0);
 
@@ -116,9 +116,9 @@ test('a batch lingers for more records, unless it is full or flushed', async () 
 test('a batch that has lingered leaves as soon as the one before it gets a response', async () => {
   const bench = new ProducerBench({ lingerMs: 20 });
   void bench.producer.send('t', { value: 'a' });
-  while (bench.sent.length === 0) await sleep(1);
+  await bench.untilSent();
   void bench.producer.send('t', { value: 'b' });
-  await sleep(40);
+  await bench.pass(40);
   assert.is(bench.sent.length, 1);
   bench.settle(0);
   await nextIteration();

@@ -4,13 +4,7 @@ import * as assert from 'uvu/assert';
 import { type ErrorCode, TidemarkError } from '../../../src/engine/common/errors.ts';
 import type { RecordInput } from '../../../src/engine/common/types.ts';
 import { assertRejected, outcomeOf, rejection } from './error-assertions.ts';
-import {
-  type BenchOptions,
-  nextIteration,
-  ProducerBench,
-  type SentBatch,
-  sleep,
-} from './producer-fixtures.ts';
+import { type BenchOptions, nextIteration, ProducerBench, type SentBatch } from './producer-fixtures.ts';
 
 const failure = (code: ErrorCode): TidemarkError => new TidemarkError(code, `It was ${code}.`);
 
@@ -19,10 +13,6 @@ const numbered = (count: number, from = 0): RecordInput[] =>
 
 const namesOf = (batches: readonly SentBatch[]): number[] =>
   batches.map(({ values }) => Number.parseInt(values[0], 10));
-
-async function untilSent(bench: ProducerBench, batches = 1): Promise<void> {
-  while (bench.sent.length < batches) await sleep(1);
-}
 
 /** Sends each record in a batch of its own. */
 async function benchWith(records: number, options: BenchOptions = {}) {
@@ -58,7 +48,7 @@ for (const code of passing) {
       const { bench, sends } = await benchWith(1, options);
       const first = take(bench);
       first.fail(failure(code));
-      await untilSent(bench);
+      await bench.untilSent();
       const second = take(bench);
       assert.equal(second.values, first.values);
       assert.equal(second.producer, first.producer);
@@ -161,7 +151,7 @@ test('without sequence numbers, the old leader must respond before anything is s
 
 test('a send that waits for a leader goes on as soon as there is one', async () => {
   const { bench, sends } = await benchWith(1, { isRunning: false });
-  await sleep(30);
+  await bench.pass(30_000);
   assert.is(bench.sent.length, 0);
   bench.start(1);
   await nextIteration();
@@ -191,17 +181,14 @@ test('a topic with fewer replicas than min.insync.replicas fails sends with acks
   assert.ok(rejection('NOT_ENOUGH_REPLICAS', /can never succeed/)(await sends[0]));
 });
 
-test('the pauses between attempts grow', async () => {
+test('the pauses between attempts double up to a second, give or take a fifth', async () => {
   const { bench } = await benchWith(1);
-  const timesMs: number[] = [];
-  for (let tries = 0; tries < 5; tries++) {
-    const failedMs = performance.now();
+  for (const meanMs of [10, 20, 40, 80, 160, 320, 640, 1_000, 1_000]) {
     take(bench).fail(failure('NOT_ENOUGH_REPLICAS'));
-    await untilSent(bench);
-    timesMs.push(performance.now() - failedMs);
+    const pauseMs = await bench.untilSent();
+    // The timer rounds up, and adds a millisecond.
+    assert.ok(pauseMs > 0.8 * meanMs && pauseMs <= 1.2 * meanMs + 1, `${pauseMs} ms instead of ${meanMs}`);
   }
-  const least = [8, 16, 32, 64, 128];
-  for (const [n, timeMs] of timesMs.entries()) assert.ok(timeMs >= least[n], `${n}: ${timeMs} ms`);
   await bench.reconcileAll();
 });
 
@@ -214,15 +201,17 @@ test('after deliveryTimeoutMs a record fails with the last error, which says whe
   });
   batches[0].fail(failure('BROKER_FAILED'));
   batches[1].fail(failure('NOT_ENOUGH_REPLICAS'));
-  await sleep(1_020);
-  bench.tick();
+  for (let passedMs = 0; passedMs < 1_000; passedMs += 10) {
+    assert.ok(bench.producer.bufferedBytes > 200, `a record has failed after ${passedMs} ms`);
+    await bench.pass(10);
+  }
   assert.ok(rejection('NOT_ENOUGH_REPLICAS', /1000 ms.*may have been written/s)(await sends[0]));
   assert.ok(rejection('NOT_ENOUGH_REPLICAS', /1000 ms.*Nothing was written/s)(await sends[1]));
   assert.is(bench.producer.bufferedBytes, 0);
   // Late copies of them may still arrive: the new epoch keeps later batches apart from those.
   bench.responses.clear();
   const next = outcomeOf(bench.producer.send('t', { value: 'next' }));
-  await untilSent(bench);
+  await bench.untilSent();
   const { producer } = bench.sent[0];
   assert.equal(producer, { id: 1, epoch: 1, sequence: 0 });
   bench.settle(9);
@@ -232,8 +221,9 @@ test('after deliveryTimeoutMs a record fails with the last error, which says whe
 test('a batch without a response fails after deliveryTimeoutMs, and a later response is ignored', async () => {
   const { bench, sends } = await benchWith(2, { deliveryTimeoutMs: 30 });
   const [first, second] = [...bench.sent];
-  await sleep(50);
-  bench.tick();
+  await bench.pass(29);
+  assert.is(bench.sent.length, 2);
+  await bench.pass(1);
   assert.ok(rejection('REQUEST_TIMED_OUT', /may have been written/)(await sends[0]));
   assert.ok(rejection('REQUEST_TIMED_OUT')(await sends[1]));
   assert.is(bench.sent.length, 0, 'both are abandoned');
@@ -247,14 +237,14 @@ test('after a batch was given up, later ones that may be written are sent with t
   second.fail(failure('BROKER_FAILED'));
   third.fail(failure('BROKER_FAILED'));
   assert.ok(rejection('MESSAGE_TOO_LARGE')(await sends[0]));
-  await untilSent(bench);
+  await bench.untilSent();
   assert.equal(
     bench.sent.map(({ producer }) => [producer.epoch, producer.sequence]),
     [[0, 1]],
   );
   // The partition does not have it, so it cannot have the later ones either.
   take(bench).fail(failure('OUT_OF_ORDER_SEQUENCE_NUMBER'));
-  await untilSent(bench, 2);
+  await bench.untilSent(2);
   assert.equal(
     bench.sent.map(({ producer }) => [producer.epoch, producer.sequence]),
     [
@@ -283,7 +273,7 @@ test('a batch that may be written is given up if the partition has forgotten the
   bench.settle(0);
   // The responses to the second and third batch are lost.
   for (let lost = 0; lost < 2; lost++) take(bench).fail(failure('BROKER_FAILED'));
-  await untilSent(bench, 2);
+  await bench.untilSent(2);
   assert.is(bench.sent.length, 2);
   for (const again of bench.sent.splice(0)) {
     assert.is(again.producer.epoch, 0);
@@ -304,10 +294,10 @@ test('a batch that may be written is given up if the partition has forgotten the
 test('a producer whose first batch never arrived goes on with the next ones', async () => {
   const { bench, sends } = await benchWith(2);
   for (let lost = 0; lost < 2; lost++) take(bench).fail(failure('BROKER_FAILED'));
-  await untilSent(bench, 2);
+  await bench.untilSent(2);
   take(bench).fail(failure('MESSAGE_TOO_LARGE'));
   take(bench).fail(failure('UNKNOWN_PRODUCER_ID'));
-  await untilSent(bench);
+  await bench.untilSent();
   const again = take(bench);
   assert.equal(again.producer, { id: 1, epoch: 1, sequence: 0 });
   again.settle(0);
@@ -333,7 +323,7 @@ test('a failed request for a producer id is repeated, and sends wait for it', as
   };
   const bench = new ProducerBench({ newProducerId });
   const send = outcomeOf(bench.producer.send('t', { value: 'v' }));
-  await untilSent(bench);
+  await bench.untilSent();
   assert.is(asked, 3);
   take(bench).settle(3);
   assert.equal(await send, { partition: 0, offset: 3 });
@@ -343,8 +333,7 @@ test('without a producer id, records fail after deliveryTimeoutMs', async () => 
   const newProducerId = () => Promise.reject(failure('NOT_CONTROLLER'));
   const bench = new ProducerBench({ deliveryTimeoutMs: 30, newProducerId });
   const send = outcomeOf(bench.producer.send('t', { value: 'v' }));
-  await sleep(50);
-  bench.tick();
+  await bench.pass(30);
   assert.ok(rejection('NOT_CONTROLLER', /30 ms.*Nothing was written/)(await send));
 });
 
@@ -419,16 +408,14 @@ test('flush and close wait for batches that are sent again', async () => {
 test('a send that fails because of a disk names the broker to restart', async () => {
   const { bench, sends } = await benchWith(1, { deliveryTimeoutMs: 20 });
   take(bench).fail(failure('KAFKA_STORAGE_ERROR'));
-  await sleep(30);
-  bench.tick();
+  await bench.pass(20);
   assert.ok(rejection('KAFKA_STORAGE_ERROR', /20 ms.*startBroker\(1\)/)(await sends[0]));
 });
 
 test('batches that are given up free capacity in the buffer', async () => {
   const { bench, sends } = await benchWith(6, { bufferBytes: 300, deliveryTimeoutMs: 40, isRunning: false });
   assert.ok(bench.producer.bufferedBytes < 500);
-  await sleep(60);
-  bench.tick();
+  await bench.pass(40);
   bench.start(1);
   const late = sends.slice(0, 3);
   for (const outcome of await Promise.all(late)) assert.ok(rejection('BROKER_FAILED')(outcome));

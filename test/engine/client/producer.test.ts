@@ -5,7 +5,7 @@ import { partitionOfKey } from '../../../src/engine/client/topic-sender.ts';
 import { TidemarkError } from '../../../src/engine/common/errors.ts';
 import type { RecordInput } from '../../../src/engine/common/types.ts';
 import { assertRejected, outcomeOf, rejection } from './error-assertions.ts';
-import { nextIteration, ProducerBench, sleep, valuesOf } from './producer-fixtures.ts';
+import { nextIteration, ProducerBench, valuesOf } from './producer-fixtures.ts';
 
 const rejected = () => new TidemarkError('CORRUPT_MESSAGE', 'The broker rejected the batch.');
 const numbered = (count: number, size = 0): RecordInput[] =>
@@ -184,8 +184,9 @@ test('a send to a leader that is not running fails after deliveryTimeoutMs', asy
   const bench = new ProducerBench({ isRunning: false, deliveryTimeoutMs: 20 });
   const one = outcomeOf(bench.producer.send('t', { value: 'v' }));
   const call = outcomeOf(bench.producer.sendBatch('t', [{ value: 'v' }]));
-  await sleep(40);
-  bench.tick();
+  await bench.pass(19);
+  assert.ok(bench.producer.bufferedBytes > 0);
+  await bench.pass(1);
   assert.ok(rejection('BROKER_FAILED', /20 ms.*Broker 1.* is not running.*Nothing was written/)(await one));
   assert.ok(rejection('BROKER_FAILED')(await call));
   assert.is(bench.producer.bufferedBytes, 0);
@@ -237,9 +238,9 @@ test('a send that waits longer than maxBlockMs for capacity fails, and later one
   const first = bench.producer.send('t', { value: 'first' });
   const late = outcomeOf(bench.producer.send('t', { value: 'late' }));
   const lateCall = outcomeOf(bench.producer.sendBatch('t', [{ value: 'late too' }]));
-  bench.tick();
-  await sleep(40);
-  bench.tick();
+  await bench.pass(20);
+  assert.is(await Promise.race([late, lateCall, nextIteration()]), undefined);
+  await bench.pass(1);
   assert.ok(rejection('BUFFER_EXHAUSTED', /1 bytes was full for 20 ms/)(await late));
   assert.ok(rejection('BUFFER_EXHAUSTED')(await lateCall));
   const next = bench.producer.send('t', { value: 'next' });

@@ -4,15 +4,16 @@ import type { Link } from '../../../src/engine/client/link.ts';
 import { ReadOperation } from '../../../src/engine/client/read-operation.ts';
 import { Retries, type Session, type SessionListener } from '../../../src/engine/client/session.ts';
 import { TidemarkError } from '../../../src/engine/common/errors.ts';
-import { systemPlatform } from '../../../src/engine/platform/system.ts';
+import { yieldToEventLoop } from '../../../src/engine/platform/clock.ts';
 import type { FetchResponse } from '../../../src/engine/shared/client-requests.ts';
+import { FakeClock, fakePlatform } from '../coordinator/environment-fixtures.ts';
 import { assertRejected, outcomeOf } from './error-assertions.ts';
 
 /** A session whose brokers respond to every fetch with the same error. */
 class RejectingSession {
   readonly listeners = new Set<SessionListener>();
-  readonly retries = new Retries(systemPlatform);
-  readonly clock = systemPlatform.clock;
+  readonly clock = new FakeClock();
+  readonly retries = new Retries(fakePlatform(this.clock));
   readonly isOpen = true;
   readonly metadata: { known(): unknown };
   holders = 0;
@@ -91,7 +92,12 @@ test('a read tries its leader again until the session ends, and has no other end
   const session = new RejectingSession('NOT_LEADER_OR_FOLLOWER', [1, 2]);
   const { result } = readFrom(session, undefined, 60_000);
   const outcome = outcomeOf(result);
-  while (session.fetches < 3) await new Promise((resolve) => setTimeout(resolve, 5));
+  for (let fetches = 1; fetches <= 3; fetches++) {
+    await yieldToEventLoop();
+    assert.is(session.fetches, fetches);
+    session.clock.advance(1_000);
+  }
+  await yieldToEventLoop();
   for (const listener of session.listeners) {
     listener.ended(new TidemarkError('CLOSED', 'The session was closed.'));
     listener.topicsChanged();

@@ -2,28 +2,30 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { LocalSession } from '../../../src/engine/client/local/local-session.ts';
 import type { ClientMetadata } from '../../../src/engine/client/session.ts';
-import { nowMs } from '../../../src/engine/platform/clock.ts';
 import { apiVersions } from '../../../src/kafka/protocol/cluster.ts';
-import { until } from '../../threads/fixtures.ts';
 import { withBrokers } from '../broker/broker-fixtures.ts';
+import { FakeClock, fakePlatform } from '../coordinator/environment-fixtures.ts';
 import { assertRejected } from './error-assertions.ts';
 
 test('a held session sleeps until a request times out, even one that was sent while it slept', () =>
   withBrokers({ count: 1 }, async (brokers) => {
-    const session = new LocalSession({} as ClientMetadata, 1_000);
+    const clock = new FakeClock();
+    const session = new LocalSession({} as ClientMetadata, 1_000, undefined, fakePlatform(clock));
     let ticks = 0;
     session.listen({ tick: () => void ticks++, topicsChanged: () => undefined, ended: () => undefined });
     const link = brokers.connect(1, 1);
     session.addLink(link, null);
     session.hold();
     try {
-      await until('the session has ticked', () => ticks > 0);
+      clock.advance(60_000);
+      assert.is(ticks, 1);
       // The link's clock stands at 0, so its timeouts are points in time. The broker never runs.
-      await assertRejected(
-        link.request(apiVersions, {}, { timeoutMs: nowMs() + 1_700 }),
-        'REQUEST_TIMED_OUT',
-      );
-      assert.ok(ticks <= 3, `it ticked ${ticks} times`);
+      const response = link.request(apiVersions, {}, { timeoutMs: clock.nowMs() + 30_000 });
+      clock.advance(30_000);
+      assert.is(ticks, 2);
+      clock.advance(1);
+      await assertRejected(response, 'REQUEST_TIMED_OUT');
+      assert.is(ticks, 3);
     } finally {
       await session.close('client');
     }

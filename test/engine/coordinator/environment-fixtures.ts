@@ -6,7 +6,9 @@ import { processEnvironment } from '../../../src/engine/coordinator/process-envi
 import { MemoryDisk } from '../../../src/engine/log/files/memory-disk.ts';
 import { systemClock } from '../../../src/engine/platform/clock.ts';
 import { FileDisk } from '../../../src/engine/platform/file-disk.ts';
-import type { Clock } from '../../../src/engine/platform/ports.ts';
+import type { Clock, Platform } from '../../../src/engine/platform/ports.ts';
+import { systemPlatform } from '../../../src/engine/platform/system.ts';
+import { dice } from '../../tools/seed.ts';
 
 /** The environment of a broker's thread. */
 export const threadEnvironment: BrokerEnvironment = {
@@ -100,4 +102,9 @@ export class FakeClock implements Clock {
       if (due.atMs <= endMs && (first === undefined || due.atMs < first.atMs)) first = due;
     return first;
   }
+}
+
+/** A platform whose time the test controls, and whose randomness comes from the seed. */
+export function fakePlatform(clock = new FakeClock()): Platform {
+  return { ...systemPlatform, clock, random: () => dice.fraction() };
 }

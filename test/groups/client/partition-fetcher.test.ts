@@ -5,13 +5,13 @@ import type { Link } from '../../../src/engine/client/link.ts';
 import { Retries, type Session } from '../../../src/engine/client/session.ts';
 import type { TidemarkError, UnreadableBatchError } from '../../../src/engine/common/errors.ts';
 import { BATCH_HEADER_BYTES, CRC_FROM, writeCrc } from '../../../src/engine/log/batch/record-batch.ts';
-import { systemPlatform } from '../../../src/engine/platform/system.ts';
 import type { FetchResponse } from '../../../src/engine/shared/client-requests.ts';
 import {
   type FetchedBatch,
   type FetcherHost,
   PartitionFetcher,
 } from '../../../src/groups/client/partition-fetcher.ts';
+import { type FakeClock, fakePlatform } from '../../engine/coordinator/environment-fixtures.ts';
 import { encodeBatch } from '../../engine/log/batch/record-batch-fixtures.ts';
 
 const BATCH_RECORDS = 600;
@@ -69,12 +69,13 @@ function sessionWith(
     topicId: nothing,
     isReplaced: () => false,
   };
+  const platform = fakePlatform();
   const session = {
-    platform: systemPlatform,
-    clock: systemPlatform.clock,
+    platform,
+    clock: platform.clock,
     ...calls,
     ...topics,
-    retries: new Retries(systemPlatform),
+    retries: new Retries(platform),
     isOpen: true,
     deliveryTimeoutMs: 1_000,
     link: () => link,
@@ -109,8 +110,10 @@ async function takeAll(
   const taken: FetchedBatch[] = [];
   while (taken.at(-1)?.nextOffset !== end) {
     const batch = fetcher.take();
-    if (batch === undefined) await new Promise((resolve) => setImmediate(resolve));
-    else taken.push(batch);
+    if (batch === undefined) {
+      await new Promise((resolve) => setImmediate(resolve));
+      (session.clock as FakeClock).advance(10);
+    } else taken.push(batch);
   }
   fetcher.close();
   return taken;

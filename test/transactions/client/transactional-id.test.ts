@@ -2,18 +2,19 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Session } from '../../../src/engine/client/session.ts';
 import { errorNumber, TidemarkError } from '../../../src/engine/common/errors.ts';
-import { systemPlatform } from '../../../src/engine/platform/system.ts';
 import { TransactionalId } from '../../../src/transactions/client/transactional-id.ts';
 import { initProducerId } from '../../../src/transactions/protocol/transactions.ts';
+import { fakePlatform } from '../../engine/coordinator/environment-fixtures.ts';
 
 test('a producer whose transactional id was forgotten, because it was idle for long, can go on', async () => {
   const request = async (api: unknown) =>
     api === initProducerId
       ? { errorCode: 0, producerId: 1, producerEpoch: 0 }
       : { transactionStates: [{ errorCode: errorNumber('TRANSACTIONAL_ID_NOT_FOUND') }] };
+  const platform = fakePlatform();
   const session = {
-    platform: systemPlatform,
-    clock: systemPlatform.clock,
+    platform,
+    clock: platform.clock,
     isOpen: true,
     coordinatorOf: async () => ({ request }),
   };
