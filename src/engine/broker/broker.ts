@@ -87,7 +87,7 @@ export class Broker implements BrokerHost {
   readonly #connections = new Map<number, ClientConnection>();
   readonly #commits: Commits;
   readonly #corruptSegments: CorruptSegments;
-  readonly #logManager: LogManager;
+  readonly logManager: LogManager;
   readonly #roles: ReplicaRoles;
   readonly #removal: ReplicaRemoval;
   /** Set by work on the event loop whose results the next iteration has to write or send. */
@@ -182,8 +182,8 @@ export class Broker implements BrokerHost {
         handleReadError: (replica, error) => this.handleReadError(replica, error),
         validateLeo: (replica) => this.#roles.validateLeo(replica),
         invalidateLeo: (replica) => this.#roles.invalidateLeo(replica),
-        saveGaps: (replica) => this.#logManager.saveGaps(replica),
-        followLogStarts: () => this.#logManager.followLogStarts(),
+        saveGaps: (replica) => this.logManager.saveGaps(replica),
+        followLogStarts: () => this.logManager.followLogStarts(),
       },
       new Map(data.peers),
     );
@@ -204,7 +204,7 @@ export class Broker implements BrokerHost {
       catchUp,
       onChange: () => this.messages.onRolesChanged(),
     });
-    this.#logManager = new LogManager(context, {
+    this.logManager = new LogManager(context, {
       loader,
       logs,
       peers,
@@ -214,7 +214,7 @@ export class Broker implements BrokerHost {
       logDir,
       maintenance,
     });
-    this.#removal = new ReplicaRemoval(logs, this.#logManager, loader);
+    this.#removal = new ReplicaRemoval(logs, this.logManager, loader);
     this.#removal.sweep();
 
     this.injectDiskFault = (condition) => loader.injectDiskFault(condition);
@@ -388,7 +388,7 @@ export class Broker implements BrokerHost {
   ): Promise<OpenedReplica[]> {
     for (const [brokerId, addresses] of chunks) this.peers.tableOf(brokerId).extendTo(addresses);
     if (partitions.some(({ info }) => isInternalTopic(info.topic))) void this.messages.loadExtension();
-    return this.#roles.assign(partitions, isComplete).finally(() => this.#logManager.saveRemovals());
+    return this.#roles.assign(partitions, isComplete).finally(() => this.logManager.saveRemovals());
   }
 
   lead(assignments: readonly LeaderAssignment[]): void {
@@ -415,7 +415,7 @@ export class Broker implements BrokerHost {
   }
 
   add(partitions: readonly PartitionAssignment[]): Promise<OpenedReplica[]> {
-    return this.#roles.add(partitions).finally(() => this.#logManager.saveRemovals());
+    return this.#roles.add(partitions).finally(() => this.logManager.saveRemovals());
   }
 
   /** Resolves when a topic of the same name can be created. */
@@ -435,7 +435,7 @@ export class Broker implements BrokerHost {
   }
 
   deleteRecords(partition: number, offset: number, timeoutMs: number): Promise<DeletedRecords> {
-    return this.#logManager.deleteRecords(this.replicas[partition], offset, timeoutMs);
+    return this.logManager.deleteRecords(this.replicas[partition], offset, timeoutMs);
   }
 
   /** Sets a corrupt segment aside, to fetch it from the leader again. This replica must not be in the ISR. */
@@ -454,7 +454,7 @@ export class Broker implements BrokerHost {
     this.catchUp.close();
     await this.#roles.close();
     await this.#removal.close();
-    await this.#logManager.close();
+    await this.logManager.close();
   }
 
   readonly refreshHwm = (replica: Replica): void => this.peers.refreshHwm(replica);

@@ -1,14 +1,12 @@
-// Real brokers in the test's own thread: they do nothing until the test calls runOnce().
+// Real brokers in the test's own thread: they do nothing until the test calls runOnce() or moves their clock.
 
 import { MessageChannel, type MessagePort } from 'node:worker_threads';
-import * as assert from 'uvu/assert';
 import { compileKernels } from '../../../native-free/kernels/index.ts';
-import { ringBytes, Sleeper } from '../../../native-free/sharedarraybuffer-utils/index.ts';
+import { ASLEEP, ringBytes, Sleeper } from '../../../native-free/sharedarraybuffer-utils/index.ts';
 import { Broker } from '../../../src/engine/broker/broker.ts';
 import { inspectReplica } from '../../../src/engine/broker/broker-control.ts';
 import type { ExtensionLoader } from '../../../src/engine/broker/broker-host.ts';
 import { ClientLink } from '../../../src/engine/broker/client-link.ts';
-import { LogManager } from '../../../src/engine/broker/storage/log-manager.ts';
 import { BrokerLink } from '../../../src/engine/client/local/broker-link.ts';
 import { type ClusterConfigInput, clusterConfig } from '../../../src/engine/common/cluster-config.ts';
 import { type TopicConfigInput, topicConfig } from '../../../src/engine/common/config.ts';
@@ -17,7 +15,7 @@ import type { Durability, PartitionInfo } from '../../../src/engine/common/types
 import { NO_CLIENT, type PendingBatch } from '../../../src/engine/core/replication/commit-queue.ts';
 import type { Replica } from '../../../src/engine/core/replication/replica.ts';
 import type { Disk } from '../../../src/engine/log/files/disk.ts';
-import type { Clock } from '../../../src/engine/platform/ports.ts';
+import { yieldToEventLoop } from '../../../src/engine/platform/clock.ts';
 import { Arena, ArenaView, createKernels } from '../../../src/engine/shared/arena.ts';
 import { type ClusterHandle, newClusterHandle } from '../../../src/engine/shared/attach-channel.ts';
 import { channelsOf } from '../../../src/engine/shared/client-frames.ts';
@@ -31,8 +29,7 @@ import { NETWORK_PARTITIONS_BYTES, NetworkPartitions } from '../../../src/engine
 import { METRICS_BYTES } from '../../../src/engine/shared/metrics.ts';
 import { PARTITION_CHUNK_BYTES } from '../../../src/engine/shared/partition-table.ts';
 import { PROGRESS_BYTES } from '../../../src/engine/shared/progress.ts';
-import type { FakeClock } from '../coordinator/environment-fixtures.ts';
-import { threadEnvironment } from '../coordinator/environment-fixtures.ts';
+import { FakeClock, threadEnvironment } from '../coordinator/environment-fixtures.ts';
 import { encodeBatch } from '../log/batch/record-batch-fixtures.ts';
 import { StagedLog } from '../log/segments/staged-log.ts';
 import { type ProduceOutcome, TestConnection } from './api/fixtures.ts';
@@ -55,8 +52,7 @@ export interface BrokersOptions {
   readonly logDirOf?: (brokerId: number) => BrokerLogDir;
   /** Replaces the disk of each broker's directory. */
   readonly diskOf?: (brokerId: number) => Disk;
-  /** A clock that the test controls. Default: the system's. */
-  readonly clock?: Clock;
+  readonly clock?: FakeClock;
   /** By which brokers find the main thread. Default: there is none. */
   readonly cluster?: ClusterHandle;
 }
@@ -72,6 +68,7 @@ export interface Waiter {
 /** Brokers as a coordinator sets them up. The test can reach every replica. */
 export class Brokers {
   readonly arena = new Arena();
+  readonly clock: FakeClock;
   /** The notifications to the main thread. */
   readonly notifications: BrokerNotification[] = [];
   readonly #brokers = new Map<number, Broker>();
@@ -82,12 +79,15 @@ export class Brokers {
   readonly #scratch: number;
   readonly #stopTicking: () => void;
   #partitions = 0;
+  /** How many messages the brokers have received from each other. */
+  #delivered = 0;
 
   constructor(options: BrokersOptions = {}) {
     const { count = 2, ringCapacity = 1 << 16, durability = 'memory', logDirOf, diskOf } = options;
+    this.clock = options.clock ?? Object.assign(new FakeClock(), { yieldToEventLoop });
     const environment = {
       ...threadEnvironment,
-      clock: options.clock ?? threadEnvironment.clock,
+      clock: this.clock,
       ...(options.loadExtension && { loadExtension: options.loadExtension }),
     };
     const { arena } = this;
@@ -138,7 +138,8 @@ export class Brokers {
       const own = diskOf === undefined ? environment : { ...environment, openDisk: () => diskOf(id) };
       this.#brokers.set(id, new Broker(data, own, (notification) => this.notifications.push(notification)));
     }
-    this.#stopTicking = environment.clock.every(TICK_INTERVAL_MS, () => {
+    for (const port of this.#ports) port.on('message', () => this.#delivered++);
+    this.#stopTicking = this.clock.every(TICK_INTERVAL_MS, () => {
       for (const broker of this.#brokers.values()) broker.tick();
     });
   }
@@ -151,6 +152,11 @@ export class Brokers {
   sleep(id: number): Promise<void> {
     const bell = this.#bells.get(id) as number;
     return new Sleeper(this.arena.int32, bell / 4).sleep(this.get(id).hasWork);
+  }
+
+  /** Whether a sleep has begun, and nobody has rung the bell since. */
+  isAsleep(id: number): boolean {
+    return Atomics.load(this.arena.int32, (this.#bells.get(id) as number) / 4) === ASLEEP;
   }
 
   /** Adds a partition on all brokers, led by the first. `infos` gives single brokers other information. */
@@ -231,15 +237,40 @@ export class Brokers {
     leader.append(this.replica(1, partition), batch.length, client, correlation, waitsFor, timeoutMs);
   }
 
-  /** Lets all brokers run iterations until none has anything left to do. */
+  /** Lets all brokers run iterations until none has anything left to do. No time passes. */
   async settle(): Promise<void> {
     for (let rounds = 0, quiet = 0; quiet < 3; rounds++) {
       if (rounds > MAX_ROUNDS) throw new Error('the brokers still have work after many rounds');
       let worked = false;
       for (const broker of this.#brokers.values()) if (broker.runOnce()) worked = true;
-      quiet = worked ? 0 : quiet + 1;
-      await new Promise((resolve) => setTimeout(resolve, 1));
+      quiet = (await this.#deliverOnce()) || worked ? 0 : quiet + 1;
     }
+  }
+
+  /** Delivers the brokers' messages to each other, and the responses to those. No broker runs an iteration. */
+  async deliver(): Promise<void> {
+    for (let quiet = 0; quiet < 2; ) quiet = (await this.#deliverOnce()) ? 0 : quiet + 1;
+  }
+
+  async #deliverOnce(): Promise<boolean> {
+    const before = this.#delivered;
+    await yieldToEventLoop();
+    return this.#delivered > before;
+  }
+
+  /** Lets time pass in steps, and the brokers settle before and after each. */
+  async pass(milliseconds: number, stepMs = 25): Promise<void> {
+    await this.settle();
+    for (let leftMs = milliseconds; leftMs > 0; leftMs -= stepMs) {
+      this.clock.advance(Math.min(stepMs, leftMs));
+      await this.settle();
+    }
+  }
+
+  /** Moves the clock to the next round of housekeeping, and waits until that round has ended. */
+  async keepHouse(): Promise<void> {
+    this.clock.advance(CHECKPOINT_INTERVAL_MS);
+    for (const { logManager } of this.#brokers.values()) await logManager.whenIdle();
   }
 
   /** All bytes of a replica's log. */
@@ -280,22 +311,4 @@ export async function withBrokers(
   } finally {
     brokers.close();
   }
-}
-
-/** Moves the clock to the next round of housekeeping, and waits until that round has ended. */
-export async function keepHouse(clock: FakeClock): Promise<void> {
-  const { maintain: tend } = LogManager.prototype;
-  const rounds: Promise<void>[] = [];
-  LogManager.prototype.maintain = function () {
-    const round = tend.call(this);
-    rounds.push(round);
-    return round;
-  };
-  try {
-    clock.advance(CHECKPOINT_INTERVAL_MS);
-  } finally {
-    LogManager.prototype.maintain = tend;
-  }
-  assert.is(rounds.length, 1);
-  await rounds[0];
 }

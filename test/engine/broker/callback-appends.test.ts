@@ -12,11 +12,7 @@ test('a broker that sleeps wakes up for what it appends on its event loop', () =
     await brokers.settle();
     const responses: ErrorCode[] = [];
     const asleep = brokers.sleep(1);
-    const sleeping = Symbol('sleeping');
-    assert.is(
-      await Promise.race([asleep, new Promise((resolve) => setTimeout(resolve, 20, sleeping))]),
-      sleeping,
-    );
+    assert.ok(brokers.isAsleep(1));
     const broker = brokers.get(1);
     broker.appendOwn(brokers.replica(1, partition), batch, (error) => responses.push(error));
     // Otherwise it would sleep until its next check for requests whose time is up.

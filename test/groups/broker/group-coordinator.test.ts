@@ -81,7 +81,7 @@ const offsetOf = (offset: number, metadata = ''): CommittedOffset => ({
   offset,
   leaderEpoch: 2,
   metadata,
-  committedAtMs: 1_700_000_000_000,
+  committedAtMs: 900_000,
 });
 
 /** Commits an offset as a client that is no member. Returns the responses. */

@@ -11,6 +11,7 @@ import {
   writeLeaderEpoch,
 } from '../../../../src/engine/log/batch/record-batch.ts';
 import * as fc from '../../../tools/fast-check.ts';
+import { isQuick } from '../../../tools/quick.ts';
 import { encodeBatch } from '../../log/batch/record-batch-fixtures.ts';
 import { type Brokers, withBrokers } from '../broker-fixtures.ts';
 
@@ -185,7 +186,7 @@ test('the logs agree in the end, whatever leaders there were', async () => {
         await reopen(brokers, partition, assignments.length + 1);
       }),
     ),
-    { numRuns: 150 },
+    { numRuns: isQuick ? 20 : 150 },
   );
 });
 

@@ -3,7 +3,6 @@ import * as assert from 'uvu/assert';
 import { inspectReplica } from '../../../../src/engine/broker/broker-control.ts';
 import { CATCH_UP_BYTES, MAX_THROTTLE_MS } from '../../../../src/engine/common/limits.ts';
 import { yieldToEventLoop } from '../../../../src/engine/platform/clock.ts';
-import { until } from '../../../threads/fixtures.ts';
 import { FakeClock } from '../../coordinator/environment-fixtures.ts';
 import { type Brokers, withBrokers } from '../broker-fixtures.ts';
 
@@ -53,9 +52,8 @@ for (const [name, bytes, minRequests] of [
       const partitions = [brokers.addPartition(), brokers.addPartition()];
       for (const partition of partitions) for (let n = 0; n < 30; n++) brokers.append(partition, 1, 1_000);
       for (const partition of partitions) readLeaderLog(brokers, partition);
-      await until('both have caught up', () =>
-        partitions.every((each) => brokers.replica(2, each).source === 'ring'),
-      );
+      await brokers.deliver();
+      for (const partition of partitions) assert.is(brokers.replica(2, partition).source, 'ring');
       await brokers.settle();
       for (const partition of partitions) assert.ok(brokers.isEqual(partition));
       assert.ok(brokers.counters(2).catchUps >= minRequests, `${brokers.counters(2).catchUps} requests`);
@@ -72,7 +70,8 @@ test('outside the ISR, no replica returns to the ring while its broker has much 
     while (brokers.replica(2, short).source !== 'ring') await yieldToEventLoop();
     const missing = 150 - brokers.replica(2, long).log.leo;
     assert.ok(missing * 100_000 < CATCH_UP_BYTES, `${missing} of 150 records were missing`);
-    await until('the long log is, too', () => brokers.replica(2, long).source === 'ring');
+    await brokers.deliver();
+    assert.is(brokers.replica(2, long).source, 'ring');
   }));
 
 test('a follower on its way back to the ring finds its position there not overwritten', () =>
@@ -208,10 +207,7 @@ test('a batch that leaves a gap is rejected like a corrupt one', () =>
       return read(responses++ === 0 ? offset + 2 : offset, maxBytes, endOffset);
     };
     readLeaderLog(brokers, partition);
-    for (let waits = 0; waits < 100 && brokers.replica(2, partition).log.leo < 6; waits++) {
-      await brokers.settle();
-      await new Promise((resolve) => setTimeout(resolve, 20));
-    }
+    await brokers.pass(100);
     assert.is(brokers.counters(2).corruptFrames, 1);
     assert.is(leoWhenAskedAgain, 0);
     assert.is(brokers.replica(2, partition).log.leo, 6);
@@ -228,12 +224,7 @@ test('a batch that is corrupt in the leader’s log is reported, and not sent ag
     brokers.append(partition, 2, 100, flip);
     brokers.append(partition, 2);
     const { log } = brokers.replica(1, partition);
-    const wait = async (): Promise<void> => {
-      await new Promise((resolve) => setTimeout(resolve, 200));
-      await brokers.settle();
-    };
-    await brokers.settle();
-    await wait();
+    await brokers.pass(200);
     // Once in the ring, and once in a response.
     assert.is(brokers.counters(2).corruptFrames, 2);
     assert.is(brokers.counters(1).damagedSegments, 1);
@@ -248,7 +239,7 @@ test('a batch that is corrupt in the leader’s log is reported, and not sent ag
     // Repairs it.
     const { bytes, from, to } = log.read(2, 1, log.leo) as NonNullable<ReturnType<typeof log.read>>;
     flip(bytes.subarray(from, to));
-    for (let waits = 0; waits < 20 && brokers.replica(2, partition).log.leo < 6; waits++) await wait();
+    await brokers.pass(1_000);
     assert.is(brokers.replica(2, partition).log.leo, 6);
     assert.ok(brokers.isEqual(partition));
   }));
@@ -271,10 +262,7 @@ test('partitions whose leader keeps rejecting them do not crowd out others', () 
     brokers.append(partition, 3);
     for (const each of rejected) readLeaderLog(brokers, each);
     readLeaderLog(brokers, partition);
-    for (let waits = 0; waits < 50 && brokers.replica(2, partition).log.leo < 3; waits++) {
-      await brokers.settle();
-      await nextIteration();
-    }
+    await brokers.pass(200);
     assert.is(brokers.replica(2, partition).log.leo, 3);
     assert.is(brokers.replica(2, rejected[0]).source, 'log');
   }));
@@ -293,16 +281,12 @@ test('a follower that sleeps when it returns to the ring is woken for what it sk
     brokers.append(partition);
     while (follower.runOnce());
     assert.is(replica.log.leo, 1);
-    let isAwake = false;
-    const sleeping = brokers.sleep(2).then(() => {
-      isAwake = true;
-    });
-    await nextIteration();
-    assert.is(isAwake, false);
+    const asleep = brokers.sleep(2);
+    assert.ok(brokers.isAsleep(2));
     replica.source = 'ring';
     follower.peers.rejoinRing(1, position);
-    await Promise.race([sleeping, nextIteration(200)]);
-    assert.is(isAwake, true);
+    assert.not(brokers.isAsleep(2));
+    await asleep;
     await brokers.settle();
     assert.is(replica.log.leo, 2);
   }));
@@ -325,26 +309,18 @@ test('a response for a log that has been truncated since is ignored', () =>
     assert.ok(brokers.isEqual(partition));
   }));
 
-function nextIteration(afterMs = 20): Promise<void> {
-  return new Promise((resolve) => {
-    setTimeout(resolve, afterMs);
-  });
-}
-
 test('a follower whose leader cannot respond yet pauses before it asks again', () =>
   withBrokers({}, async (brokers) => {
     // Broker 1 leads, but does not know it yet.
     const partition = brokers.addPartition({}, { 1: { leader: -1 } });
     brokers.get(2).catchUp.switchToLog(brokers.replica(2, partition));
-    const begunMs = performance.now();
-    const tookMs = (): number => performance.now() - begunMs;
-    while (tookMs() < (brokers.counters(2).catchUps < 2 ? 20_000 : 300)) {
-      brokers.get(1).runOnce();
-      brokers.get(2).runOnce();
-      await yieldToEventLoop();
+    await brokers.settle();
+    for (const [n, pauseMs] of [50, 100, 200, 400, 800, 1_000, 1_000].entries()) {
+      await brokers.pass(pauseMs - 1, pauseMs);
+      assert.is(brokers.counters(2).catchUps, n + 1);
+      await brokers.pass(1);
+      assert.is(brokers.counters(2).catchUps, n + 2);
     }
-    const { catchUps } = brokers.counters(2);
-    assert.ok(catchUps >= 2 && catchUps <= 10, `asked ${catchUps} times in ${tookMs()} ms`);
   }));
 
 test.run();

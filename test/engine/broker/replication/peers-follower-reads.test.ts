@@ -22,25 +22,19 @@ function readAt(brokers: Brokers, partition: number, offset: number): ErrorCode[
 
 /** Whether an iteration of broker 1 wakes broker 2, which goes to sleep first. */
 async function isWoken(brokers: Brokers): Promise<boolean> {
-  let isAwake = false;
-  void brokers.sleep(2).then(() => {
-    isAwake = true;
-  });
-  await nextIteration();
-  assert.is(isAwake, false, 'broker 2 had work to do');
+  const asleep = brokers.sleep(2);
+  assert.ok(brokers.isAsleep(2), 'broker 2 had work to do');
   brokers.get(1).runOnce();
-  await nextIteration();
-  return isAwake;
-}
-
-function nextIteration(): Promise<void> {
-  // After a stall, the timer may fire before the event loop has polled for the wake-up.
-  return new Promise((resolve) => setTimeout(() => setImmediate(resolve), 5));
+  if (brokers.isAsleep(2)) return false;
+  await asleep;
+  return true;
 }
 
 /** Broker 2 gets a record that broker 1 has not committed yet. */
 function appendUncommitted(brokers: Brokers, partition: number): void {
   brokers.append(partition);
+  // Otherwise the leader's next iteration would ring for the record, and not for its commit.
+  brokers.get(1).ring.wakeFollowers();
   while (brokers.get(2).runOnce());
 }
 

@@ -71,7 +71,7 @@ test('a request that was lost in a network partition is repeated', () =>
     // The partition drops the request, and ends before the follower has detected it.
     brokers.get(2).catchUp.switchToLog(brokers.replica(2, partition));
     brokers.network.moveToSide([2], 1);
-    await new Promise((resolve) => setTimeout(resolve, 20));
+    await brokers.deliver();
     assert.is(brokers.replica(2, partition).log.leo, 0);
     brokers.network.moveToSide([2], 0);
     await brokers.settle();

@@ -29,13 +29,26 @@ function attempt(id: number, isKept = false): PartitionAssignment {
   return { info, config: topicConfig({}), topicId: TOPIC_IDS[id], isKept };
 }
 
+/** A real disk whose directory syncs the test can count, hold and fail. */
+class WatchedDisk extends FileDisk {
+  rootSyncs = 0;
+  /** Runs instead of a directory sync. */
+  instead: (() => Promise<void>) | undefined;
+
+  override syncDirectory(directory: string): Promise<void> {
+    if (directory === '') this.rootSyncs += 1;
+    return this.instead?.() ?? super.syncDirectory(directory);
+  }
+}
+
 function withBroker(
   path: string,
   durability: Durability,
-  run: (brokers: Brokers) => Promise<void>,
+  run: (brokers: Brokers, disk: WatchedDisk) => Promise<void>,
 ): Promise<void> {
   const logDirOf = () => ({ path, isTemporary: false });
-  return withBrokers({ count: 1, durability, logDirOf }, run);
+  const disk = new WatchedDisk(path, { isPersistent: true });
+  return withBrokers({ count: 1, durability, logDirOf, diskOf: () => disk }, (brokers) => run(brokers, disk));
 }
 
 /** Two attempts. The first leaves a log with a written and a staged batch, the second appends three. */
@@ -112,14 +125,8 @@ test('of two overlapping attempts the later one wins', () =>
 
 test('many partitions are created with one directory sync, and without blocking the event loop', () =>
   withDirectory((path) =>
-    withBroker(path, 'os', async (brokers) => {
-      const { syncDirectory } = FileDisk.prototype;
-      let syncs = 0;
+    withBroker(path, 'os', async (brokers, disk) => {
       let iterations = 0;
-      FileDisk.prototype.syncDirectory = function (this: FileDisk, directory: string) {
-        if (directory === '') syncs += 1;
-        return syncDirectory.call(this, directory);
-      };
       const nextIteration = (): void => {
         iterations += 1;
         next = setImmediate(nextIteration);
@@ -132,14 +139,13 @@ test('many partitions are created with one directory sync, and without blocking 
         });
         // The first partition also makes the broker prepare its directory.
         await brokers.get(1).assign(created.splice(0, 1), new Map());
-        syncs = 0;
+        disk.rootSyncs = 0;
         const opened = await brokers.get(1).assign(created, new Map());
         assert.equal([opened.length, opened.every(({ state }) => state === 'online')], [199, true]);
       } finally {
         clearImmediate(next);
-        FileDisk.prototype.syncDirectory = syncDirectory;
       }
-      assert.is(syncs, 1);
+      assert.is(disk.rootSyncs, 1);
       assert.ok(iterations >= 5, `${iterations} iterations`);
     }),
   ));
@@ -164,19 +170,18 @@ test('a change that is announced while a log is being created applies once it is
 
 test('a change that is announced while a replica is removed applies to its successor', () =>
   withDirectory((path) =>
-    withBroker(path, 'os', async (brokers) => {
+    withBroker(path, 'os', async (brokers, disk) => {
       const broker = brokers.get(1);
       const { info, ...rest } = attempt(0);
       const followed = { ...info, replicas: [1, 2], isr: [1, 2], leader: 2 };
       await broker.assign([{ ...rest, info: followed }], new Map());
       const before = brokers.replica(1, 0);
       // Another log that is being created delays the removal.
-      const { syncDirectory } = FileDisk.prototype;
       let release = (): void => undefined;
       const held = new Promise<void>((resolve) => {
         release = resolve;
       });
-      FileDisk.prototype.syncDirectory = () => held;
+      disk.instead = () => held;
       const other = { ...followed, id: 1, partition: 1, isr: [2], adding: [1] };
       const created = broker.add([{ ...rest, info: other }]);
       const ended = broker.remove([0], true);
@@ -184,7 +189,7 @@ test('a change that is announced while a replica is removed applies to its succe
       const added = broker.add([{ ...rest, info: back }]);
       await broker.applyLeaderAndIsr([back]);
       await broker.applyLeaderAndIsr([{ ...back, epoch: 2 }]);
-      FileDisk.prototype.syncDirectory = syncDirectory;
+      disk.instead = undefined;
       release();
       await Promise.all([created, ended, added]);
       assert.is(before.info.epoch, 0);
@@ -195,15 +200,10 @@ test('a change that is announced while a replica is removed applies to its succe
 
 test('if the directory sync fails, none of the new partitions is there', () =>
   withDirectory((path) =>
-    withBroker(path, 'os', async (brokers) => {
-      const { syncDirectory } = FileDisk.prototype;
-      FileDisk.prototype.syncDirectory = () => Promise.reject(new DiskError('fsync', path, 'EIO'));
-      try {
-        const [first, ...rest] = await brokers.get(1).assign([attempt(0)], new Map());
-        assert.equal([first.state, rest.length], ['offline', 0]);
-      } finally {
-        FileDisk.prototype.syncDirectory = syncDirectory;
-      }
+    withBroker(path, 'os', async (brokers, disk) => {
+      disk.instead = () => Promise.reject(new DiskError('fsync', path, 'EIO'));
+      const [first, ...rest] = await brokers.get(1).assign([attempt(0)], new Map());
+      assert.equal([first.state, rest.length], ['offline', 0]);
       assert.equal(
         brokers.notifications.map(({ type }) => type),
         ['disk-failed'],

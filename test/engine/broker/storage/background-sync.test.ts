@@ -10,7 +10,7 @@ import type { SegmentLog } from '../../../../src/engine/log/segments/segment-log
 import { FakeClock } from '../../coordinator/environment-fixtures.ts';
 import { FaultyDisk } from '../../log/files/faulty-disk.ts';
 import { append, batchAt } from '../../log/log-fixtures.ts';
-import { type Brokers, keepHouse, withBrokers } from '../broker-fixtures.ts';
+import { type Brokers, withBrokers } from '../broker-fixtures.ts';
 
 const CRASHES = 12;
 
@@ -54,7 +54,7 @@ async function assertSurvives(disk: FaultyDisk, end: number): Promise<void> {
 
 test('the last write before idleness is synced after a second, with the small files, and only once', () => {
   const disk = new FaultyDisk();
-  return withBroker(disk, {}, async ({ brokers, clock, pass }) => {
+  return withBroker(disk, {}, async ({ brokers, pass }) => {
     brokers.append(0);
     await pass(SYNC_INTERVAL_MS);
     await assertSurvives(disk, 1);
@@ -63,9 +63,9 @@ test('the last write before idleness is synced after a second, with the small fi
       for (const name of ['partition.metadata', 'leader-epoch-checkpoint'])
         assert.equal(files.get(`t-0/${name}`), disk.snapshot().get(`t-0/${name}`));
     }
-    await keepHouse(clock);
+    await brokers.keepHouse();
     const operations = [disk.count('sync'), disk.count('syncDirectory')];
-    await keepHouse(clock);
+    await brokers.keepHouse();
     await pass(SYNC_INTERVAL_MS);
     assert.equal([disk.count('sync'), disk.count('syncDirectory')], operations);
   });

@@ -226,12 +226,10 @@ for (const flushes of ['at the end of the iteration', 'in the middle of it'] as 
 test('LogAppendTime: the leader stamps the batch before followers see it, and its checksum matches', () =>
   withBrokers({}, async (brokers) => {
     const partition = brokers.addPartition({ 'message.timestamp.type': 'LogAppendTime' });
-    const before = Date.now();
     brokers.appendStaged(partition, 3);
     await brokers.settle();
     const bytes = brokers.bytes(1, partition);
-    const stamped = readMaxTimestamp(bytes, 0);
-    assert.ok(stamped >= before && stamped <= Date.now(), `${stamped}`);
+    assert.is(readMaxTimestamp(bytes, 0), brokers.clock.nowMs());
     assert.is(readAttributes(bytes, 0) & BatchAttribute.LOG_APPEND_TIME, BatchAttribute.LOG_APPEND_TIME);
     assert.is(crc32c(bytes.subarray(CRC_FROM)), readCrc(bytes, 0));
     assert.is(brokers.get(1).table.loadHwm(partition), 3);

@@ -1,4 +1,3 @@
-import { setTimeout as sleep } from 'node:timers/promises';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { BrokerContext } from '../../../../src/engine/broker/broker-host.ts';
@@ -6,8 +5,8 @@ import type { CorruptSegments } from '../../../../src/engine/broker/storage/corr
 import { LogMaintenance } from '../../../../src/engine/broker/storage/log-maintenance.ts';
 import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
 import { OpenFiles } from '../../../../src/engine/log/files/open-files.ts';
-import { systemClock } from '../../../../src/engine/platform/clock.ts';
-import { until } from '../../../threads/fixtures.ts';
+import { yieldToEventLoop } from '../../../../src/engine/platform/clock.ts';
+import { FakeClock } from '../../coordinator/environment-fixtures.ts';
 
 interface Bench {
   readonly maintenance: LogMaintenance;
@@ -15,7 +14,7 @@ interface Bench {
   readonly checks: () => number;
 }
 
-function maintenanceOf(intervalMs: number, clock = systemClock): Bench {
+function maintenanceOf(intervalMs: number, clock: FakeClock): Bench {
   let checks = 0;
   const host = {
     id: 1,
@@ -39,26 +38,23 @@ function maintenanceOf(intervalMs: number, clock = systemClock): Bench {
 }
 
 test('maintenance that is closed while its code is loaded does not begin', async () => {
-  let tick = (): void => undefined;
-  const every = (_: number, callback: () => void) => {
-    tick = callback;
-    return () => undefined;
-  };
-  const { maintenance, checks } = maintenanceOf(1, { ...systemClock, every });
-  tick();
+  const clock = new FakeClock();
+  const { maintenance, checks } = maintenanceOf(1_000, clock);
+  clock.advance(1_000);
   await maintenance.close();
-  await sleep(100);
+  await yieldToEventLoop();
   assert.is(checks(), 0);
 });
 
 test('maintenance begins with the first tick, and ends with close()', async () => {
-  const { maintenance, checks } = maintenanceOf(1);
-  // Its timer lets the process end; this one does not.
-  const held = setInterval(() => {}, 1_000);
-  await until('the first check', () => checks() > 0).finally(() => clearInterval(held));
+  const clock = new FakeClock();
+  const { maintenance, checks } = maintenanceOf(1_000, clock);
+  clock.advance(1_000);
+  while (checks() === 0) await yieldToEventLoop();
   await maintenance.close();
   const seen = checks();
-  await sleep(50);
+  clock.advance(10_000);
+  await yieldToEventLoop();
   assert.is(checks(), seen);
 });
 

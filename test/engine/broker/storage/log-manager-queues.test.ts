@@ -1,5 +1,4 @@
 // The leader of a queue copies unfinished jobs to the end of its log, and then deletes the originals.
-import { setTimeout as sleep } from 'node:timers/promises';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { topicConfig } from '../../../../src/engine/common/config.ts';
@@ -136,11 +135,11 @@ test('a follower that lacks the copies keeps the originals until it has them', (
     await brokers.get(1).deleteRecords(0, ORIGINALS, 5_000);
     const announce = async (): Promise<void> => {
       brokers.get(1).catchUp.announceLogStart(2);
-      await sleep(5);
+      await brokers.deliver();
     };
     for (let round = 0; round < 6; round++) {
       await announce();
-      (brokers.get(2).clock as FakeClock).advance(10);
+      brokers.clock.advance(10);
     }
     assert.equal([brokers.replica(2, 0).log.leo, logStarts(brokers)[1]], [ORIGINALS, 0]);
     await pass(3);

@@ -10,7 +10,7 @@ import { encodeProducers } from '../../../../src/engine/log/segments/producer-sn
 import { yieldToEventLoop } from '../../../../src/engine/platform/clock.ts';
 import { FakeClock } from '../../coordinator/environment-fixtures.ts';
 import { withDirectory } from '../../data-directory/directory-fixtures.ts';
-import { keepHouse, withBrokers } from '../broker-fixtures.ts';
+import { withBrokers } from '../broker-fixtures.ts';
 
 const assigned = {
   info: { id: 0, topic: 't', partition: 0, replicas: [1], isr: [1], leader: 1, epoch: 0 },
@@ -36,7 +36,7 @@ async function indexFiles({ config, rounds, batches, valueBytes }: Written): Pro
       for (let round = 0; round < rounds; round++) {
         for (let n = 0; n < batches; n++) brokers.append(0, 1, valueBytes);
         await brokers.settle();
-        await keepHouse(clock);
+        await brokers.keepHouse();
         found.push(readdirSync(join(path, 't-0')).filter((name) => name.endsWith('.index')).length);
       }
     });
@@ -78,7 +78,7 @@ test('the producers that a replica took over from its leader survive a kill, eve
       brokers.replica(1, 0).log.restartAt(100, encodeProducers(producers, { offset: 100, leaderEpoch: 0 }));
       brokers.append(0, 3);
       await brokers.settle();
-      await keepHouse(clock);
+      await brokers.keepHouse();
     });
     await withBrokers({ count: 1, durability: 'os', logDirOf }, async (brokers) => {
       await brokers.get(1).assign([{ ...assignment, isKept: true }], new Map());
@@ -143,10 +143,10 @@ test('records are kept for as long as they should be although the wall clock is 
       const { log } = brokers.replica(1, 0);
       for (const hours of [24, -48]) {
         clock.step(hours * 3_600_000);
-        await keepHouse(clock);
+        await brokers.keepHouse();
         assert.is(log.logStart, 0);
       }
-      for (let passedMs = 0; passedMs < 60_000; passedMs += CHECKPOINT_INTERVAL_MS) await keepHouse(clock);
+      for (let passedMs = 0; passedMs < 60_000; passedMs += CHECKPOINT_INTERVAL_MS) await brokers.keepHouse();
       assert.is(log.logStart, 1);
     });
   }));
@@ -178,7 +178,7 @@ test('housekeeping of many logs lets the broker work in between', () =>
         iterations++;
         return yieldToEventLoop();
       };
-      await keepHouse(clock);
+      await brokers.keepHouse();
       assert.ok(iterations >= 10, `${iterations}`);
     });
   }));
@@ -198,7 +198,7 @@ test('storing many segments of one log lets the broker work in between', () =>
         seen.push(readdirSync(join(path, 't-0')).filter((name) => name.endsWith('.index')).length);
         return yieldToEventLoop();
       };
-      await keepHouse(clock);
+      await brokers.keepHouse();
       assert.ok((seen.at(-1) as number) >= 110, `${seen}`);
       for (const [n, count] of seen.entries()) assert.ok(count - (seen[n - 1] ?? 0) <= 4, `${seen}`);
     });

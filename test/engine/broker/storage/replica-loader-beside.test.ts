@@ -22,7 +22,7 @@ import { withDirectory } from '../../data-directory/directory-fixtures.ts';
 import { FaultyDisk } from '../../log/files/faulty-disk.ts';
 import { readAll } from '../../log/log-fixtures.ts';
 import { put } from '../../log/partition-fixtures.ts';
-import { type Brokers, keepHouse, withBrokers } from '../broker-fixtures.ts';
+import { type Brokers, withBrokers } from '../broker-fixtures.ts';
 
 const SEGMENT_BYTES = 16_384;
 const assignment = {
@@ -109,7 +109,7 @@ test('no file beside the segments keeps a record from being read, whatever has b
       await broker.assign([assignment], new Map());
       for (let epoch = 1; epoch <= EPOCHS; epoch++) {
         await write(brokers, epoch);
-        await keepHouse(clock);
+        await brokers.keepHouse();
         if (epoch === 2) older = filesIn(path);
         if (epoch === 3) assert.is((await broker.deleteRecords(0, 50, 5_000)).error, 'NONE');
       }
