@@ -4,6 +4,7 @@ import { BrokerAvailability } from '../../../src/engine/coordinator/broker-avail
 import { BrokerLifecycle } from '../../../src/engine/coordinator/broker-lifecycle.ts';
 import type { BrokerRegistry } from '../../../src/engine/coordinator/broker-registry.ts';
 import type { Command } from '../../../src/engine/core/metadata/commands.ts';
+import { dice } from '../../tools/seed.ts';
 import { assertRejected, outcomeOf } from '../client/error-assertions.ts';
 import { settled, withFakeBrokers } from './fake-brokers.ts';
 
@@ -66,21 +67,8 @@ test('a decision to fence a broker names the incarnation that was lost, not a la
   assert.equal(decisions[0]?.(), { type: 'fence-broker', broker: 1, epoch: 7 });
 });
 
-/** Much longer than anything takes here, and shorter than any time limit of a call. */
-const SOON_MS = 4_000;
-
-/** Fails if the calls have not ended soon. */
-async function soon(...calls: readonly Promise<unknown>[]): Promise<void> {
-  let cancel = (): void => undefined;
-  const late = new Promise((_, reject) => {
-    const timer = setTimeout(() => reject(new Error('a call has not ended in time')), SOON_MS);
-    cancel = () => clearTimeout(timer);
-  });
-  await Promise.race([Promise.all(calls), late]).finally(cancel);
-}
-
 test('a broker can be stopped, killed, restarted or removed at every moment of its start', () =>
-  withFakeBrokers(4, async ({ coordinator, hold, stateOf }) => {
+  withFakeBrokers(4, async ({ coordinator, hold, stateOf, soon }) => {
     const { lifecycle } = coordinator;
     for (const moment of ['online', 'partitions'] as const) {
       for (const call of ['stop', 'kill', 'restart'] as const) {
@@ -101,7 +89,7 @@ test('a broker can be stopped, killed, restarted or removed at every moment of i
   }));
 
 test('a broker that is slow to stop holds up neither topics nor other brokers', () =>
-  withFakeBrokers(3, async ({ coordinator, threads, hold, stateOf }) => {
+  withFakeBrokers(3, async ({ coordinator, threads, hold, stateOf, soon }) => {
     const { lifecycle, topicChanges } = coordinator;
     await lifecycle.stop(2);
     hold('close');
@@ -119,7 +107,7 @@ test('a broker that is slow to stop holds up neither topics nor other brokers', 
   }));
 
 test('a thread that has closed its files and does not end is ended', () =>
-  withFakeBrokers(3, async ({ coordinator, hold, stateOf }) => {
+  withFakeBrokers(3, async ({ coordinator, hold, stateOf, soon }) => {
     hold('exit');
     const id = await coordinator.lifecycle.add();
     await soon(coordinator.lifecycle.stop(id));
@@ -127,7 +115,7 @@ test('a thread that has closed its files and does not end is ended', () =>
   }));
 
 test('a broker whose thread dies before it runs fails to start at once', () =>
-  withFakeBrokers(3, async ({ coordinator, threads, hold }) => {
+  withFakeBrokers(3, async ({ coordinator, threads, hold, soon }) => {
     await coordinator.lifecycle.stop(2);
     hold('online');
     const started = outcomeOf(coordinator.lifecycle.start(2));
@@ -138,22 +126,17 @@ test('a broker whose thread dies before it runs fails to start at once', () =>
   }));
 
 test('whatever several callers ask for at once, each call ends, and the last one counts', () =>
-  withFakeBrokers(3, async ({ coordinator, stateOf }) => {
+  withFakeBrokers(3, async ({ coordinator, stateOf, soon }) => {
     const { lifecycle } = coordinator;
     const calls = ['start', 'stop', 'kill', 'restart', 'wipe'] as const;
-    let seed = 7;
-    const next = (below: number): number => {
-      seed = (seed * 48_271) % 2_147_483_647;
-      return seed % below;
-    };
     for (let round = 0; round < 25; round++) {
       const made: string[] = [];
       const ended: Promise<unknown>[] = [];
       for (let n = 0; n < 5; n++) {
-        const call = calls[next(calls.length)];
+        const call = dice.pick(calls);
         made.push(call);
         ended.push(outcomeOf(lifecycle[call](2)));
-        for (let decisions = next(4); decisions > 0; decisions--)
+        for (let decisions = dice.below(4); decisions > 0; decisions--)
           await new Promise((resolve) => setImmediate(resolve));
       }
       await soon(...ended).catch((error) => assert.unreachable(`${made}: ${error.message}`));
@@ -162,7 +145,7 @@ test('whatever several callers ask for at once, each call ends, and the last one
   }));
 
 test('brokers that have lost the quorum start one after the other, even if one dies on the way', () =>
-  withFakeBrokers(3, async ({ coordinator, threads, stateOf }) => {
+  withFakeBrokers(3, async ({ coordinator, threads, stateOf, soon }) => {
     const { lifecycle } = coordinator;
     await soon(lifecycle.kill(2), lifecycle.kill(3));
     await soon(lifecycle.start(2));

@@ -5,14 +5,14 @@ import { topicDefaults } from '../../../src/engine/common/config.ts';
 import { Coordinator } from '../../../src/engine/coordinator/coordinator.ts';
 import type { BrokerThread } from '../../../src/engine/coordinator/environment.ts';
 import { openDataDirectory } from '../../../src/engine/data-directory/data-directory.ts';
-import { systemClock } from '../../../src/engine/platform/clock.ts';
-import type { Clock } from '../../../src/engine/platform/ports.ts';
+import { yieldToEventLoop } from '../../../src/engine/platform/clock.ts';
+import { withTimeout } from '../../../src/engine/platform/timers.ts';
 import type {
   BrokerThreadData,
   ControlRequest,
   OpenedReplica,
 } from '../../../src/engine/shared/control-messages.ts';
-import { clusterEnvironment } from './environment-fixtures.ts';
+import { clusterEnvironment, FakeClock } from './environment-fixtures.ts';
 
 /** A request that a test can hold back, or the beginning or the end of the thread. */
 type Moment = ControlRequest['type'] | 'online' | 'exit';
@@ -92,6 +92,28 @@ export interface FakeCluster {
   stateOf(broker: number): string | undefined;
   /** Lets time pass for the checks that come every second. */
   advance(seconds: number): Promise<void>;
+  /** Rejects if the calls have not ended soon. */
+  soon(...calls: readonly Promise<unknown>[]): Promise<unknown>;
+}
+
+/** Much longer than anything takes here, and shorter than any time limit of a call. */
+const SOON_MS = 4_000;
+const ITERATIONS_PER_MS = 20;
+
+/** A clock that counts iterations of the event loop, so that a busy machine makes nothing late. */
+class IterationClock extends FakeClock {
+  override yieldToEventLoop = yieldToEventLoop;
+  #iterations = 0;
+  #next = setImmediate(() => this.#count());
+
+  stop(): void {
+    clearImmediate(this.#next);
+  }
+
+  #count(): void {
+    this.#next = setImmediate(() => this.#count());
+    if (++this.#iterations % ITERATIONS_PER_MS === 0) this.advance(1);
+  }
 }
 
 /** Lets everything happen that is due. */
@@ -110,17 +132,7 @@ export async function withFakeBrokers(
     threads.push(thread);
     return thread;
   };
-  let passedMs = 0;
-  const checks = new Set<() => void>();
-  const clock: Clock = {
-    ...systemClock,
-    nowMs: () => systemClock.nowMs() + passedMs,
-    every: (everyMs, check) => {
-      if (everyMs !== 1_000) return systemClock.every(everyMs, check);
-      checks.add(check);
-      return () => checks.delete(check);
-    },
-  };
+  const clock = new IterationClock();
   const coordinator = await Coordinator.start({
     durability: 'memory',
     directory: await openDataDirectory(undefined, 'memory', brokers),
@@ -142,15 +154,16 @@ export async function withFakeBrokers(
       stateOf: (broker) => coordinator.brokers.find(broker)?.handle.state,
       advance: async (seconds) => {
         for (let n = 0; n < seconds; n++) {
-          passedMs += 1_000;
-          for (const check of checks) check();
+          clock.lag(1_000);
           await settled();
         }
       },
+      soon: (...calls) =>
+        withTimeout(clock, Promise.all(calls), SOON_MS, () => new Error('a call has not ended in time')),
     });
   } finally {
     held = [];
     for (const thread of threads) thread.release();
-    await coordinator.close();
+    await coordinator.close().finally(() => clock.stop());
   }
 }
