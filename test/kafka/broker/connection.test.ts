@@ -1,6 +1,6 @@
 // One connection whose requests the test receives and responds to, over a real socket.
 import { once } from 'node:events';
-import { type AddressInfo, createServer } from 'node:net';
+import { type AddressInfo, createServer, type Socket } from 'node:net';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { MetadataCache } from '../../../src/engine/broker/api/handler-host.ts';
@@ -9,13 +9,14 @@ import {
   MAX_IN_FLIGHT_REQUESTS,
   MAX_POOLED_BUFFER_BYTES,
 } from '../../../src/engine/common/limits.ts';
+import { yieldToEventLoop } from '../../../src/engine/platform/clock.ts';
 import { heartbeat } from '../../../src/groups/protocol/groups.ts';
 import type { Login } from '../../../src/kafka/broker/api/login.ts';
 import { BufferPool } from '../../../src/kafka/broker/buffer-pool.ts';
 import { Connection, type ConnectionOwner } from '../../../src/kafka/broker/connection.ts';
 import { produce } from '../../../src/kafka/protocol/records.ts';
 import type { Api } from '../../../src/rpc/protocol/schema/message.ts';
-import { sleep, until } from '../../threads/fixtures.ts';
+import { until } from '../../threads/fixtures.ts';
 import { encodeRequest, WireClient } from '../../threads/wire-client.ts';
 
 /** What a socket reads at once, and what systems buffer between two of them, are not the connection's. */
@@ -27,13 +28,13 @@ const HUGE_BYTES = 32 << 20;
 interface Served {
   readonly client: WireClient;
   readonly connection: Connection;
+  /** The connection's end of the socket. */
+  readonly socket: Socket;
   /** How much the owner believes to be held. */
   bufferedBytes: number;
   isClosed: boolean;
-  /** Timers that were neither cancelled nor due. */
+  /** Timers that were not cancelled. They never fire, unless they have no delay. */
   timers: number;
-  /** Makes timers this many times slower. */
-  slowness: number;
   /** How often the connection has waited for a timer with its socket paused. */
   yields: number;
 }
@@ -45,7 +46,7 @@ async function withConnection(run: (served: Served) => Promise<void>): Promise<v
   const accepted = once(server, 'connection');
   const client = await WireClient.connect(`127.0.0.1:${(server.address() as AddressInfo).port}`);
   const [socket] = await accepted;
-  const state = { bufferedBytes: 0, isClosed: false, timers: 0, slowness: 1, yields: 0 };
+  const state = { bufferedBytes: 0, isClosed: false, timers: 0, yields: 0 };
   const owner: ConnectionOwner = {
     cluster: {} as MetadataCache,
     buffers: new BufferPool(),
@@ -59,24 +60,15 @@ async function withConnection(run: (served: Served) => Promise<void>): Promise<v
       state.isClosed = true;
     },
     schedule: (delayMs, callback) => {
-      state.timers++;
       if (socket.isPaused()) state.yields++;
-      const end = (): void => {
-        state.timers--;
-      };
-      const timer = setTimeout(() => {
-        end();
-        callback();
-      }, delayMs * state.slowness);
-      return () => {
-        clearTimeout(timer);
-        end();
-      };
+      if (delayMs === 0) setImmediate(callback);
+      else state.timers++;
+      return () => state.timers--;
     },
   };
   const connection = new Connection(socket, owner);
   try {
-    await run(Object.assign(state, { client, connection }));
+    await run(Object.assign(state, { client, connection, socket }));
   } finally {
     await client.close();
     server.close();
@@ -96,6 +88,11 @@ async function take({ connection }: Served): Promise<Buffer> {
     return taken !== undefined;
   });
   return taken as Buffer;
+}
+
+/** Whether the connection has stopped reading, although more has arrived. */
+function isBlocked({ socket }: Served): boolean {
+  return socket.isPaused() && socket.readableLength > 0;
 }
 
 /** A response with nothing but the correlation id, and zeros. */
@@ -134,8 +131,7 @@ test('produce requests are served side by side, and get their responses in order
     responses[2]();
     responses[1]();
     connection.flush();
-    await sleep(20);
-    assert.equal(client.responded, []);
+    assert.is(served.socket.bytesWritten, 0);
     responses[0]();
     connection.flush();
     await until('all get responses', () => client.responded.length === 3);
@@ -147,8 +143,10 @@ test('nothing more is read while too many requests wait, and none is lost', () =
     const { client, connection } = served;
     const count = 400;
     for (let n = 1; n <= count; n++) client.socket.write(request(produce, n, 30_000));
-    await until('the client has to wait', () => served.bufferedBytes >= CONNECTION_BUFFER_BYTES);
-    await sleep(50);
+    await until(
+      'the client has to wait',
+      () => served.bufferedBytes >= CONNECTION_BUFFER_BYTES && isBlocked(served),
+    );
     assert.ok(
       served.bufferedBytes < CONNECTION_BUFFER_BYTES + SLACK_BYTES,
       `${served.bufferedBytes} bytes are held`,
@@ -170,8 +168,7 @@ test('less waits for a client that has not logged in, and nothing once it has le
     connection.expectLogin(login as Login, 60_000);
     const count = 100;
     for (let n = 1; n <= count; n++) client.socket.write(request(produce, n, 30_000));
-    await until('something waits', () => served.bufferedBytes > 0);
-    await sleep(200);
+    await until('the client has to wait', () => isBlocked(served));
     assert.ok(served.bufferedBytes < CONNECTION_BUFFER_BYTES / 2, `${served.bufferedBytes} bytes are held`);
     login.user = 'alice';
     for (let n = 1; n <= count; n++) {
@@ -191,17 +188,13 @@ test('a client that does not read its responses gets no more requests served', (
     client.socket.pause();
     const count = 100;
     for (let n = 1; n <= count; n++) client.socket.write(request(heartbeat, n));
+    await until('all requests have arrived', () => served.socket.bytesRead === client.socket.bytesWritten);
     let responded = 0;
-    for (let idle = 0; idle < 50; idle++) {
-      const taken = connection.nextRequest();
-      if (taken === undefined) {
-        await sleep(1);
-        continue;
-      }
-      idle = 0;
+    for (let taken = connection.nextRequest(); taken !== undefined; taken = connection.nextRequest()) {
       responded++;
       connection.reserveResponse()(responseTo(taken, LARGE_BYTES));
       connection.flush();
+      await yieldToEventLoop();
     }
     assert.ok(responded < count / 2, `${responded} requests were served`);
     assert.ok(served.bufferedBytes < CONNECTION_BUFFER_BYTES + LARGE_BYTES + SLACK_BYTES);
@@ -300,8 +293,6 @@ test('a response that comes too late for its connection does not cut off those b
     const [first, second] = [await take(served), await take(served)];
     const [respondFirst, respondSecond] = [connection.reserveResponse(), connection.reserveResponse()];
     respondFirst(responseTo(first, HUGE_BYTES));
-    // On a busy machine, reading the response takes longer than the connection lingers.
-    served.slowness = 100;
     connection.end();
     respondSecond(responseTo(second));
     connection.flush();

@@ -8,8 +8,9 @@ import { fetch, listOffsets, offsetForLeaderEpoch, produce } from '../../../src/
 import { metadata } from '../../../src/kafka/protocol/topics.ts';
 import { partitionOf } from '../../cluster/helpers.ts';
 import { encodeBatch } from '../../engine/log/batch/record-batch-fixtures.ts';
-import { type FixtureOptions, sleep, until, withCluster } from '../../threads/fixtures.ts';
+import { type FixtureOptions, until, withCluster } from '../../threads/fixtures.ts';
 import { WireClient } from '../../threads/wire-client.ts';
+import { ENDLESS_MS, untilServed } from './long-polls.ts';
 
 /** A broker waits longer than this for the successor of a deleted topic. */
 const RECREATE_MS = 250;
@@ -114,9 +115,9 @@ test('a response waits until there is as much as the client asks for, or its tim
     const begunMs = performance.now();
     assert.equal(await reader.count({ minBytes: 2 * BATCH_BYTES, maxWaitMs: 100 }), [1]);
     assert.ok(performance.now() - begunMs >= 99);
-    const counted = reader.count({ minBytes: 3 * BATCH_BYTES, maxWaitMs: 20_000 });
+    const counted = reader.count({ minBytes: 3 * BATCH_BYTES, maxWaitMs: ENDLESS_MS });
     await send(cluster, 1);
-    await sleep(20);
+    await untilServed(reader.client);
     assert.is(reader.client.responded.length, 1);
     await send(cluster, 1);
     assert.equal(await counted, [3]);
@@ -146,8 +147,8 @@ test('a broker without a replica of the partition names the leader, and says so 
 test('a client that waits for more hears that the topic was deleted', () =>
   withReader({}, async (cluster, reader) => {
     await send(cluster, 1);
-    const fetched = reader.fetch({ minBytes: 1 << 20, maxWaitMs: 20_000 });
-    await sleep(20);
+    const fetched = reader.fetch({ minBytes: 1 << 20, maxWaitMs: ENDLESS_MS });
+    await untilServed(reader.client);
     await cluster.admin.deleteTopic('t');
     assert.is(errorCode((await fetched).partitions[0].errorCode), 'UNKNOWN_TOPIC_OR_PARTITION');
   }));
@@ -155,8 +156,8 @@ test('a client that waits for more hears that the topic was deleted', () =>
 test('a client that waits for more is served by a broker that leads no longer', () =>
   withReader({ brokers: 2 }, async (cluster, reader) => {
     await send(cluster, 1);
-    const counted = reader.count({ minBytes: 2 * BATCH_BYTES, maxWaitMs: 20_000 });
-    await sleep(20);
+    const counted = reader.count({ minBytes: 2 * BATCH_BYTES, maxWaitMs: ENDLESS_MS });
+    await untilServed(reader.client);
     const { leader, replicas } = partitionOf(cluster);
     const reversed = replicas.toReversed();
     await cluster.admin.reassign([{ topic: 't', partition: 0, replicas: reversed }]);
@@ -226,18 +227,16 @@ test('a client in the rack of a follower is sent there, and served', () =>
     const { leader } = partitionOf(cluster);
     const rackOf = (id: number): string => 'abc'[id - 1];
     const near = (leader % 3) + 1;
-    const begunMs = performance.now();
-    const [redirected] = (await reader.fetch({ offset: 1, rackId: rackOf(near), maxWaitMs: 10_000 }))
+    const [redirected] = (await reader.fetch({ offset: 1, rackId: rackOf(near), maxWaitMs: ENDLESS_MS }))
       .partitions;
     assert.is(redirected.preferredReadReplica, near);
-    assert.ok(performance.now() - begunMs < 5_000, 'there is nothing to wait for here');
     for (const rackId of [rackOf(leader), 'elsewhere', '']) {
       const [served] = (await reader.fetch({ rackId })).partitions;
       assert.is(served.preferredReadReplica, -1);
       assert.ok(served.records?.length);
     }
     const follower = await Reader.of(cluster, near);
-    assert.equal(await follower.count({ rackId: rackOf(near), maxWaitMs: 10_000 }), [1]);
+    assert.equal(await follower.count({ rackId: rackOf(near), maxWaitMs: ENDLESS_MS }), [1]);
     await follower.client.close();
   }));
 
@@ -262,7 +261,7 @@ test('a client that goes on at its offset in a deleted topic does not skip the f
     await until('the topic is recreated before the broker reports it as missing', async () => {
       await send(cluster, 3);
       assert.equal(await reader.count({ offset: 0 }), [3]);
-      const waiting = reader.fetch({ offset: 3, maxWaitMs: 20_000 });
+      const waiting = reader.fetch({ offset: 3, maxWaitMs: ENDLESS_MS });
       const begunMs = performance.now();
       await Promise.all([cluster.admin.deleteTopic('t'), cluster.admin.createTopic('t')]);
       const isInTime = performance.now() - begunMs < RECREATE_MS;

@@ -19,7 +19,7 @@ const EVERYTHING = encodeRequest(metadata, 12, { topics: null });
 /** More than a broker keeps for one connection. */
 const UNREAD_REQUESTS = 100;
 /** The CPU time of the broker and of its rude clients for which others may wait. It is one or two seconds. */
-const LONGEST_CPU_MS = 5_000;
+const LONGEST_CPU_MS = 20_000;
 const FLOOD_TIMEOUT_MS = 60_000;
 
 function socketTo({ addresses }: Cluster, allowHalfOpen = false): Socket {

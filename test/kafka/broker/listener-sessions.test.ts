@@ -1,4 +1,5 @@
 // Fetch sessions (KIP-227): requests and responses that name only what has changed.
+// only in test:all: it starts a cluster for each test
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { errorCode } from '../../../src/engine/common/errors.ts';
@@ -8,8 +9,9 @@ import { FetchSession } from '../../../src/kafka/broker/api/fetch-session.ts';
 import { fetch } from '../../../src/kafka/protocol/records.ts';
 import { metadata } from '../../../src/kafka/protocol/topics.ts';
 import type { Decoded } from '../../../src/rpc/protocol/schema/message.ts';
-import { sleep, withCluster } from '../../threads/fixtures.ts';
+import { withCluster } from '../../threads/fixtures.ts';
 import { WireClient } from '../../threads/wire-client.ts';
+import { ENDLESS_MS, untilServed } from './long-polls.ts';
 
 const options = { brokers: 1, partitions: 4, listen: { port: 0 } };
 
@@ -77,8 +79,8 @@ for (const usesTopicIds of [false, true]) {
       assert.equal(await reader.fetch({ offsets: everything }), all);
       assert.ok(reader.id > 0);
       assert.equal(await reader.fetch(), []);
-      const waiting = reader.fetch({ maxWaitMs: 20_000 });
-      await sleep(20);
+      const waiting = reader.fetch({ maxWaitMs: ENDLESS_MS });
+      await untilServed(reader.client);
       await producer.send('t', { value: 'v', partition: 2 });
       assert.equal(await waiting, [[2, true]]);
       assert.equal(await reader.fetch(), [[2, true]], 'it has not read on');

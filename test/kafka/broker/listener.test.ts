@@ -1,12 +1,14 @@
 // A whole cluster, asked by clients over sockets.
+// only in test:all: it starts a cluster for each test
 
 import { randomBytes } from 'node:crypto';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Broker } from '../../../src/engine/broker/broker.ts';
+import { describeClusterConfig } from '../../../src/engine/common/cluster-config.ts';
+import { topicConfig } from '../../../src/engine/common/config.ts';
 import { errorNumber } from '../../../src/engine/common/errors.ts';
 import {
-  BROKER_STOP_TIMEOUT_MS,
   ITERATION_BYTES,
   LISTENER_BUFFER_BYTES,
   MAX_REQUEST_BYTES,
@@ -20,10 +22,11 @@ import { apiVersions } from '../../../src/kafka/protocol/cluster.ts';
 import { fetch, produce } from '../../../src/kafka/protocol/records.ts';
 import { metadata } from '../../../src/kafka/protocol/topics.ts';
 import { partitionOf } from '../../cluster/helpers.ts';
-import { withBrokers } from '../../engine/broker/broker-fixtures.ts';
+import { type Brokers, withBrokers } from '../../engine/broker/broker-fixtures.ts';
 import { encodeBatch } from '../../engine/log/batch/record-batch-fixtures.ts';
-import { assertReplicated, sleep, until, withCluster } from '../../threads/fixtures.ts';
+import { assertReplicated, until, withCluster } from '../../threads/fixtures.ts';
 import { encodeRequest, WireClient } from '../../threads/wire-client.ts';
+import { ENDLESS_MS, untilServed } from './long-polls.ts';
 
 const options = { brokers: 1, listen: { port: 0 } };
 
@@ -34,7 +37,7 @@ function records(value = 'v', count = 1): Buffer {
 function produceRequest(acks: number, batch = records()) {
   return {
     acks,
-    timeoutMs: 5_000,
+    timeoutMs: 30_000,
     topicData: [{ name: 't', partitionData: [{ index: 0, records: batch }] }],
   };
 }
@@ -101,14 +104,12 @@ test('a batch that is too large for shared memory is replicated, and every clien
 test('a long poll completes as soon as there are records', () =>
   withCluster(options, async (cluster) => {
     const [reader, writer] = [await connect(cluster), await connect(cluster)];
-    const begunMs = performance.now();
-    const fetched = reader.ask(fetch, 11, fetchRequest(20_000));
-    await sleep(50);
+    const fetched = reader.ask(fetch, 11, fetchRequest(ENDLESS_MS));
+    await untilServed(reader);
     assert.equal(reader.responded, []);
     await writer.ask(produce, 9, produceRequest(-1));
     const { responses } = await fetched;
     assert.ok(responses[0].partitions[0].records?.length);
-    assert.ok(performance.now() - begunMs < 10_000);
     await Promise.all([reader.close(), writer.close()]);
   }));
 
@@ -129,10 +130,8 @@ test('a cluster that closes ends its connections, also those with a long poll', 
     const [idle, polling] = [await connect(cluster), await connect(cluster)];
     polling.socket.write(encodeRequest(fetch, 11, fetchRequest(60_000)));
     assert.is((await idle.ask(apiVersions, 0, {})).errorCode, 0);
-    const begunMs = performance.now();
     await cluster.close();
     await Promise.all([idle.ended, polling.ended]);
-    assert.ok(performance.now() - begunMs < BROKER_STOP_TIMEOUT_MS);
     let rejection: unknown;
     await WireClient.connect(`127.0.0.1:${idle.socket.remotePort ?? cluster.addresses[0]}`).catch((error) => {
       rejection = error;
@@ -178,42 +177,67 @@ test('clients that hold too much memory altogether lose the largest connections'
     process.off('warning', ignore);
   }));
 
-/** A broker that runs its iterations when the test says so. */
+/** A broker with the topic 't', which runs its iterations and timers when the test says so. */
 function withBroker(
-  run: (broker: Broker, listen: (port: number) => Promise<ListenResult>) => Promise<void>,
+  run: (broker: Broker, listen: (port: number) => Promise<ListenResult>, brokers: Brokers) => Promise<void>,
 ): Promise<void> {
   const cluster = newClusterHandle('c');
   return withBrokers({ count: 1, cluster }, async (brokers) => {
     const broker = brokers.get(1);
+    const { info } = brokers.replica(1, brokers.addPartition());
+    await brokers.settle();
     const view = {
       clusterId: 'c',
-      config: {},
+      config: describeClusterConfig({}, topicConfig({})),
       brokers: [],
-      topics: [],
+      topics: [
+        { topicId: 'A'.repeat(22), name: 't', config: topicConfig({}), partitions: [info], version: 0 },
+      ],
       access: { acls: [] },
       version: 0,
     };
     const server = new AttachServer(systemPlatform, cluster, () => view);
-    await run(broker, (port) => broker.messages.listen({ host: '127.0.0.1', port }));
-    await broker.close();
-    server.close();
+    try {
+      await run(broker, (port) => broker.messages.listen({ host: '127.0.0.1', port }), brokers);
+    } finally {
+      await broker.close();
+      server.close();
+    }
   });
 }
 
+test('a broker closes without waiting for a long poll', () =>
+  withBroker(async (broker, listen, brokers) => {
+    const client = await WireClient.connect(`127.0.0.1:${portOf(await listen(0))}`);
+    client.socket.write(encodeRequest(fetch, 11, fetchRequest(ENDLESS_MS)));
+    await until('the request waits', () => {
+      broker.runOnce();
+      return brokers.replica(1, 0).reads.size === 1;
+    });
+    await broker.close();
+    await client.ended;
+  }));
+
 test('a client with very many requests does not keep the others waiting', () =>
-  withBroker(async (broker, listen) => {
+  withBroker(async (broker, listen, brokers) => {
     const address = `127.0.0.1:${portOf(await listen(0))}`;
     const [busy, other] = [await WireClient.connect(address), await WireClient.connect(address)];
     const request = encodeRequest(apiVersions, 0, {});
     const perIteration = ITERATION_BYTES / MIN_BATCH_COST_BYTES;
+    for (const { socket } of [busy, other]) socket.write(request);
+    await until('the broker has accepted both', () => {
+      broker.runOnce();
+      return busy.responded.length + other.responded.length === 2;
+    });
+    // What is written to a local socket is read in the next iteration of the event loop.
     busy.socket.write(Buffer.concat(Array.from({ length: 3 * perIteration }, () => request)));
-    await until('the busy client is heard', () => broker.hasWork());
+    await brokers.deliver();
     other.socket.write(request);
-    await sleep(20);
+    await brokers.deliver();
     broker.runOnce();
     broker.runOnce();
-    await until('the other client gets a response', () => other.responded.length === 1);
-    assert.ok(busy.responded.length < 2 * perIteration);
+    await until('the other client gets a response', () => other.responded.length === 2);
+    assert.ok(busy.responded.length <= 2 * perIteration);
     await Promise.all([busy.close(), other.close()]);
   }));
 

@@ -1,4 +1,5 @@
 // Where brokers listen, and what clients hear of it.
+// only in test:all: it starts several clusters
 import type { AddressInfo } from 'node:net';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
@@ -48,15 +49,30 @@ test('clients are told the advertised addresses', async () => {
   });
 });
 
-test('clients are not told of a broker that hangs, until it is back', () =>
-  withCluster({ listen: { port: 0 }, sessionMs: 1_500 }, async (cluster) => {
-    const known = async (): Promise<number> => (await ask(cluster, metadata, { topics: [] })).brokers.length;
-    await until('all are known', async () => (await known()) === 3);
+test('clients are not told of a broker that hangs, until it is back', async () => {
+  // A stall may fence any broker, but only the paused one stays away.
+  const config = { 'broker.session.timeout.ms': 700 };
+  const cluster = await Cluster.start({ brokers: 3, durability: 'memory', listen: { port: 0 }, config });
+  const untilKnown = (ids: string): Promise<void> =>
+    until(`the brokers are ${ids}`, async () => {
+      const { brokers } = await ask(cluster, metadata, { topics: [] });
+      return (
+        brokers
+          .map(({ nodeId }) => nodeId)
+          .sort()
+          .join() === ids
+      );
+    });
+  try {
+    await untilKnown('1,2,3');
     await cluster.faults.pause(3);
-    await until('it is gone', async () => (await known()) === 2);
+    await untilKnown('1,2');
     await cluster.faults.resume(3);
-    await until('it is back', async () => (await known()) === 3);
-  }));
+    await untilKnown('1,2,3');
+  } finally {
+    await cluster.close();
+  }
+});
 
 test('a start opens the port of a broker that is fenced', async () => {
   const handle = {
