@@ -14,12 +14,13 @@ testWithPosix('mkfifo')(
     const directory = mkdtempSync(join(tmpdir(), 'tidemark-thread-'));
     const [script, pipe] = [join(directory, 'thread.cjs'), join(directory, 'pipe')];
     execFileSync('mkfifo', [pipe]);
-    // Reading a pipe blocks a thread of the pool until its writer closes it.
+    // Reading a pipe blocks a thread of the pool until its writer closes it. The pool takes work in order, so the
+    // read has begun when the stat ends.
     writeFileSync(
       script,
       `const fs = require('node:fs');
     fs.read(fs.openSync(${JSON.stringify(pipe)}, 'r'), () => undefined);
-    setTimeout(() => require('node:worker_threads').parentPort.postMessage({}), 100);`,
+    fs.stat('.', () => require('node:worker_threads').parentPort.postMessage({}));`,
     );
     const writer = openSync(pipe, 'r+');
     try {

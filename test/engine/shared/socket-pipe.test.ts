@@ -6,7 +6,7 @@ import * as assert from 'uvu/assert';
 import { CorruptFrameError } from '../../../native-free/sharedarraybuffer-utils/index.ts';
 import { connectTo, listenAt } from '../../../src/engine/platform/local-socket.ts';
 import { SocketPipe } from '../../../src/engine/shared/socket-pipe.ts';
-import { sleep, until } from '../../threads/fixtures.ts';
+import { until } from '../../threads/fixtures.ts';
 import { withDirectory } from '../data-directory/directory-fixtures.ts';
 import { seededRandom } from '../log/seeded-random.ts';
 
@@ -46,7 +46,7 @@ test('frames of any length arrive whole and in order, and a reader that waits ho
     const writer = new SocketPipe(one, { onChange: write, onClose: ignore });
     const reader = new SocketPipe(other, { onChange: ignore, onClose: ignore });
     write();
-    await sleep(100);
+    await until('both sockets are full', () => other.isPaused() && one.writableLength > 0);
     assert.ok(written < lengths.length);
     let read = 0;
     await until('all frames have arrived', () => {

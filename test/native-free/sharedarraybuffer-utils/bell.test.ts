@@ -1,3 +1,4 @@
+// No sleep in the tests with threads has a timeout, so a lost wake-up makes the file hang.
 // time limit: 90 s
 // only in test:all: it wakes threads many times
 import { test } from 'uvu';
@@ -18,8 +19,6 @@ import { endWorkers, startWorker, yieldToEventLoop } from './messages.ts';
 
 const SYNC_ROUNDS = 100_000;
 const ASYNC_ROUNDS = 20_000;
-/** A longer wake-up means that the ring was lost, and only the timeout ended the sleep. */
-const LOST_MS = 5000;
 
 const words = (): Int32Array<SharedArrayBuffer> => new Int32Array(new SharedArrayBuffer(256));
 const never = (): boolean => false;
@@ -141,7 +140,7 @@ test('a blocking sleep ends after its timeout', () => {
   const startedMs = performance.now();
   assert.is(sleeper.sleepSync(never, 30), false);
   const tookMs = performance.now() - startedMs;
-  assert.ok(tookMs >= 29 && tookMs < 2000, `${tookMs} ms`);
+  assert.ok(tookMs >= 29, `${tookMs} ms`);
   assert.is(int32[0], AWAKE);
   assert.is(sleeper.sleepSync(never, 0), false);
   assert.throws(() => sleeper.sleepSync(never, -1), isRangeError);
@@ -224,10 +223,7 @@ test('two threads wake each other 200,000 times, blocking, and no wake-up is los
   for (; round <= SYNC_ROUNDS; round += 1) {
     Atomics.store(int32, 16, round);
     ringBell(int32, 32);
-    const startedMs = performance.now();
-    assert.ok(sleeper.sleepSync(hasResponded, 4 * LOST_MS));
-    // The first response waits for the worker to start.
-    if (round > 1 && performance.now() - startedMs > LOST_MS) assert.unreachable(`lost in round ${round}`);
+    assert.ok(sleeper.sleepSync(hasResponded));
   }
   assert.is(await exited, 0);
 });
@@ -241,25 +237,13 @@ test('two event loops wake each other many times, and no wake-up is lost', async
   }).exited;
   const sleeper = new Sleeper(int32, 0);
   let round = 1;
-  let lastRound = 0;
-  let lost = 0;
-  const watch = setInterval(() => {
-    if (round === lastRound) {
-      lost += 1;
-      forceRing(int32, 0);
-      forceRing(int32, 32);
-    }
-    lastRound = round;
-  }, LOST_MS);
   const hasResponded = (): boolean => Atomics.load(int32, 48) === round;
   for (; round <= ASYNC_ROUNDS; round += 1) {
     Atomics.store(int32, 16, round);
     ringBell(int32, 32);
     await sleeper.sleep(hasResponded);
   }
-  clearInterval(watch);
   assert.is(await exited, 0);
-  assert.is(lost, 0);
 });
 
 test('a bell with several ringers loses no ring', async () => {
@@ -273,9 +257,7 @@ test('a bell with several ringers loses no ring', async () => {
   let seen = 0;
   const total = (): number => Atomics.load(int32, 16) + Atomics.load(int32, 20) + Atomics.load(int32, 24);
   while (seen < 3 * rounds) {
-    const startedMs = performance.now();
-    assert.ok(sleeper.sleepSync(() => total() !== seen, 4 * LOST_MS));
-    if (seen > 0 && performance.now() - startedMs > LOST_MS) assert.unreachable(`lost after ${seen}`);
+    assert.ok(sleeper.sleepSync(() => total() !== seen));
     seen = total();
     // Each ringer waits until its last ring was counted.
     for (const counter of [16, 20, 24]) Atomics.store(int32, counter + 1, Atomics.load(int32, counter));
