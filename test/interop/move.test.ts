@@ -11,6 +11,8 @@ import * as assert from 'uvu/assert';
 import { runCommandLine } from '../../src/cli/program.ts';
 import { DirectoryLock } from '../../src/engine/data-directory/directory-lock.ts';
 import type { Job, Queue } from '../../src/index.ts';
+import { restoreJobs } from '../../src/queue/backends/bullmq/restore.ts';
+import { Store } from '../../src/queue/backends/bullmq/store.ts';
 import type { StoredJob } from '../../src/queue/client/backend.ts';
 import { tidemark } from '../cli/fixtures.ts';
 import { launch } from '../cli/program-fixtures.ts';
@@ -399,26 +401,33 @@ testStores(
 
 const CHANGES = 'addJobs moveToActive retryJob moveToFailed moveToDelayed changeDelay promote changePriority';
 
-/** Lets BullMQ make only this many changes. Resolves to whether that has interrupted `run`. */
-async function interrupted(places: Places, changes: number, run: () => Promise<unknown>): Promise<boolean> {
-  const { prototype } = places.url.startsWith('redis') ? bull.RedisQueueBackend : bull.PostgresQueueBackend;
-  const methods = prototype as unknown as Record<string, (...parameters: unknown[]) => Promise<unknown>>;
-  const originals = Object.fromEntries(CHANGES.split(' ').map((name) => [name, methods[name]]));
+/** Restores the jobs, and lets BullMQ make only this many changes. Resolves to whether that was too few. */
+async function interrupted(
+  { name, url }: Places,
+  changes: number,
+  jobs: readonly StoredJob[],
+): Promise<boolean> {
+  const options = { connection: url, prefix: undefined, timeoutMs: LIMIT_MS, name: url };
+  const store = new Store(name, options, () => undefined);
+  await store.connected;
+  const methods = store.backend as unknown as Record<string, (...parameters: unknown[]) => Promise<unknown>>;
   const calls: Promise<unknown>[] = [];
-  for (const [name, method] of Object.entries(originals))
-    methods[name] = function (...parameters) {
+  for (const change of CHANGES.split(' ')) {
+    const method = methods[change].bind(methods);
+    methods[change] = (...parameters) => {
       if (calls.length === changes) return Promise.reject(new Error('interrupted'));
-      return calls[calls.push(method.apply(this, parameters)) - 1];
+      return calls[calls.push(method(...parameters)) - 1];
     };
+  }
   try {
-    await run();
+    await restoreJobs(store, jobs);
     return false;
   } catch (error) {
     assert.match((error as Error).message, 'interrupted');
     return true;
   } finally {
     await Promise.allSettled(calls);
-    Object.assign(methods, originals);
+    await store.close();
   }
 }
 
@@ -431,11 +440,7 @@ testStores('a move to it may stop after any step, and no worker runs what that l
   const due = { ...waiting, id: 'due', attempts: 1, errors: retrying.errors };
   for (const jobs of [[failed], [retrying], [waiting, due, { ...waiting, id: 'last' }]])
     for (const startsWorker of jobs.length === 1 ? [false, true] : [false]) {
-      for (
-        let changes = 1;
-        await interrupted(places, changes, () => target.backend.restore(jobs));
-        changes++
-      ) {
+      for (let changes = 1; await interrupted(places, changes, jobs); changes++) {
         if (startsWorker) {
           let runs = 0;
           // The worker takes the jobs that are in front of this one first.
