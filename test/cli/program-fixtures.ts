@@ -4,7 +4,7 @@ import { once } from 'node:events';
 import { text } from 'node:stream/consumers';
 import { fileURLToPath } from 'node:url';
 import * as assert from 'uvu/assert';
-import type { CommandResult } from './fixtures.ts';
+import { type CommandResult, tidemark } from './fixtures.ts';
 
 const COMMAND_LIMIT_MS = 60_000;
 /** A server runs for as long as its test file. */
@@ -59,13 +59,14 @@ export async function startServer(...args: string[]): Promise<Server> {
   return { ...started, ...JSON.parse(line) };
 }
 
-/** Runs a command that has to succeed, and returns what it prints. */
+/** Runs a command that has to succeed, and returns what it prints. Only one with input gets its own process. */
 export async function runOn(
   { bootstrap }: Pick<Server, 'bootstrap'>,
   args: readonly string[],
   input?: string,
 ): Promise<string> {
-  const { exitCode, out, err } = await launch([...args, '--bootstrap', bootstrap], input).ended;
+  const line = [...args, '--bootstrap', bootstrap];
+  const { exitCode, out, err } = await (input === undefined ? tidemark(...line) : launch(line, input).ended);
   assert.is(exitCode, 0, `${args.join(' ')}: ${err}`);
   assert.is(err, '');
   return out;

@@ -1,12 +1,11 @@
-// time limit: 120 s
-// only in test:all: it starts thirty processes
+// only in test:all: it starts a server and a cluster
 // The commands that change topics, replicas and leaders of a running cluster.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { partitionOf } from '../cluster/helpers.ts';
 import { allInSync, until, withCluster } from '../threads/fixtures.ts';
-import { linesOf } from './fixtures.ts';
-import { launch, runOn, type Server, startServer } from './program-fixtures.ts';
+import { linesOf, tidemark } from './fixtures.ts';
+import { runOn, type Server, startServer } from './program-fixtures.ts';
 
 let server: Server;
 
@@ -43,7 +42,7 @@ test('topics are altered, but not by a dry run or with a mistake', async () => {
     linesOf(await run(['configs', '--json'])).map(({ topic, property, value }) => [topic, property, value]);
   assert.equal(linesOf(await run([...change, '--dry-run', '--json'])), expected);
   await run(['topics', 'delete', 'b']);
-  const { exitCode } = await launch([...change, '--bootstrap', server.bootstrap]).ended;
+  const { exitCode } = await tidemark(...change, '--bootstrap', server.bootstrap);
   assert.is(exitCode, 2);
   assert.equal(await set(), [['a', 'segment.ms', 5000]]);
   await run(['topics', 'create', 'b', '--config', 'segment.ms=5000']);
@@ -89,7 +88,7 @@ test('all topics move together, also those of the cluster', async () => {
   const topics = linesOf(await run([...move, '--all'])).map(({ topic }) => topic);
   assert.equal([...new Set(topics)].sort(), ['__consumer_offsets', 'm']);
   for (const wrong of [move, [...move, '--all', 'm'], [...move, '--all', '--cancel']])
-    assert.is((await launch([...wrong, '--bootstrap', server.bootstrap]).ended).exitCode, 2);
+    assert.is((await tidemark(...wrong, '--bootstrap', server.bootstrap)).exitCode, 2);
   await run(['topics', 'delete', 'm']);
 });
 

@@ -1,6 +1,6 @@
 // time limit: 120 s
-// only in test:all: it starts seventy processes
-// The commands for a running cluster, each as a process of its own.
+// only in test:all: it starts a server, and a process for each input
+// The commands for a running cluster.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { connect } from '../../src/index.ts';
@@ -101,7 +101,7 @@ test('lines become records, and records become lines', async () => {
   assert.is(await run(['consume', 'lines', '--from', '2000-01-01', '--count', '1']), 'one\n');
 });
 
-test('a long input of short lines is written as fast as the brokers take it', async () => {
+test('a long input of short lines is written completely', async () => {
   const lines = 300_000;
   await run(['produce', 'long'], 'x\n'.repeat(lines));
   assert.match(await run(['topics']), new RegExp(`^long .* ${lines} +ok$`, 'm'));
@@ -233,7 +233,7 @@ test('without a cluster, a topic or a group the commands end with an error', asy
     [['consume', 'x', '--partition', '0', '--group', 'g'], 2, /--group/],
     [['status', '--bootstrap', 'a b'], 2, /host:port/],
   ] as const) {
-    const { exitCode, out, err } = await launch(args).ended;
+    const { exitCode, out, err } = await tidemark(...args);
     assert.is(exitCode, code, args.join(' '));
     assert.match(err, part);
     assert.is(out, '');

@@ -12,6 +12,7 @@ import * as assert from 'uvu/assert';
 import type { Terminal } from '../../src/cli/command-line.ts';
 import { handleKey } from '../../src/cli/start.ts';
 import { withCluster } from '../threads/fixtures.ts';
+import { tidemark } from './fixtures.ts';
 import { launch, program, runOn, startServer, withServer } from './program-fixtures.ts';
 
 async function withDirectory(use: (path: string) => Promise<void>): Promise<void> {
@@ -143,7 +144,7 @@ test('--brokers adds brokers to a directory in use, and removes some if no parti
 
 test('a port or a directory in use ends the command with exit code 1, and a wrong option with 2', () =>
   withDirectory(async (path) => {
-    await withServer(['--data', path], async ({ brokers }) => {
+    await withServer(['--data', path, '--brokers', '1'], async ({ brokers }) => {
       const [, port] = brokers[0].split(':');
       for (const [args, code, part] of [
         [['--port', port, '--brokers', '1'], 1, new RegExp(`${port}.*--port 0`)],
@@ -156,7 +157,10 @@ test('a port or a directory in use ends the command with exit code 1, and a wron
         [['--port', '0', '--http', port], 1, new RegExp(`${port}.*--http`)],
         [['--port', '0', '--http', 'page'], 2, /0\.0\.0\.0:8080/],
       ] as const) {
-        const { exitCode, out, err } = await launch(['start', ...args]).ended;
+        // A start that fails late must leave nothing that keeps its process alive.
+        const { exitCode, out, err } = await (code === 1
+          ? launch(['start', ...args]).ended
+          : tidemark('start', ...args));
         assert.is(exitCode, code, args.join(' '));
         assert.match(err, part);
         assert.is(out, '');
@@ -190,13 +194,13 @@ test('--config sets properties, also from a file, and --advertise is what client
 });
 
 test('--http serves the web console, and --json says where', () =>
-  withServer(['--http', '127.0.0.1:0'], async ({ http }) => {
+  withServer(['--brokers', '1', '--http', '127.0.0.1:0'], async ({ http }) => {
     assert.is((await fetch(`${http}/health/ready`)).status, 200);
   }));
 
 test('a temporary directory is removed at the end', async () => {
   let own: string[] = [];
-  await withServer([], async ({ child }) => {
+  await withServer(['--brokers', '1'], async ({ child }) => {
     own = readdirSync(tmpdir())
       .filter((name) => /^tidemark-\w{6}$/.test(name))
       .map((name) => join(tmpdir(), name))
