@@ -9,8 +9,7 @@ import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { type FixtureOptions, freePorts, until, withCluster } from '../threads/fixtures.ts';
 import { type CommandResult, linesOf, tidemark } from './fixtures.ts';
 
-/** No broker is fenced, however slow the machine is. */
-const OPTIONS: FixtureOptions = { listen: { port: 0 }, sessionMs: 120_000 };
+const OPTIONS: FixtureOptions = { listen: { port: 0 } };
 
 function brokers(cluster: Cluster, ...args: string[]): Promise<CommandResult> {
   return tidemark('brokers', ...args, '--bootstrap', cluster.addresses.join());

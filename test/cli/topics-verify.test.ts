@@ -109,7 +109,7 @@ test('records that are replaced or compacted during the comparison are no differ
   assert.equal(await compareReplicas(reader(shrinking, compact), true), { offsets: 7 });
 });
 
-const OPTIONS = { listen: { port: 0 }, sessionMs: 120_000 };
+const OPTIONS = { listen: { port: 0 } };
 
 async function verify(...args: string[]) {
   const { exitCode, out, err } = await tidemark('topics', 'verify', '--json', ...args);
