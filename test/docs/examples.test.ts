@@ -5,6 +5,7 @@ import * as assert from 'uvu/assert';
 import { compileExample, examplesOf, listPages, readPage, runExample } from '../tools/examples.ts';
 import { cacheOf, installCached } from '../tools/installing.ts';
 import { testUnless } from '../tools/platform.ts';
+import { inPairs } from './in-pairs.ts';
 
 /** Pages whose programs need other tools or each other. Their own test files run and count them. */
 const RUN_ELSEWHERE = [
@@ -51,13 +52,20 @@ test('only the pages of security.test.ts, brokers.test.ts and cli.test.ts show t
   assert.equal(pages, ['kafka/security.md', 'operations/brokers.md', 'reference/cli.md']);
 });
 
-for (const { name, program, output, isTyped } of examples) {
+const outputOf = inPairs(examples, async ({ program, isTyped }) => {
   const project = IMPORTS_FRAMEWORK.test(program) ? cacheOf('frameworks') : undefined;
-  (project === undefined ? test : testWithFrameworks)(`${name} prints what the page says`, async () => {
-    const printed = await runExample(isTyped ? await compileExample(program, project) : program, project);
-    // The output of node:test contains durations, so only its exit code is checked.
-    if (!program.includes("'node:test'")) assert.is(printed, output);
-  });
+  return runExample(isTyped ? await compileExample(program, project) : program, project);
+});
+
+for (const [index, { name, program, output }] of examples.entries()) {
+  (IMPORTS_FRAMEWORK.test(program) ? testWithFrameworks : test)(
+    `${name} prints what the page says`,
+    async () => {
+      const printed = await outputOf(index);
+      // The output of node:test contains durations, so only its exit code is checked.
+      if (!program.includes("'node:test'")) assert.is(printed, output);
+    },
+  );
 }
 
 test.run();

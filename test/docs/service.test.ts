@@ -13,6 +13,7 @@ import { program } from '../cli/program-fixtures.ts';
 import { freePorts } from '../threads/fixtures.ts';
 import { examplesOf, readPage } from '../tools/examples.ts';
 import { sampleOf } from '../tools/quick.ts';
+import { inPairs } from './in-pairs.ts';
 
 const page = readPage('operations/service.md');
 const UNIT = '/etc/systemd/system/tidemark.service';
@@ -95,11 +96,14 @@ ${SET_UP}sed -i 's/ --brokers 1//' ${UNIT}
   'Scale from three brokers to one': SET_UP,
 };
 
-for (const [heading, before] of sampleOf(Object.entries(SITUATIONS), 3)) {
+const sampled = sampleOf(Object.entries(SITUATIONS), 3);
+const outputOf = inPairs(sampled, ([heading, before]) =>
+  run(`${before}{\n${commandsOf(heading)}} > /dev/null\n${CHECK}`),
+);
+
+for (const [index, [heading]] of sampled.entries()) {
   test(`${heading}: the commands work, and the records are there afterwards`, async () => {
-    const commands = commandsOf(heading);
-    assert.ok(commands !== '');
-    const { stdout, stderr } = await run(`${before}{\n${commands}} > /dev/null\n${CHECK}`);
+    const { stdout, stderr } = await outputOf(index);
     assert.equal(stdout.trim().split('\n').sort(), RECORDS.trim().split('\n'));
     const replicas = heading.endsWith('to one') ? 1 : 3;
     assert.match(stderr, new RegExp(`^orders +3 +${replicas} +2 +ok$`, 'm'));
