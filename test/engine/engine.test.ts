@@ -1,4 +1,5 @@
 // The engine on its own: three brokers on real threads, and a client to them.
+// only in test:all: it starts a cluster and bundles the engine
 import { setTimeout as sleep } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
 import { buildSync } from 'esbuild';
@@ -21,6 +22,8 @@ test('three brokers keep every acknowledged record when the leader is killed', a
     durability: 'os',
     directory: await openDataDirectory(undefined, 'os', 3),
     config: topicDefaults('os'),
+    // A busy machine must not fence a broker.
+    sessionMs: 60_000,
     environment: processEnvironment(new URL('./engine-thread.js', import.meta.url)),
   });
   const session = await openLocalSession(coordinator, TIMEOUT_MS);

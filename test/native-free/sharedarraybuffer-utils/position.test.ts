@@ -1,3 +1,4 @@
+// only in test:all: it races threads for seconds
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import {
