@@ -7,6 +7,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { topLevelNames } from '../tidy/house.ts';
 import { examplesOf, runExample } from '../tools/examples.ts';
+import { oneIfQuick } from '../tools/quick.ts';
 
 const page = readFileSync(new URL('../../../README.md', import.meta.url), 'utf8');
 
@@ -17,7 +18,7 @@ const examples = examplesOf(page).map(({ program }) => {
 
 test('the examples of the first page print what their comments say', async () => {
   assert.is(examples.length, 3);
-  for (const { program, output } of examples) assert.is(await runExample(program), output);
+  for (const { program, output } of oneIfQuick(examples)) assert.is(await runExample(program), output);
 });
 
 test('git and the checks of the tree ignore the files that the examples leave in a clone', () => {

@@ -4,6 +4,7 @@ import { checkFields, checkRecord } from '../../../src/engine/client/record-chec
 import type { RecordInput } from '../../../src/engine/common/types.ts';
 import { BatchWriter } from '../../../src/engine/log/batch/record-batch-writer.ts';
 import * as fc from '../../tools/fast-check.ts';
+import { isQuick } from '../../tools/quick.ts';
 import { rejection } from './error-assertions.ts';
 
 const MAX_BYTES = 1_000;
@@ -178,13 +179,13 @@ test('a record alone in its batch may take exactly max.message.bytes', () => {
 
 test('the check agrees with the writer on what fits an empty batch', () => {
   const data = fc.option(
-    fc.oneof(fc.string({ unit: 'binary', maxLength: 200 }), fc.uint8Array({ maxLength: 200 })),
+    fc.oneof(fc.string({ unit: fc.codePoint, maxLength: 200 }), fc.uint8Array({ maxLength: 200 })),
     { nil: null },
   );
   const record = fc.record({
     key: data,
     value: data,
-    headers: fc.array(fc.tuple(fc.string({ unit: 'binary', maxLength: 20 }), data), { maxLength: 5 }),
+    headers: fc.array(fc.tuple(fc.string({ unit: fc.codePoint, maxLength: 20 }), data), { maxLength: 5 }),
   });
   fc.assert(
     fc.property(record, fc.integer({ min: 128, max: 700 }), ({ key, value, headers }, maxBytes) => {
@@ -193,7 +194,7 @@ test('the check agrees with the writer on what fits an empty batch', () => {
       if (fits) checkRecord({ key, value, headers }, rules);
       else assert.throws(() => checkRecord({ key, value, headers }, rules), rejection('MESSAGE_TOO_LARGE'));
     }),
-    { numRuns: 1_000 },
+    { numRuns: isQuick ? 100 : 1_000 },
   );
 });
 

@@ -15,6 +15,7 @@ import {
 } from '../../../src/engine/log/batch/record-batch.ts';
 import { encodeMarker } from '../../../src/engine/log/batch/transaction-marker.ts';
 import type { FetchResponse } from '../../../src/engine/shared/client-requests.ts';
+import { isQuick } from '../../tools/quick.ts';
 import { encodeBatch } from '../log/batch/record-batch-fixtures.ts';
 import { rejection } from './error-assertions.ts';
 
@@ -129,15 +130,16 @@ test('pieces of a response have the same records as the whole, and remember whic
   assert.equal(pieces, [['0 one'], ['2 two'], ['5 three'], []]);
 });
 
-test('a few kilobytes cannot fill the memory: a read ends once much was decompressed', () => {
-  const value = 'x'.repeat(30 * MIB);
-  const batches = [0, 1, 2, 3].map((offset) =>
-    batchWith(offset, CODECS.gzip, (section) => gzipSync(section), value),
-  );
-  const result = decode(batches) as ReadResult;
-  assert.equal([result.records.length, result.nextOffset], [3, 3]);
-  const bomb = batchWith(0, CODECS.gzip, () => gzipSync(Buffer.alloc(65 * MIB)), 'bomb');
-  assert.throws(() => decode([bomb]), rejection('CORRUPT_MESSAGE', /gzip/));
-});
+if (!isQuick)
+  test('a few kilobytes cannot fill the memory: a read ends once much was decompressed', () => {
+    const value = 'x'.repeat(30 * MIB);
+    const batches = [0, 1, 2, 3].map((offset) =>
+      batchWith(offset, CODECS.gzip, (section) => gzipSync(section), value),
+    );
+    const result = decode(batches) as ReadResult;
+    assert.equal([result.records.length, result.nextOffset], [3, 3]);
+    const bomb = batchWith(0, CODECS.gzip, () => gzipSync(Buffer.alloc(65 * MIB)), 'bomb');
+    assert.throws(() => decode([bomb]), rejection('CORRUPT_MESSAGE', /gzip/));
+  });
 
 test.run();

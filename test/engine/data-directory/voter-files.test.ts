@@ -14,6 +14,7 @@ import { partitionDirectory } from '../../../src/engine/log/files/file-names.ts'
 import { MemoryDisk } from '../../../src/engine/log/files/memory-disk.ts';
 import { QUORUM_DIRECTORY, QuorumStoreError } from '../../../src/engine/log/quorum-store.ts';
 import { newUuid } from '../../../src/engine/platform/random.ts';
+import { isQuick } from '../../tools/quick.ts';
 import { FaultyDisk } from '../log/files/faulty-disk.ts';
 
 const settings = { clusterId: 'test', broker: 2, isDurable: true };
@@ -114,7 +115,7 @@ test('a voter can be founded again after a crash in the middle of it', async () 
 });
 
 test('a founded voter survives a power cut', async () => {
-  for (let seed = 1; seed <= 20; seed++) {
+  for (let seed = 1; seed <= (isQuick ? 2 : 20); seed++) {
     const disk = new FaultyDisk({ seed });
     const voterId = newUuid();
     await createVoterFiles(disk, voterId, true);
@@ -125,7 +126,7 @@ test('a founded voter survives a power cut', async () => {
 });
 
 test('a crash while files are set aside moves all of them or none, and never mixes identities', async () => {
-  for (let seed = 1; seed <= 20; seed++) {
+  for (let seed = 1; seed <= (isQuick ? 2 : 20); seed++) {
     let before = '';
     let after = '';
     const images = await crashes('crash', seed, async (disk) => {

@@ -3,6 +3,7 @@ import * as assert from 'uvu/assert';
 import { matchTopics as matchWithClock } from '../../../src/groups/broker/topic-pattern.ts';
 import { Dice } from '../../sim/dice.ts';
 import { cpuMs } from '../../tools/cpu-time.ts';
+import { isQuick } from '../../tools/quick.ts';
 
 const NAMES = ['orders', 'orders-v2', 'a.b', 'aXb', 'Orders'];
 
@@ -43,7 +44,7 @@ test('an expression matches what it does in JavaScript', () => {
   const names = [''];
   for (const name of names) if (name.length < 5) names.push(...['a', 'b', '.'].map((next) => name + next));
   let matched = 0;
-  for (let seed = 1; seed <= 2_000; seed++) {
+  for (let seed = 1; seed <= (isQuick ? 200 : 2_000); seed++) {
     const dice = new Dice(seed);
     const pattern = expression(dice, 2).replaceAll('?<x>', () => `?<x${dice.below(1e9)}>`);
     const flags = dice.percent(20) ? 'i' : '';
@@ -56,7 +57,7 @@ test('an expression matches what it does in JavaScript', () => {
     );
     matched += found?.length ?? 0;
   }
-  assert.ok(matched > 10_000);
+  assert.ok(matched > (isQuick ? 1_000 : 10_000));
 });
 
 test('no expression keeps a broker busy', () => {

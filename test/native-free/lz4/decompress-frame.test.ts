@@ -3,6 +3,7 @@ import * as assert from 'uvu/assert';
 import { lz4CompressFrame } from '../../../native-free/lz4/compress-frame.ts';
 import { lz4DecompressFrame } from '../../../native-free/lz4/decompress-frame.ts';
 import { xxhash32 } from '../../../native-free/xxhash32/index.ts';
+import { isQuick } from '../../tools/quick.ts';
 import {
   assertSameBytes,
   contentOf,
@@ -186,7 +187,7 @@ test('20,000 corrupt frames give bytes within the limit or an error with a known
     ]),
   ];
   const outcomes = new Map<string, number>();
-  for (let iteration = 0; iteration < 20_000; iteration++) {
+  for (let iteration = 0; iteration < (isQuick ? 4_000 : 20_000); iteration++) {
     const input = corrupted(samples[iteration % samples.length] as Uint8Array, next);
     let outcome = 'given';
     try {

@@ -11,6 +11,7 @@ import type { Disk } from '../../../../src/engine/log/files/disk.ts';
 import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
 import { newUuid } from '../../../../src/engine/platform/random.ts';
 import { cpuMs } from '../../../tools/cpu-time.ts';
+import { isQuick } from '../../../tools/quick.ts';
 import { isSameImage } from '../../core/metadata/same-image.ts';
 import { FaultyDisk } from '../../log/files/faulty-disk.ts';
 import { seededRandom } from '../../log/seeded-random.ts';
@@ -395,9 +396,11 @@ test('close waits for the entry in progress, but only for a limited time', async
   assert.is(codeOf(await waiting), 'CLOSED');
 });
 
-test('ten thousand topics are restored from a snapshot and the rest of the log', async () => {
-  const test = await (await new TestController(3).start()).startCluster();
-  for (let n = 0; n < 10_000; n += 250) {
+test('thousands of topics are restored from a snapshot and the rest of the log', async () => {
+  const topics = isQuick ? 1_000 : 10_000;
+  const test = await new TestController(3, { snapshotIntervalEntries: topics }).start();
+  await test.startCluster();
+  for (let n = 0; n < topics; n += 250) {
     const some = Array.from({ length: 250 }, (_, k) => test.createTopic(`topic-${n + k}`));
     await test.done(Promise.all(some));
   }
@@ -408,7 +411,7 @@ test('ten thousand topics are restored from a snapshot and the rest of the log',
   await again.start();
   assert.ok(cpuMs() - startedMs < 5_000);
   await again.done(again.createTopic('topic-0').catch(() => undefined));
-  assert.is(again.image.fields.topics.size, 10_000);
+  assert.is(again.image.fields.topics.size, topics);
   assert.equal(again.image.topic('topic-77'), before.topic('topic-77'));
   const { offset, term } = again.image;
   assert.ok(offset >= before.offset && term >= before.term);

@@ -13,6 +13,7 @@ import { planRebalance } from '../../../../src/engine/core/balance/plan.ts';
 import { placeReplicas, spreadReplicas } from '../../../../src/engine/core/metadata/placement.ts';
 import { cpuMs } from '../../../tools/cpu-time.ts';
 import * as fc from '../../../tools/fast-check.ts';
+import { isQuick } from '../../../tools/quick.ts';
 import { rejection } from '../../client/error-assertions.ts';
 
 const ENDLESS = Number.POSITIVE_INFINITY;
@@ -109,7 +110,7 @@ test('whatever the cluster is like, a plan keeps each partition whole and its ra
           assert.ok(racksOf(all, after) >= racksOf(all, before));
       }
     }),
-    { numRuns: 300 },
+    { numRuns: isQuick ? 30 : 300 },
   );
 });
 
@@ -133,7 +134,7 @@ const grownCluster = fc
 test('leaders and bytes are within 20 % of each other after brokers have joined', () => {
   fc.assert(
     fc.property(grownCluster, ({ all, partitions }) => assertEven(all, carriedOut(all, partitions))),
-    { numRuns: 200 },
+    { numRuns: isQuick ? 20 : 200 },
   );
 });
 
@@ -150,7 +151,7 @@ test('after brokers have joined, only they get replicas, and no more than they n
       // Replicas are not divisible.
       assert.ok(copied <= needed + 100 * (all.length - old), `${copied} of ${needed}`);
     }),
-    { numRuns: 200 },
+    { numRuns: isQuick ? 20 : 200 },
   );
 });
 
@@ -159,7 +160,7 @@ test('what a plan has spread is left alone by the next one', () => {
     fc.property(grownCluster, ({ all, partitions }) =>
       assert.equal(planRebalance(all, carriedOut(all, partitions)), []),
     ),
-    { numRuns: 100 },
+    { numRuns: isQuick ? 10 : 100 },
   );
 });
 

@@ -20,6 +20,7 @@ import {
 } from '../../../../src/engine/core/replication/partition-leader.ts';
 import type { Replica } from '../../../../src/engine/core/replication/replica.ts';
 import * as fc from '../../../tools/fast-check.ts';
+import { isQuick } from '../../../tools/quick.ts';
 import { append, batchesOf, copyFrom, replicaOf } from './partition-fixtures.ts';
 
 const info: PartitionInfo = {
@@ -330,7 +331,7 @@ test('in any order of elections and messages, committed records are kept and rep
       for (const id of [1, 2, 3])
         assert.ok(Buffer.concat(batchesOf(partition.get(id).log)).equals(Buffer.concat(batches)));
     }),
-    { numRuns: 120 },
+    { numRuns: isQuick ? 20 : 120 },
   );
 });
 

@@ -2,6 +2,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { KeyOffsets } from '../../../../src/engine/log/compaction/compaction-keys.ts';
 import * as fc from '../../../tools/fast-check.ts';
+import { isQuick } from '../../../tools/quick.ts';
 
 function put(keys: KeyOffsets, key: Uint8Array, offset: number): void {
   const around = Buffer.concat([Buffer.from('<<'), key, Buffer.from('>>')]);
@@ -29,16 +30,17 @@ test('every key has its last offset, and unknown keys have none', () => {
   );
 });
 
-test('keys with the same hash are distinguished', () => {
-  // With this many keys, some pairs have the same 32-bit hash.
-  const keys = new KeyOffsets(64 << 20);
-  const count = 300_000;
-  for (let offset = 0; offset < count; offset++) put(keys, Buffer.from(`key ${offset}`), offset);
-  assert.is(keys.count, count);
-  for (let offset = 0; offset < count; offset++)
-    if (get(keys, Buffer.from(`key ${offset}`)) !== offset) assert.unreachable(`key ${offset}`);
-  assert.is(get(keys, Buffer.from('key')), -1);
-});
+if (!isQuick)
+  test('keys with the same hash are distinguished', () => {
+    // With this many keys, some pairs have the same 32-bit hash.
+    const keys = new KeyOffsets(64 << 20);
+    const count = 300_000;
+    for (let offset = 0; offset < count; offset++) put(keys, Buffer.from(`key ${offset}`), offset);
+    assert.is(keys.count, count);
+    for (let offset = 0; offset < count; offset++)
+      if (get(keys, Buffer.from(`key ${offset}`)) !== offset) assert.unreachable(`key ${offset}`);
+    assert.is(get(keys, Buffer.from('key')), -1);
+  });
 
 test('offsets are exact up to 2^53', () => {
   const keys = new KeyOffsets(1 << 20);

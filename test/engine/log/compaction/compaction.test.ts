@@ -26,6 +26,7 @@ import {
 import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
 import { decodeAborted } from '../../../../src/engine/log/segments/aborted-index.ts';
 import * as fc from '../../../tools/fast-check.ts';
+import { isQuick } from '../../../tools/quick.ts';
 import {
   type BatchShape,
   basesOf,
@@ -399,7 +400,7 @@ test('any bytes under a matching CRC lead to a reported fault or a valid log', (
       // Building the expected index scans every segment.
       assert.is(jobOf(disk).segments.at(-1)?.nextOffset, job.segments[1].nextOffset);
     }),
-    { numRuns: 1000 },
+    { numRuns: isQuick ? 100 : 1000 },
   );
 });
 

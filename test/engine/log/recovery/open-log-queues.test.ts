@@ -8,6 +8,7 @@ import {
   writeLeaderEpoch,
 } from '../../../../src/engine/log/batch/record-batch.ts';
 import { encodeMarker } from '../../../../src/engine/log/batch/transaction-marker.ts';
+import { isQuick } from '../../../tools/quick.ts';
 import { FaultyDisk } from '../files/faulty-disk.ts';
 import { append, bytesOf, fill, type ModelBatch, openTestLog, readAll, tryOpen } from '../log-fixtures.ts';
 
@@ -73,7 +74,7 @@ test('no flipped bit in a header changes the offsets of a batch that is kept', a
   const batches = fill(log, 3, { records: 1, valueBytes: 59 });
   assert.is(batches[0].bytes.length, 128);
   for (const [index, { base }] of batches.entries()) {
-    for (let bit = 0; bit < BODY_BIT; bit++) {
+    for (let bit = 0; bit < BODY_BIT; bit += isQuick ? 7 : 1) {
       const hit = disk.kill();
       hit.flipBit(FILE, 8 * index * batches[0].bytes.length + bit);
       const { log: opened, cuts } = await tryOpen({ disk: hit, ...queue, leaderEpoch: 0 });

@@ -5,6 +5,7 @@ import { topicConfig } from '../../../../src/engine/common/config.ts';
 import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
 import { OpenFiles } from '../../../../src/engine/log/files/open-files.ts';
 import { openLog, setAside } from '../../../../src/engine/log/recovery/open-log.ts';
+import { isQuick } from '../../../tools/quick.ts';
 import {
   append,
   batchAt,
@@ -379,7 +380,7 @@ test('corrupt indexes do not lead to wrong reads', async () => {
     return Math.floor((seed / 2 ** 32) * below);
   };
   const names = [...files.keys()].filter((name) => name.endsWith('index'));
-  for (let round = 0; round < 300; round++) {
+  for (let round = 0; round < (isQuick ? 30 : 300); round++) {
     const name = names[random(names.length)];
     const bytes = Buffer.from(files.get(name) as Buffer);
     bytes[random(bytes.length)] ^= 1 << random(8);

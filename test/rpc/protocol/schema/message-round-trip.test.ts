@@ -4,12 +4,13 @@ import { Reader } from '../../../../src/rpc/protocol/schema/reader.ts';
 import type { Field, Fields } from '../../../../src/rpc/protocol/schema/types.ts';
 import { Writer } from '../../../../src/rpc/protocol/schema/writer.ts';
 import * as fc from '../../../tools/fast-check.ts';
+import { isQuick } from '../../../tools/quick.ts';
 import { schemas, versionsOf } from '../wire-fixtures.ts';
 
-const RUNS_PER_VERSION = 40;
+const RUNS_PER_VERSION = isQuick ? 4 : 40;
 
 const bytes = fc.uint8Array({ maxLength: 20 }).map((array) => Buffer.from(array));
-const text = fc.string({ unit: 'binary', maxLength: 20 });
+const text = fc.string({ unit: fc.codePoint, maxLength: 20 });
 
 const primitives: Readonly<Record<string, fc.Arbitrary<unknown>>> = {
   bool: fc.boolean(),
