@@ -82,6 +82,8 @@ export interface Observer {
   read?(record: ReadRecord): void;
   /** A consumer was told to continue at this offset. */
   sought?(reader: string, partition: number, offset: number): void;
+  /** A consumer has not found this offset, and continues at the start of the log. */
+  reset?(reader: string, partition: number, offset: number): void;
   /** The deletion of all records below the offset was acknowledged. */
   deleted?(partition: number, offset: number): void;
   /** The marker of a transaction was acknowledged in this partition. `offsets` are those of its records there. */

@@ -24,6 +24,10 @@ export class SimConsumer {
     const options = { topics: TOPIC, isolation, maxBytes: world.plan.channelBytes / 4 };
     this.#consumer = new Consumer(session, options, () => undefined);
     this.#consumer.on('warning', ({ code }) => world.scheduler.note(`${client.name} warns of ${code}`));
+    this.#consumer.on('reset', ({ partition, offset }) => {
+      for (const observer of world.observers)
+        observer.reset?.(client.name, client.partitionId(partition), offset);
+    });
     this.#read().catch((error) => {
       // The session closes when the run is over.
       if (error.code !== 'CLOSED')

@@ -30,6 +30,12 @@ export class Reads implements Observer {
     this.#next.set(`${reader} ${partition}`, offset);
   }
 
+  /** The next leader may not know of a deletion that was never acknowledged, so its log may start earlier. */
+  reset(reader: string, partition: number, offset: number): void {
+    if (offset < (this.#logStarts.get(partition) ?? 0)) this.sought(reader, partition, 0);
+    else this.#world.violate(this.invariant, `${reader} has not found ${offset} in partition ${partition}`);
+  }
+
   read({ reader, partition, offset, id, isolation }: ReadRecord): void {
     const { canon } = this.#world;
     const isWanted = (each: number): boolean =>
