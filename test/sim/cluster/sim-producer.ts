@@ -22,7 +22,7 @@ export class SimProducer {
   readonly #producer: BaseProducer;
   readonly #acks: 0 | 1 | -1;
   readonly #isIdempotent: boolean;
-  readonly #mayGiveUp: boolean;
+  #mayGiveUp: boolean;
   /** The records that wait for an outcome, each with the leader epoch of its last attempt. */
   readonly #pending = new Map<string, number>();
   readonly #stop: () => void;
@@ -74,6 +74,15 @@ export class SimProducer {
     }
   }
 
+  /** A send fails at once if the disks of its partition have failed, or it has too few replicas to ever commit. */
+  #mayHaveGivenUp(): boolean {
+    const partitions = this.#client.partitions();
+    this.#mayGiveUp ||= partitions.some(
+      ({ failure, replicas }) => failure !== undefined || replicas.length < 2,
+    );
+    return this.#mayGiveUp;
+  }
+
   #onAttempt({ bytes, epoch }: OutboundBatch): void {
     const { world, name } = this.#client;
     // The link computes the checksum only while it copies the batch.
@@ -81,7 +90,7 @@ export class SimProducer {
     const ids = recordsIn(bytes).map(({ id }) => id);
     for (const id of ids) this.#pending.set(id, epoch);
     // A producer begins a new epoch only after it has given up on a batch, or a partition has rejected its sequence.
-    if (this.#isIdempotent && !this.#mayGiveUp && readProducerEpoch(bytes, 0) > 0)
+    if (this.#isIdempotent && readProducerEpoch(bytes, 0) > 0 && !this.#mayHaveGivenUp())
       world.violate('The next batch of an idempotent producer is not rejected', `${name}: ${ids.join(' ')}`);
   }
 
@@ -109,7 +118,7 @@ export class SimProducer {
     world.scheduler.mix(code.length);
     world.scheduler.note(`${name} gives up on ${id}: ${code}`);
     const isSequenceError = code === 'OUT_OF_ORDER_SEQUENCE_NUMBER' || code === 'UNKNOWN_PRODUCER_ID';
-    if (!this.#mayGiveUp || !(RETRIED.has(code) || isSequenceError))
+    if (!this.#mayHaveGivenUp() || !(RETRIED.has(code) || isSequenceError))
       world.violate('A send fails only after its delivery timeout', `${id}: ${code}: ${message}`);
     if (message.endsWith('Nothing was written.'))
       for (const observer of world.observers) observer.rejected?.(id);
