@@ -1,17 +1,15 @@
+// Clients in other threads, which write at the same time, exit, or are terminated.
 // time limit: 180 s
 import { once } from 'node:events';
 import { Worker } from 'node:worker_threads';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { Client } from '../../src/cluster/client/client.ts';
 import { terminateSafely } from '../../src/engine/platform/thread-end.ts';
-import { type Cluster, connect } from '../../src/index.ts';
+import type { Cluster } from '../../src/index.ts';
 import { numbered, partitionOf, recordsOf, text } from '../cluster/helpers.ts';
-import { assertRejected, outcomeOf, rejection } from '../engine/client/error-assertions.ts';
 import type { AttachedTask } from './attached-worker.ts';
+import { GROUP } from './consumer-fixtures.ts';
 import { assertReplicated, until, withCluster } from './fixtures.ts';
-
-const SESSION_MS = 2_000;
 
 interface Written {
   readonly places: readonly { partition: number; offset: number; value: string }[];
@@ -58,7 +56,7 @@ test('several threads write at once, and each record is at the offset that its w
   }));
 
 test('an attached thread creates a topic that other threads see', () =>
-  withCluster({}, async (cluster) => {
+  withCluster({ brokers: 1 }, async (cluster) => {
     const { topics, places } = await writtenBy(attach(cluster, { topic: 'theirs' }));
     assert.equal([...topics].sort(), ['t', 'theirs']);
     const { records } = await cluster.read('theirs', { partition: 0, offset: 99 });
@@ -120,74 +118,17 @@ test('the memory of threads that exited without closing their clients is reused'
     assert.is(places.length, 100);
   }));
 
-test('the thread that started the cluster can connect too, again and again', () =>
-  withCluster({ brokers: 2 }, async (cluster) => {
-    for (let n = 0; n < 12; n++) {
-      const client = await connect(cluster.handle);
-      const producer = client.producer();
-      assert.equal(await producer.send('t', { value: `${n}` }), { partition: 0, offset: n });
-      const { records } = await client.read('t', { partition: 0, offset: n, waitMs: 1_000 });
-      assert.is(text(records[0].value), `${n}`);
-      await client.close();
-      await client.close();
-      await assertRejected(producer.send('t', { value: 'late' }), 'CLOSED');
-      await assertRejected(client.read('t', { partition: 0, offset: 0 }), 'CLOSED');
-    }
-  }));
-
-test("a client gets the same errors as the cluster's own thread", () =>
-  withCluster({ brokers: 2, config: { 'auto.create.topics.enable': false } }, async (cluster) => {
-    const client = await connect(cluster.handle);
-    await assertRejected(client.admin.createTopic('t'), 'TOPIC_ALREADY_EXISTS');
-    await assertRejected(client.admin.createTopic('a b'), 'INVALID_TOPIC_EXCEPTION');
-    await assertRejected(
-      client.admin.createTopic('u', { replicationFactor: 3 }),
-      'INVALID_REPLICATION_FACTOR',
-    );
-    await assertRejected(client.producer().send('nope', { value: 'v' }), 'UNKNOWN_TOPIC_OR_PARTITION');
-    await assertRejected(client.read('nope', { partition: 0, offset: 0 }), 'UNKNOWN_TOPIC_OR_PARTITION');
-    assert.equal(await client.status(), cluster.status());
-    await client.close();
-  }));
-
-test('when the cluster closes, the pending requests of a client fail with CLOSED', () =>
-  withCluster({}, async (cluster) => {
-    const client = await connect(cluster.handle);
-    const producer = client.producer();
-    await producer.send('t', { value: 'v' });
-    const poll = outcomeOf(client.read('t', { partition: 0, offset: 1, waitMs: 60_000 }));
-    await cluster.close();
-    await assertRejected(Promise.reject(await poll), 'CLOSED');
-    await assertRejected(producer.send('t', { value: 'v' }), 'CLOSED');
-    await assertRejected(client.read('t', { partition: 0, offset: 0 }), 'CLOSED');
-    await producer.close();
-    await client.close();
-  }));
-
-test('requests that need a hanging broker wait only until its session ends', () =>
-  withCluster({ partitions: 3, replicationFactor: 1, sessionMs: SESSION_MS }, async (cluster) => {
-    const hanging = 2;
-    await cluster.faults.pause(hanging);
-    const created = outcomeOf(cluster.admin.createTopic('u', { replicationFactor: 2 }));
-    const changed = outcomeOf(cluster.admin.alterTopicConfig('t', { set: { 'retention.ms': 1_000_000 } }));
-    // outcomeOf() waits for ten seconds, and a control request would wait for thirty.
-    const client = (await outcomeOf(connect(cluster.handle))) as Client;
-    assert.ok(client instanceof Client, `${client}`);
-    // The topic may be created on the two other brokers, if the session ends first.
-    const rejected = await created;
-    const isRejected = rejection('BROKER_FAILED')(rejected);
-    assert.ok(isRejected || rejected === undefined, `${rejected}`);
-    assert.is(await changed, undefined);
-    // Some records for each partition. The hanging broker has one of the partitions.
-    const sent = client.producer().sendBatch(
-      't',
-      numbered(60).map(({ value }) => ({ key: value as string, value })),
-    );
-    await cluster.faults.resume(hanging);
-    assert.is(new Set((await sent).map(({ partition }) => partition)).size, 3);
-    await until('all brokers run', () => cluster.status().brokers.every(({ state }) => state === 'running'));
-    await cluster.admin.createTopic('v', { replicationFactor: 3 });
-    await client.close();
+test('when a thread is terminated, the others get its partitions long before its session ends', () =>
+  withCluster({ brokers: 1, partitions: 4 }, async (cluster) => {
+    const consumer = cluster.consumer({ ...GROUP, sessionTimeoutMs: 60_000 });
+    await until('it has all partitions', () => consumer.assignment.length === 4);
+    const workerData = { handle: cluster.handle, options: { ...GROUP, sessionTimeoutMs: 60_000 } };
+    const thread = new Worker(new URL('./consumer-thread.js', import.meta.url), { workerData });
+    await once(thread, 'message');
+    await until('they share the partitions', () => consumer.assignment.length === 2);
+    await terminateSafely(() => thread.terminate());
+    await until('it has all partitions again', () => consumer.assignment.length === 4);
+    await consumer.close();
   }));
 
 test.run();

@@ -1,141 +1,54 @@
-// What clients do is the same through shared memory and over TCP.
+// What differs for a client over TCP: it learns of changes late, and its connections break or go silent.
+// The checks of ../everywhere/ cover the rest of its API.
 // time limit: 180 s
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { OFFSETS_TOPIC } from '../../src/engine/core/coordinator-partition.ts';
-import type { Client, Cluster } from '../../src/index.ts';
-import { connect, json } from '../../src/index.ts';
+import { type Client, type Cluster, type Consumer, connect } from '../../src/index.ts';
 import { numbered, partitionOf, text, valuesOf } from '../cluster/helpers.ts';
 import { assertRejected, outcomeOf, rejection } from '../engine/client/error-assertions.ts';
 import { runExample } from '../tools/examples.ts';
-import { GROUP, take, texts } from './consumer-fixtures.ts';
-import { allInSync, type FixtureOptions, until, withCluster } from './fixtures.ts';
+import { GROUP, texts } from './consumer-fixtures.ts';
+import { allInSync, type FixtureOptions, sleep, until, withCluster } from './fixtures.ts';
 
-const transports: Readonly<Record<string, (cluster: Cluster) => Promise<Client>>> = {
-  'through shared memory': (cluster) => connect(cluster.handle),
-  'over TCP': (cluster) => connect({ brokers: cluster.addresses }),
-};
-
-/** Makes one test for each transport. */
-function testBoth(
-  what: string,
+function testOverTcp(
+  name: string,
   options: FixtureOptions,
   run: (client: Client, cluster: Cluster) => Promise<void>,
 ): void {
-  for (const [where, connectTo] of Object.entries(transports)) {
-    test(`${where}, ${what}`, () =>
-      withCluster({ ...options, listen: { port: 0 } }, async (cluster) => {
-        const client = await connectTo(cluster);
-        await run(client, cluster);
-        await client.close();
-      }));
-  }
+  test(name, () =>
+    withCluster({ ...options, listen: { port: 0 } }, async (cluster) => {
+      const client = await connect({ brokers: cluster.addresses });
+      await run(client, cluster).finally(() => client.close());
+    }),
+  );
 }
 
-testBoth(
-  'records are written to their partitions, and read with all of their fields',
-  { partitions: 3 },
-  async (client) => {
-    const producer = client.producer<{ n: number }>({ value: json, compression: 'lz4' });
-    const record = { key: 'k', value: { n: 1 }, headers: { h: 'x' }, timestamp: 5, partition: 2 };
-    assert.equal(await producer.send('t', record), { partition: 2, offset: 0 });
-    const others = Array.from({ length: 1_000 }, (_, n) => ({ value: { n }, partition: n % 3 }));
-    const places = await producer.sendBatch('t', others);
-    assert.equal(places.at(-1), { partition: 0, offset: 333 });
-    const { records, hwm } = await client.read('t', { partition: 2, offset: 0 });
-    assert.is(hwm, 334);
-    const [{ key, value, headers, timestamp }] = records;
-    assert.equal([text(key), text(value), timestamp], ['k', '{"n":1}', 5]);
-    assert.equal(
-      headers.map(([name, each]) => [name, text(each)]),
-      [['h', 'x']],
-    );
+/** Fences a broker as the end of its session would. A short session would let a busy machine fence others too. */
+function fence({ coordinator }: Cluster, id: number): Promise<void> {
+  coordinator.brokers.get(id).handle.fence('It hangs.');
+  return coordinator.lifecycle.fence(id);
+}
+
+/** Everything that the consumer gets, as it comes. */
+function collect(consumer: Consumer): (string | null)[] {
+  const values: (string | null)[] = [];
+  void consumer.run(({ value }) => void values.push(text(value)));
+  return values;
+}
+
+testOverTcp(
+  'a partition that another client has just added can be read',
+  { brokers: 1 },
+  async (client, cluster) => {
+    await client.read('t', { partition: 0, offset: 0 });
+    await cluster.admin.createPartitions('t', 2);
+    await cluster.producer().send('t', { partition: 1, value: 'v' });
+    assert.is((await client.read('t', { partition: 1, offset: 0 })).records.length, 1);
   },
 );
 
-testBoth('a read begins at a time, and waits for records that do not exist yet', {}, async (client) => {
-  const producer = client.producer();
-  const records = [10, 20, 30].map((timestamp) => ({ value: `${timestamp}`, timestamp }));
-  // Each in a batch of its own.
-  for (const record of records) await producer.send('t', record);
-  const found = await client.read('t', { partition: 0, timestamp: 15 });
-  assert.equal(
-    found.records.map(({ offset }) => offset),
-    [1, 2],
-  );
-  const atEnd = await client.read('t', { partition: 0, timestamp: 31 });
-  assert.equal([atEnd.records.length, atEnd.nextOffset], [0, 3]);
-  const waiting = client.read('t', { partition: 0, offset: 3, waitMs: 20_000 });
-  await producer.send('t', { value: 'late' });
-  assert.equal(
-    (await waiting).records.map(({ value }) => text(value)),
-    ['late'],
-  );
-});
-
-testBoth('a partition that another client has just added can be read', {}, async (client, cluster) => {
-  await client.read('t', { partition: 0, offset: 0 });
-  await cluster.admin.createPartitions('t', 2);
-  await cluster.producer().send('t', { partition: 1, value: 'v' });
-  assert.is((await client.read('t', { partition: 1, offset: 0 })).records.length, 1);
-});
-
-testBoth('a read outside of the log names the range', {}, async (client) => {
-  await client.producer().sendBatch('t', numbered(5));
-  await assertRejected(
-    client.read('t', { partition: 0, offset: 9 }),
-    'OFFSET_OUT_OF_RANGE',
-    /from 0 up to 5/,
-  );
-  await assertRejected(client.read('t', { partition: 1, offset: 0 }), 'UNKNOWN_TOPIC_OR_PARTITION');
-  await assertRejected(client.read('u', { partition: 0, offset: 0 }), 'UNKNOWN_TOPIC_OR_PARTITION');
-});
-
-testBoth('the first record creates its topic, and a consumer waits for it', {}, async (client) => {
-  const consumer = client.consumer({ topics: /^new/ });
-  const taking = take(consumer, 2);
-  await client.producer().sendBatch('new', numbered(2));
-  assert.equal(await taking, texts(2));
-  await consumer.close();
-});
-
-testBoth(
-  'the members of a group share its partitions, and go on where others have stopped',
-  { partitions: 4 },
-  async (client) => {
-    const producer = client.producer();
-    const send = (from: number): Promise<unknown> =>
-      producer.sendBatch(
-        't',
-        numbered(100, 0, from).map((record, n) => ({ ...record, partition: n % 4 })),
-      );
-    await send(0);
-    const seen = new Set<string | null>();
-    const consumers = [client.consumer(GROUP), client.consumer(GROUP)];
-    const runs = consumers.map((consumer) => consumer.run(({ value }) => seen.add(text(value))));
-    await until('both have partitions', () => consumers.every(({ assignment }) => assignment.length === 2));
-    await until('all records were processed', () => seen.size === 100);
-    await consumers[0].close();
-    await send(100);
-    await until('the other one has processed the rest', () => seen.size === 200);
-    await consumers[1].close();
-    await Promise.all(runs);
-    const { state, partitions } = await client.admin.describeGroup('g');
-    assert.is(state, 'empty');
-    assert.equal(
-      partitions.map(({ offset, lag }) => [offset, lag]),
-      [
-        [50, 0],
-        [50, 0],
-        [50, 0],
-        [50, 0],
-      ],
-    );
-    assert.equal(await client.admin.listGroups(), [{ group: 'g', state: 'empty' }]);
-  },
-);
-
-testBoth(
+testOverTcp(
   'no record is lost or doubled when leaders die while it is sent',
   { partitions: 3 },
   async (client, cluster) => {
@@ -165,9 +78,9 @@ testBoth(
   },
 );
 
-testBoth(
-  'a broker that hangs holds up neither producers nor groups for long',
-  { sessionMs: 1_000, config: { 'offsets.topic.num.partitions': 1 } },
+testOverTcp(
+  'producers and groups leave a broker that hangs, once it is fenced',
+  { config: { 'offsets.topic.num.partitions': 1 } },
   async (client, cluster) => {
     const producer = client.producer();
     const consumer = client.consumer(GROUP);
@@ -181,10 +94,12 @@ testBoth(
       await allInSync(cluster, topic);
       const { leader } = partitionOf(cluster, 0, topic);
       await cluster.faults.pause(leader);
-      await producer.send('t', { value: `${n + 1}` });
+      const sent = producer.send('t', { value: `${n + 1}` });
+      await fence(cluster, leader);
+      await sent;
       await until('the next record was processed', () => seen.length === n + 2);
       await consumer.commit();
-      await cluster.faults.resume(leader);
+      await cluster.faults.restart(leader);
     }
     assert.equal([seen, lost], [texts(3), []]);
     await consumer.close();
@@ -192,7 +107,7 @@ testBoth(
   },
 );
 
-testBoth('a closed client rejects every call, and what was under way', {}, async (client) => {
+testOverTcp('a closed client rejects every call, and what was under way', { brokers: 1 }, async (client) => {
   const producer = client.producer();
   await producer.send('t', { value: 'v' });
   const waiting = outcomeOf(client.read('t', { partition: 0, offset: 1, waitMs: 60_000 }));
@@ -210,8 +125,8 @@ for (const [when, end] of [
   ['after it has closed its client', 'await client.close();'],
   ['when its client has nothing to do', ''],
 ]) {
-  test(`over TCP, a program ends by itself ${when}`, () =>
-    withCluster({ listen: { port: 0 } }, async (cluster) => {
+  test(`a program ends by itself ${when}`, () =>
+    withCluster({ brokers: 1, listen: { port: 0 } }, async (cluster) => {
       const program = `
         import { connect } from 'tidemark';
         const client = await connect({ brokers: ${JSON.stringify(cluster.addresses)} });
@@ -223,24 +138,7 @@ for (const [when, end] of [
     }));
 }
 
-testBoth('an administrator creates, changes and deletes topics', {}, async ({ admin }, cluster) => {
-  await admin.createTopic('u', { partitions: 2, config: { 'retention.ms': 60_000 } });
-  await assertRejected(admin.createTopic('u'), 'TOPIC_ALREADY_EXISTS');
-  await assertRejected(admin.createTopic('v', { replicationFactor: 9 }), 'INVALID_REPLICATION_FACTOR');
-  assert.equal(await admin.listTopics(), ['t', 'u']);
-  assert.equal((await admin.describeTopicConfig('u'))['retention.ms'], { value: 60_000, source: 'topic' });
-  await admin.createPartitions('u', 5);
-  await cluster.producer().sendBatch(
-    'u',
-    numbered(10).map((record) => ({ ...record, partition: 4 })),
-  );
-  assert.equal(await admin.deleteRecords('u', { 4: 7 }), { 4: 7 });
-  await assertRejected(admin.deleteRecords('u', { 4: 11 }), 'OFFSET_OUT_OF_RANGE');
-  await admin.deleteTopic('u');
-  assert.equal(await admin.listTopics(), ['t']);
-});
-
-testBoth(
+testOverTcp(
   'an administrator changes properties, replicas and leaders',
   { partitions: 2, replicationFactor: 2 },
   async ({ admin }, cluster) => {
@@ -264,6 +162,72 @@ testBoth(
     await admin.electLeaders({ topics: ['t'] });
     assert.is(partitionOf(cluster).leader, third);
     assert.equal(await admin.electLeaders(), []);
+  },
+);
+
+testOverTcp(
+  'nothing of a topic that was created again is skipped, whenever that happens',
+  { brokers: 1 },
+  async (client, cluster) => {
+    const replace = async (n: number): Promise<void> => {
+      const topic = `replaced-${n}`;
+      const producer = cluster.producer();
+      await cluster.admin.createTopic(topic);
+      await producer.sendBatch(topic, numbered(10));
+      const consumer = client.consumer({ group: `g${n}`, topics: topic, commitEveryMs: 10 });
+      const values = collect(consumer);
+      await until('the first are read', () => values.length === 10);
+      // Each consumer is at another point of its fetches and commits.
+      await sleep(n * 5);
+      await cluster.admin.deleteTopic(topic);
+      await cluster.admin.createTopic(topic);
+      await producer.sendBatch(topic, numbered(30, 0, 10));
+      await until('the last one is read', () => values.includes('39'));
+      assert.is(values.length, 40);
+      await consumer.close();
+    };
+    await Promise.all(Array.from({ length: 8 }, (_, n) => replace(n)));
+  },
+);
+
+testOverTcp(
+  'a new consumer reads partitions that its client has not heard of',
+  { brokers: 1 },
+  async (client, cluster) => {
+    await client.producer().send('t', { value: 'old' });
+    // The client asks for changes now, and then not for half a minute.
+    const old = collect(client.consumer({ topics: 't' }));
+    await until('the first consumer is idle', () => old.length === 1);
+    await cluster.admin.createPartitions('t', 2);
+    await cluster.producer().send('t', { value: 'new', partition: 1 });
+    for (const options of [{ topics: 't' }, GROUP]) {
+      const values = collect(client.consumer(options));
+      await until('the new consumer has read both partitions', () => values.length === 2);
+    }
+  },
+);
+
+testOverTcp('a transaction outlives the leader of its partition', {}, async (client, cluster) => {
+  await client.producer({ transactionTimeoutMs: 60_000 }).transaction(async (tx) => {
+    await tx.send('t', { value: 'a' });
+    await cluster.faults.kill(partitionOf(cluster).leader);
+    await tx.send('t', { value: 'b' });
+  });
+  assert.equal(await valuesOf(cluster), ['a', 'b']);
+});
+
+testOverTcp(
+  'a producer that is fenced within a transaction cannot write on',
+  { brokers: 1 },
+  async (client, cluster) => {
+    const options = { transactionalId: 'same', transactionTimeoutMs: 60_000 };
+    const fenced = client.producer(options).transaction(async (tx) => {
+      await tx.send('t', { value: 'lost' });
+      await client.producer(options).transaction((other) => void other.send('t', { value: 'kept' }));
+      await tx.send('t', { value: 'late' });
+    });
+    await assertRejected(fenced, 'PRODUCER_FENCED');
+    assert.equal(await valuesOf(cluster), ['kept']);
   },
 );
 

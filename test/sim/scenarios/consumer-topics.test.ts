@@ -1,12 +1,12 @@
 // What a consumer reads: which topics, from where, and what happens when they change under it.
-// time limit: 120 s
 import { once } from 'node:events';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { type Cluster, type Consumer, type ConsumerOptions, connect } from '../../src/index.ts';
-import { numbered, text } from '../cluster/helpers.ts';
-import { assertRejected, rejection } from '../engine/client/error-assertions.ts';
-import { sleep, until, withCluster } from './fixtures.ts';
+import { sinceEpochMs } from '../../../src/engine/common/wall-time.ts';
+import type { Cluster, Consumer, ConsumerOptions } from '../../../src/index.ts';
+import { numbered, text } from '../../cluster/helpers.ts';
+import { assertRejected, rejection } from '../../engine/client/error-assertions.ts';
+import { sleep, takes, until, withCluster } from './fixtures.ts';
 
 /** Everything that the consumer gets, as it comes. It goes on until the consumer closes. */
 function collect(consumer: Consumer): string[] {
@@ -29,10 +29,10 @@ async function withConsumer(
 }
 
 test('without a group everything is read, from where the option from says', () =>
-  withCluster({ partitions: 2 }, async (cluster) => {
+  withCluster({ partitions: 2 }, async (cluster, { strand }) => {
     const producer = cluster.producer();
     await producer.sendBatch('t', numbered(10));
-    const between = new Date(Date.now() + 1);
+    const between = new Date(sinceEpochMs(strand.clock.wallClock()) + 1);
     await sleep(5);
     await withConsumer(cluster, { topics: 't', from: 'latest' }, async (latest, consumer) => {
       await until('the ends are known', () => consumer.lag.filter(({ offset }) => offset >= 0).length === 2);
@@ -71,10 +71,10 @@ test('seek, pause and resume say what comes next; lag says how much is left', ()
       if (offset === 12) {
         assert.equal(consumer.lag, [{ topic: 't', partition: 0, offset: 12, lag: 8 }]);
         consumer.pause();
-        setTimeout(() => {
+        void sleep(1_000).then(() => {
           values.push('resumed');
           consumer.resume();
-        }, 50);
+        });
       }
       if (offset === 13) consumer.seek('t', 0, 'earliest');
       if (values.length === 9) break;
@@ -127,29 +127,6 @@ for (const group of ['g', undefined])
       });
     }));
 
-test('over TCP, nothing of a topic that was created again is skipped, whenever that happens', () =>
-  withCluster({ brokers: 1, listen: { port: 0 } }, async (cluster) => {
-    const client = await connect({ brokers: cluster.status().brokers.map(({ endpoint }) => `${endpoint}`) });
-    const replace = async (n: number): Promise<void> => {
-      const topic = `replaced-${n}`;
-      const producer = cluster.producer();
-      await cluster.admin.createTopic(topic);
-      await producer.sendBatch(topic, numbered(10));
-      const consumer = client.consumer({ group: `g${n}`, topics: topic, commitEveryMs: 10 });
-      const values = collect(consumer);
-      await until('the first are read', () => values.length === 10);
-      await sleep(n * 5);
-      await cluster.admin.deleteTopic(topic);
-      await cluster.admin.createTopic(topic);
-      await producer.sendBatch(topic, numbered(30, 0, 10));
-      await until('the last one is read', () => values.includes('39'));
-      assert.is(values.length, 40);
-      await consumer.close();
-    };
-    await Promise.all(Array.from({ length: 8 }, (_, n) => replace(n)));
-    await client.close();
-  }));
-
 test('what was done in a deleted topic does not count in a new one of its name', () =>
   withCluster({}, async (cluster) => {
     const producer = cluster.producer();
@@ -174,8 +151,9 @@ test('an AbortSignal closes the consumer', () =>
     const aborting = new AbortController();
     const consumer = cluster.consumer({ group: 'g', topics: 't', signal: aborting.signal });
     const run = consumer.run(() => undefined);
-    setTimeout(() => aborting.abort(), 50);
-    await run;
+    await until('it is a member', () => consumer.assignment.length === 1);
+    aborting.abort();
+    await takes(0, 100, run);
   }));
 
 test('of two members with one instanceId the newer one stays', () =>
@@ -240,31 +218,6 @@ test("from: 'latest' begins at the first record of what is created after the con
     }
   }));
 
-test('a new consumer over TCP reads partitions that its client has not heard of', () =>
-  withCluster({ listen: { port: 0 } }, async (cluster) => {
-    const client = await connect({ brokers: cluster.addresses });
-    const readAll = async (count: number, options: Partial<ConsumerOptions>): Promise<void> => {
-      const consumer = client.consumer({ ...options, topics: 't' });
-      const values = collect(consumer);
-      await until(`it has read ${count}`, () => values.length === count);
-      await consumer.close();
-    };
-    try {
-      await client.producer().send('t', { value: 'old' });
-      // The client asks for changes now, and then not for half a minute.
-      const idle = client.consumer({ topics: 't' });
-      collect(idle);
-      await sleep(500);
-      await cluster.admin.createPartitions('t', 2);
-      await cluster.producer().send('t', { value: 'new', partition: 1 });
-      await readAll(2, {});
-      await readAll(2, { group: 'g' });
-      await idle.close();
-    } finally {
-      await client.close();
-    }
-  }));
-
 test('a paused consumer also holds back the partitions that it gets meanwhile', () =>
   withCluster({}, async (cluster) => {
     await cluster.producer().sendBatch('t', numbered(1));
@@ -272,7 +225,7 @@ test('a paused consumer also holds back the partitions that it gets meanwhile', 
       consumer.pause();
       await cluster.producer().sendBatch('later', numbered(1));
       await until('it has both', () => consumer.assignment.length === 2);
-      await sleep(50);
+      await sleep(5_000);
       assert.equal(values, []);
       consumer.resume();
       await until('it reads on', () => values.length === 2);

@@ -1,17 +1,12 @@
 // What is done when a loop reads a consumer, and what closing it does.
-// also in npm test: it covers consumer groups
-// time limit: 120 s
 import { getEventListeners, once } from 'node:events';
-import { setImmediate } from 'node:timers/promises';
-import { Worker } from 'node:worker_threads';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { terminateSafely } from '../../src/engine/platform/thread-end.ts';
-import { connect, json } from '../../src/index.ts';
-import { numbered, text } from '../cluster/helpers.ts';
-import { assertRejected, outcomeOf } from '../engine/client/error-assertions.ts';
-import { GROUP, nextOfGroup, take, texts } from './consumer-fixtures.ts';
-import { sleep, until, withCluster } from './fixtures.ts';
+import { json } from '../../../src/index.ts';
+import { numbered, text } from '../../cluster/helpers.ts';
+import { assertRejected, outcomeOf } from '../../engine/client/error-assertions.ts';
+import { GROUP, nextOfGroup, take, texts } from '../../threads/consumer-fixtures.ts';
+import { connect, sleep, takes, until, withCluster } from './fixtures.ts';
 
 test('a record is done when the loop asks for the next one; break and throw leave it undone', () =>
   withCluster({}, async (cluster) => {
@@ -46,26 +41,13 @@ test('a batch is done when the loop asks for the next one', () =>
     assert.is(await nextOfGroup(cluster), '5');
   }));
 
-test('when a thread is terminated, the others get its partitions long before its session ends', () =>
-  withCluster({ partitions: 4 }, async (cluster) => {
-    const consumer = cluster.consumer({ ...GROUP, sessionTimeoutMs: 60_000 });
-    await until('it has all partitions', () => consumer.assignment.length === 4);
-    const workerData = { handle: cluster.handle, options: { ...GROUP, sessionTimeoutMs: 60_000 } };
-    const thread = new Worker(new URL('./consumer-thread.js', import.meta.url), { workerData });
-    await once(thread, 'message');
-    await until('they share the partitions', () => consumer.assignment.length === 2);
-    await terminateSafely(() => thread.terminate());
-    await until('it has all partitions again', () => consumer.assignment.length === 4);
-    await consumer.close();
-  }));
-
 test('close() within a loop commits the earlier records, and does not wait for that loop', () =>
   withCluster({}, async (cluster) => {
     await cluster.producer().sendBatch('t', numbered(4));
     const open = () => cluster.consumer({ ...GROUP, commitEveryMs: 600_000 });
     const consumer = open();
     const stop = async (): Promise<void> => {
-      await setImmediate();
+      await sleep(1);
       await consumer.close();
     };
     for await (const { offset } of consumer) {
@@ -80,13 +62,15 @@ test('close() within a loop commits the earlier records, and does not wait for t
   }));
 
 test('a loop that breaks after close() ends with the consumer closed, and its record uncommitted', () =>
-  withCluster({}, async (cluster) => {
+  withCluster({}, async (cluster, { strand }) => {
     await cluster.producer().sendBatch('t', numbered(3));
     const consumer = cluster.consumer(GROUP);
     for await (const { offset } of consumer) {
       if (offset === 0) continue;
       // No function of the loop is on the stack of this call.
-      await new Promise((resolve) => setTimeout(() => resolve(consumer.close({ timeoutMs: 600_000 }))));
+      await new Promise((resolve) => {
+        strand.clock.schedule(1, () => resolve(consumer.close({ timeoutMs: 600_000 })));
+      });
       break;
     }
     const { members, partitions } = await cluster.admin.describeGroup(GROUP.group);
@@ -108,12 +92,16 @@ test("the client's close() waits for the body of a loop, and commits its record"
     assert.is((await cluster.admin.describeGroup(GROUP.group)).partitions[0].offset, 1);
   }));
 
-test('close() within a handler does not wait for that handler for long', () =>
+test('close() within a handler waits for that handler only until the rebalance timeout', () =>
   withCluster({}, async (cluster) => {
     await cluster.producer().sendBatch('t', numbered(3));
-    const consumer = cluster.consumer({ ...GROUP, rebalanceTimeoutMs: 100 });
+    const consumer = cluster.consumer({ ...GROUP, rebalanceTimeoutMs: 5_000 });
     const warned = once(consumer, 'warning');
-    await consumer.run(() => consumer.close());
+    await takes(
+      4_000,
+      5_500,
+      consumer.run(() => consumer.close()),
+    );
     await warned;
     await assertRejected(take(consumer, 1), 'CLOSED');
     await assertRejected(
@@ -130,11 +118,11 @@ test('a consumer that closes before it has joined does not hold up the others', 
     for (let n = 0; n < 10; n++) {
       const consumer = cluster.consumer({ ...GROUP, sessionTimeoutMs: 60_000 });
       // At another point of its joining each time.
-      for (let iteration = 0; iteration < n; iteration++) await setImmediate();
+      if (n > 0) await sleep(n / 10);
       await consumer.close();
     }
     const consumer = cluster.consumer(GROUP);
-    await until('another one has its partition', () => consumer.assignment.length === 1);
+    await until('another one has its partition', () => consumer.assignment.length === 1, 1_000);
     await consumer.close();
   }));
 
@@ -144,7 +132,7 @@ test('a consumer waits while too few brokers run to keep its offsets', () =>
     for (const broker of [2, 3]) await cluster.stopBroker(broker);
     const consumer = cluster.consumer(GROUP);
     const taking = take(consumer, 1);
-    await sleep(100);
+    await sleep(5_000);
     await cluster.startBroker(2);
     assert.equal(await taking, ['0']);
     await consumer.close();

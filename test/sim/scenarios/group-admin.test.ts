@@ -1,11 +1,10 @@
 // Groups as an administrator sees them, from the cluster's thread and from a connected client.
-// time limit: 90 s
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { type Cluster, connect } from '../../src/index.ts';
-import { numbered } from '../cluster/helpers.ts';
-import { assertRejected } from '../engine/client/error-assertions.ts';
-import { until, withCluster } from './fixtures.ts';
+import type { Cluster } from '../../../src/index.ts';
+import { numbered } from '../../cluster/helpers.ts';
+import { assertRejected } from '../../engine/client/error-assertions.ts';
+import { connect, until, withCluster } from './fixtures.ts';
 
 const OFFSETS_TOPIC = '__consumer_offsets';
 

@@ -2,11 +2,11 @@
 import { once } from 'node:events';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { ConsumedRecord } from '../../src/index.ts';
-import { numbered, text } from '../cluster/helpers.ts';
-import { assertRejected, outcomeOf } from '../engine/client/error-assertions.ts';
-import { dice } from '../tools/seed.ts';
-import { GROUP, nextOfGroup } from './consumer-fixtures.ts';
+import type { ConsumedRecord } from '../../../src/index.ts';
+import { numbered, text } from '../../cluster/helpers.ts';
+import { assertRejected, outcomeOf } from '../../engine/client/error-assertions.ts';
+import { GROUP, nextOfGroup } from '../../threads/consumer-fixtures.ts';
+import { dice } from '../../tools/seed.ts';
 import { sleep, until, withCluster } from './fixtures.ts';
 
 test('a run never commits past a record whose handler has not resolved', () =>

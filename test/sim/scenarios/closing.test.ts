@@ -1,0 +1,299 @@
+// What close() waits for, and what it rejects.
+import { test } from 'uvu';
+import * as assert from 'uvu/assert';
+import { FLUSH_TIMEOUT_MS } from '../../../src/engine/common/limits.ts';
+import type { Client, Cluster, Producer, QueueWorker, TidemarkError } from '../../../src/index.ts';
+import { numbered, partitionOf } from '../../cluster/helpers.ts';
+import { assertRejected, outcomeOf, rejection } from '../../engine/client/error-assertions.ts';
+import { connect, sleep, takes, until, withCluster } from './fixtures.ts';
+
+test('a client and its cluster may be closed at the same time, in either order', async () => {
+  for (const first of ['client', 'cluster'] as const) {
+    await withCluster({ brokers: 2 }, async (cluster) => {
+      const client = await connect(cluster.handle);
+      const sent = client.producer().sendBatch('t', numbered(1_000, 100));
+      const outcome = outcomeOf(sent);
+      const closes =
+        first === 'client' ? [client.close(), cluster.close()] : [cluster.close(), client.close()];
+      for (const close of closes) assert.is(await outcomeOf(close), undefined, `${first} first`);
+      assert.is.not(await outcome, 'still pending');
+      await client.close();
+    });
+  }
+});
+
+test('a closed client rejects every call with CLOSED', () =>
+  withCluster({ brokers: 1 }, async (cluster) => {
+    const client = await connect(cluster.handle);
+    await client.close();
+    await assertRejected(client.status(), 'CLOSED');
+    await assertRejected(client.admin.createTopic('u'), 'CLOSED');
+    await assertRejected(client.read('unknown', { partition: 0, offset: 0 }), 'CLOSED');
+    await assertRejected((async () => client.producer())(), 'CLOSED');
+  }));
+
+test('closing the cluster waits for a producer that is being closed', () =>
+  withCluster({}, async (cluster) => {
+    const producer = cluster.producer();
+    const sent = outcomeOf(producer.sendBatch('t', numbered(5_000, 100)));
+    const closed = producer.close();
+    await cluster.close();
+    assert.is(((await sent) as unknown[]).length, 5_000);
+    await closed;
+  }));
+
+test('records that the caller changes while they wait for the buffer are written as they were sent', () =>
+  withCluster({}, async (cluster) => {
+    const producer = cluster.producer({ bufferBytes: 300, batchBytes: 100 });
+    const bytes = new Uint8Array(50);
+    const sent: Promise<unknown>[] = [];
+    for (let n = 0; n < 40; n++) {
+      bytes.fill(n);
+      sent.push(producer.send('t', { value: bytes }));
+    }
+    const records = Array.from({ length: 50 }, () => ({ value: 'v'.repeat(50), headers: { a: 'b' } }));
+    sent.push(producer.sendBatch('t', records));
+    for (const record of records) (record as { value: unknown }).value = 5;
+    records.length = 0;
+    await Promise.all(sent);
+    const { records: read } = await cluster.read('t', { partition: 0, offset: 0 });
+    assert.is(read.length, 90);
+    for (let n = 0; n < 40; n++) assert.is(read[n].value?.[49], n);
+    for (const { value, headers } of read.slice(40)) {
+      assert.is(Buffer.from(value ?? []).toString(), 'v'.repeat(50));
+      assert.is(headers[0][0], 'a');
+    }
+  }));
+
+test('a producer can be closed twice, many times over', () =>
+  withCluster({ brokers: 1 }, async (cluster) => {
+    for (let n = 0; n < 20; n++) {
+      const producer = cluster.producer();
+      await producer.send('t', { value: 'v' });
+      await producer.close();
+      await producer.close();
+    }
+    assert.is(partitionOf(cluster).hwm, 20);
+  }));
+
+test('a closed cluster rejects every call with CLOSED at once', () =>
+  withCluster({}, async (cluster) => {
+    const producer = cluster.producer();
+    await producer.send('t', { value: 'v' });
+    await cluster.close();
+    await assertRejected(producer.send('t', { value: 'v' }), 'CLOSED');
+    await assertRejected(producer.sendBatch('t', numbered(3)), 'CLOSED');
+    await assertRejected(producer.send('unknown', { value: 'v' }), 'CLOSED');
+    await assertRejected(producer.sendBatch('unknown', numbered(2)), 'CLOSED');
+    await assertRejected(cluster.read('t', { partition: 0, offset: 0, waitMs: 60_000 }), 'CLOSED');
+    await assertRejected(cluster.inspect('t', { broker: 1, partition: 0 }), 'CLOSED');
+    await assertRejected(cluster.admin.createTopic('u'), 'CLOSED');
+    assert.throws(() => cluster.producer(), rejection('CLOSED'));
+    await producer.flush();
+    await producer.close();
+    await cluster.close();
+    await cluster[Symbol.asyncDispose]();
+    assert.equal(
+      cluster.status().brokers.map(({ state }) => state),
+      ['closed', 'closed', 'closed'],
+    );
+    assert.is(cluster.status().topics[0].partitions[0].hwm, 1);
+    assert.is(cluster.metrics().length, 3);
+  }));
+
+test('closing sends the buffered records, and fails waiting reads', () =>
+  withCluster({}, async (cluster) => {
+    await cluster.admin.createTopic('idle');
+    const sends = [cluster.producer(), cluster.producer({ acks: 1 })].map((producer: Producer) =>
+      producer.sendBatch('t', numbered(2_000, 100)),
+    );
+    const poll = outcomeOf(cluster.read('t', { partition: 0, offset: 0, waitMs: 60_000 }));
+    const idle = outcomeOf(cluster.read('idle', { partition: 0, offset: 0, waitMs: 60_000 }));
+    const closing = cluster.close();
+    for (const places of await Promise.all(sends)) assert.is(places.length, 2_000);
+    await closing;
+    assert.is.not(await poll, 'still pending');
+    assert.is(rejection('CLOSED')(await idle), true);
+    assert.is(cluster.status().topics[0].partitions[0].hwm, 4_000);
+  }));
+
+test('the error CLOSED names what was closed: the client or the cluster', () =>
+  withCluster({}, async (cluster) => {
+    const [one, other] = [await connect(cluster.handle), await connect(cluster.handle)];
+    const sender = one.producer();
+    await sender.send('t', { value: 'v' });
+    const waiting = outcomeOf(one.read('t', { partition: 0, offset: 1, waitMs: 60_000 }));
+    await one.close();
+    const client = /client (is|was) closed/;
+    assert.ok(rejection('CLOSED', client)(await waiting));
+    await assertRejected(one.read('t', { partition: 0, offset: 0 }), 'CLOSED', client);
+    await assertRejected(sender.send('t', { value: 'v' }), 'CLOSED', client);
+    await assertRejected(one.admin.listTopics(), 'CLOSED', client);
+    await assertRejected(one.status(), 'CLOSED', client);
+    assert.throws(() => one.producer(), rejection('CLOSED', client));
+    const orphan = other.producer();
+    await orphan.send('t', { value: 'v' });
+    await cluster.close();
+    const ended = /cluster is closed/;
+    await assertRejected(cluster.read('t', { partition: 0, offset: 0 }), 'CLOSED', ended);
+    await until('the other client knows of the end', async () =>
+      rejection('CLOSED')(await outcomeOf(other.status())),
+    );
+    await assertRejected(other.read('t', { partition: 0, offset: 0 }), 'CLOSED', ended);
+    await assertRejected(orphan.send('t', { value: 'v' }), 'CLOSED', ended);
+    await assertRejected(other.admin.listTopics(), 'CLOSED', ended);
+    assert.throws(() => other.producer(), rejection('CLOSED', ended));
+    await assertRejected(connect(cluster.handle), 'CLOSED', ended);
+  }));
+
+test('changes that are under way when the cluster closes fail with CLOSED', () =>
+  withCluster({ config: { 'broker.session.timeout.ms': 60_000 } }, async (cluster) => {
+    // A broker that does not respond keeps the changes from ending before the close.
+    await cluster.faults.pause(2);
+    const changes = [
+      cluster.admin.createTopic('u', { replicationFactor: 2 }),
+      // This one waits for the first, and finds no running broker when its turn comes.
+      cluster.admin.createTopic('v', { replicationFactor: 2 }),
+      cluster.addBroker(),
+      cluster.stopBroker(3),
+      cluster.faults.disk(2, 'full'),
+    ].map(outcomeOf);
+    const closing = cluster.close();
+    for (const outcome of await Promise.all(changes))
+      if (outcome instanceof Error) assert.is((outcome as TidemarkError).code, 'CLOSED', `${outcome}`);
+    await closing;
+  }));
+
+test('addBroker() fails with CLOSED when the cluster closes meanwhile', () =>
+  withCluster({}, async (cluster) => {
+    // It may fail before close() resolves, and must have a handler by then.
+    const added = outcomeOf(cluster.addBroker());
+    await cluster.close();
+    const outcome = await added;
+    if (outcome !== 4) assert.is((outcome as TidemarkError).code, 'CLOSED', `${outcome}`);
+  }));
+
+test('a closed producer rejects sends, and others go on', () =>
+  withCluster({}, async (cluster) => {
+    const producer = cluster.producer();
+    const buffered = producer.send('t', { value: 'buffered' });
+    await producer.close();
+    assert.equal(await buffered, { partition: 0, offset: 0 });
+    await assertRejected(producer.send('t', { value: 'v' }), 'CLOSED', /producer/);
+    assert.equal(await cluster.producer().send('t', { value: 'v' }), { partition: 0, offset: 1 });
+  }));
+
+test('close() with a limit does not wait for stuck handlers, neither of queues nor of consumers', () =>
+  withCluster({}, async (cluster) => {
+    const stuck = (): Promise<void> => new Promise(() => undefined);
+    const begin = async (client: Cluster | Client, name: string): Promise<QueueWorker> => {
+      await client.producer().send(name, { value: 'v' });
+      const consumer = client.consumer({ group: name, topics: name }).on('warning', () => undefined);
+      let isBegun = false;
+      void consumer.run(() => {
+        isBegun = true;
+        return stuck();
+      });
+      const queue = client.queue(`${name}.jobs`);
+      const worker = queue.process(stuck).on('warning', () => undefined);
+      await queue.send(1);
+      await until('both are stuck', () => isBegun && worker.running === 1);
+      return worker;
+    };
+    const client = await connect(cluster.handle);
+    const queue = cluster.queue('alone');
+    const worker = queue.process(stuck).on('warning', () => undefined);
+    await queue.send(1);
+    await until('it is stuck', () => worker.running === 1);
+    await Promise.all([begin(cluster, 'one'), begin(client, 'other')]);
+    for (const each of [queue, client, cluster]) {
+      assert.throws(
+        () => each.close({ timeoutMS: 100 } as never),
+        rejection('INVALID_ARGUMENT', /'timeoutMs'/),
+      );
+      await takes(100, 250, each.close({ timeoutMs: 100 }));
+    }
+  }));
+
+test('without a quorum, close() fails what cannot be stored any more', () =>
+  withCluster({}, async (cluster) => {
+    const producer = cluster.producer();
+    await producer.send('t', { value: 'v' });
+    const consumer = cluster.consumer({ group: 'g', topics: 't', from: 'earliest' });
+    consumer.on('warning', () => undefined);
+    const queue = cluster.queue('jobs');
+    await queue.send(1);
+    let end = (): void => undefined;
+    const worker = queue.process(() => new Promise<void>((resolve) => (end = resolve)));
+    worker.on('warning', () => undefined);
+    let isRead = false;
+    void consumer.run(() => (isRead = true));
+    await until('both handlers have run', () => isRead && worker.running === 1);
+    await Promise.all([cluster.faults.kill(2), cluster.faults.kill(3)]);
+    end();
+    const sent = outcomeOf(producer.send('t', { value: 'w' }));
+    await takes(FLUSH_TIMEOUT_MS, FLUSH_TIMEOUT_MS + 200, cluster.close());
+    assert.ok(rejection('CLOSED')(await sent));
+  }));
+
+test('close() waits for handlers although a topic has lost its only replica', () =>
+  withCluster({}, async (cluster) => {
+    await cluster.admin.createTopic('lost', { replicationFactor: 1 });
+    const producer = cluster.producer();
+    const queue = cluster.queue('jobs');
+    await queue.send(1);
+    // Longer than close() waits for the lost topic alone.
+    let handled: unknown;
+    const worker = queue.process(async () => {
+      await sleep(2_500);
+      handled = await outcomeOf(producer.send('t', { value: 'by a handler' }));
+    });
+    await until('the handler runs', () => worker.running === 1);
+    await cluster.faults.kill(partitionOf(cluster, 0, 'lost').leader);
+    const lost = outcomeOf(producer.send('lost', { value: 'v' }));
+    await takes(2_500, 2_500 + FLUSH_TIMEOUT_MS + 200, cluster.close());
+    assert.equal(handled, { partition: 0, offset: 0 });
+    assert.ok(rejection('CLOSED')(await lost));
+  }));
+
+test('while a client closes, handlers may still send jobs to its other queues', () =>
+  withCluster({}, async (cluster) => {
+    const client = await connect(cluster.handle);
+    const [first, next] = [client.queue<string>('first'), client.queue<string>('next')];
+    const worker = first.process(async ({ value }) => {
+      await sleep(300);
+      await next.send(`${value}, passed on`);
+    });
+    await first.send('a');
+    await until('the handler runs', () => worker.running === 1);
+    await client.close();
+    const [job] = await cluster.queue('next').list({ state: 'waiting' });
+    assert.is(job?.value, 'a, passed on');
+  }));
+
+test('close() with a limit ends although a disk does not respond', async () => {
+  const scenario = withCluster({ brokers: 2, durability: 'os' }, async (cluster, simulation) => {
+    // As for a thread that is in a system call.
+    const hanging = { postMessage: () => undefined, terminate: () => new Promise(() => undefined) };
+    Object.assign(simulation.threadOf(1), hanging);
+    await takes(5_000, 5_001, outcomeOf(cluster.close({ timeoutMs: 0 })));
+  });
+  // The fixture closes the cluster again, and gets the same error.
+  await assertRejected(scenario, 'KAFKA_STORAGE_ERROR', /its files are not/);
+});
+
+test('when the cluster closes, the pending requests of a client fail with CLOSED', () =>
+  withCluster({}, async (cluster) => {
+    const client = await connect(cluster.handle);
+    const producer = client.producer();
+    await producer.send('t', { value: 'v' });
+    const poll = outcomeOf(client.read('t', { partition: 0, offset: 1, waitMs: 60_000 }));
+    await cluster.close();
+    await assertRejected(Promise.reject(await poll), 'CLOSED');
+    await assertRejected(producer.send('t', { value: 'v' }), 'CLOSED');
+    await assertRejected(client.read('t', { partition: 0, offset: 0 }), 'CLOSED');
+    await producer.close();
+    await client.close();
+  }));
+
+test.run();
