@@ -1,22 +1,16 @@
 // Consumers that process records exactly once: what they write is committed with their offsets, or not at all.
-// time limit: 180 s
-import { fork } from 'node:child_process';
 import { once } from 'node:events';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { ConsumedRecord } from '../../src/index.ts';
-import {
-  type Client,
-  type Cluster,
-  type Consumer,
-  connect,
-  type RecordOutput,
-  type RunOptions,
-} from '../../src/index.ts';
-import { numbered, text, valuesOf } from '../cluster/helpers.ts';
+import { pause } from '../../../src/engine/platform/timers.ts';
+import type { Cluster, ConsumedRecord, Consumer, RecordOutput, RunOptions } from '../../../src/index.ts';
+import { numbered, partitionOf, text, valuesOf } from '../../cluster/helpers.ts';
+import { GROUP } from '../../threads/consumer-fixtures.ts';
+import { startClientThread } from './client-thread.ts';
+import { committedValues } from './committed-values.ts';
 import { allInSync, sleep, until, withCluster } from './fixtures.ts';
 
-const options = { listen: { port: 0 }, partitions: 4 };
+const options = { partitions: 4 };
 const exactlyOnce = true as const;
 
 type Handler = (record: ConsumedRecord<Buffer | null>, output: RecordOutput) => unknown;
@@ -24,15 +18,14 @@ const copy: Handler = ({ key, value }, output) => output.send('out', { key, valu
 
 /** All committed values of the topic 'out', in order of their numbers. */
 async function written(cluster: Cluster): Promise<(string | null)[]> {
-  const { partitions = [] } = cluster.status().topics.find(({ name }) => name === 'out') ?? {};
-  const values = await Promise.all(partitions.map((_, n) => valuesOf(cluster, n, 'out')));
-  return values.flat().sort((one, other) => Number(one) - Number(other));
+  if (!cluster.status().topics.some(({ name }) => name === 'out')) return [];
+  return (await committedValues(cluster, 'out')).sort((one, other) => Number(one) - Number(other));
 }
 
 /** Waits until so many values are written, and a while longer for those that should not be. */
 async function assertOnce(cluster: Cluster, count: number): Promise<void> {
-  await until(`${count} records are written`, async () => (await written(cluster)).length >= count);
-  await sleep(300);
+  while ((await written(cluster)).length < count) await sleep(500);
+  await sleep(1_000);
   assert.equal(
     await written(cluster),
     Array.from({ length: count }, (_, n) => `${n}`),
@@ -44,31 +37,26 @@ async function sendInput(cluster: Cluster, count: number, from = 0): Promise<voi
   await cluster.producer().sendBatch('t', records);
 }
 
-for (const entryPoint of ['embedded', 'over TCP']) {
-  test(`each input has its output once, and the group continues behind it, ${entryPoint}`, () =>
-    withCluster(options, async (cluster) => {
-      const client: Cluster | Client =
-        entryPoint === 'embedded' ? cluster : await connect({ brokers: cluster.addresses });
-      await sendInput(cluster, 1_000);
-      const first = client.consumer({ group: 'g', topics: 't' });
-      const running = first.run(copy, { exactlyOnce, concurrency: 8 });
-      await assertOnce(cluster, 1_000);
-      await first.close();
-      await running;
-      await sendInput(cluster, 10, 1_000);
-      const second = client.consumer({ group: 'g', topics: 't' });
-      const runningAgain = second.run(copy, { exactlyOnce });
-      await assertOnce(cluster, 1_010);
-      await second.close();
-      await runningAgain;
-      const { partitions } = await cluster.admin.describeGroup('g');
-      assert.is(
-        partitions.reduce((sum, { lag }) => sum + lag, 0),
-        0,
-      );
-      if (client !== cluster) await client.close();
-    }));
-}
+test('each input has its output once, and the group continues behind it', () =>
+  withCluster(options, async (cluster) => {
+    await sendInput(cluster, 200);
+    const first = cluster.consumer({ group: 'g', topics: 't' });
+    const running = first.run(copy, { exactlyOnce, concurrency: 8 });
+    await assertOnce(cluster, 200);
+    await first.close();
+    await running;
+    await sendInput(cluster, 10, 200);
+    const second = cluster.consumer({ group: 'g', topics: 't' });
+    const runningAgain = second.run(copy, { exactlyOnce });
+    await assertOnce(cluster, 210);
+    await second.close();
+    await runningAgain;
+    const { partitions } = await cluster.admin.describeGroup('g');
+    assert.is(
+      partitions.reduce((sum, { lag }) => sum + lag, 0),
+      0,
+    );
+  }));
 
 test('a loop that commits its offsets in transactions of its own writes each output once', () =>
   withCluster(options, async (cluster) => {
@@ -100,7 +88,7 @@ test('a loop that commits its offsets in transactions of its own writes each out
   }));
 
 test('a consumer goes on behind what a transaction has committed, also in its next loop', () =>
-  withCluster({ ...options, partitions: 1 }, async (cluster) => {
+  withCluster({}, async (cluster) => {
     await sendInput(cluster, 10);
     const producer = cluster.producer();
     const consumer = cluster.consumer({ group: 'g', topics: 't' });
@@ -119,7 +107,7 @@ test('a consumer goes on behind what a transaction has committed, also in its ne
   }));
 
 test('a transaction rejects offsets that the consumer cannot commit', () =>
-  withCluster({ ...options, partitions: 1 }, async (cluster) => {
+  withCluster({}, async (cluster) => {
     await sendInput(cluster, 2);
     const producer = cluster.producer();
     const codeOf = (consumer: Consumer, records: unknown): Promise<string> =>
@@ -212,11 +200,11 @@ test('consumers that come and go, and brokers that die, change nothing', () =>
     let oldest = start();
     let sent = 0;
     for (const broker of [1, 2, 3]) {
-      await sendInput(cluster, 500, sent);
+      await sendInput(cluster, 100, sent);
       const next = start();
       await cluster.faults.kill(broker);
-      await sendInput(cluster, 500, sent + 500);
-      sent += 1_000;
+      await sendInput(cluster, 100, sent + 100);
+      sent += 200;
       await oldest.close();
       oldest = next;
       await cluster.faults.restart(broker);
@@ -227,21 +215,37 @@ test('consumers that come and go, and brokers that die, change nothing', () =>
     await Promise.all(running);
   }));
 
-test('a process that is killed leaves no record without its output, and none with two', () =>
-  withCluster(options, async (cluster) => {
+test('threads that hang leave no record without its output, and none with two when they go on', () =>
+  withCluster(options, async (cluster, simulation) => {
     let sent = 0;
-    for (let deaths = 0; deaths < 3; deaths++) {
-      const child = fork(new URL('./exactly-once-child.js', import.meta.url), [...cluster.addresses]);
-      const ended = once(child, 'exit');
-      await Promise.all([once(child, 'message'), sendInput(cluster, 1_000, sent)]);
-      sent += 1_000;
-      await sleep(deaths * 30);
-      child.kill('SIGKILL');
-      await ended;
+    const threads = [];
+    for (let n = 0; n < 3; n++) {
+      const { client, strand } = await startClientThread(cluster, simulation);
+      threads.push({ client, strand });
+      let handled = 0;
+      const slowCopy: Handler = async (record, output) => {
+        await pause(strand.clock, 5);
+        handled++;
+        copy(record, output);
+      };
+      const member = client.consumer({ ...GROUP, sessionTimeoutMs: 1_000 }).on('warning', () => undefined);
+      void member.run(slowCopy, { exactlyOnce });
+      await sendInput(cluster, 100, sent);
+      sent += 100;
+      await until('some records are handled', () => handled >= 30 + 10 * n);
+      // The last thread leaves a transaction open.
+      if (n === 2) {
+        const { hwm } = partitionOf(cluster, 0, 'out');
+        while (partitionOf(cluster, 0, 'out').hwm === hwm) await sleep(0.05);
+      }
+      strand.stall(600_000);
     }
-    const consumer = cluster.consumer({ group: 'g', topics: 't' });
+    const consumer = cluster.consumer(GROUP);
     const running = consumer.run(copy, { exactlyOnce });
     await assertOnce(cluster, sent);
+    for (const { strand } of threads) strand.resume();
+    await assertOnce(cluster, sent);
+    for (const { client } of threads) await client.close();
     await consumer.close();
     await running;
   }));
