@@ -1,12 +1,11 @@
-// also in npm test: it covers producing and reading
-// time limit: 120 s
+// Records that real threads pass through shared memory.
+// also in npm test: it covers memory ordering and wake-ups
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { partitionOfKey } from '../../src/engine/client/topic-sender.ts';
-import type { Cluster, ReadRecord, RecordInput } from '../../src/index.ts';
-import { numbered, partitionOf, text } from '../cluster/helpers.ts';
-import { assertRejected } from '../engine/client/error-assertions.ts';
-import { assertReplicated, sleep, until, withCluster } from './fixtures.ts';
+import type { Cluster, ReadRecord } from '../../src/index.ts';
+import { partitionOf, text } from '../cluster/helpers.ts';
+import { assertReplicated, withCluster } from './fixtures.ts';
 
 /** All committed records of a partition. `maxBytes` makes the reads small. */
 async function readAll(cluster: Cluster, partition = 0, maxBytes?: number): Promise<ReadRecord[]> {
@@ -21,79 +20,6 @@ async function readAll(cluster: Cluster, partition = 0, maxBytes?: number): Prom
 }
 
 const values = (records: readonly ReadRecord[]): (string | null)[] => records.map(({ value }) => text(value));
-
-test('keys, values, headers, timestamps and tombstones are read as they were sent', () =>
-  withCluster({}, async (cluster) => {
-    const producer = cluster.producer();
-    const bytes = Uint8Array.from({ length: 256 }, (_, n) => n);
-    const startedMs = Date.now();
-    const sent: RecordInput[] = [
-      { key: 'key', value: 'värde ✓' },
-      { key: bytes, value: bytes, timestamp: 1_500_000_000_123 },
-      { key: null, value: null },
-      { value: '', headers: { one: '1', two: bytes, none: null } },
-      {
-        value: 'pairs',
-        headers: [
-          ['same', 'a'],
-          ['same', 'b'],
-        ],
-        timestamp: 0,
-      },
-      {},
-    ];
-    const places = await producer.sendBatch('t', sent);
-    assert.equal(
-      places,
-      [0, 1, 2, 3, 4, 5].map((offset) => ({ partition: 0, offset })),
-    );
-    const { records, nextOffset, hwm } = await cluster.read('t', { partition: 0, offset: 0 });
-    assert.equal([nextOffset, hwm], [6, 6]);
-    assert.equal(values(records), ['värde ✓', text(bytes), null, '', 'pairs', null]);
-    assert.equal(
-      records.map(({ key }) => key && Buffer.from(key).toString('hex')),
-      [Buffer.from('key').toString('hex'), Buffer.from(bytes).toString('hex'), null, null, null, null],
-    );
-    assert.equal(
-      records[3].headers.map(([name, value]) => [name, text(value)]),
-      [
-        ['one', '1'],
-        ['two', text(bytes)],
-        ['none', null],
-      ],
-    );
-    assert.equal(
-      records[4].headers.map(([name, value]) => [name, text(value)]),
-      [
-        ['same', 'a'],
-        ['same', 'b'],
-      ],
-    );
-    assert.equal([records[1].timestamp, records[4].timestamp], [1_500_000_000_123, 0]);
-    for (const { timestamp } of [records[0], records[2], records[5]]) {
-      assert.ok(timestamp >= startedMs && timestamp <= Date.now());
-    }
-    for (const [n, { topic, partition, offset }] of records.entries()) {
-      assert.equal([topic, partition, offset], ['t', 0, n]);
-    }
-  }));
-
-test('a read returns private copies', () =>
-  withCluster({}, async (cluster) => {
-    const producer = cluster.producer();
-    await producer.send('t', { key: 'the key', value: 'the value', headers: { name: 'the header' } });
-    const { records } = await cluster.read('t', { partition: 0, offset: 0 });
-    for (const data of [records[0].key, records[0].value, records[0].headers[0][1]]) {
-      assert.instance(data?.buffer, ArrayBuffer);
-      data?.fill(0);
-    }
-    await producer.sendBatch('t', numbered(2_000, 100));
-    const [again] = (await cluster.read('t', { partition: 0, offset: 0 })).records;
-    assert.equal(
-      [text(again.key), text(again.value), text(again.headers[0][1])],
-      ['the key', 'the value', 'the header'],
-    );
-  }));
 
 test('every record is at the offset that its promise returned, with and without keys, without gaps', () =>
   withCluster({ partitions: 4 }, async (cluster) => {
@@ -124,58 +50,6 @@ test('every record is at the offset that its promise returned, with and without 
     await assertReplicated(cluster, 3_000);
   }));
 
-test('records without a key stay on a partition for 16 KiB, and producers start at different ones', () =>
-  withCluster({ partitions: 3 }, async (cluster) => {
-    const record = { value: new Uint8Array(6_000) };
-    const producer = cluster.producer();
-    const partitions: number[] = [];
-    while (partitions.length < 10) partitions.push((await producer.send('t', record)).partition);
-    assert.equal(
-      partitions.map((partition) => (partition - partitions[0] + 3) % 3),
-      [0, 0, 0, 1, 1, 1, 2, 2, 2, 0],
-    );
-    const firsts = await Promise.all(Array.from({ length: 60 }, () => cluster.producer().send('t', record)));
-    assert.is(new Set(firsts.map(({ partition }) => partition)).size, 3);
-  }));
-
-test('records of one key keep their order', () =>
-  withCluster({ partitions: 3 }, async (cluster) => {
-    const producer = cluster.producer({ batchBytes: 500 });
-    for (let n = 0; n < 1_000; n++) void producer.send('t', { key: 'k', value: `${n}` });
-    await producer.flush();
-    const all = await readAll(cluster, partitionOfKey('k', 3));
-    assert.equal(
-      values(all).map(Number),
-      all.map((_, n) => n),
-    );
-    assert.is(all.length, 1_000);
-  }));
-
-test('a read from the middle of a batch begins with the requested record', () =>
-  withCluster({}, async (cluster) => {
-    await cluster.producer().sendBatch('t', numbered(10));
-    await cluster.producer().sendBatch('t', numbered(10, 0, 10));
-    for (const offset of [0, 1, 5, 9, 10, 13, 19]) {
-      const { records, nextOffset, hwm } = await cluster.read('t', { partition: 0, offset });
-      assert.equal([nextOffset, hwm], [20, 20]);
-      assert.equal(
-        records.map((record) => [record.offset, Number(text(record.value))]),
-        Array.from({ length: 20 - offset }, (_, n) => [offset + n, offset + n]),
-      );
-    }
-  }));
-
-test('maxBytes limits a read, but not below one batch', () =>
-  withCluster({}, async (cluster) => {
-    const producer = cluster.producer();
-    for (let n = 0; n < 5; n++) await producer.sendBatch('t', numbered(10, 100, n * 10));
-    const read = (maxBytes: number) => cluster.read('t', { partition: 0, offset: 0, maxBytes });
-    assert.is((await read(1)).nextOffset, 10);
-    assert.is((await read(2_500)).nextOffset, 20);
-    assert.is((await read(1 << 30)).nextOffset, 50);
-    assert.equal(values(await readAll(cluster, 0, 1)).length, 50);
-  }));
-
 test('the largest possible batch can be written and read', () =>
   withCluster({ topicConfig: { 'max.message.bytes': 2 * 1024 * 1024 - 4096 } }, async (cluster) => {
     const producer = cluster.producer();
@@ -185,56 +59,6 @@ test('the largest possible batch can be written and read', () =>
     assert.is(nextOffset, 5);
     assert.is(Buffer.compare(records[0].value as Uint8Array, value), 0);
     await assertReplicated(cluster, 6);
-  }));
-
-test('a read at the end returns nothing at once, and a read beyond it fails', () =>
-  withCluster({}, async (cluster) => {
-    const startedMs = performance.now();
-    assert.equal(await cluster.read('t', { partition: 0, offset: 0 }), {
-      records: [],
-      nextOffset: 0,
-      hwm: 0,
-    });
-    await cluster.producer().send('t', { value: 'v' });
-    assert.equal(await cluster.read('t', { partition: 0, offset: 1 }), {
-      records: [],
-      nextOffset: 1,
-      hwm: 1,
-    });
-    assert.ok(performance.now() - startedMs < 10_000);
-    await assertRejected(
-      cluster.read('t', { partition: 0, offset: 2 }),
-      'OFFSET_OUT_OF_RANGE',
-      /from 0 up to 1/,
-    );
-    await assertRejected(
-      cluster.read('t', { partition: 0, offset: 2 ** 53 - 1, waitMs: 5_000 }),
-      'OFFSET_OUT_OF_RANGE',
-    );
-  }));
-
-test('a long poll completes as soon as a new record is committed', () =>
-  withCluster({}, async (cluster) => {
-    const producer = cluster.producer();
-    await producer.send('t', { value: 'before' });
-    const startedMs = performance.now();
-    const polls = [1, 2].map(() => cluster.read('t', { partition: 0, offset: 1, waitMs: 20_000 }));
-    await sleep(30);
-    await producer.send('t', { value: 'after' });
-    for (const poll of polls) {
-      const { records, nextOffset, hwm } = await poll;
-      assert.equal([values(records), nextOffset, hwm], [['after'], 2, 2]);
-    }
-    assert.ok(performance.now() - startedMs < 15_000);
-  }));
-
-test('a long poll without a record ends after waitMs', () =>
-  withCluster({}, async (cluster) => {
-    const startedMs = performance.now();
-    const response = await cluster.read('t', { partition: 0, offset: 0, waitMs: 150 });
-    const tookMs = performance.now() - startedMs;
-    assert.equal(response, { records: [], nextOffset: 0, hwm: 0 });
-    assert.ok(tookMs >= 145 && tookMs < 10_000, `${tookMs} ms`);
   }));
 
 test('a follower returns every acknowledged record', () =>
@@ -250,42 +74,17 @@ test('a follower returns every acknowledged record', () =>
     }
   }));
 
-test('a long poll at a follower completes as soon as a new record is committed', () =>
-  withCluster({ partitions: 2 }, async (cluster) => {
+test('a new record wakes a long poll, at the leader and at followers', () =>
+  withCluster({}, async (cluster) => {
     const producer = cluster.producer();
-    const startedMs = performance.now();
-    for (let n = 0; n < 20; n++) {
-      for (const broker of partitionOf(cluster).replicas) {
-        const { hwm } = partitionOf(cluster);
-        const poll = cluster.read('t', { partition: 0, offset: hwm, waitMs: 20_000, broker });
-        // Every second time the follower falls asleep first.
-        if (n % 2 === 0) await sleep(5);
-        const { partition } = await producer.send('t', { key: 'a', value: `${n}` });
-        assert.is(partition, 0);
-        assert.equal(values((await poll).records), [`${n}`]);
-      }
-    }
-    assert.ok(performance.now() - startedMs < 15_000);
-  }));
-
-test('retention drops the oldest records at all replicas, and the error names the new start', () =>
-  withCluster({ topicConfig: { 'retention.bytes': 100_000, 'segment.bytes': 32_768 } }, async (cluster) => {
-    const producer = cluster.producer({ batchBytes: 4_000 });
-    for (let n = 0; n < 40; n++) await producer.sendBatch('t', numbered(100, 100, n * 100));
-    const rejection = await assertRejected(
-      cluster.read('t', { partition: 0, offset: 0 }),
-      'OFFSET_OUT_OF_RANGE',
-    );
-    const first = Number(/from (\d+) up to 4000/.exec(rejection.message)?.[1]);
-    assert.ok(first > 0 && first < 4_000, rejection.message);
-    const { records } = await cluster.read('t', { partition: 0, offset: first });
-    assert.equal([records[0].offset, Number.parseInt(text(records[0].value) ?? '', 10)], [first, first]);
-    await until('all replicas have all records', () =>
-      Object.values(partitionOf(cluster).leo).every((leo) => leo === 4_000),
-    );
-    for (const broker of partitionOf(cluster).replicas) {
-      const { logStart } = await cluster.inspect('t', { broker, partition: 0 });
-      assert.ok(logStart > 0, `broker ${broker}`);
+    for (let offset = 0; offset < 60; offset++) {
+      const from = { partition: 0, offset, broker: 1 + (offset % 3) };
+      // After a lost wake-up, this read outlasts the time limit of the file.
+      const poll = cluster.read('t', { ...from, waitMs: 600_000 });
+      // Every second time, a later read shows that the broker has parked the poll before the record comes.
+      if (offset % 2 === 0) await cluster.read('t', from);
+      await producer.send('t', { value: `${offset}` });
+      assert.equal(values((await poll).records), [`${offset}`]);
     }
   }));
 

@@ -1,11 +1,10 @@
-// time limit: 120 s
 import { deserialize, serialize } from 'node:v8';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { Cluster, type ClusterOptions, connect } from '../../src/index.ts';
-import { numbered, partitionOf } from '../cluster/helpers.ts';
-import { assertRejected, rejection } from '../engine/client/error-assertions.ts';
-import { assertReplicated, withCluster } from './fixtures.ts';
+import { Cluster, connect as publicConnect } from '../../../src/index.ts';
+import { numbered, partitionOf } from '../../cluster/helpers.ts';
+import { assertRejected, rejection } from '../../engine/client/error-assertions.ts';
+import { assertReplicated, connect, withCluster } from './fixtures.ts';
 
 /** Lets a test pass what a caller without types might pass. */
 // biome-ignore lint/suspicious/noExplicitAny: the tests pass values of wrong types on purpose.
@@ -24,7 +23,7 @@ test('Cluster.start() rejects invalid options', async () => {
   }
   await assertRejected(start({ dataDir: 'a\0b' }), 'INVALID_ARGUMENT', /dataDir/);
   await assertRejected(start({ onRecovery: 'yes' }), 'INVALID_ARGUMENT', /onRecovery/);
-  await (await start({ durability: 'memory', listen: false })).close();
+  await withCluster({ brokers: 1, listen: false }, async ({ addresses }) => assert.equal(addresses, []));
   await assertRejected(start({ durability: 'disk' }), 'INVALID_ARGUMENT', /'memory', 'os', 'fsync'/);
   for (const brokers of [0, -1, 1.5, 101, '3', NaN, {}]) {
     await assertRejected(start({ durability: 'memory', brokers }), 'INVALID_ARGUMENT', /^brokers/);
@@ -46,15 +45,14 @@ test('new Cluster() is rejected, and names Cluster.start()', () => {
   assert.throws(() => new (anything(Cluster))(), rejection('INVALID_ARGUMENT', /Cluster\.start/));
 });
 
-test("the cluster's configuration is the default of its topics", async () => {
-  const options: ClusterOptions = { brokers: 1, durability: 'memory', config: { 'max.message.bytes': 200 } };
-  await using cluster = await Cluster.start(options);
-  await cluster.admin.createTopic('small');
-  await cluster.admin.createTopic('large', { config: { 'max.message.bytes': 2_000 } });
-  const producer = cluster.producer();
-  await assertRejected(producer.send('small', { value: 'x'.repeat(300) }), 'MESSAGE_TOO_LARGE', /\b200\b/);
-  assert.equal(await producer.send('large', { value: 'x'.repeat(300) }), { partition: 0, offset: 0 });
-});
+test("the cluster's configuration is the default of its topics", () =>
+  withCluster({ brokers: 1, config: { 'max.message.bytes': 200 } }, async (cluster) => {
+    await cluster.admin.createTopic('small');
+    await cluster.admin.createTopic('large', { config: { 'max.message.bytes': 2_000 } });
+    const producer = cluster.producer();
+    await assertRejected(producer.send('small', { value: 'x'.repeat(300) }), 'MESSAGE_TOO_LARGE', /\b200\b/);
+    assert.equal(await producer.send('large', { value: 'x'.repeat(300) }), { partition: 0, offset: 0 });
+  }));
 
 test('createTopic() rejects invalid arguments, and leaves no topic behind', () =>
   withCluster({ brokers: 2 }, async (cluster) => {
@@ -333,7 +331,7 @@ test('an error names the invalid element of a list, or the invalid key of an obj
 test('calls as in kafkajs are rejected with what to use instead', () =>
   withCluster({ brokers: 1 }, async (cluster) => {
     const address = { brokers: ['127.0.0.1:1'] };
-    await assertRejected(connect({ ...address, ssl: true } as never), 'INVALID_ARGUMENT', /Use tls/);
+    await assertRejected(publicConnect({ ...address, ssl: true } as never), 'INVALID_ARGUMENT', /Use tls/);
     const { admin } = cluster;
     const create = (...given: unknown[]): Promise<void> => admin.createTopic(...(given as [string]));
     await assertRejected(create({ topic: 'a', numPartitions: 3 }), 'INVALID_ARGUMENT', /createTopic\('/);
@@ -341,8 +339,8 @@ test('calls as in kafkajs are rejected with what to use instead', () =>
   }));
 
 test('connect() rejects anything but a handle', async () => {
-  for (const handle of [null, undefined, 5, {}, { clusterId: 'x' }]) {
-    await assertRejected(connect(anything(handle)), 'INVALID_ARGUMENT');
+  for (const handle of [null, undefined, 5, {}, { clusterId: 'x' }, { kind: 'tidemark-cluster' }]) {
+    await assertRejected(publicConnect(anything(handle)), 'INVALID_ARGUMENT');
   }
 });
 
@@ -350,7 +348,7 @@ test('a handle that reached another process is rejected at once', () =>
   withCluster({ brokers: 1 }, async ({ handle }) => {
     // Messages between processes are copied in one of these two ways.
     const copies = [JSON.parse(JSON.stringify(handle)), deserialize(serialize(handle))];
-    for (const copy of copies) await assertRejected(connect(copy), 'INVALID_ARGUMENT', /process/);
+    for (const copy of copies) await assertRejected(publicConnect(copy), 'INVALID_ARGUMENT', /process/);
   }));
 
 test('every method rejects misspelt and invalid options', () =>

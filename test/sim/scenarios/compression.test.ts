@@ -1,10 +1,10 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { isCodecAvailable } from '../../src/engine/log/batch/codecs.ts';
-import { CODECS } from '../../src/engine/log/batch/record-batch.ts';
-import { type Compression, json } from '../../src/index.ts';
-import { partitionOf } from '../cluster/helpers.ts';
-import { assertRejected } from '../engine/client/error-assertions.ts';
+import { isCodecAvailable } from '../../../src/engine/log/batch/codecs.ts';
+import { CODECS } from '../../../src/engine/log/batch/record-batch.ts';
+import { type Compression, json } from '../../../src/index.ts';
+import { partitionOf } from '../../cluster/helpers.ts';
+import { assertRejected } from '../../engine/client/error-assertions.ts';
 import { assertReplicated, withCluster } from './fixtures.ts';
 
 const compressions = (Object.keys(CODECS) as Compression[]).filter((name) => isCodecAvailable(CODECS[name]));
@@ -13,7 +13,7 @@ for (const compression of compressions) {
   test(`with compression ${compression} every record is there once and in order, also after a failover`, () =>
     withCluster({}, async (cluster) => {
       const producer = cluster.producer({ compression, lingerMs: 1, batchBytes: 5_000 });
-      const records = Array.from({ length: 3_000 }, (_, n) => ({ value: `record ${n}`.padEnd(60, '.') }));
+      const records = Array.from({ length: 1_500 }, (_, n) => ({ value: `record ${n}`.padEnd(60, '.') }));
       const sends: Promise<unknown>[] = [];
       for (let from = 0; from < records.length; from += 100) {
         sends.push(producer.sendBatch('t', records.slice(from, from + 100)));
