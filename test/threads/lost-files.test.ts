@@ -1,5 +1,6 @@
 // time limit: 300 s
 // Files that disappear between a clean shutdown and the next start. The next start must detect it.
+// These are the losses that concern a real directory, the stamps of its files, or the command line.
 
 import { mkdirSync, readdirSync, rmSync, truncateSync } from 'node:fs';
 import { join } from 'node:path';
@@ -11,7 +12,7 @@ import { numbered, partitionOf } from '../cluster/helpers.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { sampleOf } from '../tools/quick.ts';
-import { allInSync, assertReplicated, LONG_SESSION, until, whilePaused } from './fixtures.ts';
+import { allInSync, assertReplicated, LONG_SESSION, whilePaused } from './fixtures.ts';
 
 const RECORDS = 50;
 const BROKERS = [1, 2, 3];
@@ -30,19 +31,10 @@ async function withKept(
   }
 }
 
-/** Ways to lose partition t-0 from the log directory of a broker. */
-const losses: Record<string, (logDir: string) => void> = {
-  "all of a partition's segments": (logDir) => {
-    const directory = join(logDir, 't-0');
-    for (const name of readdirSync(directory)) if (name.startsWith('0000')) rmSync(join(directory, name));
-  },
-  'the content of a segment': (logDir) => truncateSync(join(logDir, 't-0', `${'0'.repeat(20)}.log`), 0),
-  'the directory of a partition': (logDir) => rmSync(join(logDir, 't-0'), { recursive: true }),
-  'everything but the metadata': (logDir) => {
-    for (const name of readdirSync(logDir))
-      if (name !== METADATA) rmSync(join(logDir, name), { recursive: true });
-  },
-};
+function loseAllButMetadata(logDir: string): void {
+  for (const name of readdirSync(logDir))
+    if (name !== METADATA) rmSync(join(logDir, name), { recursive: true });
+}
 
 /** Ways to lose the metadata too, and with it the broker's vote. */
 const metadataLosses: Record<string, (logDir: string) => void> = {
@@ -130,7 +122,7 @@ for (const brokers of [1, 3])
     }));
 
 for (const [what, lose] of [
-  ...sampleOf(Object.entries(losses), 2),
+  ['everything but the metadata', loseAllButMetadata] as const,
   ...sampleOf(Object.entries(metadataLosses), 1),
 ]) {
   test(`a replica that has lost ${what} copies the records from the leader`, () =>
@@ -150,44 +142,19 @@ for (const [what, lose] of [
     }));
 }
 
-for (const moves of [false, true])
-  test(`a replica that has copied its lost records can lead after ${moves ? 'a reassignment to it alone' : 'the death of the leader'}`, () =>
-    withDirectory(async (dataDir) => {
+test('a partition whose replicas have all lost everything but the metadata has no leader, and its status says why', () =>
+  withDirectory(async (dataDir) => {
+    await filled(dataDir);
+    for (const id of BROKERS) loseAllButMetadata(join(dataDir, `broker-${id}`));
+    for (let start = 0; start < 2; start++) {
       await withKept(dataDir, async (cluster) => {
-        await cluster.admin.createTopic('t', { replicationFactor: 2 });
-        await cluster.producer().sendBatch('t', numbered(RECORDS));
+        const { leader, isr, error = '' } = partitionOf(cluster);
+        assert.is(leader, -1);
+        const missing = /t-0 is missing|had reached offset 50/;
+        for (const id of isr) assert.match(error.split(`broker ${id}:`)[1], missing);
       });
-      let lost = 0;
-      await withKept(dataDir, async (cluster) => {
-        lost = partitionOf(cluster).replicas[0];
-      });
-      rmSync(join(dataDir, `broker-${lost}`, 't-0'), { recursive: true });
-      await withKept(dataDir, async (cluster) => {
-        assert.is.not(partitionOf(cluster).leader, lost);
-        await allInSync(cluster);
-        if (moves) await cluster.admin.reassign([{ topic: 't', partition: 0, replicas: [lost] }]);
-        else await cluster.faults.kill(partitionOf(cluster).leader);
-        await until('the replica leads', () => partitionOf(cluster).leader === lost);
-        if (moves) assert.equal(partitionOf(cluster).replicas, [lost]);
-        assert.is((await cluster.read('t', { partition: 0, offset: 0 })).records.length, RECORDS);
-      });
-    }));
-
-for (const [what, lose] of sampleOf(Object.entries(losses), 2)) {
-  test(`a partition whose replicas have all lost ${what} has no leader, and its status says why`, () =>
-    withDirectory(async (dataDir) => {
-      await filled(dataDir);
-      for (const id of BROKERS) lose(join(dataDir, `broker-${id}`));
-      for (let start = 0; start < 2; start++) {
-        await withKept(dataDir, async (cluster) => {
-          const { leader, isr, error = '' } = partitionOf(cluster);
-          assert.is(leader, -1);
-          const missing = /t-0 is missing|had reached offset 50/;
-          for (const id of isr) assert.match(error.split(`broker ${id}:`)[1], missing);
-        });
-      }
-    }));
-}
+    }
+  }));
 
 for (const [what, lose] of Object.entries(metadataLosses)) {
   test(`a cluster whose voters have all lost ${what} does not start`, () =>
@@ -202,9 +169,9 @@ for (const [what, lose] of Object.entries(metadataLosses)) {
 }
 
 for (const brokers of [1, 3])
-  test(`with ${brokers} brokers: a directory that is deleted under a running cluster is detected soon`, () =>
+  test(`with ${brokers} brokers: a directory that is deleted under a running cluster is detected under load`, () =>
     withDirectory(async (dataDir) => {
-      const cluster = await Cluster.start({ brokers, dataDir });
+      const cluster = await Cluster.start({ brokers, dataDir, config: LONG_SESSION });
       await cluster.admin.createTopic('t');
       const producer = cluster.producer();
       await producer.send('t', { value: 'v' });
@@ -217,19 +184,6 @@ for (const brokers of [1, 3])
       await assertRejected(cluster.close(), 'KAFKA_STORAGE_ERROR');
     }));
 
-test('a partition without records is not taken for a loss', () =>
-  withDirectory(async (dataDir) => {
-    await withKept(dataDir, async (cluster) => {
-      await cluster.admin.createTopic('t');
-    });
-    for (let start = 0; start < 2; start++) {
-      await withKept(dataDir, async (cluster) => {
-        assert.is.not(partitionOf(cluster).leader, -1);
-        assert.equal(partitionOf(cluster).isr.length, 3);
-      });
-    }
-  }));
-
 for (const brokers of [1, 3])
   for (const what of sampleOf(['the directory', 'all files'], 1))
     test(`after the loss of ${what} of a partition on ${brokers === 1 ? 'the only broker' : 'all brokers'}, a repair makes it empty`, () =>
@@ -237,7 +191,7 @@ for (const brokers of [1, 3])
         await filledSegments(dataDir, brokers);
         const logDirs = BROKERS.slice(0, brokers).map((id) => join(dataDir, `broker-${id}`));
         for (const logDir of logDirs) {
-          losses['the directory of a partition'](logDir);
+          rmSync(join(logDir, 't-0'), { recursive: true });
           if (what === 'all files') mkdirSync(join(logDir, 't-0'));
         }
         const reject = async (cluster: Cluster): Promise<void> => {
@@ -267,7 +221,7 @@ test('log verify reports missing records, and log repair accepts their loss', ()
   withDirectory(async (dataDir) => {
     await filled(dataDir);
     const directories = BROKERS.map((id) => join(dataDir, `broker-${id}`, 't-0'));
-    for (const id of BROKERS) losses['the content of a segment'](join(dataDir, `broker-${id}`));
+    for (const directory of directories) truncateSync(join(directory, `${'0'.repeat(20)}.log`), 0);
     const verified = await tidemark('log', 'verify', dataDir);
     assert.is(verified.exitCode, 1);
     for (const directory of directories)

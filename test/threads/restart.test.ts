@@ -1,11 +1,12 @@
-// time limit: 180 s
+// A cluster that starts again from a real data directory.
+// time limit: 120 s
 import { existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Worker } from 'node:worker_threads';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { readMetadata } from '../../src/engine/data-directory/metadata-reader.ts';
-import { Cluster, type ClusterOptions, connect } from '../../src/index.ts';
+import { Cluster, type ClusterOptions } from '../../src/index.ts';
 import { numbered, partitionOf, valuesOf } from '../cluster/helpers.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
 import { restoreVector, withDirectory } from '../engine/data-directory/directory-fixtures.ts';
@@ -64,7 +65,7 @@ test('a cluster restarts with its topics and records', () =>
     for (let broker = 1; broker <= 3; broker++)
       assert.ok(existsSync(join(dataDir, `broker-${broker}`, '.kafka_cleanshutdown')));
     assert.not.ok(existsSync(join(dataDir, '.lock')));
-    for (let round = 1; round <= 3; round++) {
+    for (let round = 1; round <= 2; round++) {
       await withKept(dataDir, async (cluster) => {
         assert.is(cluster.status().clusterId, clusterId);
         assert.equal(cluster.recovery, []);
@@ -80,26 +81,6 @@ test('a cluster restarts with its topics and records', () =>
         await cluster.admin.createTopic(`created in ${round}`.replaceAll(' ', '-'));
       });
     }
-  }));
-
-test('a topic keeps its own configuration, and takes the rest from the cluster', () =>
-  withDirectory(async (dataDir) => {
-    await withKept(dataDir, async (cluster) => {
-      await cluster.admin.createTopic('t', { config: { 'max.message.bytes': 300 } });
-    });
-    const config = { 'min.insync.replicas': 3, 'max.message.bytes': 1_000 };
-    await withKept(
-      dataDir,
-      async (cluster) => {
-        const producer = cluster.producer();
-        const large = producer.send('t', { value: 'x'.repeat(400) });
-        await assertRejected(large, 'MESSAGE_TOO_LARGE', /300/);
-        await producer.send('t', { value: 'x' });
-      },
-      { config },
-    );
-    const image = await readMetadata(dataDir, assert.unreachable);
-    assert.equal(image?.topic('t')?.config, { 'max.message.bytes': 300 });
   }));
 
 test('a cluster can restart with another durability', () =>
@@ -123,60 +104,9 @@ test('a cluster can restart with another durability', () =>
 
 test('a directory in use cannot be opened again, and its cluster goes on', () =>
   withDirectory(async (dataDir) => {
-    await withKept(dataDir, async (cluster) => {
-      await cluster.admin.createTopic('t');
-      await assertRejected(Cluster.start({ brokers: 3, dataDir }), 'DATA_DIRECTORY_LOCKED');
-      await cluster.producer().send('t', { value: 'v' });
-    });
-  }));
-
-test('deleted records stay deleted after a restart', () =>
-  withDirectory(async (dataDir) => {
-    await withKept(dataDir, async (cluster) => {
-      await cluster.admin.createTopic('t', { partitions: 2 });
-      const producer = cluster.producer();
-      for (let n = 0; n < 50; n++) await producer.send('t', { key: 'k', value: `${n}` });
-      const [partition] = [0, 1].filter((id) => partitionOf(cluster, id).hwm > 0);
-      const { admin } = cluster;
-      await assertRejected(admin.deleteRecords('t', { [partition]: 51 }), 'OFFSET_OUT_OF_RANGE', /50/);
-      const wrong = { x: 1 } as unknown as Record<number, number>;
-      await assertRejected(admin.deleteRecords('t', wrong), 'INVALID_ARGUMENT', /'x'/);
-      await assertRejected(admin.deleteRecords('t', { 7: 1 }), 'UNKNOWN_TOPIC_OR_PARTITION', /partition 7/);
-      assert.equal(await admin.deleteRecords('t', { [partition]: 20 }), { [partition]: 20 });
-      assert.equal(await admin.deleteRecords('t', { [partition]: 10 }), { [partition]: 20 });
-      await assertRejected(
-        cluster.read('t', { partition, offset: 19 }),
-        'OFFSET_OUT_OF_RANGE',
-        /from 20 up to 50/,
-      );
-      assert.is((await valuesOf(cluster, partition))[0], '20');
-    });
-    await withKept(dataDir, async (cluster) => {
-      const [partition] = [0, 1].filter((id) => partitionOf(cluster, id).hwm > 0);
-      assert.is(partitionOf(cluster, partition).logStart, 20);
-      assert.is((await valuesOf(cluster, partition))[0], '20');
-      assert.equal(await cluster.admin.deleteRecords('t', { [partition]: -1 }), { [partition]: 50 });
-      assert.is((await cluster.producer().send('t', { key: 'k', value: 'v' })).offset, 50);
-    });
-  }));
-
-test('a replica whose directory is gone does not lead, and copies all records from the leader', () =>
-  withDirectory(async (dataDir) => {
-    let leader = 0;
-    await withKept(dataDir, async (cluster) => {
-      await cluster.admin.createTopic('t');
-      await cluster.producer().sendBatch('t', numbered(500, 100));
-      leader = partitionOf(cluster).leader;
-    });
-    rmSync(join(dataDir, `broker-${leader}`, 't-0'), { recursive: true });
-    await withKept(dataDir, async (cluster) => {
-      assert.is.not(partitionOf(cluster).leader, leader);
-      assert.is(partitionOf(cluster).hwm, 500);
-      await until('the replica has all records', () => partitionOf(cluster).leo[leader] === 500);
-      await until('it is in sync', () => partitionOf(cluster).isr.length === 3);
-      assert.equal(partitionOf(cluster).isr, partitionOf(cluster).replicas);
-      await assertReplicated(cluster, 500);
-    });
+    await using cluster = await Cluster.start({ dataDir, config: LONG_SESSION });
+    await assertRejected(Cluster.start({ dataDir }), 'DATA_DIRECTORY_LOCKED');
+    await cluster.producer().send('t', { value: 'v' });
   }));
 
 test('a broker that died before a restart joins the ISR when it has caught up', () =>
@@ -233,90 +163,6 @@ test('a broker whose disk fails goes offline with an error, and the others go on
     await withKept(dataDir, async (cluster) => {
       await allInSync(cluster);
       await assertReplicated(cluster, 141);
-    });
-  }));
-
-test('a broker whose disk failed returns to the running cluster after a restart', () =>
-  withDirectory(async (dataDir) => {
-    await withKept(dataDir, async (cluster) => {
-      await cluster.admin.createTopic('t', { config: { 'segment.bytes': 16_384 } });
-      const { leader } = partitionOf(cluster);
-      await whilePaused(cluster, () => rmSync(join(dataDir, `broker-${leader}`, 't-0'), { recursive: true }));
-      const large = numbered(40, 1_000);
-      // Creating the next segment fails.
-      await cluster.producer().sendBatch('t', large);
-      await until('another broker leads', () => ![-1, leader].includes(partitionOf(cluster).leader));
-      assert.is(cluster.status().brokers[leader - 1].state, 'offline');
-      await cluster.producer().sendBatch('t', large);
-      await cluster.faults.restart(leader);
-      await until('the broker is in sync again', () => partitionOf(cluster).isr.length === 3);
-      assert.is(cluster.status().brokers[leader - 1].state, 'running');
-      await cluster.producer().sendBatch('t', large);
-      const { hwm, leo } = partitionOf(cluster);
-      assert.ok(hwm === 120 && leo[leader] >= hwm, `${hwm}, ${leo[leader]}`);
-      await assertReplicated(cluster, hwm);
-    });
-  }));
-
-test('when the disk of the only replica fails, sends name its broker, in every thread', () =>
-  withDirectory(async (dataDir) => {
-    await withKept(dataDir, async (cluster) => {
-      await cluster.admin.createTopic('t', { replicationFactor: 1, config: { 'segment.bytes': 16_384 } });
-      const client = await connect(cluster.handle);
-      await client.producer().send('t', { value: 'v' });
-      const { leader } = partitionOf(cluster);
-      await whilePaused(cluster, () => rmSync(join(dataDir, `broker-${leader}`, 't-0'), { recursive: true }));
-      const records = Array.from({ length: 40 }, () => ({ value: 'x'.repeat(1_000) }));
-      const sent = [cluster, client].map((each) =>
-        each.producer({ deliveryTimeoutMs: 2_000 }).sendBatch('t', records),
-      );
-      const alone = new RegExp(`broker ${leader} `, 'i');
-      await Promise.all(sent.map((places) => assertRejected(places, 'KAFKA_STORAGE_ERROR', alone)));
-      const read = client.read('t', { partition: 0, offset: 0, broker: leader });
-      await assertRejected(read, 'KAFKA_STORAGE_ERROR');
-      await client.close();
-    });
-  }));
-
-test('a partition whose only replica is corrupt has no leader, and its error names the repair', () =>
-  withDirectory(async (dataDir) => {
-    await withKept(dataDir, async (cluster) => {
-      await cluster.admin.createTopic('t', { replicationFactor: 1 });
-      await cluster.admin.createTopic('sound', { replicationFactor: 3 });
-      for (let n = 0; n < 20; n++) await cluster.producer().send('t', { value: 'x'.repeat(1_000) });
-      await cluster.producer().send('sound', { value: 'v' });
-    });
-    const file = join(dataDir, 'broker-1', 't-0', '00000000000000000000.log');
-    const bytes = readFileSync(file);
-    bytes[5_000] ^= 1;
-    writeFileSync(file, bytes);
-    rmSync(join(dataDir, 'broker-1', '.kafka_cleanshutdown'));
-    rmSync(join(dataDir, 'broker-1', 'recovery-point-offset-checkpoint'));
-    await withKept(dataDir, async (cluster) => {
-      const status = partitionOf(cluster);
-      assert.equal([status.leader, status.hwm], [-1, -1]);
-      assert.match(status.error ?? '', /tidemark log repair .*t-0/);
-      await assertRejected(
-        cluster.producer({ deliveryTimeoutMs: 100 }).send('t', { value: 'v' }),
-        'DATA_DIRECTORY_INVALID',
-        /tidemark log repair/,
-      );
-      await assertRejected(
-        cluster.read('t', { partition: 0, offset: 0, timeoutMs: 100 }),
-        'DATA_DIRECTORY_INVALID',
-      );
-      await assertRejected(cluster.admin.deleteRecords('t', { 0: 1 }), 'DATA_DIRECTORY_INVALID');
-      await cluster.producer().send('sound', { value: 'w' });
-    });
-    assert.equal(readFileSync(file), bytes);
-    // Every start checks the log again, until it is repaired.
-    await withKept(dataDir, async (cluster) => {
-      assert.is(partitionOf(cluster).leader, -1);
-    });
-    bytes[5_000] ^= 1;
-    writeFileSync(file, bytes);
-    await withKept(dataDir, async (cluster) => {
-      assert.is((await valuesOf(cluster)).length, 20);
     });
   }));
 

@@ -120,9 +120,17 @@ test('a single broker reports corruption once, and other offsets can still be re
       const { records: last } = await cluster.read('t', { partition: 0, offset: 2 * RECORDS - 1 });
       assert.is(last.length, 1);
       // Scrubbing goes on, and must not report the same segment again.
-      await new Promise((resolve) => setTimeout(resolve, 600));
-      assert.is(cluster.recovery.length, 1);
-      assert.is(counted(cluster, 1), 1);
+      for (const later of [3, 4]) {
+        flipValue(paths[later]);
+        await until('the next corruption is reported', () =>
+          cluster.recovery.some((each) => each.file === paths[later]),
+        );
+      }
+      assert.equal(
+        cluster.recovery.map((each) => each.file),
+        paths.slice(2, 5),
+      );
+      assert.is(counted(cluster, 1), 3);
     }),
   ));
 
@@ -157,58 +165,6 @@ test('readers get all records although bits have flipped in the newest segment o
         await assertReplicated(cluster, RECORDS);
       }
       await client.close();
-    }),
-  ));
-
-test('corruption in a log that begins in the middle of a batch is re-replicated', () =>
-  withDirectory((dataDir) =>
-    withKept({ dataDir }, async (cluster) => {
-      await cluster.producer().sendBatch('t', numbered(50, 150));
-      await cluster.admin.deleteRecords('t', { 0: 27 });
-      const { leader } = partitionOf(cluster);
-      flipValue(segmentsOf(dataDir, leader)[0]);
-      assert.is((await cluster.read('t', { partition: 0, offset: 27 })).records.length, 23);
-      await until('the corruption is re-replicated', () => cluster.recovery.length > 0);
-      await until('the broker is in sync again', () => partitionOf(cluster).isr.length === 3);
-      assert.is.not(partitionOf(cluster).leader, leader);
-    }),
-  ));
-
-test('a job in a corrupt segment is processed, and does not fail', () =>
-  withDirectory((dataDir) =>
-    withKept({ dataDir }, async (cluster) => {
-      const queue = cluster.queue<string>('t', { attempts: 1 });
-      const jobs = Array.from({ length: 50 }, (_, n) => ({ value: `${n} ${'.'.repeat(100)}` }));
-      await queue.sendBatch(jobs);
-      flipValue(segmentsOf(dataDir, partitionOf(cluster).leader)[0]);
-      const done = new Set<string>();
-      const worker = queue.process(({ value }) => void done.add(value));
-      await until('all jobs are done', () => done.size === jobs.length);
-      await worker.close();
-      assert.equal(done, new Set(jobs.map(({ value }) => value)));
-      assert.is((await queue.stats()).failed, 0);
-    }),
-  ));
-
-test('reading a corrupt segment fails, and the broker goes on', () =>
-  withDirectory((dataDir) =>
-    withKept({ dataDir, brokers: 1 }, async (cluster) => {
-      await createTopic(cluster);
-      const paths = segmentsOf(dataDir, 1);
-      const offset = Number(/(\d+)\.log$/.exec(paths[2])?.[1]);
-      flipHeader(paths[2]);
-      for (const read of [
-        () => cluster.read('t', { partition: 0, offset }),
-        () => cluster.inspect('t', { broker: 1, partition: 0, offset }),
-      ])
-        await assertRejected(read(), 'CORRUPT_MESSAGE');
-      await until('the corruption is reported', () => cluster.recovery.length > 0);
-      assert.is(cluster.recovery.length, 1);
-      assert.is(cluster.recovery[0].action, 'reported');
-      assert.is(counted(cluster, 1), 1);
-      assert.ok((await cluster.read('t', { partition: 0, offset: 0 })).records.length > 0);
-      await fill(cluster, RECORDS);
-      assert.is(cluster.status().brokers[0].state, 'running');
     }),
   ));
 

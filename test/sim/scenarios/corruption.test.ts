@@ -1,0 +1,84 @@
+// Readers meet flipped bits in the files of a running cluster. Scrubbing needs the background pool, and real threads.
+import { test } from 'uvu';
+import * as assert from 'uvu/assert';
+import type { Disk } from '../../../src/engine/log/files/disk.ts';
+import type { Cluster, ClusterOptions } from '../../../src/index.ts';
+import { numbered, partitionOf } from '../../cluster/helpers.ts';
+import { assertRejected } from '../../engine/client/error-assertions.ts';
+import { diskOf, flip, readFile, segmentsOf } from './files.ts';
+import { simulate, until } from './fixtures.ts';
+
+const RECORDS = 600;
+
+/** Writes several segments. */
+async function fill(cluster: Cluster, from = 0): Promise<void> {
+  const producer = cluster.producer();
+  for (let n = 0; n < RECORDS; n += 50) await producer.sendBatch('t', numbered(50, 150, from + n));
+  await producer.close();
+}
+
+/** Flips a bit in the value of a record in the middle of the first segment. Only the checksum of its batch shows it. */
+function flipValue(disk: Disk): void {
+  const [path] = segmentsOf(disk);
+  const bytes = readFile(disk, path);
+  flip(disk, path, bytes.indexOf('....', bytes.length / 2) + 2);
+}
+
+function withBrokers(
+  options: ClusterOptions,
+  run: (cluster: Cluster, disk: (broker: number) => Disk) => Promise<void>,
+): Promise<void> {
+  return simulate(async (simulation) =>
+    run(await simulation.start({ brokers: 3, ...options }), (broker) => diskOf(simulation, broker)),
+  );
+}
+
+test('corruption in a log that begins in the middle of a batch is re-replicated', () =>
+  withBrokers({}, async (cluster, disk) => {
+    await cluster.producer().sendBatch('t', numbered(50, 150));
+    await cluster.admin.deleteRecords('t', { 0: 27 });
+    const { leader } = partitionOf(cluster);
+    flipValue(disk(leader));
+    assert.is((await cluster.read('t', { partition: 0, offset: 27 })).records.length, 23);
+    await until('the corruption is re-replicated', () => cluster.recovery.length > 0);
+    await until('the broker is in sync again', () => partitionOf(cluster).isr.length === 3);
+    assert.is.not(partitionOf(cluster).leader, leader);
+  }));
+
+test('a job in a corrupt segment is processed, and does not fail', () =>
+  withBrokers({}, async (cluster, disk) => {
+    const queue = cluster.queue<string>('t', { attempts: 1 });
+    const jobs = Array.from({ length: 50 }, (_, n) => ({ value: `${n} ${'.'.repeat(100)}` }));
+    await queue.sendBatch(jobs);
+    flipValue(disk(partitionOf(cluster).leader));
+    const done = new Set<string>();
+    const worker = queue.process(({ value }) => void done.add(value));
+    await until('all jobs are done', () => done.size === jobs.length);
+    await worker.close();
+    assert.equal(done, new Set(jobs.map(({ value }) => value)));
+    assert.is((await queue.stats()).failed, 0);
+  }));
+
+test('reading a corrupt segment fails, and the broker goes on', () =>
+  withBrokers({ brokers: 1 }, async (cluster, disk) => {
+    await cluster.admin.createTopic('t', { config: { 'segment.bytes': 16_384 } });
+    await fill(cluster);
+    const paths = segmentsOf(disk(1));
+    const offset = Number(/(\d+)\.log$/.exec(paths[2])?.[1]);
+    // This bit is in the length of the first batch, so the batches after it cannot be found.
+    flip(disk(1), paths[2], 9);
+    for (const read of [
+      () => cluster.read('t', { partition: 0, offset }),
+      () => cluster.inspect('t', { broker: 1, partition: 0, offset }),
+    ])
+      await assertRejected(read(), 'CORRUPT_MESSAGE');
+    await until('the corruption is reported', () => cluster.recovery.length > 0);
+    assert.is(cluster.recovery.length, 1);
+    assert.is(cluster.recovery[0].action, 'reported');
+    assert.is(cluster.metrics()[0].counters.damagedSegments, 1);
+    assert.ok((await cluster.read('t', { partition: 0, offset: 0 })).records.length > 0);
+    await fill(cluster, RECORDS);
+    assert.is(cluster.status().brokers[0].state, 'running');
+  }));
+
+test.run();

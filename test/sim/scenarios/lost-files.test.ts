@@ -1,0 +1,104 @@
+// Files that disappear between a clean shutdown and the next start. The next start must detect it.
+import { test } from 'uvu';
+import * as assert from 'uvu/assert';
+import type { Disk } from '../../../src/engine/log/files/disk.ts';
+import { numbered, partitionOf } from '../../cluster/helpers.ts';
+import { diskOf, segmentsOf, withKept } from './files.ts';
+import { allInSync, assertReplicated, type Simulation, simulate, until } from './fixtures.ts';
+
+const RECORDS = 50;
+const BROKERS = [1, 2, 3];
+
+/** Ways to lose partition t-0 from the disk of a broker. */
+const losses: Record<string, (disk: Disk) => void> = {
+  "all of a partition's segments": (disk) => {
+    for (const name of disk.list('t-0')) if (name.startsWith('0000')) disk.remove(`t-0/${name}`);
+  },
+  'the content of a segment': (disk) => {
+    const file = disk.open(segmentsOf(disk)[0]);
+    file.truncate(0);
+    file.close();
+  },
+  'the directory of a partition': (disk) => disk.remove('t-0'),
+};
+
+async function filled(simulation: Simulation): Promise<void> {
+  await withKept(simulation, async (cluster) => {
+    await cluster.admin.createTopic('t');
+    await cluster.admin.createTopic('empty');
+    await cluster.producer().sendBatch('t', numbered(RECORDS));
+    await assertReplicated(cluster, RECORDS);
+  });
+}
+
+for (const [what, lose] of Object.entries(losses)) {
+  test(`a replica that has lost ${what} copies the records from the leader`, () =>
+    simulate(async (simulation) => {
+      await filled(simulation);
+      lose(diskOf(simulation, 1));
+      await withKept(simulation, async (cluster) => {
+        assert.is.not(partitionOf(cluster).leader, 1);
+        await allInSync(cluster);
+        await allInSync(cluster, 'empty');
+        await assertReplicated(cluster, RECORDS);
+      });
+      await withKept(simulation, async (cluster) => {
+        assert.equal(cluster.recovery, []);
+        await assertReplicated(cluster, RECORDS);
+      });
+    }));
+}
+
+for (const moves of [false, true])
+  test(`a replica that has copied its lost records can lead after ${moves ? 'a reassignment to it alone' : 'the death of the leader'}`, () =>
+    simulate(async (simulation) => {
+      await withKept(simulation, async (cluster) => {
+        await cluster.admin.createTopic('t', { replicationFactor: 2 });
+        await cluster.producer().sendBatch('t', numbered(RECORDS));
+      });
+      let lost = 0;
+      await withKept(simulation, async (cluster) => {
+        lost = partitionOf(cluster).replicas[0];
+      });
+      diskOf(simulation, lost).remove('t-0');
+      await withKept(simulation, async (cluster) => {
+        assert.is.not(partitionOf(cluster).leader, lost);
+        await allInSync(cluster);
+        if (moves) await cluster.admin.reassign([{ topic: 't', partition: 0, replicas: [lost] }]);
+        else await cluster.faults.kill(partitionOf(cluster).leader);
+        await until('the replica leads', () => partitionOf(cluster).leader === lost);
+        if (moves) assert.equal(partitionOf(cluster).replicas, [lost]);
+        assert.is((await cluster.read('t', { partition: 0, offset: 0 })).records.length, RECORDS);
+      });
+    }));
+
+for (const [what, lose] of Object.entries(losses)) {
+  test(`a partition whose replicas have all lost ${what} has no leader, and its status says why`, () =>
+    simulate(async (simulation) => {
+      await filled(simulation);
+      for (const id of BROKERS) lose(diskOf(simulation, id));
+      for (let start = 0; start < 2; start++) {
+        await withKept(simulation, async (cluster) => {
+          const { leader, isr, error = '' } = partitionOf(cluster);
+          assert.is(leader, -1);
+          const missing = /t-0 is missing|had reached offset 50/;
+          for (const id of isr) assert.match(error.split(`broker ${id}:`)[1], missing);
+        });
+      }
+    }));
+}
+
+test('a partition without records is not taken for a loss', () =>
+  simulate(async (simulation) => {
+    await withKept(simulation, async (cluster) => {
+      await cluster.admin.createTopic('t');
+    });
+    for (let start = 0; start < 2; start++) {
+      await withKept(simulation, async (cluster) => {
+        assert.is.not(partitionOf(cluster).leader, -1);
+        assert.equal(partitionOf(cluster).isr.length, 3);
+      });
+    }
+  }));
+
+test.run();

@@ -1,0 +1,163 @@
+// A cluster that starts again from its disks, and brokers whose files fail them.
+import { test } from 'uvu';
+import * as assert from 'uvu/assert';
+import type { Disk } from '../../../src/engine/log/files/disk.ts';
+import { numbered, partitionOf, valuesOf } from '../../cluster/helpers.ts';
+import { assertRejected } from '../../engine/client/error-assertions.ts';
+import { diskOf, flip, readFile, segmentsOf, withKept } from './files.ts';
+import { assertReplicated, connect, simulate, until } from './fixtures.ts';
+
+test('a topic keeps its own configuration, and takes the rest from the cluster', () =>
+  simulate(async (simulation) => {
+    await withKept(simulation, async (cluster) => {
+      await cluster.admin.createTopic('t', { config: { 'max.message.bytes': 300 } });
+    });
+    const config = { 'min.insync.replicas': 3, 'max.message.bytes': 1_000 };
+    await withKept(
+      simulation,
+      async (cluster) => {
+        const producer = cluster.producer();
+        const large = producer.send('t', { value: 'x'.repeat(400) });
+        await assertRejected(large, 'MESSAGE_TOO_LARGE', /300/);
+        await producer.send('t', { value: 'x' });
+      },
+      { config },
+    );
+    await withKept(simulation, async ({ coordinator }) => {
+      assert.equal(coordinator.image.topic('t')?.config, { 'max.message.bytes': 300 });
+    });
+  }));
+
+test('deleted records stay deleted after a restart', () =>
+  simulate(async (simulation) => {
+    await withKept(simulation, async (cluster) => {
+      await cluster.admin.createTopic('t', { partitions: 2 });
+      const producer = cluster.producer();
+      for (let n = 0; n < 50; n++) await producer.send('t', { key: 'k', value: `${n}` });
+      const [partition] = [0, 1].filter((id) => partitionOf(cluster, id).hwm > 0);
+      const { admin } = cluster;
+      await assertRejected(admin.deleteRecords('t', { [partition]: 51 }), 'OFFSET_OUT_OF_RANGE', /50/);
+      const wrong = { x: 1 } as unknown as Record<number, number>;
+      await assertRejected(admin.deleteRecords('t', wrong), 'INVALID_ARGUMENT', /'x'/);
+      await assertRejected(admin.deleteRecords('t', { 7: 1 }), 'UNKNOWN_TOPIC_OR_PARTITION', /partition 7/);
+      assert.equal(await admin.deleteRecords('t', { [partition]: 20 }), { [partition]: 20 });
+      assert.equal(await admin.deleteRecords('t', { [partition]: 10 }), { [partition]: 20 });
+      await assertRejected(
+        cluster.read('t', { partition, offset: 19 }),
+        'OFFSET_OUT_OF_RANGE',
+        /from 20 up to 50/,
+      );
+      assert.is((await valuesOf(cluster, partition))[0], '20');
+    });
+    await withKept(simulation, async (cluster) => {
+      const [partition] = [0, 1].filter((id) => partitionOf(cluster, id).hwm > 0);
+      assert.is(partitionOf(cluster, partition).logStart, 20);
+      assert.is((await valuesOf(cluster, partition))[0], '20');
+      assert.equal(await cluster.admin.deleteRecords('t', { [partition]: -1 }), { [partition]: 50 });
+      assert.is((await cluster.producer().send('t', { key: 'k', value: 'v' })).offset, 50);
+    });
+  }));
+
+test('a replica whose directory is gone does not lead, and copies all records from the leader', () =>
+  simulate(async (simulation) => {
+    let leader = 0;
+    await withKept(simulation, async (cluster) => {
+      await cluster.admin.createTopic('t');
+      await cluster.producer().sendBatch('t', numbered(500, 100));
+      leader = partitionOf(cluster).leader;
+    });
+    diskOf(simulation, leader).remove('t-0');
+    await withKept(simulation, async (cluster) => {
+      assert.is.not(partitionOf(cluster).leader, leader);
+      assert.is(partitionOf(cluster).hwm, 500);
+      await until('the replica has all records', () => partitionOf(cluster).leo[leader] === 500);
+      await until('it is in sync', () => partitionOf(cluster).isr.length === 3);
+      assert.equal(partitionOf(cluster).isr, partitionOf(cluster).replicas);
+      await assertReplicated(cluster, 500);
+    });
+  }));
+
+test('a broker whose disk failed returns to the running cluster after a restart', () =>
+  simulate(async (simulation) => {
+    await withKept(simulation, async (cluster) => {
+      await cluster.admin.createTopic('t', { config: { 'segment.bytes': 16_384 } });
+      const { leader } = partitionOf(cluster);
+      diskOf(simulation, leader).remove('t-0');
+      const large = numbered(40, 1_000);
+      // Creating the next segment fails.
+      await cluster.producer().sendBatch('t', large);
+      await until('another broker leads', () => ![-1, leader].includes(partitionOf(cluster).leader));
+      assert.is(cluster.status().brokers[leader - 1].state, 'offline');
+      await cluster.producer().sendBatch('t', large);
+      await cluster.faults.restart(leader);
+      await until('the broker is in sync again', () => partitionOf(cluster).isr.length === 3);
+      assert.is(cluster.status().brokers[leader - 1].state, 'running');
+      await cluster.producer().sendBatch('t', large);
+      const { hwm, leo } = partitionOf(cluster);
+      assert.ok(hwm === 120 && leo[leader] >= hwm, `${hwm}, ${leo[leader]}`);
+      await assertReplicated(cluster, hwm);
+    });
+  }));
+
+test('when the disk of the only replica fails, sends name its broker, in every thread', () =>
+  simulate(async (simulation) => {
+    await withKept(simulation, async (cluster) => {
+      await cluster.admin.createTopic('t', { replicationFactor: 1, config: { 'segment.bytes': 16_384 } });
+      const client = await connect(cluster.handle);
+      await client.producer().send('t', { value: 'v' });
+      const { leader } = partitionOf(cluster);
+      diskOf(simulation, leader).remove('t-0');
+      const records = Array.from({ length: 40 }, () => ({ value: 'x'.repeat(1_000) }));
+      const sent = [cluster, client].map((each) =>
+        each.producer({ deliveryTimeoutMs: 2_000 }).sendBatch('t', records),
+      );
+      const alone = new RegExp(`broker ${leader} `, 'i');
+      await Promise.all(sent.map((places) => assertRejected(places, 'KAFKA_STORAGE_ERROR', alone)));
+      const read = client.read('t', { partition: 0, offset: 0, broker: leader });
+      await assertRejected(read, 'KAFKA_STORAGE_ERROR');
+      await client.close();
+    });
+  }));
+
+test('a partition whose only replica is corrupt has no leader, and its error names the repair', () =>
+  simulate(async (simulation) => {
+    await withKept(simulation, async (cluster) => {
+      await cluster.admin.createTopic('t', { replicationFactor: 1 });
+      await cluster.admin.createTopic('sound', { replicationFactor: 3 });
+      for (let n = 0; n < 20; n++) await cluster.producer().send('t', { value: 'x'.repeat(1_000) });
+      await cluster.producer().send('sound', { value: 'v' });
+    });
+    const disk = (): Disk => diskOf(simulation, 1);
+    const [file] = segmentsOf(disk());
+    flip(disk(), file, 5_000);
+    const bytes = readFile(disk(), file);
+    disk().remove('.kafka_cleanshutdown');
+    disk().remove('recovery-point-offset-checkpoint');
+    await withKept(simulation, async (cluster) => {
+      const status = partitionOf(cluster);
+      assert.equal([status.leader, status.hwm], [-1, -1]);
+      assert.match(status.error ?? '', /tidemark log repair .*t-0/);
+      await assertRejected(
+        cluster.producer({ deliveryTimeoutMs: 100 }).send('t', { value: 'v' }),
+        'DATA_DIRECTORY_INVALID',
+        /tidemark log repair/,
+      );
+      await assertRejected(
+        cluster.read('t', { partition: 0, offset: 0, timeoutMs: 100 }),
+        'DATA_DIRECTORY_INVALID',
+      );
+      await assertRejected(cluster.admin.deleteRecords('t', { 0: 1 }), 'DATA_DIRECTORY_INVALID');
+      await cluster.producer().send('sound', { value: 'w' });
+    });
+    assert.equal(readFile(disk(), file), bytes);
+    // Every start checks the log again, until it is repaired.
+    await withKept(simulation, async (cluster) => {
+      assert.is(partitionOf(cluster).leader, -1);
+    });
+    flip(disk(), file, 5_000);
+    await withKept(simulation, async (cluster) => {
+      assert.is((await valuesOf(cluster)).length, 20);
+    });
+  }));
+
+test.run();
