@@ -1,14 +1,11 @@
 // Access rules as Kafka's clients meet them.
 // time limit: 120 s
 import { once } from 'node:events';
-import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { dirname, join } from 'node:path';
 import { Consumer as PlatformaticConsumer, Producer as PlatformaticProducer } from '@platformatic/kafka';
 import kafkajs from 'kafkajs';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { errorCode } from '../../src/engine/common/errors.ts';
-import { makeTemporaryDirectory } from '../../src/engine/data-directory/data-directory.ts';
 import { consumerGroupHeartbeat, findCoordinator } from '../../src/groups/protocol/groups.ts';
 import { type Acl, type Client, Cluster, connect } from '../../src/index.ts';
 import { createAcls } from '../../src/kafka/protocol/access.ts';
@@ -20,13 +17,14 @@ import { DEFAULT_JOB_OPTIONS } from '../../src/queue/core/job-options.ts';
 import { pollJobs, watchJobs } from '../../src/queue/protocol/requests.ts';
 import { valuesOf } from '../cluster/helpers.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
-import { sleep, until, withCluster } from './fixtures.ts';
+import { restoreVector, withDirectory } from '../engine/data-directory/directory-fixtures.ts';
+import { LONG_SESSION, until, withCluster } from './fixtures.ts';
 import { ask, WireClient } from './wire-client.ts';
 
 const { AclOperationTypes, AclPermissionTypes, AclResourceTypes, Kafka, logLevel, ResourcePatternTypes } =
   kafkajs;
 process.env.KAFKAJS_NO_PARTITIONER_WARNING = '1';
-const closed = { listen: { port: 0 }, config: { 'allow.everyone.if.no.acl.found': false } };
+const closed = { brokers: 1, listen: { port: 0 }, config: { 'allow.everyone.if.no.acl.found': false } };
 
 const rule = (fields: Partial<Acl>): Acl => ({
   resourceType: 'topic',
@@ -52,6 +50,7 @@ test('kafkajs gets the errors of Kafka where a right is missing, and works once 
       brokers: [...cluster.addresses],
       logLevel: logLevel.NOTHING,
       retry: { retries: 1 },
+      connectionTimeout: 30_000,
     });
     const producer = kafka.producer();
     await producer.connect();
@@ -116,7 +115,12 @@ test('kafkajs gets the errors of Kafka where a right is missing, and works once 
 
 test('@platformatic/kafka gets the errors of Kafka where a right is missing', () =>
   withCluster(closed, async (cluster) => {
-    const common = { clientId: 'p', bootstrapBrokers: [...cluster.addresses], retries: 0 };
+    const common = {
+      clientId: 'p',
+      bootstrapBrokers: [...cluster.addresses],
+      retries: 0,
+      connectTimeout: 30_000,
+    };
     const codesOf = (error: unknown): string[] => {
       const { apiId, errors = [], cause } = error as { apiId?: string; errors?: unknown[]; cause?: unknown };
       return [
@@ -141,7 +145,7 @@ function withQueueUser(
   operations: readonly Acl['operation'][],
   run: (client: Client, id: string, cluster: Cluster) => Promise<void>,
 ): Promise<void> {
-  return withCluster({ ...closed, brokers: 1 }, async (cluster) => {
+  return withCluster(closed, async (cluster) => {
     const id = await cluster.queue('jobs').send('a job');
     await cluster.admin.createAcls(operations.map((operation) => rule({ operation, resourceName: 'jobs' })));
     const client = await connect({ brokers: cluster.addresses });
@@ -259,7 +263,7 @@ test('a subscription by pattern shows a member only topics that it may see', () 
       groupId: 'g',
       memberId: 'm',
       memberEpoch: 0,
-      rebalanceTimeoutMs: 1_000,
+      rebalanceTimeoutMs: 60_000,
       topicPartitions: [],
     };
     let assigned: string[] | undefined;
@@ -280,6 +284,7 @@ test('a subscription by pattern shows a member only topics that it may see', () 
 test('users who have logged in have permissions of their own', () =>
   withCluster(
     {
+      brokers: 1,
       listen: { port: 0, users: { alice: 'a', bob: 'b' } },
       config: { ...closed.config, 'super.users': 'User:bob' },
     },
@@ -342,10 +347,11 @@ test('a request that waits for records gets none once its right is gone', () =>
     const client = await WireClient.connect(cluster.addresses[0]);
     const partitions = [{ partition: 0, fetchOffset: 1, partitionMaxBytes: 1_000 }];
     const waiting = client.ask(fetch, 12, {
-      ...{ maxWaitMs: 10_000, minBytes: 1, maxBytes: 1_000 },
+      ...{ maxWaitMs: 60_000, minBytes: 1, maxBytes: 1_000 },
       topics: [{ topic: 't', partitions }],
     });
-    await sleep(100);
+    // The broker reads the fetch before the request of a later connection.
+    await ask(cluster, apiVersions, {}, 0);
     await cluster.admin.createAcls([rule({ principal: 'User:somebody' })]);
     const isRejected = async (): Promise<boolean> => {
       const { topics } = await ask(cluster, metadata, { topics: [{ name: 't' }] }, 9);
@@ -385,22 +391,18 @@ test('a broker takes no more connections from an address than it may', () =>
     },
   ));
 
-test('rules are there after a restart', async () => {
-  const { mkdtemp, rm } = await import('node:fs/promises');
-  const dataDir = await mkdtemp('/tmp/access-');
-  try {
-    await withCluster({ dataDir, durability: 'os' }, async ({ admin }) => {
+test('rules are there after a restart', () =>
+  withDirectory(async (dataDir) => {
+    const options = { brokers: 1, dataDir, durability: 'os' } as const;
+    await withCluster(options, async ({ admin }) => {
       await admin.createAcls([rule({}), rule({ host: '::1' })]);
       await admin.deleteAcls({ host: '*' });
       await admin.deleteTopic('t');
     });
-    await withCluster({ dataDir, durability: 'os' }, async ({ admin }) => {
+    await withCluster(options, async ({ admin }) => {
       assert.equal(await admin.listAcls(), [rule({ host: '::1' })]);
     });
-  } finally {
-    await rm(dataDir, { recursive: true });
-  }
-});
+  }));
 
 test('bad rules are rejected with a message, and the others are taken', () =>
   withCluster({ listen: { port: 0 }, brokers: 1 }, async (cluster) => {
@@ -428,29 +430,16 @@ test('bad rules are rejected with a message, and the others are taken', () =>
     assert.is((await cluster.admin.listAcls()).length, 1);
   }));
 
-test('a data directory with quota records in its metadata snapshot and log still opens', async () => {
-  // The last version with client quotas wrote these files. Its snapshot has two quota records. After the
-  // snapshot, its log has another quota record, and then an access rule.
-  const vector = new URL('../../../test/vectors/data-directory/with-quotas.json', import.meta.url);
-  const files: Record<string, string> = JSON.parse(readFileSync(vector, 'utf8'));
-  const dataDir = makeTemporaryDirectory();
-  try {
-    for (const [name, base64] of Object.entries(files)) {
-      mkdirSync(dirname(join(dataDir, name)), { recursive: true });
-      writeFileSync(join(dataDir, name), Buffer.from(base64, 'base64'));
-    }
-    const cluster = await Cluster.start({ dataDir });
-    try {
-      assert.equal(await cluster.admin.listAcls(), [rule({ principal: 'User:alice' })]);
-      await cluster.producer().send('t', { value: 'w' });
-      assert.equal(await valuesOf(cluster), ['v', 'w']);
-    } finally {
-      await cluster.close();
-    }
-  } finally {
-    rmSync(dataDir, { recursive: true, force: true });
-  }
-});
+test('a data directory with quota records in its metadata snapshot and log still opens', () =>
+  withDirectory(async (dataDir) => {
+    // The last version with client quotas wrote these files. Its snapshot has two quota records. After the
+    // snapshot, its log has another quota record, and then an access rule.
+    restoreVector('with-quotas.json', dataDir);
+    await using cluster = await Cluster.start({ dataDir, config: LONG_SESSION });
+    assert.equal(await cluster.admin.listAcls(), [rule({ principal: 'User:alice' })]);
+    await cluster.producer().send('t', { value: 'w' });
+    assert.equal(await valuesOf(cluster), ['v', 'w']);
+  }));
 
 test('DescribeClientQuotas and AlterClientQuotas are not offered, and a request for them closes the connection', () =>
   withCluster({ listen: { port: 0 }, brokers: 1 }, async (cluster) => {

@@ -6,7 +6,8 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { type Cluster, connect } from '../../src/index.ts';
 import { numbered, partitionOf, valuesOf } from '../cluster/helpers.ts';
-import { allInSync, sleep, until, withCluster } from './fixtures.ts';
+import { texts } from './consumer-fixtures.ts';
+import { allInSync, until, withCluster } from './fixtures.ts';
 
 process.env.KAFKAJS_NO_PARTITIONER_WARNING = '1';
 
@@ -17,10 +18,10 @@ interface AnyClient {
   close(): Promise<unknown>;
 }
 
-const clients: Readonly<Record<string, (cluster: Cluster) => Promise<AnyClient>>> = {
-  async kafkajs({ addresses }) {
+const clients: Readonly<Record<string, (cluster: Cluster, idempotent?: true) => Promise<AnyClient>>> = {
+  async kafkajs({ addresses }, idempotent) {
     const kafka = new Kafka({ brokers: [...addresses], logLevel: logLevel.NOTHING });
-    const producer = kafka.producer();
+    const producer = kafka.producer(idempotent && { idempotent, maxInFlightRequests: 1 });
     await producer.connect();
     return {
       write: (values) => producer.send({ topic: 't', messages: values.map((value) => ({ value })) }),
@@ -37,9 +38,13 @@ const clients: Readonly<Record<string, (cluster: Cluster) => Promise<AnyClient>>
       close: () => producer.disconnect(),
     };
   },
-  async '@platformatic/kafka'({ addresses }) {
+  async '@platformatic/kafka'({ addresses }, idempotent) {
     const options = { clientId: 'test', bootstrapBrokers: [...addresses] };
-    const producer = new Producer({ ...options, serializers: stringSerializers });
+    const producer = new Producer({
+      ...options,
+      ...(idempotent && { idempotent }),
+      serializers: stringSerializers,
+    });
     return {
       write: (values) => producer.send({ messages: values.map((value) => ({ topic: 't', value })) }),
       async read(count) {
@@ -95,36 +100,32 @@ test('each client reads what all of them have written, in the same order', () =>
     await Promise.all(all.map((client) => client.close()));
   }));
 
-test('leaders that die while @platformatic/kafka sends cost neither loss nor duplicates', () =>
-  withCluster({ listen: { port: 0 }, config: { 'min.insync.replicas': 2 } }, async (cluster) => {
-    const producer = new Producer({
-      clientId: 'test',
-      bootstrapBrokers: [...cluster.addresses],
-      idempotent: true,
-      serializers: stringSerializers,
-    });
-    let sent = 0;
-    let isOver = false;
-    const sending = (async () => {
-      while (!isOver) {
-        const messages = Array.from({ length: 10 }, () => ({ topic: 't', value: String(sent++) }));
-        await producer.send({ messages });
+for (const [name, ends] of [
+  ['kafkajs', ['kill', 'stop', 'kill']],
+  ['@platformatic/kafka', ['kill', 'kill']],
+] as const)
+  test(`leaders that end during idempotent sends of ${name} cost neither loss nor duplicates`, () =>
+    withCluster({ listen: { port: 0 }, config: { 'min.insync.replicas': 2 } }, async (cluster) => {
+      const client = await clients[name](cluster, true);
+      let sent = 0;
+      let isOver = false;
+      const sending = (async () => {
+        while (!isOver) await client.write(Array.from({ length: 10 }, () => String(sent++)));
+      })();
+      for (const end of ends) {
+        const before = sent;
+        await Promise.race([sending, until('more is sent', () => sent >= before + 100)]);
+        const { leader } = partitionOf(cluster);
+        await (end === 'kill' ? cluster.faults.kill(leader) : cluster.stopBroker(leader));
+        await until('another broker leads', () => ![leader, -1].includes(partitionOf(cluster).leader));
+        await cluster.startBroker(leader);
+        await allInSync(cluster);
       }
-    })();
-    for (let round = 0; round < 2; round++) {
-      const before = sent;
-      await Promise.race([sending, until('more is sent', () => sent >= before + 100)]);
-      const { leader } = partitionOf(cluster);
-      await cluster.faults.kill(leader);
-      await sleep(20);
-      await cluster.startBroker(leader);
-      await allInSync(cluster);
-    }
-    isOver = true;
-    await sending;
-    const expected = Array.from({ length: sent }, (_, n) => n);
-    assert.equal((await valuesOf(cluster)).map(Number), expected);
-    await producer.close();
-  }));
+      isOver = true;
+      await sending;
+      assert.equal(await valuesOf(cluster), texts(sent));
+      assert.equal(await client.read(sent), texts(sent));
+      await client.close();
+    }));
 
 test.run();

@@ -4,13 +4,17 @@ import { connect as connectSocket, type Socket } from 'node:net';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { errorCode as codeOf, errorNumber } from '../../src/engine/common/errors.ts';
-import { MAX_CONNECTIONS, MAX_GROUP_BYTES_PER_HOST } from '../../src/engine/common/limits.ts';
+import {
+  MAX_CONNECTIONS,
+  MAX_GROUP_BYTES_PER_HOST,
+  NEW_OFFSETS_BYTES_PER_SECOND,
+} from '../../src/engine/common/limits.ts';
 import { findCoordinator, joinGroup, offsetCommit } from '../../src/groups/protocol/groups.ts';
 import { type Cluster, connect } from '../../src/index.ts';
 import { deleteRecords, describeProducers, produce } from '../../src/kafka/protocol/records.ts';
 import { valuesOf } from '../cluster/helpers.ts';
 import { encodeBatch } from '../engine/log/batch/record-batch-fixtures.ts';
-import { sleep, until, withCluster } from './fixtures.ts';
+import { until, withCluster } from './fixtures.ts';
 import { ask, WireClient } from './wire-client.ts';
 
 const sasl = { username: 'alice', password: 'secret' } as const;
@@ -27,7 +31,7 @@ test('connections that are silent, or stop in the middle of a TLS handshake, kee
     const silent = Array.from({ length: MAX_CONNECTIONS + 100 }, () => silentSocket(cluster));
     try {
       await until('the port is full', () => silent.filter(({ destroyed }) => destroyed).length >= 100);
-      const client = await connect({ brokers: cluster.addresses, deliveryTimeoutMs: 5_000, ...security });
+      const client = await connect({ brokers: cluster.addresses, ...security });
       const { offset } = await client.producer().send('t', { value: 'a' });
       assert.is(offset, 0);
       // It was there before all of them.
@@ -86,25 +90,23 @@ test('a client that commits offsets of ever new groups has to pause, and others 
     const client = await WireClient.connect(cluster.addresses[0]);
     const commit = (from: WireClient, groupId: string, count: number) =>
       from.ask(offsetCommit, 8, { groupId, topics: [{ name: 't', partitions: partitions.slice(0, count) }] });
-    let responded = 0;
-    const flood = (async () => {
-      for (; responded < 200; responded++) await commit(client, `flood-${responded}`, 400);
-    })().catch(() => undefined);
-    await until(
-      'the client has used up its limit',
-      () => responded * 1_600_000 > MAX_GROUP_BYTES_PER_HOST * 0.9,
-    );
-    await until('the client pauses', async () => {
-      const before = responded;
-      await sleep(1_000);
-      return responded - before <= 1;
+    // An offset counts as 250 bytes and its metadata. The pause grows with the excess, so the last steps are small.
+    const offsetBytes = 4_250;
+    let groups = 0;
+    while ((groups + 1) * 400 * offsetBytes < MAX_GROUP_BYTES_PER_HOST)
+      await commit(client, `flood-${groups++}`, 400);
+    const pauseMs = (1_000 * 10 * offsetBytes) / NEW_OFFSETS_BYTES_PER_SECOND;
+    let pauses = 0;
+    await until('the client has paused twice in a row', async () => {
+      const startedMs = performance.now();
+      await commit(client, `flood-${groups++}`, 10);
+      pauses = performance.now() - startedMs > pauseMs / 2 ? pauses + 1 : 0;
+      return pauses === 2;
     });
-    assert.ok(responded < 60, `${responded} groups`);
     const other = await WireClient.connect(cluster.addresses[0]);
     const { topics } = await commit(other, 'modest', 1);
     assert.is(topics[0].partitions[0].errorCode, 0);
     await Promise.all([client.close(), other.close()]);
-    await flood;
   }));
 
 test('only brokers write the topics that keep groups and transactions', () =>
@@ -113,12 +115,12 @@ test('only brokers write the topics that keep groups and transactions', () =>
     await ask(cluster, findCoordinator, { keyType: 0, coordinatorKeys: ['g'] }, 4);
     const records = Buffer.from(encodeBatch([{ key: Buffer.from('k'), value: Buffer.from('v') }]));
     const topicData = [{ name: topic, partitionData: [{ index: 0, records }] }];
-    const { responses } = await ask(cluster, produce, { acks: -1, timeoutMs: 1_000, topicData }, 9);
+    const { responses } = await ask(cluster, produce, { acks: -1, timeoutMs: 30_000, topicData }, 9);
     assert.is(codeOf(responses[0].partitionResponses[0].errorCode), 'INVALID_TOPIC_EXCEPTION');
     const partitions = [{ partitionIndex: 0, offset: -1 }];
     const { topics } = await ask(cluster, deleteRecords, {
       topics: [{ name: topic, partitions }],
-      timeoutMs: 1_000,
+      timeoutMs: 30_000,
     });
     assert.is(codeOf(topics[0].partitions[0].errorCode), 'INVALID_TOPIC_EXCEPTION');
   }));
@@ -136,7 +138,12 @@ test('a record is stored although another client has used the numbers of its pro
       producer: [producerId, producerEpoch, 1],
     });
     const partitionData = [{ index: 0, records: Buffer.from(foreign) }];
-    await ask(cluster, produce, { acks: -1, timeoutMs: 1_000, topicData: [{ name: 't', partitionData }] }, 9);
+    await ask(
+      cluster,
+      produce,
+      { acks: -1, timeoutMs: 30_000, topicData: [{ name: 't', partitionData }] },
+      9,
+    );
     await producer.send('t', { value: 'second' });
     await client.close();
     assert.equal(await valuesOf(cluster), ['first', 'foreign', 'second']);

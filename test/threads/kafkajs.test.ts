@@ -1,18 +1,18 @@
 // kafkajs, a client that knows nothing of Tidemark, with its default settings.
-// time limit: 120 s
-// also in npm test: it covers Kafka clients
+// also in npm test: it covers sockets and a real Kafka client
 import { type Consumer, Kafka, type KafkaMessage, logLevel, type Producer } from 'kafkajs';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Cluster } from '../../src/index.ts';
-import { partitionOf, valuesOf } from '../cluster/helpers.ts';
-import { allInSync, sleep, until, withCluster } from './fixtures.ts';
+import { valuesOf } from '../cluster/helpers.ts';
+import { until, withCluster } from './fixtures.ts';
 
 process.env.KAFKAJS_NO_PARTITIONER_WARNING = '1';
-const options = { listen: { port: 0 } };
 
-async function withKafka(cluster: Cluster, run: (kafka: Kafka) => Promise<void>): Promise<void> {
-  await run(new Kafka({ brokers: [...cluster.addresses], logLevel: logLevel.NOTHING }));
+function withKafka(run: (kafka: Kafka, cluster: Cluster) => Promise<void>): Promise<void> {
+  return withCluster({ brokers: 1, listen: { port: 0 } }, (cluster) =>
+    run(new Kafka({ brokers: [...cluster.addresses], logLevel: logLevel.NOTHING }), cluster),
+  );
 }
 
 async function connected<T extends Producer | Consumer>(client: T): Promise<T> {
@@ -32,121 +32,80 @@ async function consume(kafka: Kafka, groupId: string, count: number): Promise<Ka
 }
 
 test('what it sends is read in this process, and the other way round', () =>
-  withCluster(options, (cluster) =>
-    withKafka(cluster, async (kafka) => {
-      const producer = await connected(kafka.producer());
-      const [sent] = await producer.send({
-        topic: 't',
-        messages: [{ key: 'k', value: 'a', headers: { h: '1' } }],
-      });
-      assert.is(sent.baseOffset, '0');
-      await cluster.producer().send('t', { key: 'k', value: 'b', headers: { h: '2' } });
-      assert.equal(await valuesOf(cluster), ['a', 'b']);
-      const found = await consume(kafka, 'g', 2);
-      assert.equal(
-        found.map(({ key, value, headers }) => [String(key), String(value), String(headers?.h)]),
-        [
-          ['k', 'a', '1'],
-          ['k', 'b', '2'],
-        ],
-      );
-      await producer.disconnect();
-    }),
-  ));
+  withKafka(async (kafka, cluster) => {
+    const producer = await connected(kafka.producer());
+    const [sent] = await producer.send({
+      topic: 't',
+      messages: [{ key: 'k', value: 'a', headers: { h: '1' } }],
+    });
+    assert.is(sent.baseOffset, '0');
+    await cluster.producer().send('t', { key: 'k', value: 'b', headers: { h: '2' } });
+    assert.equal(await valuesOf(cluster), ['a', 'b']);
+    const found = await consume(kafka, 'g', 2);
+    assert.equal(
+      found.map(({ key, value, headers }) => [String(key), String(value), String(headers?.h)]),
+      [
+        ['k', 'a', '1'],
+        ['k', 'b', '2'],
+      ],
+    );
+    await producer.disconnect();
+  }));
 
 test('its consumers and those in this process take turns in one group', () =>
-  withCluster(options, (cluster) =>
-    withKafka(cluster, async (kafka) => {
-      const send = (value: string) => cluster.producer().send('t', { value });
-      await send('a');
-      assert.equal(
-        (await consume(kafka, 'shared', 1)).map(({ value }) => String(value)),
-        ['a'],
-      );
-      await send('b');
-      const consumer = cluster.consumer({ group: 'shared', topics: 't' });
-      const found: string[] = [];
-      const running = consumer.run(({ value }) => void found.push(String(value)));
-      await until('it has arrived', () => found.length > 0);
-      await consumer.close();
-      await running;
-      assert.equal(found, ['b']);
-      await send('c');
-      assert.equal(
-        (await consume(kafka, 'shared', 1)).map(({ value }) => String(value)),
-        ['c'],
-      );
-    }),
-  ));
+  withKafka(async (kafka, cluster) => {
+    const send = (value: string) => cluster.producer().send('t', { value });
+    await send('a');
+    assert.equal(
+      (await consume(kafka, 'shared', 1)).map(({ value }) => String(value)),
+      ['a'],
+    );
+    await send('b');
+    const consumer = cluster.consumer({ group: 'shared', topics: 't' });
+    const found: string[] = [];
+    const running = consumer.run(({ value }) => void found.push(String(value)));
+    await until('it has arrived', () => found.length > 0);
+    await consumer.close();
+    await running;
+    assert.equal(found, ['b']);
+    await send('c');
+    assert.equal(
+      (await consume(kafka, 'shared', 1)).map(({ value }) => String(value)),
+      ['c'],
+    );
+  }));
 
 test('the metadata of committed offsets is given back', () =>
-  withCluster(options, (cluster) =>
-    withKafka(cluster, async (kafka) => {
-      await cluster.producer().send('t', { value: 'a' });
-      const consumer = await connected(kafka.consumer({ groupId: 'g', maxWaitTimeInMs: 100 }));
-      const offsets = [{ topic: 't', partition: 0, offset: '1', metadata: 'mine, and no partition 7' }];
-      await consumer.subscribe({ topic: 't' });
-      await consumer.run({ autoCommit: false, eachMessage: async () => undefined });
-      await until('it is in the group', () =>
-        consumer.commitOffsets(offsets).then(
-          () => true,
-          () => false,
-        ),
-      );
-      await consumer.disconnect();
-      const admin = kafka.admin();
-      await admin.connect();
-      const [{ partitions }] = await admin.fetchOffsets({ groupId: 'g', topics: ['t'] });
-      assert.is(partitions[0].offset, '1');
-      assert.is(partitions[0].metadata, offsets[0].metadata);
-      await admin.disconnect();
-    }),
-  ));
+  withKafka(async (kafka, cluster) => {
+    await cluster.producer().send('t', { value: 'a' });
+    const consumer = await connected(kafka.consumer({ groupId: 'g', maxWaitTimeInMs: 100 }));
+    const offsets = [{ topic: 't', partition: 0, offset: '1', metadata: 'mine, and no partition 7' }];
+    await consumer.subscribe({ topic: 't' });
+    await consumer.run({ autoCommit: false, eachMessage: async () => undefined });
+    await until('it is in the group', () =>
+      consumer.commitOffsets(offsets).then(
+        () => true,
+        () => false,
+      ),
+    );
+    await consumer.disconnect();
+    const admin = kafka.admin();
+    await admin.connect();
+    const [{ partitions }] = await admin.fetchOffsets({ groupId: 'g', topics: ['t'] });
+    assert.is(partitions[0].offset, '1');
+    assert.is(partitions[0].metadata, offsets[0].metadata);
+    await admin.disconnect();
+  }));
 
 test('the offsets of a deleted topic do not count for a new one of its name', () =>
-  withCluster(options, (cluster) =>
-    withKafka(cluster, async (kafka) => {
-      await cluster.producer().sendBatch('t', [{ value: 'a' }, { value: 'b' }]);
-      assert.is((await consume(kafka, 'g', 2)).length, 2);
-      await cluster.admin.deleteTopic('t');
-      await cluster.admin.createTopic('t', { partitions: 1 });
-      await cluster.producer().sendBatch('t', [{ value: 'c' }, { value: 'd' }, { value: 'e' }]);
-      const values = (await consume(kafka, 'g', 3)).map(({ value }) => String(value));
-      assert.equal(values, ['c', 'd', 'e']);
-    }),
-  ));
-
-test('leaders that die or stop in the middle of idempotent sends cost neither loss nor duplicates', () =>
-  withCluster({ ...options, config: { 'min.insync.replicas': 2 } }, (cluster) =>
-    withKafka(cluster, async (kafka) => {
-      const producer = await connected(kafka.producer({ idempotent: true, maxInFlightRequests: 1 }));
-      let sent = 0;
-      let isOver = false;
-      const sending = (async () => {
-        while (!isOver) {
-          const messages = Array.from({ length: 10 }, () => ({ value: String(sent++) }));
-          await producer.send({ topic: 't', messages });
-        }
-      })();
-      for (const end of ['kill', 'stop', 'kill']) {
-        const before = sent;
-        await Promise.race([sending, until('more is sent', () => sent >= before + 100)]);
-        const { leader } = partitionOf(cluster);
-        if (end === 'kill') await cluster.faults.kill(leader);
-        else await cluster.stopBroker(leader);
-        await sleep(20);
-        await cluster.startBroker(leader);
-        await allInSync(cluster);
-      }
-      isOver = true;
-      await sending;
-      assert.equal(
-        (await valuesOf(cluster)).map(Number),
-        Array.from({ length: sent }, (_, n) => n),
-      );
-      assert.is((await consume(kafka, 'g', sent)).length, sent);
-      await producer.disconnect();
-    }),
-  ));
+  withKafka(async (kafka, cluster) => {
+    await cluster.producer().sendBatch('t', [{ value: 'a' }, { value: 'b' }]);
+    assert.is((await consume(kafka, 'g', 2)).length, 2);
+    await cluster.admin.deleteTopic('t');
+    await cluster.admin.createTopic('t', { partitions: 1 });
+    await cluster.producer().sendBatch('t', [{ value: 'c' }, { value: 'd' }, { value: 'e' }]);
+    const values = (await consume(kafka, 'g', 3)).map(({ value }) => String(value));
+    assert.equal(values, ['c', 'd', 'e']);
+  }));
 
 test.run();

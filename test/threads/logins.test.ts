@@ -13,14 +13,14 @@ import { metadata } from '../../src/kafka/protocol/topics.ts';
 import { METADATA_LOG, tidemark } from '../cli/fixtures.ts';
 import { valuesOf } from '../cluster/helpers.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
-import { sleep, withCluster } from './fixtures.ts';
+import { LONG_SESSION, until, withCluster } from './fixtures.ts';
 import { WireClient } from './wire-client.ts';
 
 process.env.KAFKAJS_NO_PARTITIONER_WARNING = '1';
 const password = 'p=ss,wörd';
-const options = { listen: { port: 0, users: { alice: password } } };
+const options = { brokers: 1, listen: { port: 0, users: { alice: password } } };
 const mechanisms = ['PLAIN', 'SCRAM-SHA-256', 'SCRAM-SHA-512'] as const;
-/** kafkajs waits one second by default, and does not retry here. */
+/** The clients wait only seconds by default, and do not retry here. */
 const CONNECTION_TIMEOUT_MS = 30_000;
 
 /** The topics that kafkajs finds with this login. */
@@ -48,7 +48,13 @@ async function platformaticTopics(
   username = 'alice',
 ): Promise<string[]> {
   const sasl = { mechanism, username, password };
-  const admin = new Admin({ clientId: 'c', bootstrapBrokers: [...cluster.addresses], retries: 0, sasl });
+  const admin = new Admin({
+    clientId: 'c',
+    bootstrapBrokers: [...cluster.addresses],
+    retries: 0,
+    sasl,
+    connectTimeout: CONNECTION_TIMEOUT_MS,
+  });
   try {
     return await admin.listTopics();
   } finally {
@@ -99,39 +105,59 @@ test('before the login a broker says what it serves, and nothing else', () =>
     assert.is(outcome, 'ended');
   }));
 
-test('clients that stay log in again before their session is over, and others are cut off', () =>
-  withCluster({ ...options, config: { 'connections.max.reauth.ms': 2_000 } }, async (cluster) => {
-    const client = await connect({ brokers: cluster.addresses, sasl: { username: 'alice', password } });
-    const producer = client.producer();
-    const kafka = new Kafka({
+/** Logs in as alice, and resolves to the connection and the lifetime of its session. */
+async function logIn(cluster: Cluster): Promise<[WireClient, number]> {
+  const client = await WireClient.connect(cluster.addresses[0]);
+  await client.ask(saslHandshake, 1, { mechanism: 'PLAIN' });
+  const login = await client.ask(saslAuthenticate, 2, { authBytes: Buffer.from(`\0alice\0${password}`) });
+  return [client, login.sessionLifetimeMs];
+}
+
+test('a client learns the lifetime of its session, and kafkajs logs in again on the same connection', () =>
+  withCluster({ ...options, config: { 'connections.max.reauth.ms': 600_000 } }, async (cluster) => {
+    const [client, lifetimeMs] = await logIn(cluster);
+    assert.is(lifetimeMs, 600_000);
+    assert.ok((await client.ask(metadata, 9, { topics: null })).topics.length > 0);
+    await client.close();
+    const producer = new Kafka({
       brokers: [...cluster.addresses],
       logLevel: logLevel.NOTHING,
       retry: { retries: 0 },
       sasl: { mechanism: 'plain', username: 'alice', password },
       connectionTimeout: CONNECTION_TIMEOUT_MS,
-      // A request may be delayed by this much after kafkajs has found its session valid.
-      reauthenticationThreshold: 1_800,
+      // With this, its session always seems about to end.
+      reauthenticationThreshold: lifetimeMs,
+    }).producer();
+    let logins = 0;
+    producer.on(producer.events.REQUEST, ({ payload }) => {
+      if (payload.apiKey === saslAuthenticate.key) logins++;
     });
-    const other = kafka.producer();
-    await other.connect();
-    const idle = await WireClient.connect(cluster.addresses[0]);
-    await idle.ask(saslHandshake, 1, { mechanism: 'PLAIN' });
-    const login = await idle.ask(saslAuthenticate, 2, { authBytes: Buffer.from(`\0alice\0${password}`) });
-    assert.is(login.sessionLifetimeMs, 2_000);
-    assert.ok((await idle.ask(metadata, 9, { topics: null })).topics.length > 0);
-    for (let n = 0; n < 12; n++) {
-      await producer.send('t', { value: `${n}` });
-      await other.send({ topic: 't', messages: [{ value: `${n}` }] });
-      await sleep(200);
+    await producer.connect();
+    for (let n = 0; n < 3; n++) {
+      const before = logins;
+      await producer.send({ topic: 't', messages: [{ value: `${n}` }] });
+      assert.ok(logins > before);
     }
-    const late = await idle.ask(metadata, 9, { topics: null }).then(
-      () => 'responded',
-      () => 'ended',
-    );
-    assert.is(late, 'ended');
-    await other.disconnect();
+    await producer.disconnect();
+    assert.equal(await valuesOf(cluster), ['0', '1', '2']);
+  }));
+
+test('our client outlasts its session, and one that does not log in again is cut off', () =>
+  withCluster({ ...options, config: { 'connections.max.reauth.ms': 1_000 } }, async (cluster) => {
+    const open = () => connect({ brokers: cluster.addresses, sasl: { username: 'alice', password } });
+    // A stall between the login and the first request ends the first attempt.
+    const client = await open().catch(open);
+    const producer = client.producer();
+    await producer.send('t', { value: 'first' });
+    const [other] = await logIn(cluster);
+    let sent = 1;
+    await until('the later session has ended', async () => {
+      const response = await other.ask(metadata, 9, { topics: null }).catch(() => undefined);
+      await producer.send('t', { value: `${sent++}` });
+      return response === undefined;
+    });
     await client.close();
-    assert.is((await valuesOf(cluster)).length, 24);
+    assert.is((await valuesOf(cluster)).length, sent);
   }));
 
 test('users that are added at runtime can log in until they are deleted, also after a restart', () =>
@@ -141,7 +167,7 @@ test('users that are added at runtime can log in until they are deleted, also af
         () => 'in',
         () => 'out',
       );
-    const first = await Cluster.start({ dataDir, ...options });
+    const first = await Cluster.start({ dataDir, ...options, config: LONG_SESSION });
     const remote = await connect({ brokers: first.addresses, sasl: { username: 'alice', password } });
     assert.is(await topicsOf(first, 'one'), 'out');
     await remote.admin.setUser('bob', 'one');
@@ -154,7 +180,7 @@ test('users that are added at runtime can log in until they are deleted, also af
     const secrets = Array.from(out.matchAll(/"(?:salt|storedKey|serverKey)":"(.*?)"/g), ([, value]) => value);
     assert.equal([...new Set(secrets)], ['hidden']);
 
-    const second = await Cluster.start({ dataDir, ...options });
+    const second = await Cluster.start({ dataDir, ...options, config: LONG_SESSION });
     assert.equal(await second.admin.listUsers(), ['alice', 'bob']);
     assert.is(await topicsOf(second, 'one'), 'in');
     await second.admin.setUser('bob', 'two');

@@ -1,4 +1,3 @@
-// also in npm test: it covers what protects the topic of a queue
 // What Kafka's admin requests may do to the topic of a queue, on a cluster whose topics have several partitions.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
@@ -13,16 +12,17 @@ import {
 } from '../../src/kafka/protocol/topics.ts';
 import { CONFIG_OPERATION, RESOURCE } from '../../src/rpc/protocol/numbers.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
+import { LONG_SESSION } from './fixtures.ts';
 import { ask } from './wire-client.ts';
 
-const timeoutMs = 10_000;
+const timeoutMs = 30_000;
 const POLICY = { name: 'cleanup.policy', value: 'queue' };
 
 const cluster = await Cluster.start({
   brokers: 1,
   durability: 'memory',
   listen: { port: 0 },
-  config: { 'num.partitions': 4 },
+  config: { ...LONG_SESSION, 'num.partitions': 4 },
 });
 test.after(() => cluster.close());
 

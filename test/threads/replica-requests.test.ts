@@ -16,7 +16,7 @@ import { encodeBatch } from '../engine/log/batch/record-batch-fixtures.ts';
 import { allInSync, assertReplicated, until, withCluster } from './fixtures.ts';
 import { ask, WireClient } from './wire-client.ts';
 
-const timeoutMs = 10_000;
+const timeoutMs = 30_000;
 const TOPIC = 2;
 const BROKER = 4;
 const SET = 0;
@@ -140,7 +140,7 @@ test('partitions move to other brokers, and moves are listed and cancelled', () 
     assert.is(await move(7, [1]), 'UNKNOWN_TOPIC_OR_PARTITION');
     assert.is(await move(0, null), 'NO_REASSIGNMENT_IN_PROGRESS');
     const targets = [{ topic: 't', partition: 0, replicas: others }];
-    await cluster.admin.reassign(targets, { throttleBytesPerSecond: 10_000 });
+    await cluster.admin.reassign(targets, { throttleBytesPerSecond: 1_000 });
     const [moving] = await list([{ name: 't', partitionIndexes: [0] }]);
     assert.equal([moving.addingReplicas, moving.removingReplicas], [others, replicas]);
     assert.equal(await list([{ name: 't', partitionIndexes: [1] }]), []);

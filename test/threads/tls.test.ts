@@ -13,7 +13,7 @@ import { until, withCluster } from './fixtures.ts';
 
 const DAY_MS = 86_400_000;
 const sasl = { username: 'alice', password: 'secret' } as const;
-const options = { listen: { port: 0, tls: true, users: { alice: sasl.password } } };
+const options = { brokers: 1, listen: { port: 0, tls: true, users: { alice: sasl.password } } };
 
 function certificate(name: string, fromDays = -1, untilDays = 100) {
   return selfSigned({
@@ -28,7 +28,6 @@ function certificate(name: string, fromDays = -1, untilDays = 100) {
 async function failureOf(cluster: Cluster, security: object): Promise<string> {
   const connecting = connect({
     brokers: cluster.addresses.slice(0, 1),
-    deliveryTimeoutMs: 5_000,
     ...security,
   });
   const outcome = await connecting.catch((error: Error) => error);
@@ -79,12 +78,12 @@ test('each mistake has its own message', async () => {
     assert.match(await failureOf(cluster, { tls }), /user and a password/);
     assert.match(await failureOf(cluster, { tls, sasl: { ...sasl, password: 'x' } }), /password is wrong/);
   });
-  await withCluster({ listen: { port: 0 } }, async (cluster) => {
+  await withCluster({ brokers: 1, listen: { port: 0 } }, async (cluster) => {
     assert.match(await failureOf(cluster, { tls: true }), /does not speak TLS/);
     assert.match(await failureOf(cluster, { sasl }), /asks for no login/);
   });
   const expired = certificate('localhost', -10, -1);
-  await withCluster({ listen: { port: 0, tls: expired } }, async (cluster) => {
+  await withCluster({ brokers: 1, listen: { port: 0, tls: expired } }, async (cluster) => {
     assert.match(await failureOf(cluster, { tls: { ca: expired.cert } }), /expired/);
   });
 });
@@ -93,7 +92,7 @@ test('with clientCa, a client is known by its certificate, and does not get in w
   const server = certificate('localhost');
   const own = certificate('alice');
   const tls = { ...server, clientCa: own.cert };
-  await withCluster({ listen: { port: 0, tls } }, async (cluster) => {
+  await withCluster({ brokers: 1, listen: { port: 0, tls } }, async (cluster) => {
     assert.is(await failureOf(cluster, { tls: { ca: server.cert, ...own } }), 'none');
     assert.match(await failureOf(cluster, { tls: { ca: server.cert } }), /certificate/);
   });
@@ -109,7 +108,7 @@ test('new files are used without a restart', () =>
       return made.cert;
     };
     write();
-    await withCluster({ listen: { port: 0, tls: { cert, key } } }, async (cluster) => {
+    await withCluster({ brokers: 1, listen: { port: 0, tls: { cert, key } } }, async (cluster) => {
       const ca = write();
       await until(
         'the new certificate is there',

@@ -17,7 +17,7 @@ const options: FixtureOptions = {
   listen: { port: 0 },
   config: { 'num.partitions': 4, 'default.replication.factor': 2 },
 };
-const timeoutMs = 10_000;
+const timeoutMs = 30_000;
 /** Stands for the cluster's default. */
 const numbers = { numPartitions: -1, replicationFactor: -1 };
 

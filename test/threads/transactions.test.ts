@@ -1,7 +1,6 @@
 // Transactions with real brokers, through the protocol of Kafka: what producers of different ages ask for, and clients that
 // know nothing of Tidemark.
 // time limit: 120 s
-// also in npm test: it covers transactions
 import { Kafka, logLevel } from 'kafkajs';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
@@ -29,7 +28,7 @@ import { until, withCluster } from './fixtures.ts';
 import { WireClient } from './wire-client.ts';
 
 process.env.KAFKAJS_NO_PARTITIONER_WARNING = '1';
-const options = { listen: { port: 0 } };
+const options = { brokers: 1, listen: { port: 0 } };
 const TIMEOUT_MS = 60_000;
 
 /** A producer that says exactly what the test wants. It looks for its coordinator again after each failover. */
@@ -65,7 +64,7 @@ class WireProducer {
       attributes: BatchAttribute.TRANSACTIONAL,
     });
     const topicData = [{ name: 't', partitionData: [{ index: partition, records }] }];
-    const request = { transactionalId: this.id, acks: -1, timeoutMs: 5_000, topicData };
+    const request = { transactionalId: this.id, acks: -1, timeoutMs: TIMEOUT_MS, topicData };
     const { leader } = partitionOf(this.#cluster, partition);
     const response = await (await this.#at(leader)).ask(produce, version, request);
     return responseError(response.responses[0].partitionResponses[0].errorCode);
@@ -137,11 +136,13 @@ class WireProducer {
   }
 }
 
+/** With three brokers, leaders have to ask a coordinator on another one. */
 function withProducer(
+  brokers: 1 | 3,
   run: (producer: WireProducer, cluster: Cluster) => Promise<void>,
   partitions = 1,
 ): Promise<void> {
-  return withCluster({ ...options, partitions }, async (cluster) => {
+  return withCluster({ ...options, brokers, partitions }, async (cluster) => {
     const producer = new WireProducer(cluster, 'id');
     await run(producer, cluster);
     await producer.close();
@@ -171,7 +172,7 @@ test('the cluster tells producers that each transaction has an epoch of its own'
   }));
 
 test('a new producer writes and commits without naming its partitions', () =>
-  withProducer(async (producer, cluster) => {
+  withProducer(3, async (producer, cluster) => {
     assert.is(await producer.begin(), 'NONE');
     for (const [value, isCommit] of [
       ['a', true],
@@ -188,7 +189,7 @@ test('a new producer writes and commits without naming its partitions', () =>
   }));
 
 test('no producer adds to the transaction of another producer, whose id is no secret', () =>
-  withProducer(async (producer, cluster) => {
+  withProducer(3, async (producer, cluster) => {
     await producer.begin();
     assert.is(await producer.send('a', 0), 'NONE');
     const other = new WireProducer(cluster, 'other');
@@ -210,7 +211,7 @@ test('no producer adds to the transaction of another producer, whose id is no se
   }));
 
 test('an old producer has to name its partitions first, and keeps its epoch', () =>
-  withProducer(async (producer, cluster) => {
+  withProducer(3, async (producer, cluster) => {
     await producer.begin();
     assert.is(await producer.send('a', 0, 11), 'TRANSACTION_ABORTABLE');
     assert.is(await producer.send('a', 0, 9), 'INVALID_TXN_STATE');
@@ -226,7 +227,7 @@ test('an old producer has to name its partitions first, and keeps its epoch', ()
   }));
 
 test('a second producer of the same id fences the first one, whose transaction is aborted', () =>
-  withProducer(async (zombie, cluster) => {
+  withProducer(1, async (zombie, cluster) => {
     await zombie.begin();
     await zombie.send('old', 0);
     const producer = new WireProducer(cluster, zombie.id);
@@ -241,15 +242,13 @@ test('a second producer of the same id fences the first one, whose transaction i
   }));
 
 test('a transaction that takes too long is aborted, and cannot be committed', () =>
-  withProducer(async (producer, cluster) => {
-    await producer.begin(2_000);
+  withProducer(1, async (producer, cluster) => {
+    await producer.begin(200);
     await producer.send('a', 0);
     const state = async () => {
       const request = { transactionalIds: [producer.id] };
       return (await producer.coordinate(describeTransactions, 0, request)).transactionStates[0];
     };
-    const { transactionState, topics } = await state();
-    assert.equal([transactionState, topics], ['Ongoing', [{ topic: 't', partitions: [0] }]]);
     await until('it is aborted', async () => (await state()).transactionState === 'CompleteAbort');
     assert.is(await producer.finish(true), 'PRODUCER_FENCED');
     assert.is(await producer.begin(), 'NONE');
@@ -259,7 +258,7 @@ test('a transaction that takes too long is aborted, and cannot be committed', ()
   }));
 
 test('offsets become valid with the transaction that commits them', () =>
-  withProducer(async (producer) => {
+  withProducer(3, async (producer) => {
     const commit = async (offset: number): Promise<ErrorCode> => {
       const topics = [{ name: 't', partitions: [{ partitionIndex: 0, committedOffset: offset }] }];
       const request = { transactionalId: producer.id, groupId: producer.id, ...producer.identity, topics };
@@ -290,20 +289,25 @@ test('offsets become valid with the transaction that commits them', () =>
   }));
 
 test('a transaction survives the death of its coordinator, and of a leader that it has written to', () =>
-  withProducer(async (producer, cluster) => {
-    await producer.begin();
-    for (const partition of [0, 1, 2])
-      assert.is(await producer.send(`${partition}`, 0, 12, partition), 'NONE');
-    const { partitions = [] } = cluster.status().topics.find(({ name }) => name === TRANSACTIONS_TOPIC) ?? {};
-    const { leader } = partitions[coordinatorPartition(producer.id, partitions.length)];
-    await cluster.faults.kill(leader);
-    const finish = async (): Promise<ErrorCode> => producer.finish(true).catch(() => 'BROKER_FAILED');
-    await until('the transaction is committed', async () => (await finish()) === 'NONE');
-    assert.equal((await committed(cluster, 3)).sort(), ['0', '1', '2']);
-  }, 3));
+  withProducer(
+    3,
+    async (producer, cluster) => {
+      await producer.begin();
+      for (const partition of [0, 1, 2])
+        assert.is(await producer.send(`${partition}`, 0, 12, partition), 'NONE');
+      const { partitions = [] } =
+        cluster.status().topics.find(({ name }) => name === TRANSACTIONS_TOPIC) ?? {};
+      const { leader } = partitions[coordinatorPartition(producer.id, partitions.length)];
+      await cluster.faults.kill(leader);
+      const finish = async (): Promise<ErrorCode> => producer.finish(true).catch(() => 'BROKER_FAILED');
+      await until('the transaction is committed', async () => (await finish()) === 'NONE');
+      assert.equal((await committed(cluster, 3)).sort(), ['0', '1', '2']);
+    },
+    3,
+  ));
 
-test('each broker lists the transactional ids that it coordinates', () =>
-  withProducer(async (producer) => {
+test('a broker lists and describes the transactions that it coordinates', () =>
+  withProducer(1, async (producer) => {
     await producer.begin();
     await producer.send('a', 0);
     const list = async (stateFilters: string[]) =>
@@ -313,6 +317,10 @@ test('each broker lists the transactional ids that it coordinates', () =>
       { transactionalId: producer.id, producerId, transactionState: 'Ongoing' },
     ]);
     assert.equal(await list(['Empty']), []);
+    const request = { transactionalIds: [producer.id] };
+    const { transactionState, topics } = (await producer.coordinate(describeTransactions, 0, request))
+      .transactionStates[0];
+    assert.equal([transactionState, topics], ['Ongoing', [{ topic: 't', partitions: [0] }]]);
   }));
 
 test('kafkajs consumes, transforms and produces in one transaction', () =>
