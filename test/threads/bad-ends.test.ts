@@ -16,14 +16,14 @@ import { Cluster } from '../../src/index.ts';
 import { numbered, partitionOf } from '../cluster/helpers.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
-import { assertReplicated, until, withCluster } from './fixtures.ts';
+import { assertReplicated, LONG_SESSION, until, withCluster } from './fixtures.ts';
 
 const RECORDS = 200;
 const PARTITIONS = 8;
 const BROKERS = [1, 2, 3];
 
 const start = (dataDir: string): Promise<Cluster> =>
-  Cluster.start({ brokers: 3, dataDir, restartBrokers: false });
+  Cluster.start({ brokers: 3, dataDir, restartBrokers: false, config: LONG_SESSION });
 const logDirOf = (dataDir: string, broker: number): string => join(dataDir, `broker-${broker}`);
 const markerOf = (dataDir: string, broker: number): string =>
   join(logDirOf(dataDir, broker), '.kafka_cleanshutdown');
@@ -100,7 +100,7 @@ for (const remedy of ['the file is restored', 'an unclean election']) {
   test(`a partition has no leader after the loss of its broker's meta.properties, until ${remedy}`, () =>
     withDirectory(async (dataDir) => {
       const alone = async (run: (cluster: Cluster) => Promise<void>): Promise<void> => {
-        await using cluster = await Cluster.start({ brokers: 1, dataDir });
+        await using cluster = await Cluster.start({ brokers: 1, dataDir, config: LONG_SESSION });
         await run(cluster);
       };
       await alone(async (cluster) => {

@@ -8,7 +8,7 @@ import * as assert from 'uvu/assert';
 import { Cluster } from '../../src/index.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { dice } from '../tools/seed.ts';
-import { until } from './fixtures.ts';
+import { LONG_SESSION, until } from './fixtures.ts';
 
 const child = fileURLToPath(new URL('./consumer-child.js', import.meta.url));
 const KILLS = 2;
@@ -45,7 +45,7 @@ test('a group goes on where it was after the process was killed', () =>
       assert.ok(first >= committed, `${first} was handled again, and ${committed} committed`);
     }
     assert.ok(told.committed > 0);
-    const cluster = await Cluster.start({ brokers: 3, dataDir });
+    const cluster = await Cluster.start({ brokers: 3, dataDir, config: LONG_SESSION });
     try {
       void cluster.consumer({ group: 'g', topics: 't' }).run(({ offset }) => void told.handled.add(offset));
       await until('everything is handled', () => [...told.acked].every((offset) => told.handled.has(offset)));

@@ -7,7 +7,7 @@ import { Cluster, type Consumer, connect } from '../../src/index.ts';
 import { numbered, partitionOf } from '../cluster/helpers.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { GROUP, take, texts } from './consumer-fixtures.ts';
-import { until, withCluster } from './fixtures.ts';
+import { LONG_SESSION, until, withCluster } from './fixtures.ts';
 
 const GROUPS = ['loop', 'transaction', 'exactly-once'];
 
@@ -41,7 +41,7 @@ test('a group whose offset has survived a power failure reads the records that r
     rmSync(log, { recursive: true });
     cpSync(synced, log, { recursive: true });
     for (const name of [...checkpoints, '.kafka_cleanshutdown']) rmSync(join(dataDir, 'broker-1', name));
-    const cluster = await Cluster.start({ dataDir });
+    const cluster = await Cluster.start({ dataDir, config: LONG_SESSION });
     try {
       await cluster.producer().sendBatch('t', numbered(5, 0, 100));
       for (const group of GROUPS)

@@ -15,11 +15,18 @@ const MAX_VALUE_BYTES = 2_000;
 // This process starts many times, and the bundle loads in a third of the time that its modules take.
 const { Cluster } = packageModule('./index.js') as typeof Tidemark;
 const [dataDir, run, durability = 'os'] = process.argv.slice(2);
-const cluster = await Cluster.start({ brokers: 3, dataDir, durability: durability as Tidemark.Durability });
+// A busy machine must not fence a broker.
+const config = { 'broker.session.timeout.ms': 60_000 };
+const cluster = await Cluster.start({
+  brokers: 3,
+  dataDir,
+  durability: durability as Tidemark.Durability,
+  config,
+});
 if (!cluster.status().topics.some(({ name }) => name === TOPIC)) {
   // Small segments, so that some kills hit a new segment.
-  const config = { 'segment.bytes': 256 * 1024 };
-  await cluster.admin.createTopic(TOPIC, { partitions: PARTITIONS, replicationFactor: 3, config });
+  const small = { 'segment.bytes': 256 * 1024 };
+  await cluster.admin.createTopic(TOPIC, { partitions: PARTITIONS, replicationFactor: 3, config: small });
 }
 const producer = cluster.producer({ acks: 'all' });
 process.stdout.write('ready\n');

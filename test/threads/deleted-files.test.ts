@@ -9,7 +9,7 @@ import { Cluster, type ClusterOptions } from '../../src/index.ts';
 import { numbered, partitionOf, stateOf } from '../cluster/helpers.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
 import { removeWhileInUse, withDirectory } from '../engine/data-directory/directory-fixtures.ts';
-import { allInSync, assertReplicated, until } from './fixtures.ts';
+import { allInSync, assertReplicated, LONG_SESSION, until } from './fixtures.ts';
 
 const RECORDS = 50;
 
@@ -17,6 +17,10 @@ interface Watched {
   readonly cluster: Cluster;
   /** What the user was warned of. */
   readonly warnings: string[];
+}
+
+function start(options: ClusterOptions): Promise<Cluster> {
+  return Cluster.start({ ...options, config: { ...LONG_SESSION, ...options.config } });
 }
 
 /** What is there, as `rm -r *` sees it. */
@@ -30,7 +34,7 @@ async function startFilled(dataDir: string, options: ClusterOptions): Promise<Wa
     if ((fields as { event?: string }).event === 'warning') warnings.push(message);
   };
   const ignore = (): void => undefined;
-  const cluster = await Cluster.start({ ...options, dataDir, logger: { info: ignore, warn, error: ignore } });
+  const cluster = await start({ ...options, dataDir, logger: { info: ignore, warn, error: ignore } });
   await cluster.admin.createTopic('t');
   await cluster.producer().sendBatch('t', numbered(RECORDS));
   await assertReplicated(cluster, RECORDS);
@@ -38,7 +42,7 @@ async function startFilled(dataDir: string, options: ClusterOptions): Promise<Wa
 }
 
 async function assertUsable(dataDir: string, brokers: number): Promise<void> {
-  const cluster = await Cluster.start({ dataDir, brokers });
+  const cluster = await start({ dataDir, brokers });
   assert.equal(await cluster.admin.listTopics(), []);
   assert.equal(cluster.recovery, []);
   await cluster.admin.createTopic('t');
@@ -88,7 +92,7 @@ test('a cluster whose data directory was deleted leaves the next one there alone
     await until('the old brokers have stopped', () => !old.health().live.ok);
     await assertRejected(old.close(), 'KAFKA_STORAGE_ERROR');
     await next.close();
-    const again = await Cluster.start({ dataDir });
+    const again = await start({ dataDir });
     assert.equal(again.recovery, []);
     await assertReplicated(again, RECORDS);
     await again.close();
@@ -106,7 +110,7 @@ test('a cluster writes nothing into a directory that takes the place of its own,
     const options = { dataDir, brokers: 1, config: { 'segment.bytes': 16_384 } };
     await (await startFilled(dataDir, options)).cluster.close();
     cpSync(dataDir, other, { recursive: true });
-    const cluster = await Cluster.start(options);
+    const cluster = await start(options);
     // As when a volume is mounted over it.
     renameSync(dataDir, aside);
     renameSync(other, dataDir);
@@ -119,7 +123,7 @@ test('a cluster writes nothing into a directory that takes the place of its own,
     await assertRejected(sendOn(), 'KAFKA_STORAGE_ERROR');
     await assertRejected(cluster.close(), 'KAFKA_STORAGE_ERROR');
     assert.equal(changesIn(dataDir), before);
-    const again = await Cluster.start({ dataDir: aside });
+    const again = await start({ dataDir: aside });
     assert.ok(partitionOf(again).hwm >= sent);
     await again.close();
   }));
@@ -150,7 +154,7 @@ for (const [what, lose] of Object.entries(losses))
       await until('there are three votes', () => cluster.status().quorum.voters.length === 3);
       assert.equal(offline, [leader]);
       await cluster.close();
-      const again = await Cluster.start({ dataDir });
+      const again = await start({ dataDir });
       assert.equal(again.recovery, []);
       await assertReplicated(again, 2 * RECORDS);
       await again.close();

@@ -16,7 +16,14 @@ makeStdoutBlocking();
 const [dataDir, run, durability] = process.argv.slice(2);
 const TOPICS = 8;
 
-const cluster = await Cluster.start({ brokers: 3, dataDir, durability: durability as Tidemark.Durability });
+// A busy machine must not fence a broker.
+const config = { 'broker.session.timeout.ms': 60_000 };
+const cluster = await Cluster.start({
+  brokers: 3,
+  dataDir,
+  durability: durability as Tidemark.Durability,
+  config,
+});
 process.stdout.write('ready\n');
 
 async function apply(name: string, change: Change): Promise<void> {

@@ -52,7 +52,7 @@ for (const [durability, kills] of [
 test('after a crash a new topic is not expected to hold the records of a deleted one with its name', () =>
   withDirectory(async (root) => {
     const dataDir = join(root, 'one');
-    const start = (): Promise<Cluster> => Cluster.start({ brokers: 3, dataDir });
+    const start = (): Promise<Cluster> => Cluster.start({ brokers: 3, dataDir, config: LONG_SESSION });
     const first = await start();
     await first.admin.createTopic('t', { replicationFactor: 3 });
     await first.producer().sendBatch('t', numbered(27));
@@ -65,7 +65,7 @@ test('after a crash a new topic is not expected to hold the records of a deleted
     const crashed = join(root, 'two');
     await whilePaused(second, () => cpSync(dataDir, crashed, { recursive: true, filter: isNoLock }));
     await second.close();
-    const third = await Cluster.start({ brokers: 3, dataDir: crashed });
+    const third = await Cluster.start({ brokers: 3, dataDir: crashed, config: LONG_SESSION });
     try {
       assert.is.not(partitionOf(third).leader, -1, partitionOf(third).error);
       await third.producer().sendBatch('t', numbered(3));
@@ -78,7 +78,7 @@ test('after a crash a new topic is not expected to hold the records of a deleted
 test('a new topic has a leader after a crash, although the directory of a deleted one was still in its place', () =>
   withDirectory(async (root) => {
     const [dataDir, left, crashed] = ['data', 'left', 'crashed'].map((name) => join(root, name));
-    const cluster = await Cluster.start({ dataDir });
+    const cluster = await Cluster.start({ dataDir, config: LONG_SESSION });
     await cluster.producer().sendBatch('t', numbered(27));
     await whilePaused(cluster, () => cpSync(join(dataDir, 'broker-1', 't-0'), left, { recursive: true }));
     await cluster.admin.deleteTopic('t');
@@ -88,7 +88,7 @@ test('a new topic has a leader after a crash, although the directory of a delete
     await cluster.close();
     // One crash came before the broker removed the old directory, and another before it made the new one.
     cpSync(left, join(crashed, 'broker-1', 't-0'), { recursive: true });
-    const next = await Cluster.start({ dataDir: crashed });
+    const next = await Cluster.start({ dataDir: crashed, config: LONG_SESSION });
     try {
       assert.equal([partitionOf(next).leader, partitionOf(next).hwm], [1, 0], partitionOf(next).error);
     } finally {
@@ -110,7 +110,8 @@ for (const others of [['u'], []])
       const [dataDir, before, between, crashed] = ['data', 'before', 'between', 'crashed'].map((name) =>
         join(root, name),
       );
-      const start = (path = dataDir): Promise<Cluster> => Cluster.start({ brokers: 3, dataDir: path });
+      const start = (path = dataDir): Promise<Cluster> =>
+        Cluster.start({ brokers: 3, dataDir: path, config: LONG_SESSION });
       const first = await start();
       for (const name of ['t', ...others]) await first.admin.createTopic(name, { replicationFactor: 3 });
       await first.producer().sendBatch('t', numbered(27));

@@ -11,7 +11,7 @@ import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { isSampled, sampleOf } from '../tools/quick.ts';
 import { dice } from '../tools/seed.ts';
 import { type Acknowledged, hashOf, PARTITIONS, runAndKill, TOPIC } from './crash-records.ts';
-import { until } from './fixtures.ts';
+import { LONG_SESSION, until } from './fixtures.ts';
 
 const DELAY_MAX_MS = 100;
 const tidemark = fileURLToPath(new URL('../../package/cli.js', import.meta.url));
@@ -42,7 +42,7 @@ async function killRepeatedly(durability: string, kills: number): Promise<void> 
 
 /** Finds records that are lost, changed or duplicated, and replicas that differ. */
 async function faultsOf(dataDir: string, acknowledged: Acknowledged): Promise<string[]> {
-  const cluster = await Cluster.start({ brokers: 3, dataDir });
+  const cluster = await Cluster.start({ brokers: 3, dataDir, config: LONG_SESSION });
   try {
     const faults = cluster.recovery
       .filter(({ action }) => action !== 'cut')
