@@ -46,8 +46,9 @@ export const REJECTIONS: ReadonlySet<ErrorCode> = new Set([
 ]);
 
 /** If min.insync.replicas exceeds the replication factor, no send with acks 'all' can ever succeed. */
-export function isMinIsrUnreachable(code: ErrorCode, { replicas }: PartitionInfo, minIsr: number): boolean {
-  return code === 'NOT_ENOUGH_REPLICAS' && minIsr > replicas.length;
+export function isMinIsrUnreachable(code: ErrorCode, info: PartitionInfo, minIsr: number): boolean {
+  // Missing replicas are added as soon as their brokers are back.
+  return code === 'NOT_ENOUGH_REPLICAS' && minIsr > info.replicas.length + (info.missing ?? 0);
 }
 
 interface Undelivered {

@@ -74,12 +74,9 @@ export class SimProducer {
     }
   }
 
-  /** A send fails at once if the disks of its partition have failed, or it has too few replicas to ever commit. */
+  /** A send fails at once if the disks of its partition have failed. */
   #mayHaveGivenUp(): boolean {
-    const partitions = this.#client.partitions();
-    this.#mayGiveUp ||= partitions.some(
-      ({ failure, replicas }) => failure !== undefined || replicas.length < 2,
-    );
+    this.#mayGiveUp ||= this.#client.partitions().some(({ failure }) => failure !== undefined);
     return this.#mayGiveUp;
   }
 

@@ -212,6 +212,15 @@ test('a topic is created while a broker is down, which gets its replicas when it
     await until('the broker has its replicas', () => inSync().every((count) => count === 2));
   }));
 
+test('a send waits for the replicas that a new topic lacks while their broker is down', () =>
+  withCluster({ brokers: 2, controllers: 1 }, async (cluster) => {
+    await cluster.faults.kill(2);
+    await cluster.admin.createTopic('u', { replicationFactor: 2, config: { 'min.insync.replicas': 2 } });
+    const restarted = sleep(5_000).then(() => cluster.startBroker(2));
+    assert.equal(await cluster.producer().send('u', { value: 'v' }), { partition: 0, offset: 0 });
+    await restarted;
+  }));
+
 test('a topic that is created while a broker stops has a replica on each of the others', () =>
   withCluster({}, async (cluster) => {
     const stopped = cluster.stopBroker(2);
