@@ -110,16 +110,18 @@ export class Nemesis {
   /** Lets a broker die within one of its next disk calls. */
   #crash(id: number): void {
     const thread = this.#world.threads.get(id);
-    if (thread === undefined || thread.isDead || !this.#maySurvive(id)) return;
+    if (thread === undefined || thread.isDead) return;
+    // By the time of the crash, the broker may have the only copy of some records.
+    const die = (cause: string): void => {
+      if (!this.#isOver && !thread.isDead && this.#maySurvive(id)) thread.die(cause);
+    };
     this.#note(`broker ${id} will die soon`);
-    this.#world.storage.doom(thread.strand, this.#dice.below(40));
+    this.#world.storage.doom(thread.strand, this.#dice.below(40), () => die('it crashed within a disk call'));
     this.#world.scheduler.schedule(
       this.#dice.between(1, 200),
       'fault',
       () => `broker ${id} dies`,
-      () => {
-        if (!this.#isOver) thread.die('it crashed');
-      },
+      () => die('it crashed'),
     );
   }
 

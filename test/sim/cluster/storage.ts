@@ -39,7 +39,7 @@ export class Storage implements Device {
   readonly #disks = new Map<number, FaultyDisk>();
   #settings: HostSettings = {};
   /** Maps each thread to the number of disk calls until it dies. */
-  readonly #doomed = new Map<Strand, number>();
+  readonly #doomed = new Map<Strand, { calls: number; readonly die: () => void }>();
   /** Maps each broker to how many times slower its syncs are. */
   readonly #slow = new Map<number, number>();
   #isMade: boolean;
@@ -111,11 +111,8 @@ export class Storage implements Device {
 
   touch(strand: Strand): void {
     this.#step(false);
-    const left = this.#doomed.get(strand);
-    if (left !== undefined) {
-      this.#doomed.set(strand, left - 1);
-      if (left <= 0) this.#users.threadOf(strand)?.die('it crashed within a disk call');
-    }
+    const doom = this.#doomed.get(strand);
+    if (doom !== undefined && doom.calls-- === 0) doom.die();
     if (!strand.isDead) this.#users.runOthers(strand);
   }
 
@@ -154,9 +151,9 @@ export class Storage implements Device {
     return new Map([...this.#disks].map(([id, disk]) => [id, disk.crash()]));
   }
 
-  /** Lets a thread die after so many disk calls. */
-  doom(strand: Strand, calls: number): void {
-    this.#doomed.set(strand, calls);
+  /** Calls `die` within a thread's disk call, after so many others. */
+  doom(strand: Strand, calls: number, die: () => void): void {
+    this.#doomed.set(strand, { calls, die });
   }
 
   slowDown(id: number, times: number): void {
