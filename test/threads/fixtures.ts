@@ -5,29 +5,16 @@ import type { Worker } from 'node:worker_threads';
 import * as assert from 'uvu/assert';
 import { replicasEqual } from '../../bench/verify.ts';
 import { listenOnTcp } from '../../src/engine/platform/tcp-server.ts';
-import { Heartbeat } from '../../src/engine/shared/heartbeat.ts';
 import { Cluster, type ClusterOptions } from '../../src/index.ts';
 import { isInSync, type TopicOptions } from '../cluster/helpers.ts';
 
 /** Why `until` gives up: longer than anything takes on a busy machine. */
 const TIMEOUT_MS = 20_000;
 
-/** For a cluster that a test starts itself: a busy machine must not fence a broker. */
+/** A busy machine must not fence a broker. */
 export const LONG_SESSION = { 'broker.session.timeout.ms': 60_000 } as const;
 
-let ignoresStalls = false;
-const { lastBeatMs } = Heartbeat.prototype;
-Heartbeat.prototype.lastBeatMs = function (nowMs) {
-  return ignoresStalls && !this.isPaused ? nowMs : lastBeatMs.call(this, nowMs);
-};
-
-export interface FixtureOptions extends ClusterOptions, TopicOptions {
-  /**
-   * After how long a paused or isolated broker is fenced. Default: a minute. Other brokers never miss a heartbeat then,
-   * however busy the machine is. To test their heartbeats, set the session in `config` instead.
-   */
-  readonly sessionMs?: number;
-}
+export type FixtureOptions = ClusterOptions & TopicOptions;
 
 export interface Fixture {
   readonly cluster: Cluster;
@@ -43,9 +30,8 @@ export async function withCluster(
   options: FixtureOptions,
   run: (cluster: Cluster, fixture: Fixture) => Promise<void>,
 ): Promise<void> {
-  const { partitions = 1, replicationFactor, topicConfig, brokers = 3, sessionMs, ...rest } = options;
-  const config = { 'broker.session.timeout.ms': sessionMs ?? 60_000, ...rest.config };
-  ignoresStalls = sessionMs !== undefined;
+  const { partitions = 1, replicationFactor, topicConfig, brokers = 3, ...rest } = options;
+  const config = { ...LONG_SESSION, ...rest.config };
   const threads: Worker[] = [];
   const collect = (thread: Worker): unknown => threads.push(thread);
   process.on('worker', collect);
@@ -61,7 +47,6 @@ export async function withCluster(
     await cluster.admin.createTopic('t', { partitions, replicationFactor, config: topicConfig });
     await run(cluster, { cluster, threads });
   } finally {
-    ignoresStalls = false;
     await cluster.close();
   }
 }
