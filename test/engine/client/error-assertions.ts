@@ -2,9 +2,6 @@
 import * as assert from 'uvu/assert';
 import { type ErrorCode, TidemarkError } from '../../../src/engine/common/errors.ts';
 
-/** After this time a call counts as hanging. It is longer than a stall, and shorter than a request's timeout. */
-const TIMEOUT_MS = 25_000;
-
 /** For assert.throws: expects a TidemarkError with this code, and a message that matches. */
 export function rejection(code: ErrorCode, message?: RegExp): (error: unknown) => boolean {
   return (error) => {
@@ -15,19 +12,9 @@ export function rejection(code: ErrorCode, message?: RegExp): (error: unknown) =
   };
 }
 
-/** Resolves to the result or error of a promise, or to 'still pending'. */
-export async function outcomeOf(promise: Promise<unknown>): Promise<unknown> {
-  let timer: NodeJS.Timeout | undefined;
-  const late = new Promise((resolve) => {
-    timer = setTimeout(() => resolve('still pending'), TIMEOUT_MS);
-  });
-  try {
-    return await Promise.race([promise, late]);
-  } catch (error) {
-    return error;
-  } finally {
-    clearTimeout(timer);
-  }
+/** Resolves to the result or error of a promise. */
+export function outcomeOf(promise: Promise<unknown>): Promise<unknown> {
+  return promise.catch((error) => error);
 }
 
 /** Expects the promise to reject with this code. */

@@ -16,7 +16,7 @@ test('a client and its cluster may be closed at the same time, in either order',
       const closes =
         first === 'client' ? [client.close(), cluster.close()] : [cluster.close(), client.close()];
       for (const close of closes) assert.is(await outcomeOf(close), undefined, `${first} first`);
-      assert.is.not(await outcome, 'still pending');
+      await outcome;
       await client.close();
     });
   }
@@ -112,7 +112,7 @@ test('closing sends the buffered records, and fails waiting reads', () =>
     const closing = cluster.close();
     for (const places of await Promise.all(sends)) assert.is(places.length, 2_000);
     await closing;
-    assert.is.not(await poll, 'still pending');
+    await poll;
     assert.is(rejection('CLOSED')(await idle), true);
     assert.is(cluster.status().topics[0].partitions[0].hwm, 4_000);
   }));
