@@ -1,16 +1,14 @@
 // A worker thread of a user's program that connects to a cluster in another thread.
 import { parentPort, workerData } from 'node:worker_threads';
 import { beforeThreadExit } from '../../src/engine/platform/thread-end.ts';
-import { type Acks, type ClusterHandle, connect } from '../../src/index.ts';
+import { type ClusterHandle, connect } from '../../src/index.ts';
 
 export interface AttachedTask {
   readonly handle: ClusterHandle;
   /** The first word of its keys and values. */
   readonly name: string;
-  /** Records to write, ten a call. A message from the parent ends the writing early. */
+  /** Records to write, ten a call. */
   readonly records: number;
-  /** Default: 'all'. */
-  readonly acks?: Acks;
   /** close: closes its client and ends by itself. exit: ends in the middle of requests. */
   readonly end: 'close' | 'exit';
   /** Counts acknowledged records, for a parent whose event loop is blocked. */
@@ -22,19 +20,13 @@ export interface AttachedTask {
 }
 
 const task = workerData as AttachedTask;
-const { handle, name, records, end, acknowledged, acks = 'all', topic = 't', clients = 1 } = task;
-let isOver = false;
-parentPort?.once('message', () => {
-  isOver = true;
-});
-// The listener must not keep the thread alive.
-parentPort?.unref();
+const { handle, name, records, end, acknowledged, topic = 't', clients = 1 } = task;
 const client = await connect(handle);
 for (let n = 1; n < clients; n++) await connect(handle);
 if (topic !== 't') await client.admin.createTopic(topic);
-const producer = client.producer({ acks });
+const producer = client.producer();
 const places: { partition: number; offset: number; value: string }[] = [];
-for (let n = 0; n < records && !isOver; n += 10) {
+for (let n = 0; n < records; n += 10) {
   const values = Array.from({ length: 10 }, (_, record) => `${name} ${n + record}`);
   const written = await producer.sendBatch(
     topic,
