@@ -3,6 +3,7 @@ import { closeBell, Sleeper } from '../../../native-free/sharedarraybuffer-utils
 import { HOT_WAIT_MS, MAX_THROTTLE_MS, SYNC_YIELD_INTERVAL_MS, YIELD_INTERVAL_MS } from '../common/limits.ts';
 import { DiskError } from '../log/files/disk.ts';
 import { MemoryDisk } from '../log/files/memory-disk.ts';
+import { openChannel } from '../platform/channel.ts';
 import { nowMs, systemClock, yieldToEventLoop } from '../platform/clock.ts';
 import { FileDisk } from '../platform/file-disk.ts';
 import { HeldLock } from '../platform/held-lock.ts';
@@ -59,7 +60,11 @@ export async function runBrokerThread(loadExtension?: ExtensionLoader): Promise<
       return new FileDisk(path, { root, isPersistent: !isTemporary, requireLock: lock?.require });
     },
     // Loaded lazily: most brokers never need it.
-    openMetadata: async (cluster) => (await import('./metadata-cache.ts')).ThreadMetadataCache.open(cluster),
+    openMetadata: async (cluster) =>
+      (await import('./metadata-cache.ts')).ThreadMetadataCache.open(cluster, {
+        clock: systemClock,
+        openChannel,
+      }),
     loadExtension,
   };
   const broker = new Broker(

@@ -87,6 +87,7 @@ export class Broker implements BrokerHost {
   readonly #connections = new Map<number, ClientConnection>();
   readonly #commits: Commits;
   readonly #corruptSegments: CorruptSegments;
+  /** Public so that tests can wait for its maintenance. */
   readonly logManager: LogManager;
   readonly #roles: ReplicaRoles;
   readonly #removal: ReplicaRemoval;

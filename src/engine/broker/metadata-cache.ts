@@ -1,10 +1,8 @@
 import type { ClusterConfigDescription } from '../common/cluster-config.ts';
 import type { BrokerEndpoint, ScramCredential } from '../common/types.ts';
 import { Authorizer, authorizerSettings } from '../core/access/authorizer.ts';
-import type { Platform } from '../platform/ports.ts';
-import { systemPlatform } from '../platform/system.ts';
 import type { AdminRequest } from '../shared/admin-requests.ts';
-import { AttachClient, type ClusterHandle } from '../shared/attach-channel.ts';
+import { AttachClient, type ChannelPlatform, type ClusterHandle } from '../shared/attach-channel.ts';
 import {
   type NewProducer,
   type TopicInfo,
@@ -31,13 +29,13 @@ export class ThreadMetadataCache implements BrokerMetadataCache {
   /** Notifications that arrive before the initial view, which may already contain their changes. */
   #buffered: TopicNotification[] | undefined = [];
 
-  private constructor(handle: ClusterHandle, platform: Platform) {
+  private constructor(handle: ClusterHandle, platform: ChannelPlatform) {
     this.#channel = new AttachClient(platform, handle, (name, argument) =>
       this.#onNotification(name, argument),
     );
   }
 
-  static async open(handle: ClusterHandle, platform = systemPlatform): Promise<ThreadMetadataCache> {
+  static async open(handle: ClusterHandle, platform: ChannelPlatform): Promise<ThreadMetadataCache> {
     const metadata = new ThreadMetadataCache(handle, platform);
     try {
       metadata.#initialize((await metadata.#channel.request('view', undefined)) as ClusterView);

@@ -1,5 +1,5 @@
-import { BroadcastChannel } from 'node:worker_threads';
 import { Sleeper } from '../../../native-free/sharedarraybuffer-utils/index.ts';
+import { openChannel } from './channel.ts';
 import { systemClock } from './clock.ts';
 import type { Platform } from './ports.ts';
 import { processName } from './process-identity.ts';
@@ -12,9 +12,5 @@ export const systemPlatform: Platform = {
   newUuid,
   processName,
   newSleeper: (int32, bell) => new Sleeper(int32, bell),
-  openChannel: (name, onMessage) => {
-    const channel = new BroadcastChannel(name);
-    channel.onmessage = (event) => onMessage((event as { data: unknown }).data);
-    return channel;
-  },
+  openChannel,
 };

@@ -19,6 +19,8 @@ export interface ClusterHandle {
   readonly state: Int32Array;
 }
 
+export type ChannelPlatform = Pick<Platform, 'clock' | 'openChannel'>;
+
 const OPEN = 1;
 
 export function newClusterHandle(clusterId: string): ClusterHandle {
@@ -76,7 +78,7 @@ export class AttachServer {
   #isClosed = false;
 
   constructor(
-    platform: Platform,
+    platform: ChannelPlatform,
     handle: ClusterHandle,
     handler: (name: string, argument: unknown) => unknown,
   ) {
@@ -154,7 +156,7 @@ export class AttachClient {
   #isClosed = false;
 
   constructor(
-    platform: Platform,
+    platform: ChannelPlatform,
     handle: ClusterHandle,
     onNotification: (name: string, argument: unknown) => void,
   ) {

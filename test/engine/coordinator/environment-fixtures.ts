@@ -18,7 +18,7 @@ export const threadEnvironment: BrokerEnvironment = {
     logDir === undefined
       ? new MemoryDisk()
       : new FileDisk(logDir.path, { isPersistent: !logDir.isTemporary }),
-  openMetadata: (cluster) => ThreadMetadataCache.open(cluster),
+  openMetadata: (cluster) => ThreadMetadataCache.open(cluster, systemPlatform),
   loadExtension: async (...args) => {
     const { MessageServer } = await import('../../../src/cluster/broker/message-server.ts');
     return new MessageServer(...args);

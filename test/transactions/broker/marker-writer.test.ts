@@ -33,7 +33,7 @@ async function markedAfter(view: number, now: number): Promise<number[]> {
         }
       : { version: 2, topic: topicWith(now) },
   );
-  const metadata = await ThreadMetadataCache.open(server.handle);
+  const metadata = await ThreadMetadataCache.open(server.handle, systemPlatform);
   const marked: number[] = [];
   const request = async (leader: number, _api: unknown, { markers: [{ topics }] }: Request) => {
     assert.is(leader, 7);
