@@ -44,6 +44,7 @@ export class Host implements StorageUsers {
   readonly threads = new Map<number, SimThread>();
   violation: Violation | undefined;
   isInspecting = false;
+  isClosed = false;
   protected process: SimProcess | undefined;
   readonly #dice: Dice;
   readonly #bursts: (() => void)[] = [];
@@ -154,6 +155,7 @@ export class Host implements StorageUsers {
 
   /** Ends the run, and releases the memory for the next one. */
   close(): void {
+    this.isClosed = true;
     for (const close of this.#closers) close();
     this.#endThreads();
   }

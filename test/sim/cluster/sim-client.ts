@@ -252,6 +252,8 @@ export class SimClient {
       this.#coordinator = undefined;
       this.#fail();
     }
+    // A session times out its own requests.
+    if (this.#session !== undefined) return;
     const late = (): TidemarkError =>
       new TidemarkError('REQUEST_TIMED_OUT', 'The broker did not respond in time.');
     for (const { link } of this.#links.values()) link.expire(this.world.nowMs, late);

@@ -29,8 +29,7 @@ export class SimConsumer {
         observer.reset?.(client.name, client.partitionId(partition), offset);
     });
     this.#read().catch((error) => {
-      // The session closes when the run is over.
-      if (error.code !== 'CLOSED')
+      if (!world.isClosed)
         world.violate('A consumer survives all faults', `${client.name}: ${error}`);
     });
   }

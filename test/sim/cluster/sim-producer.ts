@@ -7,7 +7,7 @@ import { CRC_FROM, readProducerEpoch, writeCrc } from '../../../src/engine/log/b
 import { recordsIn } from './canon.ts';
 import { TOPIC } from './observer.ts';
 import { NumberedRecords } from './sim-batches.ts';
-import { REQUEST_TIMEOUT_MS, RETRIED, type SimClient } from './sim-client.ts';
+import { REQUEST_TIMEOUT_MS, type SimClient } from './sim-client.ts';
 
 /** With so many records that wait for an outcome, no more are sent. */
 const MAX_PENDING = 30;
@@ -22,11 +22,13 @@ export class SimProducer {
   readonly #producer: BaseProducer;
   readonly #acks: 0 | 1 | -1;
   readonly #isIdempotent: boolean;
-  #mayGiveUp: boolean;
+  readonly #timeoutMs: number;
   /** The records that wait for an outcome, each with the leader epoch of its last attempt. */
-  readonly #pending = new Map<string, number>();
+  readonly #pending = new Map<string, { readonly sentMs: number; epoch: number }>();
   readonly #stop: () => void;
   #isEnded = false;
+  #hasSeenFailure = false;
+  #gaveUpMs = -1;
 
   constructor(client: SimClient, isIdempotent: boolean) {
     const { dice, world, strand } = client;
@@ -34,13 +36,13 @@ export class SimProducer {
     this.#records = new NumberedRecords(client);
     this.#isIdempotent = isIdempotent;
     this.#acks = isIdempotent ? -1 : dice.pick(world.plan.acks);
-    this.#mayGiveUp = dice.percent(30);
+    this.#timeoutMs = DELIVERY_TIMEOUT_MS[dice.percent(30) ? 'short' : 'long'];
     client.onAttempt = (batch) => this.#onAttempt(batch);
     this.#producer = new BaseProducer(client.openSession(), {
       acks: this.#acks === -1 ? 'all' : this.#acks,
       idempotent: isIdempotent,
       requestTimeoutMs: REQUEST_TIMEOUT_MS,
-      deliveryTimeoutMs: DELIVERY_TIMEOUT_MS[this.#mayGiveUp ? 'short' : 'long'],
+      deliveryTimeoutMs: this.#timeoutMs,
       // Small batches are sealed at once, so that several are in flight.
       batchBytes: dice.pick([1, 1, 200, 1 << 20]),
     });
@@ -66,7 +68,7 @@ export class SimProducer {
     if (this.pending >= MAX_PENDING || this.#client.partitions().length === 0) return;
     const { partition, ids, values } = this.#records.next();
     for (const [n, id] of ids.entries()) {
-      this.#pending.set(id, -1);
+      this.#pending.set(id, { sentMs: this.#client.world.nowMs, epoch: -1 });
       this.#producer.send(TOPIC, { partition, value: values[n] }).then(
         (place) => this.#onAcknowledged(id, place),
         (error) => this.#onFailed(id, error),
@@ -74,10 +76,15 @@ export class SimProducer {
     }
   }
 
+  #sendOf(id: string) {
+    return this.#pending.get(id) as { readonly sentMs: number; epoch: number };
+  }
+
   /** A send fails at once if the disks of its partition have failed. */
-  #mayHaveGivenUp(): boolean {
-    this.#mayGiveUp ||= this.#client.partitions().some(({ failure }) => failure !== undefined);
-    return this.#mayGiveUp;
+  get #isOffline(): boolean {
+    const isOffline = this.#client.partitions().some(({ failure }) => failure !== undefined);
+    this.#hasSeenFailure ||= isOffline;
+    return isOffline;
   }
 
   #onAttempt({ bytes, epoch }: OutboundBatch): void {
@@ -85,15 +92,16 @@ export class SimProducer {
     // The link computes the checksum only while it copies the batch.
     writeCrc(bytes, 0, crc32c(bytes.subarray(CRC_FROM)));
     const ids = recordsIn(bytes).map(({ id }) => id);
-    for (const id of ids) this.#pending.set(id, epoch);
+    for (const id of ids) this.#sendOf(id).epoch = epoch;
     // A producer begins a new epoch only after it has given up on a batch, or a partition has rejected its sequence.
-    if (this.#isIdempotent && readProducerEpoch(bytes, 0) > 0 && !this.#mayHaveGivenUp())
+    const mayHaveGivenUp = this.#isOffline || this.#hasSeenFailure || this.#timeoutMs === DELIVERY_TIMEOUT_MS.short;
+    if (this.#isIdempotent && readProducerEpoch(bytes, 0) > 0 && !mayHaveGivenUp)
       world.violate('The next batch of an idempotent producer is not rejected', `${name}: ${ids.join(' ')}`);
   }
 
   #onAcknowledged(id: string, { partition, offset }: RecordPlace): void {
     const { world } = this.#client;
-    const epoch = this.#pending.get(id) as number;
+    const { epoch } = this.#sendOf(id);
     this.#pending.delete(id);
     world.scheduler.mix(offset + 7);
     if (this.#acks === 0) return;
@@ -109,13 +117,16 @@ export class SimProducer {
 
   #onFailed(id: string, { code, message }: TidemarkError): void {
     const { world, name } = this.#client;
+    const { sentMs } = this.#sendOf(id);
     this.#pending.delete(id);
-    // The session closes when the run is over.
-    if (code === 'CLOSED') return;
+    if (world.isClosed) return;
     world.scheduler.mix(code.length);
     world.scheduler.note(`${name} gives up on ${id}: ${code}`);
-    const isSequenceError = code === 'OUT_OF_ORDER_SEQUENCE_NUMBER' || code === 'UNKNOWN_PRODUCER_ID';
-    if (!this.#mayHaveGivenUp() || !(RETRIED.has(code) || isSequenceError))
+    // A batch times out as a whole, so only its first record has waited that long.
+    const isLate = world.nowMs - sentMs >= this.#timeoutMs || world.nowMs === this.#gaveUpMs;
+    this.#gaveUpMs = world.nowMs;
+    const isForgotten = code === 'UNKNOWN_PRODUCER_ID' && this.#timeoutMs === DELIVERY_TIMEOUT_MS.short;
+    if (!isLate && !isForgotten && !this.#isOffline)
       world.violate('A send fails only after its delivery timeout', `${id}: ${code}: ${message}`);
     if (message.endsWith('Nothing was written.'))
       for (const observer of world.observers) observer.rejected?.(id);
