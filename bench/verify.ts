@@ -10,7 +10,7 @@ function differs(what: string): false {
   return false;
 }
 
-function committedRecords(cluster: Cluster, topic: string): number {
+export function committedRecords(cluster: Cluster, topic: string): number {
   const { partitions } = cluster.status().topics.find(({ name }) => name === topic) ?? { partitions: [] };
   return partitions.reduce((sum, { hwm }) => sum + hwm, 0);
 }

@@ -5,7 +5,7 @@ import { FLUSH_TIMEOUT_MS } from '../../../src/engine/common/limits.ts';
 import type { Client, Cluster, Producer, QueueWorker, TidemarkError } from '../../../src/index.ts';
 import { numbered, partitionOf } from '../../cluster/helpers.ts';
 import { assertRejected, outcomeOf, rejection } from '../../engine/client/error-assertions.ts';
-import { connect, sleep, takes, until, withCluster } from './fixtures.ts';
+import { nowMs, connect, sleep, takes, until, withCluster } from './fixtures.ts';
 
 test('a client and its cluster may be closed at the same time, in either order', async () => {
   for (const first of ['client', 'cluster'] as const) {
@@ -81,6 +81,7 @@ test('a closed cluster rejects every call with CLOSED at once', () =>
     const producer = cluster.producer();
     await producer.send('t', { value: 'v' });
     await cluster.close();
+    const closedMs = nowMs();
     await assertRejected(producer.send('t', { value: 'v' }), 'CLOSED');
     await assertRejected(producer.sendBatch('t', numbered(3)), 'CLOSED');
     await assertRejected(producer.send('unknown', { value: 'v' }), 'CLOSED');
@@ -90,6 +91,7 @@ test('a closed cluster rejects every call with CLOSED at once', () =>
     await assertRejected(cluster.admin.createTopic('u'), 'CLOSED');
     assert.throws(() => cluster.producer(), rejection('CLOSED'));
     await producer.flush();
+    assert.is(nowMs(), closedMs);
     await producer.close();
     await cluster.close();
     await cluster[Symbol.asyncDispose]();

@@ -1,6 +1,6 @@
 // Runs a test against the real Cluster, whose threads, disks and clock are simulated.
 import * as assert from 'uvu/assert';
-import { isAllCommitted, replicasEqual } from '../../../bench/verify.ts';
+import { committedRecords, isAllCommitted, replicasEqual } from '../../../bench/verify.ts';
 import { attach, type ThreadClient } from '../../../src/cluster/client/thread-client.ts';
 import { checkedOptions } from '../../../src/cluster/cluster-options.ts';
 import { REQUEST_CHANNEL_BYTES, TAIL_RING_BYTES } from '../../../src/engine/common/limits.ts';
@@ -196,6 +196,8 @@ export function allInSync(cluster: Cluster, topic = 't'): Promise<void> {
 /** All replicas must hold the same bytes, with so many records. */
 export async function assertReplicated(cluster: Cluster, records: number, topic = 't'): Promise<void> {
   // The comparison would wait for this in real time.
-  await until('all records are committed', () => isAllCommitted(cluster));
+  await until(`${records} records are committed`, () => {
+    return isAllCommitted(cluster) && committedRecords(cluster, topic) >= records;
+  });
   assert.is(await replicasEqual(cluster, topic, records), true, 'the replicas differ');
 }
