@@ -20,6 +20,8 @@ const SEEDS_PER_JOB: Readonly<Record<Kind, number>> = {
   power: 4,
 };
 
+const RANDOM = /tools\/(seed|fast-check)\.ts'|sampleOf\(|fakePlatform|producer-fixtures/;
+
 const seedOf = (dice: Dice): string => `${1 + dice.below(MAX_SEED)}`;
 
 function simulation(kind: Kind): Source {
@@ -67,13 +69,13 @@ const plantedInQueue: Source = {
   },
 };
 
-/** The test files that make random choices, or that `test:all` runs only in part. A named file runs in full. */
+/** The scenarios, and the test files that make random choices or that `test:all` runs only in part. */
 function testFiles(root: string): Source {
   const files = findTestFiles(root, 0).filter(
     ({ source, isInterop }) =>
       !isInterop &&
       !source.endsWith('planted-faults.test.ts') &&
-      /tools\/(seed|fast-check)\.ts'|sampleOf\(/.test(readFileSync(join(root, source), 'utf8')),
+      (source.startsWith('test/sim/scenarios/') || RANDOM.test(readFileSync(join(root, source), 'utf8'))),
   );
   return {
     name: 'test files',
