@@ -1,4 +1,8 @@
-import { dice } from './seed.ts';
+import { Dice } from '../sim/dice.ts';
+import { SEED } from './seed.ts';
+
+/** Samples have their own dice, so that a test makes the same choices when it runs in full. */
+const dice = new Dice(SEED);
 
 /**
  * `npm test` runs the tests that most often find mistakes, in a few minutes. Long ones take fewer rounds there, or are left
