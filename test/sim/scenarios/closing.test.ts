@@ -5,7 +5,7 @@ import { FLUSH_TIMEOUT_MS } from '../../../src/engine/common/limits.ts';
 import type { Client, Cluster, Producer, QueueWorker, TidemarkError } from '../../../src/index.ts';
 import { numbered, partitionOf } from '../../cluster/helpers.ts';
 import { assertRejected, outcomeOf, rejection } from '../../engine/client/error-assertions.ts';
-import { nowMs, connect, sleep, takes, until, withCluster } from './fixtures.ts';
+import { connect, nowMs, sleep, takes, until, withCluster } from './fixtures.ts';
 
 test('a client and its cluster may be closed at the same time, in either order', async () => {
   for (const first of ['client', 'cluster'] as const) {

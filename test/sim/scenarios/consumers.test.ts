@@ -167,7 +167,11 @@ test('a loop ends at once if its signal was aborted before', () =>
   withCluster({}, async (cluster) => {
     const consumer = cluster.consumer({ topics: 't', signal: AbortSignal.abort() });
     assert.equal(await takes(0, 0, take(consumer, 1)), []);
-    await takes(0, 0, consumer.run(() => {}));
+    await takes(
+      0,
+      0,
+      consumer.run(() => {}),
+    );
   }));
 
 test('a value that cannot be decoded is named, and can be passed', () =>

@@ -6,7 +6,7 @@ import type { Cluster, RecordPlace, TidemarkError } from '../../../src/index.ts'
 import { numbered, partitionOf, stateOf, text, valuesOf } from '../../cluster/helpers.ts';
 import { assertRejected, outcomeOf } from '../../engine/client/error-assertions.ts';
 import { allInSync, assertReplicated, connect, sleep, takes, until, withCluster } from './fixtures.ts';
-import { followersOf, timesOut, untilFenced } from './replica-fixtures.ts';
+import { followersOf, startLoad, timesOut, untilFenced } from './replica-fixtures.ts';
 
 /** A failover waits for no timeout, at most for the voters to elect their own leader. */
 const FAILOVER_MS = 100;
@@ -190,6 +190,49 @@ test('a dead broker is not elected, even as the preferred leader, and every lead
     await cluster.startBroker(second);
     await allInSync(cluster);
     await cluster.producer().sendBatch('t', numbered(10, 0, 20));
+    await assertReplicated(cluster, partitionOf(cluster).hwm);
+  }));
+
+test('a follower that leads right after a restart has all acknowledged records, though its HWM was old', () =>
+  withCluster({ durability: 'os' }, async (cluster) => {
+    const load = startLoad(cluster);
+    for (let n = 0; n < 2; n++) {
+      await load.more();
+      const { leader } = partitionOf(cluster);
+      const [follower, other] = followersOf(cluster);
+      // It returns with the HWM of its last checkpoint, far below the end of its log.
+      await cluster.faults.restart(follower);
+      await allInSync(cluster);
+      await load.more();
+      await Promise.all([cluster.faults.kill(leader), cluster.faults.kill(other)]);
+      // One of three voters is left: the election needs a second one.
+      await cluster.faults.restart(other);
+      await until('another broker leads', () => ![-1, leader].includes(partitionOf(cluster).leader));
+      await load.more();
+      await cluster.faults.restart(leader);
+      await allInSync(cluster);
+    }
+    await load.end();
+    await load.assertKept();
+    await assertReplicated(cluster, partitionOf(cluster).hwm);
+  }));
+
+test('after two failovers in quick succession all logs are equal, also for unacknowledged records', () =>
+  withCluster({ durability: 'os', brokers: 5, replicationFactor: 5 }, async (cluster) => {
+    const load = startLoad(cluster);
+    // With acks=1 some records are in the leader's log alone when it dies.
+    const unreplicated = startLoad(cluster, { acks: 1 });
+    for (let n = 0; n < 2; n++) {
+      await load.more();
+      const { leader, isr } = partitionOf(cluster);
+      const next = isr.find((id) => id !== leader) as number;
+      await Promise.all([cluster.faults.kill(leader), cluster.faults.kill(next)]);
+      await load.more();
+      await Promise.all([cluster.faults.restart(leader), cluster.faults.restart(next)]);
+      await allInSync(cluster);
+    }
+    await Promise.all([load.end(), unreplicated.end()]);
+    await load.assertKept();
     await assertReplicated(cluster, partitionOf(cluster).hwm);
   }));
 
