@@ -6,12 +6,13 @@ import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node
 import { constants, tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
-import { Kafka, logLevel } from 'kafkajs';
+import type { Kafka } from 'kafkajs';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Terminal } from '../../src/cli/command-line.ts';
 import { handleKey } from '../../src/cli/start.ts';
 import { withCluster } from '../threads/fixtures.ts';
+import { newKafka } from '../tools/kafkajs.ts';
 import { tidemark } from './fixtures.ts';
 import { launch, program, runOn, startServer, withServer } from './program-fixtures.ts';
 
@@ -25,7 +26,7 @@ async function withDirectory(use: (path: string) => Promise<void>): Promise<void
 }
 
 function clientOf(brokers: string[]): Kafka {
-  return new Kafka({ brokers, logLevel: logLevel.NOTHING });
+  return newKafka(brokers);
 }
 
 test('--json prints one line with the addresses, and Ctrl-C stops the server cleanly', async () => {

@@ -4,7 +4,7 @@
 
 import { once } from 'node:events';
 import { type AddressInfo, connect as connectSocket, createServer, type Socket } from 'node:net';
-import { Kafka, logLevel, Partitioners } from 'kafkajs';
+import { Partitioners } from 'kafkajs';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { responseError } from '../../src/engine/common/errors.ts';
@@ -14,6 +14,7 @@ import { partitionOf } from '../cluster/helpers.ts';
 import { withSharing } from '../cluster/processes/process-fixtures.ts';
 import { freePorts, LONG_SESSION, until } from '../threads/fixtures.ts';
 import { WireClient } from '../threads/wire-client.ts';
+import { newKafka } from '../tools/kafkajs.ts';
 import { countsOf, eventsOf, fieldsOf, HeldJobs, HOUR, shareCluster, untilState } from './api-fixtures.ts';
 import { assertOutlivesTopic } from './deleted-topic.ts';
 
@@ -94,7 +95,7 @@ test('after its topic is deleted, a queue starts empty, and its workers, listene
 test("a Kafka producer's records are jobs, with options in a header, and an invalid one fails alone", async () => {
   const queue = open();
   await queue.ready();
-  const kafka = new Kafka({ brokers: [...cluster.addresses], logLevel: logLevel.NOTHING });
+  const kafka = newKafka(cluster.addresses);
   const producer = kafka.producer({ createPartitioner: Partitioners.DefaultPartitioner });
   const options = (text: string) => ({ 'tidemark-options': text });
   const messages = [

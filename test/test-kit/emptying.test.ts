@@ -3,12 +3,12 @@
 // only in test:all: it waits for the groups of several Kafka clients
 
 import { Consumer, stringDeserializers } from '@platformatic/kafka';
-import { Kafka, logLevel } from 'kafkajs';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { connect } from '../../src/index.ts';
 import { startKafka, type TestKafka } from '../../src/test-kit/index.ts';
 import { LONG_SESSION, until } from '../threads/fixtures.ts';
+import { newKafka } from '../tools/kafkajs.ts';
 
 const PATIENT = { timeoutMs: 30_000 };
 
@@ -23,7 +23,7 @@ type Listen = (group: string, topics: string[], found: string[]) => Promise<() =
 
 const clients: Record<string, Listen> = {
   async kafkajs(groupId, topics, found) {
-    const client = new Kafka({ brokers: kafka.brokers, logLevel: logLevel.NOTHING });
+    const client = newKafka(kafka.brokers);
     const consumer = client.consumer({ groupId, maxWaitTimeInMs: 100 });
     await consumer.connect();
     await consumer.subscribe({ topics, fromBeginning: true });
@@ -85,7 +85,7 @@ test('the consumers of all clients get what follows a reset(), also in a topic t
 test('a consumer that is behind during reset() skips the old records, and none of the new ones', async () => {
   const producer = kafka.cluster.producer();
   await kafka.cluster.admin.createTopic('paused');
-  const client = new Kafka({ brokers: kafka.brokers, logLevel: logLevel.NOTHING });
+  const client = newKafka(kafka.brokers);
   const consumer = client.consumer({ groupId: 'behind', maxWaitTimeInMs: 100 });
   const found: string[] = [];
   let release = (): void => undefined;

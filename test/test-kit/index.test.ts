@@ -4,12 +4,13 @@
 import { execFile } from 'node:child_process';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
-import { Kafka, logLevel } from 'kafkajs';
+import type { Kafka } from 'kafkajs';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { connect } from '../../src/index.ts';
 import { startKafka, type TestKafka } from '../../src/test-kit/index.ts';
 import { LONG_SESSION, until } from '../threads/fixtures.ts';
+import { newKafka } from '../tools/kafkajs.ts';
 
 const root = fileURLToPath(new URL('../../../', import.meta.url));
 
@@ -26,7 +27,7 @@ async function withKafka(
 }
 
 function clientOf({ brokers }: TestKafka): Kafka {
-  return new Kafka({ brokers, logLevel: logLevel.NOTHING, retry: { initialRetryTime: 20 } });
+  return newKafka(brokers, { retry: { initialRetryTime: 20 } });
 }
 
 /** Reads until so many records of `topic` have come, and commits them. */

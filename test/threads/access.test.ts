@@ -18,11 +18,11 @@ import { pollJobs, watchJobs } from '../../src/queue/protocol/requests.ts';
 import { valuesOf } from '../cluster/helpers.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
 import { restoreVector, withDirectory } from '../engine/data-directory/directory-fixtures.ts';
+import { newKafka } from '../tools/kafkajs.ts';
 import { LONG_SESSION, until, withCluster } from './fixtures.ts';
 import { ask, WireClient } from './wire-client.ts';
 
-const { AclOperationTypes, AclPermissionTypes, AclResourceTypes, Kafka, logLevel, ResourcePatternTypes } =
-  kafkajs;
+const { AclOperationTypes, AclPermissionTypes, AclResourceTypes, ResourcePatternTypes } = kafkajs;
 process.env.KAFKAJS_NO_PARTITIONER_WARNING = '1';
 const closed = { brokers: 1, listen: { port: 0 }, config: { 'allow.everyone.if.no.acl.found': false } };
 
@@ -46,12 +46,7 @@ function typeOf(error: unknown): unknown {
 
 test('kafkajs gets the errors of Kafka where a right is missing, and works once it has them', () =>
   withCluster(closed, async (cluster) => {
-    const kafka = new Kafka({
-      brokers: [...cluster.addresses],
-      logLevel: logLevel.NOTHING,
-      retry: { retries: 1 },
-      connectionTimeout: 30_000,
-    });
+    const kafka = newKafka(cluster.addresses, { retry: { retries: 1 } });
     const producer = kafka.producer();
     await producer.connect();
     const send = () => producer.send({ topic: 't', messages: [{ value: 'v' }] });

@@ -1,11 +1,11 @@
 // Clients of different makers in one cluster, with their default settings.
 // time limit: 120 s
 import { Consumer, Producer, stringDeserializers, stringSerializers } from '@platformatic/kafka';
-import { Kafka, logLevel } from 'kafkajs';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { type Cluster, connect } from '../../src/index.ts';
 import { numbered, partitionOf, valuesOf } from '../cluster/helpers.ts';
+import { newKafka } from '../tools/kafkajs.ts';
 import { texts } from './consumer-fixtures.ts';
 import { allInSync, until, withCluster } from './fixtures.ts';
 
@@ -20,7 +20,7 @@ interface AnyClient {
 
 const clients: Readonly<Record<string, (cluster: Cluster, idempotent?: true) => Promise<AnyClient>>> = {
   async kafkajs({ addresses }, idempotent) {
-    const kafka = new Kafka({ brokers: [...addresses], logLevel: logLevel.NOTHING });
+    const kafka = newKafka(addresses);
     const producer = kafka.producer(idempotent && { idempotent, maxInFlightRequests: 1 });
     await producer.connect();
     return {

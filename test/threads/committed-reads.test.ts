@@ -1,10 +1,11 @@
 // What reads get of transactions, through shared memory and over TCP, while leaders change.
 // time limit: 120 s
-import { Kafka, logLevel } from 'kafkajs';
+
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { type Client, type Cluster, connect, type Isolation } from '../../src/index.ts';
 import { partitionOf, text } from '../cluster/helpers.ts';
+import { newKafka } from '../tools/kafkajs.ts';
 import { until, withCluster } from './fixtures.ts';
 
 process.env.KAFKAJS_NO_PARTITIONER_WARNING = '1';
@@ -28,7 +29,7 @@ async function valuesOf(from: Cluster | Client, isolation?: Isolation): Promise<
 test('readers get committed transactions, and nothing behind an open one, whichever broker leads', () =>
   withCluster(options, async (cluster) => {
     const client = await connect({ brokers: [...cluster.addresses] });
-    const kafka = new Kafka({ brokers: [...cluster.addresses], logLevel: logLevel.NOTHING });
+    const kafka = newKafka(cluster.addresses);
     const producer = kafka.producer({ transactionalId: 'id', maxInFlightRequests: 1, idempotent: true });
     await producer.connect();
     const begin = async (value: string) => {

@@ -58,11 +58,11 @@ export async function until(
   timeoutMs = TIMEOUT_MS,
 ): Promise<void> {
   const endMs = performance.now() + timeoutMs;
-  while (performance.now() < endMs) {
+  for (; ; await sleep(5)) {
+    const isLast = performance.now() >= endMs;
     if (await holds()) return;
-    await sleep(5);
+    if (isLast) throw new Error(`timed out after ${timeoutMs} ms waiting until ${what}`);
   }
-  throw new Error(`timed out after ${timeoutMs} ms waiting until ${what}`);
 }
 
 export function allInSync(cluster: Cluster, topic = 't'): Promise<void> {

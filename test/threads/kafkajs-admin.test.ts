@@ -1,8 +1,9 @@
 // What kafkajs's admin client does, with its default settings.
-import { Kafka, logLevel } from 'kafkajs';
+
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { numbered } from '../cluster/helpers.ts';
+import { newKafka } from '../tools/kafkajs.ts';
 import { withCluster } from './fixtures.ts';
 
 /** The type of a resource, whose name kafkajs exports in a way that modules cannot import. */
@@ -10,7 +11,7 @@ const TOPIC = 2;
 
 test('kafkajs creates, describes, changes and deletes topics, and manages offsets', () =>
   withCluster({ listen: { port: 0 } }, async (cluster) => {
-    const admin = new Kafka({ brokers: [...cluster.addresses], logLevel: logLevel.NOTHING }).admin();
+    const admin = newKafka(cluster.addresses).admin();
     await admin.connect();
     const topic = 'orders';
     const configEntries = [{ name: 'retention.ms', value: '3600000' }];

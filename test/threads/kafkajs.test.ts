@@ -1,17 +1,18 @@
 // kafkajs, a client that knows nothing of Tidemark, with its default settings.
 // also in npm test: it covers sockets and a real Kafka client
-import { type Consumer, Kafka, type KafkaMessage, logLevel, type Producer } from 'kafkajs';
+import type { Consumer, Kafka, KafkaMessage, Producer } from 'kafkajs';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Cluster } from '../../src/index.ts';
 import { valuesOf } from '../cluster/helpers.ts';
+import { newKafka } from '../tools/kafkajs.ts';
 import { until, withCluster } from './fixtures.ts';
 
 process.env.KAFKAJS_NO_PARTITIONER_WARNING = '1';
 
 function withKafka(run: (kafka: Kafka, cluster: Cluster) => Promise<void>): Promise<void> {
   return withCluster({ brokers: 1, listen: { port: 0 } }, (cluster) =>
-    run(new Kafka({ brokers: [...cluster.addresses], logLevel: logLevel.NOTHING }), cluster),
+    run(newKafka(cluster.addresses), cluster),
   );
 }
 

@@ -2,7 +2,7 @@
 // time limit: 120 s
 import { join } from 'node:path';
 import { Admin } from '@platformatic/kafka';
-import { Kafka, type KafkaConfig, logLevel } from 'kafkajs';
+import type { KafkaConfig } from 'kafkajs';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { errorNumber } from '../../src/engine/common/errors.ts';
@@ -13,6 +13,7 @@ import { metadata } from '../../src/kafka/protocol/topics.ts';
 import { METADATA_LOG, tidemark } from '../cli/fixtures.ts';
 import { valuesOf } from '../cluster/helpers.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
+import { newKafka } from '../tools/kafkajs.ts';
 import { LONG_SESSION, until, withCluster } from './fixtures.ts';
 import { WireClient } from './wire-client.ts';
 
@@ -20,18 +21,12 @@ process.env.KAFKAJS_NO_PARTITIONER_WARNING = '1';
 const password = 'p=ss,wörd';
 const options = { brokers: 1, listen: { port: 0, users: { alice: password } } };
 const mechanisms = ['PLAIN', 'SCRAM-SHA-256', 'SCRAM-SHA-512'] as const;
-/** The clients wait only seconds by default, and do not retry here. */
+/** The client waits only seconds by default, and does not retry here. */
 const CONNECTION_TIMEOUT_MS = 30_000;
 
 /** The topics that kafkajs finds with this login. */
 async function kafkajsTopics(cluster: Cluster, sasl: KafkaConfig['sasl']): Promise<string[]> {
-  const kafka = new Kafka({
-    brokers: [...cluster.addresses],
-    logLevel: logLevel.NOTHING,
-    retry: { retries: 0 },
-    connectionTimeout: CONNECTION_TIMEOUT_MS,
-    ...(sasl && { sasl }),
-  });
+  const kafka = newKafka(cluster.addresses, { retry: { retries: 0 }, ...(sasl && { sasl }) });
   const admin = kafka.admin();
   try {
     await admin.connect();
@@ -119,12 +114,9 @@ test('a client learns the lifetime of its session, and kafkajs logs in again on 
     assert.is(lifetimeMs, 600_000);
     assert.ok((await client.ask(metadata, 9, { topics: null })).topics.length > 0);
     await client.close();
-    const producer = new Kafka({
-      brokers: [...cluster.addresses],
-      logLevel: logLevel.NOTHING,
+    const producer = newKafka(cluster.addresses, {
       retry: { retries: 0 },
       sasl: { mechanism: 'plain', username: 'alice', password },
-      connectionTimeout: CONNECTION_TIMEOUT_MS,
       // With this, its session always seems about to end.
       reauthenticationThreshold: lifetimeMs,
     }).producer();

@@ -3,12 +3,12 @@
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { Admin } from '@platformatic/kafka';
-import { Kafka, logLevel } from 'kafkajs';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { Cluster, connect } from '../../src/index.ts';
 import { selfSigned } from '../../src/kafka/security/self-signed.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
+import { newKafka } from '../tools/kafkajs.ts';
 import { until, withCluster } from './fixtures.ts';
 
 const DAY_MS = 86_400_000;
@@ -45,7 +45,7 @@ test('kafkajs, @platformatic/kafka and our own client trust the certificate that
     await client.close();
 
     const login = { ...sasl, mechanism: 'scram-sha-512' } as const;
-    const kafka = new Kafka({ brokers, ssl: { ca }, sasl: login, logLevel: logLevel.NOTHING });
+    const kafka = newKafka(brokers, { ssl: { ca }, sasl: login });
     const admin = kafka.admin();
     await admin.connect();
     assert.equal(await admin.listTopics(), ['t']);

@@ -1,7 +1,7 @@
 // Transactions with real brokers, through the protocol of Kafka: what producers of different ages ask for, and clients that
 // know nothing of Tidemark.
 // time limit: 120 s
-import { Kafka, logLevel } from 'kafkajs';
+
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { type ErrorCode, responseError } from '../../src/engine/common/errors.ts';
@@ -24,6 +24,7 @@ import {
 } from '../../src/transactions/protocol/transactions.ts';
 import { partitionOf } from '../cluster/helpers.ts';
 import { encodeBatch } from '../engine/log/batch/record-batch-fixtures.ts';
+import { newKafka } from '../tools/kafkajs.ts';
 import { until, withCluster } from './fixtures.ts';
 import { WireClient } from './wire-client.ts';
 
@@ -151,7 +152,7 @@ function withProducer(
 
 /** What a consumer sees that reads committed records only. */
 async function committed(cluster: Cluster, count: number): Promise<string[]> {
-  const kafka = new Kafka({ brokers: [...cluster.addresses], logLevel: logLevel.NOTHING });
+  const kafka = newKafka(cluster.addresses);
   const consumer = kafka.consumer({ groupId: `reader ${crypto.randomUUID()}`, maxWaitTimeInMs: 50 });
   const found: string[] = [];
   await consumer.connect();
@@ -325,7 +326,7 @@ test('a broker lists and describes the transactions that it coordinates', () =>
 
 test('kafkajs consumes, transforms and produces in one transaction', () =>
   withCluster(options, async (cluster) => {
-    const kafka = new Kafka({ brokers: [...cluster.addresses], logLevel: logLevel.NOTHING });
+    const kafka = newKafka(cluster.addresses);
     const producer = kafka.producer({ transactionalId: 'copy', maxInFlightRequests: 1, idempotent: true });
     await producer.connect();
     for (const isCommit of [false, true]) {

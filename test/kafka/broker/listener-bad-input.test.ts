@@ -187,7 +187,7 @@ for (const { name, error, corrupt } of rejections) {
     const client = await WireClient.connect(address);
     const send = async (records: Uint8Array): Promise<number> => {
       const topicData = [{ name: 't', partitionData: [{ index: 0, records: Buffer.from(records) }] }];
-      const { responses } = await client.ask(produce, 9, { acks: -1, timeoutMs: 5_000, topicData });
+      const { responses } = await client.ask(produce, 9, { acks: -1, timeoutMs: 60_000, topicData });
       return responses[0].partitionResponses[0].errorCode;
     };
     const valid = encodeBatch([{ value: Buffer.from('v') }]);

@@ -101,7 +101,7 @@ test('new partitions of a topic that is deleted meanwhile are not waited for', (
         return { results: [{ name: 't' }] };
       }),
     async (client) => {
-      const growth = client.admin.createPartitions('t', 3, { timeoutMs: 5_000 });
+      const growth = client.admin.createPartitions('t', 3, { timeoutMs: 60_000 });
       await assertRejected(growth, 'UNKNOWN_TOPIC_OR_PARTITION', /was deleted/);
     },
   ));

@@ -29,8 +29,7 @@ export class SimConsumer {
         observer.reset?.(client.name, client.partitionId(partition), offset);
     });
     this.#read().catch((error) => {
-      if (!world.isClosed)
-        world.violate('A consumer survives all faults', `${client.name}: ${error}`);
+      if (!world.isClosed) world.violate('A consumer survives all faults', `${client.name}: ${error}`);
     });
   }
 

@@ -94,7 +94,8 @@ export class SimProducer {
     const ids = recordsIn(bytes).map(({ id }) => id);
     for (const id of ids) this.#sendOf(id).epoch = epoch;
     // A producer begins a new epoch only after it has given up on a batch, or a partition has rejected its sequence.
-    const mayHaveGivenUp = this.#isOffline || this.#hasSeenFailure || this.#timeoutMs === DELIVERY_TIMEOUT_MS.short;
+    const mayHaveGivenUp =
+      this.#isOffline || this.#hasSeenFailure || this.#timeoutMs === DELIVERY_TIMEOUT_MS.short;
     if (this.#isIdempotent && readProducerEpoch(bytes, 0) > 0 && !mayHaveGivenUp)
       world.violate('The next batch of an idempotent producer is not rejected', `${name}: ${ids.join(' ')}`);
   }
