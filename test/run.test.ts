@@ -1,4 +1,4 @@
-// only in test:all: it starts many processes
+// real threads
 import { spawn, spawnSync } from 'node:child_process';
 import { cpSync, existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -51,6 +51,7 @@ async function runIn(root: string, changes: Partial<RunOptions> = {}): Promise<O
     name: undefined,
     seed: 1,
     jobs: 2,
+    threadJobs: 1,
     timeLimitMs: 20_000,
     print,
     running: new Set(),
@@ -110,14 +111,15 @@ test('the last lines of a failing file are printed at once', async () => {
 });
 
 test('a hanging file is killed at its time limit, with all its child processes', async () => {
-  const hanging = `import { spawn } from 'node:child_process';
+  const hanging = `// real threads
+import { spawn } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
 const child = spawn(process.execPath, ['-e', 'setInterval(() => {}, 1000)'], { stdio: 'inherit' });
 console.log('last words');
 writeFileSync(new URL('pid', import.meta.url), String(child.pid));
 setInterval(() => {}, 1000);\n`;
   await inFixture({ hanging }, async (root) => {
-    const running = runIn(root, { timeLimitMs: 100 });
+    const running = runIn(root, { all: true, timeLimitMs: 100 });
     // While this thread is blocked, the time limit cannot end a file that is still starting.
     const pidFile = join(root, 'dist/test/pid');
     for (let waits = 0; waits < 2_000 && !hasText(pidFile); waits++)
@@ -239,6 +241,15 @@ test('a quick run takes only those files of test/threads that opt in', async () 
   });
 });
 
+test('files with real threads run last, and no other file may start a thread or a process', async () => {
+  const thread = `import { Worker } from 'node:worker_threads';\nnew Worker('', { eval: true });\n${PASSING}`;
+  const child = `import { spawn } from 'node:child_process';\nspawn(process.execPath, ['-v']);\n${PASSING}`;
+  const files = { a: `// real threads\n${thread}`, b: thread, c: child };
+  const { lines } = await inFixture(files, (root) => runIn(root, { all: true, jobs: 1 }));
+  const results = lines.filter((line) => /^(ok|FAILED) /.test(line)).map((line) => line.slice(0, 13));
+  assert.equal(results, ['FAILED test/b', 'FAILED test/c', 'ok     test/a']);
+});
+
 test('tests can be chosen by a part of their name', async () => {
   const files = {
     one: `${UVU}test('A leader leads', () => {}); test('b', () => { throw new Error(); }); test.run();\n`,
@@ -313,7 +324,7 @@ setInterval(() => {}, 1000);\n`;
   await inFixture({ hanging }, async (root) => {
     // The runner finds the tests relative to its own path, so the fixture gets a copy of it.
     const here = dirname(fileURLToPath(import.meta.url));
-    const tools = ['tools/test-file.js', 'tools/code-cache.js', 'tools/seed.js'];
+    const tools = ['tools/test-file.js', 'tools/no-threads.js', 'tools/seed.js'];
     for (const name of ['run.js', ...tools, 'sim/dice.js', 'engine/log/seeded-random.js'])
       cpSync(join(here, name), join(root, 'dist/test', name));
     const runner = spawn(process.execPath, [join(root, 'dist/test/run.js')], { stdio: 'ignore' });

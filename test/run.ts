@@ -27,7 +27,9 @@ export type RunOptions = {
   readonly name: string | undefined;
   /** All random choices of the tests derive from it. */
   readonly seed: number;
+  /** How many files run at a time, of those without threads and of those with them. */
   readonly jobs: number;
+  readonly threadJobs: number;
   /** For the files that do not state a limit of their own. */
   readonly timeLimitMs: number;
   readonly print: (line: string) => void;
@@ -36,6 +38,9 @@ export type RunOptions = {
   /** The running test processes, which a caller may have to end early. */
   readonly running: Set<ChildProcess>;
 };
+
+/** Three brokers and a client. */
+const CORES_PER_THREAD_JOB = 4;
 
 const USAGE = `Usage: npm test -- [options] [PART...]
 
@@ -49,7 +54,8 @@ Builds, and runs the tests that most often find mistakes. With parts of paths, i
   --interop             also run the files that need servers, as npm run interop does
   --name TEXT           run the tests whose names contain this text
   --seed S              the seed of all random choices (default: ${DEFAULT_SEED}); npm run soak tries fresh ones
-  --jobs N              how many files to run at a time (default: two more than there are cores)
+  --jobs N              how many files to run at a time (default: one per core)
+  --thread-jobs N       the same for files with real threads, which run last (default: one per ${CORES_PER_THREAD_JOB} cores)
   --time-limit SECONDS  for each file that does not state its own limit (default: 60)
   --help                show this text
 `;
@@ -79,9 +85,9 @@ export async function run(options: RunOptions): Promise<number> {
   const startedMs = Date.now();
   const results: TestFileResult[] = [];
   // Files with the longest time limits run first, so that no job has a long file left at the end.
-  const queue = chosen.sort((a, b) => b.timeLimitMs - a.timeLimitMs);
-  const fileCount = queue.length;
-  const worker = async (): Promise<void> => {
+  chosen.sort((a, b) => b.timeLimitMs - a.timeLimitMs);
+  const fileCount = chosen.length;
+  const worker = async (queue: TestFile[]): Promise<void> => {
     for (let file = queue.shift(); file !== undefined; file = queue.shift()) {
       const result = await runTestFile(file, { ...options, extent });
       results.push(result);
@@ -98,7 +104,11 @@ export async function run(options: RunOptions): Promise<number> {
       );
     }
   };
-  await Promise.all(Array.from({ length: Math.min(options.jobs, fileCount) }, worker));
+  for (const hasThreads of [false, true]) {
+    const queue = chosen.filter((file) => file.hasThreads === hasThreads);
+    const jobs = hasThreads ? options.threadJobs : options.jobs;
+    if (queue.length > 0) await Promise.all(Array.from({ length: jobs }, () => worker(queue)));
+  }
   showProgress?.('');
   report(results, Date.now() - startedMs, print);
   if (results.some(({ failure }) => failure !== undefined))
@@ -166,11 +176,11 @@ function report(results: readonly TestFileResult[], durationMs: number, print: (
 
 function positive(text: string, option: string): number {
   const value = Number(text);
-  if (value > 0) return value;
-  throw new Error(`--${option} must be a number above 0; got '${text}'.`);
+  if (Number.isInteger(value) && value > 0) return value;
+  throw new Error(`--${option} must be a whole number above 0; got '${text}'.`);
 }
 
-type Arguments = Pick<RunOptions, 'only' | 'all' | 'interop' | 'name' | 'seed' | 'jobs' | 'timeLimitMs'> & {
+type Arguments = Omit<RunOptions, 'root' | 'print' | 'showProgress' | 'running'> & {
   readonly help: boolean;
 };
 
@@ -183,8 +193,11 @@ function readArguments(): Arguments {
       interop: { type: 'boolean', default: false },
       name: { type: 'string' },
       seed: { type: 'string', default: String(DEFAULT_SEED) },
-      // Many files spend a third of their time waiting for timeouts.
-      jobs: { type: 'string', default: String(availableParallelism() + 2) },
+      jobs: { type: 'string', default: String(availableParallelism()) },
+      'thread-jobs': {
+        type: 'string',
+        default: String(Math.floor(availableParallelism() / CORES_PER_THREAD_JOB) || 1),
+      },
       'time-limit': { type: 'string', default: '60' },
       help: { type: 'boolean', default: false },
     },
@@ -196,6 +209,7 @@ function readArguments(): Arguments {
     name: values.name,
     seed: positive(values.seed, 'seed'),
     jobs: positive(values.jobs, 'jobs'),
+    threadJobs: positive(values['thread-jobs'], 'thread-jobs'),
     timeLimitMs: positive(values['time-limit'], 'time-limit') * 1000,
     help: values.help,
   };

@@ -1,5 +1,5 @@
 // time limit: 120 s
-// only in test:all: it runs benchmarks
+// real threads
 import { spawnSync } from 'node:child_process';
 import { join } from 'node:path';
 import { test } from 'uvu';

@@ -1,4 +1,4 @@
-// only in test:all: it starts processes
+// real threads
 import { spawnSync } from 'node:child_process';
 import { existsSync } from 'node:fs';
 import { dirname, join } from 'node:path';

@@ -1,5 +1,5 @@
 // time limit: 180 s
-// only in test:all: it runs each benchmark for a moment
+// real threads
 // The scenarios that a usual run leaves out would break unnoticed.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';

@@ -1,6 +1,6 @@
 // Runs each scenario once, faster than for an audience.
 // time limit: 120 s
-// only in test:all: it runs scenarios of many seconds
+// real threads
 import { test } from 'uvu';
 import { runScenario, SCENARIOS } from './scenarios.ts';
 

@@ -1,5 +1,5 @@
 // time limit: 120 s
-// only in test:all: it starts thirty processes
+// real threads
 // The commands for access rules.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';

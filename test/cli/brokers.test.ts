@@ -1,5 +1,5 @@
 // time limit: 180 s
-// only in test:all: it starts and drains brokers
+// real threads
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { runCommandLine } from '../../src/cli/program.ts';

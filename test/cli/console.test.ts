@@ -1,4 +1,4 @@
-// only in test:all: it starts the program and several hosts
+// real threads
 // time limit: 180 s
 import { once } from 'node:events';
 import { test } from 'uvu';

@@ -1,6 +1,6 @@
 // time limit: 120 s
 // The command that manages groups, and what is shown to those who lack some permissions.
-// only in test:all: it starts a cluster for each test
+// real threads
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { Cluster } from '../../src/index.ts';

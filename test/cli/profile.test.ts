@@ -1,4 +1,4 @@
-// only in test:all: it profiles a cluster
+// real threads
 import { execFile } from 'node:child_process';
 import { mkdtempSync, readdirSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';

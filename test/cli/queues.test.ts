@@ -1,5 +1,5 @@
 // time limit: 120 s
-// only in test:all: it takes seconds of CPU time
+// real threads
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { Cluster, openQueue, type Queue } from '../../src/index.ts';

@@ -1,5 +1,5 @@
 // time limit: 120 s
-// only in test:all: it moves replicas for many seconds
+// real threads
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { ProgressLine } from '../../src/cli/progress.ts';

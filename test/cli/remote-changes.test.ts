@@ -1,4 +1,4 @@
-// only in test:all: it starts a server and a cluster
+// real threads
 // The commands that change topics, replicas and leaders of a running cluster.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';

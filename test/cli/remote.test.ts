@@ -1,5 +1,5 @@
 // time limit: 120 s
-// only in test:all: it starts a server, and a process for each input
+// real threads
 // The commands for a running cluster.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';

@@ -1,6 +1,6 @@
 // The command that starts a cluster, as a process of its own.
 // time limit: 120 s
-// only in test:all: it starts a cluster in a new process for each test
+// real threads
 import { spawnSync } from 'node:child_process';
 import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import { constants, tmpdir } from 'node:os';

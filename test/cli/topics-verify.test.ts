@@ -1,5 +1,5 @@
 // time limit: 180 s
-// only in test:all: it writes and compacts logs
+// real threads
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'uvu';

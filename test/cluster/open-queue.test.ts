@@ -1,4 +1,4 @@
-// only in test:all: it starts many clusters
+// real threads
 import { execFile } from 'node:child_process';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';

@@ -1,5 +1,5 @@
 // The usual disks of macOS and Windows ignore case, so `Orders-0` and `orders-0` are one directory there.
-// only in test:all: it starts many clusters
+// real threads
 import { copyFileSync, existsSync, readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'uvu';

@@ -1,5 +1,5 @@
 // The calls about topics and brokers, without a browser.
-// only in test:all: it takes seconds of CPU time
+// real threads
 import { EventEmitter } from 'node:events';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';

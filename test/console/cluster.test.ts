@@ -1,5 +1,5 @@
 // time limit: 300 s
-// only in test:all: it drives a browser
+// real threads
 // The views of topics, groups, replication and brokers.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';

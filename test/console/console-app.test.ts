@@ -1,4 +1,5 @@
 // What the console refuses, whatever its page offers.
+// real threads
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Role } from '../../src/console/calls.ts';

@@ -1,5 +1,5 @@
 // Mounts the console in frameworks. That this file passes types.test.ts without casts shows that the types fit them.
-// only in test:all: it installs three web frameworks
+// real threads
 // time limit: 180 s
 import { once } from 'node:events';
 import type { IncomingMessage } from 'node:http';

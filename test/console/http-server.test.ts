@@ -1,4 +1,4 @@
-// only in test:all: it starts many clusters
+// real threads
 import { execFile } from 'node:child_process';
 import { X509Certificate } from 'node:crypto';
 import { subscribe, unsubscribe } from 'node:diagnostics_channel';

@@ -1,5 +1,5 @@
 // time limit: 300 s
-// only in test:all: it installs packages and runs the compiler
+// real threads
 import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';

@@ -1,5 +1,5 @@
 // time limit: 240 s
-// only in test:all: it runs a script of many commands
+// real threads
 // Runs the script of the guide to brokers as it stands, except for its ports, while a client writes records.
 import { execFile } from 'node:child_process';
 import { promisify } from 'node:util';

@@ -1,5 +1,5 @@
 // time limit: 120 s
-// only in test:all: it runs all examples of a page
+// real threads
 // What the guide to the commands shows is run here, in its order and on one cluster.
 import { execFile } from 'node:child_process';
 import { promisify } from 'node:util';

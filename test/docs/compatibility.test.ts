@@ -1,5 +1,6 @@
 // Compares the differences in src/docs/kafka/compatibility.md with the ApiVersions responses of a real broker and of
 // Apache Kafka. `npm run interop` keeps the recorded response of Apache Kafka true.
+// real threads
 import { readdirSync } from 'node:fs';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';

@@ -1,5 +1,5 @@
 // time limit: 360 s
-// only in test:all: it runs all examples of the documentation
+// real threads
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { compileExample, examplesOf, listPages, readPage, runExample } from '../tools/examples.ts';

@@ -1,5 +1,5 @@
 // time limit: 400 s
-// only in test:all: it runs all examples of a page
+// real threads
 // Runs the examples of "Run several processes" with the tools that they are for.
 import { type ChildProcess, spawn } from 'node:child_process';
 import { appendFileSync, existsSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';

@@ -1,4 +1,5 @@
 // The first page promises a program that runs as it stands.
+// real threads
 import { execFile } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';

@@ -1,6 +1,6 @@
 // What the page about security shows is run here: the commands in one directory, and in their order.
 // time limit: 120 s
-// only in test:all: it runs all examples of a page
+// real threads
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { text } from 'node:stream/consumers';

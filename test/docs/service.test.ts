@@ -1,5 +1,5 @@
 // time limit: 240 s
-// only in test:all: it runs all examples of a page
+// real threads
 // The commands for people who run a service are tried as the page has them. Only systemd is faked: `systemctl` runs the
 // command of the page's unit. All absolute paths lie below a temporary directory.
 import { execFile } from 'node:child_process';

@@ -1,5 +1,5 @@
 // time limit: 300 s
-// only in test:all: it runs all examples of a page
+// real threads
 // Runs the guide's examples. vitest and jest are installed for that, because their many packages are needed nowhere else.
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';

@@ -1,4 +1,4 @@
-// only in test:all: it runs all examples of a page
+// real threads
 // Runs the programs of "Background jobs for a web server" as separate processes.
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';

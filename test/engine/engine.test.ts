@@ -1,5 +1,5 @@
 // The engine on its own: three brokers on real threads, and a client to them.
-// only in test:all: it starts a cluster and bundles the engine
+// real threads
 import { setTimeout as sleep } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
 import { buildSync } from 'esbuild';

@@ -2,7 +2,7 @@
 // queues do so in a worker thread too.
 // test/interop/apache-kafka.test.ts asks the same of Apache Kafka.
 // time limit: 180 s
-// only in test:all: it tries each call of the client in three places
+// real threads
 import { once } from 'node:events';
 import { rmSync } from 'node:fs';
 import { join } from 'node:path';

@@ -1,6 +1,6 @@
 // The table of clients and their features in src/docs/kafka/compatibility.md. `npm run interop` writes it.
 // time limit: 120 s
-// only in test:all: it tries each client with each feature
+// real threads
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { clients, documentedFeatures, tryClient } from './client-features.ts';

@@ -1,5 +1,5 @@
 // The metrics that need real threads and disks. The others are in test/sim/scenarios.
-// only in test:all: it starts several clusters
+// real threads
 
 import { execFileSync } from 'node:child_process';
 import { tmpdir } from 'node:os';

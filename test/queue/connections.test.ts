@@ -1,6 +1,6 @@
 // Queues over TCP: connections that end, permissions, and Kafka's clients.
 // time limit: 120 s
-// only in test:all: it waits for reconnections
+// real threads
 
 import { once } from 'node:events';
 import { type AddressInfo, connect as connectSocket, createServer, type Socket } from 'node:net';

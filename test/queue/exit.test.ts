@@ -1,6 +1,6 @@
 // A program ends by itself once its queue is closed, whatever the queue was doing.
 // time limit: 120 s
-// only in test:all: it starts processes
+// real threads
 import { execFile } from 'node:child_process';
 import { promisify } from 'node:util';
 import { test } from 'uvu';

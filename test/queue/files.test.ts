@@ -1,6 +1,6 @@
 // A queue's real files: a flipped bit costs at most the job that it hits, and what is removed leaves the disk.
 // time limit: 120 s
-// only in test:all: it starts many clusters
+// real threads
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'uvu';

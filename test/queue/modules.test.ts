@@ -1,6 +1,6 @@
 // Handlers in threads of their own: whatever one does, it costs at most an attempt of its job.
 // time limit: 120 s
-// only in test:all: it starts many threads
+// real threads
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';

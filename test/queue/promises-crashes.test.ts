@@ -1,6 +1,6 @@
 // What a queue promises while its processes are killed.
 // time limit: 120 s
-// only in test:all: it starts many processes
+// real threads
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { MAX_JOB_STALLS } from '../../src/engine/common/limits.ts';

@@ -1,5 +1,5 @@
 // Telemetry across clusters, threads and processes. The rest is in test/sim/scenarios.
-// only in test:all: it starts several clusters and a process
+// real threads
 
 import { execFile } from 'node:child_process';
 import { once } from 'node:events';

@@ -1,5 +1,5 @@
 // time limit: 600 s
-// only in test:all: it searches many seeds
+// real threads
 // The simulator must find each of these faults within a few hundred seeds. The search begins with a seed that is known to
 // find the fault, where there is one. A change of the product may change the seeds: `npm run sim -- --planted` prints the
 // new ones. Faults of whole clusters have a test of their own.

@@ -1,6 +1,6 @@
 // time limit: 180 s
 // Consumers stay connected during reset(). test/interop/test-kit.ts does the same for other languages.
-// only in test:all: it waits for the groups of several Kafka clients
+// real threads
 
 import { Consumer, stringDeserializers } from '@platformatic/kafka';
 import { test } from 'uvu';

@@ -1,5 +1,5 @@
 // time limit: 120 s
-// only in test:all: it starts many clusters
+// real threads
 
 import { execFile } from 'node:child_process';
 import { fileURLToPath } from 'node:url';

@@ -1,6 +1,6 @@
 // Runs the linters of `npm run lint` on planted violations. Their rules name paths, and a rule whose path is
 // out of date would report nothing.
-// only in test:all: it runs the linters many times
+// real threads
 import { spawnSync } from 'node:child_process';
 import {
   cpSync,

@@ -1,5 +1,5 @@
 // Runs src/build/build.mjs in a small tree with the tools of this project.
-// only in test:all: it runs the compilers ten times
+// real threads
 // time limit: 120 s
 import { spawnSync } from 'node:child_process';
 import {

@@ -11,6 +11,8 @@ export type TestFile = {
   /** Path of the JavaScript that tsc made of it. */
   readonly script: string;
   readonly timeLimitMs: number;
+  /** Whether the file starts threads or processes, and so needs the cores to itself. */
+  readonly hasThreads: boolean;
   /** Whether `npm test` runs this file. */
   readonly isQuick: boolean;
   /** Whether the file needs servers, which keeps it out of `npm run test:all` too. */
@@ -57,13 +59,17 @@ export function findTestFiles(root: string, defaultTimeLimitMs: number): TestFil
     if (!entry.isFile() || !entry.name.endsWith('.test.ts')) continue;
     const source = relative(root, join(entry.parentPath, entry.name)).split(sep).join('/');
     const text = readFileSync(join(root, source), 'utf8');
+    const isInterop = readHeader(text, /^only in interop: (.+)$/) !== undefined;
+    const hasThreads =
+      isInterop || source.startsWith('test/threads/') || readHeader(text, /^(real threads)$/) !== undefined;
     files.push({
       source,
       script: join(root, 'dist', source.replace(/\.ts$/, '.js')),
       timeLimitMs: Number(readHeader(text, /^time limit: (\d+) s$/) ?? 0) * 1000 || defaultTimeLimitMs,
-      isInterop: readHeader(text, /^only in interop: (.+)$/) !== undefined,
-      // Each cluster costs half a second of CPU time, so files in test/threads have to opt in.
-      isQuick: source.startsWith('test/threads/')
+      isInterop,
+      hasThreads,
+      // Each cluster costs half a second of CPU time, so these files have to opt in.
+      isQuick: hasThreads
         ? readHeader(text, /^also in npm test: (.+)$/) !== undefined
         : readHeader(text, /^only in test:all: (.+)$/) === undefined,
     });
@@ -103,7 +109,10 @@ export function runTestFile(file: TestFile, options: TestFileOptions): Promise<T
     );
   }
   return new Promise((resolve) => {
-    const preloaded = name === undefined ? ['code-cache.js'] : ['code-cache.js', 'by-name.js'];
+    const preloaded = file.hasThreads ? ['code-cache.js'] : [];
+    // The hook that chooses tests by name runs in a thread.
+    if (name !== undefined) preloaded.push('by-name.js');
+    else if (!file.hasThreads) preloaded.push('no-threads.js');
     const imports = preloaded.map((module) => `--import=${new URL(module, import.meta.url)}`);
     // A detached process leads its own process group, which can be killed as a whole.
     const child = spawn(process.execPath, [...process.execArgv, ...imports, file.script], {

@@ -1,5 +1,5 @@
 // time limit: 120 s
-// only in test:all: it kills and restarts processes
+// real threads
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { LifecycleRun } from './lifecycle-run.ts';

@@ -1,6 +1,6 @@
 // time limit: 120 s
 // What a process can do while another one hosts the directory.
-// only in test:all: it starts several processes for each test
+// real threads
 
 import { mkdirSync } from 'node:fs';
 import { join } from 'node:path';

@@ -1,4 +1,6 @@
 // A takeover between real processes under load. takeover.test.ts has the special cases.
+// real threads
+// also in npm test: it is the takeover that every run includes
 import { readdirSync } from 'node:fs';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';

@@ -1,5 +1,5 @@
 // Counts the wake-ups of idle processes. Unlike CPU time, they do not depend on the machine's speed.
-// only in test:all: it waits to measure an idle process
+// real threads
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';

@@ -1,5 +1,5 @@
 // time limit: 120 s
-// only in test:all: it starts many processes
+// real threads
 // A directory has one host whatever happens, and a process that cannot use it writes nothing there.
 
 import { spawnSync } from 'node:child_process';

@@ -1,5 +1,5 @@
 // The settings that a directory stores, with each way to open it.
-// only in test:all: it starts many clusters
+// real threads
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'uvu';

@@ -1,6 +1,6 @@
 // time limit: 180 s
 // What the other processes see when the host goes.
-// only in test:all: it kills and pauses processes
+// real threads
 
 import { subscribe, unsubscribe } from 'node:diagnostics_channel';
 import { once } from 'node:events';

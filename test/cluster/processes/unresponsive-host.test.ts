@@ -1,5 +1,5 @@
 // time limit: 240 s
-// only in test:all: it waits for the default timeouts
+// real threads
 // What the other processes see when the host is alive, but does not respond.
 
 import { spawn } from 'node:child_process';

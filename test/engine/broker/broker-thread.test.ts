@@ -1,3 +1,5 @@
+// real threads
+// also in npm test: it is short, and checks what a broker loads
 import { existsSync, readFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';

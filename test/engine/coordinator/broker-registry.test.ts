@@ -1,6 +1,6 @@
 // Brokers that come and go, with new shared memory for every incarnation.
 // time limit: 90 s
-// only in test:all: it restarts brokers many times
+// real threads
 
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';

@@ -1,4 +1,5 @@
 // Start and end of a cluster in a process that has nothing else to do.
+// real threads
 
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';

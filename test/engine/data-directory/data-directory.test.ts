@@ -1,4 +1,4 @@
-// only in test:all: it takes seconds of CPU time
+// real threads
 import { spawn } from 'node:child_process';
 import {
   cpSync,

@@ -1,4 +1,4 @@
-// only in test:all: it starts processes
+// real threads
 import { type ChildProcess, execFileSync, spawn } from 'node:child_process';
 import { createHash } from 'node:crypto';
 import {

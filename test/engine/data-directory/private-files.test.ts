@@ -1,3 +1,4 @@
+// real threads
 import { readdirSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'uvu';

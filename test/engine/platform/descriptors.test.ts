@@ -1,5 +1,5 @@
 // time limit: 60 s
-// only in test:all: it runs a cluster with few file descriptors
+// real threads
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { fileURLToPath } from 'node:url';

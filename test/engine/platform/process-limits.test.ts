@@ -1,5 +1,5 @@
 // time limit: 180 s
-// only in test:all: each test starts a process with a cluster
+// real threads
 // A process that lacks something gets an error that it can catch, and that names what is missing.
 import { execFile } from 'node:child_process';
 import { readdirSync } from 'node:fs';

@@ -1,5 +1,5 @@
 // time limit: 180 s
-// only in test:all: it terminates many threads
+// real threads
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { fileURLToPath } from 'node:url';

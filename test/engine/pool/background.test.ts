@@ -1,4 +1,4 @@
-// only in test:all: it starts a thread for each test
+// real threads
 import { mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';

@@ -1,4 +1,5 @@
 // What clients must not send: the broker tells the user once, and goes on serving everybody else.
+// real threads
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { crc32cByTable } from '../../../native-free/crc32c/index.ts';

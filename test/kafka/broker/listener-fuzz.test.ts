@@ -1,7 +1,7 @@
 // Thousands of corrupt requests against live brokers: they go on serving, and keep neither memory nor handles.
 // FRAMES=100000 sends more of them.
 // time limit: 600 s
-// only in test:all: it sends thousands of requests
+// real threads
 import { existsSync, readdirSync, readlinkSync } from 'node:fs';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';

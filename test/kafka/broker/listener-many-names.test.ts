@@ -1,6 +1,6 @@
 // Requests that name tens of thousands of topics, groups or partitions which do not exist.
 // time limit: 180 s
-// only in test:all: it sends requests of many megabytes
+// real threads
 import { BroadcastChannel } from 'node:worker_threads';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';

@@ -1,5 +1,5 @@
 // What Kafka promises to clients that read: limits, epochs, racks, and offsets by time.
-// only in test:all: it starts a cluster for each test
+// real threads
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { errorCode, errorNumber } from '../../../src/engine/common/errors.ts';

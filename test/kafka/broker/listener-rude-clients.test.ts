@@ -1,6 +1,6 @@
 // Clients that ask for much, read nothing, or send next to nothing: others are served all the same.
 // time limit: 240 s
-// only in test:all: it floods a broker
+// real threads
 import { connect as connectSocket, type Socket } from 'node:net';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';

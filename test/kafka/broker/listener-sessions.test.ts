@@ -1,5 +1,5 @@
 // Fetch sessions (KIP-227): requests and responses that name only what has changed.
-// only in test:all: it starts a cluster for each test
+// real threads
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { errorCode } from '../../../src/engine/common/errors.ts';

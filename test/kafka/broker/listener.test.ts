@@ -1,5 +1,5 @@
 // A whole cluster, asked by clients over sockets.
-// only in test:all: it starts a cluster for each test
+// real threads
 
 import { randomBytes } from 'node:crypto';
 import { test } from 'uvu';

@@ -1,3 +1,4 @@
+// real threads
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { assertRejected } from '../../engine/client/error-assertions.ts';

@@ -1,5 +1,5 @@
 // Where brokers listen, and what clients hear of it.
-// only in test:all: it starts several clusters
+// real threads
 import type { AddressInfo } from 'node:net';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';

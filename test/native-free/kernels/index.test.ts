@@ -1,3 +1,4 @@
+// real threads
 import { readFileSync } from 'node:fs';
 import { Worker } from 'node:worker_threads';
 import { test } from 'uvu';

@@ -1,6 +1,6 @@
 // No sleep in the tests with threads has a timeout, so a lost wake-up makes the file hang.
 // time limit: 90 s
-// only in test:all: it wakes threads many times
+// real threads
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import {

@@ -1,4 +1,4 @@
-// only in test:all: it races threads for seconds
+// real threads
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import {

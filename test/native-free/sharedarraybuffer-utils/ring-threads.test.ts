@@ -1,5 +1,5 @@
 // time limit: 90 s
-// only in test:all: it races threads for seconds
+// real threads
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import {

@@ -1,5 +1,5 @@
 // time limit: 180 s
-// only in test:all: it ends hundreds of threads
+// real threads
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import {

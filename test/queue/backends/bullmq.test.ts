@@ -1,5 +1,5 @@
 // Bad input for the backend on BullMQ, as far as it needs no server.
-// only in test:all: it loads BullMQ in another process
+// real threads
 import { test } from 'uvu';
 import { freePorts } from '../../threads/fixtures.ts';
 import { assertOpenings, type Case, PASSWORD } from './open-failures.ts';

@@ -1,6 +1,6 @@
 // The checks of the suite that need real threads and processes. test/sim/scenarios/queue-suite.test.ts runs the
 // others, and test/interop/queue-suite-*.test.ts run all on Redis and on PostgreSQL.
-// only in test:all: it starts many threads and processes
+// real threads
 // time limit: 120 s
 import { rmSync } from 'node:fs';
 import { join } from 'node:path';

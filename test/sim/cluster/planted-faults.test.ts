@@ -1,5 +1,5 @@
 // time limit: 600 s
-// only in test:all: it searches many seeds
+// real threads
 // The simulator must find each of these faults in whole clusters. The search begins with a seed that is known
 // to find the fault. A change of the product may change the seeds, which makes the test slower: `npm run sim
 // -- --planted --only cluster` prints the new ones.

@@ -1,3 +1,4 @@
+// real threads
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { LogScans } from '../../../../src/engine/broker/storage/log-scans.ts';

@@ -1,7 +1,7 @@
 // What clients in other processes may do: the permission table against Kafka's, and unauthorized requests.
 // RUNS=100 sends more requests of each version.
 // time limit: 300 s
-// only in test:all: it sends thousands of requests
+// real threads
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Acl, Cluster, Operation } from '../../../../src/index.ts';

@@ -1,5 +1,5 @@
 // Compressed batches that take long to validate: they are served in order, and other clients do not wait.
-// only in test:all: it sends very large batches
+// real threads
 import { gzipSync } from 'node:zlib';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
