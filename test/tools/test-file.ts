@@ -43,6 +43,9 @@ export type TestFileResult = {
   readonly output: string;
 };
 
+/** A young generation that starts large saves a sixth of the CPU time of short tests. */
+const NURSERY = '--min-semi-space-size=16';
+
 /** Only so much output of a file is kept: its end says more. */
 const MAX_OUTPUT_LENGTH = 1 << 20;
 
@@ -114,8 +117,9 @@ export function runTestFile(file: TestFile, options: TestFileOptions): Promise<T
     if (name !== undefined) preloaded.push('by-name.js');
     else if (!file.hasThreads) preloaded.push('no-threads.js');
     const imports = preloaded.map((module) => `--import=${new URL(module, import.meta.url)}`);
+    const flags = file.hasThreads ? [] : [NURSERY];
     // A detached process leads its own process group, which can be killed as a whole.
-    const child = spawn(process.execPath, [...process.execArgv, ...imports, file.script], {
+    const child = spawn(process.execPath, [...process.execArgv, ...flags, ...imports, file.script], {
       cwd: root,
       detached: HAS_GROUPS,
       stdio: ['ignore', 'pipe', 'pipe'],

@@ -2,8 +2,8 @@ import { Arena } from '../../../src/engine/shared/arena.ts';
 
 /** Shared memories are freed late, so each is reused for many clusters. */
 const free: Arena[] = [];
-/** Clearing more than this takes longer than a scenario does. */
-const MAX_REUSED_BYTES = 24 << 20;
+/** Scenarios have larger memories, and touch little of them. Clearing those would take longer than their run. */
+const MAX_REUSED_BYTES = 8 << 20;
 
 export function takeArena(): Arena {
   const used = free.pop();

@@ -7,7 +7,7 @@ import { isQuick, isSampled, oneIfQuick, sampleOf } from '../../tools/quick.ts';
 import { assertSeedsPass } from '../seeds.ts';
 import { runCluster } from './simulation.ts';
 
-const SEEDS = isQuick ? 4 : isSampled ? 8 : 20;
+const SEEDS = isQuick ? 2 : isSampled ? 8 : 20;
 
 test('a seed always gives the same run, with and without a trace', async () => {
   for (const seed of oneIfQuick(sampleOf([1, 3, 4], 1))) {
