@@ -83,8 +83,9 @@ export class Listeners implements ClusterListener {
     const brokers = this.#coordinator.brokers.all.filter(({ handle }) => !handle.isEnding);
     await Promise.all(brokers.map(({ handle: { id } }) => withListenTimeout(id, this.#listen(id))));
     await this.#announce();
-    if (this.#certificates !== undefined)
-      this.#stopReloading = systemClock.every(CERTIFICATE_RELOAD_INTERVAL_MS, () => this.#renewKeys());
+    if (this.#certificates === undefined) return;
+    const { clock } = this.#coordinator.platform;
+    this.#stopReloading = clock.every(CERTIFICATE_RELOAD_INTERVAL_MS, () => this.#renewKeys());
   }
 
   close(): void {
