@@ -3,6 +3,8 @@
 import { X509Certificate } from 'node:crypto';
 // biome-ignore lint/plugin/effects: The certificate is kept in the data directory.
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
+// biome-ignore lint/plugin/effects: This only tells addresses from host names.
+import { isIP } from 'node:net';
 import { join } from 'node:path';
 // biome-ignore lint/plugin/effects: This only checks that the key fits the certificate.
 import { createSecureContext } from 'node:tls';
@@ -104,7 +106,7 @@ function newCertificate(names: readonly string[]): { readonly cert: string; read
 
 function isValidFor(cert: string, names: readonly string[]): boolean {
   const known = new X509Certificate(cert);
-  const coversNames = names.every((name) => known.checkHost(name) ?? known.checkIP(name));
+  const coversNames = names.every((name) => (isIP(name) === 0 ? known.checkHost(name) : known.checkIP(name)));
   return coversNames && Date.parse(known.validTo) - EXPIRY_WARNING_MS > sinceEpochMs(wallClock());
 }
 

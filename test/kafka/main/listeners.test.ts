@@ -10,6 +10,9 @@ import { Cluster, TidemarkError } from '../../../src/index.ts';
 import type { ListenSettings } from '../../../src/kafka/main/listen-options.ts';
 import { Listeners } from '../../../src/kafka/main/listeners.ts';
 import { metadata } from '../../../src/kafka/protocol/topics.ts';
+import { Certificates } from '../../../src/kafka/security/certificates.ts';
+import { FakeClock } from '../../engine/coordinator/environment-fixtures.ts';
+import { withDirectory } from '../../engine/data-directory/directory-fixtures.ts';
 import { freePorts, until, withCluster } from '../../threads/fixtures.ts';
 import { ask, WireClient } from '../../threads/wire-client.ts';
 
@@ -134,6 +137,23 @@ test('a broker that responds late is asked once, and clients are told of it when
     [9092],
   );
 });
+
+test('a certificate is renewed when its files have changed, and only then', () =>
+  withDirectory(async (directory) => {
+    const clock = new FakeClock();
+    const brokers = { ids: [], all: [], alive: [] };
+    const coordinator = { brokers, addListener: () => undefined, platform: { clock } };
+    const settings = { host: 'localhost', advertisedHost: 'localhost', tls: true } as ListenSettings;
+    const listeners = new Listeners(coordinator as never, settings, directory);
+    const renewed: string[] = [];
+    listeners.onRenewal(({ cert }) => renewed.push(cert));
+    await listeners.start();
+    clock.advance(60_000);
+    // A new host name needs a new self-signed certificate.
+    const { keys } = Certificates.open(true, directory, ['other.example']);
+    clock.advance(60_000);
+    assert.equal(renewed, [keys.cert]);
+  }));
 
 test('a broker that is added listens too', () =>
   withCluster({ brokers: 1, listen: { port: 0 } }, async (cluster) => {
