@@ -136,9 +136,10 @@ test('a client learns the lifetime of its session, and kafkajs logs in again on 
 
 test('our client outlasts its session, and one that does not log in again is cut off', () =>
   withCluster({ ...options, config: { 'connections.max.reauth.ms': 1_000 } }, async (cluster) => {
-    const open = () => connect({ brokers: cluster.addresses, sasl: { username: 'alice', password } });
-    // A stall between the login and the first request ends the first attempt.
-    const client = await open().catch(open);
+    // A stall between the login and the first request ends an attempt.
+    const open = (): ReturnType<typeof connect> =>
+      connect({ brokers: cluster.addresses, sasl: { username: 'alice', password } }).catch(open);
+    const client = await open();
     const producer = client.producer();
     await producer.send('t', { value: 'first' });
     const [other] = await logIn(cluster);
