@@ -16,7 +16,6 @@ import { allInSync, assertReplicated, LONG_SESSION, whilePaused } from './fixtur
 
 const RECORDS = 50;
 const BROKERS = [1, 2, 3];
-const METADATA = '__cluster_metadata-0';
 
 async function withKept(
   dataDir: string,
@@ -29,11 +28,6 @@ async function withKept(
   } finally {
     await cluster.close();
   }
-}
-
-function loseAllButMetadata(logDir: string): void {
-  for (const name of readdirSync(logDir))
-    if (name !== METADATA) rmSync(join(logDir, name), { recursive: true });
 }
 
 /** Ways to lose the metadata too, and with it the broker's vote. */
@@ -121,10 +115,7 @@ for (const brokers of [1, 3])
       for (let start = 0; start < 2; start++) await withKept(dataDir, goOn, brokers);
     }));
 
-for (const [what, lose] of [
-  ['everything but the metadata', loseAllButMetadata] as const,
-  ...sampleOf(Object.entries(metadataLosses), 1),
-]) {
+for (const [what, lose] of sampleOf(Object.entries(metadataLosses), 1)) {
   test(`a replica that has lost ${what} copies the records from the leader`, () =>
     withDirectory(async (dataDir) => {
       await filled(dataDir);
@@ -141,20 +132,6 @@ for (const [what, lose] of [
       });
     }));
 }
-
-test('a partition whose replicas have all lost everything but the metadata has no leader, and its status says why', () =>
-  withDirectory(async (dataDir) => {
-    await filled(dataDir);
-    for (const id of BROKERS) loseAllButMetadata(join(dataDir, `broker-${id}`));
-    for (let start = 0; start < 2; start++) {
-      await withKept(dataDir, async (cluster) => {
-        const { leader, isr, error = '' } = partitionOf(cluster);
-        assert.is(leader, -1);
-        const missing = /t-0 is missing|had reached offset 50/;
-        for (const id of isr) assert.match(error.split(`broker ${id}:`)[1], missing);
-      });
-    }
-  }));
 
 for (const [what, lose] of Object.entries(metadataLosses)) {
   test(`a cluster whose voters have all lost ${what} does not start`, () =>
@@ -185,7 +162,7 @@ for (const brokers of [1, 3])
     }));
 
 for (const brokers of [1, 3])
-  for (const what of sampleOf(['the directory', 'all files'], 1))
+  for (const what of sampleOf(['the directory', 'all files'], brokers === 1 ? 2 : 1))
     test(`after the loss of ${what} of a partition on ${brokers === 1 ? 'the only broker' : 'all brokers'}, a repair makes it empty`, () =>
       withDirectory(async (dataDir) => {
         await filledSegments(dataDir, brokers);

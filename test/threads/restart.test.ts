@@ -10,7 +10,7 @@ import { Cluster, type ClusterOptions } from '../../src/index.ts';
 import { numbered, partitionOf, valuesOf } from '../cluster/helpers.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
 import { restoreVector, withDirectory } from '../engine/data-directory/directory-fixtures.ts';
-import { allInSync, assertReplicated, LONG_SESSION, until, whilePaused } from './fixtures.ts';
+import { allInSync, assertReplicated, LONG_SESSION, until } from './fixtures.ts';
 
 async function withKept(
   dataDir: string,
@@ -131,38 +131,6 @@ test('a broker that died before a restart joins the ISR when it has caught up', 
       await assertReplicated(cluster, 200);
       await cluster.producer().sendBatch('t', numbered(100, 0, 200));
       await assertReplicated(cluster, 300);
-    });
-  }));
-
-test('a broker whose disk fails goes offline with an error, and the others go on', () =>
-  withDirectory(async (dataDir) => {
-    await withKept(dataDir, async (cluster) => {
-      const config = { 'segment.bytes': 16_384, 'min.insync.replicas': 2 };
-      await cluster.admin.createTopic('t', { config });
-      const producer = cluster.producer();
-      await producer.send('t', { value: 'v' });
-      const failing = partitionOf(cluster).replicas[1];
-      await whilePaused(cluster, () =>
-        rmSync(join(dataDir, `broker-${failing}`, 't-0'), { recursive: true }),
-      );
-      // Creating the next segment fails.
-      for (let n = 0; n < 40; n++) await producer.send('t', { value: 'x'.repeat(1_000) });
-      await until('the broker has left the ISR', () => partitionOf(cluster).isr.length === 2);
-      const broker = cluster.status().brokers[failing - 1];
-      assert.is(broker.state, 'offline');
-      assert.match(broker.error ?? '', /t-0.*ENOENT/);
-      await producer.sendBatch('t', numbered(100));
-      await cluster.admin.createTopic('u');
-      assert.is(partitionOf(cluster, 0, 'u').replicas.length, 2);
-      await assertRejected(
-        cluster.read('t', { partition: 0, offset: 0, broker: failing }),
-        'KAFKA_STORAGE_ERROR',
-        new RegExp(`startBroker\\(${failing}\\)`),
-      );
-    });
-    await withKept(dataDir, async (cluster) => {
-      await allInSync(cluster);
-      await assertReplicated(cluster, 141);
     });
   }));
 

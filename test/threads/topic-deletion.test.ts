@@ -8,7 +8,7 @@ import { Cluster, connect } from '../../src/index.ts';
 import { numbered, partitionOf } from '../cluster/helpers.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
-import { assertReplicated, LONG_SESSION, until, whilePaused, withCluster } from './fixtures.ts';
+import { assertReplicated, LONG_SESSION, until, withCluster } from './fixtures.ts';
 
 /** The partition directories of a broker. */
 function directoriesOf(path: string, broker: number): string[] {
@@ -67,26 +67,6 @@ test('files of a deleted topic that a crash left behind are deleted after the ne
       await cluster.close();
     }
   }));
-
-test('a broker that was offline when a topic was deleted deletes its files when it starts', () =>
-  withDirectory((dataDir) =>
-    withCluster({ durability: 'os', dataDir, topicConfig: { 'segment.bytes': 16_384 } }, async (cluster) => {
-      await cluster.admin.createTopic('u');
-      await cluster.producer().send('u', { value: 'v' });
-      const [, failing] = partitionOf(cluster).replicas;
-      await whilePaused(cluster, () =>
-        rmSync(join(dataDir, `broker-${failing}`, 't-0'), { recursive: true }),
-      );
-      await cluster.producer().sendBatch('t', numbered(40, 1_000));
-      await until('the broker is offline', () => cluster.status().brokers[failing - 1].state === 'offline');
-      await cluster.admin.deleteTopic('u');
-      assert.equal(directoriesOf(dataDir, failing), ['u-0']);
-      await cluster.faults.restart(failing);
-      await until('the broker is in sync again', () => partitionOf(cluster).isr.length === 3);
-      await until('the files are gone', () => !directoriesOf(dataDir, failing).includes('u-0'));
-      await assertReplicated(cluster, 40);
-    }),
-  ));
 
 test('a topic whose only replica is corrupt can be deleted and created again', () =>
   withDirectory(async (dataDir) => {

@@ -26,6 +26,8 @@ for (const durability of ['os', 'fsync', 'memory'] as const) {
         });
         assert.match(brokerOf(cluster, 2).error ?? '', code);
         await until('the others lead', () => [0, 1, 2].every((n) => partitionOf(cluster, n).leader !== 2));
+        const read = cluster.read('t', { partition: 0, offset: 0, broker: 2 });
+        await assertRejected(read, 'KAFKA_STORAGE_ERROR', /startBroker\(2\)/);
         await cluster.producer().sendBatch('t', numbered(100));
         // A restart does not repair the disk.
         await cluster.faults.restart(2).catch(() => undefined);
@@ -86,6 +88,16 @@ for (const brokers of [1, 3]) {
       assert.is(text(records[0].value), 'after');
     }));
 }
+
+test('a slow disk delays the acknowledgements of its leader, until it is sound again', () =>
+  withCluster({ brokers: 1, durability: 'fsync' }, async (cluster) => {
+    const producer = cluster.producer();
+    await producer.send('t', { value: 'first' });
+    await cluster.faults.disk(1, 'slow');
+    await takes(20, 45, producer.send('t', { value: 'slow' }));
+    await cluster.faults.disk(1, 'sound');
+    await takes(0, 5, producer.send('t', { value: 'fast' }));
+  }));
 
 test('unknown brokers, unknown faults, and wiping the only voter are rejected', async () => {
   await withCluster({}, async (cluster) => {

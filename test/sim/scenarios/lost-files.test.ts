@@ -20,6 +20,10 @@ const losses: Record<string, (disk: Disk) => void> = {
     file.close();
   },
   'the directory of a partition': (disk) => disk.remove('t-0'),
+  'everything but the metadata': (disk) => {
+    for (const name of disk.list(''))
+      if (!name.startsWith('__cluster_metadata')) disk.remove(name.replace(/\/$/, ''));
+  },
 };
 
 async function filled(simulation: Simulation): Promise<void> {
