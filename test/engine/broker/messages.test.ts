@@ -2,8 +2,10 @@ import { setImmediate as settle } from 'node:timers/promises';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { BrokerExtension } from '../../../src/engine/broker/broker-host.ts';
+import { PeerMessages } from '../../../src/engine/broker/peer-messages.ts';
 import { isQueue, topicConfig } from '../../../src/engine/common/config.ts';
 import { DiskError } from '../../../src/engine/log/files/disk.ts';
+import { apiVersions } from '../../../src/kafka/protocol/cluster.ts';
 import { FakeClock } from '../coordinator/environment-fixtures.ts';
 import { Brokers } from './broker-fixtures.ts';
 
@@ -44,6 +46,16 @@ test('the extension is loaded and ticked whenever its broker starts or stops lea
   } finally {
     brokers.close();
   }
+});
+
+test("a broker's request to itself times out if its handler does not respond", async () => {
+  const clock = new FakeClock();
+  const messages = new PeerMessages({ id: 1, clock, serveMessage: () => undefined }, () => false);
+  const response = messages.request(1, apiVersions, {}, { version: 0, timeoutMs: 500 });
+  clock.advance(499);
+  assert.is(await Promise.race([response, settle('waiting')]), 'waiting');
+  clock.advance(1);
+  assert.is(await response, undefined);
 });
 
 test.run();

@@ -346,4 +346,23 @@ test('a broker that is cut off is fenced one session after the last heartbeat th
   assertFencedOnce(broker, 1, heardMs);
 });
 
+test('a broker that dies while a client detaches does not hold up the client, and accepts no new link', () =>
+  withFakeBrokers(3, async ({ coordinator: { attachments, lifecycle }, threads, hold, soon }) => {
+    hold('detach');
+    const id = await lifecycle.add();
+    const [leaving, staying] = [await attachments.attach(), await attachments.attach()];
+    const detached = attachments.detach(leaving.client);
+    await settled();
+    threads[3].end();
+    await soon(detached);
+    await assertRejected(attachments.link(staying.client, id), 'BROKER_FAILED');
+  }));
+
+test('a failure to add missing replicas fails no start of a broker, and the next start tries again', () =>
+  withFakeBrokers(3, async ({ coordinator: { reassignments, lifecycle }, stateOf }) => {
+    let attempts = 0;
+    reassignments.addMissingReplicas = () => Promise.reject(new Error(`attempt ${++attempts}`));
+    for (const n of [1, 2]) assert.equal([stateOf(await lifecycle.add()), attempts], ['running', n]);
+  }));
+
 test.run();

@@ -12,11 +12,11 @@ import { clusterEnvironment } from './environment-fixtures.ts';
 
 test('a start keeps the process alive before there are brokers, and a close until its last step', async () => {
   /** Timers that keep the process alive. */
-  const kept = new Set<object>();
+  const kept = new Set<{ callback(): void }>();
   const clock = {
     ...systemClock,
     scheduleKeepAlive: (delayMs: number, callback: () => void) => {
-      const timer = {};
+      const timer = { callback };
       kept.add(timer);
       const cancel = systemClock.scheduleKeepAlive(delayMs, () => {
         kept.delete(timer);
@@ -40,6 +40,8 @@ test('a start keeps the process alive before there are brokers, and a close unti
   };
   directory.close = () => {
     keptAtLast = kept.size;
+    // A close that outlasts its timer goes on.
+    for (const { callback } of kept) callback();
     return close();
   };
   const coordinator = await Coordinator.start({

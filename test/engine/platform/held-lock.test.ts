@@ -108,4 +108,19 @@ test('a broker touches only its own lock, and the main thread takes over when th
     assert.not(isTouched());
   }));
 
+test('a holder goes on touching its lock after it could not read it', () =>
+  withDirectory(async (root) => {
+    const file = { ...lockFile(join(root, 'unreachable')) };
+    const clock = new FakeClock();
+    new HeldLock(file, clock).keepTouching();
+    clock.advance(LOCK_TOUCH_INTERVAL_MS);
+    file.path = join(root, '.lock');
+    writeFileSync(file.path, 'mine');
+    for (let round = 0; round < 2; round++) {
+      utimesSync(file.path, 1, 1);
+      clock.advance(LOCK_TOUCH_INTERVAL_MS);
+      await until('the lock is touched', () => statSync(file.path).mtimeMs > 1_000);
+    }
+  }));
+
 test.run();

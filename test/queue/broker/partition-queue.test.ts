@@ -154,4 +154,11 @@ test('a worker that takes up many leases again does not make one huge batch', as
   assert.ok(queue.leader.copy(leo).batches.every(({ length }) => length < 100_000));
 });
 
+test('a leader that hands its partition over rejects new jobs', () => {
+  const queue = new ServedQueue();
+  queue.leader.replica.successor = { id: 2, end: queue.leader.log.leo };
+  const response = queue.ask(sendJobs, { ...queue.once, jobs: encodeJob('a', '') });
+  assert.is(codeOf(response), 'NOT_LEADER_OR_FOLLOWER');
+});
+
 test.run();

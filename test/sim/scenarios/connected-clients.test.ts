@@ -143,4 +143,14 @@ test('a broker that hangs holds up producers and groups only until its session e
     await running;
   }));
 
+test('a connected consumer finds the topics that match its pattern', () =>
+  withCluster({}, async (cluster) => {
+    for (const topic of ['t', 'logs-a']) await cluster.producer().send(topic, { value: topic });
+    const consumer = (await connect(cluster.handle)).consumer({ topics: [/^logs-/] });
+    for await (const { value } of consumer) {
+      assert.is(text(value), 'logs-a');
+      break;
+    }
+  }));
+
 test.run();

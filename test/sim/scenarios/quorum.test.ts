@@ -230,4 +230,16 @@ test('without a quorum the ISR cannot shrink, so a leader alone does not acknowl
     await assertReplicated(cluster, partitionOf(cluster).hwm);
   }));
 
+test('the voter of a dead broker gives up its leadership after a second, although another broker is blocked', () =>
+  withCluster({}, async (cluster, simulation) => {
+    const leader = leaderOf(cluster);
+    simulation.threadOf((leader % 3) + 1).strand.stall(1_500);
+    await simulation.threadOf(leader).terminate();
+    const replaced = until(
+      'another voter leads',
+      () => (cluster.status().quorum.leaderId ?? leader) !== leader,
+    );
+    await takes(1_000, 1_100, replaced);
+  }));
+
 test.run();

@@ -1,12 +1,13 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { errorNumber } from '../../../src/engine/common/errors.ts';
+import { type ErrorCode, errorNumber } from '../../../src/engine/common/errors.ts';
 import { OFFSETS_TOPIC } from '../../../src/engine/core/coordinator-partition.ts';
 import { Replica } from '../../../src/engine/core/replication/replica.ts';
 import { readProducerEpoch, writeBaseOffset } from '../../../src/engine/log/batch/record-batch.ts';
 import { readMarker } from '../../../src/engine/log/batch/transaction-marker.ts';
 import type { RequestContext } from '../../../src/rpc/broker/context.ts';
-import { writeTxnMarkersHandler } from '../../../src/transactions/broker/handlers.ts';
+import { transactionHandlers, writeTxnMarkersHandler } from '../../../src/transactions/broker/handlers.ts';
+import { addPartitionsToTxn } from '../../../src/transactions/protocol/transactions.ts';
 import { replicaOf, TestHost } from '../../engine/broker/api/fixtures.ts';
 import { newTestLog } from '../../engine/log/log-fixtures.ts';
 import { TransactionModel } from '../../engine/log/transaction-fixtures.ts';
@@ -127,6 +128,24 @@ test('the commit of a later transaction aborts one whose own marker a power loss
   const scenario = new Scenario();
   scenario.write({ producerEpoch: 2 });
   assert.is(readMarker(scenario.host.own[0].batch, 0)?.isCommit, false);
+});
+
+test('no partition is added to a transaction if one of the topics does not exist', async () => {
+  const find = async (name: string) => (name === 't' ? { partitions: [{}] } : undefined);
+  const host = { replicaOf: () => undefined, metadata: async () => ({ find }) };
+  const handler = transactionHandlers({} as never, () => undefined).find(
+    ({ api }) => api.key === addPartitionsToTxn.key,
+  );
+  const request = { v3AndBelowTopics: ['t', 'missing'].map((name) => ({ name, partitions: [0] })) };
+  const response = await new Promise((resolve) =>
+    handler?.handle({ host, version: 3 } as never, request, resolve),
+  );
+  const result = (name: string, error: ErrorCode) => ({
+    name,
+    resultsByPartition: [{ partitionIndex: 0, partitionErrorCode: errorNumber(error) }],
+  });
+  const results = [result('t', 'OPERATION_NOT_ATTEMPTED'), result('missing', 'UNKNOWN_TOPIC_OR_PARTITION')];
+  assert.equal(response, { resultsByTopicV3AndBelow: results });
 });
 
 test.run();

@@ -13,6 +13,7 @@ import {
   type ProducerIdentity,
   prepareEnd,
   prepareFence,
+  successorOf,
   type Transaction,
   type TransactionState,
   verifyPartitions,
@@ -175,6 +176,10 @@ test('whatever producers do, an identity is never given twice, and no decision i
       identities.push({ producerId: state.producerId, producerEpoch: state.producerEpoch });
     }
   }
+});
+
+test('a producer whose epochs are used up goes on with its next id, in epoch 0', () => {
+  assert.equal(successorOf(at('PrepareCommit', { nextProducerId: 8 })), by(0, 8));
 });
 
 test.run();

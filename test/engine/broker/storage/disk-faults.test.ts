@@ -86,7 +86,7 @@ test('a failing disk rejects every call, also on files that are open, until it r
   }
   injectDiskFault(disk, clock, 'sound');
   assert.equal(Buffer.from(file.read(0, 4)), bytes);
-  await file.sync();
+  await Promise.all([file.sync(), disk.syncDirectoryLater('d')]);
   assert.equal(disk.list('d'), ['a']);
 });
 

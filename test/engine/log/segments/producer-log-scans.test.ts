@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { FaultyDisk } from '../files/faulty-disk.ts';
-import { append, batchAt, type ModelBatch, openTestLog } from '../log-fixtures.ts';
+import { append, batchAt, DIRECTORY, type ModelBatch, openTestLog } from '../log-fixtures.ts';
 import { appendProduced, known, Producers, truth } from './producer-fixtures.ts';
 
 /** A log of many segments that was killed before the last of them were stored. */
@@ -82,6 +82,28 @@ test('a control batch that a scan has found is forgotten when the log is truncat
   assert.equal(known(again.producers.states), truth(batches));
   again.truncateTo(1);
   assert.equal(known(again.producers.states), truth(batches.slice(0, 1)));
+});
+
+test('the producers of scanned segments outlast the deletion of these segments and a kill', async () => {
+  const { disk, recoveryPoint, batches } = await leftUnstored();
+  for (const logStart of [recoveryPoint, batches[batches.length - 1].next]) {
+    const killed = disk.kill();
+    const { log } = await openTestLog({ disk: killed, recoveryPoint: 0 });
+    log.committed = log.leo;
+    log.deleteBefore(logStart);
+    await log.store();
+    const { log: again } = await openTestLog({ disk: killed.kill(), logStart });
+    assert.equal(known(again.producers.states), truth(batches));
+  }
+});
+
+test('a segment that began before the producers were read gets its snapshot when it is stored', async () => {
+  const { disk, recoveryPoint, batches } = await leftUnstored();
+  const { log } = await openTestLog({ disk, recoveryPoint, config: { 'segment.ms': 1, 'retention.ms': -1 } });
+  log.applyRetention(Number.MAX_SAFE_INTEGER);
+  await log.store();
+  assert.ok(disk.list(DIRECTORY).includes(`${String(log.leo).padStart(20, '0')}.snapshot`));
+  assert.equal(known(log.producers.states), truth(batches));
 });
 
 test.run();

@@ -153,6 +153,15 @@ test('a frame that was overwritten before staging drops those staged before it',
   assert.is(log.leo, 0);
 });
 
+test('a batch that begins an epoch is dropped with the overwritten ones before it', async () => {
+  const { log } = await openTestLog();
+  const guard = new TestGuard();
+  const [first, next] = [batchAt(0).bytes, batchAt(3, { epoch: 1 }).bytes];
+  log.append(first, 0, first.length, guard);
+  guard.isIntactSince = false;
+  assert.equal([log.append(next, 0, next.length, guard), log.leo], [false, 0]);
+});
+
 test('retention drops the oldest segments, but no uncommitted records', async () => {
   const { log, disk } = await openTestLog({ config: { 'retention.bytes': 20_000 } });
   fill(log, 300);

@@ -5,11 +5,13 @@ import type { MetadataCache } from '../../../../src/engine/broker/api/handler-ho
 import { clusterConfig } from '../../../../src/engine/common/cluster-config.ts';
 import { errorCode, errorNumber } from '../../../../src/engine/common/errors.ts';
 import type { GroupCoordinator } from '../../../../src/groups/broker/group-coordinator.ts';
+import { consumerGroupHeartbeatHandler } from '../../../../src/groups/broker/handlers.ts';
 import type { GroupShard } from '../../../../src/groups/core/group-shard.ts';
 import type { GroupError } from '../../../../src/groups/core/membership.ts';
 import { metadataForTopic } from '../../../../src/groups/core/offset-metadata.ts';
 import { consumerSubscription } from '../../../../src/groups/protocol/consumer-protocol.ts';
 import {
+  consumerGroupHeartbeat,
   deleteGroups,
   describeGroups,
   heartbeat,
@@ -46,7 +48,7 @@ function call<Q extends Fields, A extends Fields>(
   api: Api<Q, A>,
   version: number,
   request: Partially<Message<Q>>,
-  { clientId = 'c', cluster }: { readonly clientId?: string; readonly cluster?: MetadataCache } = {},
+  { clientId = 'c', cluster }: { readonly clientId?: string | null; readonly cluster?: MetadataCache } = {},
 ): Message<A> {
   const writer = new Writer();
   const header = { requestApiKey: api.key, requestApiVersion: version, correlationId: 9, clientId };
@@ -481,6 +483,23 @@ test('offsets are deleted of the topics that no member reads', () => {
   // A member whose subscription cannot be read may read any topic.
   call(coordinator, joinGroup, 0, joining);
   assert.equal(remove(), ['NON_EMPTY_GROUP']);
+});
+
+test('a request needs no client id', () => {
+  assert.is(call(new TestCoordinator(), listGroups, 0, {}, { clientId: null }).errorCode, 0);
+});
+
+test('a consumer heartbeat is rejected by other brokers, and for an unknown group', () => {
+  const context = { ...clusterWith(idOf('t')), version: 1, clientId: 'c', client: {}, nowMs: () => 0 };
+  const writer = new Writer();
+  consumerGroupHeartbeat.request.write(writer, { ...group, memberId: 'm', memberEpoch: 5 }, 1);
+  const sent = consumerGroupHeartbeat.request.read(new Reader(writer.written), 1);
+  const errors: unknown[] = [];
+  for (const shard of ['NOT_COORDINATOR', new TestCoordinator().shard]) {
+    const { handle } = consumerGroupHeartbeatHandler({ shardOf: () => shard } as never);
+    handle(context as never, sent, (response) => errors.push(errorCode(response.errorCode as number)));
+  }
+  assert.equal(errors, ['NOT_COORDINATOR', 'GROUP_ID_NOT_FOUND']);
 });
 
 test.run();

@@ -1,0 +1,38 @@
+import { setImmediate as settle } from 'node:timers/promises';
+import { test } from 'uvu';
+import * as assert from 'uvu/assert';
+import { TidemarkError } from '../../../src/engine/common/errors.ts';
+import { Membership } from '../../../src/groups/client/membership.ts';
+import { retryDuringRebalance } from '../../../src/groups/client/offsets.ts';
+import { syncGroup } from '../../../src/groups/protocol/groups.ts';
+import { assertRejected } from '../../engine/client/error-assertions.ts';
+import { FakeClock } from '../../engine/coordinator/environment-fixtures.ts';
+
+test('a commit is retried during a rebalance, until its time is up', async () => {
+  const clock = new FakeClock();
+  let attempts = 0;
+  const commit = () => Promise.reject(new TidemarkError('REBALANCE_IN_PROGRESS', `Attempt ${++attempts}.`));
+  const rejected = assertRejected(retryDuringRebalance(clock, commit, 1_000), 'REBALANCE_IN_PROGRESS');
+  await settle();
+  clock.advance(1_000);
+  await rejected;
+  assert.is(attempts, 2);
+});
+
+test('a member that leaves stops retrying its SyncGroup', async () => {
+  let isSyncCancelled: (() => boolean) | undefined;
+  const send = async (api: unknown, _request: unknown, { isCancelled }: { isCancelled(): boolean }) => {
+    if (api !== syncGroup) return { error: 'NONE', response: { memberId: 'm', leader: 'other' } };
+    isSyncCancelled = isCancelled;
+    return new Promise(() => undefined);
+  };
+  const host = { topics: async () => ['t'], revoke: async () => undefined };
+  const client = { send, clock: new FakeClock() };
+  const membership = new Membership(client as never, { assignors: [] } as never, host as never);
+  await settle();
+  assert.is(isSyncCancelled?.(), false);
+  await membership.leave();
+  assert.is(isSyncCancelled?.(), true);
+});
+
+test.run();
