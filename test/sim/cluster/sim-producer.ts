@@ -3,7 +3,13 @@ import type { OutboundBatch } from '../../../src/engine/client/link.ts';
 import { BaseProducer } from '../../../src/engine/client/producer.ts';
 import type { TidemarkError } from '../../../src/engine/common/errors.ts';
 import type { RecordPlace } from '../../../src/engine/common/types.ts';
-import { CRC_FROM, readProducerEpoch, writeCrc } from '../../../src/engine/log/batch/record-batch.ts';
+import {
+  CRC_FROM,
+  readBaseSequence,
+  readProducerEpoch,
+  readProducerId,
+  writeCrc,
+} from '../../../src/engine/log/batch/record-batch.ts';
 import { recordsIn } from './canon.ts';
 import { TOPIC } from './observer.ts';
 import { NumberedRecords } from './sim-batches.ts';
@@ -25,6 +31,8 @@ export class SimProducer {
   readonly #timeoutMs: number;
   /** The records that wait for an outcome, each with the leader epoch of its last attempt. */
   readonly #pending = new Map<string, { readonly sentMs: number; epoch: number }>();
+  /** Maps the partition, producer id, epoch and sequence number of each batch to its first record. */
+  readonly #numbered = new Map<string, string>();
   readonly #stop: () => void;
   #isEnded = false;
   #hasSeenFailure = false;
@@ -87,16 +95,22 @@ export class SimProducer {
     return isOffline;
   }
 
-  #onAttempt({ bytes, epoch }: OutboundBatch): void {
+  #onAttempt({ bytes, epoch, partitionId }: OutboundBatch): void {
     const { world, name } = this.#client;
     // The link computes the checksum only while it copies the batch.
     writeCrc(bytes, 0, crc32c(bytes.subarray(CRC_FROM)));
     const ids = recordsIn(bytes).map(({ id }) => id);
     for (const id of ids) this.#sendOf(id).epoch = epoch;
+    if (!this.#isIdempotent) return;
+    const number = `${partitionId} ${readProducerId(bytes, 0)} ${readProducerEpoch(bytes, 0)} ${readBaseSequence(bytes, 0)}`;
+    const first = this.#numbered.get(number) ?? ids[0];
+    this.#numbered.set(number, first);
+    if (first !== ids[0])
+      world.violate('A sequence number names one batch', `${number}: ${first} and ${ids[0]}`);
     // A producer begins a new epoch only after it has given up on a batch, or a partition has rejected its sequence.
     const mayHaveGivenUp =
       this.#isOffline || this.#hasSeenFailure || this.#timeoutMs === DELIVERY_TIMEOUT_MS.short;
-    if (this.#isIdempotent && readProducerEpoch(bytes, 0) > 0 && !mayHaveGivenUp)
+    if (readProducerEpoch(bytes, 0) > 0 && !mayHaveGivenUp)
       world.violate('The next batch of an idempotent producer is not rejected', `${name}: ${ids.join(' ')}`);
   }
 

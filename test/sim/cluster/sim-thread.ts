@@ -54,6 +54,8 @@ export class SimThread extends EventEmitter implements BrokerThread {
 
   constructor(world: ThreadWorld, data: BrokerThreadData, incarnation: number, startMs: number) {
     super();
+    // Each call of terminate() waits for 'exit', which a stalled main thread holds back.
+    this.setMaxListeners(0);
     this.#world = world;
     this.id = data.id;
     this.incarnation = incarnation;
