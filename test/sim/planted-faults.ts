@@ -37,7 +37,7 @@ export const plantedFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a candidate gets votes although its log is too short',
-    seed: 2,
+    seed: 1,
     module: 'engine/core/raft/raft-log',
     find: 'lastTerm > this.lastTerm || (lastTerm === this.lastTerm && lastIndex >= this.lastIndex)',
     replace: 'true',
@@ -52,7 +52,7 @@ export const plantedFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a leader commits an entry of an earlier term directly',
-    seed: 2,
+    seed: 1,
     module: 'engine/core/raft/replication',
     find: 'if (state.log.termAt(index) !== state.term)',
     replace: 'if (state.log.termAt(index) === undefined)',
@@ -94,7 +94,7 @@ export const plantedFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a broker without a vote counts for a commit',
-    seed: 6,
+    seed: 1,
     module: 'engine/core/raft/replication',
     find: 'reachedByMajority(state.valuesOfVoters(state.log.lastIndex, ({ match }) => match))',
     replace:
@@ -170,7 +170,7 @@ export const queueFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a repeated request is applied again',
-    seed: 2,
+    seed: 3,
     module: 'queue/broker/partition-queue',
     find: 'last?.[0] !== sequence',
     replace: 'true',
@@ -198,7 +198,7 @@ export const queueFaults: readonly PlantedFault[] = [
   },
   {
     name: 'cleaning does not wait for open transactions',
-    seed: 4,
+    seed: 3,
     module: 'queue/broker/inbox',
     find: 'for (const [offset] of this.#open.values())',
     replace: 'for (const [offset] of [])',
@@ -212,7 +212,7 @@ export const queueFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a listener hears of what is not committed',
-    seed: 2,
+    seed: 1,
     module: 'queue/broker/watchers',
     find: 'const { hwm, reads } = this.#replica;',
     replace: 'const { log: { leo: hwm }, reads } = this.#replica;',
@@ -240,7 +240,7 @@ export const queueFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a worker starts jobs whose lease has expired on the way',
-    seed: 26,
+    seed: 27,
     module: 'queue/backends/tidemark/consumer',
     find: 'this.#renewedAtMs >= leaseMs',
     replace: 'this.#renewedAtMs >= Infinity',
@@ -254,7 +254,7 @@ export const queueFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a handler that throws because its worker closes costs an attempt',
-    seed: 1,
+    seed: 79,
     module: 'queue/client/worker',
     find: 'if (run.abortReason !== undefined) {',
     replace: 'if (false) {',

@@ -11,7 +11,7 @@ export const clusterFaults: readonly PlantedFault[] = [
   },
   {
     name: 'the HWM does not wait for a replica that is about to join the ISR',
-    seed: 13,
+    seed: 5,
     module: 'engine/core/replication/replica',
     find: 'if (!this.isAwaited(follower))',
     replace: 'if (false)',
@@ -39,7 +39,7 @@ export const clusterFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a replica with a new directory stays in the ISR',
-    seed: 226,
+    seed: 24,
     module: 'engine/core/metadata/decide-brokers',
     find: 'withDirectory(partition, id, before?.directoryId, directoryId)',
     replace: 'withDirectory(partition, id, directoryId, directoryId)',
@@ -74,7 +74,7 @@ export const clusterFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a leader uses a smaller ISR before the metadata has it',
-    seed: 2,
+    seed: 17,
     module: 'engine/broker/replication/peers',
     find: 'this.#context.notify({',
     replace:
@@ -96,14 +96,14 @@ export const clusterFaults: readonly PlantedFault[] = [
   },
   {
     name: 'recovery ignores the producers that the scan of a segment found',
-    seed: 1,
+    seed: 6,
     module: 'engine/log/segments/producer-log',
     find: 'found.merge(later, scannedTo);',
     replace: 'void later;',
   },
   {
     name: 'recovery ignores the batches after the last producer snapshot',
-    seed: 2,
+    seed: 1,
     module: 'engine/log/segments/producer-log',
     find: 'found.apply(batch);',
     replace: 'void batch;',
@@ -132,7 +132,7 @@ export const clusterFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a leader that transfers leadership still accepts records',
-    seed: 22,
+    seed: 11,
     module: 'engine/broker/api/produce',
     find: 'if (replica?.successor !== undefined)',
     replace: 'if (false)',
@@ -153,7 +153,7 @@ export const clusterFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a replica returns to the ISR with deleted records',
-    seed: 10,
+    seed: 9,
     module: 'engine/broker/replication/replica-roles',
     find: 'table.loadLogStartIn(epoch, partition) < replica.deletedTo',
     replace: 'false',
@@ -174,21 +174,21 @@ export const clusterFaults: readonly PlantedFault[] = [
   },
   {
     name: 'readers do not hear of aborted transactions',
-    seed: 2,
+    seed: 1,
     module: 'engine/broker/api/fetch',
     find: 'aborted = log.producers.aborted(offset, to)',
     replace: 'aborted = []',
   },
   {
     name: 'a snapshot of producers forgets their open transactions',
-    seed: 5,
+    seed: 225,
     module: 'engine/log/segments/producer-snapshot',
     find: 'open.get(producerId) ?? NONE',
     replace: 'NONE',
   },
   {
     name: 'recovery takes transactions for those of the scanned segment alone',
-    seed: 2,
+    seed: 1,
     module: 'engine/log/segments/producer-log',
     find: 'scanned.hasTransactions || ',
     replace: '',
@@ -223,14 +223,14 @@ export const clusterFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a producer says that nothing was written although no broker has responded',
-    seed: 1,
+    seed: 3,
     module: 'engine/client/producer-batch',
     find: 'this.#mayBeWritten = true;',
     replace: '',
   },
   {
     name: 'a producer keeps its epoch when it restarts its sequence',
-    seed: 1,
+    seed: 3,
     module: 'engine/client/partition-sender',
     find: 'producerEpoch: producerEpoch + 1',
     replace: 'producerEpoch',

@@ -11,7 +11,7 @@ export const powerFaults: readonly PlantedFault[] = [
   },
   {
     name: 'recovery takes a power cut for a kill',
-    seed: 3,
+    seed: 1,
     module: 'engine/broker/storage/replica-loader',
     find: 'hasAllWrites ?',
     replace: 'true ?',
@@ -37,7 +37,7 @@ export const powerFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a transaction that no coordinator knows stays open',
-    seed: 3,
+    seed: 1,
     module: 'transactions/broker/transaction-coordinator',
     find: 'this.#hanging.tick();',
     replace: '',

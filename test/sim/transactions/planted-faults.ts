@@ -4,7 +4,7 @@ import type { PlantedFault } from '../planted-faults.ts';
 export const transactionFaults: readonly PlantedFault[] = [
   {
     name: 'markers are written before the decision is committed',
-    seed: 16,
+    seed: 24,
     module: 'transactions/core/transaction-shard',
     find: 'entry.isChanging = true;\n        this.#host.append(entry.id, next,',
     replace:
@@ -12,7 +12,7 @@ export const transactionFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a new coordinator does not go on with what was decided',
-    seed: 12,
+    seed: 1,
     module: 'transactions/core/transaction-shard',
     find: '?? NO_ID;\n            this.#writeMarkers(entry);',
     replace: '?? NO_ID;',
@@ -26,7 +26,7 @@ export const transactionFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a partition that did not respond counts as one with the marker',
-    seed: 13,
+    seed: 54,
     module: 'transactions/broker/marker-writer',
     find: 'if (response === undefined)\n        return topics;',
     replace: 'if (response === undefined)\n        return [];',
@@ -40,21 +40,21 @@ export const transactionFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a transaction whose time is up goes on',
-    seed: 39,
+    seed: 2,
     module: 'transactions/core/transaction-shard',
     find: 'startedAtMs + timeoutMs <= nowMs',
     replace: 'false',
   },
   {
     name: 'the offsets of an aborted transaction become valid',
-    seed: 7,
+    seed: 2,
     module: 'groups/core/offsets',
     find: 'if (isCommit)',
     replace: 'if (true)',
   },
   {
     name: 'a new coordinator of groups takes offsets as valid at once',
-    seed: 32,
+    seed: 28,
     module: 'rpc/broker/led-shards',
     find: 'isTransactional(readAttributes(bytes, at)) ? producerId : undefined',
     replace: 'undefined',
