@@ -110,10 +110,10 @@ export class Progress {
 
   /** The peer has everything up to `index`. Responses may be reordered and duplicated. */
   onMatched(index: number, nowMs: number): void {
-    const hasAdvanced = index > this.#match;
-    // A peer keeps what it has persisted, so a stale response changes nothing.
-    if (hasAdvanced) this.#match = index;
-    if (hasAdvanced) this.#progressMs = nowMs;
+    // A stale response must not end a probe: each would send all entries in flight again, and cause more of them.
+    if (index < this.#match) return;
+    if (index > this.#match) this.#progressMs = nowMs;
+    this.#match = index;
     this.#next = Math.max(this.#next, this.#match + 1);
     if (this.#state === 'snapshot' && this.#match < this.#snapshotIndex) return;
     if (this.#state !== 'replicate') {

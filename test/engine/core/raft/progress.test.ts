@@ -41,6 +41,14 @@ test('entries in flight are limited in number and bytes, until they are confirme
   assert.is(peer.sendableEntries, 5);
 });
 
+test('an older response does not end a probe', () => {
+  const peer = peerAt(10);
+  peer.onMatched(10, 0);
+  peer.becomeProbe(11);
+  peer.onMatched(4, 0);
+  assert.is(peer.state, 'probe');
+});
+
 test('an older response does not lower what the peer has', () => {
   const peer = peerAt(10);
   peer.onMatched(10, 0);
