@@ -39,10 +39,12 @@ export class Simulation {
   readonly host: Host;
   /** The thread of the test itself, whose timers go on while the cluster's main thread is stalled. */
   readonly strand: Strand;
+  /** The calls of until() and takes() that have not ended. */
+  waits = 0;
   readonly #opened: Pick<Cluster, 'close'>[] = [];
 
   constructor() {
-    const scheduler = new Scheduler(process.env.TRACE === undefined ? undefined : console.log);
+    const scheduler = new Scheduler(process.env.TRACE === '1' ? console.log : undefined);
     this.host = new Host(HARDWARE, new Dice(SEED), scheduler);
     this.strand = this.host.newClientThread('test');
   }
@@ -79,6 +81,7 @@ export class Simulation {
     process.on('unhandledRejection', this.host.unhandled);
     try {
       await this.#complete(scenario());
+      assert.is(this.waits, 0, 'a call of until() or takes() was not awaited');
     } catch (error) {
       await this.#complete(this.#close()).catch(() => undefined);
       throw error;
@@ -105,8 +108,8 @@ export class Simulation {
     scheduler.isStopped = false;
     await scheduler.run(scheduler.nowMs + SCENARIO_LIMIT_MS);
     const { violation } = host;
-    if (violation !== undefined) throw new Error(`${violation.invariant}: ${violation.detail}`);
-    if (!isDone) throw new Error(`The scenario has not ended after ${SCENARIO_LIMIT_MS} simulated ms.`);
+    if (violation !== undefined) throw new Error(`Violated: ${violation.invariant}: ${violation.detail}`);
+    if (!isDone) throw new Error('The scenario awaits something that has not settled in a simulated hour.');
     await work;
   }
 }
@@ -162,10 +165,19 @@ export async function until(
   limitMs = WAIT_LIMIT_MS,
 ): Promise<void> {
   const endMs = nowMs() + limitMs;
-  while (!(await holds())) {
-    if (nowMs() > endMs) throw new Error(`timed out after ${limitMs} simulated ms waiting until ${what}`);
-    await afterNextEvent();
-  }
+  const wait = async (): Promise<void> => {
+    while (!(await holds())) {
+      if (nowMs() > endMs) throw new Error(`timed out after ${limitMs} simulated ms waiting until ${what}`);
+      await afterNextEvent();
+    }
+  };
+  await counted(wait());
+}
+
+function counted<T>(wait: Promise<T>): Promise<T> {
+  const simulation = current;
+  simulation.waits++;
+  return wait.finally(() => simulation.waits--);
 }
 
 function afterNextEvent(): Promise<void> {
@@ -183,9 +195,10 @@ function afterNextEvent(): Promise<void> {
 /** Waits for work that has just begun, and asserts how much simulated time it takes. */
 export async function takes<T>(leastMs: number, mostMs: number, work: Promise<T>): Promise<T> {
   const startMs = nowMs();
-  const result = await work;
+  const result = await counted(work);
   const tookMs = nowMs() - startMs;
-  assert.ok(tookMs >= leastMs && tookMs <= mostMs, `it took ${tookMs} ms instead of ${leastMs} to ${mostMs}`);
+  if (tookMs < leastMs || tookMs > mostMs)
+    throw new Error(`It took ${tookMs.toFixed(3)} ms instead of ${leastMs} to ${mostMs}.`);
   return result;
 }
 
