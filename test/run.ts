@@ -111,9 +111,10 @@ export async function run(options: RunOptions): Promise<number> {
   }
   showProgress?.('');
   report(results, Date.now() - startedMs, print);
-  if (results.some(({ failure }) => failure !== undefined))
+  const failedFiles = results.filter(({ failure }) => failure !== undefined).map(({ source }) => source);
+  if (failedFiles.length > 0)
     print(
-      `\nThe seed was ${options.seed}. To make the same random choices again, add --seed ${options.seed}.`,
+      `\nTo make the same random choices again: npm test -- ${failedFiles.join(' ')} --seed ${options.seed}`,
     );
   if (isQuick && fileCount < files.length)
     print(
@@ -203,7 +204,8 @@ function readArguments(): Arguments {
     },
   });
   return {
-    only: positionals,
+    // A shell completes paths with "./", and those of built files.
+    only: positionals.map((part) => part.replace(/^(\.\/)?(dist\/)?/, '').replace(/\.js$/, '.ts')),
     all: values.all,
     interop: values.interop,
     name: values.name,

@@ -3,5 +3,7 @@ import { subscribe } from 'node:diagnostics_channel';
 
 for (const channel of ['worker_threads', 'child_process'])
   subscribe(channel, () => {
-    throw new Error('This file starts a thread or a process. Add the line "// real threads" at its top.');
+    throw new Error(
+      'This file starts a thread or a process. Add exactly this line before its imports: // real threads',
+    );
   });
