@@ -111,7 +111,7 @@ export class Nemesis {
   #crash(id: number): void {
     const thread = this.#world.threads.get(id);
     if (thread === undefined || thread.isDead) return;
-    // By the time of the crash, the broker may have the only copy of some records.
+    // The broker may hold the only copy of some records by the time of its crash.
     const die = (cause: string): void => {
       if (!this.#isOver && !thread.isDead && this.#maySurvive(id)) thread.die(cause);
     };

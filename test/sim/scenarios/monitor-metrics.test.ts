@@ -258,7 +258,7 @@ test('each metric has a help, a type, and only the labels that it promises', () 
     assert.is(new Set(series).size, series.length);
   }));
 
-/** Those that do not change between two scrapes of an idle cluster. */
+/** The metrics that do not change between two scrapes of an idle cluster. */
 const STILL = /^kafka_(topic|server|consumergroup|brokers|log|controller)/;
 
 test("a registry of prom-client gives the same metrics beside the application's own", async () => {
