@@ -92,13 +92,31 @@ test('all topics move together, also those of the cluster', async () => {
   await run(['topics', 'delete', 'm']);
 });
 
-test('a broker that is back leads its partitions again after an election, but not after a dry run', () =>
+test('a move is cancelled, and an election, but no dry run, restores a leader once it is back', () =>
   withCluster({ brokers: 2, partitions: 2, listen: { port: 0 } }, async (cluster) => {
     const run = (...args: string[]): Promise<string> =>
       runOn({ bootstrap: cluster.addresses.join(',') }, args);
     const elect = ['elect', 't', '--json'];
     const [leader] = partitionOf(cluster).replicas;
+    const other = 3 - leader;
+    await cluster.admin.createTopic('u', { assignments: [[leader]] });
+    for (let n = 0; n < 3; n++) await cluster.producer().send('u', { value: 'x'.repeat(500_000) });
+    // The throttle keeps the move going for days.
+    await cluster.admin.reassign([{ topic: 'u', partition: 0, replicas: [other] }], {
+      throttleBytesPerSecond: 1,
+    });
+    const cancelled = [{ topic: 'u', partition: 0, before: [other], after: [leader] }];
+    assert.equal(linesOf(await run('reassign', '--cancel', '--json')), cancelled);
+    assert.equal(await cluster.admin.listReassignments(), []);
+
     await cluster.stopBroker(leader);
+    const predict = (...args: string[]) =>
+      tidemark(...args, '--dry-run', '--bootstrap', cluster.addresses.join(','));
+    await until('u-0 has no leader', async () =>
+      /^u +0 +none/m.test((await predict('elect', '--unclean')).out),
+    );
+    const { exitCode, out } = await predict(...elect);
+    assert.equal([exitCode, linesOf(out)[0].code], [1, 'PREFERRED_LEADER_NOT_AVAILABLE']);
     await cluster.startBroker(leader);
     await allInSync(cluster);
     const expected = [{ topic: 't', partition: 0, leader }];
