@@ -3,13 +3,16 @@ import * as assert from 'uvu/assert';
 import { produce } from '../../../src/engine/broker/api/produce.ts';
 import { clusterConfig } from '../../../src/engine/common/cluster-config.ts';
 import type { TopicConfigInput } from '../../../src/engine/common/config.ts';
+import { errorNumber, TidemarkError } from '../../../src/engine/common/errors.ts';
 import { OFFSETS_TOPIC } from '../../../src/engine/core/coordinator-partition.ts';
 import { GroupCoordinator } from '../../../src/groups/broker/group-coordinator.ts';
+import { consumerGroupHeartbeatHandler, groupHandlers } from '../../../src/groups/broker/handlers.ts';
 import type { GroupShard } from '../../../src/groups/core/group-shard.ts';
 import type { GroupError } from '../../../src/groups/core/membership.ts';
 import type { CommittedOffset } from '../../../src/groups/core/offsets.ts';
 import { consumerAssignment } from '../../../src/groups/protocol/consumer-protocol.ts';
 import { decodeGroupRecordKey, offsetValue } from '../../../src/groups/protocol/group-records.ts';
+import { consumerGroupDescribe } from '../../../src/groups/protocol/groups.ts';
 import { TestConnection } from '../../engine/broker/api/fixtures.ts';
 import { type Brokers, type BrokersOptions, withBrokers } from '../../engine/broker/broker-fixtures.ts';
 import { encodeBatch, readBatch } from '../../engine/log/batch/record-batch-fixtures.ts';
@@ -251,5 +254,42 @@ test('the lag of a group covers all partitions of an assignment that lists a top
       [0, 1],
     );
   }));
+
+test('a heartbeat is rejected if it is invalid, or if its host has no room for the subscription', () => {
+  const coordinator = { shardOf: () => ({}), tryReserve: () => false };
+  const { handle } = consumerGroupHeartbeatHandler(coordinator as never);
+  const valid = {
+    groupId: 'g',
+    memberId: 'm',
+    memberEpoch: 1,
+    instanceId: null,
+    subscribedTopicNames: ['t'],
+  };
+  const invalid = [
+    { memberId: '' },
+    { instanceId: '' },
+    { rackId: '' },
+    { memberEpoch: -2 },
+    { memberEpoch: -3 },
+  ];
+  const codes: unknown[] = [];
+  for (const change of [{}, ...invalid])
+    handle({ version: 1, client: {} } as never, { ...valid, ...change }, ({ errorCode }) =>
+      codes.push(errorCode),
+    );
+  assert.equal(codes, [
+    errorNumber('GROUP_MAX_SIZE_REACHED'),
+    ...invalid.map(() => errorNumber('INVALID_ARGUMENT')),
+  ]);
+});
+
+test('a consumer group is not described while the metadata is unavailable', async () => {
+  const host = { metadata: () => Promise.reject(new TidemarkError('REQUEST_TIMED_OUT', 'No response.')) };
+  const handler = groupHandlers({} as never).find(({ api }) => api.key === consumerGroupDescribe.key);
+  const response = await new Promise((resolve) =>
+    handler?.handle({ host } as never, { groupIds: ['g'] }, resolve),
+  );
+  assert.equal(response, { groups: [{ groupId: 'g', errorCode: errorNumber('COORDINATOR_NOT_AVAILABLE') }] });
+});
 
 test.run();

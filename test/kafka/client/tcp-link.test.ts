@@ -1,7 +1,10 @@
 import { setImmediate } from 'node:timers/promises';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { TidemarkError } from '../../../src/engine/common/errors.ts';
 import { readBaseSequence } from '../../../src/engine/log/batch/record-batch.ts';
+import { addressOf } from '../../../src/kafka/client/address.ts';
+import { Connections } from '../../../src/kafka/client/connections.ts';
 import { produce } from '../../../src/kafka/protocol/records.ts';
 import type { Decoded } from '../../../src/rpc/protocol/schema/message.ts';
 import { assertRejected } from '../../engine/client/error-assertions.ts';
@@ -158,6 +161,13 @@ test('with acks 0 a record is on its way when the client closes', async () => {
     await broker.arrived;
   });
   assert.equal(values, [['v']]);
+});
+
+test('no connection is opened to a broker after its link has failed', async () => {
+  const connections = new Connections(addressOf('127.0.0.1', 1), {} as never);
+  const failure = new TidemarkError('BROKER_FAILED', 'The broker has left.');
+  connections.fail(failure);
+  assert.is(await assertRejected(connections.acquire(), 'BROKER_FAILED'), failure);
 });
 
 test.run();

@@ -161,4 +161,13 @@ test('a leader that hands its partition over rejects new jobs', () => {
   assert.is(codeOf(response), 'NOT_LEADER_OR_FOLLOWER');
 });
 
+test('a queue whose leader resigns before it is loaded is left out of the metrics', async () => {
+  const { leader } = new ServedQueue();
+  leader.replica.update({ ...leader.replica.info, epoch: 1 });
+  const measured = leader.queues.measure();
+  leader.resign({ ...leader.replica.info, leader: -1 });
+  leader.queues.serve();
+  assert.equal(await measured, []);
+});
+
 test.run();

@@ -1,5 +1,6 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { clusterConfig } from '../../../src/engine/common/cluster-config.ts';
 import { type ErrorCode, errorNumber } from '../../../src/engine/common/errors.ts';
 import { OFFSETS_TOPIC } from '../../../src/engine/core/coordinator-partition.ts';
 import { Replica } from '../../../src/engine/core/replication/replica.ts';
@@ -7,7 +8,12 @@ import { readProducerEpoch, writeBaseOffset } from '../../../src/engine/log/batc
 import { readMarker } from '../../../src/engine/log/batch/transaction-marker.ts';
 import type { RequestContext } from '../../../src/rpc/broker/context.ts';
 import { transactionHandlers, writeTxnMarkersHandler } from '../../../src/transactions/broker/handlers.ts';
-import { addPartitionsToTxn } from '../../../src/transactions/protocol/transactions.ts';
+import { TransactionCoordinator } from '../../../src/transactions/broker/transaction-coordinator.ts';
+import {
+  addOffsetsToTxn,
+  addPartitionsToTxn,
+  describeTransactions,
+} from '../../../src/transactions/protocol/transactions.ts';
 import { replicaOf, TestHost } from '../../engine/broker/api/fixtures.ts';
 import { newTestLog } from '../../engine/log/log-fixtures.ts';
 import { TransactionModel } from '../../engine/log/transaction-fixtures.ts';
@@ -130,22 +136,50 @@ test('the commit of a later transaction aborts one whose own marker a power loss
   assert.is(readMarker(scenario.host.own[0].batch, 0)?.isCommit, false);
 });
 
+/** Sends a request to a coordinator that knows no transactional id. */
+function ask({ key }: { key: number }, request: Record<string, unknown>, host = {}): Promise<unknown> {
+  const handlers = transactionHandlers({ shardOf: () => new Map() } as never, () => undefined);
+  const handler = handlers.find(({ api }) => api.key === key);
+  return new Promise((resolve) => handler?.handle({ host, version: 3 } as never, request, resolve));
+}
+
 test('no partition is added to a transaction if one of the topics does not exist', async () => {
   const find = async (name: string) => (name === 't' ? { partitions: [{}] } : undefined);
   const host = { replicaOf: () => undefined, metadata: async () => ({ find }) };
-  const handler = transactionHandlers({} as never, () => undefined).find(
-    ({ api }) => api.key === addPartitionsToTxn.key,
-  );
   const request = { v3AndBelowTopics: ['t', 'missing'].map((name) => ({ name, partitions: [0] })) };
-  const response = await new Promise((resolve) =>
-    handler?.handle({ host, version: 3 } as never, request, resolve),
-  );
+  const response = await ask(addPartitionsToTxn, request, host);
   const result = (name: string, error: ErrorCode) => ({
     name,
     resultsByPartition: [{ partitionIndex: 0, partitionErrorCode: errorNumber(error) }],
   });
   const results = [result('t', 'OPERATION_NOT_ATTEMPTED'), result('missing', 'UNKNOWN_TOPIC_OR_PARTITION')];
   assert.equal(response, { resultsByTopicV3AndBelow: results });
+});
+
+test('offsets are not added to a transaction while their topic cannot be created', async () => {
+  const host = { metadata: async () => ({ findOrCreate: async () => undefined }) };
+  const response = await ask(addOffsetsToTxn, { transactionalId: 'a', groupId: 'g' }, host);
+  assert.equal(response, { errorCode: errorNumber('COORDINATOR_NOT_AVAILABLE') });
+});
+
+test('an unknown transactional id is described as not found', async () => {
+  assert.equal(await ask(describeTransactions, { transactionalIds: ['a'] }), {
+    transactionStates: [{ transactionalId: 'a', errorCode: errorNumber('TRANSACTIONAL_ID_NOT_FOUND') }],
+  });
+});
+
+test('identical concurrent requests to join a transaction share one response', async () => {
+  const host = Object.assign(new TestHost(), { metadata: async () => ({ find: async () => undefined }) });
+  const coordinator = new TransactionCoordinator(
+    host as never,
+    clusterConfig(undefined) as never,
+    () => undefined,
+  );
+  const join = (id: string) => coordinator.join(id, end, [], true);
+  const first = join('a');
+  assert.equal([join('a') === first, join('b') === first], [true, false]);
+  assert.is(await first, 'INVALID_PRODUCER_ID_MAPPING');
+  assert.is.not(join('a'), first);
 });
 
 test.run();

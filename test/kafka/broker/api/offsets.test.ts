@@ -6,7 +6,11 @@ import type {
   ListOffsetsRequest,
   ListOffsetsResponse,
 } from '../../../../src/engine/shared/client-requests.ts';
+import { partitionHandlers } from '../../../../src/kafka/broker/api/offsets.ts';
+import { describeProducers } from '../../../../src/kafka/protocol/records.ts';
 import { EPOCH, replicaOf, TestHost } from '../../../engine/broker/api/fixtures.ts';
+import { newTestLog } from '../../../engine/log/log-fixtures.ts';
+import { TransactionModel } from '../../../engine/log/transaction-fixtures.ts';
 
 const LOG_START = 2;
 const HWM = 7;
@@ -83,6 +87,23 @@ test('a replica whose disk has failed does not respond', () => {
 
 test('a client that knows a newer leader epoch than the broker is rejected', () => {
   assert.is(list(replicaWith(TIMESTAMPS), { epoch: EPOCH + 1 }).error, 'UNKNOWN_LEADER_EPOCH');
+});
+
+test('a producer of which the log has only a marker is described without a sequence or a timestamp', async () => {
+  const log = newTestLog();
+  new TransactionModel().append(log, { producerId: 7, kind: 'abort', records: 0, raisesEpoch: true });
+  const context = {
+    host: new TestHost(replicaOf({ log: { producers: log.producers } })),
+    cluster: { topics: new Map() },
+  };
+  const handler = partitionHandlers.find(({ api }) => api.key === describeProducers.key);
+  const request = { topics: [{ name: 't', partitionIndexes: [0] }] };
+  const response = await new Promise((resolve) => handler?.handle(context as never, request, resolve));
+  const unknown = { lastSequence: -1, lastTimestamp: -1, currentTxnStartOffset: -1 };
+  const activeProducers = [{ producerId: 7, producerEpoch: 1, coordinatorEpoch: 0, ...unknown }];
+  assert.equal(response, {
+    topics: [{ name: 't', partitions: [{ partitionIndex: 0, errorCode: 0, activeProducers }] }],
+  });
 });
 
 test.run();

@@ -1,10 +1,16 @@
-// A request that names very much, of which its client may use a half. The broker serves no other client meanwhile.
+// Permissions that change during a request, and a request that names very much, of which its client may use a
+// half. The broker serves no other client meanwhile.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { MetadataCache } from '../../../../src/engine/broker/api/handler-host.ts';
+import { errorNumber } from '../../../../src/engine/common/errors.ts';
 import { MAX_REQUEST_ELEMENTS } from '../../../../src/engine/common/limits.ts';
 import { Authorizer } from '../../../../src/engine/core/access/authorizer.ts';
+import { remoteHandlers } from '../../../../src/kafka/broker/api/remote-handlers.ts';
 import { authorize, requiredPermissions } from '../../../../src/kafka/broker/api/required-permissions.ts';
+import { fetch } from '../../../../src/kafka/protocol/records.ts';
+import { pollJobs } from '../../../../src/queue/protocol/requests.ts';
+import { handler } from '../../../../src/rpc/broker/context.ts';
 import { Permissions } from '../../../../src/rpc/broker/permissions.ts';
 import { MAX_STRING_BYTES } from '../../../../src/rpc/protocol/schema/reader.ts';
 import type { Fields } from '../../../../src/rpc/protocol/schema/types.ts';
@@ -76,6 +82,29 @@ test('each rejection fits its response, however long the name is that it rejects
     }
   }
   assert.ok(rejected > 100, `${rejected}`);
+});
+
+test('a client that loses its permission while its request waits gets no records', () => {
+  const codes = [fetch, pollJobs].map((api) => {
+    const cluster = { authorizer: { isOpen: true, allows: (..._: string[]) => true } };
+    // Its own key keeps the real handler from replacing this one.
+    const waiting = handler({ ...api, key: -1 } as never, (_context, _request, respond) => {
+      cluster.authorizer = { isOpen: false, allows: (...asked) => asked.includes('other') };
+      respond({});
+    });
+    const served = remoteHandlers({ handlers: new Map([[-1, waiting]]) } as never, {} as never).get(-1);
+    const context = { cluster, client: { clientHost: '' }, version: 12 };
+    let code: unknown;
+    served?.handle(
+      context as never,
+      { topic: 't', topics: ['t', 'other'].map((topic) => ({ topic, partitions: [] })) },
+      (response) => {
+        code = ((response.responses as (typeof response)[] | undefined)?.[0] ?? response).errorCode;
+      },
+    );
+    return code;
+  });
+  assert.equal(codes, Array(2).fill(errorNumber('TOPIC_AUTHORIZATION_FAILED')));
 });
 
 test.run();
