@@ -231,4 +231,34 @@ test('a follower whose log starts after deleted records knows the producers of t
     assert.equal(outcomes, [1, 2]);
   }));
 
+test('responses that are larger than a frame wait for space in the channel, and arrive whole', () =>
+  withBrokers({ count: 1, ringCapacity: 1 << 18 }, async (brokers) => {
+    const partitionId = brokers.addPartition();
+    const client = new Client(brokers, partitionId);
+    brokers.append(partitionId, 1, 60_000);
+    await brokers.settle();
+    const place = { partitionId, offset: 0, epoch: EPOCH, fromAnyReplica: false };
+    const request = {
+      ...place,
+      maxBytes: 1,
+      waitMs: 0,
+      timeoutMs: 1_000,
+      isolation: 'read_uncommitted',
+    } as const;
+    const fetched: Buffer[] = [];
+    for (let n = 0; n < 2; n++)
+      client.link.fetch(
+        request,
+        ({ bytes, from, to }) => fetched.push(Buffer.from(bytes.subarray(from, to))),
+        assert.not,
+      );
+    // The broker fills the channel before the client takes anything.
+    await brokers.settle();
+    for (let n = 0; n < 5; n++) client.take();
+    assert.equal(
+      fetched.map((bytes) => bytes.equals(brokers.bytes(1, partitionId))),
+      [true, true],
+    );
+  }));
+
 test.run();

@@ -423,4 +423,21 @@ test('batches that are given up free capacity in the buffer', async () => {
   assert.equal(namesOf(settled), [3, 4, 5]);
 });
 
+test('a new producer id for one partition does not repeat the batch in flight of another', async () => {
+  const bench = new ProducerBench({ partitions: 2 });
+  const sends = [0, 1].map((partition) => bench.producer.send('t', { partition, value: 'v' }));
+  await bench.untilSent(2);
+  take(bench).fail(failure('INVALID_PRODUCER_EPOCH'));
+  await bench.untilSent(2);
+  const settled = await bench.reconcileAll();
+  assert.equal(
+    settled.map(({ partition, producer }) => [partition, producer.id]),
+    [
+      [1, 1],
+      [0, 2],
+    ],
+  );
+  await Promise.all(sends);
+});
+
 test.run();

@@ -192,4 +192,20 @@ test('a value that cannot be decoded is named, and can be passed', () =>
     await consumer.close();
   }));
 
+test('a consumer warns once about records that no loop has read for ten seconds', () =>
+  withCluster({ brokers: 1 }, async (cluster) => {
+    await cluster.producer().sendBatch('t', numbered(3));
+    const warnings: string[] = [];
+    const consumer = cluster.consumer({ ...GROUP, commitEveryMs: 1_000 });
+    consumer.on('warning', ({ code }) => warnings.push(code));
+    await take(consumer, 1);
+    await takes(
+      10_000,
+      11_100,
+      until('it warns', () => warnings.length > 0),
+    );
+    await sleep(12_000);
+    assert.equal(warnings, ['REQUEST_TIMED_OUT']);
+  }));
+
 test.run();

@@ -232,4 +232,14 @@ test('after the loss of all voters an election reports every partition as leader
     );
   }));
 
+test('of two simultaneous elections for a partition, the second has nothing to report', () =>
+  withCluster({ durability: 'os' }, async (cluster) => {
+    const { leader } = partitionOf(cluster);
+    await cluster.faults.kill(leader);
+    await cluster.faults.restart(leader);
+    await inSync(cluster, 3);
+    const results = await Promise.all([cluster.admin.electLeaders(), cluster.admin.electLeaders()]);
+    assert.equal(results, [[{ topic: 't', partition: 0, leader }], []]);
+  }));
+
 test.run();

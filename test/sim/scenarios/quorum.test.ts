@@ -242,4 +242,18 @@ test('the voter of a dead broker gives up its leadership after a second, althoug
     await takes(1_000, 1_100, replaced);
   }));
 
+test('a creation that timed out completes once it is committed, but one that waited behind it never begins', () =>
+  withCluster({}, async (cluster) => {
+    await cluster.faults.isolate([1, 2, 3].filter((id) => id !== leaderOf(cluster)));
+    const create = (name: string, timeoutMs: number) =>
+      cluster.admin.createTopic(name, { replicationFactor: 1, timeoutMs });
+    await Promise.all([
+      assertRejected(create('u', 100), 'REQUEST_TIMED_OUT'),
+      assertRejected(create('v', 50), 'NOT_CONTROLLER'),
+    ]);
+    await cluster.faults.heal();
+    await create('w', 30_000);
+    assert.equal(topicNames(cluster), ['t', 'u', 'w']);
+  }));
+
 test.run();

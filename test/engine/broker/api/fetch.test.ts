@@ -1,6 +1,11 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { type FetchedPartition, fetch, readRecords } from '../../../../src/engine/broker/api/fetch.ts';
+import {
+  type FetchedPartition,
+  fetch,
+  listOffsets,
+  readRecords,
+} from '../../../../src/engine/broker/api/fetch.ts';
 import type { ErrorCode } from '../../../../src/engine/common/errors.ts';
 import type { Extent } from '../../../../src/engine/common/types.ts';
 import { ANY_EPOCH } from '../../../../src/engine/core/replication/partition-leader.ts';
@@ -188,6 +193,11 @@ test('a connection that closes cancels its fetches', () => {
   const poll = longPoll();
   poll.fetch.connection.close();
   assertOver(poll, 0);
+});
+
+test('a negative timestamp without a special meaning finds no record', () => {
+  const response = listOffsets(new TestHost(readable(1)), { ...partitionFetch(), timestamp: -99 });
+  assert.equal(response, { error: 'NONE', offset: -1, timestamp: -1, hwm: 20 });
 });
 
 test.run();

@@ -362,4 +362,13 @@ function bound(test: TestQuorum) {
   };
 }
 
+test('a voter that does not lead has no leadership to transfer', async () => {
+  const test = await new TestQuorum(3).startAll();
+  const first = test.leaderId as number;
+  await test.quorum.transferLeadership((first % 3) + 1, ELECTION_MS);
+  await test.clock.advance(ELECTION_MS);
+  assert.is(test.leaderId, first);
+  await test.quorum.close();
+});
+
 test.run();
