@@ -106,6 +106,7 @@ test('a move is cancelled, and an election, but no dry run, restores a leader on
       throttleBytesPerSecond: 1,
     });
     const cancelled = [{ topic: 'u', partition: 0, before: [other], after: [leader] }];
+    assert.is(await run('reassign', 't', '--cancel', '--json'), '');
     assert.equal(linesOf(await run('reassign', '--cancel', '--json')), cancelled);
     assert.equal(await cluster.admin.listReassignments(), []);
 

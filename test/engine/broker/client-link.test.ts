@@ -231,6 +231,25 @@ test('a follower whose log starts after deleted records knows the producers of t
     assert.equal(outcomes, [1, 2]);
   }));
 
+test('more offset lookups than the channel holds responses are all served', () =>
+  withBrokers({ count: 1 }, async (brokers) => {
+    const partitionId = brokers.addPartition();
+    const client = new Client(brokers, partitionId);
+    const request = { partitionId, timestamp: 0, epoch: EPOCH, fromAnyReplica: false, timeoutMs: 1_000 };
+    const errors: string[] = [];
+    for (let n = 0; n < 4_000; n++) {
+      client.link.offsetForTime(
+        { ...request, isolation: 'read_uncommitted' },
+        ({ error }) => errors.push(error),
+        assert.not,
+      );
+      // The client takes nothing meanwhile, so the broker fills the channel.
+      if (n % 100 === 0) await brokers.settle();
+    }
+    for (let n = 0; n < 100; n++) client.take();
+    assert.equal(errors, Array(4_000).fill('NONE'));
+  }));
+
 test('responses that are larger than a frame wait for space in the channel, and arrive whole', () =>
   withBrokers({ count: 1, ringCapacity: 1 << 18 }, async (brokers) => {
     const partitionId = brokers.addPartition();
