@@ -23,7 +23,7 @@ const EXPIRY_MS = 100;
 /** More than the header of a frame in a ring or a channel. */
 const RING_FRAME_BYTES = 64;
 
-/** The errors after which a producer tries again. */
+/** The errors after which the scripted transactional clients try again. */
 export const RETRIED: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
   'BROKER_FAILED',
   'KAFKA_STORAGE_ERROR',

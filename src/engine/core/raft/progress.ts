@@ -110,7 +110,7 @@ export class Progress {
 
   /** The peer has everything up to `index`. Responses may be reordered and duplicated. */
   onMatched(index: number, nowMs: number): void {
-    // A stale response must not end a probe: each would send all entries in flight again, and cause more of them.
+    // A stale response must not end a probe. The leader would resend its entries, and get more stale responses.
     if (index < this.#match) return;
     if (index > this.#match) this.#progressMs = nowMs;
     this.#match = index;
