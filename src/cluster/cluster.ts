@@ -35,7 +35,12 @@ import { keepProcessAlive, withTimeout } from '../engine/platform/timers.ts';
 import type { AdminRequest } from '../engine/shared/admin-requests.ts';
 import { AttachServer, type ClusterHandle } from '../engine/shared/attach-channel.ts';
 import type { TopicResponse } from '../engine/shared/client-messages.ts';
-import type { ClusterView, CredentialRequest } from '../engine/shared/control-messages.ts';
+import type {
+  ChallengeRequest,
+  ClusterView,
+  LoginAttempt,
+  LoginId,
+} from '../engine/shared/control-messages.ts';
 import type { Consumer } from '../groups/client/consumer.ts';
 import type { ConsumerOptions } from '../groups/client/consumer-options.ts';
 import {
@@ -463,8 +468,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
       asksForLogin: listen?.users !== undefined,
       asksForCertificate: listen !== undefined && requiresClientCertificate(listen),
       config: this.config,
-      credentialOf: async (user) =>
-        (await this.#requests.users()).credentialOf({ user, mechanism: undefined }),
+      authenticator: await this.#requests.users(),
       acls: () => this.#coordinator.image.acls(),
     });
     server.serve(this, login);
@@ -596,8 +600,12 @@ export class Cluster extends EventEmitter<ClusterEvents> {
         const { client, broker } = argument as { client: number; broker: number };
         return this.#coordinator.attachments.link(client, broker);
       }
-      case 'credential':
-        return this.#requests.users().then((users) => users.credentialOf(argument as CredentialRequest));
+      case 'challenge':
+        return this.#requests.users().then((users) => users.challengeFor(argument as ChallengeRequest));
+      case 'login':
+        return this.#requests.users().then((users) => users.logIn(argument as LoginAttempt));
+      case 'cancel-login':
+        return this.#requests.users().then((users) => users.cancelLogin(argument as LoginId));
       default:
         return this.#handleRequest(request, argument);
     }

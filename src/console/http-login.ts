@@ -1,20 +1,14 @@
 // Logs readers of the page in, as brokers do with their clients: with a password, a certificate, or not at
 // all.
-import { createHash } from 'node:crypto';
 import type { IncomingMessage } from 'node:http';
+import type { Socket } from 'node:net';
 import type { TLSSocket } from 'node:tls';
 import type { ClusterConfigDescription } from '../engine/common/cluster-config.ts';
-import type { ScramCredential } from '../engine/common/types.ts';
 import { type Acl, CLUSTER_RESOURCE } from '../engine/core/access/acl.ts';
 import { Authorizer, authorizerSettings } from '../engine/core/access/authorizer.ts';
-import { systemClock } from '../engine/platform/clock.ts';
+import { newUuid } from '../engine/platform/random.ts';
 import { subjectOf } from '../engine/platform/tcp-server.ts';
-import { FAILURE_DELAY_MS, FailedLogins } from '../kafka/security/failed-logins.ts';
-import { verifyPassword } from '../kafka/security/scram.ts';
-
-/** Browsers send the password with each request. It is checked again after this time. */
-const LOGIN_CACHE_MS = 60_000;
-const MAX_CACHED_LOGINS = 1_000;
+import type { Authenticator } from '../engine/shared/control-messages.ts';
 
 /** What logins need from their cluster. */
 export interface HttpLoginHost {
@@ -23,15 +17,12 @@ export interface HttpLoginHost {
   /** Whether readers need a certificate. */
   readonly asksForCertificate: boolean;
   readonly config: ClusterConfigDescription;
-  credentialOf(user: string): Promise<ScramCredential>;
+  readonly authenticator: Authenticator;
   acls(): readonly Acl[];
 }
 
 export class HttpLogin {
   readonly #host: HttpLoginHost;
-  readonly #failures = new FailedLogins();
-  /** Maps the hash of what a browser has sent to the time until which its login counts. */
-  readonly #known = new Map<string, number>();
 
   constructor(host: HttpLoginHost) {
     this.#host = host;
@@ -51,7 +42,7 @@ export class HttpLogin {
     const subject = asksForCertificate ? subjectOf(socket as TLSSocket) : undefined;
     if (asksForCertificate && subject === undefined) return undefined;
     if (!asksForLogin) return `User:${subject ?? 'ANONYMOUS'}`;
-    const user = await this.#userOf(headers.authorization, socket.remoteAddress ?? '');
+    const user = await this.#userOf(headers.authorization, socket);
     return user && `User:${user}`;
   }
 
@@ -66,29 +57,22 @@ export class HttpLogin {
     return authorizer.allows(principal, host, operation, 'cluster', CLUSTER_RESOURCE);
   }
 
-  /** Checks the header `authorization`, given as `sent`. Returns the user. */
-  async #userOf(sent: string | undefined, address: string): Promise<string | undefined> {
-    const encoded = encodedIn(sent);
-    if (encoded === undefined) return undefined;
-    const hash = createHash('sha256').update(encoded).digest('base64');
-    const beganAtMs = systemClock.nowMs();
-    const [user, password] = partsOf(encoded);
-    if ((this.#known.get(hash) ?? 0) > beganAtMs) return user;
-    const isBlocked = (): boolean => this.#failures.isBlocked(address, user, beganAtMs);
-    if (user !== undefined && !isBlocked()) {
-      const isValid = await verifyPassword(await this.#host.credentialOf(user), password);
-      // Many requests may have begun before the first one failed, so check the failures again.
-      if (isValid && !isBlocked()) {
-        if (this.#known.size >= MAX_CACHED_LOGINS) this.#known.clear();
-        this.#known.set(hash, beganAtMs + LOGIN_CACHE_MS);
-        this.#failures.succeeded(address, user);
-        return user;
-      }
-      if (!isBlocked()) this.#failures.add(address, user, beganAtMs);
+  /**
+   * Checks the header `authorization`, given as `sent`. Returns the user. Results are not cached: a right guess
+   * would skip the wait of the wrong ones, so an attacker would not have to wait at all.
+   */
+  async #userOf(sent: string | undefined, socket: Socket): Promise<string | undefined> {
+    const [user, secret] = partsOf(encodedIn(sent) ?? '');
+    if (user === undefined) return undefined;
+    const { authenticator } = this.#host;
+    const attempt = { user, id: newUuid(), source: `/${socket.remoteAddress}`, secret };
+    const cancel = (): void => authenticator.cancelLogin(attempt);
+    socket.once('close', cancel);
+    try {
+      return (await authenticator.logIn(attempt)) === undefined ? undefined : user;
+    } finally {
+      socket.off('close', cancel);
     }
-    const restMs = Math.max(0, beganAtMs + FAILURE_DELAY_MS - systemClock.nowMs());
-    await new Promise<void>((resolve) => systemClock.schedule(restMs, resolve));
-    return undefined;
   }
 }
 

@@ -1,21 +1,25 @@
 // Clients that log in with SASL: those of others with their own code, and ours where a test needs single messages.
 // time limit: 120 s
+import { once } from 'node:events';
+import { connect as connectSocket } from 'node:net';
 import { join } from 'node:path';
 import { Admin } from '@platformatic/kafka';
 import type { KafkaConfig } from 'kafkajs';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { errorNumber } from '../../src/engine/common/errors.ts';
+import { GUESS_INTERVAL_MS } from '../../src/engine/common/limits.ts';
 import { Cluster, connect } from '../../src/index.ts';
 import { saslAuthenticate, saslHandshake } from '../../src/kafka/protocol/access.ts';
 import { apiVersions } from '../../src/kafka/protocol/cluster.ts';
 import { metadata } from '../../src/kafka/protocol/topics.ts';
 import { METADATA_LOG, tidemark } from '../cli/fixtures.ts';
 import { valuesOf } from '../cluster/helpers.ts';
+import { send } from '../console/fixtures.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { newKafka } from '../tools/kafkajs.ts';
 import { LONG_SESSION, until, withCluster } from './fixtures.ts';
-import { WireClient } from './wire-client.ts';
+import { encodeRequest, WireClient } from './wire-client.ts';
 
 process.env.KAFKAJS_NO_PARTITIONER_WARNING = '1';
 const password = 'p=ss,wörd';
@@ -87,6 +91,76 @@ test('a wrong password and an unknown user get the same response, after the same
     assert.is(unknown.errorCode, known.errorCode);
     assert.is(unknown.errorMessage, known.errorMessage);
     for (const { tookMs } of responses) assert.ok(tookMs >= 195, `${tookMs} ms`);
+  }));
+
+/** Logs in with PLAIN on a new connection, and resolves to the error code. */
+async function tryPassword(address: string, user: string, secret: string): Promise<number> {
+  const client = await WireClient.connect(address);
+  await client.ask(saslHandshake, 1, { mechanism: 'PLAIN' });
+  const { errorCode } = await client.ask(saslAuthenticate, 2, {
+    authBytes: Buffer.from(`\0${user}\0${secret}`),
+  });
+  await client.close();
+  return errorCode;
+}
+
+const basic = (login: string): string => `Basic ${Buffer.from(login).toString('base64')}`;
+
+async function tryConsole({ httpAddress }: Cluster, login: string): Promise<number> {
+  return (await send(`${httpAddress}/metrics`, { headers: { authorization: basic(login) } })).status;
+}
+
+test('brokers and the console share one limit on guesses', () =>
+  withCluster({ ...options, brokers: 2, http: { port: 0 } }, async (cluster) => {
+    const beganAtMs = performance.now();
+    const results = await Promise.all([
+      ...cluster.addresses.map((address) => tryPassword(address, 'alice', 'wrong')),
+      tryConsole(cluster, 'alice:wrong'),
+    ]);
+    const failed = errorNumber('SASL_AUTHENTICATION_FAILED');
+    assert.equal(results, [failed, failed, 401]);
+    assert.ok(performance.now() - beganAtMs >= 2 * GUESS_INTERVAL_MS);
+  }));
+
+test('in the console, a password that was right before waits like a wrong one', () =>
+  withCluster({ ...options, http: { port: 0 } }, async (cluster) => {
+    assert.is(await tryConsole(cluster, `alice:${password}`), 200);
+    const beganAtMs = performance.now();
+    assert.is(await tryConsole(cluster, 'alice:wrong'), 401);
+    assert.is(await tryConsole(cluster, `alice:${password}`), 200);
+    assert.ok(performance.now() - beganAtMs >= GUESS_INTERVAL_MS);
+  }));
+
+test('wrong logins under a hundred names do not lock out the users of that address', () =>
+  withCluster({ ...options, http: { port: 0 } }, async (cluster) => {
+    const [address] = cluster.addresses;
+    const names = Array.from({ length: 100 }, (_, n) => `invented${n}`);
+    await Promise.all(
+      names.flatMap((name) => [tryPassword(address, name, 'wrong'), tryConsole(cluster, `${name}:wrong`)]),
+    );
+    assert.is(await tryPassword(address, 'alice', password), 0);
+    assert.is(await tryConsole(cluster, `alice:${password}`), 200);
+  }));
+
+test('guesses whose clients have hung up do not keep the user waiting', () =>
+  withCluster({ ...options, http: { port: 0 } }, async (cluster) => {
+    const [address] = cluster.addresses;
+    const { hostname, port } = new URL(cluster.httpAddress ?? '');
+    // The guesses of either kind would take longer than a login may.
+    const hangUps = Array.from({ length: 50 }, async () => {
+      const client = await WireClient.connect(address);
+      await client.ask(saslHandshake, 1, { mechanism: 'PLAIN' });
+      client.socket.write(encodeRequest(saslAuthenticate, 2, { authBytes: Buffer.from('\0alice\0wrong') }));
+      const browser = connectSocket(Number(port), hostname).resume();
+      browser.end(`GET / HTTP/1.1\r\nHost: ${hostname}\r\nAuthorization: ${basic('alice:wrong')}\r\n\r\n`);
+      await once(browser, 'close');
+      return client;
+    });
+    const clients = await Promise.all(hangUps);
+    // The broker has served the guesses by the time that a later login is done.
+    await tryPassword(address, 'nobody', 'wrong');
+    await Promise.all(clients.map((client) => client.close()));
+    assert.is(await tryPassword(address, 'alice', password), 0);
   }));
 
 test('before the login a broker says what it serves, and nothing else', () =>

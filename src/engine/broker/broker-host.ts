@@ -1,5 +1,5 @@
 import type { Kernels } from '../../../native-free/kernels/index.ts';
-import type { BrokerEndpoint, ScramCredential } from '../common/types.ts';
+import type { BrokerEndpoint } from '../common/types.ts';
 import type { Replica } from '../core/replication/replica.ts';
 import type { Disk } from '../log/files/disk.ts';
 import type { Clock } from '../platform/ports.ts';
@@ -9,10 +9,10 @@ import type { ArenaView } from '../shared/arena.ts';
 import type { ClusterHandle } from '../shared/attach-channel.ts';
 import type { RequestType } from '../shared/client-requests.ts';
 import type {
+  Authenticator,
   BrokerLogDir,
   BrokerNotification,
   BrokerThreadData,
-  CredentialRequest,
   DeletedRecords,
   ListenAddress,
   ListenResult,
@@ -157,11 +157,7 @@ export interface BrokerEnvironment {
 }
 
 export interface BrokerMetadataCache extends MetadataCache {
-  /**
-   * Resolves to a user's stored credential. An unknown user gets a decoy, so that a login does not reveal
-   * which users exist.
-   */
-  credentialOf(request: CredentialRequest): Promise<ScramCredential>;
+  readonly authenticator: Authenticator;
   /** Replaces the whole list of brokers. */
   advertise(endpoints: readonly BrokerEndpoint[]): void;
   close(): void;

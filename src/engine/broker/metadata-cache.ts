@@ -1,5 +1,5 @@
 import type { ClusterConfigDescription } from '../common/cluster-config.ts';
-import type { BrokerEndpoint, ScramCredential } from '../common/types.ts';
+import type { BrokerEndpoint } from '../common/types.ts';
 import { Authorizer, authorizerSettings } from '../core/access/authorizer.ts';
 import type { AdminRequest } from '../shared/admin-requests.ts';
 import { AttachClient, type ChannelPlatform, type ClusterHandle } from '../shared/attach-channel.ts';
@@ -10,7 +10,7 @@ import {
   type TopicResponse,
   withChange,
 } from '../shared/client-messages.ts';
-import type { AccessRules, ClusterView, CredentialRequest } from '../shared/control-messages.ts';
+import type { AccessRules, Authenticator, ClusterView, ScramChallenge } from '../shared/control-messages.ts';
 import type { BrokerMetadataCache } from './broker-host.ts';
 
 /**
@@ -24,6 +24,11 @@ export class ThreadMetadataCache implements BrokerMetadataCache {
   readonly topics = new Map<string, TopicInfo>();
   partitionCount = 0;
   authorizer = new Authorizer([], authorizerSettings({}));
+  readonly authenticator: Authenticator = {
+    challengeFor: (request) => this.#channel.request('challenge', request) as Promise<ScramChallenge>,
+    logIn: (attempt) => this.#channel.request('login', attempt) as Promise<string | undefined>,
+    cancelLogin: (login) => void this.#channel.request('cancel-login', login).catch(() => undefined),
+  };
   readonly #channel: AttachClient;
   readonly #namesById = new Map<string, string>();
   /** Notifications that arrive before the initial view, which may already contain their changes. */
@@ -83,10 +88,6 @@ export class ThreadMetadataCache implements BrokerMetadataCache {
 
   newProducer(): Promise<NewProducer> {
     return this.#channel.request('producer-id', undefined) as Promise<NewProducer>;
-  }
-
-  credentialOf(request: CredentialRequest): Promise<ScramCredential> {
-    return this.#channel.request('credential', request) as Promise<ScramCredential>;
   }
 
   close(): void {

@@ -221,6 +221,9 @@ export const BUFFER_POOL_BYTES = 16 * MIB;
 /** Buffered bytes over all connections of a broker. */
 export const LISTENER_BUFFER_BYTES = 256 * MIB;
 
+/** After a wrong password, the same user's next login waits this long. Clients wait ten seconds for a login. */
+export const GUESS_INTERVAL_MS = 1_000;
+
 /** Each connection takes tens of kilobytes and a file descriptor. */
 export const MAX_CONNECTIONS = 2_000;
 

@@ -8,6 +8,7 @@ import type {
   GroupSettings,
   PartitionInfo,
   ReplicaFetchSettings,
+  ScramCredential,
   ScramMechanism,
   TransactionSettings,
 } from '../common/types.ts';
@@ -338,14 +339,45 @@ export interface ListenAddress {
   readonly maxConnections?: number;
 }
 
-/**
- * Sent to the main thread when a client logs in. The response is a ScramCredential even if there is no such
- * user.
- */
-export interface CredentialRequest {
+/** Checks the logins of all brokers. Only the main thread has the credentials. */
+export interface Authenticator {
+  /** An unknown user gets a decoy, so that a login does not reveal which users exist. */
+  challengeFor(request: ChallengeRequest): Promise<ScramChallenge>;
+  /**
+   * Resolves to the last SASL message for the client, which is empty for a password, or to undefined if the
+   * login fails. Waits if other logins of this user have failed.
+   */
+  logIn(attempt: LoginAttempt): Promise<string | undefined>;
+  /** Call this if the client leaves while logIn() waits, which then rejects. */
+  cancelLogin(login: LoginId): void;
+}
+
+export interface ChallengeRequest {
   readonly user: string;
-  /** Undefined: any mechanism that the user has. */
-  readonly mechanism: ScramMechanism | undefined;
+  readonly mechanism: ScramMechanism;
+}
+
+export type ScramChallenge = Pick<ScramCredential, 'salt' | 'iterations'>;
+
+export interface ScramProof {
+  readonly mechanism: ScramMechanism;
+  /** The messages that the client has signed. */
+  readonly authMessage: string;
+  /** In base64. */
+  readonly clientProof: string;
+}
+
+export interface LoginId {
+  readonly user: string;
+  /** Unique in the cluster. */
+  readonly id: string;
+}
+
+export interface LoginAttempt extends LoginId {
+  /** Where the login comes from, such as '/10.0.0.1'. Logins from a source that has failed wait for the others. */
+  readonly source: string;
+  /** A password, or a proof that the client knows it. */
+  readonly secret: string | ScramProof;
 }
 
 /** The port on which a broker listens, or the system's error code if it cannot. */

@@ -20,7 +20,6 @@ import type { ClientLimits } from '../../engine/shared/measurements.ts';
 import { type Services, serveRequest } from '../../rpc/broker/requests.ts';
 import { MalformedMessageError } from '../../rpc/protocol/schema/reader.ts';
 import type { FrameError } from '../protocol/frames.ts';
-import { FailedLogins } from '../security/failed-logins.ts';
 import { BatchChecks } from './api/batch-checks.ts';
 import { Login, type LoginHost } from './api/login.ts';
 import { remoteHandlers, type SharedServices } from './api/remote-handlers.ts';
@@ -77,10 +76,9 @@ export class Listener implements ClientConnection, ConnectionOwner {
     if (requiresLogin)
       this.#logins = {
         clock: this.#broker.clock,
-        credentialOf: (user, mechanism) => this.cluster.credentialOf({ user, mechanism }),
+        authenticator: this.cluster.authenticator,
         newNonce: this.#newNonce,
         sessionMs: Number(this.cluster.config['connections.max.reauth.ms']?.value ?? 0),
-        failures: new FailedLogins(),
         onRejected: (clientHost, message) => this.#warn(`login ${clientHost}`, clientHost, message),
       };
     try {

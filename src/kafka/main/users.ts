@@ -4,18 +4,35 @@ import { TidemarkError } from '../../engine/common/errors.ts';
 import type { ScramCredential, ScramMechanism } from '../../engine/common/types.ts';
 import type { Coordinator } from '../../engine/coordinator/coordinator.ts';
 import type { UserChange, UserDescription } from '../../engine/shared/admin-requests.ts';
-import type { CredentialRequest } from '../../engine/shared/control-messages.ts';
-import { credentialOf, MIN_ITERATIONS, saltPassword, scramMechanisms } from '../security/scram.ts';
+import type {
+  Authenticator,
+  ChallengeRequest,
+  LoginAttempt,
+  LoginId,
+  ScramChallenge,
+} from '../../engine/shared/control-messages.ts';
+import {
+  credentialOf,
+  MIN_ITERATIONS,
+  saltPassword,
+  scramMechanisms,
+  verifyPassword,
+  verifyProof,
+} from '../security/scram.ts';
+import { LoginThrottle } from './login-throttle.ts';
 
 const SALT_BYTES = 16;
 
-export class Users {
+/** Checks the passwords for all brokers and the HTTP server, so that they share one throttle. */
+export class Users implements Authenticator {
   readonly #coordinator: Coordinator;
+  readonly #throttle: LoginThrottle;
   /** The credentials from `listen.users`. They override those in the metadata. */
   #configured: ReadonlyMap<string, readonly ScramCredential[]> = new Map();
 
   constructor(coordinator: Coordinator) {
     this.#coordinator = coordinator;
+    this.#throttle = new LoginThrottle(coordinator.platform.clock);
   }
 
   /** Sets the users of `listen.users`. They are not stored, so the next start may name others. */
@@ -31,13 +48,24 @@ export class Users {
     this.#configured = new Map(await Promise.all(configured));
   }
 
-  /** For an unknown user, returns a decoy credential that no password matches. */
-  credentialOf({ user, mechanism }: CredentialRequest): ScramCredential {
-    const own = this.#credentialsOf(user);
-    const known = mechanism === undefined ? own[0] : own.find((each) => each.mechanism === mechanism);
+  async challengeFor({ user, mechanism }: ChallengeRequest): Promise<ScramChallenge> {
     // The decoy is always computed. Otherwise the response time would reveal which users exist.
-    const decoy = this.#decoy(user, mechanism ?? 'SCRAM-SHA-256');
-    return known ?? decoy;
+    const decoy = { salt: this.#saltOf(user, mechanism).toString('base64'), iterations: MIN_ITERATIONS };
+    const { salt, iterations } = this.#credentialOf(user, mechanism) ?? decoy;
+    return { salt, iterations };
+  }
+
+  logIn({ user, id, source, secret }: LoginAttempt): Promise<string | undefined> {
+    return this.#throttle.run({ user, id }, source, async () => {
+      if (typeof secret === 'string')
+        return (await verifyPassword(this.#credentialsOf(user).at(0), secret)) ? '' : undefined;
+      const credential = this.#credentialOf(user, secret.mechanism);
+      return credential && verifyProof(credential, secret);
+    });
+  }
+
+  cancelLogin(login: LoginId): void {
+    this.#throttle.cancel(login);
   }
 
   /** Describes these users, or all by default. Users that do not exist have no credentials. */
@@ -65,12 +93,8 @@ export class Users {
     return this.#configured.get(user) ?? this.#coordinator.image.user(user);
   }
 
-  #decoy(user: string, mechanism: ScramMechanism): ScramCredential {
-    // This must not be the hash of any known key. Otherwise an attacker who learned the secret could log in
-    // as an unknown user.
-    const key = this.#secretOf('keys', user, mechanism).toString('base64');
-    const salt = this.#saltOf(user, mechanism).toString('base64');
-    return { mechanism, salt, iterations: MIN_ITERATIONS, storedKey: key, serverKey: key };
+  #credentialOf(user: string, mechanism: ScramMechanism): ScramCredential | undefined {
+    return this.#credentialsOf(user).find((each) => each.mechanism === mechanism);
   }
 
   /**
@@ -78,10 +102,7 @@ export class Users {
    * not exist.
    */
   #saltOf(user: string, mechanism: ScramMechanism): Buffer {
-    return this.#secretOf('salt', user, mechanism).subarray(0, SALT_BYTES);
-  }
-
-  #secretOf(use: string, user: string, mechanism: ScramMechanism): Buffer {
-    return createHmac('sha512', this.#coordinator.secret).update(`${use} ${mechanism} ${user}`).digest();
+    const hmac = createHmac('sha512', this.#coordinator.secret).update(`salt ${mechanism} ${user}`);
+    return hmac.digest().subarray(0, SALT_BYTES);
   }
 }

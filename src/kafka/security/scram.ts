@@ -1,5 +1,6 @@
 // SCRAM (RFC 5802) as Kafka uses it: the credentials that a server stores, and the messages of both sides.
 import type { ScramCredential, ScramMechanism } from '../../engine/common/types.ts';
+import type { ScramChallenge, ScramProof } from '../../engine/shared/control-messages.ts';
 
 /** Loaded at the first login, because most brokers never need it. */
 const crypto = (): typeof import('node:crypto') => process.getBuiltinModule('node:crypto');
@@ -68,10 +69,11 @@ let lastCheck: Promise<unknown> = Promise.resolve();
 
 /**
  * Checks run one at a time. Otherwise unauthenticated clients could start thousands of them, and occupy the
- * thread pool that writes the brokers' files.
+ * thread pool that writes the brokers' files. The check for an unknown user waits like any other, but hashes
+ * nothing, so that invented names delay nobody.
  */
-export function verifyPassword(credential: ScramCredential, password: string): Promise<boolean> {
-  const checked = lastCheck.then(() => check(credential, password));
+export function verifyPassword(credential: ScramCredential | undefined, password: string): Promise<boolean> {
+  const checked = lastCheck.then(() => credential !== undefined && check(credential, password));
   lastCheck = checked.catch(() => undefined);
   return checked;
 }
@@ -108,35 +110,47 @@ export class ScramServer {
   readonly first: string;
   readonly #client: ClientFirst;
   readonly #nonce: string;
-  readonly #credential: ScramCredential;
+  readonly #mechanism: ScramMechanism;
 
-  constructor(client: ClientFirst, credential: ScramCredential, nonce: string) {
+  constructor(
+    mechanism: ScramMechanism,
+    client: ClientFirst,
+    { salt, iterations }: ScramChallenge,
+    nonce: string,
+  ) {
+    this.#mechanism = mechanism;
     this.#client = client;
-    this.#credential = credential;
     this.#nonce = client.nonce + nonce;
-    this.first = `r=${this.#nonce},s=${credential.salt},i=${credential.iterations}`;
+    this.first = `r=${this.#nonce},s=${salt},i=${iterations}`;
   }
 
   get user(): string {
     return this.#client.user;
   }
 
-  /**
-   * Checks the client-final message. Returns the server-final message, which proves that the server knows the
-   * user, or undefined if the password is wrong.
-   */
-  finish(message: string): string | undefined {
-    const { mechanism, storedKey, serverKey } = this.#credential;
-    const [, withoutProof, binding, nonce, proof] = CLIENT_FINAL.exec(message) ?? [];
+  /** Reads the client-final message. */
+  readProof(message: string): ScramProof {
+    const [, withoutProof, binding, nonce, clientProof] = CLIENT_FINAL.exec(message) ?? [];
     const header = Buffer.from(this.#client.header).toString('base64');
-    if (proof === undefined || binding !== header || nonce !== this.#nonce)
+    if (clientProof === undefined || binding !== header || nonce !== this.#nonce)
       throw new ScramError('The last SCRAM message of the client is malformed.');
     const authMessage = `${this.#client.bare},${this.first},${withoutProof}`;
-    const signature = hmac(mechanism, Buffer.from(storedKey, 'base64'), authMessage);
-    const clientKey = xor(Buffer.from(proof, 'base64'), signature);
-    if (!safeEqual(hashOf(mechanism, clientKey).toString('base64'), storedKey)) return undefined;
-    return `v=${hmac(mechanism, Buffer.from(serverKey, 'base64'), authMessage).toString('base64')}`;
+    return { mechanism: this.#mechanism, authMessage, clientProof };
   }
+}
+
+/**
+ * Returns the server-final message, which proves that the server knows the user, or undefined if the password is
+ * wrong.
+ */
+export function verifyProof(
+  { mechanism, storedKey, serverKey }: ScramCredential,
+  { authMessage, clientProof }: ScramProof,
+): string | undefined {
+  const signature = hmac(mechanism, Buffer.from(storedKey, 'base64'), authMessage);
+  const clientKey = xor(Buffer.from(clientProof, 'base64'), signature);
+  if (!safeEqual(hashOf(mechanism, clientKey).toString('base64'), storedKey)) return undefined;
+  return `v=${hmac(mechanism, Buffer.from(serverKey, 'base64'), authMessage).toString('base64')}`;
 }
 
 /** The client's side of a login. */

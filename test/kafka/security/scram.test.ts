@@ -9,6 +9,7 @@ import {
   ScramServer,
   saltPassword,
   verifyPassword,
+  verifyProof,
 } from '../../../src/kafka/security/scram.ts';
 
 test('both sides say what the example of RFC 7677 says', async () => {
@@ -17,12 +18,17 @@ test('both sides say what the example of RFC 7677 says', async () => {
   const credential = credentialOf('SCRAM-SHA-256', salted, salt, 4_096);
   const client = new ScramClient('SCRAM-SHA-256', 'user', 'pencil', 'rOprNGfwEbeRWgbNEkqO');
   assert.is(client.first, 'n,,n=user,r=rOprNGfwEbeRWgbNEkqO');
-  const server = new ScramServer(readClientFirst(client.first), credential, '%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0');
+  const server = new ScramServer(
+    'SCRAM-SHA-256',
+    readClientFirst(client.first),
+    credential,
+    '%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0',
+  );
   const nonce = 'rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0';
   assert.is(server.first, `r=${nonce},s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096`);
   const final = await client.prove(server.first);
   assert.is(final, `c=biws,r=${nonce},p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=`);
-  const proof = server.finish(final) as string;
+  const proof = verifyProof(credential, server.readProof(final)) as string;
   assert.is(proof, 'v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=');
   assert.is(client.verifyServer(proof), true);
   assert.is(client.verifyServer('v=AAAA'), false);
@@ -52,6 +58,12 @@ test('many checks of passwords leave the threads of the process to others', asyn
   await promisify(randomBytes)(1);
   assert.ok(checked < 100, `${checked} checks came first`);
   assert.equal((await Promise.all(checks)).indexOf(true), 7);
+});
+
+test('invented names do not delay the check of a password', async () => {
+  const checks = Array.from({ length: 200 }, () => verifyPassword(undefined, 'guess'));
+  const nextIteration = new Promise((resolve) => setImmediate(resolve));
+  assert.equal(await Promise.race([Promise.all(checks), nextIteration]), Array(200).fill(false));
 });
 
 test.run();

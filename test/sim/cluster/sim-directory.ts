@@ -81,7 +81,7 @@ export class SimDirectory implements BrokerMetadataCache {
     return this.#request('provide', () => this.#coordinator.provisioner.getOrCreate(name));
   }
 
-  credentialOf(): Promise<never> {
+  get authenticator(): never {
     throw new Error('no client logs in to the simulated cluster');
   }
 

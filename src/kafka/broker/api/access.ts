@@ -50,8 +50,11 @@ const saslAuthenticateHandler = handler(
       respond({ errorCode: errorNumber('ILLEGAL_SASL_STATE'), errorMessage });
       return;
     }
+    const cancel = (): void => login.cancel();
+    client.waits.add(cancel);
     const authenticate = async (): Promise<void> => {
       const { error, message, bytes, lifetimeMs } = await login.authenticate(authBytes);
+      client.waits.delete(cancel);
       respond({
         errorCode: errorNumber(error),
         errorMessage: message,
@@ -61,7 +64,7 @@ const saslAuthenticateHandler = handler(
       if (error !== 'NONE') client.end();
     };
     authenticate().catch((error) => {
-      // The main thread did not respond. Clients retry after a disconnect, whereas an error would be final.
+      // The login has waited too long. Clients retry after a disconnect, whereas an error would be final.
       if (error instanceof TidemarkError) client.end();
       else onError(error);
     });

@@ -1,17 +1,11 @@
 // SASL authentication with PLAIN or SCRAM.
 import type { ErrorCode } from '../../../engine/common/errors.ts';
-import type { ScramCredential, ScramMechanism } from '../../../engine/common/types.ts';
+import type { ScramMechanism } from '../../../engine/common/types.ts';
+import type { Authenticator, LoginAttempt, LoginId } from '../../../engine/shared/control-messages.ts';
 import type { Api } from '../../../rpc/protocol/schema/message.ts';
 import { saslAuthenticate, saslHandshake } from '../../protocol/access.ts';
 import { apiVersions } from '../../protocol/cluster.ts';
-import { FAILURE_DELAY_MS, type FailedLogins } from '../../security/failed-logins.ts';
-import {
-  readClientFirst,
-  ScramError,
-  ScramServer,
-  scramMechanisms,
-  verifyPassword,
-} from '../../security/scram.ts';
+import { readClientFirst, ScramError, ScramServer, scramMechanisms } from '../../security/scram.ts';
 
 type Mechanism = 'PLAIN' | ScramMechanism;
 const mechanisms: readonly Mechanism[] = ['PLAIN', ...scramMechanisms];
@@ -23,18 +17,18 @@ const UNAUTHENTICATED_APIS: ReadonlySet<number> = new Set([
   saslAuthenticate.key,
 ]);
 const MAX_NAME_LENGTH = 255;
+/**
+ * The source of logins on connections that have logged in before. An attacker who shares their address cannot
+ * queue guesses in front of them.
+ */
+const REAUTHENTICATION = 'reauthentication';
 
 export interface LoginHost {
-  readonly clock: { nowMs(): number; schedule(delayMs: number, callback: () => void): () => void };
-  /**
-   * Returns a user's credential for a mechanism, or any of the user's credentials if no mechanism is given.
-   * For an unknown user, returns a credential that no password matches.
-   */
-  credentialOf(user: string, mechanism: ScramMechanism | undefined): Promise<ScramCredential>;
+  readonly clock: { nowMs(): number };
+  readonly authenticator: Authenticator;
   newNonce(): string;
   /** The time after which a client must reauthenticate, or 0 for never. */
   readonly sessionMs: number;
-  readonly failures: FailedLogins;
   /** The message does not name the user, because people type passwords there by mistake. */
   onRejected(clientHost: string, message: string): void;
 }
@@ -55,6 +49,8 @@ export class Login {
   #mechanism: Mechanism = 'PLAIN';
   /** Defined while a SCRAM challenge is outstanding. */
   #scram: ScramServer | undefined;
+  /** Defined while the authenticator has the login. */
+  #pending: LoginId | undefined;
   #user: string | undefined;
   #expiresAtMs = Number.POSITIVE_INFINITY;
 
@@ -88,8 +84,6 @@ export class Login {
 
   /** Handles the client's next SASL message. After a failure, the connection must be closed. */
   async authenticate(bytes: Uint8Array): Promise<LoginResponse> {
-    const { clock } = this.#host;
-    const startedAtMs = clock.nowMs();
     try {
       const response = await this.#evaluate(Buffer.from(bytes).toString());
       const lifetimeMs = this.#state === 'authenticated' ? this.#host.sessionMs : 0;
@@ -98,11 +92,14 @@ export class Login {
       if (!(error instanceof ScramError)) throw error;
       this.#state = 'failed';
       this.#host.onRejected(this.#clientHost, error.message);
-      const remainingMs = Math.max(0, startedAtMs + FAILURE_DELAY_MS - clock.nowMs());
-      await new Promise<void>((resolve) => clock.schedule(remainingMs, resolve));
       const code = error instanceof StateError ? 'ILLEGAL_SASL_STATE' : 'SASL_AUTHENTICATION_FAILED';
       return { error: code, message: error.message, bytes: Buffer.alloc(0), lifetimeMs: 0 };
     }
+  }
+
+  /** Call this if the connection closes during authenticate(), which may then reject. */
+  cancel(): void {
+    if (this.#pending !== undefined) this.#host.authenticator.cancelLogin(this.#pending);
   }
 
   async #evaluate(message: string): Promise<string> {
@@ -111,65 +108,48 @@ export class Login {
     // The client may send nothing else until it has the response.
     this.#state = 'failed';
     this.#scram = undefined;
-    if (scram !== undefined) return this.#finishScram(scram, message);
+    if (scram !== undefined) return this.#logIn(scram.user, scram.readProof(message));
     if (state !== 'started') throw new StateError('A login begins with SaslHandshake.');
-    if (this.#mechanism === 'PLAIN') return this.#checkPlain(message);
+    const mechanism = this.#mechanism;
+    if (mechanism === 'PLAIN') return this.#logIn(...readPlain(message));
     const client = readClientFirst(message);
-    // A blocked user gets a challenge like any other, and is rejected with its proof.
-    if (client.user.length > MAX_NAME_LENGTH) throw new ScramError(INVALID_CREDENTIALS);
-    const credential = await this.#host.credentialOf(client.user, this.#mechanism);
-    this.#scram = new ScramServer(client, credential, this.#host.newNonce());
+    this.#checkName(client.user);
+    const challenge = await this.#host.authenticator.challengeFor({ user: client.user, mechanism });
+    this.#scram = new ScramServer(mechanism, client, challenge, this.#host.newNonce());
     this.#state = 'challenged';
     return this.#scram.first;
   }
 
-  /** Checks a message with three parts: the user to act as (may be empty), the user, and the password. */
-  async #checkPlain(message: string): Promise<string> {
-    const [actsAs, user, password, ...rest] = message.split('\0');
-    if (!user || !password || rest.length > 0 || (actsAs !== '' && actsAs !== user))
-      throw new ScramError('The message for PLAIN must have a user and a password.');
-    this.#checkRateLimit(user);
-    const credential = await this.#host.credentialOf(user, undefined);
-    const isValid = await verifyPassword(credential, password);
-    // Many connections may have started a login before the first one failed, so check the failures again.
-    this.#checkRateLimit(user);
-    if (!isValid) this.#fail(user);
-    this.#succeed(user);
-    return '';
-  }
-
-  #finishScram(scram: ScramServer, message: string): string {
-    this.#checkRateLimit(scram.user);
-    const response = scram.finish(message);
-    if (response === undefined) this.#fail(scram.user);
-    this.#succeed(scram.user);
+  async #logIn(user: string, secret: LoginAttempt['secret']): Promise<string> {
+    this.#checkName(user);
+    const { authenticator, clock, sessionMs } = this.#host;
+    const source = this.#user === undefined ? this.#clientHost : REAUTHENTICATION;
+    this.#pending = { user, id: this.#host.newNonce() };
+    const response = await authenticator.logIn({ ...this.#pending, source, secret });
+    this.#pending = undefined;
+    if (response === undefined) throw new ScramError(INVALID_CREDENTIALS);
+    this.#user = user;
+    this.#state = 'authenticated';
+    if (sessionMs > 0) this.#expiresAtMs = clock.nowMs() + sessionMs;
     return response;
   }
 
-  #checkRateLimit(user: string): void {
-    const { failures, clock } = this.#host;
-    if (user.length > MAX_NAME_LENGTH || failures.isBlocked(this.#clientHost, user, clock.nowMs()))
-      throw new ScramError(INVALID_CREDENTIALS);
-  }
-
-  #fail(user: string): never {
-    this.#host.failures.add(this.#clientHost, user, this.#host.clock.nowMs());
-    throw new ScramError(INVALID_CREDENTIALS);
-  }
-
-  #succeed(user: string): void {
+  #checkName(user: string): void {
+    if (user.length > MAX_NAME_LENGTH) throw new ScramError(INVALID_CREDENTIALS);
     if (this.#user !== undefined && this.#user !== user)
       throw new ScramError('A connection cannot change its user. Open another one.');
-    const { clock, sessionMs } = this.#host;
-    this.#user = user;
-    this.#state = 'authenticated';
-    this.#host.failures.succeeded(this.#clientHost, user);
-    if (sessionMs > 0) this.#expiresAtMs = clock.nowMs() + sessionMs;
   }
 }
 
-/** Unknown and blocked users get the same message, so that a client cannot find out which users exist. */
-const INVALID_CREDENTIALS =
-  'The user or the password is wrong, or too many logins from this address have failed in the last minute.';
+/** Reads a message with three parts: the user to act as (may be empty), the user, and the password. */
+function readPlain(message: string): [user: string, password: string] {
+  const [actsAs, user, password, ...rest] = message.split('\0');
+  if (!user || !password || rest.length > 0 || (actsAs !== '' && actsAs !== user))
+    throw new ScramError('The message for PLAIN must have a user and a password.');
+  return [user, password];
+}
+
+/** Unknown users get the same message, so that a client cannot find out which users exist. */
+const INVALID_CREDENTIALS = 'The user or the password is wrong.';
 
 class StateError extends ScramError {}

@@ -2,39 +2,35 @@
 // time limit: 300 s
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { GUESS_INTERVAL_MS } from '../../../../src/engine/common/limits.ts';
 import { Login, type LoginHost } from '../../../../src/kafka/broker/api/login.ts';
+import { RESULT_DELAY_MS } from '../../../../src/kafka/main/login-throttle.ts';
 import { metadata } from '../../../../src/kafka/protocol/topics.ts';
-import { FailedLogins } from '../../../../src/kafka/security/failed-logins.ts';
-import { credentialOf, ScramClient, saltPassword } from '../../../../src/kafka/security/scram.ts';
+import { ScramClient } from '../../../../src/kafka/security/scram.ts';
+import { FakeClock } from '../../../engine/coordinator/environment-fixtures.ts';
 import { type Random, seededRandom } from '../../../engine/log/seeded-random.ts';
 import { SEED } from '../../../tools/seed.ts';
+import { newUsers, PASSWORD, timesOf } from '../../main/login-fixtures.ts';
 
 const LOGINS = Number(process.env.FRAMES ?? 3_000);
-const PASSWORD = 'right';
-const salt = Buffer.from('salt');
-const ITERATIONS = 4_096;
 
-/** Delays pass at once. */
-async function newHost(): Promise<LoginHost & { advance(ms: number): void }> {
-  let now = 0;
-  const salted = await saltPassword('SCRAM-SHA-256', PASSWORD, salt, ITERATIONS);
-  const credential = credentialOf('SCRAM-SHA-256', salted, salt, ITERATIONS);
+/** A clock on which delays pass at once. */
+const NO_DELAYS = {
+  nowMs: () => 0,
+  schedule: (_delayMs: number, callback: () => void): (() => void) => {
+    queueMicrotask(callback);
+    return () => undefined;
+  },
+};
+
+async function newHost(clock = NO_DELAYS): Promise<LoginHost> {
+  let nonces = 0;
   return {
-    clock: {
-      nowMs: () => now,
-      schedule: (_delayMs, callback) => {
-        queueMicrotask(callback);
-        return () => undefined;
-      },
-    },
-    credentialOf: async () => credential,
-    newNonce: () => `n${now++}`,
+    clock,
+    authenticator: await newUsers(clock),
+    newNonce: () => `n${nonces++}`,
     sessionMs: 0,
-    failures: new FailedLogins(),
     onRejected: () => undefined,
-    advance: (ms) => {
-      now += ms;
-    },
   };
 }
 
@@ -73,53 +69,53 @@ test(`${LOGINS} corrupt, replayed and disordered logins let no client in`, async
   }
 });
 
-test('after many failures a user is rejected from that address without a check, for a minute', async () => {
-  const host = await newHost();
-  const isLetIn = async (from: string, password: string): Promise<boolean> => {
-    const login = new Login(host, from);
-    login.start('PLAIN');
-    await login.authenticate(Buffer.from(`\0alice\0${password}`));
-    return login.user === 'alice';
-  };
-  for (let n = 0; n < 20; n++) assert.is(await isLetIn('/1', 'wrong'), false);
-  assert.is(await isLetIn('/1', PASSWORD), false);
-  assert.is(await isLetIn('/2', PASSWORD), true);
-  host.advance(60_000);
-  assert.is(await isLetIn('/1', PASSWORD), true);
-});
-
-/** Returns the responses to a SCRAM login with a wrong proof, without the challenge's bytes. */
-async function guess(host: LoginHost, from: string, user: string): Promise<unknown[]> {
-  const login = new Login(host, from);
-  login.start('SCRAM-SHA-256');
-  const { error, bytes } = await login.authenticate(Buffer.from(`n,,n=${user},r=c`));
-  const [nonce] = Buffer.from(bytes).toString().split(',');
-  const proof = Buffer.alloc(32).toString('base64');
-  return [error, await login.authenticate(Buffer.from(`c=biws,${nonce},p=${proof}`))];
+function sendPlain(login: Login, password: string, user = 'alice') {
+  login.start('PLAIN');
+  return login.authenticate(Buffer.from(`\0${user}\0${password}`));
 }
 
-test('logins under invented names do not reset the failures of a user', async () => {
-  const host = await newHost();
-  const isLetIn = async (from: string): Promise<boolean> => {
-    const login = new Login(host, from);
-    await logIn(login, PASSWORD);
-    return login.user === 'alice';
-  };
-  for (let n = 0; n < 20; n++) await guess(host, '/1', 'alice');
-  for (let n = 0; n < 10_100; n++) await guess(host, n % 2 === 0 ? '/1' : '/2', `invented${n}`);
-  assert.equal([await isLetIn('/1'), await isLetIn('/3')], [false, true]);
-  host.advance(60_000);
-  assert.is(await isLetIn('/1'), true);
+/** Sends a wrong proof. */
+async function guessWithScram(login: Login, mechanism: string, user = 'alice') {
+  login.start(mechanism);
+  const { bytes } = await login.authenticate(Buffer.from(`n,,n=${user},r=c`));
+  const [nonce] = Buffer.from(bytes).toString().split(',');
+  return login.authenticate(Buffer.from(`c=biws,${nonce},p=${Buffer.alloc(32).toString('base64')}`));
+}
+
+test('all mechanisms and reauthentication share one limit on guesses', async () => {
+  const clock = new FakeClock();
+  const host = await newHost(clock);
+  const known = new Login(host, '/1');
+  await logIn(known, PASSWORD);
+  const times = await timesOf(clock, [
+    sendPlain(known, 'wrong'),
+    sendPlain(new Login(host, '/1'), 'wrong'),
+    guessWithScram(new Login(host, '/1'), 'SCRAM-SHA-256'),
+    guessWithScram(new Login(host, '/1'), 'SCRAM-SHA-512'),
+  ]);
+  assert.equal(
+    times,
+    [0, 1, 2, 3].map((n) => n * GUESS_INTERVAL_MS + RESULT_DELAY_MS),
+  );
 });
 
-test('a blocked address cannot tell its users from invented names, and does not lock them out', async () => {
+test('a reauthentication overtakes the guesses from its address', async () => {
+  const clock = new FakeClock();
+  const host = await newHost(clock);
+  const known = new Login(host, '/1');
+  await logIn(known, PASSWORD);
+  const guesses = Array.from({ length: 5 }, () => sendPlain(new Login(host, '/1'), 'wrong'));
+  const [waitMs] = await timesOf(clock, [sendPlain(known, PASSWORD), ...guesses]);
+  assert.is(waitMs, GUESS_INTERVAL_MS + RESULT_DELAY_MS);
+  assert.is(known.rejectionReason(metadata), undefined);
+});
+
+test('a wrong proof and an invented name get the same response', async () => {
   const host = await newHost();
-  await logIn(new Login(host, '/1'), PASSWORD);
-  for (let n = 0; n < 200; n++) await guess(host, '/1', n < 20 ? 'invented' : `invented${n}`);
-  assert.equal(await guess(host, '/1', 'invented'), await guess(host, '/1', 'alice'));
-  const login = new Login(host, '/1');
-  await logIn(login, PASSWORD);
-  assert.is(login.user, 'alice');
+  assert.equal(
+    await guessWithScram(new Login(host, '/1'), 'SCRAM-SHA-256', 'invented'),
+    await guessWithScram(new Login(host, '/1'), 'SCRAM-SHA-256'),
+  );
 });
 
 test('a connection keeps its user', async () => {
@@ -131,18 +127,14 @@ test('a connection keeps its user', async () => {
   assert.ok(login.rejectionReason(metadata));
 });
 
-test('logins that had begun before the others failed are no further guesses', async () => {
+test("a reauthentication does not reveal whether another user's password is right", async () => {
   const host = await newHost();
-  const begun = Array.from({ length: 21 }, async (_, n) => {
+  const responses = [PASSWORD, 'wrong'].map(async (password) => {
     const login = new Login(host, '/1');
-    const client = new ScramClient('SCRAM-SHA-256', 'alice', n < 20 ? 'wrong' : PASSWORD, 'c');
-    login.start('SCRAM-SHA-256');
-    const { bytes } = await login.authenticate(Buffer.from(client.first));
-    return { login, proof: await client.prove(Buffer.from(bytes).toString()) };
+    await logIn(login, PASSWORD);
+    return sendPlain(login, password, 'bob');
   });
-  const logins = await Promise.all(begun);
-  for (const { login, proof } of logins) await login.authenticate(Buffer.from(proof));
-  assert.is(logins[20].login.user, undefined);
+  assert.equal(await responses[0], await responses[1]);
 });
 
 test.run();
