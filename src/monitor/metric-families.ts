@@ -235,7 +235,7 @@ export const metricFamilies: readonly MetricFamily[] = [
   labelledBrokerMetric(
     'tidemark_client_limit_used',
     'limit',
-    'How much of a limit clients in other processes use: at 1, the one that uses most is rejected.',
+    'How much of a limit clients in other processes use: at 1, the one that uses most has to wait or is rejected.',
     ({ measured }) => Object.entries(measured?.limits ?? {}),
   ),
   labelledBrokerMetric(

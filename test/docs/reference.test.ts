@@ -116,7 +116,7 @@ test('the table "option of a queue" has every option that a queue accepts', () =
 });
 
 test('the tables of limits equal their definition', () => {
-  const units: Record<string, number> = { bytes: 1, MiB: 2 ** 20, ms: 1, days: 86_400_000 };
+  const units: Record<string, number> = { bytes: 1, KiB: 2 ** 10, MiB: 2 ** 20, ms: 1, days: 86_400_000 };
   const rows = ['limit', 'queue limit', 'client limit']
     .flatMap((header) => tableOf(page, header))
     .map(([name, value]) => {
@@ -159,6 +159,8 @@ test('the tables of limits equal their definition', () => {
     Connections: limits.MAX_CONNECTIONS,
     'Request size, with records': limits.MAX_REQUEST_BYTES,
     'Request size, without records': limits.MAX_PLAIN_REQUEST_BYTES,
+    'Request size without a reservation': limits.MAX_UNRESERVED_BYTES,
+    'Request memory by default': limits.DEFAULT_QUEUED_REQUEST_BYTES,
     'Topics, groups or partitions per request': limits.MAX_REQUEST_ELEMENTS,
     'Length of a group or transactional id': limits.MAX_NAME_LENGTH,
     'Decompressed size per request': limits.MAX_DECOMPRESSED_BYTES,

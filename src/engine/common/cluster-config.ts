@@ -12,6 +12,7 @@ import { brokerSetting, kafkaSettings, topicNameOf } from './kafka-settings.ts';
 import {
   BROKER_SESSION_MS,
   CATCH_UP_BYTES,
+  DEFAULT_QUEUED_REQUEST_BYTES,
   MAX_PARTITIONS_PER_TOPIC,
   MIN_BROKER_SESSION_MS,
 } from './limits.ts';
@@ -178,6 +179,14 @@ export const clusterProperties = {
     min: 1,
     max: 100,
     help: 'The replication factor of the topic that holds committed offsets when it is created, capped at the number of brokers.',
+  },
+  'queued.max.request.bytes': {
+    kind: 'whole number',
+    unit: 'bytes',
+    default: DEFAULT_QUEUED_REQUEST_BYTES,
+    min: -1,
+    max: Number.MAX_SAFE_INTEGER,
+    help: 'The memory of each broker for large requests of TCP clients that it has not served yet. 0 or -1 removes the limit.',
   },
   'replica.fetch.max.bytes': {
     kind: 'whole number',

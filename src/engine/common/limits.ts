@@ -143,6 +143,15 @@ export const CATCH_UP_BYTES = 4 * MIB;
 /** The largest request of a remote client. Kafka's default is 100 MiB; its producers send 1 MiB. */
 export const MAX_REQUEST_BYTES = 16 * MIB;
 
+/** The default of queued.max.request.bytes. One client may take half, which is two of the largest requests. */
+export const DEFAULT_QUEUED_REQUEST_BYTES = 64 * MIB;
+
+/**
+ * Requests up to this size need no reservation from that budget, so heartbeats and logins never wait for memory. It
+ * also bounds how far a socket is read beyond a reservation.
+ */
+export const MAX_UNRESERVED_BYTES = 64 * KIB;
+
 /** The largest request without records, plus an allowance per partition in the cluster. */
 export const MAX_PLAIN_REQUEST_BYTES = 2 * MIB;
 export const PLAIN_BYTES_PER_PARTITION = KIB;
@@ -218,7 +227,7 @@ export const CONNECTION_BUFFER_BYTES = 2 * MIB;
 export const MAX_POOLED_BUFFER_BYTES = 4 * MIB;
 export const BUFFER_POOL_BYTES = 16 * MIB;
 
-/** Buffered bytes over all connections of a broker. */
+/** Buffered bytes over all connections of a broker, without the requests that have a reservation. */
 export const LISTENER_BUFFER_BYTES = 256 * MIB;
 
 /** After a wrong password, the same user's next login waits this long. Clients wait ten seconds for a login. */

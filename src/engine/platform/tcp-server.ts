@@ -1,5 +1,6 @@
-import type { Server, Socket } from 'node:net';
+import type { Server, Socket, SocketConstructorOpts } from 'node:net';
 import type { Server as SecureServer, TLSSocket } from 'node:tls';
+import { MAX_UNRESERVED_BYTES } from '../common/limits.ts';
 
 /** The idle time before TCP keep-alive probes start. */
 const KEEP_ALIVE_MS = 60_000;
@@ -25,6 +26,11 @@ export interface TcpOptions {
   /** Called for each socket before any handshake. Returns false if it has closed the socket. */
   readonly admit?: (socket: Socket) => boolean;
   readonly tls?: TlsSettings | undefined;
+  /**
+   * Returns how many more bytes the socket's reader has memory for. The next 'data' event has at most
+   * MAX_UNRESERVED_BYTES beyond that. Default: 0.
+   */
+  readonly reservedBytesOf?: (socket: Socket) => number;
 }
 
 export interface TcpServer {
@@ -42,12 +48,17 @@ export async function listenOnTcp(
   host: string,
   port: number,
   accept: (socket: Socket, subject?: string) => void,
-  { admit = () => true, tls }: TcpOptions = {},
+  { admit = () => true, tls, reservedBytesOf = () => 0 }: TcpOptions = {},
 ): Promise<TcpServer> {
   // A static import would load the module in every broker thread, whose code is one bundle.
   const { createServer } = process.getBuiltinModule('node:net');
   const secure = tls && secureServer(tls, accept);
   const buffer = Buffer.allocUnsafeSlow(secure === undefined ? READ_BYTES : 0);
+  const unreserved = buffer.subarray(0, MAX_UNRESERVED_BYTES);
+  const nextBuffer = (socket: Socket | undefined): Buffer => {
+    const bytes = socket === undefined ? 0 : reservedBytesOf(socket);
+    return bytes === 0 ? unreserved : buffer.subarray(0, bytes + MAX_UNRESERVED_BYTES);
+  };
   const server = createServer(
     {
       noDelay: true,
@@ -56,7 +67,7 @@ export async function listenOnTcp(
       pauseOnConnect: secure === undefined,
     },
     (accepted) => {
-      const socket = secure === undefined ? readingInto(buffer, accepted) : accepted;
+      const socket = secure === undefined ? readingInto(nextBuffer, accepted) : accepted;
       if (!admit(socket)) return;
       if (secure === undefined) accept(socket);
       else secure.emit('connection', socket);
@@ -81,17 +92,24 @@ export async function listenOnTcp(
  * Returns a socket for the same connection as the paused one, which reads into this buffer. Otherwise Node.js
  * allocates 64 KiB for each read, and V8 collects garbage after every 64 MiB received. Node.js offers
  * `onread` only for outgoing sockets, so this moves the handle out of the accepted socket. Without a handle,
- * that socket is returned.
+ * that socket is returned. A function chooses the buffer before each read; for the first, it gets no socket.
  */
-export function readingInto(buffer: Buffer, accepted: Socket): Socket {
+export function readingInto(
+  buffer: Buffer | ((socket: Socket | undefined) => Buffer),
+  accepted: Socket,
+): Socket {
   const owner = accepted as { _handle?: { useUserBuffer?: unknown } | null };
   const handle = owner._handle;
   if (typeof handle?.useUserBuffer !== 'function') return accepted.resume();
   owner._handle = null;
   const { Socket } = process.getBuiltinModule('node:net');
-  const callback = (length: number): boolean => socket.emit('data', buffer.subarray(0, length));
-  const options = { handle, readable: true, writable: true, onread: { buffer, callback } };
-  const socket = new Socket(options);
+  let socket: Socket | undefined;
+  const onread = {
+    buffer: typeof buffer === 'function' ? () => buffer(socket) : buffer,
+    callback: (length: number, bytes: Buffer) => socket?.emit('data', bytes.subarray(0, length)),
+  };
+  const options = { handle, readable: true, writable: true, onread };
+  socket = new Socket(options as SocketConstructorOpts);
   // The server's connection count tracks the accepted socket.
   socket.once('close', () => accepted.destroy());
   return socket;

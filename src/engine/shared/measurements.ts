@@ -83,12 +83,16 @@ export interface BrokerMeasurements {
 }
 
 export type ClientLimits = Readonly<
-  Record<'connections' | 'buffers' | 'fetch sessions' | 'waiting fetches' | 'groups', number>
+  Record<
+    'connections' | 'buffers' | 'request memory' | 'fetch sessions' | 'waiting fetches' | 'groups',
+    number
+  >
 >;
 
 export const UNUSED_LIMITS: ClientLimits = {
   connections: 0,
   buffers: 0,
+  'request memory': 0,
   'fetch sessions': 0,
   'waiting fetches': 0,
   groups: 0,

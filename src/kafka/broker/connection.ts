@@ -8,6 +8,7 @@ import {
   MAX_PLAIN_REQUEST_BYTES,
   MAX_REQUEST_BYTES,
   MAX_REQUEST_ELEMENTS,
+  MAX_UNRESERVED_BYTES,
   PLAIN_BYTES_PER_PARTITION,
 } from '../../engine/common/limits.ts';
 import { syncGroup } from '../../groups/protocol/groups.ts';
@@ -21,14 +22,16 @@ import { FetchSession, type SessionUsage } from './api/fetch-session.ts';
 import type { Login } from './api/login.ts';
 import type { BufferPool } from './buffer-pool.ts';
 import type { TrackedSocket } from './connection-quotas.ts';
+import type { BudgetClient, RequestBudget, Reservation } from './request-budget.ts';
 
 /** Larger requests are read in slices. Clients send half as much at most by default. */
 const LARGE_REQUEST_BYTES = 2 << 20;
 
 /**
  * Bounds the memory of unauthenticated clients: the size of a request, and of the buffer in each direction.
+ * They can never reserve memory that others would have to wait for.
  */
-const MAX_UNAUTHENTICATED_BYTES = 64 << 10;
+const MAX_UNAUTHENTICATED_BYTES = MAX_UNRESERVED_BYTES;
 /** How long a client may take to read its last responses before the connection is destroyed. */
 const LINGER_MS = 500;
 const HTTP_RESPONSE =
@@ -57,14 +60,23 @@ export interface ConnectionContext extends RemoteContext {
 export interface ConnectionOwner {
   readonly cluster: MetadataCache;
   readonly buffers: BufferPool;
+  readonly budget: RequestBudget;
   onRequests(connection: Connection): void;
   /** The connection has responses to send with the next flush(). */
   onResponses(connection: Connection): void;
   onBufferChange(deltaBytes: number): void;
   /** The client has sent something that is not a request. The connection closes itself. */
   onFrameError(connection: Connection, error: FrameError): void;
+  /** The connection has held up the requests of others. It closes itself. */
+  onStalled(connection: Connection): void;
   onClose(connection: Connection): void;
   schedule(delayMs: number, callback: () => void): () => void;
+}
+
+interface QueuedRequest {
+  readonly bytes: Buffer;
+  /** Undefined for a small request. */
+  readonly reservation: Reservation | undefined;
 }
 
 /** Keeps a response's position in the request order. `pieces` is undefined until the response is ready. */
@@ -74,13 +86,13 @@ interface Slot {
 
 /**
  * A client's connection: splits its bytes into requests, and sends the responses in request order. It stops
- * reading while too much is buffered in either direction.
+ * reading while too much is buffered in either direction, and while a large request waits for memory.
  *
  * Each request waits for the response to the previous one, as clients expect: an OffsetFetch sees what the
  * OffsetCommit before it has written. Only produce requests are served concurrently, because each may wait
  * for the followers.
  */
-export class Connection implements RemoteClient {
+export class Connection implements RemoteClient, BudgetClient {
   /** Functions that cancel this client's long polls when the connection closes. */
   readonly waits = new Set<() => void>();
   readonly session: FetchSession;
@@ -92,13 +104,18 @@ export class Connection implements RemoteClient {
   tracked: TrackedSocket | undefined;
   /** The subject of the client's certificate. */
   subject: string | undefined;
-  /** Both directions together. */
+  /** Both directions together, without the requests that have a reservation. */
   bufferedBytes = 0;
-  readonly #socket: Socket;
+  progressBytes = 0;
+  readonly socket: Socket;
   readonly #owner: ConnectionOwner;
   readonly #frames: FrameReader;
-  #requests: Buffer[] = [];
+  #requests: QueuedRequest[] = [];
   #requestBytes = 0;
+  /** The part of `#requestBytes` that has no reservation. */
+  #unreservedBytes = 0;
+  /** Defined while a large request is incomplete. */
+  #reservation: Reservation | undefined;
   readonly #slots: Slot[] = [];
   #inFlight = 0;
   #isProducing = false;
@@ -115,15 +132,16 @@ export class Connection implements RemoteClient {
     owner: ConnectionOwner,
     sessions: SessionUsage = { created: 0, partitions: 0, positions: 0, waiting: 0 },
   ) {
-    this.#socket = socket;
+    this.socket = socket;
     this.#owner = owner;
     this.session = new FetchSession(sessions);
     this.clientHost = `/${socket.remoteAddress ?? ''}`;
-    const onFrame = (frame: Buffer): void => {
-      this.#requests.push(frame);
-      this.#requestBytes += frame.length;
-    };
-    this.#frames = new FrameReader(MAX_REQUEST_BYTES, onFrame, MIN_REQUEST_BYTES, owner.buffers);
+    const { buffers } = owner;
+    this.#frames = new FrameReader(MAX_REQUEST_BYTES, (frame) => this.#enqueue(frame), MIN_REQUEST_BYTES, {
+      acquire: (bytes) => buffers.acquire(bytes),
+      release: (buffer) => buffers.release(buffer),
+      reserve: (length) => this.#reserve(length),
+    });
     socket.on('data', (bytes: Buffer) => this.#receive(bytes));
     socket.on('drain', () => {
       this.#updateBufferedBytes();
@@ -142,6 +160,27 @@ export class Connection implements RemoteClient {
     return `User:${this.login?.user ?? this.subject ?? 'ANONYMOUS'}`;
   }
 
+  /** How much of the incomplete request has memory, and has yet to arrive. */
+  get reservedBytes(): number {
+    return this.#reservation?.isGranted === true ? this.#frames.missingBytes : 0;
+  }
+
+  /** A long poll or unread responses hold up requests too, but those are the client's choice. */
+  get isWaitingForBroker(): boolean {
+    return (
+      this.#requests.length > 0 && !this.#hasUnreadResponses && (this.#inFlight === 0 || this.#isProducing)
+    );
+  }
+
+  onGranted(): void {
+    this.#resume();
+  }
+
+  onStalled(): void {
+    this.#owner.onStalled(this);
+    this.destroy();
+  }
+
   /** Sets a deadline for the login, so that unauthenticated clients cannot use up the connections. */
   expectLogin(login: Login, withinMs: number): void {
     this.login = login;
@@ -149,7 +188,7 @@ export class Connection implements RemoteClient {
       if (login.user === undefined) this.end();
     });
     // Otherwise the timer would retain a closed connection.
-    this.#socket.once('close', cancel);
+    this.socket.once('close', cancel);
   }
 
   /** Returns the next request, or undefined if there is none or it has to wait. */
@@ -157,14 +196,15 @@ export class Connection implements RemoteClient {
     const next = this.#requests[0];
     if (next === undefined || this.#state === 'closing' || this.#isOutputFull || this.#mutes > 0)
       return undefined;
-    const isProduce = isProduceRequest(next);
+    const isProduce = isProduceRequest(next.bytes);
     if (this.#inFlight > 0 && !(isProduce && this.#isProducing)) return undefined;
     this.#isProducing = isProduce;
     this.#requests.shift();
-    this.#requestBytes -= next.length;
-    if (!this.#isInputFull && this.#socket.isPaused()) this.#socket.resume();
+    this.#release(next);
+    this.progressBytes += next.bytes.length;
+    this.#resume();
     this.#updateBufferedBytes();
-    return next;
+    return next.bytes;
   }
 
   /** The limits grow with the cluster, so that requests that name only what exists stay far below them. */
@@ -207,8 +247,9 @@ export class Connection implements RemoteClient {
     this.#slots.push(slot);
     this.#inFlight++;
     return (pieces) => {
-      slot.pieces = pieces;
       this.#inFlight--;
+      if (this.#state === 'closed') return;
+      slot.pieces = pieces;
       for (const { length } of pieces) this.#responseBytes += length;
       this.#updateBufferedBytes();
       if (this.#slots[0] === slot) this.#owner.onResponses(this);
@@ -219,17 +260,43 @@ export class Connection implements RemoteClient {
   flush(): void {
     // Corking costs more than it saves for a single piece.
     const isCorked = this.#slots.length > 1 || this.#slots[0]?.pieces?.length !== 1;
-    if (isCorked) this.#socket.cork();
+    if (isCorked) this.socket.cork();
     while (this.#slots[0]?.pieces !== undefined) {
       for (const piece of this.#slots.shift()?.pieces ?? []) {
         this.#responseBytes -= piece.length;
         // A write after end() would destroy the socket, along with its unsent data.
-        if (this.#socket.writable) this.#send(piece);
+        if (this.socket.writable) this.#send(piece);
       }
     }
-    if (isCorked) this.#socket.uncork();
+    if (isCorked) this.socket.uncork();
     this.#updateBufferedBytes();
     if (this.#requests.length > 0) this.#owner.onRequests(this);
+  }
+
+  /** Returns whether an incomplete request of this length has its memory. */
+  #reserve(length: number): boolean {
+    if (length <= MAX_UNRESERVED_BYTES) return true;
+    this.#reservation ??= this.#owner.budget.reserve(this, length);
+    return this.#reservation.isGranted;
+  }
+
+  #enqueue(bytes: Buffer): void {
+    const reservation = this.#reservation;
+    this.#reservation = undefined;
+    this.#requests.push({ bytes, reservation });
+    this.#requestBytes += bytes.length;
+    if (reservation === undefined) this.#unreservedBytes += bytes.length;
+  }
+
+  /** Call this for each request that leaves the queue. */
+  #release({ bytes, reservation }: QueuedRequest): void {
+    this.#requestBytes -= bytes.length;
+    if (reservation === undefined) this.#unreservedBytes -= bytes.length;
+    else this.#owner.budget.release(reservation);
+  }
+
+  #resume(): void {
+    if (!this.#isInputFull && this.socket.isPaused()) this.socket.resume();
   }
 
   /** Node.js reads up to 8 MiB from each socket in a row, and other clients would wait for all of that. */
@@ -237,14 +304,14 @@ export class Connection implements RemoteClient {
     this.#unyieldedBytes += bytes;
     if (this.#unyieldedBytes < ITERATION_BYTES) return;
     this.#unyieldedBytes = 0;
-    this.#socket.pause();
-    this.#owner.schedule(0, () => this.#isInputFull || this.#socket.resume());
+    this.socket.pause();
+    this.#owner.schedule(0, () => this.#resume());
   }
 
   #send(piece: Buffer): void {
     const { buffers } = this.#owner;
-    if (buffers.owns(piece)) this.#socket.write(piece, () => buffers.release(piece));
-    else this.#socket.write(piece);
+    if (buffers.owns(piece)) this.socket.write(piece, () => buffers.release(piece));
+    else this.socket.write(piece);
   }
 
   /** Sends the finished responses, and then closes the connection. */
@@ -252,26 +319,33 @@ export class Connection implements RemoteClient {
     if (this.#state !== 'open') return;
     this.#state = 'closing';
     this.flush();
-    this.#socket.end(last);
-    this.#socket.resume();
-    const cancel = this.#owner.schedule(LINGER_MS, () => this.#socket.destroy());
-    this.#socket.once('close', cancel);
+    this.socket.end(last);
+    this.socket.resume();
+    const cancel = this.#owner.schedule(LINGER_MS, () => this.socket.destroy());
+    this.socket.once('close', cancel);
   }
 
   destroy(): void {
-    this.#socket.destroy();
+    this.socket.destroy();
   }
 
   /** Whether the client has to read responses before more requests are served. */
   get #isOutputFull(): boolean {
     return (
-      this.#slots.length >= MAX_IN_FLIGHT_REQUESTS ||
-      this.#responseBytes + this.#socket.writableLength >= this.#maxBufferBytes
+      this.#state !== 'closed' && (this.#slots.length >= MAX_IN_FLIGHT_REQUESTS || this.#hasUnreadResponses)
     );
   }
 
+  get #hasUnreadResponses(): boolean {
+    return this.#responseBytes + this.socket.writableLength >= this.#maxBufferBytes;
+  }
+
   get #isInputFull(): boolean {
-    return this.#requestBytes >= this.#maxBufferBytes || this.#requests.length >= MAX_IN_FLIGHT_REQUESTS;
+    return (
+      this.#requestBytes >= this.#maxBufferBytes ||
+      this.#requests.length >= MAX_IN_FLIGHT_REQUESTS ||
+      this.#reservation?.isGranted === false
+    );
   }
 
   /** The limit for each direction. */
@@ -285,6 +359,7 @@ export class Connection implements RemoteClient {
 
   #receive(bytes: Buffer): void {
     if (this.#state !== 'open') return;
+    this.progressBytes += bytes.length;
     this.#frames.maxBytes = this.isUnauthenticated ? MAX_UNAUTHENTICATED_BYTES : MAX_REQUEST_BYTES;
     try {
       this.#frames.push(bytes);
@@ -294,7 +369,7 @@ export class Connection implements RemoteClient {
       this.end(error.speaks === 'HTTP' ? HTTP_RESPONSE : '');
       return;
     }
-    if (this.#isInputFull) this.#socket.pause();
+    if (this.#isInputFull) this.socket.pause();
     else if (this.#frames.bufferedBytes > LARGE_REQUEST_BYTES) this.#yieldAfter(bytes.length);
     this.#updateBufferedBytes();
     if (this.#requests.length > 0) this.#owner.onRequests(this);
@@ -302,10 +377,10 @@ export class Connection implements RemoteClient {
 
   #updateBufferedBytes(): void {
     const isClosed = this.#state === 'closed';
+    const incompleteBytes = this.#reservation === undefined ? this.#frames.bufferedBytes : 0;
     const bufferedBytes =
-      this.#requestBytes +
-      this.#responseBytes +
-      (isClosed ? 0 : this.#frames.bufferedBytes + this.#socket.writableLength);
+      this.#unreservedBytes +
+      (isClosed ? 0 : incompleteBytes + this.#responseBytes + this.socket.writableLength);
     const deltaBytes = bufferedBytes - this.bufferedBytes;
     this.bufferedBytes = bufferedBytes;
     if (deltaBytes !== 0) this.#owner.onBufferChange(deltaBytes);
@@ -326,8 +401,13 @@ export class Connection implements RemoteClient {
     // A cancelled long poll never responds, so the produce requests must not wait for it.
     this.#isProducing = true;
     this.#owner.onClose(this);
-    this.#requests = wasOpen ? this.#requests.filter(isProduceRequest) : [];
-    this.#requestBytes = this.#requests.reduce((sum, { length }) => sum + length, 0);
+    if (this.#reservation !== undefined) this.#owner.budget.release(this.#reservation);
+    const requests = this.#requests;
+    this.#requests = [];
+    for (const request of requests) {
+      if (wasOpen && isProduceRequest(request.bytes)) this.#requests.push(request);
+      else this.#release(request);
+    }
     this.#updateBufferedBytes();
     if (this.#requests.length > 0) this.#owner.onRequests(this);
   }

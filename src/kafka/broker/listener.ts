@@ -26,6 +26,7 @@ import { remoteHandlers, type SharedServices } from './api/remote-handlers.ts';
 import { BufferPool } from './buffer-pool.ts';
 import { Connection, type ConnectionOwner, isProduceRequest } from './connection.ts';
 import { ConnectionQuotas, type TrackedSocket } from './connection-quotas.ts';
+import { RequestBudget } from './request-budget.ts';
 
 const LOGIN_TIMEOUT_MS = 30_000;
 /** Serves remote clients. It handles their requests in the broker loop, as ClientLink does for threads. */
@@ -33,6 +34,7 @@ export class Listener implements ClientConnection, ConnectionOwner {
   /** The broker counts all sockets together as one client. */
   readonly client = CONNECTION_NUMBERS.listener;
   readonly buffers = new BufferPool();
+  readonly budget: RequestBudget;
   readonly #broker: BrokerHost;
   readonly #services: Services;
   readonly #checks: BatchChecks;
@@ -42,7 +44,7 @@ export class Listener implements ClientConnection, ConnectionOwner {
   readonly #wake: () => void;
   #server: TcpServer | undefined;
   #quotas: ConnectionQuotas | undefined;
-  readonly #connections = new Set<Connection>();
+  readonly #connections = new Map<Socket, Connection>();
   readonly #sessions = { created: 0, partitions: 0, positions: 0, waiting: 0 };
   /** All connections together. */
   #bufferedBytes = 0;
@@ -69,6 +71,11 @@ export class Listener implements ClientConnection, ConnectionOwner {
     };
     this.cluster = cluster;
     this.#wake = wake;
+    const budgetBytes = Number(cluster.config['queued.max.request.bytes']?.value);
+    this.budget = new RequestBudget(
+      budgetBytes > 0 ? budgetBytes : Number.POSITIVE_INFINITY,
+      shared.host.clock,
+    );
   }
 
   async listen(address: ListenAddress): Promise<ListenResult> {
@@ -98,7 +105,8 @@ export class Listener implements ClientConnection, ConnectionOwner {
       const admit = (socket: Socket): boolean => this.#admit(quotas, socket);
       const accept = (socket: Socket, subject?: string): void =>
         this.#accept(socket, quotas.get(socket), subject);
-      this.#server = await listenOnTcp(host, port, accept, { admit, tls: secure });
+      const reservedBytesOf = (socket: Socket): number => this.#connections.get(socket)?.reservedBytes ?? 0;
+      this.#server = await listenOnTcp(host, port, accept, { admit, tls: secure, reservedBytesOf });
     } catch (error) {
       return { failure: (error as NodeJS.ErrnoException).code ?? (error as Error).message };
     }
@@ -116,7 +124,9 @@ export class Listener implements ClientConnection, ConnectionOwner {
   }
 
   get fetchedTopics(): string[] {
-    return [...new Set([...this.#connections].flatMap(({ session }) => [...session.positions.topics]))];
+    return [
+      ...new Set([...this.#connections.values()].flatMap(({ session }) => [...session.positions.topics])),
+    ];
   }
 
   get limits(): Omit<ClientLimits, 'groups'> {
@@ -124,6 +134,7 @@ export class Listener implements ClientConnection, ConnectionOwner {
     return {
       connections: this.#quotas?.utilization ?? 0,
       buffers: this.#bufferedBytes / LISTENER_BUFFER_BYTES,
+      'request memory': this.budget.utilization,
       'fetch sessions': partitions / MAX_FETCH_SESSION_PARTITIONS,
       'waiting fetches': waiting / MAX_WAITING_PARTITIONS,
     };
@@ -167,7 +178,7 @@ export class Listener implements ClientConnection, ConnectionOwner {
   close(): void {
     this.#server?.server.close();
     this.#checks.close();
-    for (const connection of this.#connections) connection.end();
+    for (const connection of this.#connections.values()) connection.end();
   }
 
   onRequests(connection: Connection): void {
@@ -197,7 +208,7 @@ export class Listener implements ClientConnection, ConnectionOwner {
     // This runs again after a connection has closed, because closing one may not have been enough.
     if (this.#bufferedBytes <= LISTENER_BUFFER_BYTES) return;
     let largest: Connection | undefined;
-    for (const each of this.#connections)
+    for (const each of this.#connections.values())
       if (largest === undefined || each.bufferedBytes > largest.bufferedBytes) largest = each;
     if (largest === undefined) return;
     this.#warn(
@@ -212,8 +223,16 @@ export class Listener implements ClientConnection, ConnectionOwner {
     this.#warn(speaks, clientHost, message);
   }
 
+  onStalled({ clientHost }: Connection): void {
+    this.#warn(
+      'request memory',
+      clientHost,
+      "Its request has made no progress, and others wait for memory. If the clients are only slow, raise 'queued.max.request.bytes'.",
+    );
+  }
+
   onClose(connection: Connection): void {
-    this.#connections.delete(connection);
+    this.#connections.delete(connection.socket);
     this.#ready.delete(connection);
     this.#toFlush.delete(connection);
   }
@@ -237,7 +256,7 @@ export class Listener implements ClientConnection, ConnectionOwner {
     connection.subject = subject;
     if (this.#logins !== undefined)
       connection.expectLogin(new Login(this.#logins, connection.clientHost), LOGIN_TIMEOUT_MS);
-    this.#connections.add(connection);
+    this.#connections.set(socket, connection);
   }
 
   /** Returns how much of the request's batches was decompressed at once. */

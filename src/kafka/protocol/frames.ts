@@ -24,6 +24,11 @@ export class FrameError extends Error {
 export interface BufferSource {
   acquire(bytes: number): Buffer;
   release(buffer: Buffer): void;
+  /**
+   * Called before memory is acquired for an incomplete frame of this length. If it returns false, only the bytes
+   * that have arrived get memory.
+   */
+  reserve?(length: number): boolean;
 }
 
 /**
@@ -58,6 +63,11 @@ export class FrameReader {
     return this.#partial.length;
   }
 
+  /** How much of an incomplete frame has yet to arrive. */
+  get missingBytes(): number {
+    return this.#needed - this.#received;
+  }
+
   push(bytes: Buffer): void {
     for (let at = 0; at < bytes.length; ) {
       if (this.#received === 0 && bytes.length - at >= LENGTH_BYTES) {
@@ -88,7 +98,8 @@ export class FrameReader {
     const count = Math.min(needed - this.#received, bytes.length - at);
     const received = this.#received + count;
     if (received > this.#partial.length) {
-      const size = Math.max(LENGTH_BYTES, Math.min(needed, GROWTH * received));
+      const growth = this.#buffers?.reserve?.(needed - LENGTH_BYTES) === false ? 1 : GROWTH;
+      const size = Math.max(LENGTH_BYTES, Math.min(needed, growth * received));
       const larger = this.#buffers?.acquire(size) ?? Buffer.allocUnsafe(size);
       this.#partial.copy(larger, 0, 0, this.#received);
       this.#buffers?.release(this.#partial);

@@ -1,7 +1,8 @@
 import { once } from 'node:events';
-import { type AddressInfo, connect } from 'node:net';
+import { type AddressInfo, connect, type Socket } from 'node:net';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { MAX_UNRESERVED_BYTES } from '../../../src/engine/common/limits.ts';
 import { listenOnTcp } from '../../../src/engine/platform/tcp-server.ts';
 
 const HOST = '127.0.0.1';
@@ -50,6 +51,18 @@ test('bytes arrive in order at each of several connections, also after a pause',
     }),
   );
   for (const { from, bytes } of sent) assert.ok(Buffer.concat(received.get(from) ?? []).equals(bytes));
+  server.close();
+});
+
+test('a socket is read no further than its reader has memory for', async () => {
+  const reservedBytes = 1_000;
+  const reads: number[] = [];
+  const accept = (socket: Socket) => socket.on('data', ({ length }) => reads.push(length));
+  const { server } = await listenOnTcp(HOST, 0, accept, { reservedBytesOf: () => reservedBytes });
+  const client = connect((server.address() as AddressInfo).port, HOST).resume();
+  await once(client.end(Buffer.alloc(4_000_000)), 'close');
+  assert.ok(reads[0] <= MAX_UNRESERVED_BYTES);
+  assert.is(Math.max(...reads), reservedBytes + MAX_UNRESERVED_BYTES);
   server.close();
 });
 

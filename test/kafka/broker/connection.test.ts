@@ -8,14 +8,17 @@ import {
   CONNECTION_BUFFER_BYTES,
   MAX_IN_FLIGHT_REQUESTS,
   MAX_POOLED_BUFFER_BYTES,
+  MAX_UNRESERVED_BYTES,
 } from '../../../src/engine/common/limits.ts';
 import { yieldToEventLoop } from '../../../src/engine/platform/clock.ts';
 import { heartbeat } from '../../../src/groups/protocol/groups.ts';
 import type { Login } from '../../../src/kafka/broker/api/login.ts';
 import { BufferPool } from '../../../src/kafka/broker/buffer-pool.ts';
 import { Connection, type ConnectionOwner } from '../../../src/kafka/broker/connection.ts';
+import { RequestBudget } from '../../../src/kafka/broker/request-budget.ts';
 import { produce } from '../../../src/kafka/protocol/records.ts';
 import type { Api } from '../../../src/rpc/protocol/schema/message.ts';
+import { FakeClock } from '../../engine/coordinator/environment-fixtures.ts';
 import { until } from '../../threads/fixtures.ts';
 import { encodeRequest, WireClient } from '../../threads/wire-client.ts';
 
@@ -24,12 +27,14 @@ const SLACK_BYTES = 1 << 20;
 const LARGE_BYTES = 1 << 20;
 /** More than systems buffer between two sockets. */
 const HUGE_BYTES = 32 << 20;
+const BUDGET_BYTES = 16 << 20;
 
 interface Served {
   readonly client: WireClient;
   readonly connection: Connection;
   /** The connection's end of the socket. */
   readonly socket: Socket;
+  readonly budget: RequestBudget;
   /** How much the owner believes to be held. */
   bufferedBytes: number;
   isClosed: boolean;
@@ -47,9 +52,12 @@ async function withConnection(run: (served: Served) => Promise<void>): Promise<v
   const client = await WireClient.connect(`127.0.0.1:${(server.address() as AddressInfo).port}`);
   const [socket] = await accepted;
   const state = { bufferedBytes: 0, isClosed: false, timers: 0, yields: 0 };
+  const budget = new RequestBudget(BUDGET_BYTES, new FakeClock());
   const owner: ConnectionOwner = {
     cluster: {} as MetadataCache,
     buffers: new BufferPool(),
+    budget,
+    onStalled: () => undefined,
     onRequests: () => undefined,
     onResponses: () => undefined,
     onBufferChange: (deltaBytes) => {
@@ -68,7 +76,7 @@ async function withConnection(run: (served: Served) => Promise<void>): Promise<v
   };
   const connection = new Connection(socket, owner);
   try {
-    await run(Object.assign(state, { client, connection, socket }));
+    await run(Object.assign(state, { client, connection, socket, budget }));
   } finally {
     await client.close();
     server.close();
@@ -328,6 +336,98 @@ test('a large request is read in slices, between which other sockets are read', 
     served.client.socket.write(request);
     await until('it has arrived', () => served.connection.nextRequest()?.length === request.length - 4);
     assert.ok(served.yields >= 8, `${served.yields} slices`);
+  }));
+
+/** A request that needs a reservation. */
+function largeRequest(api: Api): Buffer {
+  const bytes = Buffer.alloc(4 * MAX_UNRESERVED_BYTES);
+  request(api, 1).copy(bytes);
+  bytes.writeInt32BE(bytes.length - 4);
+  return bytes;
+}
+
+/** Reserves all memory for another client, until the returned function is called. */
+function exhaust({ budget }: Served): () => void {
+  const ignore = (): void => undefined;
+  const state = { principal: 'User:other', clientHost: '/1', progressBytes: 0, isWaitingForBroker: true };
+  const reservation = budget.reserve({ ...state, onGranted: ignore, onStalled: ignore }, BUDGET_BYTES);
+  return () => budget.release(reservation);
+}
+
+const allRead = ({ socket, client }: Served): Promise<void> =>
+  until('all has been read', () => socket.bytesRead === client.socket.bytesWritten);
+
+test('without memory, small requests are served, and a large one is not read until there is some', () =>
+  withConnection(async (served) => {
+    const { client, socket, budget } = served;
+    const release = exhaust(served);
+    const large = largeRequest(produce);
+    client.socket.write(Buffer.concat([request(heartbeat, 1), large]));
+    await until('the large request waits', () => isBlocked(served));
+    await take(served);
+    assert.ok(socket.isPaused());
+    release();
+    assert.ok((await take(served)).equals(large.subarray(4)));
+    assert.is(budget.utilization, 0);
+  }));
+
+for (const [what, bytes] of [
+  ['incomplete', largeRequest(produce).subarray(0, -1)],
+  ['complete', largeRequest(heartbeat)],
+] as const)
+  for (const how of ['the client leaves', 'the broker ends the connection'])
+    test(`the memory of a request that is ${what} is released when ${how}`, () =>
+      withConnection(async (served) => {
+        served.client.socket.write(bytes);
+        await allRead(served);
+        assert.ok(served.budget.utilization > 0);
+        if (how === 'the client leaves') await served.client.close();
+        else served.connection.end();
+        await until('it is closed', () => served.isClosed);
+        assert.equal([served.budget.utilization, served.bufferedBytes], [0, 0]);
+      }));
+
+test('a connection that is closed while it waits for memory reserves none later', () =>
+  withConnection(async (served) => {
+    const release = exhaust(served);
+    served.client.socket.write(largeRequest(produce));
+    await until('the request waits', () => isBlocked(served));
+    served.connection.onStalled();
+    await until('it is closed', () => served.isClosed);
+    release();
+    assert.is(served.budget.utilization, 0);
+  }));
+
+test('responses behind a cancelled long poll hold neither memory nor the last records of their client', () =>
+  withConnection(async (served) => {
+    const { client, connection } = served;
+    client.socket.write(request(heartbeat, 1));
+    await take(served);
+    connection.reserveResponse();
+    client.socket.end(Buffer.concat([request(produce, 2), largeRequest(produce)]));
+    await until('it is closed', () => served.isClosed);
+    connection.reserveResponse()(responseTo(await take(served), CONNECTION_BUFFER_BYTES));
+    assert.ok(connection.nextRequest());
+    assert.equal([served.budget.utilization, served.bufferedBytes], [0, 0]);
+  }));
+
+test('a request waits for the broker behind records, but not behind a long poll or unread responses', () =>
+  withConnection(async (served) => {
+    const { client, connection } = served;
+    client.socket.pause();
+    assert.is(connection.isWaitingForBroker, false);
+    client.socket.write(Buffer.concat([request(heartbeat, 1), request(produce, 2), request(heartbeat, 3)]));
+    await allRead(served);
+    assert.is(connection.isWaitingForBroker, true);
+    await take(served);
+    const endLongPoll = connection.reserveResponse();
+    assert.is(connection.isWaitingForBroker, false);
+    endLongPoll([]);
+    const records = await take(served);
+    const acknowledge = connection.reserveResponse();
+    assert.is(connection.isWaitingForBroker, true);
+    acknowledge(responseTo(records, HUGE_BYTES));
+    assert.is(connection.isWaitingForBroker, false);
   }));
 
 test.run();

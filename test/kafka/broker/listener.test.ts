@@ -7,10 +7,8 @@ import * as assert from 'uvu/assert';
 import type { Broker } from '../../../src/engine/broker/broker.ts';
 import { describeClusterConfig } from '../../../src/engine/common/cluster-config.ts';
 import { topicConfig } from '../../../src/engine/common/config.ts';
-import { errorNumber } from '../../../src/engine/common/errors.ts';
 import {
   ITERATION_BYTES,
-  LISTENER_BUFFER_BYTES,
   MAX_REQUEST_BYTES,
   MIN_BATCH_COST_BYTES,
 } from '../../../src/engine/common/limits.ts';
@@ -155,26 +153,13 @@ test('a broker keeps its port when it starts again, and clients hear of brokers 
     await until('both are back', async () => (await idsFor(addresses[1])).length === 2);
   }));
 
-test('clients that hold too much memory altogether lose the largest connections', () =>
-  withCluster(options, async (cluster) => {
-    const ignore = (): void => undefined;
-    process.on('warning', ignore);
-    // Each sends most of a large request, and then nothing more.
-    const unfinished = Buffer.alloc(MAX_REQUEST_BYTES - 1000);
-    unfinished.writeInt32BE(MAX_REQUEST_BYTES);
-    const count = Math.ceil(LISTENER_BUFFER_BYTES / MAX_REQUEST_BYTES) + 2;
-    const clients = await Promise.all(Array.from({ length: count }, () => connect(cluster)));
-    let ended = 0;
-    for (const client of clients) {
-      client.socket.write(unfinished);
-      void client.ended.then(() => ended++);
-    }
-    await until('some have lost their connections', () => ended >= 2);
-    const other = await connect(cluster);
-    assert.is((await other.ask(apiVersions, 0, {})).errorCode, errorNumber('NONE'));
-    assert.ok(ended < count, 'the others stay');
-    await Promise.all([...clients, other].map((client) => client.close()));
-    process.off('warning', ignore);
+test('producers that need more than the request memory take turns, and lose nothing', () =>
+  withCluster({ ...options, config: { 'queued.max.request.bytes': 1 } }, async (cluster) => {
+    const batch = Buffer.from(encodeBatch([{ value: Buffer.alloc(300_000) }], { capacityBytes: 400_000 }));
+    const request = encodeRequest(produce, 9, produceRequest(0, batch));
+    const clients = await Promise.all(Array.from({ length: 10 }, () => connect(cluster)));
+    for (const { socket } of clients) socket.end(Buffer.concat([request, request, request]));
+    await until('all records are there', () => partitionOf(cluster).hwm === 30);
   }));
 
 /** A broker with the topic 't', which runs its iterations and timers when the test says so. */
@@ -239,6 +224,30 @@ test('a client with very many requests does not keep the others waiting', () =>
     await until('the other client gets a response', () => other.responded.length === 2);
     assert.ok(busy.responded.length <= 2 * perIteration);
     await Promise.all([busy.close(), other.close()]);
+  }));
+
+test('incomplete requests are not read beyond the request memory, and do not keep others waiting', () =>
+  withBroker(async (broker, listen, brokers) => {
+    const address = `127.0.0.1:${portOf(await listen(0))}`;
+    const unfinished = Buffer.alloc(MAX_REQUEST_BYTES);
+    unfinished.writeInt32BE(MAX_REQUEST_BYTES);
+    const clients = await Promise.all(Array.from({ length: 20 }, () => WireClient.connect(address)));
+    let sent = 0;
+    for (const { socket } of clients) socket.write(unfinished, (error) => error ?? sent++);
+    await until('two requests have been read', () => {
+      // Timers separate the slices of a large request.
+      brokers.clock.advance(0);
+      return sent >= 2;
+    });
+    const other = await WireClient.connect(address);
+    const batch = Buffer.from(encodeBatch([{ value: Buffer.alloc(900_000) }], { capacityBytes: 1 << 20 }));
+    other.socket.write(encodeRequest(produce, 9, produceRequest(1, batch)));
+    await until('the other client gets a response', () => {
+      broker.runOnce();
+      return other.responded.length === 1;
+    });
+    assert.is(sent, 2);
+    await Promise.all([...clients, other].map((client) => client.close()));
   }));
 
 test('a broker that cannot listen keeps nothing of the attempt', () =>

@@ -82,6 +82,17 @@ test('a claimed length allocates nothing', () => {
   assert.ok(reader.bufferedBytes <= 4 * 10_100, `${reader.bufferedBytes} bytes`);
 });
 
+test('a frame without a reservation takes only the bytes that have arrived', () => {
+  const buffers = {
+    acquire: Buffer.alloc,
+    release: () => undefined,
+    reserve: (length: number) => length < 900,
+  };
+  const reader = new FrameReader(MAX_BYTES, () => undefined, 8, buffers);
+  reader.push(framed(Buffer.alloc(900)).subarray(0, 100));
+  assert.equal([reader.bufferedBytes, reader.missingBytes], [100, 804]);
+});
+
 test('lengths that no request can have are rejected', () => {
   for (const length of [-1, 0, 7, MAX_BYTES + 1, 0x7fffffff]) {
     const head = Buffer.alloc(4);
