@@ -133,6 +133,8 @@ test('the tables of limits equal their definition', () => {
     'Records waiting per producer': limits.MAX_WAITING_RECORDS,
     'Idempotent producers per partition': limits.MAX_PRODUCERS_PER_PARTITION,
     'Changed settings per broker': limits.MAX_BROKER_CONFIG_BYTES,
+    ACLs: limits.MAX_ACLS,
+    'Stored users': limits.MAX_STORED_USERS,
     'Open log files per broker': limits.MAX_OPEN_FILES,
     'Shared memory per broker': limits.TAIL_RING_BYTES,
     'Shared memory per client thread and broker':

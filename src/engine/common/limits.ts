@@ -211,6 +211,12 @@ export const MAX_FETCH_SESSION_PARTITIONS = 200_000;
 /** The settings of a broker that were changed while it ran, as JSON. Listener prefixes allow endless names. */
 export const MAX_BROKER_CONFIG_BYTES = 65_536;
 
+/** Every broker gets all ACLs with each change, and searches the prefixed ones for each request. */
+export const MAX_ACLS = 10_000;
+
+/** Stored users are part of the metadata, which is held in memory. */
+export const MAX_STORED_USERS = 10_000;
+
 /** Partitions in all waiting requests of a broker, at a kilobyte each. */
 export const MAX_WAITING_PARTITIONS = 100_000;
 

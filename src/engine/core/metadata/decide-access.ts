@@ -1,4 +1,5 @@
 import { show, TidemarkError } from '../../common/errors.ts';
+import { MAX_ACLS, MAX_STORED_USERS } from '../../common/limits.ts';
 import { type Acl, checkAcl, checkAclFilter, keyOfAcl, matchesFilter } from '../access/acl.ts';
 import type { AlterUser, CreateAcls, DeleteAcls, Outcome, ResultOf } from './commands.ts';
 import type { MetadataImage } from './image.ts';
@@ -9,6 +10,11 @@ export function createAcls(image: MetadataImage, { acls }: CreateAcls): Outcome<
   const added = new Map(acls.map((acl) => [keyOfAcl(acl), checkAcl(acl)]));
   const isNew = ([key]: readonly [string, Acl]): boolean => !image.fields.acls.has(key);
   const records = [...added].filter(isNew).map(([, acl]) => ({ type: 'acl' as const, ...acl }));
+  const { size } = image.fields.acls;
+  if (records.length > 0 && size + records.length > MAX_ACLS) {
+    const message = `A cluster can have ${MAX_ACLS} ACLs. This one has ${size}, so ${records.length} more do not fit. Delete some, or replace several with a prefixed one.`;
+    throw new TidemarkError('INVALID_ARGUMENT', message);
+  }
   return { records, result: undefined };
 }
 
@@ -38,6 +44,10 @@ export function alterUser(image: MetadataImage, { name, set, remove }: AlterUser
   if (missing !== undefined) {
     const message = `The cluster keeps no password of ${show(name)} for ${missing}.`;
     throw new TidemarkError('RESOURCE_NOT_FOUND', message);
+  }
+  if (before.length === 0 && image.fields.users.size >= MAX_STORED_USERS) {
+    const message = `A cluster can store ${MAX_STORED_USERS} users. Delete one before you add ${show(name)}.`;
+    throw new TidemarkError('INVALID_ARGUMENT', message);
   }
   const replaced = [...remove, ...set.map(({ mechanism }) => mechanism)];
   const kept = before.filter(({ mechanism }) => !replaced.includes(mechanism));

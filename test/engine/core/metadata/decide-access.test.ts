@@ -1,8 +1,10 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { MAX_ACLS, MAX_STORED_USERS } from '../../../../src/engine/common/limits.ts';
 import type { Acl } from '../../../../src/engine/core/access/acl.ts';
+import { alterUser } from '../../../../src/engine/core/metadata/decide-access.ts';
 import { decodeRecords } from '../../../../src/engine/core/metadata/decode-records.ts';
-import { recordsOf } from '../../../../src/engine/core/metadata/image.ts';
+import { type MetadataImage, recordsOf } from '../../../../src/engine/core/metadata/image.ts';
 import { encodeRecords } from '../../../../src/engine/core/metadata/records.ts';
 import { TestCluster } from './fixtures.ts';
 
@@ -36,6 +38,32 @@ test('with one wrong rule or filter nothing changes', () => {
   const cluster = new TestCluster(1);
   cluster.rejects({ type: 'create-acls', acls: [rule('User:a'), rule('a')] }, 'INVALID_ARGUMENT');
   cluster.rejects({ type: 'delete-acls', filters: [{}, { patternType: 'match' }] }, 'INVALID_ARGUMENT');
+});
+
+test('the number of ACLs is limited, and existing ones do not count again', () => {
+  const cluster = new TestCluster(1);
+  const acls = Array.from({ length: MAX_ACLS + 1 }, (_, n) => rule(`User:${n}`));
+  cluster.run({ type: 'create-acls', acls: acls.slice(2) });
+  cluster.rejects({ type: 'create-acls', acls: acls.slice(0, 2) }, 'INVALID_ARGUMENT');
+  cluster.run({ type: 'create-acls', acls: acls.slice(1, 3) });
+  assert.is(cluster.image.fields.acls.size, MAX_ACLS);
+});
+
+test('the number of stored users is limited, and existing ones can still change their passwords', () => {
+  const set = [
+    { mechanism: 'SCRAM-SHA-256', iterations: 4_096, salt: 'aa', storedKey: 'aa', serverKey: 'aa' } as const,
+  ];
+  const full = {
+    fields: { users: { size: MAX_STORED_USERS } },
+    user: (name: string) => (name === 'old' ? set : []),
+  };
+  const alter = (name: string) =>
+    alterUser(full as unknown as MetadataImage, { type: 'alter-user', name, set, remove: [] });
+  assert.is(alter('old').records.length, 1);
+  assert.throws(
+    () => alter('new'),
+    ({ code }: { code: string }) => code === 'INVALID_ARGUMENT',
+  );
 });
 
 test('nothing is written that voters could not read again', () => {
