@@ -7,7 +7,7 @@ import { deletedTopic } from './common-errors.ts';
 import { closeInTime, inTime } from './host-watch.ts';
 import { BatchCall, type Resolve } from './producer-batch.ts';
 import { type ProducerOptions, settingsOf, transactionSettings } from './producer-options.ts';
-import { ANY_TOPIC, checkFields, checkRecord, snapshotOf, throwInvalidCall } from './record-check.ts';
+import { ANY_TOPIC, checkRecord, snapshotOf, throwInvalidCall } from './record-check.ts';
 import { SendBuffer, type TransactionContext } from './send-buffer.ts';
 import { encodeValue, requireSerializer, type ValueEncoder } from './serializers.ts';
 import type { Session, SessionListener } from './session.ts';
@@ -103,7 +103,6 @@ export class BaseProducer<V = Uint8Array | string> {
         throwInvalidCall('send', topic, extraArgument);
       if (encoder !== undefined) record = encodeValue(encoder, topic, input);
       checkRecord(record, sender ?? ANY_TOPIC);
-      checkFields(record);
       if (sender === undefined || this.#mustWait()) return this.#sendLater(topic, record);
     } catch (error) {
       return Promise.reject(error);
@@ -135,7 +134,6 @@ export class BaseProducer<V = Uint8Array | string> {
       if (encoder !== undefined) records = inputs.map((input, n) => encodeValue(encoder, topic, input, n));
       for (const record of records) checkRecord(record, sender ?? ANY_TOPIC);
       if (records.length === 0) return Promise.resolve([]);
-      checkFields(records[0]);
       if (sender === undefined || this.#mustWait()) return this.#sendBatchLater(topic, records);
     } catch (error) {
       return Promise.reject(error);

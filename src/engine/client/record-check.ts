@@ -2,7 +2,7 @@ import { isUint8Array } from 'node:util/types';
 import { didYouMean } from '../common/did-you-mean.ts';
 import { isPlainObject, show, TidemarkError } from '../common/errors.ts';
 import { MAX_MESSAGE_BYTES, MAX_PARTITIONS_PER_TOPIC } from '../common/limits.ts';
-import type { HeaderValueInput, ReadRecord, RecordInput } from '../common/types.ts';
+import type { HeaderValueInput, RecordInput } from '../common/types.ts';
 import { singleRecordBatchBytes } from '../log/batch/record-batch-writer.ts';
 import { requireTopicName } from './common-errors.ts';
 
@@ -50,10 +50,9 @@ function copyBytes<T extends Uint8Array | string | null | undefined>(data: T): T
 
 /** Copies a validated record that will be written later. */
 export function snapshotOf(record: RecordInput): RecordInput {
-  const { key, value, headers, timestamp } = record;
+  const { key, value, headers, timestamp, partition } = record;
   const pairs = headers === undefined ? [] : Array.isArray(headers) ? headers : Object.entries(headers);
   const own = pairs.map(([name, data]): [string, HeaderValueInput] => [name, copyBytes(data)]);
-  const partition = chosenPartition(record);
   return { key: copyBytes(key), value: copyBytes(value), headers: headers && own, timestamp, partition };
 }
 
@@ -74,35 +73,29 @@ export const ANY_TOPIC: RecordRules = {
 };
 
 const FIELDS = ['key', 'value', 'headers', 'timestamp', 'partition'];
-/**
- * Extra fields of a consumed record. It can be forwarded as it is, and its key then selects the partition.
- */
-const READ_FIELDS = ['topic', 'offset'];
-
-/** Returns the explicit partition, if any. That of a consumed record, which has an offset, is ignored. */
-export function chosenPartition(record: RecordInput<unknown>): number | undefined {
-  const { partition } = record;
-  return partition === undefined || (record as Partial<ReadRecord>).offset !== undefined
-    ? undefined
-    : partition;
-}
 
 /** Rejects unknown fields, because the content of a misspelled one would be lost silently. */
 export function checkFields(record: RecordInput<unknown>): void {
   for (const name in record) {
-    // Comparisons instead of a list, because this runs for every field.
-    if (name !== 'value' && name !== 'key' && name !== 'headers' && name !== 'timestamp')
-      checkOtherField(record, name);
+    // Comparisons instead of a list, because this runs for every field of every record.
+    if (
+      name !== 'value' &&
+      name !== 'key' &&
+      name !== 'headers' &&
+      name !== 'timestamp' &&
+      name !== 'partition'
+    )
+      throwUnknownField(record, name);
   }
 }
 
-function checkOtherField(record: RecordInput<unknown>, name: string): void {
-  if (name === 'partition') return;
-  if (READ_FIELDS.includes(name) && 'partition' in record && 'offset' in record) return;
-  throw new TidemarkError(
-    'INVALID_RECORD',
-    `A record has no field '${name}'.${didYouMean(name, FIELDS)} Known: ${FIELDS.join(', ')}.`,
-  );
+function throwUnknownField(record: RecordInput<unknown>, name: string): never {
+  // The partition of a consumed record may say where it came from, or where the caller wants it.
+  const message =
+    'offset' in record && 'partition' in record
+      ? 'A record that was read cannot be sent as it is, because its partition is ambiguous. Send { key, value, headers } to let the key choose the partition, or { key, value, headers, partition } to choose it yourself. Add timestamp to keep that too.'
+      : `A record has no field '${name}'.${didYouMean(name, FIELDS)} Known: ${FIELDS.join(', ')}.`;
+  throw new TidemarkError('INVALID_RECORD', message);
 }
 
 function throwNotARecord(record: unknown): never {
@@ -113,9 +106,7 @@ function throwNotARecord(record: unknown): never {
   );
 }
 
-function checkPartition(record: RecordInput, partitions: number): void {
-  const partition = chosenPartition(record);
-  if (partition === undefined) return;
+function checkPartition(partition: number, partitions: number): void {
   if (!Number.isInteger(partition) || partition < 0) {
     throw new TidemarkError(
       'INVALID_RECORD',
@@ -129,21 +120,15 @@ function checkPartition(record: RecordInput, partitions: number): void {
   );
 }
 
-/**
- * Throws unless the record can be written to the topic. Enumerating the fields would add 50% to the cost of
- * this check, so it happens here only if the value is missing. Callers also run checkFields() on the first
- * record of each call.
- */
+/** Throws unless the record can be written to the topic. */
 export function checkRecord(record: RecordInput, { maxBytes, needsKey, partitions }: RecordRules): void {
   if (record === null || typeof record !== 'object' || Array.isArray(record) || isUint8Array(record))
     throwNotARecord(record);
-  const { key, value, headers, timestamp } = record;
-  if (value === undefined) {
-    // A Map or a Date would pass for an empty record.
-    if (key === undefined && !isPlainObject(record)) throwNotARecord(record);
-    checkFields(record);
-  }
-  if (record.partition !== undefined) checkPartition(record, partitions.length);
+  const { key, value, headers, timestamp, partition } = record;
+  // A Map or a Date would pass for an empty record.
+  if (value === undefined && key === undefined && !isPlainObject(record)) throwNotARecord(record);
+  checkFields(record);
+  if (partition !== undefined) checkPartition(partition, partitions.length);
   if (needsKey && (key === undefined || key === null)) {
     throw new TidemarkError(
       'INVALID_RECORD',

@@ -2,7 +2,7 @@ import type { Buffer } from 'node:buffer';
 import { isMap, isSet, isUint8Array } from 'node:util/types';
 import { argumentError, messageOfThrown, show, TidemarkError } from '../common/errors.ts';
 import type { RecordInput } from '../common/types.ts';
-import { checkFields, chosenPartition } from './record-check.ts';
+import { checkFields } from './record-check.ts';
 
 /** Converts application values to record values and back. Producers write null unchanged, as a tombstone. */
 export interface Serializer<T> {
@@ -57,10 +57,10 @@ export function encodeValue<T>(
   // A non-record is rejected later, as it is without a serializer.
   const value = record?.value;
   if (value === undefined || value === null) return record as RecordInput;
-  const { key, headers, timestamp } = record;
+  const { key, headers, timestamp, partition } = record;
   checkFields(record);
   try {
-    return { key, value: encode(encoder, value), headers, timestamp, partition: chosenPartition(record) };
+    return { key, value: encode(encoder, value), headers, timestamp, partition };
   } catch (cause) {
     const which = index === undefined ? 'the record' : `record ${index} of the call`;
     const name = key === undefined || key === null ? '' : ` with key ${show(key)}`;

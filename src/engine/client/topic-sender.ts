@@ -7,7 +7,6 @@ import { sinceEpochMs } from '../common/wall-time.ts';
 import type { TopicInfo } from '../shared/client-messages.ts';
 import { PartitionSender, type SendLimits } from './partition-sender.ts';
 import type { BatchCall, Resolve } from './producer-batch.ts';
-import { chosenPartition } from './record-check.ts';
 import type { SendBuffer } from './send-buffer.ts';
 
 /**
@@ -127,9 +126,8 @@ export class TopicSender {
   }
 
   #partitionFor(record: RecordInput): PartitionSender {
-    const chosen = chosenPartition(record);
-    if (chosen !== undefined) return this.partitions[chosen];
-    const { key } = record;
+    const { key, partition } = record;
+    if (partition !== undefined) return this.partitions[partition];
     if (key !== undefined && key !== null)
       return this.partitions[partitionOfKey(key, this.partitions.length)];
     if (this.partitions[this.#sticky].sealedBytes - this.#stickySince >= STICKY_BYTES) {

@@ -1,9 +1,6 @@
 import type { Buffer } from 'node:buffer';
 
-/**
- * A record to send. Strings are written as UTF-8; a null value is a tombstone. Other fields are rejected, but
- * a record that was read may be forwarded as it is: its key then chooses the partition.
- */
+/** A record to send. Strings are written as UTF-8; a null value is a tombstone. Other fields are rejected. */
 export interface RecordInput<V = Uint8Array | string> {
   readonly key?: Uint8Array | string | null;
   readonly value?: V | null;
@@ -12,6 +9,8 @@ export interface RecordInput<V = Uint8Array | string> {
   readonly timestamp?: number;
   /** The partition to write to. Default: the key chooses it. */
   readonly partition?: number;
+  /** A record that was read cannot be sent as it is. Pass its fields, with or without `partition`. */
+  readonly offset?: never;
 }
 
 /** How the records of a batch are compressed. */

@@ -4,13 +4,7 @@
 // nothing behind and a slow one keeps no transaction open. Then one transaction writes the output and the
 // offsets. An aborted transaction is retried without calling the handlers again.
 
-import {
-  ANY_TOPIC,
-  checkFields,
-  checkRecord,
-  snapshotOf,
-  throwInvalidCall,
-} from '../../engine/client/record-check.ts';
+import { ANY_TOPIC, checkRecord, snapshotOf, throwInvalidCall } from '../../engine/client/record-check.ts';
 import { TidemarkError } from '../../engine/common/errors.ts';
 import type { ReadRecord, RecordInput } from '../../engine/common/types.ts';
 import type { Clock } from '../../engine/platform/ports.ts';
@@ -264,7 +258,6 @@ export class RecordOutput {
   send(topic: string, record: RecordInput, surplus?: unknown): void {
     if (typeof topic !== 'string' || surplus !== undefined) throwInvalidCall('send', topic, surplus);
     checkRecord(record, ANY_TOPIC);
-    checkFields(record);
     if (this.#records === undefined) {
       const message =
         'The handler has ended: its output is complete. Await all your work inside the handler.';

@@ -47,13 +47,16 @@ export class Transaction<V = Uint8Array | string> {
    * Writes one record, and resolves to its position. You need not await it: the commit waits for all records,
    * and the transaction is aborted if one cannot be written.
    */
-  send(topic: string, record: RecordInput<V>): Promise<RecordPlace> {
-    return this.#call(() => this.#producer.send(topic, record));
+  send(topic: string, record: RecordInput<V>): Promise<RecordPlace>;
+  send(...call: [string, RecordInput<V>]): Promise<RecordPlace> {
+    // The producer gets all arguments, so that it rejects a third one.
+    return this.#call(() => this.#producer.send(...call));
   }
 
   /** Writes many records with one promise, which resolves to their positions. */
-  sendBatch(topic: string, records: readonly RecordInput<V>[]): Promise<RecordPlace[]> {
-    return this.#call(() => this.#producer.sendBatch(topic, records));
+  sendBatch(topic: string, records: readonly RecordInput<V>[]): Promise<RecordPlace[]>;
+  sendBatch(...call: [string, readonly RecordInput<V>[]]): Promise<RecordPlace[]> {
+    return this.#call(() => this.#producer.sendBatch(...call));
   }
 
   /**

@@ -1,6 +1,6 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { checkFields, checkRecord } from '../../../src/engine/client/record-check.ts';
+import { checkRecord } from '../../../src/engine/client/record-check.ts';
 import type { RecordInput } from '../../../src/engine/common/types.ts';
 import { BatchWriter } from '../../../src/engine/log/batch/record-batch-writer.ts';
 import * as fc from '../../tools/fast-check.ts';
@@ -73,33 +73,22 @@ test('an unknown field is rejected, with a suggestion', () => {
     [{ value: 'x', header: {} }, /no field 'header'\. Did you mean 'headers'\?/],
     [{ id: 1, value: 'x' }, /no field 'id'\..* Known: key, value, headers, timestamp, partition\./],
     [{ value: 'x', offset: 5 }, /no field 'offset'/],
+    [{ topic: 't', partition: 2, offset: 7, value: 'x' }, /\{ key, value, headers \}.*, partition \}/],
     [{ value: 'x', topic: 't' }, /no field 'topic'/],
     [new Map([['value', 'x']]), /must be an object.*; got Map/],
     [[{ value: 'x' }], /must be an object.* sendBatch/],
     [new Date(), /must be an object.*; got Date/],
   ];
   for (const [record, message] of wrong) {
-    const check = (): void => {
-      checkRecord(anything(record), RULES);
-      checkFields(anything(record));
-    };
-    assert.throws(check, rejection('INVALID_RECORD', message), JSON.stringify(record));
-  }
-});
-
-test('unknown fields are found in every record that lacks a value', () => {
-  for (const record of [{ val: 'x' }, { Value: 'x', key: 'k' }]) {
     assert.throws(
       () => checkRecord(anything(record), RULES),
-      rejection('INVALID_RECORD', /A record has no field/),
+      rejection('INVALID_RECORD', message),
+      JSON.stringify(record),
     );
   }
 });
 
-test('a record that was read can be sent on, and so can an instance of a class', () => {
-  const read = { topic: 't', partition: 2, offset: 7, timestamp: 5, key: null, value: null, headers: [] };
-  checkRecord(anything(read), RULES);
-  checkFields(anything(read));
+test('an instance of a class is a record', () => {
   class Made {
     readonly value = 'v';
     toString(): string {
@@ -107,12 +96,10 @@ test('a record that was read can be sent on, and so can an instance of a class',
     }
   }
   checkRecord(new Made(), RULES);
-  checkFields(new Made());
 });
 
-test('the partition of a record must exist, unless the record was read from another topic', () => {
+test('the partition of a record must exist', () => {
   for (const partition of [0, 2]) checkRecord({ value: 'v', partition }, RULES);
-  checkRecord(anything({ topic: 'other', partition: 8, offset: 0, value: 'v' }), RULES);
   for (const partition of [-1, 1.5, '1', null, Number.NaN]) {
     assert.throws(
       () => checkRecord(anything({ value: 'v', partition }), RULES),

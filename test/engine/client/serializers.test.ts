@@ -27,9 +27,8 @@ test('only the value of a record is encoded, and a tombstone stays one', () => {
   assert.equal([key, value], ['from a getter', '{"n":2}']);
 });
 
-test('the partition of a record that was read is dropped: its key chooses', () => {
-  const read = { topic: 'other', partition: 7, offset: 3, key: null, value: { n: 1 } };
-  assert.is(encodeValue(json, 't', read).partition, undefined);
+test('a record keeps its partition', () => {
+  assert.is(encodeValue(json, 't', { partition: 7, value: { n: 1 } }).partition, 7);
 });
 
 test('an error names the record whose value could not be encoded', () => {

@@ -68,7 +68,7 @@ test('a consumer decodes what a producer has encoded, and what it gets can be se
     let count = 0;
     for await (const record of consumer) {
       assert.equal(record.value, orders[count]);
-      await producer.send('copies', record);
+      await producer.send('copies', { key: record.key, value: record.value, headers: record.headers });
       if (++count === orders.length) break;
     }
     const { records } = await cluster.read('copies', { partition: 0, offset: 0 });

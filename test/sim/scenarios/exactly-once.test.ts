@@ -67,7 +67,10 @@ test('a loop that commits its offsets in transactions of its own writes each out
       const consumer = cluster.consumer({ group: 'g', topics: 't', commitEveryMs: 5 });
       for await (const { records } of consumer.batches()) {
         const copied = producer.transaction(async (transaction) => {
-          void transaction.sendBatch('out', records);
+          void transaction.sendBatch(
+            'out',
+            records.map(({ key, value }) => ({ key, value })),
+          );
           void transaction.commitOffsets(consumer, records);
           await sleep(30);
           if (isFailing) throw new Error('no');
@@ -95,7 +98,7 @@ test('a consumer goes on behind what a transaction has committed, also in its ne
     for (let n = 0; n < 10; n++) {
       for await (const record of consumer) {
         await producer.transaction((transaction) => {
-          void transaction.send('out', record);
+          void transaction.send('out', { key: record.key, value: record.value });
           void transaction.commitOffsets(consumer, [record]);
         });
         break;

@@ -1,7 +1,7 @@
 import { deserialize, serialize } from 'node:v8';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { Cluster, connect as publicConnect } from '../../../src/index.ts';
+import { Cluster, connect as publicConnect, text } from '../../../src/index.ts';
 import { numbered, partitionOf } from '../../cluster/helpers.ts';
 import { assertRejected, rejection } from '../../engine/client/error-assertions.ts';
 import { assertReplicated, connect, withCluster } from './fixtures.ts';
@@ -392,6 +392,48 @@ test('headers must be a plain object, and so must records', () =>
       await assertRejected(producer.send('t', anything(record)), 'INVALID_RECORD');
     }
     assert.is(partitionOf(cluster).hwm, 0);
+  }));
+
+test('every way to send rejects a consumed record and a misspelled field, wherever it is in the call', () =>
+  withCluster({ brokers: 1, partitions: 3 }, async (cluster) => {
+    const good = { partition: 0, value: 'v' };
+    await cluster.producer().send('t', good);
+    const [consumed] = (await cluster.read('t', { partition: 0, offset: 0 })).records;
+    const wrong = [
+      { ...consumed, value: 'v', partition: 2 },
+      { kye: 'k', value: 'v' },
+    ] as never[];
+    for (const record of wrong) {
+      for (const producer of [cluster.producer(), cluster.producer<string>({ value: text })]) {
+        for (const sent of [
+          () => producer.send('t', record),
+          () => producer.sendBatch('t', [good, record]),
+          () => producer.sendBatch('new', [good, record]),
+          () => producer.transaction((transaction) => transaction.send('t', record)),
+          () => producer.transaction((transaction) => transaction.sendBatch('t', [good, record])),
+        ])
+          await assertRejected(sent(), 'INVALID_RECORD');
+      }
+      const consumer = cluster.consumer({ group: 'g', topics: 't', from: 'earliest' });
+      const run = consumer.run((_, output) => output.send('out', record), { exactlyOnce: true, retries: 0 });
+      await assertRejected(run, 'INVALID_RECORD');
+      await consumer.close();
+    }
+  }));
+
+test('a transaction rejects a third argument, whose content would be lost', () =>
+  withCluster({ brokers: 1 }, async (cluster) => {
+    for (const [method, sent] of [
+      ['send', { value: 'v' }],
+      ['sendBatch', [{ value: 'v' }]],
+    ] as const) {
+      const written = cluster
+        .producer()
+        .transaction((transaction) =>
+          Reflect.apply(transaction[method], transaction, ['t', sent, { key: 'k' }]),
+        );
+      await assertRejected(written, 'INVALID_ARGUMENT');
+    }
   }));
 
 test.run();
