@@ -11,6 +11,7 @@ const MAX_BATCHES_IN_FLIGHT = 16;
 
 interface ProduceOptions extends RemoteOptions {
   readonly keySeparator?: string;
+  readonly keepPartitions?: boolean;
 }
 
 export function produceCommand(terminal: Terminal): Command {
@@ -24,6 +25,7 @@ export function produceCommand(terminal: Terminal): Command {
     .argument('<topic>')
     .option('--key-separator <text>', 'the separator between key and value in each line (default: no keys)')
     .option('--json', 'read each line as a JSON record, as printed by consume --json')
+    .option('--keep-partitions', 'with --json: write each record to its partition (default: by key)')
     .action((topic: string, options: ProduceOptions) =>
       withCluster(options, async ({ client }) => {
         const producer = client.producer();
@@ -65,11 +67,12 @@ async function writeLines(
   return count;
 }
 
-function lineParser({ json, keySeparator }: ProduceOptions): (line: Buffer, number: number) => RecordInput {
+function lineParser(options: ProduceOptions): (line: Buffer, number: number) => RecordInput {
+  const { json, keySeparator, keepPartitions } = options;
   if (json) {
     return (line, number) => {
       try {
-        return decodeRecord(line.toString());
+        return decodeRecord(line.toString(), keepPartitions);
       } catch (error) {
         throw new CommandError(`Line ${number} is not a valid JSON record: ${(error as Error).message}.`);
       }

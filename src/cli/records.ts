@@ -6,7 +6,7 @@ import type { ReadRecord, RecordInput } from '../engine/common/types.ts';
 
 const NEWLINE = 10;
 const CARRIAGE_RETURN = 13;
-/** `produce` accepts but ignores `topic`, `partition` and `offset`. */
+/** `produce` ignores `topic` and `offset`, and uses `partition` only with --keep-partitions. */
 const FIELDS = ['topic', 'partition', 'offset', 'timestamp', 'key', 'value', 'headers'];
 
 type Encoded = string | null | { readonly base64: string };
@@ -37,7 +37,7 @@ function encode(bytes: Buffer | null): Encoded {
 }
 
 /** Throws an Error that says what is wrong with the line. */
-export function decodeRecord(line: string): RecordInput {
+export function decodeRecord(line: string, keepsPartition = false): RecordInput {
   const parsed: unknown = JSON.parse(line);
   if (!isPlainObject(parsed)) throw new Error(`it must be an object, but is ${show(parsed)}`);
   const unknown = Object.keys(parsed).find((name) => !FIELDS.includes(name));
@@ -45,9 +45,13 @@ export function decodeRecord(line: string): RecordInput {
     throw new Error(
       `a record has no field '${unknown}'.${didYouMean(unknown, FIELDS)} Put the data into 'value'`,
     );
-  const { key, value, headers, timestamp } = parsed;
+  const { key, value, headers, timestamp, partition, offset } = parsed;
   if (key === undefined && value === undefined) throw new Error("it has neither 'key' nor 'value'");
+  // `consume` prints no such line, so its author expects the partition to be used.
+  if (partition !== undefined && offset === undefined && !keepsPartition)
+    throw new Error("it has a 'partition'. Pass --keep-partitions to write it there");
   return {
+    ...(keepsPartition && { partition: partition as number | undefined }),
     ...(key !== undefined && { key: decode(key) }),
     ...(value !== undefined && { value: decode(value) }),
     ...(headers !== undefined && { headers: decodeHeaders(headers) }),

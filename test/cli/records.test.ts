@@ -21,4 +21,13 @@ test('an object that is no record is rejected, instead of an empty record being 
   assert.throws(() => decodeRecord('[1]'), /must be an object/);
 });
 
+test('the partition of a line is used only on request, and one that consume has not printed is never ignored', () => {
+  const consumed = '{"topic":"t","partition":2,"offset":7,"value":"v"}';
+  const written = '{"partition":2,"value":"v"}';
+  assert.equal(decodeRecord(consumed), { value: 'v' });
+  assert.throws(() => decodeRecord(written), /--keep-partitions/);
+  for (const line of [consumed, written])
+    assert.equal(decodeRecord(line, true), { partition: 2, value: 'v' });
+});
+
 test.run();
