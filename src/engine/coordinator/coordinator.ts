@@ -448,6 +448,7 @@ export class Coordinator {
       voters: controllers,
       context: {
         isAlive: (id, epoch) => availability.epochOf(id) === epoch && availability.isLive(id),
+        isStopping: (id) => brokers.find(id)?.handle.state === 'stopping',
         isDraining: (id) => availability.isDraining(id),
         hasLog: (id, partition) => availability.hasLog(id, partition),
         logEnd: (id, partition) => brokers.logEnd(id, partition),

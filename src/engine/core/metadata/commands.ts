@@ -11,6 +11,8 @@ import type { LogEnd, RecoveredReplica } from './startup-election.ts';
 export interface DecisionContext {
   /** Whether the broker runs with this registration. The host may know of a death before the log does. */
   isAlive(broker: number, epoch: number): boolean;
+  /** Whether the broker is in a controlled shutdown. It no longer counts as alive, but still serves its partitions. */
+  isStopping?(broker: number): boolean;
   /** Whether the broker's replicas are being moved away, so that it gets no new ones. */
   isDraining(broker: number): boolean;
   /** Whether the broker could open its log of this partition, and so could lead it. */

@@ -68,7 +68,8 @@ export class Eligibility {
   /** Whether the broker is running, even if it is shutting down. */
   isUp(id: number): boolean {
     const broker = this.#broker(id);
-    return broker !== undefined && broker.state !== 'fenced' && this.#context.isAlive(id, broker.epoch);
+    if (broker === undefined || broker.state === 'fenced') return false;
+    return this.#context.isAlive(id, broker.epoch) || this.#context.isStopping?.(id) === true;
   }
 
   /** A leader that is shutting down stays until another replica can lead. */
