@@ -99,7 +99,8 @@ export class BrokerLifecycle {
     return async () => {
       await killed;
       // This empty change is announced after the one that the broker's exit caused.
-      await this.#metadata.whileQuorum(this.#changes.change(() => undefined));
+      const fenced = this.#changes.change(() => undefined);
+      await this.#metadata.whileQuorum(fenced.then(() => this.#changes.transferredFrom(id)));
     };
   }
 
@@ -228,6 +229,7 @@ export class BrokerLifecycle {
       try {
         // The broker may have been assigned replicas before it was marked as stopping.
         this.#requireRemovable(id);
+        await this.#metadata.whileQuorum(this.#changes.transferredFrom(id));
         await this.#metadata.removeVoter(id, () => this.#remaining);
         await handle.close();
         await this.#metadata.whileQuorum(this.fence(id));
@@ -481,7 +483,10 @@ export class BrokerLifecycle {
     this.#notifyStopped(handle, new Error('it was stopped'));
   }
 
-  /** Moves as many of the broker's leaderships to other brokers as possible before the timeout. */
+  /**
+   * Elects other leaders for as many of the broker's partitions as possible before the timeout, and then waits for
+   * their transfers. A partition whose followers are still catching up is tried again while those run.
+   */
   async #transferLeadership(id: number): Promise<void> {
     const { clock } = this.#deps;
     const deadlineMs = clock.nowMs() + CONTROLLED_SHUTDOWN_TIMEOUT_MS;
@@ -495,6 +500,7 @@ export class BrokerLifecycle {
         .some(({ replicas }) => replicas.some((other) => this.#availability.isLive(other)));
       if (!isDone) await pause(clock, SHUTDOWN_POLL_MS);
     }
+    await this.#metadata.whileQuorum(this.#changes.transferredFrom(id));
   }
 
   #notifyStopped(handle: BrokerHandle, cause: Error): void {

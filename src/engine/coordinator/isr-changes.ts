@@ -53,6 +53,8 @@ export class IsrChanges {
         const isr = info.isr.filter((id) => id !== broker);
         return { ...this.#alterIsrCommand(info, isr), losing: broker };
       });
+      // During a leadership transfer, the replica may not know yet that it no longer leads.
+      await this.#changes.announced([partition]);
       // A closing cluster may not have committed the removal.
       if (this.#changes.isClosing) throw closingError();
       if (this.#topics.find(partition)?.isr.includes(broker) === true)

@@ -42,6 +42,8 @@ interface Outcome {
   isCommitted?: true;
   result?: unknown;
   rejection?: unknown;
+  /** The partitions that its batch has changed, and that wait for a leadership transfer. */
+  transferring?: readonly number[];
 }
 
 interface Change {
@@ -51,11 +53,24 @@ interface Change {
   readonly done: () => void;
 }
 
+/** The transfer of some partitions from a running leader to one new leader. */
+interface Transfer {
+  readonly from: BrokerHandle;
+  /** Maps each partition to the epoch of its new leader. */
+  readonly epochs: ReadonlyMap<number, number>;
+  /** Resolves when the transfer has ended. */
+  readonly done: Promise<void>;
+  /** Set once the new leader has caught up, or has had its time. A later election no longer replaces the transfer. */
+  isAnnouncing: boolean;
+}
+
 /**
  * The only place that announces leaders and ISRs. Changes are made in batches: all queued changes are decided
  * together, committed to the metadata log, and then announced, to new leaders first, so that followers and
- * clients find them ready. The next batch starts when everything is announced, so no decision relies on what
- * a broker does not know.
+ * clients find them ready. The next batch starts after that.
+ *
+ * A partition that is taken from a running leader is announced later, by its leadership transfer. No batch waits
+ * for that: batches go on changing the partition, and hold back only its announcement.
  */
 export class PartitionChanges {
   readonly #deps: Deps;
@@ -64,7 +79,9 @@ export class PartitionChanges {
    * Partitions to announce: those that have changed, and those of announceAgain(). Maps each to the leader
    * that was announced before.
    */
-  #changed = new Map<number, number>();
+  readonly #changed = new Map<number, number>();
+  /** Maps a partition to its leadership transfer. */
+  readonly #transfers = new Map<number, Transfer>();
   /** Brokers to which this batch announces all of their partitions. */
   #returning = new Set<BrokerHandle>();
   /** Maps a partition to how often it was announced. Deleted partitions stay in the map. */
@@ -89,20 +106,22 @@ export class PartitionChanges {
   /**
    * Queues a change for the next batch. `prepare` runs before any change of the batch is decided. `commandOf`
    * then returns the command to commit, or undefined if none is needed any more. Resolves when the batch is
-   * announced, even if the command was rejected.
+   * announced, even if the command was rejected. It does not wait for leadership transfers.
    */
   change(commandOf: () => Command | undefined, prepare?: () => void): Promise<void> {
     return this.#enqueue(commandOf, prepare, {});
   }
 
   /**
-   * Commits a command and announces the change. Resolves to the result, and rejects if the command is
-   * rejected.
+   * Commits a command and announces the change, including its leadership transfers. Resolves to the result, and
+   * rejects if the command is rejected.
    */
   async submit<Each extends Command>(command: Each, timeoutMs: number): Promise<ResultOf<Each>> {
     let isSettled = false;
     const outcome: Outcome = {};
-    const announced = this.#enqueue(() => (isSettled ? undefined : command), undefined, outcome);
+    const announced = this.#enqueue(() => (isSettled ? undefined : command), undefined, outcome).then(() =>
+      this.announced(outcome.transferring ?? []),
+    );
     try {
       await withTimeout(this.#deps.clock, announced, timeoutMs, () => timeoutError(outcome.isCommitted));
     } finally {
@@ -111,6 +130,25 @@ export class PartitionChanges {
     if (outcome.rejection !== undefined) throw outcome.rejection;
     if (!outcome.isCommitted) throw closingError();
     return outcome.result as ResultOf<Each>;
+  }
+
+  /** Resolves when the brokers have been notified of all that is committed about these partitions. */
+  async announced(partitions: readonly number[]): Promise<void> {
+    for (const id of partitions) {
+      while (!this.isClosing && this.#isUnannounced(id))
+        await (this.#transfers.get(id)?.done ?? this.change(() => undefined));
+    }
+  }
+
+  /** Resolves when other brokers lead the partitions that have been taken from this one. */
+  transferredFrom(broker: number): Promise<void> {
+    const isTaken = (id: number): boolean =>
+      (this.#transfers.get(id)?.from.id ?? this.#changed.get(id)) === broker;
+    return this.announced([...this.#changed.keys(), ...this.#transfers.keys()].filter(isTaken));
+  }
+
+  #isUnannounced(id: number): boolean {
+    return this.#transfers.has(id) || (this.#changed.has(id) && this.#deps.topics.find(id) !== undefined);
   }
 
   /** Announces a partition in this batch, changed or not. Call it only from `prepare`. */
@@ -164,20 +202,24 @@ export class PartitionChanges {
   }
 
   async #runBatch(changes: readonly Change[]): Promise<void> {
+    const { metadata, topics, brokers } = this.#deps;
+    const before = metadata.image;
     for (const { prepare } of changes) prepare?.();
     await Promise.all(changes.map((change) => this.#commit(change)));
-    await this.#transferLeadership();
     if (this.isClosing) return;
-    const { metadata, topics, brokers } = this.#deps;
-    const { offset } = metadata.image;
-    const [changed, returning] = [this.#changed, this.#returning];
+    const { image } = metadata;
+    this.#startTransfers();
+    const transferring = [...this.#transfers.keys()].filter(
+      (id) => image.partition(id) !== before.partition(id),
+    );
+    for (const { outcome } of changes) outcome.transferring = transferring;
     // Partitions of a topic that is still being created are announced when the topic becomes visible.
-    this.#changed = new Map([...changed].filter(([id]) => topics.isHidden(id)));
+    const due = [...this.#changed.keys()].filter((id) => !this.#transfers.has(id) && !topics.isHidden(id));
+    const returning = this.#returning;
     this.#returning = new Set();
-    const infos = topics.infosOf(changed.keys());
-    if (infos.length > 0 || returning.size > 0) await this.#announce(infos, returning);
+    await this.#announce(due, returning);
     for (const { handle } of brokers.alive)
-      handle.request({ type: 'metadata', offset }).catch(() => undefined);
+      handle.request({ type: 'metadata', offset: image.offset }).catch(() => undefined);
   }
 
   /**
@@ -202,36 +244,65 @@ export class PartitionChanges {
     }
   }
 
-  /**
-   * Waits until the new leaders have all records of the running leaders that they replace, which accept no
-   * more records meanwhile. Otherwise the new leaders would lack the latest records, which producers with
-   * acks 1 believe to be written.
-   */
-  async #transferLeadership(): Promise<void> {
+  /** Starts a transfer for each changed partition that is taken from a running leader. */
+  #startTransfers(): void {
     const { topics, brokers } = this.#deps;
-    const leaving = new Map<BrokerHandle, PartitionInfo[]>();
+    // A new leader that is slow must not delay the transfers to others.
+    const byBrokers = new Map<string, { readonly from: BrokerHandle; readonly infos: PartitionInfo[] }>();
     for (const info of topics.infosOf(this.#changed.keys())) {
-      const before = brokers.running(this.#changed.get(info.id) as number);
-      if (before === undefined || before.id === info.leader || info.leader === -1) continue;
-      const partitions = leaving.get(before);
-      if (partitions === undefined) leaving.set(before, [info]);
-      else partitions.push(info);
+      const { id, leader, epoch } = info;
+      const running = this.#transfers.get(id);
+      if (running?.isAnnouncing === true || running?.epochs.get(id) === epoch) continue;
+      // Another election replaces the transfer, for example because its new leader has died.
+      this.#transfers.delete(id);
+      const from = brokers.running(this.#changed.get(id) as number);
+      if (from === undefined || from.id === leader || leader === -1) continue;
+      const key = `${from.id} ${leader}`;
+      const group = byBrokers.get(key);
+      if (group === undefined) byBrokers.set(key, { from, infos: [info] });
+      else group.infos.push(info);
     }
-    // A leader that fails or hangs meanwhile is replaced anyway.
-    await Promise.allSettled(
-      [...leaving].map(([handle, partitions]) =>
-        handle.request({ type: 'transfer-leadership', partitions }, LEADER_TRANSFER_TIMEOUT_MS),
-      ),
-    );
+    for (const { from, infos } of byBrokers.values()) this.#startTransfer(from, infos);
   }
 
-  async #announce(changed: readonly PartitionInfo[], returning: ReadonlySet<BrokerHandle>): Promise<void> {
+  /**
+   * Lets the new leader fetch all records of the old one, which accepts no more records meanwhile. Otherwise the
+   * new leader would lack the latest records, which producers with acks 1 believe to be written.
+   */
+  #startTransfer(from: BrokerHandle, partitions: readonly PartitionInfo[]): void {
+    const caughtUp = from.request({ type: 'transfer-leadership', partitions }, LEADER_TRANSFER_TIMEOUT_MS);
+    // A leader that fails or hangs meanwhile is replaced anyway.
+    const done = caughtUp.catch(() => undefined).then(() => this.#completeTransfer(transfer));
+    const epochs = new Map(partitions.map(({ id, epoch }) => [id, epoch]));
+    const transfer: Transfer = { from, epochs, done, isAnnouncing: false };
+    for (const { id } of partitions) this.#transfers.set(id, transfer);
+  }
+
+  /** Announces the new leader without a batch, because that may be waiting for a quorum. */
+  async #completeTransfer(transfer: Transfer): Promise<void> {
+    const { epochs } = transfer;
+    const own = [...epochs.keys()].filter((id) => this.#transfers.get(id) === transfer);
+    transfer.isAnnouncing = true;
+    // The next batch handles a partition that has had another election.
+    const due = own.filter((id) => this.#deps.topics.find(id)?.epoch === epochs.get(id));
+    for (const id of own) this.#transfers.delete(id);
+    for (const id of due) this.#transfers.set(id, transfer);
+    if (!this.isClosing) await this.#announce(due, new Set());
+    for (const id of due) this.#transfers.delete(id);
+    if (own.some((id) => this.#changed.has(id))) void this.change(() => undefined);
+  }
+
+  async #announce(partitions: readonly number[], returning: ReadonlySet<BrokerHandle>): Promise<void> {
     const { clock, topics, brokers, moves, listeners } = this.#deps;
-    const alive = brokers.alive.map(({ handle }) => handle);
+    for (const id of partitions) this.#changed.delete(id);
+    const changed = topics.infosOf(partitions);
+    if (changed.length === 0 && returning.size === 0) return;
+    // A broker that returns in a batch which is not announced yet gets all of its partitions from that batch.
+    const alive = brokers.alive.map(({ handle }) => handle).filter((handle) => !this.#returning.has(handle));
     const updates = new Map<BrokerHandle, readonly PartitionInfo[]>();
     for (const handle of alive) {
       if (returning.has(handle)) this.#extendTables(handle);
-      const infos = returning.has(handle) ? topics.heldBy(handle.id) : changed;
+      const infos = returning.has(handle) ? this.#partitionsFor(handle) : changed;
       updates.set(
         handle,
         infos.filter(({ replicas }) => replicas.includes(handle.id)),
@@ -243,7 +314,7 @@ export class PartitionChanges {
       for (const { id } of infos) this.#announcements.set(id, this.announcementsOf(id) + 1);
     // Brokers create the logs of new replicas before they hear anything else about them.
     for (const handle of alive) moves.add(handle, updates.get(handle) ?? []);
-    const movedAway = moves.takeMovedAway();
+    const movedAway = moves.takeMovedAway(partitions);
     const ready = alive.map(async (handle) => {
       const led = (updates.get(handle) ?? []).filter(({ leader }) => leader === handle.id);
       if (led.length === 0) return;
@@ -264,6 +335,13 @@ export class PartitionChanges {
     const shown = topics.publishChanged(changed.map(({ id }) => id));
     for (const listener of listeners) listener.topicsChanged?.(shown, []);
     moves.remove(movedAway);
+  }
+
+  /** Returns what a returning broker is told now. Partitions that are being transferred follow afterwards. */
+  #partitionsFor({ id: broker }: BrokerHandle): PartitionInfo[] {
+    const held = this.#deps.topics.heldBy(broker);
+    for (const { id } of held) if (this.#transfers.has(id)) this.#markChanged(id, this.#deps.metadata.image);
+    return held.filter(({ id }) => !this.#transfers.has(id));
   }
 
   /** Sends a returning broker the table chunks that were added while it was away. */
@@ -336,11 +414,18 @@ export class ReplicaMoves {
     );
   }
 
-  /** Returns the partitions that have moved away from brokers since the last call, and have not come back. */
-  takeMovedAway(): MovedAway {
-    const movedAway = this.#movedAway;
-    this.#movedAway = new Map();
-    return this.#stillMovedAway(movedAway);
+  /** Returns those of these partitions that have moved away from brokers since their last announcement. */
+  takeMovedAway(partitions: readonly number[]): MovedAway {
+    const announced = new Set(partitions);
+    const taken = new Map<number, readonly number[]>();
+    const waiting = new Map<number, Set<number>>();
+    for (const [broker, ids] of this.#stillMovedAway(this.#movedAway)) {
+      const gone = ids.filter((id) => announced.has(id));
+      if (gone.length > 0) taken.set(broker, gone);
+      waiting.set(broker, new Set(ids.filter((id) => !announced.has(id))));
+    }
+    this.#movedAway = waiting;
+    return taken;
   }
 
   /** Deletes the files of these replicas after a while, unless they have come back by then. */
