@@ -15,7 +15,13 @@ import type { ProducerOptions } from '../engine/client/producer-options.ts';
 import { type ReadOptions, read } from '../engine/client/read.ts';
 import type { ValueDecoder, ValueEncoder } from '../engine/client/serializers.ts';
 import type { ClusterConfigDescription } from '../engine/common/cluster-config.ts';
-import { closedError, requireInteger, requireOptions, TidemarkError } from '../engine/common/errors.ts';
+import {
+  closedError,
+  isUndecided,
+  requireInteger,
+  requireOptions,
+  TidemarkError,
+} from '../engine/common/errors.ts';
 import {
   BROKER_STOP_TIMEOUT_MS,
   BROKER_STORE_TIMEOUT_MS,
@@ -542,9 +548,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
       if (started !== undefined) await this.#listeners?.opened(started);
       return result;
     } catch (error) {
-      throw this.#closing !== undefined && error instanceof TidemarkError
-        ? operationAbortedError(error)
-        : error;
+      throw this.#closing !== undefined && isInterruption(error) ? operationAbortedError(error) : error;
     } finally {
       this.#session.release();
     }
@@ -636,6 +640,12 @@ export class Cluster extends EventEmitter<ClusterEvents> {
         throw new TidemarkError('UNSUPPORTED', `The cluster does not know the request '${request}'.`);
     }
   }
+}
+
+/** Whether an operation has ended without a decision. Any other error is a rejection, which a close does not cause. */
+function isInterruption(error: unknown): boolean {
+  const { code } = error as Partial<TidemarkError>;
+  return code === 'CLOSED' || code === 'BROKER_FAILED' || isUndecided(error);
 }
 
 function filesStillOpenError(): TidemarkError {

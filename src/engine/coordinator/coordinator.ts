@@ -356,6 +356,8 @@ export class Coordinator {
     this.#stopBalancing?.();
     this.#loads.stop();
     this.#changes.close();
+    // A command that was decided while the brokers stop would be rejected for lack of brokers.
+    this.#metadata.stopDeciding();
     for (const id of this.brokers.ids) this.brokers.resume(id);
     this.brokers.heal();
     // The brokers and the pool close together: brokers cancel their tasks in the pool, and the pool cancels

@@ -1,4 +1,4 @@
-import { TidemarkError } from '../common/errors.ts';
+import { closingError, TidemarkError } from '../common/errors.ts';
 import type { Rebalance } from '../common/status-types.ts';
 import type { BalancedBroker } from '../core/balance/broker-loads.ts';
 import { describeRebalance, rebalanceInProgress } from '../core/balance/plan.ts';
@@ -61,6 +61,7 @@ export class Rebalancer {
     for (const id of chosen ?? []) this.#requireRunning(id);
     const { loads } = this.#deps;
     await loads.measure(SIZES_TIMEOUT_MS);
+    if (this.#deps.changes.isClosing) throw closingError();
     const partitions = this.#deps.metadata.image
       .partitions()
       .map(({ id, topic, partition, replicas, leader }) => ({

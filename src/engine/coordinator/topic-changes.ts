@@ -1,6 +1,6 @@
 import type { TopicCreation } from '../common/cluster-config.ts';
 import { isCompacted, type PropertyName, type TopicConfigInput, topicConfig } from '../common/config.ts';
-import { isUndecided, TidemarkError } from '../common/errors.ts';
+import { closingError, isUndecided, TidemarkError } from '../common/errors.ts';
 import { CONTROL_TIMEOUT_MS, DEFAULT_ADMIN_TIMEOUT_MS } from '../common/limits.ts';
 import type { BrokerState } from '../common/status-types.ts';
 import type { PartitionInfo } from '../common/types.ts';
@@ -352,7 +352,8 @@ export class TopicChanges {
   }
 
   #requireBrokers(replicas: number): void {
-    const { brokers, availability } = this.#deps;
+    const { brokers, availability, changes } = this.#deps;
+    if (changes.isClosing) throw closingError();
     const candidates = brokers.all.map(({ handle: { id, state, error } }) => {
       if (state !== 'running') return { id, state, error };
       return { id, state: availability.isDraining(id) ? 'being emptied' : state, error };

@@ -104,7 +104,11 @@ function creationOn(assign: () => Promise<unknown>, rejection?: ErrorCode): Crea
       assign,
     },
     availability: { isLive: () => true, isDraining: () => false },
-    changes: { isClosing: rejection === 'CLOSED' },
+    changes: {
+      get isClosing() {
+        return rejection === 'CLOSED' && committed.size > 0;
+      },
+    },
     loads: { refresh: () => Promise.resolve() },
     lifecycle: { fenceAllLost: () => Promise.resolve() },
     metadata: {

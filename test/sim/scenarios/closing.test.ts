@@ -166,6 +166,27 @@ test('changes that are under way when the cluster closes fail with CLOSED', () =
     await closing;
   }));
 
+test('a change that is rejected while the cluster closes keeps its error', () =>
+  withCluster({ config: { 'broker.session.timeout.ms': 60_000 } }, async (cluster) => {
+    const { admin } = cluster;
+    await cluster.faults.pause(2);
+    // The other changes wait for this one, until the brokers stop.
+    const first = outcomeOf(admin.createTopic('u'));
+    const codes = [
+      admin.createTopic('t'),
+      admin.deleteTopic('unknown'),
+      admin.createTopic('v'),
+      admin.createPartitions('t', 2),
+    ].map((change) => change.catch(({ code }: TidemarkError) => code));
+    await Promise.all([first, cluster.close()]);
+    assert.equal(await Promise.all(codes), [
+      'TOPIC_ALREADY_EXISTS',
+      'UNKNOWN_TOPIC_OR_PARTITION',
+      'CLOSED',
+      'CLOSED',
+    ]);
+  }));
+
 test('addBroker() fails with CLOSED when the cluster closes meanwhile', () =>
   withCluster({}, async (cluster) => {
     // It may fail before close() resolves, and must have a handler by then.

@@ -77,11 +77,16 @@ export class Controller {
     return result;
   }
 
-  /** Rejects all queued commands, and waits a few seconds for the entry in flight. */
-  async close(): Promise<void> {
+  /** Rejects all queued and future commands. */
+  stopDeciding(): void {
     this.#isClosed = true;
     for (const pending of this.#queue.splice(0)) settle(pending, () => pending.reject(closingError()));
     this.#wake();
+  }
+
+  /** Stops deciding, and waits a few seconds for the entry in flight. */
+  async close(): Promise<void> {
+    this.stopDeciding();
     if (this.#running !== undefined) await this.#waitAtMost(CLOSE_TIMEOUT_MS, this.#running);
     try {
       await this.quorum.close();

@@ -245,6 +245,11 @@ export class Metadata {
     return this.#options.directory.describeLoss(this.isOnlyVoter(broker) ? broker : undefined);
   }
 
+  /** Rejects all commands that are not decided yet with CLOSED. */
+  stopDeciding(): void {
+    this.#controller.stopDeciding();
+  }
+
   /** Closes all voters. Rejects with KAFKA_STORAGE_ERROR if one of them could not persist its final state. */
   async close(): Promise<void> {
     this.#isClosed = true;
