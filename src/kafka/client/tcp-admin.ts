@@ -194,7 +194,12 @@ export class TcpAdmin {
 
   /** Resolves to the leader, with an open connection. Another broker takes over from one that has stopped. */
   async #leaderOf(topic: string, partition: number): Promise<RequestLink> {
-    const { partitions } = await this.#session.topic(topic);
+    const { partitions } = await this.#session.topic(topic).catch((cause: TidemarkError) => {
+      // The brokers may be restarting.
+      throw cause.code === 'BROKER_FAILED'
+        ? new TidemarkError('LEADER_NOT_AVAILABLE', cause.message, { cause })
+        : cause;
+    });
     const info = partitions[partition];
     if (info === undefined) throw unknownPartition(topic, partition, partitions.length);
     requireLeader(info);

@@ -4,10 +4,12 @@ import { TidemarkError } from '../../../src/engine/common/errors.ts';
 import { ClusterChanges } from '../../../src/kafka/client/cluster-changes.ts';
 import type { TcpSession } from '../../../src/kafka/client/tcp-session.ts';
 import { rebalanceCluster } from '../../../src/kafka/protocol/rebalance.ts';
+import { deleteRecords } from '../../../src/kafka/protocol/records.ts';
 import {
   createPartitions,
   createTopics,
   listPartitionReassignments,
+  metadata,
 } from '../../../src/kafka/protocol/topics.ts';
 import { assertRejected } from '../../engine/client/error-assertions.ts';
 import { withFakeBroker } from './fake-broker.ts';
@@ -92,6 +94,27 @@ test('calls that only read from the controller are repeated if their connection 
     },
   );
 });
+
+test('deleteRecords is repeated if no broker responds to the lookup of its topic', () =>
+  withFakeBroker(
+    (broker) => {
+      const partitions = [{ partitionIndex: 0, lowWatermark: 5 }];
+      broker.serve(deleteRecords, () => ({ topics: [{ name: 't', partitions }] }));
+    },
+    async ({ admin }, broker) => {
+      let lookups = 0;
+      broker.serve(metadata, ({ topics }) => {
+        // The first lookup tries the known broker, and then the bootstrap address.
+        if (++lookups <= 2) for (const socket of broker.sockets) socket.destroy();
+        return {
+          brokers: [{ nodeId: 1, host: '127.0.0.1', port: broker.port }],
+          topics: (topics ?? []).map(({ name }) => broker.describe(name ?? '')),
+        };
+      });
+      await admin.deleteRecords('t', { 0: 5 });
+      assert.ok(broker.arrived.includes(deleteRecords.key));
+    },
+  ));
 
 test('new partitions of a topic that is deleted meanwhile are not waited for', () =>
   withFakeBroker(
