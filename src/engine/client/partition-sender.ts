@@ -284,6 +284,7 @@ export class PartitionSender implements BatchOwner {
       // The limit counts from the oldest in-flight batch: if that one is retried, it must still be among the
       // recent batches that the partition remembers.
       if (batch.order - (this.#inFlight[0]?.order ?? batch.order) >= maxInFlight) return;
+      if (this.settings.acks === 0 && this.#buffer.yields(this)) return;
       const link = this.#linkToLeader();
       if (link === undefined || !this.#ensureSequence(batch)) return;
       this.#queue.shift();

@@ -1,4 +1,5 @@
 import type { TidemarkError } from '../common/errors.ts';
+import { YIELD_INTERVAL_MS } from '../common/limits.ts';
 import type { PartitionInfo } from '../common/types.ts';
 import { BATCH_HEADER_BYTES } from '../log/batch/record-batch.ts';
 import { BatchWriter } from '../log/batch/record-batch-writer.ts';
@@ -51,6 +52,8 @@ export class SendBuffer {
   /** Senders whose open batch is waiting for `lingerMs`. */
   readonly #lingering = new Set<Sender>();
   readonly #lingerTimer: DeadlineTimer;
+  /** With acks 0: when the first batch was sent since the event loop last ran, and the senders that wait for it. */
+  #slice: { readonly startedMs: number; readonly waiting: Set<Sender> } | undefined;
 
   /** `onFreed` is called whenever a batch leaves the buffer. */
   constructor(
@@ -110,6 +113,26 @@ export class SendBuffer {
     if (this.#lingering.size === 0) this.session.hold();
     this.#lingering.add(sender);
     this.#lingerTimer.set(untilMs);
+  }
+
+  /**
+   * Returns true if the sender must wait until the event loop has run, and resumes it then. With acks 0 a send
+   * resolves without any I/O, so a loop that only awaits its sends would block timers and sockets.
+   */
+  yields(sender: Sender): boolean {
+    const { clock } = this.session;
+    if (this.#slice === undefined) {
+      const waiting = new Set<Sender>();
+      this.#slice = { startedMs: clock.nowMs(), waiting };
+      void clock.yieldToEventLoop().then(() => {
+        this.#slice = undefined;
+        for (const each of waiting) each.resume();
+      });
+      return false;
+    }
+    if (clock.nowMs() - this.#slice.startedMs < YIELD_INTERVAL_MS) return false;
+    this.#slice.waiting.add(sender);
+    return true;
   }
 
   /** Resolves when all batches that are sealed now have left the buffer. */

@@ -116,7 +116,7 @@ export const BELL_INTERVAL_BYTES = 256 * KIB;
  */
 export const HOT_WAIT_MS = 1;
 
-/** How often a busy broker yields to its event loop, for ports and timers. */
+/** How often a busy broker or client yields to its event loop, for ports and timers. */
 export const YIELD_INTERVAL_MS = 2;
 
 /** The same during a sync, whose completion arrives through the event loop while producers wait for it. */

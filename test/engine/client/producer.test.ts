@@ -3,6 +3,7 @@ import * as assert from 'uvu/assert';
 import type { ProducerOptions } from '../../../src/engine/client/producer-options.ts';
 import { partitionOfKey } from '../../../src/engine/client/topic-sender.ts';
 import { TidemarkError } from '../../../src/engine/common/errors.ts';
+import { YIELD_INTERVAL_MS } from '../../../src/engine/common/limits.ts';
 import type { RecordInput } from '../../../src/engine/common/types.ts';
 import { assertRejected, outcomeOf, rejection } from './error-assertions.ts';
 import { nextIteration, ProducerBench, valuesOf } from './producer-fixtures.ts';
@@ -372,6 +373,22 @@ test('a call without records resolves at once, also while others wait for capaci
   assert.equal(await bench.producer.sendBatch('unheard of', []), []);
   await bench.reconcileAll();
   assert.is((await Promise.all(waiting)).length, 5);
+});
+
+test('with acks 0, a loop that only awaits its sends lets the event loop run', async () => {
+  const bench = new ProducerBench({ acks: 0 });
+  bench.clock.yieldToEventLoop = nextIteration;
+  const values: string[] = [];
+  bench.responses.set(1, (batch) => {
+    values.push(...valuesOf(batch));
+    bench.clock.lag(1);
+    batch.settle(-1);
+  });
+  const sentBefore = nextIteration().then(() => values.length);
+  const expected = Array.from({ length: 20 }, (_, n) => `${n}`);
+  for (const value of expected) await bench.producer.send('t', { value });
+  assert.is(await sentBefore, YIELD_INTERVAL_MS);
+  assert.equal(values, expected);
 });
 
 test.run();
