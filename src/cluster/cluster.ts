@@ -10,6 +10,7 @@ import {
   type RemoveBrokerOptions,
 } from '../engine/client/argument-checks.ts';
 import { operationAbortedError } from '../engine/client/common-errors.ts';
+import { watchDisk } from '../engine/client/host-watch.ts';
 import type { LocalSession } from '../engine/client/local/local-session.ts';
 import type { ProducerOptions } from '../engine/client/producer-options.ts';
 import { type ReadOptions, read } from '../engine/client/read.ts';
@@ -126,6 +127,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
       throw new TidemarkError('INVALID_ARGUMENT', 'Use `await Cluster.start()` instead of `new Cluster()`.');
     this.#coordinator = coordinator;
     this.#session = session;
+    session.watch = watchDisk(session.clock, () => this.#diskProblem());
     this.#resources = new SessionResources(session);
     this.faults = new Faults(coordinator, (operation, started) => this.#whileOpen(operation, started));
     this.config = settings.config;

@@ -1,4 +1,5 @@
 import { types } from 'node:util';
+import { watchDisk } from '../../engine/client/host-watch.ts';
 import { LocalSession } from '../../engine/client/local/local-session.ts';
 import type { Session } from '../../engine/client/session.ts';
 import { TidemarkError } from '../../engine/common/errors.ts';
@@ -115,6 +116,7 @@ export async function attach(
     )) as ThreadAttachment;
     clientId = attachment.client;
     session = new LocalSession(metadataOver(channel, topics), deliveryTimeoutMs, rack, platform);
+    session.watch = watchDisk(platform.clock, () => channel.request('ping', undefined));
     session.useMemory(new ArenaView(memory), module, attachment);
     client = new ThreadClient(session, channel, topics, clientId);
     for (const apply of pendingNotifications) apply();

@@ -1,6 +1,6 @@
 import { join } from 'node:path';
 import { requestAbortedError } from '../../engine/client/common-errors.ts';
-import { HostWatch } from '../../engine/client/host-watch.ts';
+import { diskErrorOf, HostWatch } from '../../engine/client/host-watch.ts';
 import { LocalSession } from '../../engine/client/local/local-session.ts';
 import type { ClientMetadata } from '../../engine/client/session.ts';
 import { TidemarkError } from '../../engine/common/errors.ts';
@@ -185,8 +185,7 @@ export class HostFinder implements ClientMetadata {
       // A host whose disk is full still lets processes in.
       if (this.#joining !== undefined) return void (await this.#joining.ping());
       if (this.#host === undefined) throw new HostEnded();
-      const problem = await this.#host.request('ping');
-      return typeof problem === 'string' ? new TidemarkError('KAFKA_STORAGE_ERROR', problem) : undefined;
+      return diskErrorOf(await this.#host.request('ping'));
     };
     const { path, deliveryTimeoutMs } = this.#settings;
     const host = { isLocal: () => this.isHost, ping, isRunning: watchTouches(path), error };

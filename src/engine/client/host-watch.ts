@@ -1,6 +1,6 @@
 // Bounds the waits for brokers in another process, which may be paused, blocked or missing: the host of a data
 // directory, or a server behind TCP. A call ends by its own timeout. Opening and closing may take long for good
-// reasons, so they end when the host stays silent.
+// reasons, so they end when the host stays silent. A host whose disk stores nothing counts as silent, wherever it runs.
 import { TidemarkError } from '../common/errors.ts';
 import { FLUSH_TIMEOUT_MS, REQUEST_GRACE_MS } from '../common/limits.ts';
 import type { Clock } from '../platform/ports.ts';
@@ -10,9 +10,11 @@ import { type CloseOptions, checkClose, MAX_TIMEOUT_MS } from './argument-checks
 const CHECK_INTERVAL_MS = 100;
 /** A longer gap between two checks means that this thread was stalled, so a response may be unread. */
 const MAX_GAP_MS = 1_000;
+/** A close() gives up after this much silence by default, so that it ends within ten seconds. */
+export const MAX_SILENCE_MS = 8_000;
 
 export interface WatchedHost {
-  /** Whether the host runs in this thread. */
+  /** Whether the host runs in this process. */
   isLocal(): boolean;
   /**
    * Resolves when the host's main thread has responded: to an error if its disk stores nothing, which counts as
@@ -21,13 +23,13 @@ export interface WatchedHost {
   ping(): Promise<TidemarkError | undefined>;
   /** Whether other threads of the host have shown since the last call that they run. */
   isRunning(): boolean;
-  /** Says why there was no response for this long. */
-  error(forMs: number): TidemarkError;
+  /** Says why there was no response for this long. Missing if the brokers always run in this process. */
+  readonly error?: (forMs: number) => TidemarkError;
 }
 
 interface Wait {
   readonly deadlineMs: number;
-  giveUp(error: TidemarkError): void;
+  giveUp(error: TidemarkError | undefined): void;
 }
 
 /** Measures a host's silence while something waits for it. All steps of a close share one measurement. */
@@ -86,9 +88,11 @@ export class HostWatch {
     const isBusy = this.host.isRunning() && now - (this.#pingedAtMs ?? now) < this.#maxBusyMs;
     if (isBusy && this.#diskError === undefined) this.#silentMs = 0;
     for (const { deadlineMs, giveUp } of this.#waits) {
+      const isLate = now >= deadlineMs;
       if (this.#silentMs >= this.#maxSilenceMs)
-        giveUp(this.#diskError ?? this.host.error(this.#maxSilenceMs));
-      else if (now >= deadlineMs && !this.host.isLocal())
+        giveUp(this.#diskError ?? this.host.error?.(this.#maxSilenceMs));
+      else if (isLate && this.#diskError !== undefined) giveUp(this.#diskError);
+      else if (isLate && !this.host.isLocal())
         giveUp(new TidemarkError('CLOSED', 'The timeout of close() passed before the host had responded.'));
     }
     // This comes last, so that an unread response can still reset it.
@@ -115,7 +119,18 @@ export class HostWatch {
   }
 }
 
-/** A session. It has no watch if its brokers are always in this process. */
+/** Returns the error that a host's response to 'ping' stands for. */
+export function diskErrorOf(problem: unknown): TidemarkError | undefined {
+  return typeof problem === 'string' ? new TidemarkError('KAFKA_STORAGE_ERROR', problem) : undefined;
+}
+
+/** Watches brokers that always run in this process. They cannot be suspended or missing, but their disk can fail. */
+export function watchDisk(clock: Clock, ping: () => unknown): HostWatch {
+  const host = { isLocal: () => true, isRunning: () => true, ping: async () => diskErrorOf(await ping()) };
+  return new HostWatch(clock, host, MAX_SILENCE_MS, Number.POSITIVE_INFINITY);
+}
+
+/** A session. */
 interface Watched {
   readonly clock: Clock;
   readonly watch?: HostWatch | undefined;
@@ -126,9 +141,10 @@ interface Watched {
  * is late. The grace period lets its own error come first, which says more.
  */
 export function inTime<T>({ clock, watch }: Watched, step: Promise<T>, leftMs: number): Promise<T> {
-  if (watch === undefined) return step;
+  const error = watch?.host.error;
+  if (error === undefined) return step;
   const limitMs = Math.min(Math.ceil(Math.max(0, leftMs)) + REQUEST_GRACE_MS, MAX_TIMEOUT_MS);
-  return withTimeout(clock, step, limitMs, () => watch.host.error(limitMs));
+  return withTimeout(clock, step, limitMs, () => error(limitMs));
 }
 
 /** Waits for the work of a close(). Resolves to an error if the caller must abandon that work instead. */

@@ -64,7 +64,7 @@ export abstract class Session {
   readonly queues = new Map<string, { ready(): Promise<void> }>();
   /** Maps a name to the function that closes the worker which has it. */
   named = new Map<string, () => void>();
-  /** Set if the brokers may run in another process. */
+  /** Bounds the waits for brokers that are silent, or cannot write. */
   watch: HostWatch | undefined;
   readonly #keepAlive = new KeepAlive();
   readonly #tickTimer: DeadlineTimer;

@@ -376,4 +376,6 @@ export interface BrokerEndpoint {
   readonly host: string;
   readonly port: number;
   readonly rack: string | null;
+  /** Whether its disk is full or has failed. It still responds to requests. */
+  readonly isOffline: boolean;
 }

@@ -1,4 +1,5 @@
 import { notAuthorizedMessage } from '../../engine/client/common-errors.ts';
+import { diskFailedMessage } from '../../engine/client/delivery-errors.ts';
 import type { RequestLink } from '../../engine/client/link.ts';
 import type { ClientMetadata } from '../../engine/client/session.ts';
 import { type TopicConfig, topicConfig } from '../../engine/common/config.ts';
@@ -123,6 +124,21 @@ export class TcpMetadata implements ClientMetadata {
     let isChanged = false;
     for (const topic of topics) if (this.#update(topic)) isChanged = true;
     if (isChanged) this.#host.topicsChanged();
+  }
+
+  /**
+   * Resolves to an error if a topic that this client uses has an in-sync replica on a full or failed disk. Such a
+   * replica is offline although its broker runs. While it stays in the ISR, its partition commits nothing.
+   */
+  async findDiskError(): Promise<TidemarkError | undefined> {
+    const { brokers, topics } = await this.#request([...this.#topics.keys()], false);
+    const partitions = topics.flatMap((topic) => topic.partitions);
+    const failed = brokers.find(({ nodeId }) =>
+      partitions.some(
+        ({ isrNodes, offlineReplicas }) => isrNodes.includes(nodeId) && offlineReplicas.includes(nodeId),
+      ),
+    );
+    return failed && new TidemarkError('KAFKA_STORAGE_ERROR', diskFailedMessage(failed.nodeId));
   }
 
   async #lookUp(name: string, mayCreate: boolean): Promise<TopicInfo | undefined> {

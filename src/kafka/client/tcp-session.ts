@@ -1,5 +1,5 @@
 import { notAuthorizedMessage } from '../../engine/client/common-errors.ts';
-import { HostWatch } from '../../engine/client/host-watch.ts';
+import { HostWatch, MAX_SILENCE_MS } from '../../engine/client/host-watch.ts';
 import type { RequestLink, RequestOptions } from '../../engine/client/link.ts';
 import { backoffMs, type CoordinatedKind, Session } from '../../engine/client/session.ts';
 import { type ErrorCode, responseError, TidemarkError } from '../../engine/common/errors.ts';
@@ -8,7 +8,6 @@ import { pause } from '../../engine/platform/timers.ts';
 import type { RequestType } from '../../engine/shared/client-requests.ts';
 import { findCoordinator } from '../../groups/protocol/groups.ts';
 import type { Api } from '../../rpc/protocol/schema/message.ts';
-import { apiVersions } from '../protocol/cluster.ts';
 import { type Address, addressOf } from './address.ts';
 import { Connections } from './connections.ts';
 import type { LinkHost } from './hosts.ts';
@@ -23,8 +22,6 @@ const MAX_BATCHES_IN_FLIGHT = 5;
 const MAX_METADATA_AGE_MS = 30_000;
 /** After this time without a response, the request also goes to the next broker. */
 const HEDGE_DELAY_MS = 1_000;
-/** A close() gives up once no broker has responded for this long, so that it ends within ten seconds. */
-const MAX_SILENCE_MS = 8_000;
 const OPTIONS = { timeoutMs: 10_000 };
 /** The key types of FindCoordinator. */
 const KEY_TYPES: Readonly<Record<CoordinatedKind, number>> = { group: 0, 'transactional id': 1 };
@@ -82,7 +79,7 @@ export class TcpSession extends Session {
     const host = {
       isLocal: () => false,
       isRunning: () => false,
-      ping: async () => void (await this.cluster.request(apiVersions, {}, OPTIONS)),
+      ping: () => this.metadata.findDiskError(),
       error: (forMs: number) =>
         new TidemarkError('REQUEST_TIMED_OUT', `The cluster at ${names} has not responded in ${forMs} ms.`),
     };

@@ -1,5 +1,6 @@
 import { formatAddress, type ParsedAddress } from '../../engine/common/address.ts';
 import { TidemarkError } from '../../engine/common/errors.ts';
+import type { BrokerChange } from '../../engine/common/status-types.ts';
 import type { BrokerEndpoint } from '../../engine/common/types.ts';
 import type { BrokerHandle } from '../../engine/coordinator/broker-handle.ts';
 import type { ClusterListener } from '../../engine/coordinator/cluster-listener.ts';
@@ -118,7 +119,8 @@ export class Listeners implements ClusterListener {
       .sort((one, other) => one - other)
       .map((id) => {
         const { host, port } = this.#advertised(id);
-        return { id, host, port: port as number, rack: this.#coordinator.rackOf(id) };
+        const isOffline = this.#coordinator.brokers.find(id)?.handle.state === 'offline';
+        return { id, host, port: port as number, rack: this.#coordinator.rackOf(id), isOffline };
       });
   }
 
@@ -133,6 +135,10 @@ export class Listeners implements ClusterListener {
 
   brokerEnded(id: number): void {
     if (this.#open.delete(id)) this.#announce();
+  }
+
+  brokerChanged({ state }: BrokerChange): void {
+    if (state === 'offline') this.#announce();
   }
 
   brokerHangs(id: number): void {

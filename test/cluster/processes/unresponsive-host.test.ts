@@ -233,33 +233,42 @@ sideBySide(
   true,
 );
 
-sideBySide('close() gives up on a host whose disk is full, which still lets processes in', () =>
-  withSharing(async ({ dataDir, open }) => {
-    const cluster = await Cluster.start({
-      brokers: 3,
-      dataDir,
-      logger: collecting([]),
-      config: LONG_SESSION,
-    });
-    try {
-      const client = await eventually(() => open({ host: false, hostTimeoutMs: 3_000 }));
-      const producer = client.producer();
-      await producer.send('t', RECORD);
-      await allInSync(cluster);
-      const { leader, replicas } = partitionOf(cluster);
-      // A disk that is really full stops the quorum too, so the partition keeps its leader and sends are retried.
-      for (const id of replicas) if (id !== leader) await cluster.faults.kill(id);
-      await cluster.faults.disk(leader, 'full');
-      const outcomes = await outcomesWithin(30_000, {
-        send: () => producer.send('t', RECORD),
-        close: () => client.close(),
+sideBySide(
+  'close() gives up on a host whose disk is full, also over TCP, and that host still lets processes in',
+  () =>
+    withSharing(async ({ dataDir, open }) => {
+      const cluster = await Cluster.start({
+        brokers: 3,
+        dataDir,
+        listen: { port: 0 },
+        logger: collecting([]),
+        config: LONG_SESSION,
       });
-      assert.equal(outcomes, { send: 'KAFKA_STORAGE_ERROR', close: 'resolved' });
-      assert.not((await open({ host: false })).isHost);
-    } finally {
-      await cluster.close().catch(ignore);
-    }
-  }),
+      try {
+        const client = await eventually(() => open({ host: false, hostTimeoutMs: 3_000 }));
+        const producer = client.producer();
+        const remote = await connect({ brokers: [...cluster.addresses] });
+        const remoteProducer = remote.producer();
+        await producer.send('t', RECORD);
+        await remoteProducer.send('t', RECORD);
+        await allInSync(cluster);
+        const { leader, replicas } = partitionOf(cluster);
+        // A disk that is really full stops the quorum too, so the partition keeps its leader and sends are retried.
+        for (const id of replicas) if (id !== leader) await cluster.faults.kill(id);
+        await cluster.faults.disk(leader, 'full');
+        const outcomes = await outcomesWithin(30_000, {
+          send: () => producer.send('t', RECORD),
+          close: () => client.close(),
+          remoteSend: () => remoteProducer.send('t', RECORD),
+          remoteClose: () => remote.close(),
+        });
+        const [send, close] = ['KAFKA_STORAGE_ERROR', 'resolved'];
+        assert.equal(outcomes, { send, close, remoteSend: send, remoteClose: close });
+        assert.not((await open({ host: false })).isHost);
+      } finally {
+        await cluster.close().catch(ignore);
+      }
+    }),
 );
 
 sideBySide(

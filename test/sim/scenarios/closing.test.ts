@@ -259,6 +259,26 @@ test('without a quorum, close() fails what cannot be stored any more', () =>
     assert.ok(rejection('CLOSED')(await sent));
   }));
 
+for (const owner of ['the cluster', 'another thread'])
+  test(`with a full disk, a producer and a queue of ${owner} close within ten seconds`, () =>
+    withCluster({}, async (cluster) => {
+      const client = owner === 'the cluster' ? cluster : await connect(cluster.handle);
+      const producer = client.producer();
+      const [queue, limited] = [client.queue('jobs'), client.queue('limited')];
+      await Promise.all([producer.send('t', { value: 'v' }), queue.send(1), limited.send(1)]);
+      // A disk that is really full stops the quorum too, so partitions keep their leaders and sends are retried.
+      await Promise.all([cluster.faults.kill(2), cluster.faults.kill(3)]);
+      await cluster.faults.disk(1, 'full');
+      const sends = [producer.send('t', { value: 'w' }), queue.send(2), limited.send(2)].map(outcomeOf);
+      await Promise.all([
+        takes(8_000, 8_500, producer.close()),
+        takes(8_000, 8_500, queue.close()),
+        takes(FLUSH_TIMEOUT_MS, FLUSH_TIMEOUT_MS + 200, limited.close({ timeoutMs: 0 })),
+      ]);
+      for (const outcome of await Promise.all(sends))
+        assert.ok(rejection('KAFKA_STORAGE_ERROR')(outcome), `${outcome}`);
+    }));
+
 test('close() waits for handlers although a topic has lost its only replica', () =>
   withCluster({}, async (cluster) => {
     await cluster.admin.createTopic('lost', { replicationFactor: 1 });

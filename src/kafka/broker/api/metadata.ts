@@ -129,7 +129,7 @@ function describePartition({ brokers }: MetadataCache, info: PartitionInfo) {
     leaderEpoch: info.epoch,
     replicaNodes: [...info.replicas],
     isrNodes: [...info.isr],
-    offlineReplicas: info.replicas.filter((id) => !brokers.has(id)),
+    offlineReplicas: info.replicas.filter((id) => brokers.get(id)?.isOffline ?? true),
     // Only DescribeTopicPartitions has these fields. The Java client fails if they are null.
     eligibleLeaderReplicas: [...(info.eligible ?? [])],
     lastKnownElr: [],
