@@ -8,6 +8,7 @@ import type { Coordinator } from '../../engine/coordinator/coordinator.ts';
 import type { DataDirectory } from '../../engine/data-directory/data-directory.ts';
 import type { HostSocket } from '../../engine/data-directory/directory-lock.ts';
 import { systemClock } from '../../engine/platform/clock.ts';
+import { UnrefWriter } from '../../engine/platform/local-socket.ts';
 import { pause } from '../../engine/platform/timers.ts';
 import {
   describeThisProcess,
@@ -44,6 +45,7 @@ export class ProcessServer implements ClusterListener {
   /** Processes that have sent Hello and wait for Welcome. */
   readonly #waiting = new Map<Socket, ProcessInfo>();
   readonly #connected = new Map<Socket, ProcessInfo>();
+  readonly #writers = new Map<Socket, UnrefWriter>();
   readonly #brokers = new Map<number, ListeningBroker>();
   #served: Served | undefined;
   /** Set when the first process connects. The brokers open no sockets until then. */
@@ -72,7 +74,7 @@ export class ProcessServer implements ClusterListener {
   notify(notice: string, argument: unknown): void {
     if (this.#connected.size === 0 || this.#isClosed) return;
     const line = encodeLine({ notice, argument });
-    for (const socket of this.#connected.keys()) send(socket, line);
+    for (const socket of this.#connected.keys()) this.#send(socket, line);
   }
 
   /**
@@ -100,8 +102,10 @@ export class ProcessServer implements ClusterListener {
       if (isKnown()) void this.#respond(socket, request, () => this.#handle(request));
       else void this.#respond(socket, request, () => this.#handleHello(socket, request));
     };
+    this.#writers.set(socket, new UnrefWriter(socket));
     readLines(socket, onMessage, () => (isKnown() ? MAX_HOST_MESSAGE_BYTES : MAX_HELLO_BYTES));
     socket.on('close', () => {
+      this.#writers.delete(socket);
       this.#waiting.delete(socket);
       if (this.#connected.delete(socket)) this.notify('processes', this.processes);
     });
@@ -118,7 +122,7 @@ export class ProcessServer implements ClusterListener {
       const { code = 'UNKNOWN_SERVER_ERROR', message } = cause as TidemarkError;
       line = encodeLine({ sequence, error: { code, message } });
     }
-    if (isServed()) send(socket, line);
+    if (isServed()) this.#send(socket, line);
   }
 
   #handle({ name, argument }: HostRequest): unknown {
@@ -173,7 +177,7 @@ export class ProcessServer implements ClusterListener {
     const line = encodeLine({ notice: 'welcome', argument: welcome });
     for (const [socket, info] of joined) {
       this.#connected.set(socket, info);
-      send(socket, line);
+      this.#send(socket, line);
     }
   }
 
@@ -197,10 +201,11 @@ export class ProcessServer implements ClusterListener {
       }
     }
   }
-}
 
-function send(socket: Socket, line: string): void {
-  // A paused process reads nothing. It reconnects when it resumes.
-  if (socket.writableLength > MAX_HOST_MESSAGE_BYTES) socket.destroy();
-  else if (socket.writable) socket.write(line);
+  #send(socket: Socket, line: string): void {
+    const writer = this.#writers.get(socket);
+    // A paused process reads nothing. It reconnects when it resumes.
+    if (writer !== undefined && writer.length > MAX_HOST_MESSAGE_BYTES) socket.destroy();
+    else writer?.write(line);
+  }
 }

@@ -1,6 +1,7 @@
 // Unix domain sockets, and named pipes on Windows. They reach processes on this machine, on Linux in any container.
-import { chmodSync } from 'node:fs';
+import { chmodSync, fstatSync, writeSync } from 'node:fs';
 import type { Server, Socket } from 'node:net';
+import { systemClock } from './clock.ts';
 import { PRIVATE_FILE } from './file-disk.ts';
 import { READ_BYTES, readingInto } from './tcp-server.ts';
 
@@ -13,6 +14,10 @@ export const PIPES = '\\\\.\\pipe\\';
 export function isPipe(path: string): boolean {
   return path.startsWith(PIPES);
 }
+
+/** The delay before another attempt to write to a full socket doubles from the minimum to the maximum. */
+const MIN_WRITE_RETRY_MS = 1;
+const MAX_WRITE_RETRY_MS = 250;
 
 /** All sockets of this thread read into this buffer. */
 let readBuffer: Buffer | undefined;
@@ -56,6 +61,61 @@ export function connectTo(path: string): Socket {
   const callback = (length: number): boolean => socket.emit('data', buffer.subarray(0, length));
   const socket: Socket = connect({ path, onread: { buffer, callback } });
   return ignoreErrors(socket);
+}
+
+/**
+ * Writes text to a socket without keeping the thread alive. A pending `socket.write` does that even if the socket is
+ * unref'd, and stays pending for as long as the other process is suspended. So this writes only what the kernel
+ * takes at once, and retries the rest on a timer. A named pipe has no file descriptor, and is written as usual.
+ */
+export class UnrefWriter {
+  readonly #socket: Socket;
+  readonly #descriptor: number | undefined;
+  /** The bytes that the kernel has not taken yet, and the text that follows them. */
+  #unwritten = Buffer.alloc(0);
+  #queued = '';
+
+  constructor(socket: Socket) {
+    const { fd = -1 } = (socket as { _handle?: { fd?: number } })._handle ?? {};
+    this.#socket = socket;
+    this.#descriptor = fd >= 0 && fstatSync(fd).isSocket() ? fd : undefined;
+  }
+
+  /** Roughly how many bytes wait for the other process to read. */
+  get length(): number {
+    return this.#unwritten.length + this.#queued.length + this.#socket.writableLength;
+  }
+
+  write(text: string): void {
+    if (!this.#socket.writable) return;
+    if (this.#descriptor === undefined) this.#socket.write(text);
+    else if (this.#unwritten.length > 0) this.#queued += text;
+    else {
+      this.#unwritten = Buffer.from(text);
+      this.#flush(this.#descriptor, MIN_WRITE_RETRY_MS);
+    }
+  }
+
+  #flush(descriptor: number, retryMs: number): void {
+    // The descriptor of a closed socket may belong to another file by now.
+    if (!this.#socket.writable) return;
+    let delayMs = retryMs;
+    try {
+      while (this.#unwritten.length > 0) {
+        this.#unwritten = this.#unwritten.subarray(writeSync(descriptor, this.#unwritten));
+        delayMs = MIN_WRITE_RETRY_MS;
+        if (this.#unwritten.length > 0) continue;
+        this.#unwritten = Buffer.from(this.#queued);
+        this.#queued = '';
+      }
+    } catch (error) {
+      if ((error as NodeJS.ErrnoException).code !== 'EAGAIN') this.#socket.destroy();
+      else
+        systemClock.schedule(delayMs, () =>
+          this.#flush(descriptor, Math.min(2 * delayMs, MAX_WRITE_RETRY_MS)),
+        );
+    }
+  }
 }
 
 /**

@@ -82,6 +82,13 @@ class Peer {
     this.#child.kill('SIGCONT');
   }
 
+  /** Ends its program without close() or exit(). Resolves when the process has exited by itself. */
+  async end(): Promise<void> {
+    await this.run('process.exit = () => undefined');
+    this.#child.stdin?.end();
+    await this.#ended;
+  }
+
   async kill(): Promise<void> {
     this.#child.kill('SIGKILL');
     await this.#ended;

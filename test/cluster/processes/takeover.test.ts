@@ -13,6 +13,7 @@ import { Cluster, openQueue, type TidemarkError } from '../../../src/index.ts';
 import { tidemark } from '../../cli/fixtures.ts';
 import { assertRejected } from '../../engine/client/error-assertions.ts';
 import { freePorts, until } from '../../threads/fixtures.ts';
+import { testWithPosix } from '../../tools/platform.ts';
 import { collecting, eventually, valuesIn, withSharing } from './process-fixtures.ts';
 
 const LONG_LEASE = { leaseMs: 600_000 };
@@ -155,6 +156,26 @@ test('a paused host keeps the directory, and the others name it', () =>
     host.resume();
     await other.queue('q').send('a');
   }));
+
+testWithPosix('SIGSTOP')('a paused process misses no message, and does not keep the host from exiting', () =>
+  withSharing(async ({ start }) => {
+    const host = await start();
+    const other = await start({ host: false });
+    await host.run("await client.admin.createTopic('t', { partitions: 20 })");
+    const pauseWithUnreadResponses = async (): Promise<void> => {
+      await other.run(`
+        globalThis.statuses = Promise.all(Array.from({ length: 200 }, () => client.status()));
+        queueMicrotask(() => process.nextTick(() => process.kill(process.pid, 'SIGSTOP')));`);
+      await other.pause();
+      await host.run('await new Promise(setImmediate)');
+    };
+    await pauseWithUnreadResponses();
+    other.resume();
+    assert.is(await other.run('return (await statuses).length'), 200);
+    await pauseWithUnreadResponses();
+    await host.end();
+  }),
+);
 
 test('a worker thread that hosts may be terminated', () =>
   withSharing(async ({ dataDir, open }) => {
