@@ -37,6 +37,7 @@ export const REJECTIONS: ReadonlySet<ErrorCode> = new Set([
   'CORRUPT_MESSAGE',
   'FENCED_LEADER_EPOCH',
   'INVALID_RECORD',
+  'INVALID_REPLICATION_FACTOR',
   'INVALID_TXN_STATE',
   'MESSAGE_TOO_LARGE',
   'NOT_ENOUGH_REPLICAS',
@@ -44,12 +45,6 @@ export const REJECTIONS: ReadonlySet<ErrorCode> = new Set([
   'UNKNOWN_LEADER_EPOCH',
   'UNSUPPORTED_COMPRESSION_TYPE',
 ]);
-
-/** If min.insync.replicas exceeds the replication factor, no send with acks 'all' can ever succeed. */
-export function isMinIsrUnreachable(code: ErrorCode, info: PartitionInfo, minIsr: number): boolean {
-  // Missing replicas are added as soon as their brokers are back.
-  return code === 'NOT_ENOUGH_REPLICAS' && minIsr > info.replicas.length + (info.missing ?? 0);
-}
 
 interface Undelivered {
   readonly mayBeWritten: boolean;
@@ -61,11 +56,10 @@ export function deliveryError(
   { mayBeWritten, sentTo }: Undelivered,
   last: TidemarkError | undefined,
   info: PartitionInfo,
-  minIsr: number,
   afterMs: number | undefined,
 ): TidemarkError {
   const late = afterMs === undefined ? '' : `The records were not acknowledged within ${afterMs} ms. `;
-  const known = last === undefined ? 'No broker has responded.' : reasonOf(last, sentTo ?? info, minIsr);
+  const known = last === undefined ? 'No broker has responded.' : reasonOf(last, sentTo ?? info);
   const reason = info.failure !== undefined ? info.unavailable : known;
   const outcome = mayBeWritten
     ? 'The records may have been written; sending them again may duplicate them.'
@@ -75,19 +69,19 @@ export function deliveryError(
   });
 }
 
-function reasonOf({ code, message }: TidemarkError, info: PartitionInfo, minIsr: number): string {
-  const { topic, partition, replicas, leader } = info;
+function reasonOf({ code, message }: TidemarkError, info: PartitionInfo): string {
+  const { topic, partition, leader } = info;
   const name = `Partition ${partition} of '${topic}'`;
   if (code === 'KAFKA_STORAGE_ERROR') return diskFailedMessage(leader);
   if (code === 'TOPIC_AUTHORIZATION_FAILED') return notAuthorizedMessage('write', topic);
   if (code === 'UNKNOWN_PRODUCER_ID') {
     return `${name} no longer knows this producer: producer state expires after producer.id.expiration.ms, or when too many other producers write to the partition.`;
   }
-  if (isMinIsrUnreachable(code, info, minIsr)) {
-    return `${name} has ${replicas.length} replicas, fewer than its min.insync.replicas of ${minIsr}, so acks 'all' can never succeed. Add replicas, lower min.insync.replicas, or send with acks 1.`;
+  if (code === 'INVALID_REPLICATION_FACTOR') {
+    return `${name} has fewer replicas than min.insync.replicas requires, so acks 'all' cannot succeed. Add replicas, or lower min.insync.replicas.`;
   }
   if (code === 'NOT_ENOUGH_REPLICAS') {
-    return `${name} has fewer replicas in sync than its min.insync.replicas of ${minIsr}; status() shows which brokers are missing.`;
+    return `${name} has fewer replicas in sync than min.insync.replicas requires. Start the brokers that status() shows as down, or lower min.insync.replicas to accept fewer copies.`;
   }
   return message;
 }
@@ -97,6 +91,7 @@ export function diskFailedMessage(broker: number): string {
 }
 
 const MESSAGES: Partial<Record<ErrorCode, string>> = {
+  INVALID_REPLICATION_FACTOR: 'The partition has fewer replicas than min.insync.replicas requires.',
   NOT_ENOUGH_REPLICAS: 'Fewer replicas are in sync than min.insync.replicas requires.',
   NOT_ENOUGH_REPLICAS_AFTER_APPEND:
     'The leader has written the batch, but then too few replicas were left in sync to commit it.',

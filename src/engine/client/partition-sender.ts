@@ -4,7 +4,7 @@ import type { BatchWriter } from '../log/batch/record-batch-writer.ts';
 import type { Clock } from '../platform/ports.ts';
 import type { NewProducer } from '../shared/client-messages.ts';
 import { leaderStopped, noLeader } from './common-errors.ts';
-import { deliveryError, isMinIsrUnreachable, RETRIABLE_ERRORS } from './delivery-errors.ts';
+import { deliveryError, RETRIABLE_ERRORS } from './delivery-errors.ts';
 import type { BatchLink } from './link.ts';
 import { type BatchOwner, ProducerBatch } from './producer-batch.ts';
 import type { SendBuffer, TransactionContext } from './send-buffer.ts';
@@ -12,12 +12,6 @@ import type { SendBuffer, TransactionContext } from './send-buffer.ts';
 /** Sequence numbers wrap to 0 after 2^31 - 1. */
 const SEQUENCE_MASK = 0x7fffffff;
 const MAX_PRODUCER_EPOCH = 32_767;
-
-/** The topic properties that a partition's sender needs. */
-export interface SendLimits {
-  readonly maxBytes: number;
-  readonly minIsr: number;
-}
 
 /**
  * Accumulates the records of one partition into batches, and delivers sealed batches in order.
@@ -38,7 +32,7 @@ export class PartitionSender implements BatchOwner {
   readonly #buffer: SendBuffer;
   readonly #clock: Clock;
   #info: PartitionInfo;
-  #limits: SendLimits;
+  #maxBytes: number;
   #open: ProducerBatch | undefined;
   /** Sealed batches that are not in flight. */
   readonly #queue: ProducerBatch[] = [];
@@ -63,11 +57,11 @@ export class PartitionSender implements BatchOwner {
   #sealed = 0;
   #sealedBytes = 0;
 
-  constructor(buffer: SendBuffer, info: PartitionInfo, limits: SendLimits) {
+  constructor(buffer: SendBuffer, info: PartitionInfo, maxBytes: number) {
     this.#buffer = buffer;
     this.#clock = buffer.session.clock;
     this.#info = info;
-    this.#limits = limits;
+    this.#maxBytes = maxBytes;
   }
 
   get settings(): SendBuffer['settings'] {
@@ -85,7 +79,7 @@ export class PartitionSender implements BatchOwner {
   /** Returns the open batch, creating it if necessary. */
   batch(): ProducerBatch {
     if (this.#open === undefined) {
-      const writer = this.#buffer.writers.acquire(this.#limits.maxBytes);
+      const writer = this.#buffer.writers.acquire(this.#maxBytes);
       this.#open = new ProducerBatch(this, writer, this.#clock.nowMs() + this.settings.deliveryTimeoutMs);
     }
     return this.#open;
@@ -126,8 +120,8 @@ export class PartitionSender implements BatchOwner {
   /**
    * Applies new partition metadata and topic limits. `isRecreated`: the topic was deleted and created again.
    */
-  update(info: PartitionInfo, limits: SendLimits, isRecreated: boolean): void {
-    this.#limits = limits;
+  update(info: PartitionInfo, maxBytes: number, isRecreated: boolean): void {
+    this.#maxBytes = maxBytes;
     const before = this.#info;
     this.#info = info;
     if (isRecreated) {
@@ -171,10 +165,7 @@ export class PartitionSender implements BatchOwner {
     batch.recordError(code, this.#wasAcknowledged);
     this.#lastError = error;
     const isStateExpired = code === 'UNKNOWN_PRODUCER_ID' && batch.mayBeWritten;
-    const isFatal =
-      isStateExpired ||
-      !RETRIABLE_ERRORS.has(code) ||
-      isMinIsrUnreachable(code, this.#info, this.#limits.minIsr);
+    const isFatal = isStateExpired || !RETRIABLE_ERRORS.has(code);
     const isFinal = this.#state === 'ended' || isFatal;
     if (isFinal || batch.deadlineMs <= this.#clock.nowMs()) {
       // The error that stopped the sender is more informative than the leader's last response.
@@ -187,7 +178,7 @@ export class PartitionSender implements BatchOwner {
   }
 
   closed(batch: ProducerBatch, writer: BatchWriter): void {
-    if (writer.capacityBytes === this.#limits.maxBytes) this.#buffer.writers.release(writer);
+    if (writer.capacityBytes === this.#maxBytes) this.#buffer.writers.release(writer);
     this.#buffer.closed(batch);
     if (this.#open !== undefined) this.#buffer.mark(this);
   }
@@ -398,7 +389,7 @@ export class PartitionSender implements BatchOwner {
       return;
     }
     const afterMs = isExpired ? this.settings.deliveryTimeoutMs : undefined;
-    const reason = deliveryError(batch, error, this.#info, this.#limits.minIsr, afterMs);
+    const reason = deliveryError(batch, error, this.#info, afterMs);
     if (this.#buffer.transaction !== undefined) this.#endError ??= reason;
     batch.reject(reason);
   }

@@ -231,7 +231,7 @@ export class TcpMetadata implements ClientMetadata {
    */
   async #configOf(name: string): Promise<TopicConfig> {
     const defaults = topicConfig(undefined);
-    const configurationKeys = ['cleanup.policy', 'max.message.bytes', 'min.insync.replicas'];
+    const configurationKeys = ['cleanup.policy', 'max.message.bytes'];
     const resources = [{ resourceType: RESOURCE.topic, resourceName: name, configurationKeys }];
     try {
       const { results } = await this.#host.cluster.request(describeConfigs, { resources }, OPTIONS);
@@ -241,7 +241,6 @@ export class TcpMetadata implements ClientMetadata {
         ...defaults,
         'cleanup.policy': (values.get('cleanup.policy') || 'delete') as TopicConfig['cleanup.policy'],
         'max.message.bytes': bytes,
-        'min.insync.replicas': Number(values.get('min.insync.replicas') ?? 1),
       };
     } catch {
       return defaults;

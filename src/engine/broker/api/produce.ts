@@ -73,7 +73,12 @@ function validateBatch(host: HandlerHost, replica: Replica | undefined, batch: I
   const fault = checkProducedBatch(bytes, at, length, length);
   if (fault !== 0) return errorCodeOf(host, fault, batch);
   if (batchBytes(bytes, at) !== length) return 'CORRUPT_MESSAGE';
-  if (acks === -1 && !replica.hasMinIsr) return 'NOT_ENOUGH_REPLICAS';
+  if (acks === -1 && !replica.hasMinIsr) {
+    // Producers retry after NOT_ENOUGH_REPLICAS, and cannot tell whether more replicas will come.
+    const { replicas, missing = 0 } = replica.info;
+    const isUnreachable = replica.config['min.insync.replicas'] > replicas.length + missing;
+    return isUnreachable ? 'INVALID_REPLICATION_FACTOR' : 'NOT_ENOUGH_REPLICAS';
+  }
   // This comes after the cheap checks, because staging copies the batch.
   const staged = stageBatch(host, replica, batch);
   if (staged !== 'NONE') return staged;
