@@ -123,7 +123,7 @@ async function comeBack(durability: Durability, paced: number | undefined): Prom
   // The missed records must still be there. The log begins in recycled memory, because the first write to a
   // page is slow.
   const retained = isMemory ? MISSED_BYTES + 2 * SEGMENT_BYTES : -1;
-  const config = { 'min.insync.replicas': 2, 'segment.bytes': SEGMENT_BYTES, 'retention.bytes': retained };
+  const config = { 'segment.bytes': SEGMENT_BYTES, 'retention.bytes': retained };
   const cluster = await Cluster.start({ brokers: 3, durability, config });
   try {
     await cluster.admin.createTopic(CATCHING_UP, { replicationFactor: 3 });

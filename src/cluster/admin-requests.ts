@@ -7,6 +7,7 @@ import {
 import { type ClusterConfigDescription, parseDynamicProperties } from '../engine/common/cluster-config.ts';
 import {
   checkPropertyName,
+  HALF_OF_REPLICAS,
   isQueue,
   type PropertyName,
   type PropertyValues,
@@ -19,9 +20,11 @@ import { SettingWarnings } from '../engine/common/ignored-settings.ts';
 import { brokerNameOf, kafkaSetting, topicNameOf } from '../engine/common/kafka-settings.ts';
 import type { PartitionInfo } from '../engine/common/types.ts';
 import type { Coordinator } from '../engine/coordinator/coordinator.ts';
+import type { KnownTopic } from '../engine/coordinator/topic-registry.ts';
 import { matchesFilter } from '../engine/core/access/acl.ts';
 import { TRANSACTIONS_TOPIC } from '../engine/core/coordinator-partition.ts';
 import { ALL_BROKERS } from '../engine/core/metadata/records.ts';
+import { minIsrOf, replicationFactorOf } from '../engine/core/replication/min-isr.ts';
 import type {
   AdminRequest,
   BrokerConfigChange,
@@ -120,14 +123,10 @@ export class AdminRequests {
         return this.#coordinator.image.acls().filter((acl) => matchesFilter(acl, request.filter));
       case 'describe-config':
         return this.#describeConfig(request.name);
-      case 'describe-overrides': {
-        const { topic, broker = ALL_BROKERS } = request;
-        const { image } = this.#coordinator;
-        const own = topic === undefined ? image.brokerConfig(broker) : image.topic(topic)?.config;
-        if (own === undefined || (topic !== undefined && !this.#coordinator.topics.has(topic)))
-          throw unknownTopic(String(topic));
-        return this.#overrides(own);
-      }
+      case 'describe-overrides':
+        return request.topic === undefined
+          ? this.#brokerOverrides(request.broker ?? ALL_BROKERS)
+          : this.#topicOverrides(this.#visibleTopic(request.topic));
       case 'describe-quorum': {
         const { quorum, metadataLogEnds: logEnds } = this.#coordinator;
         return { ...quorum, logEnds } satisfies QuorumDescription;
@@ -160,16 +159,39 @@ export class AdminRequests {
       ? topicChanges.validateCreate(name, topic, timeoutMs)
       : topicChanges.create(name, topic, timeoutMs));
     if (validateOnly !== true) this.warnings.report(created.config);
+    const replicationFactor = created.assignments[0].length;
     return {
       topicId: created.topicId,
       partitions: created.assignments.length,
-      replicationFactor: created.assignments[0].length,
-      config: this.#overrides(created.config),
+      replicationFactor,
+      config: this.#overrides(created.config, replicationFactor + created.missing),
     };
   }
 
-  #overrides(own: PropertyValues): ConfigOverrides {
-    return { own, shared: this.#coordinator.image.brokerConfig(ALL_BROKERS) };
+  #visibleTopic(name: string): KnownTopic {
+    const topic = this.#coordinator.topics.has(name) ? this.#coordinator.knownTopic(name) : undefined;
+    if (topic === undefined) throw unknownTopic(name);
+    return topic;
+  }
+
+  #topicOverrides(topic: KnownTopic): ConfigOverrides {
+    return this.#overrides(topic.given as PropertyValues, lowestReplicationFactor(topic));
+  }
+
+  /** A broker shows the defaults of a new topic. */
+  #brokerOverrides(id: number): ConfigOverrides {
+    const { image, brokers } = this.#coordinator;
+    const wanted = Number(this.#config['default.replication.factor']?.value);
+    return this.#overrides(image.brokerConfig(id), Math.min(wanted, brokers.ids.length));
+  }
+
+  #overrides(own: PropertyValues, replicationFactor: number): ConfigOverrides {
+    const given = this.#config['min.insync.replicas'];
+    const minIsr = given?.isGiven
+      ? given
+      : { value: minIsrOf(HALF_OF_REPLICAS, replicationFactor), isGiven: false };
+    const shared = this.#coordinator.image.brokerConfig(ALL_BROKERS);
+    return { own, shared, start: { 'min.insync.replicas': minIsr } };
   }
 
   async #alterConfig({ name, set, remove, validateOnly, timeoutMs }: ConfigChange): Promise<void> {
@@ -202,10 +224,10 @@ export class AdminRequests {
   }
 
   async #describeConfig(name: string): Promise<TopicConfigDescription> {
-    const topic = this.#coordinator.topics.has(name) ? this.#coordinator.knownTopic(name) : undefined;
-    if (topic === undefined) throw unknownTopic(name);
-    const { own, shared } = this.#overrides(topic.given as PropertyValues);
-    const inherited: PropertyValues = { ...shared, ...topic.config };
+    const topic = this.#visibleTopic(name);
+    const { own, shared } = this.#topicOverrides(topic);
+    const minIsr = minIsrOf(topic.config['min.insync.replicas'], lowestReplicationFactor(topic));
+    const inherited: PropertyValues = { ...shared, ...topic.config, 'min.insync.replicas': minIsr };
     const rows = propertyNames().map((property) => [
       property,
       {
@@ -253,6 +275,11 @@ export class AdminRequests {
   #requireTopicExists(topic: string, topicId: string): void {
     if (this.#coordinator.knownTopic(topic)?.topicId !== topicId) throw deletedTopic(topic);
   }
+}
+
+/** The partitions of a topic can have different numbers of replicas, and the lowest decides what it guarantees. */
+function lowestReplicationFactor({ partitions }: KnownTopic): number {
+  return Math.min(...partitions.map(replicationFactorOf));
 }
 
 /**

@@ -4,6 +4,7 @@ import type { PartitionInfo } from '../engine/common/types.ts';
 import { sinceEpochMs } from '../engine/common/wall-time.ts';
 import type { Coordinator } from '../engine/coordinator/coordinator.ts';
 import { coordinatorPartition, OFFSETS_TOPIC } from '../engine/core/coordinator-partition.ts';
+import { isUnderMinIsr } from '../engine/core/replication/min-isr.ts';
 import {
   type BrokerMeasurements,
   type MeasuredGroup,
@@ -174,7 +175,7 @@ export class ClusterReader {
           topic: name,
           labels: this.#labelsOf(info),
           isUnderReplicated: replicas.some((broker) => !isr.includes(broker) && !adding.includes(broker)),
-          isUnderMinIsr: isr.length < config['min.insync.replicas'],
+          isUnderMinIsr: isUnderMinIsr(info, config['min.insync.replicas']),
         };
         partitions.push(read);
         ofTopic[id] = read;

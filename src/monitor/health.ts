@@ -4,6 +4,7 @@ import type { Processes } from '../engine/common/status-types.ts';
 import type { PartitionInfo } from '../engine/common/types.ts';
 import type { BrokerHandle } from '../engine/coordinator/broker-handle.ts';
 import type { Coordinator } from '../engine/coordinator/coordinator.ts';
+import { isUnderMinIsr } from '../engine/core/replication/min-isr.ts';
 import type { ClusterReading, GroupReading } from './cluster-reader.ts';
 import { countOf } from './event-log.ts';
 
@@ -66,14 +67,14 @@ export function healthOf(coordinator: Coordinator, isOpen: boolean, options: Hea
   for (const { partitions, config } of coordinator.topics.values()) {
     for (const info of partitions) {
       if (info.leader === -1) leaderless.push(info);
-      else if (info.isr.length < config['min.insync.replicas']) underMinIsr.push(info);
+      else if (isUnderMinIsr(info, config['min.insync.replicas'])) underMinIsr.push(info);
     }
   }
   if (leaderless.length > 1) problems.push(`${countOf(leaderless)} no leader.`);
   if (leaderless.length > 0) problems.push(leaderless[0].unavailable as string);
   if (underMinIsr.length > 0)
     problems.push(
-      `${countOf(underMinIsr)} too few in-sync replicas for writes with acks 'all', among them ${nameOf(underMinIsr)}.`,
+      `${countOf(underMinIsr)} too few in-sync replicas for writes with acks 'all', among them ${nameOf(underMinIsr)}. Start the brokers that are down, or lower min.insync.replicas.`,
     );
   return { live: resultOf(dead), ready: resultOf(problems), durable: resultOf(syncProblems(coordinator)) };
 }
@@ -100,13 +101,15 @@ export function problemsOf(
   const idleMs = requireInteger('idleMs', options.idleMs ?? IDLE_MS, 0);
   const { brokers, topics } = coordinator;
   const partitions = [...topics.values()].flatMap((topic) => topic.partitions);
-  const minIsr = new Map([...topics].map(([name, { config }]) => [name, config['min.insync.replicas']]));
-  const underReplicated = partitions.filter(
-    ({ topic, isr, replicas }) => isr.length >= (minIsr.get(topic) ?? 1) && isr.length < replicas.length,
+  const underReplicated = [...topics.values()].flatMap(({ partitions, config }) =>
+    partitions.filter(
+      (info) => info.isr.length < info.replicas.length && !isUnderMinIsr(info, config['min.insync.replicas']),
+    ),
   );
   // With fewer brokers than replicas, starting brokers would not help.
   const incomplete = partitions.filter(
-    ({ missing = 0, replicas }) => missing > 0 && replicas.length < brokers.all.length,
+    ({ missing = 0, adding = [], replicas }) =>
+      missing > adding.length && replicas.length < brokers.all.length,
   );
   const problems = [
     ...healthOf(coordinator, true).ready.problems,

@@ -42,6 +42,8 @@ const DEFAULT_CONFIG = {
   'fetch.max.wait.ms': 100,
   // With the broker's name, either name in the options overrides it.
   'log.retention.bytes': -1,
+  // Kafka's default, so that the code under test meets the same behaviour as there.
+  'min.insync.replicas': 1,
 } as const;
 /** Shorter than that test timeout, whose error would not say what has happened. */
 const DEFAULT_WAIT_MS = 4_000;

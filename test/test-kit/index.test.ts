@@ -51,6 +51,7 @@ test('clients write and read in the topics of the start and in new ones, and a t
   withKafka({ topics: { orders: 3, invoices: { partitions: 2 } } }, async (kafka) => {
     assert.is(kafka.brokers.length, 3);
     assert.is(kafka.bootstrap, kafka.brokers.join(','));
+    assert.is((await kafka.cluster.admin.describeTopicConfig('orders'))['min.insync.replicas'].value, 1);
     const { topics } = kafka.cluster.status();
     assert.equal(
       topics.map(({ name, partitions }) => [name, partitions.length, partitions[0].replicas.length]).sort(),

@@ -261,4 +261,13 @@ test('internal topics get their replication settings, and never need more replic
   });
 });
 
+test('the default of min.insync.replicas is shown as a number, for a broker as that of a new topic', () =>
+  withCluster({ listen, replicationFactor: 2 }, async (cluster) => {
+    const name = 'min.insync.replicas';
+    assert.equal(await shown(cluster, TOPIC, name), ['1', CONFIG_SOURCE.default]);
+    assert.equal(await shown(cluster, BROKER, name), ['2', CONFIG_SOURCE.default]);
+    await alter(cluster, ALL_BROKERS, { [name]: '2' });
+    assert.equal(await shown(cluster, TOPIC, name), ['2', CONFIG_SOURCE.allBrokers]);
+  }));
+
 test.run();

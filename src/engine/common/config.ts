@@ -21,7 +21,7 @@ export type Property = WholeNumber | Fraction | Choice | Text;
 interface WholeNumber {
   readonly kind: 'whole number';
   readonly unit?: 'bytes' | 'ms';
-  readonly default: number;
+  readonly default: number | typeof HALF_OF_REPLICAS;
   /** The default with durability 'memory', where it differs. */
   readonly memoryDefault?: number;
   /** A value beyond these bounds is accepted if Apache Kafka accepts it, and acts as the nearest bound. */
@@ -62,6 +62,8 @@ const DAY_MS = 24 * HOUR_MS;
 /** Kafka uses 2^63 - 1 for "unlimited", which a JavaScript number cannot represent. */
 const UNLIMITED = Number.MAX_SAFE_INTEGER;
 export const MAX_INT64 = '9223372036854775807';
+/** The default of min.insync.replicas, which minIsrOf() turns into a number for each partition. */
+export const HALF_OF_REPLICAS = 'half of the replicas, rounded up';
 
 /** The topic properties that take effect, with Kafka's names. Each has a row in src/docs/reference/configuration.md. */
 export const topicProperties = {
@@ -125,7 +127,7 @@ export const topicProperties = {
   },
   'min.insync.replicas': {
     kind: 'whole number',
-    default: 1,
+    default: HALF_OF_REPLICAS,
     min: 1,
     max: 128,
     help: 'How many replicas must be in sync for a write with acks=all to be accepted.',
@@ -223,7 +225,8 @@ type InputOf<Row> = Row extends { readonly kind: 'list' }
     ? ValueOf<Row> | ('true' extends ValueOf<Row> ? boolean : never)
     : number | `${number}`;
 
-export type TopicConfig = { readonly [name in PropertyName]: ValueOf<Table[name]> };
+export type PropertyValue<Name extends PropertyName> = ValueOf<Table[Name]>;
+export type TopicConfig = { readonly [name in PropertyName]: PropertyValue<name> | Table[name]['default'] };
 export type TopicConfigInput = { readonly [name in PropertyName]?: InputOf<Table[name]> };
 
 /** Validated properties, under the names that they were given. They may include some that have no effect. */

@@ -124,7 +124,10 @@ export interface PartitionInfo {
   readonly adding?: readonly number[];
   readonly removing?: readonly number[];
   readonly throttle?: number | null;
-  /** Replicas still to be added, because too few brokers were running when the partition was created. */
+  /**
+   * Replicas that the partition lacks, because too few brokers were running when it was created. They count as
+   * missing until the reassignment that adds them is complete.
+   */
   readonly missing?: number;
   /** A message for the user: why the partition has no leader, and what to do. */
   readonly unavailable?: string;

@@ -85,12 +85,13 @@ export class Reassignments {
     const lacking = this.#image.partitions().filter(({ missing, leader }) => missing > 0 && leader !== -1);
     if (lacking.length === 0) return;
     const replacement = this.#replacement();
-    const targets = lacking.flatMap(({ topic, partition, replicas, removing, missing }): ReassignTarget[] => {
+    const targets = lacking.flatMap((each): ReassignTarget[] => {
+      const { topic, partition, replicas, removing, adding, missing } = each;
       const staying = replicas.filter((broker) => !removing.includes(broker));
-      const count = Math.min(missing, replacement.countCandidates(staying));
-      if (count === 0) return [];
+      const count = Math.min(missing - adding.length, replacement.countCandidates(staying));
+      if (count <= 0) return [];
       const extended = replacement.extend(staying, staying.length + count);
-      return [{ topic, partition, replicas: extended, missing: missing - count }];
+      return [{ topic, partition, replicas: extended, missing }];
     });
     if (targets.length > 0) await this.reassign(targets, undefined, CONTROL_TIMEOUT_MS);
   }

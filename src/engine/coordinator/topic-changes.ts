@@ -10,6 +10,7 @@ import { topicExistsError } from '../core/metadata/decide-topics.ts';
 import { requireBrokers } from '../core/metadata/placement.ts';
 import { ALL_BROKERS, type ConfigValues } from '../core/metadata/records.ts';
 import { clusterDefaults, isSame, parseConfig, withQueueFormat } from '../core/metadata/topic-config.ts';
+import { minIsrOf } from '../core/replication/min-isr.ts';
 import type { Clock } from '../platform/ports.ts';
 import { pause, withTimeout } from '../platform/timers.ts';
 import type { TopicInfo } from '../shared/client-messages.ts';
@@ -94,7 +95,8 @@ export class TopicChanges {
       const created = await this.#addPartitions(name, 0, () => this.#createCommand(name, topic), deadlineMs);
       const { topicId, given, partitions } = created;
       const config = given as ConfigValues;
-      return { name, topicId, config, assignments: partitions.map(({ replicas }) => replicas) };
+      const assignments = partitions.map(({ replicas }) => replicas);
+      return { name, topicId, config, assignments, missing: partitions[0].missing ?? 0 };
     };
     return this.#enqueue(timeoutMs, create, () => creationTimeoutError(name));
   }
@@ -516,7 +518,7 @@ export class TopicProvisioner {
         ? [settings.offsetsPartitions, settings.offsetsReplicas, 1]
         : [settings.transactionsPartitions, settings.transactionsReplicas, settings.transactionsMinIsr];
     const replicas = Math.min(maxReplicas, this.#brokers.ids.length);
-    const inherited = this.#topics.base['min.insync.replicas'];
+    const inherited = minIsrOf(this.#topics.base['min.insync.replicas'], replicas);
     // A topic with fewer replicas than min.insync.replicas would reject every commit.
     const minIsr = Math.min(maxReplicas, Math.max(inherited, Math.min(wantedIsr, replicas)));
     const config = { ...INTERNAL_CONFIG, ...(minIsr !== inherited && { 'min.insync.replicas': minIsr }) };

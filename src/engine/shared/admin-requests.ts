@@ -1,5 +1,6 @@
 // Admin requests, from callers on any thread.
-import type { PropertyName, PropertyValues, TopicConfig, TopicConfigInput } from '../common/config.ts';
+import type { ClusterConfigDescription } from '../common/cluster-config.ts';
+import type { PropertyName, PropertyValue, PropertyValues, TopicConfigInput } from '../common/config.ts';
 import type { QuorumStatus } from '../common/status-types.ts';
 import type { ScramCredential, ScramMechanism } from '../common/types.ts';
 import type { Acl, AclFilter } from '../core/access/acl.ts';
@@ -42,6 +43,8 @@ export interface ConfigOverrides {
   readonly own: PropertyValues;
   /** For all brokers. */
   readonly shared: PropertyValues;
+  /** Values of this topic or broker that take the place of those with which the cluster started. */
+  readonly start: ClusterConfigDescription;
 }
 
 export interface CreatePartitionsRequest {
@@ -219,7 +222,7 @@ export type AdminRequest =
  */
 export type TopicConfigDescription = {
   readonly [name in PropertyName]: {
-    readonly value: TopicConfig[name];
+    readonly value: PropertyValue<name>;
     readonly source: 'topic' | 'default';
   };
 };

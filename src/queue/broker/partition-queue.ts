@@ -278,8 +278,7 @@ export class PartitionQueue {
     const writeError = this.#writeError;
     if (this.error !== undefined) respond(this.error);
     else if (loaded === undefined) this.#early.push(() => this.#step(respond, work, isRead));
-    else if (writeError !== undefined && !isRead)
-      respond(new TidemarkError(writeError, `The queue cannot be changed now: ${writeError}.`));
+    else if (writeError !== undefined && !isRead) respond(unwritableError(writeError));
     else {
       let response: T | TidemarkError | undefined;
       this.#responses.push((error) => respond(error ?? (response as T)));
@@ -386,4 +385,12 @@ function orError<T>(work: () => T): T | TidemarkError {
     if (error instanceof TidemarkError) return error;
     throw error;
   }
+}
+
+function unwritableError(code: ErrorCode): TidemarkError {
+  const reason =
+    code === 'NOT_ENOUGH_REPLICAS'
+      ? 'fewer replicas are in sync than min.insync.replicas requires. Start the brokers that are down, or lower min.insync.replicas to accept fewer copies'
+      : code;
+  return new TidemarkError(code, `The queue cannot be changed now: ${reason}.`);
 }

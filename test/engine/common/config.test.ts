@@ -3,6 +3,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import {
   describeProperties,
+  HALF_OF_REPLICAS,
   type PropertyName,
   type TopicConfigInput,
   topicConfig,
@@ -22,7 +23,7 @@ test('without a configuration the defaults hold', () => {
   const config = topicConfig(undefined);
   assert.equal(config, topicConfig({}));
   assert.is(config['max.message.bytes'], DEFAULT_MESSAGE_BYTES);
-  assert.is(config['min.insync.replicas'], 1);
+  assert.is(config['min.insync.replicas'], HALF_OF_REPLICAS);
 });
 
 test('given properties override the base, which does not change', () => {
@@ -199,10 +200,11 @@ test('by default memory is bounded by size, and disks by time', () => {
   }
 });
 
-test('every default is a valid value', () => {
+test('every fixed default is a valid value', () => {
   for (const durability of ['memory', 'os'] as const) {
     const defaults = topicDefaults(durability);
-    assert.equal(topicConfig(defaults), defaults);
+    const { 'min.insync.replicas': _, ...fixed } = defaults;
+    assert.equal(topicConfig(fixed), defaults);
   }
 });
 

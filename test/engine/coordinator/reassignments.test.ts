@@ -57,8 +57,10 @@ test('partitions that were created while brokers were down get their other repli
     metadata.unfence(broker);
     await reassignments.addMissingReplicas();
     const { replicas, missing, adding } = metadata.partition('t', 1);
-    assert.equal([replicas.length, missing, adding.includes(broker)], [n + 2, 1 - n, true]);
+    assert.equal([replicas.length, missing, adding.includes(broker)], [n + 2, 2, true]);
   }
+  metadata.run(metadata.proposal(metadata.partition().replicas));
+  assert.equal([metadata.partition().adding, metadata.partition().missing], [[], 0]);
 });
 
 test('cancelling all reassignments ignores one that ends meanwhile', async () => {

@@ -83,6 +83,7 @@ test('a replica that lacks acknowledged records leads only after an unclean elec
 test('an unclean election chooses the running replica with the longest log', () =>
   withCluster({ durability: 'os', brokers: 4, controllers: 1 }, async (cluster) => {
     await moveTo(cluster, [2, 3, 4]);
+    await cluster.admin.alterTopicConfig('t', { set: { 'min.insync.replicas': 1 } });
     const producer = cluster.producer();
     await producer.sendBatch('t', numbered(10));
     await cluster.stopBroker(3);

@@ -179,7 +179,7 @@ export interface ReassignTarget {
   readonly partition: number;
   /** The preferred leader first. Null cancels the reassignment in progress. */
   readonly replicas: readonly number[] | null;
-  /** How many more replicas the partition gets once brokers can take them. Default: none. */
+  /** How many replicas the partition lacks, including those that this reassignment adds. Default: none. */
   readonly missing?: number | undefined;
 }
 
@@ -260,6 +260,8 @@ export interface CreatedTopic {
   readonly config: ConfigValues;
   /** The replicas of each partition. */
   readonly assignments: readonly (readonly number[])[];
+  /** How many more each partition gets when their brokers run. */
+  readonly missing: number;
 }
 
 /** The result of each command, returned once its records are committed. */

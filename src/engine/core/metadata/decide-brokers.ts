@@ -37,7 +37,7 @@ import {
   UUID,
 } from './records.ts';
 import { electAtStart, type RecoveredReplica } from './startup-election.ts';
-import { mayElectUnclean, minIsrOf } from './topic-config.ts';
+import { mayElectUnclean, minIsrSettingOf } from './topic-config.ts';
 
 export function registerBroker(
   image: MetadataImage,
@@ -93,7 +93,7 @@ export function startCluster(
     const elected = updateAtStart(image, partition, starting, found, isAllowed);
     const { leader } = elected;
     if (leader === -1) leaderless.push(partition.id);
-    const minIsr = minIsrOf(image, partition, defaults);
+    const minIsr = minIsrSettingOf(image, partition, defaults);
     // A leader whose replica is being removed stays for now. Which new replica can lead is known only once
     // all have started.
     const update = completeReassignment(partition, elected, { canLead: () => false, isUp: () => true });

@@ -1,6 +1,7 @@
 import { requireInteger, show, TidemarkError } from '../../common/errors.ts';
 import { MAX_PARTITIONS, MAX_PARTITIONS_PER_TOPIC } from '../../common/limits.ts';
 import { weighLoads } from '../balance/broker-loads.ts';
+import { replicationFactorOf } from '../replication/min-isr.ts';
 import type {
   CreatePartitions,
   CreateTopic,
@@ -47,14 +48,14 @@ export function createTopic(
   const given = parseConfig(command.config, clusterDefaults(image, context.defaults));
   const eligibility = new Eligibility(image, context);
   const placement = placementOf(image, command, eligibility);
-  const { assignments } = placement;
+  const { assignments, missing } = placement;
   const config = withQueueFormat({}, given, assignments.length);
   checkPartitionIds(image, assignments.length);
   const topicId = context.newUuid();
   const partitions = partitionRecords(image, topicId, 0, placement, eligibility);
   return {
     records: validateOnly === true ? [] : [{ type: 'topic', name, topicId, config }, ...partitions],
-    result: { name, topicId, config, assignments },
+    result: { name, topicId, config, assignments, missing },
   };
 }
 
@@ -80,8 +81,9 @@ export function createPartitions(
   }
   const eligibility = new Eligibility(image, context);
   // A reassignment temporarily adds replicas.
-  const { replicas, removing, missing } = image.partitionOf(name, 0) as MetadataPartition;
-  const replicationFactor = replicas.length - removing.length;
+  const first = image.partitionOf(name, 0) as MetadataPartition;
+  const replicationFactor = first.replicas.length - first.removing.length;
+  const wanted = first.missing > 0 ? replicationFactorOf(first) : replicationFactor;
   if (given !== undefined) {
     checkAssignments(image, given);
     if (given.length !== count - before || given.some(({ length }) => length !== replicationFactor)) {
@@ -93,7 +95,7 @@ export function createPartitions(
   }
   const placement =
     given === undefined
-      ? place(image, count - before, [1, replicationFactor + missing], eligibility, partitions)
+      ? place(image, count - before, [1, wanted], eligibility, partitions)
       : { assignments: given, missing: 0 };
   checkPartitionIds(image, placement.assignments.length);
   const records = partitionRecords(image, topicId, before, placement, eligibility);

@@ -1,10 +1,11 @@
 import type { BrokerLoad } from '../../common/status-types.ts';
 import { currentLoad } from '../balance/broker-loads.ts';
+import { isUnderMinIsr, type MinIsrSetting } from '../replication/min-isr.ts';
 import type { DecisionContext } from './commands.ts';
 import type { BrokerRegistration, MetadataImage, MetadataPartition } from './image.ts';
 import type { PartitionChangeRecord } from './records.ts';
 import { longestFirst } from './startup-election.ts';
-import { mayElectUnclean, minIsrOf } from './topic-config.ts';
+import { mayElectUnclean, minIsrSettingOf } from './topic-config.ts';
 
 // What a broker may do for a partition with which it is in sync, by the state of the broker:
 //
@@ -133,7 +134,7 @@ export class Eligibility {
    * new replicas are all in sync.
    */
   change(before: MetadataPartition, next: PartitionUpdate): PartitionChangeRecord | undefined {
-    const minIsr = minIsrOf(this.#image, before, this.#context.defaults);
+    const minIsr = minIsrSettingOf(this.#image, before, this.#context.defaults);
     const update = completeReassignment(before, next, {
       canLead: (id) => this.canLead(id, before),
       isUp: (id) => this.isUp(id),
@@ -163,7 +164,7 @@ export interface PartitionUpdate {
 export function changeOf(
   before: MetadataPartition,
   next: PartitionUpdate,
-  minIsr: number,
+  minIsr: MinIsrSetting,
   hasLog: (broker: number) => boolean,
   startsEpoch = false,
 ): PartitionChangeRecord | undefined {
@@ -198,7 +199,7 @@ export function completeReassignment(
   next: PartitionUpdate,
   { canLead, isUp }: { canLead(broker: number): boolean; isUp(broker: number): boolean },
 ): PartitionUpdate {
-  const { adding = before.adding, removing = before.removing } = next;
+  const { adding = before.adding, removing = before.removing, missing = before.missing } = next;
   if (adding.length === 0 && removing.length === 0) return next;
   const { replicas = before.replicas, isr = before.isr, leader = before.leader } = next;
   const wanted = replicas.filter((id) => !removing.includes(id));
@@ -216,6 +217,7 @@ export function completeReassignment(
     adding: [],
     removing: [],
     throttle: null,
+    missing: Math.max(0, missing - adding.length),
   };
 }
 
@@ -230,11 +232,13 @@ const KEY_FIELDS = 3;
  */
 function eligibleAfter(
   before: MetadataPartition,
-  { replicas = before.replicas, isr = before.isr, leader = before.leader, lost = [] }: PartitionUpdate,
-  minIsr: number,
+  next: PartitionUpdate,
+  minIsr: MinIsrSetting,
   hasLog: (broker: number) => boolean,
 ): readonly number[] {
-  if (isr.length >= minIsr) return [];
+  const { replicas = before.replicas, isr = before.isr, leader = before.leader, lost = [] } = next;
+  const { adding = before.adding, missing = before.missing } = next;
+  if (!isUnderMinIsr({ replicas, isr, adding, missing }, minIsr)) return [];
   const had = (id: number): boolean => before.isr.includes(id) || before.eligible.includes(id);
   return replicas.filter(
     (id) => had(id) && !isr.includes(id) && !lost.includes(id) && (leader === -1 || hasLog(id)),

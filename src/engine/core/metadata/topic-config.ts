@@ -1,5 +1,6 @@
 import {
   checkPropertyName,
+  HALF_OF_REPLICAS,
   type Properties,
   type PropertyName,
   parseProperties,
@@ -10,6 +11,7 @@ import {
   withDefaults,
 } from '../../common/config.ts';
 import { show, TidemarkError } from '../../common/errors.ts';
+import type { MinIsrSetting } from '../replication/min-isr.ts';
 import { existingTopic, type MetadataImage, sortedConfig } from './image.ts';
 import { ALL_BROKERS, type ConfigValues } from './records.ts';
 
@@ -25,8 +27,13 @@ export function clusterDefaults(image: MetadataImage, defaults: TopicConfig): To
   return withDefaults(image.brokerConfig(ALL_BROKERS), defaults);
 }
 
-export function minIsrOf(image: MetadataImage, { topic }: HasTopic, defaults: TopicConfig): number {
-  return Number(propertyOf(image, topic, 'min.insync.replicas', defaults));
+export function minIsrSettingOf(
+  image: MetadataImage,
+  { topic }: HasTopic,
+  defaults: TopicConfig,
+): MinIsrSetting {
+  const value = propertyOf(image, topic, 'min.insync.replicas', defaults);
+  return value === HALF_OF_REPLICAS ? value : Number(value);
 }
 
 export function mayElectUnclean(image: MetadataImage, { topic }: HasTopic, defaults: TopicConfig): boolean {

@@ -2,6 +2,7 @@ import type { TopicConfig } from '../../common/config.ts';
 import type { ErrorCode } from '../../common/errors.ts';
 import type { PartitionInfo, PartitionLog } from '../../common/types.ts';
 import { CommitQueue, UnpublishedBatches } from './commit-queue.ts';
+import { isUnderMinIsr } from './min-isr.ts';
 
 /**
  * A long poll, which completes when the HWM passes its offset or when it times out. To keep waiting, it
@@ -168,9 +169,9 @@ export class Replica {
    * elected (KIP-966), nothing may be committed that it would lack.
    */
   get hasMinIsr(): boolean {
-    const { isr, eligible } = this.info;
+    const { eligible } = this.info;
     if (eligible !== undefined && eligible.length > 0) return false;
-    return isr.length >= this.config['min.insync.replicas'];
+    return !isUnderMinIsr(this.info, this.config['min.insync.replicas']);
   }
 
   get isLeader(): boolean {

@@ -30,7 +30,8 @@ interface Synonym {
 
 const properties: Readonly<Record<string, Property>> = { ...topicProperties, ...clusterProperties };
 
-export function topicEntries({ own, shared }: ConfigOverrides, cluster: ClusterConfigDescription) {
+export function topicEntries({ own, shared, start }: ConfigOverrides, config: ClusterConfigDescription) {
+  const cluster = { ...config, ...start };
   return propertyNames().map((name) =>
     entryOf(name, [
       ...ifSet(own, name, name, CONFIG_SOURCE.topic),
@@ -40,7 +41,8 @@ export function topicEntries({ own, shared }: ConfigOverrides, cluster: ClusterC
   );
 }
 
-export function brokerEntries({ own, shared }: ConfigOverrides, cluster: ClusterConfigDescription) {
+export function brokerEntries({ own, shared, start }: ConfigOverrides, config: ClusterConfigDescription) {
+  const cluster = { ...config, ...start };
   const given = Object.keys({ ...cluster, ...shared, ...own }).map(brokerNameOf);
   return Array.from(new Set([...kafkaSettings().broker.keys(), ...given]), (name) => {
     // A default for topics is kept under the topic's name for it, and in its unit.

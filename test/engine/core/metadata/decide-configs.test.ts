@@ -97,7 +97,7 @@ test('the configuration of all brokers applies to topics that set nothing themse
   const config = configOfTopic(cluster.image, 't', cluster.world.defaults);
   assert.is(config['retention.ms'], 5);
   assert.is(config['segment.ms'], 2);
-  assert.is(config['min.insync.replicas'], 1);
+  assert.is(config['max.message.bytes'], cluster.world.defaults['max.message.bytes']);
 });
 
 test('a broker configuration can be set and removed', () => {

@@ -71,11 +71,11 @@ test('lowering min.insync.replicas ends eligibility, because records are committ
     { type: 'alter-topic-config', topic: 't', set: { 'min.insync.replicas': 1 } },
     { type: 'alter-topic-config', topic: 't', remove: ['min.insync.replicas'] },
   ] as const) {
-    const made = cluster();
+    const made = cluster(3);
     made.run(made.proposal([1, 2]));
-    made.run(made.proposal([1]));
+    assert.equal(partitionState(made), [1, [1, 2], [3]]);
     made.run(change);
-    assert.equal(partitionState(made), [1, [1], []]);
+    assert.equal(partitionState(made), [1, [1, 2], []]);
   }
   const made = new TestCluster(3);
   made.run({ type: 'alter-broker-config', broker: -1, set: { 'min.insync.replicas': 2 } });
@@ -84,6 +84,17 @@ test('lowering min.insync.replicas ends eligibility, because records are committ
   assert.equal(partitionState(made), [1, [1], [2]]);
   made.run({ type: 'alter-broker-config', broker: -1, set: { 'min.insync.replicas': 1 } });
   assert.equal(partitionState(made), [1, [1], []]);
+});
+
+test('the default of min.insync.replicas follows a reassignment in the change that completes it', () => {
+  const made = new TestCluster(4);
+  made.createTopic('t', [[1, 2, 3, 4]]);
+  made.fence(2);
+  made.fence(3);
+  made.fence(4);
+  assert.equal(partitionState(made), [1, [1], [4]]);
+  made.run({ type: 'reassign', targets: [{ topic: 't', partition: 0, replicas: [1, 4] }] });
+  assert.equal(partitionState(made), [1, [1], []], 'one of two replicas commits alone');
 });
 
 test('a replica that was emptied is not eligible', () => {

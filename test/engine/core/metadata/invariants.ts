@@ -61,7 +61,7 @@ export class InvariantChecker {
    * acknowledged, and all that had everything still have it.
    */
   #checkHolders(image: MetadataImage, partition: MetadataPartition, command: Command): void {
-    const { id, isr, leader, topic } = partition;
+    const { id, isr, leader, topic, replicas, adding, missing } = partition;
     if (leader === -1) return;
     const directory = (broker: number) => image.broker(broker)?.directoryId as string;
     const holders = this.#holders.get(id);
@@ -77,7 +77,8 @@ export class InvariantChecker {
       assert.ok(holders.has(directory(leader)), `broker ${leader} leads partition ${id} without its records`);
     }
     const given = image.topic(topic)?.config['min.insync.replicas'];
-    const least = Number(given ?? image.brokerConfig(-1)['min.insync.replicas'] ?? 1);
+    const half = Math.ceil((replicas.length - adding.length + missing) / 2);
+    const least = Number(given ?? image.brokerConfig(-1)['min.insync.replicas'] ?? half);
     const isKept = isr.length < least && !(isUnclean && isElected);
     this.#holders.set(id, new Set([...(isKept ? (holders ?? []) : []), ...isr.map(directory)]));
   }

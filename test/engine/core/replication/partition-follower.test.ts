@@ -179,7 +179,9 @@ test('a follower takes a batch from the ring only at the end of its log and in i
 
 /** Three replicas of a partition. Announcements and messages arrive in random order and at random times. */
 class Partition {
-  readonly replicas = [1, 2, 3].map((brokerId) => replicaOf({ epoch: 0, brokerId, isr: [1, 2, 3] }).replica);
+  readonly replicas = [1, 2, 3].map(
+    (brokerId) => replicaOf({ epoch: 0, brokerId, config: { 'min.insync.replicas': 1 } }).replica,
+  );
   /** The committed metadata. */
   info: PartitionInfo = { ...info, epoch: 0 };
   /** Every batch that was ever committed, by offset. */

@@ -23,7 +23,10 @@ export class RisingHwm implements Observer {
       const published = broker.table.loadHwm(replica.id);
       if (published !== hwm)
         this.#world.violate(this.invariant, `${what} is ${hwm}, but it has published ${published}`);
-      const needed = config['min.insync.replicas'];
+      const given = config['min.insync.replicas'];
+      const planned =
+        info.replicas.filter((each) => !info.adding?.includes(each)).length + (info.missing ?? 0);
+      const needed = typeof given === 'number' ? given : Math.ceil(planned / 2);
       if (before !== undefined && hwm > before && info.isr.length < needed)
         this.#world.violate(
           this.invariant,
