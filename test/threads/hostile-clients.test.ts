@@ -81,7 +81,7 @@ test('members that bring too much are rejected, and others still join their grou
   }));
 
 test('a client that commits offsets of ever new groups has to pause, and others commit theirs', () =>
-  withCluster({ brokers: 1, listen: { port: 0 } }, async (cluster) => {
+  withCluster({ brokers: 1, partitions: 400, listen: { port: 0 } }, async (cluster) => {
     await cluster.producer().send('t', { value: 'a' });
     await ask(cluster, findCoordinator, { keyType: 0, coordinatorKeys: ['g'] }, 4);
     const partitions = Array.from({ length: 400 }, (_, partitionIndex) => ({

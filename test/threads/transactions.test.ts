@@ -260,8 +260,8 @@ test('a transaction that takes too long is aborted, and cannot be committed', ()
 
 test('offsets become valid with the transaction that commits them', () =>
   withProducer(3, async (producer) => {
-    const commit = async (offset: number): Promise<ErrorCode> => {
-      const topics = [{ name: 't', partitions: [{ partitionIndex: 0, committedOffset: offset }] }];
+    const commit = async (offset: number, name = 't'): Promise<ErrorCode> => {
+      const topics = [{ name, partitions: [{ partitionIndex: 0, committedOffset: offset }] }];
       const request = { transactionalId: producer.id, groupId: producer.id, ...producer.identity, topics };
       const response = await producer.coordinate(txnOffsetCommit, 5, request, 0);
       return responseError(response.topics[0].partitions[0].errorCode);
@@ -282,6 +282,7 @@ test('offsets become valid with the transaction that commits them', () =>
     await producer.completed();
     assert.equal(await fetch(true), ['NONE', 5]);
     assert.is(await commit(6), 'NONE');
+    assert.is(await commit(6, 'absent'), 'UNKNOWN_TOPIC_OR_PARTITION');
     assert.is(await producer.finish(false), 'NONE');
     await producer.completed();
     assert.equal(await fetch(true), ['NONE', 5]);

@@ -8,7 +8,7 @@ import { type Client, type Cluster, type Consumer, connect } from '../../src/ind
 import { numbered, partitionOf, text, valuesOf } from '../cluster/helpers.ts';
 import { assertRejected, outcomeOf, rejection } from '../engine/client/error-assertions.ts';
 import { runExample } from '../tools/examples.ts';
-import { GROUP, texts } from './consumer-fixtures.ts';
+import { GROUP, take, texts } from './consumer-fixtures.ts';
 import { allInSync, type FixtureOptions, sleep, until, withCluster } from './fixtures.ts';
 
 function testOverTcp(
@@ -204,6 +204,19 @@ testOverTcp(
       const values = collect(client.consumer(options));
       await until('the new consumer has read both partitions', () => values.length === 2);
     }
+  },
+);
+
+testOverTcp(
+  'a commit succeeds although its topic was just deleted',
+  { brokers: 1 },
+  async (client, cluster) => {
+    await cluster.producer().sendBatch('t', numbered(3));
+    const consumer = client.consumer(GROUP).on('warning', () => undefined);
+    await take(consumer, 3);
+    await cluster.admin.deleteTopic('t');
+    await consumer.commit();
+    await consumer.close();
   },
 );
 

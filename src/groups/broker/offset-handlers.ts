@@ -1,7 +1,6 @@
 import { type ErrorCode, errorNumber } from '../../engine/common/errors.ts';
 import type { RemoteClient, RequestClient } from '../../rpc/broker/context.ts';
 import { handler, type RequestContext, type RequestHandler } from '../../rpc/broker/context.ts';
-import { ZERO_UUID } from '../../rpc/protocol/schema/fields.ts';
 import type { Decoded } from '../../rpc/protocol/schema/message.ts';
 import { unlessMalformed } from '../../rpc/protocol/schema/reader.ts';
 import { offsetsPartitionOf } from '../../transactions/broker/handlers.ts';
@@ -33,31 +32,33 @@ export function offsetHandlers(
 
 /** Writes all offsets of a request as one batch, so that they are committed atomically. */
 const offsetCommitHandler = (coordinator: GroupCoordinator) =>
-  handler(offsetCommit, (context, request, respond) => {
-    const { groupId, memberId, groupInstanceId, generationIdOrMemberEpoch } = request;
-    const topics = resolveTopicNames(context, request.topics, context.version >= TOPIC_IDS_VERSION);
-    const respondAll = (error: ErrorCode): void =>
-      respond({ topics: commitResults(coordinator, topics, error) });
-    const shard = coordinator.shardOf(context, groupId);
-    if (typeof shard === 'string') {
-      respondAll(shard);
-      return;
-    }
-    const profile = shard.consumerGroups.get(groupId)?.members.get(memberId)?.profile;
-    // Members in the consumer protocol (KIP-848) must send their epoch, which older versions do not carry.
-    if (profile?.classic === null && context.version < 9) {
-      respondAll('UNSUPPORTED');
-      return;
-    }
-    const nowMs = context.nowMs();
-    const member = { memberId, instanceId: groupInstanceId, generation: generationIdOrMemberEpoch };
-    const offsets = committedOffsets(coordinator, context, topics, nowMs, shard, request);
-    throttle(coordinator, context, shard, groupId, offsets);
-    shard.commit({ group: groupId, ...member, offsets }, nowMs, (error) => {
-      // Clients know GROUP_ID_NOT_FOUND only since version 9.
-      respondAll(error === 'GROUP_ID_NOT_FOUND' && context.version < 9 ? 'ILLEGAL_GENERATION' : error);
-    });
-  });
+  handler(
+    offsetCommit,
+    afterTopicLookup((context, request, respond) => {
+      const { groupId, memberId, groupInstanceId, generationIdOrMemberEpoch } = request;
+      const topics = checkCommit(coordinator, context, request.topics, context.version >= TOPIC_IDS_VERSION);
+      const respondAll = (error: ErrorCode): void => respond({ topics: commitResults(topics, error) });
+      const shard = coordinator.shardOf(context, groupId);
+      if (typeof shard === 'string') {
+        respondAll(shard);
+        return;
+      }
+      const profile = shard.consumerGroups.get(groupId)?.members.get(memberId)?.profile;
+      // Members in the consumer protocol (KIP-848) must send their epoch, which older versions do not carry.
+      if (profile?.classic === null && context.version < 9) {
+        respondAll('UNSUPPORTED');
+        return;
+      }
+      const nowMs = context.nowMs();
+      const member = { memberId, instanceId: groupInstanceId, generation: generationIdOrMemberEpoch };
+      const offsets = committedOffsets(context, topics, nowMs, shard, request);
+      throttle(coordinator, context, shard, groupId, offsets);
+      shard.commit({ group: groupId, ...member, offsets }, nowMs, (error) => {
+        // Clients know GROUP_ID_NOT_FOUND only since version 9.
+        respondAll(error === 'GROUP_ID_NOT_FOUND' && context.version < 9 ? 'ILLEGAL_GENERATION' : error);
+      });
+    }),
+  );
 
 /** Since this version, TxnOffsetCommit itself adds the group to the transaction. */
 const TXN_IMPLICIT_ADD_VERSION = 5;
@@ -66,43 +67,50 @@ const TXN_TOPIC_IDS_VERSION = 6;
 
 /** Stores offsets that take effect when the transaction commits. */
 const txnOffsetCommitHandler = (coordinator: GroupCoordinator, transactions: TransactionCoordinator) =>
-  handler(txnOffsetCommit, (context, request, respond) => {
-    const { transactionalId, groupId, producerId, producerEpoch } = request;
-    const { memberId, groupInstanceId: instanceId, generationIdOrMemberEpoch: generation } = request;
-    const topics = resolveTopicNames(context, request.topics, context.version >= TXN_TOPIC_IDS_VERSION);
-    const producer = { producerId, producerEpoch };
-    const respondAll = (error: ErrorCode): void =>
-      respond({ topics: commitResults(coordinator, topics, error) });
-    const commit = async (): Promise<void> => {
-      const topic = await offsetsPartitionOf(context, groupId);
-      if (topic === undefined) {
-        respondAll('COORDINATOR_NOT_AVAILABLE');
-        return;
-      }
-      const shouldAdd = context.version >= TXN_IMPLICIT_ADD_VERSION;
-      const error = await transactions.join(transactionalId, producer, [topic], shouldAdd);
-      if (error !== 'NONE') {
-        respondAll(error);
-        return;
-      }
-      const shard = coordinator.shardOf(context, groupId);
-      if (typeof shard === 'string') {
-        respondAll(shard);
-        return;
-      }
-      const nowMs = context.nowMs();
-      const offsets = committedOffsets(coordinator, context, topics, nowMs, shard, request);
-      throttle(coordinator, context, shard, groupId, offsets);
-      shard.commit(
-        { group: groupId, memberId, instanceId, generation, offsets, producer },
-        nowMs,
-        (outcome) => respondAll(outcome === 'GROUP_ID_NOT_FOUND' ? 'ILLEGAL_GENERATION' : outcome),
+  handler(
+    txnOffsetCommit,
+    afterTopicLookup((context, request, respond) => {
+      const { transactionalId, groupId, producerId, producerEpoch } = request;
+      const { memberId, groupInstanceId: instanceId, generationIdOrMemberEpoch: generation } = request;
+      const topics = checkCommit(
+        coordinator,
+        context,
+        request.topics,
+        context.version >= TXN_TOPIC_IDS_VERSION,
       );
-    };
-    const shard = coordinator.shardOf(context, groupId);
-    if (typeof shard === 'string') respondAll(shard);
-    else commit().catch(context.onError);
-  });
+      const producer = { producerId, producerEpoch };
+      const respondAll = (error: ErrorCode): void => respond({ topics: commitResults(topics, error) });
+      const commit = async (): Promise<void> => {
+        const topic = await offsetsPartitionOf(context, groupId);
+        if (topic === undefined) {
+          respondAll('COORDINATOR_NOT_AVAILABLE');
+          return;
+        }
+        const shouldAdd = context.version >= TXN_IMPLICIT_ADD_VERSION;
+        const error = await transactions.join(transactionalId, producer, [topic], shouldAdd);
+        if (error !== 'NONE') {
+          respondAll(error);
+          return;
+        }
+        const shard = coordinator.shardOf(context, groupId);
+        if (typeof shard === 'string') {
+          respondAll(shard);
+          return;
+        }
+        const nowMs = context.nowMs();
+        const offsets = committedOffsets(context, topics, nowMs, shard, request);
+        throttle(coordinator, context, shard, groupId, offsets);
+        shard.commit(
+          { group: groupId, memberId, instanceId, generation, offsets, producer },
+          nowMs,
+          (outcome) => respondAll(outcome === 'GROUP_ID_NOT_FOUND' ? 'ILLEGAL_GENERATION' : outcome),
+        );
+      };
+      const shard = coordinator.shardOf(context, groupId);
+      if (typeof shard === 'string') respondAll(shard);
+      else commit().catch(context.onError);
+    }),
+  );
 
 /** The memory usage of an offset, excluding its metadata. */
 const OFFSET_BYTES = 250;
@@ -147,48 +155,97 @@ function resolveTopicNames<Topic extends RequestedTopic>(
 /** OffsetCommit has these fields too. */
 type CommittedTopic = Decoded<typeof txnOffsetCommit.request>['topics'][number];
 
-/** Builds the topics of a commit response. A partition may have an error of its own. */
-function commitResults(
-  coordinator: GroupCoordinator,
-  topics: readonly Named<CommittedTopic>[],
-  error: ErrorCode,
-) {
-  const errorOf = (name: string | undefined, metadata: string | null): ErrorCode => {
-    if (name === undefined) return 'UNKNOWN_TOPIC_ID';
-    return error === 'NONE' && isTooLong(coordinator, metadata) ? 'OFFSET_METADATA_TOO_LARGE' : error;
+/**
+ * Calls `handle` at once if this broker knows all partitions of a commit. Otherwise it first asks the main thread for
+ * one that it does not know: the response arrives after the notifications of all earlier changes, so a partition
+ * that is still unknown then does not exist.
+ */
+function afterTopicLookup<Request extends { readonly topics: readonly CommittedTopic[] }, Respond>(
+  handle: (context: RequestContext, request: Request, respond: Respond) => void,
+): typeof handle {
+  return (context, request, respond) => {
+    const { cluster } = context;
+    for (const { name, partitions } of request.topics) {
+      const unknown = partitions.find(({ partitionIndex }) => isUnknown(context, name, partitionIndex));
+      // A request that has topic ids has no names.
+      if (cluster === undefined || unknown === undefined || name === '') continue;
+      const proceed = (): void => handle(context, request, respond);
+      cluster.find(name, unknown.partitionIndex).then(proceed, proceed).catch(context.onError);
+      return;
+    }
+    handle(context, request, respond);
   };
+}
+
+/** Clients in this process commit only for partitions that they have found. */
+function isUnknown({ cluster }: RequestContext, topic: string, partition: number): boolean {
+  if (cluster === undefined) return false;
+  return partition < 0 || partition >= (cluster.topics.get(topic)?.partitions.length ?? 0);
+}
+
+interface CheckedTopic extends Named<RequestedTopic> {
+  /** The id of the topic that has this name now. Undefined for clients in this process. */
+  readonly currentId: string | undefined;
+  readonly partitions: readonly (CommittedTopic['partitions'][number] & { readonly error: ErrorCode })[];
+}
+
+/** Decides once which offsets are rejected, so that the response matches what is stored even if topics change. */
+function checkCommit(
+  coordinator: GroupCoordinator,
+  context: RequestContext,
+  topics: readonly CommittedTopic[],
+  isById: boolean,
+): readonly CheckedTopic[] {
+  const errorOf = (name: string | undefined, partition: number, metadata: string | null): ErrorCode => {
+    if (name === undefined) return 'UNKNOWN_TOPIC_ID';
+    if (isUnknown(context, name, partition)) return 'UNKNOWN_TOPIC_OR_PARTITION';
+    return isTooLong(coordinator, metadata) ? 'OFFSET_METADATA_TOO_LARGE' : 'NONE';
+  };
+  return resolveTopicNames(context, topics, isById).map(({ name, topicId, partitions }) => ({
+    name,
+    topicId,
+    currentId: context.cluster?.topics.get(name ?? '')?.topicId,
+    partitions: partitions.map(
+      ({ partitionIndex, committedOffset, committedLeaderEpoch, committedMetadata }) => ({
+        partitionIndex,
+        committedOffset,
+        committedLeaderEpoch,
+        committedMetadata,
+        error: errorOf(name, partitionIndex, committedMetadata),
+      }),
+    ),
+  }));
+}
+
+/** Builds the topics of a commit response. A partition may have an error of its own. */
+function commitResults(topics: readonly CheckedTopic[], groupError: ErrorCode) {
   return topics.map(({ name, topicId, partitions }) => ({
     name: name ?? '',
     topicId,
-    partitions: partitions.map(({ partitionIndex, committedMetadata }) => ({
+    partitions: partitions.map(({ partitionIndex, error }) => ({
       partitionIndex,
-      errorCode: errorNumber(errorOf(name, committedMetadata)),
+      errorCode: errorNumber(groupError === 'NONE' || name === undefined ? error : groupError),
     })),
   }));
 }
 
 /**
  * Converts the offsets of a request to their stored form, omitting rejected ones. Each offset is stored with
- * the id of the topic that the member reads. If this broker does not know the topic yet, the offset belongs
- * to no topic: reading records twice is better than skipping some.
+ * the id of the topic that the member reads.
  */
 function committedOffsets(
-  coordinator: GroupCoordinator,
   { cluster }: RequestContext,
-  topics: readonly Named<CommittedTopic>[],
+  topics: readonly CheckedTopic[],
   committedAtMs: number,
   shard: GroupShard,
   { groupId, memberId }: { readonly groupId: string; readonly memberId: string },
 ): OffsetCommit['offsets'] {
-  const topicIdOf = (topic: string, partition: number): string | undefined => {
-    if (cluster === undefined) return undefined;
-    const read = memberId === '' ? undefined : shard.topicReadBy(groupId, topic, partition);
-    return read ?? cluster.topics.get(topic)?.topicId ?? ZERO_UUID;
-  };
-  return topics.flatMap(({ name: topic, partitions }) => {
+  const readId = (topic: string, partition: number): string | undefined =>
+    cluster === undefined || memberId === '' ? undefined : shard.topicReadBy(groupId, topic, partition);
+  return topics.flatMap(({ name: topic, currentId, partitions }) => {
     if (topic === undefined) return [];
     return partitions
-      .filter(({ committedMetadata }) => !isTooLong(coordinator, committedMetadata))
+      .filter(({ error }) => error === 'NONE')
       .map(({ partitionIndex, committedOffset, committedLeaderEpoch, committedMetadata }) => ({
         topic,
         partition: partitionIndex,
@@ -197,7 +254,7 @@ function committedOffsets(
           leaderEpoch: committedLeaderEpoch,
           metadata: withTopicId(
             committedMetadata ?? '',
-            topicIdOf(topic, partitionIndex),
+            readId(topic, partitionIndex) ?? currentId,
             cluster?.clusterId,
           ),
           committedAtMs,

@@ -1,7 +1,7 @@
-import { type ErrorCode, errorNumber, TidemarkError } from '../../engine/common/errors.ts';
+import { type ErrorCode, TidemarkError } from '../../engine/common/errors.ts';
 import type { Clock } from '../../engine/platform/ports.ts';
 import { pause } from '../../engine/platform/timers.ts';
-import type { CoordinatorClient } from '../../rpc/client/coordinator-client.ts';
+import { type CoordinatorClient, commitErrorOf } from '../../rpc/client/coordinator-client.ts';
 import type { TransactionalId } from '../../transactions/client/transactional-id.ts';
 import type { TopicPartitions } from '../core/assignors/assignor.ts';
 import { metadataForTopic, topicIdIn } from '../core/offset-metadata.ts';
@@ -127,24 +127,24 @@ function topicsOf(client: CoordinatorClient, offsets: readonly PartitionOffset[]
 }
 
 /**
- * Commits offsets of a group. Without `member`, the group must be empty. Tidemark commits all offsets or
- * none; Apache Kafka may reject some of them.
+ * Commits offsets of a group. Without `member`, the group must be empty. Tidemark commits all offsets of
+ * existing partitions or none; Apache Kafka may reject some of them.
  */
 export async function commitOffsets(
   client: CoordinatorClient,
   offsets: readonly PartitionOffset[],
   member?: Committer,
 ): Promise<ErrorCode> {
-  const { error } = await client.send(
+  const { response } = await client.send(
     offsetCommit,
     { groupId: client.key, ...member, topics: topicsOf(client, offsets) },
     {
       timeoutMs: TIMEOUT_MS,
       version: COMMIT_VERSION,
-      errorOf: ({ topics }) => errorOf({ errorCode: errorNumber('NONE'), topics }),
+      errorOf: commitErrorOf,
     },
   );
-  return error;
+  return client.commitResult(response);
 }
 
 /** Deletes the offsets of these topics. `committed` contains all offsets of the group. */

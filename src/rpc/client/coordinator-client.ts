@@ -1,6 +1,6 @@
 import { inTime } from '../../engine/client/host-watch.ts';
 import type { CoordinatedKind, Session } from '../../engine/client/session.ts';
-import { type ErrorCode, responseError, TidemarkError } from '../../engine/common/errors.ts';
+import { type ErrorCode, errorNumber, responseError, TidemarkError } from '../../engine/common/errors.ts';
 import { REQUEST_GRACE_MS } from '../../engine/common/limits.ts';
 import type { Clock } from '../../engine/platform/ports.ts';
 import { pause } from '../../engine/platform/timers.ts';
@@ -31,6 +31,22 @@ export interface CoordinatorRequestOptions<A extends Fields> {
   errorOf?(response: Message<A>): number;
   /** Stops the retries early. */
   isCancelled?(): boolean;
+}
+
+/** The responses to OffsetCommit and TxnOffsetCommit. */
+interface CommitResponse {
+  readonly topics: readonly {
+    readonly name: string;
+    readonly partitions: readonly { readonly partitionIndex: number; readonly errorCode: number }[];
+  }[];
+}
+
+const UNKNOWN_PARTITION = errorNumber('UNKNOWN_TOPIC_OR_PARTITION');
+
+/** Returns the first error of a commit, apart from those for unknown partitions. */
+export function commitErrorOf({ topics }: CommitResponse): number {
+  const errors = topics.flatMap(({ partitions }) => partitions.map(({ errorCode }) => errorCode));
+  return errors.find((error) => error !== 0 && error !== UNKNOWN_PARTITION) ?? 0;
 }
 
 /** Retries while coordinators change. Rejects with the last error after `timeoutMs`. */
@@ -97,6 +113,22 @@ export class CoordinatorClient {
     const isTransient = (code: ErrorCode): boolean =>
       TRANSIENT.has(code) || (attemptMs !== undefined && code === 'REQUEST_TIMED_OUT');
     return retryTransient(this.#session, attempt, timeoutMs, isCancelled, isTransient);
+  }
+
+  /**
+   * Resolves to the error of a commit. The offsets of a deleted topic no longer matter, so their rejection is none.
+   * But a coordinator of Apache Kafka also rejects those of a topic that it has not heard of yet.
+   */
+  async commitResult(response: CommitResponse): Promise<ErrorCode> {
+    const error = responseError(commitErrorOf(response));
+    if (error !== 'NONE') return error;
+    for (const { name, partitions } of response.topics) {
+      const rejected = partitions.filter(({ errorCode }) => errorCode === UNKNOWN_PARTITION);
+      if (rejected.length === 0) continue;
+      const count = (await this.#session.metadata.find(name))?.partitions.length ?? 0;
+      if (rejected.some(({ partitionIndex }) => partitionIndex < count)) return 'UNKNOWN_TOPIC_OR_PARTITION';
+    }
+    return 'NONE';
   }
 
   get clusterId(): string | undefined {

@@ -4,7 +4,7 @@ import type { Session } from '../../engine/client/session.ts';
 import { type ErrorCode, errorNumber, responseError, TidemarkError } from '../../engine/common/errors.ts';
 import type { PartitionInfo } from '../../engine/common/types.ts';
 import type { NewProducer } from '../../engine/shared/client-messages.ts';
-import { CoordinatorClient } from '../../rpc/client/coordinator-client.ts';
+import { CoordinatorClient, commitErrorOf } from '../../rpc/client/coordinator-client.ts';
 import { byTopic } from '../../rpc/protocol/by-topic.ts';
 import type { Decoded } from '../../rpc/protocol/schema/message.ts';
 import type { Partially } from '../../rpc/protocol/schema/types.ts';
@@ -114,15 +114,16 @@ export class TransactionalId implements TransactionContext {
       const common = { transactionalId: this.id, groupId: group.key, ...producer };
       const { error } = await this.#client.send(addOffsetsToTxn, common, this.#timeouts);
       if (error !== 'NONE') throw this.#rejection(error, 'cannot add offsets');
-      const { error: commitError } = await group.send(
+      const { response } = await group.send(
         txnOffsetCommit,
         { ...common, ...offsets() },
         {
           ...this.#timeouts,
           version: VERSIONS.commitOffsets,
-          errorOf: (response) => response.topics[0]?.partitions[0]?.errorCode ?? errorNumber('NONE'),
+          errorOf: commitErrorOf,
         },
       );
+      const commitError = await group.commitResult(response);
       if (commitError !== 'NONE')
         throw new TidemarkError(
           commitError,

@@ -39,17 +39,19 @@ import { GROUP, TestCoordinator } from '../../../groups/core/group-fixtures.ts';
 
 type Target = TestCoordinator | GroupError;
 
-/**
- * Sends a request to the coordinator, or to a broker that does not serve the group. Every response comes at
- * once.
- */
-function call<Q extends Fields, A extends Fields>(
+/** Sends a request to the coordinator, or to a broker that does not serve the group, which responds at once. */
+function call<Q extends Fields, A extends Fields>(...request: Parameters<typeof send<Q, A>>): Message<A> {
+  return send(...request)();
+}
+
+/** Returns a function that decodes the response, which must have come by then. */
+function send<Q extends Fields, A extends Fields>(
   target: Target,
   api: Api<Q, A>,
   version: number,
   request: Partially<Message<Q>>,
   { clientId = 'c', cluster }: { readonly clientId?: string | null; readonly cluster?: MetadataCache } = {},
-): Message<A> {
+): () => Message<A> {
   const writer = new Writer();
   const header = { requestApiKey: api.key, requestApiVersion: version, correlationId: 9, clientId };
   requestHeader.write(writer, header, requestHeaderVersion(api, version));
@@ -72,13 +74,15 @@ function call<Q extends Fields, A extends Fields>(
   };
   const responses: Buffer[] = [];
   serveWith(writer.written, { groups }, (response) => responses.push(response), client);
-  assert.is(responses.length, 1);
-  const reader = new Reader(responses[0]);
-  const { correlationId } = responseHeader.read(reader, responseHeaderVersion(api, version));
-  assert.is(correlationId, 9);
-  const response = api.response.read(reader, version);
-  assert.is(reader.remaining, 0);
-  return response;
+  return () => {
+    assert.is(responses.length, 1);
+    const reader = new Reader(responses[0]);
+    const { correlationId } = responseHeader.read(reader, responseHeaderVersion(api, version));
+    assert.is(correlationId, 9);
+    const response = api.response.read(reader, version);
+    assert.is(reader.remaining, 0);
+    return response;
+  };
 }
 
 const group = { groupId: GROUP };
@@ -147,6 +151,30 @@ function clusterWith(topicId: string): { readonly cluster: MetadataCache } {
   return { cluster: { clusterId: 'here', topics } as unknown as MetadataCache };
 }
 
+test('a commit is rejected for partitions that do not exist, but not for one that is new to the broker', async () => {
+  const coordinator = new TestCoordinator();
+  const topics = new Map<string, object>();
+  let lookups = 0;
+  const find = async (): Promise<void> => {
+    lookups++;
+    topics.set('t', { topicId: idOf('t'), partitions: [{}] });
+  };
+  const partitions = [0, 1, -1].map((partitionIndex) => ({ partitionIndex, committedOffset: 7 }));
+  const request = { ...group, topics: ['t', 'absent'].map((name) => ({ name, partitions })) };
+  const response = send(coordinator, offsetCommit, 9, request, { cluster: { topics, find } as never });
+  await new Promise(setImmediate);
+  const unknown = 'UNKNOWN_TOPIC_OR_PARTITION';
+  assert.equal(
+    response().topics.map((topic) => topic.partitions.map((each) => errorCode(each.errorCode))),
+    [
+      ['NONE', unknown, unknown],
+      [unknown, unknown, unknown],
+    ],
+  );
+  assert.equal([coordinator.committed(0), coordinator.committed(1), lookups], [7, undefined, 1]);
+  assert.equal([...coordinator.shard.offsets.allCommitted(GROUP).keys()], ['t']);
+});
+
 test('what a member commits belongs to the topic that it reads, though that was deleted and created again', () => {
   const coordinator = new TestCoordinator();
   const [old, next] = ['old', 'next'].map((id) => clusterWith(idOf(id)));
@@ -196,9 +224,6 @@ test('an offset of a topic that was deleted does not count in a new one of its n
       [-1, ''],
     ],
   );
-  // The topic was deleted, and is not created again yet.
-  call(coordinator, offsetCommit, 9, commitOf(9), { cluster: { topics: new Map() } as never });
-  assert.equal(committed(next), [-1, '']);
 });
 
 test('an offset that is mirrored from another cluster counts for the topic here, until that is deleted', () => {
