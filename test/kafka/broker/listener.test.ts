@@ -7,6 +7,7 @@ import * as assert from 'uvu/assert';
 import type { Broker } from '../../../src/engine/broker/broker.ts';
 import { describeClusterConfig } from '../../../src/engine/common/cluster-config.ts';
 import { topicConfig } from '../../../src/engine/common/config.ts';
+import { errorNumber } from '../../../src/engine/common/errors.ts';
 import {
   ITERATION_BYTES,
   MAX_REQUEST_BYTES,
@@ -57,6 +58,20 @@ test('a client that wants no acknowledgements may close right after its last rec
     client.socket.end(Buffer.concat(sent));
     await client.ended;
     await until('all records are there', () => partitionOf(cluster).hwm === count);
+  }));
+
+test('a batch that a compacted topic rejects names its records without a key (KIP-467)', () =>
+  withCluster({ ...options, topicConfig: { 'cleanup.policy': 'compact' } }, async (cluster) => {
+    const client = await connect(cluster);
+    const keys = ['a', null, '', null].map((key) => ({ key: key === null ? null : Buffer.from(key) }));
+    const { responses } = await client.ask(produce, 9, produceRequest(-1, Buffer.from(encodeBatch(keys))));
+    const { errorCode, recordErrors } = responses[0].partitionResponses[0];
+    assert.is(errorCode, errorNumber('INVALID_RECORD'));
+    assert.equal(
+      recordErrors.map(({ batchIndex }) => batchIndex),
+      [1, 3],
+    );
+    await client.close();
   }));
 
 test('a producer learns the time of its records where the broker sets it', () =>

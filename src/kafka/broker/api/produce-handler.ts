@@ -1,5 +1,6 @@
 import { readLog } from '../../../engine/broker/api/fetch.ts';
 import type { HandlerHost } from '../../../engine/broker/api/handler-host.ts';
+import { isCompacted } from '../../../engine/common/config.ts';
 import { type ErrorCode, errorNumber } from '../../../engine/common/errors.ts';
 import { isInternalTopic } from '../../../engine/core/coordinator-partition.ts';
 import { ANY_EPOCH } from '../../../engine/core/replication/partition-leader.ts';
@@ -18,10 +19,13 @@ import type { TransactionCoordinator } from '../../../transactions/broker/transa
 import { produce } from '../../protocol/records.ts';
 import type { ConnectionContext } from '../connection.ts';
 import type { BatchChecks, RequestBatch } from './batch-checks.ts';
+import { recordsWithoutKey } from './invalid-records.ts';
 import { currentLeaderOf, endpointsOf, partitionIdOf } from './metadata.ts';
 
 /** The format of record batches. Clients before Kafka 0.11 write message sets, which have format 0 or 1. */
 const BATCH_FORMAT = 2;
+/** From this version on, a response can say why a batch was rejected, and for which of its records (KIP-467). */
+const RECORD_ERRORS_FROM = 8;
 /** From this version on, clients know TRANSACTION_ABORTABLE. */
 const ABORTABLE_FROM = 11;
 /** From this version on, the leader adds partitions to transactions for the producer (KIP-890). */
@@ -36,6 +40,7 @@ interface PartitionResponse {
   logAppendTimeMs: number;
   logStartOffset: number;
   errorMessage: string | null;
+  recordErrors?: readonly { readonly batchIndex: number; readonly batchIndexErrorMessage: string }[];
   currentLeader?: ReturnType<typeof currentLeaderOf>;
 }
 
@@ -111,7 +116,10 @@ export const produceHandler = (transactions: TransactionCoordinator, checks: Bat
                   decompressed,
                   withoutKey,
                 },
-                (error, baseOffset) => done(error, baseOffset, id),
+                (error, baseOffset) => {
+                  if (error !== 'NONE') explain(context, response, error, id, bytes);
+                  done(error, baseOffset, id);
+                },
               );
             const batch: TransactionalBatch = { transactionalId, id, topic, index, records };
             if (!isTransactional(readAttributes(records, 0))) append(records);
@@ -128,6 +136,31 @@ export const produceHandler = (transactions: TransactionCoordinator, checks: Bat
     checks.serve(context, batches);
     finish();
   });
+
+/** Adds the reason for errors whose code alone would mislead. Both are raised at once, so `batch` is still valid. */
+function explain(
+  { host, version, decompressed }: RemoteContext,
+  response: PartitionResponse,
+  error: ErrorCode,
+  partitionId: number,
+  batch: Uint8Array,
+): void {
+  const config = host.replicas[partitionId]?.config;
+  if (version < RECORD_ERRORS_FROM || config === undefined) return;
+  if (error === 'INVALID_REPLICATION_FACTOR')
+    response.errorMessage =
+      'The partition has fewer replicas than min.insync.replicas requires. Add replicas, or lower min.insync.replicas.';
+  if (error !== 'INVALID_RECORD' || !isCompacted(config)) return;
+  const indexes = recordsWithoutKey(batch, decompressed);
+  response.errorMessage =
+    indexes.length === 0
+      ? 'The batch cannot be decoded, or has a record without a key, which a compacted topic needs.'
+      : 'The batch was rejected, because the topic is compacted and not every record has a key.';
+  response.recordErrors = indexes.map((batchIndex) => ({
+    batchIndex,
+    batchIndexErrorMessage: 'The record has no key, which a compacted topic needs.',
+  }));
+}
 
 /** Returns why the client may not write these records, regardless of the partition's state. */
 function validate(
