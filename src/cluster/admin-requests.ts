@@ -51,11 +51,17 @@ export class AdminRequests {
   readonly warnings = new SettingWarnings((message) => this.#coordinator.warn(message));
   readonly #coordinator: Coordinator;
   readonly #config: ClusterConfigDescription;
+  readonly #listenerSettingsOf: (broker: number) => PropertyValues | undefined;
   #users: Promise<Users> | undefined;
 
-  constructor(coordinator: Coordinator, config: ClusterConfigDescription = {}) {
+  constructor(
+    coordinator: Coordinator,
+    config: ClusterConfigDescription = {},
+    listenerSettingsOf: (broker: number) => PropertyValues | undefined = () => undefined,
+  ) {
     this.#coordinator = coordinator;
     this.#config = config;
+    this.#listenerSettingsOf = listenerSettingsOf;
   }
 
   /** The default throttle for reassignments: the lowest rate that is set for a running broker. */
@@ -178,11 +184,24 @@ export class AdminRequests {
     return this.#overrides(topic.given as PropertyValues, lowestReplicationFactor(topic));
   }
 
-  /** A broker shows the defaults of a new topic. */
+  /** A broker shows the defaults of a new topic, and the cluster's options under Kafka's names for them. */
   #brokerOverrides(id: number): ConfigOverrides {
-    const { image, brokers } = this.#coordinator;
+    const coordinator = this.#coordinator;
+    const { image, brokers } = coordinator;
     const wanted = Number(this.#config['default.replication.factor']?.value);
-    return this.#overrides(image.brokerConfig(id), Math.min(wanted, brokers.ids.length));
+    const overrides = this.#overrides(image.brokerConfig(id), Math.min(wanted, brokers.ids.length));
+    if (id === ALL_BROKERS) return overrides;
+    const options = {
+      'node.id': id,
+      'broker.id': id,
+      'broker.rack': coordinator.rackOf(id),
+      'log.dirs': coordinator.logDirOf(id) || null,
+      ...this.#listenerSettingsOf(id),
+    };
+    const given = Object.entries(options).flatMap(([name, value]) =>
+      value === null ? [] : [[name, { value, isGiven: true }] as const],
+    );
+    return { ...overrides, start: { ...overrides.start, ...Object.fromEntries(given) } };
   }
 
   #overrides(own: PropertyValues, replicationFactor: number): ConfigOverrides {

@@ -132,7 +132,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
     this.faults = new Faults(coordinator, (operation, started) => this.#whileOpen(operation, started));
     this.config = settings.config;
     this.durability = settings.coordinator.durability;
-    this.#requests = new AdminRequests(coordinator, settings.config);
+    this.#requests = new AdminRequests(coordinator, settings.config, (id) => this.#listeners?.settingsOf(id));
     this.admin = new Admin((request) => this.#whileOpen(() => this.#administer(request)), session);
     this.#server = new AttachServer(coordinator.platform, coordinator.handle, (name, argument) => {
       this.#checkOpen();

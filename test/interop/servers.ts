@@ -202,6 +202,7 @@ export async function startKafkaNode(jars: string): Promise<Server> {
     'node.id=1',
     'process.roles=broker,controller',
     `listeners=PLAINTEXT://127.0.0.1:${port},CONTROLLER://127.0.0.1:${port + 1}`,
+    `advertised.listeners=PLAINTEXT://127.0.0.1:${port}`,
     `controller.quorum.voters=1@127.0.0.1:${port + 1}`,
     'controller.listener.names=CONTROLLER',
     `log.dirs=${join(directory, 'data')}`,

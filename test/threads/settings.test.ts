@@ -83,6 +83,25 @@ test('ignored settings are stored and shown, apart from passwords', () =>
       assert.equal(await shown(cluster, resource, name), [value, CONFIG_SOURCE[source]], name);
   }));
 
+test("a broker shows the cluster's options as settings that were given at the start", () =>
+  withDirectory(async (dataDir) => {
+    const config: Record<string, string> = { 'node.id': '7' };
+    const advertise = { 2: 'b.example:19093' };
+    const options = { dataDir, brokers: 2, racks: { 2: 'west' }, config, logger: collecting([]) };
+    await using cluster = await Cluster.start({ ...options, listen: { ...listen, advertise } });
+    const second = { ...BROKER, resourceName: '2' };
+    for (const [resource, name, value, source] of [
+      [BROKER, 'listeners', `PLAINTEXT://${cluster.addresses[0]}`, 'cluster'],
+      [BROKER, 'broker.rack', null, 'default'],
+      [second, 'advertised.listeners', 'PLAINTEXT://b.example:19093', 'cluster'],
+      [second, 'node.id', '2', 'cluster'],
+      [second, 'broker.id', '2', 'cluster'],
+      [second, 'broker.rack', 'west', 'cluster'],
+      [second, 'log.dirs', join(dataDir, 'broker-2'), 'cluster'],
+    ] as const)
+      assert.equal(await shown(cluster, resource, name), [value, CONFIG_SOURCE[source]], name);
+  }));
+
 test('one warning names the settings without their effect, each only once', async () => {
   const warnings: string[] = [];
   const config: Record<string, string> = {

@@ -1,4 +1,5 @@
 import { formatAddress, type ParsedAddress } from '../../engine/common/address.ts';
+import type { PropertyValues } from '../../engine/common/config.ts';
 import { TidemarkError } from '../../engine/common/errors.ts';
 import type { BrokerChange } from '../../engine/common/status-types.ts';
 import type { BrokerEndpoint } from '../../engine/common/types.ts';
@@ -111,6 +112,18 @@ export class Listeners implements ClusterListener {
   addressOf(id: number): string | null {
     const { host, port } = this.#advertised(id);
     return port === undefined ? null : formatAddress(host, port);
+  }
+
+  /** A broker's addresses as Kafka's settings. Undefined until it listens. */
+  settingsOf(id: number): PropertyValues | undefined {
+    const { host, tls, users } = this.#settings;
+    const port = this.#ports.get(id);
+    if (port === undefined) return undefined;
+    const protocol = `${users === undefined ? '' : 'SASL_'}${tls === undefined ? 'PLAINTEXT' : 'SSL'}`;
+    return {
+      listeners: `${protocol}://${formatAddress(host, port)}`,
+      'advertised.listeners': `${protocol}://${this.addressOf(id)}`,
+    };
   }
 
   /** The brokers that clients can connect to. */
