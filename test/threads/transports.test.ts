@@ -38,6 +38,18 @@ function collect(consumer: Consumer): (string | null)[] {
 }
 
 testOverTcp(
+  'a send waits for the replicas that a new topic is still to get',
+  { controllers: 1, config: { 'min.insync.replicas': 2 } },
+  async (client, cluster) => {
+    for (const id of [2, 3]) await cluster.stopBroker(id);
+    await cluster.admin.createTopic('u');
+    const sent = client.producer().send('u', { value: 'v' });
+    const retried = until('the send is retried', () => cluster.metrics()[0].counters.batchesRefused > 1);
+    await Promise.all([sent, retried.then(() => cluster.startBroker(2))]);
+  },
+);
+
+testOverTcp(
   'a partition that another client has just added can be read',
   { brokers: 1 },
   async (client, cluster) => {

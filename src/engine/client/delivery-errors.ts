@@ -1,5 +1,6 @@
 // Classifies produce errors: whether the batch is retried, whether it may have been written, and which
 // message the caller gets.
+import { isMinIsrUnreachable, type MinIsrSetting } from '../core/replication/min-isr.ts';
 import { type ErrorCode, TidemarkError } from '../common/errors.ts';
 import type { PartitionInfo } from '../common/types.ts';
 import { notAuthorizedMessage } from './common-errors.ts';
@@ -37,7 +38,6 @@ export const REJECTIONS: ReadonlySet<ErrorCode> = new Set([
   'CORRUPT_MESSAGE',
   'FENCED_LEADER_EPOCH',
   'INVALID_RECORD',
-  'INVALID_REPLICATION_FACTOR',
   'INVALID_TXN_STATE',
   'MESSAGE_TOO_LARGE',
   'NOT_ENOUGH_REPLICAS',
@@ -56,10 +56,11 @@ export function deliveryError(
   { mayBeWritten, sentTo }: Undelivered,
   last: TidemarkError | undefined,
   info: PartitionInfo,
+  minIsr: MinIsrSetting,
   afterMs: number | undefined,
 ): TidemarkError {
   const late = afterMs === undefined ? '' : `The records were not acknowledged within ${afterMs} ms. `;
-  const known = last === undefined ? 'No broker has responded.' : reasonOf(last, sentTo ?? info);
+  const known = last === undefined ? 'No broker has responded.' : reasonOf(last, sentTo ?? info, minIsr);
   const reason = info.failure !== undefined ? info.unavailable : known;
   const outcome = mayBeWritten
     ? 'The records may have been written; sending them again may duplicate them.'
@@ -69,16 +70,16 @@ export function deliveryError(
   });
 }
 
-function reasonOf({ code, message }: TidemarkError, info: PartitionInfo): string {
-  const { topic, partition, leader } = info;
+function reasonOf({ code, message }: TidemarkError, info: PartitionInfo, minIsr: MinIsrSetting): string {
+  const { topic, partition, replicas, leader } = info;
   const name = `Partition ${partition} of '${topic}'`;
   if (code === 'KAFKA_STORAGE_ERROR') return diskFailedMessage(leader);
   if (code === 'TOPIC_AUTHORIZATION_FAILED') return notAuthorizedMessage('write', topic);
   if (code === 'UNKNOWN_PRODUCER_ID') {
     return `${name} no longer knows this producer: producer state expires after producer.id.expiration.ms, or when too many other producers write to the partition.`;
   }
-  if (code === 'INVALID_REPLICATION_FACTOR') {
-    return `${name} has fewer replicas than min.insync.replicas requires, so acks 'all' cannot succeed. Add replicas, or lower min.insync.replicas.`;
+  if (code === 'NOT_ENOUGH_REPLICAS' && isMinIsrUnreachable(info, minIsr)) {
+    return `${name} has ${replicas.length} replicas, fewer than its min.insync.replicas of ${minIsr}, so acks 'all' can never succeed. Add replicas, lower min.insync.replicas, or send with acks 1.`;
   }
   if (code === 'NOT_ENOUGH_REPLICAS') {
     return `${name} has fewer replicas in sync than min.insync.replicas requires. Start the brokers that status() shows as down, or lower min.insync.replicas to accept fewer copies.`;
@@ -91,7 +92,6 @@ export function diskFailedMessage(broker: number): string {
 }
 
 const MESSAGES: Partial<Record<ErrorCode, string>> = {
-  INVALID_REPLICATION_FACTOR: 'The partition has fewer replicas than min.insync.replicas requires.',
   NOT_ENOUGH_REPLICAS: 'Fewer replicas are in sync than min.insync.replicas requires.',
   NOT_ENOUGH_REPLICAS_AFTER_APPEND:
     'The leader has written the batch, but then too few replicas were left in sync to commit it.',

@@ -1,5 +1,6 @@
 import type { TidemarkError } from '../common/errors.ts';
 import type { PartitionInfo } from '../common/types.ts';
+import { isMinIsrUnreachable, type MinIsrSetting } from '../core/replication/min-isr.ts';
 import type { BatchWriter } from '../log/batch/record-batch-writer.ts';
 import type { Clock } from '../platform/ports.ts';
 import type { NewProducer } from '../shared/client-messages.ts';
@@ -12,6 +13,12 @@ import type { SendBuffer, TransactionContext } from './send-buffer.ts';
 /** Sequence numbers wrap to 0 after 2^31 - 1. */
 const SEQUENCE_MASK = 0x7fffffff;
 const MAX_PRODUCER_EPOCH = 32_767;
+
+/** The topic properties that a partition's sender needs. */
+export interface SendLimits {
+  readonly maxBytes: number;
+  readonly minIsr: MinIsrSetting;
+}
 
 /**
  * Accumulates the records of one partition into batches, and delivers sealed batches in order.
@@ -32,7 +39,7 @@ export class PartitionSender implements BatchOwner {
   readonly #buffer: SendBuffer;
   readonly #clock: Clock;
   #info: PartitionInfo;
-  #maxBytes: number;
+  #limits: SendLimits;
   #open: ProducerBatch | undefined;
   /** Sealed batches that are not in flight. */
   readonly #queue: ProducerBatch[] = [];
@@ -57,11 +64,11 @@ export class PartitionSender implements BatchOwner {
   #sealed = 0;
   #sealedBytes = 0;
 
-  constructor(buffer: SendBuffer, info: PartitionInfo, maxBytes: number) {
+  constructor(buffer: SendBuffer, info: PartitionInfo, limits: SendLimits) {
     this.#buffer = buffer;
     this.#clock = buffer.session.clock;
     this.#info = info;
-    this.#maxBytes = maxBytes;
+    this.#limits = limits;
   }
 
   get settings(): SendBuffer['settings'] {
@@ -79,7 +86,7 @@ export class PartitionSender implements BatchOwner {
   /** Returns the open batch, creating it if necessary. */
   batch(): ProducerBatch {
     if (this.#open === undefined) {
-      const writer = this.#buffer.writers.acquire(this.#maxBytes);
+      const writer = this.#buffer.writers.acquire(this.#limits.maxBytes);
       this.#open = new ProducerBatch(this, writer, this.#clock.nowMs() + this.settings.deliveryTimeoutMs);
     }
     return this.#open;
@@ -120,8 +127,8 @@ export class PartitionSender implements BatchOwner {
   /**
    * Applies new partition metadata and topic limits. `isRecreated`: the topic was deleted and created again.
    */
-  update(info: PartitionInfo, maxBytes: number, isRecreated: boolean): void {
-    this.#maxBytes = maxBytes;
+  update(info: PartitionInfo, limits: SendLimits, isRecreated: boolean): void {
+    this.#limits = limits;
     const before = this.#info;
     this.#info = info;
     if (isRecreated) {
@@ -165,7 +172,10 @@ export class PartitionSender implements BatchOwner {
     batch.recordError(code, this.#wasAcknowledged);
     this.#lastError = error;
     const isStateExpired = code === 'UNKNOWN_PRODUCER_ID' && batch.mayBeWritten;
-    const isFatal = isStateExpired || !RETRIABLE_ERRORS.has(code);
+    const isFatal =
+      isStateExpired ||
+      !RETRIABLE_ERRORS.has(code) ||
+      (code === 'NOT_ENOUGH_REPLICAS' && isMinIsrUnreachable(this.#info, this.#limits.minIsr));
     const isFinal = this.#state === 'ended' || isFatal;
     if (isFinal || batch.deadlineMs <= this.#clock.nowMs()) {
       // The error that stopped the sender is more informative than the leader's last response.
@@ -178,7 +188,7 @@ export class PartitionSender implements BatchOwner {
   }
 
   closed(batch: ProducerBatch, writer: BatchWriter): void {
-    if (writer.capacityBytes === this.#maxBytes) this.#buffer.writers.release(writer);
+    if (writer.capacityBytes === this.#limits.maxBytes) this.#buffer.writers.release(writer);
     this.#buffer.closed(batch);
     if (this.#open !== undefined) this.#buffer.mark(this);
   }
@@ -389,7 +399,7 @@ export class PartitionSender implements BatchOwner {
       return;
     }
     const afterMs = isExpired ? this.settings.deliveryTimeoutMs : undefined;
-    const reason = deliveryError(batch, error, this.#info, afterMs);
+    const reason = deliveryError(batch, error, this.#info, this.#limits.minIsr, afterMs);
     if (this.#buffer.transaction !== undefined) this.#endError ??= reason;
     batch.reject(reason);
   }

@@ -5,7 +5,7 @@ import { MAX_MESSAGE_BYTES } from '../common/limits.ts';
 import type { RecordInput } from '../common/types.ts';
 import { sinceEpochMs } from '../common/wall-time.ts';
 import type { TopicInfo } from '../shared/client-messages.ts';
-import { PartitionSender } from './partition-sender.ts';
+import { PartitionSender, type SendLimits } from './partition-sender.ts';
 import type { BatchCall, Resolve } from './producer-batch.ts';
 import type { SendBuffer } from './send-buffer.ts';
 
@@ -20,7 +20,7 @@ export class TopicSender {
   readonly needsKey: boolean;
   readonly partitions: PartitionSender[];
   readonly #buffer: SendBuffer;
-  #maxBytes: number;
+  #limits: SendLimits;
   /** The topic as of the last update. A change replaces the object. */
   #topic: TopicInfo;
   /** The partition that gets the records without a key, until it has sealed STICKY_BYTES since it was chosen. */
@@ -30,15 +30,15 @@ export class TopicSender {
   constructor(buffer: SendBuffer, topic: TopicInfo) {
     this.#buffer = buffer;
     this.#topic = topic;
-    this.#maxBytes = maxBytesOf(topic.config);
+    this.#limits = limitsOf(topic.config);
     this.needsKey = isCompacted(topic.config);
-    this.partitions = topic.partitions.map((info) => new PartitionSender(buffer, info, this.#maxBytes));
+    this.partitions = topic.partitions.map((info) => new PartitionSender(buffer, info, this.#limits));
     // Short-lived producers must not all write to the same partition.
     this.#sticky = Math.floor(buffer.session.platform.random() * this.partitions.length);
   }
 
   get maxBytes(): number {
-    return this.#maxBytes;
+    return this.#limits.maxBytes;
   }
 
   /**
@@ -55,11 +55,11 @@ export class TopicSender {
       return false;
     const isRecreated = topic.topicId !== this.#topic.topicId;
     this.#topic = topic;
-    this.#maxBytes = maxBytesOf(topic.config);
+    this.#limits = limitsOf(topic.config);
     for (const [n, info] of topic.partitions.entries()) {
       if (this.partitions[n] === undefined)
-        this.partitions.push(new PartitionSender(this.#buffer, info, this.#maxBytes));
-      else this.partitions[n].update(info, this.#maxBytes, isRecreated);
+        this.partitions.push(new PartitionSender(this.#buffer, info, this.#limits));
+      else this.partitions[n].update(info, this.#limits, isRecreated);
     }
     return true;
   }
@@ -152,8 +152,11 @@ export class TopicSender {
   }
 }
 
-function maxBytesOf(config: TopicConfig): number {
-  return Math.min(config['max.message.bytes'], MAX_MESSAGE_BYTES);
+function limitsOf(config: TopicConfig): SendLimits {
+  return {
+    maxBytes: Math.min(config['max.message.bytes'], MAX_MESSAGE_BYTES),
+    minIsr: config['min.insync.replicas'],
+  };
 }
 
 /** Holds a string key while it is hashed. Allocating its bytes would add a third to the CPU time of a send. */

@@ -231,6 +231,8 @@ export class TcpMetadata implements ClientMetadata {
    */
   async #configOf(name: string): Promise<TopicConfig> {
     const defaults = topicConfig(undefined);
+    // min.insync.replicas is left out. Kafka's metadata lacks the replicas that a topic is still to get, so this
+    // client cannot tell that there will never be enough.
     const configurationKeys = ['cleanup.policy', 'max.message.bytes'];
     const resources = [{ resourceType: RESOURCE.topic, resourceName: name, configurationKeys }];
     try {

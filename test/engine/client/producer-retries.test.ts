@@ -165,7 +165,7 @@ test('a send that waits for a leader goes on as soon as there is one', async () 
 });
 
 test('records that were rejected for too few replicas are sent again when one returns to the ISR', async () => {
-  const { bench } = await benchWith(1);
+  const { bench } = await benchWith(1, { config: { 'min.insync.replicas': 1 } });
   // After this many failures the next attempt would be about a second away.
   for (let tries = 0; tries < 6; tries++) {
     take(bench).fail(failure('NOT_ENOUGH_REPLICAS'));
@@ -175,13 +175,10 @@ test('records that were rejected for too few replicas are sent again when one re
   await bench.reconcileAll();
 });
 
-test('only the leader decides that a partition has too few replicas for a send to ever succeed', async () => {
-  // A client over TCP cannot see the replicas that are still to be added.
+test('a topic with fewer replicas than min.insync.replicas fails sends with acks all at once', async () => {
   const { bench, sends } = await benchWith(1, { config: { 'min.insync.replicas': 3 } });
   take(bench).fail(failure('NOT_ENOUGH_REPLICAS'));
-  await bench.untilSent();
-  take(bench).fail(failure('INVALID_REPLICATION_FACTOR'));
-  assert.ok(rejection('INVALID_REPLICATION_FACTOR', /Nothing was written/)(await sends[0]));
+  assert.ok(rejection('NOT_ENOUGH_REPLICAS', /can never succeed/)(await sends[0]));
 });
 
 test('the pauses between attempts double up to a second, give or take a fifth', async () => {

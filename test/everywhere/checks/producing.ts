@@ -102,7 +102,7 @@ export const producing: Checks = {
     const producer = client.producer({ deliveryTimeoutMs: 8_000 });
     const outcome = await outcomeOf(producer.send(topic, { value: 'v' }));
     if (!(outcome instanceof Error)) return 'means all of them';
-    assert.is((outcome as TidemarkError).code, 'INVALID_REPLICATION_FACTOR');
+    assert.is((outcome as TidemarkError).code, 'NOT_ENOUGH_REPLICAS');
     return 'rejects records';
   },
 

@@ -55,10 +55,10 @@ test('with too few replicas acks=all is rejected before the append', () =>
   withCluster({ brokers: 2, topicConfig: { 'min.insync.replicas': 3 } }, async (cluster) => {
     const rejected = cluster.producer({ acks: 'all' });
     for (let n = 0; n < 3; n++) {
-      const error = await assertRejected(rejected.send('t', { value: 'v' }), 'INVALID_REPLICATION_FACTOR');
-      assert.is(error.retriable, false);
+      const error = await assertRejected(rejected.send('t', { value: 'v' }), 'NOT_ENOUGH_REPLICAS');
+      assert.is(error.retriable, true);
     }
-    await assertRejected(rejected.sendBatch('t', numbered(10)), 'INVALID_REPLICATION_FACTOR');
+    await assertRejected(rejected.sendBatch('t', numbered(10)), 'NOT_ENOUGH_REPLICAS');
     assert.equal(partitionOf(cluster).leo, { 1: 0, 2: 0 });
 
     const leaderOnly = cluster.producer({ acks: 1 });

@@ -3,7 +3,6 @@ import type { ErrorCode } from '../../common/errors.ts';
 import { MAX_DECOMPRESSED_BYTES } from '../../common/limits.ts';
 import type { KnownProducers, ProducedBatch } from '../../common/types.ts';
 import { NO_CLIENT } from '../../core/replication/commit-queue.ts';
-import { isMinIsrUnreachable } from '../../core/replication/min-isr.ts';
 import { ANY_EPOCH, isEpochMismatch, leadershipError } from '../../core/replication/partition-leader.ts';
 import type { Replica } from '../../core/replication/replica.ts';
 import { checkRecords, decompressAny, inputCostOf } from '../../log/batch/codecs.ts';
@@ -74,11 +73,7 @@ function validateBatch(host: HandlerHost, replica: Replica | undefined, batch: I
   const fault = checkProducedBatch(bytes, at, length, length);
   if (fault !== 0) return errorCodeOf(host, fault, batch);
   if (batchBytes(bytes, at) !== length) return 'CORRUPT_MESSAGE';
-  if (acks === -1 && !replica.hasMinIsr) {
-    // Producers retry after NOT_ENOUGH_REPLICAS, and cannot tell whether more replicas will come.
-    const isUnreachable = isMinIsrUnreachable(replica.info, replica.config['min.insync.replicas']);
-    return isUnreachable ? 'INVALID_REPLICATION_FACTOR' : 'NOT_ENOUGH_REPLICAS';
-  }
+  if (acks === -1 && !replica.hasMinIsr) return 'NOT_ENOUGH_REPLICAS';
   // This comes after the cheap checks, because staging copies the batch.
   const staged = stageBatch(host, replica, batch);
   if (staged !== 'NONE') return staged;

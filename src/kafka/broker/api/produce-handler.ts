@@ -137,7 +137,7 @@ export const produceHandler = (transactions: TransactionCoordinator, checks: Bat
     finish();
   });
 
-/** Adds the reason for errors whose code alone would mislead. Both are raised at once, so `batch` is still valid. */
+/** Names the records for which a batch was rejected. That error is raised at once, so `batch` is still valid. */
 function explain(
   { host, version, decompressed }: RemoteContext,
   response: PartitionResponse,
@@ -147,9 +147,6 @@ function explain(
 ): void {
   const config = host.replicas[partitionId]?.config;
   if (version < RECORD_ERRORS_FROM || config === undefined) return;
-  if (error === 'INVALID_REPLICATION_FACTOR')
-    response.errorMessage =
-      'The partition has fewer replicas than min.insync.replicas requires. Add replicas, or lower min.insync.replicas.';
   if (error !== 'INVALID_RECORD' || !isCompacted(config)) return;
   const indexes = recordsWithoutKey(batch, decompressed);
   response.errorMessage =
