@@ -103,7 +103,6 @@ export class QuorumStore {
   /** The state when the files were opened. */
   readonly state: QuorumState;
   readonly #files: OpenFiles;
-  readonly #disk: Disk;
   readonly #log: SegmentLog;
   readonly #settings: QuorumStoreSettings;
   /** The current contents of `quorum-state`. */
@@ -119,7 +118,6 @@ export class QuorumStore {
     settings: QuorumStoreSettings,
   ) {
     this.#files = files;
-    this.#disk = files.disk;
     this.#log = log;
     this.state = state;
     this.#stored = stored;
@@ -191,7 +189,7 @@ export class QuorumStore {
     if (firstIndex !== undefined) log.deleteBefore(firstIndex);
     const isUrgent = mayLoseUrgent && entries.length > 0 && entries.every(({ kind }) => kind === 'urgent');
     if (isDurable && !isUrgent) await log.sync();
-    else await this.#disk.written?.();
+    else await this.#files.written();
     if (isDurable && isUrgent)
       log.sync().catch((error) => {
         this.#failure = error;
@@ -208,7 +206,7 @@ export class QuorumStore {
     } finally {
       this.release();
     }
-    await this.#disk.written?.();
+    await this.#files.written();
   }
 
   /** Closes the files without writing anything. */
@@ -229,14 +227,14 @@ export class QuorumStore {
     ];
     const file = checkpointFile({ index, term });
     await this.#replace(file, encodeBatch(index, term, records, this.#settings.wallClockMs()));
-    for (const name of checkpointsIn(this.#disk))
-      if (name !== file) this.#disk.remove(`${QUORUM_DIRECTORY}/${name}`);
+    for (const name of checkpointsIn(this.#files))
+      if (name !== file) this.#files.remove(`${QUORUM_DIRECTORY}/${name}`);
   }
 
   async #replace(file: string, bytes: Uint8Array): Promise<void> {
     const path = `${QUORUM_DIRECTORY}/${file}`;
-    if (this.#settings.isDurable) await replaceFile(this.#disk, path, bytes);
-    else replaceFileNow(this.#disk, path, bytes);
+    if (this.#settings.isDurable) await replaceFile(this.#files, path, bytes);
+    else replaceFileNow(this.#files, path, bytes);
   }
 }
 
@@ -334,7 +332,7 @@ async function openEntries(
   const { log, corruption, cuts } = opened;
   if (log === undefined) {
     const { file = QUORUM_DIRECTORY, position = 0, message = 'It cannot be read.' } = corruption ?? {};
-    throw corruptLogError(files.disk, file, position, message);
+    throw corruptLogError(files, file, position, message);
   }
   if (snapshot !== undefined && !isOwn) restartIfObsolete(log, snapshot);
   return { log, cuts };
@@ -345,7 +343,7 @@ async function openEntries(
  * and kept later ones.
  */
 function wasSynced(files: OpenFiles, index: number): boolean {
-  const bases = baseOffsetsIn(files.disk.list(QUORUM_DIRECTORY), LOG_SUFFIX);
+  const bases = baseOffsetsIn(files.list(QUORUM_DIRECTORY), LOG_SUFFIX);
   for (const base of bases) {
     const file = files.get(`${QUORUM_DIRECTORY}/${segmentFile(base, LOG_SUFFIX)}`);
     for (

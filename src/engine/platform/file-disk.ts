@@ -23,6 +23,7 @@ import { dirname, isAbsolute, join } from 'node:path';
 import { DIRECTORY_SYNC_DELAY_MS } from '../common/limits.ts';
 import { type Disk, DiskError, type DiskFile, isFileLimitError, requireInside } from '../log/files/disk.ts';
 import { LOG_SUFFIX } from '../log/files/file-names.ts';
+import { PathMap } from '../log/files/path-map.ts';
 import { systemClock } from './clock.ts';
 import { mustCloseFirst, renameNow } from './rename.ts';
 import { pause } from './timers.ts';
@@ -281,48 +282,6 @@ class OpenHandle implements DiskFile {
   }
 }
 
-/**
- * Open files by path. There may be thousands, and every roll of a log renames some, so renames must not scan
- * them all.
- */
-class OpenNodes {
-  readonly #byPath = new Map<string, OpenNode>();
-  /** Maps a directory to the number of open files below it. */
-  readonly #below = new Map<string, number>();
-
-  get(path: string): OpenNode | undefined {
-    return this.#byPath.get(path);
-  }
-
-  add(node: OpenNode): void {
-    this.#byPath.set(node.path, node);
-    this.#count(node.path, 1);
-  }
-
-  delete(node: OpenNode): void {
-    if (this.#byPath.get(node.path) !== node) return;
-    this.#byPath.delete(node.path);
-    this.#count(node.path, -1);
-  }
-
-  /** Returns the open file with this path, or all open files below this directory. */
-  under(path: string): readonly OpenNode[] {
-    const node = this.#byPath.get(path);
-    if (node !== undefined) return [node];
-    if (!this.#below.has(path)) return [];
-    return [...this.#byPath.values()].filter((other) => other.path.startsWith(`${path}/`));
-  }
-
-  #count(path: string, change: number): void {
-    for (let end = path.lastIndexOf('/'); end > 0; end = path.lastIndexOf('/', end - 1)) {
-      const directory = path.slice(0, end);
-      const count = (this.#below.get(directory) ?? 0) + change;
-      if (count === 0) this.#below.delete(directory);
-      else this.#below.set(directory, count);
-    }
-  }
-}
-
 /** A directory of the file system. Only one thread may use it. */
 export class FileDisk implements Disk {
   readonly isVolatile = false;
@@ -331,7 +290,7 @@ export class FileDisk implements Disk {
   readonly #root: string;
   readonly #requireLock: () => void;
   /** Maps a path to its open file. Files that were removed or replaced while open are not in here. */
-  readonly #open = new OpenNodes();
+  readonly #open = new PathMap<OpenNode>();
   #scratch: Buffer = Buffer.allocUnsafeSlow(INITIAL_SCRATCH_BYTES);
   /** The directories that wait for a sync by syncDirectoryLater(), each with its promise. */
   readonly #delayedSyncs = new Map<string, Promise<void>>();

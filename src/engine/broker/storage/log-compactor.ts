@@ -11,7 +11,6 @@ import {
 import { type CompactionPlan, planCompaction } from '../../log/compaction/compaction-plan.ts';
 import { dropCleaned, HeldSegments, swapIn } from '../../log/compaction/compaction-swap.ts';
 import { DiskError } from '../../log/files/disk.ts';
-import type { OpenFiles } from '../../log/files/open-files.ts';
 import { CorruptSegmentError } from '../../log/segments/segment.ts';
 import type { SegmentLog } from '../../log/segments/segment-log.ts';
 import type { Clock } from '../../platform/ports.ts';
@@ -31,7 +30,6 @@ export interface CompactorDeps {
   readonly logs: Pick<DurableLogs, 'handleError' | 'sync'>;
   readonly peers: Pick<Peers, 'refreshHwm'>;
   readonly corruptSegments: CorruptSegments;
-  readonly files: OpenFiles;
   /** Where the pool finds the files. Without it, or without a pool, compaction runs on this thread. */
   readonly root: string | undefined;
   readonly background: BackgroundClient | undefined;
@@ -162,20 +160,20 @@ export class LogCompactor {
 
   async #compact(candidate: Candidate): Promise<void> {
     const { log, plan, replica } = candidate;
-    const { files } = this.#deps;
+    const { files } = log;
     const { truncations, hwm: end } = replica;
-    const held = new HeldSegments(files, log, plan.segments);
+    const held = new HeldSegments(log, plan.segments);
     try {
       const result = await this.#runJob(candidate, held);
       if (result === undefined) return;
       // The records and markers that make older ones obsolete must be durable before those are removed.
       await this.#deps.logs.sync([replica]);
       if (log.synced.end < end) {
-        for (const { baseOffset } of result.groups) dropCleaned(files.disk, log.directory, baseOffset);
+        for (const { baseOffset } of result.groups) dropCleaned(files, log.directory, baseOffset);
         this.#giveUp(log);
         return;
       }
-      const isSwapped = await swapIn(files.disk, log.directory, result.groups, held);
+      const isSwapped = await swapIn(files, log.directory, result.groups, held);
       // If the log was truncated in the meantime, what was written since is dirty, though it may lie below
       // `cleanedTo`.
       if (isSwapped && replica.truncations === truncations && result.cleanedTo > log.cleanedTo) {
@@ -195,7 +193,7 @@ export class LogCompactor {
    */
   async #runJob(candidate: Candidate, held: HeldSegments): Promise<CompactionResult | undefined> {
     const { log, replica } = candidate;
-    const { files, root, background, settings } = this.#deps;
+    const { root, background, settings } = this.#deps;
     const signal = AbortSignal.any([this.#closing.signal, this.#releasing.signal]);
     const bytesPerSecond = settings.compactionBytesPerSecond;
     const { segments, uncleanableFrom } = candidate.plan;
@@ -207,7 +205,7 @@ export class LogCompactor {
     const job = jobOf(candidate, known, sinceEpochMs(this.#context.clock.wallClock()));
     try {
       if (root === undefined || background === undefined)
-        return await runInSlices(this.#context.clock, compact(files.disk, job), bytesPerSecond, signal);
+        return await runInSlices(this.#context.clock, compact(log.files, job), bytesPerSecond, signal);
       return await background.run({ kind: 'compact', root, job, bytesPerSecond }, { signal });
     } catch (error) {
       if (error instanceof AbortError || signal.aborted) return undefined;

@@ -79,7 +79,6 @@ export class LogManager {
       logs,
       peers,
       corruptSegments,
-      files: loader.files,
       root: logDir?.root ?? logDir?.path,
       background,
       settings: maintenance,
@@ -241,7 +240,7 @@ export class LogManager {
     if (isOpen && this.#logDir?.isTemporary === false) {
       await this.#closeLogs().catch((error) => this.#handleError(error));
     }
-    this.#loader.files.closeAll();
+    this.#loader.disk.closeAll();
   }
 
   async #closeLogs(): Promise<void> {

@@ -11,7 +11,6 @@ import {
   readDecoded,
   replaceFileNow,
 } from '../../log/files/checkpoint-files.ts';
-import type { Disk } from '../../log/files/disk.ts';
 import { partitionDirectory } from '../../log/files/file-names.ts';
 import { OpenFiles } from '../../log/files/open-files.ts';
 import { keepsCorruptBatches, knownEnd, newLog, resumeLog } from '../../log/recovery/known-log.ts';
@@ -48,8 +47,7 @@ const OPENS_PER_YIELD = 32;
 /** Opens a broker's logs: those that were on its disk when it started, and new ones. */
 export class ReplicaLoader {
   readonly environment: BrokerEnvironment;
-  readonly disk: Disk;
-  readonly files: OpenFiles;
+  readonly disk: OpenFiles;
   readonly checkpoints: BrokerCheckpoints;
   readonly #brokerId: number;
   readonly #durability: Durability;
@@ -78,8 +76,7 @@ export class ReplicaLoader {
     this.#logDir = data.logDir;
     this.#notify = notify;
     this.#background = background;
-    this.disk = environment.openDisk(data.logDir);
-    this.files = new OpenFiles(this.disk, data.maxOpenFiles ?? MAX_OPEN_FILES);
+    this.disk = new OpenFiles(environment.openDisk(data.logDir), data.maxOpenFiles ?? MAX_OPEN_FILES);
     this.checkpoints = new BrokerCheckpoints(this.disk, data.logDir);
   }
 
@@ -88,7 +85,7 @@ export class ReplicaLoader {
     const { injectDiskFault } = await import('./disk-faults.ts');
     injectDiskFault(this.disk, this.environment.clock, condition);
     // Open files do not have the fault. Close them, so that their next use reopens them.
-    this.files.closeAll();
+    this.disk.closeAll();
   }
 
   /** Whether a log on the disk could not be opened, so that the next start has to check again. */
@@ -113,7 +110,7 @@ export class ReplicaLoader {
     if (!this.disk.isVolatile) return undefined;
     const { info, config } = assignment;
     const directory = partitionDirectory(info.topic, info.partition);
-    return this.#createReplica(assignment, newLog(this.files, directory, config), []);
+    return this.#createReplica(assignment, newLog(this.disk, directory, config), []);
   }
 
   /** Recovers a log and opens it. A corrupt log is left as it is, and reported. Throws a DiskError. */
@@ -131,7 +128,7 @@ export class ReplicaLoader {
       const logStart = checkpoints.logStarts.get(directory) ?? 0;
       return this.#finishOpen(
         assignment,
-        resumeLog(this.files, directory, assignment.config, logStart, closed.log),
+        resumeLog(this.disk, directory, assignment.config, logStart, closed.log),
       );
     }
     let writtenId = isKept ? this.#readTopicId(directory, topicId) : undefined;
@@ -146,7 +143,7 @@ export class ReplicaLoader {
       await this.#moveStrayAside(directory);
     }
     const result = await (isNew
-      ? this.#finishOpen(assignment, newLog(this.files, directory, assignment.config))
+      ? this.#finishOpen(assignment, newLog(this.disk, directory, assignment.config))
       : this.#openLog(assignment, directory, [], closed?.log.segments[0]?.baseOffset));
     if (writtenId === undefined && result.replica !== undefined) this.#writeTopicId(result.replica, topicId);
     return result;
@@ -199,7 +196,7 @@ export class ReplicaLoader {
     let cuts: RecoveryCut[] = [];
     if (corruption === undefined) await this.#moveStrayAside(directory);
     else {
-      cuts = (await import('../../log/recovery/open-log.ts')).setAside(this.files, directory, corruption);
+      cuts = (await import('../../log/recovery/open-log.ts')).setAside(this.disk, directory, corruption);
       // The log now ends before the corruption. With a higher recovery point it would count as corrupt again.
       const { recoveryPoints } = this.checkpoints;
       recoveryPoints.set(directory, Math.min(recoveryPoints.get(directory) ?? 0, corruption.baseOffset));
@@ -262,12 +259,8 @@ export class ReplicaLoader {
 
   /** Renames a leftover directory that has the name of a new partition. */
   async #moveStrayAside(directory: string): Promise<void> {
-    const disk = this.disk;
-    if (hasDirectory(disk, directory)) {
-      // A file that stayed open under the old name would be mistaken for the new partition's.
-      for (const name of disk.list(directory)) this.files.evict(`${directory}/${name}`);
-      disk.rename(directory, `${this.environment.newUuid()}-stray`);
-    }
+    if (hasDirectory(this.disk, directory))
+      this.disk.rename(directory, `${this.environment.newUuid()}-stray`);
     this.checkpoints.remove(directory);
   }
 
@@ -286,7 +279,7 @@ export class ReplicaLoader {
     const root = this.#logDir?.root ?? this.#logDir?.path;
     const background = this.#background;
     const scans = new LogScans(
-      this.files,
+      this.disk,
       root === undefined || background === undefined ? undefined : { root, background },
       this.environment.clock,
       (doneBytes, totalBytes) =>
@@ -307,7 +300,7 @@ export class ReplicaLoader {
       leaderEpoch: assignment.info.epoch,
       keepsCorruptBatches: keepsCorruptBatches(assignment.config, assignment.info, this.#brokerId),
     };
-    const { log, corruption, cuts } = await openLog(this.files, settings, (...file) => scans.scan(...file));
+    const { log, corruption, cuts } = await openLog(this.disk, settings, (...file) => scans.scan(...file));
     if (log !== undefined && corruption === undefined)
       return this.#finishOpen(assignment, log, [...before, ...cuts]);
     const message = `${this.disk.locate(corruption?.file ?? directory)} is corrupt at byte ${corruption?.position}, from offset ${corruption?.fromOffset} on: ${corruption?.message}`;

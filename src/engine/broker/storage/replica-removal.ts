@@ -95,11 +95,10 @@ export class ReplicaRemoval {
   }
 
   #rename(directory: string): void {
-    const { files, disk } = this.#loader;
+    const { disk } = this.#loader;
     this.#loader.checkpoints.remove(directory);
     const removed = `${this.#loader.environment.newUuid()}${REMOVED_SUFFIX}`;
     try {
-      for (const name of disk.list(directory)) files.evict(`${directory}/${name}`);
       disk.rename(directory, removed);
     } catch (error) {
       // A partition that was never written to may have no directory.

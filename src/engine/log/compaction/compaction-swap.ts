@@ -16,7 +16,6 @@
 import { syncFile } from '../files/checkpoint-files.ts';
 import type { Disk } from '../files/disk.ts';
 import { baseOffsetsIn, INDEX_SUFFIXES, LOG_SUFFIX, segmentFile } from '../files/file-names.ts';
-import type { OpenFiles } from '../files/open-files.ts';
 import { scan } from '../segments/scan.ts';
 import { CorruptSegmentError, Segment } from '../segments/segment.ts';
 import type { SegmentLog } from '../segments/segment-log.ts';
@@ -49,7 +48,7 @@ export interface CleanedGroup {
 export interface SwapOwner {
   /** Whether the log still has the segments of the group, unchanged. Called after every wait. */
   stillHas(group: CleanedGroup): boolean;
-  /** Called synchronously after the files are replaced. The owner must close the old ones. */
+  /** Called synchronously after the files are replaced. */
   swapped(group: CleanedGroup): void;
 }
 
@@ -161,13 +160,11 @@ function endOfSwap(disk: Disk, path: string, baseOffset: number): number {
  * may still remove them from the log: then stillHas() is false.
  */
 export class HeldSegments implements SwapOwner {
-  readonly #files: OpenFiles;
   readonly #log: SegmentLog;
   /** The size of each segment when the compaction began. */
   readonly #bytes = new Map<Segment, number>();
 
-  constructor(files: OpenFiles, log: SegmentLog, segments: readonly SealedSegment[]) {
-    this.#files = files;
+  constructor(log: SegmentLog, segments: readonly SealedSegment[]) {
     this.#log = log;
     const bases = new Set(segments.map(({ baseOffset }) => baseOffset));
     for (const segment of log.sealed) {
@@ -201,9 +198,8 @@ export class HeldSegments implements SwapOwner {
 
   swapped(group: CleanedGroup): void {
     const replaced = this.#segmentsOf(group);
-    for (const segment of replaced) segment.release();
-    const { directory, config } = this.#log;
-    const cleaned = new Segment(this.#files, directory, group.baseOffset, config);
+    const { files, directory, config } = this.#log;
+    const cleaned = new Segment(files, directory, group.baseOffset, config);
     // The segment's indexes are durable too.
     cleaned.adopt(group.bytes, true, group.nextOffset);
     this.#log.replace(replaced, cleaned);

@@ -2,7 +2,6 @@ import { type EpochStart, syncFile } from './checkpoint-files.ts';
 import type { Disk } from './disk.ts';
 import { writeEpochs } from './epoch-list.ts';
 import { DELETED_SUFFIX, EPOCHS_FILE } from './file-names.ts';
-import type { OpenFiles } from './open-files.ts';
 
 /** The number of spare files that a log keeps while it rolls segments quickly, and while it is idle. */
 const MAX_SPARES = 16;
@@ -87,7 +86,6 @@ interface Spare {
  * reappear looking corrupt. So on a persistent disk a file is reused only once its new name is durable.
  */
 export class SpareFiles {
-  readonly #files: OpenFiles;
   readonly #disk: Disk;
   readonly #directory: string;
   readonly #spares: Spare[];
@@ -96,12 +94,11 @@ export class SpareFiles {
   #isSyncing = false;
   #failure: unknown;
 
-  constructor(files: OpenFiles, directory: string, paths: readonly string[]) {
-    this.#files = files;
-    this.#disk = files.disk;
+  constructor(disk: Disk, directory: string, paths: readonly string[]) {
+    this.#disk = disk;
     this.#directory = directory;
     // A killed process may have renamed these files without a sync.
-    this.#spares = paths.map((path) => ({ path, isRenamed: true, isReady: !files.disk.isPersistent }));
+    this.#spares = paths.map((path) => ({ path, isRenamed: true, isReady: !disk.isPersistent }));
     this.#unused = paths.length;
     this.trim();
     if (this.#spares.some(({ isReady }) => !isReady)) this.#syncRenames();
@@ -137,7 +134,6 @@ export class SpareFiles {
       const spare = this.#spares[last];
       const path = `${spare.path}${DELETED_SUFFIX}`;
       this.#disk.rename(spare.path, path);
-      this.#files.renamed(spare.path, path);
       spare.path = path;
       spare.isRenamed = true;
     }
@@ -162,11 +158,7 @@ export class SpareFiles {
   }
 
   #drop(count: number): void {
-    for (let dropped = 0; dropped < count; dropped++) {
-      const { path } = this.#spares.shift() as Spare;
-      this.#files.evict(path);
-      this.#disk.remove(path);
-    }
+    for (let dropped = 0; dropped < count; dropped++) this.#disk.remove((this.#spares.shift() as Spare).path);
   }
 
   /** Throws if a background sync has failed. */

@@ -1,4 +1,5 @@
 import { type Disk, type DiskFile, isFileLimitError } from './disk.ts';
+import { PathMap } from './path-map.ts';
 
 /** The limit never drops below this, however often descriptors run out. */
 const MIN_OPEN_FILES = 16;
@@ -12,23 +13,29 @@ interface OpenFile {
 }
 
 /**
- * An LRU cache of the open files of a broker's logs. Any later call for another path may close the file that
- * get() returns, so callers use it at once and never keep it.
+ * The disk of a broker's logs, with an LRU cache of open files. It takes the place of the disk that it wraps, so
+ * every rename and removal passes through it, and a cached file always belongs to its path.
+ *
+ * Any later call may close the file that get() returns, so callers use it at once and never keep it.
  *
  * A file may be closed before it is synced. Nothing is lost: a sync covers all dirty data of a file,
  * whichever descriptor wrote it. To make bytes durable, get() the path again and sync that. Closing a file
  * does not disturb a sync in progress.
  */
-export class OpenFiles {
-  readonly disk: Disk;
+export class OpenFiles implements Disk {
+  readonly isVolatile: boolean;
+  readonly isPersistent: boolean;
+  readonly #disk: Disk;
   #max: number;
-  readonly #files = new Map<string, OpenFile>();
+  readonly #files = new PathMap<OpenFile>();
   /** The sentinel of the ring: after the most recently used file, and before the least recently used one. */
   readonly #sentinel = newRing();
 
   constructor(disk: Disk, max: number) {
     if (!(max >= 1)) throw new Error(`at least one file must be allowed open, not ${max}`);
-    this.disk = disk;
+    this.isVolatile = disk.isVolatile;
+    this.isPersistent = disk.isPersistent;
+    this.#disk = disk;
     this.#max = max;
     disk.onFileLimit = () => this.#shrink();
   }
@@ -47,29 +54,70 @@ export class OpenFiles {
     return this.#use(path, 'create');
   }
 
-  /** Closes the file. Call it before the file is removed, or renamed by other code. */
-  evict(path: string): void {
-    const open = this.#files.get(path);
-    if (open === undefined) return;
-    this.#files.delete(path);
-    unlink(open);
-    open.file?.close();
+  /** Opens a file past the cache. The caller closes it. */
+  open(path: string, mode?: 'create'): DiskFile {
+    try {
+      return this.#disk.open(path, mode);
+    } catch (error) {
+      if (!isFileLimitError(error) || !this.#shrink()) throw error;
+      return this.#disk.open(path, mode);
+    }
   }
 
-  /** Call it after renaming a file. The file stays open under its new name. */
-  renamed(from: string, to: string): void {
-    if (from === to) return;
-    // The rename has replaced the file that had this name.
-    this.evict(to);
+  list(directory: string): string[] {
+    return this.#disk.list(directory);
+  }
+
+  makeDirectory(path: string): void {
+    this.#disk.makeDirectory(path);
+  }
+
+  /** A renamed file stays open under its new name. The files of a renamed directory are closed. */
+  rename(from: string, to: string): void {
+    if (from !== to) this.close(to);
+    if (this.#files.get(from) === undefined) this.close(from);
+    this.#disk.rename(from, to);
     const open = this.#files.get(from);
     if (open === undefined) return;
-    this.#files.delete(from);
-    this.#files.set(to, open);
+    this.#files.delete(open);
     open.path = to;
+    this.#files.add(open);
+  }
+
+  remove(path: string): void {
+    this.close(path);
+    this.#disk.remove(path);
+  }
+
+  syncDirectory(path: string): Promise<void> {
+    return this.#disk.syncDirectory(path);
+  }
+
+  syncDirectoryLater(path: string): Promise<void> {
+    return this.#disk.syncDirectoryLater(path);
+  }
+
+  async written(): Promise<void> {
+    await this.#disk.written?.();
+  }
+
+  locate(path: string): string {
+    return this.#disk.locate(path);
+  }
+
+  /** Closes a cached file, or those below a directory. They are opened again when they are needed. */
+  close(path: string): void {
+    for (const open of this.#files.under(path)) this.#evict(open);
   }
 
   closeAll(): void {
-    for (const path of [...this.#files.keys()]) this.evict(path);
+    while (this.#files.size > 0) this.#evict(this.#sentinel.next);
+  }
+
+  #evict(open: OpenFile): void {
+    this.#files.delete(open);
+    unlink(open);
+    open.file?.close();
   }
 
   #use(path: string, mode?: 'create'): DiskFile {
@@ -82,10 +130,10 @@ export class OpenFiles {
       return known.file;
     }
     // One file is closed before the next is opened, so that the limit is never exceeded.
-    if (this.#files.size >= this.#max) this.evict(this.#sentinel.next.path);
-    const file = this.#open(path, mode);
+    if (this.#files.size >= this.#max) this.#evict(this.#sentinel.next);
+    const file = this.open(path, mode);
     const open = { path, file, previous: this.#sentinel, next: this.#sentinel };
-    this.#files.set(path, open);
+    this.#files.add(open);
     this.#append(open);
     return file;
   }
@@ -98,23 +146,13 @@ export class OpenFiles {
     end.previous = open;
   }
 
-  #open(path: string, mode: 'create' | undefined): DiskFile {
-    try {
-      return this.disk.open(path, mode);
-    } catch (error) {
-      if (!isFileLimitError(error) || !this.#shrink()) throw error;
-      return this.disk.open(path, mode);
-    }
-  }
-
   /**
    * Closes half of the files when the process has run out of descriptors. Also halves the limit, because
    * other parts of the process need descriptors too. Returns false if no file is open.
    */
   #shrink(): boolean {
     if (this.#files.size === 0) return false;
-    for (let count = Math.ceil(this.#files.size / 2); count > 0; count--)
-      this.evict(this.#sentinel.next.path);
+    for (let count = Math.ceil(this.#files.size / 2); count > 0; count--) this.#evict(this.#sentinel.next);
     if (this.#max > 2 * MIN_OPEN_FILES) this.#max = Math.floor(this.#max / 2);
     return true;
   }

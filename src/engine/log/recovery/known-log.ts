@@ -40,7 +40,7 @@ export function keepsCorruptBatches(
 }
 
 export function newLog(files: OpenFiles, directory: string, config: TopicConfig): SegmentLog {
-  files.disk.makeDirectory(directory);
+  files.makeDirectory(directory);
   return new SegmentLog(files, directory, config, {
     segments: [],
     epochs: new EpochList(),

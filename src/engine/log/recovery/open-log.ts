@@ -114,14 +114,12 @@ export async function openLog(
  * Renames a corrupt segment to `.damaged`, and removes those after it. Only for a follower, which fetches the
  * records again. The log can then be opened, and ends where the corrupt segment began.
  */
-export function setAside(files: OpenFiles, directory: string, corruption: LogCorruption): RecoveryCut[] {
-  const { disk } = files;
+export function setAside(disk: Disk, directory: string, corruption: LogCorruption): RecoveryCut[] {
   const cuts: RecoveryCut[] = [];
   if (corruption.file.endsWith(SWAP_SUFFIX)) {
     // The segments that this swap was to replace may still exist. Opening the log will show that.
     const { file, baseOffset: fromOffset, message: reason } = corruption;
     const bytes = sizeOf(disk, file);
-    files.evict(file);
     disk.rename(file, `${file}${CORRUPT_SUFFIX}`);
     return [{ file, position: 0, bytes, fromOffset, action: 'set aside', reason }];
   }
@@ -130,9 +128,6 @@ export function setAside(files: OpenFiles, directory: string, corruption: LogCor
     const file = `${directory}/${segmentFile(base, LOG_SUFFIX)}`;
     const bytes = sizeOf(disk, file);
     const isCorrupt = base === corruption.baseOffset;
-    // Files that stay open would be used for new segments of the same names.
-    for (const suffix of [LOG_SUFFIX, INDEX_SUFFIX, TIME_INDEX_SUFFIX])
-      files.evict(`${directory}/${segmentFile(base, suffix)}`);
     if (isCorrupt) disk.rename(file, `${file}${CORRUPT_SUFFIX}`);
     for (const suffix of [LOG_SUFFIX, ...INDEX_SUFFIXES])
       disk.remove(`${directory}/${segmentFile(base, suffix)}`);
@@ -181,7 +176,6 @@ function isSame(one: readonly EpochStart[], other: readonly EpochStart[]): boole
 
 class LogLoader {
   readonly #files: OpenFiles;
-  readonly #disk: Disk;
   readonly #settings: LogSettings;
   readonly #scanFile: ScanFile;
   readonly #cuts: RecoveryCut[] = [];
@@ -190,7 +184,6 @@ class LogLoader {
 
   constructor(files: OpenFiles, settings: LogSettings, scanFile: ScanFile) {
     this.#files = files;
-    this.#disk = files.disk;
     this.#settings = settings;
     this.#scanFile = scanFile;
   }
@@ -201,7 +194,7 @@ class LogLoader {
     const bases = baseOffsetsIn(names, LOG_SUFFIX);
     const missingStart = await this.#missingStart(bases[0]);
     if (missingStart !== undefined) return { log: undefined, corruption: missingStart, cuts: [] };
-    const stored = readEpochs(this.#disk, directory);
+    const stored = readEpochs(this.#files, directory);
     let firstScanned = stored === undefined ? 0 : this.#loadUnscanned(bases, names);
     if (!this.#matchBatches(stored ?? [])) firstScanned = 0;
     this.#segments.length = firstScanned;
@@ -275,8 +268,8 @@ class LogLoader {
     const { directory, knownStart: start } = this.#settings;
     if (start === undefined || first === undefined || first <= start || this.#gapsAllowed) return undefined;
     const file = `${directory}/${segmentFile(start, LOG_SUFFIX)}`;
-    this.#disk.open(file, 'create').close();
-    await this.#disk.syncDirectory(directory);
+    this.#files.open(file, 'create').close();
+    await this.#files.syncDirectory(directory);
     const message = `The log had begun there, but its first segment begins at ${first}: the records before that are missing.`;
     return { file, baseOffset: start, position: 0, fromOffset: start, message };
   }
@@ -333,17 +326,17 @@ class LogLoader {
     const { directory } = this.#settings;
     let names: string[];
     try {
-      names = this.#disk.list(directory);
+      names = this.#files.list(directory);
     } catch (error) {
       if (!(error instanceof DiskError) || error.code !== 'ENOENT') throw error;
-      this.#disk.makeDirectory(directory);
+      this.#files.makeDirectory(directory);
       this.#isNew = true;
       return new Set();
     }
     if (!names.some((name) => name.endsWith(CLEANED_SUFFIX) || name.endsWith(SWAP_SUFFIX)))
       return new Set(names);
-    finishSwaps(this.#disk, directory);
-    return new Set(this.#disk.list(directory));
+    finishSwaps(this.#files, directory);
+    return new Set(this.#files.list(directory));
   }
 
   /** Loads the segments that need no scan, and returns their number. */
@@ -450,7 +443,7 @@ class LogLoader {
       const found = scans[index];
       const segment = this.#segment(bases[index]);
       for (const suffix of INDEX_SUFFIXES)
-        if (names.has(segmentFile(bases[index], suffix))) this.#disk.remove(segment.pathOf(suffix));
+        if (names.has(segmentFile(bases[index], suffix))) this.#files.remove(segment.pathOf(suffix));
       const first = found.epochs[0]?.epoch ?? lastEpoch;
       isPastEnd ||= index > 0 && this.#isGap(scans[index - 1].nextOffset, bases[index]);
       // A power loss has undone the removal of a truncated segment, which now follows newer ones.
@@ -473,8 +466,7 @@ class LogLoader {
   }
 
   #remove(segment: Segment, found: SegmentScan): void {
-    segment.release();
-    this.#disk.remove(segment.path);
+    this.#files.remove(segment.path);
     if (found.fileBytes === 0) return;
     this.#cuts.push({
       file: segment.path,

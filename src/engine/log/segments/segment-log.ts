@@ -26,7 +26,7 @@ export class SegmentLog implements PartitionLog, ProducedLog {
   readonly producers: ProducerLog;
   /** The topic's current configuration. Each segment keeps the one that it was created with. */
   config: TopicConfig;
-  readonly #files: OpenFiles;
+  readonly files: OpenFiles;
   readonly #segments: Segment[];
   readonly #epochs: EpochList;
   /**
@@ -61,7 +61,7 @@ export class SegmentLog implements PartitionLog, ProducedLog {
   #lastSync: Promise<unknown> = Promise.resolve();
 
   constructor(files: OpenFiles, directory: string, config: TopicConfig, state: LogState) {
-    this.#files = files;
+    this.files = files;
     this.directory = directory;
     this.config = config;
     this.#gapsAllowed = isCompacted(config);
@@ -73,9 +73,9 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     this.#recoveryPoint = state.recoveryPoint;
     const end = Math.max(state.recoveryPoint, state.syncedEnd ?? 0);
     this.#synced = { start: state.logStart, end };
-    this.#directory = new LogDirectory(files.disk, directory, state.isNew);
+    this.#directory = new LogDirectory(files, directory, state.isNew);
     this.#spares = new SpareFiles(files, directory, state.spares);
-    this.producers = new ProducerLog(files.disk, this, state.names, state.scanned);
+    this.producers = new ProducerLog(files, this, state.names, state.scanned);
     // A crash may have left producer snapshots beyond the log's end. They are removed.
     if (state.names !== undefined) this.producers.onTruncated(state.leo);
     if (state.areEpochsStale) this.#writeEpochs();
@@ -124,12 +124,12 @@ export class SegmentLog implements PartitionLog, ProducedLog {
    * not persistent, what was written counts as synced.
    */
   get synced(): Readonly<OffsetRange> {
-    return this.#files.disk.isPersistent ? this.#synced : { start: this.#logStart, end: this.#written };
+    return this.files.isPersistent ? this.#synced : { start: this.#logStart, end: this.#written };
   }
 
   get isSynced(): boolean {
     const { start, end } = this.#synced;
-    return !this.#files.disk.isPersistent || (start === this.#logStart && end === this.#written);
+    return !this.files.isPersistent || (start === this.#logStart && end === this.#written);
   }
 
   /** The size of all batches. */
@@ -184,7 +184,7 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     this.#bytes += bytes;
     this.#written = this.#leo;
     for (const batch of staged.produced) this.producers.note(batch);
-    if (!this.#files.disk.isVolatile) this.#unsynced.add(segment);
+    if (!this.files.isVolatile) this.#unsynced.add(segment);
     this.#unstage();
     return true;
   }
@@ -371,7 +371,7 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     if (await this.producers.close()) this.#directory.markChanged();
     await this.sync();
     this.#recoveryPoint = this.#leo;
-    for (const segment of this.#segments) segment.release();
+    for (const segment of this.#segments) segment.close();
     const segments = this.#segments.map(({ closed }) => closed);
     return { leo: this.#leo, segments, epochs: this.#epochs.entries, spares: this.#spares.paths };
   }
@@ -402,8 +402,7 @@ export class SegmentLog implements PartitionLog, ProducedLog {
       this.#remove(segment);
     }
     const keptPath = `${corrupt.path}${CORRUPT_SUFFIX}`;
-    corrupt.release();
-    this.#files.disk.rename(corrupt.path, keptPath);
+    this.files.rename(corrupt.path, keptPath);
     this.#segments.pop();
     this.#bytes -= corrupt.bytes;
     this.#remove(corrupt);
@@ -483,10 +482,10 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     const last = this.#segments.at(-1);
     if (last?.bytes === 0 && last.baseOffset === baseOffset) return;
     last?.trim();
-    const segment = new Segment(this.#files, this.directory, baseOffset, this.config);
+    const segment = new Segment(this.files, this.directory, baseOffset, this.config);
     this.producers.onRoll(baseOffset);
     // A log without a segment would not know its end after a crash, so the last one stays until the next exists.
-    const minRemaining = this.#files.disk.isPersistent ? 1 : 0;
+    const minRemaining = this.files.isPersistent ? 1 : 0;
     while (this.#isTooLarge() && this.#mayDropOldest(minRemaining)) this.#recycleOldest();
     // The last segment's size is the hint, because the segments of a log are mostly of the same size.
     segment.create(this.#spares.take(), last?.bytes ?? 0);
@@ -550,15 +549,14 @@ export class SegmentLog implements PartitionLog, ProducedLog {
 
   #remove(segment: Segment): void {
     this.#unsynced.delete(segment);
-    segment.release();
     for (const suffix of [LOG_SUFFIX, ...INDEX_SUFFIXES]) {
-      if (suffix === LOG_SUFFIX || segment.isIndexStored) this.#files.disk.remove(segment.pathOf(suffix));
+      if (suffix === LOG_SUFFIX || segment.isIndexStored) this.files.remove(segment.pathOf(suffix));
     }
     this.#directory.markChanged();
   }
 
   async #syncIfPersistent(end: number, sealed: readonly Segment[]): Promise<number> {
-    if (this.#files.disk.isPersistent) return this.#syncTo(end, sealed);
+    if (this.files.isPersistent) return this.#syncTo(end, sealed);
     for (const segment of sealed) segment.syncedBytes = segment.bytes;
     return end;
   }

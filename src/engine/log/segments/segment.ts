@@ -312,8 +312,7 @@ export class Segment {
       this.#files.create(this.path).expect?.(expectedBytes);
       return;
     }
-    this.#files.disk.rename(spare, this.path);
-    this.#files.renamed(spare, this.path);
+    this.#files.rename(spare, this.path);
     this.staleEnd = this.#files.get(this.path).size;
   }
 
@@ -363,9 +362,9 @@ export class Segment {
   }
 
   /** Closes the segment's files, without removing them. */
-  release(): void {
-    this.#files.evict(this.path);
-    this.#closeIndexFiles();
+  close(): void {
+    for (const suffix of [LOG_SUFFIX, INDEX_SUFFIX, TIME_INDEX_SUFFIX])
+      this.#files.close(this.pathOf(suffix));
   }
 
   /**
@@ -380,14 +379,8 @@ export class Segment {
 
   #removeIndexFiles(): void {
     if (!this.isIndexStored) return;
-    this.#closeIndexFiles();
-    for (const suffix of INDEX_SUFFIXES) this.#files.disk.remove(this.pathOf(suffix));
+    for (const suffix of INDEX_SUFFIXES) this.#files.remove(this.pathOf(suffix));
     this.isIndexStored = false;
-  }
-
-  #closeIndexFiles(): void {
-    this.#files.evict(this.pathOf(INDEX_SUFFIX));
-    this.#files.evict(this.pathOf(TIME_INDEX_SUFFIX));
   }
 
   #store(suffix: string, bytes: Buffer): void {

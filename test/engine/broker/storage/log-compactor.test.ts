@@ -12,7 +12,6 @@ import { Replica } from '../../../../src/engine/core/replication/replica.ts';
 import { batchBytes } from '../../../../src/engine/log/batch/record-batch.ts';
 import type { Disk } from '../../../../src/engine/log/files/disk.ts';
 import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
-import { OpenFiles } from '../../../../src/engine/log/files/open-files.ts';
 import type { SegmentLog } from '../../../../src/engine/log/segments/segment-log.ts';
 import { systemClock } from '../../../../src/engine/platform/clock.ts';
 import { BackgroundClient } from '../../../../src/engine/pool/background-client.ts';
@@ -100,7 +99,6 @@ async function benchOn(
   };
   let saves = 0;
   const compactor = new LogCompactor(host, {
-    files: new OpenFiles(disk, 100),
     root: more.background === undefined ? undefined : '/nowhere',
     background: more.background,
     logs,

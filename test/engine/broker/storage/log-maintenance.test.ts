@@ -3,8 +3,6 @@ import * as assert from 'uvu/assert';
 import type { BrokerContext } from '../../../../src/engine/broker/broker-host.ts';
 import type { CorruptSegments } from '../../../../src/engine/broker/storage/corrupt-segments.ts';
 import { LogMaintenance } from '../../../../src/engine/broker/storage/log-maintenance.ts';
-import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
-import { OpenFiles } from '../../../../src/engine/log/files/open-files.ts';
 import { yieldToEventLoop } from '../../../../src/engine/platform/clock.ts';
 import { FakeClock } from '../../coordinator/environment-fixtures.ts';
 
@@ -25,7 +23,6 @@ function maintenanceOf(intervalMs: number, clock: FakeClock): Bench {
     },
   };
   const maintenance = new LogMaintenance(host as unknown as BrokerContext, {
-    files: new OpenFiles(new MemoryDisk(), 10),
     root: undefined,
     background: undefined,
     logs: { handleError: assert.unreachable, sync: async () => undefined },

@@ -81,8 +81,8 @@ async function open(path: string, partition = 0, topicId = TOPIC_ID): Promise<St
   );
   opening.expect(1);
   const found = await opening.open(assignment(partition, true, topicId));
-  const hasOpenedFiles = opening.files.size > 0;
-  opening.files.closeAll();
+  const hasOpenedFiles = opening.disk.size > 0;
+  opening.disk.closeAll();
   return { opening, found, hasOpenedFiles };
 }
 
@@ -196,11 +196,11 @@ for (const [what, touch] of Object.entries(touches)) {
       opening.expect(2);
       if (existsSync(join(path, 't-1'))) {
         await opening.open(assignment(1, true));
-        assert.is(opening.files.size, 0, 'this log is unchanged');
+        assert.is(opening.disk.size, 0, 'this log is unchanged');
       }
       await opening.open(assignment(0, true));
-      assert.ok(opening.files.size > 0);
-      opening.files.closeAll();
+      assert.ok(opening.disk.size > 0);
+      opening.disk.closeAll();
     }));
 }
 

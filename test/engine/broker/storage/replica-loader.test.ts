@@ -19,7 +19,7 @@ async function openMissing(epoch: number, others: Partial<PartitionAssignment>):
     const info = { id: 0, topic: 't', partition: 0, replicas: [1, 2], isr: [1, 2], leader: -1, epoch };
     const topic = { config: topicConfig({}), topicId: 'AAAAAAAAAAAAAAAAAAAAAA' };
     const { opened } = await opening.open({ info, ...topic, isKept: true, ...others });
-    opening.files.closeAll();
+    opening.disk.closeAll();
     assert.is(existsSync(join(path, 't-0')), opened.state === 'online');
     state = opened.state;
   });

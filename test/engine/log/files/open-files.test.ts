@@ -109,8 +109,7 @@ test('a renamed file stays open under its new name, and a replaced one is closed
   disk.makeDirectory('topic-0');
   const file = files.create('topic-0/a');
   files.create('topic-0/b');
-  disk.rename('topic-0/a', 'topic-0/b');
-  files.renamed('topic-0/a', 'topic-0/b');
+  files.rename('topic-0/a', 'topic-0/b');
   assert.is(files.get('topic-0/b'), file);
   assert.is(open.size, 1);
   assert.throws(
@@ -120,26 +119,27 @@ test('a renamed file stays open under its new name, and a replaced one is closed
   assert.is(opened(), 2);
 });
 
-test('forget() closes the file', () => {
+test('removing or renaming a directory closes its files, and no others', () => {
   const { disk, open } = limitedDisk();
   const files = new OpenFiles(disk, 10);
-  for (const directory of ['t', 't2']) disk.makeDirectory(directory);
-  for (const path of ['t/a', 't/b', 't2/a', 'u']) files.create(path);
-  files.evict('u');
-  files.evict('missing');
+  for (const directory of ['t', 't2', 'u']) files.makeDirectory(directory);
+  for (const path of ['t/a', 't/b', 't2/a', 'u/a']) files.create(path).write(0, [Buffer.from('old')]);
+  files.remove('t');
+  files.rename('u', 'v');
   assert.equal(
     [...open].map(({ path }) => path),
-    ['t/a', 't/b', 't2/a'],
+    ['t2/a'],
   );
-  disk.remove('u');
-  const fresh = files.create('u');
-  fresh.write(0, [Buffer.from('new')]);
-  assert.is(fresh.size, 3);
+  for (const directory of ['t', 'u']) {
+    files.makeDirectory(directory);
+    assert.is(files.create(`${directory}/a`).size, 0);
+  }
+  assert.is(files.get('v/a').size, 3);
 });
 
 test('under random calls the limit holds, and each file belongs to its path', () => {
   const name = fc.constantFrom('a', 'b', 'c', 'd', 'e', 'f');
-  const step = fc.tuple(fc.constantFrom('create', 'get', 'forget', 'rename', 'remove'), name, name);
+  const step = fc.tuple(fc.constantFrom('create', 'get', 'close', 'rename', 'remove'), name, name);
   fc.assert(
     fc.property(fc.integer({ min: 1, max: 4 }), fc.array(step, { maxLength: 40 }), (max, steps) => {
       const { disk, open } = limitedDisk();
@@ -152,16 +152,14 @@ test('under random calls the limit holds, and each file belongs to its path', ()
         } else if (action === 'get' && model.has(path)) {
           const file = files.get(path);
           assert.equal([file.path, file.read(0, 9).toString()], [path, model.get(path)]);
-        } else if (action === 'forget') files.evict(path);
+        } else if (action === 'close') files.close(path);
         else if (action === 'rename' && model.has(path)) {
-          disk.rename(path, to);
-          files.renamed(path, to);
+          files.rename(path, to);
           const text = model.get(path) as string;
           model.delete(path);
           model.set(to, text);
         } else if (action === 'remove') {
-          files.evict(path);
-          disk.remove(path);
+          files.remove(path);
           model.delete(path);
         }
         assert.ok(open.size <= max && open.size === files.size);

@@ -238,6 +238,15 @@ test('after a segment was set aside, new records are written to files with the r
   );
 });
 
+test('indexes that recovery has read and then discarded are written again', async () => {
+  const { files } = await closedLog();
+  // The indexes are read to compare this file with the batches. It does not match, so all segments are scanned.
+  const disk = diskOf(new Map([...files, ['leader-epoch-checkpoint', Buffer.from('0\n1\n7 0\n')]]));
+  const { log } = await openTestLog({ disk, recoveryPoint: 900 });
+  await log.close();
+  assert.equal([...filesOf(disk).keys()], [...files.keys()]);
+});
+
 test('a corrupt swap of compaction is reported, and can be set aside', async () => {
   const { files, written } = await closedLog();
   const [name] = [...files.keys()].filter((each) => each.endsWith('.log')).sort();
