@@ -170,6 +170,7 @@ export class Broker implements BrokerHost {
     const commits = new Commits(context, table, logs, peers, (client) =>
       client === appends.client ? appends : this.#connections.get(client),
     );
+    const saveLowered = (): Promise<boolean> => this.logManager.saveLowered();
     const catchUp = new CatchUp(
       context,
       {
@@ -183,12 +184,13 @@ export class Broker implements BrokerHost {
         handleReadError: (replica, error) => this.handleReadError(replica, error),
         validateLeo: (replica) => this.#roles.validateLeo(replica),
         invalidateLeo: (replica) => this.#roles.invalidateLeo(replica),
+        saveLowered,
         saveGaps: (replica) => this.logManager.saveGaps(replica),
         followLogStarts: () => this.logManager.followLogStarts(),
       },
       new Map(data.peers),
     );
-    const corruptSegments = new CorruptSegments(context, logs, catchUp);
+    const corruptSegments = new CorruptSegments(context, logs, catchUp, saveLowered);
     this.logs = logs;
     this.peers = peers;
     this.ring = ring;
@@ -440,7 +442,7 @@ export class Broker implements BrokerHost {
   }
 
   /** Sets a corrupt segment aside, to fetch it from the leader again. This replica must not be in the ISR. */
-  reReplicate(partition: number): SetAsideSegment | undefined {
+  reReplicate(partition: number): Promise<SetAsideSegment | undefined> {
     return this.#corruptSegments.reReplicate(this.replicas[partition]);
   }
 

@@ -297,13 +297,17 @@ export interface PartitionLog {
     endOffset: number,
     budget?: { batches: number },
   ): TimestampedOffset | undefined;
-  /** Drops every batch with records at or above `offset`, so that LEO <= offset afterwards. */
-  truncateTo(offset: number): void;
+  /**
+   * Drops every batch with records at or above `offset`, so that LEO <= offset afterwards. Returns false, and drops
+   * nothing, while a checkpoint says that such a batch is on disk. Call it again once the lowered checkpoints are
+   * written.
+   */
+  truncateTo(offset: number): boolean;
   /**
    * Empties the log and restarts it at `offset`, for a replica whose leader has nothing older. `producers` is
-   * the leader's producer snapshot at that offset.
+   * the leader's producer snapshot at that offset. Returns false like truncateTo().
    */
-  restartAt(offset: number, producers?: Uint8Array): void;
+  restartAt(offset: number, producers?: Uint8Array): boolean;
   /** Moves the start of the log up to `offset`, at most to its end. Batches below may be deleted. */
   deleteBefore(offset: number): void;
   /** Starts a leader epoch at the end of the log. Appending a batch of a newer epoch does this implicitly. */

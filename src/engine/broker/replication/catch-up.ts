@@ -61,6 +61,8 @@ interface CatchUpHost extends FetchServerHost, Pick<BrokerHost, 'serveMessage'> 
   /** Advances the log starts here to those of the leaders, after a leader has deleted records. */
   followLogStarts(): void;
   saveGaps(replica: Replica): Promise<void>;
+  /** Writes the checkpoints that truncations wait for. Resolves to false if logs may no longer change. */
+  saveLowered(): Promise<boolean>;
 }
 
 /**
@@ -96,6 +98,8 @@ export class CatchUp {
   readonly #scheduled = new Set<number>();
   /** The number of consecutive responses with corrupt batches. */
   readonly #corruptResponses = new WeakMap<Replica, number>();
+  /** Replicas that fetch again once their checkpoints are low enough for a truncation. */
+  readonly #deferred = new WeakSet<Replica>();
   /** Maps a leader to a buffer that goes back to it with the next request. */
   readonly #buffers = new Map<number, ArrayBuffer>();
 
@@ -214,6 +218,7 @@ export class CatchUp {
    */
   remove(replica: Replica): void {
     this.#corruptResponses.delete(replica);
+    this.#deferred.delete(replica);
     for (const fetching of this.#fetching.values()) fetching.delete(replica);
   }
 
@@ -323,7 +328,8 @@ export class CatchUp {
     try {
       const wasUnverified = replica.source === 'unverified';
       const step = handleFetchResponse(replica, leader, result);
-      if (step === 'ignore') return 'done';
+      if (step === 'deferred') void this.#defer(replica);
+      if (step === 'ignore' || step === 'deferred') return 'done';
       // Invalidate the published LEO before the log is truncated.
       if (!wasUnverified && replica.source === 'unverified') this.#host.invalidateLeo(replica);
       if (step === 'restarted' || (wasUnverified && replica.source !== 'unverified'))
@@ -346,6 +352,12 @@ export class CatchUp {
       this.#host.handleReadError(replica, error);
       return 'wait';
     }
+  }
+
+  async #defer(replica: Replica): Promise<void> {
+    this.remove(replica);
+    this.#deferred.add(replica);
+    if ((await this.#host.saveLowered()) && this.#deferred.delete(replica)) this.fetch(replica);
   }
 
   /** Backs off after the leader has sent corrupt batches. The other replicas continue meanwhile. */

@@ -19,6 +19,7 @@ import {
 import type { ClosedLog, NamedClosedLog } from '../../log/files/closed-logs.ts';
 import type { Disk } from '../../log/files/disk.ts';
 import { partitionDirectory, partitionOf } from '../../log/files/file-names.ts';
+import type { OffsetRange } from '../../log/segments/segment-log.ts';
 import type { BrokerLogDir } from '../../shared/control-messages.ts';
 
 /**
@@ -33,6 +34,14 @@ const FILES = {
 } as const;
 type TableName = keyof typeof FILES;
 const TABLE_NAMES = Object.keys(FILES) as TableName[];
+
+/** The contents of a table's file. */
+interface Version {
+  readonly table: ReadonlyMap<string, number>;
+  /** Undefined if an earlier run has written it. */
+  readonly text?: string;
+  readonly written?: Promise<void> | undefined;
+}
 
 /** Kafka stores the broker epoch in the clean shutdown marker. Tidemark has none. */
 const BROKER_EPOCH = 0;
@@ -58,8 +67,16 @@ export class BrokerCheckpoints {
   readonly #logDir: BrokerLogDir | undefined;
   /** The description that the last run left of each log, until that log is opened. */
   readonly #closed = new Map<string, NamedClosedLog>();
-  /** The current contents of each file. */
-  readonly #written = new Map<TableName, string>();
+  /** What each file may hold after a power loss: its durable version, and those that are being written. */
+  readonly #versions: Record<TableName, Version[]> = {
+    highWatermarks: [],
+    logStarts: [],
+    recoveryPoints: [],
+    cleanedOffsets: [],
+  };
+  #lastLowering: Promise<void> = Promise.resolve();
+  /** Undefined once it has started. */
+  #nextLowering: Promise<void> | undefined;
   #isRead = false;
   #reading: Promise<void> | undefined;
   #hasRemovals = false;
@@ -112,6 +129,7 @@ export class BrokerCheckpoints {
       const entries = readDecoded(this.#disk, FILES[name], decodeOffsets);
       for (const { topic, partition, offset } of entries ?? [])
         this[name].set(partitionDirectory(topic, partition), offset);
+      this.#versions[name].push({ table: new Map(this[name]) });
       return true;
     } catch (error) {
       if (error instanceof CheckpointError) return false;
@@ -165,14 +183,43 @@ export class BrokerCheckpoints {
     const entries = [...this[name]].map(([directory, offset]) => ({ ...partitionOf(directory), offset }));
     const bytes = encodeOffsets(entries);
     const text = bytes.toString('latin1');
-    if (this.#written.get(name) === text) return;
+    const versions = this.#versions[name];
+    if (versions.at(-1)?.text === text) return versions.at(-1)?.written;
     if (isTemporary) replaceFileNow(this.#disk, FILES[name], bytes);
-    else await replaceFile(this.#disk, FILES[name], bytes);
-    this.#written.set(name, text);
+    const written = isTemporary ? undefined : replaceFile(this.#disk, FILES[name], bytes);
+    const version = { table: new Map(this[name]), text, written };
+    versions.push(version);
+    await written;
+    versions.splice(0, versions.indexOf(version));
   }
 
   async writeAll(): Promise<void> {
     for (const name of TABLE_NAMES) await this.write(name);
+  }
+
+  /**
+   * Lowers the entries of a log that is about to drop batches. Returns whether no file can have higher ones after a
+   * power loss. If one can, the log has to wait for writeLowered().
+   */
+  lower(directory: string, { start, end }: OffsetRange): boolean {
+    const lower = (name: TableName, limit: number): boolean => {
+      const isHigher = (table: Version['table']): boolean => (table.get(directory) ?? 0) > limit;
+      if (isHigher(this[name])) this[name].set(directory, limit);
+      return !this.#versions[name].some(({ table }) => isHigher(table));
+    };
+    return [lower('highWatermarks', end), lower('recoveryPoints', end), lower('logStarts', start)].every(
+      Boolean,
+    );
+  }
+
+  /** Writes the tables. Calls share a write, because thousands of logs may wait at once. */
+  writeLowered(): Promise<void> {
+    this.#nextLowering ??= this.#lastLowering.then(() => {
+      this.#nextLowering = undefined;
+      return this.writeAll();
+    });
+    this.#lastLowering = this.#nextLowering;
+    return this.#lastLowering;
   }
 
   /** Removes the entries of a log that was deleted or replaced. */

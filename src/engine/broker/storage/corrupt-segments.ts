@@ -47,6 +47,7 @@ export class CorruptSegments {
   readonly #context: BrokerContext;
   readonly #logs: Pick<DurableLogs, 'handleError' | 'republish'>;
   readonly #catchUp: Pick<CatchUp, 'follow'>;
+  readonly #saveLowered: () => Promise<boolean>;
   readonly #known = new WeakSet<Segment>();
   /** Maps a partition id to its corrupt segment with the lowest offsets, until that is re-replicated. */
   readonly #first = new Map<number, Segment>();
@@ -55,10 +56,12 @@ export class CorruptSegments {
     context: BrokerContext,
     logs: Pick<DurableLogs, 'handleError' | 'republish'>,
     catchUp: Pick<CatchUp, 'follow'>,
+    saveLowered: () => Promise<boolean>,
   ) {
     this.#context = context;
     this.#logs = logs;
     this.#catchUp = catchUp;
+    this.#saveLowered = saveLowered;
   }
 
   /**
@@ -136,7 +139,7 @@ export class CorruptSegments {
    * The follower fetches all of them again. Returns undefined if the segment is already gone; the follower
    * still catches up and rejoins the ISR.
    */
-  reReplicate(replica: Replica | undefined): SetAsideSegment | undefined {
+  async reReplicate(replica: Replica | undefined): Promise<SetAsideSegment | undefined> {
     if (replica === undefined || replica.state !== 'online' || replica.isLeader) return undefined;
     const { replicas, isr } = replica.info;
     if (isr.includes(this.#context.id)) return undefined;
@@ -148,24 +151,26 @@ export class CorruptSegments {
       if (segment !== undefined) this.#known.delete(segment);
       return undefined;
     }
-    let setAside: SetAsideSegment | undefined;
+    let setAside: SetAsideSegment | 'deferred' | undefined;
     try {
       setAside = this.#setAside(replica);
     } catch (error) {
       this.#logs.handleError(error);
       return undefined;
     }
+    if (setAside === 'deferred') return (await this.#saveLowered()) ? this.reReplicate(replica) : undefined;
     this.#catchUp.follow(replica);
     return setAside;
   }
 
-  #setAside(replica: Replica): SetAsideSegment | undefined {
+  #setAside(replica: Replica): SetAsideSegment | 'deferred' | undefined {
     const segment = this.#firstCorrupt(replica);
     const log = segmentLogOf(replica);
     if (segment === undefined || log === undefined) return undefined;
-    this.#first.delete(replica.id);
     const { bytes, baseOffset: fromOffset } = segment;
     const file = log.setAside(segment);
+    if (file === undefined) return 'deferred';
+    this.#first.delete(replica.id);
     replica.hwm = Math.min(replica.hwm, log.leo);
     this.#logs.republish(replica);
     return { file, bytes, fromOffset };

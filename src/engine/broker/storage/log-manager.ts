@@ -216,6 +216,13 @@ export class LogManager {
     await this.#loader.checkpoints.writeRemovals().catch((error) => this.#handleError(error));
   }
 
+  /** Writes the checkpoints that truncations wait for. Resolves to false if logs may no longer change. */
+  async saveLowered(): Promise<boolean> {
+    if (this.#state === 'open')
+      await this.#loader.checkpoints.writeLowered().catch((error) => this.#handleError(error));
+    return this.#state === 'open';
+  }
+
   /**
    * Checkpoints the HWM of a synced follower that has copied a gap between two segments from a compacted log.
    * Above that checkpoint, recovery would take the gap for lost batches.
@@ -427,6 +434,7 @@ export class LogManager {
       highWatermarks.set(directory, Math.min(replica.hwm, end));
       if (start > 0) logStarts.set(directory, start);
       if (isCompacted(log.config)) cleanedOffsets.set(directory, log.cleanedTo);
+      if (log.checkpointLimit !== undefined) this.#loader.checkpoints.lower(directory, log.checkpointLimit);
     }
   }
 

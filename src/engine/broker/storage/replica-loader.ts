@@ -11,7 +11,7 @@ import {
   readDecoded,
   replaceFileNow,
 } from '../../log/files/checkpoint-files.ts';
-import { partitionDirectory } from '../../log/files/file-names.ts';
+import { baseOffsetsIn, LOG_SUFFIX, partitionDirectory } from '../../log/files/file-names.ts';
 import { OpenFiles } from '../../log/files/open-files.ts';
 import { keepsCorruptBatches, knownEnd, newLog, resumeLog } from '../../log/recovery/known-log.ts';
 import type { LogCorruption, RecoveryCut } from '../../log/recovery/open-log.ts';
@@ -196,10 +196,10 @@ export class ReplicaLoader {
     let cuts: RecoveryCut[] = [];
     if (corruption === undefined) await this.#moveStrayAside(directory);
     else {
-      cuts = (await import('../../log/recovery/open-log.ts')).setAside(this.disk, directory, corruption);
-      // The log now ends before the corruption. With a higher recovery point it would count as corrupt again.
-      const { recoveryPoints } = this.checkpoints;
-      recoveryPoints.set(directory, Math.min(recoveryPoints.get(directory) ?? 0, corruption.baseOffset));
+      const { setAside } = await import('../../log/recovery/open-log.ts');
+      const bases = baseOffsetsIn(this.disk.list(directory), LOG_SUFFIX);
+      await this.#lowerCheckpoints(directory, bases.findLast((base) => base < corruption.baseOffset) ?? 0);
+      cuts = setAside(this.disk, directory, corruption);
     }
     const result = await this.#openLog(assignment, directory, cuts);
     if (result.replica !== undefined) this.#writeTopicId(result.replica, assignment.topicId);
@@ -262,6 +262,12 @@ export class ReplicaLoader {
     if (hasDirectory(this.disk, directory))
       this.disk.rename(directory, `${this.environment.newUuid()}-stray`);
     this.checkpoints.remove(directory);
+    await this.#lowerCheckpoints(directory, 0, 0);
+  }
+
+  /** Does for the files of a log that is not open what an open log does before it is truncated. */
+  async #lowerCheckpoints(directory: string, end: number, start = Number.POSITIVE_INFINITY): Promise<void> {
+    if (!this.checkpoints.lower(directory, { start, end })) await this.checkpoints.writeLowered();
   }
 
   /** Loads the recovery code lazily: a start after a clean shutdown does not need it. */
@@ -313,6 +319,7 @@ export class ReplicaLoader {
     cuts: readonly RecoveryCut[] = [],
   ): Promise<OpenResult> {
     const { isClean, cleanedOffsets } = this.checkpoints;
+    log.lowerCheckpoints = (limit) => this.checkpoints.lower(log.directory, limit);
     // After an unclean shutdown the log may have been truncated and rewritten below its cleaner checkpoint.
     if (isClean) log.cleanedTo = Math.min(cleanedOffsets.get(log.directory) ?? 0, log.leo);
     // Data that a killed process has written may still be in the page cache only, and is about to count as

@@ -43,9 +43,10 @@ export interface LogResponse extends ReplicaFetchResponse {
 /**
  * What to do after a response. 'ignore': it is stale. 'wait': back off, since the response would be the same
  * now. 'refetch': fetch again, as the log may have been truncated. 'restarted': the log was emptied and
- * starts elsewhere. 'append': append the leader's batches.
+ * starts elsewhere. 'deferred': fetch again once the checkpoints allow the truncation. 'append': append the
+ * leader's batches.
  */
-export type FollowerStep = 'ignore' | 'wait' | 'refetch' | 'restarted' | 'append';
+export type FollowerStep = 'ignore' | 'wait' | 'refetch' | 'restarted' | 'deferred' | 'append';
 
 /**
  * Truncates the log as far as necessary, by epoch and never by HWM (KIP-101, KIP-279). Once `source` is no
@@ -60,8 +61,7 @@ export function handleFetchResponse(replica: Replica, leader: number, response: 
       replica.source = 'log';
       return 'append';
     case 'DIVERGED':
-      truncateToEpoch(replica, response.epochEnd as EpochEnd);
-      return 'refetch';
+      return truncateToEpoch(replica, response.epochEnd as EpochEnd);
     case 'OFFSET_OUT_OF_RANGE':
       // The leader's log ends earlier. The next fetch finds the common prefix by epoch. An empty log has
       // none.
@@ -72,7 +72,7 @@ export function handleFetchResponse(replica: Replica, leader: number, response: 
       }
       // The leader has deleted what this replica needs, or this log is empty: restart at the leader's log
       // start.
-      log.restartAt(response.logStart, response.producers);
+      if (!log.restartAt(response.logStart, response.producers)) return 'deferred';
       replica.hwm = Math.min(replica.hwm, response.logStart);
       replica.source = 'log';
       return 'restarted';
@@ -82,16 +82,17 @@ export function handleFetchResponse(replica: Replica, leader: number, response: 
 }
 
 /** Truncates to the earlier of the epoch's ends in the two logs. They agree at most up to there. */
-function truncateToEpoch(replica: Replica, theirs: EpochEnd): void {
+function truncateToEpoch(replica: Replica, theirs: EpochEnd): FollowerStep {
   const { log } = replica;
   const { leo, lastEpoch } = log;
   const ours = log.endOfEpoch(theirs.epoch);
-  log.truncateTo(Math.max(log.logStart, Math.min(theirs.endOffset, ours.endOffset)));
+  if (!log.truncateTo(Math.max(log.logStart, Math.min(theirs.endOffset, ours.endOffset)))) return 'deferred';
   replica.onTruncated();
   replica.hwm = Math.min(replica.hwm, log.leo);
   // Nothing was truncated: the latest epoch here has no batch, and both logs know the epochs of all other
   // batches.
   if (log.leo === leo && log.lastEpoch === lastEpoch) replica.source = 'log';
+  return 'refetch';
 }
 
 /** Classifies a batch in the leader's ring. 'unfit' means that it does not continue this log. */

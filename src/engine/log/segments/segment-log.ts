@@ -47,6 +47,12 @@ export class SegmentLog implements PartitionLog, ProducedLog {
    * it.
    */
   cleanedTo = 0;
+  /**
+   * Lowers the log's checkpoints to these offsets, and returns whether that is durable. Recovery takes a missing
+   * batch below a checkpoint for corruption, so the log drops batches from its end only once this returns true.
+   */
+  lowerCheckpoints: (limit: OffsetRange) => boolean = () => true;
+  #checkpointLimit: OffsetRange | undefined;
 
   readonly #staged = new StagedBatches();
   readonly #spares: SpareFiles;
@@ -85,7 +91,7 @@ export class SegmentLog implements PartitionLog, ProducedLog {
         if (name === EPOCHS_FILE || name === PARTITION_METADATA_FILE) this.markWritten(name);
     for (const segment of state.segments) {
       this.#bytes += segment.bytes;
-      if (segment.syncedBytes < segment.bytes) this.#unsynced.add(segment);
+      if (!segment.isSynced) this.#unsynced.add(segment);
     }
   }
 
@@ -125,6 +131,11 @@ export class SegmentLog implements PartitionLog, ProducedLog {
    */
   get synced(): Readonly<OffsetRange> {
     return this.files.isPersistent ? this.#synced : { start: this.#logStart, end: this.#written };
+  }
+
+  /** Set while a truncation waits for lower checkpoints, which must not rise again meanwhile. */
+  get checkpointLimit(): Readonly<OffsetRange> | undefined {
+    return this.#checkpointLimit;
   }
 
   get isSynced(): boolean {
@@ -170,6 +181,7 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     const { bytes } = staged;
     if (bytes === 0) return true;
     this.#spares.check();
+    this.#checkpointLimit = undefined;
     const segment = this.#segments.at(-1) as Segment;
     let isWritten = false;
     try {
@@ -225,13 +237,14 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     return firstRecordSince(this.#segments, timestamp, this.#logStart, end, budget);
   }
 
-  truncateTo(offset: number): void {
+  truncateTo(offset: number): boolean {
     this.#unstage();
     // An epoch without a batch is removed too: the next batch may belong to another one.
     if (this.#leo <= offset) {
       this.#truncateEpochs(offset);
-      return;
+      return true;
     }
+    if (!this.#mayTruncate({ start: offset, end: this.#keptEnd(offset) })) return false;
     while (this.#segments.length > 0) {
       const segment = this.#segments.at(-1) as Segment;
       const { bytes } = segment;
@@ -251,10 +264,12 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     this.#setEnd(last === undefined ? offset : last.nextOffset);
     this.#logStart = Math.min(this.#logStart, this.#leo);
     this.#truncateEpochs(this.#leo);
+    return true;
   }
 
-  restartAt(offset: number, producers?: Uint8Array): void {
+  restartAt(offset: number, producers?: Uint8Array): boolean {
     this.#unstage();
+    if (!this.#mayTruncate({ start: offset, end: 0 })) return false;
     for (const segment of this.#segments) this.#remove(segment);
     this.#segments.length = 0;
     this.#bytes = 0;
@@ -265,6 +280,7 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     this.producers.onRestarted(offset, producers);
     this.#epochs.truncateTo(0);
     this.#writeEpochs();
+    return true;
   }
 
   beginEpoch(epoch: number): void {
@@ -360,6 +376,7 @@ export class SegmentLog implements PartitionLog, ProducedLog {
   /** Syncs everything, with indexes, and trims the files, so that the next start has nothing to do. */
   async close(): Promise<ClosedLog> {
     this.flush();
+    this.#checkpointLimit = undefined;
     if (this.#areEpochsUnwritten) this.#writeEpochs();
     for (const segment of this.#segments) {
       segment.trim();
@@ -393,10 +410,13 @@ export class SegmentLog implements PartitionLog, ProducedLog {
   /**
    * Truncates the log to the start of a corrupt segment. That segment's file is kept under another name,
    * which is returned. Later segments are removed first, so that a crash never leaves a gap in the log.
+   * Returns undefined where truncateTo() returns false.
    */
-  setAside(corrupt: Segment): string {
+  setAside(corrupt: Segment): string | undefined {
     this.#unstage();
     const index = this.#segments.indexOf(corrupt);
+    const end = this.#segments[index - 1]?.baseOffset ?? 0;
+    if (!this.#mayTruncate({ start: this.#logStart, end })) return undefined;
     for (const segment of this.#segments.splice(index + 1).reverse()) {
       this.#bytes -= segment.bytes;
       this.#remove(segment);
@@ -433,6 +453,21 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     this.#leo = this.#written;
   }
 
+  #mayTruncate(limit: OffsetRange): boolean {
+    const isLowered = this.lowerCheckpoints(limit);
+    this.#checkpointLimit = isLowered ? undefined : limit;
+    return isLowered;
+  }
+
+  /** Returns an offset that the files still reach after a truncation to `offset`: usually that offset itself. */
+  #keptEnd(offset: number): number {
+    const last = this.#segments.findLast(({ baseOffset }) => baseOffset < offset);
+    const batch = last?.find(offset - 1);
+    return batch !== undefined && nextOffset(batch.bytes, batch.at) === offset
+      ? offset
+      : (last?.baseOffset ?? 0);
+  }
+
   #setEnd(offset: number): void {
     // In memory, spare files still have the names of their segments, and new segments may now get the same
     // ones.
@@ -455,6 +490,7 @@ export class SegmentLog implements PartitionLog, ProducedLog {
   #beginEpoch(epoch: number, startOffset: number): void {
     this.#epochs.assign(epoch, startOffset);
     this.#areEpochsUnwritten = true;
+    this.#checkpointLimit = undefined;
   }
 
   #writeEpochs(): void {
@@ -557,7 +593,7 @@ export class SegmentLog implements PartitionLog, ProducedLog {
 
   async #syncIfPersistent(end: number, sealed: readonly Segment[]): Promise<number> {
     if (this.files.isPersistent) return this.#syncTo(end, sealed);
-    for (const segment of sealed) segment.syncedBytes = segment.bytes;
+    for (const segment of sealed) segment.markSynced();
     return end;
   }
 
@@ -578,11 +614,11 @@ export class SegmentLog implements PartitionLog, ProducedLog {
   async #syncAll(segments: readonly Segment[]): Promise<void> {
     await Promise.all([this.producers.sync(), ...segments.map((segment) => segment.sync())]);
     await this.#directory.sync();
-    for (const segment of segments) if (segment.syncedBytes >= segment.bytes) this.#unsynced.delete(segment);
+    for (const segment of segments) if (segment.isSynced) this.#unsynced.delete(segment);
   }
 }
 
-interface OffsetRange {
+export interface OffsetRange {
   start: number;
   end: number;
 }

@@ -82,8 +82,6 @@ export class Segment {
   nextOffset: number;
   /** The file may hold older bytes up to this position. */
   staleEnd = 0;
-  /** Everything up to this position is durable. */
-  syncedBytes = 0;
   /** Whether the two index files are on the disk, so that the index in memory can be dropped. */
   isIndexStored = false;
   /**
@@ -99,7 +97,10 @@ export class Segment {
   #firstTimestamp: number | undefined;
   /** The largest timestamp. It is kept when the index is dropped from memory. */
   #maxTimestamp: number | undefined;
+  /** Everything up to this position is durable. */
+  #syncedBytes = 0;
   #truncations = 0;
+  #syncedTruncations = 0;
   /** The offset where the last read ended. Most reads continue there. */
   #readNext = -1;
   #readEnd = 0;
@@ -118,8 +119,13 @@ export class Segment {
     return `${this.#directory}/${segmentFile(this.baseOffset, suffix)}`;
   }
 
+  /** Whether a power loss would neither take batches from the file, nor bring truncated ones back. */
+  get isSynced(): boolean {
+    return this.#syncedBytes >= this.bytes && this.#syncedTruncations === this.#truncations;
+  }
+
   get isStored(): boolean {
-    return this.syncedBytes >= this.bytes && this.isIndexStored;
+    return this.isSynced && this.isIndexStored;
   }
 
   get isIndexLoaded(): boolean {
@@ -258,7 +264,7 @@ export class Segment {
   /** Loads a whole file without a scan. Throws a CorruptSegmentError if it cannot find the last batch. */
   adopt(fileBytes: number, isIndexStored: boolean, next: number | undefined): void {
     this.bytes = fileBytes;
-    this.syncedBytes = fileBytes;
+    this.#syncedBytes = fileBytes;
     this.isIndexStored = isIndexStored;
     this.nextOffset = next ?? this.#endOffset();
   }
@@ -292,7 +298,7 @@ export class Segment {
     this.#index = this.#buildIndex(position);
     this.staleEnd = Math.max(this.staleEnd, this.bytes);
     this.bytes = position;
-    this.syncedBytes = Math.min(this.syncedBytes, position);
+    this.#syncedBytes = Math.min(this.#syncedBytes, position);
     this.trim();
     this.nextOffset = this.#endOffset();
     this.#firstTimestamp = undefined;
@@ -343,7 +349,12 @@ export class Segment {
       throw error;
     }
     // After a truncation `bytes` may cover batches that were written after the sync began.
-    if (truncations === this.#truncations) this.syncedBytes = Math.max(this.syncedBytes, bytes);
+    if (truncations === this.#truncations) this.markSynced(bytes);
+  }
+
+  markSynced(bytes = this.bytes): void {
+    this.#syncedBytes = Math.max(this.#syncedBytes, bytes);
+    this.#syncedTruncations = this.#truncations;
   }
 
   /**
@@ -354,7 +365,7 @@ export class Segment {
     try {
       const file = this.#files.get(this.path);
       const end = Math.min(file.size, this.bytes + END_MARK.length);
-      for (let at = this.syncedBytes; at < end; at += MAX_SEARCH_BYTES)
+      for (let at = this.#syncedBytes; at < end; at += MAX_SEARCH_BYTES)
         file.write(at, [Buffer.from(file.read(at, Math.min(MAX_SEARCH_BYTES, end - at)))]);
     } catch {
       // The failed sync is the error to report.

@@ -22,17 +22,17 @@ test('a corrupt segment is set aside once, and only at a follower that has left 
     };
     for (const id of [1, 2]) {
       report(id);
-      assert.is(brokers.get(id).reReplicate(0), undefined);
+      assert.is(await brokers.get(id).reReplicate(0), undefined);
     }
     const follower = brokers.get(2);
     await follower.applyLeaderAndIsr([{ ...info, replicas: [1], isr: [1] }]);
-    assert.is(follower.reReplicate(0), undefined);
+    assert.is(await follower.reReplicate(0), undefined);
     // The replica has moved away and back, so its corruption is reported again.
     await follower.applyLeaderAndIsr([{ ...info, isr: [1] }]);
     report(2);
     assert.is(brokers.counters(2).damagedSegments, 2);
-    assert.is(follower.reReplicate(0)?.fromOffset, 0);
-    assert.is(follower.reReplicate(0), undefined);
+    assert.is((await follower.reReplicate(0))?.fromOffset, 0);
+    assert.is(await follower.reReplicate(0), undefined);
     await brokers.settle();
     assert.ok(brokers.isEqual(0));
   });

@@ -104,7 +104,7 @@ async function benchOn(
     logs,
     peers: { refreshHwm: () => {} },
     settings,
-    corruptSegments: new CorruptSegments(host, logs, { follow: () => {} }),
+    corruptSegments: new CorruptSegments(host, logs, { follow: () => {} }, async () => true),
     saveCleaned: async () => {
       saves += 1;
     },

@@ -191,6 +191,25 @@ test('after a power cut at any operation a log has everything synced', async () 
   }
 });
 
+test('a truncation during a sync is made durable by the next one, although the log has rolled since', async () => {
+  const disk = new FaultyDisk();
+  const { log } = await openTestLog({ disk });
+  fill(log, 3, { records: 1, valueBytes: 3_000 });
+  await log.sync();
+  fill(log, 1, { records: 1, valueBytes: 3_000 });
+  disk.holdSyncs();
+  const sync = log.sync();
+  log.truncateTo(2);
+  disk.releaseSyncs();
+  await sync;
+  fill(log, 1, { records: 1, valueBytes: 15_000, epoch: 1 });
+  assert.is(await log.sync(), 3);
+  for (let crash = 0; crash < 20; crash++) {
+    const after = await openTestLog({ disk: disk.crash(), syncedEnd: 3 });
+    assert.ok(readAll(after.log).equals(readAll(log)));
+  }
+});
+
 test('a spare file of a killed process is not overwritten before its name is synced', async () => {
   const disk = new FaultyDisk();
   const { log } = await openTestLog({ disk, config: { ...CONFIG, 'retention.bytes': 0 } });

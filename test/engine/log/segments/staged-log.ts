@@ -125,14 +125,16 @@ export class StagedLog implements PartitionLog {
     return this.disk.offsetForTimestamp(timestamp, endOffset);
   }
 
-  truncateTo(offset: number): void {
+  truncateTo(offset: number): boolean {
     this.disk.truncateTo(offset);
     this.#unstage();
+    return true;
   }
 
-  restartAt(offset: number, producers?: Uint8Array): void {
+  restartAt(offset: number, producers?: Uint8Array): boolean {
     this.disk.restartAt(offset, producers);
     this.#unstage();
+    return true;
   }
 
   deleteBefore(offset: number): void {

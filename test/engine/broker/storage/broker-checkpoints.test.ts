@@ -1,0 +1,136 @@
+// A follower drops batches that its checkpoints vouch for, and its disk is cut or killed at every operation.
+import { test } from 'uvu';
+import * as assert from 'uvu/assert';
+import { BrokerCheckpoints } from '../../../../src/engine/broker/storage/broker-checkpoints.ts';
+import { ReplicaLoader, segmentLogOf } from '../../../../src/engine/broker/storage/replica-loader.ts';
+import { topicConfig } from '../../../../src/engine/common/config.ts';
+import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
+import { CorruptSegmentError } from '../../../../src/engine/log/segments/segment.ts';
+import type { SegmentLog } from '../../../../src/engine/log/segments/segment-log.ts';
+import { threadEnvironment } from '../../coordinator/environment-fixtures.ts';
+import { FaultyDisk } from '../../log/files/faulty-disk.ts';
+import { type Brokers, withBrokers } from '../broker-fixtures.ts';
+
+const logDir = { path: '/none', isTemporary: false };
+const info = { id: 0, topic: 't', partition: 0, replicas: [1, 2], isr: [1, 2], leader: 1, epoch: 0 };
+const config = topicConfig({ 'segment.bytes': 16_384, 'retention.bytes': -1 });
+const assignment = { info, topicId: 'A'.repeat(22), config, isKept: false };
+/** These fill five segments. */
+const BATCHES = 20;
+
+function append(brokers: Brokers, batches: number): void {
+  for (let n = 0; n < batches; n++) brokers.append(0, 1, 4_000);
+}
+
+function logOf(brokers: Brokers, id: number): SegmentLog {
+  return segmentLogOf(brokers.replica(id, 0)) as SegmentLog;
+}
+
+/** Broker 1 changes its log, and then leads in the next epoch. */
+async function lead(brokers: Brokers, change: (log: SegmentLog) => void): Promise<void> {
+  const next = { ...info, isr: [1], epoch: 1 };
+  await brokers.get(2).applyLeaderAndIsr([{ ...next, leader: -1 }]);
+  change(logOf(brokers, 1));
+  brokers.replica(1, 0).onTruncated();
+  brokers.replica(1, 0).hwm = 0;
+  brokers.get(1).lead([{ info: next, followers: [] }]);
+  append(brokers, 2);
+  await brokers.get(2).applyLeaderAndIsr([next]);
+}
+
+const truncations: Record<string, (brokers: Brokers) => Promise<unknown>> = {
+  'is truncated across segments': (brokers) => lead(brokers, (log) => log.truncateTo(6)),
+  'is truncated to nothing': (brokers) => lead(brokers, (log) => log.truncateTo(0)),
+  'restarts at a later offset': (brokers) => lead(brokers, (log) => log.restartAt(100)),
+  'sets a segment aside': async (brokers) => {
+    const follower = brokers.get(2);
+    const error = new CorruptSegmentError(logOf(brokers, 2).segments[1].path, 0, 'A bit has flipped.');
+    follower.handleReadError(brokers.replica(2, 0), error);
+    await follower.applyLeaderAndIsr([{ ...info, isr: [1] }]);
+    assert.is((await follower.reReplicate(0))?.fromOffset, 4);
+  },
+};
+
+function loaderOf(disk: FaultyDisk): ReplicaLoader {
+  const environment = { ...threadEnvironment, openDisk: () => disk };
+  return new ReplicaLoader({ id: 2, durability: 'os', logDir }, environment, () => {}, undefined);
+}
+
+const kept = { ...assignment, info: { ...info, leader: -1, epoch: 1 }, isKept: true };
+
+for (const [what, truncate] of Object.entries(truncations)) {
+  test(`a log that ${what} never looks corrupt after a crash`, async () => {
+    const left: FaultyDisk[] = [];
+    let isWatched = false;
+    const disk: FaultyDisk = new FaultyDisk({
+      observe: (kind) => {
+        if (isWatched && kind !== 'read' && kind !== 'list')
+          left.push(disk.kill(), disk.crash(), disk.crash());
+      },
+    });
+    // The leader has no checkpoints, so that the test can change its log at once.
+    const options = {
+      logDirOf: (id: number) => ({ ...logDir, isTemporary: id === 1 }),
+      diskOf: (id: number) => (id === 1 ? new MemoryDisk() : disk),
+    };
+    await withBrokers({ durability: 'os', ringCapacity: 1 << 18, ...options }, async (brokers) => {
+      for (const id of [1, 2]) await brokers.get(id).assign([assignment], new Map());
+      append(brokers, BATCHES);
+      await brokers.settle();
+      await logOf(brokers, 2).store();
+      await brokers.keepHouse();
+      isWatched = true;
+      await truncate(brokers);
+      await brokers.settle();
+      await brokers.keepHouse();
+      isWatched = false;
+      assert.ok(brokers.isEqual(0));
+    });
+    for (const after of left) assert.is((await loaderOf(after).open(kept)).opened.error, undefined);
+    const { opened } = await loaderOf(disk.crash()).open(kept);
+    assert.is(opened.hwm, opened.leo, 'the checkpoints rise again');
+  });
+}
+
+test('a log whose corrupt segment was set aside at a start does not look corrupt at the next one', async () => {
+  const disk = new FaultyDisk();
+  await withBrokers(
+    { count: 1, durability: 'os', logDirOf: () => logDir, diskOf: () => disk },
+    async (brokers) => {
+      await brokers.get(1).assign([{ ...assignment, info: { ...info, replicas: [1], isr: [1] } }], new Map());
+      append(brokers, BATCHES);
+      await brokers.settle();
+      await logOf(brokers, 1).store();
+      await brokers.keepHouse();
+    },
+  );
+  const restarted = disk.kill();
+  restarted.remove('t-0/00000000000000000016.log');
+  restarted.remove('t-0/00000000000000000012.log');
+  const loader = loaderOf(restarted);
+  assert.is((await loader.open(kept)).opened.state, 'damaged');
+  assert.is((await loader.repair(0)).opened.leo, 8);
+  assert.is((await loaderOf(restarted.kill()).open(kept)).opened.error, undefined);
+});
+
+test('a checkpoint that is being written counts as high, even if the durable one is low', async () => {
+  const disk = new FaultyDisk();
+  const checkpoints = new BrokerCheckpoints(disk, logDir);
+  await checkpoints.read();
+  checkpoints.highWatermarks.set('t-0', 5);
+  await checkpoints.writeAll();
+  disk.holdSyncs();
+  checkpoints.highWatermarks.set('t-0', 9);
+  void checkpoints.write('highWatermarks');
+  const limit = { start: 0, end: 5 };
+  assert.is(checkpoints.lower('t-0', limit), false);
+  const lowered = checkpoints.writeLowered();
+  disk.releaseSyncs();
+  await lowered;
+  assert.is(checkpoints.lower('t-0', limit), true);
+  const next = new BrokerCheckpoints(disk.crash(), logDir);
+  await next.read();
+  assert.is(next.highWatermarks.get('t-0'), 5);
+});
+
+test.run();
