@@ -123,8 +123,9 @@ export function setAside(disk: Disk, directory: string, corruption: LogCorruptio
     disk.rename(file, `${file}${CORRUPT_SUFFIX}`);
     return [{ file, position: 0, bytes, fromOffset, action: 'set aside', reason }];
   }
-  for (const base of baseOffsetsIn(disk.list(directory), LOG_SUFFIX)) {
-    if (base < corruption.baseOffset) continue;
+  // The last segment goes first, so that a crash leaves neither a gap nor a log that starts later.
+  for (const base of baseOffsetsIn(disk.list(directory), LOG_SUFFIX).reverse()) {
+    if (base < corruption.baseOffset) break;
     const file = `${directory}/${segmentFile(base, LOG_SUFFIX)}`;
     const bytes = sizeOf(disk, file);
     const isCorrupt = base === corruption.baseOffset;
@@ -133,7 +134,7 @@ export function setAside(disk: Disk, directory: string, corruption: LogCorruptio
       disk.remove(`${directory}/${segmentFile(base, suffix)}`);
     const action = isCorrupt ? 'set aside' : 'removed';
     const reason = isCorrupt ? corruption.message : 'It follows a corrupt segment.';
-    cuts.push({ file, position: 0, bytes, fromOffset: base, action, reason });
+    cuts.unshift({ file, position: 0, bytes, fromOffset: base, action, reason });
   }
   return cuts;
 }

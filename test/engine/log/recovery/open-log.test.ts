@@ -6,6 +6,7 @@ import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
 import { OpenFiles } from '../../../../src/engine/log/files/open-files.ts';
 import { openLog, setAside } from '../../../../src/engine/log/recovery/open-log.ts';
 import { isQuick } from '../../../tools/quick.ts';
+import { FaultyDisk } from '../files/faulty-disk.ts';
 import {
   append,
   batchAt,
@@ -236,6 +237,18 @@ test('after a segment was set aside, new records are written to files with the r
     filesOf(disk).get(`${names[1]}.damaged`)?.equals(corrupted),
     'the corrupt bytes are kept as they were',
   );
+});
+
+test('a crash while the first segment is set aside does not leave a log that starts later', async () => {
+  const left: FaultyDisk[] = [];
+  let isWatched = false;
+  const disk: FaultyDisk = new FaultyDisk({ observe: () => isWatched && left.push(disk.kill()) });
+  fill((await openTestLog({ disk })).log, 300);
+  disk.flipBit(`${DIRECTORY}/${segmentFiles(disk)[0]}`, 8_000);
+  const { corruption } = await tryOpen({ disk });
+  isWatched = true;
+  setAside(disk, DIRECTORY, corruption as NonNullable<typeof corruption>);
+  for (const after of left) assert.is((await tryOpen({ disk: after })).log?.logStart ?? 0, 0);
 });
 
 test('indexes that recovery has read and then discarded are written again', async () => {
