@@ -154,8 +154,8 @@ export const plantedFaults: readonly PlantedFault[] = [
     name: 'a conflicting entry is not truncated from the files',
     seed: 3,
     module: 'engine/log/quorum-store',
-    find: 'log.truncateTo(truncateFrom);',
-    replace: 'log.truncateTo(truncateFrom + 1);',
+    find: 'this.#truncate(truncateFrom);',
+    replace: 'this.#truncate(truncateFrom + 1);',
   },
 ];
 

@@ -179,7 +179,7 @@ export class QuorumStore {
     if (snapshot !== undefined && isOwn && mayLoseUrgent) await log.sync();
     if (snapshot !== undefined) await this.#storeSnapshot(snapshot, isOwn);
     if (restartAt !== undefined) log.restartAt(restartAt);
-    if (truncateFrom !== undefined) log.truncateTo(truncateFrom);
+    if (truncateFrom !== undefined) await this.#truncate(truncateFrom);
     for (const { index, term, kind, data } of entries) {
       const key = `${kind} ${term} ${log.synced.end}`;
       const batch = encodeBatch(index, term, [[key, data]], this.#settings.wallClockMs());
@@ -212,6 +212,18 @@ export class QuorumStore {
   /** Closes the files without writing anything. */
   release(): void {
     this.#files.closeAll();
+  }
+
+  /**
+   * Drops one entry at a time, and syncs. An entry says that those before it were synced, so one that survived a power
+   * loss beyond a gap would make the log look corrupt. Only the few uncommitted entries are ever dropped.
+   */
+  async #truncate(from: number): Promise<void> {
+    const log = this.#log;
+    do {
+      log.truncateTo(Math.max(from, log.leo - 1));
+      if (this.#settings.isDurable) await log.sync();
+    } while (log.leo > from);
   }
 
   async #writeState(stored: StoredState): Promise<void> {

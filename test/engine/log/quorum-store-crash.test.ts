@@ -59,6 +59,22 @@ test('after a power cut during a new term the files can be opened repeatedly', a
   assert.ok(kept > 0, 'some of them have kept the entry');
 });
 
+test('after a power cut during a truncation across segments the log is one that the voter had', async () => {
+  const left: FaultyDisk[] = [];
+  let isWatched = false;
+  const disk: FaultyDisk = new FaultyDisk({
+    observe: (kind) => isWatched && kind !== 'read' && left.push(disk.crash(), disk.crash()),
+  });
+  const settings = { clusterId: 'test', self, isDurable: true, wallClockMs: () => 0, segmentBytes: 16_384 };
+  const store = await QuorumStore.open(disk, settings);
+  for (const entry of entriesOf(1, 1, 6))
+    await store.persist(persistOf({ entries: [{ ...entry, data: Buffer.alloc(4_000, 1) }] }));
+  isWatched = true;
+  await store.persist(persistOf({ hardState: undefined, truncateFrom: 2, entries: entriesOf(2, 2, 3) }));
+  for (const after of left)
+    assert.match(describe((await open(after)).state), /^snapshot 0, 1\/1(( \d\/1)*|( \d\/2)*)$/);
+});
+
 test('a hole among unsynced entries ends the log, and one in a synced entry is corruption', async () => {
   const disk = new FaultyDisk();
   const store = await open(disk);
