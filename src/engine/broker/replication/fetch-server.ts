@@ -149,8 +149,10 @@ export class FetchServer {
     const replica = this.#context.replicas[id];
     const response = { id, epoch, leo, ...handleReplicaFetch(replica, fetch) };
     const isOutOfRange = response.error === 'OFFSET_OUT_OF_RANGE';
+    const hasNoCommonEpoch = response.epochEnd?.epoch === -1;
     // An empty log starts over too, because its end may lie in the middle of this log's first batch.
     const startsOver =
+      hasNoCommonEpoch ||
       (isOutOfRange && leo < response.logStart) ||
       ((isOutOfRange || response.error === 'NONE') && fetch.lastEpoch === -1);
     if (replica === undefined || (response.error !== 'NONE' && !startsOver)) return response;
@@ -159,10 +161,10 @@ export class FetchServer {
     try {
       // A log that starts over gets the whole first batch.
       const start = startsOver ? firstBatchOf(log) : leo;
-      if (leo !== start)
+      if (leo !== start || hasNoCommonEpoch)
         return {
           ...response,
-          error: 'OFFSET_OUT_OF_RANGE',
+          error: hasNoCommonEpoch ? 'DIVERGED' : 'OFFSET_OUT_OF_RANGE',
           logStart: start,
           producers: log.producers.snapshotAt(start),
         };

@@ -61,6 +61,10 @@ export function handleFetchResponse(replica: Replica, leader: number, response: 
       replica.source = 'log';
       return 'append';
     case 'DIVERGED':
+      // The leader has deleted all epochs of this log. Truncating it first would leave a replica that may be in sync
+      // with an end below offsets that were committed.
+      if (response.epochEnd?.epoch === -1 && response.logStart > log.logStart)
+        return restart(replica, response);
       return truncateToEpoch(replica, response.epochEnd as EpochEnd);
     case 'OFFSET_OUT_OF_RANGE':
       // The leader's log ends earlier. The next fetch finds the common prefix by epoch. An empty log has
@@ -72,13 +76,17 @@ export function handleFetchResponse(replica: Replica, leader: number, response: 
       }
       // The leader has deleted what this replica needs, or this log is empty: restart at the leader's log
       // start.
-      if (!log.restartAt(response.logStart, response.producers)) return 'deferred';
-      replica.hwm = Math.min(replica.hwm, response.logStart);
-      replica.source = 'log';
-      return 'restarted';
+      return restart(replica, response);
     default:
       return 'wait';
   }
+}
+
+function restart(replica: Replica, { logStart, producers }: LogResponse): FollowerStep {
+  if (!replica.log.restartAt(logStart, producers)) return 'deferred';
+  replica.hwm = Math.min(replica.hwm, logStart);
+  replica.source = 'log';
+  return 'restarted';
 }
 
 /** Truncates to the earlier of the epoch's ends in the two logs. They agree at most up to there. */

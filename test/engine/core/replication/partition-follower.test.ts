@@ -119,6 +119,18 @@ test('a follower below the leader’s log start empties its log and begins there
   assert.is(handleFetchResponse(replica, 1, responseTo(leader, replicaFetchOf(replica))), 'append');
 });
 
+test('a follower whose epochs the leader has deleted moves to the leader’s log start in one step', () => {
+  const { replica: leader, log: theirs } = replicaOf({ epoch: 5 });
+  const { replica, log } = replicaOf({ epoch: 5, brokerId: 2 });
+  append(theirs, 4, 3);
+  copyFrom(theirs, log, 3);
+  beginLeaderEpoch(leader, 3);
+  theirs.deleteBefore(3);
+  replica.source = 'unverified';
+  assert.is(handleFetchResponse(replica, 1, responseTo(leader, replicaFetchOf(replica))), 'restarted');
+  assert.equal([log.logStart, log.leo], [3, 3]);
+});
+
 test('a follower with a longer log than its leader keeps what both share by epoch', () => {
   const { replica: leader, log: theirs } = replicaOf({ epoch: 5 });
   append(theirs, 4, 3);
