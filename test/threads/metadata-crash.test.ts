@@ -75,27 +75,6 @@ test('after a crash a new topic is not expected to hold the records of a deleted
     }
   }));
 
-test('a new topic has a leader after a crash, although the directory of a deleted one was still in its place', () =>
-  withDirectory(async (root) => {
-    const [dataDir, left, crashed] = ['data', 'left', 'crashed'].map((name) => join(root, name));
-    const cluster = await Cluster.start({ dataDir, config: LONG_SESSION });
-    await cluster.producer().sendBatch('t', numbered(27));
-    await whilePaused(cluster, () => cpSync(join(dataDir, 'broker-1', 't-0'), left, { recursive: true }));
-    await cluster.admin.deleteTopic('t');
-    await cluster.admin.createTopic('t');
-    const filter = (path: string): boolean => isNoLock(path) && !/-delete|t-0/.test(basename(path));
-    await whilePaused(cluster, () => cpSync(dataDir, crashed, { recursive: true, filter }));
-    await cluster.close();
-    // One crash came before the broker removed the old directory, and another before it made the new one.
-    cpSync(left, join(crashed, 'broker-1', 't-0'), { recursive: true });
-    const next = await Cluster.start({ dataDir: crashed, config: LONG_SESSION });
-    try {
-      assert.equal([partitionOf(next).leader, partitionOf(next).hwm], [1, 0], partitionOf(next).error);
-    } finally {
-      await next.close();
-    }
-  }));
-
 /** Copies the checkpoints of all brokers from one data directory to another. */
 function copyCheckpoints(from: string, to: string): void {
   for (const id of [1, 2, 3]) {

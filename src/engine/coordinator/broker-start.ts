@@ -155,9 +155,8 @@ export class BrokerStarter {
     for (const { topicId, config, partitions } of topics.committed) {
       for (const info of partitions) {
         if (!info.replicas.includes(id)) continue;
-        const isUnseen = topics.isHidden(info.id);
         const hwm = brokers.hwmOf(info.id);
-        assignments.push({ info: { ...info, leader: -1 }, config, topicId, isKept: true, isUnseen, hwm });
+        assignments.push({ info: { ...info, leader: -1 }, config, topicId, isKept: true, hwm });
       }
     }
     return assignments;

@@ -111,7 +111,7 @@ export class TopicChanges {
     commandOf: () => Command,
     deadlineMs: number,
   ): Promise<KnownTopic> {
-    const { clock, loads } = this.#deps;
+    const { clock, loads, changes } = this.#deps;
     await loads.refresh();
     for (;;) {
       await this.#waitForRunningBroker(deadlineMs);
@@ -123,7 +123,14 @@ export class TopicChanges {
         await this.#rollBack({ ...topic, partitions }, first);
         throw notCreatedError(name, first, error);
       });
-      if (missing === undefined) break;
+      if (missing === undefined) {
+        // From now on a missing log has been lost. This waits for a quorum, like the announcement that follows.
+        await changes.change(() => ({
+          type: 'complete-creation',
+          partitions: partitions.map(({ id }) => id),
+        }));
+        break;
+      }
       await this.#rollBack({ ...topic, partitions }, first);
       // All brokers of a partition have died. Other brokers are tried until the deadline.
       if (clock.nowMs() >= deadlineMs) throw notCreatedError(name, first, replicasDiedError(missing));

@@ -68,8 +68,6 @@ export class DataDirectory {
   readonly #layout: DirectoryLayout | undefined;
   /** Maps a broker to the in-memory disk with its voter's files. */
   readonly #disks: Map<number, Disk>;
-  /** Brokers that got a new directory in an existing cluster. */
-  readonly #emptied = new Set<number>();
   #isRecovered = false;
 
   constructor(
@@ -149,7 +147,6 @@ export class DataDirectory {
       root: this.#layout.rootOf(id),
       isTemporary: lock === undefined,
       isRecovered: this.#isRecovered,
-      hasLostAll: this.#emptied.has(id),
       lock: lock?.file,
     };
   }
@@ -161,10 +158,7 @@ export class DataDirectory {
   async prepare(broker: number): Promise<string> {
     if (this.#layout === undefined) return newUuid();
     await this.#layout.makeLogDir(broker);
-    const found = await identify(this.#layout, this.clusterId, broker);
-    // In a new cluster no broker had data before.
-    if (found.isNew && !this.isNew) this.#emptied.add(broker);
-    return found.directoryId;
+    return identify(this.#layout, this.clusterId, broker);
   }
 
   /**
@@ -183,9 +177,7 @@ export class DataDirectory {
   /** Deletes all data of a broker and its voter, which must not be running, as if the disk was replaced. */
   async wipe(broker: number): Promise<void> {
     this.#disks.delete(broker);
-    if (this.#layout === undefined) return;
-    await this.#layout.wipe(broker);
-    this.#emptied.add(broker);
+    await this.#layout?.wipe(broker);
   }
 
   /**

@@ -115,11 +115,7 @@ export function layoutAt(
 }
 
 /** Returns the id of a broker's directory. Kafka keeps it in the same file. */
-export async function identify(
-  layout: DirectoryLayout,
-  clusterId: string,
-  nodeId: number,
-): Promise<{ readonly directoryId: string; readonly isNew: boolean }> {
+export async function identify(layout: DirectoryLayout, clusterId: string, nodeId: number): Promise<string> {
   const disk = layout.disk(nodeId);
   try {
     const found = readDecoded(disk, META_PROPERTIES_FILE, decodeMetaProperties);
@@ -128,7 +124,7 @@ export async function identify(
       const properties = encodeMetaProperties({ clusterId, nodeId, directoryId });
       if (layout.lock === undefined) replaceFileNow(disk, META_PROPERTIES_FILE, properties);
       else await replaceFile(disk, META_PROPERTIES_FILE, properties);
-      return { directoryId, isNew: true };
+      return directoryId;
     } else if (found.clusterId !== clusterId) {
       throw invalidDirectoryError(
         `The directory ${disk.locate('')} belongs to cluster ${found.clusterId}, not to ${clusterId}. Put back the right directory, or the right ${CLUSTER_FILE} if that was replaced.`,
@@ -138,7 +134,7 @@ export async function identify(
         `The directory ${disk.locate('')} belongs to broker ${found.nodeId}, not to broker ${nodeId}. Put the directories back as they were.`,
       );
     }
-    return { directoryId: found.directoryId, isNew: false };
+    return found.directoryId;
   } catch (cause) {
     if (cause instanceof TidemarkError) throw cause;
     const help = cause instanceof DiskError ? ` ${diskErrorHint(cause)}, and start again.` : '';

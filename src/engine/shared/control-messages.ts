@@ -91,11 +91,6 @@ export interface PartitionAssignment {
    */
   readonly isKept: boolean;
   /**
-   * No client has seen the partition, and perhaps it was never created here. So missing files are no data
-   * loss.
-   */
-  readonly isUnseen?: boolean;
-  /**
    * Everything below this offset was committed before the broker stopped. Its files may have an older HWM, or
    * none.
    */
@@ -114,8 +109,6 @@ export interface BrokerLogDir {
   readonly isTemporary: boolean;
   /** This process has recovered the logs before, so no power loss can have taken a write from them since. */
   readonly isRecovered?: boolean;
-  /** The directory is new although the broker had replicas, so their records are lost. */
-  readonly hasLostAll?: boolean;
   /** The lock of the data directory. Undefined for a temporary one, which no other process uses. */
   readonly lock?: LockFile | undefined;
 }

@@ -108,6 +108,7 @@ function creationOn(assign: () => Promise<unknown>, rejection?: ErrorCode): Crea
       get isClosing() {
         return rejection === 'CLOSED' && committed.size > 0;
       },
+      change: () => Promise.resolve(),
     },
     loads: { refresh: () => Promise.resolve() },
     lifecycle: { fenceAllLost: () => Promise.resolve() },

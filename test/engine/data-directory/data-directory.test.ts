@@ -67,7 +67,6 @@ test('a missing directory is created, and reopened later', () =>
       path: join(path, 'broker-2'),
       isTemporary: false,
       isRecovered: false,
-      hasLostAll: false,
     });
     await second.close();
   }));
@@ -134,7 +133,6 @@ test('a cluster in memory has no directory, and one without dataDir a temporary 
   const temporary = await openAll(undefined);
   assert.ok(existsSync(join(temporary.path as string, 'broker-3')));
   assert.is(await temporary.prepare(3), await temporary.prepare(3));
-  assert.is(temporary.logDir(3)?.hasLostAll, false);
   await temporary.close();
   assert.not.ok(existsSync(temporary.path as string));
   const removed = await openAll(undefined);
@@ -227,10 +225,9 @@ testWithPosix('symbolic links for all users')(
     }),
 );
 
-test('a broker with a new directory in an existing cluster has lost its data', () =>
+test('a broker with a new directory in an existing cluster gets a new directory id', () =>
   withDirectory(async (root) => {
     const directory = await openAll(root, 2);
-    assert.equal([directory.logDir(1)?.hasLostAll, directory.logDir(2)?.hasLostAll], [false, false]);
     const ids = [await directory.prepare(1), await directory.prepare(2)];
     await directory.close();
     rmSync(join(root, 'broker-2'), { recursive: true });
@@ -239,11 +236,7 @@ test('a broker with a new directory in an existing cluster has lost its data', (
     const other = await found.prepare(2);
     assert.is.not(other, ids[1]);
     assert.is(await found.prepare(2), other, 'it stays what it is from then on');
-    assert.equal([found.logDir(1)?.hasLostAll, found.logDir(2)?.hasLostAll], [false, true]);
     await found.close();
-    const next = await openAll(root, 2);
-    assert.is(next.logDir(2)?.hasLostAll, false);
-    await next.close();
   }));
 
 test('the first brokers found the quorum, an odd number of them, each with its own identity', async () => {

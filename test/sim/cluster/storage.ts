@@ -58,7 +58,7 @@ export class Storage implements Device {
     this.#dice = dice;
     this.#scheduler = scheduler;
     this.#users = users;
-    for (const [id, disk] of disks ?? []) this.#disks.set(id, held(disk));
+    if (disks !== undefined) this.restore(disks);
     this.#isMade = disks !== undefined;
   }
 
@@ -149,6 +149,11 @@ export class Storage implements Device {
   /** Copies of the disks after a power cut at this moment. */
   crashed(): Map<number, FaultyDisk> {
     return new Map([...this.#disks].map(([id, disk]) => [id, disk.crash()]));
+  }
+
+  /** Replaces the disks by such copies, while no cluster runs. */
+  restore(disks: ReadonlyMap<number, FaultyDisk>): void {
+    for (const [id, disk] of disks) this.#disks.set(id, held(disk));
   }
 
   /** Calls `die` within a thread's disk call, after so many others. */

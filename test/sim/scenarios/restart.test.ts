@@ -5,7 +5,7 @@ import type { Disk } from '../../../src/engine/log/files/disk.ts';
 import { numbered, partitionOf, valuesOf } from '../../cluster/helpers.ts';
 import { assertRejected } from '../../engine/client/error-assertions.ts';
 import { diskOf, flip, readFile, segmentsOf, withKept } from './files.ts';
-import { assertReplicated, connect, simulate, until } from './fixtures.ts';
+import { assertReplicated, connect, simulate, sleep, until } from './fixtures.ts';
 
 test('a topic keeps its own configuration, and takes the rest from the cluster', () =>
   simulate(async (simulation) => {
@@ -158,6 +158,28 @@ test('a partition whose only replica is corrupt has no leader, and its error nam
     await withKept(simulation, async (cluster) => {
       assert.is((await valuesOf(cluster)).length, 20);
     });
+  }));
+
+test('a start completes a creation that a power cut has interrupted after a leader change', () =>
+  simulate(async (simulation) => {
+    const first = await simulation.start({ brokers: 3, restartBrokers: false });
+    for (const id of [1, 2, 3]) simulation.threadOf(id).strand.stall(1_500);
+    const creation = first.admin.createTopic('t', { partitions: 3 });
+    await sleep(600);
+    simulation.threadOf(1).die('it has crashed');
+    await sleep(200);
+    const disks = simulation.host.storage.crashed();
+    await creation;
+    await first.close();
+    simulation.host.storage.restore(disks);
+    await withKept(simulation, async (cluster) => {
+      for (const partition of [0, 1, 2]) assert.is(partitionOf(cluster, partition).error, undefined);
+      await cluster.producer().sendBatch('t', numbered(3));
+    });
+    for (const id of [1, 2, 3]) diskOf(simulation, id).remove('t-0');
+    await withKept(simulation, async (cluster) =>
+      assert.is(partitionOf(cluster).leader, -1, 'this is a loss'),
+    );
   }));
 
 test.run();

@@ -131,21 +131,17 @@ export class ReplicaLoader {
         resumeLog(this.disk, directory, assignment.config, logStart, closed.log),
       );
     }
-    let writtenId = isKept ? this.#readTopicId(directory, topicId) : undefined;
-    // After a crash during the creation of a topic, the directory of a deleted one may still be in its place.
-    const isLeftOver = writtenId !== undefined && writtenId !== topicId && !this.#wasWritten(info, directory);
-    const isNew = !isKept || isLeftOver;
-    if (!isNew) {
-      const fault = this.#faultOf(assignment, directory, writtenId);
-      if (fault !== undefined) return this.#reject({ assignment, message: fault, corruption: undefined });
-    } else {
-      writtenId = undefined;
-      await this.#moveStrayAside(directory);
-    }
+    const writtenId = isKept ? this.#readTopicId(directory, topicId) : undefined;
+    const fault = isKept ? this.#faultOf(assignment, directory, writtenId) : undefined;
+    // A crash may have interrupted the creation of a new partition.
+    if (fault !== undefined && info.isNew !== true)
+      return this.#reject({ assignment, message: fault, corruption: undefined });
+    const isNew = !isKept || fault !== undefined;
+    if (isNew) await this.#moveStrayAside(directory);
     const result = await (isNew
       ? this.#finishOpen(assignment, newLog(this.disk, directory, assignment.config))
       : this.#openLog(assignment, directory, [], closed?.log.segments[0]?.baseOffset));
-    if (writtenId === undefined && result.replica !== undefined) this.#writeTopicId(result.replica, topicId);
+    if (writtenId !== topicId && result.replica !== undefined) this.#writeTopicId(result.replica, topicId);
     return result;
   }
 
@@ -234,27 +230,16 @@ export class ReplicaLoader {
     this.#hasNewDirectories = true;
   }
 
-  /**
-   * Returns a fault if the directory belongs to another topic, or is missing although the partition was
-   * written to.
-   */
+  /** Returns a fault if the directory belongs to another topic, or is missing. */
   #faultOf(
-    { info, topicId, isUnseen = false }: PartitionAssignment,
+    { info, topicId }: PartitionAssignment,
     directory: string,
     found: string | undefined,
   ): string | undefined {
     const path = this.disk.locate(directory);
-    if (found !== undefined && found !== topicId)
-      return `${path} belongs to another topic '${info.topic}', with the id ${found} instead of ${topicId}.`;
-    // During the first leader epoch, power may be lost before the directory is durable.
-    const isKnown = !isUnseen && (this.#wasWritten(info, directory) || this.#logDir?.hasLostAll === true);
-    if (found === undefined && isKnown && !hasDirectory(this.disk, directory)) return `${path} is missing.`;
-    return undefined;
-  }
-
-  /** Whether the partition has had another leader, or committed records at the last checkpoint. */
-  #wasWritten({ epoch }: PartitionAssignment['info'], directory: string): boolean {
-    return epoch > 0 || (this.checkpoints.highWatermarks.get(directory) ?? 0) > 0;
+    if (found === undefined) return hasDirectory(this.disk, directory) ? undefined : `${path} is missing.`;
+    if (found === topicId) return undefined;
+    return `${path} belongs to another topic '${info.topic}', with the id ${found} instead of ${topicId}.`;
   }
 
   /** Renames a leftover directory that has the name of a new partition. */

@@ -104,6 +104,9 @@ class Draft {
       case 'partitions-removed':
         this.#removePartitions(this.#topic(record.topicId), record.count);
         break;
+      case 'logs-created':
+        for (const id of record.partitions) this.#markCreated(this.#partition(id));
+        break;
       case 'producer-ids':
         this.#allocateProducerIds(record);
         break;
@@ -249,6 +252,7 @@ class Draft {
       throttle: record.throttle ?? null,
       missing: record.missing ?? 0,
       lostDirectory: record.lostDirectory ?? null,
+      ...(record.isNew && { isNew: true }),
     };
     this.#setPartition(created, undefined);
   }
@@ -276,8 +280,13 @@ class Draft {
       throttle: throttle === undefined ? before.throttle : throttle,
       missing: record.missing ?? before.missing,
       lostDirectory: lostDirectory === undefined ? before.lostDirectory : lostDirectory,
+      ...(before.isNew && { isNew: true }),
     };
     this.#setPartition(after, before);
+  }
+
+  #markCreated({ isNew: _, ...partition }: MetadataPartition): void {
+    this.fields.partitions = this.fields.partitions.set(partition.id, partition, this.#owner);
   }
 
   #partition(id: number): MetadataPartition {

@@ -120,6 +120,13 @@ export interface CreatePartitions {
   readonly validateOnly?: boolean | undefined;
 }
 
+/** The brokers have created the logs of new partitions, and clients are about to see them. */
+export interface CompleteCreation {
+  readonly type: 'complete-creation';
+  /** Partition ids. */
+  readonly partitions: readonly number[];
+}
+
 /** Undoes a 'create-partitions' whose logs could not be created. */
 export interface RemovePartitions {
   readonly type: 'remove-partitions';
@@ -240,6 +247,7 @@ export type Command =
   | CreateTopic
   | DeleteTopic
   | CreatePartitions
+  | CompleteCreation
   | RemovePartitions
   | AlterTopicConfig
   | AlterBrokerConfig
@@ -282,6 +290,7 @@ export interface Results {
   /** The deleted partitions. */
   'delete-topic': { readonly topicId: string; readonly partitions: readonly number[] };
   'create-partitions': { readonly assignments: readonly (readonly number[])[] };
+  'complete-creation': undefined;
   'remove-partitions': undefined;
   'alter-topic-config': { readonly config: ConfigValues };
   'alter-broker-config': { readonly config: ConfigValues };

@@ -25,7 +25,13 @@ import {
 import { alterBrokerConfig, alterTopicConfig } from './decide-configs.ts';
 import { alterIsr, balanceLeaders, electLeader } from './decide-partitions.ts';
 import { endReassignments, reassign } from './decide-reassignment.ts';
-import { createPartitions, createTopic, deleteTopic, removePartitions } from './decide-topics.ts';
+import {
+  completeCreation,
+  createPartitions,
+  createTopic,
+  deleteTopic,
+  removePartitions,
+} from './decide-topics.ts';
 import { decodeRecords } from './decode-records.ts';
 import type { MetadataImage } from './image.ts';
 import { CLUSTER_ID, encodeRecords, METADATA_VERSION, type MetadataRecord } from './records.ts';
@@ -49,6 +55,7 @@ const deciders: Deciders = {
   'create-topic': createTopic,
   'delete-topic': deleteTopic,
   'create-partitions': createPartitions,
+  'complete-creation': completeCreation,
   'remove-partitions': removePartitions,
   'alter-topic-config': alterTopicConfig,
   'alter-broker-config': alterBrokerConfig,

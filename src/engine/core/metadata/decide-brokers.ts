@@ -20,6 +20,7 @@ import type {
   StartCluster,
   UnfenceBroker,
 } from './commands.ts';
+import { completeCreation } from './decide-topics.ts';
 import { changeOf, completeReassignment, Eligibility, type PartitionUpdate } from './election.ts';
 import {
   type BrokerRegistration,
@@ -87,12 +88,13 @@ export function startCluster(
   const fenced = absent.map((broker) => stateRecord({ ...broker, state: 'fenced' }));
   const records: (MetadataRecord | undefined)[] = [...registrations, ...fenced];
   const leaderless: number[] = [];
+  const led: number[] = [];
   for (const partition of image.partitions()) {
     const found = command.found.get(partition.id) ?? [];
     const isAllowed = mayElectUnclean(image, partition, defaults);
     const elected = updateAtStart(image, partition, starting, found, isAllowed);
     const { leader } = elected;
-    if (leader === -1) leaderless.push(partition.id);
+    (leader === -1 ? leaderless : led).push(partition.id);
     const minIsr = minIsrSettingOf(image, partition, defaults);
     // A leader whose replica is being removed stays for now. Which new replica can lead is known only once
     // all have started.
@@ -104,6 +106,8 @@ export function startCluster(
       change?.leader !== undefined && leaderEpoch > partition.epoch + 1 ? { ...change, leaderEpoch } : change,
     );
   }
+  // A crash may have interrupted the creation of partitions, whose brokers have now created the logs.
+  records.push(...completeCreation(image, { partitions: led }).records);
   return { records: defined(records), result: { epochs, leaderless } };
 }
 

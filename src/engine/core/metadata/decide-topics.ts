@@ -3,6 +3,7 @@ import { MAX_PARTITIONS, MAX_PARTITIONS_PER_TOPIC } from '../../common/limits.ts
 import { weighLoads } from '../balance/broker-loads.ts';
 import { replicationFactorOf } from '../replication/min-isr.ts';
 import type {
+  CompleteCreation,
   CreatePartitions,
   CreateTopic,
   DecisionContext,
@@ -100,6 +101,17 @@ export function createPartitions(
   checkPartitionIds(image, placement.assignments.length);
   const records = partitionRecords(image, topicId, before, placement, eligibility);
   return { records: validateOnly === true ? [] : records, result: { assignments: placement.assignments } };
+}
+
+export function completeCreation(
+  image: MetadataImage,
+  command: Pick<CompleteCreation, 'partitions'>,
+): Outcome<undefined> {
+  const partitions = command.partitions.filter((id) => image.partition(id)?.isNew === true);
+  return {
+    records: partitions.length === 0 ? [] : [{ type: 'logs-created', partitions }],
+    result: undefined,
+  };
 }
 
 export function removePartitions(
@@ -248,8 +260,8 @@ function partitionRecords(
       );
     }
     const id = image.fields.nextPartition + n;
-    const epochs = { leaderEpoch: 0, partitionEpoch: 0 };
+    const initial = { leaderEpoch: 0, partitionEpoch: 0, isNew: true } as const;
     const lack = missing === 0 ? undefined : { missing };
-    return { type: 'partition', id, topicId, partition, replicas, isr, leader: isr[0], ...epochs, ...lack };
+    return { type: 'partition', id, topicId, partition, replicas, isr, leader: isr[0], ...initial, ...lack };
   });
 }

@@ -74,7 +74,9 @@ const fieldsByType: { readonly [type in MetadataRecord['type']]: Fields } = {
     throttle: orAbsent(integer(1)),
     missing: orAbsent(integer(1, MAX_BROKERS)),
     lostDirectory: orAbsent(uuid),
+    isNew: orAbsent((value) => (value === true ? undefined : 'true')),
   },
+  'logs-created': { partitions: partitionIds },
   'partition-change': {
     id: partitionId,
     partitionEpoch: epoch,
@@ -204,6 +206,11 @@ function brokers(atLeast: number): Check {
     value.every((id, n) => brokerId(id) === undefined && value.indexOf(id) === n)
       ? undefined
       : `a list of at least ${atLeast} different brokers`;
+}
+
+function partitionIds(value: unknown): string | undefined {
+  const isValid = Array.isArray(value) && value.every((id) => partitionId(id) === undefined);
+  return isValid ? undefined : 'a list of partition ids';
 }
 
 function config(value: unknown): string | undefined {

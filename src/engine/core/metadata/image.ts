@@ -248,6 +248,7 @@ function recordOf(from: MetadataPartition): MetadataRecord {
     ...(from.throttle === null ? undefined : { throttle: from.throttle }),
     ...(from.missing === 0 ? undefined : { missing: from.missing }),
     ...(from.lostDirectory === null ? undefined : { lostDirectory: from.lostDirectory }),
+    ...(from.isNew && { isNew: true }),
   };
 }
 

@@ -110,6 +110,13 @@ export interface PartitionRecord {
   readonly throttle?: number;
   readonly missing?: number;
   readonly lostDirectory?: string;
+  readonly isNew?: true;
+}
+
+/** The logs of these partitions were created, so they are no longer new. */
+export interface LogsCreatedRecord {
+  readonly type: 'logs-created';
+  readonly partitions: readonly number[];
 }
 
 /** The changed fields of a partition. */
@@ -171,6 +178,7 @@ export type MetadataRecord =
   | PartitionRecord
   | PartitionChangeRecord
   | PartitionsRemovedRecord
+  | LogsCreatedRecord
   | ProducerIdsRecord
   | AclRecord
   | AclRemovedRecord

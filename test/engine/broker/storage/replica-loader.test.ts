@@ -4,12 +4,12 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { ReplicaLoader } from '../../../../src/engine/broker/storage/replica-loader.ts';
 import { topicConfig } from '../../../../src/engine/common/config.ts';
-import type { PartitionAssignment } from '../../../../src/engine/shared/control-messages.ts';
+import type { PartitionInfo } from '../../../../src/engine/common/types.ts';
 import { threadEnvironment } from '../../coordinator/environment-fixtures.ts';
 import { withDirectory } from '../../data-directory/directory-fixtures.ts';
 
 /** The state of a replica that the metadata know of, and whose directory is missing. */
-async function openMissing(epoch: number, others: Partial<PartitionAssignment>): Promise<string> {
+async function openMissing(epoch: number, others: Partial<PartitionInfo>): Promise<string> {
   let state = '';
   await withDirectory(async (path) => {
     const logDir = { path, isTemporary: false };
@@ -18,7 +18,7 @@ async function openMissing(epoch: number, others: Partial<PartitionAssignment>):
     opening.expect(1);
     const info = { id: 0, topic: 't', partition: 0, replicas: [1, 2], isr: [1, 2], leader: -1, epoch };
     const topic = { config: topicConfig({}), topicId: 'AAAAAAAAAAAAAAAAAAAAAA' };
-    const { opened } = await opening.open({ info, ...topic, isKept: true, ...others });
+    const { opened } = await opening.open({ info: { ...info, ...others }, ...topic, isKept: true });
     opening.disk.closeAll();
     assert.is(existsSync(join(path, 't-0')), opened.state === 'online');
     state = opened.state;
@@ -26,14 +26,30 @@ async function openMissing(epoch: number, others: Partial<PartitionAssignment>):
   return state;
 }
 
-test('a missing directory is corruption once the partition has had a second leader epoch', async () => {
-  assert.is(await openMissing(1, {}), 'damaged');
-  assert.is(await openMissing(0, {}), 'online');
+test('a missing directory is a loss unless the partition is new, whatever its leader epoch', async () => {
+  for (const epoch of [0, 3]) {
+    assert.is(await openMissing(epoch, {}), 'damaged');
+    assert.is(await openMissing(epoch, { isNew: true }), 'online');
+  }
 });
 
-test('a missing directory is not corruption if the topic was never announced, whatever its leader epoch', async () => {
-  assert.is(await openMissing(1, { isUnseen: true }), 'online');
-  assert.is(await openMissing(3, { isUnseen: true }), 'online');
-});
+test('the directory of another topic is moved aside for a new partition', () =>
+  withDirectory(async (path) => {
+    const data = { id: 1, durability: 'os', logDir: { path, isTemporary: false } } as const;
+    const info = { id: 0, topic: 't', partition: 0, replicas: [1], isr: [1], leader: -1, epoch: 1 };
+    const states: string[] = [];
+    for (const [letter, others] of [
+      ['A', { isNew: true }],
+      ['B', {}],
+      ['B', { isNew: true }],
+      ['B', {}],
+    ] as const) {
+      const opening = new ReplicaLoader(data, threadEnvironment, () => {}, undefined);
+      const topic = { config: topicConfig({}), topicId: `${letter.repeat(21)}A`, isKept: true };
+      states.push((await opening.open({ info: { ...info, ...others }, ...topic })).opened.state);
+      opening.disk.closeAll();
+    }
+    assert.equal(states, ['online', 'damaged', 'online', 'online']);
+  }));
 
 test.run();

@@ -31,6 +31,7 @@ test('a topic has one partition and three replicas by default', () => {
     throttle: null,
     missing: 0,
     lostDirectory: null,
+    isNew: true,
   });
   assert.is(cluster.image.topicById(result.topicId)?.name, 't');
 });

@@ -56,7 +56,9 @@ const all: readonly MetadataRecord[] = [
     throttle: 1_000_000,
     missing: 2,
     lostDirectory: directoryOf(1),
+    isNew: true,
   },
+  { type: 'logs-created', partitions: [3] },
   {
     type: 'partition-change',
     id: 3,
@@ -108,7 +110,7 @@ test('unknown types, fields and versions are rejected as those of a newer Tidema
 test('a missing field, or one of the wrong type, is rejected', () => {
   const both = ['eligible', 'adding', 'removing', 'throttle', 'missing', 'lostDirectory'];
   const optional: Record<string, readonly string[]> = {
-    partition: both,
+    partition: [...both, 'isNew'],
     'partition-change': ['replicas', 'isr', 'leader', ...both],
   };
   const anyText = ['rack', 'resourceName', 'principal', 'host'];
@@ -118,6 +120,8 @@ test('a missing field, or one of the wrong type, is rejected', () => {
       for (const wrong of [true, { a: [] }, [[]], 'with spaces ', -7, 1.5, 2 ** 60, [1, 1], [0]]) {
         const isFree = anyText.includes(name) || (record.type === 'user' && name === 'name');
         if (isFree && typeof wrong === 'string') continue;
+        if (name === 'isNew' && wrong === true) continue;
+        if (name === 'partitions' && Array.isArray(wrong) && typeof wrong[0] === 'number') continue;
         rejected(
           [{ ...record, [name]: wrong }],
           new RegExp(`${name} of record 0 \\(${record.type}\\) must be`),
