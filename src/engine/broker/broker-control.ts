@@ -88,7 +88,7 @@ export class BrokerControl {
       case 'add':
         return broker.add(request.partitions);
       case 'discard':
-        return broker.discard(request.directories);
+        return broker.discard(request.logs);
       case 'configure':
         return broker.configure(request.partitions, request.config);
       case 'listen':

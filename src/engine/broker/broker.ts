@@ -19,6 +19,7 @@ import type {
   BrokerThreadData,
   DeletedRecords,
   LeaderAssignment,
+  ObsoleteLogs,
   OpenedReplica,
   PartitionAssignment,
   SetAsideSegment,
@@ -428,8 +429,8 @@ export class Broker implements BrokerHost {
   }
 
   /** Deletes the directories of partitions that no longer exist. Called before any log is opened. */
-  discard(directories: ReadonlyMap<string, string>): void {
-    this.#removal.discard(directories);
+  discard(logs: ObsoleteLogs): void {
+    this.#removal.discard(logs);
   }
 
   async configure(partitions: readonly number[], config: TopicConfig): Promise<void> {

@@ -24,6 +24,9 @@ export const MAX_PARTITIONS = 1 << 20;
 /** A new topic is one entry of the metadata log, which should stay within a few megabytes. */
 export const MAX_PARTITIONS_PER_TOPIC = 10_000;
 
+/** The metadata remembers this many deleted topics, so that a broker that was down can remove their files. */
+export const MAX_DELETED_TOPICS = 1_000;
+
 /** Ids of idempotent producers are reserved in blocks, so that few producers wait for the metadata log. */
 export const PRODUCER_ID_BLOCK_SIZE = 1_000;
 

@@ -8,7 +8,7 @@ import type { BrokerAvailability } from './broker-availability.ts';
 import type { BrokerHandle } from './broker-handle.ts';
 import type { BrokerRegistry } from './broker-registry.ts';
 import type { ClusterListener } from './cluster-listener.ts';
-import { leaderlessReason } from './cluster-start.ts';
+import { discardObsolete, leaderlessReason } from './cluster-start.ts';
 import type { Metadata } from './metadata/metadata.ts';
 import type { PartitionChanges } from './partition-changes.ts';
 import type { TopicRegistry } from './topic-registry.ts';
@@ -72,8 +72,7 @@ export class BrokerStarter {
         rack: rack ?? metadata.image.broker(id)?.rack ?? null,
       });
       availability.restarted(id);
-      const directories = topics.takeDiscarded(id);
-      if (directories.size > 0) handle.request({ type: 'discard', directories }).catch(() => undefined);
+      discardObsolete(handle, topics);
       const chunks = brokers.extendTables();
       const partitions = this.#assignmentsOf(id);
       const request = { type: 'partitions', partitions, chunks, isComplete: true } as const;

@@ -8,6 +8,7 @@ import type { LogEnd, RecoveredReplica } from '../core/metadata/startup-election
 import { partitionDirectory } from '../log/files/file-names.ts';
 import type { LeaderAssignment, OpenedReplica, PartitionAssignment } from '../shared/control-messages.ts';
 import type { BrokerAvailability } from './broker-availability.ts';
+import type { BrokerHandle } from './broker-handle.ts';
 import type { BrokerRegistry } from './broker-registry.ts';
 import type { Metadata } from './metadata/metadata.ts';
 import type { TopicRegistry } from './topic-registry.ts';
@@ -45,11 +46,7 @@ export async function reopenTopics(deps: Deps): Promise<void> {
       assignments.push({ info: { ...info, leader: -1 }, config, topicId, isKept: true });
     }
   }
-  // Replicas may have moved away shortly before the last run ended.
-  for (const { handle } of brokers.alive) {
-    const directories = topics.takeDiscarded(handle.id);
-    if (directories.size > 0) handle.request({ type: 'discard', directories }).catch(() => undefined);
-  }
+  for (const { handle } of brokers.alive) discardObsolete(handle, topics);
   // Brokers with files get the request even if no topics are left: they may have to clean up after deleted
   // ones.
   const openedByBroker: OpenedByBroker =
@@ -74,6 +71,13 @@ export async function reopenTopics(deps: Deps): Promise<void> {
   // Topics become visible before brokers start to lead and follow, so that later changes are announced.
   for (const { name } of topics.committed) topics.publish(name);
   await announce(deps, infos, openedByBroker);
+}
+
+/** Call it before a starting broker opens its logs. */
+export function discardObsolete(handle: BrokerHandle, topics: TopicRegistry): void {
+  const logs = topics.obsoleteOn(handle.id);
+  if (logs.directories.size + logs.topics.length > 0)
+    handle.request({ type: 'discard', logs }).catch(() => undefined);
 }
 
 /** Maps a partition to the replicas whose logs could be opened. */

@@ -396,13 +396,8 @@ export class TopicChanges {
     return infos.find(({ id }) => !created.has(id));
   }
 
-  /** Deletes the logs of a topic. Brokers that are down do it when they start. */
+  /** Deletes the logs of a topic. Brokers that are down, or whose disk has failed, do it when they start. */
   async #removeLogs(topic: KnownTopic): Promise<void> {
-    const { brokers, topics } = this.#deps;
-    for (const { handle } of brokers.all) {
-      // A broker whose disk has failed no longer touches its files.
-      if (handle.hasEnded || handle.state === 'offline') topics.discardLater(handle.id, topic);
-    }
     await this.#broadcast({ type: 'remove', partitions: topic.partitions.map(({ id }) => id) });
   }
 

@@ -5,7 +5,7 @@ import type { MetadataImage, MetadataPartition, MetadataTopic } from '../core/me
 import { configOfTopic } from '../core/metadata/topic-config.ts';
 import { partitionDirectory } from '../log/files/file-names.ts';
 import type { TopicInfo } from '../shared/client-messages.ts';
-import type { PartitionAssignment } from '../shared/control-messages.ts';
+import type { ObsoleteLogs, PartitionAssignment } from '../shared/control-messages.ts';
 
 /** A topic as committed, visible or not. */
 export interface KnownTopic extends Omit<TopicInfo, 'version'> {
@@ -29,11 +29,6 @@ export class TopicRegistry {
   readonly #reasons = new Map<number, string>();
   /** Partitions whose reason is not visible yet. */
   readonly #unpublishedReasons = new Set<number>();
-  /**
-   * Maps a broker to the directories of topics that were deleted while it was down, with the ids of those
-   * topics.
-   */
-  readonly #discarded = new Map<number, Map<string, string>>();
   #version = 0;
   /** Why the data directory cannot be used, if it was lost. */
   #directoryLoss: string | undefined;
@@ -124,32 +119,12 @@ export class TopicRegistry {
     return { info: this.#infoOf(partition), config: this.#configOf(topic), topicId, isKept };
   }
 
-  /**
-   * Records a topic that was deleted while this broker was down. Its directories are deleted when the broker
-   * starts.
-   */
-  discardLater(broker: number, { topicId, partitions }: KnownTopic): void {
-    const discarded = this.#discarded.get(broker) ?? new Map<string, string>();
-    for (const { topic, partition, replicas } of partitions)
-      if (replicas.includes(broker)) discarded.set(partitionDirectory(topic, partition), topicId);
-    this.#discarded.set(broker, discarded);
-  }
-
-  /**
-   * Returns the directories that a starting broker must delete if it has them, with the ids of their topics.
-   * They belong to partitions that have moved away, and to topics that were deleted while the broker was
-   * down.
-   */
-  takeDiscarded(broker: number): Map<string, string> {
-    const directories = this.#discarded.get(broker) ?? new Map<string, string>();
-    this.#discarded.delete(broker);
-    for (const { topic, topicId, partition, replicas } of this.#image.partitions()) {
-      const directory = partitionDirectory(topic, partition);
-      if (!replicas.includes(broker)) directories.set(directory, topicId);
-      // The partition was removed, and then created again.
-      else if (directories.get(directory) === topicId) directories.delete(directory);
-    }
-    return directories;
+  /** Returns what a starting broker must delete if it has it: it may have been down when that became obsolete. */
+  obsoleteOn(broker: number): ObsoleteLogs {
+    const directories = new Map<string, string>();
+    for (const { topic, topicId, partition, replicas } of this.#image.partitions())
+      if (!replicas.includes(broker)) directories.set(partitionDirectory(topic, partition), topicId);
+    return { directories, topics: this.#image.fields.deletedTopics };
   }
 
   /** Records why a partition has no leader. The reason is cleared once it has one. */

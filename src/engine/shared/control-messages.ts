@@ -13,6 +13,7 @@ import type {
   TransactionSettings,
 } from '../common/types.ts';
 import type { Acl } from '../core/access/acl.ts';
+import type { DeletedTopic } from '../core/metadata/image.ts';
 import type { LogEnd } from '../core/metadata/startup-election.ts';
 import type { RecoveryCut } from '../log/recovery/open-log.ts';
 import type { LockFile } from '../platform/held-lock.ts';
@@ -95,6 +96,13 @@ export interface PartitionAssignment {
    * none.
    */
   readonly hwm?: number;
+}
+
+/** Logs to delete. A directory with another topic id stays. */
+export interface ObsoleteLogs {
+  /** Maps the directories of single partitions to their topic ids. */
+  readonly directories: ReadonlyMap<string, string>;
+  readonly topics: readonly DeletedTopic[];
 }
 
 /** A broker's log directory, and how the last run ended. */
@@ -217,11 +225,8 @@ export type ControlRequest =
   | { readonly type: 'add'; readonly partitions: readonly PartitionAssignment[] }
   /** Deletes the replicas of partitions that were deleted or have moved to other brokers. */
   | { readonly type: 'remove'; readonly partitions: readonly number[]; readonly haveMoved?: boolean }
-  /**
-   * Deletes partitions that were deleted while the broker was down. Maps the names of directories to their
-   * topic ids.
-   */
-  | { readonly type: 'discard'; readonly directories: ReadonlyMap<string, string> }
+  /** Deletes partitions that were deleted, or have moved away, while the broker was down. */
+  | { readonly type: 'discard'; readonly logs: ObsoleteLogs }
   /** Changes the properties of a topic. */
   | { readonly type: 'configure'; readonly partitions: readonly number[]; readonly config: TopicConfig }
   /** Serves the Kafka protocol on a port. The response is a ListenResult. */

@@ -84,24 +84,11 @@ test('a broker that was down gets the directories of deleted topics and of repli
   const topics = new TopicRegistry(metadata, topicConfig({}), false);
   const deleted = topics.known('deleted') as KnownTopic;
   metadata.run({ type: 'delete-topic', name: 'deleted' });
-  topics.discardLater(2, deleted);
   const moved = topics.known('moved') as KnownTopic;
-  const expected = [
-    ['deleted-0', deleted.topicId],
-    ['moved-0', moved.topicId],
-  ];
-  assert.equal([...topics.takeDiscarded(2)], expected);
-  assert.equal([...topics.takeDiscarded(2)], expected.slice(1));
-});
-
-test('a partition that was removed and created again keeps its directory', () => {
-  const metadata = new TestCluster(2);
-  metadata.createTopic('t', [[1], [2]]);
-  const topics = new TopicRegistry(metadata, topicConfig({}), false);
-  topics.discardLater(2, topics.known('t') as KnownTopic);
-  metadata.run({ type: 'remove-partitions', topic: 't', count: 1 });
-  metadata.run({ type: 'create-partitions', topic: 't', count: 2, assignments: [[2]] });
-  assert.equal([...topics.takeDiscarded(2).keys()], ['t-0']);
+  assert.equal(topics.obsoleteOn(2), {
+    directories: new Map([['moved-0', moved.topicId]]),
+    topics: [{ name: 'deleted', topicId: deleted.topicId }],
+  });
 });
 
 test.run();

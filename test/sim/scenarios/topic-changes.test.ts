@@ -4,7 +4,8 @@ import * as assert from 'uvu/assert';
 import type { Cluster } from '../../../src/index.ts';
 import { numbered, partitionOf, text } from '../../cluster/helpers.ts';
 import { assertRejected } from '../../engine/client/error-assertions.ts';
-import { assertReplicated, connect, sleep, until, withCluster } from './fixtures.ts';
+import { diskOf, withKept } from './files.ts';
+import { assertReplicated, connect, simulate, sleep, until, withCluster } from './fixtures.ts';
 import { partitionDirectoriesOf } from './replica-fixtures.ts';
 
 test('a topic that is recreated under load has no records of the deleted one', () =>
@@ -39,6 +40,21 @@ test('a broker that was down when a topic was deleted deletes its files when it 
     assert.equal(partitionDirectoriesOf(simulation, 2), ['t-0']);
     await cluster.faults.restart(2);
     await until('the files are gone', () => partitionDirectoriesOf(simulation, 2).length === 0);
+  }));
+
+test('a broker that stays down until the cluster restarts deletes the files of deleted topics, and no others', () =>
+  simulate(async (simulation) => {
+    await withKept(simulation, async (cluster) => {
+      for (const name of ['gone', 'again', 'kept']) await cluster.admin.createTopic(name, { partitions: 2 });
+      await cluster.stopBroker(2);
+      for (const name of ['gone', 'again']) await cluster.admin.deleteTopic(name);
+      await cluster.admin.createTopic('again', { replicationFactor: 2 });
+    });
+    diskOf(simulation, 2).makeDirectory('unknown-0');
+    await withKept(simulation, async () => {
+      const left = (): string => partitionDirectoriesOf(simulation, 2).join(' ');
+      await until('the files are gone', () => left() === 'kept-0 kept-1 unknown-0');
+    });
   }));
 
 test('all clients use the new partitions of a topic', () =>

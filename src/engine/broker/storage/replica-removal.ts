@@ -5,7 +5,8 @@ import {
   readDecoded,
 } from '../../log/files/checkpoint-files.ts';
 import { DiskError } from '../../log/files/disk.ts';
-import { partitionDirectory, REMOVED_SUFFIX } from '../../log/files/file-names.ts';
+import { partitionDirectory, partitionOf, REMOVED_SUFFIX } from '../../log/files/file-names.ts';
+import type { ObsoleteLogs } from '../../shared/control-messages.ts';
 import type { DurableLogs } from './durable-logs.ts';
 import type { LogManager } from './log-manager.ts';
 import { type ReplicaLoader, segmentLogOf } from './replica-loader.ts';
@@ -43,30 +44,29 @@ export class ReplicaRemoval {
   }
 
   /**
-   * Removes the directories of topics that were deleted, or of partitions that have moved to other brokers.
-   * `directories` maps each directory to its topic's id: a directory with another id belongs to another
-   * topic, and stays.
+   * Removes the directories of topics that were deleted, or of partitions that have moved to other brokers. One that
+   * the metadata does not know at all stays, because the metadata may have been restored from an older copy.
    */
-  discard(directories: ReadonlyMap<string, string>): void {
+  discard({ directories, topics }: ObsoleteLogs): void {
     const { disk } = this.#loader;
     if (disk.isVolatile) return;
-    try {
-      const existing = new Set(disk.list(''));
-      for (const [directory, topicId] of directories) {
-        if (!existing.has(`${directory}/`)) continue;
-        const path = `${directory}/${PARTITION_METADATA_FILE}`;
-        if (readDecoded(disk, path, decodePartitionMetadata) === topicId) this.#rename(directory);
+    const names = new Set(topics.map(({ name }) => name));
+    const ids = new Set(topics.map(({ topicId }) => topicId));
+    for (const directory of disk.list('').flatMap((name) => (name.endsWith('/') ? name.slice(0, -1) : []))) {
+      if (!directories.has(directory) && !names.has(partitionOf(directory).topic)) continue;
+      try {
+        const id = readDecoded(disk, `${directory}/${PARTITION_METADATA_FILE}`, decodePartitionMetadata);
+        if (id !== undefined && (ids.has(id) || id === directories.get(directory))) this.#rename(directory);
+      } catch {
+        // The next start tries again, and a new partition of that name renames the directory to `...-stray`.
       }
-    } catch {
-      // A directory that cannot be read or renamed may stay: a new partition of that name renames it to
-      // `...-stray`.
     }
   }
 
   /**
    * Removes the files of replicas that are offline. Resolves when their directories are renamed and no
-   * checkpoint names them. `faulty` contains the directories of replicas that could not be opened, in the
-   * form that discard() takes.
+   * checkpoint names them. `faulty` maps the directories of replicas that could not be opened to their
+   * topic ids.
    */
   async remove(replicas: readonly Replica[], faulty: ReadonlyMap<string, string>): Promise<void> {
     // First stop everything that works on the files: a missing file would be mistaken for a disk failure.
@@ -77,8 +77,8 @@ export class ReplicaRemoval {
     await this.#logManager.whenIdle();
     await this.#logs.whenIdle();
     if (this.#logs.isDiskFailed) return;
-    this.discard(faulty);
     try {
+      if (faulty.size > 0) this.discard({ directories: faulty, topics: [] });
       for (const { info } of replicas) this.#rename(partitionDirectory(info.topic, info.partition));
       // A power loss must not bring the records back under the name of a new topic.
       if (this.#loader.disk.isPersistent) await this.#loader.disk.syncDirectory('');

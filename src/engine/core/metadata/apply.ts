@@ -1,3 +1,4 @@
+import { MAX_DELETED_TOPICS } from '../../common/limits.ts';
 import { type Acl, keyOfAcl } from '../access/acl.ts';
 import {
   type BrokerRegistration,
@@ -209,6 +210,8 @@ class Draft {
     this.fields.topics = this.fields.topics.delete(topic.name, this.#owner);
     this.fields.namesById = this.fields.namesById.delete(topic.topicId, this.#owner);
     this.#changeSpellings(topic.name, (names) => names.filter((name) => name !== topic.name));
+    const deleted = { name: topic.name, topicId: topic.topicId };
+    this.fields.deletedTopics = [...this.fields.deletedTopics, deleted].slice(-MAX_DELETED_TOPICS);
   }
 
   /** Removes all partitions but the first `count`. */

@@ -23,6 +23,8 @@ export interface MetadataTopic {
   readonly partitions: readonly number[];
 }
 
+export type DeletedTopic = Pick<MetadataTopic, 'name' | 'topicId'>;
+
 /**
  * `epoch` is the leader epoch. Without a leader, the ISR holds the replicas that had all committed records.
  */
@@ -68,6 +70,8 @@ export interface ImageFields {
   /** Keyed by topic name. */
   readonly topics: PersistentMap<string, MetadataTopic>;
   readonly namesById: PersistentMap<string, string>;
+  /** The topics that were deleted last, the oldest first. */
+  readonly deletedTopics: readonly DeletedTopic[];
   /** Maps a name in lower case to the topics that spell it. Only earlier versions have created more than one. */
   readonly spellings: PersistentMap<string, readonly string[]>;
   readonly partitions: PersistentMap<number, MetadataPartition>;
@@ -198,6 +202,7 @@ export const emptyImage = new MetadataImage({
   users: PersistentMap.empty(),
   topics: PersistentMap.empty(),
   namesById: PersistentMap.empty(),
+  deletedTopics: [],
   spellings: PersistentMap.empty(),
   partitions: PersistentMap.empty(),
   acls: PersistentMap.empty(),
@@ -221,6 +226,9 @@ export function recordsOf(image: MetadataImage): MetadataRecord[] {
     records.push({ type: 'broker-config', id, config: image.brokerConfig(id) });
   }
   for (const name of image.userNames()) records.push({ type: 'user', name, credentials: image.user(name) });
+  for (const { name, topicId } of image.fields.deletedTopics) {
+    records.push({ type: 'topic', name, topicId, config: NO_CONFIG }, { type: 'topic-removed', topicId });
+  }
   for (const { name, topicId, config } of image.topics()) {
     records.push({ type: 'topic', name, topicId, config });
   }

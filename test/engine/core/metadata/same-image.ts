@@ -9,7 +9,8 @@ export function isSameImage(one: MetadataImage, other: MetadataImage): boolean {
 }
 
 function isSameField(one: ImageFields[keyof ImageFields], other: ImageFields[keyof ImageFields]): boolean {
-  if (!(one instanceof PersistentMap) || !(other instanceof PersistentMap)) return one === other;
+  if (!(one instanceof PersistentMap) || !(other instanceof PersistentMap))
+    return one === other || isSameValue(one, other);
   if (one.size !== other.size) return false;
   const values: PersistentMap<string | number, unknown> = other;
   for (const [key, value] of one as typeof values) {
