@@ -1,11 +1,13 @@
 // A partition loses records that a consumer has read, and other records get their offsets.
 import { cpSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
+import type { Admin } from 'kafkajs';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { Cluster, type Consumer, connect } from '../../src/index.ts';
 import { numbered, partitionOf } from '../cluster/helpers.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
+import { newKafka } from '../tools/kafkajs.ts';
 import { GROUP, take, texts } from './consumer-fixtures.ts';
 import { LONG_SESSION, until, withCluster } from './fixtures.ts';
 
@@ -27,25 +29,41 @@ async function commitSix(cluster: Cluster): Promise<void> {
     });
 }
 
+/** KafkaJS neither commits nor checks leader epochs. */
+async function withKafkaJs(cluster: Cluster, run: (admin: Admin) => Promise<void>): Promise<void> {
+  const admin = newKafka(cluster.addresses).admin();
+  await admin.connect();
+  await run(admin).finally(() => admin.disconnect());
+}
+
 test('a group whose offset has survived a power failure reads the records that replace the lost ones', () =>
   withDirectory(async (root) => {
     const dataDir = join(root, 'data');
     const [log, synced] = [join(dataDir, 'broker-1', 't-0'), join(root, 'synced')];
     const checkpoints = ['replication-offset-checkpoint', 'recovery-point-offset-checkpoint'];
-    await withCluster({ brokers: 1, dataDir, durability: 'os' }, async (cluster) => {
+    await withCluster({ brokers: 1, dataDir, durability: 'os', listen: { port: 0 } }, async (cluster) => {
       await cluster.producer().sendBatch('t', numbered(3));
       cpSync(log, synced, { recursive: true });
       await cluster.producer().sendBatch('t', numbered(3, 0, 3));
       await commitSix(cluster);
+      await cluster.admin.resetOffsets('kafkajs', { topics: 't', to: 0 });
+      const partitions = [{ partition: 0, offset: '6' }];
+      await withKafkaJs(cluster, (admin) => admin.setOffsets({ groupId: 'kafkajs', topic: 't', partitions }));
     });
     rmSync(log, { recursive: true });
     cpSync(synced, log, { recursive: true });
     for (const name of [...checkpoints, '.kafka_cleanshutdown']) rmSync(join(dataDir, 'broker-1', name));
-    const cluster = await Cluster.start({ dataDir, config: LONG_SESSION });
+    const cluster = await Cluster.start({ dataDir, config: LONG_SESSION, listen: { port: 0 } });
     try {
       await cluster.producer().sendBatch('t', numbered(5, 0, 100));
       for (const group of GROUPS)
         assert.equal(await take(cluster.consumer({ group, topics: 't' }), 2), texts(2, 100), group);
+      // KafkaJS's admin client does not wait for a coordinator that is loading.
+      await cluster.admin.describeGroup('kafkajs');
+      await withKafkaJs(cluster, async (admin) => {
+        const [{ partitions }] = await admin.fetchOffsets({ groupId: 'kafkajs', topics: ['t'] });
+        assert.equal(partitions, [{ partition: 0, offset: '3', metadata: null }]);
+      });
     } finally {
       await cluster.close();
     }

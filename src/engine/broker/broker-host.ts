@@ -1,5 +1,5 @@
 import type { Kernels } from '../../../native-free/kernels/index.ts';
-import type { BrokerEndpoint } from '../common/types.ts';
+import type { BrokerEndpoint, PartitionInfo } from '../common/types.ts';
 import type { Replica } from '../core/replication/replica.ts';
 import type { Disk } from '../log/files/disk.ts';
 import type { Clock } from '../platform/ports.ts';
@@ -111,6 +111,8 @@ export interface BrokerHost extends HandlerHost {
   deleteRecords(partition: number, offset: number, timeoutMs: number): Promise<DeletedRecords>;
   /** Whether another broker may already lead the partition without this leader knowing it yet. */
   mayHaveBeenReplaced(replica: Replica): boolean;
+  /** Returns the HWM that the leader of any partition has published in this leader epoch, or -1. */
+  hwmOf(partition: PartitionInfo): number;
   /** Resolves to the cache of the main thread's topics and brokers. */
   metadata(): Promise<BrokerMetadataCache>;
   readonly peerMessages: PeerLink;

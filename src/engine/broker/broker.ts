@@ -235,6 +235,8 @@ export class Broker implements BrokerHost {
 
   readonly replicaOf = (topic: string, partition: number) => this.#roles.find(topic, partition);
 
+  readonly hwmOf = (partition: PartitionInfo): number => this.peers.hwmOf(partition);
+
   readonly mayHaveBeenReplaced = (replica: Replica): boolean => this.peers.mayHaveNewLeader(replica);
 
   /** Adds a broker that has started or restarted, with new memory. Its logs are fetched through the port. */

@@ -59,6 +59,10 @@ export class PartitionTable {
     return this.#chunks.length;
   }
 
+  has(id: number): boolean {
+    return id < this.#chunks.length * PARTITIONS_PER_CHUNK;
+  }
+
   loadLeo(id: number): number {
     return loadPosition(this.#arena.int32, this.#slot(id) + slot.index.leo);
   }

@@ -11,6 +11,7 @@ import type { Group } from '../core/group.ts';
 import { GroupShard, type ShardHost } from '../core/group-shard.ts';
 import type { GroupError } from '../core/membership.ts';
 import { CONSUMER_PROTOCOL } from '../protocol/consumer-protocol.ts';
+import { OffsetBounds } from './offset-bounds.ts';
 import { decodeShardRecord, encodeShardRecord } from './shard-records.ts';
 import { matchTopics } from './topic-pattern.ts';
 
@@ -24,6 +25,7 @@ const COUNT_INTERVAL_MS = 2_000;
 /** Coordinates the groups whose partition of __consumer_offsets this broker leads. */
 export class GroupCoordinator {
   readonly settings: MessageSettings['groups'];
+  readonly bounds: OffsetBounds;
   readonly #shards: LedShards<GroupShard>;
   readonly #broker: BrokerHost;
   #memberBytesByHost = new Map<string, number>();
@@ -33,6 +35,7 @@ export class GroupCoordinator {
 
   constructor(broker: BrokerHost, settings: MessageSettings, newMemberName: () => string) {
     this.settings = settings.groups;
+    this.bounds = new OffsetBounds(broker);
     this.#broker = broker;
     const { steadyClock } = broker;
     this.#shards = new LedShards<GroupShard>(broker, {

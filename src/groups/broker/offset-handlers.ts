@@ -9,11 +9,18 @@ import { txnOffsetCommit } from '../../transactions/protocol/transactions.ts';
 import type { Group } from '../core/group.ts';
 import type { GroupShard, OffsetCommit } from '../core/group-shard.ts';
 import type { Member } from '../core/membership.ts';
-import { topicIdIn, withoutTopicId, withTopicId } from '../core/offset-metadata.ts';
+import {
+  splitNotedEpoch,
+  topicIdIn,
+  withNotedEpoch,
+  withoutTopicId,
+  withTopicId,
+} from '../core/offset-metadata.ts';
 import type { CommittedOffset, OffsetRecord } from '../core/offsets.ts';
 import { CONSUMER_PROTOCOL, decodeSubscription } from '../protocol/consumer-protocol.ts';
 import { offsetCommit, offsetDelete, offsetFetch } from '../protocol/groups.ts';
 import type { GroupCoordinator } from './group-coordinator.ts';
+import { offsetForLeaderEpochHandler } from './offset-bounds.ts';
 
 /** Since this version, OffsetCommit and OffsetFetch identify topics by id. */
 const TOPIC_IDS_VERSION = 10;
@@ -27,6 +34,7 @@ export function offsetHandlers(
     txnOffsetCommitHandler(groups, transactions),
     offsetFetchHandler(groups),
     offsetDeleteHandler(groups),
+    offsetForLeaderEpochHandler,
   ];
 }
 
@@ -49,9 +57,15 @@ const offsetCommitHandler = (coordinator: GroupCoordinator) =>
         respondAll('UNSUPPORTED');
         return;
       }
+      if (lacksEpoch(topics) && !coordinator.bounds.isOpenFor(context)) {
+        // The client retries, which keeps its commits in order.
+        const retry = (): void => respondAll('COORDINATOR_LOAD_IN_PROGRESS');
+        coordinator.bounds.open().then(retry).catch(context.onError);
+        return;
+      }
       const nowMs = context.nowMs();
       const member = { memberId, instanceId: groupInstanceId, generation: generationIdOrMemberEpoch };
-      const offsets = committedOffsets(context, topics, nowMs, shard, request);
+      const offsets = committedOffsets(coordinator, context, topics, nowMs, shard, request);
       throttle(coordinator, context, shard, groupId, offsets);
       shard.commit({ group: groupId, ...member, offsets }, nowMs, (error) => {
         // Clients know GROUP_ID_NOT_FOUND only since version 9.
@@ -86,6 +100,7 @@ const txnOffsetCommitHandler = (coordinator: GroupCoordinator, transactions: Tra
           respondAll('COORDINATOR_NOT_AVAILABLE');
           return;
         }
+        if (lacksEpoch(topics) && !coordinator.bounds.isOpenFor(context)) await coordinator.bounds.open();
         const shouldAdd = context.version >= TXN_IMPLICIT_ADD_VERSION;
         const error = await transactions.join(transactionalId, producer, [topic], shouldAdd);
         if (error !== 'NONE') {
@@ -98,7 +113,7 @@ const txnOffsetCommitHandler = (coordinator: GroupCoordinator, transactions: Tra
           return;
         }
         const nowMs = context.nowMs();
-        const offsets = committedOffsets(context, topics, nowMs, shard, request);
+        const offsets = committedOffsets(coordinator, context, topics, nowMs, shard, request);
         throttle(coordinator, context, shard, groupId, offsets);
         shard.commit(
           { group: groupId, memberId, instanceId, generation, offsets, producer },
@@ -217,6 +232,12 @@ function checkCommit(
   }));
 }
 
+function lacksEpoch(topics: readonly CheckedTopic[]): boolean {
+  return topics.some(({ partitions }) =>
+    partitions.some(({ committedLeaderEpoch }) => committedLeaderEpoch < 0),
+  );
+}
+
 /** Builds the topics of a commit response. A partition may have an error of its own. */
 function commitResults(topics: readonly CheckedTopic[], groupError: ErrorCode) {
   return topics.map(({ name, topicId, partitions }) => ({
@@ -234,6 +255,7 @@ function commitResults(topics: readonly CheckedTopic[], groupError: ErrorCode) {
  * the id of the topic that the member reads.
  */
 function committedOffsets(
+  coordinator: GroupCoordinator,
   { cluster }: RequestContext,
   topics: readonly CheckedTopic[],
   committedAtMs: number,
@@ -252,10 +274,15 @@ function committedOffsets(
         value: {
           offset: committedOffset,
           leaderEpoch: committedLeaderEpoch,
-          metadata: withTopicId(
-            committedMetadata ?? '',
-            readId(topic, partitionIndex) ?? currentId,
-            cluster?.clusterId,
+          metadata: withNotedEpoch(
+            withTopicId(
+              committedMetadata ?? '',
+              readId(topic, partitionIndex) ?? currentId,
+              cluster?.clusterId,
+            ),
+            committedLeaderEpoch < 0
+              ? coordinator.bounds.epochOf({ cluster }, topic, partitionIndex, committedOffset)
+              : undefined,
           ),
           committedAtMs,
         },
@@ -277,22 +304,32 @@ interface FetchedTopic extends RequestedTopic {
 const offsetFetchHandler = (coordinator: GroupCoordinator) =>
   handler(offsetFetch, (context, request, respond) => {
     const { requireStable } = request;
+    const respondBounded = (
+      groups: readonly FetchedGroup[],
+      response: Parameters<typeof respond>[0],
+    ): void => {
+      const bounded = coordinator.bounds.apply(groups.map(({ topics }) => topics));
+      if (bounded === undefined) respond(response);
+      else bounded.then(() => respond(response)).catch(context.onError);
+    };
     if (context.version >= 8) {
-      respond({
-        groups: request.groups.map(({ groupId, memberId, memberEpoch, topics }) => {
-          const shard = coordinator.shardToRead(context, groupId);
-          const group = typeof shard === 'string' ? undefined : shard.consumerGroups.get(groupId);
-          const error = group?.fetchError(memberId, memberEpoch) ?? 'NONE';
-          if (error !== 'NONE') return { groupId, errorCode: errorNumber(error) };
-          const named = topics && resolveTopicNames(context, topics, context.version >= TOPIC_IDS_VERSION);
-          return fetchCommitted(coordinator, context, groupId, named, requireStable);
-        }),
+      const groups = request.groups.map(({ groupId, memberId, memberEpoch, topics }) => {
+        const shard = coordinator.shardToRead(context, groupId);
+        const group = typeof shard === 'string' ? undefined : shard.consumerGroups.get(groupId);
+        const error = group?.fetchError(memberId, memberEpoch) ?? 'NONE';
+        if (error !== 'NONE') return { groupId, errorCode: errorNumber(error), topics: [] };
+        const named = topics && resolveTopicNames(context, topics, context.version >= TOPIC_IDS_VERSION);
+        return fetchCommitted(coordinator, context, groupId, named, requireStable);
       });
+      respondBounded(groups, { groups });
       return;
     }
     const topics = request.topics?.map((topic) => ({ ...topic, topicId: NO_ID })) ?? null;
-    respond(fetchCommitted(coordinator, context, request.groupId, topics, requireStable));
+    const group = fetchCommitted(coordinator, context, request.groupId, topics, requireStable);
+    respondBounded([group], group);
   });
+
+type FetchedGroup = ReturnType<typeof fetchCommitted>;
 
 /** With `requireStable`, offsets that a pending transaction may change get an error. */
 function fetchCommitted(
@@ -320,8 +357,8 @@ function fetchCommitted(
     const found = toClientOffset(context, name, shard.offsets.committed(groupId, name, partitionIndex));
     if (isRecreated && (found?.offset ?? -1) < 0) return { ...nothing, committedOffset: 0, errorCode };
     if (found === undefined) return { ...nothing, errorCode };
-    const { offset: committedOffset, leaderEpoch: committedLeaderEpoch, metadata } = found;
-    return { partitionIndex, committedOffset, committedLeaderEpoch, metadata, errorCode };
+    const { offset: committedOffset, leaderEpoch: committedLeaderEpoch, metadata, notedEpoch } = found;
+    return { partitionIndex, committedOffset, committedLeaderEpoch, metadata, errorCode, notedEpoch };
   };
   const topics = (requested ?? (isRejected ? [] : topicsWithOffsets(context, shard, groupId))).map(
     ({ name, topicId, partitionIndexes }) => ({
@@ -348,7 +385,8 @@ function topicsWithOffsets(
 }
 
 /** Returns the offset without its topic id, or undefined if the topic was deleted. */
-function toClientOffset({ cluster }: RequestContext, topic: string, committed?: CommittedOffset) {
+function toClientOffset({ cluster }: RequestContext, topic: string, stored?: CommittedOffset) {
+  const committed = stored && { ...stored, ...splitNotedEpoch(stored.metadata) };
   if (committed === undefined || cluster === undefined) return committed;
   const id = topicIdIn(committed.metadata, cluster.clusterId);
   if (id !== undefined && id !== cluster.topics.get(topic)?.topicId) return undefined;

@@ -33,3 +33,16 @@ export function withTopicId(
 export function withoutTopicId(metadata: string): string {
   return metadata.replace(TOPIC_ID, '');
 }
+
+/** The leader epoch that a coordinator notes follows the topic id. No client sees it. */
+const NOTED_EPOCH = /\nepoch (\d+)$/;
+
+export function withNotedEpoch(metadata: string, epoch: number | undefined): string {
+  return epoch === undefined ? metadata : `${metadata}\nepoch ${epoch}`;
+}
+
+export function splitNotedEpoch(stored: string): { metadata: string; notedEpoch: number | undefined } {
+  const match = NOTED_EPOCH.exec(stored);
+  if (match === null) return { metadata: stored, notedEpoch: undefined };
+  return { metadata: stored.slice(0, match.index), notedEpoch: Number(match[1]) };
+}

@@ -333,6 +333,36 @@ export const deleteGroups = api({
   },
 });
 
+export const offsetForLeaderEpoch = api({
+  key: 23,
+  name: 'OffsetForLeaderEpoch',
+  versions: [0, 4],
+  flexibleFrom: 4,
+  request: {
+    replicaId: int32({ from: 3, default: -2 }),
+    topics: structArray({
+      topic: string(),
+      partitions: structArray({
+        partition: int32(),
+        currentLeaderEpoch: int32({ from: 2, default: -1 }),
+        leaderEpoch: int32(),
+      }),
+    }),
+  },
+  response: {
+    throttleTimeMs: int32({ from: 2 }),
+    topics: structArray({
+      topic: string(),
+      partitions: structArray({
+        errorCode: int16(),
+        partition: int32(),
+        leaderEpoch: int32({ from: 1, default: -1 }),
+        endOffset: int64({ default: -1 }),
+      }),
+    }),
+  },
+});
+
 export const offsetDelete = api({
   key: 47,
   name: 'OffsetDelete',

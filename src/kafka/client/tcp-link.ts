@@ -19,9 +19,10 @@ import {
   type RequestType,
   TIMESTAMP,
 } from '../../engine/shared/client-requests.ts';
+import { offsetForLeaderEpoch } from '../../groups/protocol/groups.ts';
 import { isolationLevelOf } from '../../rpc/protocol/numbers.ts';
 import type { Decoded } from '../../rpc/protocol/schema/message.ts';
-import { listOffsets, offsetForLeaderEpoch, produce } from '../protocol/records.ts';
+import { listOffsets, produce } from '../protocol/records.ts';
 import type { Address } from './address.ts';
 import type { BrokerConnection } from './connection.ts';
 import { Connections } from './connections.ts';

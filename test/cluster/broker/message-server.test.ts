@@ -54,7 +54,9 @@ test('a broker serves the groups of the partitions that it leads, and lists them
     const link = brokers.connect(1, CLIENT);
     const errors: string[] = [];
     for (const partition of partitions) {
-      const offsets = [{ partitionIndex: 0, committedOffset: 1, committedMetadata: '' }];
+      const offsets = [
+        { partitionIndex: 0, committedOffset: 1, committedLeaderEpoch: 0, committedMetadata: '' },
+      ];
       const request = { groupId: `g${partition}`, topics: [{ name: 't', partitions: offsets }] };
       const { topics } = await ask(brokers, link, offsetCommit, partition, request);
       errors.push(errorCode(topics[0].partitions[0].errorCode));
@@ -101,6 +103,7 @@ test('a response that is too long for its channel ends the connection, and not t
       const partitions = Array.from({ length: 3 }, (_, partitionIndex) => ({
         partitionIndex,
         committedOffset: 1,
+        committedLeaderEpoch: 0,
         committedMetadata: 'm'.repeat(4_096),
       }));
       await ask(brokers, link, offsetCommit, partition, { groupId: 'g', topics: [{ name, partitions }] });
@@ -113,7 +116,9 @@ test('a response that is too long for its channel ends the connection, and not t
 
 /** Commits an offset of a group that broker 1 coordinates. */
 function commit(brokers: Brokers, link: BrokerLink): Promise<unknown> {
-  const partitions = [{ partitionIndex: 0, committedOffset: 1, committedMetadata: '' }];
+  const partitions = [
+    { partitionIndex: 0, committedOffset: 1, committedLeaderEpoch: 0, committedMetadata: '' },
+  ];
   return ask(brokers, link, offsetCommit, 0, { groupId: 'g', topics: [{ name: 't', partitions }] });
 }
 

@@ -11,15 +11,10 @@ import {
   findCoordinator,
   offsetCommit,
   offsetFetch,
+  offsetForLeaderEpoch,
 } from '../../../src/groups/protocol/groups.ts';
 import { apiVersions } from '../../../src/kafka/protocol/cluster.ts';
-import {
-  deleteRecords,
-  describeProducers,
-  fetch,
-  listOffsets,
-  offsetForLeaderEpoch,
-} from '../../../src/kafka/protocol/records.ts';
+import { deleteRecords, describeProducers, fetch, listOffsets } from '../../../src/kafka/protocol/records.ts';
 import {
   alterConfigs,
   alterPartitionReassignments,

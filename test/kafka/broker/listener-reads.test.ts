@@ -1,10 +1,12 @@
 // What Kafka promises to clients that read: limits, epochs, racks, and offsets by time.
 // real threads
+
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { errorCode, errorNumber } from '../../../src/engine/common/errors.ts';
+import { offsetForLeaderEpoch } from '../../../src/groups/protocol/groups.ts';
 import type { Cluster } from '../../../src/index.ts';
-import { fetch, listOffsets, offsetForLeaderEpoch, produce } from '../../../src/kafka/protocol/records.ts';
+import { fetch, listOffsets, produce } from '../../../src/kafka/protocol/records.ts';
 import { metadata } from '../../../src/kafka/protocol/topics.ts';
 import { partitionOf } from '../../cluster/helpers.ts';
 import { encodeBatch } from '../../engine/log/batch/record-batch-fixtures.ts';

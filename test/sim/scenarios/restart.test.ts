@@ -2,10 +2,11 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Disk } from '../../../src/engine/log/files/disk.ts';
+import type { Cluster } from '../../../src/index.ts';
 import { numbered, partitionOf, valuesOf } from '../../cluster/helpers.ts';
 import { assertRejected } from '../../engine/client/error-assertions.ts';
 import { diskOf, flip, readFile, segmentsOf, withKept } from './files.ts';
-import { assertReplicated, connect, simulate, sleep, until } from './fixtures.ts';
+import { allInSync, assertReplicated, connect, simulate, sleep, until } from './fixtures.ts';
 
 test('a topic keeps its own configuration, and takes the rest from the cluster', () =>
   simulate(async (simulation) => {
@@ -157,6 +158,38 @@ test('a partition whose only replica is corrupt has no leader, and its error nam
     flip(disk(), file, 5_000);
     await withKept(simulation, async (cluster) => {
       assert.is((await valuesOf(cluster)).length, 20);
+    });
+  }));
+
+test('an offset without a leader epoch is lowered if a power cut has taken its records, and only then', () =>
+  simulate(async (simulation) => {
+    const synced = new Map<number, Buffer>();
+    const offsetOf = async (cluster: Cluster, group: string): Promise<number> =>
+      (await cluster.admin.describeGroup(group)).partitions[0].offset;
+    const read = (id: number): Buffer =>
+      readFile(diskOf(simulation, id), segmentsOf(diskOf(simulation, id))[0]);
+    await withKept(simulation, async (cluster) => {
+      await cluster.producer().sendBatch('t', numbered(3));
+      for (const id of partitionOf(cluster).replicas) synced.set(id, read(id));
+      await cluster.producer().sendBatch('t', numbered(3));
+      for (const to of [2, 6]) await cluster.admin.resetOffsets(`at ${to}`, { topics: 't', to });
+      await cluster.faults.restart(partitionOf(cluster).leader);
+      await allInSync(cluster);
+      assert.is(await offsetOf(cluster, 'at 6'), 6);
+    });
+    for (const [id, { length }] of synced) {
+      const disk = diskOf(simulation, id);
+      disk.open(segmentsOf(disk)[0]).truncate(length);
+      for (const name of disk.list('')) if (/checkpoint$|cleanshutdown/.test(name)) disk.remove(name);
+    }
+    await withKept(simulation, (cluster) =>
+      cluster
+        .producer()
+        .sendBatch('t', numbered(5, 0, 100))
+        .then(() => undefined),
+    );
+    await withKept(simulation, async (cluster) => {
+      assert.equal([await offsetOf(cluster, 'at 2'), await offsetOf(cluster, 'at 6')], [2, 3]);
     });
   }));
 

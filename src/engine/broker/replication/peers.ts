@@ -94,6 +94,12 @@ export class Peers {
     return table;
   }
 
+  /** See BrokerHost. The partition or its leader may be so new that this broker has not heard of them. */
+  hwmOf({ id, leader, epoch }: PartitionInfo): number {
+    const table = leader === this.#context.id ? this.#context.table : this.#byId.get(leader)?.table;
+    return table?.has(id) === true && this.isLinked(leader) ? table.loadHwmIn(epoch, id) : -1;
+  }
+
   /** Adds a broker that has joined, or replaces one that has restarted. */
   add(addresses: BrokerAddresses): void {
     const { id, arena, replicas } = this.#context;

@@ -11,13 +11,13 @@ import type { EpochEnd } from '../../../engine/common/types.ts';
 import { ANY_EPOCH } from '../../../engine/core/replication/partition-leader.ts';
 import { copyBytes } from '../../../engine/log/batch/record-batch.ts';
 import type { PartitionFetch } from '../../../engine/shared/client-requests.ts';
+import { epochEndOf } from '../../../groups/broker/offset-bounds.ts';
 import { handler } from '../../../rpc/broker/context.ts';
 import { isolationOf } from '../../../rpc/protocol/numbers.ts';
 import { fetch as fetchApi } from '../../protocol/records.ts';
 import type { ConnectionContext } from '../connection.ts';
 import type { CachedPartition, FetchSession } from './fetch-session.ts';
 import { currentLeaderOf, endpointsOf, partitionIdOf } from './metadata.ts';
-import { epochEndOf } from './offsets.ts';
 
 /** Earlier versions have message sets instead of record batches. */
 const MIN_VERSION = 4;

@@ -1,18 +1,13 @@
 import { listOffsets, readLog, validateReader } from '../../../engine/broker/api/fetch.ts';
 import { errorNumber } from '../../../engine/common/errors.ts';
-import type { EpochEnd, PartitionLog, ProducerState } from '../../../engine/common/types.ts';
+import type { ProducerState } from '../../../engine/common/types.ts';
 import { isInternalTopic } from '../../../engine/core/coordinator-partition.ts';
 import { ANY_EPOCH } from '../../../engine/core/replication/partition-leader.ts';
 import { sequenceAfter } from '../../../engine/core/replication/producer-states.ts';
 import { TIMESTAMP } from '../../../engine/shared/client-requests.ts';
 import { asyncHandler, handler, type RemoteContext } from '../../../rpc/broker/context.ts';
 import { isolationOf } from '../../../rpc/protocol/numbers.ts';
-import {
-  deleteRecords,
-  describeProducers,
-  listOffsets as listOffsetsApi,
-  offsetForLeaderEpoch,
-} from '../../protocol/records.ts';
+import { deleteRecords, describeProducers, listOffsets as listOffsetsApi } from '../../protocol/records.ts';
 import type { ConnectionContext } from '../connection.ts';
 import { adminTimeout, failure, mapPartitionsInBatches, resultOf } from './admin-results.ts';
 import { partitionIdOf } from './metadata.ts';
@@ -74,46 +69,6 @@ const deleteRecordsHandler = asyncHandler(
   },
 );
 
-/** Returns where leader epochs ended. Consumers use this to detect that records they have read were lost. */
-const offsetForLeaderEpochHandler = handler(
-  offsetForLeaderEpoch,
-  (context: RemoteContext, { topics }, respond) => {
-    const { host } = context;
-    respond({
-      topics: topics.map(({ topic, partitions }) => ({
-        topic,
-        partitions: partitions.map(({ partition, currentLeaderEpoch: epoch, leaderEpoch }) => {
-          const partitionId = partitionIdOf(context, topic, partition) ?? -1;
-          let error = validateReader(host, { partitionId, epoch, fromAnyReplica: false });
-          const replica = host.replicas[partitionId];
-          let end: EpochEnd | undefined;
-          if (replica !== undefined && error === 'NONE') {
-            error = readLog(host, replica, (log) => {
-              end = epochEndOf(log, leaderEpoch);
-            });
-          }
-          const errorCode = errorNumber(error);
-          return { partition, errorCode, leaderEpoch: end?.epoch ?? -1, endOffset: end?.endOffset ?? -1 };
-        }),
-      })),
-    });
-  },
-);
-
-/**
- * Returns where an epoch ended in a leader's log, or undefined if the log does not know the epoch. If all
- * records of an epoch were deleted, it ended at the log start, because a consumer that has read them
- * continues there.
- */
-export function epochEndOf(
-  log: Pick<PartitionLog, 'lastEpoch' | 'endOfEpoch'>,
-  epoch: number,
-): EpochEnd | undefined {
-  if (epoch < 0 || epoch > log.lastEpoch) return undefined;
-  const end = log.endOfEpoch(epoch);
-  return end.epoch === -1 ? { epoch, endOffset: end.endOffset } : end;
-}
-
 /** Returns the idempotent producers that a replica knows, with their last batches and open transactions. */
 const describeProducersHandler = handler(describeProducers, (context: RemoteContext, { topics }, respond) => {
   const { host } = context;
@@ -151,9 +106,4 @@ function describe(producerId: number, { epoch, batches, coordinatorEpoch }: Prod
   };
 }
 
-export const partitionHandlers = [
-  listOffsetsHandler,
-  deleteRecordsHandler,
-  offsetForLeaderEpochHandler,
-  describeProducersHandler,
-];
+export const partitionHandlers = [listOffsetsHandler, deleteRecordsHandler, describeProducersHandler];

@@ -59,6 +59,7 @@ function send<Q extends Fields, A extends Fields>(
   const shardOf = (): GroupShard | GroupError => (typeof target === 'string' ? target : target.shard);
   const groups = {
     settings: clusterConfig(undefined).groups,
+    bounds: { isOpenFor: () => true, epochOf: () => undefined, apply: () => undefined },
     shardOf,
     shardToRead: shardOf,
     tryReserve: () => true,

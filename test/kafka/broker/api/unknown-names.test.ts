@@ -1,16 +1,13 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { systemClock, yieldToEventLoop } from '../../../../src/engine/platform/clock.ts';
+import { offsetForLeaderEpochHandler } from '../../../../src/groups/broker/offset-bounds.ts';
+import { offsetForLeaderEpoch } from '../../../../src/groups/protocol/groups.ts';
 import { BatchChecks } from '../../../../src/kafka/broker/api/batch-checks.ts';
 import { FetchSession } from '../../../../src/kafka/broker/api/fetch-session.ts';
 import { remoteHandlers } from '../../../../src/kafka/broker/api/remote-handlers.ts';
 import { describeLogDirs } from '../../../../src/kafka/protocol/cluster.ts';
-import {
-  describeProducers,
-  fetch,
-  listOffsets,
-  offsetForLeaderEpoch,
-} from '../../../../src/kafka/protocol/records.ts';
+import { describeProducers, fetch, listOffsets } from '../../../../src/kafka/protocol/records.ts';
 import type { RemoteClient } from '../../../../src/rpc/broker/context.ts';
 import { SliceScheduler } from '../../../../src/rpc/broker/request-parts.ts';
 import { serveRequest } from '../../../../src/rpc/broker/requests.ts';
@@ -57,7 +54,10 @@ test('a broker does not look through its replicas for each unknown name', () =>
     const session = new FetchSession({ created: 0, partitions: 0, positions: 0, waiting: 0 });
     const scheduler = new SliceScheduler(systemClock);
     const services = {
-      handlers: remoteHandlers({ handlers: new Map() } as never, new BatchChecks(scheduler)),
+      handlers: remoteHandlers(
+        { handlers: new Map([[offsetForLeaderEpoch.key, offsetForLeaderEpochHandler]]) } as never,
+        new BatchChecks(scheduler),
+      ),
       host,
       scheduler,
     };

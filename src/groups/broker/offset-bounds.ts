@@ -1,0 +1,167 @@
+// A power failure or an unclean election can take records that a group has consumed, and new records then get their
+// offsets. A client that commits a leader epoch with its offset detects that itself (KIP-320). For all others the
+// coordinator does: it notes the epoch at the commit, and returns no offset beyond the end of that epoch.
+import { readLog, validateReader } from '../../engine/broker/api/fetch.ts';
+import type { MetadataCache } from '../../engine/broker/api/handler-host.ts';
+import type { BrokerHost } from '../../engine/broker/broker-host.ts';
+import { errorNumber } from '../../engine/common/errors.ts';
+import type { EpochEnd, PartitionLog } from '../../engine/common/types.ts';
+import { pause } from '../../engine/platform/timers.ts';
+import { handler, type RequestContext } from '../../rpc/broker/context.ts';
+import { offsetForLeaderEpoch } from '../protocol/groups.ts';
+
+const LOOKUP = { version: 4, timeoutMs: 1_000 };
+const RETRY_MS = 50;
+/** This outlasts a failover. After it an offset is returned as it is, so that one partition cannot stop a group. */
+const MAX_WAIT_MS = 3_000;
+
+/** An offset in a response. */
+interface FetchedOffset {
+  readonly partitionIndex: number;
+  committedOffset: number;
+  /** The leader epoch that the coordinator has noted, until the offset is checked. */
+  notedEpoch?: number | undefined;
+}
+
+interface FetchedOffsets {
+  readonly name: string;
+  readonly partitions: readonly FetchedOffset[];
+}
+
+/** Offsets by topic and partition. */
+type OffsetsByTopic = Map<string, Map<number, FetchedOffset>>;
+
+export class OffsetBounds {
+  readonly #broker: BrokerHost;
+  #cluster: MetadataCache | undefined;
+
+  constructor(broker: BrokerHost) {
+    this.#broker = broker;
+  }
+
+  /** Whether epochOf() works for this client. If not, call open(). */
+  isOpenFor(context: Pick<RequestContext, 'cluster'>): boolean {
+    return (context.cluster ?? this.#cluster) !== undefined;
+  }
+
+  /** Opens the metadata cache, which clients in this process seldom need. */
+  async open(): Promise<MetadataCache> {
+    this.#cluster ??= await this.#broker.metadata();
+    return this.#cluster;
+  }
+
+  /**
+   * Returns a leader epoch in which the partition has reached this offset. Undefined if it has not: a client may commit
+   * any number, and gets that back.
+   */
+  epochOf(
+    context: Pick<RequestContext, 'cluster'>,
+    topic: string,
+    partition: number,
+    offset: number,
+  ): number | undefined {
+    const info = (context.cluster ?? this.#cluster)?.topics.get(topic)?.partitions[partition];
+    return info !== undefined && offset > 0 && offset <= this.#broker.hwmOf(info) ? info.epoch : undefined;
+  }
+
+  /** Lowers the offsets of each group to the ends of their noted epochs. Returns undefined if none has one. */
+  apply(groups: readonly (readonly FetchedOffsets[])[]): Promise<unknown> | undefined {
+    const noted = groups.filter((topics) =>
+      topics.some(({ partitions }) => partitions.some(({ notedEpoch }) => notedEpoch !== undefined)),
+    );
+    return noted.length === 0 ? undefined : Promise.all(noted.map((topics) => this.#apply(topics)));
+  }
+
+  async #apply(topics: readonly FetchedOffsets[]): Promise<void> {
+    const cluster = await this.open();
+    const { clock } = this.#broker;
+    const deadlineMs = clock.nowMs() + MAX_WAIT_MS;
+    for (;;) {
+      await Promise.all(Array.from(uncheckedByLeader(cluster, topics), (each) => this.#lower(...each)));
+      if (uncheckedByLeader(cluster, topics).size === 0 || clock.nowMs() >= deadlineMs) return;
+      await pause(clock, RETRY_MS);
+    }
+  }
+
+  async #lower(leader: number, led: OffsetsByTopic): Promise<void> {
+    const topics = Array.from(led, ([topic, offsets]) => ({
+      topic,
+      partitions: Array.from(offsets, ([partition, { notedEpoch = -1 }]) => ({
+        partition,
+        leaderEpoch: notedEpoch,
+      })),
+    }));
+    const response = await this.#broker.peerMessages.request(
+      leader,
+      offsetForLeaderEpoch,
+      { topics },
+      LOOKUP,
+    );
+    for (const { topic, partitions } of response?.topics ?? []) {
+      for (const { partition, endOffset } of partitions) {
+        const offset = led.get(topic)?.get(partition);
+        if (offset === undefined || endOffset < 0) continue;
+        offset.committedOffset = Math.min(offset.committedOffset, endOffset);
+        offset.notedEpoch = undefined;
+      }
+    }
+  }
+}
+
+/** Returns the offsets that were noted in an earlier epoch than that of their partition's leader. */
+function uncheckedByLeader(
+  cluster: MetadataCache,
+  topics: readonly FetchedOffsets[],
+): Map<number, OffsetsByTopic> {
+  const byLeader = new Map<number, OffsetsByTopic>();
+  for (const { name, partitions } of topics) {
+    for (const offset of partitions) {
+      const { leader = -1, epoch = -1 } = cluster.topics.get(name)?.partitions[offset.partitionIndex] ?? {};
+      if (leader === -1 || epoch <= (offset.notedEpoch ?? epoch)) continue;
+      const led: OffsetsByTopic = byLeader.get(leader) ?? new Map();
+      led.set(name, (led.get(name) ?? new Map()).set(offset.partitionIndex, offset));
+      byLeader.set(leader, led);
+    }
+  }
+  return byLeader;
+}
+
+/** Returns where leader epochs ended, to consumers and to group coordinators. */
+export const offsetForLeaderEpochHandler = handler(
+  offsetForLeaderEpoch,
+  ({ host, cluster }, { topics }, respond) => {
+    respond({
+      topics: topics.map(({ topic, partitions }) => ({
+        topic,
+        partitions: partitions.map(({ partition, currentLeaderEpoch: epoch, leaderEpoch }) => {
+          const info = cluster?.topics.get(topic)?.partitions[partition] ?? host.replicaOf(topic, partition);
+          const partitionId = info?.id ?? -1;
+          let error = validateReader(host, { partitionId, epoch, fromAnyReplica: false });
+          const replica = host.replicas[partitionId];
+          let end: EpochEnd | undefined;
+          if (replica !== undefined && error === 'NONE') {
+            error = readLog(host, replica, (log) => {
+              end = epochEndOf(log, leaderEpoch);
+            });
+          }
+          const errorCode = errorNumber(error);
+          return { partition, errorCode, leaderEpoch: end?.epoch ?? -1, endOffset: end?.endOffset ?? -1 };
+        }),
+      })),
+    });
+  },
+);
+
+/**
+ * Returns where an epoch ended in a leader's log, or undefined if the log does not know the epoch. If all
+ * records of an epoch were deleted, it ended at the log start, because a consumer that has read them
+ * continues there.
+ */
+export function epochEndOf(
+  log: Pick<PartitionLog, 'lastEpoch' | 'endOfEpoch'>,
+  epoch: number,
+): EpochEnd | undefined {
+  if (epoch < 0 || epoch > log.lastEpoch) return undefined;
+  const end = log.endOfEpoch(epoch);
+  return end.epoch === -1 ? { epoch, endOffset: end.endOffset } : end;
+}
