@@ -65,7 +65,7 @@ export function handleFetchResponse(replica: Replica, leader: number, response: 
       // with an end below offsets that were committed.
       if (response.epochEnd?.epoch === -1 && response.logStart > log.logStart)
         return restart(replica, response);
-      return truncateToEpoch(replica, response.epochEnd as EpochEnd);
+      return truncateToEpoch(replica, response.epochEnd as EpochEnd, response.logStart);
     case 'OFFSET_OUT_OF_RANGE':
       // The leader's log ends earlier. The next fetch finds the common prefix by epoch. An empty log has
       // none.
@@ -90,11 +90,16 @@ function restart(replica: Replica, { logStart, producers }: LogResponse): Follow
 }
 
 /** Truncates to the earlier of the epoch's ends in the two logs. They agree at most up to there. */
-function truncateToEpoch(replica: Replica, theirs: EpochEnd): FollowerStep {
+function truncateToEpoch(replica: Replica, theirs: EpochEnd, leaderStart: number): FollowerStep {
   const { log } = replica;
   const { leo, lastEpoch } = log;
   const ours = log.endOfEpoch(theirs.epoch);
-  if (!log.truncateTo(Math.max(log.logStart, Math.min(theirs.endOffset, ours.endOffset)))) return 'deferred';
+  const end = Math.min(theirs.endOffset, ours.endOffset);
+  // After a power loss or an unclean election, the logs can diverge among records that only this replica has deleted.
+  // It then has nothing to continue from. Without epochs, its next fetch takes it to the leader's log start.
+  const startsOver = Math.max(end, leaderStart) < log.logStart;
+  if (!(startsOver ? log.restartAt(log.logStart) : log.truncateTo(Math.max(log.logStart, end))))
+    return 'deferred';
   replica.onTruncated();
   replica.hwm = Math.min(replica.hwm, log.leo);
   // Nothing was truncated: the latest epoch here has no batch, and both logs know the epochs of all other

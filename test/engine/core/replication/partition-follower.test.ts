@@ -18,9 +18,10 @@ import {
   type ReplicaFetch,
   type ReplicaFetchError,
 } from '../../../../src/engine/core/replication/partition-leader.ts';
-import type { Replica } from '../../../../src/engine/core/replication/replica.ts';
+import { Replica } from '../../../../src/engine/core/replication/replica.ts';
 import * as fc from '../../../tools/fast-check.ts';
 import { isQuick } from '../../../tools/quick.ts';
+import { openTestLog } from '../../log/log-fixtures.ts';
 import { append, batchesOf, copyFrom, replicaOf } from './partition-fixtures.ts';
 
 const info: PartitionInfo = {
@@ -129,6 +130,21 @@ test('a follower whose epochs the leader has deleted moves to the leader’s log
   replica.source = 'unverified';
   assert.is(handleFetchResponse(replica, 1, responseTo(leader, replicaFetchOf(replica))), 'restarted');
   assert.equal([log.logStart, log.leo], [3, 3]);
+});
+
+test('a follower that has deleted beyond the point of divergence begins again at its leader’s log start', async () => {
+  const { replica: leader, log: theirs } = replicaOf({ epoch: 5 });
+  append(theirs, 4);
+  beginLeaderEpoch(leader, 1);
+  append(theirs, 5, 5);
+  const { disk, log: before } = await openTestLog();
+  for (let n = 0; n < 4; n++) append(before, 4);
+  const { log } = await openTestLog({ disk, logStart: 2 });
+  const replica = new Replica(leader.info, leader.config, log, 2);
+  replica.source = 'unverified';
+  for (let step = '', left = 5; step !== 'append' && left > 0; left--)
+    step = handleFetchResponse(replica, 1, responseTo(leader, replicaFetchOf(replica)));
+  assert.equal([log.logStart, log.leo, replica.source], [0, 0, 'log']);
 });
 
 test('a follower with a longer log than its leader keeps what both share by epoch', () => {
