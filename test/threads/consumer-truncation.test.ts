@@ -56,14 +56,13 @@ test('a group whose offset has survived a power failure reads the records that r
     const cluster = await Cluster.start({ dataDir, config: LONG_SESSION, listen: { port: 0 } });
     try {
       await cluster.producer().sendBatch('t', numbered(5, 0, 100));
-      for (const group of GROUPS)
-        assert.equal(await take(cluster.consumer({ group, topics: 't' }), 2), texts(2, 100), group);
-      // KafkaJS's admin client does not wait for a coordinator that is loading.
-      await cluster.admin.describeGroup('kafkajs');
+      // This comes first, so that it meets a coordinator that has not loaded the group.
       await withKafkaJs(cluster, async (admin) => {
         const [{ partitions }] = await admin.fetchOffsets({ groupId: 'kafkajs', topics: ['t'] });
         assert.equal(partitions, [{ partition: 0, offset: '3', metadata: null }]);
       });
+      for (const group of GROUPS)
+        assert.equal(await take(cluster.consumer({ group, topics: 't' }), 2), texts(2, 100), group);
     } finally {
       await cluster.close();
     }

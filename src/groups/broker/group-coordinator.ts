@@ -2,6 +2,7 @@ import type { BrokerHost, MessageSettings } from '../../engine/broker/broker-hos
 import { isStaleHost } from '../../engine/broker/messages.ts';
 import { MAX_GROUP_BYTES_PER_HOST, NEW_OFFSETS_BYTES_PER_SECOND } from '../../engine/common/limits.ts';
 import { OFFSETS_TOPIC } from '../../engine/core/coordinator-partition.ts';
+import { pause } from '../../engine/platform/timers.ts';
 import type { MeasuredGroup } from '../../engine/shared/measurements.ts';
 import type { RequestContext } from '../../rpc/broker/context.ts';
 import { LedShards } from '../../rpc/broker/led-shards.ts';
@@ -21,6 +22,9 @@ const MAX_THROTTLE_MS = 30_000;
 const MEMBER_BYTES = 1_000;
 /** How often the memory usage of members is recounted. */
 const COUNT_INTERVAL_MS = 2_000;
+/** How long a request may wait for its shard to load, and how often it checks. */
+const MAX_LOAD_WAIT_MS = 3_000;
+const LOAD_POLL_MS = 10;
 
 /** Coordinates the groups whose partition of __consumer_offsets this broker leads. */
 export class GroupCoordinator {
@@ -75,6 +79,20 @@ export class GroupCoordinator {
   /** Like shardOf(), but also returns an error if another broker may already lead the partition. */
   shardToRead(context: Pick<RequestContext, 'partitionFor'>, group: string): GroupShard | GroupError {
     return this.#shards.forRead(context.partitionFor(OFFSETS_TOPIC, group));
+  }
+
+  isLoading(context: Pick<RequestContext, 'partitionFor'>, group: string): boolean {
+    return this.shardToRead(context, group) === 'COORDINATOR_LOAD_IN_PROGRESS';
+  }
+
+  /** Resolves when the group's shard is no longer loading, or after MAX_LOAD_WAIT_MS. */
+  async whenLoaded(context: Pick<RequestContext, 'partitionFor'>, group: string): Promise<void> {
+    for (
+      let waitedMs = 0;
+      waitedMs < MAX_LOAD_WAIT_MS && this.isLoading(context, group);
+      waitedMs += LOAD_POLL_MS
+    )
+      await pause(this.#broker.clock, LOAD_POLL_MS);
   }
 
   allShards(): readonly GroupShard[] | GroupError {

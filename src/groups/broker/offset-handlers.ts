@@ -325,8 +325,13 @@ const offsetFetchHandler = (coordinator: GroupCoordinator) =>
       return;
     }
     const topics = request.topics?.map((topic) => ({ ...topic, topicId: NO_ID })) ?? null;
-    const group = fetchCommitted(coordinator, context, request.groupId, topics, requireStable);
-    respondBounded([group], group);
+    const fetch = (): void => {
+      const group = fetchCommitted(coordinator, context, request.groupId, topics, requireStable);
+      respondBounded([group], group);
+    };
+    // The first request starts the loading of its group, and KafkaJS's admin client would not retry.
+    if (context.cluster === undefined || !coordinator.isLoading(context, request.groupId)) fetch();
+    else coordinator.whenLoaded(context, request.groupId).then(fetch).catch(context.onError);
   });
 
 type FetchedGroup = ReturnType<typeof fetchCommitted>;

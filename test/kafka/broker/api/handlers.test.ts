@@ -62,6 +62,7 @@ function send<Q extends Fields, A extends Fields>(
     bounds: { isOpenFor: () => true, epochOf: () => undefined, apply: () => undefined },
     shardOf,
     shardToRead: shardOf,
+    isLoading: () => false,
     tryReserve: () => true,
     throttleMs: () => 0,
     allShards: () => (typeof target === 'string' ? target : [target.shard]),
