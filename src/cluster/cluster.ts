@@ -579,11 +579,12 @@ export class Cluster extends EventEmitter<ClusterEvents> {
     return { version: this.#coordinator.topicsVersion, topic: this.#coordinator.topics.get(name) };
   }
 
-  /** Says why writes cannot be stored, if the reason is a full or failed disk. */
+  /** Says why no broker can store anything, if the reason is a full or failed disk. */
   #diskProblem(): string | undefined {
-    const offline = this.#coordinator.brokers.all.find(({ handle }) => handle.state === 'offline');
-    if (offline === undefined || healthOf(this.#coordinator, true).ready.ok) return undefined;
-    return offline.handle.error;
+    const { brokers } = this.#coordinator;
+    const handles = brokers.all.map(({ handle }) => handle);
+    if (handles.some(({ id, hasEnded }) => !hasEnded && !brokers.hasFailedDisk(id))) return undefined;
+    return handles.find(({ state }) => state === 'offline')?.error;
   }
 
   async #administer(request: AdminRequest): Promise<unknown> {

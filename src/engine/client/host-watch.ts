@@ -1,6 +1,6 @@
 // Bounds the waits for brokers in another process, which may be paused, blocked or missing: the host of a data
 // directory, or a server behind TCP. A call ends by its own timeout. Opening and closing may take long for good
-// reasons, so they end when the host stays silent. A host whose disk stores nothing counts as silent, wherever it runs.
+// reasons, so they end when the host stays silent. A host counts as silent if none of its brokers has a working disk.
 import { TidemarkError } from '../common/errors.ts';
 import { FLUSH_TIMEOUT_MS, REQUEST_GRACE_MS } from '../common/limits.ts';
 import type { Clock } from '../platform/ports.ts';

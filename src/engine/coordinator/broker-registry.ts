@@ -1,6 +1,6 @@
 import { forceRing, ringBell, ringBytes } from '../../../native-free/sharedarraybuffer-utils/index.ts';
 import { TidemarkError } from '../common/errors.ts';
-import { BROKER_STOP_TIMEOUT_MS, PARTITIONS_PER_CHUNK } from '../common/limits.ts';
+import { BROKER_STOP_TIMEOUT_MS, MIN_RESTART_FREE_BYTES, PARTITIONS_PER_CHUNK } from '../common/limits.ts';
 import type { DiskCondition } from '../common/status-types.ts';
 import type {
   Durability,
@@ -168,6 +168,13 @@ export class BrokerRegistry {
     return logDir === undefined
       ? { disk: 'memory', freeBytes: Number.POSITIVE_INFINITY }
       : environment.diskSpaceAt(logDir.path);
+  }
+
+  /** Whether a broker is offline, or will be at its next write because the disk is full. */
+  hasFailedDisk(id: number): boolean {
+    const offline = this.all.filter(({ handle }) => handle.state === 'offline');
+    if (offline.some(({ handle }) => handle.id === id)) return true;
+    return offline.length > 0 && this.diskSpaceOf(id).freeBytes < MIN_RESTART_FREE_BYTES;
   }
 
   /** Starts these brokers together, so that each is connected to all others from the beginning. */

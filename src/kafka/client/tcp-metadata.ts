@@ -127,18 +127,15 @@ export class TcpMetadata implements ClientMetadata {
   }
 
   /**
-   * Resolves to an error if a topic that this client uses has an in-sync replica on a full or failed disk. Such a
-   * replica is offline although its broker runs. While it stays in the ISR, its partition commits nothing.
+   * Resolves to an error if the disk of every running broker is full or has failed. Metadata shows that only as
+   * offline replicas, so a broker without a replica of this client's topics counts as working.
    */
   async findDiskError(): Promise<TidemarkError | undefined> {
     const { brokers, topics } = await this.#request([...this.#topics.keys()], false);
     const partitions = topics.flatMap((topic) => topic.partitions);
-    const failed = brokers.find(({ nodeId }) =>
-      partitions.some(
-        ({ isrNodes, offlineReplicas }) => isrNodes.includes(nodeId) && offlineReplicas.includes(nodeId),
-      ),
-    );
-    return failed && new TidemarkError('KAFKA_STORAGE_ERROR', diskFailedMessage(failed.nodeId));
+    const offline = new Set(partitions.flatMap(({ offlineReplicas }) => offlineReplicas));
+    if (brokers.length === 0 || brokers.some(({ nodeId }) => !offline.has(nodeId))) return undefined;
+    return new TidemarkError('KAFKA_STORAGE_ERROR', diskFailedMessage(brokers[0].nodeId));
   }
 
   async #lookUp(name: string, mayCreate: boolean): Promise<TopicInfo | undefined> {

@@ -132,7 +132,7 @@ export class Listeners implements ClusterListener {
       .sort((one, other) => one - other)
       .map((id) => {
         const { host, port } = this.#advertised(id);
-        const isOffline = this.#coordinator.brokers.find(id)?.handle.state === 'offline';
+        const isOffline = this.#coordinator.brokers.hasFailedDisk(id);
         return { id, host, port: port as number, rack: this.#coordinator.rackOf(id), isOffline };
       });
   }

@@ -11,6 +11,7 @@ interface FakeResponse {
   readonly errorCode?: number;
   /** The leader and the leader epoch of each partition. */
   readonly leaders?: readonly (readonly [leaderId: number, leaderEpoch: number])[];
+  readonly offlineReplicas?: readonly number[];
 }
 
 const IDS = ['A', 'B'].map((letter) => letter.repeat(22));
@@ -49,7 +50,7 @@ class Bench {
     const { leaders = [], errorCode = 0, topicId = IDS[0], clusterId = 'one' } = this.response;
     const partitions = leaders.map(([leaderId, leaderEpoch], partitionIndex) => ({
       ...{ errorCode: 0, partitionIndex, leaderId, leaderEpoch },
-      ...{ replicaNodes: [1, 2], isrNodes: [1, 2], offlineReplicas: [] },
+      ...{ replicaNodes: [1, 2], isrNodes: [1, 2], offlineReplicas: this.response.offlineReplicas ?? [] },
     }));
     const topic = {
       name: 't',
@@ -59,7 +60,7 @@ class Bench {
       isInternal: false,
       topicAuthorizedOperations: 0,
     };
-    return { clusterId, brokers: [], topics: [topic] } as unknown as Metadata;
+    return { clusterId, brokers: [{ nodeId: 1 }, { nodeId: 2 }], topics: [topic] } as unknown as Metadata;
   }
 }
 
@@ -122,6 +123,15 @@ test('a partition without a leader says which brokers could lead it', async () =
   await bench.learn({ leaders: [[-1, 1]] });
   assert.match(bench.metadata.known('t')?.partitions[0].unavailable ?? '', /1, 2/);
   assert.ok(bench.metadata.isIncomplete);
+});
+
+test('a failed disk is an error only if no broker has a working one', async () => {
+  const bench = new Bench();
+  await bench.metadata.find('t');
+  bench.response = { leaders: [[1, 0]], offlineReplicas: [1] };
+  assert.is(await bench.metadata.findDiskError(), undefined);
+  bench.response = { leaders: [[1, 0]], offlineReplicas: [1, 2] };
+  assert.is((await bench.metadata.findDiskError())?.code, 'KAFKA_STORAGE_ERROR');
 });
 
 test.run();

@@ -279,6 +279,37 @@ for (const owner of ['the cluster', 'another thread'])
         assert.ok(rejection('KAFKA_STORAGE_ERROR')(outcome), `${outcome}`);
     }));
 
+for (const fault of ['failing', 'full'] as const)
+  test(`close() waits for a job that can finish although the disk of one broker is ${fault}`, () =>
+    withCluster({}, async (cluster) => {
+      await cluster.admin.createTopic('solo', { assignments: [[3]] });
+      const queue = cluster.queue('jobs');
+      await queue.send(1);
+      await cluster.faults.disk(3, fault);
+      await assertRejected(cluster.producer().send('solo', { value: 'v' }), 'KAFKA_STORAGE_ERROR');
+      let isAborted: boolean | undefined;
+      const worker = queue.process(async ({ signal }) => {
+        await sleep(12_000);
+        isAborted = signal.aborted;
+      });
+      await until('the handler runs', () => worker.running === 1);
+      await takes(11_500, 12_500, worker.close({ timeoutMs: 60_000 }));
+      assert.is(isAborted, false);
+    }));
+
+test('close() gives up on a full disk that idle brokers have not noticed yet', () =>
+  withCluster({}, async (cluster) => {
+    await cluster.admin.createTopic('solo', { assignments: [[3]] });
+    const queue = cluster.queue('jobs');
+    await queue.send(1);
+    const worker = queue.process(() => sleep(12_000));
+    await until('the handler runs', () => worker.running === 1);
+    await Promise.all([1, 2, 3].map((id) => cluster.faults.disk(id, 'full')));
+    await assertRejected(cluster.producer().send('solo', { value: 'v' }), 'KAFKA_STORAGE_ERROR');
+    assert.ok(cluster.status().brokers.some(({ state }) => state === 'running'));
+    await takes(8_000, 8_500, worker.close({ timeoutMs: 60_000 }));
+  }));
+
 test('close() waits for handlers although a topic has lost its only replica', () =>
   withCluster({}, async (cluster) => {
     await cluster.admin.createTopic('lost', { replicationFactor: 1 });
