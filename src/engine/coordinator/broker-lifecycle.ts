@@ -242,6 +242,8 @@ export class BrokerLifecycle {
       }
       this.#notifyStopped(handle, new Error('it was removed'));
       await this.#brokers.remove(id);
+      // Announces the partitions that no longer wait for a replica on this broker.
+      await this.#metadata.whileQuorum(this.#changes.change(() => undefined));
       return path;
     });
   }

@@ -80,6 +80,18 @@ test('replicas that a new topic lacks count, also while they are being added', (
     assert.is((await shown(cluster, 'u')).value, 2);
   }));
 
+test('a replica that a new topic lacks no longer counts once its broker is removed', () =>
+  withCluster({ controllers: 1 }, async (cluster) => {
+    await cluster.admin.deleteTopic('t');
+    await cluster.stopBroker(3);
+    await cluster.admin.createTopic('u');
+    await cluster.stopBroker(2);
+    await assertRejected(send(cluster, 'u'), 'NOT_ENOUGH_REPLICAS');
+    await cluster.removeBroker(3);
+    assert.is((await shown(cluster, 'u')).value, 1);
+    await send(cluster, 'u');
+  }));
+
 test('queues and internal topics have the same default', () =>
   withCluster({}, async (cluster) => {
     await (await cluster.queue('q')).send('v');

@@ -7,6 +7,7 @@ import {
   PRODUCER_ID_BLOCK_SIZE,
   PRODUCER_ID_SPACING,
 } from '../../common/limits.ts';
+import { replicationFactorOf } from '../replication/min-isr.ts';
 import type {
   AllocateProducerIds,
   BrokerIdentity,
@@ -184,7 +185,11 @@ export function shutDownBroker(
   };
 }
 
-export function removeBroker(image: MetadataImage, { broker }: RemoveBroker): Outcome<undefined> {
+export function removeBroker(
+  image: MetadataImage,
+  { broker }: RemoveBroker,
+  context: DecisionContext,
+): Outcome<undefined> {
   const { epoch } = registeredBroker(image, broker);
   const { size = 0 } = image.fields.held.get(broker) ?? {};
   if (size > 0) {
@@ -193,8 +198,15 @@ export function removeBroker(image: MetadataImage, { broker }: RemoveBroker): Ou
       `Broker ${broker} still has replicas of ${size} partitions. Move them to other brokers, or delete their topics, and then remove it.`,
     );
   }
+  const eligibility = new Eligibility(image, context);
+  const remaining = image.brokers().length - 1;
+  // A missing replica counts for min.insync.replicas, so none stays that no broker is left to take.
+  const changes = image.partitions().map((partition) => {
+    const excess = replicationFactorOf(partition) - remaining;
+    return excess > 0 ? eligibility.change(partition, { missing: partition.missing - excess }) : undefined;
+  });
   return {
-    records: [{ type: 'broker-removed', id: broker, epoch }],
+    records: [{ type: 'broker-removed', id: broker, epoch }, ...defined(changes)],
     result: undefined,
   };
 }
