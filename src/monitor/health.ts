@@ -74,7 +74,7 @@ export function healthOf(coordinator: Coordinator, isOpen: boolean, options: Hea
   if (leaderless.length > 0) problems.push(leaderless[0].unavailable as string);
   if (underMinIsr.length > 0)
     problems.push(
-      `${countOf(underMinIsr)} too few in-sync replicas for writes with acks 'all', among them ${nameOf(underMinIsr)}. Start the brokers that are down, or lower min.insync.replicas.`,
+      `${countOf(underMinIsr)} too few in-sync replicas for writes with acks 'all', among them ${nameOf(underMinIsr)}. Start the brokers that are down. If all run, check min.insync.replicas.`,
     );
   return { live: resultOf(dead), ready: resultOf(problems), durable: resultOf(syncProblems(coordinator)) };
 }

@@ -1,8 +1,9 @@
 // Classifies produce errors: whether the batch is retried, whether it may have been written, and which
 // message the caller gets.
-import { isMinIsrUnreachable, type MinIsrSetting } from '../core/replication/min-isr.ts';
+
 import { type ErrorCode, TidemarkError } from '../common/errors.ts';
 import type { PartitionInfo } from '../common/types.ts';
+import { isMinIsrUnreachable, type MinIsrSetting } from '../core/replication/min-isr.ts';
 import { notAuthorizedMessage } from './common-errors.ts';
 
 /** Transient errors, which a new leader, a returning replica, free disk space or time can resolve. */
@@ -82,7 +83,7 @@ function reasonOf({ code, message }: TidemarkError, info: PartitionInfo, minIsr:
     return `${name} has ${replicas.length} replicas, fewer than its min.insync.replicas of ${minIsr}, so acks 'all' can never succeed. Add replicas, lower min.insync.replicas, or send with acks 1.`;
   }
   if (code === 'NOT_ENOUGH_REPLICAS') {
-    return `${name} has fewer replicas in sync than min.insync.replicas requires. Start the brokers that status() shows as down, or lower min.insync.replicas to accept fewer copies.`;
+    return `${name} has fewer replicas in sync than min.insync.replicas requires. Start the brokers that status() shows as down.`;
   }
   return message;
 }

@@ -390,7 +390,7 @@ function orError<T>(work: () => T): T | TidemarkError {
 function unwritableError(code: ErrorCode): TidemarkError {
   const reason =
     code === 'NOT_ENOUGH_REPLICAS'
-      ? 'fewer replicas are in sync than min.insync.replicas requires. Start the brokers that are down, or lower min.insync.replicas to accept fewer copies'
+      ? 'fewer replicas are in sync than min.insync.replicas requires. Start the brokers that are down'
       : code;
   return new TidemarkError(code, `The queue cannot be changed now: ${reason}.`);
 }
