@@ -129,7 +129,7 @@ export interface PartitionInfo {
    * missing until the reassignment that adds them is complete.
    */
   readonly missing?: number;
-  /** Set until the first logs of the partition are on disk. No client has seen it, so missing files are no loss. */
+  /** Set until the first logs of the partition are on disk. It accepts no records, so missing files are no loss. */
   readonly isNew?: true;
   /** A message for the user: why the partition has no leader, and what to do. */
   readonly unavailable?: string;

@@ -111,7 +111,7 @@ export class TopicChanges {
     commandOf: () => Command,
     deadlineMs: number,
   ): Promise<KnownTopic> {
-    const { clock, loads, changes } = this.#deps;
+    const { clock, loads } = this.#deps;
     await loads.refresh();
     for (;;) {
       await this.#waitForRunningBroker(deadlineMs);
@@ -124,11 +124,7 @@ export class TopicChanges {
         throw notCreatedError(name, first, error);
       });
       if (missing === undefined) {
-        // From now on a missing log has been lost. This waits for a quorum, like the announcement that follows.
-        await changes.change(() => ({
-          type: 'complete-creation',
-          partitions: partitions.map(({ id }) => id),
-        }));
+        await this.#completeCreation(name, partitions);
         break;
       }
       await this.#rollBack({ ...topic, partitions }, first);
@@ -137,6 +133,18 @@ export class TopicChanges {
     }
     await this.#publish([name]);
     return this.#requireTopic(name);
+  }
+
+  /** Commits that the logs exist, so that a missing one counts as lost. Without a quorum, this waits for one. */
+  async #completeCreation(name: string, infos: readonly PartitionInfo[]): Promise<void> {
+    const { clock, changes, metadata } = this.#deps;
+    const partitions = infos.map(({ id }) => id);
+    for (;;) {
+      await changes.change(() => ({ type: 'complete-creation', partitions }));
+      if (!partitions.some((id) => metadata.image.partition(id)?.isNew)) return;
+      if (changes.isClosing) throw creationInterruptedError(name);
+      await pause(clock, POLL_MS);
+    }
   }
 
   #partitionCount(name: string): number {

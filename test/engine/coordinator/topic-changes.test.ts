@@ -73,6 +73,8 @@ interface Creation {
   readonly broker: { state: BrokerState };
   /** The requests that the broker got. */
   readonly requests: string[];
+  /** How many more attempts the commit that completes a creation takes. */
+  readonly completion: { attemptsLeft: number };
 }
 
 /**
@@ -87,6 +89,7 @@ function creationOn(assign: () => Promise<unknown>, rejection?: ErrorCode): Crea
     requests.push(type);
     return Promise.resolve();
   };
+  const completion = { attemptsLeft: 0 };
   const broker = { id: 1, state: 'running' as BrokerState, isAlive: true, hasEnded: false, request };
   const cluster = {
     clock: systemClock,
@@ -108,11 +111,12 @@ function creationOn(assign: () => Promise<unknown>, rejection?: ErrorCode): Crea
       get isClosing() {
         return rejection === 'CLOSED' && committed.size > 0;
       },
-      change: () => Promise.resolve(),
+      change: () => Promise.resolve(void completion.attemptsLeft--),
     },
     loads: { refresh: () => Promise.resolve() },
     lifecycle: { fenceAllLost: () => Promise.resolve() },
     metadata: {
+      image: { partition: () => ({ isNew: completion.attemptsLeft > 0 }) },
       submit: (command: Command) => {
         if (command.type === 'create-topic') committed.set(command.name, 1);
         else if (command.type === 'create-partitions') committed.set(command.topic, command.count);
@@ -123,7 +127,7 @@ function creationOn(assign: () => Promise<unknown>, rejection?: ErrorCode): Crea
       },
     },
   };
-  return { changes: new TopicChanges(cluster as never), broker, requests };
+  return { changes: new TopicChanges(cluster as never), broker, requests, completion };
 }
 
 const topic = { partitions: 1, replicationFactor: 1 };
@@ -145,6 +149,15 @@ test('a creation that is interrupted by close() stays committed, for the next st
   const { changes, requests } = creationOn(died, 'CLOSED');
   await assertRejected(changes.create('t', topic, 5_000), 'CLOSED');
   assert.equal(requests, []);
+});
+
+test('a creation succeeds only once its completion is committed', async () => {
+  const created = () => Promise.resolve(new Map([[1, new Map([[0, { id: 0, state: 'online' }]])]]));
+  const [rejected, closed] = [creationOn(created), creationOn(created, 'CLOSED')];
+  for (const { completion } of [rejected, closed]) completion.attemptsLeft = 2;
+  await rejected.changes.create('t', topic, 5_000);
+  assert.is(rejected.completion.attemptsLeft, 0);
+  await assertRejected(closed.changes.create('t', topic, 5_000), 'CLOSED');
 });
 
 test('a topic whose brokers have all died is created again on others', async () => {

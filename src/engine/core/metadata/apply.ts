@@ -267,6 +267,8 @@ class Draft {
       invalidRecord(`partition ${id} goes from epoch ${before.partitionEpoch} to ${partitionEpoch}`);
     const { leaderEpoch = before.epoch + (record.leader === undefined ? 0 : 1) } = record;
     if (leaderEpoch < before.epoch) invalidRecord(`partition ${id} had leader epoch ${before.epoch}`);
+    // A start cannot complete the creation of a partition without a leader. Its next leader has the log.
+    const regainsLeader = before.leader === -1 && (record.leader ?? -1) !== -1;
     const after: MetadataPartition = {
       id,
       topic: before.topic,
@@ -283,7 +285,7 @@ class Draft {
       throttle: throttle === undefined ? before.throttle : throttle,
       missing: record.missing ?? before.missing,
       lostDirectory: lostDirectory === undefined ? before.lostDirectory : lostDirectory,
-      ...(before.isNew && { isNew: true }),
+      ...(before.isNew && !regainsLeader && { isNew: true }),
     };
     this.#setPartition(after, before);
   }

@@ -119,4 +119,13 @@ test('logs of deleted partitions or unknown brokers are ignored', () => {
   assert.equal(cluster.partitionState(), [1, [1]]);
 });
 
+test('a new partition that has no leader after a start stays new until it gets one', () => {
+  const cluster = clusterOf(3);
+  cluster.run(start([1, 2], []));
+  cluster.register(3);
+  assert.equal([cluster.partition().leader, cluster.partition().isNew], [-1, true]);
+  cluster.unfence(3);
+  assert.equal([cluster.partition().leader, cluster.partition().isNew], [3, undefined]);
+});
+
 test.run();
