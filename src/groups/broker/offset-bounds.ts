@@ -84,6 +84,7 @@ export class OffsetBounds {
   }
 
   async #lower(leader: number, led: OffsetsByTopic): Promise<void> {
+    if (leader === -1) return;
     const topics = Array.from(led, ([topic, offsets]) => ({
       topic,
       partitions: Array.from(offsets, ([partition, { notedEpoch = -1 }]) => ({
@@ -108,7 +109,7 @@ export class OffsetBounds {
   }
 }
 
-/** Returns the offsets that were noted in an earlier epoch than that of their partition's leader. */
+/** Returns the offsets that were noted in an earlier epoch than their partition's, also those without a leader (-1). */
 function uncheckedByLeader(
   cluster: MetadataCache,
   topics: readonly FetchedOffsets[],
@@ -117,7 +118,7 @@ function uncheckedByLeader(
   for (const { name, partitions } of topics) {
     for (const offset of partitions) {
       const { leader = -1, epoch = -1 } = cluster.topics.get(name)?.partitions[offset.partitionIndex] ?? {};
-      if (leader === -1 || epoch <= (offset.notedEpoch ?? epoch)) continue;
+      if (epoch <= (offset.notedEpoch ?? epoch)) continue;
       const led: OffsetsByTopic = byLeader.get(leader) ?? new Map();
       led.set(name, (led.get(name) ?? new Map()).set(offset.partitionIndex, offset));
       byLeader.set(leader, led);

@@ -6,7 +6,7 @@ import type { Cluster } from '../../../src/index.ts';
 import { numbered, partitionOf, valuesOf } from '../../cluster/helpers.ts';
 import { assertRejected } from '../../engine/client/error-assertions.ts';
 import { diskOf, flip, readFile, segmentsOf, withKept } from './files.ts';
-import { allInSync, assertReplicated, connect, simulate, sleep, until } from './fixtures.ts';
+import { allInSync, assertReplicated, connect, simulate, sleep, takes, until } from './fixtures.ts';
 
 test('a topic keeps its own configuration, and takes the rest from the cluster', () =>
   simulate(async (simulation) => {
@@ -190,6 +190,30 @@ test('an offset without a leader epoch is lowered if a power cut has taken its r
     );
     await withKept(simulation, async (cluster) => {
       assert.equal([await offsetOf(cluster, 'at 2'), await offsetOf(cluster, 'at 6')], [2, 3]);
+    });
+  }));
+
+test('an offset without a leader epoch is lowered although its partition has no leader when it is fetched', () =>
+  simulate(async (simulation) => {
+    let syncedBytes = 0;
+    await withKept(simulation, async (cluster) => {
+      await cluster.admin.createTopic('t', { assignments: [[3]] });
+      await cluster.producer().sendBatch('t', numbered(3));
+      syncedBytes = readFile(diskOf(simulation, 3), segmentsOf(diskOf(simulation, 3))[0]).length;
+      await cluster.producer().sendBatch('t', numbered(3));
+      await cluster.admin.resetOffsets('g', { topics: 't', to: 6 });
+    });
+    const disk = diskOf(simulation, 3);
+    disk.open(segmentsOf(disk)[0]).truncate(syncedBytes);
+    for (const name of disk.list('')) if (/checkpoint$|cleanshutdown/.test(name)) disk.remove(name);
+    await withKept(simulation, async (cluster) => {
+      await cluster.stopBroker(3);
+      // The group does not wait for a partition that stays offline.
+      await takes(0, 7_000, cluster.admin.describeGroup('g'));
+      const described = cluster.admin.describeGroup('g');
+      await sleep(1_000);
+      await cluster.startBroker(3);
+      assert.is((await described).partitions[0].offset, 3);
     });
   }));
 

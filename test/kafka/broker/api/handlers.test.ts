@@ -228,6 +228,15 @@ test('an offset of a topic that was deleted does not count in a new one of its n
   );
 });
 
+test("a client's metadata that looks like a noted leader epoch comes back unchanged", () => {
+  const coordinator = new TestCoordinator();
+  const cluster = clusterWith(idOf('t'));
+  const asked = { ...group, topics: [{ name: 't', partitionIndexes: [0] }] };
+  call(coordinator, offsetCommit, 9, commitOf(7, 'note\nepoch 5'), cluster);
+  const [fetched] = call(coordinator, offsetFetch, 5, asked, cluster).topics[0].partitions;
+  assert.equal([fetched.committedOffset, fetched.metadata], [7, 'note\nepoch 5']);
+});
+
 test('an offset that is mirrored from another cluster counts for the topic here, until that is deleted', () => {
   const coordinator = new TestCoordinator();
   const [theirs, ours, next] = ['theirs', 'ours', 'next'].map(idOf);
