@@ -21,6 +21,8 @@ const DELIVERY_TIMEOUT_MS = 10_000;
 /** Describing a group takes two reads for each partition, so the description of a large one is kept longer. */
 const GROUP_MS_PER_PARTITION = 50;
 const MAX_GROUP_AGE_MS = 120_000;
+/** A group's offsets and its lag each wait three seconds for a partition without a leader. */
+const GROUP_TIMEOUT_MS = 10_000;
 
 export interface ClusterApiOptions {
   /** Whether brokers can be killed, paused and isolated. */
@@ -232,7 +234,7 @@ export class ClusterApi {
   #describe(group: string, among = 1): Promise<DescribedGroup & { time: number }> {
     for (const [name, { keptUntil }] of this.#groups) if (keptUntil <= epochMs()) this.#groups.delete(name);
     const known = this.#groups.get(group);
-    if (known !== undefined) return inTime(known.described);
+    if (known !== undefined) return inTime(known.described, GROUP_TIMEOUT_MS);
     const described = this.#client.admin
       .describeGroup(group)
       .then((found) => ({ ...found, time: epochMs() }));
@@ -245,7 +247,7 @@ export class ClusterApi {
       ({ partitions }) => keep(partitions.length),
       () => keep(0),
     );
-    return inTime(described);
+    return inTime(described, GROUP_TIMEOUT_MS);
   }
 }
 
@@ -253,14 +255,9 @@ function view<Given, Result>(run: (given: Given) => Promise<Result>) {
   return { role: 'view', run } as const;
 }
 
-function inTime<T>(promise: Promise<T>): Promise<T> {
+function inTime<T>(promise: Promise<T>, timeoutMs = READ_TIMEOUT_MS): Promise<T> {
   const message = 'The cluster is not responding. Its brokers or its host process may be down.';
-  return withTimeout(
-    systemClock,
-    promise,
-    READ_TIMEOUT_MS,
-    () => new TidemarkError('REQUEST_TIMED_OUT', message),
-  );
+  return withTimeout(systemClock, promise, timeoutMs, () => new TidemarkError('REQUEST_TIMED_OUT', message));
 }
 
 const has = (name: string, filter = ''): boolean =>
