@@ -42,6 +42,9 @@ export {
 } from './engine/common/errors.ts';
 export type { Logger, MetricRegistry } from './engine/common/observers.ts';
 export type {
+  BackupOptions,
+  BackupProgress,
+  BackupResult,
   BrokerChange,
   BrokerLoad,
   BrokerMetrics,

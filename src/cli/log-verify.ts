@@ -4,6 +4,7 @@ import { clusterConfig } from '../engine/common/cluster-config.ts';
 import type { PropertyValues } from '../engine/common/config.ts';
 import { TidemarkError } from '../engine/common/errors.ts';
 import type { MetadataImage } from '../engine/core/metadata/image.ts';
+import { missingFiles } from '../engine/data-directory/backup/backup-files.ts';
 import { CLUSTER_FILE } from '../engine/data-directory/cluster-file.ts';
 import { lockHolder } from '../engine/data-directory/directory-lock.ts';
 import { readSettings } from '../engine/data-directory/host-settings.ts';
@@ -64,6 +65,12 @@ async function verify(path: string, options: VerifyOptions, terminal: Terminal):
   };
   const { image, defaults, problem, voterProblems } = await metadataOf(target);
   if (problem !== undefined) report(problem);
+  for (const file of target.kind === 'cluster' ? await missingFiles(target.root) : [])
+    report({
+      file,
+      position: undefined,
+      message: 'This file of the backup is missing, or has another size.',
+    });
   for (const broker of target.brokers) for (const found of inspectBrokerFiles(disk, broker)) report(found);
   const all = partitionsAt(target, image);
   for (const directory of all) {

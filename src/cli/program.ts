@@ -32,6 +32,7 @@ const COMMANDS: Readonly<Record<string, () => Promise<CommandFactory>>> = {
   acls: async () => (await import('./acls.ts')).aclsCommand,
   users: async () => (await import('./users.ts')).usersCommand,
   status: async () => (await import('./status.ts')).statusCommand,
+  backup: async () => (await import('./backup.ts')).backupCommand,
   log: async () => (await import('./log.ts')).logCommand,
   'topic-properties': async () => (await import('./topic-properties.ts')).topicPropertiesCommand,
 };

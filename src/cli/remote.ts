@@ -3,6 +3,7 @@ import { accessSync, constants } from 'node:fs';
 import { Command, Option } from 'commander';
 import type { Client } from '../cluster/client/client.ts';
 import { clientOf, openSession } from '../cluster/client/open.ts';
+import type { DirectoryClient } from '../cluster/processes/directory-client.ts';
 import { TidemarkError } from '../engine/common/errors.ts';
 import type { ClusterStatus, Processes } from '../engine/common/status-types.ts';
 import { guarded, holdsCluster, isDirectory } from '../engine/data-directory/directory-layout.ts';
@@ -88,9 +89,10 @@ async function connectOverTcp(options: RemoteOptions): Promise<RemoteCluster> {
 }
 
 /** Connects to the directory's host, or hosts the directory while the command runs. */
-async function connectToDirectory(dataDir: string): Promise<RemoteCluster> {
+export async function openDirectory(dataDir: string): Promise<DirectoryClient> {
   // Imported lazily, because commands over TCP do not need it.
   const { checkDirectoryOptions, DirectoryClient } = await import('../cluster/processes/directory-client.ts');
+  const { isBackup } = await import('../engine/data-directory/backup/backup-files.ts');
   const settings = checkDirectoryOptions({
     dataDir,
     deliveryTimeoutMs: DELIVERY_TIMEOUT_MS,
@@ -98,11 +100,19 @@ async function connectToDirectory(dataDir: string): Promise<RemoteCluster> {
   });
   const { path } = settings;
   guarded('used', path, () => isDirectory(path) && accessSync(path, constants.X_OK));
+  if (isBackup(path))
+    throw new CommandError(
+      `${path} is a backup, and could not be updated any more if this command opened it. Check it with \`tidemark log verify\`, or restore it with \`tidemark start --data\` or your application.`,
+    );
   if (!holdsCluster(path))
     throw new CommandError(`There is no cluster in ${path}. Set --data to the dataDir of your application.`);
   // A command never takes over later, because a restarting service would find its directory in use.
   const hint = 'Start the application that uses it, or run this command again.';
-  const client = await DirectoryClient.open({ ...settings, hosts: 'at first', hint });
+  return DirectoryClient.open({ ...settings, hosts: 'at first', hint });
+}
+
+async function connectToDirectory(dataDir: string): Promise<RemoteCluster> {
+  const client = await openDirectory(dataDir);
   return {
     client,
     describe: async (topics) => describeStatus(await client.status(), topics),

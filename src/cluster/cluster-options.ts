@@ -137,12 +137,12 @@ export interface CheckedOptions {
   readonly config: PropertyValues;
 }
 
-export function directoryPath(dataDir: unknown): string {
-  const path = dataDir instanceof URL && dataDir.protocol === 'file:' ? fileURLToPath(dataDir) : dataDir;
+export function directoryPath(value: unknown, what = 'dataDir'): string {
+  const path = value instanceof URL && value.protocol === 'file:' ? fileURLToPath(value) : value;
   if (typeof path !== 'string' || path === '')
-    throw argumentError('dataDir must be the path of a directory, or its URL', dataDir);
+    throw argumentError(`${what} must be the path of a directory, or its URL`, value);
   if (path.includes('\0'))
-    throw new TidemarkError('INVALID_ARGUMENT', 'dataDir must not contain a NUL byte.');
+    throw new TidemarkError('INVALID_ARGUMENT', `${what} must not contain a NUL byte.`);
   return path;
 }
 

@@ -29,7 +29,13 @@ import {
   FLUSH_TIMEOUT_MS,
 } from '../engine/common/limits.ts';
 import { packageFile } from '../engine/common/package-files.ts';
-import type { BrokerMetrics, ClusterStatus, RecoveryReport } from '../engine/common/status-types.ts';
+import type {
+  BackupOptions,
+  BackupResult,
+  BrokerMetrics,
+  ClusterStatus,
+  RecoveryReport,
+} from '../engine/common/status-types.ts';
 import type { Durability, ReadResult, ReplicaBytes } from '../engine/common/types.ts';
 import { clusterNotifications } from '../engine/coordinator/cluster-listener.ts';
 import { Coordinator } from '../engine/coordinator/coordinator.ts';
@@ -41,6 +47,7 @@ import { watchThreads } from '../engine/platform/thread-end.ts';
 import { keepProcessAlive, withTimeout } from '../engine/platform/timers.ts';
 import type { AdminRequest } from '../engine/shared/admin-requests.ts';
 import { AttachServer, type ClusterHandle } from '../engine/shared/attach-channel.ts';
+import type { CutRequest } from '../engine/shared/backup-cut.ts';
 import type { TopicResponse } from '../engine/shared/client-messages.ts';
 import type {
   ChallengeRequest,
@@ -66,6 +73,7 @@ import type { Queue } from '../queue/client/queue.ts';
 import type { QueueOptions } from '../queue/client/types.ts';
 import type { Producer } from '../transactions/client/producer.ts';
 import { AdminRequests } from './admin-requests.ts';
+import { backUpTo } from './backup.ts';
 import { alterBroker, describeBrokers } from './broker-requests.ts';
 import { Admin } from './client/admin.ts';
 import { SessionResources } from './client/session-resources.ts';
@@ -128,7 +136,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
     this.#coordinator = coordinator;
     this.#session = session;
     session.watch = watchDisk(session.clock, () => this.#diskProblem());
-    this.#resources = new SessionResources(session);
+    this.#resources = new SessionResources(session, (target, options) => this.backup(target, options));
     this.faults = new Faults(coordinator, (operation, started) => this.#whileOpen(operation, started));
     this.config = settings.config;
     this.durability = settings.coordinator.durability;
@@ -403,6 +411,27 @@ export class Cluster extends EventEmitter<ClusterEvents> {
     return this.#coordinator.inspect(broker, info.id, offset, maxBytes);
   }
 
+  /**
+   * Copies the data directory to `target` while writers go on. The copy is one consistent cut, with everything that was
+   * acknowledged before the call. To restore it, open it. An earlier backup at `target` gets only what is new.
+   */
+  async backup(target: string | URL, options?: BackupOptions): Promise<BackupResult> {
+    const { dataDir: path, clusterId, backupCuts } = this.#coordinator;
+    if (path === undefined)
+      throw new TidemarkError(
+        'UNSUPPORTED',
+        "With durability 'memory' there are no files to back up. Use a dataDir.",
+      );
+    const source = {
+      path,
+      clusterId,
+      takeCut: (request: CutRequest) => this.#whileOpen(() => backupCuts.take(request)),
+      release: (id: string) => backupCuts.release(id),
+      requireOpen: () => this.#checkOpen(),
+    };
+    return backUpTo(source, target, options);
+  }
+
   /** Adds a broker, which receives replicas of new topics. Resolves to its id when it is ready. */
   async addBroker(options: AddBrokerOptions = {}): Promise<number> {
     checkAddition(options);
@@ -633,6 +662,10 @@ export class Cluster extends EventEmitter<ClusterEvents> {
         return this.#session.metadata.newProducerId();
       case 'ping':
         return this.#diskProblem();
+      case 'take-cut':
+        return this.#coordinator.backupCuts.take(argument as CutRequest);
+      case 'release-cut':
+        return this.#coordinator.backupCuts.release(argument as string);
       case 'status':
         return this.status();
       case 'health':

@@ -33,7 +33,8 @@ systemctl() {
       until [ -s /ready ]; do kill -0 "$pid"; sleep 0.05; done ;;
   esac
 }
-npx() { shift; "$NODE" "$PROGRAM" "$@" --bootstrap 127.0.0.1:$PORT; }
+npx() { shift; TIDEMARK_BOOTSTRAP=127.0.0.1:$PORT "$NODE" "$PROGRAM" "$@"; }
+chown() { :; }
 useradd() { :; }
 npm() { :; }
 fallocate() { : > "$3"; }

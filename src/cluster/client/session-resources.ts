@@ -14,12 +14,14 @@ import type { Admin } from './admin.ts';
 /** The producers, consumers and queues of a session. They are closed before the session. */
 export class SessionResources {
   readonly #session: Session;
+  readonly #backup: QueueHost['backup'];
   readonly #producers = new Set<Pick<Producer, 'close'>>();
   readonly #consumers = new Set<Pick<Consumer, 'closeFully' | 'isWorking'>>();
   readonly #queues = new Set<Pick<Queue, 'close' | 'endWork' | 'isWorking'>>();
 
-  constructor(session: Session) {
+  constructor(session: Session, backup: QueueHost['backup']) {
     this.#session = session;
+    this.#backup = backup;
   }
 
   /** Whether any handler is running. It may still write records. */
@@ -50,6 +52,7 @@ export class SessionResources {
       platform: session.platform,
       openBackend: (backendOptions) => new TidemarkBackend(session, admin, name, backendOptions),
       named: session.named,
+      backup: this.#backup,
       closeInTime: (work, closeOptions) => closeInTime(session, work, closeOptions),
       onClosed: () => {
         this.#queues.delete(queue);

@@ -7,16 +7,19 @@ import {
   type TidemarkError,
 } from '../../engine/common/errors.ts';
 import {
+  BACKUP_CUT_TIMEOUT_MS,
   DEFAULT_DELIVERY_TIMEOUT_MS,
   DEFAULT_HOST_TIMEOUT_MS,
   REQUEST_GRACE_MS,
 } from '../../engine/common/limits.ts';
-import type { ClusterStatus } from '../../engine/common/status-types.ts';
+import type { BackupOptions, BackupResult, ClusterStatus } from '../../engine/common/status-types.ts';
 import type { Durability } from '../../engine/common/types.ts';
 import type { AdminRequest } from '../../engine/shared/admin-requests.ts';
+import type { ClusterCut, CutRequest } from '../../engine/shared/backup-cut.ts';
 import type { TopicInfo } from '../../engine/shared/client-messages.ts';
 import type { Health } from '../../monitor/health.ts';
 import type { StorageUse } from '../../monitor/status.ts';
+import { backUpTo } from '../backup.ts';
 import { Client } from '../client/client.ts';
 import { type ClusterOptions, checkedOptions, directoryPath } from '../cluster-options.ts';
 import { type FinderSettings, HostFinder } from './host-finder.ts';
@@ -73,11 +76,17 @@ export interface DirectoryOptions {
 /** A client of a data directory that several processes may share. It keeps working when the host changes. */
 export class DirectoryClient extends Client {
   readonly #finder: HostFinder;
+  readonly #path: string;
   readonly #hostTimeoutMs: number;
 
   private constructor(finder: HostFinder, { path, hostTimeoutMs }: FinderSettings) {
-    super(finder.session, (request) => sendAdminRequest(finder, request));
+    super(
+      finder.session,
+      (request) => sendAdminRequest(finder, request),
+      (target, options) => this.backup(target, options),
+    );
     this.#finder = finder;
+    this.#path = path;
     this.#hostTimeoutMs = hostTimeoutMs;
     finder.session.named = namedIn(path);
   }
@@ -108,6 +117,23 @@ export class DirectoryClient extends Client {
     }
   }
 
+  /** Copies the data directory to `target`, as `cluster.backup()` does. This process reads and writes the files. */
+  backup(target: string | URL, options?: BackupOptions): Promise<BackupResult> {
+    const source = {
+      path: this.#path,
+      clusterId: this.#finder.clusterId,
+      takeCut: (request: CutRequest) =>
+        this.#request(
+          'take-cut',
+          BACKUP_CUT_TIMEOUT_MS + this.#hostTimeoutMs,
+          request,
+        ) as Promise<ClusterCut>,
+      release: (id: string) => this.#request('release-cut', this.#hostTimeoutMs, id),
+      requireOpen: () => this.#finder.session.requireOpen(),
+    };
+    return backUpTo(source, target, options);
+  }
+
   /** @internal */
   storage(): Promise<StorageUse> {
     return this.#request('storage', this.#hostTimeoutMs) as Promise<StorageUse>;
@@ -117,9 +143,9 @@ export class DirectoryClient extends Client {
     return this.#finder.close();
   }
 
-  async #request(name: string, timeoutMs: number): Promise<unknown> {
+  async #request(name: string, timeoutMs: number, argument?: unknown): Promise<unknown> {
     this.#finder.session.requireOpen();
-    return this.#finder.request((host) => host.request(name), timeoutMs);
+    return this.#finder.request((host) => host.request(name, argument), timeoutMs);
   }
 }
 

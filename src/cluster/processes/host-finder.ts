@@ -121,6 +121,10 @@ export class HostFinder implements ClientMetadata {
     return this.#host !== undefined && !(this.#host instanceof RemoteHost);
   }
 
+  get clusterId(): string {
+    return this.#clusterId as string;
+  }
+
   processes(): Processes | undefined {
     return this.#host?.processes;
   }

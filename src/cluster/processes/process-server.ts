@@ -10,6 +10,7 @@ import type { HostSocket } from '../../engine/data-directory/directory-lock.ts';
 import { systemClock } from '../../engine/platform/clock.ts';
 import { UnrefWriter } from '../../engine/platform/local-socket.ts';
 import { pause } from '../../engine/platform/timers.ts';
+import type { CutRequest } from '../../engine/shared/backup-cut.ts';
 import {
   describeThisProcess,
   encodeLine,
@@ -47,6 +48,8 @@ export class ProcessServer implements ClusterListener {
   readonly #connected = new Map<Socket, ProcessInfo>();
   readonly #writers = new Map<Socket, UnrefWriter>();
   readonly #brokers = new Map<number, ListeningBroker>();
+  /** Maps each running backup to its process. The cut of a process that dies is released. */
+  readonly #backups = new Map<string, Socket>();
   #served: Served | undefined;
   /** Set when the first process connects. The brokers open no sockets until then. */
   #listening: Promise<unknown> | undefined;
@@ -99,7 +102,7 @@ export class ProcessServer implements ClusterListener {
     const isKnown = (): boolean => this.#waiting.has(socket) || this.#connected.has(socket);
     const onMessage = (message: object): void => {
       const request = message as HostRequest;
-      if (isKnown()) void this.#respond(socket, request, () => this.#handle(request));
+      if (isKnown()) void this.#respond(socket, request, () => this.#handle(socket, request));
       else void this.#respond(socket, request, () => this.#handleHello(socket, request));
     };
     this.#writers.set(socket, new UnrefWriter(socket));
@@ -107,6 +110,8 @@ export class ProcessServer implements ClusterListener {
     socket.on('close', () => {
       this.#writers.delete(socket);
       this.#waiting.delete(socket);
+      for (const [id, owner] of this.#backups)
+        if (owner === socket) this.#handle(socket, { name: 'release-cut', argument: id });
       if (this.#connected.delete(socket)) this.notify('processes', this.processes);
     });
   }
@@ -125,7 +130,9 @@ export class ProcessServer implements ClusterListener {
     if (isServed()) this.#send(socket, line);
   }
 
-  #handle({ name, argument }: HostRequest): unknown {
+  #handle(socket: Socket, { name, argument }: Omit<HostRequest, 'sequence'>): unknown {
+    if (name === 'take-cut') this.#backups.set((argument as CutRequest).id, socket);
+    if (name === 'release-cut') this.#backups.delete(argument as string);
     return this.#served?.handle(name, argument);
   }
 

@@ -9,6 +9,7 @@ import type { Heartbeat } from '../shared/heartbeat.ts';
 import { type BrokerMeasurements, packReplicas, UNUSED_LIMITS } from '../shared/measurements.ts';
 import type { Broker } from './broker.ts';
 import { ClientLink } from './client-link.ts';
+import { BackupLinkError } from './storage/backup-links.ts';
 
 interface ControlMessage {
   readonly sequence: number;
@@ -48,8 +49,7 @@ export class BrokerControl {
     try {
       response = { sequence, value: await this.#handle(request) };
     } catch (error) {
-      const code = error instanceof CorruptSegmentError ? 'CORRUPT_MESSAGE' : undefined;
-      response = { sequence, error: (error as Error).message, code };
+      response = { sequence, error: (error as Error).message, code: codeOf(error) };
     }
     reply(response);
     ring();
@@ -77,6 +77,10 @@ export class BrokerControl {
         return broker.reReplicate(request.partition);
       case 'delete-records':
         return broker.deleteRecords(request.partition, request.offset, request.timeoutMs);
+      case 'prepare-cut':
+        return broker.prepareCut(request.directory, request.marker, request.partitions);
+      case 'take-cut':
+        return broker.takeCut();
       case 'skip-records':
         for (const [id, offset] of request.offsets) {
           const replica = broker.replicas[id];
@@ -121,6 +125,11 @@ export class BrokerControl {
         return broker.close();
     }
   }
+}
+
+function codeOf(error: unknown): ControlReply['code'] {
+  if (error instanceof CorruptSegmentError) return 'CORRUPT_MESSAGE';
+  return error instanceof BackupLinkError ? 'KAFKA_STORAGE_ERROR' : undefined;
 }
 
 /** Collects the measurements that are not in shared memory. */

@@ -8,11 +8,12 @@ import { isInternalTopic } from '../core/coordinator-partition.ts';
 import type { PendingBatch } from '../core/replication/commit-queue.ts';
 import type { Replica } from '../core/replication/replica.ts';
 import { nextOffset } from '../log/batch/record-batch.ts';
-import type { DiskError } from '../log/files/disk.ts';
+import type { Disk, DiskError } from '../log/files/disk.ts';
 import { missingPart } from '../platform/file-disk.ts';
 import type { Clock, Port } from '../platform/ports.ts';
 import type { BackgroundClient } from '../pool/background-client.ts';
 import { ArenaView, createKernels } from '../shared/arena.ts';
+import type { LedPartition, LogCut } from '../shared/backup-cut.ts';
 import type {
   BrokerAddresses,
   BrokerNotification,
@@ -36,6 +37,7 @@ import { CatchUp } from './replication/catch-up.ts';
 import { Peers } from './replication/peers.ts';
 import { ReplicaRoles } from './replication/replica-roles.ts';
 import { TailRing } from './replication/tail-ring.ts';
+import { BackupLinks } from './storage/backup-links.ts';
 import { CorruptSegments } from './storage/corrupt-segments.ts';
 import { DurableLogs } from './storage/durable-logs.ts';
 import { LogManager } from './storage/log-manager.ts';
@@ -92,6 +94,9 @@ export class Broker implements BrokerHost {
   readonly logManager: LogManager;
   readonly #roles: ReplicaRoles;
   readonly #removal: ReplicaRemoval;
+  readonly #disk: Disk;
+  /** The cut that a backup is about to take. */
+  #backup: BackupLinks | undefined;
   /** Set by work on the event loop whose results the next iteration has to write or send. */
   #isIterationDue = false;
   /** True while replication or a log is being changed. It stays true if that change throws. */
@@ -220,6 +225,7 @@ export class Broker implements BrokerHost {
     });
     this.#removal = new ReplicaRemoval(logs, this.logManager, loader);
     this.#removal.sweep();
+    this.#disk = loader.disk;
 
     this.injectDiskFault = (condition) => loader.injectDiskFault(condition);
     this.appendOwn = appends.appendOwn;
@@ -305,6 +311,7 @@ export class Broker implements BrokerHost {
     waitsFor: PendingBatch['waitsFor'],
     timeoutMs: number,
   ): void {
+    this.#backup?.cutIfMarked();
     this.#inCriticalSection = true;
     const { log } = replica;
     const baseOffset = log.leo;
@@ -442,6 +449,18 @@ export class Broker implements BrokerHost {
 
   deleteRecords(partition: number, offset: number, timeoutMs: number): Promise<DeletedRecords> {
     return this.logManager.deleteRecords(this.replicas[partition], offset, timeoutMs);
+  }
+
+  prepareCut(directory: string, marker: Int32Array, partitions: readonly LedPartition[]): Promise<boolean> {
+    if (this.#backup?.directory !== directory)
+      this.#backup = new BackupLinks(this, this.#disk, directory, marker);
+    return this.#backup.prepare(partitions);
+  }
+
+  takeCut(): LogCut[] | undefined {
+    const backup = this.#backup;
+    this.#backup = undefined;
+    return backup?.take();
   }
 
   /** Sets a corrupt segment aside, to fetch it from the leader again. This replica must not be in the ISR. */

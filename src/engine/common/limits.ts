@@ -433,6 +433,9 @@ export const CONTROLLED_SHUTDOWN_TIMEOUT_MS = 2_000;
 /** How long a control request to a broker thread may take, such as attaching a client. */
 export const CONTROL_TIMEOUT_MS = 30_000;
 
+/** How long a backup waits until every partition has a leader. */
+export const BACKUP_CUT_TIMEOUT_MS = 30_000;
+
 /** The default timeoutMs of admin requests; Kafka's request.timeout.ms. */
 export const DEFAULT_ADMIN_TIMEOUT_MS = 30_000;
 

@@ -261,3 +261,25 @@ export interface PartitionStatus {
   readonly leo: Readonly<Record<number, number>>;
   readonly error?: string;
 }
+
+export interface BackupOptions {
+  /** Called as the records are copied, about once per MiB. */
+  readonly onProgress?: ((progress: BackupProgress) => void) | undefined;
+  /** Cancels the backup, which then rejects with the signal's reason. The target stays as it was. */
+  readonly signal?: AbortSignal | undefined;
+}
+
+export interface BackupProgress {
+  readonly copiedBytes: number;
+  /** What has to be copied. It shrinks as files turn out to be in the earlier backup already. */
+  readonly totalBytes: number;
+}
+
+export interface BackupResult {
+  /** The absolute path of the backup. */
+  readonly path: string;
+  /** The size of the backup. */
+  readonly bytes: number;
+  /** The size of the records that this call has copied. */
+  readonly copiedBytes: number;
+}

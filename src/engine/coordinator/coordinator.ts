@@ -39,6 +39,7 @@ import type {
   OpenedReplica,
 } from '../shared/control-messages.ts';
 import { Attachments } from './attachments.ts';
+import { BackupCuts } from './backup-cuts.ts';
 import { BrokerAvailability } from './broker-availability.ts';
 import type { BrokerHandle } from './broker-handle.ts';
 import { BrokerLifecycle } from './broker-lifecycle.ts';
@@ -111,6 +112,7 @@ export class Coordinator {
   readonly lifecycle: BrokerLifecycle;
   readonly reassignments: Reassignments;
   readonly rebalancer: Rebalancer;
+  readonly backupCuts: BackupCuts;
   readonly #options: CoordinatorOptions;
   readonly #directory: DataDirectory;
   readonly #background = new Background();
@@ -211,6 +213,7 @@ export class Coordinator {
       reassignments: this.reassignments,
       loads,
     });
+    this.backupCuts = new BackupCuts({ platform: environment, metadata, topics, brokers, directory });
     this.attachments = new Attachments(this.arena, brokers, environment.sizes, (id) => this.rackOf(id));
     this.#availability = availability;
     this.#metadata = metadata;
@@ -291,6 +294,11 @@ export class Coordinator {
     return this.#topics.known(name);
   }
 
+  /** Undefined if the cluster keeps no files. */
+  get dataDir(): string | undefined {
+    return this.#directory.path;
+  }
+
   /** The broker's directory, or '' if it keeps no files. */
   readonly logDirOf = (id: number): string => this.#directory.logDir(id)?.path ?? '';
 
@@ -368,6 +376,7 @@ export class Coordinator {
     await this.reassignments.settled();
     // A broker may have been starting until now.
     await Promise.all(this.brokers.all.map(({ handle }) => handle.close()));
+    await this.backupCuts.close();
     try {
       await this.#metadata.close();
     } finally {

@@ -27,6 +27,7 @@ import { isAlive, type ProcessIdentity, thisProcess } from '../platform/process-
 import { requireFileSyncs } from '../platform/process-limits.ts';
 import { newUuid } from '../platform/random.ts';
 import type { BrokerLogDir } from '../shared/control-messages.ts';
+import { isBackup, requireCompleteBackup, restoreBackup } from './backup/backup-files.ts';
 import { CLUSTER_FILE, type ClusterFile, decodeClusterFile, writeClusterFile } from './cluster-file.ts';
 import {
   brokerName,
@@ -38,8 +39,10 @@ import {
   identify,
   invalidDirectoryError,
   layoutAt,
+  listSome,
   makeDirectory,
   readIfExists,
+  removeBackupLinks,
 } from './directory-layout.ts';
 import { DirectoryLock, type HostSocket, isLockFile } from './directory-lock.ts';
 import { type HostSettings, readSettings, storeSettings } from './host-settings.ts';
@@ -51,9 +54,6 @@ import {
   removeUnusedVoterFiles,
   setVoterFilesAside,
 } from './voter-files.ts';
-
-/** How many foreign files an error message lists. */
-const MAX_LISTED_FILES = 3;
 
 /**
  * The directory of a cluster: `.lock`, `cluster.json`, and `broker-N/` for each broker, with the files of its
@@ -197,6 +197,11 @@ export class DataDirectory {
     return `The directory ${lost} was deleted or replaced while the cluster used it, so no records can be kept there. Put it back, or start again with an empty data directory.`;
   }
 
+  /** Removes the hard links of backups, except in the directories with these names. */
+  async removeBackupLinks(kept: readonly string[]): Promise<void> {
+    if (this.#layout?.isOurs() === true) await removeBackupLinks(this.#layout.root, kept);
+  }
+
   /** The options with which the directory was last hosted. */
   readSettings(): HostSettings {
     return this.isKept ? readSettings(this.path as string) : {};
@@ -326,7 +331,8 @@ async function openPersistent(
 ): Promise<DataDirectory> {
   guarded('created', path, () => makeDirectory(path));
   requireAccess(path);
-  rejectForeignContent(path);
+  if (isBackup(path)) requireCompleteBackup(path);
+  else rejectForeignContent(path);
   // A directory of a newer version is rejected before a lock is written to it.
   readClusterFile(path);
   const lock = await DirectoryLock.acquire(path).catch((cause) => {
@@ -338,6 +344,8 @@ async function openPersistent(
     return released;
   });
   try {
+    if (isBackup(path)) await restoreBackup(path);
+    await removeBackupLinks(lock.root);
     const known = readClusterFile(path);
     const durability = given ?? readSettings(path).durability ?? 'os';
     // If the lock was taken from a process that is still running, that process detects it during this wait.
@@ -409,13 +417,11 @@ function rejectForeignContent(path: string): void {
   if (names.length === 0 || names.includes(CLUSTER_FILE)) return;
   // A first start that was killed while writing this file leaves nothing else.
   if (names.every((name) => name === `${CLUSTER_FILE}.tmp`)) return;
-  const listed = names.slice(0, MAX_LISTED_FILES).map(show).join(', ');
-  const more = names.length > MAX_LISTED_FILES ? ` and ${names.length - MAX_LISTED_FILES} more` : '';
   const hint = names.some((name) => /^broker-\d+$/.test(name))
     ? `${CLUSTER_FILE} is missing: restore it from a copy, or use an empty directory`
     : 'use an empty directory, or one that Tidemark has created';
   throw invalidDirectoryError(
-    `The directory ${path} is not a data directory of Tidemark, because it contains ${listed}${more}; ${hint}.`,
+    `The directory ${path} is not a data directory of Tidemark, because it contains ${listSome(names)}; ${hint}.`,
   );
 }
 

@@ -1,8 +1,8 @@
 // Locates the files of a cluster, and turns directory errors into messages for the user.
 import { existsSync, lstatSync, mkdirSync, readdirSync, readFileSync, statSync } from 'node:fs';
-import { rm } from 'node:fs/promises';
+import { readdir, rm } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
-import { TidemarkError } from '../common/errors.ts';
+import { show, TidemarkError } from '../common/errors.ts';
 import {
   CheckpointError,
   decodeMetaProperties,
@@ -13,6 +13,7 @@ import {
   replaceFileNow,
 } from '../log/files/checkpoint-files.ts';
 import { type Disk, DiskError, diskErrorHint } from '../log/files/disk.ts';
+import { BACKUP_LINKS_SUFFIX } from '../log/files/file-names.ts';
 import { QUORUM_DIRECTORY } from '../log/quorum-store.ts';
 import { DeferredDisk } from '../platform/deferred-disk.ts';
 import { FileDisk, PRIVATE_DIRECTORY } from '../platform/file-disk.ts';
@@ -26,6 +27,9 @@ export const IGNORED_FILES = new Set(['lost+found', '.DS_Store', 'desktop.ini', 
 
 const IDENTITY_HINT =
   " Restore that file from a copy. If there is none, remove it: the next start creates a new one, and treats the broker as one that has lost its data. It then copies its partitions from other brokers. Partitions that only this broker has get no leader until you call cluster.admin.electLeaders({ type: 'unclean' }), which keeps their records.";
+
+/** How many files an error message lists. */
+const MAX_LISTED_FILES = 3;
 
 const BROKER_NAME = /^broker-([1-9]\d*)$/;
 
@@ -183,6 +187,20 @@ function brokersIn(path: string): number[] {
     .map(Number);
 }
 
+/**
+ * Removes the hard links of backups, except in the directories with these names. Errors are ignored, because the
+ * next backup or start tries again.
+ */
+export async function removeBackupLinks(root: string, kept: readonly string[] = []): Promise<void> {
+  const list = (path: string): Promise<string[]> => readdir(path).catch(() => []);
+  for (const broker of await list(root)) {
+    if (!BROKER_NAME.test(broker)) continue;
+    for (const name of await list(join(root, broker)))
+      if (name.endsWith(BACKUP_LINKS_SUFFIX) && !kept.includes(name))
+        await rm(join(root, broker, name), { recursive: true }).catch(() => undefined);
+  }
+}
+
 /** Returns false for a path that is missing, or is something else. */
 export function isDirectory(path: string): boolean {
   return guarded('used', path, () => statSync(path, { throwIfNoEntry: false })?.isDirectory() === true);
@@ -234,6 +252,12 @@ export function directoryError(done: string, path: string, cause: unknown): Tide
     `The data directory cannot be used: ${path} could not be ${done} (${code || basename(path)}): ${reason}.`,
     { cause },
   );
+}
+
+/** Names some of these files, for an error message. */
+export function listSome(names: readonly string[]): string {
+  const more = names.length > MAX_LISTED_FILES ? ` and ${names.length - MAX_LISTED_FILES} more` : '';
+  return `${names.slice(0, MAX_LISTED_FILES).map(show).join(', ')}${more}`;
 }
 
 export function invalidDirectoryError(message: string): TidemarkError {

@@ -5,7 +5,7 @@ import { isPlainObject } from '../common/errors.ts';
 import { writeFileAtomically } from './cluster-file.ts';
 import { guarded, invalidDirectoryError, readIfExists } from './directory-layout.ts';
 
-const SETTINGS_FILE = 'settings.json';
+export const SETTINGS_FILE = 'settings.json';
 
 /** Options that have their default value are left out. */
 export interface HostSettings {

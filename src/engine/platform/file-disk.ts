@@ -9,6 +9,7 @@ import {
   fstatSync,
   fsync,
   ftruncateSync,
+  linkSync,
   mkdirSync,
   open,
   openSync,
@@ -372,6 +373,15 @@ export class FileDisk implements Disk {
       if (descriptor !== undefined) close(descriptor, () => this.#backgroundRemovals--);
     }
     this.#evict(path);
+  }
+
+  link(from: string, to: string): void {
+    this.#requireLock();
+    this.#attempt(`link ${this.locate(from)} to`, to, (target) => linkSync(this.#at(from), target));
+  }
+
+  isLinked(path: string): boolean {
+    return this.#attempt('stat', path, (location) => statSync(location).nlink > 1);
   }
 
   #holdSegment(path: string): number | undefined {

@@ -20,6 +20,7 @@ import type { LockFile } from '../platform/held-lock.ts';
 import type { Port } from '../platform/ports.ts';
 import type { TlsKeys } from '../platform/tcp-server.ts';
 import type { ClusterHandle } from './attach-channel.ts';
+import type { LedPartition } from './backup-cut.ts';
 import type { LinkAddresses } from './client-frames.ts';
 import type { TopicInfo } from './client-messages.ts';
 
@@ -217,6 +218,15 @@ export type ControlRequest =
       readonly offset: number;
       readonly timeoutMs: number;
     }
+  /** Links segments into `directory`. The response says whether the broker leads all these partitions. */
+  | {
+      readonly type: 'prepare-cut';
+      readonly directory: string;
+      readonly marker: Int32Array;
+      readonly partitions: readonly LedPartition[];
+    }
+  /** Sent once the marker is set. The response is a list of LogCuts, or undefined if a leader has changed. */
+  | { readonly type: 'take-cut' }
   /** Sets `skipTo` of replicas. Maps partition ids to offsets. */
   | { readonly type: 'skip-records'; readonly offsets: ReadonlyMap<number, number> }
   /**

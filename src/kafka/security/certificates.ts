@@ -5,7 +5,7 @@ import { X509Certificate } from 'node:crypto';
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 // biome-ignore lint/plugin/effects: This only tells addresses from host names.
 import { isIP } from 'node:net';
-import { join } from 'node:path';
+import { dirname, join } from 'node:path';
 // biome-ignore lint/plugin/effects: This only checks that the key fits the certificate.
 import { createSecureContext } from 'node:tls';
 import { TidemarkError } from '../../engine/common/errors.ts';
@@ -25,6 +25,9 @@ export interface TlsOptions {
   /** Accepts only clients with a certificate signed by one of these authorities. */
   readonly clientCa?: string;
 }
+
+/** The files of the self-signed certificate in the data directory. */
+export const SELF_SIGNED_FILES = { cert: 'tls/certificate.pem', key: 'tls/key.pem' } as const;
 
 const DAY_MS = 86_400_000;
 const SELF_SIGNED_VALID_DAYS = 3_650;
@@ -85,13 +88,13 @@ export class Certificates {
 
 function loadSelfSigned(directory: string | undefined, names: readonly string[]): TlsOptions {
   if (directory === undefined) return newCertificate(names);
-  const cert = join(directory, 'tls', 'certificate.pem');
-  const key = join(directory, 'tls', 'key.pem');
+  const cert = join(directory, SELF_SIGNED_FILES.cert);
+  const key = join(directory, SELF_SIGNED_FILES.key);
   const known = guarded('read', cert, () => readIfExists(cert));
   if (known !== undefined && isValidFor(known, names)) return { cert, key };
   guarded('written', cert, () => {
     const made = newCertificate(names);
-    mkdirSync(join(directory, 'tls'), { recursive: true, mode: 0o755 });
+    mkdirSync(dirname(cert), { recursive: true, mode: 0o755 });
     writeFileSync(key, made.key, { mode: 0o600 });
     writeFileSync(cert, made.cert);
   });

@@ -16,6 +16,7 @@ import {
   MAX_JOB_VALUE_BYTES,
   MAX_SCHEDULE_NAME_BYTES,
 } from '../../engine/common/limits.ts';
+import type { BackupOptions, BackupResult } from '../../engine/common/status-types.ts';
 import type { SendOptions } from '../../engine/common/types.ts';
 import { epochMs, queueMicrotask } from '../../engine/platform/clock.ts';
 import type { Clock, Platform } from '../../engine/platform/ports.ts';
@@ -107,6 +108,8 @@ export interface QueueHost {
   readonly named: Map<string, () => void>;
   /** Default: a close waits until its work is done. */
   readonly closeInTime?: CloseInTime;
+  /** Missing if the queue has no access to a data directory. */
+  readonly backup?: Queue['backup'] | undefined;
   onClosed(): unknown;
 }
 
@@ -537,6 +540,21 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
       value: this.#decodeValue(value === null ? null : Buffer.from(value, 'base64')),
       nextAt: nextAt ?? undefined,
     }));
+  }
+
+  // Backups
+
+  /**
+   * Copies the data directory, with all its queues, to `target` while jobs go on. To restore the copy, open it. An
+   * earlier backup at `target` gets only what is new.
+   */
+  async backup(target: string | URL, options?: BackupOptions): Promise<BackupResult> {
+    this.#open();
+    if (this.#host.backup !== undefined) return this.#host.backup(target, options);
+    throw new TidemarkError(
+      'UNSUPPORTED',
+      'A backup copies a data directory, so it needs a queue that was opened with dataDir, or by cluster.queue(). Back up Redis or PostgreSQL with their own tools.',
+    );
   }
 
   // Events

@@ -4,6 +4,7 @@ import type { Command, DecisionContext, ResultOf } from '../../core/metadata/com
 import type { MetadataImage } from '../../core/metadata/image.ts';
 import type { MetadataRecord } from '../../core/metadata/records.ts';
 import { nextQuorumChange, type VoterCandidate } from '../../core/metadata/voter-set.ts';
+import type { Member } from '../../core/raft/index.ts';
 import type { DataDirectory } from '../../data-directory/data-directory.ts';
 import type { OpenedVoter } from '../../data-directory/voter-files.ts';
 import { DiskError, diskErrorHint } from '../../log/files/disk.ts';
@@ -100,6 +101,10 @@ export class Metadata {
       notes: this.#notes,
       voters: voters.map(({ id }) => id).sort((one, other) => one - other),
     };
+  }
+
+  get voters(): readonly Member[] {
+    return this.#controller.quorum.configuration.voters;
   }
 
   /** Maps a broker to the last log index of its voter, if that is running. */

@@ -31,6 +31,10 @@ export interface Disk {
   rename(from: string, to: string): void;
   /** Like `rm -rf`. A removed file may only be closed afterwards, like a replaced one. */
   remove(path: string): void;
+  /** Creates a hard link. Only real files have them. */
+  link?(from: string, to: string): void;
+  /** Whether the file has another name too, so that overwriting it would change what is read there. */
+  isLinked?(path: string): boolean;
   /** Makes creations, renames and removals in the directory durable. */
   syncDirectory(path: string): Promise<void>;
   /** Like syncDirectory(), but after a delay, so that several calls share one sync. */

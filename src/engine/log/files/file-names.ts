@@ -23,6 +23,9 @@ export const CORRUPT_SUFFIX = '.damaged';
 /** Marks the directory of a deleted partition, which is removed in the background. */
 export const REMOVED_SUFFIX = '-delete';
 
+/** Marks a directory with hard links to the segments that a backup is copying. */
+export const BACKUP_LINKS_SUFFIX = '.backup-links';
+
 export function partitionDirectory(topic: string, partition: number): string {
   return `${topic}-${partition}`;
 }

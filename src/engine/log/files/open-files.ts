@@ -89,6 +89,14 @@ export class OpenFiles implements Disk {
     this.#disk.remove(path);
   }
 
+  link(from: string, to: string): void {
+    this.#disk.link?.(from, to);
+  }
+
+  isLinked(path: string): boolean {
+    return this.#disk.isLinked?.(path) === true;
+  }
+
   syncDirectory(path: string): Promise<void> {
     return this.#disk.syncDirectory(path);
   }

@@ -9,7 +9,7 @@ import type {
   TimestampedOffset,
 } from '../../common/types.ts';
 import { nextOffset, readBaseOffset, readLeaderEpoch, readMaxTimestamp } from '../batch/record-batch.ts';
-import { PARTITION_METADATA_FILE } from '../files/checkpoint-files.ts';
+import { type EpochStart, PARTITION_METADATA_FILE } from '../files/checkpoint-files.ts';
 import type { ClosedLog } from '../files/closed-logs.ts';
 import type { EpochList } from '../files/epoch-list.ts';
 import { CORRUPT_SUFFIX, EPOCHS_FILE, INDEX_SUFFIXES, LOG_SUFFIX } from '../files/file-names.ts';
@@ -109,6 +109,10 @@ export class SegmentLog implements PartitionLog, ProducedLog {
 
   get lastEpoch(): number {
     return this.#epochs.last;
+  }
+
+  get epochs(): readonly EpochStart[] {
+    return this.#epochs.entries;
   }
 
   epochAt(offset: number): number {
@@ -576,7 +580,7 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     const segment = this.#segments.shift() as Segment;
     this.#bytes -= segment.bytes;
     this.#unsynced.delete(segment);
-    if (segment.holders > 0 || this.#spares.isFull || isQueue(this.config)) this.#remove(segment);
+    if (this.#spares.isFull || isQueue(this.config) || segment.isShared) this.#remove(segment);
     else this.#spares.add(segment.retire());
     this.#directory.markChanged();
     this.#logStart = Math.max(this.#logStart, this.#segments[0]?.baseOffset ?? segment.nextOffset);

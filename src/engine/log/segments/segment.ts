@@ -128,6 +128,11 @@ export class Segment {
     return this.isSynced && this.isIndexStored;
   }
 
+  /** Whether the pool or a backup may read the file, so that it must not be reused for another segment. */
+  get isShared(): boolean {
+    return this.holders > 0 || this.#files.isLinked(this.path);
+  }
+
   get isIndexLoaded(): boolean {
     return this.#index !== undefined;
   }

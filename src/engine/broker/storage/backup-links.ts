@@ -1,0 +1,174 @@
+import { isCompacted } from '../../common/config.ts';
+import type { Replica } from '../../core/replication/replica.ts';
+import { batchBytes, nextOffset, readCrc, readLeaderEpoch } from '../../log/batch/record-batch.ts';
+import { type Disk, type DiskError, diskErrorHint } from '../../log/files/disk.ts';
+import { keepsCorruptBatches } from '../../log/recovery/known-log.ts';
+import { indexOfSegment, limitIndexes, type Segment } from '../../log/segments/segment.ts';
+import type { SegmentLog } from '../../log/segments/segment-log.ts';
+import type { LastBatch, LedPartition, LogCut } from '../../shared/backup-cut.ts';
+import type { BrokerHost } from '../broker-host.ts';
+import { segmentLogOf } from './replica-loader.ts';
+
+/** How many logs or links to prepare before yielding to the event loop. Each takes some tens of microseconds. */
+const STEPS_PER_YIELD = 32;
+
+/** A link could not be made. That ends the backup, and says nothing about the broker's logs. */
+export class BackupLinkError extends Error {
+  constructor(cause: unknown) {
+    const hint = ['EPERM', 'ENOTSUP', 'ENOSYS', 'EXDEV'].includes((cause as DiskError).code)
+      ? 'This file system seems to have none: stop the cluster, and copy its directory instead'
+      : `${diskErrorHint(cause as DiskError)}, and try again`;
+    super(`A backup needs hard links in the data directory (${(cause as Error).message}). ${hint}.`, {
+      cause,
+    });
+  }
+}
+
+type Broker = Pick<BrokerHost, 'clock' | 'replicas' | 'handleReadError'>;
+
+interface PreparedLog {
+  readonly replica: Replica;
+  readonly epoch: number;
+  readonly log: SegmentLog;
+  /** Where the log continues after the earlier backup. */
+  readonly from:
+    | { readonly segment: Segment; readonly position: number; readonly offset: number }
+    | undefined;
+}
+
+/**
+ * A broker's part of one cut for a backup. It hard-links the segments that it leads into a directory of their own,
+ * where retention, compaction, the deletion of topics and this thread's death leave them alone.
+ */
+export class BackupLinks {
+  readonly directory: string;
+  readonly #broker: Broker;
+  readonly #disk: Disk;
+  /** The main thread sets it to 1 at the moment of the cut. All brokers share it. */
+  readonly #marker: Int32Array;
+  readonly #links = new Map<Segment, string>();
+  #logs: readonly PreparedLog[] = [];
+  #cut: { readonly logs: LogCut[] | undefined } | { readonly error: unknown } | undefined;
+
+  constructor(broker: Broker, disk: Disk, directory: string, marker: Int32Array) {
+    this.#broker = broker;
+    this.#disk = disk;
+    this.directory = directory;
+    this.#marker = marker;
+  }
+
+  /**
+   * Links the existing segments, so that the cut has to link only new ones. Resolves to false unless this broker leads
+   * all these partitions. It can be repeated with other partitions.
+   */
+  async prepare(partitions: readonly LedPartition[]): Promise<boolean> {
+    const logs: PreparedLog[] = [];
+    let steps = 0;
+    for (const { id, epoch, earlier } of partitions) {
+      const replica = this.#broker.replicas[id];
+      if (replica?.leadsIn(epoch) !== true) return false;
+      const log = segmentLogOf(replica) as SegmentLog;
+      const prepared: PreparedLog = { replica, epoch, log, from: this.#continuation(replica, log, earlier) };
+      logs.push(prepared);
+      // The segments are listed again after each yield, because retention and compaction go on meanwhile.
+      for (let isDone = false; !isDone; ) {
+        const missing = segmentsOf(prepared).filter((segment) => !this.#links.has(segment));
+        for (const segment of missing.slice(0, STEPS_PER_YIELD)) this.#link(segment);
+        isDone = missing.length <= STEPS_PER_YIELD;
+        steps += 1 + missing.length;
+        if (steps < STEPS_PER_YIELD) continue;
+        steps = 0;
+        await this.#broker.clock.yieldToEventLoop();
+        if (!replica.leadsIn(epoch)) return false;
+      }
+    }
+    this.#logs = logs;
+    return true;
+  }
+
+  /**
+   * Call this before each append. Once the marker is set, no broker appends before it has noted where its logs end. So
+   * a batch in the cut has arrived before the marker, and whatever caused it is in the cut too.
+   */
+  cutIfMarked(): void {
+    if (this.#cut !== undefined || Atomics.load(this.#marker, 0) === 0) return;
+    try {
+      const isLeader = this.#logs.every(({ replica, epoch }) => replica.leadsIn(epoch));
+      this.#cut = { logs: isLeader ? this.#logs.map((log) => this.#cutOf(log)) : undefined };
+    } catch (error) {
+      // The append must go on, so take() throws this.
+      this.#cut = { error };
+    }
+  }
+
+  /** Returns the logs at the cut, or undefined if a leader has changed before it. Throws a BackupLinkError. */
+  take(): LogCut[] | undefined {
+    this.cutIfMarked();
+    if (this.#cut !== undefined && 'error' in this.#cut) throw this.#cut.error;
+    return this.#cut?.logs;
+  }
+
+  #cutOf(prepared: PreparedLog): LogCut {
+    const { replica, log, from } = prepared;
+    const segments = segmentsOf(prepared);
+    const ranges = segments.map((segment) => {
+      const { position, offset } =
+        segment === from?.segment ? from : { position: 0, offset: segment.baseOffset };
+      return { link: this.#link(segment), baseOffset: offset, position, bytes: segment.bytes - position };
+    });
+    return {
+      id: replica.id,
+      logStart: log.logStart,
+      isContinued: from !== undefined && segments[0] === from.segment,
+      ranges: ranges.filter(({ bytes }) => bytes > 0),
+      epochs: log.epochs,
+      gapsAllowed: isCompacted(log.config),
+      keepsCorruptBatches: keepsCorruptBatches(log.config, replica.info, replica.brokerId),
+    };
+  }
+
+  /** Replicas with the same batch at an offset have the same batches before it, unless they are compacted. */
+  #continuation(replica: Replica, log: SegmentLog, earlier: LastBatch | undefined): PreparedLog['from'] {
+    if (earlier === undefined || isCompacted(log.config)) return undefined;
+    const { nextOffset: offset, epoch, crc } = earlier;
+    if (offset <= log.logStart || offset > log.written) return undefined;
+    const segment = log.segments[indexOfSegment(log.segments, offset - 1)];
+    try {
+      if (!segment.isIndexLoaded) limitIndexes(log.segments, segment);
+      const found = segment.find(offset - 1);
+      if (found === undefined) return undefined;
+      const { bytes, at, position } = found;
+      const isSame =
+        nextOffset(bytes, at) === offset &&
+        readLeaderEpoch(bytes, at) === epoch &&
+        readCrc(bytes, at) === crc;
+      return isSame ? { segment, position: position + batchBytes(bytes, at), offset } : undefined;
+    } catch (error) {
+      this.#broker.handleReadError(replica, error);
+      return undefined;
+    }
+  }
+
+  #link(segment: Segment): string {
+    let link = this.#links.get(segment);
+    if (link === undefined) {
+      link = `${this.directory}/${this.#links.size}`;
+      try {
+        if (this.#links.size === 0) this.#disk.makeDirectory(this.directory);
+        this.#disk.link?.(segment.path, link);
+      } catch (cause) {
+        throw new BackupLinkError(cause);
+      }
+      this.#links.set(segment, link);
+    }
+    return link;
+  }
+}
+
+/** Returns the segments with records that the backup lacks. */
+function segmentsOf({ log, from }: PreparedLog): Segment[] {
+  const first = from?.segment.baseOffset ?? 0;
+  return log.segments.filter(
+    ({ baseOffset, nextOffset }) => baseOffset >= first && nextOffset > log.logStart,
+  );
+}

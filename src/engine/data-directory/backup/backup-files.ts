@@ -1,0 +1,235 @@
+// What a backup has besides the files of a data directory, and how it is updated and restored.
+//
+//    tidemark-backup.json   lists all files. The first start removes it, which leaves an ordinary data directory
+//    .backup-update/        the new files of an update, under numbers
+//      removals.json        the files that the update removes; deleted once they are gone
+//      moves.json           where each file goes. The update is committed once this exists
+//
+// Until the commit, the earlier backup is unchanged. After it, whoever locks the directory next finishes the update.
+import { existsSync } from 'node:fs';
+import { mkdir, open, readdir, rm, rmdir, stat } from 'node:fs/promises';
+import { dirname, join } from 'node:path';
+import { FileDisk, PRIVATE_DIRECTORY, PRIVATE_FILE } from '../../platform/file-disk.ts';
+import { rename } from '../../platform/rename.ts';
+import type { LastBatch } from '../../shared/backup-cut.ts';
+import {
+  directoryError,
+  IGNORED_FILES,
+  invalidDirectoryError,
+  listSome,
+  readIfExists,
+} from '../directory-layout.ts';
+import { isLockFile } from '../directory-lock.ts';
+
+export const MANIFEST_FILE = 'tidemark-backup.json';
+export const UPDATE_DIRECTORY = '.backup-update';
+const REMOVALS_FILE = `${UPDATE_DIRECTORY}/removals.json`;
+const MOVES_FILE = `${UPDATE_DIRECTORY}/moves.json`;
+
+export const MANIFEST_VERSION = 1;
+
+/** Paths are relative to the backup, with '/' as separator. */
+export interface BackupFile {
+  readonly path: string;
+  readonly bytes: number;
+}
+
+export interface BackupSegment extends BackupFile {
+  readonly baseOffset: number;
+  readonly last: LastBatch;
+  /** A checksum over all batches. */
+  readonly digest: number;
+}
+
+export interface Manifest {
+  readonly version: number;
+  readonly clusterId: string;
+  /** All files but the segments and the manifest itself. */
+  readonly files: readonly BackupFile[];
+  /** The segments of each log, by its logKey(). */
+  readonly logs: Readonly<Record<string, readonly BackupSegment[]>>;
+  /** The directories of all replicas. Empty ones are created by the restore, because not every copy keeps them. */
+  readonly replicas: readonly string[];
+}
+
+export type Move = readonly [from: string, to: string];
+
+export function filesOf({ files, logs }: Manifest): BackupFile[] {
+  return [...files, ...Object.values(logs).flat()];
+}
+
+/** Whether the directory holds a backup that was never opened, or the beginning of one. */
+export function isBackup(root: string): boolean {
+  return existsSync(join(root, MANIFEST_FILE)) || existsSync(join(root, UPDATE_DIRECTORY));
+}
+
+/** Rejects a first backup that was interrupted. */
+export function requireCompleteBackup(root: string): void {
+  if (existsSync(join(root, MOVES_FILE)) || existsSync(join(root, MANIFEST_FILE))) return;
+  throw invalidDirectoryError(
+    `The directory ${root} holds a backup that is still running, or was interrupted. Let it finish or repeat it, or use another directory.`,
+  );
+}
+
+export function readManifest(root: string): Manifest | undefined {
+  const manifest = readJson<Manifest>(join(root, MANIFEST_FILE));
+  if (manifest === undefined) return undefined;
+  if (manifest?.version === MANIFEST_VERSION) {
+    requireRelative(root, [...filesOf(manifest).map(({ path }) => path), ...manifest.replicas]);
+    return manifest;
+  }
+  throw invalidDirectoryError(
+    `The file ${join(root, MANIFEST_FILE)} does not describe a backup that this version of Tidemark can use. Use the version that has written it, or another directory.`,
+  );
+}
+
+/** Returns the files that a backup lacks, or that have another size. A data directory lacks none. */
+export async function missingFiles(root: string): Promise<string[]> {
+  const manifest = readManifest(root);
+  if (manifest === undefined) return [];
+  const sizes = await sizesIn(root);
+  return filesOf(manifest).flatMap(({ path, bytes }) => (sizes.get(path) === bytes ? [] : [path]));
+}
+
+/** Turns a backup into a data directory. The caller must hold its lock. */
+export async function restoreBackup(root: string): Promise<void> {
+  try {
+    requireCompleteBackup(root);
+    await finishUpdate(root);
+    const missing = await missingFiles(root);
+    if (missing.length > 0)
+      throw invalidDirectoryError(
+        `The backup ${root} is incomplete: ${listSome(missing)} is missing or has another size. Copy it again. To open it all the same, delete ${MANIFEST_FILE}.`,
+      );
+    const { replicas } = readManifest(root) as Manifest;
+    await makeDirectories(root, replicas);
+    await syncDirectories(root, replicas);
+    await rm(join(root, MANIFEST_FILE));
+    await syncDirectories(root, [MANIFEST_FILE]);
+  } catch (cause) {
+    throw directoryError('restored', root, cause);
+  }
+}
+
+/** Commits an update whose files are written and synced, and finishes it. */
+export async function commitUpdate(
+  root: string,
+  moves: readonly Move[],
+  removals: readonly string[],
+): Promise<void> {
+  // The directories come first, so that a full disk fails before the commit.
+  await makeDirectories(root, parentsOf(moves));
+  await writeSynced(join(root, REMOVALS_FILE), Buffer.from(JSON.stringify(removals)));
+  await writeSynced(join(root, `${MOVES_FILE}.tmp`), Buffer.from(JSON.stringify(moves)));
+  await syncDirectories(root, [MOVES_FILE]);
+  await rename(join(root, `${MOVES_FILE}.tmp`), join(root, MOVES_FILE));
+  await finishUpdate(root);
+}
+
+/** Finishes a committed update, and discards any other. It can be repeated after a crash at any point. */
+export async function finishUpdate(root: string): Promise<void> {
+  if (!existsSync(join(root, UPDATE_DIRECTORY))) return;
+  const moves = readJson<Move[]>(join(root, MOVES_FILE));
+  if (moves !== undefined) {
+    await syncDirectories(root, [MOVES_FILE]);
+    const removals = readJson<string[]>(join(root, REMOVALS_FILE)) ?? [];
+    requireRelative(root, [...moves.flat(), ...removals]);
+    // This rejects symbolic links, through which a path could leave the backup too.
+    await sizesIn(root);
+    for (const path of removals) await rm(join(root, path), { force: true });
+    await syncDirectories(root, removals);
+    // The removals are not repeated after the moves: on a disk that ignores case, they could hit a new file.
+    await rm(join(root, REMOVALS_FILE), { force: true });
+    await syncDirectories(root, [REMOVALS_FILE]);
+    // There, an old directory would also give its spelling to a new one.
+    await removeEmptyDirectories(root, '');
+    await makeDirectories(root, parentsOf(moves));
+    for (const [from, to] of moves)
+      if (existsSync(join(root, from))) await rename(join(root, from), join(root, to));
+    await syncDirectories(root, moves.flat());
+    await rm(join(root, MOVES_FILE));
+  }
+  await removeEmptyDirectories(root, '');
+  await rm(join(root, UPDATE_DIRECTORY), { recursive: true, force: true });
+  await syncDirectories(root, [UPDATE_DIRECTORY]);
+}
+
+/** Maps the path of each file to its size, apart from the lock and the files of file managers. */
+export async function sizesIn(
+  root: string,
+  directory = '',
+  sizes = new Map<string, number>(),
+): Promise<typeof sizes> {
+  for (const entry of await readdir(join(root, directory), { withFileTypes: true })) {
+    const path = `${directory}${entry.name}`;
+    if (IGNORED_FILES.has(entry.name) || isLockFile(path)) continue;
+    if (entry.isSymbolicLink())
+      throw invalidDirectoryError(
+        `${join(root, path)} is a symbolic link, which no backup has. Replace it with a copy.`,
+      );
+    if (entry.isDirectory()) await sizesIn(root, `${path}/`, sizes);
+    else sizes.set(path, (await stat(join(root, path))).size);
+  }
+  return sizes;
+}
+
+export async function writeSynced(path: string, bytes: Uint8Array): Promise<void> {
+  const file = await open(path, 'w', PRIVATE_FILE);
+  try {
+    await file.writeFile(bytes);
+    await file.datasync();
+  } finally {
+    await file.close();
+  }
+}
+
+function readJson<T>(path: string): T | undefined {
+  const text = readIfExists(path);
+  try {
+    return text === undefined ? undefined : JSON.parse(text);
+  } catch (cause) {
+    throw invalidDirectoryError(`The file ${path} is corrupt (${(cause as Error).message}). Copy it again.`);
+  }
+}
+
+/** A backup may come from anywhere, and must not make this process change files outside of it. */
+function requireRelative(root: string, paths: readonly string[]): void {
+  const outside = paths.filter((path) => !path.split('/').every((name) => /^(?!\.\.?$)[\w.-]+$/.test(name)));
+  if (outside.length > 0)
+    throw invalidDirectoryError(
+      `The backup ${root} is corrupt: it names ${listSome(outside)}. Copy it again.`,
+    );
+}
+
+function parentsOf(moves: readonly Move[]): Set<string> {
+  return new Set(moves.map(([, to]) => dirname(to)));
+}
+
+async function makeDirectories(root: string, directories: Iterable<string>): Promise<void> {
+  for (const directory of directories)
+    await mkdir(join(root, directory), { recursive: true, mode: PRIVATE_DIRECTORY });
+}
+
+/** Syncs all directories above these paths, as far as they exist. */
+async function syncDirectories(root: string, paths: readonly string[]): Promise<void> {
+  const directories = new Set<string>();
+  for (let path of paths)
+    while (path !== '.') {
+      path = dirname(path);
+      directories.add(join(root, path));
+    }
+  for (const directory of directories)
+    if (existsSync(directory)) await new FileDisk(directory).syncDirectory('');
+}
+
+/** Returns whether `directory` is empty afterwards. The update's own directory stays, because it marks the backup. */
+async function removeEmptyDirectories(root: string, directory: string): Promise<boolean> {
+  let isEmpty = true;
+  for (const entry of await readdir(join(root, directory), { withFileTypes: true })) {
+    const path = join(directory, entry.name);
+    const mayGo = entry.isDirectory() && !IGNORED_FILES.has(entry.name) && path !== UPDATE_DIRECTORY;
+    if (mayGo && (await removeEmptyDirectories(root, path))) await rmdir(join(root, path));
+    else isEmpty = false;
+  }
+  return isEmpty;
+}

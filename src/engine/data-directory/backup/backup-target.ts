@@ -1,0 +1,170 @@
+import { existsSync, readdirSync, realpathSync, statSync } from 'node:fs';
+import { mkdir, readFile, rmdir } from 'node:fs/promises';
+import { dirname, isAbsolute, join, relative, sep } from 'node:path';
+import { TidemarkError } from '../../common/errors.ts';
+import { FileDisk, PRIVATE_DIRECTORY } from '../../platform/file-disk.ts';
+import { holdsCluster, IGNORED_FILES, listSome, makeDirectory } from '../directory-layout.ts';
+import { DirectoryLock, isLockFile, LockTakenError } from '../directory-lock.ts';
+import {
+  type BackupFile,
+  type BackupSegment,
+  commitUpdate,
+  filesOf,
+  finishUpdate,
+  isBackup,
+  MANIFEST_FILE,
+  type Manifest,
+  type Move,
+  readManifest,
+  sizesIn,
+  UPDATE_DIRECTORY,
+  writeSynced,
+} from './backup-files.ts';
+
+/** The directory that a backup goes to. It is locked until close(), and changes only with commit(). */
+export class BackupTarget {
+  readonly path: string;
+  readonly #lock: DirectoryLock;
+  readonly #isNew: boolean;
+  #earlier: Manifest | undefined;
+  /** The files of the earlier backup as they were found. */
+  #sizes: ReadonlyMap<string, number> = new Map();
+  /** Maps each path of the new backup to where its file is now. */
+  readonly #sources = new Map<string, string>();
+  #newFiles = 0;
+
+  private constructor(path: string, lock: DirectoryLock, isNew: boolean) {
+    this.path = path;
+    this.#lock = lock;
+    this.#isNew = isNew;
+  }
+
+  /** Rejects with INVALID_ARGUMENT unless the directory is missing, is empty, or holds a backup of this cluster. */
+  static async open(path: string, dataDir: string, clusterId: string): Promise<BackupTarget> {
+    let existing = path;
+    while (!existsSync(existing) && dirname(existing) !== existing) existing = dirname(existing);
+    if (!statSync(existing).isDirectory()) throw targetError(existing, 'is not a directory');
+    if (isInside(path, dataDir) || isInside(realpathSync.native(existing), realpathSync.native(dataDir)))
+      throw targetError(path, `lies in the data directory ${dataDir}`);
+    const isNew = existing !== path;
+    if (isNew) {
+      makeDirectory(path);
+      await new FileDisk(dirname(path)).syncDirectory('');
+    } else requireBackupOrEmpty(path);
+    const lock = await DirectoryLock.acquire(path).catch((error) => {
+      if (!(error instanceof LockTakenError)) throw error;
+      const message = `The backup ${path} is in use by ${error.holder}. Wait until it has finished, or use another directory.`;
+      throw new TidemarkError('DATA_DIRECTORY_LOCKED', message);
+    });
+    const target = new BackupTarget(path, lock, isNew);
+    try {
+      await target.#load(clusterId);
+      return target;
+    } catch (error) {
+      await target.close();
+      throw error;
+    }
+  }
+
+  async #load(clusterId: string): Promise<void> {
+    const { path } = this;
+    await finishUpdate(path);
+    requireBackupOrEmpty(path);
+    const earlier = readManifest(path);
+    if (earlier !== undefined && earlier.clusterId !== clusterId)
+      throw targetError(path, `holds a backup of another cluster, ${earlier.clusterId}`);
+    this.#earlier = earlier;
+    this.#sizes = await sizesIn(path);
+    const known = new Set([MANIFEST_FILE, ...this.#earlierFiles.map((file) => file.path)]);
+    const foreign = [...this.#sizes.keys()].filter((name) => !known.has(name));
+    if (foreign.length > 0)
+      throw targetError(path, `has files that are not part of its backup: ${listSome(foreign)}`);
+  }
+
+  get #earlierFiles(): BackupFile[] {
+    return this.#earlier === undefined ? [] : filesOf(this.#earlier);
+  }
+
+  /** The segments of the earlier backup, by logKey(). Logs with a missing or truncated file are left out. */
+  get earlierLogs(): ReadonlyMap<string, readonly BackupSegment[]> {
+    const isIntact = ({ path, bytes }: BackupFile): boolean => this.#sizes.get(path) === bytes;
+    return new Map(
+      Object.entries(this.#earlier?.logs ?? {}).filter(([, segments]) => segments.every(isIntact)),
+    );
+  }
+
+  /** Begins an update, and discards one that was begun before. */
+  async begin(): Promise<void> {
+    await finishUpdate(this.path);
+    this.#sources.clear();
+    await mkdir(join(this.path, UPDATE_DIRECTORY), PRIVATE_DIRECTORY);
+  }
+
+  /** Returns where to write and sync the file that gets this path. */
+  add(path: string): string {
+    const source = `${UPDATE_DIRECTORY}/${this.#newFiles++}`;
+    this.#sources.set(path, source);
+    return join(this.path, source);
+  }
+
+  /** Adds a small file, unless the earlier backup has it with these bytes. */
+  async write(path: string, bytes: Uint8Array): Promise<BackupFile> {
+    const file = { path, bytes: bytes.length };
+    const isSame =
+      this.#sizes.get(path) === bytes.length && (await readFile(join(this.path, path))).equals(bytes);
+    if (isSame) this.keep(file, path);
+    else await writeSynced(this.add(path), bytes);
+    return file;
+  }
+
+  /** Keeps a file of the earlier backup, under this path. */
+  keep(file: BackupFile, path: string): void {
+    this.#sources.set(path, file.path);
+  }
+
+  /** Replaces the earlier backup with the files that were added or kept. */
+  async commit(manifest: Manifest): Promise<void> {
+    await this.write(MANIFEST_FILE, Buffer.from(`${JSON.stringify(manifest)}\n`));
+    const moves = Array.from(this.#sources, ([to, from]): Move => [from, to]).filter(
+      ([from, to]) => from !== to,
+    );
+    const used = new Set([...this.#sources].flat());
+    const removals = this.#earlierFiles.map(({ path }) => path).filter((path) => !used.has(path));
+    const spellings = new Set(Array.from(this.#sources.keys(), (path) => path.toLowerCase()));
+    if (spellings.size < this.#sources.size && existsSync(join(this.path, UPDATE_DIRECTORY.toUpperCase())))
+      throw targetError(this.path, 'is on a disk that ignores case, and two topics differ only in case');
+    this.#lock.require();
+    await commitUpdate(this.path, moves, removals);
+  }
+
+  /** Discards an update that was not committed. Errors are ignored, because the next backup or start tries again. */
+  async close(): Promise<void> {
+    if (this.#lock.isOurs) await finishUpdate(this.path).catch(() => undefined);
+    await this.#lock.release().catch(() => undefined);
+    // An empty directory would open as a new cluster.
+    if (this.#isNew) await rmdir(this.path).catch(() => undefined);
+  }
+}
+
+function requireBackupOrEmpty(path: string): void {
+  const names = readdirSync(path).filter((name) => !IGNORED_FILES.has(name) && !isLockFile(name));
+  if (names.length === 0 || isBackup(path)) return;
+  throw targetError(
+    path,
+    holdsCluster(path)
+      ? 'is a data directory, or a backup that has been opened and may have newer records'
+      : `contains ${listSome(names)}`,
+  );
+}
+
+function targetError(path: string, problem: string): TidemarkError {
+  return new TidemarkError(
+    'INVALID_ARGUMENT',
+    `Nothing was backed up, because ${path} ${problem}. Use an empty directory elsewhere, or an earlier backup of this cluster.`,
+  );
+}
+
+function isInside(path: string, directory: string): boolean {
+  const below = relative(directory, path);
+  return !isAbsolute(below) && below.split(sep)[0] !== '..';
+}

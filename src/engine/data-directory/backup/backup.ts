@@ -1,0 +1,211 @@
+// Copies a cut of a running cluster to another directory, on the caller's thread. See "Backups" in src/engine/README.md.
+import { join } from 'node:path';
+import { TidemarkError } from '../../common/errors.ts';
+import type { BackupOptions, BackupResult } from '../../common/status-types.ts';
+import { diskErrorHint } from '../../log/files/disk.ts';
+import { LOG_SUFFIX, segmentFile } from '../../log/files/file-names.ts';
+import { newUuid } from '../../platform/random.ts';
+import { type ClusterCut, type CutRequest, logKey, type PartitionCut } from '../../shared/backup-cut.ts';
+import { CLUSTER_FILE } from '../cluster-file.ts';
+import { brokerName, readIfExists } from '../directory-layout.ts';
+import { SETTINGS_FILE } from '../host-settings.ts';
+import { type BackupFile, type BackupSegment, filesOf, MANIFEST_VERSION } from './backup-files.ts';
+import { BackupTarget } from './backup-target.ts';
+import { type CopiedLog, clusterFiles, directoryOf } from './cluster-files.ts';
+import { type LinkedRange, SegmentCopier, StaleCutError } from './segment-copy.ts';
+
+/** A cut becomes stale if the host changes during the copy, or a leader fails within moments of the cut. */
+const MAX_CUTS = 3;
+/** One file is read while another is synced. More would take Node's four I/O threads from the brokers' syncs. */
+const CONCURRENT_COPIES = 2;
+/** A smaller last segment is written again with the new batches, so that frequent backups leave few files. */
+const MIN_SEGMENT_BYTES = 1 << 20;
+
+/** A running cluster, in this process or in another one on this machine. */
+export interface BackupSource {
+  /** The absolute path of the data directory. */
+  readonly path: string;
+  readonly clusterId: string;
+  /** More text files of the directory to copy, if they exist. */
+  readonly files: readonly string[];
+  takeCut(request: CutRequest): Promise<ClusterCut>;
+  release(id: string): Promise<unknown>;
+  /** Throws once the backup has to end. */
+  requireOpen(): void;
+}
+
+/** `path` is absolute. If this rejects, the target holds the earlier backup or this one, and never a mix of both. */
+export async function backUp(
+  source: BackupSource,
+  path: string,
+  options: BackupOptions,
+): Promise<BackupResult> {
+  const id = newUuid();
+  let target: BackupTarget | undefined;
+  try {
+    options.signal?.throwIfAborted();
+    target = await BackupTarget.open(path, source.path, source.clusterId);
+    for (let cuts = 1; ; cuts++) {
+      try {
+        return await new BackupRun(source, target, options).run(id);
+      } catch (error) {
+        if (!(error instanceof StaleCutError)) throw error;
+        source.requireOpen();
+        if (cuts === MAX_CUTS) throw error;
+      }
+    }
+  } catch (error) {
+    throw storageError(path, error);
+  } finally {
+    // If this fails, the host removes the links when the connection closes, or the next host does.
+    if (target !== undefined) await Promise.all([target.close(), source.release(id).catch(() => undefined)]);
+  }
+}
+
+/** Wraps errors of the operating system. Others are meant for the caller as they are. */
+function storageError(path: string, cause: unknown): unknown {
+  const { code, message, syscall, name } = Object(cause) as NodeJS.ErrnoException;
+  if (code === undefined || (syscall === undefined && name !== 'DiskError')) return cause;
+  const hint = diskErrorHint({ code });
+  return new TidemarkError(
+    'KAFKA_STORAGE_ERROR',
+    `The backup to ${path} has failed (${message}). That has not damaged an earlier backup there. ${hint} and try again, or use another directory.`,
+    { cause },
+  );
+}
+
+/** Copies one cut. */
+class BackupRun {
+  readonly #source: BackupSource;
+  readonly #target: BackupTarget;
+  readonly #options: BackupOptions;
+  readonly #earlier: BackupTarget['earlierLogs'];
+  #copiedBytes = 0;
+  #totalBytes = 0;
+  #failure: { readonly error: unknown } | undefined;
+
+  constructor(source: BackupSource, target: BackupTarget, options: BackupOptions) {
+    this.#source = source;
+    this.#target = target;
+    this.#options = options;
+    this.#earlier = target.earlierLogs;
+  }
+
+  async run(id: string): Promise<BackupResult> {
+    const { clusterId } = this.#source;
+    const target = this.#target;
+    await target.begin();
+    const earlier = Array.from(this.#earlier).flatMap(([key, segments]) =>
+      finalOf(segments)
+        .slice(-1)
+        .map(({ last }) => [key, last] as const),
+    );
+    const cut = await abortable(
+      this.#source.takeCut({ id, earlier: new Map(earlier) }),
+      this.#options.signal,
+    );
+    const logs = await this.#copyLogs(cut.partitions);
+    const files: BackupFile[] = [];
+    for await (const [path, bytes] of clusterFiles(clusterId, cut, logs))
+      files.push(await target.write(path, bytes));
+    for (const path of [CLUSTER_FILE, SETTINGS_FILE, ...this.#source.files]) {
+      const text = readIfExists(join(this.#source.path, path));
+      if (text !== undefined) files.push(await target.write(path, Buffer.from(text)));
+      else if (path === CLUSTER_FILE) throw lostDirectoryError(this.#source.path);
+    }
+    const manifest = {
+      version: MANIFEST_VERSION,
+      clusterId,
+      files,
+      logs: Object.fromEntries(logs.map((log) => [logKey(log.cut), log.segments])),
+      replicas: cut.partitions.flatMap((log) => log.replicas.map((broker) => directoryOf(log, broker))),
+    };
+    this.#options.signal?.throwIfAborted();
+    await target.commit(manifest);
+    const bytes = filesOf(manifest).reduce((sum, file) => sum + file.bytes, 0);
+    return { path: target.path, bytes, copiedBytes: this.#copiedBytes };
+  }
+
+  async #copyLogs(cuts: readonly PartitionCut[]): Promise<CopiedLog[]> {
+    const ranges = cuts.flatMap((log) =>
+      log.ranges.map((range) => ({
+        ...range,
+        log,
+        source: join(this.#source.path, brokerName(log.leader), range.link),
+      })),
+    );
+    this.#totalBytes = ranges.reduce((sum, { bytes }) => sum + bytes, 0);
+    this.#advance(0);
+    const copied: BackupSegment[] = [];
+    const waiting = ranges.entries();
+    const work = async (): Promise<void> => {
+      const copier = new SegmentCopier((bytes) => this.#advance(bytes));
+      try {
+        for (const [n, range] of waiting) copied[n] = await this.#copy(copier, range);
+      } catch (error) {
+        this.#failure ??= { error };
+      }
+    };
+    // All copies end before an error is thrown, because their files are then removed.
+    await Promise.all(Array.from({ length: CONCURRENT_COPIES }, work));
+    if (this.#failure !== undefined) throw this.#failure.error;
+    let next = 0;
+    return cuts.map((cut) => {
+      const kept = cut.isContinued ? finalOf(this.#earlier.get(logKey(cut)) ?? []) : [];
+      const retained = kept.filter(({ last }) => last.nextOffset > cut.logStart);
+      const added = cut.ranges.map(() => copied[next++]);
+      return { cut, segments: [...retained.map((segment) => this.#keep(cut, segment)), ...added] };
+    });
+  }
+
+  /** Copies a range, unless the earlier backup has a file with the same batches. */
+  async #copy(copier: SegmentCopier, range: LinkedRange): Promise<BackupSegment> {
+    const { log, baseOffset, bytes } = range;
+    const earlier = this.#earlier.get(logKey(log))?.find((segment) => segment.baseOffset === baseOffset);
+    if (earlier?.bytes === bytes && earlier.digest === (await copier.read(range)).digest) {
+      this.#totalBytes -= bytes;
+      this.#advance(0);
+      return this.#keep(log, earlier);
+    }
+    const path = pathOf(log, baseOffset);
+    return { path, bytes, baseOffset, ...(await copier.copy(range, this.#target.add(path))) };
+  }
+
+  /** The segment moves to another broker's directory if the leader has changed. */
+  #keep(log: PartitionCut, segment: BackupSegment): BackupSegment {
+    const path = pathOf(log, segment.baseOffset);
+    this.#target.keep(segment, path);
+    return { ...segment, path };
+  }
+
+  #advance(bytes: number): void {
+    if (this.#failure !== undefined) throw this.#failure.error;
+    this.#options.signal?.throwIfAborted();
+    this.#source.requireOpen();
+    this.#copiedBytes += bytes;
+    this.#options.onProgress?.({ copiedBytes: this.#copiedBytes, totalBytes: this.#totalBytes });
+  }
+}
+
+/** Returns the segments that the next backup continues after. */
+function finalOf(segments: readonly BackupSegment[]): readonly BackupSegment[] {
+  return (segments.at(-1)?.bytes ?? 0) < MIN_SEGMENT_BYTES ? segments.slice(0, -1) : segments;
+}
+
+function pathOf(log: PartitionCut, baseOffset: number): string {
+  return `${directoryOf(log, log.leader)}/${segmentFile(baseOffset, LOG_SUFFIX)}`;
+}
+
+function abortable<T>(work: Promise<T>, signal: AbortSignal | undefined): Promise<T> {
+  return new Promise((resolve, reject) => {
+    const abort = (): void => reject(signal?.reason);
+    if (signal?.aborted === true) abort();
+    signal?.addEventListener('abort', abort);
+    work.then(resolve, reject).finally(() => signal?.removeEventListener('abort', abort));
+  });
+}
+
+function lostDirectoryError(path: string): TidemarkError {
+  const message = `Nothing was backed up, because ${join(path, CLUSTER_FILE)} was deleted or moved. Put it back.`;
+  return new TidemarkError('DATA_DIRECTORY_INVALID', message);
+}

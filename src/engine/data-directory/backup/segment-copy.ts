@@ -1,0 +1,143 @@
+import { type FileHandle, open } from 'node:fs/promises';
+import { TidemarkError } from '../../common/errors.ts';
+import {
+  BATCH_HEADER_BYTES,
+  batchBytes,
+  batchFaultMessage,
+  checkBatch,
+  matchesCrc,
+  nextOffset,
+  readBaseOffset,
+  readCrc,
+  readLeaderEpoch,
+} from '../../log/batch/record-batch.ts';
+import { EpochList } from '../../log/files/epoch-list.ts';
+import { PRIVATE_FILE } from '../../platform/file-disk.ts';
+import type { PartitionCut, SegmentRange } from '../../shared/backup-cut.ts';
+import type { BackupSegment } from './backup-files.ts';
+
+/** Checking this many bytes blocks the caller's thread for less than a millisecond. */
+const CHUNK_BYTES = 1 << 20;
+/** The prime of FNV-1a. */
+const DIGEST_PRIME = 0x01000193;
+
+/** The links of a cut are gone or no longer have its batches. Another cut may succeed. */
+export class StaleCutError extends TidemarkError {}
+
+export type SegmentSummary = Pick<BackupSegment, 'last' | 'digest'>;
+
+export interface LinkedRange extends SegmentRange {
+  readonly log: PartitionCut;
+  /** The absolute path of the link. */
+  readonly source: string;
+}
+
+/**
+ * Reads ranges of segments, one at a time, and checks each batch. That finds corruption, and also a file that its broker
+ * has truncated since the cut, because another leader did not have its last batches.
+ */
+export class SegmentCopier {
+  readonly #onChunk: (bytes: number) => void;
+  #buffer = Buffer.allocUnsafeSlow(CHUNK_BYTES);
+
+  /** `onChunk` is told how many bytes were written, and can throw to end the copy. */
+  constructor(onChunk: (bytes: number) => void) {
+    this.#onChunk = onChunk;
+  }
+
+  /** Copies the range to a new file, and syncs it. */
+  async copy(range: LinkedRange, destination: string): Promise<SegmentSummary> {
+    const output = await open(destination, 'w', PRIVATE_FILE);
+    try {
+      const summary = await this.read(range, output);
+      await output.datasync();
+      return summary;
+    } finally {
+      await output.close();
+    }
+  }
+
+  async read(range: LinkedRange, output?: FileHandle): Promise<SegmentSummary> {
+    const input = await open(range.source).catch((cause) => {
+      if (cause.code !== 'ENOENT') throw cause;
+      const message = `The backup was interrupted, because the host has closed or changed, or ${range.source} was removed. Try again.`;
+      throw new StaleCutError('HOST_UNAVAILABLE', message, { cause });
+    });
+    try {
+      const check = new BatchCheck(range);
+      for (let left = range.bytes; left > 0; ) {
+        const wanted = Math.min(left, this.#buffer.length);
+        const { bytesRead } = await input.read(this.#buffer, 0, wanted, check.position);
+        if (bytesRead === 0) throw check.error('The file ends there.');
+        const bytes = check.wholeBatches(this.#buffer.subarray(0, bytesRead), left);
+        if (bytes === 0 && bytesRead < wanted) throw check.error('The file ends before the batch does.');
+        if (bytes === 0) this.#buffer = Buffer.allocUnsafeSlow(batchBytes(this.#buffer, 0));
+        await output?.writeFile(this.#buffer.subarray(0, bytes));
+        left -= bytes;
+        this.#onChunk(output === undefined ? 0 : bytes);
+      }
+      return check.finish();
+    } finally {
+      await input.close();
+    }
+  }
+}
+
+class BatchCheck {
+  /** The position of the next batch in the file. */
+  position: number;
+  readonly #log: PartitionCut;
+  #nextOffset: number;
+  #epoch = -1;
+  #crc = 0;
+  #digest = 0;
+
+  constructor({ log, position, baseOffset }: LinkedRange) {
+    this.position = position;
+    this.#log = log;
+    this.#nextOffset = baseOffset;
+  }
+
+  /** Checks the whole batches at the start of a chunk, and returns their size. The range has `left` more bytes. */
+  wholeBatches(chunk: Buffer, left: number): number {
+    const { gapsAllowed, keepsCorruptBatches } = this.#log;
+    let at = 0;
+    while (at < left && at + Math.min(BATCH_HEADER_BYTES, left - at) <= chunk.length) {
+      const fault = checkBatch(chunk, at, left - at, left - at);
+      if (fault !== 0) throw this.error(batchFaultMessage(fault));
+      const bytes = batchBytes(chunk, at);
+      if (at + bytes > chunk.length) break;
+      const gap = readBaseOffset(chunk, at) - this.#nextOffset;
+      if (gap < 0 || (gap > 0 && !gapsAllowed)) throw this.error('The batch there has another offset.');
+      if (!keepsCorruptBatches && !matchesCrc(chunk, at))
+        throw this.error('The batch does not match its checksum.');
+      this.#nextOffset = nextOffset(chunk, at);
+      this.#epoch = readLeaderEpoch(chunk, at);
+      this.#crc = readCrc(chunk, at);
+      this.#digest =
+        Math.imul(this.#digest ^ this.#crc, DIGEST_PRIME) ^ this.#nextOffset ^ (this.#epoch << 16);
+      this.position += bytes;
+      at += bytes;
+    }
+    return at;
+  }
+
+  /** If the last batch has the epoch that its offset had at the cut, all before it are those of the cut too. */
+  finish(): SegmentSummary {
+    const epoch = new EpochList(this.#log.epochs).at(this.#nextOffset - 1);
+    if (epoch !== -1 && epoch !== this.#epoch)
+      throw this.error('The batch before it has another leader epoch.');
+    return {
+      last: { nextOffset: this.#nextOffset, epoch: this.#epoch, crc: this.#crc },
+      digest: this.#digest,
+    };
+  }
+
+  error(problem: string): StaleCutError {
+    const { topic, partition, leader } = this.#log;
+    return new StaleCutError(
+      'CORRUPT_MESSAGE',
+      `Nothing was backed up, because partition ${partition} of '${topic}' is corrupt on broker ${leader}, at offset ${this.#nextOffset}: ${problem} Run \`npx tidemark log verify\` on the data directory.`,
+    );
+  }
+}

@@ -1,0 +1,76 @@
+import type { Member } from '../core/raft/index.ts';
+import type { EpochStart } from '../log/files/checkpoint-files.ts';
+
+// What a backup asks of the host and its brokers, and what it gets: a cut, which is the state of all logs at one
+// moment. See "Backups" in src/engine/README.md.
+
+/** Identifies the batch at which an earlier backup of a log ends. */
+export interface LastBatch {
+  readonly nextOffset: number;
+  readonly epoch: number;
+  readonly crc: number;
+}
+
+export interface CutRequest {
+  /** Identifies the backup. Its links stay until it releases them, or asks for another cut. */
+  readonly id: string;
+  /** Keyed by logKey(). */
+  readonly earlier: ReadonlyMap<string, LastBatch>;
+}
+
+/** Identifies a log even if its topic is deleted and created again. */
+export function logKey({
+  topicId,
+  partition,
+}: {
+  readonly topicId: string;
+  readonly partition: number;
+}): string {
+  return `${topicId} ${partition}`;
+}
+
+/** A partition that a broker is expected to lead in this epoch. */
+export interface LedPartition {
+  readonly id: number;
+  readonly epoch: number;
+  readonly earlier: LastBatch | undefined;
+}
+
+/** Whole batches in a segment file. */
+export interface SegmentRange {
+  /** The hard link to the file, relative to the broker's directory. */
+  readonly link: string;
+  readonly baseOffset: number;
+  readonly position: number;
+  readonly bytes: number;
+}
+
+/** A leader's log at the cut. */
+export interface LogCut {
+  /** The partition's id. */
+  readonly id: number;
+  readonly logStart: number;
+  /** Whether the ranges continue the earlier backup. Otherwise they are the whole log. */
+  readonly isContinued: boolean;
+  readonly ranges: readonly SegmentRange[];
+  readonly epochs: readonly EpochStart[];
+  readonly gapsAllowed: boolean;
+  readonly keepsCorruptBatches: boolean;
+}
+
+export interface PartitionCut extends LogCut {
+  readonly topic: string;
+  readonly topicId: string;
+  readonly partition: number;
+  readonly leader: number;
+  readonly replicas: readonly number[];
+}
+
+export interface ClusterCut {
+  readonly partitions: readonly PartitionCut[];
+  /** The brokers, with the ids of their directories. */
+  readonly brokers: readonly Member[];
+  readonly voters: readonly Member[];
+  /** A snapshot of the metadata, in which only the leaders are in sync. */
+  readonly metadata: { readonly index: number; readonly term: number; readonly data: Uint8Array };
+}
