@@ -61,6 +61,11 @@ export class ChaosClient {
     ];
   }
 
+  /** How many entries the history's `acknowledged` has so far. */
+  get acknowledged(): number {
+    return this.#acknowledged.length;
+  }
+
   /** Resolves when every call has its response. */
   async stop(): Promise<ClientHistory> {
     this.#isOver = true;

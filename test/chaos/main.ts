@@ -1,6 +1,7 @@
 // `npm run chaos`: real threads under random faults, and a checker for what the clients saw.
 import { parseArgs } from 'node:util';
 import { SEED, SEED_VARIABLE } from '../tools/seed.ts';
+import { testBackups } from './backups/backups.ts';
 import { beGreedy } from './greedy/greedy.ts';
 import { replaySteps, runLifecycles } from './lifecycle/runner.ts';
 import { cutPower } from './power/cuts.ts';
@@ -24,6 +25,7 @@ const USAGE = `Usage: npm run chaos -- [options]
   --processes    let eight processes share a directory, and kill or pause one of them each second
   --queue        test the queue's promises: random calls from several processes, checked against a model
   --planted      with --queue: plant known faults, and show which checks find them
+  --backups N    back up N times under load while leaders are killed, and check what each backup holds
   --power        cut the power of ext4 on loop devices; needs Linux, root, mkfs.ext4 and python3
   --cuts N       with --power: how often (default: 20)
   --brokers N    with --power: the size of the cluster (default: 1)
@@ -57,6 +59,7 @@ async function main(): Promise<number> {
       processes: { type: 'boolean', default: false },
       queue: { type: 'boolean', default: false },
       planted: { type: 'boolean', default: false },
+      backups: { type: 'string' },
       power: { type: 'boolean', default: false },
       cuts: { type: 'string', default: '20' },
       brokers: { type: 'string', default: '1' },
@@ -77,6 +80,7 @@ async function main(): Promise<number> {
   process.env[SEED_VARIABLE] = `${seed}`;
   if (values.scenario !== undefined) return showScenario(values.scenario);
   if (values.steps !== undefined) return replaySteps(values.steps, print);
+  if (values.backups !== undefined) return testBackups(wholeNumber(values.backups, 'backups'), seed, print);
   if (values.power) {
     const [cuts, brokers] = [wholeNumber(values.cuts, 'cuts'), wholeNumber(values.brokers, 'brokers')];
     return cutPower({ cuts, brokers, seed, durability: values.fsync ? 'fsync' : 'os' }, print);

@@ -15,6 +15,8 @@ const READ_BYTES = 1 << 16;
 
 export type Outcome = 'committed' | 'aborted' | 'unknown';
 
+type State = 'writing' | 'copying' | 'over';
+
 /** A record of a transaction: `index` of `size`. */
 export interface Part {
   readonly transaction: string;
@@ -105,14 +107,16 @@ export class TransactionClients {
   readonly #random: (below: number) => number;
   /** The number of failed calls by error code. */
   readonly errors: Record<string, number> = {};
-  readonly #outcomes = new Map<string, Outcome>();
+  /** What the producers were told so far. */
+  readonly outcomes = new Map<string, Outcome>();
   readonly #seen: Part[] = [];
   readonly #writing: Promise<void>[];
   readonly #copying: Promise<void>[];
-  #state: 'writing' | 'copying' | 'over' = 'writing';
+  #state: State;
 
-  private constructor(access: Cluster | Client, task: TransactionTask) {
+  private constructor(access: Cluster | Client, task: TransactionTask, state: State) {
     this.#access = access;
+    this.#state = state;
     this.#partitions = task.partitions;
     this.#random = seededRandom(task.seed);
     this.#writing = [this.#write('a'), this.#write('b', 'chaos-writer'), this.#read()];
@@ -123,7 +127,12 @@ export class TransactionClients {
     const { partitions, config } = task;
     for (const name of [SOURCE, COPY])
       await cluster.admin.createTopic(name, { partitions, replicationFactor: 3, config });
-    return new TransactionClients(cluster, task);
+    return new TransactionClients(cluster, task, 'writing');
+  }
+
+  /** Goes on copying in a cluster that has the topics already, and writes nothing new. */
+  static resume(cluster: Cluster, task: TransactionTask): TransactionClients {
+    return new TransactionClients(cluster, task, 'copying');
   }
 
   /** Call it without faults. Resolves once everything is copied. */
@@ -145,7 +154,7 @@ export class TransactionClients {
     await Promise.all(this.#copying);
     await this.#untilDecided(COPY);
     copy = await this.#all(COPY);
-    return { outcomes: this.#outcomes, seen: this.#seen, source, copy };
+    return { outcomes: this.outcomes, seen: this.#seen, source, copy };
   }
 
   /** The round has failed, and the cluster closes. */
@@ -174,10 +183,10 @@ export class TransactionClients {
           if (this.#random(100) === 0) await sleep(TIMEOUT_MS + 500);
           if (isAborted) throw new Error('aborted on purpose');
         });
-        this.#outcomes.set(transaction, 'committed');
+        this.outcomes.set(transaction, 'committed');
       } catch (error) {
         const { retriable } = error as { readonly retriable?: boolean };
-        this.#outcomes.set(transaction, isAborted || retriable !== true ? 'aborted' : 'unknown');
+        this.outcomes.set(transaction, isAborted || retriable !== true ? 'aborted' : 'unknown');
         if (!isAborted) this.#failed(error);
       }
       // Another producer takes the id over. The first one may still write.

@@ -50,6 +50,11 @@ function chaos(mode?: string): Source {
   };
 }
 
+const backups: Source = {
+  name: 'chaos backups',
+  jobOf: (dice) => ({ script: 'chaos', args: ['--backups', '3', '--seed', seedOf(dice)], limitMs: HANG_MS }),
+};
+
 const plantedInSimulator: Source = {
   name: 'planted sim',
   jobOf: (dice) => {
@@ -90,5 +95,12 @@ function testFiles(root: string): Source {
 /** `root` is the directory that holds test/ and dist/. */
 export function sourcesIn(root: string): Source[] {
   const modes = [undefined, 'life', 'processes', 'queue'];
-  return [...KINDS.map(simulation), ...modes.map(chaos), testFiles(root), plantedInSimulator, plantedInQueue];
+  return [
+    ...KINDS.map(simulation),
+    ...modes.map(chaos),
+    backups,
+    testFiles(root),
+    plantedInSimulator,
+    plantedInQueue,
+  ];
 }
