@@ -38,6 +38,7 @@ export class UsageError extends Error {}
 
 /** The benchmarks that `npm run bench -- NAME` runs. Each module is a program that parses its own arguments. */
 const BENCHMARKS = new Map([
+  ['backup', { module: './backup.js', measures: 'a backup against cp -r, and its cost for writers' }],
   [
     'footprint',
     { module: './footprint.js', measures: 'start-up time, restarts, and the cost of an idle cluster' },
