@@ -11,7 +11,7 @@ export const clusterFaults: readonly PlantedFault[] = [
   },
   {
     name: 'the HWM does not wait for a replica that is about to join the ISR',
-    seed: 5,
+    seed: 11,
     module: 'engine/core/replication/replica',
     find: 'if (!this.isAwaited(follower))',
     replace: 'if (false)',
@@ -74,7 +74,7 @@ export const clusterFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a leader uses a smaller ISR before the metadata has it',
-    seed: 17,
+    seed: 32,
     module: 'engine/broker/replication/peers',
     find: 'this.#context.notify({',
     replace:
@@ -132,14 +132,14 @@ export const clusterFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a leader that transfers leadership still accepts records',
-    seed: 11,
+    seed: 21,
     module: 'engine/broker/api/produce',
     find: 'if (replica?.successor !== undefined)',
     replace: 'if (false)',
   },
   {
     name: 'a new leader does not wait for the records of the one before',
-    seed: 33,
+    seed: 35,
     module: 'engine/core/replication/partition-leader',
     find: 'leoOf(successor.id, id) >= successor.end',
     replace: 'true',
@@ -167,7 +167,7 @@ export const clusterFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a transaction counts as ended before its marker is committed',
-    seed: 2,
+    seed: 3,
     module: 'engine/core/replication/producer-states',
     find: 'if (markerOffset >= hwm && firstOffset < end)',
     replace: 'if (false)',
@@ -181,7 +181,7 @@ export const clusterFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a snapshot of producers forgets their open transactions',
-    seed: 225,
+    seed: 253,
     module: 'engine/log/segments/producer-snapshot',
     find: 'open.get(producerId) ?? NONE',
     replace: 'NONE',
