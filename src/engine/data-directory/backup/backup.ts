@@ -19,7 +19,7 @@ const MAX_CUTS = 3;
 /** One file is read while another is synced. More would take Node's four I/O threads from the brokers' syncs. */
 const CONCURRENT_COPIES = 2;
 /** A smaller last segment is written again with the new batches, so that frequent backups leave few files. */
-const MIN_SEGMENT_BYTES = 1 << 20;
+const MIN_SEGMENT_BYTES = 64 << 10;
 
 /** A running cluster, in this process or in another one on this machine. */
 export interface BackupSource {
