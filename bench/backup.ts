@@ -91,7 +91,7 @@ async function measure(root: string, cluster: Cluster): Promise<void> {
 rejectArguments(`npm run bench -- backup
 
 Backs up 1 GiB from three brokers, compares that with cp -r, and measures 128 writers meanwhile.
-It takes no arguments, about three minutes, and 5 GiB in the temporary directory.`);
+It takes no arguments, about two minutes, and 5 GiB in the temporary directory.`);
 const root = mkdtempSync(join(tmpdir(), 'tidemark-bench-'));
 try {
   const cluster = await Cluster.start({ brokers: 3, dataDir: join(root, 'data') });

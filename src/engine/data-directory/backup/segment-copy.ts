@@ -18,6 +18,8 @@ import type { BackupSegment } from './backup-files.ts';
 
 /** Checking this many bytes blocks the caller's thread for less than a millisecond. */
 const CHUNK_BYTES = 1 << 20;
+/** While a file is synced, the brokers' writes to that file system can wait for it, so it is synced in pieces. */
+const SYNC_BYTES = 8 << 20;
 /** The prime of FNV-1a. */
 const DIGEST_PRIME = 0x01000193;
 
@@ -65,6 +67,7 @@ export class SegmentCopier {
     });
     try {
       const check = new BatchCheck(range);
+      let unsynced = 0;
       for (let left = range.bytes; left > 0; ) {
         const wanted = Math.min(left, this.#buffer.length);
         const { bytesRead } = await input.read(this.#buffer, 0, wanted, check.position);
@@ -74,6 +77,11 @@ export class SegmentCopier {
         if (bytes === 0) this.#buffer = Buffer.allocUnsafeSlow(batchBytes(this.#buffer, 0));
         await output?.writeFile(this.#buffer.subarray(0, bytes));
         left -= bytes;
+        unsynced += bytes;
+        if (unsynced >= SYNC_BYTES) {
+          await output?.datasync();
+          unsynced = 0;
+        }
         this.#onChunk(output === undefined ? 0 : bytes);
       }
       return check.finish();
