@@ -128,6 +128,7 @@ export type {
   QueueEvents,
   QueueOptions,
   QueueStats,
+  RaceResult,
   ResultOptions,
   ScheduleInfo,
   ScheduleOptions,
@@ -135,6 +136,7 @@ export type {
   StandardSchema,
   StepContext,
   StepInfo,
+  StepOptions,
   WaitOptions,
 } from './queue/client/types.ts';
 export type { QueueWorker, WorkerEvents } from './queue/client/worker.ts';

@@ -352,19 +352,20 @@ function countOf(stats: QueueStats): number {
   return STATES.reduce((sum, state) => sum + stats[state], 0);
 }
 
-function identityOf({ id, times }: StoredJob): string {
-  return `${times.sent} ${id}`;
+function identityOf({ id, times, nonce }: StoredJob): string {
+  return `${times.sent} ${nonce} ${id}`;
 }
 
 /** Returns why a job cannot move. `copy` is the target's job with the same id. */
 function problemOf(job: StoredJob, copy: StoredJob | undefined): string | undefined {
-  const { id, value, times, tiedTo } = job;
+  const { id, value, tiedTo } = job;
   if (tiedTo === 'flow' || tiedTo === 'replacement') return TIES[tiedTo];
   if (tiedTo === 'move' && copy === undefined) return TIES.move;
   if (value === undefined) return 'its value is damaged. Remove it';
   if ((value?.length ?? 0) > MAX_JOB_VALUE_BYTES || Buffer.byteLength(id) > MAX_JOB_NAME_BYTES)
     return 'its value or its id is too large';
-  const isCopy = copy === undefined || (copy.times.sent === times.sent && isSameValue(copy.value, value));
+  const isCopy =
+    copy === undefined || (identityOf(copy) === identityOf(job) && isSameValue(copy.value, value));
   return isCopy ? problemOfSteps(job, copy) : TAKEN;
 }
 

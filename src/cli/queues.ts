@@ -523,7 +523,10 @@ function jobText(job: JobInfo<Value>): string[] {
     ...errorText(error, ''),
   ]);
   const tables = [
-    [['step', 'type', 'state', 'started', 'end', 'child', 'result or error'], ...job.steps.map(stepRow)],
+    [
+      ['step', 'type', 'state', 'attempts', 'started', 'end', 'child', 'result or error'],
+      ...job.steps.map(stepRow),
+    ],
     [
       ['signal', 'time', 'body'],
       ...job.signals.map(({ name, time, body }) => [name, timeText(time), jsonCell(body)]),
@@ -536,11 +539,20 @@ function jobText(job: JobInfo<Value>): string[] {
   ];
 }
 
-function stepRow({ name, type, state, times, child, result, error }: StepInfo): string[] {
+function stepRow({ name, type, state, attempts, times, child, result, error }: StepInfo): string[] {
   const end = times.finished ?? times.due;
   const outcome = error ? shortened(`${error.name}: ${error.message}`) : jsonCell(result);
   const [started, ended] = [timeText(times.started), end === undefined ? '' : timeText(end)];
-  return [name, type, state, started, ended, child ? `${child.queue} ${child.id}` : '', outcome];
+  return [
+    name,
+    type,
+    state,
+    `${attempts ?? ''}`,
+    started,
+    ended,
+    child ? `${child.queue} ${child.id}` : '',
+    outcome,
+  ];
 }
 
 function jsonCell(value: unknown): string {

@@ -97,8 +97,9 @@ export interface ShownError {
 
 export interface ShownStep {
   readonly name: string;
-  readonly type: 'step' | 'sleep' | 'waitFor' | 'call';
+  readonly type: 'step' | 'sleep' | 'waitFor' | 'call' | 'race';
   readonly state: 'waiting' | 'completed' | 'failed' | 'abandoned';
+  readonly attempts?: number;
   readonly result?: Shown | undefined;
   readonly error?: ShownError;
   readonly child?: JobLink;

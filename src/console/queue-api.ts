@@ -27,7 +27,13 @@ const COUNTS_TIMEOUT_MS = 3_000;
 /** A backlog counts as growing if it is longer than it was this long ago, and its first job has waited as long. */
 const BACKLOG_MS = 10_000;
 
-const WAITS = { step: 'the step', sleep: 'the end of', waitFor: 'the signal', call: 'the child' };
+const WAITS = {
+  step: 'the next attempt of',
+  sleep: 'the end of',
+  waitFor: 'the signal',
+  call: 'the child',
+  race: 'the race',
+};
 
 /** The queues that a console shows. */
 export interface QueueSource {

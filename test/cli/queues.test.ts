@@ -133,7 +133,8 @@ test('get shows steps, signals, the parent, and what a suspended job waits for',
   await parents.signal('a', 'early', { by: 'ada' });
   const worker = parents.process(async (job) => {
     await job.step('charge', () => ({ cents: 5 }));
-    await job.step('ship', () => Promise.reject(new RangeError('sold out \x1b[2J'))).catch(() => undefined);
+    const ship = () => Promise.reject(new RangeError('sold out \x1b[2J'));
+    await job.step('ship', ship, { attempts: 1 }).catch(() => undefined);
     await Promise.all([job.call('label', children, 1), job.sleep('a day', 86_400_000)]);
   });
   await until('the job is suspended', async () => (await parents.stats()).suspended === 1);
@@ -143,9 +144,9 @@ test('get shows steps, signals, the parent, and what a suspended job waits for',
   const text = await output('get parents a');
   const due = new Date(steps.find(({ type }) => type === 'sleep')?.times.due ?? 0).toJSON();
   for (const row of [
-    /^waits for +(label, a day|a day, label)$/m,
-    /^charge +step +completed +\S+Z +\S+Z +{"cents":5}$/m,
-    /^ship +step +failed +\S+Z +\S+Z +RangeError: sold out \\x1b\[2J$/m,
+    /^waits for +label, a day$/m,
+    /^charge +step +completed +1 +\S+Z +\S+Z +{"cents":5}$/m,
+    /^ship +step +failed +1 +\S+Z +\S+Z +RangeError: sold out \\x1b\[2J$/m,
     new RegExp(`^label +call +waiting +\\S+Z +children ${child.id}$`, 'm'),
     new RegExp(`^a day +sleep +waiting +\\S+Z +${due}$`, 'm'),
     /^early +\S+Z +{"by":"ada"}$/m,

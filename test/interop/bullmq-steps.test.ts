@@ -5,9 +5,9 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { openQueue } from '../../src/index.ts';
 import { bullmq } from '../../src/queue/backends/bullmq/index.ts';
-import { HELPER_QUEUE } from '../../src/queue/backends/bullmq/store.ts';
+import { HELPER_QUEUE, STEPS_FIELD } from '../../src/queue/backends/bullmq/store.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
-import { countsOf, HeldJobs, HOUR, ignore, named, untilState } from '../queue/api-fixtures.ts';
+import { countsOf, fieldsOf, HeldJobs, HOUR, ignore, named, untilState } from '../queue/api-fixtures.ts';
 import { until } from '../threads/fixtures.ts';
 import { bull, type Places, testStores } from './move-fixtures.ts';
 
@@ -40,6 +40,33 @@ testStores('a worker that has lost its lock stores no step, and sends no child',
   await until('the handlers have settled', () => worker.running === 0, LIMIT_MS);
   const steps = (await queue.list()).map(({ steps }) => steps.map(({ name }) => name));
   assert.equal(steps, [['first'], ['first']]);
+});
+
+testStores('stalls count since the last stored step', async (places) => {
+  const [queue, held] = [await places.open(places.url, { leaseMs: 1_000 }), new HeldJobs()];
+  const id = await queue.send('a');
+  const options = { lockDuration: 1, stalledInterval: 50, maxStalledCount: 9 };
+  const dead = places.plain(
+    (given, factory) => new bull.Worker(places.name, null, { ...given, ...options }, factory),
+  );
+  assert.ok(await dead.getNextJob('dead'));
+  queue.process(async (job) => {
+    await held.handler(job as never);
+    await job.step('first', ignore);
+  });
+  await held.started(1);
+  assert.equal(await fieldsOf(queue, id, 'stalls'), [1]);
+  held.release();
+  await queue.result(id);
+  assert.equal(await fieldsOf(queue, id, 'stalls'), [0]);
+});
+
+testStores('a queue with steps of another format is refused', async (places) => {
+  await places
+    .plainQueue()
+    .getBackend()
+    .setQueueMeta({ [STEPS_FIELD]: 1 });
+  await assertRejected(places.open(places.url), 'UNSUPPORTED');
 });
 
 testStores('children and timers go with their job, however it goes', async (places) => {

@@ -53,7 +53,7 @@ async function runWorkflow(job: Job<Task>, notes: string): Promise<TaskResult> {
   const [children] = await Promise.all([Promise.all(calls), job.sleep('nap', durationMs), step('parallel')]);
   // A job that is to be cancelled gets no signal, and its last child never starts.
   const never = job.call('never', queue, { n: -1, durationMs }, { delayMs: 1e9 });
-  const signal = await Promise.race([job.waitFor('go', { timeoutMs: 1e9 }), never]);
+  const { value: signal } = await job.race('end', { go: job.waitFor('go', { timeoutMs: 1e9 }), never });
   await step('last');
   return { n: children.reduce((sum, child) => sum + child.n, signal as number), pid: process.pid };
 }

@@ -27,8 +27,8 @@ const ODD_IDS = [
 ];
 const RESERVED_IDS = ['meta', 'wait', 'events', 'id', 'a\0b', '-1'];
 const ENTRIES: [string, string][] = [
-  ['step a', '{"order":1,"type":"step","started":1,"finished":2,"result":"\\u0000é"}'],
-  ['step "\0', '{"type":"sleep","started":2,"due":3}'],
+  ['step a', '{"type":"step","position":0,"started":1,"finished":2,"result":"\\u0000é"}'],
+  ['step "\0', '{"type":"sleep","position":1,"started":2,"due":3}'],
   ['timer "\0', '{"time":3}'],
   ['signal go', '{"time":4,"content":{"b":1,"a":2}}'],
 ];
@@ -73,6 +73,7 @@ function randomJob(dice: Dice, n: number): StoredJob {
     cursor: '',
     options,
     trace: undefined,
+    nonce: undefined,
     tiedTo: undefined,
   };
 }

@@ -70,6 +70,12 @@ async function typesFlowThroughSteps(cluster: Cluster, job: Job): Promise<void> 
   const labels = cluster.queue<Order, { printed: Date }>('labels');
   typeOf(await job.step('key', ({ idempotencyKey }) => idempotencyKey)).is<string>(true);
   typeOf(await job.step('dates', async () => ({ at: [new Date()] }))).is<{ at: string[] }>(true);
+  const race = await job.race('race', {
+    order: job.waitFor<Order>('order'),
+    late: job.sleepUntil('late', 1),
+  });
+  typeOf(race.winner).is<'order' | 'late'>(true);
+  if (race.winner === 'order') typeOf(race.value).is<Order>(true);
   typeOf(await job.waitFor('untyped')).is<unknown>(true);
   typeOf(await job.waitFor<Order>('order')).is<Order>(true);
   typeOf(await job.waitFor<Order>('order', { timeoutMs: 1 })).is<Order | undefined>(true);

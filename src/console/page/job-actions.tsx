@@ -99,9 +99,8 @@ function warningOf(
   steps: readonly ShownStep[] | undefined,
 ): string | undefined {
   if (action === 'retry') {
-    const failed = steps?.find((step) => step.state === 'failed');
-    if (failed)
-      return `The failure of the step “${failed.name}” is stored, so the job will get the same error from it.`;
+    if (steps?.some((step) => step.state === 'failed'))
+      return 'If a failed step has ended the job, it is tried again. Failures that the handler has caught stay.';
     return state === 'completed' ? 'The handler runs again. Steps that are stored do not.' : undefined;
   }
   if (state !== 'suspended') return undefined;
@@ -111,6 +110,7 @@ function warningOf(
     .filter((step) => step.state === 'waiting' && step.times.due !== undefined)
     .sort((one, other) => Number(one.times.due) - Number(other.times.due));
   if (next === undefined) return 'The job has no sleep and no timeout, so this changes nothing.';
+  if (next.type === 'step') return `This starts the next attempt of the step “${next.name}”.`;
   return next.type === 'sleep'
     ? `This ends the sleep “${next.name}”.`
     : `The wait “${next.name}” times out, as if no signal had come. To let it succeed, send the signal.`;

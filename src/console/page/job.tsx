@@ -138,7 +138,7 @@ function Steps({ steps }: { steps: readonly ShownStep[] }) {
       <h2>Steps</h2>
       <Table label="Steps" columns={['Step', 'Type', 'State', 'Timeline', '#Duration', 'Details']}>
         {steps.slice(0, shown).map((step) => {
-          const { name, type, state, times, result, error, child } = step;
+          const { name, type, state, times, result, error, child, attempts = 0 } = step;
           const isTimedOut = type === 'waitFor' && state === 'completed' && result === undefined;
           const ms = endOf(step) - times.started;
           return (
@@ -174,9 +174,10 @@ function Steps({ steps }: { steps: readonly ShownStep[] }) {
                   </span>
                 )}
                 {state === 'waiting' && times.due !== undefined && (
-                  <>
-                    {type === 'sleep' ? 'Ends' : 'Times out'} <Time of={times.due} />
-                  </>
+                  <div>
+                    {type === 'step' ? `Attempt ${attempts + 1}` : type === 'sleep' ? 'Ends' : 'Times out'}{' '}
+                    <Time of={times.due} />
+                  </div>
                 )}
               </td>
             </tr>

@@ -304,9 +304,12 @@ export const MAX_JOB_ERROR_BYTES = 8_000;
 export const MAX_JOB_ERRORS = 50;
 export const MAX_JOB_TRACE_BYTES = 2_000;
 
-/** The steps of one job, and their size in all. Each run of the job reads all of them. */
+/** The steps of one job, and their size with its signals and its children's results. Each run of the job reads all of them. */
 export const MAX_JOB_STEPS = 10_000;
 export const MAX_JOB_STEP_BYTES = 64 * MIB;
+
+/** Each call carries the keys that its ancestors hold in queues with key order. */
+export const MAX_ANCESTOR_KEYS = 100;
 
 /** Applies to the body of a signal, and to the number of a job's signals. */
 export const MAX_JOB_SIGNAL_BYTES = 100_000;

@@ -1,5 +1,6 @@
-import { argumentError, requireInteger, TidemarkError } from '../../engine/common/errors.ts';
+import { argumentError, requireInteger, show, TidemarkError } from '../../engine/common/errors.ts';
 import {
+  MAX_ANCESTOR_KEYS,
   MAX_JOB_ERROR_BYTES,
   MAX_JOB_PROGRESS_BYTES,
   MAX_JOB_RESULT_BYTES,
@@ -12,6 +13,7 @@ import type { RequestClient } from '../../rpc/broker/context.ts';
 import type { Permissions } from '../../rpc/broker/permissions.ts';
 import type { Message } from '../../rpc/protocol/schema/types.ts';
 import { Encoder } from '../core/codec.ts';
+import type { Job } from '../core/job.ts';
 import { requireName } from '../core/job-options.ts';
 import type { JobQueue, LeaseLoss, NewChild } from '../core/job-queue.ts';
 import { type ErrorData, queueError } from '../core/outcomes.ts';
@@ -95,12 +97,12 @@ export class Dispatcher {
     for (const { lease, report, isRunning } of reports) {
       let isAccepted: boolean;
       if (report.type === 'progress') isAccepted = queue.progress(worker, lease, report.progress);
+      else if (report.type === 'cancel') isAccepted = queue.cancelChild(worker, lease, report.child);
       else if (report.type !== 'step') isAccepted = queue.settle(worker, lease, report, isRunning);
       else {
         const { name, content, child } = report;
-        const refusal =
-          child && this.#refusalOf(child, request.topic, worker.leases.get(lease)?.key, permissions);
-        isAccepted = queue.step(worker, lease, name, content, child, refusal);
+        const send = child && ((parent: Job) => this.#call(parent, child, request.topic, permissions));
+        isAccepted = queue.step(worker, lease, name, content, send);
       }
       if (!isAccepted && !losses.has(lease)) losses.set(lease, 'cancelled');
       this.#log.split();
@@ -158,27 +160,14 @@ export class Dispatcher {
     for (const { end } of this.#polls.values()) end(error);
   }
 
-  /** Returns why a child of the job with this key cannot be sent. */
-  #refusalOf(
-    { to: { queue }, job }: NewChild,
-    topic: string,
-    key: string | undefined,
-    permissions?: Permissions,
-  ): ErrorData | undefined {
-    if (
-      permissions &&
-      !(permissions.allows('write', 'topic', queue) && permissions.allows('read', 'topic', queue))
-    )
-      return queueError(
-        'TOPIC_AUTHORIZATION_FAILED',
-        `A call needs 'read' and 'write' on the queue '${queue}'.`,
-      );
-    if (queue !== topic || key === undefined || key !== job.key || this.#queue.settings.orderBy !== 'key')
-      return undefined;
-    return queueError(
-      'INVALID_STEP',
-      "With orderBy: 'key', a child with its parent's key would wait for its parent. Give it another key.",
-    );
+  /** Sends the child of a job in this topic, or fails its call. */
+  #call(parent: Job, child: NewChild, topic: string, permissions?: Permissions): void {
+    const { children, settings } = this.#queue;
+    const holdsKey = settings.orderBy === 'key' && parent.key !== undefined;
+    const keys = [...children.keysAbove(parent), ...(holdsKey ? [`${topic} ${parent.key}`] : [])];
+    const refusal = refusalOf(child, keys, permissions);
+    children.call(parent, child.to, child.job.id, child.encoded, keys);
+    if (refusal !== undefined) children.fail(parent.id, child.job.id, refusal);
   }
 
   #join(request: SettleRequest, { clientHost }: RequestClient): Map<number, LeaseLoss> {
@@ -236,6 +225,30 @@ export class Dispatcher {
     connection.filled += Math.ceil(taken / batchSize);
     return out.written;
   }
+}
+
+/** Returns why a child cannot be sent. Its ancestors hold these keys. */
+function refusalOf(
+  { to: { queue }, job: { key } }: NewChild,
+  keys: readonly string[],
+  permissions?: Permissions,
+): ErrorData | undefined {
+  if (
+    permissions &&
+    !(permissions.allows('write', 'topic', queue) && permissions.allows('read', 'topic', queue))
+  )
+    return queueError(
+      'TOPIC_AUTHORIZATION_FAILED',
+      `A call needs 'read' and 'write' on the queue '${queue}'.`,
+    );
+  if (key !== undefined && keys.includes(`${queue} ${key}`))
+    return queueError(
+      'INVALID_STEP',
+      `The queue '${queue}' has orderBy: 'key', so a child with the key ${show(key)} would wait for its own ancestor there. Give it another key.`,
+    );
+  if (keys.length <= MAX_ANCESTOR_KEYS) return undefined;
+  const message = `At most ${MAX_ANCESTOR_KEYS} ancestors of a job may hold a key in a queue with orderBy: 'key'.`;
+  return queueError('INVALID_STEP', message);
 }
 
 function unknownWorker(): TidemarkError {

@@ -158,5 +158,5 @@ function addRecord(
       ? Object.fromEntries(W3C_TRACE_HEADERS.map((name) => [name, header(name)]))
       : decodeTrace(own),
   );
-  queue.send(job, encodeBody({ sentAt, trace, value }));
+  queue.send(job, encodeBody({ sentAt, trace, value, nonce: job.id === id ? undefined : id }));
 }

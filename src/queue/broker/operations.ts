@@ -140,7 +140,10 @@ export function runQuery(
     }
     case 'entries': {
       const after = requireString('after', query.after);
-      const entries = queue.get(query.id)?.history?.entries;
+      // The id of a job that a worker has lost may be that of another job by now, or of none.
+      const lease = query.lease && queue.workers.get(query.lease.worker)?.leases.get(query.lease.number);
+      if (query.lease && lease?.job === undefined) return { names: [], loss: lease ? 'cancelled' : 'lost' };
+      const entries = (lease?.job ?? queue.get(query.id))?.history?.entries;
       const all = [...(entries?.keys() ?? [])]
         .filter((name) => name > after && !name.startsWith(Entry.CALL))
         .sort();
@@ -216,6 +219,7 @@ function checkDelivery({ calls, outcomes }: Commands['deliver'][0]) {
       ...ids(call),
       series: requireInteger('series', call.series, 0),
       sequence: requireInteger('sequence', call.sequence, 0),
+      keys: call.keys?.map((key) => requireString('keys', key)),
       job: call.job === undefined ? undefined : decodeChild(fromBase64(call.job)),
     })),
     outcomes: outcomes.map((outcome) => {

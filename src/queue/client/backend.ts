@@ -12,7 +12,7 @@ import type { Outcome } from '../core/outcomes.ts';
 import type { NewSchedule, Schedule } from '../core/schedules.ts';
 import type { QueueSettings, SettingChange, SettingsInput } from '../core/settings.ts';
 import type { StepEntries } from './step-entries.ts';
-import type { JobInfo, QueueStats } from './types.ts';
+import type { JobInfo, JobReference, QueueStats } from './types.ts';
 
 export interface EncodedJob extends NewJob {
   readonly body: NewBody;
@@ -25,6 +25,7 @@ export interface StoredJob extends Omit<JobInfo<Buffer | null | undefined>, 'ste
   readonly entries: StepEntries;
   readonly options: JobOptions;
   readonly trace: string | undefined;
+  readonly nonce: string | undefined;
   /**
    * What ties the job to its queue: its parent or children in BullMQ, the schedule whose next tick it is, the
    * job that will replace it, or the move that has not finished adding it.
@@ -51,17 +52,20 @@ export interface Lease extends Body {
   listener: LeaseListener | undefined;
   /** Stores JSON. Resolves when it is stored, or no longer can be. */
   progress(progress: string): Promise<void>;
-  /** Resolves to all steps that earlier leases have stored, and to the job's events. */
+  /** Resolves to the steps that earlier leases have stored, and the job's events. Rejects if the lease no longer counts. */
   readSteps(): Promise<StepEntries>;
   /**
    * Stores a step, and resolves once it is stored. Rejects if the lease no longer counts. Steps are stored in the
    * order of these calls. A child is sent exactly once if its step is stored, and its outcome becomes the event
-   * `child ID`. It is cancelled if the job completes, is cancelled or is deleted before.
+   * `child ID`. It is cancelled if the job completes, is cancelled or is deleted before. The job's stalls start
+   * again at 0.
    */
   writeStep(name: string, content: string, child?: ChildJob): Promise<void>;
+  /** Cancels a child of the job, unless it has finished. Rejects if the lease no longer counts. */
+  cancelChild(child: JobReference): Promise<void>;
   /**
    * Reports the outcome. Only the first call counts. The job's key stays held until its slot is free. A suspended
-   * job resumes once it has more events than its run has seen. The end of its timer is the event `timer NAME`.
+   * job resumes once it has more events than its run has seen, or its timer ends. That replaces the event `timer`.
    */
   settle(outcome: Outcome<string>): void;
 }
@@ -138,6 +142,7 @@ export interface QueueBackend {
   ): Promise<StoredJob[]>;
   /** A monitor passes `timeoutMs`. The call then does not create the queue. */
   stats(timeoutMs?: number): Promise<QueueStats>;
+  /** A retry of a failed job also forgets the failure of the step that its last error names. */
   change(action: JobAction, id: string, changes?: JobChanges): Promise<boolean>;
   changeAll(action: JobAction, filter: JobFilter): Promise<number>;
   /** Stores an event for an unfinished job. Resolves to false if the job has one of this name already. */
@@ -178,7 +183,7 @@ export function foreignChild(queue: string): TidemarkError {
 
 /** Returns a job as it is sent to restore it. A running or suspended job will wait again. */
 export function restoredJob(job: StoredJob, now: number): EncodedJob & PastAttempts {
-  const { id, key, options, state, attempts, errors, entries, trace, value = null, times } = job;
+  const { id, key, options, state, attempts, errors, entries, trace, nonce, value = null, times } = job;
   return {
     id,
     key,
@@ -186,7 +191,7 @@ export function restoredJob(job: StoredJob, now: number): EncodedJob & PastAttem
     delayMs: Math.max(0, (times.due ?? 0) - now),
     replaces: false,
     hasOwnId: true,
-    body: { sentAt: times.sent, trace, value },
+    body: { sentAt: times.sent, trace, value, nonce },
     failures: attempts - Number(state === 'running'),
     isFailed: state === 'failed',
     errors,

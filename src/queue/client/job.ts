@@ -1,5 +1,7 @@
+import { isDate } from 'node:util/types';
 import { argumentError, requireInteger, requireOptions, TidemarkError } from '../../engine/common/errors.ts';
 import {
+  MAX_JOB_ATTEMPTS,
   MAX_JOB_DELAY_MS,
   MAX_JOB_PROGRESS_BYTES,
   MAX_JOB_RESULT_BYTES,
@@ -10,7 +12,7 @@ import { addJobHints } from './hints.ts';
 import { encodeLimited } from './options.ts';
 import type { Steps } from './steps.ts';
 import type { JobSpan } from './tracing.ts';
-import type { CallOptions, Decoded, StepContext, WaitOptions } from './types.ts';
+import type { CallOptions, Decoded, RaceResult, StepContext, StepOptions, WaitOptions } from './types.ts';
 
 declare const postponed: unique symbol;
 
@@ -72,8 +74,7 @@ export class Job<Value = unknown> {
 
   /** Stores any JSON as the job's progress, and emits it to all processes. You need not await it. */
   progress(progress: unknown): Promise<void> {
-    const stored = this.#run.lease.progress(encodeProgress(progress));
-    return this.#run.steps?.track(stored) ?? stored;
+    return this.#run.progress(encodeProgress(progress));
   }
 
   /** Runs the job again after a delay, without using an attempt. It takes effect when the handler returns. */
@@ -84,20 +85,36 @@ export class Job<Value = unknown> {
 
   /**
    * Runs a function, and stores its result as JSON. Later runs of the job get that result instead. The function
-   * runs at least once: again if it throws, or if its worker dies before the result is stored. A name may be used
-   * once in a job.
+   * runs at least once: again if it throws and has attempts left, or if its worker dies before the result is stored.
+   * The promise rejects only after the last attempt. A name may be used once in a job.
    */
-  step<T>(name: string, run: (context: StepContext) => T): Promise<Decoded<Awaited<T>>> {
-    return this.#run.request(name, () => {
+  step<T>(
+    name: string,
+    run: (context: StepContext) => T,
+    options: StepOptions = {},
+  ): Promise<Decoded<Awaited<T>>> {
+    return this.#run.useSteps().step(name, run, () => {
       if (typeof run !== 'function')
         throw argumentError("step takes a name and a function, such as step('charge', () => pay())", run);
-      return { type: 'step', run };
-    });
+      requireOptions('step options', options, ['attempts']);
+      return requireInteger('attempts', options.attempts ?? this.maxAttempts, 1, MAX_JOB_ATTEMPTS);
+    }) as Promise<never>;
   }
 
   /** Suspends the job, which frees its slot. After the delay, the handler is called again and gets past this step. */
   sleep(name: string, delayMs: number): Promise<void> {
-    return this.#run.request(name, () => ({ type: 'sleep', delayMs: requireDelay(delayMs) }));
+    const begin = async (now: number) => ({ due: now + waitMs('delayMs', delayMs) });
+    return this.#run.useSteps().wait(name, 'sleep', begin) as Promise<void>;
+  }
+
+  /** Like `sleep`, until a Date, its JSON, or milliseconds since 1970. */
+  sleepUntil(name: string, time: Date | string | number): Promise<void> {
+    const due = typeof time === 'string' ? Date.parse(time) : isDate(time) ? time.getTime() : time;
+    return this.#run.useSteps().wait(name, 'sleep', async (now) => {
+      if (!Number.isFinite(due))
+        throw argumentError('sleepUntil takes a Date, its JSON, or milliseconds since 1970', time);
+      return { due: now + waitMs('The time from now', due - now) };
+    }) as Promise<void>;
   }
 
   /**
@@ -107,14 +124,9 @@ export class Job<Value = unknown> {
   waitFor<Body = unknown>(name: string): Promise<Body>;
   waitFor<Body = unknown>(name: string, options: WaitOptions): Promise<Body | undefined>;
   waitFor(name: string, options: WaitOptions = {}): Promise<unknown> {
-    return this.#run.request(name, () => {
+    return this.#run.useSteps().wait(name, 'waitFor', async (now) => {
       requireOptions('waitFor options', options, ['timeoutMs']);
-      const { timeoutMs } = options;
-      return {
-        type: 'waitFor',
-        delayMs:
-          timeoutMs === undefined ? undefined : requireInteger('timeoutMs', timeoutMs, 0, MAX_JOB_DELAY_MS),
-      };
+      return options.timeoutMs === undefined ? {} : { due: now + waitMs('timeoutMs', options.timeoutMs) };
     });
   }
 
@@ -128,19 +140,36 @@ export class Job<Value = unknown> {
     value: NoInfer<Input>,
     options: CallOptions = {},
   ): Promise<Decoded<Result>> {
-    return this.#run.request(name, () => {
-      if (typeof queue?.prepareChild !== 'function')
-        throw argumentError(
-          "call takes a name, an open queue and a value, such as call('label', printing, item)",
-          queue,
-        );
-      return { type: 'call', prepare: queue.prepareChild(value, options) };
-    });
+    const prepare = queue?.prepareChild?.(value, options);
+    return this.#run.useSteps().wait(name, 'call', async (_, trace) => {
+      if (prepare !== undefined) return { child: await prepare(trace) };
+      throw argumentError(
+        "call takes a name, an open queue and a value, such as call('label', printing, item)",
+        queue,
+      );
+    }) as Promise<never>;
+  }
+
+  /**
+   * Settles as the wait that ends first, which is the same in every run, and closes the others. That cancels their
+   * children, and their promises never settle. It takes what `sleep`, `sleepUntil`, `waitFor` and `call` return.
+   */
+  race<Waits extends Record<string, Promise<unknown>>>(
+    name: string,
+    waits: Waits,
+  ): Promise<RaceResult<Waits>> {
+    return this.#run.useSteps().race(name, waits) as Promise<never>;
   }
 
   static {
     addJobHints(Job.prototype);
   }
+}
+
+/** A delay that is computed from the clock may be negative, or have a fraction. */
+function waitMs(what: string, delayMs: number): number {
+  if (typeof delayMs === 'number' && delayMs <= MAX_JOB_DELAY_MS) return Math.max(0, Math.ceil(delayMs));
+  throw argumentError(`${what} must be a number of at most ${MAX_JOB_DELAY_MS} milliseconds`, delayMs);
 }
 
 /** @internal */
@@ -170,6 +199,8 @@ export class JobRun<Value> implements LeaseListener {
   readonly #listener: RunListener<Value>;
   /** Most handlers never use their signal, and creating one takes longer than the rest of a job. */
   #controller: AbortController | undefined;
+  /** The last progress before the first step. */
+  #progress: Promise<void> | undefined;
 
   constructor(lease: Lease, value: Value, listener: RunListener<Value>) {
     this.lease = lease;
@@ -184,15 +215,22 @@ export class JobRun<Value> implements LeaseListener {
     return this.#controller.signal;
   }
 
-  request<T>(...parameters: Parameters<Steps['request']>): Promise<T> {
-    this.steps ??= this.#listener.newSteps(this);
-    if (this.abortReason !== undefined) this.steps.abort(this.abortReason);
-    return this.steps.request(...parameters) as Promise<T>;
+  progress(progress: string): Promise<void> {
+    this.#progress = this.lease.progress(progress);
+    return this.steps?.track(this.#progress) ?? this.#progress;
+  }
+
+  useSteps(): Steps {
+    if (this.steps !== undefined) return this.steps;
+    this.steps = this.#listener.newSteps(this);
+    if (this.#progress !== undefined) this.steps.track(this.#progress);
+    if (this.abortReason !== undefined) this.steps.abort();
+    return this.steps;
   }
 
   onAbort(reason: Error): void {
     this.abortReason ??= reason;
-    this.steps?.abort(this.abortReason);
+    this.steps?.abort();
     this.#controller?.abort(this.abortReason);
   }
 

@@ -7,8 +7,10 @@ import { addJobHints } from './hints.ts';
 import { encodeProgress, encodeResult, type Job, POSTPONED, stepsUnsupported } from './job.ts';
 import { errorData, retryAfterMs } from './job-errors.ts';
 
+const STEP_METHODS = ['step', 'sleep', 'sleepUntil', 'waitFor', 'call', 'race'] as const;
+
 /** A job, as a handler in a worker thread gets it. It has no steps, and no signal, because its thread is ended instead. */
-export type ModuleJob<Value = unknown> = Omit<Job<Value>, 'signal' | 'step' | 'sleep' | 'waitFor' | 'call'>;
+export type ModuleJob<Value = unknown> = Omit<Job<Value>, 'signal' | (typeof STEP_METHODS)[number]>;
 
 interface ModuleTask {
   /** The URL of the module. */
@@ -43,7 +45,7 @@ export async function handle({ module, job, progressPort }: ModuleTask): Promise
   let result: unknown;
   try {
     result = await handler(
-      addJobHints({ ...job, ...methods, step: refuse, sleep: refuse, waitFor: refuse, call: refuse }),
+      addJobHints({ ...job, ...methods, ...Object.fromEntries(STEP_METHODS.map((name) => [name, refuse])) }),
     );
   } catch (error) {
     return { error: errorData(error), retryAfterMs: retryAfterMs(error) };

@@ -37,6 +37,7 @@ import {
 import type { JobFilter } from '../core/job-queue.ts';
 import { checkRule, type ScheduleRule } from '../core/schedules.ts';
 import type { QueueSettings, SettingChange, SettingsInput } from '../core/settings.ts';
+import type { StoredEvent } from '../core/steps.ts';
 import type {
   BackendOptions,
   ChildJob,
@@ -60,7 +61,7 @@ import {
   type WorkerSettings,
 } from './options.ts';
 import { FINAL_EVENTS, Results } from './results.ts';
-import { describeSteps, type StoredEvent } from './step-entries.ts';
+import { describeSteps } from './step-entries.ts';
 import { Telemetry } from './telemetry.ts';
 import type {
   BatchOptions,
@@ -259,7 +260,8 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
 
   #encode(value: Value, sendOptions: SendOptions): EncodedJob {
     const { id, key, options, delayMs, replaces } = newJob(sendOptions, this.#options.defaults, this.#newId);
-    const body = { sentAt: epochMs(this.#clock), trace: undefined, value: this.#encodeValue(value) };
+    const nonce = sendOptions.id === undefined ? undefined : this.#newId();
+    const body = { sentAt: epochMs(this.#clock), trace: undefined, value: this.#encodeValue(value), nonce };
     return { id, key, options, delayMs, replaces, body, hasOwnId: sendOptions.id !== undefined };
   }
 
@@ -389,7 +391,8 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
     }
   }
 
-  #decode({ options: _, trace: __, tiedTo: ___, entries, ...job }: StoredJob): JobInfo<Value, Result> {
+  #decode(stored: StoredJob): JobInfo<Value, Result> {
+    const { options: _options, trace: _trace, nonce: _nonce, tiedTo: _tiedTo, entries, ...job } = stored;
     return { ...job, ...describeSteps(entries, job.state), value: this.#decodeValue(job.value) } as JobInfo<
       Value,
       Result
@@ -415,7 +418,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
     return this.#change('cancel', jobs);
   }
 
-  /** Runs a finished job again, with all its attempts. A filter's state defaults to 'failed'. */
+  /** Runs a finished job again, with all its attempts. Its steps stay, except a failure that has ended it. A filter's state defaults to 'failed'. */
   retry(id: string): Promise<boolean>;
   retry(filter: JobFilter): Promise<number>;
   retry(jobs: string | JobFilter): Promise<boolean | number> {
@@ -429,7 +432,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
     return this.#change('remove', jobs);
   }
 
-  /** Ends the delay of a delayed job, or the next sleep or timeout of a suspended one. A filter's state defaults to 'delayed'. */
+  /** Ends the delay of a delayed job, or the next sleep, timeout or backoff of a suspended one. A filter's state defaults to 'delayed'. */
   promote(id: string): Promise<boolean>;
   promote(filter: JobFilter): Promise<number>;
   promote(jobs: string | JobFilter): Promise<boolean | number> {

@@ -1,77 +1,93 @@
-// What is stored of a job's steps. Backends keep entries of JSON by name, without looking into them. Only the
-// job's worker writes steps. Everything else is an event, which comes from outside and resumes the job.
+// Interprets the entries of a job: for its runs, for `get`, and for moves. See core/steps.ts for their format.
 
 import { show, TidemarkError } from '../../engine/common/errors.ts';
+import { MAX_JOB_STEP_BYTES } from '../../engine/common/limits.ts';
 import { Entry, type JobState } from '../core/job.ts';
 import type { ErrorData } from '../core/outcomes.ts';
-import type { JobReference, SignalInfo, StepInfo } from './types.ts';
+import { parseEntry, type StoredEvent, type StoredStep } from '../core/steps.ts';
+import { errorData } from './job-errors.ts';
+import { outcomeError } from './results.ts';
+import type { SignalInfo, StepInfo } from './types.ts';
 
 /** Maps the name of an entry to its content, which is undefined if it is damaged. */
 export type StepEntries = ReadonlyMap<string, string | undefined>;
 
 export const NO_ENTRIES: StepEntries = new Map();
 
-/** Times are milliseconds since 1970. */
-export interface StoredStep {
-  readonly type: StepInfo['type'];
-  readonly started: number;
-  readonly due?: number | undefined;
-  readonly child?: JobReference;
-  /** Counts the job's steps as they finish. Undefined while the step is waiting. */
-  readonly order?: number;
-  readonly finished?: number;
-  /** A wait has its result in its event instead. */
-  readonly result?: unknown;
-  /** The name of the event that has ended a wait with a result. */
-  readonly event?: string;
-  readonly error?: ErrorData;
-}
-
-/** A signal, the end of a timer, or the outcome of a child. */
-export interface StoredEvent {
-  readonly time: number;
-  /** How a child has ended. */
-  readonly state?: 'completed' | 'failed' | 'cancelled' | 'removed';
-  /** The body of a signal, or a child's result or last error. */
-  readonly content?: unknown;
-}
+/** The fields that a step gets when it ends. */
+export type StepEnd = Pick<StoredStep, 'finished' | 'result' | 'event' | 'error'>;
 
 /** Returns undefined if there is no such entry, and throws if it is damaged. */
 export function readEntry<T extends StoredStep | StoredEvent>(
   entries: StepEntries,
   name: string,
 ): T | undefined {
-  if (!entries.has(name)) return undefined;
-  const entry = parse<T>(entries.get(name));
-  if (entry !== undefined) return entry;
-  throw new TidemarkError(
-    'CORRUPT_MESSAGE',
-    `The stored ${show(name)} of the job is damaged. Send the job again.`,
+  const entry = parseEntry<T>(entries.get(name));
+  if (entry !== undefined || !entries.has(name)) return entry;
+  const message = `The stored ${show(name)} of the job is damaged. Send the job again.`;
+  throw new TidemarkError('CORRUPT_MESSAGE', message);
+}
+
+/** Returns how the signal or the child of a wait has ended it, if it has. */
+export function endByEvent(entries: StepEntries, name: string, { type, child }: StoredStep) {
+  const event = child ? Entry.CHILD + child.id : Entry.SIGNAL + name;
+  const found = type === 'waitFor' || child ? readEntry<StoredEvent>(entries, event) : undefined;
+  if (found === undefined) return undefined;
+  if (found.state === 'dropped') throw tooManyBytes();
+  const error = child && outcomeError(child.id, found.state ?? 'removed', found.content);
+  const end: StepEnd = error
+    ? { error: { ...errorData(error), cause: error.cause as ErrorData } }
+    : { event };
+  return { ...end, finished: found.time };
+}
+
+/** Tells the timer of a step from those of other steps, and of its other attempts. */
+export const timerName = ({ position, due }: StoredStep): string => `${position} ${due}`;
+
+/** Returns how the timer of a step has ended its wait, if it has by `now`. The event does not depend on clocks. */
+export function endByTimer(entries: StepEntries, step: StoredStep, now: number): StepEnd | undefined {
+  if (step.due === undefined) return undefined;
+  const timer = parseEntry<StoredEvent>(entries.get(Entry.TIMER));
+  if (timer?.content === timerName(step)) return { finished: Math.min(step.due, timer.time) };
+  return step.due < now ? { finished: step.due } : undefined;
+}
+
+export function resultOf(entries: StepEntries, { result, event }: StoredStep): unknown {
+  return event === undefined ? result : readEntry<StoredEvent>(entries, event)?.content;
+}
+
+export function invalidStep(message: string): TidemarkError {
+  return new TidemarkError('INVALID_STEP', message);
+}
+
+export function tooManyBytes(): TidemarkError {
+  return invalidStep(
+    `The results of a job's steps and children may have about ${MAX_JOB_STEP_BYTES} bytes in all. Store large data elsewhere, and return a reference to it.`,
   );
 }
 
-function parse<T>(content: string | undefined): T | undefined {
-  try {
-    return content?.startsWith('{') ? JSON.parse(content) : undefined;
-  } catch {
-    return undefined;
-  }
-}
-
-/** Returns a job's steps and signals as `get` shows them. Damaged entries are left out. */
+/** Returns a job's steps and signals as `get` shows them. */
 export function describeSteps(entries: StepEntries, state: JobState) {
+  const isOver = state === 'completed' || state === 'cancelled';
   const steps = entriesOf<StoredStep>(entries, Entry.STEP)
-    .sort(([, one], [, other]) => one.started - other.started || (one.order ?? 0) - (other.order ?? 0))
-    .map(([name, { type, started, due, finished, child, result, event, error }]): StepInfo => {
-      const unfinished = state === 'completed' || state === 'cancelled' ? 'abandoned' : 'waiting';
+    .sort(([, one], [, other]) => one.started - other.started || one.position - other.position)
+    .map(([name, stored]): StepInfo => {
+      const isOpen = stored.finished === undefined && !stored.isClosed && !isOver;
+      const step = withOutcome(entries, name, stored, isOpen);
+      const { type, started, due, finished, child, attempts, result, error } = step;
       return {
         name,
         type,
-        state: finished === undefined ? unfinished : error === undefined ? 'completed' : 'failed',
-        result: event === undefined ? result : parse<StoredEvent>(entries.get(event))?.content,
+        state: finished !== undefined ? (error ? 'failed' : 'completed') : isOpen ? 'waiting' : 'abandoned',
+        result,
+        ...(attempts && { attempts }),
         ...(error && { error }),
         ...(child && { child }),
-        times: { started, ...(due !== undefined && { due }), ...(finished !== undefined && { finished }) },
+        times: {
+          started,
+          ...(due !== undefined && { due }),
+          ...(finished !== undefined && { finished: Math.max(started, finished) }),
+        },
       };
     });
   const signals = entriesOf<StoredEvent>(entries, Entry.SIGNAL)
@@ -80,15 +96,26 @@ export function describeSteps(entries: StepEntries, state: JobState) {
   return { steps, signals };
 }
 
+/** Adds what the job's next run will find: the end of an open wait, its result, or why it cannot be read. */
+function withOutcome(entries: StepEntries, name: string, stored: StoredStep, isOpen: boolean): StoredStep {
+  try {
+    const step = { ...stored, ...(isOpen && endByEvent(entries, name, stored)) };
+    return { ...step, result: resultOf(entries, step) };
+  } catch (error) {
+    return { ...stored, finished: stored.finished ?? stored.started, error: errorData(error) };
+  }
+}
+
 /** Returns the number of a job's children whose outcome has not arrived. */
 export function openCalls(entries: StepEntries): number {
   const steps = entriesOf<StoredStep>(entries, Entry.STEP);
   return steps.filter(([, { child }]) => child && !entries.has(Entry.CHILD + child.id)).length;
 }
 
+/** Leaves out those that are damaged. */
 function entriesOf<T>(entries: StepEntries, prefix: string): (readonly [name: string, entry: T])[] {
   return [...entries].flatMap(([name, content]) => {
-    const entry = name.startsWith(prefix) ? parse<T>(content) : undefined;
+    const entry = name.startsWith(prefix) ? parseEntry<T>(content) : undefined;
     return entry === undefined ? [] : [[name.slice(prefix.length), entry] as const];
   });
 }

@@ -98,6 +98,11 @@ export class Telemetry {
     else this.#logJob('error', run, event, error, 'has failed');
   }
 
+  onStepRetrying<Value>(run: JobRun<Value>, step: string, attempt: number, error: unknown): void {
+    const what = `has failed attempt ${attempt} of the step ${show(step)}, which will be retried`;
+    this.#logJob('warn', run, 'stepRetrying', error, what);
+  }
+
   onLost<Value>(run: JobRun<Value>, reason: TidemarkError): void {
     if (this.#metrics !== undefined) this.#metrics.counters.lostLeases++;
     this.#logJob('warn', run, 'stalled', reason, 'has lost its lease, and may run twice');

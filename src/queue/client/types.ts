@@ -8,6 +8,7 @@ import type { JobFilter } from '../core/job-queue.ts';
 import type { ErrorData } from '../core/outcomes.ts';
 import type { ScheduleRule } from '../core/schedules.ts';
 import type { SettingsInput } from '../core/settings.ts';
+import type { StepType } from '../core/steps.ts';
 import type { QueueCounts } from '../protocol/requests.ts';
 
 /** The part of a Standard Schema that a queue uses. zod, valibot and arktype implement it. */
@@ -90,7 +91,19 @@ export interface JobReference {
 export interface StepContext {
   /** The same in each run of this step, and different for all other steps and jobs. It has 32 hex digits. */
   readonly idempotencyKey: string;
+  /** 1 for the step's first attempt. */
+  readonly attempt: number;
 }
+
+export interface StepOptions {
+  /** How often the function may throw before the step fails. Default: the job's `attempts`. */
+  readonly attempts?: number;
+}
+
+/** The key of the wait that has won a race, and what that wait resolves to. */
+export type RaceResult<Waits> = {
+  [Key in keyof Waits]: { readonly winner: `${Exclude<Key, symbol>}`; readonly value: Awaited<Waits[Key]> };
+}[keyof Waits];
 
 /** A value after a round trip through JSON, which turns a Date into a string. */
 export type Decoded<T> = T extends { toJSON(): infer Json }
@@ -107,17 +120,21 @@ export interface WaitOptions {
 /** The options of a child. Its id is chosen by the queue. */
 export type CallOptions = Omit<SendOptions, 'id' | 'ifExists' | 'uniqueForMs'>;
 
-/** A step of a job. One of `job.step()` is shown once it is stored. */
+/** A step of a job. One of `job.step()` is shown once its function has ended, and a race once it has a winner. */
 export interface StepInfo {
   readonly name: string;
-  /** The method of the job that has created it. */
-  readonly type: 'step' | 'sleep' | 'waitFor' | 'call';
-  /** A step is abandoned if it was still waiting when its job completed or was cancelled. */
+  /** The method of the job that has created it. `sleepUntil` creates a 'sleep'. */
+  readonly type: StepType;
+  /** A step is abandoned if it has lost a race, or was still waiting when its job completed or was cancelled. */
   readonly state: 'waiting' | 'completed' | 'failed' | 'abandoned';
+  /** For a race, the key of its winner. */
   readonly result: unknown;
+  /** How often the function of a `job.step()` has returned or thrown. */
+  readonly attempts?: number;
+  /** Why the step has failed, or waits for another attempt. */
   readonly error?: ErrorData;
   readonly child?: JobReference;
-  /** Milliseconds since 1970. `due` is the end of a sleep or of a timeout. */
+  /** Milliseconds since 1970. `due` is the end of a sleep or of a timeout, or the time of the next attempt. */
   readonly times: { readonly started: number; readonly due?: number; readonly finished?: number };
 }
 
@@ -140,7 +157,7 @@ export interface JobInfo<Value = unknown, Result = unknown> {
   /** How many attempts have failed, plus one if the job is running or has completed. */
   readonly attempts: number;
   readonly maxAttempts: number;
-  /** How often a worker has died or gone silent while it ran the job. Stalls are not attempts. */
+  /** How often a worker has died or gone silent while it ran the job, since the job last stored a step. Stalls are not attempts. */
   readonly stalls: number;
   /** The last argument of `job.progress()`. */
   readonly progress: unknown;

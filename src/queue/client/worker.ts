@@ -16,7 +16,7 @@ import { requireEvent, requireOneParameter } from './hints.ts';
 import { encodeResult, type Job, JobRun, type RunListener, stepsUnsupported } from './job.ts';
 import { errorData, retryAfterMs } from './job-errors.ts';
 import type { WorkerSettings } from './options.ts';
-import { type Failure, Steps } from './steps.ts';
+import { Steps } from './steps.ts';
 import type { Observation, Telemetry } from './telemetry.ts';
 
 /** After this time, close() warns that it is still waiting. */
@@ -25,6 +25,8 @@ const CLOSE_WARNING_MS = 5_000;
 const ABORT_GRACE_MS = 100;
 /** How long a job waits if its steps could not be read or written. */
 const OUTAGE_DELAY_MS = 1_000;
+/** If steps end a run with one of these errors, another attempt would end with it too. */
+const FINAL_CODES = /^(INVALID_|UNSUPPORTED$|MESSAGE_TOO_LARGE$|CORRUPT_MESSAGE$)/;
 const WORKER_EVENTS: readonly (keyof WorkerEvents)[] = ['completed', 'failed', 'warning'];
 
 /** A worker emits the events of the jobs that it runs itself. */
@@ -51,7 +53,7 @@ export type CloseInTime = (
 export interface WorkerHost<Value> {
   readonly clock: Clock;
   readonly queue: string;
-  readonly backend: Pick<QueueBackend, 'consume' | 'signal'>;
+  readonly backend: Pick<QueueBackend, 'consume'>;
   readonly serializer: Serializer<Value>;
   readonly leaseMs: number;
   readonly telemetry: Telemetry;
@@ -73,6 +75,9 @@ interface Call<Value> {
   readonly freeSlot: () => void;
   readonly observation: Observation | undefined;
 }
+
+/** What a handler has thrown, which may be undefined itself. */
+type Thrown = { readonly error: unknown } | undefined;
 
 /** Processes the jobs of a queue until it is closed. Delivery is at least once. */
 export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter<
@@ -242,17 +247,19 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
     );
   }
 
-  /** A job keeps its slot until its steps have settled too. They may also turn its outcome into a failure. */
-  #onSettled(call: Call<Value>, result: unknown, thrown: Failure | undefined): void {
+  /** A job keeps its slot until its running steps have finished too. */
+  #onSettled(call: Call<Value>, result: unknown, thrown: Thrown): void {
     const { steps } = call.runs[0];
     if (steps === undefined) this.#decide(call, result, thrown);
-    else void steps.end(thrown).then((failure) => this.#decide(call, result, failure ?? thrown));
+    else void steps.end(thrown !== undefined).then(() => this.#decide(call, result, thrown));
   }
 
-  #decide(call: Call<Value>, result: unknown, failure: Failure | undefined): void {
-    if (failure === undefined) this.#onReturned(call, result);
-    else
-      for (const run of call.runs) this.#fail(run, failure.error, failure.isFinal || undefined, failure.step);
+  #decide(call: Call<Value>, result: unknown, thrown: Thrown): void {
+    // A step has used its own attempts, and its failure is stored.
+    const step = thrown && call.runs[0].steps?.stepOf(thrown.error);
+    if (thrown === undefined) this.#onReturned(call, result);
+    else if (step !== undefined) this.#fail(call.runs[0], thrown.error, true, step);
+    else for (const run of call.runs) this.#fail(run, thrown.error);
     this.#end(call);
   }
 
@@ -266,7 +273,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
 
   #newSteps(run: JobRun<Value>): Steps {
     if (this.#settings.size !== undefined) throw stepsUnsupported('processBatch()');
-    const { clock, queue, backend } = this.#host;
+    const { clock, queue, telemetry } = this.#host;
     const { lease, span } = run;
     return new Steps({
       clock,
@@ -274,7 +281,8 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
       lease,
       span,
       hasEnded: !this.#calls.has(run),
-      onFailed: ({ error, isFinal }) => {
+      onError: (error) => {
+        const isFinal = error instanceof TidemarkError && FINAL_CODES.test(error.code);
         if (isFinal || !this.#isOutage(error)) this.#fail(run, error, isFinal);
         else {
           lease.settle({ type: 'postponed', delayMs: OUTAGE_DELAY_MS });
@@ -286,7 +294,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
         lease.settle(outcome);
         this.#end(this.#calls.get(run) as Call<Value>);
       },
-      signal: (name, content) => backend.signal(lease.id, name, content),
+      onRetrying: (step, attempt, error) => telemetry.onStepRetrying(run, step, attempt, error),
       onWarning: (error) => this.#warn(error),
     });
   }
@@ -369,7 +377,8 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
         continue;
       }
       call.deadlineMs = Number.POSITIVE_INFINITY;
-      const error = new TidemarkError('JOB_TIMED_OUT', `The attempt took longer than ${call.timeoutMs} ms.`);
+      const message = `The attempt took longer than ${call.timeoutMs} ms.${call.runs[0].steps?.activity ?? ''}`;
+      const error = new TidemarkError('JOB_TIMED_OUT', message);
       for (const run of call.runs) {
         this.#fail(run, error);
         run.onAbort(error);

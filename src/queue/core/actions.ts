@@ -1,7 +1,7 @@
 // What users can do with a job, and in which states. All backends and the console follow these rules.
 
 import { show, TidemarkError } from '../../engine/common/errors.ts';
-import { MAX_JOB_SIGNALS } from '../../engine/common/limits.ts';
+import { MAX_JOB_SIGNALS, MAX_JOB_STEP_BYTES } from '../../engine/common/limits.ts';
 import { isFinished, type Job } from './job.ts';
 
 export const JOB_ACTIONS = ['cancel', 'retry', 'remove', 'promote', 'reschedule'] as const;
@@ -54,6 +54,6 @@ export function jobNotFound(id: string): TidemarkError {
 }
 
 export function tooManySignals(id: string): TidemarkError {
-  const message = `The job ${show(id)} takes no more signals: a job may have at most ${MAX_JOB_SIGNALS}.`;
+  const message = `The job ${show(id)} takes no more signals: a job may have at most ${MAX_JOB_SIGNALS}, with about ${MAX_JOB_STEP_BYTES} bytes in all.`;
   return new TidemarkError('INVALID_JOB_STATE', message);
 }

@@ -18,6 +18,7 @@ import {
   type StoredRecord,
 } from './job.ts';
 import type { NewJob } from './job-options.ts';
+import { parseEntry, type StoredEvent } from './steps.ts';
 
 /** An allowance for the fields of a message, which also bounds the number of messages in a request. */
 const MESSAGE_BYTES = 128;
@@ -42,6 +43,10 @@ interface CallNumber {
 interface Call extends CallNumber {
   readonly parent: string;
   readonly child: string;
+  /** See `keysAbove`. */
+  readonly keys?: readonly string[] | undefined;
+  /** Whether the parent has given up the child, and goes on without it. */
+  readonly isCancelled?: true;
 }
 
 interface ChildOutcome {
@@ -118,12 +123,31 @@ export class Children {
   // The parent's side
 
   /** `encoded` is written by writeNewJob(). */
-  call(parent: Job, to: Address, child: string, encoded: Uint8Array): void {
+  call(parent: Job, to: Address, child: string, encoded: Uint8Array, keys: readonly string[]): void {
     this.#series ??= this.#jobs.wallMs;
     const number: CallNumber = { series: this.#series, sequence: ++this.#sequence };
     this.#journal.put('calls', number);
     this.#journal.update(parent, undefined, Entry.CALL + child, encoded);
-    this.#post(Entry.CALL + child, { to, parent: parent.id, child, ...number });
+    this.#post(Entry.CALL + child, {
+      to,
+      parent: parent.id,
+      child,
+      ...number,
+      ...(keys.length > 0 && { keys }),
+    });
+  }
+
+  /** Returns the keys that the ancestors of a job hold in queues with key order, each as `QUEUE KEY`. */
+  keysAbove(job: Job): readonly string[] {
+    const part = job.part(Part.PARENT);
+    return parseEntry<Call>(part && this.#text(part))?.keys ?? [];
+  }
+
+  /** Cancels a child whose outcome has not arrived. */
+  cancel(parent: Job, child: string): void {
+    const name = Entry.CALL + child;
+    const call = this.#routeOf.get(name)?.messages.get(name);
+    if (call?.parent === parent.id) this.#post(name, { ...call, isCancelled: true });
   }
 
   /** Ends a call whose child cannot be sent, or can no longer be reached. */
@@ -138,10 +162,11 @@ export class Children {
         this.fail(job.id, name.slice(Entry.CALL.length), damaged('call'));
   }
 
-  #onOutcome({ parent, child, event }: ChildOutcome): void {
+  #onOutcome({ parent, child, event: whole }: ChildOutcome): void {
     const job = this.#jobs.get(parent);
     this.#delete(Entry.CALL + child);
     if (job === undefined) return;
+    const event = job.hasRoomFor(whole) ? whole : this.#event('dropped', undefined);
     const earlier = job.part(Entry.CHILD + child);
     const isPending = job.part(Entry.CALL + child) !== undefined;
     // The first outcome counts, unless the child has been retried with success.
@@ -181,12 +206,14 @@ export class Children {
       if ('event' in message) outcomes.push(message);
       else {
         const parent = this.#jobs.get(message.parent);
-        const part = parent && waitsForChildren(parent) ? parent.part(name) : undefined;
+        const part =
+          parent && waitsForChildren(parent) && !message.isCancelled ? parent.part(name) : undefined;
         const job = part && this.#text(part, 'base64');
         if (part !== undefined && job === undefined)
           this.fail(message.parent, message.child, damaged('call'));
         else calls.push({ ...message, job });
       }
+      bytes += ('keys' in message && message.keys?.join().length) || 0;
       bytes += MESSAGE_BYTES + (('event' in message ? message.event : calls.at(-1)?.job)?.length ?? 0);
     }
     return { calls, outcomes };
@@ -208,7 +235,7 @@ export class Children {
   /** Applies the messages of another queue. They may arrive more than once. */
   receive(from: string, { calls, outcomes }: Delivery<NewJob & { readonly body: Uint8Array }>): void {
     const jobs = this.#jobs;
-    for (const { parent, child, series, sequence, job: sent } of calls) {
+    for (const { parent, child, series, sequence, keys, job: sent } of calls) {
       const record = `received ${from} ${series}`;
       const isNew = sequence > (this.#received.get(record) ?? 0);
       if (isNew) {
@@ -222,7 +249,7 @@ export class Children {
       const job = isAdded || part !== undefined ? found : undefined;
       // A call that is repeated also repairs a part that is damaged.
       if (job !== undefined && (part === undefined || this.#text(part) === undefined))
-        this.#journal.update(job, undefined, Part.PARENT, JSON.stringify({ queue: from, id: parent }));
+        this.#journal.update(job, undefined, Part.PARENT, JSON.stringify({ queue: from, id: parent, keys }));
       if (job !== undefined && !isFinished(job.state)) {
         if (sent === undefined) jobs.change('cancel', child);
       } else if (!this.#routeOf.has(`outcome ${child}`)) this.#report(from, parent, child, job);
@@ -252,7 +279,7 @@ export class Children {
     });
   }
 
-  #event(state: FinishedState | 'removed', content: string | undefined): string {
+  #event(state: StoredEvent['state'], content: string | undefined): string {
     return `{"state":"${state}","time":${this.#jobs.wallMs}${content ? `,"content":${content}` : ''}}`;
   }
 

@@ -114,17 +114,22 @@ export interface Body<Value = Buffer | null> {
   /** The trace context of the sender, from encodeTrace(). */
   readonly trace: string | undefined;
   readonly value: Value;
+  /** Tells the job from all others with its id, even those of the same millisecond. A generated id needs none. */
+  readonly nonce?: string | undefined;
 }
 
 export type NewBody = Body<Uint8Array | string | null>;
 
-export function encodeBody({ sentAt, trace, value }: NewBody): Buffer {
-  const expectedBytes = 3 * MAX_NUMBER_BYTES + (trace?.length ?? 0) + (value?.length ?? 0);
-  return new Encoder(expectedBytes).number(sentAt).data(trace).data(value).written;
+export function encodeBody({ sentAt, trace, value, nonce }: NewBody): Buffer {
+  const expectedBytes =
+    3 * MAX_NUMBER_BYTES + (trace?.length ?? 0) + (value?.length ?? 0) + (nonce?.length ?? 0);
+  const encoder = new Encoder(expectedBytes).number(sentAt).data(trace).data(value);
+  return (nonce === undefined ? encoder : encoder.data(nonce)).written;
 }
 
 export function readBody(decoder: Decoder): Body {
-  return { sentAt: decoder.number(), trace: decoder.text(), value: decoder.data() };
+  const [sentAt, trace, value] = [decoder.number(), decoder.text(), decoder.data()];
+  return { sentAt, trace, value, nonce: decoder.hasMore ? decoder.text() : undefined };
 }
 
 /** What a propagator of OpenTelemetry writes, such as `traceparent`, `tracestate` and `baggage`. */

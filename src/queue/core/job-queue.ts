@@ -32,6 +32,7 @@ import {
   type Journal,
   type Lease,
   Part,
+  type StoredPart,
   type StoredRecord,
   type StoredState,
 } from './job.ts';
@@ -48,13 +49,14 @@ import {
   type SettingsInput,
 } from './settings.ts';
 import { SortedSet } from './sorted-set.ts';
+import { parseEntry, resumeDelayMs, withoutFailure } from './steps.ts';
 import { type Worker, type WorkerIdentity, Workers } from './workers.ts';
 
 /** Bounds the work of one call of `advance`, for each kind of thing that can be due. */
 const MAX_DUE_PER_CALL = 2_000;
 /** Restoring this many jobs takes some tens of milliseconds. */
 const RESTORED_PER_SLICE = 5_000;
-/** Each step has at most two events of its own, and new code may rename steps. */
+/** Each step has at most one event of its own, and new code may rename steps. */
 const MAX_ENTRIES = 5 * MAX_JOB_STEPS + MAX_JOB_SIGNALS;
 const NO_BODY = encodeBody({ sentAt: 0, trace: undefined, value: null });
 
@@ -357,35 +359,37 @@ export class JobQueue {
     if (job?.part(name) !== undefined) return false;
     if (!isNeeded('signal', id, job) || job === undefined) return false;
     const { signals = 0, size = 0 } = job.history?.entries ?? {};
-    if (signals >= MAX_JOB_SIGNALS || size >= MAX_ENTRIES) throw tooManySignals(id);
+    if (signals >= MAX_JOB_SIGNALS || size >= MAX_ENTRIES || !job.hasRoomFor(content))
+      throw tooManySignals(id);
     this.#journal.update(job, undefined, name, content);
     this.resume(job);
     return true;
   }
 
-  /**
-   * Call this when a job has a new event. Each run reads all steps. So a job with unfinished children resumes only
-   * after a millisecond for each of its entries, and thousands of children cost a few runs instead of one each.
-   */
+  /** Call this when a job has a new event. */
   resume(job: Job): void {
     if (job.state !== 'suspended') return;
-    const { calls = 0, size = 0 } = job.history?.entries ?? {};
-    const timeMs = this.#after(calls === 0 ? 0 : size);
-    if (calls > 0 && job.timeMs <= timeMs) return;
-    this.#move(job, calls === 0 ? 'waiting' : 'suspended', timeMs);
+    const delayMs = resumeDelayMs(job.history?.entries?.calls ?? 0);
+    const timeMs = this.#after(delayMs);
+    if (delayMs > 0 && job.timeMs <= timeMs) return;
+    this.#move(job, delayMs === 0 ? 'waiting' : 'suspended', timeMs);
     this.#journal.update(job, undefined, Part.NEXT_TIMER, '');
   }
 
   /** The end of a timer is an event, so that it does not depend on the wall clock. */
   #endTimer(job: Job): true {
-    const timer = job.part(Part.NEXT_TIMER);
-    const bytes = timer && this.#journal.read(timer);
-    const name = bytes && Entry.TIMER + Buffer.from(bytes);
+    const content = this.#text(job.part(Part.NEXT_TIMER));
     this.#move(job, 'waiting', this.#nowMs);
     this.#journal.update(job, undefined, Part.NEXT_TIMER, '');
-    if (name !== undefined)
-      this.#journal.update(job, undefined, name, JSON.stringify({ time: this.#wallMs }));
+    if (content !== undefined)
+      this.#journal.update(job, undefined, Entry.TIMER, JSON.stringify({ time: this.#wallMs, content }));
     return true;
+  }
+
+  /** Returns undefined if the part is missing or damaged. */
+  #text(part: StoredPart | undefined): string | undefined {
+    const bytes = part && this.#journal.read(part);
+    return bytes && Buffer.from(bytes).toString();
   }
 
   #cancel(job: Job): void {
@@ -395,6 +399,10 @@ export class JobQueue {
   }
 
   #retry(job: Job): void {
+    const error =
+      job.state === 'failed' ? parseEntry<{ step?: string }>(this.#text(job.lastError)) : undefined;
+    const step = error?.step && withoutFailure(this.#text(job.part(Entry.STEP + error.step)));
+    if (step) this.#journal.update(job, undefined, Entry.STEP + error.step, step);
     Object.assign(job.track(), { failures: 0, stalls: 0, startedMs: undefined });
     this.#move(job, 'waiting', this.#nowMs);
     this.#journal.update(job, undefined, Part.RESULT, '');
@@ -518,14 +526,13 @@ export class JobQueue {
     return job !== undefined;
   }
 
-  /** Stores a step, and sends its child unless `refusal` is set. Returns false if the lease no longer counts. */
+  /** Stores a step, and calls `sendChild` the first time. Returns false if the lease no longer counts. */
   step(
     worker: Worker,
     number: number,
     name: string,
     content: Uint8Array,
-    child?: NewChild,
-    refusal?: ErrorData,
+    sendChild?: (parent: Job) => void,
   ): boolean {
     const job = worker.leases.get(number)?.job;
     if (job === undefined) return false;
@@ -535,11 +542,17 @@ export class JobQueue {
     }
     // A worker repeats its reports if their response was lost.
     const isNew = job.part(name) === undefined;
+    job.track().stalls = 0;
     this.#journal.update(job, undefined, name, content);
-    if (child === undefined || !isNew) return true;
-    this.children.call(job, child.to, child.job.id, child.encoded);
-    if (refusal !== undefined) this.children.fail(job.id, child.job.id, refusal);
+    if (isNew) sendChild?.(job);
     return true;
+  }
+
+  /** Returns false if the lease no longer counts. */
+  cancelChild(worker: Worker, number: number, child: string): boolean {
+    const job = worker.leases.get(number)?.job;
+    if (job !== undefined) this.children.cancel(job, child);
+    return job !== undefined;
   }
 
   /**

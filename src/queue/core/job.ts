@@ -1,6 +1,7 @@
 // What a queue's leader keeps in memory of a job, and the journal in which it stores the rest. All times are
 // on the leader's monotonic clock.
 
+import { MAX_JOB_STEP_BYTES } from '../../engine/common/limits.ts';
 import type { JobOptions } from './job-options.ts';
 
 export const JOB_STATES = [
@@ -47,7 +48,7 @@ export const Part = {
   PROGRESS: 'progress',
   SUCCESSOR: 'successor',
   PARENT: 'parent',
-  /** The name of the step whose timer resumes a suspended job. */
+  /** The name of the timer that resumes a suspended job. */
   NEXT_TIMER: 'next',
   ERROR: 'error ',
 };
@@ -60,9 +61,9 @@ export const Entry = {
   STEP: 'step ',
   CALL: 'call ',
   SIGNAL: 'signal ',
-  TIMER: 'timer ',
+  /** A job has one, for the timer that has ended last. */
+  TIMER: 'timer',
   CHILD: 'child ',
-  BUSY: 'busy ',
 };
 const ENTRY_NAME = new RegExp(`^(?:${Object.values(Entry).join('|')})`);
 
@@ -79,13 +80,18 @@ export class Entries extends Map<string, StoredPart> {
   calls = 0;
   events = 0;
   signals = 0;
+  /** The size of the events. */
+  eventBytes = 0;
   /** How many more the job should have. Damage has made them unreadable, including their names. */
   lost = 0;
 
   put(name: string, part: StoredPart | undefined): void {
     const change = Number(part !== undefined) - Number(this.has(name));
     if (name.startsWith(Entry.CALL)) this.calls += change;
-    else if (!name.startsWith(Entry.STEP)) this.events += change;
+    else if (!name.startsWith(Entry.STEP)) {
+      this.events += change;
+      this.eventBytes += (part?.bytes ?? 0) - (this.get(name)?.bytes ?? 0);
+    }
     if (name.startsWith(Entry.SIGNAL)) this.signals += change;
     if (part === undefined) this.delete(name);
     else this.set(name, part);
@@ -96,7 +102,7 @@ export class Entries extends Map<string, StoredPart> {
 export class History {
   /** How many attempts have failed. */
   failures = 0;
-  /** How often a worker has died or gone silent while it held the job. */
+  /** How often a worker has died or gone silent while it held the job, since the job last stored a step. */
   stalls = 0;
   /** When the last run started. Undefined if the job has not started since it was sent or retried by hand. */
   startedMs: number | undefined = undefined;
@@ -165,6 +171,11 @@ export class Job implements Location {
   part(name: string): StoredPart | undefined {
     const { history } = this;
     return history?.entries?.get(name) ?? history?.parts.find((part) => part.name === name);
+  }
+
+  /** Whether an event of this size fits within the job's limit. Each run reads all events. */
+  hasRoomFor(event: string): boolean {
+    return (this.history?.entries?.eventBytes ?? 0) + event.length <= MAX_JOB_STEP_BYTES;
   }
 
   /** The numbers of its errors, the oldest first. */

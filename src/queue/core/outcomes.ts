@@ -15,7 +15,7 @@ export type Outcome<Data = Uint8Array | string> =
   /** `delayMs` replaces the backoff. */
   | { readonly type: 'failed' | 'unrecoverable'; readonly error: ErrorData; readonly delayMs?: number }
   | { readonly type: 'postponed'; readonly delayMs: number }
-  /** `events` is how many events the run has seen. `timer` is the step that is due first. */
+  /** `events` is how many events the run has seen. `timer` is the first that is due. */
   | {
       readonly type: 'suspended';
       readonly events: number;

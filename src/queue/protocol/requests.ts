@@ -24,9 +24,9 @@ import { api } from '../../rpc/protocol/schema/message.ts';
 import type { JobAction, JobChanges } from '../core/actions.ts';
 import type { Delivery } from '../core/children.ts';
 import { Decoder, type Encoder, readNewJob } from '../core/codec.ts';
-import { Entry, type JobState } from '../core/job.ts';
+import { Entry, type JobState, type Lease } from '../core/job.ts';
 import { requireDelay, requireName } from '../core/job-options.ts';
-import type { JobFilter, NewChild, PastAttempts } from '../core/job-queue.ts';
+import type { JobFilter, LeaseLoss, NewChild, PastAttempts } from '../core/job-queue.ts';
 import type { Outcome } from '../core/outcomes.ts';
 import type { NewSchedule, Schedule } from '../core/schedules.ts';
 import type { QueueSettings, SettingChange, SettingsInput } from '../core/settings.ts';
@@ -130,10 +130,14 @@ export interface Queries {
     },
     { readonly jobs: readonly JobSummary[]; readonly last?: number | undefined },
   ];
-  /** Lists a job's steps and events by name. Their contents are in the response's `data`. */
+  /** Lists a job's steps and events by name. Their contents are in the response's `data`. A run names its lease, and may learn of its loss. */
   entries: [
-    { readonly id: string; readonly after: string },
-    { readonly names: readonly string[]; readonly last?: string | undefined },
+    {
+      readonly id: string;
+      readonly after: string;
+      readonly lease?: Pick<Lease, 'worker' | 'number'> | undefined;
+    },
+    { readonly names: readonly string[]; readonly last?: string | undefined; readonly loss?: LeaseLoss },
   ];
   stats: [object, QueueCounts];
   settings: [object, QueueSettings];
@@ -227,6 +231,7 @@ export const TRACE_HEADER = 'tidemark-trace';
 export type Report<Data = Uint8Array | string> =
   | Outcome<Data>
   | { readonly type: 'progress'; readonly progress: Data }
+  | { readonly type: 'cancel'; readonly child: string }
   | {
       readonly type: 'step';
       readonly name: string;
@@ -243,6 +248,7 @@ const REPORT_TYPES = [
   'progress',
   'suspended',
   'step',
+  'cancel',
 ] as const;
 
 /** `isRunning` means that the handler has not settled, although its outcome is decided. */
@@ -250,6 +256,7 @@ export function writeReport(encoder: Encoder, lease: number, report: Report, isR
   encoder.number(lease).number(2 * REPORT_TYPES.indexOf(report.type) + Number(isRunning));
   if (report.type === 'completed') encoder.data(report.result);
   else if (report.type === 'progress') encoder.data(report.progress);
+  else if (report.type === 'cancel') encoder.data(report.child);
   else if (report.type !== 'step') encoder.data(JSON.stringify(report));
   else {
     const { content, name, child } = report;
@@ -274,6 +281,7 @@ export function readReports(encoded: Uint8Array): ReadReport[] {
     let report: Report<Uint8Array>;
     if (type === 'completed') report = { type, result: data };
     else if (type === 'progress') report = { type, progress: data };
+    else if (type === 'cancel') report = { type, child: data.toString() };
     else if (type === 'step') {
       const name = requireEntry(decoder.text(), data.length, (each) => each.startsWith(Entry.STEP));
       report = { type, content: data, name, child: readChild(decoder) };

@@ -106,7 +106,7 @@ export class Driver {
     const flow = history.newName();
     await history.send(queues.flows, {
       id: flow,
-      value: { token: flow, workMs: 0, plan: ['sleep', 'call', 'wait'] },
+      value: { token: flow, workMs: 0, plan: ['sleep', 'caught', 'call', 'wait'] },
     });
     this.#isDraining = false;
     await this.#startAll(PROCESSES);

@@ -28,7 +28,7 @@ export type QueueName = keyof typeof SETTINGS;
 export const QUEUES = Object.keys(SETTINGS) as QueueName[];
 export const CONCURRENCY = 2;
 
-/** The actions of workflows. Children have none that wait for a signal or have children. */
+/** The actions of workflows. Only those that a process has sent wait for a signal. */
 export const OF_PARENTS = ['wait', 'wait', 'timeout', 'call', 'call', 'fan out', 'abandon'] as const;
 export const OF_ALL = ['step', 'parallel', 'flaky', 'caught', 'race', 'sleep'] as const;
 /** 'hang' waits until the job is cancelled, and 'doomed' calls a child that does. */
@@ -106,6 +106,8 @@ export type Note =
   | (StepNote & { readonly what: 'ran'; readonly run: string; readonly result: string })
   /** A handler has got an outcome, and that is stored. */
   | (StepNote & { readonly what: 'got'; readonly run: string; readonly outcome: string })
+  /** A handler has caught the error of a step. */
+  | (StepNote & { readonly what: 'caught'; readonly isFinal: boolean })
   | (StepNote & { readonly what: 'sleep' })
   | { readonly what: 'abort'; readonly run: string; readonly code: string }
   | { readonly what: 'end'; readonly run: string; readonly end: RunEnd }

@@ -101,8 +101,8 @@ export const plantedFaults: readonly PlantedFault[] = [
   {
     name: '11 a worker does not read the results of its steps',
     module: 'queue/client/steps',
-    find: 'stored?.order !== undefined',
-    replace: "stored?.order !== undefined && request.type !== 'step'",
+    find: 'finished === undefined && isDue',
+    replace: 'isDue',
   },
   {
     name: '11 a replay forgets steps',
@@ -119,14 +119,21 @@ export const plantedFaults: readonly PlantedFault[] = [
   {
     name: '11 a step is skipped after a failure',
     module: 'queue/client/steps',
-    find: 'await step.scope?.runInAsyncScope(span === undefined ? call : () => span.run(call))',
-    replace: 'lease.attempt > 1 ? null : await call()',
+    find: 'await (span === undefined ? call() : span.run(call))',
+    replace: 'this.#failures.size > 0 ? null : await call()',
   },
   {
-    name: '11 a failure overtakes a result',
+    name: '11 the first failure of a step is final',
     module: 'queue/client/steps',
-    find: 'step.mayRunAgain ? this.#lastWrite :',
-    replace: 'step.mayRunAgain ? undefined :',
+    find: 'attempts >= maxAttempts',
+    replace: 'true',
+  },
+  {
+    name: '11 a race is decided again in each run',
+    module: 'queue/client/steps',
+    find: 'step.record = stored ?? record;',
+    replace:
+      "if (record.type === 'race' || stored?.isClosed) return perform(step, true); step.record = stored ?? record;",
   },
   {
     name: '11 a signal during a run does not resume its job',

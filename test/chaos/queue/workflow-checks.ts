@@ -32,6 +32,10 @@ export const WORKFLOW_CHECKS: Record<string, (timeline: Timeline, expect: Expect
       }
   },
 
+  '11 catch sees only final failures'(timeline, expect) {
+    for (const caught of timeline.all('caught')) expect(caught.isFinal, () => show(caught));
+  },
+
   '11 no step is skipped'(timeline, expect) {
     const executions = groupBy(timeline.all('ran'), keyOf);
     const cancelled = new Set(timeline.callsOf('cancel').map(({ id }) => id));

@@ -2,7 +2,7 @@
 // step's function, and each outcome that it gets once that is stored.
 import { setMaxListeners } from 'node:events';
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { Job, TidemarkError } from '../../../src/index.ts';
+import type { Job, StepContext, TidemarkError } from '../../../src/index.ts';
 import type { Random } from '../../engine/log/seeded-random.ts';
 import {
   type Action,
@@ -18,6 +18,9 @@ export const SLEEP_MS = 150;
 const TIMEOUT_MS = 80;
 /** Some steps take so long that their worker is killed or stopped meanwhile. */
 const LONG_MS = 3_000;
+/** How many generations of children a workflow may have. */
+const MAX_DEPTH = 3;
+const STEP_ATTEMPTS = 2;
 
 /** The name of an action, and of its last step. */
 export const stepOf = (action: Action, index: number): string => `${action} ${index}`;
@@ -75,85 +78,85 @@ export class Workflows {
       void history.cancel(queue, job.id);
     const got = (step: string, outcome: unknown): void =>
       history.note({ what: 'got', run, token, step, outcome: String(outcome) });
-    const step = async (name: string, throws = false): Promise<string> => {
-      const result = await job.step(name, async () => {
+    const step = async (name: string, failures = 0): Promise<void> => {
+      const work = async ({ attempt }: StepContext): Promise<string> => {
         const result = history.newName();
         history.note({ what: 'ran', run, token, step: name, result });
         await sleep(this.#random(10) === 0 ? LONG_MS : this.#random(4), undefined, { signal }).catch(
           () => undefined,
         );
-        if (throws) throw new Error(result);
+        if (attempt <= failures) throw new Error(`${result} in attempt ${attempt}`);
         return result;
+      };
+      const result = await job.step(name, work, { attempts: STEP_ATTEMPTS }).catch((error: Error) => {
+        history.note({
+          what: 'caught',
+          token,
+          step: name,
+          isFinal: error.message.endsWith(` ${STEP_ATTEMPTS}`),
+        });
+        return error.message;
       });
       got(name, result);
-      return result;
     };
     const call = (name: string, actions: Action[], target = this.#pick([flows, tasks])) =>
-      job
-        .call(
-          name,
-          target,
-          { token: `${token}/${name}`, workMs: 0, plan: actions },
-          { backoff: { baseMs: 0 } },
-        )
-        .catch((error: TidemarkError) =>
-          error.code.startsWith('JOB_') ? error.code : Promise.reject(error),
-        );
+      job.call(
+        name,
+        target,
+        { token: `${token}/${name}`, workMs: 0, plan: actions },
+        { backoff: { baseMs: 0 } },
+      );
+    const codeOf = (error: TidemarkError) =>
+      error.code.startsWith('JOB_') ? error.code : Promise.reject(error);
     const someCall = async (name: string) => {
       const last = this.#pick(['step', 'step', 'sleep', 'fail'] as const);
-      return [name, await call(name, [this.#pick(OF_ALL), last])];
+      const isParent = token.split('/').length < MAX_DEPTH && this.#random(2) === 0;
+      got(name, await call(name, [isParent ? 'call' : this.#pick(OF_ALL), last]).catch(codeOf));
     };
-    const messageOf = (error: Error): string => error.message;
+    const race = async (name: string, waits: Record<string, Promise<unknown>>) =>
+      got(`${name} winner`, await job.race(`${name} race`, waits).then(({ winner }) => winner, codeOf));
 
-    /** Each resolves to pairs of a name and an outcome. */
-    const actions: Record<Action, (name: string) => Promise<unknown[][]>> = {
-      step: async () => [],
-      parallel: (name) => Promise.all([step(`${name} a`), step(`${name} b`)]).then(() => []),
-      flaky: (name) => Promise.all([step(`${name} a`), step(`${name} b`, job.attempt === 1)]).then(() => []),
-      caught: async (name) => [[`${name} a`, await step(`${name} a`, true).catch(messageOf)]],
+    const actions: Record<Action, (name: string) => Promise<unknown>> = {
+      step: async () => undefined,
+      parallel: (name) => Promise.all([step(`${name} a`), step(`${name} b`)]),
+      flaky: (name) => Promise.all([step(`${name} a`), step(`${name} b`, 1)]),
+      caught: (name) => step(`${name} a`, STEP_ATTEMPTS),
       race: async (name) => {
-        const racers = [false, true].map((throws) =>
-          job.step(`${name} ${throws}`, async () => {
-            await sleep(this.#random(3));
-            if (throws) throw new Error('failed');
-            return 'returned';
-          }),
-        );
-        const winner = await Promise.race(racers).catch(messageOf);
-        await Promise.allSettled(racers);
-        return [[`${name} winner`, winner]];
+        const [soon, late] = [this.#random(5), this.#random(40)];
+        // The signal may come after the race, and claims to have been the first.
+        if (!signal.aborted)
+          void sleep(late)
+            .then(() => queue.backend.signal(job.id, `signal ${name} b`, '{"time":1}'))
+            .catch(() => undefined);
+        await race(name, { a: job.sleep(`${name} a`, soon), b: job.waitFor(`${name} b`) });
       },
       async sleep(name) {
         history.note({ what: 'sleep', token, step: `${name} timer` });
         got(`${name} timer`, await job.sleep(`${name} timer`, SLEEP_MS));
-        return [];
       },
       wait: async (name) => {
         // This signal arrives at about the time at which the job is suspended.
         if (this.#random(2) === 0 && !signal.aborted)
           void sleep(this.#random(3)).then(() => history.signal(queue, job.id, `${name} signal`));
-        return [[`${name} signal`, await job.waitFor(`${name} signal`)]];
+        got(`${name} signal`, await job.waitFor(`${name} signal`));
       },
       async timeout(name) {
         await step(`${name} before`);
-        return [[`${name} signal`, await job.waitFor(`${name} signal`, { timeoutMs: TIMEOUT_MS })]];
+        got(`${name} signal`, await job.waitFor(`${name} signal`, { timeoutMs: TIMEOUT_MS }));
       },
-      call: async (name) => [await someCall(`${name} child`)],
+      call: (name) => someCall(`${name} child`),
       'fan out': (name) => Promise.all([0, 1, 2].map((index) => someCall(`${name} child ${index}`))),
-      async abandon(name) {
-        const racers = [call(`${name} loser`, ['hang']), job.sleep(`${name} limit`, TIMEOUT_MS)];
-        return [[`${name} winner`, await Promise.race(racers)]];
-      },
-      doomed: async (name) => [[`${name} child`, await call(`${name} child`, ['step', 'hang'])]],
+      abandon: (name) =>
+        race(name, { loser: call(`${name} loser`, ['hang']), limit: job.sleep(`${name} limit`, TIMEOUT_MS) }),
+      doomed: async (name) =>
+        got(`${name} child`, await call(`${name} child`, ['step', 'hang']).catch(codeOf)),
       hang: (name) => job.waitFor(`${name} signal`),
       fail: () => Promise.reject(new Error('as planned')),
     };
     for (const [index, action] of plan.entries()) {
       const name = stepOf(action, index);
-      const outcomes = await actions[action](name);
-      // A failure is stored only before the next step.
+      await actions[action](name);
       await step(name);
-      for (const [each, outcome] of outcomes) got(each as string, outcome);
     }
     return `result of ${token}`;
   }

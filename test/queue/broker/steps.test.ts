@@ -100,7 +100,7 @@ test('steps, events, timers and pending calls survive cleaning and replay', asyn
   parents.restart();
   assert.equal([parents.entries('p'), parents.query('stats', {}).suspended], [entries, 1]);
   await parents.pass(20_000);
-  assert.ok('timer nap' in parents.entries('p'));
+  assert.is(JSON.parse(`${parents.entries('p').timer}`).content, 'nap');
   parents.run({ type: 'suspended', events: 2 });
   parents.isCutOff = false;
   await family.pass();
@@ -166,6 +166,38 @@ test('a worker cannot store a step once another has had its job', async () => {
     [decodeJson(response?.losses as Uint8Array), queue.entries('p')],
     [[[0, 'lost']], { 'step a': '{"result":1}' }],
   );
+});
+
+test('a worker reads steps only under its lease', async () => {
+  const queue = new ServedQueue();
+  queue.send('p');
+  queue.run(stepReport('a'), { type: 'released' });
+  queue.ask(settleJobs, { worker: 'stale', join: encodeJson({ ...JOIN, leaseMs: 1_000 }), slots: 1 });
+  const read = () => queue.query('entries', { id: 'p', after: '', lease: { worker: 'stale', number: 0 } });
+  queue.restart();
+  assert.equal(read(), { names: ['step a'] });
+  await queue.pass(1_100);
+  assert.equal(read(), { names: [], loss: 'lost' });
+});
+
+test('a child that its parent has given up is cancelled after a replay too, or never added', async () => {
+  for (const isDelivered of [true, false]) {
+    const family = new Family();
+    const { parents, children } = family;
+    parents.isCutOff = !isDelivered;
+    parents.send('p');
+    parents.run(callReport('c1'), callReport('c2'), { type: 'released' });
+    await family.pass(1);
+    parents.isCutOff = true;
+    parents.run({ type: 'cancel', child: 'c1' }, SUSPENDED);
+    parents.restart();
+    parents.isCutOff = false;
+    await family.pass();
+    assert.equal(
+      [children.work(), family.outcomes()],
+      [['c2'], [`c1 ${isDelivered ? 'cancelled' : 'removed'}`]],
+    );
+  }
 });
 
 test('a step that is reported twice sends its child once', async () => {
@@ -264,7 +296,7 @@ test('a sleep keeps its length if the wall clock steps either way', async () => 
     await queue.pass(4_900);
     assert.equal(queue.query('stats', {}).suspended, 1);
     await queue.pass(200);
-    assert.equal([queue.describe(), Object.keys(queue.entries('p'))], [['p waiting'], ['timer nap']]);
+    assert.equal([queue.describe(), Object.keys(queue.entries('p'))], [['p waiting'], ['timer']]);
   }
 });
 

@@ -166,6 +166,24 @@ export const limits: Features = {
       assert.is(await queue.result(await queue.send('p', { key: 'k' })), 'INVALID_STEP');
     },
 
+    async "a grandchild with its ancestor's key is refused too, whichever queue lies between"({ open }) {
+      const [ordered, other] = [await open({ orderBy: 'key' }), await open()];
+      for (const queue of [ordered, other])
+        queue.process((job) => {
+          if (job.value === 'leaf') return 'done';
+          if (job.value !== 'middle')
+            return job.call('child', job.value === 'same' ? ordered : other, 'middle', { key: 'm' });
+          const call = (key: string) =>
+            job.call(key, ordered, 'leaf', { key }).catch(({ cause }) => cause.code);
+          return Promise.all([call('k'), call('free')]);
+        });
+      for (const between of ['same', 'other'])
+        assert.equal(await ordered.result(await ordered.send(between, { key: 'k' })), [
+          'INVALID_STEP',
+          'done',
+        ]);
+    },
+
     async "with orderBy: 'key', a key waits for its job's backoff, and goes on after its final failure"({
       open,
     }) {

@@ -1,6 +1,8 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
 import * as assert from 'uvu/assert';
+import { MAX_JOB_RESULT_BYTES, MAX_JOB_STEP_BYTES } from '../../../src/engine/common/limits.ts';
 import { type Job, type JobError, type JobInfo, type Queue, UnrecoverableError } from '../../../src/index.ts';
+import type { Lease } from '../../../src/queue/client/backend.ts';
 import { assertRejected } from '../../engine/client/error-assertions.ts';
 import {
   circular,
@@ -16,7 +18,7 @@ import {
   untilState,
 } from '../api-fixtures.ts';
 import { assertDelay, epochMs, sleep, until } from '../time.ts';
-import { everywhere, type Features, real, type Trial } from './trial.ts';
+import { everywhere, type Features, real, type Trial, tagged } from './trial.ts';
 
 type AnyQueue = Pick<Queue, 'get' | 'stats'>;
 
@@ -42,47 +44,83 @@ async function childOf(queue: AnyQueue, id: string, step: string): Promise<strin
 /** Runs a handler that makes a mistake, which must fail its job at once. Resolves to the code of the error. */
 async function mistake({ open }: Trial, handler: (job: Job<string>) => unknown): Promise<string | undefined> {
   const queue = await open(NO_BACKOFF);
-  queue.process(handler);
+  const worker = queue.process(handler);
   const id = await queue.send('a');
   const { cause } = await assertRejected(queue.result(id), 'JOB_FAILED');
+  await until('the slot is free', () => worker.running === 0);
   assert.equal(await fieldsOf(queue, id, 'attempts'), [1]);
   return (cause as JobError).code;
 }
 
 export const steps: Features = {
   '`job.step()`': {
-    'a retry goes on after the last stored step': everywhere(NO_BACKOFF, async (queue, other) => {
-      const calls: string[] = [];
-      queue.process(async (job) => {
-        const first = await job.step('first', () => calls.push('first'));
-        const second = await job.step('second', async () => {
-          calls.push('second');
-          if (job.attempt < 3) throw new Error('once more');
-          return { first };
+    'a run goes on after the last stored step, and a step has its own attempts': everywhere(
+      { ...NO_BACKOFF, attempts: 3 },
+      async (queue, other) => {
+        const calls: string[] = [];
+        queue.process(async (job) => {
+          const flaky = (name: string) =>
+            job.step(name, ({ attempt }) => {
+              if (calls.push(`${name} ${attempt}`) && attempt < 3) throw new Error('once more');
+              return calls.length;
+            });
+          const results = [await flaky('first'), await flaky('second')];
+          if (job.attempt === 1) throw new Error('of the handler');
+          return results;
         });
-        return second;
-      });
-      const id = await other.send('a');
-      assert.equal(await other.result(id), { first: 1 });
-      assert.equal(calls, ['first', 'second', 'second', 'second']);
-      const { steps, errors, times } = (await other.get(id)) as JobInfo;
-      assert.equal(
-        errors.map(({ step, message }) => `${step}: ${message}`),
-        ['second: once more', 'second: once more'],
+        const id = await other.send('a');
+        assert.equal(await other.result(id), [3, 6]);
+        assert.equal(calls, ['first 1', 'first 2', 'first 3', 'second 1', 'second 2', 'second 3']);
+        assert.equal(await fieldsOf(other, id, 'attempts', 'errors'), [2, ['of the handler']]);
+        const { steps, times } = (await other.get(id)) as JobInfo;
+        assert.equal(
+          steps.map(({ times: _, ...step }) => step),
+          [
+            { name: 'first', type: 'step', state: 'completed', result: 3, attempts: 3 },
+            { name: 'second', type: 'step', state: 'completed', result: 6, attempts: 3 },
+          ],
+        );
+        for (const {
+          times: { started, finished = 0 },
+        } of steps)
+          assert.ok(times.sent <= started && started <= finished);
+        assert.equal((await other.list())[0].steps, steps);
+      },
+    ),
+
+    async "a step waits for its next attempt as a sleep does, with its job's backoff or its error's delay"({
+      open,
+    }) {
+      const queue = await open({ backoff: { baseMs: HOUR, maxMs: HOUR } });
+      const times: number[] = [];
+      const worker = queue.process((job) =>
+        job.step('flaky', ({ attempt }) => {
+          times.push(epochMs());
+          if (attempt < 4)
+            throw Object.assign(new Error(`${attempt}`), attempt === 3 && { retryAfterMs: 200 });
+        }),
       );
-      assert.equal(
-        steps.map(({ times: _, ...step }) => step),
-        [
-          { name: 'first', type: 'step', state: 'completed', result: 1 },
-          { name: 'second', type: 'step', state: 'completed', result: { first: 1 } },
-        ],
-      );
-      for (const {
-        times: { started, finished = 0 },
-      } of steps)
-        assert.ok(times.sent <= started && started <= finished);
-      assert.equal((await other.list())[0].steps, steps);
-    }),
+      const id = await queue.send('a');
+      for (const attempts of [1, 2]) {
+        await until(
+          'the attempt is recorded',
+          async () => (await queue.get(id))?.steps[0]?.attempts === attempts,
+        );
+        await untilState(queue, id, 'suspended');
+        const [
+          {
+            state,
+            error,
+            times: { due = 0 },
+          },
+        ] = ((await queue.get(id)) as JobInfo).steps;
+        assert.equal([state, error?.message, worker.running], ['waiting', `${attempts}`, 0]);
+        assert.ok(due >= times[attempts - 1] + HOUR);
+        assert.ok(await queue.promote(id));
+      }
+      await queue.result(id);
+      assertDelay(times[3] - times[2], 200);
+    },
 
     async 'the first run gets the decoded result too'({ open }) {
       const queue = await open(NO_BACKOFF);
@@ -134,101 +172,111 @@ export const steps: Features = {
       assert.match(keys[0], /^[\da-f]{32}$/);
     },
 
-    async 'a failure is stored once the handler goes on after it'({ open }) {
+    async 'jobs with one id that are sent in the same millisecond have different keys'({ open }) {
+      const queue = await open();
+      const { backend } = queue;
+      const [send, sentAt] = [backend.send.bind(backend), epochMs()];
+      backend.send = (jobs) => send(jobs.map((job) => ({ ...job, body: { ...job.body, sentAt } })));
+      queue.process((job) => job.step('key', ({ idempotencyKey }) => idempotencyKey));
+      const keyOfNext = async () => queue.result(await queue.send('a', { id: 'x' }));
+      assert.is.not(await keyOfNext(), await keyOfNext());
+    },
+
+    async 'catch sees only the final failure, and the same in every run'({ open }) {
       const queue = await open(NO_BACKOFF);
       const calls: string[] = [];
       const thrown = Object.assign(new RangeError('out of stock'), { code: 'E_STOCK' });
       queue.process(async (job) => {
         try {
-          await job.step('ship', () => Promise.reject(calls.push('ship') && thrown));
+          await job.step('ship', () => Promise.reject(calls.push('ship') && thrown), { attempts: 2 });
         } catch (error) {
           const { name, code } = error as JobError;
           calls.push(`${name} ${code} ${error instanceof RangeError}`);
           await job.step('refund', () => calls.push('refund'));
           await job.sleep('a moment', 1);
-          throw error;
         }
       });
       const id = await queue.send('a');
-      await assertRejected(queue.result(id), 'JOB_FAILED');
-      assert.equal(calls, ['ship', 'RangeError E_STOCK false', 'refund', 'RangeError E_STOCK false']);
-      assert.equal(await fieldsOf(queue, id, 'errors'), [['E_STOCK']]);
+      await queue.result(id);
+      assert.equal(calls, ['ship', 'ship', 'RangeError E_STOCK false', 'refund', 'RangeError E_STOCK false']);
       assert.equal(await stepsOf(queue, id), ['ship failed', 'refund completed', 'a moment completed']);
     },
 
-    async 'a step that fails does not overtake one whose result is being stored'({ open }) {
-      const queue = await open();
-      const winners: unknown[] = [];
-      queue.process(async (job) => {
-        const racers = [job.step('a', () => 'a'), job.step('b', () => Promise.reject(new Error('b')))];
-        winners.push(await Promise.race(racers).catch(({ message }) => message));
-        await Promise.allSettled(racers);
-        await job.sleep('a moment', 1);
-      });
-      await queue.result(await queue.send('a'));
-      assert.equal([...new Set(winners)], ['a']);
-    },
-
-    async "a step's own error decides about the retry"({ open }) {
-      const queue = await open();
-      const errors: unknown[] = [];
-      const thrown = new UnrecoverableError('declined');
-      queue
-        .process((job) => job.step('charge', () => Promise.reject(thrown)))
-        .on('failed', ({ error }) => errors.push(error));
-      await assertRejected(queue.result(await queue.send('a')), 'JOB_FAILED');
-      assert.ok(errors.length === 1 && errors[0] === thrown);
-    },
-
-    async 'a failure leaves the slot to the steps that are still running, and their results are stored'({
+    async 'a final failure that leaves the handler fails the job at once, and a retry forgets only that one'({
       open,
     }) {
       const queue = await open(NO_BACKOFF);
-      const held = new HeldJobs();
-      let failures = 0;
-      queue.process((job) =>
-        Promise.all([
-          job.step('slow', () => held.handler(job)),
-          job.step('fails', () => (failures++ === 0 ? Promise.reject(new Error('once more')) : 2)),
-        ]),
-      );
+      const calls: string[] = [];
+      queue.on('failed', ignore).process(async (job) => {
+        const step = (name: string) => {
+          const run = () => (calls.push(name) <= 7 ? Promise.reject(new Error(name)) : 'done');
+          return job.step(name, run, { attempts: 2 });
+        };
+        return [await step('caught').catch(({ message }) => message), await step('uncaught')];
+      });
       const id = await queue.send('a');
-      await held.started(1);
-      await quiesce(queue);
-      assert.equal(await countsOf(queue), { running: 1 });
-      held.settle('a', 1);
-      assert.equal(await queue.result(id), [1, 2]);
-      assert.is(held.jobs.length, 1);
+      for (const count of [4, 6]) {
+        const { cause } = await assertRejected(queue.result(id), 'JOB_FAILED');
+        assert.equal([(cause as JobError).step, calls.length], ['uncaught', count]);
+        assert.equal(await fieldsOf(queue, id, 'attempts'), [1]);
+        await queue.retry(id);
+      }
+      assert.equal([await queue.result(id), calls.lastIndexOf('caught')], [['caught', 'done'], 1]);
     },
 
-    async 'a failure lets the other steps of a limiter settle, so that it gets its permits back'({ open }) {
+    async 'one throw in a branch is not final, whatever the other branch and a finally block do'({ open }) {
       const queue = await open(NO_BACKOFF);
-      const lanes: Promise<unknown>[] = [Promise.resolve(), Promise.resolve()];
-      queue.process((job) =>
-        Promise.all(
-          [0, 1, 2, 3].map((n) => {
-            const run = () =>
-              n === 0 && job.attempt === 1 ? Promise.reject(new Error('once more')) : sleep(20).then(() => n);
-            const step = lanes[n % 2].then(() => job.step(`${n}`, run));
-            lanes[n % 2] = step.catch(ignore);
-            return step;
-          }),
-        ),
-      );
-      assert.equal(await queue.result(await queue.send('a')), [0, 1, 2, 3]);
+      const reset = Object.assign(new Error('reset'), { code: 'ECONNRESET' });
+      queue.process(async (job) => {
+        try {
+          return await Promise.all([
+            job.step('flaky', ({ attempt }) => (attempt === 1 ? Promise.reject(reset) : 1)),
+            job.step('slow', () => sleep(5)).then(() => job.step('next', () => 2)),
+          ]);
+        } finally {
+          await sleep(30);
+        }
+      });
+      assert.equal([await queue.result(await queue.send('a')), queue.warnings], [[1, 2], []]);
     },
 
-    async 'a handler may return after a failure while another step is still running'({ open }) {
+    async 'an UnrecoverableError ends the attempts of its step'({ open }) {
       const queue = await open();
-      queue.process((job) =>
-        Promise.all([
-          job.step('fails', () => Promise.reject(new Error('no'))),
-          job.step('slow', () => sleep(50)),
-        ]).catch(() => 'fallback'),
-      );
+      const errors: unknown[] = [];
+      queue
+        .process((job) => job.step('charge', () => Promise.reject(new UnrecoverableError('declined'))))
+        .on('failed', ({ error, willRetry }) => errors.push([(error as Error).message, willRetry]));
+      await assertRejected(queue.result(await queue.send('a')), 'JOB_FAILED');
+      await until('the worker has emitted it', () => errors.length > 0);
+      assert.equal(errors, [['declined', false]]);
+    },
+
+    async 'when the handler ends, its running steps keep the slot, finish and are stored'({ open }) {
+      for (const throws of [true, false]) {
+        const queue = await open(NO_BACKOFF);
+        const held = new HeldJobs();
+        queue.process((job) => {
+          void job.step('slow', () => held.handler(job));
+          if (throws && job.attempt === 1) throw new Error('once more');
+        });
+        const id = await queue.send('a');
+        await held.started(1);
+        await quiesce(queue);
+        assert.equal(await countsOf(queue), { running: 1 });
+        held.release();
+        await queue.result(id);
+        assert.equal([held.jobs.length, await stepsOf(queue, id)], [1, ['slow completed']]);
+      }
+    },
+
+    async 'a step that is called after the handler has returned does not run, and causes a warning'({
+      open,
+    }) {
+      const queue = await open();
+      queue.process((job) => void job.step('first', ignore).then(() => job.step('second', ignore)));
       const id = await queue.send('a');
-      assert.is(await queue.result(id), 'fallback');
-      assert.equal(await stepsOf(queue, id), ['slow completed']);
+      await queue.result(id);
+      assert.equal([await stepsOf(queue, id), queue.warnings], [['first completed'], ['INVALID_STEP']]);
     },
 
     async 'a step runs in the asynchronous context of its caller'({ open }) {
@@ -246,7 +294,7 @@ export const steps: Features = {
     async 'a loop that catches the errors of a mistake ends, and frees its slot'({ open }) {
       const queue = await open();
       const worker = queue.process(async (job) => {
-        for (;;) await job.step('again', () => Promise.reject(new Error('no'))).catch(ignore);
+        for (;;) await job.step('again', ignore).catch(ignore);
       });
       await assertRejected(queue.result(await queue.send('a')), 'JOB_FAILED');
       await until('the slot is free', () => worker.running === 0);
@@ -282,6 +330,38 @@ export const steps: Features = {
       assert.is(await queue.result('x'), 'new');
     },
 
+    async 'a handler that has lost its job reads no steps, neither of a new job with its id nor of none'({
+      open,
+    }) {
+      for (const isSentAgain of [true, false]) {
+        const queue = await open(NO_BACKOFF);
+        const [held, seen] = [new HeldJobs(), [] as string[]];
+        const handler = async (job: Job<string>) => {
+          // A stall hides the loss from the handler, as it hides the abort of its signal.
+          if (job.attempt === 2) await held.handler(job);
+          seen.push(await job.step('charge', () => `receipt of ${job.value}`));
+          if (job.value === 'old') throw new Error('once more');
+        };
+        const { backend } = queue;
+        const [consume, leases] = [backend.consume.bind(backend), [] as Lease[]];
+        backend.consume = ({ run, ...options }) =>
+          consume({ ...options, run: (given, free) => run(leases.push(...given) ? given : [], free) });
+        queue.process(handler);
+        await queue.send('old', { id: 'x' });
+        await held.started(1);
+        leases[1].listener = undefined;
+        await queue.cancel('x');
+        await queue.remove('x');
+        queue.process(handler);
+        if (isSentAgain) await queue.result(await queue.send('new', { id: 'x' }));
+        const code = await leases[1].readSteps().then(ignore, (error) => error.code);
+        assert.match(code, /^JOB_(CANCELLED|STALLED)$/);
+        held.release();
+        await quiesce(queue);
+        assert.equal(seen, ['receipt of old', ...(isSentAgain ? ['receipt of new'] : [])]);
+      }
+    },
+
     async 'a job may have many large steps'({ open }) {
       const queue = await open(NO_BACKOFF);
       let calls = 0;
@@ -297,27 +377,28 @@ export const steps: Features = {
     },
 
     async 'a mistake with steps fails the job at once, even if the handler catches it'(trial) {
-      const slow = (): Promise<void> => sleep(50);
+      const nap = (job: Job<string>) => job.sleep('nap', 1);
       const mistakes: [string, (job: Job<string>) => Promise<unknown>][] = [
         ['INVALID_STEP', (job) => Promise.all([job.step('a', ignore), job.sleep('a', 1)])],
+        ['INVALID_STEP', async (job) => void [1, 2].map(() => job.step('not awaited', ignore))],
         ['INVALID_STEP', (job) => job.step('outer', () => job.step('inner', ignore))],
         ['INVALID_STEP', (job) => job.step('outer', () => sleep(1).then(() => job.sleep('inner', HOUR)))],
+        ['INVALID_STEP', (job) => job.race('empty', {})],
+        ['INVALID_STEP', (job) => job.race('array', [nap(job)] as never)],
+        ['INVALID_STEP', (job) => job.race('of a timer', { nap: nap(job), timer: sleep(1) })],
+        ['INVALID_STEP', (job) => job.race('of a step', { nap: nap(job), step: job.step('a', ignore) })],
         [
           'INVALID_STEP',
-          (job) => [job.waitFor('early')].map((wait) => job.step('outer', async () => await wait))[0],
-        ],
-        ['INVALID_STEP', async (job) => void job.step('forgotten', slow)],
-        ['INVALID_STEP', (job) => [job.sleep('forgotten', HOUR), job.step('next', ignore)][1]],
-        ['INVALID_STEP', async (job) => void job.waitFor('in a callback').then(ignore, ignore)],
-        [
-          'INVALID_STEP',
-          async (job) => void [1, 2].map(async () => await job.step('twice in callbacks', ignore)),
+          (job) => [nap(job)].map((a) => job.race('one', { a }).then(() => job.race('two', { a })))[0],
         ],
         ['INVALID_RECORD', (job) => job.step('circular', () => circular)],
         ['MESSAGE_TOO_LARGE', (job) => job.step('large', () => 'x'.repeat(500_000))],
         ['INVALID_ARGUMENT', (job) => job.step('', ignore)],
         ['INVALID_ARGUMENT', (job) => job.step('no function', Promise.resolve() as never)],
         ['INVALID_ARGUMENT', (job) => job.sleep('in words', '1 day' as never)],
+        ['INVALID_ARGUMENT', (job) => job.sleep('not a number', Number.NaN)],
+        ['INVALID_ARGUMENT', (job) => job.sleepUntil('in words', 'tomorrow')],
+        ['INVALID_ARGUMENT', (job) => job.step('never', ignore, { attempts: 0 })],
         ['INVALID_ARGUMENT', (job) => job.call('by name', 'printing' as never, 1)],
       ];
       for (const [code, make] of mistakes)
@@ -380,6 +461,57 @@ export const steps: Features = {
         return epochMs() - before;
       });
       assertDelay((await queue.result(await queue.send('a'))) as number, 300);
+    },
+
+    async 'a wait keeps its end whatever its arguments are on replay, and a time in the past is now'({
+      open,
+    }) {
+      const queue = await open({ attempts: 1 });
+      const at = epochMs() + 100;
+      let runs = 0;
+      queue.process(async (job) => {
+        await job.sleep('computed', at - epochMs() + 0.5);
+        await job.sleep('invalid later', runs++ === 0 ? 1.5 : Number.NaN);
+        await job.sleepUntil('past', new Date(0));
+        await job.sleepUntil('as JSON', await job.step('date', () => new Date(epochMs() + 20)));
+        return (await job.waitFor('none', { timeoutMs: -1 })) ?? epochMs();
+      });
+      const id = await queue.send('a');
+      assert.ok(((await queue.result(id)) as number) > at + 20);
+      const { steps } = (await queue.get(id)) as JobInfo;
+      const delays = steps.slice(1, 3).map(({ times: { started, due = 0 } }) => due - started);
+      assert.equal(delays, [2, 0]);
+    },
+
+    async 'a wait begins when it is called, and stays open if the handler throws'({ open }) {
+      const queue = await open(NO_BACKOFF);
+      const held = new HeldJobs();
+      queue.process(async (job) => {
+        const nap = job.sleep('nap', MONTH);
+        if (job.attempt === 1) throw new Error('once more');
+        await job.step('work', () => held.handler(job));
+        await nap;
+      });
+      const id = await queue.send('a');
+      await held.started(1);
+      const { steps, errors } = (await queue.get(id)) as JobInfo;
+      assert.ok(steps[0].state === 'waiting' && steps[0].times.started <= errors[0].time);
+      held.release();
+    },
+
+    async "the job's own calls do not suspend it while a wait is open"({ open }) {
+      const queue = await open();
+      const seen: number[] = [];
+      queue.process(async (job) => {
+        const [first, go] = [job.progress(1), job.waitFor('go')];
+        await first;
+        await job.progress(2);
+        await job.step('after', () => seen.push(2));
+        await go;
+      });
+      const id = await queue.send('a');
+      await untilWaitsFor(queue, id, 'go');
+      assert.equal([seen, await fieldsOf(queue, id, 'progress'), queue.warnings], [[2], [2], []]);
     },
 
     'a signal counts whether it comes before, during or after the wait begins': everywhere(
@@ -455,28 +587,46 @@ export const steps: Features = {
       assert.equal(await queue.result(id), ['none', 1]);
     },
 
-    async 'a race has the same winner in every run'({ open }) {
+    async 'a race has the same winner in every run, and closes its losers'({ open }) {
       const queue = await open();
-      const winners: unknown[] = [];
+      const seen: unknown[] = [];
       queue.process(async (job) => {
-        const deep = job
-          .waitFor('second')
-          .then((body) => body)
-          .then((body) => body);
-        winners.push(await Promise.race([job.waitFor('first'), deep, job.sleep('never', MONTH)]));
+        const waits = { a: job.waitFor('a'), b: job.waitFor('b'), late: job.sleep('late', MONTH) };
+        void waits.a.then(() => seen.push('loser'));
+        seen.push(await job.race('race', waits));
+        // An open loser would suspend the job here.
+        await sleep(5);
         await job.waitFor('end');
       });
       const id = await queue.send('a');
-      await queue.signal(id, 'second', 2);
+      await untilWaitsFor(queue, id, 'late');
+      await queue.signal(id, 'b', 2);
       await untilWaitsFor(queue, id, 'end');
-      await queue.signal(id, 'first', 1);
-      await until('the loser has finished', async () =>
-        (await stepsOf(queue, id)).includes('first completed'),
-      );
+      const expected = ['a abandoned', 'b completed', 'late abandoned', 'race completed', 'end waiting'];
+      assert.equal([await stepsOf(queue, id), await queue.promote(id)], [expected, false]);
+      await queue.backend.signal(id, 'signal a', '{"time":1,"content":"as if earlier"}');
       await queue.signal(id, 'end');
       await queue.result(id);
-      assert.ok(winners.length >= 3 && winners.every((winner) => winner === 2), `${winners}`);
-      assert.ok((await stepsOf(queue, id)).includes('never abandoned'));
+      assert.ok(seen.length >= 2);
+      assert.equal([seen, queue.warnings], [seen.map(() => ({ winner: 'b', value: 2 })), []]);
+    },
+
+    async 'the wait that has ended first wins a race, even if all have ended when the job resumes'({ open }) {
+      const queue = await open();
+      queue.process((job) => job.race('race', { late: job.sleep('late', HOUR), go: job.waitFor('go') }));
+      await queue.sendBatch(named('in time', 'too late'));
+      await until('both are suspended', async () => (await queue.stats()).suspended === 2);
+      await queue.pause();
+      for (const [id, time] of [
+        ['in time', 1],
+        ['too late', epochMs() + 2 * HOUR],
+      ] as const) {
+        await queue.promote(id);
+        await queue.backend.signal(id, 'signal go', JSON.stringify({ time, content: 1 }));
+      }
+      await queue.resume();
+      assert.equal(await queue.result('in time'), { winner: 'go', value: 1 });
+      assert.equal(await queue.result('too late'), { winner: 'late' });
     },
 
     async 'a job is suspended only once its running steps are stored'({ open }) {
@@ -493,88 +643,43 @@ export const steps: Features = {
       assert.equal([await queue.result(id), held.jobs.length], [[1, 2], 1]);
     },
 
-    async 'I/O outside of a step causes a warning, and no job that waits for ever'({ open }) {
+    async 'a handler that goes on after its suspension gets one warning, and none of its calls settles'({
+      open,
+    }) {
       const queue = await open();
+      const seen: unknown[] = [];
       const worker = queue.process(async (job) => {
-        await Promise.race([job.waitFor('never').then(ignore), job.sleep('timeout', 1)]);
-        await until('the job was suspended', () => worker.running === 0 || queue.warnings.length > 0);
-        return 'done';
+        const timer =
+          seen.length === 0 ? until('the job is suspended', () => worker.running === 0) : new Promise(ignore);
+        if (await Promise.race([job.waitFor('go'), timer])) return 'by the signal';
+        const calls = [job.step('late', () => seen.push('ran')), job.progress(1), job.sleep('nap', 1)];
+        seen.push('went on');
+        return seen.push(await Promise.race(calls));
       });
-      assert.is(await queue.result(await queue.send('a')), 'done');
+      const id = await queue.send('a');
       await until('the worker has warned', () => queue.warnings.length > 0);
-      assert.equal(queue.warnings, ['INVALID_STEP']);
+      await quiesce(queue);
+      assert.equal([seen, queue.warnings], [['went on'], ['INVALID_STEP']]);
+      assert.equal(await fieldsOf(queue, id, 'state', 'attempts', 'progress'), ['suspended', 0, undefined]);
+      await queue.signal(id, 'go', true);
+      assert.is(await queue.result(id), 'by the signal');
     },
 
-    async 'the loser of a race does not suspend its job'({ open }) {
-      const queue = await open();
-      let mails = 0;
-      queue.process(async (job) => {
-        const answer = await Promise.race([
-          job.waitFor('no'),
-          job.waitFor('yes'),
-          job.sleep('timeout', HOUR),
-        ]);
-        await sleep(20).then(() => mails++);
-        return answer;
-      });
-      const id = await queue.send('a');
-      await queue.signal(id, 'yes', 1);
-      assert.equal([await queue.result(id), mails, queue.warnings], [1, 1, []]);
-    },
-
-    async 'waits that share a callback each suspend their job'({ open }) {
-      const queue = await open();
-      queue.process(async (job) => {
-        for (const name of ['a', 'b']) await Promise.resolve(job.sleep(name, 1)).then(ignore);
-      });
-      await queue.result(await queue.send('a'));
-    },
-
-    async 'a signal stops a loop of steps and sleeps, whenever it comes'({ open }) {
+    async 'Promise.race leaves its losers open, so a signal can stop a loop of steps and sleeps'({ open }) {
       const queue = await open();
       const id = await queue.send('a');
-      await queue.signal(id, 'stop');
       queue.process(async (job) => {
         const stop = job.waitFor('stop').then(() => true);
         for (let round = 0; ; round++) {
           await job.step(`poll ${round}`, ignore);
-          if (await Promise.race([stop, job.sleep(`pause ${round}`, HOUR)])) return round;
+          if (await Promise.race([stop, job.sleep(`pause ${round}`, HOUR)])) return;
         }
       });
-      assert.is(await queue.result(id), 0);
-    },
-
-    async 'signals that came in time beat a shared deadline'({ open }) {
-      const queue = await open();
-      queue.process(async (job) => {
-        const deadline = job.sleep('deadline', HOUR);
-        return [
-          await Promise.race([job.waitFor('ann'), deadline]),
-          await Promise.race([job.waitFor('bob'), deadline]),
-        ];
-      });
-      const id = await queue.send('a');
-      await untilState(queue, id, 'suspended');
-      await queue.pause();
+      await untilWaitsFor(queue, id, 'pause 0');
       await queue.promote(id);
-      // As if both had come before the deadline, and no worker had been there.
-      for (const name of ['ann', 'bob'])
-        await queue.backend.signal(id, `signal ${name}`, `{"time":1,"content":"${name}"}`);
-      await queue.resume();
-      assert.equal(await queue.result(id), ['ann', 'bob']);
-    },
-
-    async 'a suspension stores no failure, so the step runs again'({ open }) {
-      const queue = await open(NO_BACKOFF);
-      let calls = 0;
-      queue.process(async (job) => {
-        const flaky = job.step('flaky', () =>
-          calls++ === 0 ? Promise.reject(new Error('once more')) : 'done',
-        );
-        await Promise.allSettled([flaky, job.sleep('a moment', 1)]);
-        return flaky;
-      });
-      assert.is(await queue.result(await queue.send('a')), 'done');
+      await untilWaitsFor(queue, id, 'pause 1');
+      await queue.signal(id, 'stop');
+      await queue.result(id);
     },
 
     async 'a cancellation frees the slot of a handler whose wait never settles'({ open }) {
@@ -641,28 +746,6 @@ export const steps: Features = {
         return Promise.all([1, 2].map((n) => job.call(`${batch.push(n)}`, children, batch)));
       });
       assert.equal(await parents.result(await parents.send('p')), [[1], [1, 2]]);
-    },
-
-    async "a child's failure does not overtake an earlier signal in a race"({ open }) {
-      const [parents, children] = [await open(), await open({ attempts: 1 })];
-      const winners: unknown[] = [];
-      parents.process(async (job) => {
-        winners.push(
-          await Promise.race([job.waitFor('go'), job.call('child', children, 'c').catch(() => 'child')]),
-        );
-        await job.sleep('a moment', 1);
-      });
-      const id = await parents.send('p');
-      const child = await childOf(parents, id, 'child');
-      await parents.pause();
-      await parents.signal(id, 'go', 'signal');
-      await sleep(2);
-      children.on('failed', ignore).process(() => Promise.reject(new Error('no')));
-      await untilState(children, child, 'failed');
-      await quiesce(parents);
-      await parents.resume();
-      await parents.result(id);
-      assert.equal(new Set(winners), new Set(['signal']));
     },
 
     async 'a parent does not hold the only slot that its children need'({ open }) {
@@ -736,6 +819,7 @@ export const steps: Features = {
       const id = await parents.send('p');
       await assertRejected(parents.result(id), 'JOB_FAILED');
       assert.equal(await fieldsOf(parents, id, 'errors'), [['JOB_FAILED']]);
+      assert.equal(await stepsOf(parents, id), ['child failed']);
       assert.is(await children.retry({}), 1);
       await until('the parent has the result', async () => {
         await parents.retry(id);
@@ -762,15 +846,76 @@ export const steps: Features = {
       await until('no child is left', async () => (await unfinished()).length === 0);
     },
 
-    async 'a child that has lost a race is cancelled when its parent completes'({ open }) {
+    async 'a child that has lost a race is cancelled at once, and one that is left behind when its parent returns'({
+      open,
+    }) {
       const [parents, children] = [await open(), await open()];
-      parents.process((job) => Promise.race([job.call('child', children, 'c'), job.waitFor('stop')]));
+      parents.process(async (job) => {
+        void job.call('left behind', children, 'left behind');
+        await job.race('race', { child: job.call('loser', children, 'loser'), stop: job.waitFor('stop') });
+        await job.waitFor('end');
+      });
       const id = await parents.send('p');
-      await untilState(children, await childOf(parents, id, 'child'), 'waiting');
-      await parents.signal(id, 'stop', 'stopped');
-      assert.is(await parents.result(id), 'stopped');
-      await until('the child is cancelled', async () => (await children.stats()).waiting === 0);
+      const untilWaiting = (...values: string[]) =>
+        until(`${values} are waiting`, async () => {
+          const waiting = await children.list({ state: 'waiting' });
+          return `${waiting.map(({ value }) => value).sort()}` === `${values}`;
+        });
+      await untilWaiting('left behind', 'loser');
+      await parents.signal(id, 'stop');
+      await untilWaiting('left behind');
+      await parents.signal(id, 'end');
+      await untilWaiting();
+      assert.equal((await stepsOf(parents, id)).slice(0, 2), ['left behind abandoned', 'loser abandoned']);
     },
+
+    async 'a race rejects if its winner is a child that has failed'({ open }) {
+      const [parents, children] = [await open(), await open({ attempts: 1 })];
+      children.on('failed', ignore).process(() => Promise.reject(new Error('no')));
+      parents.process((job) =>
+        job.race('race', { go: job.waitFor('go'), child: job.call('child', children, 'c') }),
+      );
+      const { cause } = await assertRejected(parents.result(await parents.send('p')), 'JOB_FAILED');
+      assert.equal([(cause as JobError).step, (cause as JobError).attempt], ['child', 1]);
+    },
+
+    async 'a call shows as failed once its child has, even before its parent has run again'({ open }) {
+      const [parents, children] = [await open(), await open({ attempts: 1 })];
+      parents.process(async (job) => job.call('child', children, 'c'));
+      const id = await parents.send('p');
+      await untilWaitsFor(parents, id, 'child');
+      await parents.pause();
+      children.on('failed', ignore).process(() => Promise.reject(new Error('no paper')));
+      await until('the call has failed', async () => `${await stepsOf(parents, id)}` === 'child failed');
+      assert.is((await parents.get(id))?.steps[0].error?.cause?.message, 'no paper');
+    },
+
+    "children's results count towards the limit of bytes, and no more than that is stored": tagged(
+      'alone',
+      async ({ open }) => {
+        const [parents, children] = [await open(), await open({ keep: { completed: { count: 0 } } })];
+        const result = 'x'.repeat(MAX_JOB_RESULT_BYTES - 100);
+        const fitting = Math.floor(MAX_JOB_STEP_BYTES / MAX_JOB_RESULT_BYTES);
+        parents
+          .on('failed', ignore)
+          .process((job) =>
+            Promise.all(Array.from({ length: fitting + 3 }, (_, n) => job.call(`${n}`, children, 'c'))).then(
+              ignore,
+            ),
+          );
+        const id = await parents.send('p');
+        await untilState(parents, id, 'suspended');
+        await parents.pause();
+        await until('all are sent', async () => (await children.stats()).waiting === fitting + 3);
+        children.process(() => result, { concurrency: 8 });
+        await children.idle();
+        await parents.resume();
+        const { cause } = await assertRejected(parents.result(id), 'JOB_FAILED');
+        assert.is((cause as JobError).code, 'INVALID_STEP');
+        const stored = (await parents.get(id))?.steps.filter((step) => step.result !== undefined).length ?? 0;
+        assert.ok(stored <= fitting, `${stored}`);
+      },
+    ),
 
     async "the child's queue checks its value"(trial) {
       const validate = () => ({ issues: [{ message: 'It is wrong.' }] });

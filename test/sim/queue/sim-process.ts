@@ -206,7 +206,6 @@ export class SimProcess {
       clock: this.#clock,
       queue: TOPIC,
       backend: {
-        signal: (...signal) => backend.signal(...signal),
         consume: ({ run, ...options }) =>
           backend.consume({
             ...options,

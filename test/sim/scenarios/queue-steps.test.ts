@@ -1,10 +1,25 @@
 // Workflows while topics are deleted, workers close, and brokers or clocks fail.
+import { runInNewContext } from 'node:vm';
+import { trace } from '@opentelemetry/api';
+import pLimit from 'p-limit';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { wallTime } from '../../../src/engine/common/wall-time.ts';
-import type { Job, JobError, Queue } from '../../../src/index.ts';
-import { countsOf, fieldsOf, HeldJobs, HOUR, named, quiesce, untilState } from '../../queue/api-fixtures.ts';
+import type { Job, JobError, Queue, StepContext } from '../../../src/index.ts';
+import {
+  countsOf,
+  fieldsOf,
+  HeldJobs,
+  HOUR,
+  ignore,
+  NO_BACKOFF,
+  named,
+  quiesce,
+  SILENT,
+  untilState,
+} from '../../queue/api-fixtures.ts';
 import { epochMs } from '../../queue/time.ts';
+import { register, unregister } from '../../queue/tracing-fixtures.ts';
 import { until } from './fixtures.ts';
 import { connectThread, withQueues } from './queue-fixtures.ts';
 
@@ -192,6 +207,120 @@ test('a sleep is not skipped if the wall clock was set back since the run began'
     const id = await queue.send('a');
     await quiesce(queue);
     assert.is((await queue.get(id))?.state, 'suspended');
+  }));
+
+test('stalls count since the last stored step', () =>
+  withQueues({}, async ({ cluster, simulation, open }) => {
+    const queue = open({}, 'q');
+    const id = await queue.send('a');
+    const clients = await Promise.all(Array.from({ length: 7 }, () => connectThread(simulation, cluster)));
+    for (const [deaths, client] of clients.entries()) {
+      await new Promise((resolve) =>
+        client.queue('q', { leaseMs: 1_000 }).process(async (job) => {
+          await job.step(`${Math.min(deaths, 5)}`, ignore);
+          await new Promise(() => resolve(undefined));
+        }),
+      );
+      client.strand.stall(20_000);
+      await untilState(queue, id, 'waiting');
+      assert.equal(await fieldsOf(queue, id, 'stalls'), [deaths < 6 ? 1 : 2]);
+    }
+    await Promise.all(clients.map((client) => client.close({ timeoutMs: 0 })));
+  }));
+
+test("a long-lived child does not slow its parent's other calls", () =>
+  withQueues({}, async ({ open }) => {
+    const children = open();
+    children.process(ignore);
+    const durationMs = async (hasLongLivedChild: boolean): Promise<number> => {
+      const [parents, startedMs] = [open(), epochMs()];
+      parents.process(async (job) => {
+        if (hasLongLivedChild) void job.call('long-lived', children, 'c', { delayMs: HOUR });
+        for (let n = 0; n < 40; n++) await job.call(`${n}`, children, 'c');
+      });
+      await parents.result(await parents.send('p'));
+      return epochMs() - startedMs;
+    };
+    const [without, beside] = [await durationMs(false), await durationMs(true)];
+    assert.ok(beside <= 1.2 * without, `${beside} ms against ${without} ms`);
+  }));
+
+test('a step with many attempts leaves two entries, and each attempt a line in the log', () =>
+  withQueues({}, async ({ open }) => {
+    const lines: unknown[] = [];
+    const logger = { ...SILENT, warn: ({ event }: { event?: string }) => void lines.push(event) };
+    const queue = open({ ...NO_BACKOFF, attempts: 30, logger });
+    queue.process((job) =>
+      job.step('flaky', ({ attempt }) => attempt === 30 || Promise.reject(new Error('no'))),
+    );
+    const id = await queue.send('a');
+    await queue.result(id);
+    assert.equal(
+      [(await queue.backend.get(id, true))?.entries.size, lines],
+      [2, Array(29).fill('stepRetrying')],
+    );
+  }));
+
+test('records with one id and one timestamp become jobs with different keys', () =>
+  withQueues({}, async ({ cluster, open }) => {
+    const queue = open();
+    queue.process((job) => job.step('key', ({ idempotencyKey }) => idempotencyKey));
+    await queue.ready();
+    await using producer = cluster.producer();
+    const keys: unknown[] = [];
+    queue.on('completed', ({ result }) => keys.push(result));
+    for (const count of [1, 2]) {
+      const headers = { 'tidemark-options': '{"id":"x"}' };
+      await producer.send(queue.name, { value: '1', timestamp: 1, headers });
+      await until('the job has completed', () => keys.length === count);
+    }
+    assert.is.not(keys[0], keys[1]);
+  }));
+
+test('a workflow behaves the same when its promises pass through libraries or another realm', () =>
+  withQueues({}, async ({ open }) => {
+    type Wrap = <T>(call: () => Promise<T>) => Promise<T>;
+    const tracer = trace.getTracer('test');
+    const wrappers: Record<string, () => Wrap> = {
+      plain: () => (call) => call(),
+      OpenTelemetry: () => (call) =>
+        tracer.startActiveSpan('span', (span) => call().finally(() => span.end())),
+      'p-limit': () => pLimit(2),
+      // Jest runs tests in a context of node:vm.
+      realm: () => runInNewContext('async (call) => await Promise.all([call()]).then(([result]) => result)'),
+    };
+    const children = open();
+    children.process(({ value }) => value);
+    register();
+    try {
+      for (const [name, newWrap] of Object.entries(wrappers)) {
+        const [queue, calls] = [open(NO_BACKOFF), [] as string[]];
+        queue.process(async (job) => {
+          const wrap = newWrap();
+          const step = (name: string, failures: number) => {
+            const run = ({ attempt }: StepContext) =>
+              calls.push(name) && attempt <= failures ? Promise.reject(new Error('failed')) : name;
+            return wrap(() => job.step(name, run, { attempts: 2 })).catch(({ message }) => message);
+          };
+          const branches = await Promise.all([
+            step('flaky', 1),
+            wrap(() => job.sleep('nap', 10)),
+            step('fails', 2),
+            wrap(() => job.call('child', children, 'c')),
+            step('fine', 0),
+          ]);
+          const race = wrap(() => job.race('race', { go: job.waitFor('go'), late: job.sleep('late', 10) }));
+          return [...branches, (await race).winner];
+        });
+        assert.equal(
+          [await queue.result(await queue.send('a')), calls.sort(), queue.warnings],
+          [['flaky', null, 'failed', 'c', 'fine', 'late'], ['fails', 'fails', 'fine', 'flaky', 'flaky'], []],
+          name,
+        );
+      }
+    } finally {
+      unregister();
+    }
   }));
 
 test.run();

@@ -66,7 +66,9 @@ test('a step is a span in the run that executes it, the span of a wait starts wi
     children.process(() => undefined);
     queue.process(async (job) => {
       await job.step('charge', () => sleep(1).then(() => inSpan('bank', () => undefined)));
-      await job.step('ship', () => Promise.reject(new RangeError('no'))).catch(() => undefined);
+      await job
+        .step('ship', () => Promise.reject(new RangeError('no')), { attempts: 1 })
+        .catch(() => undefined);
       await job.waitFor('go');
       await job.call('label', children, 'child');
     });

@@ -58,7 +58,7 @@ import {
   toTemplate,
 } from './jobs.ts';
 import { discardJobs, restoreJobs } from './restore.ts';
-import { addSignal, announce, endTimer, readEntries } from './steps.ts';
+import { addSignal, announce, endTimer, forgetFailure, readEntries } from './steps.ts';
 import { isPostgres, isRefusal, loadBullMQ, Store } from './store.ts';
 import { BullMQSubscription, cancelActive, removeInactive } from './subscription.ts';
 
@@ -209,6 +209,7 @@ class BullMQBackend implements QueueBackend {
     this.#options = options;
     const { settings, onSettingsChanged } = options;
     this.#opened = store.connected.then(async () => {
+      await store.call(() => store.checkStepsFormat());
       const changes = settings === undefined ? [] : await store.call(() => this.#configure(settings));
       if (changes.length > 0) onSettingsChanged(changes);
     });
@@ -430,6 +431,7 @@ class BullMQBackend implements QueueBackend {
       const { state, cursor } = stored;
       try {
         if (action === 'promote' && state === 'suspended') return await endTimer(this.#store, job);
+        if (action === 'retry' && state === 'failed') await forgetFailure(this.#store, job);
         if (action === 'retry') await job.retry(state as Bull.FinishedStatus, { resetAttemptsMade: true });
         else if (action === 'promote') await job.promote();
         else if (action === 'reschedule') {

@@ -6,9 +6,11 @@ import { newShortId, randomFraction } from '../../../engine/platform/random.ts';
 import { withTimeout } from '../../../engine/platform/timers.ts';
 import type { ChildJob, Consumer, ConsumerOptions, Lease, LeaseListener } from '../../client/backend.ts';
 import { openCalls, type StepEntries } from '../../client/step-entries.ts';
+import type { JobReference } from '../../client/types.ts';
 import { backoffMs, type JobOptions } from '../../core/job-options.ts';
 import { type Outcome, queueError } from '../../core/outcomes.ts';
 import type { QueueSettings } from '../../core/settings.ts';
+import { resumeDelayMs } from '../../core/steps.ts';
 import {
   bodyOf,
   expiresAt,
@@ -21,7 +23,17 @@ import {
   NOT_RUN,
   optionsOf,
 } from './jobs.ts';
-import { addStep, announce, help, prepareChild, readEntries, suspend, watch } from './steps.ts';
+import {
+  addStep,
+  announce,
+  cancelChild,
+  help,
+  isLocked,
+  prepareChild,
+  readEntries,
+  suspend,
+  watch,
+} from './steps.ts';
 import { HELPER_QUEUE, isRefusal, STEPS_FIELD, type Store } from './store.ts';
 import { cancelActive, RETRYING } from './subscription.ts';
 
@@ -32,8 +44,6 @@ const SMALL_RETENTION = 100;
 const CLOSE_TIMEOUT_MS = 5_000;
 const HELPER_CONCURRENCY = 8;
 const SWEEP_INTERVAL_MS = 60_000;
-/** Each run reads all entries. So a job that waits for several children resumes only after this time for each. */
-const RESUME_MS_PER_ENTRY = 0.25;
 
 type Keep = QueueSettings['keep'];
 
@@ -223,6 +233,7 @@ class BullMQLease implements Lease {
   readonly sentAt: number;
   readonly trace: string | undefined;
   readonly value: Buffer | null;
+  readonly nonce: string | undefined;
   listener: LeaseListener | undefined;
   isSettled = false;
   isLost = false;
@@ -231,7 +242,6 @@ class BullMQLease implements Lease {
   /** Resolves when what was reported so far is stored. PostgreSQL's pool would not keep the order. */
   writes: Promise<unknown> | undefined;
   #progress: string | undefined;
-  #entryCount = 0;
   #openCalls = 0;
   #isWatched = false;
   readonly #consumer: BullMQConsumer;
@@ -250,7 +260,7 @@ class BullMQLease implements Lease {
     this.options = optionsOf(job);
     this.attempt = job.attemptsMade + 1;
     this.waitedMs = job.attemptsStarted > 1 ? 0 : Math.max(0, epochMs() - firstDueAt(job));
-    ({ sentAt: this.sentAt, trace: this.trace, value: this.value } = bodyOf(job));
+    ({ sentAt: this.sentAt, trace: this.trace, value: this.value, nonce: this.nonce } = bodyOf(job));
     consumer.held.add(this);
   }
 
@@ -304,8 +314,12 @@ class BullMQLease implements Lease {
   async readSteps(): Promise<StepEntries> {
     const { store } = this.#consumer;
     this.#consumer.startHelper();
-    const entries = await this.#whileHeld(() => store.useSteps().then(() => readEntries(store, this.jobId)));
-    this.#entryCount = entries.size;
+    const entries = await this.#whileHeld(async () => {
+      await store.useSteps();
+      const read = await readEntries(store, this.jobId);
+      // A lock that is lost never returns, so it was held during the read.
+      return (await isLocked(store, this.#job, this.token)) && read;
+    });
     this.#openCalls = openCalls(entries);
     return entries;
   }
@@ -313,12 +327,16 @@ class BullMQLease implements Lease {
   async writeStep(name: string, content: string, child?: ChildJob): Promise<void> {
     const { store } = this.#consumer;
     const prepared = child && prepareChild(store, this.#job, child);
-    this.#entryCount++;
     if (child) this.#openCalls++;
     await this.#whileHeld(
       async () =>
         (!child || (await this.#watch())) && addStep(store, this.#job, this.token, name, content, prepared),
     );
+  }
+
+  async cancelChild(child: JobReference): Promise<void> {
+    this.#openCalls--;
+    await this.#whileHeld(() => cancelChild(this.#consumer.store, child).then(() => true));
   }
 
   /** If the call fails or resolves to false, the job is given up as in a stall, so an outage costs no attempt. */
@@ -342,7 +360,7 @@ class BullMQLease implements Lease {
   async #suspend(outcome: Extract<Outcome, { type: 'suspended' }>): Promise<void> {
     // A job has only one parent in BullMQ. Without a watcher, its timer stays until it is due.
     if (outcome.timer !== undefined && !isInPlainFlow(this.#job)) await this.#watch();
-    const resumeMs = this.#openCalls > 1 ? Math.floor(this.#entryCount * RESUME_MS_PER_ENTRY) : 0;
+    const resumeMs = resumeDelayMs(Math.max(0, this.#openCalls - 1));
     if (!(await suspend(this.#consumer.store, this.#job, this.token, outcome, resumeMs))) await this.lose();
   }
 

@@ -51,6 +51,7 @@ interface Extras {
   /** How the job's data holds a value that is not JSON. */
   readonly encoding?: 'utf8' | 'base64' | 'null';
   readonly expiresAt?: number;
+  readonly nonce?: string;
   readonly parent?: JobRef;
 }
 
@@ -140,6 +141,7 @@ export function toBullJob(store: Store, job: EncodedJob, isJson: boolean): JobDa
   if (delayMs > 0) template.opts.delay = Math.max(1, dueAt + 1 - body.sentAt);
   if (options.expiresInMs > 0)
     Object.assign(template.opts.tidemark as Extras, { expiresAt: dueAt + options.expiresInMs });
+  if (body.nonce !== undefined) Object.assign(template.opts.tidemark as Extras, { nonce: body.nonce });
   // This keeps the id taken if the finished job is not kept.
   if (hasOwnId && options.uniqueForMs > 0)
     template.opts.deduplication = { id: toBullId(id), ttl: delayMs + options.uniqueForMs };
@@ -159,6 +161,7 @@ export function bodyOf({ data, opts, timestamp = 0 }: JobData & { readonly times
     sentAt: timestamp,
     trace: metadata === undefined ? undefined : encodeTrace(parseObject(metadata) ?? {}),
     value: encoding === 'null' ? null : Buffer.from(text, encoding),
+    nonce: opts.tidemark?.nonce,
   };
 }
 
@@ -279,7 +282,7 @@ export async function toStoredJob(store: Store, job: Bull.Job, type: string): Pr
   const state = due !== undefined && due > epochMs() ? 'delayed' : STATES[type];
   if (state === undefined) return undefined;
   const options = optionsOf(job);
-  const { value, trace } = bodyOf(job);
+  const { value, trace, nonce } = bodyOf(job);
   const isTick = job.repeatJobKey !== undefined && state === 'delayed' && job.attemptsStarted === 0;
   // Only plain BullMQ adds parents, and no field tells them from other jobs.
   const children = 'tidemark' in job.opts ? {} : await job.getDependenciesCount();
@@ -310,6 +313,7 @@ export async function toStoredJob(store: Store, job: Bull.Job, type: string): Pr
     cursor: `${type} ${id}`,
     options,
     trace,
+    nonce,
     tiedTo: isInFlow ? 'flow' : isTick ? 'schedule' : isIncomplete(job) ? 'move' : undefined,
   };
 }

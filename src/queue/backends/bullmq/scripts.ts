@@ -2,16 +2,23 @@
 // depend on how BullMQ 6 stores jobs. Each applies to the job `queue`, `jobId` that was `sent` at that time and, if
 // there is a `token`, is locked with it. Otherwise it changes nothing, and has no result.
 //
-//   step      appends a `row` to the job's log. With a `child`, also adds that job and its watcher, once.
-//   event     appends a `row` unless the job has one of this `name`, and resumes the job if it is suspended.
+//   check     only has a result.
+//   step      appends a `row` to the job's log, and resets its stalls. With a `child`, also adds that job and its
+//             watcher, once. With `finished`, it applies only to a job that has finished at that time.
+//   event     appends a `row` unless the job has one of this `name`, and resumes the job if it is suspended. It is
+//             refused beyond `maxEvents` or `maxBytes`.
 //   suspend   suspends the job, replaces its timer, and resumes it at once if it has more than `events`.
 //   watch     makes the job, unless it has completed, the pending dependency of its watcher.
 //   seal      makes the job refuse signals `until` a time, if it has no more than `events`.
 
-export type ScriptName = 'step' | 'event' | 'suspend' | 'watch' | 'seal';
+import { Entry } from '../../core/job.ts';
+
+export type ScriptName = 'check' | 'step' | 'event' | 'suspend' | 'watch' | 'seal';
 
 /** The first outcome of a child counts, unless the child has been retried with success. */
 const SUCCESS = '{"state":"completed"';
+/** Of timers, the last counts. */
+const TIMER = JSON.stringify(Entry.TIMER);
 
 export const LUA = `
 local a, call, key = cjson.decode(ARGV[1]), redis.call, KEYS[1]
@@ -42,7 +49,9 @@ local function watch(jobKey, id, data)
 end
 
 if a.script == 'step' then
+  if a.finished and tonumber(call('HGET', key, 'finishedOn')) ~= a.finished then return end
   call('RPUSH', key .. ':logs', a.row)
+  call('HDEL', key, 'stc')
   if a.child and call('HSETNX', key, 'tidemark call ' .. a.childId, 1) == 1 then
     local to = a.prefix .. a.childQueue .. ':'
     add(to .. a.childId, a.childName, a.childData, a.childOpts, a.childSent, a.childDelay, a.childPriority)
@@ -52,11 +61,13 @@ if a.script == 'step' then
   end
 elseif a.script == 'event' then
   local field, isSuccess = 'tidemark ' .. a.name, string.sub(a.row, #a.name + 2, #a.name + ${SUCCESS.length + 1}) == '${SUCCESS}'
-  local known, finished, sealed = unpack(call('HMGET', key, field, 'finishedOn', 'tidemark sealed'))
-  if known == '1' or (known and not isSuccess) then return 'known' end
+  local known, finished, sealed, bytes = unpack(call('HMGET', key, field, 'finishedOn', 'tidemark sealed', 'tidemark bytes'))
+  bytes = (tonumber(bytes) or 0) + #a.row
+  if known == '1' or (known and not isSuccess and a.name ~= '${TIMER}') then return 'known' end
   if a.maxEvents and (tonumber(sealed) or 0) > a.now then return end
   if a.maxEvents and (finished or events >= a.maxEvents) then return 'refused' end
-  call('HSET', key, field, isSuccess and 1 or 0, 'tidemark events', known and events or events + 1)
+  if a.maxBytes and bytes > a.maxBytes then return 'refused' end
+  call('HSET', key, field, isSuccess and 1 or 0, 'tidemark events', known and events or events + 1, 'tidemark bytes', bytes)
   call('RPUSH', key .. ':logs', a.row)
   if call('SCARD', key .. ':dependencies') == 0 and call('ZREM', queue .. 'waiting-children', a.jobId) == 1 then
     enqueue(queue, a.jobId, a.now)
@@ -86,11 +97,13 @@ return 'done'`;
 
 const JOB = `job.queue = $queue AND job.id = $jobId AND added_at_ms = $sent AND ($token::text IS NULL OR lock_token = $token)`;
 /**
- * A statement that has waited for the job's row sees its new version, but no new rows of its log. So an option counts
- * the events. Its name has the job's id, because the next job of a scheduler may inherit the options.
+ * A statement that has waited for the job's row sees its new version, but no new rows of its log. So options count
+ * the events and their bytes. Their names have the job's id, because the next job of a scheduler may inherit the options.
  */
 const COUNTER = `('tidemarkEvents ' || job.id)`;
 const EVENTS = `COALESCE((opts->>${COUNTER})::int, 0)`;
+const BYTE_COUNTER = `('tidemarkBytes ' || job.id)`;
+const BYTES = `COALESCE((opts->>${BYTE_COUNTER})::bigint, 0) + octet_length($row::text)`;
 /** The index of an entry is the hash of its name, so the log's primary key keeps names unique. */
 const INDEX = `('x' || encode(sha256(convert_to($name, 'UTF8')), 'hex'))::bit(63)::bigint`;
 const APPEND = `INSERT INTO job_log SELECT $queue, $jobId, ${INDEX}, $row FROM target`;
@@ -100,16 +113,20 @@ const ADD = `INSERT INTO job (queue, seq, opts, added_at_ms, id, name, data, sta
 const RESUME = 'move_parent_to_wait($queue, $jobId, $now)';
 
 export const SQL: Record<ScriptName | 'sweep', string> = {
-  step: `WITH target AS (SELECT FROM job WHERE ${JOB} FOR UPDATE),
+  check: `SELECT 'done' AS result FROM job WHERE ${JOB}`,
+  step: `WITH target AS (SELECT stalled_count FROM job WHERE ${JOB}
+      AND ($finished::bigint IS NULL OR finished_at_ms = $finished) FOR UPDATE),
+    reset AS (UPDATE job SET stalled_count = 0 FROM target WHERE ${JOB} AND target.stalled_count > 0),
     added AS (${APPEND} ${REPLACE} RETURNING idx, xmax = 0 AND $child::text IS NOT NULL AS sends),
     listed AS (INSERT INTO job_log SELECT $helper, $watcher, idx, $child FROM added WHERE sends)
     SELECT 'done' AS result, CASE WHEN sends THEN (SELECT count(*) FROM add_flow($flow)) END FROM added`,
-  event: `WITH target AS (SELECT state NOT IN ('completed', 'failed') AND ${EVENTS} < $maxEvents::int AS takes FROM job
+  event: `WITH target AS (SELECT ($maxEvents::int IS NULL OR state NOT IN ('completed', 'failed') AND ${EVENTS} < $maxEvents::int)
+      AND ($maxBytes::bigint IS NULL OR ${BYTES} <= $maxBytes::bigint) AS takes FROM job
       WHERE ${JOB} AND ($maxEvents::int IS NULL OR COALESCE((opts->>'tidemarkSealed')::bigint, 0) <= $now) FOR UPDATE),
-    added AS (${APPEND} WHERE takes OR $maxEvents::int IS NULL ${REPLACE}
-      WHERE starts_with(EXCLUDED.row, $name || ' ${SUCCESS}') AND NOT starts_with(job_log.row, $name || ' ${SUCCESS}')
+    added AS (${APPEND} WHERE takes ${REPLACE} WHERE $name = '${TIMER}'
+      OR starts_with(EXCLUDED.row, $name || ' ${SUCCESS}') AND NOT starts_with(job_log.row, $name || ' ${SUCCESS}')
       RETURNING (xmax = 0)::int AS increase),
-    counted AS (UPDATE job SET opts = opts || jsonb_build_object(${COUNTER}, ${EVENTS} + increase)
+    counted AS (UPDATE job SET opts = opts || jsonb_build_object(${COUNTER}, ${EVENTS} + increase, ${BYTE_COUNTER}, ${BYTES})
       FROM added WHERE ${JOB} RETURNING pending_deps)
     SELECT (SELECT ${RESUME} FROM counted WHERE pending_deps = 0), CASE WHEN EXISTS (SELECT FROM counted) THEN 'done'
       WHEN takes OR EXISTS (SELECT FROM job_log WHERE queue = $queue AND job_id = $jobId AND idx = ${INDEX}) THEN 'known'

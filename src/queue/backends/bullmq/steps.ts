@@ -7,13 +7,15 @@
 
 import type * as Bull from 'bullmq';
 import { TidemarkError } from '../../../engine/common/errors.ts';
-import { MAX_JOB_SIGNALS, MAX_JOB_STEPS } from '../../../engine/common/limits.ts';
+import { MAX_JOB_SIGNALS, MAX_JOB_STEP_BYTES, MAX_JOB_STEPS } from '../../../engine/common/limits.ts';
 import { epochMs } from '../../../engine/platform/clock.ts';
 import { type ChildJob, foreignChild } from '../../client/backend.ts';
-import type { StepEntries, StoredEvent } from '../../client/step-entries.ts';
+import type { StepEntries } from '../../client/step-entries.ts';
+import type { JobReference } from '../../client/types.ts';
 import { jobNotFound } from '../../core/actions.ts';
 import { Entry, isEntry } from '../../core/job.ts';
 import type { Outcome } from '../../core/outcomes.ts';
+import { type StoredEvent, withoutFailure } from '../../core/steps.ts';
 import {
   errorsOf,
   fromBullId,
@@ -22,6 +24,7 @@ import {
   parentOf,
   parseObject,
   requireStorable,
+  toBullId,
   toBullJob,
 } from './jobs.ts';
 import type { ScriptName } from './scripts.ts';
@@ -31,7 +34,7 @@ import { cancelActive, cancellationOf, removeInactive } from './subscription.ts'
 const HELPER_OPTS = { attempts: 2 ** 31 - 1, backoff: { type: 'fixed', delay: 1_000 }, stackTraceLimit: 1 };
 const ALL_LINES = 2 ** 31 - 1;
 
-type Helped = JobRef & { readonly parent?: JobRef; readonly event?: string };
+type Helped = JobRef & { readonly parent?: JobRef; readonly timer?: string };
 
 export const refOf = ({ queueName, id, timestamp }: Bull.Job): JobRef => ({
   queue: queueName,
@@ -83,14 +86,26 @@ export async function addStep(
   return (await run(store, 'step', refOf(job), { token, ...lineOf(name, content), ...child })) === 'done';
 }
 
+export async function isLocked(store: Store, job: Bull.Job, token: string): Promise<boolean> {
+  return (await run(store, 'check', refOf(job), { token })) === 'done';
+}
+
+/** Call this before a retry. It changes nothing if the job has been retried since it was read. */
+export async function forgetFailure(store: Store, job: Bull.Job): Promise<void> {
+  const step = errorsOf(job).at(-1)?.step;
+  const content = step && withoutFailure((await readEntries(store, job.id as string)).get(Entry.STEP + step));
+  if (content)
+    await run(store, 'step', refOf(job), { finished: job.finishedOn, ...lineOf(Entry.STEP + step, content) });
+}
+
 export async function addEvent(store: Store, job: JobRef, name: string, content: string): Promise<boolean> {
   return (await run(store, 'event', job, lineOf(name, content))) === 'done';
 }
 
 /** Resolves to 'refused' if the job is finished, or has too many events. */
 export async function addSignal(store: Store, job: Bull.Job, name: string, content: string): Promise<string> {
-  const maxEvents = MAX_JOB_SIGNALS + MAX_JOB_STEPS;
-  const result = await run(store, 'event', refOf(job), { ...lineOf(name, content), maxEvents });
+  const limits = { maxEvents: MAX_JOB_SIGNALS + MAX_JOB_STEPS, maxBytes: MAX_JOB_STEP_BYTES };
+  const result = await run(store, 'event', refOf(job), { ...lineOf(name, content), ...limits });
   if (result === undefined) throw jobNotFound(fromBullId(job.id as string));
   return result;
 }
@@ -154,7 +169,7 @@ export async function suspend(
   resumeMs: number,
 ): Promise<boolean> {
   const ref = refOf(job);
-  const timer = next && JSON.stringify({ ...ref, event: JSON.stringify(Entry.TIMER + next.name) });
+  const timer = next && JSON.stringify({ ...ref, timer: next.name });
   // The clock is rounded to milliseconds, so one more keeps a timer from ending early.
   const args = {
     token,
@@ -173,8 +188,15 @@ export async function endTimer(store: Store, job: Bull.Job): Promise<boolean> {
   return timer !== undefined && onTimer(store, timer.data);
 }
 
-function onTimer(store: Store, { event = '', ...job }: Helped): Promise<boolean> {
-  return addEvent(store, job, JSON.parse(event), JSON.stringify({ time: epochMs() }));
+function onTimer(store: Store, { timer: content, ...job }: Helped): Promise<boolean> {
+  return addEvent(store, job, Entry.TIMER, JSON.stringify({ time: epochMs(), content }));
+}
+
+async function addOutcome(store: Store, parent: JobRef, child: JobRef, end: Omit<StoredEvent, 'time'>) {
+  const [name, time] = [Entry.CHILD + fromBullId(child.jobId), epochMs()];
+  const line = lineOf(name, JSON.stringify({ ...end, time }));
+  if ((await run(store, 'event', parent, { ...line, maxBytes: MAX_JOB_STEP_BYTES })) === 'refused')
+    await addEvent(store, parent, name, JSON.stringify({ state: 'dropped', time } satisfies StoredEvent));
 }
 
 /** Makes a job refuse signals while a move removes it. Resolves to false if it has got another event. */
@@ -213,12 +235,7 @@ export async function help(store: Store, helper: Bull.Job<Helped>): Promise<void
     if (parent !== undefined && (isOver || reason !== undefined)) {
       const announced = results.length > 0 ? undefined : (await queue.getJob(helper.id as string))?.progress;
       const end = outcomeOf(results, reason, parseObject(String(announced)), job ?? helper);
-      await addEvent(
-        store,
-        parent,
-        Entry.CHILD + fromBullId(ref.jobId),
-        JSON.stringify({ ...end, time: epochMs() }),
-      );
+      await addOutcome(store, parent, ref, end);
     }
     if (isOver) break;
     // A failed job may be retried or removed later. A job has no watcher if it has moved away and back.
@@ -253,6 +270,12 @@ function outcomeOf(
 async function find(store: Store, { queue, jobId, sent }: JobRef): Promise<Bull.Job | undefined> {
   const job = await store.queueOf(queue).getJob(jobId);
   return job?.timestamp === sent ? job : undefined;
+}
+
+/** The id of a child is generated, so no other job has it. */
+export async function cancelChild(store: Store, { queue, id }: JobReference): Promise<void> {
+  const job = await store.queueOf(queue).getJob(toBullId(id));
+  if (job !== undefined) await cancel(store, refOf(job));
 }
 
 async function cancel(store: Store, child: JobRef): Promise<void> {

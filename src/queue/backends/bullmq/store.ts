@@ -11,8 +11,10 @@ import { LUA, type ScriptName, SQL } from './scripts.ts';
 
 /** See steps.ts. No queue of Tidemark can have this name. */
 export const HELPER_QUEUE = 'tidemark~steps';
-/** This field of a queue's metadata tells its workers to serve the helper queue. */
+/** This field of a queue's metadata tells its workers to serve the helper queue. Its value is STEPS_FORMAT. */
 export const STEPS_FIELD = 'tidemark.steps';
+/** Raise this if stored steps can no longer be read. */
+const STEPS_FORMAT = '2';
 const RETRY_DELAY_MS = 250;
 /** During an outage each connection reports each attempt, so a warning is not repeated for this long. */
 const WARNING_INTERVAL_MS = 30_000;
@@ -130,8 +132,17 @@ export class Store {
     return new this.bull.Worker(name, processor, { ...options, ...this.#options }, this.#factory);
   }
 
+  async checkStepsFormat(): Promise<void> {
+    const meta = (await this.queue.getMeta()) as Record<string, unknown>;
+    if (`${meta[STEPS_FIELD] ?? STEPS_FORMAT}` === STEPS_FORMAT) return;
+    throw new TidemarkError(
+      'UNSUPPORTED',
+      `The queue '${this.queue.name}' has steps that another version of Tidemark has written, in a format that this one cannot read. Process its jobs with that version, then obliterate it with BullMQ, or choose another name.`,
+    );
+  }
+
   async useSteps(): Promise<void> {
-    if (!this.#usesSteps) await this.backend.setQueueMeta({ [STEPS_FIELD]: 1 });
+    if (!this.#usesSteps) await this.backend.setQueueMeta({ [STEPS_FIELD]: STEPS_FORMAT });
     this.#usesSteps = true;
   }
 

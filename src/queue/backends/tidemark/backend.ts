@@ -169,10 +169,16 @@ export class TidemarkBackend implements QueueBackend {
     return jobs.map((job, index) => decodeJob(job, data, entries[index]));
   }
 
-  readonly #entries = async (id: string): Promise<StepEntries> => {
+  readonly #entries = async (id: string, lease?: Queries['entries'][0]['lease']): Promise<StepEntries> => {
     const entries = new Map<string, string | undefined>();
     for (let after: string | undefined = ''; after !== undefined; ) {
-      const [page, data]: [Queries['entries'][1], Decoder] = await this.#query('entries', { id, after });
+      const [page, data]: [Queries['entries'][1], Decoder] = await this.#query('entries', {
+        id,
+        after,
+        lease,
+      });
+      if (page.loss === 'cancelled') throw new TidemarkError('JOB_CANCELLED', 'The job was cancelled.');
+      if (page.loss) throw new TidemarkError('JOB_STALLED', "The job is no longer this worker's.");
       for (const name of page.names) entries.set(name, data.text());
       after = page.last;
     }
@@ -492,7 +498,7 @@ function decodeJob(summary: JobSummary, data: Decoder, entries: StepEntries): St
     result: parseContent(parts.get(Part.RESULT) ?? null),
     errors,
     entries,
-    ...(parent && { parent }),
+    ...(parent && { parent: { queue: parent.queue, id: parent.id } }),
     times: {
       sent: body?.sentAt ?? time,
       ...(state === 'delayed' && { due: time }),
@@ -502,6 +508,7 @@ function decodeJob(summary: JobSummary, data: Decoder, entries: StepEntries): St
     cursor: String(sequence),
     options,
     trace: body?.trace,
+    nonce: body?.nonce,
     tiedTo: summary.hasSuccessor ? 'replacement' : undefined,
   };
 }

@@ -15,6 +15,7 @@ import {
   type LeaseListener,
 } from '../../client/backend.ts';
 import { NO_ENTRIES, type StepEntries } from '../../client/step-entries.ts';
+import type { JobReference } from '../../client/types.ts';
 import { Decoder, Encoder, encodeBody, writeNewJob } from '../../core/codec.ts';
 import { type JobOptions, parseJobOptions } from '../../core/job-options.ts';
 import type { LeaseLoss, NewChild } from '../../core/job-queue.ts';
@@ -48,19 +49,20 @@ interface PendingReport {
   report: Report<string>;
   /** Whether it was last sent while the handler was still running. */
   isRunning: boolean;
-  /** Only progress and steps have this. It is also called if they can no longer be stored. */
+  /** Outcomes do not have this. It is also called if they can no longer be stored. */
   onStored: ((isStored: boolean) => void) | undefined;
 }
 
 export interface ConsumerHost {
   /** Resolves when the worker may join a leader. */
   ready(isFirst: boolean): Promise<void>;
-  readEntries(id: string): Promise<StepEntries>;
+  readEntries(id: string, lease: { worker: string; number: number }): Promise<StepEntries>;
   onStopped(): void;
 }
 
 interface LeaseHost extends Pick<ConsumerHost, 'readEntries'> {
   readonly session: Session;
+  readonly worker: string;
   report(pending: PendingReport): void;
 }
 
@@ -75,6 +77,7 @@ class HeldLease implements Lease {
   readonly sentAt: number;
   readonly trace: string | undefined;
   readonly value: Buffer | null;
+  readonly nonce: string | undefined;
   readonly waitedMs: number;
   listener: LeaseListener | undefined = undefined;
   /** Whether its handler was called and has not settled. */
@@ -103,6 +106,7 @@ class HeldLease implements Lease {
       this.sentAt = decoder.number();
       this.trace = decoder.text();
       this.value = decoder.data();
+      this.nonce = decoder.hasMore ? decoder.text() : undefined;
     } catch {
       this.sentAt = 0;
       this.value = Buffer.alloc(0);
@@ -132,16 +136,31 @@ class HeldLease implements Lease {
   }
 
   async readSteps(): Promise<StepEntries> {
-    return this.#hasEntries ? this.#host.readEntries(this.id) : NO_ENTRIES;
+    if (!this.#hasEntries) return NO_ENTRIES;
+    const lease = { worker: this.#host.worker, number: this.number };
+    return this.#host.readEntries(this.id, lease).catch((error: TidemarkError) => {
+      if (error.code !== 'JOB_STALLED' && error.code !== 'JOB_CANCELLED') throw error;
+      // The worker's next request may get the lease back, if no other worker has had the job.
+      this.settle({ type: 'released' });
+      this.listener?.onAbort(error);
+      throw error;
+    });
   }
 
-  writeStep(name: string, content: string, child?: ChildJob): Promise<void> {
+  async writeStep(name: string, content: string, child?: ChildJob): Promise<void> {
+    await this.#store({ type: 'step', name, content, child: child && encodeChild(child) });
+  }
+
+  cancelChild({ id }: JobReference): Promise<void> {
+    return this.#store({ type: 'cancel', child: id });
+  }
+
+  #store(report: Report<string>): Promise<void> {
     return new Promise((resolve, reject) => {
       const onStored = (isStored: boolean): void =>
         isStored
           ? resolve()
           : reject(new TidemarkError('JOB_STALLED', "The job is no longer this worker's."));
-      const report = { type: 'step', name, content, child: child && encodeChild(child) } as const;
       if (this.isSettled) onStored(false);
       else this.#host.report({ lease: this, report, isRunning: false, onStored });
     });
@@ -204,7 +223,7 @@ export class TidemarkConsumer implements Consumer {
     this.#leader = leader;
     this.#id = newShortId(leader.session.platform);
     this.#options = options;
-    this.#host = { ...host, session: leader.session, report: this.#addReport };
+    this.#host = { ...host, session: leader.session, worker: this.#id, report: this.#addReport };
     this.#failures = new Failures(leader, 'process the jobs', options.onWarning);
     leader.session.hold();
     void this.#join();

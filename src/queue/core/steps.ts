@@ -1,0 +1,62 @@
+// What is stored of a job's steps, as entries of JSON by name. Only the job's worker writes steps. Everything else
+// is an event, which comes from outside and resumes the job. Times are milliseconds since 1970.
+
+import type { ErrorData } from './outcomes.ts';
+
+export type StepType = 'step' | 'sleep' | 'waitFor' | 'call' | 'race';
+
+export interface StoredStep {
+  readonly type: StepType;
+  /** How many steps the run that has begun this one had asked for before. */
+  readonly position: number;
+  readonly started: number;
+  /** When a sleep or a timeout ends, or the next attempt may start. */
+  readonly due?: number | undefined;
+  readonly child?: { readonly queue: string; readonly id: string };
+  /** How often its function has returned or thrown. */
+  readonly attempts?: number;
+  /** For a wait, this is the time of its event, which may be before `started`. */
+  readonly finished?: number | undefined;
+  /** What its function has returned, or the winner of a race. */
+  readonly result?: unknown;
+  /** The name of the event that has the result of a wait. */
+  readonly event?: string;
+  /** Without `finished`, the error of the last attempt. */
+  readonly error?: ErrorData | undefined;
+  /** Whether it is a wait that has lost a race. */
+  readonly isClosed?: true;
+}
+
+/** A signal, the end of the job's latest timer, or the outcome of a child. */
+export interface StoredEvent {
+  readonly time: number;
+  /** How a child has ended. 'dropped' means that its outcome would exceed the job's limit of bytes. */
+  readonly state?: 'completed' | 'failed' | 'cancelled' | 'removed' | 'dropped';
+  /** The body of a signal, the name of a timer, or a child's result or last error. */
+  readonly content?: unknown;
+}
+
+/** Returns undefined if the entry is missing or corrupt. */
+export function parseEntry<T>(content: string | undefined): T | undefined {
+  try {
+    return content?.startsWith('{') ? JSON.parse(content) : undefined;
+  } catch {
+    return undefined;
+  }
+}
+
+/** Returns a step's entry as it was before the step ran or ended. Returns undefined if the step has not failed. */
+export function withoutFailure(content: string | undefined): string | undefined {
+  const step = parseEntry<StoredStep>(content);
+  if (step?.error === undefined) return undefined;
+  const { type, position, started, child } = step;
+  return JSON.stringify({ type, position, started, child } satisfies StoredStep);
+}
+
+/**
+ * Returns how long a suspended job waits after an event. Each run reads all entries, so the outcomes of thousands
+ * of children should share a few runs.
+ */
+export function resumeDelayMs(unfinishedChildren: number): number {
+  return Math.floor(unfinishedChildren / 4);
+}
