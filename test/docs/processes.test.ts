@@ -32,6 +32,22 @@ const tool = (path: string): string => join(root, path.split('/')[0], 'node_modu
 const obstacles = new Map<string, string | undefined>();
 for (const name of tools) obstacles.set(name, await install(name, join(root, name)));
 
+/** Jest gives its tests their own Promise, Date, Error and Object. */
+const WORKFLOW_TEST = `test('a workflow runs', async () => {
+  const { openQueue } = require('tidemark');
+  const queue = await openQueue('workflows', { dataDir: './data', backoff: { baseMs: 0 } });
+  queue.process(async (job) => {
+    const ship = ({ attempt }) => Promise.reject(new Error('attempt ' + attempt));
+    const [message, { winner }] = await Promise.all([
+      job.step('ship', ship, { attempts: 2 }).catch(({ message }) => message),
+      job.race('race', { go: job.waitFor('go'), late: job.sleepUntil('late', new Date()) }),
+    ]);
+    return message + ', ' + winner;
+  });
+  expect(await queue.result(await queue.send(1))).toBe('attempt 2, late');
+  await queue.close();
+});`;
+
 /** A directory with the examples, and the programs that run in it. */
 class Project {
   readonly path: string;
@@ -292,9 +308,10 @@ for (const [name, ...args] of [
     project.write('package.json', '{}');
     for (const copy of ['second', 'third'])
       project.write(`${copy}.test.js`, examples.get('emails.test.js')?.program as string);
+    project.write('workflow.test.js', WORKFLOW_TEST);
     const { code, output, errors } = await runProgram(process.execPath, args, LIMIT_MS, project.path);
     assert.is(code, 0, `${output}${errors}`);
-    assert.match(output, '"numPassedTests":3,');
+    assert.match(output, '"numPassedTests":4,');
   });
 
 test('the page has exactly the examples that run here', () => {
