@@ -23,6 +23,7 @@ import { publicTypes } from './public-types.mjs';
 
 const root = fileURLToPath(new URL('../../', import.meta.url));
 const require = createRequire(import.meta.url);
+const { engines, dependencies } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8'));
 const ifPossible = process.argv.includes('--if-possible');
 const clean = process.argv.includes('--clean');
 
@@ -173,6 +174,28 @@ async function page() {
     .replace('</script>', () => `${script.text.trim()}</script>`);
 }
 
+/**
+ * Next.js and other tools deploy only the files that they can trace from an application's imports. They cannot
+ * follow packageFile() and packageModule(), so this names what those load, in functions that are never called.
+ * The list is in the entry point's CommonJS file. Its ES module imports `#traced/NAME`, which package.json
+ * resolves to that file for a tracer, and to the module itself for a bundler, which must leave the threads alone.
+ */
+function addTraceHints(files, name, paths, packages) {
+  const lines = [
+    ...[`${name}.js`, ...paths].map((path) =>
+      path.endsWith('.js')
+        ? `require('./${path}');`
+        : `require('node:fs').readFileSync(require('node:path').join(__dirname, '${path}'));`,
+    ),
+    ...packages.map((specifier) => `require('${specifier}');`),
+  ];
+  const hint = (body) => `// For tools that trace the files to deploy.\nfunction traced() {\n  ${body}\n}\n`;
+  files.set(`${name}.cjs`, `${files.get(`${name}.cjs`)}\n${hint(lines.join('\n  '))}`);
+  const pointer = hint(`import('#traced/${name}');`);
+  const module = Buffer.from(files.get(`${name}.js`)).toString();
+  files.set(`${name}.js`, module.replace('//# sourceMappingURL=', `${pointer}$&`));
+}
+
 /** Writes the files of the package and removes stale ones. */
 function writePackage(files) {
   const directory = join(root, PACKAGE);
@@ -185,7 +208,6 @@ function writePackage(files) {
 
 // All versions of Node.js that the package supports can load ES modules with require().
 if (!process.features.require_module) {
-  const { engines } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8'));
   fail(
     `this is Node.js ${process.version}, and Tidemark needs ${engines.node}. Install that, and run \`npm ci\`.`,
   );
@@ -215,6 +237,7 @@ const inputs = [
   ...sources,
   ...pageInputs,
   ...kernelInputs,
+  'package.json',
   'tsconfig.json',
   'src/build/build.mjs',
   'src/build/public-types.mjs',
@@ -245,6 +268,11 @@ async function build() {
     files.set(`${name}.d.cts`, types);
     files.set(`${name}.d.ts`, `export * from './${name}.cjs';\n`);
   }
+  const threads = Object.keys({ ...BROKER_THREAD, ...LAZY_LOADED }).map((name) => `${name}.js`);
+  const assets = [...files.keys()].filter((name) => !/\.(c?js|c?ts|map)$/.test(name));
+  addTraceHints(files, 'index', [...threads, ...assets], Object.keys(dependencies));
+  addTraceHints(files, 'bullmq', [], ['bullmq', 'bullmq/package.json']);
+  addTraceHints(files, 'console', [], []);
   writePackage(files);
 }
 

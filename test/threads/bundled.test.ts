@@ -1,6 +1,6 @@
 // Programs that a bundler has put into one file, together with the code of this package.
 import { execFile } from 'node:child_process';
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
@@ -80,6 +80,22 @@ test('a bundle of webpack, which names the place where it was built, can run els
   } finally {
     rmSync(directory, { recursive: true, force: true });
   }
+});
+
+test('everything that the package loads by name is listed for tools that trace files', () => {
+  const read = (ending: string): string =>
+    readdirSync(join(dist, 'package'))
+      .filter((name) => name.endsWith(ending))
+      .map((name) => readFileSync(join(dist, 'package', name), 'utf8'))
+      .join('\n');
+  const calls = read('.js').matchAll(/package(?:File|Module)\d*\(\s*"(?:\.\/)?(.+?)"/g);
+  const loaded = new Set(Array.from(calls, ([, name]) => name));
+  const listed = new Set(Array.from(read('.cjs').matchAll(/'(?:\.\/)?([\w./-]+)'\)/g), ([, name]) => name));
+  // Tracers always take a package's manifest, and the source map is optional.
+  assert.equal([...loaded].filter((name) => !listed.has(name)).sort(), [
+    'broker-thread.js.map',
+    'tidemark/package.json',
+  ]);
 });
 
 test("importing 'tidemark' loads only the options of the console", () => {

@@ -1,4 +1,5 @@
 // Locates the package's built files and its dependencies, even if a bundler has moved this code.
+// Tools that trace the files to deploy cannot follow these calls: addTraceHints() in build.mjs lists the files for them.
 import { locateKernels } from '../../../native-free/kernels/index.ts';
 import { TidemarkError } from './errors.ts';
 
@@ -46,7 +47,7 @@ function newLoader(): NodeJS.Require {
     } catch {
       throw new TidemarkError(
         'UNSUPPORTED',
-        `The bundle ${moduleLocation} does not find the package 'tidemark', and needs its files to start threads. Install the package where the bundle runs, and exclude it from the bundle: with esbuild's option --external:tidemark, or with webpack's externals.`,
+        `The bundle ${moduleLocation} does not find the package 'tidemark', and needs its files to start threads. Install the package where the bundle runs, and exclude it from the bundle: with esbuild's option --external:tidemark, with webpack's externals, or with serverExternalPackages in Next.js.`,
         { cause },
       );
     }
