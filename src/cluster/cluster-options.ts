@@ -24,6 +24,7 @@ import {
   TidemarkError,
 } from '../engine/common/errors.ts';
 import { DEFAULT_DELIVERY_TIMEOUT_MS, MAX_BROKERS_PER_PROCESS } from '../engine/common/limits.ts';
+import { requireOutsideNextOutput } from '../engine/common/next-js.ts';
 import { checkLogger, type Logger, type MetricRegistry } from '../engine/common/observers.ts';
 import type { RecoveryProgress } from '../engine/common/status-types.ts';
 import type { Durability } from '../engine/common/types.ts';
@@ -143,6 +144,7 @@ export function directoryPath(value: unknown, what = 'dataDir'): string {
     throw argumentError(`${what} must be the path of a directory, or its URL`, value);
   if (path.includes('\0'))
     throw new TidemarkError('INVALID_ARGUMENT', `${what} must not contain a NUL byte.`);
+  requireOutsideNextOutput(what, path);
   return path;
 }
 

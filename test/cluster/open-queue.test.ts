@@ -1,5 +1,6 @@
 // real threads
 import { execFile } from 'node:child_process';
+import { readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { promisify } from 'node:util';
@@ -50,6 +51,36 @@ test('queues of one directory share a cluster, which closes with the last of the
     await again.close();
     await (await Cluster.start({ dataDir })).close();
   }));
+
+test('a directory inside .next, which the next build would delete, is rejected and not created', () =>
+  withDirectory(async (project) => {
+    const dataDir = join(project, '.next', 'standalone', 'data');
+    await assertRejected(openQueue('q', { dataDir }), 'INVALID_ARGUMENT', /\.next/);
+    await assertRejected(connect({ dataDir, host: true }), 'INVALID_ARGUMENT', /\.next/);
+    await assertRejected(Cluster.start({ dataDir }), 'INVALID_ARGUMENT', /\.next/);
+    assert.equal(readdirSync(project), []);
+    const queue = await openQueue('q', { dataDir: `${project}/.next/../app.next` });
+    await assertRejected(queue.backup(dataDir), 'INVALID_ARGUMENT', /\.next/).finally(() => queue.close());
+  }));
+
+test('no handler starts during next build', async () => {
+  const cluster = await Cluster.start({ durability: 'memory' });
+  process.env.NEXT_PHASE = 'phase-production-build';
+  try {
+    const queue = cluster.queue('q');
+    const consumer = cluster.consumer({ topics: ['t'], group: 'g' });
+    const handler = (): void => undefined;
+    for (const start of [
+      async () => queue.process(handler),
+      async () => queue.processBatch(handler),
+      () => consumer.run(handler),
+    ])
+      await assertRejected(start(), 'UNSUPPORTED', /instrumentation\.js/);
+  } finally {
+    delete process.env.NEXT_PHASE;
+    await cluster.close();
+  }
+});
 
 test('queues in memory are shared by name, and forgotten with the last one', async () => {
   const one = await openQueue('q', { durability: 'memory' });

@@ -1,5 +1,6 @@
 import type { Session } from '../../engine/client/session.ts';
 import { messageOfThrown, TidemarkError } from '../../engine/common/errors.ts';
+import { requireOutsideNextBuild } from '../../engine/common/next-js.ts';
 import type { ReadRecord } from '../../engine/common/types.ts';
 import { pause } from '../../engine/platform/timers.ts';
 import { Producer } from '../../transactions/client/producer.ts';
@@ -111,6 +112,7 @@ export class Delivery<V> {
         'The handler has a second parameter, the output, which it gets only with the option { exactlyOnce: true }.';
       throw new TidemarkError('INVALID_ARGUMENT', message);
     }
+    requireOutsideNextBuild('A consumer');
     this.#activate();
     const { session, assignment } = this.#host;
     const { exactlyOnce, onFailure } = checked;

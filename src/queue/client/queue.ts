@@ -16,6 +16,7 @@ import {
   MAX_JOB_VALUE_BYTES,
   MAX_SCHEDULE_NAME_BYTES,
 } from '../../engine/common/limits.ts';
+import { requireOutsideNextBuild } from '../../engine/common/next-js.ts';
 import type { BackupOptions, BackupResult } from '../../engine/common/status-types.ts';
 import type { SendOptions } from '../../engine/common/types.ts';
 import { epochMs, queueMicrotask } from '../../engine/platform/clock.ts';
@@ -309,6 +310,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
     handler: ((jobs: never) => unknown) | URL,
     settings: WorkerSettings,
   ): QueueWorker<Value, Result> {
+    requireOutsideNextBuild('A worker');
     if (this.#state !== 'open') throw this.#closedError();
     const backend = this.#open();
     const module = handler instanceof URL ? new ModuleHandler(handler, settings.concurrency) : undefined;

@@ -1,0 +1,22 @@
+// Rejects two mistakes in applications of Next.js that would otherwise go unnoticed until they have done harm.
+import { resolve, sep } from 'node:path';
+import { TidemarkError } from './errors.ts';
+
+/** A standalone server changes into .next/standalone, so every relative path leads there. */
+export function requireOutsideNextOutput(what: string, path: string): void {
+  const absolute = resolve(path);
+  if (!absolute.split(sep).includes('.next')) return;
+  throw new TidemarkError(
+    'INVALID_ARGUMENT',
+    `${what} is ${absolute}, but \`next build\` deletes everything in .next. Use an absolute path outside it.`,
+  );
+}
+
+/** `next build` imports every route. A handler that started there would do real work with undeployed code. */
+export function requireOutsideNextBuild(what: string): void {
+  if (process.env.NEXT_PHASE !== 'phase-production-build') return;
+  throw new TidemarkError(
+    'UNSUPPORTED',
+    `${what} cannot start during \`next build\`, because it would run code that is not deployed yet. Start it from register() in instrumentation.js, not in a module that a route or page imports.`,
+  );
+}
