@@ -12,13 +12,14 @@ const RUN_ELSEWHERE = [
   'kafka/testing.md',
   'operations/processes.md',
   'queue/backends.md',
+  'queue/nestjs.md',
   'queue/web-server.md',
 ];
 
 /** Asserted so that no example stops running unnoticed, for example when its page moves. */
-const EXAMPLE_COUNT = 55;
+const EXAMPLE_COUNT = 54;
 
-const IMPORTS_FRAMEWORK = /from '(express'|@nestjs\/)/;
+const IMPORTS_FRAMEWORK = /from 'express'/;
 const testWithFrameworks = testUnless(await installCached('frameworks'));
 
 const examples = listPages()

@@ -1,13 +1,19 @@
+// time limit: 240 s
 // real threads
-// Runs the programs of "Background jobs for a web server" as separate processes.
+// Runs the programs of "Background jobs for a web server" and "Job queues in NestJS" as separate processes.
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { rmSync, writeFileSync } from 'node:fs';
+import { createConnection } from 'node:net';
 import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { openQueue } from '../../src/index.ts';
 import { freePorts, until } from '../threads/fixtures.ts';
-import { exampleDirectory, examplesOf, readPage } from '../tools/examples.ts';
+import { compileExample, exampleDirectory, examplesOf, readPage } from '../tools/examples.ts';
+import { cacheOf, installCached } from '../tools/installing.ts';
+import { testUnless } from '../tools/platform.ts';
+import { assertStored, KEEP_ALL, Traffic } from './traffic.ts';
 
 const LIMIT_MS = 30_000;
 
@@ -18,13 +24,15 @@ const programs = new Map(
     program,
   ]),
 );
-const directory = exampleDirectory();
+const obstacle = await installCached('frameworks');
+const directory = exampleDirectory(obstacle === undefined ? cacheOf('frameworks') : undefined);
+const dataDir = join(directory, 'data');
 const port = await freePorts();
 const url = `http://127.0.0.1:${port}/reports`;
 const kills: (() => Promise<unknown>)[] = [];
 
 /** Returns a function that sends SIGTERM, and asserts that the program then ends cleanly. */
-function start(file: string): () => Promise<void> {
+function start(file: string, ending: number | NodeJS.Signals = 0): () => Promise<void> {
   const child = spawn(process.execPath, [file], {
     cwd: directory,
     env: { ...process.env, PORT: String(port) },
@@ -43,13 +51,36 @@ function start(file: string): () => Promise<void> {
   };
   kills.push(() => stop('SIGKILL'));
   return async () => {
-    const [code] = await stop('SIGTERM');
-    assert.equal({ code, errors }, { code: 0, errors: '' });
+    const [code, signal] = await stop('SIGTERM');
+    assert.equal({ ending: code ?? signal, errors }, { ending, errors: '' });
   };
 }
 
 async function call(path: string, method = 'GET'): Promise<Record<string, unknown>> {
   return (await (await fetch(url + path, { method })).json()) as Record<string, unknown>;
+}
+
+function untilListening(): Promise<void> {
+  const isListening = () =>
+    fetch(`${url}/unknown`).then(
+      ({ status }) => status === 404,
+      () => false,
+    );
+  return until('the server listens', isListening, LIMIT_MS);
+}
+
+/** Stops a server that has busy connections and a silent one, and asserts that it has stored what it acknowledged. */
+async function stopUnderTraffic(stop: () => Promise<void>, path: string, name: string): Promise<Traffic> {
+  await untilListening();
+  const silent = createConnection(port, '127.0.0.1').on('error', () => undefined);
+  await once(silent, 'connect');
+  const traffic = new Traffic(`http://127.0.0.1:${port}${path}`);
+  await until('the server has sent jobs', () => traffic.ids.length >= 50, LIMIT_MS);
+  await stop().finally(() => silent.destroy());
+  await traffic.ended;
+  const queue = await openQueue(name, { dataDir });
+  await assertStored(queue, traffic.ids).finally(() => queue.close());
+  return traffic;
 }
 
 test.before(() => {
@@ -67,12 +98,7 @@ test('the page has exactly the examples that run here', () => {
 
 test("a worker that gets SIGTERM finishes the server's job, and both exit cleanly", async () => {
   const stopServer = start('server.mjs');
-  const isListening = () =>
-    fetch(`${url}/unknown`).then(
-      ({ status }) => status === 404,
-      () => false,
-    );
-  await until('the server listens', isListening, LIMIT_MS);
+  await untilListening();
   const { id } = await call('?month=may', 'POST');
   assert.equal(await call(`/${id}`), { state: 'waiting' });
 
@@ -85,6 +111,21 @@ test("a worker that gets SIGTERM finishes the server's job, and both exit cleanl
     result: { file: 'may.pdf' },
   });
   await stopServer();
+});
+
+test('the server exits under keep-alive traffic, and keeps the jobs that it has acknowledged', async () => {
+  const { closeRequests } = await stopUnderTraffic(start('server.mjs'), '/reports?month=may', 'reports');
+  assert.ok(closeRequests > 0);
+});
+
+testUnless(obstacle)('the server of NestJS runs jobs, and exits under keep-alive traffic', async () => {
+  const [{ program }] = examplesOf(readPage('queue/nestjs.md'), 'ts');
+  writeFileSync(join(directory, 'main.mjs'), await compileExample(program, cacheOf('frameworks')));
+  await (await openQueue('emails', { dataDir, keep: KEEP_ALL })).close();
+  // After its hooks, NestJS sends itself the signal again.
+  const { ids } = await stopUnderTraffic(start('main.mjs', 'SIGTERM'), '/mail', 'emails');
+  const queue = await openQueue('emails', { dataDir });
+  assert.is((await queue.get(ids[0]).finally(() => queue.close()))?.state, 'completed');
 });
 
 test.run();
