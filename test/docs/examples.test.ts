@@ -13,6 +13,7 @@ const RUN_ELSEWHERE = [
   'operations/processes.md',
   'queue/backends.md',
   'queue/nestjs.md',
+  'queue/nextjs.md',
   'queue/web-server.md',
 ];
 

@@ -1,19 +1,22 @@
 // time limit: 400 s
 // real threads
-// Runs the examples of "Run several processes" with the tools that they are for.
+// Runs the examples of "Run several processes" and "Job queues in Next.js" with the tools that they are for.
 import { type ChildProcess, spawn } from 'node:child_process';
-import { appendFileSync, existsSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { once } from 'node:events';
+import { appendFileSync, cpSync, existsSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
-import { dirname, join } from 'node:path';
+import { basename, dirname, join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { connect, type DirectoryClient } from '../../src/index.ts';
+import { connect, type DirectoryClient, openQueue } from '../../src/index.ts';
 import { CONTAINER, containerObstacle, testUnless } from '../cluster/processes/process-fixtures.ts';
+import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { runProgram } from '../interop/programs.ts';
 import { freePorts, until } from '../threads/fixtures.ts';
 import { examplesOf, readPage } from '../tools/examples.ts';
 import { install, installPackage } from '../tools/installing.ts';
 import { sampleOf } from '../tools/quick.ts';
+import { assertStored, KEEP_ALL, Traffic } from './traffic.ts';
 
 const LIMIT_MS = 90_000;
 /** Installing a tool takes longer than its test. */
@@ -21,9 +24,12 @@ const tools = sampleOf(['pm2', 'vite', 'vitest', 'jest', 'next'], 1);
 
 const page = readPage('operations/processes.md');
 /** Each example begins with the name of its file. */
-const examples = new Map(
-  examplesOf(page).map((example) => [example.program.slice(3, example.program.indexOf('\n')), example]),
-);
+const byFile = (text: string) =>
+  new Map(
+    examplesOf(text).map((example) => [example.program.slice(3, example.program.indexOf('\n')), example]),
+  );
+const examples = byFile(page);
+const nextPage = readPage('queue/nextjs.md');
 const root = mkdtempSync(join(tmpdir(), 'tidemark-tools-'));
 process.once('exit', () => rmSync(root, { recursive: true, force: true, maxRetries: 5 }));
 await installPackage(root);
@@ -53,6 +59,8 @@ class Project {
   readonly path: string;
   /** What all programs have printed. */
   output = '';
+  /** More environment variables for the programs that start from now on. */
+  env: NodeJS.ProcessEnv = {};
   readonly #children: ChildProcess[] = [];
   #client: DirectoryClient | undefined;
 
@@ -67,7 +75,12 @@ class Project {
   }
 
   start(...[program, ...args]: string[]): ChildProcess {
-    const env = { ...process.env, PM2_HOME: join(this.path, 'pm2'), NEXT_TELEMETRY_DISABLED: '1' };
+    const env = {
+      ...process.env,
+      PM2_HOME: join(this.path, 'pm2'),
+      NEXT_TELEMETRY_DISABLED: '1',
+      ...this.env,
+    };
     // A process group of its own, so that its children end with it.
     const child = spawn(program, args, {
       cwd: this.path,
@@ -252,8 +265,8 @@ import { createServer } from 'vite';
 
 const vite = await createServer({ server: { middlewareMode: true, ws: false }, appType: 'custom' });
 createHttpServer(async (_, response) => {
-  const { POST } = await vite.ssrLoadModule('/app/mail/route.js');
-  response.end(await (await POST()).text());
+  const { emails } = await vite.ssrLoadModule('/emails.js');
+  response.end(await emails.send({ to: 'ada@example.org' }));
 }).listen(process.argv[2], '127.0.0.1');`;
 
 testWithTool(
@@ -267,21 +280,129 @@ testWithTool(
   },
 );
 
+/** A route that starts a worker when it is imported, as the recipe must not. */
+const EAGER_ROUTE = `
+import { openQueue } from 'tidemark';
+
+const queue = await openQueue('eager', { durability: 'memory' });
+try {
+  queue.process(() => {});
+} catch ({ code }) {
+  console.log('the eager worker gets', code);
+}
+await queue.close();
+export const POST = () => new Response();`;
+
+/** A handler with one job that runs until after the signal to shut down. */
+const SLOW_HANDLER = `emails.process(async ({ value }) => {
+  if (value.to !== 'slow') return;
+  console.log('the slow job runs');
+  await new Promise((resolve) => process.once('SIGTERM', () => setTimeout(resolve, 300)));
+  return 'finished';
+}, { concurrency: 2 });`;
+
+/** Uses the files and dependencies that the recipe does not need. */
+const OTHER_FEATURES = `
+import { Cluster } from 'tidemark';
+
+const cluster = await Cluster.start({ maintenance: { intervalMs: 30, compactionBytesPerSecond: 1 << 30 } });
+const queue = cluster.queue('q');
+await queue.schedule('nightly', { cron: '0 3 * * *' }, null);
+queue.process(new URL('data:text/javascript,export default () => 1'));
+await queue.result(await queue.send(null));
+const config = { 'cleanup.policy': 'compact', 'segment.bytes': 16384, 'min.cleanable.dirty.ratio': 0.1 };
+await cluster.admin.createTopic('t', { config });
+const producers = ['none', 'lz4', 'snappy'].map((compression) => cluster.producer({ compression }));
+do for (const producer of producers) await producer.send('t', { key: 'k', value: 'v'.repeat(9000) });
+while ((await cluster.read('t', { partition: 0, offset: 0 })).records[0]?.offset === 0);
+await cluster.close();`;
+
+async function assertSucceeds(project: Project, ...args: string[]): Promise<void> {
+  await assertExits(project, project.start(process.execPath, ...args));
+}
+
+async function assertExits(project: Project, child: ChildProcess): Promise<void> {
+  await project.until('the program exits', () => child.exitCode !== null || child.signalCode !== null);
+  assert.is(child.exitCode, 0, project.output);
+}
+
+/** Builds while jobs are waiting, which must stay untouched. Resolves to their ids. */
+async function buildNext(project: Project, dataDir: string, bundler: string): Promise<string[]> {
+  const queue = await openQueue('emails', { dataDir, keep: KEEP_ALL });
+  try {
+    const ids = await queue.sendBatch([{ value: { to: 'slow' } }, { value: { to: bundler } }]);
+    const { waiting } = await queue.stats();
+    project.output = '';
+    await assertSucceeds(project, tool('next/dist/bin/next'), 'build', `--${bundler}`);
+    await project.printed('the eager worker gets UNSUPPORTED', 1);
+    assert.not.match(project.output, /warning/i);
+    assert.is((await queue.stats()).waiting, waiting);
+    return ids;
+  } finally {
+    await queue.close();
+  }
+}
+
+/** Runs the output where it finds no other packages, and stops it under traffic. Resolves to the ids of the new jobs. */
+async function deployNext(project: Project, release: string, port: number): Promise<string[]> {
+  cpSync(join(project.path, '.next/standalone'), release, { recursive: true, verbatimSymlinks: true });
+  const app = join(release, basename(project.path));
+  assert.not.ok(existsSync(join(app, 'data')), 'the output contains the data directory');
+  const server = project.start(process.execPath, join(app, 'server.js'));
+  await project.until('the server sends a job', post(port));
+  assert.match(await (await fetch(`http://127.0.0.1:${port}/admin/queues`)).text(), /^<!doctype html>/);
+  const traffic = new Traffic(`http://127.0.0.1:${port}/mail`);
+  await project.until('the server has sent jobs', () => traffic.ids.length >= 50);
+  await project.printed('the slow job runs', 1);
+  server.kill('SIGTERM');
+  await assertExits(project, server);
+  await traffic.ended;
+  writeFileSync(join(app, 'other-features.mjs'), OTHER_FEATURES);
+  await assertSucceeds(project, join(app, 'other-features.mjs'));
+  return traffic.ids;
+}
+
 testWithTool(
   'next',
-  'when Next.js reloads a module, its old handler goes and the queue stays',
+  'Next.js is developed, built, deployed, stopped and built again with its jobs',
   async (project) => {
     const port = await freePorts();
-    project.start(
-      process.execPath,
-      tool('next/dist/bin/next'),
-      'dev',
-      '--hostname',
-      '127.0.0.1',
-      '--port',
-      String(port),
+    const files = byFile(nextPage);
+    for (const [name, { program }] of files) project.write(name, program);
+    project.env = { PORT: String(port), HOSTNAME: '127.0.0.1' };
+    const dev = project.start(process.execPath, tool('next/dist/bin/next'), 'dev', '--hostname', '127.0.0.1');
+    await project.until('the server sends a job', post(port));
+    await project.printed('a mail to ada', 1);
+    killGroup(dev);
+    await once(dev, 'close');
+
+    project.write('app/eager/route.js', EAGER_ROUTE);
+    project.write(
+      'worker.js',
+      files.get('worker.js')?.program.replace(/^emails\.process.*/m, SLOW_HANDLER) as string,
     );
-    await assertReloads(project, post(port));
+    const dataDir = join(project.path, 'data');
+    const [, name, value] = /^DATA_DIR=\S+ (\w+)=(\w+) node/m.exec(nextPage) ?? [];
+    project.env = { ...project.env, DATA_DIR: dataDir, [name]: value };
+    const ids: string[] = [];
+    for (const bundler of ['turbopack', 'webpack']) {
+      const [slow, quick] = await buildNext(project, dataDir, bundler);
+      await withDirectory(async (release) => {
+        ids.push(...(await deployNext(project, release, port)));
+      });
+      const queue = await openQueue('emails', { dataDir });
+      try {
+        await assertStored(queue, ids);
+        assert.is((await queue.get(quick))?.state, 'completed');
+        assert.is((await queue.get(slow))?.result, 'finished');
+      } finally {
+        await queue.close();
+      }
+    }
+
+    project.env.DATA_DIR = './data';
+    project.start(process.execPath, join('.next/standalone', basename(project.path), 'server.js'));
+    await project.printed('INVALID_ARGUMENT', 1);
   },
 );
 
@@ -317,16 +438,7 @@ for (const [name, ...args] of [
 test('the page has exactly the examples that run here', () => {
   assert.equal(
     [...examples.keys()],
-    [
-      'app.mjs',
-      'log.mjs',
-      'cluster.mjs',
-      'threads.mjs',
-      'emails.js',
-      'app/mail/route.js',
-      'next.config.mjs',
-      'emails.test.js',
-    ],
+    ['app.mjs', 'log.mjs', 'cluster.mjs', 'threads.mjs', 'emails.js', 'emails.test.js'],
   );
 });
 

@@ -74,7 +74,7 @@ function renameUnlessRaced(source: string, target: string): void {
   }
 }
 
-/** Installs Tidemark as users get it. The packages that it needs are linked. */
+/** Installs Tidemark as users get it. Its dependencies are copied, because Next.js follows no link out of a project. */
 export async function installPackage(directory: string): Promise<void> {
   const packed = await npm(
     ['pack', root, '--json', '--ignore-scripts', '--pack-destination', directory],
@@ -90,7 +90,7 @@ export async function installPackage(directory: string): Promise<void> {
   assert.is(unpacked.code, 0, unpacked.errors);
   mkdirSync(join(target, 'node_modules'));
   for (const name of ['commander', 'croner', 'piscina', 're2js'])
-    symlinkSync(join(root, 'node_modules', name), join(target, 'node_modules', name));
+    cpSync(join(root, 'node_modules', name), join(target, 'node_modules', name), { recursive: true });
   symlinkSync(join(root, 'node_modules', 'kafkajs'), join(modules, 'kafkajs'));
 }
 
