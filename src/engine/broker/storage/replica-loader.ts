@@ -136,7 +136,7 @@ export class ReplicaLoader {
     // A crash may have interrupted the creation of a new partition.
     if (fault !== undefined && info.isNew !== true)
       return this.#reject({ assignment, message: fault, corruption: undefined });
-    const isNew = !isKept || fault !== undefined;
+    const isNew = !isKept || fault !== undefined || (writtenId === undefined && this.#isUnsynced(directory));
     if (isNew) await this.#moveStrayAside(directory);
     const result = await (isNew
       ? this.#finishOpen(assignment, newLog(this.disk, directory, assignment.config))
@@ -240,6 +240,15 @@ export class ReplicaLoader {
     if (found === undefined) return hasDirectory(this.disk, directory) ? undefined : `${path} is missing.`;
     if (found === topicId) return undefined;
     return `${path} belongs to another topic '${info.topic}', with the id ${found} instead of ${topicId}.`;
+  }
+
+  /**
+   * Whether a log has segments, and no sync of them is known. If its topic id is lost too, a power cut has left
+   * them, and they may be those of a deleted topic with the same name.
+   */
+  #isUnsynced(directory: string): boolean {
+    const hasSegments = baseOffsetsIn(this.disk.list(directory), LOG_SUFFIX).length > 0;
+    return hasSegments && !this.checkpoints.recoveryPoints.get(directory);
   }
 
   /** Renames a leftover directory that has the name of a new partition. */

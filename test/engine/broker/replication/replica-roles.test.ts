@@ -1,6 +1,6 @@
 // Creating a partition again after another broker failed to create it, and changes that arrive while logs are
 // opened.
-import { mkdirSync, readdirSync } from 'node:fs';
+import { mkdirSync, readdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
@@ -64,6 +64,25 @@ async function createTwice(brokers: Brokers): Promise<void> {
   for (let n = 0; n < 3; n++) brokers.append(1);
   assert.equal([brokers.replica(1, 1).log.written, first.log.written], [3, 1]);
 }
+
+for (const wasSynced of [true, false])
+  test(`records without a topic id ${wasSynced ? 'count if a checkpoint says that they were synced' : 'that were never synced may be those of a deleted topic, and are set aside'}`, () =>
+    withDirectory(async (path) => {
+      await withBroker(path, 'os', async (brokers) => {
+        await brokers.get(1).assign([attempt(0)], new Map());
+        brokers.append(0);
+        await brokers.get(1).close();
+      });
+      rmSync(join(path, 't-0/partition.metadata'));
+      // A power cut can leave the records alone.
+      for (const name of wasSynced ? [] : readdirSync(path).filter((each) => each !== 't-0'))
+        rmSync(join(path, name), { recursive: true });
+      await withBroker(path, 'os', async (brokers) => {
+        const [opened] = await brokers.get(1).assign([attempt(wasSynced ? 0 : 1, true)], new Map());
+        assert.equal([opened.state, opened.leo], ['online', Number(wasSynced)]);
+        await brokers.get(1).close();
+      });
+    }));
 
 for (const durability of ['os', 'fsync'] as const) {
   test(`a partition that is created again has its directory to itself, with durability ${durability}`, () =>

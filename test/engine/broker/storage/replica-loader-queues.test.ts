@@ -5,7 +5,9 @@ import { readVerified } from '../../../../src/engine/broker/storage/corrupt-segm
 import { topicConfig } from '../../../../src/engine/common/config.ts';
 import {
   encodeOffsets,
+  encodePartitionMetadata,
   HIGH_WATERMARKS_FILE,
+  PARTITION_METADATA_FILE,
   replaceFile,
 } from '../../../../src/engine/log/files/checkpoint-files.ts';
 import type { OpenedReplica } from '../../../../src/engine/shared/control-messages.ts';
@@ -26,6 +28,7 @@ async function withCorruptLog(
   const { log } = await openTestLog({ disk });
   const [first] = fill(log, 3);
   await replaceFile(disk, HIGH_WATERMARKS_FILE, encodeOffsets([{ topic: 't', partition: 0, offset: 9 }]));
+  await replaceFile(disk, `t-0/${PARTITION_METADATA_FILE}`, encodePartitionMetadata(assignment.topicId));
   disk.flipBit(log.segments[0].path, 8 * (first.bytes.length + 100));
   const clock = new FakeClock();
   const logDirOf = () => ({ path: '/unused', isTemporary: false });
