@@ -3,7 +3,7 @@
 import type { Consumer, Kafka, KafkaMessage, Producer } from 'kafkajs';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { Cluster } from '../../src/index.ts';
+import { type Cluster, connect } from '../../src/index.ts';
 import { valuesOf } from '../cluster/helpers.ts';
 import { newKafka } from '../tools/kafkajs.ts';
 import { until, withCluster } from './fixtures.ts';
@@ -107,6 +107,22 @@ test('the offsets of a deleted topic do not count for a new one of its name', ()
     await cluster.producer().sendBatch('t', [{ value: 'c' }, { value: 'd' }, { value: 'e' }]);
     const values = (await consume(kafka, 'g', 3)).map(({ value }) => String(value));
     assert.equal(values, ['c', 'd', 'e']);
+  }));
+
+test('offsets that a client has committed over TCP do not count in this process for a new topic of their name', () =>
+  withKafka(async (_, cluster) => {
+    const firstOf = async (client: Pick<Cluster, 'consumer'>): Promise<unknown> => {
+      await using consumer = client.consumer({ group: 'g', topics: 't' });
+      for await (const { value } of consumer) if (String(value) !== 'old') return String(value);
+      return undefined;
+    };
+    await cluster.producer().sendBatch('t', [{ value: 'old' }, { value: 'last' }]);
+    await using remote = await connect({ brokers: cluster.addresses });
+    await firstOf(remote);
+    await cluster.admin.deleteTopic('t');
+    await cluster.admin.createTopic('t', { partitions: 1 });
+    await cluster.producer().sendBatch('t', [{ value: 'a' }, { value: 'b' }, { value: 'c' }]);
+    assert.is(await firstOf(cluster), 'a');
   }));
 
 test.run();

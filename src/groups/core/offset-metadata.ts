@@ -7,10 +7,13 @@
 
 const TOPIC_ID = /(?:^|\n)topic ([\w-]{22})(?: of cluster (.+))?$/;
 
-/** Returns the topic id in the metadata, unless it is that of another cluster. */
+/**
+ * Returns the topic id in the metadata, unless it is that of another cluster. A client in the brokers' process
+ * has no `clusterId`. It needs none, because our brokers add their own id after one of another cluster.
+ */
 export function topicIdIn(metadata: string, clusterId: string | undefined): string | undefined {
   const [, topicId, origin = clusterId] = TOPIC_ID.exec(metadata) ?? [];
-  return origin === clusterId ? topicId : undefined;
+  return origin === (clusterId ?? origin) ? topicId : undefined;
 }
 
 /** Returns the metadata that Tidemark's own clients store. They know which topic their offsets belong to. */
