@@ -61,7 +61,10 @@ export function deliveryError(
   afterMs: number | undefined,
 ): TidemarkError {
   const late = afterMs === undefined ? '' : `The records were not acknowledged within ${afterMs} ms. `;
-  const known = last === undefined ? 'No broker has responded.' : reasonOf(last, sentTo ?? info, minIsr);
+  const known =
+    last === undefined
+      ? 'Their leader has not responded, or waits for a replica that is down. Start the brokers that status() shows as down.'
+      : reasonOf(last, sentTo ?? info, minIsr);
   const reason = info.failure !== undefined ? info.unavailable : known;
   const outcome = mayBeWritten
     ? 'The records may have been written; sending them again may duplicate them.'
