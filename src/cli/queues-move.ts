@@ -22,6 +22,7 @@ import { openCalls } from '../queue/client/step-entries.ts';
 import type { JobError, QueueStats } from '../queue/client/types.ts';
 import { Entry, isFinished } from '../queue/core/job.ts';
 import { checkRule, type Schedule } from '../queue/core/schedules.ts';
+import { parseEntry, type StoredStep } from '../queue/core/steps.ts';
 import { type CommandContext, CommandError, ExitCode, examples } from './command-line.ts';
 import { printResults } from './output.ts';
 import { ProgressLine } from './progress.ts';
@@ -387,12 +388,20 @@ function problemOfSteps(
   )
     return undefined;
   // Only events can be added to a copy, and none to one that has failed.
-  const isBehind = [...entries.keys()].some(
-    (name) => !copy.entries.has(name) && (name.startsWith(Entry.STEP) || copy.state === 'failed'),
+  const isBehind = [...entries].some(([name, content]) =>
+    name.startsWith(Entry.STEP)
+      ? progressOf(copy.entries.get(name)) < progressOf(content)
+      : !copy.entries.has(name) && copy.state === 'failed',
   );
   return isBehind
     ? 'it has steps or signals that its earlier copy in the target lacks. Remove one of them'
     : undefined;
+}
+
+/** A step is missing, waiting or finished. */
+function progressOf(content: string | undefined): number {
+  const step = parseEntry<StoredStep>(content);
+  return step === undefined ? 0 : step.finished === undefined ? 1 : 2;
 }
 
 /** A signal may have arrived after the job was copied. The source has then kept the job. */

@@ -10,7 +10,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { runCommandLine } from '../../src/cli/program.ts';
 import { DirectoryLock } from '../../src/engine/data-directory/directory-lock.ts';
-import type { Job, Queue } from '../../src/index.ts';
+import type { Job, JobInfo, Queue } from '../../src/index.ts';
 import { restoreJobs } from '../../src/queue/backends/bullmq/restore.ts';
 import { Store } from '../../src/queue/backends/bullmq/store.ts';
 import type { StoredJob } from '../../src/queue/client/backend.ts';
@@ -126,6 +126,30 @@ testMoves(
       ['b', 3, 4],
     ]);
     assert.equal(calls.sort(), ['a', 'b']);
+  },
+);
+
+testMoves(
+  'a job stays if it has finished a step that its earlier copy still waits to retry',
+  async (places, from, to) => {
+    const [source, target] = [await places.open(from, { backoff: { baseMs: HOUR } }), await places.open(to)];
+    const id = await source.send('a');
+    const runUntilSuspended = async (attempts: number): Promise<void> => {
+      const worker = source.process(async (job) => {
+        await job.step('charge', ({ attempt }) => attempt > 1 || Promise.reject(new Error('once more')));
+        await job.waitFor('go');
+      });
+      const isThere = (job?: JobInfo) => job?.state === 'suspended' && job.steps[0].attempts === attempts;
+      await until('the job is suspended', async () => isThere(await source.get(id)), LIMIT_MS);
+      await worker.close();
+      await untilWorkers(source, 0);
+    };
+    await runUntilSuspended(1);
+    assert.equal(await target.backend.restore(await jobsOf(source)), []);
+    await source.promote(id);
+    await runUntilSuspended(2);
+    await places.move(from);
+    assert.is((await source.get(id))?.state, 'suspended');
   },
 );
 
