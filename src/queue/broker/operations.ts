@@ -2,9 +2,11 @@
 
 import { argumentError, isPlainObject, requireInteger, requireOneOf } from '../../engine/common/errors.ts';
 import {
+  MAX_ANCESTOR_KEYS,
   MAX_JOB_ATTEMPTS,
   MAX_JOB_ERROR_BYTES,
   MAX_JOB_ERRORS,
+  MAX_JOB_NAME_BYTES,
   MAX_JOB_STEPS,
   MAX_QUEUE_RESPONSE_BYTES,
 } from '../../engine/common/limits.ts';
@@ -219,7 +221,9 @@ function checkDelivery({ calls, outcomes }: Commands['deliver'][0]) {
       ...ids(call),
       series: requireInteger('series', call.series, 0),
       sequence: requireInteger('sequence', call.sequence, 0),
-      keys: call.keys?.map((key) => requireString('keys', key)),
+      keys: call.keys
+        ?.slice(0, MAX_ANCESTOR_KEYS)
+        .map((key) => requireName('A key', key, 2 * MAX_JOB_NAME_BYTES)),
       job: call.job === undefined ? undefined : decodeChild(fromBase64(call.job)),
     })),
     outcomes: outcomes.map((outcome) => {

@@ -52,7 +52,7 @@ export interface Lease extends Body {
   listener: LeaseListener | undefined;
   /** Stores JSON. Resolves when it is stored, or no longer can be. */
   progress(progress: string): Promise<void>;
-  /** Resolves to the steps that earlier leases have stored, and the job's events. Rejects if the lease no longer counts. */
+  /** Resolves to the steps that earlier leases have stored, and the job's events. Rejects rather than read without the lease. */
   readSteps(): Promise<StepEntries>;
   /**
    * Stores a step, and resolves once it is stored. Rejects if the lease no longer counts. Steps are stored in the
@@ -61,7 +61,7 @@ export interface Lease extends Body {
    * again at 0.
    */
   writeStep(name: string, content: string, child?: ChildJob): Promise<void>;
-  /** Cancels a child of the job, unless it has finished. Rejects if the lease no longer counts. */
+  /** Cancels a child of the job, unless it has finished. Call it only once the reason is stored. */
   cancelChild(child: JobReference): Promise<void>;
   /**
    * Reports the outcome. Only the first call counts. The job's key stays held until its slot is free. A suspended

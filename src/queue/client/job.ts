@@ -151,7 +151,7 @@ export class Job<Value = unknown> {
   }
 
   /**
-   * Settles as the wait that ends first, which is the same in every run, and closes the others. That cancels their
+   * Settles as the wait that ends first, which is the same in every run, and closes those that have not. That cancels their
    * children, and their promises never settle. It takes what `sleep`, `sleepUntil`, `waitFor` and `call` return.
    */
   race<Waits extends Record<string, Promise<unknown>>>(

@@ -106,6 +106,14 @@ function withOutcome(entries: StepEntries, name: string, stored: StoredStep, isO
   }
 }
 
+/** Returns how many retries of a job have forgotten a failure. */
+export function countRetries(entries: StepEntries): number {
+  return entriesOf<StoredStep>(entries, Entry.STEP).reduce(
+    (most, [, { retries = 0 }]) => Math.max(most, retries),
+    0,
+  );
+}
+
 /** Returns the number of a job's children whose outcome has not arrived. */
 export function openCalls(entries: StepEntries): number {
   const steps = entriesOf<StoredStep>(entries, Entry.STEP);

@@ -9,11 +9,13 @@ import type { Clock } from '../../engine/platform/ports.ts';
 import { Entry, isEvent } from '../core/job.ts';
 import { backoffMs, requireName } from '../core/job-options.ts';
 import type { Outcome } from '../core/outcomes.ts';
-import type { StepType, StoredStep } from '../core/steps.ts';
+import { type StepType, type StoredStep, withoutFailure } from '../core/steps.ts';
 import type { ChildJob, Lease } from './backend.ts';
+import { POSTPONED } from './job.ts';
 import { errorData, retryAfterMs, toError } from './job-errors.ts';
 import { encodeLimited } from './options.ts';
 import {
+  countRetries,
   endByEvent,
   endByTimer,
   invalidStep,
@@ -95,8 +97,9 @@ export class Steps {
   readonly #pending = new Set<Step>();
   /** The waits by their promises, for races. */
   readonly #waits = new Map<unknown, Step>();
-  /** The names of the failed steps, by the errors that the handler has got. */
-  readonly #failures = new Map<unknown, string>();
+  /** By the errors that the handler has got: the failed step, and how many steps had been called by then. */
+  readonly #failures = new Map<unknown, { readonly step: Step; readonly calls: number }>();
+  #retries: number | undefined;
 
   constructor(host: StepsHost) {
     this.#host = host;
@@ -104,16 +107,21 @@ export class Steps {
   }
 
   get isSuspended(): boolean {
-    return this.#state === 'suspended';
+    return this.#state === 'suspended' || this.#state === 'released';
   }
 
-  /** Says what a run that has timed out was doing. */
-  get activity(): string {
-    const [running, open] = [true, false].map((is) =>
-      [...this.#pending].find((step) => step.isRunning === is),
-    );
+  /** Returns a sentence that says what the run was doing. Ends a handler that awaits a closed wait. */
+  onTimeout(): string {
+    const pending = [...this.#pending];
+    const [running, open] = [pending.find((step) => step.isRunning), pending.find((step) => !step.isRunning)];
     const hint = open ? ` It must not await ${show(open.name)}, which can end only in a later run.` : '';
-    return running ? ` The step ${show(running.name)} was still running.${hint}` : '';
+    if (running) return ` The step ${show(running.name)} was still running.${hint}`;
+    const closed =
+      pending.length > 0 ? [] : [...this.#waits.values()].filter(({ record }) => record.isClosed);
+    if (closed.length === 0) return '';
+    const message = `Do not await a wait that has lost a race, such as ${show(closed[0].name)}: it never ends.`;
+    for (const { reject } of closed) reject(invalidStep(message));
+    return ` ${message}`;
   }
 
   /** `check` checks the handler's arguments, and returns the number of attempts. */
@@ -152,6 +160,9 @@ export class Steps {
       const racers = this.#racersOf(name, waits);
       await Promise.all(Array.from(racers.values(), ({ task }) => task));
       if (isNew) {
+        const closed = [...racers.values()].find(({ record }) => record.isClosed);
+        if (closed)
+          throw invalidStep(`The wait ${show(closed.name)} has lost an earlier race. Give it a new name.`);
         const finishedAt = (key: string) => racers.get(key)?.record.finished ?? Number.POSITIVE_INFINITY;
         const first = [...racers.keys()].reduce((one, key) =>
           finishedAt(key) < finishedAt(one) ? key : one,
@@ -164,7 +175,7 @@ export class Steps {
       const winner = racers.get(race.record.result as string);
       if (winner === undefined)
         throw invalidStep(
-          `The race ${show(name)} was won by ${show(race.record.result)}, which it no longer has. Give the race a new name.`,
+          `The race ${show(name)} was won by ${show(race.record.result)}, which it no longer has. Give the race and its waits new names.`,
         );
       await Promise.all(Array.from(racers.values(), (each) => each !== winner && this.#close(each)));
       if (this.#state === 'aborted') return;
@@ -189,23 +200,29 @@ export class Steps {
   }
 
   abort(): void {
-    if (this.#state !== 'suspended' && this.#state !== 'released') this.#state = 'aborted';
+    if (!this.isSuspended) this.#state = 'aborted';
     this.#checkSoon();
   }
 
   /** Call this when the handler has settled. Resolves once no step is running, and never if the slot is free. */
-  end(hasThrown: boolean): Promise<void> {
+  end(thrown: { readonly error: unknown } | undefined): Promise<void> {
     return new Promise((resolve) => {
       if (this.#isOver()) return;
-      if (this.#state === 'running') this.#state = hasThrown ? 'thrown' : 'returned';
-      this.#onIdle = resolve;
+      if (this.#state === 'running') this.#state = thrown ? 'thrown' : 'returned';
+      // Parallel branches fail together, and a retry has forgotten only one. It covers the others too, unless the
+      // handler has called a step after their errors, which may have been a compensation.
+      const { step, calls } = (thrown && this.#failures.get(thrown.error)) ?? {};
+      const isRetried =
+        step && calls === this.#names.size && (step.record.retries ?? 0) < this.#countRetries();
+      if (isRetried) this.track(this.#write(step, withoutFailure(step.record, this.#countRetries())));
+      this.#onIdle = isRetried ? () => this.#release() : resolve;
       this.#checkSoon();
     });
   }
 
   /** Returns the name of the step whose final failure this is. */
   stepOf(error: unknown): string | undefined {
-    return this.#failures.get(error);
+    return this.#failures.get(error)?.step.name;
   }
 
   #call(name: string, type: StepType, perform: (step: Step, isNew: boolean) => Promise<void>): Step {
@@ -266,7 +283,7 @@ export class Steps {
 
   async #attempt(step: Step, run: (context: StepContext) => unknown, maxAttempts: number): Promise<void> {
     const { clock, queue, lease } = this.#host;
-    const { type, position, started, attempts: before = 0 } = step.record;
+    const { type, position, started, retries, attempts: before = 0 } = step.record;
     const attempts = before + 1;
     const span = this.#host.span?.step(step.name, type);
     const context = new Context([queue, lease.id, lease.sentAt, lease.nonce, step.name], attempts);
@@ -282,8 +299,12 @@ export class Steps {
     step.isRunning = false;
     if (--runningSteps === 0) currentStep.disable();
     const [now, error] = [epochMs(clock), failure && errorData(failure.thrown)];
-    const record = { type, position, started, attempts, result, error };
+    const record = { type, position, started, retries, attempts, result, error };
     span?.end(error);
+    if (result === POSTPONED)
+      throw invalidStep(
+        `The step ${show(step.name)} cannot postpone its job. Throw an error with retryAfterMs.`,
+      );
     if (failure === undefined || attempts >= maxAttempts || isUnrecoverable(failure.thrown))
       return this.#write(step, { ...record, finished: now });
     const delayMs = retryAfterMs(failure.thrown) ?? backoffMs(lease.options, attempts, now + position);
@@ -302,11 +323,11 @@ export class Steps {
         const wait = this.#waits.get(promise);
         if (wait === undefined)
           throw invalidStep(
-            `${show(key)} in the race ${show(name)} is not a wait. Pass what job.sleep(), sleepUntil(), waitFor() or call() returns, without then() or an async function around it.`,
+            `${show(key)} in the race ${show(name)} is not a wait. Pass what job.sleep(), sleepUntil(), waitFor() or call() returns, without then() or an async function around it. To limit the time of a step, use AbortSignal.timeout() inside it.`,
           );
         if (wait.race !== undefined)
           throw invalidStep(
-            `The wait ${show(wait.name)} is already in the race ${show(wait.race)}, which closes it. To share a deadline, give each race its own job.sleepUntil().`,
+            `The wait ${show(wait.name)} is already in the race ${show(wait.race)}, which closes it. To keep a wait open over several rounds, use Promise.race().`,
           );
         wait.race = name;
         return [key, wait];
@@ -324,8 +345,9 @@ export class Steps {
   async #write(step: Step, record: StoredStep, child?: ChildJob): Promise<void> {
     // A function that has ended because of the job's signal has probably not finished its work.
     if (this.#state === 'aborted') return;
+    const retries = record.error ? this.#countRetries() : record.retries;
     const content = encodeLimited(`result of the step '${step.name}'`, MAX_JOB_RESULT_BYTES, () =>
-      JSON.stringify(record),
+      JSON.stringify({ ...record, retries }),
     );
     this.#bytes += content.length;
     if (this.#bytes > MAX_JOB_STEP_BYTES) throw tooManyBytes();
@@ -335,12 +357,12 @@ export class Steps {
   }
 
   #settle(step: Step): void {
-    const { name, record } = step;
+    const { record } = step;
     const [result, error] = [resultOf(this.#entries, record), record.error && toError(record.error)];
     if (!this.#pending.delete(step)) return;
     if (error === undefined) step.resolve(result);
     else {
-      this.#failures.set(error, name);
+      this.#failures.set(error, { step, calls: this.#names.size });
       step.reject(error);
     }
   }
@@ -354,15 +376,22 @@ export class Steps {
   /** Runs when the handler has got as far as it can without I/O. */
   readonly #check = (): void => {
     this.#isCheckDue = false;
-    if (this.#tasks > 0) return;
+    if (this.#tasks > 0 || this.isSuspended) return;
     if (this.#onIdle !== undefined) this.#onIdle();
     else if (this.#pending.size === 0) return;
     else if (this.#state === 'running') this.#suspend();
-    else if (this.#state === 'aborted' && !this.#host.hasEnded) {
-      this.#state = 'released';
-      this.#host.onBlocked({ type: 'released' });
-    }
+    else if (this.#state === 'aborted' && !this.#host.hasEnded) this.#release();
   };
+
+  #release(): void {
+    this.#state = 'released';
+    this.#host.onBlocked({ type: 'released' });
+  }
+
+  #countRetries(): number {
+    this.#retries ??= countRetries(this.#entries);
+    return this.#retries;
+  }
 
   #suspend(): void {
     const now = epochMs(this.#host.clock);

@@ -125,7 +125,7 @@ export interface StepInfo {
   readonly name: string;
   /** The method of the job that has created it. `sleepUntil` creates a 'sleep'. */
   readonly type: StepType;
-  /** A step is abandoned if it has lost a race, or was still waiting when its job completed or was cancelled. */
+  /** A step is abandoned if it was still waiting when it lost a race, or its job completed or was cancelled. */
   readonly state: 'waiting' | 'completed' | 'failed' | 'abandoned';
   /** For a race, the key of its winner. */
   readonly result: unknown;

@@ -251,7 +251,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
   #onSettled(call: Call<Value>, result: unknown, thrown: Thrown): void {
     const { steps } = call.runs[0];
     if (steps === undefined) this.#decide(call, result, thrown);
-    else void steps.end(thrown !== undefined).then(() => this.#decide(call, result, thrown));
+    else void steps.end(thrown).then(() => this.#decide(call, result, thrown));
   }
 
   #decide(call: Call<Value>, result: unknown, thrown: Thrown): void {
@@ -377,7 +377,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
         continue;
       }
       call.deadlineMs = Number.POSITIVE_INFINITY;
-      const message = `The attempt took longer than ${call.timeoutMs} ms.${call.runs[0].steps?.activity ?? ''}`;
+      const message = `The attempt took longer than ${call.timeoutMs} ms.${call.runs[0].steps?.onTimeout() ?? ''}`;
       const error = new TidemarkError('JOB_TIMED_OUT', message);
       for (const run of call.runs) {
         this.#fail(run, error);

@@ -49,7 +49,7 @@ import {
   type SettingsInput,
 } from './settings.ts';
 import { SortedSet } from './sorted-set.ts';
-import { parseEntry, resumeDelayMs, withoutFailure } from './steps.ts';
+import { entryAfterRetry, parseEntry, resumeDelayMs } from './steps.ts';
 import { type Worker, type WorkerIdentity, Workers } from './workers.ts';
 
 /** Bounds the work of one call of `advance`, for each kind of thing that can be due. */
@@ -399,10 +399,9 @@ export class JobQueue {
   }
 
   #retry(job: Job): void {
-    const error =
-      job.state === 'failed' ? parseEntry<{ step?: string }>(this.#text(job.lastError)) : undefined;
-    const step = error?.step && withoutFailure(this.#text(job.part(Entry.STEP + error.step)));
-    if (step) this.#journal.update(job, undefined, Entry.STEP + error.step, step);
+    const error = job.state === 'failed' ? parseEntry(this.#text(job.lastError)) : undefined;
+    const step = entryAfterRetry(error, (name) => this.#text(job.part(name)));
+    if (step !== undefined) this.#journal.update(job, undefined, step.name, step.content);
     Object.assign(job.track(), { failures: 0, stalls: 0, startedMs: undefined });
     this.#move(job, 'waiting', this.#nowMs);
     this.#journal.update(job, undefined, Part.RESULT, '');

@@ -1,6 +1,7 @@
 // What is stored of a job's steps, as entries of JSON by name. Only the job's worker writes steps. Everything else
 // is an event, which comes from outside and resumes the job. Times are milliseconds since 1970.
 
+import { Entry } from './job.ts';
 import type { ErrorData } from './outcomes.ts';
 
 export type StepType = 'step' | 'sleep' | 'waitFor' | 'call' | 'race';
@@ -23,6 +24,8 @@ export interface StoredStep {
   readonly event?: string;
   /** Without `finished`, the error of the last attempt. */
   readonly error?: ErrorData | undefined;
+  /** How many retries of the job had forgotten a failure when this step failed, or its failure was forgotten. */
+  readonly retries?: number | undefined;
   /** Whether it is a wait that has lost a race. */
   readonly isClosed?: true;
 }
@@ -45,12 +48,18 @@ export function parseEntry<T>(content: string | undefined): T | undefined {
   }
 }
 
-/** Returns a step's entry as it was before the step ran or ended. Returns undefined if the step has not failed. */
-export function withoutFailure(content: string | undefined): string | undefined {
-  const step = parseEntry<StoredStep>(content);
+/** Returns a failed step as it was before it ran or ended. */
+export function withoutFailure({ type, position, started, child }: StoredStep, retries: number): StoredStep {
+  return { type, position, started, child, retries };
+}
+
+/** Returns the entry that a retry of a failed job replaces, if its last error is that of a step. */
+export function entryAfterRetry(error: unknown, read: (name: string) => string | undefined) {
+  const name = (error as { step?: unknown } | undefined)?.step;
+  const step = typeof name === 'string' ? parseEntry<StoredStep>(read(Entry.STEP + name)) : undefined;
   if (step?.error === undefined) return undefined;
-  const { type, position, started, child } = step;
-  return JSON.stringify({ type, position, started, child } satisfies StoredStep);
+  const retries = Number.isInteger(step.retries) ? (step.retries as number) : 0;
+  return { name: Entry.STEP + name, content: JSON.stringify(withoutFailure(step, retries + 1)) };
 }
 
 /**

@@ -200,6 +200,14 @@ test('a child that its parent has given up is cancelled after a replay too, or n
   }
 });
 
+test('a retry survives an error whose step is not a name', () => {
+  const queue = new ServedQueue();
+  queue.send('p');
+  queue.run({ type: 'unrecoverable', error: { name: 'E', message: '', step: { toString: 1 } } as never });
+  queue.command({ type: 'change', action: 'retry', id: 'p' });
+  assert.equal([queue.describe(), queue.errors], [['p waiting'], []]);
+});
+
 test('a step that is reported twice sends its child once', async () => {
   const family = new Family();
   family.children.command(NOTHING_KEPT);

@@ -224,6 +224,46 @@ export const steps: Features = {
       assert.equal([await queue.result(id), calls.lastIndexOf('caught')], [['caught', 'done'], 1]);
     },
 
+    async 'one retry is enough for parallel branches that have failed together'({ open }) {
+      const [queue, children] = [await open({ attempts: 1 }), await open({ attempts: 1 })];
+      let isDown = true;
+      const work = () => (isDown ? Promise.reject(new Error('down')) : 'done');
+      children.on('failed', ignore).process(work);
+      queue.on('failed', ignore).process(async (job) => {
+        const caught = await job.step('caught', work).catch(() => 'caught');
+        const branches = ['a', 'b'].flatMap((n) => [job.step(n, work), job.call(`child ${n}`, children, n)]);
+        await Promise.allSettled(branches);
+        return [caught, ...(await Promise.all(branches))];
+      });
+      const id = await queue.send('a');
+      await assertRejected(queue.result(id), 'JOB_FAILED');
+      await queue.retry(id);
+      await assertRejected(queue.result(id), 'JOB_FAILED');
+      isDown = false;
+      await children.retry({});
+      await until('the outcomes have arrived', async () => {
+        const entries = (await queue.backend.get(id, true))?.entries.values() ?? [];
+        return [...entries].filter((entry) => entry?.startsWith('{"state":"completed"')).length === 2;
+      });
+      await queue.retry(id);
+      assert.equal(await queue.result(id), ['caught', 'done', 'done', 'done', 'done']);
+    },
+
+    async 'the retry of a compensation does not forget the failure that it compensates'({ open }) {
+      const queue = await open({ attempts: 1 });
+      const calls: string[] = [];
+      queue.on('failed', ignore).process(async (job) => {
+        const step = (name: string) =>
+          job.step(name, () => calls.push(name) > 2 || Promise.reject(new Error(name)));
+        await step('ship').catch((error) => step('refund').then(() => Promise.reject(error)));
+      });
+      const id = await queue.send('a');
+      await assertRejected(queue.result(id), 'JOB_FAILED');
+      await queue.retry(id);
+      await assertRejected(queue.result(id), 'JOB_FAILED');
+      assert.equal(calls, ['ship', 'refund', 'refund']);
+    },
+
     async 'one throw in a branch is not final, whatever the other branch and a finally block do'({ open }) {
       const queue = await open(NO_BACKOFF);
       const reset = Object.assign(new Error('reset'), { code: 'ECONNRESET' });
@@ -383,6 +423,7 @@ export const steps: Features = {
         ['INVALID_STEP', async (job) => void [1, 2].map(() => job.step('not awaited', ignore))],
         ['INVALID_STEP', (job) => job.step('outer', () => job.step('inner', ignore))],
         ['INVALID_STEP', (job) => job.step('outer', () => sleep(1).then(() => job.sleep('inner', HOUR)))],
+        ['INVALID_STEP', (job) => job.step('postpones', () => job.postpone(1))],
         ['INVALID_STEP', (job) => job.race('empty', {})],
         ['INVALID_STEP', (job) => job.race('array', [nap(job)] as never)],
         ['INVALID_STEP', (job) => job.race('of a timer', { nap: nap(job), timer: sleep(1) })],
@@ -609,6 +650,38 @@ export const steps: Features = {
       await queue.result(id);
       assert.ok(seen.length >= 2);
       assert.equal([seen, queue.warnings], [seen.map(() => ({ winner: 'b', value: 2 })), []]);
+    },
+
+    async 'a handler that awaits the loser of a race gives up its slot at its timeout'({ open }) {
+      const queue = await open({ attempts: 1 });
+      const worker = queue.on('failed', ignore).process(async (job) => {
+        const loser = job.waitFor('never');
+        await job.race('race', { loser, go: job.waitFor('go') });
+        await loser;
+      });
+      worker.pause();
+      const id = await queue.send('a', { timeoutMs: 1_000 });
+      await queue.signal(id, 'go');
+      worker.resume();
+      const { cause } = await assertRejected(queue.result(id), 'JOB_FAILED');
+      assert.is((cause as JobError).code, 'JOB_TIMED_OUT');
+      await until('the slot is free', () => worker.running === 0);
+    },
+
+    async 'a new race with a wait that has lost an earlier one fails the job'({ open }) {
+      const queue = await open(NO_BACKOFF);
+      queue.process(async (job) => {
+        const { attempt } = job;
+        await job.race(`race ${attempt}`, {
+          late: job.sleep('late', HOUR),
+          go: job.waitFor(`go ${attempt}`),
+        });
+        throw new Error('new code');
+      });
+      const id = await queue.send('a');
+      await queue.signal(id, 'go 1');
+      await untilState(queue, id, 'failed');
+      assert.equal(await fieldsOf(queue, id, 'errors'), [['new code', 'INVALID_STEP']]);
     },
 
     async 'the wait that has ended first wins a race, even if all have ended when the job resumes'({ open }) {

@@ -15,7 +15,7 @@ import type { JobReference } from '../../client/types.ts';
 import { jobNotFound } from '../../core/actions.ts';
 import { Entry, isEntry } from '../../core/job.ts';
 import type { Outcome } from '../../core/outcomes.ts';
-import { type StoredEvent, withoutFailure } from '../../core/steps.ts';
+import { entryAfterRetry, type StoredEvent } from '../../core/steps.ts';
 import {
   errorsOf,
   fromBullId,
@@ -92,10 +92,11 @@ export async function isLocked(store: Store, job: Bull.Job, token: string): Prom
 
 /** Call this before a retry. It changes nothing if the job has been retried since it was read. */
 export async function forgetFailure(store: Store, job: Bull.Job): Promise<void> {
-  const step = errorsOf(job).at(-1)?.step;
-  const content = step && withoutFailure((await readEntries(store, job.id as string)).get(Entry.STEP + step));
-  if (content)
-    await run(store, 'step', refOf(job), { finished: job.finishedOn, ...lineOf(Entry.STEP + step, content) });
+  const error = errorsOf(job).at(-1);
+  const entries = error?.step === undefined ? undefined : await readEntries(store, job.id as string);
+  const step = entryAfterRetry(error, (name) => entries?.get(name));
+  if (step === undefined) return;
+  await run(store, 'step', refOf(job), { finished: job.finishedOn, ...lineOf(step.name, step.content) });
 }
 
 export async function addEvent(store: Store, job: JobRef, name: string, content: string): Promise<boolean> {
