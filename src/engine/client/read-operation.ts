@@ -241,7 +241,11 @@ export class ReadOperation implements SessionListener {
 
   #handleFetchResponse(info: PartitionInfo, offset: number, response: FetchResponse): void {
     const { error, logStart, hwm } = response;
-    if (error === 'OFFSET_OUT_OF_RANGE' && !this.#isFollowerRead) {
+    if (error === 'OFFSET_OUT_OF_RANGE' && this.#request.offset === undefined && offset < logStart) {
+      // The records that the lookup has found were deleted before the fetch.
+      this.#offset = undefined;
+      this.resume();
+    } else if (error === 'OFFSET_OUT_OF_RANGE' && !this.#isFollowerRead) {
       const message = `Offset ${offset} is out of range: partition ${info.partition} of '${info.topic}' can be read from ${logStart} up to ${hwm}.`;
       this.#fail(new TidemarkError(error, message));
     } else if (error !== 'NONE') {

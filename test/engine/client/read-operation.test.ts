@@ -107,4 +107,29 @@ test('a read tries its leader again until the session ends, and has no other end
   assert.equal([session.holders, session.listeners.size], [0, 0]);
 });
 
+test('a read by time looks its offset up again if the records there are deleted before its fetch', async () => {
+  let logStart = 0;
+  const link: Pick<Link, 'fetch' | 'offsetForTime'> = {
+    offsetForTime(_request, take) {
+      const offset = logStart;
+      logStart = 7;
+      queueMicrotask(() => take({ error: 'NONE', offset, hwm: 7 } as Parameters<typeof take>[0]));
+      return () => undefined;
+    },
+    fetch({ offset }, take) {
+      const error = offset < logStart ? 'OFFSET_OUT_OF_RANGE' : 'NONE';
+      queueMicrotask(() =>
+        take({ error, hwm: 7, logStart, from: 0, to: 0, aborted: [], bytes: new Uint8Array(0) }),
+      );
+      return () => undefined;
+    },
+  };
+  const session = Object.assign(new RejectingSession('NONE', [1]), { link: () => link });
+  const { result } = new ReadOperation(session as unknown as Session, {
+    ...{ topic: 't', partition: 0, timestamp: 0, maxBytes: 1, waitMs: 0, timeoutMs: 1_000 },
+    ...{ broker: undefined, rack: undefined, isolation: 'read_uncommitted' },
+  });
+  assert.is((await result).nextOffset, 7);
+});
+
 test.run();
