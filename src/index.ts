@@ -111,8 +111,9 @@ export { METRICS_CONTENT_TYPE } from './monitor/exposition.ts';
 export type { Health, HealthAnswer, HealthOptions, ProblemsOptions } from './monitor/health.ts';
 export type { Latency, Rates, Traffic, TrafficMeter } from './monitor/traffic-meter.ts';
 export type { ExternalBackend } from './queue/client/backend.ts';
-export type { ChildQueue, Job, Postponed } from './queue/client/job.ts';
+export type { ChildQueue, Job } from './queue/client/job.ts';
 export type { ModuleJob } from './queue/client/module-thread.ts';
+export type { Postponed } from './queue/client/postponed.ts';
 export type { BatchHandler, JobHandler, Queue } from './queue/client/queue.ts';
 export type {
   BatchOptions,

@@ -1,7 +1,10 @@
 import { inspect } from 'node:util';
-import { isError, textOfThrown } from '../../engine/common/errors.ts';
+import { isError, show, TidemarkError, textOfThrown } from '../../engine/common/errors.ts';
 import { MAX_JOB_DELAY_MS, MAX_JOB_ERROR_BYTES } from '../../engine/common/limits.ts';
+import { jobNotFound } from '../core/actions.ts';
+import type { EventType } from '../core/job.ts';
 import type { ErrorData } from '../core/outcomes.ts';
+import type { JobError } from './types.ts';
 
 const MAX_CAUSES = 4;
 
@@ -50,4 +53,20 @@ export function retryAfterMs(thrown: unknown): number | undefined {
 /** The inverse of errorData(). */
 export function toError({ cause, ...fields }: ErrorData): Error {
   return Object.assign(new Error(fields.message, cause && { cause: toError(cause) }), fields);
+}
+
+/** Returns why a job has no result. `content` is then its last error, if it has one. */
+export function outcomeError(id: string, type: EventType, content: unknown): TidemarkError | undefined {
+  const error = content as JobError | undefined;
+  if (type === 'completed') return undefined;
+  if (type === 'removed') return jobNotFound(id);
+  if (type === 'failed') {
+    const reason = String(error?.message).replace(/\.?$/, '.');
+    return new TidemarkError('JOB_FAILED', `The job ${show(id)} has failed: ${reason}`, { cause: error });
+  }
+  if (error?.code === 'JOB_EXPIRED')
+    return new TidemarkError('JOB_CANCELLED', `The job ${show(id)} has expired. ${error.message}`, {
+      cause: error,
+    });
+  return new TidemarkError('JOB_CANCELLED', `The job ${show(id)} was cancelled.`);
 }

@@ -10,19 +10,10 @@ import { requireDelay } from '../core/job-options.ts';
 import type { ChildJob, Lease, LeaseListener } from './backend.ts';
 import { addJobHints } from './hints.ts';
 import { encodeLimited } from './options.ts';
+import { POSTPONED, type Postponed } from './postponed.ts';
 import type { Steps } from './steps.ts';
 import type { JobSpan } from './tracing.ts';
 import type { CallOptions, Decoded, RaceResult, StepContext, StepOptions, WaitOptions } from './types.ts';
-
-declare const postponed: unique symbol;
-
-/** What `job.postpone()` returns, for the handler to return. */
-export interface Postponed {
-  readonly [postponed]: true;
-}
-
-/** @internal */
-export const POSTPONED = Object.freeze({}) as Postponed;
 
 /** A queue, as `job.call()` takes it. */
 export interface ChildQueue<Input, Result> {

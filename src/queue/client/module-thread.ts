@@ -4,8 +4,9 @@ import { moduleErrorLocation } from '../../engine/platform/module-error.ts';
 import { requireDelay } from '../core/job-options.ts';
 import type { ErrorData } from '../core/outcomes.ts';
 import { addJobHints } from './hints.ts';
-import { encodeProgress, encodeResult, type Job, POSTPONED, stepsUnsupported } from './job.ts';
+import { encodeProgress, encodeResult, type Job, stepsUnsupported } from './job.ts';
 import { errorData, retryAfterMs } from './job-errors.ts';
+import { POSTPONED } from './postponed.ts';
 
 const STEP_METHODS = ['step', 'sleep', 'sleepUntil', 'waitFor', 'call', 'race'] as const;
 

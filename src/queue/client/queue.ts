@@ -48,7 +48,7 @@ import type {
   Subscription,
 } from './backend.ts';
 import { addCallHints, QUEUE_CALL_HINTS, requireEvent } from './hints.ts';
-import type { Job, Postponed } from './job.ts';
+import type { Job } from './job.ts';
 import { ModuleHandler } from './module-handler.ts';
 import {
   type CheckedOptions,
@@ -61,6 +61,7 @@ import {
   schemaOutput,
   type WorkerSettings,
 } from './options.ts';
+import type { Postponed } from './postponed.ts';
 import { FINAL_EVENTS, Results } from './results.ts';
 import { describeSteps } from './step-entries.ts';
 import { Telemetry } from './telemetry.ts';

@@ -2,6 +2,7 @@ import { show, TidemarkError } from '../../engine/common/errors.ts';
 import { jobNotFound } from '../core/actions.ts';
 import { type EventType, isFinished } from '../core/job.ts';
 import type { QueueBackend, Subscription } from './backend.ts';
+import { outcomeError } from './job-errors.ts';
 import type { JobError } from './types.ts';
 
 /** The events after which a job may have its outcome. */
@@ -112,20 +113,4 @@ function outcome(id: string, type: EventType, content: unknown, errors: readonly
   if (error !== undefined) throw error;
   if (content !== undefined || errors.at(-1)?.code !== 'CORRUPT_MESSAGE') return content;
   throw new TidemarkError('CORRUPT_MESSAGE', `The stored result of the job ${show(id)} is damaged.`);
-}
-
-/** Returns why a job has no result. `content` is then its last error, if it has one. */
-export function outcomeError(id: string, type: EventType, content: unknown): TidemarkError | undefined {
-  const error = content as JobError | undefined;
-  if (type === 'completed') return undefined;
-  if (type === 'removed') return jobNotFound(id);
-  if (type === 'failed') {
-    const reason = String(error?.message).replace(/\.?$/, '.');
-    return new TidemarkError('JOB_FAILED', `The job ${show(id)} has failed: ${reason}`, { cause: error });
-  }
-  if (error?.code === 'JOB_EXPIRED')
-    return new TidemarkError('JOB_CANCELLED', `The job ${show(id)} has expired. ${error.message}`, {
-      cause: error,
-    });
-  return new TidemarkError('JOB_CANCELLED', `The job ${show(id)} was cancelled.`);
 }

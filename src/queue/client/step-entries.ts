@@ -5,8 +5,7 @@ import { MAX_JOB_STEP_BYTES } from '../../engine/common/limits.ts';
 import { Entry, type JobState } from '../core/job.ts';
 import type { ErrorData } from '../core/outcomes.ts';
 import { parseEntry, type StoredEvent, type StoredStep } from '../core/steps.ts';
-import { errorData } from './job-errors.ts';
-import { outcomeError } from './results.ts';
+import { errorData, outcomeError } from './job-errors.ts';
 import type { SignalInfo, StepInfo } from './types.ts';
 
 /** Maps the name of an entry to its content, which is undefined if it is damaged. */

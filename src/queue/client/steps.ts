@@ -11,9 +11,9 @@ import { backoffMs, requireName } from '../core/job-options.ts';
 import type { Outcome } from '../core/outcomes.ts';
 import { type StepType, type StoredStep, withoutFailure } from '../core/steps.ts';
 import type { ChildJob, Lease } from './backend.ts';
-import { POSTPONED } from './job.ts';
 import { errorData, retryAfterMs, toError } from './job-errors.ts';
 import { encodeLimited } from './options.ts';
+import { POSTPONED } from './postponed.ts';
 import {
   countRetries,
   endByEvent,
