@@ -24,7 +24,7 @@ export default ({ production }) => ({
     // An example of the documentation imports this.
     'node-sqlite3-wasm',
     // Tests install these from test/packages.
-    ...['express', 'fastify', 'hono', 'playwright-core'],
+    ...[/^(@types\/)?express$/, 'fastify', 'hono', 'playwright-core'],
   ],
   include: production
     ? ['files', 'exports', 'types']
