@@ -143,6 +143,7 @@ test('the tables of limits equal their definition', () => {
     Result: limits.MAX_JOB_RESULT_BYTES,
     'Steps per job': limits.MAX_JOB_STEPS,
     'All steps of a job': limits.MAX_JOB_STEP_BYTES,
+    'Ancestors of a job that hold a key': limits.MAX_ANCESTOR_KEYS,
     'Body of a signal': limits.MAX_JOB_SIGNAL_BYTES,
     'Signals per job': limits.MAX_JOB_SIGNALS,
     Progress: limits.MAX_JOB_PROGRESS_BYTES,
