@@ -120,6 +120,7 @@ test('a broker that responds late is asked once, and clients are told of it when
     get: () => broker,
     find: () => broker,
     running: () => handle,
+    hasFailedDisk: () => false,
   };
   const coordinator = { brokers, addListener: () => undefined, rackOf: () => null } as unknown as Coordinator;
   const settings = { host: '127.0.0.1', port: 0, advertisedHost: '127.0.0.1' } as ListenSettings;
