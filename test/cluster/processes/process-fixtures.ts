@@ -70,9 +70,13 @@ class Peer {
     return this;
   }
 
-  /** Resolves when all of its threads stand still. They run on until one of them has taken the signal. */
-  async pause(): Promise<void> {
+  pause(): Promise<void> {
     this.#child.kill('SIGSTOP');
+    return this.paused();
+  }
+
+  /** Resolves when all of its threads have stopped. They run on until one of them has taken the signal. */
+  async paused(): Promise<void> {
     const threads = `/proc/${this.pid}/task`;
     if (process.platform !== 'linux') return sleep(200);
     await until('it is paused', () => readdirSync(threads).every((id) => statOf(Number(id))[0] === 'T'));

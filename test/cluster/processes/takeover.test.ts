@@ -166,7 +166,8 @@ testWithPosix('SIGSTOP')('a paused process misses no message, and does not keep 
       await other.run(`
         globalThis.statuses = Promise.all(Array.from({ length: 200 }, () => client.status()));
         queueMicrotask(() => process.nextTick(() => process.kill(process.pid, 'SIGSTOP')));`);
-      await other.pause();
+      // A second signal from here could arrive first. The process would then stop itself after resume(), for good.
+      await other.paused();
       await host.run('await new Promise(setImmediate)');
     };
     await pauseWithUnreadResponses();
