@@ -225,6 +225,13 @@ export const queueFaults: readonly PlantedFault[] = [
     replace: 'this.workers.restore(value, -Infinity)',
   },
   {
+    name: 'a stale worker stores its step',
+    seed: 3,
+    module: 'queue/core/job-queue',
+    find: 'expired?.worker === identity.id && expired.number === number',
+    replace: '(job.history?.entries || (expired?.worker === identity.id && expired.number === number))',
+  },
+  {
     name: 'a new leader forgets the starts within a rate limit',
     seed: 2,
     module: 'queue/core/job-queue',

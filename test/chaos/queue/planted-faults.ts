@@ -111,12 +111,6 @@ export const plantedFaults: readonly PlantedFault[] = [
     replace: "else if (part && !part.startsWith('step '))",
   },
   {
-    name: '11 a stale worker stores its step',
-    module: 'queue/core/job-queue',
-    find: 'expired?.worker === identity.id && expired.number === number',
-    replace: '(job.history?.entries || (expired?.worker === identity.id && expired.number === number))',
-  },
-  {
     name: '11 a step is skipped after a failure',
     module: 'queue/client/steps',
     find: 'await (span === undefined ? call() : span.run(call))',

@@ -341,6 +341,7 @@ export class QueueChecker {
     // A worker that comes back after a stall takes up its lease again, whatever the rules say by then.
     if (lease === job.lease && fields.stalls > 0) this.counts.adoptions++;
     else {
+      this.#require(!this.#handlers.has(lease), 'A stale handler does not get its job back', job.token);
       this.#checkLimits(job, worker);
       this.#checkOrder(job);
     }
