@@ -183,7 +183,14 @@ export function runQuery(
 export function countJobs(queue: JobQueue): QueueCounts {
   const counts = Object.fromEntries(JOB_STATES.map((state) => [state, queue.count(state)]));
   const { workers, oldestWaitingMs, isPaused } = queue;
-  return { ...(counts as Record<JobState, number>), workers: workers.size, oldestWaitingMs, isPaused };
+  const reservedIds = queue.count('reserved');
+  return {
+    ...(counts as Record<JobState, number>),
+    reservedIds,
+    workers: workers.size,
+    oldestWaitingMs,
+    isPaused,
+  };
 }
 
 function requireObject<T>(value: T): T {

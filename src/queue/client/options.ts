@@ -63,6 +63,8 @@ export const QUEUE_HINTS = {
 
 export interface CheckedOptions<Value> {
   readonly defaults: JobOptions;
+  /** The defaults without `uniqueForMs`. No caller sends a generated id again, so reserving it would only cost memory. */
+  readonly defaultsWithoutId: JobOptions;
   readonly settings: SettingsInput | undefined;
   readonly schema: StandardSchema<unknown, Value> | undefined;
   readonly serializer: Serializer<Value>;
@@ -79,8 +81,10 @@ export function checkQueueOptions<Value>(options: QueueOptions<Value, unknown>):
   if (schema !== undefined && typeof schema?.['~standard']?.validate !== 'function')
     throw argumentError('schema must be a Standard Schema, such as one of zod, valibot or arktype', schema);
   const hasSettings = [orderBy, limit, keep].some((setting) => setting !== undefined);
+  const defaults = jobOptions(options, DEFAULT_JOB_OPTIONS);
   return {
-    defaults: jobOptions(options, DEFAULT_JOB_OPTIONS),
+    defaults,
+    defaultsWithoutId: jobOptions({ uniqueForMs: 0 }, defaults),
     settings: hasSettings ? checkSettings({ orderBy, limit, keep }) : undefined,
     schema,
     serializer,

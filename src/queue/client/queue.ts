@@ -261,10 +261,12 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
   }
 
   #encode(value: Value, sendOptions: SendOptions): EncodedJob {
-    const { id, key, options, delayMs, replaces } = newJob(sendOptions, this.#options.defaults, this.#newId);
-    const nonce = sendOptions.id === undefined ? undefined : this.#newId();
+    const hasOwnId = sendOptions.id !== undefined;
+    const defaults = hasOwnId ? this.#options.defaults : this.#options.defaultsWithoutId;
+    const { id, key, options, delayMs, replaces } = newJob(sendOptions, defaults, this.#newId);
+    const nonce = hasOwnId ? this.#newId() : undefined;
     const body = { sentAt: epochMs(this.#clock), trace: undefined, value: this.#encodeValue(value), nonce };
-    return { id, key, options, delayMs, replaces, body, hasOwnId: sendOptions.id !== undefined };
+    return { id, key, options, delayMs, replaces, body, hasOwnId };
   }
 
   #encodeValue(value: Value): Uint8Array | string | null {

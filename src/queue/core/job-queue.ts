@@ -99,6 +99,10 @@ export class JobQueue {
   readonly #byState = Object.fromEntries(
     [...JOB_STATES, 'reserved'].map((state) => [state, new SortedSet(bySequence)]),
   ) as Record<StoredState, SortedSet<Job>>;
+  /** The waiting jobs by time. One that resumes or is put back keeps its old place in line, but waits anew. */
+  readonly #waitingByTime = new SortedSet<Job>(
+    (one, other) => one.timeMs - other.timeMs || bySequence(one, other),
+  );
   /** The jobs that have a deadline. */
   readonly #timers = new SortedSet<Job>(
     (one, other) => deadlineOf(one) - deadlineOf(other) || one.sequence - other.sequence,
@@ -154,12 +158,12 @@ export class JobQueue {
     return this.#isPaused;
   }
 
-  count(state: JobState): number {
+  count(state: StoredState): number {
     return this.#byState[state].size;
   }
 
   get oldestWaitingMs(): number {
-    return this.#nowMs - (this.#byState.waiting.first?.timeMs ?? this.#nowMs);
+    return this.#nowMs - (this.#waitingByTime.first?.timeMs ?? this.#nowMs);
   }
 
   /** Returns for how long a waiting job has been waiting, in whole milliseconds. */
@@ -432,7 +436,7 @@ export class JobQueue {
 
   configure(input: SettingsInput): readonly SettingChange[] {
     const before = this.#settings;
-    const { settings, changes } = mergeSettings(before, input);
+    const { settings, changes } = mergeSettings(before, input, (state) => this.count(state) > 0);
     if (JSON.stringify(settings) === JSON.stringify(before)) return changes;
     this.#settings = settings;
     this.#journal.put('settings', settings);
@@ -730,12 +734,14 @@ export class JobQueue {
   /** Adds a job to the indexes. Whatever orders them may change only between `#unlink` and `#link`. */
   #link(job: Job): void {
     this.#byState[job.state].add(job);
+    if (job.state === 'waiting') this.#waitingByTime.add(job);
     if (deadlineOf(job) !== Number.POSITIVE_INFINITY) this.#timers.add(job);
     this.#scheduler.add(job);
   }
 
   #unlink(job: Job): void {
     this.#byState[job.state].delete(job);
+    if (job.state === 'waiting') this.#waitingByTime.delete(job);
     if (deadlineOf(job) !== Number.POSITIVE_INFINITY) this.#timers.delete(job);
     this.#scheduler.delete(job);
   }

@@ -2,6 +2,7 @@
 
 import { requireInteger, requireOneOf, requireOptions } from '../../engine/common/errors.ts';
 import { MAX_JOB_DELAY_MS } from '../../engine/common/limits.ts';
+import type { FinishedState } from './job.ts';
 
 /** At most `jobs` jobs start within any period of `perMs`. */
 export interface RateLimit {
@@ -41,7 +42,7 @@ export interface SettingsInput {
   readonly keep?: { readonly [State in keyof QueueSettings['keep']]?: Partial<Retention> | null };
 }
 
-/** A setting that had been given one value, and now has another. */
+/** A change of a setting that may not be intended. */
 export interface SettingChange {
   readonly name: string;
   readonly before: unknown;
@@ -74,6 +75,8 @@ const checkRate: Check = (name, rate) => {
   };
 };
 
+const boundOf = (value: unknown): number => (value as number | null) ?? Number.POSITIVE_INFINITY;
+
 const LIMITS = { running: atLeast(1), rate: checkRate };
 const RETENTION = { count: atLeast(0), ageMs: atLeast(0, MAX_JOB_DELAY_MS) };
 const RULES: Rules = {
@@ -82,18 +85,24 @@ const RULES: Rules = {
   keep: { completed: RETENTION, failed: RETENTION, cancelled: RETENTION },
 };
 
-/** Checks the input, and returns the settings with it. `changes` leaves out settings that had their default. */
+/**
+ * Checks the input, and returns the settings with it. `changes` leaves out a setting that had its default, unless
+ * it lowers the retention of a state in which the queue has jobs.
+ */
 export function mergeSettings(
   before: QueueSettings,
   input: SettingsInput,
+  hasJobs: (state: FinishedState) => boolean = () => false,
 ): { readonly settings: QueueSettings; readonly changes: readonly SettingChange[] } {
   const changes: SettingChange[] = [];
   const merge = (rule: Rules | Check, name: string, initial: unknown, old: unknown, given: unknown) => {
     if (given === undefined) return old;
     if (typeof rule === 'function') {
       const after = rule(name, given);
-      const isNew = [initial, after].every((value) => JSON.stringify(value) !== JSON.stringify(old));
-      if (isNew) changes.push({ name, before: old, after });
+      const isOverridden = [initial, after].every((value) => JSON.stringify(value) !== JSON.stringify(old));
+      const [group, state] = name.split('.');
+      const keepsLess = group === 'keep' && boundOf(after) < boundOf(old) && hasJobs(state as FinishedState);
+      if (isOverridden || keepsLess) changes.push({ name, before: old, after });
       return after;
     }
     if (given === null && initial === null) return null;

@@ -94,6 +94,8 @@ export const alterQueue = api({
 });
 
 export interface QueueCounts extends Readonly<Record<JobState, number>> {
+  /** How many ids `uniqueForMs` holds in memory although their jobs are no longer kept. Missing on BullMQ. */
+  readonly reservedIds?: number;
   /** How many workers there are, in all processes. */
   readonly workers: number;
   /** How long the oldest waiting job has waited; 0 if there is none. */

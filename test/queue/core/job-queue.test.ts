@@ -26,6 +26,18 @@ test('the backoff doubles up to its maximum, and the last attempt fails the job'
   assert.equal(queue.journal.events, ['retrying a', 'retrying a', 'retrying a', 'failed a']);
 });
 
+test('a job that waits again at its old place does not hide how long others have waited', () => {
+  const queue = new TestQueue({ orderBy: 'key' });
+  queue.send('resumes stalls behind', { key: 'k' });
+  queue.settle(queue.take(), { type: 'suspended', events: 0, timer: { name: 'sleep', delayMs: 499 } });
+  queue.pass(500);
+  assert.equal([queue.state('resumes'), queue.jobs.oldestWaitingMs], ['waiting', 500]);
+  queue.settle(queue.take());
+  assert.is(queue.take(), 'stalls');
+  queue.stall();
+  assert.equal([queue.state('stalls'), queue.jobs.oldestWaitingMs], ['waiting', 500]);
+});
+
 test('a job keeps only its latest errors', () => {
   const queue = new TestQueue();
   queue.send('a', { attempts: 1_000, backoff: { baseMs: 0 } });

@@ -42,6 +42,15 @@ test('only a setting that had been given another value counts as changed', () =>
   assert.equal(changes, [{ name: 'limit.running', before: 3, after: 4 }]);
 });
 
+test('a default of keep counts as changed if it is lowered for a state that has jobs', () => {
+  const keep = { completed: { count: 20_000, ageMs: 9 }, failed: { count: 0 }, cancelled: { count: 0 } };
+  const { changes } = mergeSettings(DEFAULT_SETTINGS, { keep }, (state) => state !== 'cancelled');
+  assert.equal(
+    changes.map(({ name }) => name),
+    ['keep.completed.ageMs', 'keep.failed.count'],
+  );
+});
+
 test('invalid settings are rejected', () => {
   const inputs = [
     { orderBy: 'priority' },

@@ -65,6 +65,18 @@ export const limits: Features = {
       held.release();
     },
 
+    async 'opening a queue with a retention that removes its jobs gets a warning, even if the default applied'({
+      open,
+    }) {
+      const first = await open({ attempts: 1 });
+      first.process(() => Promise.reject(new Error('on purpose')));
+      await untilState(first, await first.send('a'), 'failed');
+      const harmless = await open({ keep: { completed: { count: 0 } } }, first.name);
+      const last = await open({ keep: { failed: { count: 0 } } }, first.name);
+      await until('it has warned', () => last.warnings.length > 0);
+      assert.equal([harmless.warnings, last.warnings], [[], ['INVALID_CONFIG']]);
+    },
+
     async 'of two that disagree about a setting, the last to open the queue wins, and gets a warning'({
       open,
     }) {

@@ -197,6 +197,19 @@ export const sending: Features = {
       assert.equal(await fieldsOf(queue, 'a', 'value'), ['second']);
     },
 
+    async 'a default uniqueForMs reserves no generated id, and stats() counts the ids that it does reserve'({
+      open,
+      differs,
+    }) {
+      const queue = await open({ keep: { completed: { count: 0 } }, uniqueForMs: HOUR });
+      const [generated] = await queue.sendBatch([{ value: 'generated' }, ...named('a', 'b')]);
+      queue.process(ignore);
+      await queue.idle();
+      assert.is((await queue.stats()).reservedIds, differs(2, undefined));
+      assert.equal([await queue.remove(generated), await queue.remove('a')], [false, true]);
+      assert.is((await queue.stats()).reservedIds, differs(1, undefined));
+    },
+
     async 'uniqueForMs holds the id of a cancelled job too'({ open, differs }) {
       const queue = await open({ uniqueForMs: HOUR });
       await queue.cancel(await queue.send('first', { id: 'a' }));

@@ -523,7 +523,8 @@ class BullMQBackend implements QueueBackend {
   async #configure(input: SettingsInput) {
     const queue = this.#queue;
     const before = await this.#settings();
-    const { settings, changes } = mergeSettings(before, input);
+    const counts = input.keep === undefined ? {} : await queue.getJobCounts('completed', 'failed');
+    const { settings, changes } = mergeSettings(before, input, (state) => counts[state] > 0);
     const { running, rate } = settings.limit;
     const isGiven = (field: 'running' | 'rate'): boolean =>
       input.limit === null || input.limit?.[field] !== undefined;
