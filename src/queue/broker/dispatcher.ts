@@ -13,9 +13,9 @@ import type { RequestClient } from '../../rpc/broker/context.ts';
 import type { Permissions } from '../../rpc/broker/permissions.ts';
 import type { Message } from '../../rpc/protocol/schema/types.ts';
 import { Encoder } from '../core/codec.ts';
-import type { Job } from '../core/job.ts';
+import type { Job, LeaseLoss } from '../core/job.ts';
 import { requireName } from '../core/job-options.ts';
-import type { JobQueue, LeaseLoss, NewChild } from '../core/job-queue.ts';
+import type { JobQueue, NewChild } from '../core/job-queue.ts';
 import { type ErrorData, queueError } from '../core/outcomes.ts';
 import type { Worker } from '../core/workers.ts';
 import { NO_CONTENT } from '../protocol/entries.ts';
@@ -107,13 +107,17 @@ export class Dispatcher {
       if (!isAccepted && !losses.has(lease)) losses.set(lease, 'cancelled');
       this.#log.split();
     }
+    if (losses.size > 0) queue.workers.setLosses(worker, [...losses]);
     worker.isActive = request.slots >= 0 && !request.isLeaving;
     connection.slots = request.slots;
     if (request.isLeaving) {
       this.#polls.get(connection)?.end(NOTHING);
       queue.leave(worker);
     }
-    return { jobs: this.#take(connection), losses: losses.size === 0 ? NO_CONTENT : encodeJson([...losses]) };
+    return {
+      jobs: this.#take(connection),
+      losses: losses.size === 0 ? NO_CONTENT : encodeJson(worker.losses),
+    };
   }
 
   /** Makes a poll wait. `dispatch` ends it. */

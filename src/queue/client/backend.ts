@@ -70,13 +70,16 @@ export interface Lease extends Body {
   settle(outcome: Outcome<string>): void;
 }
 
+/** How an attempt has ended. */
+export type AttemptOutcome = Extract<Outcome<string>, { type: 'completed' | 'failed' | 'unrecoverable' }>;
+
 export interface LeaseListener {
   /** The job was cancelled, or is no longer this worker's. */
   onAbort(reason: TidemarkError): void;
-  /** The lease has expired. The handler may have settled already. */
-  onLost?(reason: TidemarkError): void;
-  /** The outcome 'completed' was accepted, and is stored. */
-  onCompleted(): void;
+  /** The lease has expired before an outcome was confirmed. The handler may have settled already. */
+  onLost(reason: TidemarkError): void;
+  /** A result or a failure was accepted, and is stored. It is a failure if the backend cannot store the result. */
+  onStored(outcome: AttemptOutcome): void;
 }
 
 export interface ConsumerOptions {

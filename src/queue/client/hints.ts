@@ -80,7 +80,11 @@ export function requireEvent(owner: string, event: unknown, known: readonly stri
   throw new TidemarkError('INVALID_ARGUMENT', message);
 }
 
-const WORKER_LISTENERS: Hints = { completed: '({ job, result })', failed: '({ job, error, willRetry })' };
+const WORKER_LISTENERS: Hints = {
+  completed: '({ job, result })',
+  failed: '({ job, error, willRetry })',
+  stalled: '({ job })',
+};
 
 /** Throws for a listener like BullMQ's `(job, error) => {}`, which would get undefined just when a job fails. */
 export function requireOneParameter(event: string, listener: { readonly length: number }): void {

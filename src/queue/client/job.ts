@@ -7,7 +7,7 @@ import {
   MAX_JOB_RESULT_BYTES,
 } from '../../engine/common/limits.ts';
 import { requireDelay } from '../core/job-options.ts';
-import type { ChildJob, Lease, LeaseListener } from './backend.ts';
+import type { AttemptOutcome, ChildJob, Lease, LeaseListener } from './backend.ts';
 import { addJobHints } from './hints.ts';
 import { encodeLimited } from './options.ts';
 import { POSTPONED, type Postponed } from './postponed.ts';
@@ -163,10 +163,13 @@ function waitMs(what: string, delayMs: number): number {
   throw argumentError(`${what} must be a number of at most ${MAX_JOB_DELAY_MS} milliseconds`, delayMs);
 }
 
+/** What a handler has thrown, which may be undefined itself. @internal */
+export type Thrown = { readonly error: unknown } | undefined;
+
 /** @internal */
 export interface RunListener<Value> {
   newSteps(run: JobRun<Value>): Steps;
-  onCompleted(run: JobRun<Value>): void;
+  onStored(run: JobRun<Value>, outcome: AttemptOutcome): void;
   onLost(run: JobRun<Value>, reason: TidemarkError): void;
 }
 
@@ -179,7 +182,9 @@ export class JobRun<Value> implements LeaseListener {
   readonly lease: Lease;
   readonly job: Job<Value>;
   postponedMs: number | undefined = undefined;
+  /** What the handler has returned or thrown. Events pass these on, instead of their stored forms. */
   result: unknown = undefined;
+  thrown: Thrown = undefined;
   /** Why the signal has aborted. */
   abortReason: Error | undefined = undefined;
   /** Telemetry writes these two. */
@@ -225,8 +230,8 @@ export class JobRun<Value> implements LeaseListener {
     this.#controller?.abort(this.abortReason);
   }
 
-  onCompleted(): void {
-    this.#listener.onCompleted(this);
+  onStored(outcome: AttemptOutcome): void {
+    this.#listener.onStored(this, outcome);
   }
 
   onLost(reason: TidemarkError): void {

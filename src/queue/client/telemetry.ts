@@ -89,13 +89,16 @@ export class Telemetry {
     return { span, end };
   }
 
+  /** Spans and counters describe what this process has done, even if the queue discards the outcome. */
   onFailed<Value>(run: JobRun<Value>, error: unknown, willRetry: boolean): void {
-    const event = willRetry ? 'retrying' : 'failed';
     run.hasFailed = true;
     run.span?.fail(errorData(error));
-    if (this.#metrics !== undefined) this.#metrics.counters.attempts[event]++;
-    if (willRetry) this.#logJob('warn', run, event, error, 'has failed an attempt, and will be retried');
-    else this.#logJob('error', run, event, error, 'has failed');
+    if (this.#metrics !== undefined) this.#metrics.counters.attempts[willRetry ? 'retrying' : 'failed']++;
+  }
+
+  onFailureStored<Value>(run: JobRun<Value>, error: unknown, willRetry: boolean): void {
+    if (willRetry) this.#logJob('warn', run, 'retrying', error, 'has failed an attempt, and will be retried');
+    else this.#logJob('error', run, 'failed', error, 'has failed');
   }
 
   onStepRetrying<Value>(run: JobRun<Value>, step: string, attempt: number, error: unknown): void {

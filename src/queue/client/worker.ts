@@ -11,10 +11,10 @@ import {
 } from '../../engine/common/errors.ts';
 import type { Clock } from '../../engine/platform/ports.ts';
 import { DeadlineTimer, throwLater } from '../../engine/platform/timers.ts';
-import type { Consumer, Lease, QueueBackend } from './backend.ts';
+import type { AttemptOutcome, Consumer, Lease, QueueBackend } from './backend.ts';
 import { requireEvent, requireOneParameter } from './hints.ts';
-import { encodeResult, type Job, JobRun, type RunListener, stepsUnsupported } from './job.ts';
-import { errorData, retryAfterMs } from './job-errors.ts';
+import { encodeResult, type Job, JobRun, type RunListener, stepsUnsupported, type Thrown } from './job.ts';
+import { errorData, retryAfterMs, toError } from './job-errors.ts';
 import type { WorkerSettings } from './options.ts';
 import { Steps } from './steps.ts';
 import type { Observation, Telemetry } from './telemetry.ts';
@@ -27,14 +27,16 @@ const ABORT_GRACE_MS = 100;
 const OUTAGE_DELAY_MS = 1_000;
 /** If steps end a run with one of these errors, another attempt would end with it too. */
 const FINAL_CODES = /^(INVALID_|UNSUPPORTED$|MESSAGE_TOO_LARGE$|CORRUPT_MESSAGE$)/;
-const WORKER_EVENTS: readonly (keyof WorkerEvents)[] = ['completed', 'failed', 'warning'];
+const WORKER_EVENTS: readonly (keyof WorkerEvents)[] = ['completed', 'failed', 'stalled', 'warning'];
 
-/** A worker emits the events of the jobs that it runs itself. */
+/** A worker emits the events of the jobs that it runs itself, once the queue has stored what they report. */
 export interface WorkerEvents<Value = unknown, Result = unknown> {
   /** The handler has returned, and the result is stored. */
   completed: [event: { readonly job: Job<Value>; readonly result: Result }];
-  /** An attempt has failed. `error` is what the handler has thrown. */
+  /** An attempt has failed, and that is stored. `error` is what the handler has thrown. */
   failed: [event: { readonly job: Job<Value>; readonly error: unknown; readonly willRetry: boolean }];
+  /** The job's lease has expired. Whatever its handler returns or throws is discarded. */
+  stalled: [event: { readonly job: Job<Value> }];
   /** Something needs attention, and the worker goes on. Without a listener, the queue emits it. */
   warning: [error: TidemarkError];
 }
@@ -75,9 +77,6 @@ interface Call<Value> {
   readonly freeSlot: () => void;
   readonly observation: Observation | undefined;
 }
-
-/** What a handler has thrown, which may be undefined itself. */
-type Thrown = { readonly error: unknown } | undefined;
 
 /** Processes the jobs of a queue until it is closed. Delivery is at least once. */
 export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter<
@@ -351,9 +350,21 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
       return;
     }
     const type = isFinal ? 'unrecoverable' : 'failed';
+    run.thrown ??= { error };
     lease.settle({ type, error: errorData(error, step), delayMs: retryAfterMs(error) });
-    const willRetry = !isFinal && job.attempt < job.maxAttempts;
-    this.#host.telemetry.onFailed(run, error, willRetry);
+    this.#host.telemetry.onFailed(run, error, willRetryAfter(type, job));
+  }
+
+  #onStored(run: JobRun<Value>, outcome: AttemptOutcome): void {
+    const { job } = run;
+    if (outcome.type === 'completed') {
+      if (this.listenerCount('completed') > 0)
+        this.#emit(() => this.emit('completed', { job, result: run.result as Result }));
+      return;
+    }
+    const { error } = run.thrown ?? { error: toError(outcome.error) };
+    const willRetry = willRetryAfter(outcome.type, job);
+    this.#host.telemetry.onFailureStored(run, error, willRetry);
     if (this.#emit(() => this.emit('failed', { job, error, willRetry }))) return;
     if (this.#hasWarnedOfFailure || this.#host.telemetry.isLogging || this.#host.reportsFailures()) return;
     this.#hasWarnedOfFailure = true;
@@ -389,11 +400,11 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
 
   readonly #runListener: RunListener<Value> = {
     newSteps: (run) => this.#newSteps(run),
-    onCompleted: ({ job, result }) => {
-      if (this.listenerCount('completed') > 0)
-        this.#emit(() => this.emit('completed', { job, result: result as Result }));
+    onStored: (run, outcome) => this.#onStored(run, outcome),
+    onLost: (run, reason) => {
+      this.#host.telemetry.onLost(run, reason);
+      this.#emit(() => this.emit('stalled', { job: run.job }));
     },
-    onLost: (run, reason) => this.#host.telemetry.onLost(run, reason),
   };
 
   #warn(error: TidemarkError): void {
@@ -409,6 +420,13 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
       return true;
     }
   }
+}
+
+function willRetryAfter(
+  failure: 'failed' | 'unrecoverable',
+  job: Pick<Job, 'attempt' | 'maxAttempts'>,
+): boolean {
+  return failure === 'failed' && job.attempt < job.maxAttempts;
 }
 
 const COMPLETED = { type: 'completed', result: '' } as const;

@@ -31,6 +31,7 @@ import {
   type JobState,
   type Journal,
   type Lease,
+  type LeaseLoss,
   Part,
   type StoredPart,
   type StoredRecord,
@@ -50,7 +51,7 @@ import {
 } from './settings.ts';
 import { SortedSet } from './sorted-set.ts';
 import { entryAfterRetry, parseEntry, resumeDelayMs } from './steps.ts';
-import { type Worker, type WorkerIdentity, Workers } from './workers.ts';
+import { type StoredWorker, type Worker, type WorkerIdentity, Workers } from './workers.ts';
 
 /** Bounds the work of one call of `advance`, for each kind of thing that can be due. */
 const MAX_DUE_PER_CALL = 2_000;
@@ -81,9 +82,6 @@ export interface JobFilter {
   readonly key?: string;
   readonly name?: string;
 }
-
-/** Why a lease no longer counts. With 'completed', it is lost too, but the job is done. */
-export type LeaseLoss = 'cancelled' | 'lost' | 'completed';
 
 /**
  * The state machine of a queue. It decides everything about its jobs, and writes each change to the journal. It
@@ -137,7 +135,7 @@ export class JobQueue {
     const leases: Lease[] = [];
     for (const [name, { value, untilMs }] of records) {
       const [kind] = name.split(' ', 1);
-      if (kind === 'worker') this.workers.restore(value as WorkerIdentity, this.#nowMs);
+      if (kind === 'worker') this.workers.restore(value as StoredWorker, this.#nowMs);
       else if (kind === 'schedule') this.schedules.restore(value as Schedule);
       else if (kind === 'lease') leases.push(value as Lease);
       else if (kind === 'start') {
@@ -463,7 +461,10 @@ export class JobQueue {
    * here. They differ if a response was lost, or if the worker was silent for too long.
    */
   join(identity: WorkerIdentity, nextLease: number, held: ReadonlyMap<number, string>) {
+    // A worker is forgotten when its leases expire. So if it is known, it has ended the missing leases itself.
+    const missing = this.workers.get(identity.id) === undefined ? 'lost' : 'settled';
     const worker = this.workers.register(identity, this.#nowMs);
+    const earlier = new Map(worker.losses);
     worker.nextLease = Math.max(worker.nextLease, nextLease);
     worker.cancelled = [];
     for (const number of [...worker.leases.keys()]) {
@@ -476,12 +477,12 @@ export class JobQueue {
       const expired = job?.state === 'waiting' ? job.history?.lease : undefined;
       const lease = worker.leases.get(number);
       if (lease !== undefined) {
-        if (lease.job === undefined) losses.set(number, 'cancelled');
+        if (lease.job === undefined) losses.set(number, lease.hasOutcome ? 'settled' : 'cancelled');
       } else if (job !== undefined && expired?.worker === identity.id && expired.number === number) {
         // No other worker has started the job since it stalled, so its handler may go on.
         this.#lease(job, worker, number);
         this.#journal.split();
-      } else losses.set(number, (job?.state ?? 'completed') === 'completed' ? 'completed' : 'lost');
+      } else losses.set(number, earlier.get(number) ?? missing);
     }
     return { worker, losses };
   }
@@ -568,7 +569,10 @@ export class JobQueue {
     const { job } = lease;
     if (!isRunning) this.#endLease(worker, lease);
     if (job === undefined) return false;
-    if (isRunning) this.#detach(lease);
+    if (isRunning) {
+      lease.hasOutcome = true;
+      this.#detach(lease);
+    }
     job.track().lease = undefined;
     if (outcome.type === 'completed') this.#finish(job, 'completed', Part.RESULT, outcome.result);
     else if (outcome.type === 'released') this.#putBack(job);

@@ -204,7 +204,15 @@ export interface Lease {
   readonly key: string | undefined;
   /** Undefined once the job no longer depends on the handler. */
   job: Job | undefined;
+  /** Set if the lease has outlived an outcome of its own, such as a timeout. */
+  hasOutcome?: true;
 }
+
+/**
+ * Why a lease no longer counts: its job was cancelled, the lease has expired, or an earlier request of its worker
+ * has stored the outcome.
+ */
+export type LeaseLoss = 'cancelled' | 'lost' | 'settled';
 
 /** The durable record of a queue. A new leader restores the queue from it, without deciding anything again. */
 export interface Journal {

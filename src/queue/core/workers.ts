@@ -1,4 +1,4 @@
-import type { Job, Journal, Lease } from './job.ts';
+import type { Job, Journal, Lease, LeaseLoss } from './job.ts';
 import { mustRunAlone } from './scheduler.ts';
 
 export interface WorkerIdentity {
@@ -13,6 +13,10 @@ export interface WorkerIdentity {
   readonly epoch: number;
 }
 
+export interface StoredWorker extends WorkerIdentity {
+  readonly losses?: Worker['losses'];
+}
+
 export interface Worker {
   identity: WorkerIdentity;
   /** When all its leases expire, unless it sends a request before. */
@@ -23,6 +27,8 @@ export interface Worker {
   nextLease: number;
   /** The leases whose jobs were cancelled, until the worker is told. */
   cancelled: number[];
+  /** The last losses that the worker was told of. If that response is lost, they must not pass for stored outcomes. */
+  losses: readonly (readonly [lease: number, loss: LeaseLoss])[];
 }
 
 /** The workers of a queue, and which of them may get a job that must run alone. */
@@ -56,11 +62,21 @@ export class Workers {
 
   /** Adds a worker, or updates its identity. */
   register(identity: WorkerIdentity, nowMs: number): Worker {
-    this.#journal.put(`worker ${identity.id}`, identity);
-    return this.restore(identity, nowMs);
+    const worker = this.restore(identity, nowMs);
+    this.#store(worker);
+    return worker;
   }
 
-  restore(identity: WorkerIdentity, nowMs: number): Worker {
+  setLosses(worker: Worker, losses: Worker['losses']): void {
+    worker.losses = losses;
+    this.#store(worker);
+  }
+
+  #store({ identity, losses }: Worker): void {
+    this.#journal.put(`worker ${identity.id}`, { ...identity, losses } satisfies StoredWorker);
+  }
+
+  restore({ losses = [], ...identity }: StoredWorker, nowMs: number): Worker {
     const worker = this.#byId.get(identity.id) ?? {
       identity,
       untilMs: 0,
@@ -68,6 +84,7 @@ export class Workers {
       leases: new Map(),
       nextLease: 0,
       cancelled: [],
+      losses,
     };
     worker.identity = identity;
     this.#byId.set(identity.id, worker);

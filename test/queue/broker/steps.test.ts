@@ -168,6 +168,23 @@ test('a worker cannot store a step once another has had its job', async () => {
   );
 });
 
+test('an outcome that was rejected does not pass for stored if the response is lost, even after a restart', () => {
+  const queue = new ServedQueue();
+  for (const id of ['stored', 'cancelled']) queue.send(id);
+  queue.ask(settleJobs, { worker: 'w', join: encodeJson(JOIN), slots: 2 });
+  queue.command({ type: 'change', action: 'cancel', id: 'cancelled' });
+  const encoder = new Encoder();
+  for (const lease of [0, 1]) writeReport(encoder, lease, { type: 'completed', result: '1' }, false);
+  const request = { worker: 'w', reports: encoder.written };
+  queue.ask(settleJobs, request);
+  const join = encodeJson({ ...JOIN, held: [...['stored', 'cancelled'].entries()] });
+  for (const epoch of [1, 2]) {
+    queue.restart();
+    const { losses } = queue.ask(settleJobs, { ...request, epoch, join }) ?? {};
+    assert.equal(decodeJson(losses as Uint8Array), [...['settled', 'cancelled'].entries()]);
+  }
+});
+
 test('a worker reads steps only under its lease', async () => {
   const queue = new ServedQueue();
   queue.send('p');

@@ -108,8 +108,19 @@ test('a lease is lost after a stall if another worker has started its job since'
   queue.settle('done');
   queue.settle('released', { type: 'released' });
   const losses = queue.join('w', ['done', 'released', 'running']);
-  assert.equal(losses, { done: 'completed', released: 'lost', running: 'lost' });
+  assert.equal(losses, { done: 'lost', released: 'lost', running: 'lost' });
   assert.equal([queue.settle('running'), queue.state('running')], [false, 'running']);
+});
+
+test('a worker that joins again learns which of its outcomes are stored', () => {
+  const queue = new TestQueue();
+  queue.send('done timeout cancelled');
+  queue.take();
+  queue.settle('done');
+  queue.settle('timeout', { type: 'failed', error: { name: 'Error', message: 'too slow' } }, true);
+  queue.jobs.change('cancel', 'cancelled');
+  const losses = queue.join('w', ['done', 'timeout', 'cancelled']);
+  assert.equal(losses, { done: 'settled', timeout: 'settled', cancelled: 'cancelled' });
 });
 
 test('an id is taken while its job is unfinished, and replacing a delayed job starts its delay again', () => {

@@ -178,6 +178,35 @@ export const observing: Features = {
       assert.equal(events.toSorted(), expected.sort());
     }),
 
+    async "in a worker's listener, get() already agrees"({ open }) {
+      const queue = await open({ attempts: 2, backoff: { baseMs: HOUR } });
+      await queue.sendBatch([...named('returns', 'retries'), { id: 'fails', value: 'fails', attempts: 1 }]);
+      const seen: Promise<unknown[]>[] = [];
+      queue
+        .process(({ id }) => id === 'returns' || Promise.reject(new Error(id)))
+        .on('completed', ({ job }) => seen.push(fieldsOf(queue, job.id, 'state', 'errors')))
+        .on('failed', ({ job }) => seen.push(fieldsOf(queue, job.id, 'state', 'errors')));
+      await until('the worker has emitted its events', () => seen.length === 3);
+      assert.equal(await Promise.all(seen), [
+        ['completed', []],
+        ['delayed', ['retries']],
+        ['failed', ['fails']],
+      ]);
+    },
+
+    async 'a worker emits nothing for a job that was cancelled just before its handler threw'({ open }) {
+      const queue = await open({ attempts: 1 });
+      await queue.sendBatch(named('cancelled', 'next'));
+      const failed: string[] = [];
+      const worker = queue.process(async ({ id }) => {
+        if (id === 'cancelled') await queue.cancel(id);
+        throw new Error(id);
+      });
+      worker.on('failed', ({ job }) => failed.push(job.id));
+      await until('the next job has failed', () => failed.includes('next'));
+      assert.equal(failed, ['next']);
+    },
+
     async 'a listener gets no earlier events, and works again after all were removed'({ open }) {
       const queue = await open();
       queue.process(ignore);
@@ -223,6 +252,7 @@ export const observing: Features = {
       await queue.sendBatch([...named('good', 'bad'), { value: 'later', delayMs: HOUR }]);
       queue.process(({ id }) => id === 'good' || Promise.reject(new Error('on purpose')));
       await queue.idle();
+      await until('both attempts are logged', () => lines.length >= 2);
       assert.equal(
         lines.map(({ event, job }) => `${event} ${job.id}`),
         ['retrying bad', 'failed bad'],

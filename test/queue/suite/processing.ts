@@ -450,6 +450,7 @@ export const processing: Features = {
         const [error] = (await queue.get(id))?.errors ?? [];
         assert.match(error.message, message);
         assert.ok(JSON.stringify(error).length <= MAX_JOB_ERROR_BYTES);
+        await until('the worker has emitted the error', () => emitted.length > index);
         assert.ok(emitted[index] === thrown);
       }
       await queue.result(await queue.send(cases.length));

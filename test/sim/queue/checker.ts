@@ -94,6 +94,9 @@ export class QueueChecker {
   readonly #scheduler: Scheduler;
   readonly #sent = new Map<string, Sent>();
   readonly #ticks = new Set<string>();
+  /** The leases whose outcomes are committed, and those for which a worker has emitted an event. */
+  readonly #outcomes = new Map<string, 'completed' | 'failed'>();
+  readonly #emitted = new Set<string>();
   readonly #leases = new Map<string, LoggedLease>();
   /** The leases whose handlers were called and have not settled. */
   readonly #handlers = new Set<string>();
@@ -181,9 +184,12 @@ export class QueueChecker {
     this.#handlers.delete(lease);
   }
 
-  onCompleted(lease: string): void {
-    const isStored = this.#leases.get(lease)?.isDetached ?? true;
-    this.#require(isStored, 'An acknowledged outcome is committed', lease);
+  /** A worker that was silent cannot learn what has become of its last request, so it may report a stall for any lease. */
+  onEmitted(event: 'completed' | 'failed' | 'stalled', lease: string): void {
+    const isStored = event === 'stalled' || this.#outcomes.get(lease) === event;
+    this.#require(isStored, "A worker's event reports what is committed", `${event} ${lease}`);
+    this.#require(!this.#emitted.has(lease), 'A run has one event', `${event} ${lease}`);
+    this.#emitted.add(lease);
   }
 
   compare(state: string, replayed: string): void {
@@ -308,7 +314,7 @@ export class QueueChecker {
     sent.stored = 'as a successor';
   }
 
-  #onRunEnded(job: Logged, { state, stalls }: JobFields, content: Buffer | undefined): void {
+  #onRunEnded(job: Logged, { state, stalls, failures }: JobFields, content: Buffer | undefined): void {
     const lease = this.#leases.get(job.lease) as LoggedLease;
     if (state === 'completed')
       this.#require(
@@ -316,6 +322,8 @@ export class QueueChecker {
         'A result is that of the lease',
         job.token,
       );
+    if (state === 'completed') this.#outcomes.set(job.lease, 'completed');
+    else if (failures > job.fields.failures) this.#outcomes.set(job.lease, 'failed');
     if (stalls > job.fields.stalls) {
       this.counts.stalls++;
       this.#require(this.#isSilent(lease.worker), 'Only the jobs of a silent worker stall', job.token);

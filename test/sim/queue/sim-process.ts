@@ -140,7 +140,9 @@ export class SimProcess {
     const settings = { concurrency, size, timeoutMs, name: undefined };
     const worker = new QueueWorker<Lease, string>(this.#workerHost(leaseMs), handle, settings);
     const id = `${this.#name}.${this.#ids}`;
-    worker.on('completed', ({ result }) => checker.onCompleted(result));
+    worker.on('completed', ({ result }) => checker.onEmitted('completed', result));
+    worker.on('failed', ({ job }) => checker.onEmitted('failed', nameOf(id, job.value)));
+    worker.on('stalled', ({ job }) => checker.onEmitted('stalled', nameOf(id, job.value)));
     checker.workers.set(id, { process: this.#name, leaseMs, heardMs: Number.NEGATIVE_INFINITY });
     this.#workers.set(id, worker);
   }
@@ -232,10 +234,9 @@ export class SimProcess {
   async #runHandler(worker: string, jobs: readonly Job<Lease>[], timeoutMs: number): Promise<unknown[]> {
     const dice = this.#dice;
     const { checker, partition, hasSteps } = this.#world;
-    const nameOf = (lease: Lease): string => `${worker} ${(lease as Lease & { number: number }).number}`;
     for (const job of jobs) {
       const lease = job.value;
-      checker.onHandlerCalled(nameOf(lease), job.id, tokenOf(lease.value), job.attempt);
+      checker.onHandlerCalled(nameOf(worker, lease), job.id, tokenOf(lease.value), job.attempt);
       if (dice.percent(20)) void job.progress(dice.below(100));
       if (hasSteps && job.id === tokenOf(lease.value)) this.#storeStep(lease).catch(() => undefined);
     }
@@ -250,12 +251,12 @@ export class SimProcess {
     if (this.#clock.nowMs() < deadlineMs) stopTimer();
     return jobs.map((job) => {
       const lease = job.value;
-      checker.onHandlerSettled(nameOf(lease));
+      checker.onHandlerSettled(nameOf(worker, lease));
       if (hasSteps && isFaulty && dice.percent(40)) {
         const timer = { name: 'nap', delayMs: dice.below(500) };
         lease.settle({ type: 'suspended', events: dice.below(3), timer });
       }
-      if (!isFaulty || dice.percent(60)) return nameOf(lease);
+      if (!isFaulty || dice.percent(60)) return nameOf(worker, lease);
       if (dice.percent(20)) return job.postpone(dice.below(500));
       if (!job.signal.aborted) checker.onHandlerFailed(tokenOf(lease.value));
       if (dice.percent(25)) return new UnrecoverableError('It failed.');
@@ -334,4 +335,8 @@ export class SimProcess {
     if (code === 'NONE' || code === 'JOB_NOT_FOUND' || code === 'INVALID_JOB_STATE')
       checker.onResponse(`${client} ${sequence}`, `${code} ${Buffer.from(result ?? [])}`);
   }
+}
+
+function nameOf(worker: string, lease: Lease): string {
+  return `${worker} ${(lease as Lease & { number: number }).number}`;
 }

@@ -90,4 +90,25 @@ test('a worker whose job went to another under an earlier leader cannot complete
     assert.is(await queue.result('a'), 'current');
   }));
 
+for (const outcome of ['stale', new Error('stale')])
+  test(`a worker whose job another has completed emits stalled if its handler ${outcome === 'stale' ? 'returns' : 'throws'}`, () =>
+    withQueues({}, async ({ cluster, open, simulation }) => {
+      const queue = open();
+      await using peer = await connectThread(simulation, cluster);
+      const held = new HeldJobs();
+      const worker = peer.queue<string>(queue.name, { leaseMs: LEASE_MS }).process(held.handler);
+      const events: string[] = [];
+      for (const type of ['completed', 'failed', 'stalled'] as const)
+        worker.on(type, ({ job }: { job: { id: string } }) => events.push(`${type} ${job.id}`));
+      await queue.send('a', { id: 'a' });
+      await held.started(1);
+      peer.strand.stall(3 * LEASE_MS);
+      queue.process(() => 'current');
+      assert.is(await queue.result('a'), 'current');
+      held.settle('a', outcome);
+      await until('the worker has emitted an event', () => events.length > 0);
+      await worker.close();
+      assert.equal(events, ['stalled a']);
+    }));
+
 test.run();

@@ -4,7 +4,14 @@ import { MAX_JOB_STALLS } from '../../../engine/common/limits.ts';
 import { epochMs, nowMs, systemClock } from '../../../engine/platform/clock.ts';
 import { newShortId, randomFraction } from '../../../engine/platform/random.ts';
 import { withTimeout } from '../../../engine/platform/timers.ts';
-import type { ChildJob, Consumer, ConsumerOptions, Lease, LeaseListener } from '../../client/backend.ts';
+import type {
+  AttemptOutcome,
+  ChildJob,
+  Consumer,
+  ConsumerOptions,
+  Lease,
+  LeaseListener,
+} from '../../client/backend.ts';
 import { openCalls, type StepEntries } from '../../client/step-entries.ts';
 import type { JobReference } from '../../client/types.ts';
 import { backoffMs, type JobOptions } from '../../core/job-options.ts';
@@ -374,8 +381,7 @@ class BullMQLease implements Lease {
     }
     this.isSettled = true;
     const [job, token] = [this.#job, this.token];
-    if (outcome.type === 'completed')
-      this.#complete(outcome.result === '' ? undefined : JSON.parse(outcome.result));
+    if (outcome.type === 'completed') this.#complete(outcome);
     else if (outcome.type === 'released') this.#queue(() => this.#end(() => job.moveToWait(token)));
     else if (outcome.type === 'suspended') this.#queue(() => this.#end(() => this.#suspend(outcome)));
     else if (outcome.type === 'postponed')
@@ -399,12 +405,13 @@ class BullMQLease implements Lease {
     if (job?.timestamp !== this.sentAt)
       this.listener?.onAbort(new TidemarkError('JOB_CANCELLED', 'The job was cancelled.'));
     else {
-      this.listener?.onLost?.(new TidemarkError('JOB_STALLED', message));
+      this.listener?.onLost(new TidemarkError('JOB_STALLED', message));
       this.listener?.onAbort(new TidemarkError('JOB_STALLED', message));
     }
   }
 
-  #complete(result: unknown): void {
+  #complete(outcome: Extract<AttemptOutcome, { type: 'completed' }>): void {
+    const result: unknown = outcome.result === '' ? undefined : JSON.parse(outcome.result);
     const job = this.#job;
     const { moveToCompleted } = job;
     job.opts.removeOnComplete ??= this.#consumer.retention('completed');
@@ -412,7 +419,7 @@ class BullMQLease implements Lease {
     job.moveToCompleted = (...parameters) =>
       this.#end(async () => {
         const next = await moveToCompleted.apply(job, parameters);
-        this.listener?.onCompleted();
+        this.listener?.onStored(outcome);
         return next;
       });
     this.result = result;
@@ -420,7 +427,8 @@ class BullMQLease implements Lease {
     if (!this.#isProcessed) this.#queue(() => job.moveToCompleted(result, this.token, false));
   }
 
-  #fail({ type, error: thrown, delayMs }: Extract<Outcome, { error: unknown }>): Promise<unknown> {
+  #fail(outcome: Extract<AttemptOutcome, { error: unknown }>): Promise<unknown> {
+    const { type, error: thrown, delayMs } = outcome;
     const { store } = this.#consumer;
     const { attempt, options, jobId } = this;
     const error = { ...thrown, attempt, time: epochMs() };
@@ -432,6 +440,7 @@ class BullMQLease implements Lease {
     return this.#end(async () => {
       if (isFinal) await announce(store, this.#job, { state: 'failed', content: error });
       await failAttempt(this.#job, this.token, error, retryInMs);
+      this.listener?.onStored(outcome);
       if (!isFinal) await store.publish(RETRYING, { jobId, error: JSON.stringify(error) }).catch(store.warn);
     });
   }

@@ -17,8 +17,9 @@ import {
 import { NO_ENTRIES, type StepEntries } from '../../client/step-entries.ts';
 import type { JobReference } from '../../client/types.ts';
 import { Decoder, Encoder, encodeBody, writeNewJob } from '../../core/codec.ts';
+import type { LeaseLoss } from '../../core/job.ts';
 import { type JobOptions, parseJobOptions } from '../../core/job-options.ts';
-import type { LeaseLoss, NewChild } from '../../core/job-queue.ts';
+import type { NewChild } from '../../core/job-queue.ts';
 import type { Outcome } from '../../core/outcomes.ts';
 import {
   decodeJson,
@@ -82,7 +83,8 @@ class HeldLease implements Lease {
   listener: LeaseListener | undefined = undefined;
   /** Whether its handler was called and has not settled. */
   isRunning = false;
-  isSettled = false;
+  /** 'unconfirmed' means that the request with the outcome has failed, so the leader may have stored it or not. */
+  outcome: 'open' | 'decided' | 'unconfirmed' | 'stored' = 'open';
   /** Whether the leader was told to hold the job's key, and so waits to hear that the handler has settled. */
   isOutlived = false;
   loss: LeaseLoss | undefined = undefined;
@@ -119,7 +121,7 @@ class HeldLease implements Lease {
   }
 
   progress(progress: string): Promise<void> {
-    if (this.isSettled || this.loss !== undefined) return Promise.resolve();
+    if (this.outcome !== 'open' || this.loss !== undefined) return Promise.resolve();
     const report = { type: 'progress', progress } as const;
     if (this.unsent === undefined) {
       const pending: PendingReport = { lease: this, report, isRunning: false, onStored: undefined };
@@ -161,14 +163,14 @@ class HeldLease implements Lease {
         isStored
           ? resolve()
           : reject(new TidemarkError('JOB_STALLED', "The job is no longer this worker's."));
-      if (this.isSettled) onStored(false);
+      if (this.outcome !== 'open') onStored(false);
       else this.#host.report({ lease: this, report, isRunning: false, onStored });
     });
   }
 
   settle(outcome: Outcome<string>): void {
-    if (this.isSettled) return;
-    this.isSettled = true;
+    if (this.outcome !== 'open') return;
+    this.outcome = 'decided';
     this.#host.report({ lease: this, report: outcome, isRunning: false, onStored: undefined });
   }
 
@@ -335,10 +337,14 @@ export class TidemarkConsumer implements Consumer {
     this.#inFlight = undefined;
     this.#applyLosses(response.losses);
     for (const { lease, report, isRunning, onStored } of reports) {
-      if (onStored !== undefined) onStored(lease.loss === undefined);
-      else if (!isRunning) this.#held.delete(lease.number);
-      if (report.type === 'completed' && (lease.loss ?? 'completed') === 'completed')
-        lease.listener?.onCompleted();
+      if (onStored !== undefined) {
+        onStored(lease.loss === undefined);
+        continue;
+      }
+      if (!isRunning) this.#held.delete(lease.number);
+      if (lease.loss !== undefined && lease.loss !== 'settled') continue;
+      lease.outcome = 'stored';
+      if (report.type === 'completed' || 'error' in report) lease.listener?.onStored(report);
     }
     if (hasLeft) {
       this.stop();
@@ -438,20 +444,25 @@ export class TidemarkConsumer implements Consumer {
 
   #applyLosses(encoded: Uint8Array): void {
     if (encoded.length === 0) return;
-    for (const [number, loss] of decodeJson<[number, LeaseLoss][]>(encoded)) {
+    for (const [number, reported] of decodeJson<[number, LeaseLoss][]>(encoded)) {
       const lease = this.#held.get(number);
       if (lease === undefined || lease.loss !== undefined) continue;
+      // A log that has lost its tail also lacks leases that this worker has not settled.
+      const isSent = lease.outcome === 'unconfirmed' || lease.outcome === 'stored';
+      const loss = reported === 'settled' && !isSent ? 'lost' : reported;
       lease.loss = loss;
+      if (loss === 'settled') continue;
       const message = `The worker was silent for longer than leaseMs (${this.#options.leaseMs} ms), so the job is no longer its own.`;
       const reason =
         loss === 'cancelled'
           ? new TidemarkError('JOB_CANCELLED', 'The job was cancelled.')
           : new TidemarkError('JOB_STALLED', message);
-      // After a takeover, the new leader also knows no lease for an outcome that the old one has stored.
+      // The leader also forgets a worker that has left, whose last request may have stored the outcome.
       const isSilent = this.#leader.nowMs() - this.#renewedAtMs >= this.#options.leaseMs;
-      if (loss !== 'cancelled' && (lease.isRunning || isSilent)) lease.listener?.onLost?.(reason);
+      const mayHaveLeft = isSent && this.#leaving !== 'no' && !isSilent;
+      if (loss === 'lost' && lease.outcome !== 'stored' && !mayHaveLeft) lease.listener?.onLost(reason);
       if (!lease.isRunning) continue;
-      if (loss !== 'cancelled') this.#lost.add(lease);
+      if (loss === 'lost') this.#lost.add(lease);
       lease.listener?.onAbort(reason);
     }
   }
@@ -468,6 +479,8 @@ export class TidemarkConsumer implements Consumer {
 
   #endEpoch(): void {
     this.#epoch++;
+    for (const { lease, onStored } of this.#inFlight?.reports ?? [])
+      if (onStored === undefined && lease.outcome === 'decided') lease.outcome = 'unconfirmed';
     this.#reports = [...(this.#inFlight?.reports ?? []), ...this.#reports];
     this.#inFlight = undefined;
     this.#filledSlots = 0;
