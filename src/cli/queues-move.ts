@@ -42,7 +42,7 @@ const TIES = {
 };
 const TAKEN = 'the target has another job with its id. Remove one of them';
 const REFUSED =
-  'the target has refused it. Its id may be reserved there (uniqueForMs) until you remove it, or PostgreSQL cannot store its name or key';
+  'the target has refused it. Its id may be reserved there (uniqueForMs) until you remove it, BullMQ does not support its maxStalls, or PostgreSQL cannot store its name or key';
 
 interface Options {
   readonly from: string;

@@ -50,7 +50,7 @@ const BYTES: Serializer<Value> = { encode: (value) => value, decode: (bytes) => 
 /** The options of all subcommands. Durations are in milliseconds. */
 interface Options
   extends RemoteOptions,
-    Pick<SendOptions, 'id' | 'ifExists' | 'name' | 'priority' | 'attempts'> {
+    Pick<SendOptions, 'id' | 'ifExists' | 'name' | 'priority' | 'attempts' | 'maxStalls'> {
   readonly jobKey?: string;
   readonly state?: JobState;
   readonly all?: true;
@@ -272,6 +272,7 @@ function addJobOptions(command: Command): Command {
     .option('--job-key <key>', 'groups jobs for key order and for limits per key')
     .option('--priority <number>', 'higher priorities run first', integer)
     .option('--attempts <number>', 'how often a job is tried before it fails', wholeNumber)
+    .option('--max-stalls <number>', 'how often a job runs again after its worker has died', wholeNumber)
     .option('--backoff <duration>', 'the delay after the first failed attempt, which then doubles', duration)
     .option('--max-backoff <duration>', 'the longest delay between attempts', duration)
     .option('--timeout <duration>', 'how long an attempt may take', duration)
@@ -285,7 +286,7 @@ function addJobOptions(command: Command): Command {
 function jobOptionsOf(options: Options): SendOptions {
   const { name, jobKey: key, priority, attempts, timeout: timeoutMs, expiresIn: expiresInMs } = options;
   const backoff = { baseMs: options.backoff, maxMs: options.maxBackoff };
-  return { name, key, priority, attempts, timeoutMs, expiresInMs, backoff };
+  return { name, key, priority, attempts, maxStalls: options.maxStalls, timeoutMs, expiresInMs, backoff };
 }
 
 // Managing

@@ -3,10 +3,12 @@
 // real threads
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { MAX_JOB_STALLS } from '../../src/engine/common/limits.ts';
+import { DEFAULT_JOB_OPTIONS } from '../../src/queue/core/job-options.ts';
 import { withSharing } from '../cluster/processes/process-fixtures.ts';
 import { until } from '../threads/fixtures.ts';
 import { countsOf, eventsOf, fieldsOf, HOUR, named, numbers } from './api-fixtures.ts';
+
+const { maxStalls } = DEFAULT_JOB_OPTIONS;
 
 test('every job that was acknowledged runs at least once, although its host is killed under load', () =>
   withSharing(async ({ start, open }) => {
@@ -29,7 +31,7 @@ test('a job that keeps killing its process stalls, then runs alone, and then fai
     const queue = (await open()).queue<string>('q', { attempts: 1 });
     const events = await eventsOf(queue);
     await queue.sendBatch(named('poison', 'innocent'));
-    for (let stalls = 1; stalls <= MAX_JOB_STALLS; stalls++) {
+    for (let stalls = 1; stalls <= maxStalls + 1; stalls++) {
       const peer = await start({ host: false });
       void peer.run(`const queue = client.queue('q');
       queue.process(async ({ value }) => {
@@ -42,10 +44,10 @@ test('a job that keeps killing its process stalls, then runs alone, and then fai
     queue.process(() => undefined);
     await queue.result('innocent');
     const fields = ['state', 'attempts', 'stalls', 'errors'];
-    assert.equal(await fieldsOf(queue, 'poison', ...fields), ['failed', 0, MAX_JOB_STALLS, ['JOB_STALLED']]);
+    assert.equal(await fieldsOf(queue, 'poison', ...fields), ['failed', 0, maxStalls + 1, ['JOB_STALLED']]);
     assert.equal(await fieldsOf(queue, 'innocent', ...fields), ['completed', 1, 2, []]);
     await queue.close();
-    assert.is(events.filter((event) => event === 'stalled poison').length, MAX_JOB_STALLS - 1);
+    assert.is(events.filter((event) => event === 'stalled poison').length, maxStalls);
   }));
 
 test('a schedule fires once per tick for all processes, also after the one that set it is killed', () =>

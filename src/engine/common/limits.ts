@@ -282,10 +282,8 @@ export const MAX_JOB_TIMEOUT_MS = 2 ** 31 - 1;
 /** A worker renews its leases when a third of their time is over, and a busy event loop may be late. */
 export const MIN_JOB_LEASE_MS = 1_000;
 
+/** Applies to the options `attempts` and `maxStalls`. */
 export const MAX_JOB_ATTEMPTS = 1_000_000;
-
-/** A job fails at this many stalls. It has run alone for the last three. */
-export const MAX_JOB_STALLS = 5;
 
 /** The most urgent priority. The default is 0, and the least urgent is the negative of this. */
 export const MAX_JOB_PRIORITY = 1_000_000;

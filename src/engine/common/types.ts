@@ -64,6 +64,8 @@ export interface SendOptions {
   readonly expiresInMs?: number;
   /** How often the job is tried before it fails. Default: 5. */
   readonly attempts?: number;
+  /** How often the job is delivered again after its worker has died or gone silent. Then it fails. Default: 4. */
+  readonly maxStalls?: number;
   /** The delay after a failed attempt, which doubles each time. */
   readonly backoff?: BackoffOptions;
   /** How long an attempt may take. Then its signal aborts, and the attempt has failed. Default: one hour. */

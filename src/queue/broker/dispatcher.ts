@@ -176,14 +176,14 @@ export class Dispatcher {
 
   #join(request: SettleRequest, { clientHost }: RequestClient): Map<number, LeaseLoss> {
     const { epoch } = request;
-    const { process, leaseMs, batchSize, nextLease, held } = parsed(() => checkJoin(request.join));
+    const { batchSize, nextLease, held, ...identity } = parsed(() => checkJoin(request.join));
     const id = requireName('The id of a worker', request.worker);
     const known = this.#queue.workers.get(id);
     const before = known && this.#connections.get(known);
     if (known !== undefined && known.identity.epoch >= epoch) throw unknownWorker();
     if (before !== undefined) this.#polls.get(before)?.end(NOTHING);
     const { worker, losses } = this.#queue.join(
-      { id, process, client: clientHost, leaseMs, epoch },
+      { ...identity, id, client: clientHost, epoch },
       nextLease,
       held,
     );
@@ -278,10 +278,12 @@ function checkReports(encoded: Uint8Array): ReadReport[] {
 }
 
 function checkJoin(encoded: Uint8Array) {
-  const { process, leaseMs, batchSize, nextLease, held } = decodeJson<Join>(encoded);
+  const { name, concurrency, process, leaseMs, batchSize, nextLease, held } = decodeJson<Join>(encoded);
   // A poll can fill the slots again while the response to their outcomes is lost.
   requireInteger('The number of leases', held.length, 0, 2 * MAX_JOBS_PER_WORKER);
   return {
+    name: name === undefined ? undefined : requireName('name', name),
+    concurrency: requireInteger('concurrency', concurrency, 1, MAX_JOBS_PER_WORKER),
     process: requireName('process', process),
     leaseMs: requireInteger('leaseMs', leaseMs, MIN_JOB_LEASE_MS, MAX_JOB_TIMEOUT_MS),
     batchSize: requireInteger('size', batchSize, 1, MAX_JOBS_PER_WORKER),

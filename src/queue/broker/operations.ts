@@ -25,6 +25,7 @@ import {
 } from '../core/job.ts';
 import { requireDelay, requireName } from '../core/job-options.ts';
 import type { JobFilter, JobQueue, PastAttempts } from '../core/job-queue.ts';
+import type { Worker } from '../core/workers.ts';
 import {
   type Call,
   type Commands,
@@ -34,6 +35,7 @@ import {
   type Queries,
   type QueueCounts,
   requireEntry,
+  type WorkerInfo,
 } from '../protocol/requests.ts';
 import { parsed } from './dispatcher.ts';
 import type { QueueLog } from './queue-log.ts';
@@ -41,6 +43,7 @@ import type { QueueLog } from './queue-log.ts';
 /** These bounds keep a request to a few milliseconds. */
 const MAX_JOBS_PER_REQUEST = 1_000;
 const MAX_SCANNED_JOBS = 50_000;
+const MAX_LISTED_WORKERS = 1_000;
 /** An allowance for the JSON of a job in a response, besides its id, key and options. */
 const SUMMARY_BYTES = 1_000;
 
@@ -164,6 +167,8 @@ export function runQuery(
     }
     case 'stats':
       return countJobs(queue);
+    case 'workers':
+      return [...queue.workers.values()].slice(0, MAX_LISTED_WORKERS).map(describeWorker);
     case 'settings':
       return queue.settings;
     case 'schedules': {
@@ -191,6 +196,14 @@ export function countJobs(queue: JobQueue): QueueCounts {
     oldestWaitingMs,
     isPaused,
   };
+}
+
+function describeWorker({
+  identity: { id, name, process, concurrency },
+  leases,
+  isActive,
+}: Worker): WorkerInfo {
+  return { id, name, process, concurrency, running: leases.size, isActive };
 }
 
 function requireObject<T>(value: T): T {

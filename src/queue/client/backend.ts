@@ -11,6 +11,7 @@ import type { JobFilter, PastAttempts } from '../core/job-queue.ts';
 import type { Outcome } from '../core/outcomes.ts';
 import type { NewSchedule, Schedule } from '../core/schedules.ts';
 import type { QueueSettings, SettingChange, SettingsInput } from '../core/settings.ts';
+import type { WorkerInfo } from '../protocol/requests.ts';
 import type { StepEntries } from './step-entries.ts';
 import type { JobInfo, JobReference, QueueStats } from './types.ts';
 
@@ -83,7 +84,8 @@ export interface LeaseListener {
 }
 
 export interface ConsumerOptions {
-  /** The number of slots. */
+  readonly name: string | undefined;
+  /** The number of slots at first. */
   readonly concurrency: number;
   /** The largest number of jobs in one slot. */
   readonly batchSize: number;
@@ -96,6 +98,8 @@ export interface ConsumerOptions {
 /** Fetches jobs for the free slots of one worker, and never more. It starts paused. */
 export interface Consumer {
   setPaused(isPaused: boolean): void;
+  /** If more slots than this are busy, no job starts until fewer are. */
+  setConcurrency(concurrency: number): void;
   /** Resolves when all outcomes so far are stored, or cannot be. */
   close(): Promise<void>;
   /** Ends close() at once. */
@@ -145,6 +149,7 @@ export interface QueueBackend {
   ): Promise<StoredJob[]>;
   /** A monitor passes `timeoutMs`. The call then does not create the queue. */
   stats(timeoutMs?: number): Promise<QueueStats>;
+  workers(): Promise<WorkerInfo[]>;
   /** A retry of a failed job also forgets the failure of the step that its last error names. */
   change(action: JobAction, id: string, changes?: JobChanges): Promise<boolean>;
   changeAll(action: JobAction, filter: JobFilter): Promise<number>;

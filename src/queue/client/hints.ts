@@ -12,6 +12,7 @@ export const QUEUE_CALL_HINTS: Hints = {
   getJob: 'get(id)',
   getJobCounts: 'stats()',
   getJobs: 'list({ state })',
+  getWorkers: 'workers()',
   clean: 'the option keep, or remove({ state })',
   drain: "remove({ state: 'waiting' })",
   upsertJobScheduler: 'schedule(name, { cron }, value)',

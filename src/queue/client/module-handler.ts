@@ -36,6 +36,11 @@ export class ModuleHandler {
     this.#pool.on('error', () => undefined);
   }
 
+  /** The pool reads this option whenever it could start a thread. Threads that are no longer needed end when idle. */
+  setConcurrency(concurrency: number): void {
+    this.#pool.options.maxThreads = concurrency;
+  }
+
   /** Rejects if the module cannot be loaded: then no job can be processed. */
   async load(): Promise<void> {
     try {

@@ -22,6 +22,7 @@ import {
   JOB_OPTIONS,
   type JobOptions,
   jobOptions,
+  requireName,
   SEND_HINTS,
 } from '../core/job-options.ts';
 import type { JobFilter } from '../core/job-queue.ts';
@@ -54,6 +55,7 @@ export const QUEUE_HINTS = {
   delayMs: 'It is an option of send(value, { delayMs }).',
   limiter: RATE_HINT,
   lockDuration: 'Use leaseMs.',
+  maxStalledCount: 'Use maxStalls.',
   prefix: 'Put it into the name of the queue.',
   rateLimit: RATE_HINT,
   removeOnComplete: SEND_HINTS.removeOnComplete,
@@ -117,19 +119,25 @@ export function checkWorkerOptions(options: BatchOptions, isBatch: boolean): Wor
       limiter: RATE_HINT,
       rateLimit: RATE_HINT,
       lockDuration: 'Use the queue option leaseMs.',
+      maxStalledCount: 'Use maxStalls, an option of send() and of the queue that sends.',
       size: 'Use processBatch().',
     },
   );
   const { concurrency = 1, timeoutMs = MAX_JOB_TIMEOUT_MS, size = DEFAULT_BATCH_SIZE, name } = options;
-  if (name !== undefined && (typeof name !== 'string' || name === ''))
-    throw argumentError('The name of a worker must be a string that is not empty', name);
+  if (name !== undefined) requireName('The name of a worker', name);
   const jobsPerSlot = isBatch ? requireInteger('size', size, 1, MAX_JOBS_PER_WORKER) : 1;
   return {
-    concurrency: requireInteger('concurrency', concurrency, 1, Math.floor(MAX_JOBS_PER_WORKER / jobsPerSlot)),
+    concurrency: requireConcurrency(concurrency, jobsPerSlot),
     timeoutMs: requireInteger('timeoutMs', timeoutMs, 1, MAX_JOB_TIMEOUT_MS),
     size: isBatch ? size : undefined,
     name,
   };
+}
+
+export function requireConcurrency(concurrency: number, jobsPerSlot = 1): number {
+  if (concurrency === 0)
+    throw argumentError('concurrency must be at least 1. To start no jobs, use worker.pause()', 0);
+  return requireInteger('concurrency', concurrency, 1, Math.floor(MAX_JOBS_PER_WORKER / jobsPerSlot));
 }
 
 export function checkFilter(what: string, filter: JobFilter, more: readonly string[] = []): JobFilter {

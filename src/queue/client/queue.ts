@@ -39,6 +39,7 @@ import type { JobFilter } from '../core/job-queue.ts';
 import { checkRule, type ScheduleRule } from '../core/schedules.ts';
 import type { QueueSettings, SettingChange, SettingsInput } from '../core/settings.ts';
 import type { StoredEvent } from '../core/steps.ts';
+import type { WorkerInfo } from '../protocol/requests.ts';
 import type {
   BackendOptions,
   ChildJob,
@@ -330,6 +331,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
       loaded: module?.load(),
       reportsFailures: () => this.listenerCount('failed') + this.listenerCount('retrying') > 0,
       onWarning: this.#warn,
+      onConcurrencyChanged: (concurrency: number) => module?.setConcurrency(concurrency),
       closeInTime: this.#closeInTime,
       onClosed: () => {
         this.#workers.delete(worker);
@@ -384,6 +386,11 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
   /** Counts the jobs in each state. */
   async stats(): Promise<QueueStats> {
     return this.#open().stats();
+  }
+
+  /** Lists the workers of all processes, up to 1,000. One that has died is listed until its leases expire. */
+  async workers(): Promise<WorkerInfo[]> {
+    return this.#open().workers();
   }
 
   /** Resolves once no job is waiting or running. Delayed and suspended jobs do not count, including retries. */

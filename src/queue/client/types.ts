@@ -31,7 +31,7 @@ export interface SchemaIssue {
 /** Defaults for the jobs that this process sends. They travel with each job, so workers need not know them. */
 export type JobDefaults = Pick<
   SendOptions,
-  'priority' | 'attempts' | 'backoff' | 'timeoutMs' | 'expiresInMs' | 'uniqueForMs'
+  'priority' | 'attempts' | 'backoff' | 'timeoutMs' | 'expiresInMs' | 'uniqueForMs' | 'maxStalls'
 >;
 
 /** `orderBy`, `limit` and `keep` are stored with the queue. The other options apply to this process. */

@@ -15,7 +15,7 @@ import type { AttemptOutcome, Consumer, Lease, QueueBackend } from './backend.ts
 import { requireEvent, requireOneParameter } from './hints.ts';
 import { encodeResult, type Job, JobRun, type RunListener, stepsUnsupported, type Thrown } from './job.ts';
 import { errorData, retryAfterMs, toError } from './job-errors.ts';
-import type { WorkerSettings } from './options.ts';
+import { requireConcurrency, type WorkerSettings } from './options.ts';
 import { Steps } from './steps.ts';
 import type { Observation, Telemetry } from './telemetry.ts';
 
@@ -64,9 +64,13 @@ export interface WorkerHost<Value> {
   /** Whether something other than this worker tells the user of failed jobs. */
   reportsFailures(): boolean;
   onWarning(error: TidemarkError): void;
+  onConcurrencyChanged?(concurrency: number): void;
   readonly closeInTime: CloseInTime;
   onClosed(): Promise<void> | undefined;
 }
+
+/** A worker is 'starting' until the module of its handler has loaded. Only a 'running' one starts jobs. */
+export type WorkerState = 'starting' | 'running' | 'paused' | 'closing' | 'closed';
 
 /** One call of the handler. */
 interface Call<Value> {
@@ -90,7 +94,9 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
   readonly #calls = new Map<JobRun<Value>, Call<Value>>();
   /** One timer serves all calls, because a timer for each would cost more than a quick job. */
   readonly #timer: DeadlineTimer;
-  #isLoaded: boolean;
+  #concurrency: number;
+  /** The state, apart from a pause, which may begin before the worker has started. */
+  #lifecycle: Exclude<WorkerState, 'paused'>;
   #isPaused = false;
   #hasWarnedOfFailure = false;
   #onIdle: (() => void) | undefined;
@@ -109,24 +115,41 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
     this.#timer = new DeadlineTimer(host.clock, () => this.#timeOut());
     this.#handler = handler;
     this.#settings = settings;
+    this.#concurrency = settings.concurrency;
     this.#consumer = host.backend.consume({
+      name: settings.name,
       concurrency: settings.concurrency,
       batchSize: settings.size ?? 1,
       leaseMs: host.leaseMs,
       run: (leases, freeSlot) => this.#call(leases, freeSlot),
       onWarning: (error) => this.#warn(error),
     });
-    this.#isLoaded = host.loaded === undefined;
+    this.#lifecycle = host.loaded === undefined ? 'running' : 'starting';
     this.#updateConsumer();
     host.loaded?.then(
       () => {
-        this.#isLoaded = true;
+        if (this.#lifecycle === 'starting') this.#lifecycle = 'running';
         this.#updateConsumer();
       },
       (error) => {
         if (this.#closing === undefined) this.#warn(error);
       },
     );
+  }
+
+  get state(): WorkerState {
+    return this.#lifecycle === 'running' && this.#isPaused ? 'paused' : this.#lifecycle;
+  }
+
+  /** How many calls of the handler may run at the same time. If you lower it, the running ones go on. */
+  get concurrency(): number {
+    return this.#concurrency;
+  }
+
+  set concurrency(concurrency: number) {
+    this.#concurrency = requireConcurrency(concurrency, this.#settings.size);
+    this.#host.onConcurrencyChanged?.(concurrency);
+    this.#consumer.setConcurrency(concurrency);
   }
 
   /** How many calls of the handler have not settled. */
@@ -151,6 +174,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
    */
   close(options: CloseOptions = {}): Promise<void> {
     checkClose(options);
+    if (this.#closing === undefined) this.#lifecycle = 'closing';
     this.#closing ??= this.#close(options);
     this.#updateConsumer();
     return this.#closing;
@@ -171,7 +195,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
   }
 
   #updateConsumer(): void {
-    this.#consumer.setPaused(this.#isPaused || !this.#isLoaded || this.#closing !== undefined);
+    this.#consumer.setPaused(this.state !== 'running');
   }
 
   async #close(options: CloseOptions): Promise<void> {
@@ -179,6 +203,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
     if ((await this.#host.closeInTime(drained, options)) !== undefined) this.abandon();
     await drained;
     await this.#host.onClosed();
+    this.#lifecycle = 'closed';
   }
 
   async #drain(timeoutMs: number): Promise<void> {

@@ -21,6 +21,7 @@ const DEFAULTS = {
   /** 0 means never. */
   expiresInMs: 0,
   uniqueForMs: 0,
+  maxStalls: 4,
 };
 const RANGES = {
   priority: [-MAX_JOB_PRIORITY, MAX_JOB_PRIORITY],
@@ -30,6 +31,7 @@ const RANGES = {
   timeoutMs: [1, MAX_JOB_TIMEOUT_MS],
   expiresInMs: [0, MAX_JOB_DELAY_MS],
   uniqueForMs: [0, MAX_JOB_DELAY_MS],
+  maxStalls: [0, MAX_JOB_ATTEMPTS],
 } as const;
 /** Jitter lengthens a backoff by up to this fraction. */
 const MAX_JITTER = 0.25;
@@ -44,7 +46,15 @@ export interface JobOptions extends Readonly<typeof DEFAULTS> {
 export const DEFAULT_JOB_OPTIONS: JobOptions = { ...DEFAULTS, text: '' };
 
 /** The options of `send` that become JobOptions. A queue may have defaults for them. */
-export const JOB_OPTIONS = ['priority', 'attempts', 'backoff', 'timeoutMs', 'expiresInMs', 'uniqueForMs'];
+export const JOB_OPTIONS = [
+  'priority',
+  'attempts',
+  'backoff',
+  'timeoutMs',
+  'expiresInMs',
+  'uniqueForMs',
+  'maxStalls',
+];
 export const SEND_OPTIONS = ['id', 'name', 'key', 'delayMs', 'ifExists', ...JOB_OPTIONS];
 export const SEND_HINTS = {
   dedupeId: 'Use id, and uniqueForMs to keep it taken after the job has finished.',
@@ -83,8 +93,8 @@ export function newJob(input: SendOptions, defaults: JobOptions, newId: () => st
 
 /** Returns `defaults` with the options that the input sets. */
 export function jobOptions(input: SendOptions, defaults: JobOptions): JobOptions {
-  const { name, priority, attempts, backoff, timeoutMs, expiresInMs, uniqueForMs } = input;
-  const given = { name, priority, attempts, timeoutMs, expiresInMs, uniqueForMs };
+  const { name, priority, attempts, backoff, timeoutMs, expiresInMs, uniqueForMs, maxStalls } = input;
+  const given = { name, priority, attempts, timeoutMs, expiresInMs, uniqueForMs, maxStalls };
   if (backoff === undefined && Object.values(given).every((value) => value === undefined)) return defaults;
   const values: Record<string, unknown> = backoff === undefined ? given : { ...given, ...backoffOf(backoff) };
   const changed: Record<string, unknown> = {};

@@ -13,7 +13,6 @@ import {
   MAX_JOB_DELAY_MS,
   MAX_JOB_ERRORS,
   MAX_JOB_SIGNALS,
-  MAX_JOB_STALLS,
   MAX_JOB_STEPS,
 } from '../../engine/common/limits.ts';
 import { isNeeded, type JobAction, type JobChanges, tooManySignals } from './actions.ts';
@@ -660,7 +659,7 @@ export class JobQueue {
 
   #stall(job: Job): void {
     const stalls = ++job.track().stalls;
-    if (stalls < MAX_JOB_STALLS) {
+    if (stalls <= job.options.maxStalls) {
       this.#putBack(job, 'stalled');
       return;
     }
@@ -779,7 +778,7 @@ export class JobQueue {
       this.#link(job);
     }
     for (const lease of leases) {
-      const identity = { id: lease.worker, process: '', client: '', leaseMs: 0, epoch: -1 };
+      const identity = { id: lease.worker, concurrency: 0, process: '', client: '', leaseMs: 0, epoch: -1 };
       const worker = this.workers.get(lease.worker) ?? this.workers.restore(identity, this.#nowMs);
       // A lease occurs twice if the entry that has ended a run is damaged. Such a job runs again.
       if (!worker.leases.has(lease.number)) this.#addLease(worker, lease);

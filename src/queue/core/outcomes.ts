@@ -32,6 +32,6 @@ export function expiredError(expiresInMs: number): ErrorData {
 }
 
 export function stalledError(stalls: number): ErrorData {
-  const message = `The job's worker died or stopped responding ${stalls} times. The job may crash its process, run out of memory, or block the event loop.`;
+  const message = `The job's worker died or stopped responding ${stalls === 1 ? 'once' : `${stalls} times`}, which is more than maxStalls allows. The job may crash its process, run out of memory, or block the event loop.`;
   return queueError('JOB_STALLED', message);
 }

@@ -3,6 +3,9 @@ import { mustRunAlone } from './scheduler.ts';
 
 export interface WorkerIdentity {
   readonly id: string;
+  /** These two are only shown to users. */
+  readonly name?: string | undefined;
+  readonly concurrency: number;
   /** Workers of one process die together. */
   readonly process: string;
   /** The name under which the broker reports that the worker's thread or process has ended. */

@@ -103,6 +103,20 @@ export interface QueueCounts extends Readonly<Record<JobState, number>> {
   readonly isPaused: boolean;
 }
 
+/** A worker, as its queue knows it. */
+export interface WorkerInfo {
+  readonly id: string;
+  /** The option `name` of process(). */
+  readonly name?: string | undefined;
+  /** The id of its process and the name of its machine, as in '4711@web-1'. */
+  readonly process: string;
+  readonly concurrency: number;
+  /** How many jobs its handlers have. */
+  readonly running: number;
+  /** Whether it takes jobs. It does not while it is starting, paused or closing, or has not found a new leader yet. */
+  readonly isActive: boolean;
+}
+
 /** What the leader knows of a job without reading the log. Times are milliseconds since 1970. */
 export interface JobSummary {
   readonly id: string;
@@ -142,6 +156,7 @@ export interface Queries {
     { readonly names: readonly string[]; readonly last?: string | undefined; readonly loss?: LeaseLoss },
   ];
   stats: [object, QueueCounts];
+  workers: [object, WorkerInfo[]];
   settings: [object, QueueSettings];
   schedules: [{ readonly after: string }, readonly Schedule[]];
 }
@@ -156,6 +171,8 @@ export const readQueue = api({
 
 /** The first request of each of a worker's epochs says who it is, and what it holds. */
 export interface Join {
+  readonly name: string | undefined;
+  readonly concurrency: number;
   readonly process: string;
   readonly leaseMs: number;
   /** How many jobs one slot takes. */

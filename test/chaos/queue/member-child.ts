@@ -21,6 +21,8 @@ import {
 import { Workflows } from './workflows.ts';
 
 const HEARTBEAT_MS = 25;
+/** At this interval, one worker gets another concurrency. */
+const STEERING_MS = 300;
 const TIMEOUT_MS = 60;
 const HANG_MS = 200;
 /** Some jobs take so long that they see a takeover. */
@@ -87,7 +89,14 @@ function randomJob(options: Partial<Sent>): Sent {
     postpones: kind === 4,
   };
   const backoff = { baseMs: random(20), maxMs: 40 };
-  return { ...job, value, backoff, attempts: 1 + random(3), ...(value.hangs && { timeoutMs: TIMEOUT_MS }) };
+  return {
+    ...job,
+    value,
+    backoff,
+    attempts: 1 + random(3),
+    maxStalls: pick([undefined, 0, 1]),
+    ...(value.hangs && { timeoutMs: TIMEOUT_MS }),
+  };
 }
 
 function send(queue: QueueName, job: Sent): Promise<void> {
@@ -178,6 +187,7 @@ for (const each of QUEUES) {
       ? queue.process((job) => workflows.handle(queue, job), { concurrency: WORKFLOW_CONCURRENCY })
       : queue.process((job) => handle(each, job), { concurrency: CONCURRENCY });
   worker.on('failed', () => undefined);
+  if (each === 'ordered') setInterval(() => (worker.concurrency = 1 + random(CONCURRENCY)), STEERING_MS);
 }
 process.on('message', async (message) => {
   isDraining = true;

@@ -3,7 +3,7 @@
 import type { Change, Period, QueueName, Seen } from './history.ts';
 import { type Call, type EntryOf, groupBy, NEVER, type Run, type Send, type Timeline } from './timeline.ts';
 
-const MAX_STALLS = 5;
+const DEFAULT_MAX_STALLS = 4;
 /** Each call without a response doubles the search. Beyond this size, the rest of an id's steps stay unchecked. */
 const MAX_POSSIBILITIES = 20_000;
 /** The other queues forget jobs, which the model does not. */
@@ -195,10 +195,11 @@ class Model {
           ? this.#timeline.mayLoseLeases(run.process, { fromMs: run.fromMs, toMs })
           : !this.#timeline.isCalm({ fromMs: 0, toMs });
         const stalls = job.stalls + 1;
+        const { maxStalls = DEFAULT_MAX_STALLS } = this.#sendOf(job);
         if (type === 'stalled')
-          return only(mayStall && stalls < MAX_STALLS, { ...job, stalls, state: 'queued' });
+          return only(mayStall && stalls <= maxStalls, { ...job, stalls, state: 'queued' });
         const failed = finished({ ...job, stalls, errors: errorsOf(job) }, 'failed', period);
-        return only(mayStall && stalls === MAX_STALLS, failed);
+        return only(mayStall && stalls === maxStalls + 1, failed);
       });
     else
       add('4 only failures cost attempts', (job, run) => {

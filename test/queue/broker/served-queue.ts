@@ -24,7 +24,7 @@ import { clockOf } from '../../sim/component-run.ts';
 import { Scheduler } from '../../sim/scheduler.ts';
 import { EMPTY_LOG, type LogCopy, newClient, TestLeader, TOPIC } from './test-leader.ts';
 
-export const JOIN = { process: 'p', leaseMs: 1e9, batchSize: 1, nextLease: 0, held: [] };
+export const JOIN = { process: 'p', concurrency: 1, leaseMs: 1e9, batchSize: 1, nextLease: 0, held: [] };
 
 export function encodeJob(id: string, value: string, options: SendOptions = {}): Buffer {
   const body = encodeBody({ sentAt: 1, trace: undefined, value });

@@ -1,7 +1,6 @@
 // Which job starts next: order, turns, limits, and jobs that run alone.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { MAX_JOB_STALLS } from '../../../src/engine/common/limits.ts';
 import { FAILED, TestQueue } from './test-queue.ts';
 
 test('jobs start by priority, and then in the order in which they became due', () => {
@@ -136,18 +135,19 @@ test('the least busy process is drained for a job that must run alone, and the o
   assert.is(queue.take(9, 'q'), 'crash');
 });
 
-test('a job that keeps stalling fails with that reason, although it has used no attempt', () => {
-  const queue = new TestQueue();
-  queue.send('crash', { attempts: 1 });
-  for (let stalls = 0; stalls < MAX_JOB_STALLS; stalls++) {
-    assert.is(queue.take(), 'crash');
-    queue.stall();
-  }
-  assert.equal(
-    [queue.state('crash'), queue.errors('crash').map(({ code }) => code)],
-    ['failed', ['JOB_STALLED']],
-  );
-  assert.is(queue.jobs.get('crash')?.history?.failures, 0);
-});
+for (const maxStalls of [undefined, 0, 7])
+  test(`with maxStalls ${maxStalls}, a job that keeps stalling fails with that reason, and uses no attempt`, () => {
+    const queue = new TestQueue();
+    queue.send('crash', { attempts: 1, maxStalls });
+    for (let stalls = 0; stalls <= (maxStalls ?? 4); stalls++) {
+      assert.is(queue.take(), 'crash');
+      queue.stall();
+    }
+    assert.equal(
+      [queue.state('crash'), queue.errors('crash').map(({ code }) => code)],
+      ['failed', ['JOB_STALLED']],
+    );
+    assert.is(queue.jobs.get('crash')?.history?.failures, 0);
+  });
 
 test.run();

@@ -82,7 +82,14 @@ export class TestQueue {
 
   /** Lets a worker join with the leases of these jobs. The first letter of its name stands for its process. */
   join(name: string, held: readonly string[] = []) {
-    const identity = { id: name, process: name[0], client: name, leaseMs: LEASE_MS, epoch: 0 };
+    const identity = {
+      id: name,
+      concurrency: 1,
+      process: name[0],
+      client: name,
+      leaseMs: LEASE_MS,
+      epoch: 0,
+    };
     const leases = new Map(held.map((id) => [this.#leaseOf(id)[1], id]));
     const { worker, losses } = this.jobs.join(identity, 0, leases);
     worker.isActive = true;

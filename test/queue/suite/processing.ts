@@ -21,7 +21,7 @@ import {
   untilState,
 } from '../api-fixtures.ts';
 import { sleep, until } from '../time.ts';
-import { everywhere, type Features, real, tagged } from './trial.ts';
+import { everywhere, type Features, real, refused, tagged } from './trial.ts';
 
 export const processing: Features = {
   'Workers, batches, threads, `close()`': {
@@ -139,6 +139,20 @@ export const processing: Features = {
       worker.resume();
       await held.started(1);
       held.release();
+    },
+
+    async 'a worker tells its state'({ open }) {
+      const worker = (await open()).process(ignore);
+      const states = [worker.state];
+      for (const change of ['pause', 'resume', 'close', 'resume'] as const) {
+        void worker[change]();
+        states.push(worker.state);
+      }
+      await worker.close();
+      assert.equal(
+        [...states, worker.state],
+        ['running', 'paused', 'running', 'closing', 'closing', 'closed'],
+      );
     },
 
     async 'a worker with a name closes the earlier one with that name, which finishes its job'({ open }) {
@@ -467,6 +481,105 @@ export const processing: Features = {
       }
     },
   },
+
+  'Setting `worker.concurrency`': {
+    async 'a higher concurrency starts more jobs, and a lower one lets the running ones finish'({
+      open,
+      differs,
+    }) {
+      const queue = await open<number>();
+      const held = new HeldJobs<number>();
+      await queue.sendBatch(numbers(10));
+      const worker = queue.process(held.handler);
+      await held.started(1);
+      worker.concurrency = 3;
+      await held.started(differs(3, 1));
+      held.settle(0);
+      await held.started(4);
+      worker.concurrency = 1;
+      for (const value of [1, 2]) held.settle(value);
+      await until('three jobs have completed', async () => (await queue.stats()).completed === 3);
+      await quiesce(queue);
+      assert.equal(
+        [worker.concurrency, await countsOf(queue)],
+        [1, { waiting: 6, running: 1, completed: 3 }],
+      );
+      held.settle(3);
+      await held.started(5);
+      held.release();
+    },
+
+    async 'a lower concurrency holds for an idle worker, which has already asked for jobs'({ open }) {
+      const queue = await open<number>();
+      const held = new HeldJobs<number>();
+      const worker = queue.process(held.handler, { concurrency: 5 });
+      await until('the worker has joined', async () => (await queue.stats()).workers === 1);
+      worker.concurrency = 2;
+      await queue.sendBatch(numbers(5));
+      await held.started(2);
+      await quiesce(queue);
+      await until('the other jobs wait', async () => (await queue.stats()).waiting === 3);
+      assert.is(held.jobs.length, 2);
+      held.release();
+    },
+
+    async 'an invalid concurrency is rejected, and changes nothing'({ open }) {
+      const worker = (await open()).processBatch(ignore, { concurrency: 2, size: 1_000 });
+      for (const concurrency of [0, 1.5, -1, Number.NaN, '3', undefined, 21])
+        assert.throws(() => Object.assign(worker, { concurrency }), rejection('INVALID_ARGUMENT'));
+      assert.is(worker.concurrency, 2);
+    },
+
+    'a higher concurrency starts more threads': real(async ({ open }) => {
+      const queue = await open<number>();
+      const worker = queue.process(moduleOf(`export default (job) => { job.progress(1); for (;;); };`));
+      assert.is(worker.state, 'starting');
+      worker.concurrency = 2;
+      for (const id of await queue.sendBatch(numbers(2)))
+        await until('it runs', async () => (await queue.get(id))?.progress === 1);
+      assert.is(worker.state, 'running');
+    }),
+  },
+
+  '`workers()`': refused(/workers\(\)/, {
+    async 'workers() lists the workers of all queue objects, as they are now'({ open }) {
+      const queue = await open();
+      assert.equal(await queue.workers(), []);
+      const held = new HeldJobs();
+      const worker = (await open({}, queue.name)).process(held.handler, { name: 'mailer', concurrency: 2 });
+      await queue.send('a');
+      await held.started(1);
+      const [{ id, process, ...fields }] = await queue.workers();
+      assert.equal(fields, { name: 'mailer', concurrency: 2, running: 1, isActive: true });
+      worker.concurrency = 5;
+      worker.pause();
+      await until('the worker is paused', async () => !(await queue.workers())[0].isActive);
+      assert.equal(await queue.workers(), [{ ...fields, id, process, concurrency: 5, isActive: false }]);
+      held.release();
+      await worker.close();
+      assert.equal(await queue.workers(), []);
+    },
+  }),
+
+  '`maxStalls` other than 4': refused(/maxStalls/, {
+    'with maxStalls 0, the job of a dead worker fails and is not delivered again': real(
+      async ({ open, inProcess }) => {
+        const queue = await open({ maxStalls: 0 });
+        await queue.send('a', { id: 'a' });
+        await inProcess(queue.name, {}, 'queue.process(() => process.exit());');
+        queue.process(ignore);
+        await assertRejected(queue.result('a'), 'JOB_FAILED');
+        assert.equal(await fieldsOf(queue, 'a', 'attempts', 'stalls', 'errors'), [0, 1, ['JOB_STALLED']]);
+      },
+    ),
+
+    async 'a schedule takes maxStalls, which must be a whole number'({ open }) {
+      const queue = await open();
+      for (const maxStalls of [-1, 1.5])
+        await assertRejected(queue.send('a', { maxStalls }), 'INVALID_ARGUMENT');
+      await queue.schedule('hourly', { everyMs: HOUR }, 'a', { maxStalls: 0 });
+    },
+  }),
 
   '`leaseMs`': {
     async 'a worker that renews its lease keeps its job'({ open }) {

@@ -326,6 +326,7 @@ export class QueueChecker {
     else if (failures > job.fields.failures) this.#outcomes.set(job.lease, 'failed');
     if (stalls > job.fields.stalls) {
       this.counts.stalls++;
+      this.#require((state === 'failed') === stalls > job.options.maxStalls, 'maxStalls holds', job.token);
       this.#require(this.#isSilent(lease.worker), 'Only the jobs of a silent worker stall', job.token);
     }
     if (!lease.isDetached) this.#endLease(job.lease);

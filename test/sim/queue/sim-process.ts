@@ -123,13 +123,13 @@ export class SimProcess {
   addWorker(): void {
     const dice = this.#dice;
     const { checker } = this.#world;
-    const [concurrency, size] = [1 + dice.below(4), dice.pick([undefined, undefined, 3])];
+    const size = dice.pick([undefined, undefined, 3]);
     const leaseMs = 1_000 + dice.below(1_000);
     const timeoutMs = dice.pick([1_000, 60_000]);
     let busy = 0;
     const handle = async (given: Job<Lease> | Job<Lease>[]): Promise<unknown> => {
       const jobs = [given].flat();
-      if (++busy > concurrency || jobs.length > (size ?? 1))
+      if (++busy > worker.concurrency || jobs.length > (size ?? 1))
         checker.violate('A worker holds no more jobs than it has slots', id);
       const results = await this.#runHandler(id, jobs, timeoutMs);
       busy--;
@@ -137,8 +137,8 @@ export class SimProcess {
       if (results[0] instanceof Error) throw results[0];
       return results[0];
     };
-    const settings = { concurrency, size, timeoutMs, name: undefined };
-    const worker = new QueueWorker<Lease, string>(this.#workerHost(leaseMs), handle, settings);
+    const settings = { concurrency: 1 + dice.below(4), size, timeoutMs, name: undefined };
+    const worker: QueueWorker<Lease, string> = new QueueWorker(this.#workerHost(leaseMs), handle, settings);
     const id = `${this.#name}.${this.#ids}`;
     worker.on('completed', ({ result }) => checker.onEmitted('completed', result));
     worker.on('failed', ({ job }) => checker.onEmitted('failed', nameOf(id, job.value)));
@@ -147,12 +147,16 @@ export class SimProcess {
     this.#workers.set(id, worker);
   }
 
-  /** Pauses a worker for a while, or closes it and starts another. */
+  /** Changes a worker's concurrency, pauses it for a while, or closes it and starts another. */
   disturbWorker(): void {
     const dice = this.#dice;
     const [id, worker] = dice.pick([...this.#workers]);
     this.#whenAwake(() => {
       if (!this.#workers.has(id)) return;
+      if (dice.percent(30)) {
+        worker.concurrency = 1 + dice.below(4);
+        return;
+      }
       if (dice.percent(50)) {
         worker.pause();
         this.#clock.schedule(dice.below(500), () => worker.resume());

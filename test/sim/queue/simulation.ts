@@ -184,6 +184,7 @@ class QueueRun implements World {
         priority: sometimes(20, dice.below(5) - 2),
         expiresInMs: sometimes(10, 1 + dice.below(1_000)),
         attempts: 1 + dice.below(3),
+        maxStalls: sometimes(20, dice.below(2)),
         backoff: { baseMs: dice.pick([0, 100, 400]) },
         ...shared,
       };

@@ -56,6 +56,7 @@ import {
   toBullPriority,
   toStoredJob,
   toTemplate,
+  unsupported,
 } from './jobs.ts';
 import { discardJobs, restoreJobs } from './restore.ts';
 import { addSignal, announce, endTimer, forgetFailure, readEntries } from './steps.ts';
@@ -171,10 +172,6 @@ function isUrl(text: string): boolean {
   } catch {
     return false;
   }
-}
-
-function unsupported(what: string, advice: string): TidemarkError {
-  return new TidemarkError('UNSUPPORTED', `A queue on BullMQ does not support ${what}. ${advice}`);
 }
 
 function requireSupported({ orderBy, limit, keep }: SettingsInput): void {
@@ -504,6 +501,10 @@ class BullMQBackend implements QueueBackend {
     return this.#change(() => discardJobs(this.#store, jobs));
   }
 
+  async workers(): Promise<never> {
+    throw unsupported('workers()', 'BullMQ knows only their connections, which stats().workers counts.');
+  }
+
   settings(): Promise<QueueSettings> {
     return this.#read(() => this.#settings());
   }
@@ -543,14 +544,12 @@ class BullMQBackend implements QueueBackend {
     return this.#change(() => (isPaused ? this.#queue.pause() : this.#queue.resume()));
   }
 
-  schedule({ name, rule, key, options, value }: NewSchedule): Promise<void> {
+  async schedule({ name, rule, key, options, value }: NewSchedule): Promise<void> {
     const { everyMs: every, cron: pattern, timeZone: tz } = rule;
     const body = { sentAt: 0, trace: undefined, value: value === null ? null : Buffer.from(value, 'base64') };
-    const template = toTemplate(
-      this.#store,
-      { key, options: parseJobOptions(options), body },
-      this.#options.hasJsonValues,
-    );
+    const job = { key, options: parseJobOptions(options), body };
+    requireStorable(this.#store, job);
+    const template = toTemplate(this.#store, job, this.#options.hasJsonValues);
     return this.#change(async () => {
       // BullMQ would start an interval now, where ours count from 1970.
       const repeat =
@@ -615,6 +614,7 @@ class BullMQBackend implements QueueBackend {
     this.#consumers.add(consumer);
     return {
       setPaused: (isPaused) => consumer.setPaused(isPaused),
+      setConcurrency: (concurrency) => consumer.setConcurrency(concurrency),
       close: () => consumer.close().finally(() => this.#consumers.delete(consumer)),
     };
   }

@@ -1,6 +1,5 @@
 import type * as Bull from 'bullmq';
 import { TidemarkError } from '../../../engine/common/errors.ts';
-import { MAX_JOB_STALLS } from '../../../engine/common/limits.ts';
 import { epochMs, nowMs, systemClock } from '../../../engine/platform/clock.ts';
 import { newShortId, randomFraction } from '../../../engine/platform/random.ts';
 import { withTimeout } from '../../../engine/platform/timers.ts';
@@ -14,7 +13,7 @@ import type {
 } from '../../client/backend.ts';
 import { openCalls, type StepEntries } from '../../client/step-entries.ts';
 import type { JobReference } from '../../client/types.ts';
-import { backoffMs, type JobOptions } from '../../core/job-options.ts';
+import { backoffMs, DEFAULT_JOB_OPTIONS, type JobOptions } from '../../core/job-options.ts';
 import { type Outcome, queueError } from '../../core/outcomes.ts';
 import type { QueueSettings } from '../../core/settings.ts';
 import { resumeDelayMs } from '../../core/steps.ts';
@@ -68,6 +67,7 @@ export class BullMQConsumer implements Consumer {
   #helper: Bull.Worker | undefined;
   #sweptMs = Number.NEGATIVE_INFINITY;
   #keep: Keep | undefined;
+  #concurrency: number;
   #isPaused = true;
   #isTicking = false;
   #closing: Promise<void> | undefined;
@@ -83,6 +83,7 @@ export class BullMQConsumer implements Consumer {
     this.store = store;
     this.options = options;
     this.#keepOf = keepOf;
+    this.#concurrency = concurrency;
     this.#workerOptions = {
       lockDuration: leaseMs,
       stalledInterval: Math.min(Math.ceil(leaseMs / 2), 5_000),
@@ -100,7 +101,7 @@ export class BullMQConsumer implements Consumer {
             concurrency,
             autorun: false,
             skipLockRenewal: true,
-            maxStalledCount: MAX_JOB_STALLS - 1,
+            maxStalledCount: DEFAULT_JOB_OPTIONS.maxStalls,
             maximumRateLimitDelay: MAX_TICK_MS,
           })
           .on('error', store.warn),
@@ -128,6 +129,11 @@ export class BullMQConsumer implements Consumer {
       this.#worker
         .then((worker) => (this.#isPaused ? worker.pause(true) : worker.resume()))
         .catch(this.store.warn);
+  }
+
+  setConcurrency(concurrency: number): void {
+    this.#concurrency = concurrency;
+    this.#worker.then((worker) => Object.assign(worker, { concurrency })).catch(this.store.warn);
   }
 
   close(): Promise<void> {
@@ -178,7 +184,9 @@ export class BullMQConsumer implements Consumer {
       leases.push(new BullMQLease(this, next, false));
     }
     for (const lease of leases) if (lease.isOverdue) await lease.expire();
-    const runnable = leases.filter((lease) => lease.admit(this.#isPaused));
+    // A fetch may have been under way when the concurrency was lowered.
+    const isFull = this.#freeSlots.size >= this.#concurrency;
+    const runnable = leases.filter((lease) => lease.admit(this.#isPaused || isFull));
     if (runnable.length > 0)
       await new Promise<void>((resolve) => {
         const freeSlot = (): void => resolve(void this.#freeSlots.delete(freeSlot));

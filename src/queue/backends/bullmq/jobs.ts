@@ -8,7 +8,6 @@ import {
   MAX_JOB_DELAY_MS,
   MAX_JOB_ERRORS,
   MAX_JOB_PRIORITY,
-  MAX_JOB_STALLS,
   MAX_JOB_TIMEOUT_MS,
 } from '../../../engine/common/limits.ts';
 import { epochMs } from '../../../engine/platform/clock.ts';
@@ -83,7 +82,20 @@ export async function findJob({ queue }: Store, id: string): Promise<Bull.Job | 
   return job ?? (/^(\d+|repeat:.*:\d+|[^:]+:[^:]+:[^:]+)$/.test(id) ? queue.getJob(id) : undefined);
 }
 
-export function requireStorable(store: Store, { key, options }: EncodedJob): void {
+export function unsupported(what: string, advice: string): TidemarkError {
+  return new TidemarkError('UNSUPPORTED', `A queue on BullMQ does not support ${what}. ${advice}`);
+}
+
+/** BullMQ's limit on stalls belongs to a worker, so all jobs have the same. */
+export const hasOwnMaxStalls = ({ maxStalls }: JobOptions): boolean =>
+  maxStalls !== DEFAULT_JOB_OPTIONS.maxStalls;
+
+export function requireStorable(store: Store, { key, options }: Pick<EncodedJob, 'key' | 'options'>): void {
+  if (hasOwnMaxStalls(options))
+    throw unsupported(
+      `maxStalls other than ${DEFAULT_JOB_OPTIONS.maxStalls}`,
+      'Leave it out, or keep this queue in a data directory.',
+    );
   if (!store.canStore(options.text + JSON.stringify(key)))
     throw new TidemarkError(
       'INVALID_ARGUMENT',
@@ -260,7 +272,9 @@ export function errorsOf({
     };
   });
   return errors.map((error) =>
-    error.message === STALLED_REASON ? { ...error, ...stalledError(MAX_JOB_STALLS) } : error,
+    error.message === STALLED_REASON
+      ? { ...error, ...stalledError(DEFAULT_JOB_OPTIONS.maxStalls + 1) }
+      : error,
   );
 }
 

@@ -9,7 +9,15 @@ import { epochMs } from '../../../engine/platform/clock.ts';
 import { restoredJob, type StoredJob } from '../../client/backend.ts';
 import { Entry, isEvent } from '../../core/job.ts';
 import { queueError } from '../../core/outcomes.ts';
-import { failAttempt, isIncomplete, NOT_RUN, toBullId, toBullJob, toBullPriority } from './jobs.ts';
+import {
+  failAttempt,
+  hasOwnMaxStalls,
+  isIncomplete,
+  NOT_RUN,
+  toBullId,
+  toBullJob,
+  toBullPriority,
+} from './jobs.ts';
 import { addEvent, addStep, refOf, removeHelpers, seal } from './steps.ts';
 import { isRefusal, type Store } from './store.ts';
 
@@ -26,7 +34,9 @@ const convert = (store: Store, job: StoredJob) => toBullJob(store, restoredJob(j
 
 export async function restoreJobs(store: Store, all: readonly StoredJob[]): Promise<string[]> {
   const { queue } = store;
-  const jobs = all.filter(({ key, options }) => store.canStore(options.text + JSON.stringify(key)));
+  const jobs = all.filter(
+    ({ key, options }) => !hasOwnMaxStalls(options) && store.canStore(options.text + JSON.stringify(key)),
+  );
   const replayed = await replayAll(
     store,
     jobs.filter((job) => !isFresh(job)),

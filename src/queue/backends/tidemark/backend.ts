@@ -41,6 +41,7 @@ import {
   type SequenceRange,
   sendJobs,
   TRACE_HEADER,
+  type WorkerInfo,
 } from '../../protocol/requests.ts';
 import { ADDRESS_PREFIX, TidemarkConsumer } from './consumer.ts';
 import { Leader } from './leader.ts';
@@ -256,6 +257,10 @@ export class TidemarkBackend implements QueueBackend {
       jobs: jobs.map(({ id, cursor, entries }) => [id, Number(cursor), entries.size]),
     });
     return kept.map((index) => jobs[index].id);
+  }
+
+  async workers(): Promise<WorkerInfo[]> {
+    return (await this.#query('workers', {}))[0];
   }
 
   async settings(): Promise<QueueSettings> {

@@ -210,6 +210,9 @@ export class TidemarkConsumer implements Consumer {
   #epoch = 0;
   #isPaused = true;
   #isFlushDue = false;
+  #concurrency: number;
+  /** The concurrency with which this epoch has joined. */
+  #joinedConcurrency = 0;
   #busySlots = 0;
   /** How many slots the leader has filled in this epoch, and how many it may fill. */
   #filledSlots = 0;
@@ -225,6 +228,7 @@ export class TidemarkConsumer implements Consumer {
     this.#leader = leader;
     this.#id = newShortId(leader.session.platform);
     this.#options = options;
+    this.#concurrency = options.concurrency;
     this.#host = { ...host, session: leader.session, worker: this.#id, report: this.#addReport };
     this.#failures = new Failures(leader, 'process the jobs', options.onWarning);
     leader.session.hold();
@@ -233,6 +237,11 @@ export class TidemarkConsumer implements Consumer {
 
   setPaused(isPaused: boolean): void {
     this.#isPaused = isPaused;
+    this.#flushSoon();
+  }
+
+  setConcurrency(concurrency: number): void {
+    this.#concurrency = concurrency;
     this.#flushSoon();
   }
 
@@ -274,10 +283,17 @@ export class TidemarkConsumer implements Consumer {
 
   readonly #flush = (): void => {
     this.#isFlushDue = false;
+    if (this.#inFlight !== undefined || (this.#state !== 'joining' && this.#state !== 'joined')) return;
+    const concurrency = this.#concurrency;
+    // Only a new epoch takes back the slots that the leader may fill.
+    if (this.#state === 'joined' && concurrency !== this.#joinedConcurrency) {
+      this.#endEpoch();
+      this.#state = 'joining';
+    }
+    this.#joinedConcurrency = concurrency;
     const isJoining = this.#state === 'joining';
-    if (this.#inFlight !== undefined || (!isJoining && this.#state !== 'joined')) return;
-    const { concurrency, batchSize } = this.#options;
-    const slots = this.#isPaused ? -1 : this.#filledSlots + concurrency - this.#busySlots;
+    const { batchSize } = this.#options;
+    const slots = this.#isPaused ? -1 : this.#filledSlots + Math.max(0, concurrency - this.#busySlots);
     const wantsToLeave = this.#leaving === 'now' || (this.#leaving === 'idle' && this.#busySlots === 0);
     if (!isJoining && !wantsToLeave && this.#reports.length === 0 && slots === this.#grantedSlots) {
       for (const onFlushed of this.#onFlushed.splice(0)) onFlushed();
@@ -320,9 +336,11 @@ export class TidemarkConsumer implements Consumer {
   };
 
   #encodeJoin(): Uint8Array {
-    const { leaseMs, batchSize } = this.#options;
+    const { name, leaseMs, batchSize } = this.#options;
     const held = Array.from(this.#held.values(), ({ number, id }) => [number, id] as const);
     return encodeJson({
+      name,
+      concurrency: this.#concurrency,
       process: this.#leader.session.platform.processName(),
       leaseMs,
       batchSize,
@@ -408,7 +426,7 @@ export class TidemarkConsumer implements Consumer {
         const lease = new HeldLease(decoder, this.#filledSlots, this.#host);
         this.#held.set(lease.number, lease);
         this.#nextLease = Math.max(this.#nextLease, lease.number + 1);
-        if (this.#isPaused) lease.settle({ type: 'released' });
+        if (this.#isPaused || this.#busySlots >= this.#concurrency) lease.settle({ type: 'released' });
         else if (this.#conflicts(lease)) lease.settle({ type: 'postponed', delayMs: CONFLICT_DELAY_MS });
         else leases.push(lease);
       }
