@@ -64,15 +64,9 @@ export function runCommand(queue: JobQueue, wallMs: number, command: Call<Comman
     }
     case 'changeAll': {
       const action = requireOneOf('action', command.action, JOB_ACTIONS);
-      // A job that changes gets a higher number, so the range must not grow.
-      const range = Array.isArray(command.range) ? command.range : [0, queue.sequence];
-      const [after, end] = [requireInteger('after', range[0], 0), requireInteger('last', range[1], 0)];
-      const found = queue.search(checkFilter(command.filter), after, MAX_JOBS_PER_REQUEST, MAX_SCANNED_JOBS);
-      const jobs = found.jobs.filter((job) => job.sequence <= end && isAllowed(action, job));
-      // A cancellation may make retention remove another job, but only a finished one.
-      for (const { id } of jobs) queue.change(action, id);
-      const isDone = found.last === undefined || found.last >= end;
-      return isDone ? { count: jobs.length } : { count: jobs.length, next: [found.last as number, end] };
+      const { filter, range } = command;
+      if (range !== undefined) for (const index of [0, 1]) requireInteger('range', range?.[index], 0);
+      return queue.changeAll(action, checkFilter(filter), range && [range[0], range[1]]);
     }
     case 'restore': {
       const jobs = parsed(() => decodeJobs(fromBase64(command.jobs)));

@@ -247,6 +247,7 @@ export class QueueLog implements Journal {
       fields;
     job.state = state;
     job.sequence = sequence;
+    job.firstSequence = fields.firstSequence;
     job.timeMs = writtenMs + timeMs;
     if (options !== undefined) {
       job.key = key;

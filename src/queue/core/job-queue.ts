@@ -15,7 +15,7 @@ import {
   MAX_JOB_SIGNALS,
   MAX_JOB_STEPS,
 } from '../../engine/common/limits.ts';
-import { isNeeded, type JobAction, type JobChanges, tooManySignals } from './actions.ts';
+import { isAllowed, isNeeded, type JobAction, type JobChanges, tooManySignals } from './actions.ts';
 import { type Address, Children } from './children.ts';
 import { Decoder, Encoder, encodeBody, readNewJob, writeNewJob } from './codec.ts';
 import {
@@ -56,6 +56,9 @@ import { type StoredWorker, type Worker, type WorkerIdentity, Workers } from './
 const MAX_DUE_PER_CALL = 2_000;
 /** Restoring this many jobs takes some tens of milliseconds. */
 const RESTORED_PER_SLICE = 5_000;
+/** These bounds keep one call of `changeAll` to a few milliseconds. */
+const MAX_CHANGED_PER_CALL = 1_000;
+const MAX_SCANNED_PER_CALL = 50_000;
 /** Each step has at most one event of its own, and new code may rename steps. */
 const MAX_ENTRIES = 5 * MAX_JOB_STEPS + MAX_JOB_SIGNALS;
 const NO_BODY = encodeBody({ sentAt: 0, trace: undefined, value: null });
@@ -82,6 +85,9 @@ export interface JobFilter {
   readonly name?: string;
 }
 
+/** The jobs whose first sequence numbers are above `after`, and at most `last`. */
+export type SequenceRange = readonly [after: number, last: number];
+
 /**
  * The state machine of a queue. It decides everything about its jobs, and writes each change to the journal. It
  * has no clock, no randomness and no I/O: call `advance` with the time before anything else. A method that
@@ -96,6 +102,11 @@ export class JobQueue {
   readonly #byState = Object.fromEntries(
     [...JOB_STATES, 'reserved'].map((state) => [state, new SortedSet(bySequence)]),
   ) as Record<StoredState, SortedSet<Job>>;
+  /** All jobs, in an order that no change of state disturbs. Two share a number only if damage has undone a removal. */
+  readonly #byArrival = new SortedSet<Job>(
+    (one, other) =>
+      one.firstSequence - other.firstSequence || Number(one.id > other.id) - Number(one.id < other.id),
+  );
   /** The waiting jobs by time. One that resumes or is put back keeps its old place in line, but waits anew. */
   readonly #waitingByTime = new SortedSet<Job>(
     (one, other) => one.timeMs - other.timeMs || bySequence(one, other),
@@ -130,6 +141,7 @@ export class JobQueue {
   *restore(records: ReadonlyMap<string, StoredRecord>, epoch: number): Generator<void> {
     this.#settings = (records.get('settings')?.value as QueueSettings) ?? DEFAULT_SETTINGS;
     this.#isPaused = records.has('paused');
+    this.#sequence = (records.get('sequence')?.value as number) ?? 0;
     this.#scheduler = new Scheduler(this.#settings);
     const leases: Lease[] = [];
     for (const [name, { value, untilMs }] of records) {
@@ -178,15 +190,9 @@ export class JobQueue {
    * `limit` that match. The search continues after `last`, which is undefined if no job is left. With
    * `isReversed`, it goes down from `after` instead.
    */
-  search(
-    { state, key, name }: JobFilter,
-    after: number,
-    limit: number,
-    maxScanned: number,
-    isReversed = false,
-  ) {
+  search(filter: JobFilter, after: number, limit: number, maxScanned: number, isReversed = false) {
     const direction = isReversed ? -1 : 1;
-    const cursors = (state === undefined ? JOB_STATES : [state]).map((each) => {
+    const cursors = (filter.state === undefined ? JOB_STATES : [filter.state]).map((each) => {
       const rest = isReversed
         ? this.#byState[each].valuesBefore((job) => job.sequence < after)
         : this.#byState[each].values((job) => job.sequence <= after);
@@ -200,16 +206,11 @@ export class JobQueue {
       );
       const { job } = cursor;
       if (job === undefined) return { jobs, last: undefined };
-      if ((key ?? job.key) === job.key && (name ?? job.options.name) === job.options.name) jobs.push(job);
+      if (matches(filter, job)) jobs.push(job);
       last = job.sequence;
       cursor.job = cursor.rest.next().value;
     }
     return { jobs, last };
-  }
-
-  /** The highest sequence number so far. */
-  get sequence(): number {
-    return this.#sequence;
   }
 
   // Time
@@ -288,7 +289,7 @@ export class JobQueue {
   // Producers and operators
 
   /** Adds a job, unless its id is taken. */
-  send(input: NewJob, body: Uint8Array): void {
+  send(input: NewJob, body: Uint8Array, firstSequence?: number): void {
     const { id, key, options, delayMs, replaces } = input;
     const before = this.#jobs.get(id);
     if (before !== undefined) {
@@ -301,7 +302,7 @@ export class JobQueue {
       this.#delete(before);
     }
     const job = new Job(id, key, options);
-    this.#add(job, delayMs > 0 ? 'delayed' : 'waiting', this.#after(delayMs), body);
+    this.#add(job, delayMs > 0 ? 'delayed' : 'waiting', this.#after(delayMs), body, firstSequence);
   }
 
   /** Adds a job that comes from another queue. Returns false if there is a job or a reservation with its id. */
@@ -352,6 +353,35 @@ export class JobQueue {
     else if (job.state === 'suspended') return job.part(Part.NEXT_TIMER) !== undefined && this.#endTimer(job);
     else this.#reschedule(job, action === 'promote' ? { delayMs: 0 } : changes);
     return true;
+  }
+
+  /**
+   * Changes some of the matching jobs in a range, by default all that exist now. Returns how many it has changed,
+   * and the range that is left. Jobs are visited in the order of arrival, so none escapes by changing its state.
+   */
+  changeAll(
+    action: JobAction,
+    filter: JobFilter,
+    range?: SequenceRange,
+  ): { count: number; next?: SequenceRange } {
+    const [after, last] = range ?? [0, this.#sequence];
+    const found: Job[] = [];
+    let next: SequenceRange | undefined;
+    let scanned = 0;
+    for (const job of this.#byArrival.values(({ firstSequence }) => firstSequence <= after)) {
+      if (job.firstSequence > last) break;
+      if (matches(filter, job) && isAllowed(action, job)) found.push(job);
+      if (++scanned < MAX_SCANNED_PER_CALL && found.length < MAX_CHANGED_PER_CALL) continue;
+      next = [job.firstSequence, last];
+      break;
+    }
+    // If the newest jobs are gone by then, a new leader would give numbers within the range to later jobs.
+    if (range === undefined && next !== undefined) this.#journal.put('sequence', last);
+    let count = 0;
+    // Jobs that wait again keep the order of their list. A change may make retention remove another job.
+    for (const job of found.sort(bySequence))
+      if (this.get(job.id) === job && this.change(action, job.id)) count++;
+    return { count, next };
   }
 
   /** Stores an event for an unfinished job. Returns false if the job has one of this name already. */
@@ -707,7 +737,7 @@ export class JobQueue {
     const decoder = new Decoder(bytes);
     const waitedMs = Math.max(0, this.#wallMs - decoder.number());
     const next = readNewJob(decoder);
-    this.send({ ...next, delayMs: Math.max(0, next.delayMs - waitedMs) }, next.body);
+    this.send({ ...next, delayMs: Math.max(0, next.delayMs - waitedMs) }, next.body, job.firstSequence);
   }
 
   /** Returns the name and the content of the part for a new error, and drops the oldest of too many. */
@@ -718,11 +748,13 @@ export class JobQueue {
     return [Part.ERROR + ((numbers.at(-1) ?? 0) + 1), content];
   }
 
-  #add(job: Job, state: StoredState, timeMs: number, body: Uint8Array): void {
+  #add(job: Job, state: StoredState, timeMs: number, body: Uint8Array, firstSequence?: number): void {
     job.state = state;
     job.timeMs = timeMs;
     job.sequence = ++this.#sequence;
+    job.firstSequence = firstSequence ?? job.sequence;
     this.#jobs.set(job.id, job);
+    this.#byArrival.add(job);
     this.#link(job);
     this.#journal.add(job, body);
   }
@@ -730,6 +762,7 @@ export class JobQueue {
   #delete(job: Job, event?: EventType): void {
     this.children.onEnded(job, true);
     this.#unlink(job);
+    this.#byArrival.delete(job);
     this.#jobs.delete(job.id);
     this.#journal.remove(job, event);
   }
@@ -759,6 +792,11 @@ export class JobQueue {
     return isFinished(state) ? timeMs + options.uniqueForMs : Number.POSITIVE_INFINITY;
   }
 
+  #restoreJob(job: Job): void {
+    this.#byArrival.add(job);
+    this.#link(job);
+  }
+
   /** Indexes the restored jobs. Damage to the journal may have cost a job its body, a step or its worker. */
   *#restoreJobs(leases: Lease[]): Generator<void> {
     const damaged: Job[] = [];
@@ -766,7 +804,7 @@ export class JobQueue {
     let count = 0;
     for (const job of this.#jobs.values()) {
       this.#sequence = Math.max(this.#sequence, job.sequence);
-      if (job.sequence > 0) this.#link(job);
+      if (job.sequence > 0) this.#restoreJob(job);
       if (job.state === 'running') leases.push(job.track().lease as Lease);
       if (job.offset === -1 || job.history?.entries?.lost) damaged.push(job);
       if (job.history?.entries?.calls) parents.push(job);
@@ -775,7 +813,8 @@ export class JobQueue {
     // The stand-in for a damaged entry has no number yet.
     for (const job of damaged.filter(({ sequence }) => sequence === 0)) {
       job.sequence = ++this.#sequence;
-      this.#link(job);
+      job.firstSequence = job.sequence;
+      this.#restoreJob(job);
     }
     for (const lease of leases) {
       const identity = { id: lease.worker, concurrency: 0, process: '', client: '', leaseMs: 0, epoch: -1 };
@@ -794,6 +833,15 @@ export class JobQueue {
       this.#journal.split();
     }
   }
+}
+
+function matches({ state, key, name }: JobFilter, job: Job): boolean {
+  const { options } = job;
+  return (
+    (state ?? job.state) === job.state &&
+    (key ?? job.key) === job.key &&
+    (name ?? options.name) === options.name
+  );
 }
 
 /** When a delay, a suspension, a reservation or the wait of a job with `expiresInMs` ends. */

@@ -139,6 +139,8 @@ export class Job implements Location {
   state: StoredState = 'waiting';
   /** Orders the jobs of a queue. A job gets a new number whenever it goes to the back of a line. */
   sequence: number;
+  /** The number that the job got when it arrived. It never changes, and a job that replaces a started one inherits it. */
+  firstSequence: number;
   /** When a delayed or suspended job is due, or a reservation ends. Otherwise, when the job entered its state. */
   timeMs: number;
   history: History | undefined = undefined;
@@ -152,6 +154,7 @@ export class Job implements Location {
     this.options = options;
     // If these fields had initializers, one large number would make V8 allocate all of them for every job.
     this.sequence = 0;
+    this.firstSequence = 0;
     this.timeMs = 0;
     this.offset = -1;
     this.position = 0;

@@ -8,8 +8,8 @@
 //                                 '- the head, which the head CRC covers -------'
 //
 //   all:      content size, kind, event, time of writing, name
-//   update:   state, sequence, time, failures, stalls, start time, worker and lease if running, name of a part,
-//             and the number of the job's steps, events and calls if it has any
+//   update:   state, sequence, its distance from the first sequence, time, failures, stalls, start time, worker and
+//             lease if running, name of a part, and the number of the job's steps, events and calls if it has any
 //   add:      the same, with key and options in place of the part
 //   put:      expiry time
 //
@@ -109,7 +109,10 @@ export class EntryWriter {
   job(job: Job, event: EventType | undefined, part: string | undefined, content: Uint8Array, crc?: number) {
     const out = this.#begin(part === undefined ? 'add' : 'update', event, job.id, content);
     const { history } = job;
-    out.number(STATES.indexOf(job.state)).number(job.sequence);
+    out
+      .number(STATES.indexOf(job.state))
+      .number(job.sequence)
+      .number(job.sequence - job.firstSequence);
     out.number(job.timeMs - this.#nowMs);
     out.number(history?.failures ?? 0).number(history?.stalls ?? 0);
     out.number(history?.startedMs === undefined ? -1 : Math.max(0, this.#nowMs - history.startedMs));
@@ -261,10 +264,12 @@ export class EntryReader {
   job() {
     const decoder = this.#in;
     const state = STATES[decoder.number()];
+    const sequence = decoder.number();
     const isAdd = this.kind === 'add';
     return {
       state,
-      sequence: decoder.number(),
+      sequence,
+      firstSequence: sequence - decoder.number(),
       timeMs: decoder.number(),
       failures: decoder.number(),
       stalls: decoder.number(),

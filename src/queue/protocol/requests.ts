@@ -26,7 +26,7 @@ import type { Delivery } from '../core/children.ts';
 import { Decoder, type Encoder, readNewJob } from '../core/codec.ts';
 import { Entry, type JobState, type Lease, type LeaseLoss } from '../core/job.ts';
 import { requireDelay, requireName } from '../core/job-options.ts';
-import type { JobFilter, NewChild, PastAttempts } from '../core/job-queue.ts';
+import type { JobFilter, NewChild, PastAttempts, SequenceRange } from '../core/job-queue.ts';
 import type { Outcome } from '../core/outcomes.ts';
 import type { NewSchedule, Schedule } from '../core/schedules.ts';
 import type { QueueSettings, SettingChange, SettingsInput } from '../core/settings.ts';
@@ -74,8 +74,6 @@ export interface Commands {
   schedule: [{ readonly schedule: NewSchedule }, null];
   unschedule: [{ readonly name: string }, boolean];
 }
-
-export type SequenceRange = readonly [after: number, last: number];
 
 /** A command or a query, with its name in `type`. */
 export type Call<Calls> = {

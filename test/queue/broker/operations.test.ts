@@ -1,8 +1,14 @@
-// The commands with which `tidemark queues move` adds and removes jobs.
+// The commands that change many jobs: those of filters, and those of `tidemark queues move`.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { SendOptions } from '../../../src/engine/common/types.ts';
-import { alterQueue, decodeJson, encodeJson } from '../../../src/queue/protocol/requests.ts';
+import {
+  alterQueue,
+  type Commands,
+  decodeJson,
+  encodeJson,
+  sendJobs,
+} from '../../../src/queue/protocol/requests.ts';
 import { codeOf, encodeJob, ServedQueue } from './served-queue.ts';
 
 function restore(...jobs: [id: string, failures?: number, isFailed?: boolean, options?: SendOptions][]) {
@@ -83,6 +89,60 @@ test('discard removes for good only the jobs that are as they were listed', () =
   assert.equal(queue.command({ type: 'discard', jobs }), [1, 2]);
   queue.restart();
   assert.equal(queue.describe(), ['succeeded waiting E1', 'replaced waiting']);
+});
+
+/** Fills the first page of a change by filter, and returns the function that runs the next page. */
+function startChangeAll(queue: ServedQueue, action: string, prepare: () => void) {
+  const jobs = Array.from({ length: 1_000 }, (_, n) => encodeJob(`filler ${n}`, '', { delayMs: 1e9 }));
+  queue.ask(sendJobs, { ...queue.once, jobs: Buffer.concat(jobs) });
+  prepare();
+  const command = { type: 'changeAll', action, filter: {} };
+  const { count, next } = queue.command(command) as Commands['changeAll'][1];
+  assert.is(count, 1_000);
+  return () => queue.command({ ...command, range: next });
+}
+
+test('a change by filter reaches jobs that change between its pages, also after a restart, and no later job', () => {
+  const queue = new ServedQueue();
+  const nextPage = startChangeAll(queue, 'cancel', () => {
+    queue.send('promoted', '', { delayMs: 1e9 });
+    queue.send('succeeded');
+    queue.run({ type: 'postponed', delayMs: 0 });
+    queue.send('succeeded', 'next', { ifExists: 'replace', delayMs: 1e9 });
+  });
+  assert.equal(queue.work(), ['succeeded']);
+  queue.command({ type: 'change', action: 'promote', id: 'promoted' });
+  queue.send('later');
+  queue.restart();
+  assert.equal(nextPage(), { count: 2 });
+  assert.equal(
+    ['promoted', 'succeeded', 'later'].map((id) => summaryOf(queue, id).state),
+    ['cancelled', 'cancelled', 'waiting'],
+  );
+});
+
+test('a change by filter reaches no job of a new leader, although the jobs with the highest numbers are gone', () => {
+  const queue = new ServedQueue();
+  const nextPage = startChangeAll(queue, 'remove', () => queue.send('newest'));
+  queue.command({ type: 'change', action: 'remove', id: 'newest' });
+  queue.restart();
+  for (let count = 0; count < 1_001; count++) queue.send(`later ${count}`);
+  assert.equal(nextPage(), { count: 0 });
+});
+
+test('a change by filter counts only the jobs that it has changed, and leaves reserved ids alone', () => {
+  const queue = new ServedQueue();
+  queue.command({ type: 'configure', settings: { keep: { completed: { count: 0 } } } });
+  queue.send('reserved', '', { uniqueForMs: 1e9 });
+  queue.work();
+  queue.send('without a timer');
+  queue.run({ type: 'suspended', events: 0 });
+  const changeAll = (action: string, filter: object) => queue.command({ type: 'changeAll', action, filter });
+  assert.equal(
+    [changeAll('promote', { state: 'suspended' }), changeAll('remove', {})],
+    [{ count: 0 }, { count: 1 }],
+  );
+  assert.is(queue.query('stats', {}).reservedIds, 1);
 });
 
 test.run();

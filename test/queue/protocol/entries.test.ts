@@ -12,10 +12,10 @@ const OFFSET = 7;
 
 /** The entries of `sample()`. If they change, old logs no longer replay, so QUEUE_FORMAT has to change too. */
 const GOLDEN = [
-  'ff002ecf2f3f4ce1e003630a000180a0dba34104c3a90206e807000001026b1c7b227072696f72697479223a327d76616c7565',
-  'ff0028228e94c3dce4d54b04020c80a0dba34104c3a904060b02040c0277081070726f67726573733530',
-  'ff00180b7cf2c50000000000040680a0dba34108676f6e65',
-  'ff001b403ab91609087e7d08060180a0dba3410c7061757365641274727565',
+  'ff002f172282e0e1e003630a000180a0dba34104c3a9020604e807000001026b1c7b227072696f72697479223a327d76616c7565',
+  'ff0029dc7e169adce4d54b04020c80a0dba34104c3a90406040b02040c0277081070726f67726573733530',
+  'ff0018b4b54a7b0000000000040680a0dba34108676f6e65',
+  'ff001b2ebd566c09087e7d08060180a0dba3410c7061757365641274727565',
 ];
 
 function batchOf(write: (writer: EntryWriter) => void, offset = OFFSET): Buffer {
@@ -30,7 +30,7 @@ function batchOf(write: (writer: EntryWriter) => void, offset = OFFSET): Buffer 
 function sample(value: Uint8Array = Buffer.from('value')): Buffer {
   return batchOf((writer) => {
     const job = new Job('é', 'k', parseJobOptions('{"priority":2}'));
-    Object.assign(job, { state: 'delayed', sequence: 3, timeMs: NOW_MS + 500 });
+    Object.assign(job, { state: 'delayed', sequence: 3, firstSequence: 1, timeMs: NOW_MS + 500 });
     writer.job(job, undefined, undefined, value);
     const lease = { worker: 'w', number: 4, key: 'k', job };
     Object.assign(job, { state: 'running', timeMs: NOW_MS - 6 });
@@ -64,6 +64,7 @@ test('the entries of a batch are read as they were written', () => {
     {
       state: 'delayed',
       sequence: 3,
+      firstSequence: 1,
       timeMs: 500,
       failures: 0,
       stalls: 0,
@@ -75,6 +76,7 @@ test('the entries of a batch are read as they were written', () => {
     {
       state: 'running',
       sequence: 3,
+      firstSequence: 1,
       timeMs: -6,
       failures: 1,
       stalls: 2,

@@ -26,7 +26,7 @@ import type { JobAction, JobChanges } from '../../core/actions.ts';
 import { type Body, Decoder, Encoder, encodeBody, readBody, writeNewJob } from '../../core/codec.ts';
 import { isFinished, Part } from '../../core/job.ts';
 import { parseJobOptions } from '../../core/job-options.ts';
-import type { JobFilter, PastAttempts } from '../../core/job-queue.ts';
+import type { JobFilter, PastAttempts, SequenceRange } from '../../core/job-queue.ts';
 import type { NewSchedule, Schedule } from '../../core/schedules.ts';
 import type { QueueSettings, SettingsInput } from '../../core/settings.ts';
 import {
@@ -38,7 +38,6 @@ import {
   OPTIONS_HEADER,
   type Queries,
   readQueue,
-  type SequenceRange,
   sendJobs,
   TRACE_HEADER,
   type WorkerInfo,
