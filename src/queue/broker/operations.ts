@@ -1,6 +1,12 @@
 // Runs the commands and queries of clients. They arrive as JSON from anyone, so all arguments are checked.
 
-import { argumentError, isPlainObject, requireInteger, requireOneOf } from '../../engine/common/errors.ts';
+import {
+  argumentError,
+  isPlainObject,
+  requireInteger,
+  requireOneOf,
+  TidemarkError,
+} from '../../engine/common/errors.ts';
 import {
   MAX_ANCESTOR_KEYS,
   MAX_JOB_ATTEMPTS,
@@ -32,6 +38,7 @@ import {
   decodeChild,
   decodeJobs,
   type JobSummary,
+  MAX_COMMANDS_PER_BATCH,
   type Queries,
   type QueueCounts,
   requireEntry,
@@ -89,6 +96,20 @@ export function runCommand(queue: JobQueue, wallMs: number, command: Call<Comman
     case 'signal': {
       const { id, name, content } = command;
       return queue.signal(id, requireEntry(name, sizeOf(content), isEvent), content);
+    }
+    case 'batch': {
+      const { commands } = command;
+      requireInteger(
+        'The number of commands',
+        Array.isArray(commands) && commands.length,
+        1,
+        MAX_COMMANDS_PER_BATCH,
+      );
+      for (const each of commands) requireOneOf('type', requireObject(each).type, ['change', 'signal']);
+      return commands.map((each) => {
+        const result = orError(() => runCommand(queue, wallMs, each) as boolean);
+        return result instanceof TidemarkError ? { code: result.code, message: result.message } : result;
+      });
     }
     case 'deliver':
       queue.children.receive(
@@ -198,6 +219,15 @@ function describeWorker({
   isActive,
 }: Worker): WorkerInfo {
   return { id, name, process, concurrency, running: leases.size, isActive };
+}
+
+export function orError<T>(work: () => T): T | TidemarkError {
+  try {
+    return work();
+  } catch (error) {
+    if (error instanceof TidemarkError) return error;
+    throw error;
+  }
 }
 
 function requireObject<T>(value: T): T {

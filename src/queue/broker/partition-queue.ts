@@ -30,7 +30,7 @@ import {
 } from '../protocol/requests.ts';
 import { Dispatcher, type Leased, parsed } from './dispatcher.ts';
 import { Inbox } from './inbox.ts';
-import { countJobs, runCommand, runQuery } from './operations.ts';
+import { countJobs, orError, runCommand, runQuery } from './operations.ts';
 import { type LogHost, QueueLog } from './queue-log.ts';
 import { Relay } from './relay.ts';
 import { type Events, Watchers } from './watchers.ts';
@@ -375,15 +375,6 @@ export class PartitionQueue {
       broker.handleRequestError('a queue', error);
       this.close('UNKNOWN_SERVER_ERROR');
     }
-  }
-}
-
-function orError<T>(work: () => T): T | TidemarkError {
-  try {
-    return work();
-  } catch (error) {
-    if (error instanceof TidemarkError) return error;
-    throw error;
   }
 }
 

@@ -129,14 +129,14 @@ export interface BackendOptions {
   onWarning(error: TidemarkError): void;
 }
 
-/** Calls that change something take effect once, and in the order in which they were made. */
+/** Calls that change something take effect once, and in the order that a Sequencer gives them. */
 export interface QueueBackend {
   /** Creates the queue if it does not exist. All other calls do that too. */
   ready(): Promise<void>;
   send(jobs: readonly EncodedJob[]): Promise<void>;
   sendIn(transaction: JobWriter, job: EncodedJob): Promise<void>;
-  /** Resolves when the changes so far have succeeded or failed. Reads do not wait for them otherwise. */
-  flush(): Promise<void>;
+  /** Resolves when the changes so far, or those of one job, have succeeded or failed. Reads do not wait for them otherwise. */
+  flush(id?: string): Promise<void>;
   /** Resolves to what a backend needs to send a child to this queue. Creates the queue if it does not exist. */
   address(): Promise<string>;
   /** Without `withEntries`, the job's entries may be left out. */
@@ -152,6 +152,7 @@ export interface QueueBackend {
   workers(): Promise<WorkerInfo[]>;
   /** A retry of a failed job also forgets the failure of the step that its last error names. */
   change(action: JobAction, id: string, changes?: JobChanges): Promise<boolean>;
+  /** Reaches each job that exists at the call and matches when it is visited. Resolves to how many it has changed. */
   changeAll(action: JobAction, filter: JobFilter): Promise<number>;
   /** Stores an event for an unfinished job. Resolves to false if the job has one of this name already. */
   signal(id: string, name: string, content: string): Promise<boolean>;

@@ -80,7 +80,7 @@ export class Results {
   }
 
   async #outcomeOf(id: string, waiter: Waiter): Promise<unknown> {
-    await Promise.all([this.#backend.flush(), this.#events.subscribe()]);
+    await Promise.all([this.#backend.flush(id), this.#events.subscribe()]);
     for (;;) {
       const { changes } = waiter;
       const job = await this.#backend.get(id);

@@ -2,7 +2,13 @@
 // requests, so their keys lie far outside of its range. What exists once per job is encoded with codec.ts, and
 // everything else as JSON.
 
-import { argumentError, isPlainObject, requireInteger, requireOneOf } from '../../engine/common/errors.ts';
+import {
+  argumentError,
+  type ErrorCode,
+  isPlainObject,
+  requireInteger,
+  requireOneOf,
+} from '../../engine/common/errors.ts';
 import {
   MAX_JOB_NAME_BYTES,
   MAX_JOB_RESULT_BYTES,
@@ -51,6 +57,9 @@ export const sendJobs = api({
   response: ERROR,
 });
 
+/** How many commands a batch may have. Its result, with the messages of errors, is stored in the log. */
+export const MAX_COMMANDS_PER_BATCH = 256;
+
 /** Each command, with its arguments and its result. */
 export interface Commands {
   configure: [{ readonly settings: SettingsInput }, readonly SettingChange[]];
@@ -69,11 +78,19 @@ export interface Commands {
     skipped: number[],
   ];
   signal: [{ readonly id: string; readonly name: string; readonly content: string }, boolean];
+  /** Runs commands in order. One that is rejected does not affect the others. */
+  batch: [
+    { readonly commands: readonly JobCommand[] },
+    readonly (boolean | { readonly code: ErrorCode; readonly message: string })[],
+  ];
   /** Comes from the leader of another queue, for the leader in `epoch`. It needs no sequence number. */
   deliver: [Delivery & { readonly from: string; readonly epoch: number }, null];
   schedule: [{ readonly schedule: NewSchedule }, null];
   unschedule: [{ readonly name: string }, boolean];
 }
+
+/** A command that changes one job. */
+export type JobCommand = Call<Pick<Commands, 'change' | 'signal'>>;
 
 /** A command or a query, with its name in `type`. */
 export type Call<Calls> = {

@@ -50,6 +50,7 @@ const COMMANDS = [
   },
   { type: 'pause', isPaused: false },
   { type: 'change', action: 'reschedule', id: 'target', changes: { delayMs: 1, priority: 1 } },
+  { type: 'batch', commands: [{ type: 'change', action: 'promote', id: 'target' }] },
   { type: 'changeAll', action: 'retry', filter: FILTER, range: [0, 9] },
   { type: 'schedule', schedule: { ...SCHEDULE, rule: { cron: '0 3 * * *', timeZone: 'UTC' } } },
   { type: 'schedule', schedule: { ...SCHEDULE, rule: { everyMs: 1e9 } } },

@@ -16,7 +16,7 @@ import {
   untilState,
 } from '../api-fixtures.ts';
 import { epochMs, sleep, until } from '../time.ts';
-import { everywhere, type Features, refused } from './trial.ts';
+import { everywhere, type Features, refused, tagged } from './trial.ts';
 
 export const managing: Features = {
   '`get()`, `list()`, `stats()`': {
@@ -265,6 +265,69 @@ export const managing: Features = {
         ]);
       },
     ),
+
+    'a filter reaches every job, although the jobs keep changing their state': tagged(
+      'alone',
+      async ({ open }) => {
+        const queue = await open<number>();
+        const other = await open<number>({}, queue.name);
+        await queue.sendBatch(numbers(1_100, { delayMs: HOUR }));
+        await queue.sendBatch(numbers(50));
+        let runs = 0;
+        other.process((job) => job.postpone(runs++ % 2), { concurrency: 50 });
+        await until('the jobs are under way', () => runs > 100);
+        assert.is(await queue.cancel({}), 1_150);
+        const { waiting, delayed, running } = await queue.stats();
+        assert.equal([waiting, delayed, running], [0, 0, 0]);
+      },
+    ),
+
+    'neither a change by filter nor thousands of removals hold up a send, or reach its job': tagged(
+      'alone',
+      async ({ open, place }) => {
+        const queue = await open<number>();
+        // BullMQ takes several round trips for each job.
+        const count = place.name === 'data directory' ? 4_000 : 400;
+        const removals = [
+          async (ids: string[]) =>
+            (await Promise.all(ids.map((id) => queue.remove(id)))).filter(Boolean).length,
+          () => queue.remove({ key: 'old' }),
+        ];
+        for (const remove of removals) {
+          const removed = remove(await queue.sendBatch(numbers(count, { key: 'old' })));
+          const id = await queue.send(-1, { key: 'old' });
+          assert.ok((await queue.stats()).waiting > 1, 'The send has waited for all removals.');
+          assert.equal([await removed, await queue.remove(id), await countsOf(queue)], [count, true, {}]);
+        }
+      },
+    ),
+
+    async 'changes that are not awaited each get their own outcome, in the order of the calls for their id'({
+      open,
+    }) {
+      const queue = await open();
+      await queue.sendBatch(named('a', 'b').map((job) => ({ ...job, delayMs: HOUR })));
+      const calls = [
+        queue.remove('a'),
+        queue.cancel('unknown'),
+        queue.signal('b', 'go'),
+        queue.signal('b', 'go'),
+        queue.remove('a'),
+        queue.send('again', { id: 'a', delayMs: HOUR }),
+        queue.promote('a'),
+        queue.retry('b'),
+      ];
+      assert.equal(await Promise.all(calls.map((call) => call.catch(({ code }) => code))), [
+        true,
+        'JOB_NOT_FOUND',
+        true,
+        false,
+        false,
+        'a',
+        true,
+        'INVALID_JOB_STATE',
+      ]);
+    },
 
     async 'a filter with an undefined field is rejected, and changes no job'({ open }) {
       const queue = await open<number>();

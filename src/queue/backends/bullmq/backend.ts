@@ -21,6 +21,7 @@ import type {
   StoredJob,
   Subscription,
 } from '../../client/backend.ts';
+import { Sequencer } from '../../client/sequencer.ts';
 import type { QueueStats } from '../../client/types.ts';
 import {
   isAllowed,
@@ -46,6 +47,7 @@ import {
   bullIdOf,
   findJob,
   firstDueAt,
+  fromBullId,
   isIncomplete,
   keyOf,
   optionsOf,
@@ -82,12 +84,17 @@ const LISTS: Readonly<Record<string, readonly JobState[]>> = {
   delayed: ['waiting', 'delayed'],
 };
 
-/** A job that has matched a filter, with the filter's state. */
-interface Listed {
+/** A change of one job. */
+interface Change {
   readonly id: string;
+  readonly action: JobAction | 'signal';
+  apply(): Promise<boolean>;
+}
+
+/** Whether a job is the one that a change by filter has listed, and still matches. */
+interface Listed {
   readonly jobId: string;
-  readonly sent: number;
-  readonly state: JobState | undefined;
+  matches(job: StoredJob): boolean;
 }
 
 export interface BullMQOptions {
@@ -186,16 +193,31 @@ function keepOf(meta: object): QueueSettings['keep'] {
   return parseObject((meta as Record<string, string>)[KEEP_FIELD] ?? '') ?? DEFAULT_KEEP;
 }
 
-/** One change is in flight at a time, which keeps their order. Jobs that are sent meanwhile share the next call. */
+/** Actions that put jobs in line run one at a time, which keeps the order of those jobs. */
+function concurrencyOf(action: Change['action']): number {
+  return action === 'retry' || action === 'promote' || action === 'reschedule' ? 1 : CONCURRENT_CHANGES;
+}
+
 class BullMQBackend implements QueueBackend {
   readonly #store: Store;
   readonly #queue: Bull.Queue;
   readonly #options: BackendOptions;
   readonly #opened: Promise<void>;
-  /** Resolves to the error of the last change, if it fails. */
-  #lastChange: Promise<TidemarkError | undefined>;
-  /** The last change, if it sends jobs and has not started. */
-  #batch: { readonly jobs: EncodedJob[]; readonly stored: Promise<void> } | undefined;
+  readonly #sequencer = new Sequencer<EncodedJob, Change>({
+    nowMs,
+    sends: {
+      shareOf: () => 1 / JOBS_PER_CALL,
+      run: (jobs, calledMs) => this.#call(() => this.#add(jobs), calledMs),
+    },
+    changes: {
+      shareOf: ({ action }) => 1 / concurrencyOf(action),
+      run: (changes, calledMs) => this.#changeJobs(changes, calledMs),
+    },
+  });
+  /** The error of the last change, if it may go away without anyone's help. */
+  #outage: TidemarkError | undefined;
+  /** For each change by filter that is under way, the ids of BullMQ that it has listed. */
+  readonly #listings = new Set<Set<string>>();
   readonly #reads = new Set<Promise<unknown>>();
   readonly #consumers = new Set<Consumer>();
   readonly #subscriptions = new Set<BullMQSubscription>();
@@ -210,10 +232,7 @@ class BullMQBackend implements QueueBackend {
       const changes = settings === undefined ? [] : await store.call(() => this.#configure(settings));
       if (changes.length > 0) onSettingsChanged(changes);
     });
-    this.#lastChange = this.#opened.then(
-      () => undefined,
-      (error) => error,
-    );
+    this.#sequencer.first(() => this.#opened).catch(() => undefined);
   }
 
   ready(): Promise<void> {
@@ -229,20 +248,7 @@ class BullMQBackend implements QueueBackend {
         );
       requireStorable(this.#store, job);
     }
-    const stored = new Set<Promise<void>>();
-    for (const job of jobs) {
-      if (this.#batch === undefined || this.#batch.jobs.length === JOBS_PER_CALL) {
-        const batch: EncodedJob[] = [];
-        const adding = this.#change(() => {
-          if (this.#batch?.jobs === batch) this.#batch = undefined;
-          return this.#add(batch);
-        });
-        this.#batch = { jobs: batch, stored: adding };
-      }
-      this.#batch.jobs.push(job);
-      stored.add(this.#batch.stored);
-    }
-    await Promise.all(stored);
+    await this.#sequencer.send(jobs);
   }
 
   async #add(jobs: readonly EncodedJob[]): Promise<void> {
@@ -250,6 +256,8 @@ class BullMQBackend implements QueueBackend {
     for (const job of jobs) if (!first.has(job.id)) first.set(job.id, job);
     const own = [...first.values()].filter(({ hasOwnId }) => hasOwnId);
     await Promise.all(own.map(async ({ id }) => (await this.#freeId(id)) || first.delete(id)));
+    // A change by filter must not take a new job for the earlier one with its id.
+    for (const listing of this.#listings) for (const id of first.keys()) listing.delete(toBullId(id));
     const added = Array.from(first.values(), (job) =>
       toBullJob(this.#store, job, this.#options.hasJsonValues),
     );
@@ -282,19 +290,21 @@ class BullMQBackend implements QueueBackend {
   }
 
   signal(id: string, name: string, content: string): Promise<boolean> {
-    return this.#change(async () => {
-      const job = await findJob(this.#store, id);
-      // The next move replaces an incomplete copy, and its signals with it.
-      if (job === undefined || isIncomplete(job)) throw jobNotFound(id);
-      const result = await addSignal(this.#store, job, name, content);
-      if (result !== 'refused') return result === 'done';
-      isNeeded('signal', id, (await this.#withState(job))?.[1]);
-      throw tooManySignals(id);
-    });
+    return this.#sequencer.change({ id, action: 'signal', apply: () => this.#signal(id, name, content) });
   }
 
-  async flush(): Promise<void> {
-    await this.#lastChange;
+  async #signal(id: string, name: string, content: string): Promise<boolean> {
+    const job = await findJob(this.#store, id);
+    // The next move replaces an incomplete copy, and its signals with it.
+    if (job === undefined || isIncomplete(job)) throw jobNotFound(id);
+    const result = await addSignal(this.#store, job, name, content);
+    if (result !== 'refused') return result === 'done';
+    isNeeded('signal', id, (await this.#withState(job))?.[1]);
+    throw tooManySignals(id);
+  }
+
+  flush(id?: string): Promise<void> {
+    return this.#sequencer.flush(id);
   }
 
   get(id: string, withEntries = false): Promise<StoredJob | undefined> {
@@ -405,7 +415,20 @@ class BullMQBackend implements QueueBackend {
   }
 
   change(action: JobAction, id: string, changes: JobChanges = {}): Promise<boolean> {
-    return this.#change(() => this.#apply(action, id, changes));
+    return this.#sequencer.change({ id, action, apply: () => this.#apply(action, id, changes) });
+  }
+
+  /** Runs changes side by side, except those of the same job. */
+  #changeJobs(changes: readonly Change[], calledMs: number): Promise<PromiseSettledResult<boolean>[]> {
+    const last = new Map<string, Promise<boolean>>();
+    return Promise.allSettled(
+      changes.map(({ id, apply }) => {
+        const run = () => this.#call(apply, calledMs);
+        const change = last.get(id)?.then(run, run) ?? run();
+        last.set(id, change);
+        return change;
+      }),
+    );
   }
 
   /** Decides by the job's state. If that changes before BullMQ applies the action, it decides again. */
@@ -420,8 +443,7 @@ class BullMQBackend implements QueueBackend {
       const found = listed ? this.#queue.getJob(listed.jobId) : findJob(this.#store, id);
       const [job, stored] = (await this.#withState(await found)) ?? [];
       // A filter must not reach a job that has left its state, or a new job with the same id.
-      if (listed && (job?.timestamp !== listed.sent || (listed.state ?? stored?.state) !== stored?.state))
-        return false;
+      if (listed && !(stored && listed.matches(stored))) return false;
       if (job === undefined && action === 'remove')
         return (await this.#queue.removeDeduplicationKey(toBullId(id))) > 0;
       if (!isNeeded(action, id, stored) || job === undefined || stored === undefined) return false;
@@ -467,34 +489,67 @@ class BullMQBackend implements QueueBackend {
     );
   }
 
-  /** Only each page has a timeout, because there may be very many jobs. */
-  changeAll(action: JobAction, filter: JobFilter): Promise<number> {
-    return this.#enqueue(async () => {
-      const jobs = await this.#store.call(async () => {
-        const found: Listed[] = [];
-        for await (const page of this.#search(filter, JOBS_PER_CALL))
-          for (const job of page)
-            if (isAllowed(action, job))
-              found.push({ id: job.id, jobId: bullIdOf(job), sent: job.times.sent, state: filter.state });
-        return found;
-      }, 10 * this.#store.timeoutMs);
-      let changed = 0;
-      // Jobs are enqueued one by one, which keeps their order.
-      const step = action === 'retry' || action === 'promote' ? 1 : CONCURRENT_CHANGES;
-      for (let at = 0; at < jobs.length; at += step) {
-        const page = jobs
-          .slice(at, at + step)
-          .map((job) => this.#store.call(() => this.#apply(action, job.id, {}, job)).catch(ignoreChangedJob));
-        changed += (await Promise.all(page)).filter(Boolean).length;
+  async changeAll(action: JobAction, filter: JobFilter): Promise<number> {
+    const listing = new Set<string>();
+    const pages = this.#changePages(action, filter, listing);
+    let changed = 0;
+    const runPage = async (): Promise<boolean> => {
+      const { done, value } = await pages.next();
+      changed += value ?? 0;
+      return done !== true;
+    };
+    await this.#sequencer.walk(runPage).finally(() => this.#listings.delete(listing));
+    return changed;
+  }
+
+  /**
+   * Yields how many jobs each page has changed. The ids of all states are listed at one moment, so that no job escapes
+   * by changing its state. Only each page has a timeout, because there may be very many jobs.
+   */
+  async *#changePages(
+    action: JobAction,
+    { state, key, name }: JobFilter,
+    listing: Set<string>,
+  ): AsyncGenerator<number, undefined> {
+    const store = this.#store;
+    const applies = (each: JobState): boolean =>
+      (state ?? each) === each && isAllowed(action, { state: each });
+    const types = Object.keys(LISTS).filter((type) => LISTS[type].some(applies));
+    const jobIds = await store.call(() => store.idsOf(types), 10 * store.timeoutMs);
+    for (const jobId of jobIds) listing.add(jobId);
+    this.#listings.add(listing);
+    yield 0;
+    // All jobs are read before the slow part begins, because only its time tells a job from a later one with its id.
+    const found: Listed[] = [];
+    for (let at = 0; at < jobIds.length; at += JOBS_PER_CALL) {
+      const read = () =>
+        Promise.all(jobIds.slice(at, at + JOBS_PER_CALL).map((id) => this.#queue.getJob(id)));
+      for (const job of await store.call(read)) {
+        if (job === undefined || (key ?? keyOf(job)) !== keyOf(job)) continue;
+        if (name !== undefined && name !== optionsOf(job).name) continue;
+        const [jobId, sent] = [job.id as string, job.timestamp];
+        found.push({
+          jobId,
+          matches: (now) => listing.has(jobId) && now.times.sent === sent && applies(now.state),
+        });
       }
-      return changed;
-    });
+      yield 0;
+    }
+    const step = concurrencyOf(action);
+    for (let at = 0; at < found.length; at += step) {
+      const page = found
+        .slice(at, at + step)
+        .map((job) =>
+          store.call(() => this.#apply(action, fromBullId(job.jobId), {}, job)).catch(ignoreChangedJob),
+        );
+      yield (await Promise.all(page)).filter(Boolean).length;
+    }
   }
 
   restore(jobs: readonly StoredJob[]): Promise<string[]> {
     // Each attempt of each job takes two calls. If they timed out together, no run of a move would get further.
     const store = this.#store;
-    return this.#enqueue(() => store.call(() => restoreJobs(store, jobs), 10 * store.timeoutMs));
+    return this.#sequencer.exclusive(() => store.call(() => restoreJobs(store, jobs), 10 * store.timeoutMs));
   }
 
   discard(jobs: readonly StoredJob[]): Promise<string[]> {
@@ -621,14 +676,14 @@ class BullMQBackend implements QueueBackend {
 
   subscribe(listener: EventListener): Subscription {
     const subscription = new BullMQSubscription(this.#store, listener, (operation) =>
-      this.#change(operation),
+      this.#sequencer.first((calledMs) => this.#call(operation, calledMs)),
     );
     this.#subscriptions.add(subscription);
     return subscription;
   }
 
   async close(): Promise<void> {
-    await Promise.all([this.#lastChange, ...Array.from(this.#consumers, (consumer) => consumer.close())]);
+    await Promise.all([this.flush(), ...Array.from(this.#consumers, (consumer) => consumer.close())]);
     await Promise.allSettled(this.#reads);
     await Promise.all(Array.from(this.#subscriptions, (subscription) => subscription.close()));
     // A call of result() that was waiting for its subscription has only now begun to read its job.
@@ -642,25 +697,23 @@ class BullMQBackend implements QueueBackend {
     return read.finally(() => this.#reads.delete(read));
   }
 
+  /** Runs a change that concerns the whole queue. */
   #change<T>(operation: () => Promise<T>): Promise<T> {
-    const deadlineMs = nowMs() + this.#store.timeoutMs;
-    return this.#enqueue((failure) => {
-      // During an outage, each waiting change would otherwise wait for a whole timeout of its own.
-      if (!failure?.retriable) return this.#store.call(operation);
-      return nowMs() < deadlineMs
-        ? this.#store.call(operation, deadlineMs - nowMs())
-        : Promise.reject(failure);
-    });
+    return this.#sequencer.exclusive((calledMs) => this.#call(operation, calledMs));
   }
 
-  #enqueue<T>(run: (failure: TidemarkError | undefined) => Promise<T>): Promise<T> {
-    const change = this.#lastChange.then(run);
-    this.#batch = undefined;
-    this.#lastChange = change.then(
-      () => undefined,
-      (error) => error,
-    );
-    return change;
+  async #call<T>(operation: () => Promise<T>, calledMs: number): Promise<T> {
+    // During an outage, each waiting change would otherwise wait for a whole timeout of its own.
+    const timeoutMs = this.#store.timeoutMs - (this.#outage === undefined ? 0 : nowMs() - calledMs);
+    if (timeoutMs <= 0) throw this.#outage;
+    try {
+      const result = await this.#store.call(operation, timeoutMs);
+      this.#outage = undefined;
+      return result;
+    } catch (error) {
+      this.#outage = error instanceof TidemarkError && error.retriable ? error : undefined;
+      throw error;
+    }
   }
 }
 

@@ -215,6 +215,17 @@ export class Store {
     return score === null ? undefined : Math.floor(Number(score) / 0x1000);
   }
 
+  /** Resolves to the ids of the jobs in these states of BullMQ at one moment. In PostgreSQL, BullMQ reads each state apart. */
+  async idsOf(types: readonly string[]): Promise<string[]> {
+    if (types.length === 0) return [];
+    if (!this.isPostgres) return this.queue.getRanges(types as Bull.JobType[], 0, -1, true);
+    // The state 'waiting' includes the prioritized jobs here.
+    const sql = `SELECT id FROM job WHERE queue = $1 AND state::text = ANY($2)
+      ORDER BY COALESCE(finished_at_ms, process_at_ms), seq`;
+    const { pool } = (this.backend as Bull.PostgresQueueBackend).connection;
+    return (await pool.query<{ id: string }>(sql, [this.queue.name, types])).rows.map(({ id }) => id);
+  }
+
   /** In PostgreSQL, BullMQ refuses to remove a scheduler's job even after the scheduler. It has no call for this. */
   async detachFromScheduler(jobId: string): Promise<void> {
     if (!this.isPostgres) return;

@@ -1,4 +1,3 @@
-import { Backlog } from '../../../engine/client/backlog.ts';
 import { requireTopicName } from '../../../engine/client/common-errors.ts';
 import { inTime } from '../../../engine/client/host-watch.ts';
 import type { Session } from '../../../engine/client/session.ts';
@@ -8,6 +7,7 @@ import { DEFAULT_ADMIN_TIMEOUT_MS, MAX_QUEUE_REQUEST_BYTES } from '../../../engi
 import { sinceEpochMs } from '../../../engine/common/wall-time.ts';
 import { checkNewTopicName } from '../../../engine/core/metadata/topic-name.ts';
 import { newShortId } from '../../../engine/platform/random.ts';
+import type { RequestType } from '../../../engine/shared/client-requests.ts';
 import type { JobWriter } from '../../../transactions/client/transaction.ts';
 import type {
   BackendOptions,
@@ -20,6 +20,7 @@ import type {
   Subscription,
 } from '../../client/backend.ts';
 import { restoredJob } from '../../client/backend.ts';
+import { Sequencer } from '../../client/sequencer.ts';
 import { NO_ENTRIES, type StepEntries } from '../../client/step-entries.ts';
 import type { JobError, JobReference, QueueStats } from '../../client/types.ts';
 import type { JobAction, JobChanges } from '../../core/actions.ts';
@@ -34,7 +35,9 @@ import {
   type Commands,
   decodeJson,
   encodeJson,
+  type JobCommand,
   type JobSummary,
+  MAX_COMMANDS_PER_BATCH,
   OPTIONS_HEADER,
   type Queries,
   readQueue,
@@ -43,7 +46,7 @@ import {
   type WorkerInfo,
 } from '../../protocol/requests.ts';
 import { ADDRESS_PREFIX, TidemarkConsumer } from './consumer.ts';
-import { Leader } from './leader.ts';
+import { Leader, type Response } from './leader.ts';
 import { parseContent, TidemarkSubscription } from './subscription.ts';
 
 /** The log is freed by whole segments, so they are small. What is removed leaves it within an hour. */
@@ -54,22 +57,19 @@ const TOPIC_CONFIG = {
 } as const;
 /** How often to try to find or create the topic, if brokers fail meanwhile. */
 const MAX_OPEN_TRIES = 3;
+/** An allowance for the numbers and lengths in the encoding of a job. */
+const JOB_FIELD_BYTES = 10;
 
 export interface TopicAdmin {
   createTopic(name: string, options: { partitions: number; config: TopicConfigInput }): Promise<unknown>;
 }
 
-/** A change that waits for its turn. */
-interface Task {
-  readonly deadlineMs: number;
-  run(): Promise<unknown>;
-  resolve(result: unknown): void;
-  reject(error: unknown): void;
-}
+/** A job whose body is encoded, so that its size is known and its caller may reuse the value. */
+type SentJob = Omit<EncodedJob, 'body'> & { readonly body: Buffer };
 
 /**
- * Keeps a queue in a topic of Tidemark's brokers. One change is in flight at a time, which keeps their order on
- * any transport. Jobs that are sent meanwhile share the next request.
+ * Keeps a queue in a topic of Tidemark's brokers. One request with changes is in flight at a time, under one series of
+ * sequence numbers. So on any transport, a request that has timed out cannot take effect after a later one.
  */
 export class TidemarkBackend implements QueueBackend {
   readonly #session: Session;
@@ -79,11 +79,15 @@ export class TidemarkBackend implements QueueBackend {
   readonly #leader: Leader;
   readonly #client: string;
   #sequence = 0;
-  readonly #tasks = new Backlog<Task>();
-  #working: Promise<void> | undefined;
-  #lastChange: Promise<unknown> | undefined;
-  /** The last task, if it sends jobs and has not started. */
-  #batch: { readonly jobs: Encoder; readonly stored: Promise<void> } | undefined;
+  readonly #sequencer = new Sequencer<SentJob, JobCommand>({
+    nowMs: () => this.#leader.nowMs(),
+    sends: { shareOf: shareOfJob, run: (jobs, calledMs) => this.#sendJobs(jobs, calledMs) },
+    changes: { shareOf: shareOfCommand, run: (commands, calledMs) => this.#changeJobs(commands, calledMs) },
+  });
+  /** Resolves when the last request with changes has succeeded or failed. */
+  #lastRequest: Promise<void> = Promise.resolve();
+  /** The error of that request, if it may go away without anyone's help. */
+  #outage: unknown;
   /** The id of the topic that was last checked and configured. */
   #openedId: string | undefined;
   #opening: Promise<void> | undefined;
@@ -113,16 +117,7 @@ export class TidemarkBackend implements QueueBackend {
   }
 
   send(jobs: readonly EncodedJob[]): Promise<void> {
-    const stored: Promise<void>[] = [];
-    for (const job of jobs) {
-      const body = encodeBody(job.body);
-      if (this.#batch === undefined || this.#batch.jobs.at + body.length > MAX_QUEUE_REQUEST_BYTES)
-        this.#startBatch();
-      const batch = this.#batch as { jobs: Encoder; stored: Promise<void> };
-      writeNewJob(batch.jobs, job, body);
-      if (stored.at(-1) !== batch.stored) stored.push(batch.stored);
-    }
-    return stored.length === 1 ? stored[0] : Promise.all(stored).then(() => undefined);
+    return this.#sequencer.send(jobs.map((job) => ({ ...job, body: encodeBody(job.body) })));
   }
 
   /** Writes the job as a record, which the leader turns into a job once the transaction is committed. */
@@ -149,8 +144,8 @@ export class TidemarkBackend implements QueueBackend {
     await writer.sendEncoded(this.#topic, { key, value: body.value, headers, partition: 0 });
   }
 
-  async flush(): Promise<void> {
-    await this.#lastChange?.catch(() => undefined);
+  flush(id?: string): Promise<void> {
+    return this.#sequencer.flush(id);
   }
 
   async address(): Promise<string> {
@@ -214,22 +209,23 @@ export class TidemarkBackend implements QueueBackend {
   }
 
   change(action: JobAction, id: string, changes?: JobChanges): Promise<boolean> {
-    return this.#command('change', { action, id, changes });
+    return this.#sequencer.change({ type: 'change', action, id, changes: changes && { ...changes } });
   }
 
   async changeAll(action: JobAction, filter: JobFilter): Promise<number> {
     let changed = 0;
     let range: SequenceRange | undefined;
-    do {
-      const { count, next } = await this.#command('changeAll', { action, filter, range });
+    await this.#sequencer.walk(async (calledMs) => {
+      const { count, next } = await this.#prepare('changeAll', { action, filter, range })(calledMs);
       changed += count;
       range = next;
-    } while (range !== undefined);
+      return next !== undefined;
+    });
     return changed;
   }
 
   signal(id: string, name: string, content: string): Promise<boolean> {
-    return this.#command('signal', { id, name, content });
+    return this.#sequencer.change({ type: 'signal', id, name, content });
   }
 
   async restore(jobs: readonly StoredJob[]): Promise<string[]> {
@@ -296,7 +292,7 @@ export class TidemarkBackend implements QueueBackend {
     const ready = async (isFirst: boolean): Promise<void> => {
       // Listeners that are added right after the worker is started must not miss its first jobs.
       await null;
-      if (isFirst) await this.#enqueue(async () => undefined);
+      if (isFirst) await this.flush();
       await this.#ready(isFirst);
     };
     const consumer = new TidemarkConsumer(this.#leader, options, {
@@ -313,9 +309,11 @@ export class TidemarkBackend implements QueueBackend {
       ready: (mayCreate) => this.#ready(mayCreate),
       waitFor: (promise) => {
         const settled = promise.catch(() => undefined);
-        this.#enqueue((deadlineMs) =>
-          inTime(this.#session, settled, deadlineMs - this.#leader.nowMs()),
-        ).catch(() => undefined);
+        this.#sequencer
+          .first((calledMs) =>
+            inTime(this.#session, settled, this.#deadlineOf(calledMs) - this.#leader.nowMs()),
+          )
+          .catch(() => undefined);
       },
       onWarning: this.#options.onWarning,
     });
@@ -324,7 +322,7 @@ export class TidemarkBackend implements QueueBackend {
   }
 
   async close(): Promise<void> {
-    await Promise.all([this.#working, ...Array.from(this.#consumers, (consumer) => consumer.close(true))]);
+    await Promise.all([this.flush(), ...Array.from(this.#consumers, (consumer) => consumer.close(true))]);
     await Promise.all(Array.from(this.#subscriptions, (subscription) => subscription.close()));
     await Promise.allSettled(this.#reads);
     this.#leader.close();
@@ -337,27 +335,33 @@ export class TidemarkBackend implements QueueBackend {
 
   // Requests
 
-  #startBatch(): void {
-    const jobs = new Encoder();
-    const stored = this.#enqueue(async (deadlineMs) => {
-      if (this.#batch?.jobs === jobs) this.#batch = undefined;
-      const request = {
-        topic: this.#topic,
-        client: this.#client,
-        sequence: ++this.#sequence,
-        jobs: jobs.written,
-      };
-      await this.#leader.request(sendJobs, request, deadlineMs, this.#ready);
-    });
-    this.#batch = { jobs, stored };
+  async #sendJobs(jobs: readonly SentJob[], calledMs: number): Promise<void> {
+    const encoder = new Encoder();
+    for (const job of jobs) writeNewJob(encoder, job, job.body);
+    await this.#requestOnce(sendJobs, { jobs: encoder.written }, calledMs);
   }
 
+  async #changeJobs(
+    commands: readonly JobCommand[],
+    calledMs: number,
+  ): Promise<PromiseSettledResult<boolean>[]> {
+    return (await this.#prepare('batch', { commands })(calledMs)).map((result) =>
+      typeof result === 'boolean'
+        ? { status: 'fulfilled', value: result }
+        : { status: 'rejected', reason: new TidemarkError(result.code, result.message) },
+    );
+  }
+
+  /** Runs a command that concerns the whole queue. */
   #command<Type extends keyof Commands>(type: Type, fields: Commands[Type][0]): Promise<Commands[Type][1]> {
+    return this.#sequencer.exclusive(this.#prepare(type, fields));
+  }
+
+  /** Encodes a command at once, because the caller may change its arguments. Returns the function that runs it. */
+  #prepare<Type extends keyof Commands>(type: Type, fields: Commands[Type][0]) {
     const command = encodeJson({ type, ...fields });
-    return this.#enqueue(async (deadlineMs) => {
-      const request = { topic: this.#topic, client: this.#client, sequence: ++this.#sequence, command };
-      return decodeJson((await this.#leader.request(alterQueue, request, deadlineMs, this.#ready)).result);
-    });
+    return async (calledMs: number): Promise<Commands[Type][1]> =>
+      decodeJson((await this.#requestOnce(alterQueue, { command }, calledMs)).result);
   }
 
   async #query<Type extends keyof Queries>(
@@ -373,39 +377,24 @@ export class TidemarkBackend implements QueueBackend {
     return [decodeJson(result), new Decoder(data)];
   }
 
-  #enqueue<T>(run: (deadlineMs: number) => Promise<T>): Promise<T> {
-    const deadlineMs = this.#leader.nowMs() + this.#session.deliveryTimeoutMs;
-    this.#batch = undefined;
-    this.#working ??= this.#work();
-    const change = new Promise<T>((resolve, reject) =>
-      this.#tasks.push({
-        deadlineMs,
-        run: () => run(deadlineMs),
-        resolve: resolve as Task['resolve'],
-        reject,
-      }),
-    );
-    this.#lastChange = change;
-    return change;
+  /** Makes a request with the next sequence number, after the one that the sequencer's other lane has in flight. */
+  #requestOnce<Q, A extends Response>(api: RequestType<Q, A>, fields: Q, calledMs: number): Promise<A> {
+    const deadlineMs = this.#deadlineOf(calledMs);
+    const response = this.#lastRequest.then(() => {
+      // Each overdue request would otherwise wait for a timeout of its own.
+      if (this.#outage !== undefined && this.#leader.nowMs() >= deadlineMs) throw this.#outage;
+      const request = { ...fields, topic: this.#topic, client: this.#client, sequence: ++this.#sequence };
+      return this.#leader.request(api, request, deadlineMs, this.#ready);
+    });
+    const onSettled = (error?: unknown): void => {
+      this.#outage = this.#leader.mayPass(error) ? error : undefined;
+    };
+    this.#lastRequest = response.then(() => onSettled(), onSettled);
+    return response;
   }
 
-  async #work(): Promise<void> {
-    let outage: unknown;
-    // Each turn first lets the callers go on, so that the jobs which they send next share a request.
-    for (await null; this.#tasks.length > 0; await null) {
-      const { deadlineMs, run, resolve, reject } = this.#tasks.shift();
-      try {
-        // Each overdue task would otherwise wait for a timeout of its own.
-        if (outage !== undefined && this.#leader.nowMs() >= deadlineMs && this.#tasks.length > 0)
-          throw outage;
-        resolve(await run());
-        outage = undefined;
-      } catch (error) {
-        outage = this.#leader.mayPass(error) ? error : undefined;
-        reject(error);
-      }
-    }
-    this.#working = undefined;
+  #deadlineOf(calledMs: number): number {
+    return calledMs + this.#session.deliveryTimeoutMs;
   }
 
   // Opening
@@ -472,6 +461,17 @@ export class TidemarkBackend implements QueueBackend {
       }
     }
   }
+}
+
+function shareOfJob({ id, key = '', options, body }: SentJob): number {
+  return (
+    (JOB_FIELD_BYTES + id.length + key.length + options.text.length + body.length) / MAX_QUEUE_REQUEST_BYTES
+  );
+}
+
+function shareOfCommand(command: JobCommand): number {
+  const length = command.id.length + (command.type === 'signal' ? command.content.length : 0);
+  return Math.max(1 / MAX_COMMANDS_PER_BATCH, length / MAX_QUEUE_REQUEST_BYTES);
 }
 
 /** Reads a job's body and parts from `data`. */

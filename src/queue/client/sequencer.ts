@@ -1,0 +1,188 @@
+// Decides which changes of one queue object wait for which. There are two lanes, and each runs one batch at a time:
+//
+//   sends     in the order of their calls
+//   changes   of single jobs, in the order of their calls, and the later pages of changes by filter
+//
+// A call waits for the other lane only if that has an earlier call for the same id. So no number of changes holds up
+// a send. What concerns the whole queue, such as a pause, takes its turn in both lanes.
+
+/** `calledMs` is when the call was made, or the first call of its batch. */
+type Run<Result> = (calledMs: number) => Promise<Result>;
+
+/** How a backend stores the items of a lane. Those that arrive during one batch share the next. */
+export interface Batching<Item, Result> {
+  /** The share of a batch that an item takes. With 1 or more, it is alone in its batch. */
+  shareOf(item: Item): number;
+  run(items: readonly Item[], calledMs: number): Promise<Result>;
+}
+
+export interface SequencerOptions<Sent, Change> {
+  nowMs(): number;
+  readonly sends: Batching<Sent, void>;
+  /** Resolves to the outcome of each change. */
+  readonly changes: Batching<Change, readonly PromiseSettledResult<boolean>[]>;
+}
+
+/** A batch's place in the order of all batches. It waits only for lower numbers, which rules out a deadlock. */
+interface Turn {
+  readonly lane: object;
+  readonly number: number;
+  readonly settled: Promise<void>;
+}
+
+interface Batch<Item, Result> extends Turn {
+  /** The batch starts after all batches of the other lane up to this number. */
+  readonly follows: number;
+  readonly items: Item[];
+  readonly ids: string[];
+  readonly result: Promise<Result>;
+  share: number;
+}
+
+class Lane<Item, Result> {
+  readonly batching: Batching<Item, Result>;
+  /** Resolves when everything in the lane has succeeded or failed. */
+  settled: Promise<void> = Promise.resolve();
+  /** The last batch, unless it has started or something else follows it. */
+  open: Batch<Item, Result> | undefined;
+
+  constructor(batching: Batching<Item, Result>) {
+    this.batching = batching;
+  }
+
+  /** Makes all later items wait for this work. */
+  append(work: Promise<unknown>): void {
+    this.open = undefined;
+    this.settled = Promise.allSettled([this.settled, work]).then(ignore);
+  }
+}
+
+export class Sequencer<
+  Sent extends { readonly id: string; readonly hasOwnId: boolean },
+  Change extends { readonly id: string },
+> {
+  readonly #nowMs: () => number;
+  readonly #sends: Lane<Sent, void>;
+  readonly #changes: Lane<Change, readonly PromiseSettledResult<boolean>[]>;
+  /** The last batch with a call for each id, until that batch has settled. */
+  readonly #lastTurns = new Map<string, Turn>();
+  readonly #walks = new Set<Promise<void>>();
+  /** The last call that all later ones wait for. */
+  #barrier: Promise<unknown> | undefined;
+  #batches = 0;
+
+  constructor({ nowMs, sends, changes }: SequencerOptions<Sent, Change>) {
+    this.#nowMs = nowMs;
+    this.#sends = new Lane(sends);
+    this.#changes = new Lane(changes);
+  }
+
+  async send(jobs: readonly Sent[]): Promise<void> {
+    const results: Promise<void>[] = [];
+    for (const job of jobs) {
+      // No other call can name a generated id before its send has resolved.
+      const { result } = this.#add(this.#sends, job, job.hasOwnId ? job.id : undefined);
+      if (results.at(-1) !== result) results.push(result);
+    }
+    await (results.length === 1 ? results[0] : Promise.all(results));
+  }
+
+  async change(change: Change): Promise<boolean> {
+    const { items, result } = this.#add(this.#changes, change, change.id);
+    const index = items.length - 1;
+    const outcome = (await result)[index];
+    if (outcome.status === 'rejected') throw outcome.reason;
+    return outcome.value;
+  }
+
+  /** Runs after all earlier calls, and before all later ones. */
+  exclusive<Result>(run: Run<Result>): Promise<Result> {
+    return this.#runBarrier(Promise.all([this.#sends.settled, this.#changes.settled]), run);
+  }
+
+  /** Runs before all later calls. It overtakes earlier changes, because sends would wait for them too. */
+  first<Result>(run: Run<Result>): Promise<Result> {
+    return this.#runBarrier(this.#sends.settled, run);
+  }
+
+  /**
+   * Runs the pages of a change by filter, until one resolves to false. The first decides which jobs exist, so it
+   * is exclusive. The others take turns with the changes of single jobs.
+   */
+  walk(runPage: Run<boolean>): Promise<void> {
+    const walk = this.#walk(runPage).finally(() => this.#walks.delete(walk));
+    this.#walks.add(walk);
+    return walk;
+  }
+
+  /** Resolves when the calls so far have succeeded or failed. With an id, only those that a change of it would wait for. */
+  async flush(id?: string): Promise<void> {
+    await Promise.allSettled(
+      id === undefined
+        ? [this.#sends.settled, this.#changes.settled, ...this.#walks]
+        : [this.#barrier, this.#lastTurns.get(id)?.settled],
+    );
+  }
+
+  async #walk(runPage: Run<boolean>): Promise<void> {
+    for (let page = this.exclusive(runPage); await page; ) {
+      page = this.#runAfter(this.#changes.settled, runPage);
+      this.#changes.append(page);
+    }
+  }
+
+  #runBarrier<Result>(before: Promise<unknown>, run: Run<Result>): Promise<Result> {
+    const result = this.#runAfter(before, run);
+    this.#sends.append(result);
+    this.#changes.append(result);
+    this.#barrier = result;
+    return result;
+  }
+
+  #runAfter<Result>(before: Promise<unknown>, run: Run<Result>): Promise<Result> {
+    const calledMs = this.#nowMs();
+    return before.then(() => run(calledMs));
+  }
+
+  #add<Item, Result>(lane: Lane<Item, Result>, item: Item, id: string | undefined): Batch<Item, Result> {
+    const last = id === undefined ? undefined : this.#lastTurns.get(id);
+    const other = last?.lane === lane ? undefined : last;
+    const share = lane.batching.shareOf(item);
+    let batch = lane.open;
+    if (batch === undefined || batch.share + share > 1 || batch.follows < (other?.number ?? 0))
+      batch = this.#openBatch(lane, other);
+    batch.items.push(item);
+    batch.share += share;
+    if (id !== undefined) {
+      batch.ids.push(id);
+      this.#lastTurns.set(id, batch);
+    }
+    return batch;
+  }
+
+  #openBatch<Item, Result>(lane: Lane<Item, Result>, other: Turn | undefined): Batch<Item, Result> {
+    const before = other === undefined ? lane.settled : Promise.all([lane.settled, other.settled]);
+    const result = this.#runAfter(before, (calledMs) => {
+      if (lane.open === batch) lane.open = undefined;
+      return lane.batching.run(batch.items, calledMs);
+    });
+    const forget = (): void => {
+      for (const id of batch.ids) if (this.#lastTurns.get(id) === batch) this.#lastTurns.delete(id);
+    };
+    const batch: Batch<Item, Result> = {
+      lane,
+      number: ++this.#batches,
+      follows: other?.number ?? 0,
+      items: [],
+      ids: [],
+      share: 0,
+      result,
+      settled: result.then(forget, forget),
+    };
+    lane.open = batch;
+    lane.settled = batch.settled;
+    return batch;
+  }
+}
+
+function ignore(): void {}
