@@ -36,6 +36,7 @@ export { json, type Serializer, text } from './engine/client/serializers.ts';
 export type { TopicConfigInput } from './engine/common/config.ts';
 export {
   type ErrorCode,
+  JobExistsError,
   TidemarkError,
   UnreadableBatchError,
   UnrecoverableError,

@@ -8,6 +8,7 @@ import type { Queue } from '../queue/client/queue.ts';
 import type { JobInfo, StepInfo } from '../queue/client/types.ts';
 import { jobNotFound } from '../queue/core/actions.ts';
 import { FINISHED_STATES, isFinished, JOB_STATES, type JobState } from '../queue/core/job.ts';
+import { IF_EXISTS } from '../queue/core/job-options.ts';
 import type { ErrorData } from '../queue/core/outcomes.ts';
 import type { ScheduleRule } from '../queue/core/schedules.ts';
 import { duration, integer, property, wholeNumber } from './arguments.ts';
@@ -202,9 +203,7 @@ function sendCommand(context: CommandContext): Command {
     )
     .argument('[value]', 'the value, as JSON')
     .option('--id <id>', 'the id of the job; if it is taken, nothing is added')
-    .addOption(
-      new Option('--if-exists <action>', 'what to do if the id is taken').choices(['ignore', 'replace']),
-    )
+    .addOption(new Option('--if-exists <action>', 'what to do if the id is taken').choices(IF_EXISTS))
     .option('--unique-for <duration>', 'keep the id taken this long after the job has finished', duration)
     .option('--delay <duration>', 'wait this long before the job runs, such as 500ms, 30s or 2h', duration);
   return addJobOptions(command)

@@ -11,7 +11,7 @@ function newSequencer() {
   const idsOf = (items: readonly { id: string }[]): string => items.map(({ id }) => id).join('');
   const sequencer = new Sequencer({
     nowMs: () => 0,
-    sends: { shareOf: () => 0.5, run: (jobs) => run(`send ${idsOf(jobs)}`) },
+    sends: { shareOf: () => 0.5, run: (jobs) => run(`send ${idsOf(jobs)}`).then(() => []) },
     changes: {
       shareOf: () => 0.5,
       run: (changes) =>

@@ -99,6 +99,7 @@ export const errorCodes = {
   INVALID_JOB_STATE: { kafka: 10_001, retriable: false },
   UNKNOWN_SERVER_ERROR: { kafka: -1, retriable: false },
   HANDLER_FAILED: { kafka: -1, retriable: false },
+  JOB_EXISTS: { kafka: -1, retriable: false },
   JOB_FAILED: { kafka: -1, retriable: false },
   JOB_CANCELLED: { kafka: -1, retriable: false },
   JOB_EXPIRED: { kafka: -1, retriable: false },
@@ -183,6 +184,28 @@ export class UnreadableBatchError extends TidemarkError {
     this.partition = partition;
     this.offset = offset;
     this.nextOffset = nextOffset;
+  }
+}
+
+/** Thrown if jobs with `ifExists: 'reject'` have ids that are taken. All other jobs of the call are stored. */
+export class JobExistsError extends TidemarkError {
+  /** The ids of all jobs of the call, including the generated ones. */
+  readonly ids: readonly string[];
+  /** The indexes of the rejected jobs. */
+  readonly rejected: readonly number[];
+
+  constructor(ids: readonly string[], rejected: readonly number[]) {
+    const id = show(ids[rejected[0]]);
+    const what =
+      ids.length === 1
+        ? `The job was not added, because its id ${id} is taken.`
+        : `${rejected.length} of ${ids.length} jobs were not added, because their ids are taken, such as ${id}. The others are stored.`;
+    super(
+      'JOB_EXISTS',
+      `${what} An id is free once its job has finished and its uniqueForMs has passed, or after remove(id).`,
+    );
+    this.ids = ids;
+    this.rejected = rejected;
   }
 }
 

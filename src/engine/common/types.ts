@@ -47,9 +47,9 @@ export interface SendOptions {
   readonly id?: string;
   /**
    * With 'replace', a job with this id that has not started is replaced, and one that has started is followed by
-   * this one. Default: 'ignore'.
+   * this one. With 'reject', a taken id fails the call with JOB_EXISTS. Default: 'ignore'.
    */
-  readonly ifExists?: 'ignore' | 'replace';
+  readonly ifExists?: 'ignore' | 'replace' | 'reject';
   /** How long the id stays taken after the job has finished. Default: 0. */
   readonly uniqueForMs?: number;
   /** A label for handlers, lists and telemetry. */
@@ -70,6 +70,11 @@ export interface SendOptions {
   readonly backoff?: BackoffOptions;
   /** How long an attempt may take. Then its signal aborts, and the attempt has failed. Default: one hour. */
   readonly timeoutMs?: number;
+  /**
+   * Stops waiting, and rejects with the signal's reason. A job that is already on its way may still be stored.
+   * Only `queue.send` takes this option.
+   */
+  readonly signal?: AbortSignal;
 }
 
 export type Acks = 0 | 1 | 'all';

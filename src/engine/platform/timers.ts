@@ -17,6 +17,17 @@ export function withTimeout<T>(
   });
 }
 
+/** Rejects with the signal's reason as soon as it aborts. The work itself goes on. */
+export function abortable<T>(work: Promise<T>, signal: AbortSignal | undefined): Promise<T> {
+  if (signal === undefined) return work;
+  return new Promise((resolve, reject) => {
+    const abort = (): void => reject(signal.reason);
+    if (signal.aborted) abort();
+    signal.addEventListener('abort', abort, { once: true });
+    work.then(resolve, reject).finally(() => signal.removeEventListener('abort', abort));
+  });
+}
+
 /** Does not keep the process alive. */
 export function pause(clock: Pick<Clock, 'schedule'>, milliseconds: number): Promise<void> {
   return new Promise((resolve) => {

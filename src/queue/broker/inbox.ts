@@ -128,7 +128,7 @@ export class Inbox {
 }
 
 function plainJob(id: string): NewJob {
-  return { id, key: undefined, options: DEFAULT_JOB_OPTIONS, delayMs: 0, replaces: false };
+  return { id, key: undefined, options: DEFAULT_JOB_OPTIONS, delayMs: 0, ifExists: 'ignore' };
 }
 
 function addRecord(

@@ -125,13 +125,16 @@ export class PartitionQueue {
     return this.#error;
   }
 
-  send(request: RequestOf<typeof sendJobs>, respond: Respond<object>): void {
+  send(request: RequestOf<typeof sendJobs>, respond: Respond<{ rejected: number[] }>): void {
     this.#step(respond, ({ jobs }) => {
       const sent = parsed(() => decodeJobs(request.jobs));
-      this.#once(request, () => {
-        for (const job of sent) jobs.send(job, job.body);
+      const rejected = this.#once(request, () => {
+        const indexes: number[] = [];
+        for (const [index, job] of sent.entries())
+          if (!jobs.send(job, job.body) && job.ifExists === 'reject') indexes.push(index);
+        return indexes;
       });
-      return {};
+      return { rejected };
     });
   }
 

@@ -19,6 +19,8 @@ export interface EncodedJob extends NewJob {
   readonly body: NewBody;
   /** Whether the caller has chosen the id, which may then be that of an earlier job. */
   readonly hasOwnId: boolean;
+  /** If it aborts while the job waits for its turn, the job is not sent. */
+  readonly signal?: AbortSignal | undefined;
 }
 
 /** The value is undefined if it is damaged. */
@@ -133,7 +135,8 @@ export interface BackendOptions {
 export interface QueueBackend {
   /** Creates the queue if it does not exist. All other calls do that too. */
   ready(): Promise<void>;
-  send(jobs: readonly EncodedJob[]): Promise<void>;
+  /** Resolves to the indexes of the jobs that `ifExists: 'reject'` or their signal has kept out. */
+  send(jobs: readonly EncodedJob[]): Promise<readonly number[]>;
   sendIn(transaction: JobWriter, job: EncodedJob): Promise<void>;
   /** Resolves when the changes so far, or those of one job, have succeeded or failed. Reads do not wait for them otherwise. */
   flush(id?: string): Promise<void>;
@@ -198,7 +201,7 @@ export function restoredJob(job: StoredJob, now: number): EncodedJob & PastAttem
     key,
     options,
     delayMs: Math.max(0, (times.due ?? 0) - now),
-    replaces: false,
+    ifExists: 'ignore',
     hasOwnId: true,
     body: { sentAt: times.sent, trace, value, nonce },
     failures: attempts - Number(state === 'running'),

@@ -156,6 +156,11 @@ export function requireId(id: unknown): string {
   throw argumentError('The id of a job must be a string', id);
 }
 
+export function checkSignal(signal: AbortSignal | undefined): AbortSignal | undefined {
+  if (signal === undefined || typeof signal?.throwIfAborted === 'function') return signal;
+  throw argumentError('signal must be an AbortSignal, such as AbortSignal.timeout(5000)', signal);
+}
+
 /** Returns the output of a schema, or throws what it has found. The issues are the error's cause. */
 export function schemaOutput<Value>(result: SchemaResult<Value>): Value {
   if (result.issues === undefined) return result.value;

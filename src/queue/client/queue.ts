@@ -5,6 +5,7 @@ import { json } from '../../engine/client/serializers.ts';
 import {
   argumentError,
   isPlainObject,
+  JobExistsError,
   requireInteger,
   requireOneOf,
   requireOptions,
@@ -22,7 +23,7 @@ import type { SendOptions } from '../../engine/common/types.ts';
 import { epochMs, queueMicrotask } from '../../engine/platform/clock.ts';
 import type { Clock, Platform } from '../../engine/platform/ports.ts';
 import { newShortId } from '../../engine/platform/random.ts';
-import { throwLater } from '../../engine/platform/timers.ts';
+import { abortable, throwLater } from '../../engine/platform/timers.ts';
 import type { JobWriter } from '../../transactions/client/transaction.ts';
 import { type JobAction, type JobChanges, jobNotFound } from '../core/actions.ts';
 import { Entry, EVENT_TYPES, type EventType, type JobState } from '../core/job.ts';
@@ -56,6 +57,7 @@ import {
   checkFilter,
   checkQueueOptions,
   checkSettings,
+  checkSignal,
   checkWorkerOptions,
   encodeLimited,
   requireId,
@@ -65,7 +67,7 @@ import {
 import type { Postponed } from './postponed.ts';
 import { FINAL_EVENTS, Results } from './results.ts';
 import { describeSteps } from './step-entries.ts';
-import { Telemetry } from './telemetry.ts';
+import { type Store, Telemetry } from './telemetry.ts';
 import type {
   BatchOptions,
   CallOptions,
@@ -85,7 +87,9 @@ import { type CloseInTime, QueueWorker } from './worker.ts';
 
 const DEFAULT_LIST_LIMIT = 100;
 const IDLE_POLL_INTERVAL_MS = 20;
+const SEND_CALL_OPTIONS = [...SEND_OPTIONS, 'signal'];
 const BATCH_JOB_FIELDS = ['value', ...SEND_OPTIONS];
+const BATCH_JOB_HINTS = { ...SEND_HINTS, signal: 'Pass it for all jobs, as in sendBatch(jobs, { signal }).' };
 const SCHEDULE_OPTIONS = ['name', 'key', ...JOB_OPTIONS.filter((option) => option !== 'uniqueForMs')];
 const CALL_OPTIONS = [...SCHEDULE_OPTIONS, 'delayMs'];
 /** The state of a filter that has none. */
@@ -184,24 +188,36 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
     // With the arguments of BullMQ's add(), the name would be stored as the value, and the data taken for options.
     if (third !== undefined)
       return Promise.reject(argumentError('send takes two arguments, as in send(value, { name })', third));
-    return this.#send(value, options, this.#store);
+    return this.#send(value, options, SEND_CALL_OPTIONS, this.#store);
   }
 
-  /** Sends many jobs with one promise, and resolves to their ids. If one of them is invalid, none is sent. */
-  async sendBatch(jobs: readonly JobInput<Input>[]): Promise<string[]> {
+  /**
+   * Sends many jobs with one promise, and resolves to their ids. If one of them is invalid, none is sent. A signal acts as
+   * in `send`.
+   */
+  async sendBatch(
+    jobs: readonly JobInput<Input>[],
+    options: Pick<SendOptions, 'signal'> = {},
+  ): Promise<string[]> {
     const rule =
       'sendBatch takes an array of jobs, each with its value, such as [{ value: 1, delayMs: 500 }]';
     if (!Array.isArray(jobs)) throw argumentError(rule, jobs);
+    requireOptions('sendBatch(jobs, options)', options, ['signal']);
+    const signal = checkSignal(options.signal);
     const validated = jobs.map((job) => {
       if (!isPlainObject(job) || !('value' in job)) throw argumentError(rule, job);
-      requireOptions('a job', job, BATCH_JOB_FIELDS, SEND_HINTS);
+      requireOptions('a job', job, BATCH_JOB_FIELDS, BATCH_JOB_HINTS);
       return this.#validate(job.value);
     });
     const isPending = validated.some((result) => result instanceof Promise);
-    const results = isPending ? await Promise.all(validated) : (validated as SchemaResult<Value>[]);
-    const encoded = jobs.map((job, index) => this.#encode(schemaOutput(results[index]), job));
-    await this.#telemetry.send(encoded, true, this.#store);
-    return encoded.map(({ id }) => id);
+    const results = isPending
+      ? await abortable(Promise.all(validated), signal)
+      : (validated as SchemaResult<Value>[]);
+    const encoded = jobs.map((job, index) => this.#encode(schemaOutput(results[index]), job, signal));
+    const rejected = await abortable(this.#telemetry.send(encoded, true, this.#store), signal);
+    const ids = encoded.map(({ id }) => id);
+    if (rejected.length > 0) throw new JobExistsError(ids, rejected);
+    return ids;
   }
 
   /**
@@ -210,7 +226,15 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
    * @internal
    */
   sendIn(writer: JobWriter, value: Input, options: SendOptions = {}): Promise<string> {
-    return this.#send(value, options, ([job]) => this.#open().sendIn(writer, job));
+    return this.#send(value, options, SEND_OPTIONS, async ([job]) => {
+      if (job.ifExists === 'reject')
+        throw argumentError(
+          "A transaction learns only after its commit whether an id is taken, so ifExists must be 'ignore' or 'replace'",
+          job.ifExists,
+        );
+      await this.#open().sendIn(writer, job);
+      return [];
+    });
   }
 
   /**
@@ -238,22 +262,18 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
   }
 
   /** Waits only for a schema that is asynchronous, so that calls without `await` keep their order. */
-  async #send(
-    value: Input,
-    options: SendOptions,
-    store: (jobs: readonly EncodedJob[]) => Promise<void>,
-  ): Promise<string> {
-    requireOptions('send(value, options)', options, SEND_OPTIONS, SEND_HINTS);
+  async #send(value: Input, options: SendOptions, known: readonly string[], store: Store): Promise<string> {
+    requireOptions('send(value, options)', options, known, SEND_HINTS);
+    const signal = checkSignal(options.signal);
     const validated = this.#validate(value);
-    const job = this.#encode(
-      schemaOutput(validated instanceof Promise ? await validated : validated),
-      options,
-    );
-    await this.#telemetry.send([job], false, store);
+    const result = validated instanceof Promise ? await abortable(validated, signal) : validated;
+    const job = this.#encode(schemaOutput(result), options, signal);
+    const rejected = await abortable(this.#telemetry.send([job], false, store), signal);
+    if (rejected.length > 0) throw new JobExistsError([job.id], rejected);
     return job.id;
   }
 
-  readonly #store = (jobs: readonly EncodedJob[]): Promise<void> => this.#open().send(jobs);
+  readonly #store: Store = (jobs) => this.#open().send(jobs);
 
   #validate(value: unknown): SchemaResult<Value> | Promise<SchemaResult<Value>> {
     const result = this.#options.schema?.['~standard'].validate(value) ?? { value: value as Value };
@@ -261,13 +281,13 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
     return 'then' in result ? Promise.resolve(result) : result;
   }
 
-  #encode(value: Value, sendOptions: SendOptions): EncodedJob {
+  #encode(value: Value, sendOptions: SendOptions, signal?: AbortSignal): EncodedJob {
     const hasOwnId = sendOptions.id !== undefined;
     const defaults = hasOwnId ? this.#options.defaults : this.#options.defaultsWithoutId;
-    const { id, key, options, delayMs, replaces } = newJob(sendOptions, defaults, this.#newId);
+    const { id, key, options, delayMs, ifExists } = newJob(sendOptions, defaults, this.#newId);
     const nonce = hasOwnId ? this.#newId() : undefined;
     const body = { sentAt: epochMs(this.#clock), trace: undefined, value: this.#encodeValue(value), nonce };
-    return { id, key, options, delayMs, replaces, body, hasOwnId };
+    return { id, key, options, delayMs, ifExists, body, hasOwnId, signal };
   }
 
   #encodeValue(value: Value): Uint8Array | string | null {
@@ -362,9 +382,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
     requireOptions('result options', options, ['signal'], {
       timeoutMs: 'Use signal: AbortSignal.timeout(ms).',
     });
-    const { signal } = options;
-    if (signal !== undefined && typeof signal?.throwIfAborted !== 'function')
-      throw argumentError('signal must be an AbortSignal, such as AbortSignal.timeout(5000)', signal);
+    const signal = checkSignal(options.signal);
     this.#open();
     return (await this.#results.wait(requireId(id), signal)) as Result;
   }

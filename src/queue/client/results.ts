@@ -1,4 +1,5 @@
 import { show, TidemarkError } from '../../engine/common/errors.ts';
+import { abortable } from '../../engine/platform/timers.ts';
 import { jobNotFound } from '../core/actions.ts';
 import { type EventType, isFinished } from '../core/job.ts';
 import type { QueueBackend, Subscription } from './backend.ts';
@@ -45,15 +46,9 @@ export class Results {
     const waiter: Waiter = { event: undefined, changes: 0, wake: () => undefined };
     const waiters = this.#waiters.get(id) ?? new Set();
     this.#waiters.set(id, waiters.add(waiter));
-    let onAbort = (): void => undefined;
-    const aborted = new Promise<never>((_, reject) => {
-      onAbort = () => reject(signal?.reason);
-    });
-    signal?.addEventListener('abort', onAbort);
     try {
-      return await Promise.race([this.#outcomeOf(id, waiter), aborted]);
+      return await abortable(this.#outcomeOf(id, waiter), signal);
     } finally {
-      signal?.removeEventListener('abort', onAbort);
       waiters.delete(waiter);
       if (waiters.size === 0) this.#waiters.delete(id);
       this.#events.subscribe().catch(() => undefined);

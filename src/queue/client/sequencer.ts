@@ -6,6 +6,8 @@
 // A call waits for the other lane only if that has an earlier call for the same id. So no number of changes holds up
 // a send. What concerns the whole queue, such as a pause, takes its turn in both lanes.
 
+import type { EncodedJob } from './backend.ts';
+
 /** `calledMs` is when the call was made, or the first call of its batch. */
 type Run<Result> = (calledMs: number) => Promise<Result>;
 
@@ -18,7 +20,8 @@ export interface Batching<Item, Result> {
 
 export interface SequencerOptions<Sent, Change> {
   nowMs(): number;
-  readonly sends: Batching<Sent, void>;
+  /** Resolves to the jobs that were rejected. */
+  readonly sends: Batching<Sent, readonly Sent[]>;
   /** Resolves to the outcome of each change. */
   readonly changes: Batching<Change, readonly PromiseSettledResult<boolean>[]>;
 }
@@ -58,11 +61,11 @@ class Lane<Item, Result> {
 }
 
 export class Sequencer<
-  Sent extends { readonly id: string; readonly hasOwnId: boolean },
+  Sent extends Pick<EncodedJob, 'id' | 'hasOwnId' | 'signal'>,
   Change extends { readonly id: string },
 > {
   readonly #nowMs: () => number;
-  readonly #sends: Lane<Sent, void>;
+  readonly #sends: Lane<Sent, ReadonlySet<Sent>>;
   readonly #changes: Lane<Change, readonly PromiseSettledResult<boolean>[]>;
   /** The last batch with a call for each id, until that batch has settled. */
   readonly #lastTurns = new Map<string, Turn>();
@@ -73,18 +76,28 @@ export class Sequencer<
 
   constructor({ nowMs, sends, changes }: SequencerOptions<Sent, Change>) {
     this.#nowMs = nowMs;
-    this.#sends = new Lane(sends);
+    this.#sends = new Lane({
+      shareOf: sends.shareOf,
+      run: async (jobs, calledMs) => {
+        const aborted = new Set(jobs.filter(({ signal }) => signal?.aborted));
+        const wanted = aborted.size === 0 ? jobs : jobs.filter((job) => !aborted.has(job));
+        return wanted.length === 0 ? aborted : new Set([...aborted, ...(await sends.run(wanted, calledMs))]);
+      },
+    });
     this.#changes = new Lane(changes);
   }
 
-  async send(jobs: readonly Sent[]): Promise<void> {
-    const results: Promise<void>[] = [];
+  /** Resolves to the indexes of the jobs that were rejected, or whose signal aborted before their turn. */
+  async send(jobs: readonly Sent[]): Promise<number[]> {
+    const results: Promise<ReadonlySet<Sent>>[] = [];
     for (const job of jobs) {
       // No other call can name a generated id before its send has resolved.
       const { result } = this.#add(this.#sends, job, job.hasOwnId ? job.id : undefined);
       if (results.at(-1) !== result) results.push(result);
     }
-    await (results.length === 1 ? results[0] : Promise.all(results));
+    const unsent = results.length === 1 ? [await results[0]] : await Promise.all(results);
+    if (unsent.every(({ size }) => size === 0)) return [];
+    return jobs.flatMap((job, index) => (unsent.some((batch) => batch.has(job)) ? [index] : []));
   }
 
   async change(change: Change): Promise<boolean> {

@@ -20,7 +20,8 @@ export interface Observation {
   end(): void;
 }
 
-type Store = (jobs: readonly EncodedJob[]) => Promise<void>;
+/** Resolves to the indexes of the jobs that it has not sent. */
+export type Store = (jobs: readonly EncodedJob[]) => Promise<readonly number[]>;
 
 export class Telemetry {
   readonly #clock: Clock;
@@ -40,16 +41,19 @@ export class Telemetry {
   }
 
   /** Calls `store` at once, with the trace context added to the jobs. */
-  send(jobs: readonly EncodedJob[], isBatch: boolean, store: Store): Promise<void> {
+  send(jobs: readonly EncodedJob[], isBatch: boolean, store: Store): Promise<readonly number[]> {
     return this.#metrics === undefined && !isTracing() ? store(jobs) : this.#send(jobs, isBatch, store);
   }
 
-  async #send(jobs: readonly EncodedJob[], isBatch: boolean, store: Store): Promise<void> {
+  async #send(jobs: readonly EncodedJob[], isBatch: boolean, store: Store): Promise<readonly number[]> {
     const span = isTracing() ? JobSpan.send(this.#queue, jobs, isBatch) : undefined;
     try {
       const trace = span?.inject();
-      await store(trace === undefined ? jobs : jobs.map((job) => ({ ...job, body: { ...job.body, trace } })));
-      if (this.#metrics !== undefined) this.#metrics.counters.sent += jobs.length;
+      const unsent = await store(
+        trace === undefined ? jobs : jobs.map((job) => ({ ...job, body: { ...job.body, trace } })),
+      );
+      if (this.#metrics !== undefined) this.#metrics.counters.sent += jobs.length - unsent.length;
+      return unsent;
     } catch (error) {
       span?.fail(errorData(error));
       throw error;

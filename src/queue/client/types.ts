@@ -52,7 +52,7 @@ export interface QueueOptions<Value = unknown, Input = Value> extends JobDefault
 }
 
 /** A job for `sendBatch`. */
-export interface JobInput<Value> extends SendOptions {
+export interface JobInput<Value> extends Omit<SendOptions, 'signal'> {
   readonly value: Value;
 }
 
@@ -118,7 +118,7 @@ export interface WaitOptions {
 }
 
 /** The options of a child. Its id is chosen by the queue. */
-export type CallOptions = Omit<SendOptions, 'id' | 'ifExists' | 'uniqueForMs'>;
+export type CallOptions = Omit<SendOptions, 'id' | 'ifExists' | 'uniqueForMs' | 'signal'>;
 
 /** A step of a job. One of `job.step()` is shown once its function has ended, and a race once it has a winner. */
 export interface StepInfo {

@@ -1,10 +1,11 @@
 // The compact encoding of everything that exists once per job, in requests and in the log. Numbers are
 // zigzag varints. Text and data have their length in front, and -1 stands for none.
 
+import { requireOneOf } from '../../engine/common/errors.ts';
 import { MAX_JOB_TRACE_BYTES } from '../../engine/common/limits.ts';
 import { CorruptBatchError } from '../../engine/log/batch/record-batch.ts';
 import { VarintReader, writeVarint, writeVarlong } from '../../engine/log/batch/varint.ts';
-import { type NewJob, parseJobOptions, requireDelay, requireName } from './job-options.ts';
+import { IF_EXISTS, type NewJob, parseJobOptions, requireDelay, requireName } from './job-options.ts';
 
 const MAX_NUMBER_BYTES = 10;
 /** Up to this length, a loop is faster than the native call that encodes text. */
@@ -152,8 +153,14 @@ export function decodeTrace(trace: string): TraceFields {
 }
 
 export function writeNewJob(encoder: Encoder, job: NewJob, body: Uint8Array): Encoder {
-  const { id, key, options, delayMs, replaces } = job;
-  return encoder.data(id).data(key).data(options.text).number(delayMs).number(Number(replaces)).data(body);
+  const { id, key, options, delayMs, ifExists } = job;
+  return encoder
+    .data(id)
+    .data(key)
+    .data(options.text)
+    .number(delayMs)
+    .number(IF_EXISTS.indexOf(ifExists))
+    .data(body);
 }
 
 /** Throws if the job is invalid. */
@@ -164,7 +171,7 @@ export function readNewJob(decoder: Decoder): NewJob & { readonly body: Buffer }
     key: key === undefined ? undefined : requireName('key', key),
     options: parseJobOptions(decoder.text() ?? ''),
     delayMs: requireDelay(decoder.number()),
-    replaces: decoder.number() === 1,
+    ifExists: requireOneOf('ifExists', IF_EXISTS[decoder.number()], IF_EXISTS),
     body: decoder.data() ?? Buffer.alloc(0),
   };
 }

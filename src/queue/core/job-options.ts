@@ -55,17 +55,21 @@ export const JOB_OPTIONS = [
   'uniqueForMs',
   'maxStalls',
 ];
+/** The options of one job. `send` itself also takes a signal. */
 export const SEND_OPTIONS = ['id', 'name', 'key', 'delayMs', 'ifExists', ...JOB_OPTIONS];
 export const SEND_HINTS = {
   dedupeId: 'Use id, and uniqueForMs to keep it taken after the job has finished.',
   dedupeMs: 'Use uniqueForMs.',
   jobId: 'Use id.',
-  deduplication: "Use id, with uniqueForMs or ifExists: 'replace'.",
+  deduplication: 'Use id, with uniqueForMs or ifExists.',
   delay: 'Use delayMs.',
   repeat: 'Use queue.schedule().',
   removeOnComplete: 'Use the queue option keep, such as { completed: { count: 1000 } }.',
   removeOnFail: 'Use the queue option keep, such as { failed: { count: 1000 } }.',
 };
+
+/** What can happen if the id of a new job is taken. Requests and the log have the index. */
+export const IF_EXISTS = ['ignore', 'replace', 'reject'] as const;
 
 /** A job as it is sent. */
 export interface NewJob {
@@ -73,8 +77,7 @@ export interface NewJob {
   readonly key: string | undefined;
   readonly options: JobOptions;
   readonly delayMs: number;
-  /** Whether it replaces an unfinished job with the same id. */
-  readonly replaces: boolean;
+  readonly ifExists: (typeof IF_EXISTS)[number];
 }
 
 /** Checks the options of `send`. `newId` is called if they have no id. */
@@ -87,7 +90,7 @@ export function newJob(input: SendOptions, defaults: JobOptions, newId: () => st
     key: key === undefined ? undefined : requireName('key', key),
     options: jobOptions(input, defaults),
     delayMs: requireDelay(delayMs),
-    replaces: requireOneOf('ifExists', ifExists, ['ignore', 'replace']) === 'replace',
+    ifExists: requireOneOf('ifExists', ifExists, IF_EXISTS),
   };
 }
 

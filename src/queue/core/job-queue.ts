@@ -264,7 +264,7 @@ export class JobQueue {
     const id = `${name}@${new Date(nextAt as number).toISOString()}`;
     const bytes = value === null ? null : Buffer.from(value, 'base64');
     const body = encodeBody({ sentAt: this.#wallMs, trace: undefined, value: bytes });
-    this.send({ id, key, options: parseJobOptions(schedule.options), delayMs: 0, replaces: false }, body);
+    this.send({ id, key, options: parseJobOptions(schedule.options), delayMs: 0, ifExists: 'ignore' }, body);
     return true;
   }
 
@@ -288,21 +288,22 @@ export class JobQueue {
 
   // Producers and operators
 
-  /** Adds a job, unless its id is taken. */
-  send(input: NewJob, body: Uint8Array, firstSequence?: number): void {
-    const { id, key, options, delayMs, replaces } = input;
+  /** Adds a job, or returns false if its id is taken. */
+  send(input: NewJob, body: Uint8Array, firstSequence?: number): boolean {
+    const { id, key, options, delayMs, ifExists } = input;
     const before = this.#jobs.get(id);
     if (before !== undefined) {
-      if (!replaces && this.#takenUntilMs(before) > this.#nowMs) return;
+      if (ifExists !== 'replace' && this.#takenUntilMs(before) > this.#nowMs) return false;
       if (before.hasStarted && !isFinished(before.state)) {
         const successor = writeNewJob(new Encoder().number(this.#wallMs), input, body).written;
         this.#journal.update(before, undefined, Part.SUCCESSOR, successor);
-        return;
+        return true;
       }
       this.#delete(before);
     }
     const job = new Job(id, key, options);
     this.#add(job, delayMs > 0 ? 'delayed' : 'waiting', this.#after(delayMs), body, firstSequence);
+    return true;
   }
 
   /** Adds a job that comes from another queue. Returns false if there is a job or a reservation with its id. */

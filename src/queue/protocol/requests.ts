@@ -18,6 +18,7 @@ import {
   MAX_QUEUE_REQUEST_BYTES,
 } from '../../engine/common/limits.ts';
 import {
+  array,
   bool,
   bytes,
   int16,
@@ -54,7 +55,10 @@ export const sendJobs = api({
   isDelayed: true,
   ...VERSIONS,
   request: { ...ONCE, /** Written by writeNewJob(). */ jobs: bytes() },
-  response: ERROR,
+  response: {
+    ...ERROR,
+    /** The indexes of the jobs with `ifExists: 'reject'` whose ids are taken. */ rejected: array(int32()),
+  },
 });
 
 /** How many commands a batch may have. Its result, with the messages of errors, is stored in the log. */

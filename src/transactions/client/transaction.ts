@@ -63,7 +63,7 @@ export class Transaction<V = Uint8Array | string> {
    * Sends a job, with the options of `queue.send`. Resolves to its id. Workers get the job once the
    * transaction is committed. A delay counts from the commit.
    */
-  sendJob<J>(queue: JobQueue<J>, value: J, options?: SendOptions): Promise<string> {
+  sendJob<J>(queue: JobQueue<J>, value: J, options?: Omit<SendOptions, 'signal'>): Promise<string> {
     return this.#call(async () => {
       if (typeof queue?.sendIn !== 'function')
         throw new TidemarkError(

@@ -118,7 +118,7 @@ const OPERATIONS: [number, () => Promise<unknown>][] = [
     () => {
       // All processes compete for this id. It changes soon, which keeps the search of the model short.
       const id = `shared ${Math.floor(nowMs() / 500)}`;
-      const ifExists = pick(['ignore', 'ignore', 'replace'] as const);
+      const ifExists = pick(['ignore', 'reject', 'replace'] as const);
       return send(
         'jobs',
         randomJob({ id, ifExists, delayMs: pick([0, 0, 50]), uniqueForMs: pick([0, 200]) }),

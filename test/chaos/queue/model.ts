@@ -95,7 +95,7 @@ class Model {
 
   send(send: Send): void {
     const { value, ifExists, delayMs = 0 } = send;
-    this.#add('6 an id is taken', send, send, (job) => {
+    const outcomesOf = (job: Job): Job[] => {
       const added = created(value.token, job, delayMs > 0);
       if (isOpen(job) && ifExists !== 'replace') return [job];
       if (isOpen(job) && job.hasStarted) return [{ ...job, successor: value.token }];
@@ -104,7 +104,11 @@ class Model {
       const mayBeFree = this.#timeline.elapsedMs(job.finished.fromMs, send.toMs).max >= uniqueForMs;
       const mayBeTaken = this.#timeline.elapsedMs(job.finished.toMs, send.fromMs).min < uniqueForMs;
       return [...only(mayBeFree, added), ...only(mayBeTaken && uniqueForMs > 0, job)];
-    });
+    };
+    const tellsOutcome = ifExists === 'reject' && send.toMs < NEVER;
+    this.#add('6 an id is taken', send, send, (job) =>
+      outcomesOf(job).filter((after) => !tellsOutcome || (after === job) === send.isRejected),
+    );
   }
 
   change(call: Call<Change>): void {

@@ -151,7 +151,7 @@ export const plantedFaults: readonly PlantedFault[] = [
     name: '11 a call that is delivered twice adds its child again',
     module: 'queue/core/children',
     find: 'if (isAdded)\n                jobs.send(sent, sent.body);',
-    replace: 'if (sent) jobs.send({ ...sent, replaces: true }, sent.body);',
+    replace: "if (sent) jobs.send({ ...sent, ifExists: 'replace' }, sent.body);",
   },
   {
     name: '11 a takeover forgets the pending calls',

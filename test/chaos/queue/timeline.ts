@@ -40,9 +40,10 @@ export interface Run extends EntryOf<'start'>, Period {
   readonly abort?: EntryOf<'abort'>;
 }
 
-/** The period is that of the call. It never ends if the call has failed, because the job may still arrive. */
+/** The period is that of the call. It never ends if the outcome is unknown, because the job may still arrive. */
 export interface Send extends Sent, Period {
   readonly queue: QueueName;
+  readonly isRejected: boolean;
 }
 
 export function overlap(one: Period, other: Period): boolean {
@@ -80,9 +81,17 @@ export class Timeline {
       const { result, error, atMs: toMs = NEVER } = responses.get(call) ?? {};
       return { ...request, process, queue, result, error, fromMs: atMs, toMs };
     });
-    const sends = this.callsOf('send').flatMap(({ jobs, queue, fromMs, toMs, error }) =>
-      jobs.map((job) => ({ ...job, queue, fromMs, toMs: error === undefined ? toMs : NEVER })),
-    );
+    const sends = this.callsOf('send').flatMap(({ jobs, queue, fromMs, toMs, error }) => {
+      // Only single jobs are sent with ifExists: 'reject'.
+      const isRejected = error === 'JOB_EXISTS';
+      return jobs.map((job) => ({
+        ...job,
+        queue,
+        isRejected,
+        fromMs,
+        toMs: error === undefined || isRejected ? toMs : NEVER,
+      }));
+    });
     this.sends = new Map(sends.map((send) => [send.value.token, send]));
     const ends = new Map(this.all('end').map((end) => [end.run, end]));
     const aborts = new Map(this.all('abort').map((abort) => [abort.run, abort]));

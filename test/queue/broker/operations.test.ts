@@ -65,6 +65,17 @@ test('restore skips the ids of other jobs and of reservations, and tells a repea
   assert.equal(queue.describe(), ['completed completed', 'waiting waiting', 'new waiting']);
 });
 
+test('a repeated request does not take its own job for a duplicate, even after a restart', () => {
+  const queue = new ServedQueue();
+  queue.send('taken');
+  const jobs = Buffer.concat(['new', 'taken'].map((id) => encodeJob(id, '', { ifExists: 'reject' })));
+  const request = { ...queue.once, jobs };
+  for (const _ of ['first', 'repeated']) {
+    assert.equal(queue.ask(sendJobs, request)?.rejected, [1]);
+    queue.restart();
+  }
+});
+
 test('restore adds nothing if one of its jobs is invalid', () => {
   const queue = new ServedQueue();
   const valid = restore(['a'], ['b']);

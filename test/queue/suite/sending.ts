@@ -1,7 +1,7 @@
 import * as assert from 'uvu/assert';
 import { z } from 'zod';
 import { MAX_JOB_VALUE_BYTES } from '../../../src/engine/common/limits.ts';
-import { json, type TidemarkError, text } from '../../../src/index.ts';
+import { JobExistsError, json, type TidemarkError, text } from '../../../src/index.ts';
 import { assertRejected, outcomeOf } from '../../engine/client/error-assertions.ts';
 import {
   circular,
@@ -364,6 +364,67 @@ export const sending: Features = {
       await queue.idle();
       assert.equal(held.values, ['started', 'started']);
       assert.equal(await fieldsOf(queue, 'expires', 'errors'), [differs(['JOB_EXPIRED'], undefined)]);
+    },
+  },
+
+  "`ifExists: 'reject'`": refused(/ifExists/, {
+    "ifExists: 'reject' tells a new job from a duplicate, whoever has sent the first": everywhere(
+      { keep: { completed: { count: 0 } } },
+      async (queue, other) => {
+        const options = { id: 'a', ifExists: 'reject', uniqueForMs: HOUR } as const;
+        assert.is(await queue.send('first', options), 'a');
+        await assertRejected(other.send('while waiting', options), 'JOB_EXISTS');
+        const worker = queue.process(ignore);
+        await queue.idle();
+        await worker.close();
+        await assertRejected(other.send('while reserved', options), 'JOB_EXISTS');
+        await queue.remove('a');
+        const racing = [queue, queue, other].map((each) =>
+          each.send('again', options).catch(({ code }) => code),
+        );
+        assert.equal((await Promise.all(racing)).sort(), ['JOB_EXISTS', 'JOB_EXISTS', 'a']);
+      },
+    ),
+
+    async 'a batch with rejected jobs stores the others, and its error says which is which'({ open }) {
+      const queue = await open();
+      await queue.send('first', { id: 'a', ifExists: 'reject' });
+      const strict = named('a', 'b', 'b').map((job) => ({ ...job, ifExists: 'reject' as const }));
+      // The large value makes the batch take several requests.
+      const error = await outcomeOf(
+        queue.sendBatch([{ value: 'x'.repeat(200_000) }, ...strict, ...named('a')]),
+      );
+      assert.instance(error, JobExistsError);
+      const { code, ids, rejected } = error as JobExistsError;
+      assert.equal([code, ids.slice(1), rejected], ['JOB_EXISTS', ['a', 'b', 'b', 'a'], [1, 3]]);
+      assert.equal(
+        (await queue.list()).map(({ id }) => id),
+        ['a', ids[0], 'b'],
+      );
+    },
+  }),
+
+  '`signal` of `send`': {
+    async 'a signal that aborts before its job is on its way keeps only that job out'({ open }) {
+      const queue = await open();
+      const controller = new AbortController();
+      const { signal } = controller;
+      const calls = [
+        queue.send('a', { signal }),
+        queue.send('stored', { id: 'stored' }),
+        queue.sendBatch(named('b', 'c'), { signal }),
+      ];
+      controller.abort('too late');
+      calls.push(queue.send('d', { signal }));
+      const outcomes = await Promise.all(calls.map((call) => call.catch((reason) => reason)));
+      assert.equal(outcomes, ['too late', 'stored', 'too late', 'too late']);
+      await queue.send('in time', { signal: new AbortController().signal });
+      assert.equal(
+        (await queue.list()).map(({ value }) => value),
+        ['stored', 'in time'],
+      );
+      await assertRejected(queue.send('e', { signal: 5 as never }), 'INVALID_ARGUMENT');
+      await assertRejected(queue.sendBatch([{ value: 'f', signal } as never]), 'INVALID_ARGUMENT');
     },
   },
 

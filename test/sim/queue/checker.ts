@@ -136,8 +136,16 @@ export class QueueChecker {
   /** Call this once a job must be in the log, unless its id was taken. */
   requireStored(token: string): void {
     const { job, stored } = this.#sent.get(token) as Sent;
-    const mayBeIgnored = job.id !== token && !job.replaces;
+    const mayBeIgnored = job.id !== token && job.ifExists !== 'replace';
     this.#require(stored !== 'no' || mayBeIgnored, 'An acknowledged job is not lost', token);
+  }
+
+  /** Call this when a send has resolved. */
+  onSent(token: string, isRejected: boolean): void {
+    const { job, stored } = this.#sent.get(token) as Sent;
+    const isDuplicate = job.ifExists === 'reject' && stored === 'no';
+    this.#require(isRejected === isDuplicate, 'A job is rejected if and only if it was not added', token);
+    this.requireStored(token);
   }
 
   /** `result` is what the queue has decided about a change, even if the response is then lost. */
@@ -253,7 +261,7 @@ export class QueueChecker {
 
   #checkReplacement({ id, token, fields }: Logged, { kind, name, content }: Entry): void {
     const next = kind === 'add' && name === id ? this.#sent.get(tokenIn(content)) : undefined;
-    const isAllowed = next?.job.replaces === true && fields.sinceStartMs === -1;
+    const isAllowed = next?.job.ifExists === 'replace' && fields.sinceStartMs === -1;
     this.#require(isAllowed, 'Only a job that has not started is replaced', token);
   }
 
@@ -272,7 +280,8 @@ export class QueueChecker {
     }
     this.#require(sent.stored !== 'as a job', 'A job is added once', token);
     this.#require(sent.isVisible, 'Only a committed transaction adds jobs', token);
-    const isFree = sent.job.replaces || this.#atMs + ROUNDING_MS >= (this.#takenUntil.get(id) ?? 0);
+    const isFree =
+      sent.job.ifExists === 'replace' || this.#atMs + ROUNDING_MS >= (this.#takenUntil.get(id) ?? 0);
     this.#require(isFree, 'An id stays taken for uniqueForMs', token);
     if (sent.stored === 'as a successor') this.counts.successors++;
     // The delay of a successor is measured on the wall clock.

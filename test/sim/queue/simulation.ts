@@ -6,7 +6,7 @@ import type { SendOptions } from '../../../src/engine/common/types.ts';
 import { encodeMarker } from '../../../src/engine/log/batch/transaction-marker.ts';
 import type { QueueBackend } from '../../../src/queue/client/backend.ts';
 import { JOB_ACTIONS } from '../../../src/queue/core/actions.ts';
-import { DEFAULT_JOB_OPTIONS, newJob } from '../../../src/queue/core/job-options.ts';
+import { DEFAULT_JOB_OPTIONS, IF_EXISTS, newJob } from '../../../src/queue/core/job-options.ts';
 import type { SettingsInput } from '../../../src/queue/core/settings.ts';
 import { producedBatch, SEGMENT_BYTES } from '../../queue/broker/test-leader.ts';
 import { type RunOptions, type RunResult, repeat, runComponent } from '../component-run.ts';
@@ -174,7 +174,7 @@ class QueueRun implements World {
       const token = `job ${++this.#jobs}`;
       const shared: SendOptions | undefined = sometimes(25, {
         id: dice.pick(SHARED_IDS),
-        ifExists: dice.pick(['ignore', 'replace'] as const),
+        ifExists: dice.pick(IF_EXISTS),
         uniqueForMs: sometimes(40, dice.below(2_000)),
       });
       const options: SendOptions = {
@@ -197,14 +197,14 @@ class QueueRun implements World {
   #send(): void {
     const jobs = this.#newJobs(true);
     this.#call(async (backend) => {
-      await backend.send(
+      const rejected = await backend.send(
         jobs.map(({ job, value }) => ({
           ...job,
           hasOwnId: true,
           body: { sentAt: 1, trace: undefined, value },
         })),
       );
-      for (const { token } of jobs) this.checker.requireStored(token);
+      for (const [index, { token }] of jobs.entries()) this.checker.onSent(token, rejected.includes(index));
     });
   }
 

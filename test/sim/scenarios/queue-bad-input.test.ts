@@ -127,4 +127,15 @@ test("a listener for an event that does not exist is rejected with a hint, but '
     assert.throws(() => worker.once('progress', listener), rejection('INVALID_ARGUMENT', /on the queue/));
   }));
 
+test("a transaction takes neither ifExists: 'reject' nor a signal", () =>
+  withQueues({}, async ({ cluster, open }) => {
+    const queue = open();
+    for (const options of [{ id: 'a', ifExists: 'reject' }, { signal: new AbortController().signal }])
+      await assertRejected(
+        cluster.producer().transaction((tx) => tx.sendJob(queue, 'a', options as never)),
+        'INVALID_ARGUMENT',
+      );
+    assert.equal(await queue.list(), []);
+  }));
+
 test.run();

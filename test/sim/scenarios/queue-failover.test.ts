@@ -291,4 +291,24 @@ test('on a full disk, calls reject and outcomes wait, and no job is lost or runs
     assert.equal([held.values, await countsOf(queue)], [['running', 'waiting'], { completed: 2 }]);
   }));
 
+test('a send whose signal aborts does not wait for a frozen leader, and only the job on its way is stored', () =>
+  withQueues({}, async ({ cluster, open }) => {
+    const queue = open();
+    await queue.send('before', { id: 'before' });
+    await cluster.faults.pause(leaderOf(cluster, queue));
+    for (const id of ['on its way', 'behind it']) {
+      const controller = new AbortController();
+      const outcome = queue.send(id, { id, signal: controller.signal }).catch((reason) => reason);
+      await sleep(100);
+      controller.abort('too late');
+      assert.is(await outcome, 'too late');
+    }
+    await cluster.faults.resume(leaderOf(cluster, queue));
+    await assertRejected(queue.send('again', { id: 'on its way', ifExists: 'reject' }), 'JOB_EXISTS');
+    assert.equal(
+      (await queue.list()).map(({ value }) => value),
+      ['before', 'on its way'],
+    );
+  }));
+
 test.run();

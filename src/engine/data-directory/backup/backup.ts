@@ -5,6 +5,7 @@ import type { BackupOptions, BackupResult } from '../../common/status-types.ts';
 import { diskErrorHint } from '../../log/files/disk.ts';
 import { LOG_SUFFIX, segmentFile } from '../../log/files/file-names.ts';
 import { newUuid } from '../../platform/random.ts';
+import { abortable } from '../../platform/timers.ts';
 import { type ClusterCut, type CutRequest, logKey, type PartitionCut } from '../../shared/backup-cut.ts';
 import { CLUSTER_FILE } from '../cluster-file.ts';
 import { brokerName, readIfExists } from '../directory-layout.ts';
@@ -194,15 +195,6 @@ function finalOf(segments: readonly BackupSegment[]): readonly BackupSegment[] {
 
 function pathOf(log: PartitionCut, baseOffset: number): string {
   return `${directoryOf(log, log.leader)}/${segmentFile(baseOffset, LOG_SUFFIX)}`;
-}
-
-function abortable<T>(work: Promise<T>, signal: AbortSignal | undefined): Promise<T> {
-  return new Promise((resolve, reject) => {
-    const abort = (): void => reject(signal?.reason);
-    if (signal?.aborted === true) abort();
-    signal?.addEventListener('abort', abort);
-    work.then(resolve, reject).finally(() => signal?.removeEventListener('abort', abort));
-  });
 }
 
 function lostDirectoryError(path: string): TidemarkError {

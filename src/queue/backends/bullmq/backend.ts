@@ -207,7 +207,7 @@ class BullMQBackend implements QueueBackend {
     nowMs,
     sends: {
       shareOf: () => 1 / JOBS_PER_CALL,
-      run: (jobs, calledMs) => this.#call(() => this.#add(jobs), calledMs),
+      run: (jobs, calledMs) => this.#call(() => this.#add(jobs), calledMs).then(() => []),
     },
     changes: {
       shareOf: ({ action }) => 1 / concurrencyOf(action),
@@ -239,16 +239,21 @@ class BullMQBackend implements QueueBackend {
     return this.#opened;
   }
 
-  async send(jobs: readonly EncodedJob[]): Promise<void> {
+  async send(jobs: readonly EncodedJob[]): Promise<number[]> {
     for (const job of jobs) {
-      if (job.replaces)
+      if (job.ifExists === 'replace')
         throw unsupported(
           "ifExists: 'replace'",
           'To debounce a job, call reschedule(id, { delayMs }) after send.',
         );
+      if (job.ifExists === 'reject')
+        throw unsupported(
+          "ifExists: 'reject'",
+          'BullMQ does not report whether it has added a job. Leave the option out: a taken id adds nothing.',
+        );
       requireStorable(this.#store, job);
     }
-    await this.#sequencer.send(jobs);
+    return this.#sequencer.send(jobs);
   }
 
   async #add(jobs: readonly EncodedJob[]): Promise<void> {

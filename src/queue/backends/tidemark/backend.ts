@@ -116,12 +116,12 @@ export class TidemarkBackend implements QueueBackend {
     if (opening !== undefined) await inTime(this.#session, opening, this.#session.deliveryTimeoutMs);
   }
 
-  send(jobs: readonly EncodedJob[]): Promise<void> {
+  send(jobs: readonly EncodedJob[]): Promise<number[]> {
     return this.#sequencer.send(jobs.map((job) => ({ ...job, body: encodeBody(job.body) })));
   }
 
   /** Writes the job as a record, which the leader turns into a job once the transaction is committed. */
-  async sendIn(writer: JobWriter, { id, key, options, delayMs, replaces, body }: EncodedJob): Promise<void> {
+  async sendIn(writer: JobWriter, { id, key, options, delayMs, ifExists, body }: EncodedJob): Promise<void> {
     if (writer.session !== this.#session)
       throw new TidemarkError(
         'INVALID_ARGUMENT',
@@ -133,7 +133,7 @@ export class TidemarkBackend implements QueueBackend {
       id,
       delayMs,
       backoff: { baseMs, maxMs },
-      ifExists: replaces ? 'replace' : 'ignore',
+      ifExists,
     };
     const headers = {
       [OPTIONS_HEADER]: JSON.stringify(all),
@@ -335,10 +335,11 @@ export class TidemarkBackend implements QueueBackend {
 
   // Requests
 
-  async #sendJobs(jobs: readonly SentJob[], calledMs: number): Promise<void> {
+  async #sendJobs(jobs: readonly SentJob[], calledMs: number): Promise<SentJob[]> {
     const encoder = new Encoder();
     for (const job of jobs) writeNewJob(encoder, job, job.body);
-    await this.#requestOnce(sendJobs, { jobs: encoder.written }, calledMs);
+    const { rejected } = await this.#requestOnce(sendJobs, { jobs: encoder.written }, calledMs);
+    return rejected.map((index) => jobs[index]);
   }
 
   async #changeJobs(
