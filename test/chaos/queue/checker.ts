@@ -30,7 +30,14 @@ import { WORKFLOW_CHECKS } from './workflow-checks.ts';
 
 /** A call that has waited for so long may time out. */
 const MIN_TIMEOUT_MS = 10_000;
-const EXPECTED_ERRORS = ['JOB_NOT_FOUND', 'INVALID_JOB_STATE', 'JOB_FAILED', 'JOB_CANCELLED', 'TimeoutError'];
+const EXPECTED_ERRORS = [
+  'JOB_EXISTS',
+  'JOB_NOT_FOUND',
+  'INVALID_JOB_STATE',
+  'JOB_FAILED',
+  'JOB_CANCELLED',
+  'TimeoutError',
+];
 
 export interface Verdict {
   /** How many cases each check has looked at. */
