@@ -124,6 +124,7 @@ export type {
   JobError,
   JobInfo,
   JobInput,
+  JobOrigin,
   JobReference,
   ListOptions,
   ProcessOptions,

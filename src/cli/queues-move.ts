@@ -178,7 +178,7 @@ class Move {
 
   /** Resolves to whether the source has no jobs in any state, and no schedules. */
   async checkSource(): Promise<boolean> {
-    const [stats, { orderBy, limit }] = await Promise.all([
+    const [stats, { orderBy, limit, deadLetter }] = await Promise.all([
       this.#options.dryRun ? this.#source.stats() : this.#requireNoWorkers(),
       this.#source.settings(),
     ]);
@@ -193,6 +193,8 @@ class Move {
     if (stats.isPaused) err('The source is paused. The target will not be.\n');
     if ((limit.running ?? limit.rate) !== null)
       err("The source has limits. They do not move, so the target's own apply.\n");
+    if (deadLetter !== null)
+      err('The source has deadLetter, which BullMQ does not support. Failed jobs will stay in the target.\n');
     if (stats.workers > 0) err('The source has workers. Stop them before the move.\n');
     return this.#total + stats.completed === 0 && (await this.#source.schedules()).length === 0;
   }

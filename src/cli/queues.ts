@@ -360,7 +360,7 @@ function pauseCommand(terminal: Terminal, action: 'pause' | 'resume', descriptio
 }
 
 function settingsCommand(terminal: Terminal): Command {
-  return queueCommand('settings', 'show or change the order, limits and retention of a queue')
+  return queueCommand('settings', 'show or change the order, limits, retention and dead letters of a queue')
     .addHelpText(
       ...examples(
         'tidemark queues settings emails --set limit.rate.jobs=100 --set limit.rate.perMs=1000',
@@ -509,6 +509,7 @@ function jobText(job: JobInfo<Value>): string[] {
     ...{ id, state, name, key, priority, attempts: `${job.attempts} of ${job.maxAttempts}`, stalls },
     ...Object.fromEntries(Object.entries(job.times).map(([what, time]) => [what, timeText(time)])),
     parent: job.parent && `${job.parent.queue} ${job.parent.id}`,
+    origin: job.origin && `${job.origin.queue} ${job.origin.id}`,
     'waits for': state === 'suspended' ? shortened(waits.join(', ')) : undefined,
     value: valueText(job.value),
     progress: JSON.stringify(job.progress),
@@ -517,9 +518,9 @@ function jobText(job: JobInfo<Value>): string[] {
   const rows = Object.entries(fields).flatMap(([what, value]) =>
     value === undefined ? [] : [[what, `${value}`]],
   );
-  const errors = job.errors.flatMap((error) => [
+  const errors = [...(job.origin?.errors ?? []), ...job.errors].flatMap((error) => [
     '',
-    `attempt ${error.attempt}, ${timeText(error.time)}${error.step ? `, in the step ${show(error.step)}` : ''}`,
+    `attempt ${error.attempt}${job.errors.includes(error) ? '' : ' of the origin'}, ${timeText(error.time)}${error.step ? `, in the step ${show(error.step)}` : ''}`,
     ...errorText(error, ''),
   ]);
   const tables = [

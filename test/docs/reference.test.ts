@@ -149,6 +149,8 @@ test('the tables of limits equal their definition', () => {
     Progress: limits.MAX_JOB_PROGRESS_BYTES,
     'Error, with its stack and causes': limits.MAX_JOB_ERROR_BYTES,
     'Errors kept per job': limits.MAX_JOB_ERRORS,
+    'Errors in a dead letter': limits.MAX_DEAD_LETTER_ERROR_BYTES,
+    'Dead-letter queues in a row': limits.MAX_DEAD_LETTER_HOPS,
     'Id, key or name of a job': limits.MAX_JOB_NAME_BYTES,
     'Attempts or stalls': limits.MAX_JOB_ATTEMPTS,
     'Priority, above or below zero': limits.MAX_JOB_PRIORITY,

@@ -145,6 +145,19 @@ test("a worker needs 'read' and 'write' on the queue of a child", async () => {
   assert.equal(await countsOf(children), { completed: 1 });
 });
 
+test("setting deadLetter needs 'write' on the queue that it names", async () => {
+  const [{ name }, dead] = [open(), open()];
+  await using client = await connect({ brokers: [advertise] });
+  const queue = client.queue(name);
+  const rule = { resourceType: 'topic', resourceName: dead.name, patternType: 'literal', host: '*' } as const;
+  const allow = (operation: 'read' | 'write') =>
+    cluster.admin.createAcls([{ ...rule, principal: 'User:ANONYMOUS', permission: 'allow', operation }]);
+  await allow('read');
+  assert.is(await queue.configure({ deadLetter: dead.name }).catch(({ code }) => code), 'INVALID_CONFIG');
+  await allow('write');
+  await queue.configure({ deadLetter: dead.name });
+});
+
 test("a call fails if its child's queue is in another cluster", async () => {
   await using other = await Cluster.start({ brokers: 1, durability: 'memory', config: LONG_SESSION });
   const [parents, namesake] = [open(), open()];
@@ -160,12 +173,17 @@ test('a client cannot pose as the leader of another queue', async () => {
   await queue.ready();
   const { leader, epoch } = partitionOf(cluster, 0, queue.name);
   const calls = [{ parent: 'p', child: 'c', series: 1, sequence: 2 ** 50 }];
-  const command = encodeJson({ type: 'deliver', from: 'other', epoch, calls, outcomes: [] });
-  const client = await WireClient.connect(cluster.addresses[leader - 1]);
-  const { errorCode } = await client
-    .ask(alterQueue, 0, { topic: queue.name, command })
-    .finally(() => client.close());
-  assert.is(responseError(errorCode), 'CLUSTER_AUTHORIZATION_FAILED');
+  for (const fields of [
+    { type: 'deliver', epoch, calls, outcomes: [] },
+    { type: 'deliverLetters', series: 1, letters: [[2 ** 50, '']] },
+  ]) {
+    const command = encodeJson({ ...fields, from: 'other' });
+    const client = await WireClient.connect(cluster.addresses[leader - 1]);
+    const { errorCode } = await client
+      .ask(alterQueue, 0, { topic: queue.name, command })
+      .finally(() => client.close());
+    assert.is(responseError(errorCode), 'CLUSTER_AUTHORIZATION_FAILED');
+  }
 });
 
 test.run();

@@ -107,6 +107,8 @@ export interface BrokerHost extends HandlerHost {
   readonly background: BackgroundClient | undefined;
   /** Writes the staged batches, so that they can be read. */
   flush(): void;
+  /** Syncs what this replica has written, whatever the durability. If that fails, the replica is offline afterwards. */
+  sync(replica: Replica): Promise<void>;
   /** Deletes the records before `offset` on this leader and its followers. -1 means the HWM. */
   deleteRecords(partition: number, offset: number, timeoutMs: number): Promise<DeletedRecords>;
   /** Whether another broker may already lead the partition without this leader knowing it yet. */

@@ -447,6 +447,10 @@ export class Broker implements BrokerHost {
     this.#commits.markDirty();
   }
 
+  sync(replica: Replica): Promise<void> {
+    return this.logs.sync([replica]);
+  }
+
   deleteRecords(partition: number, offset: number, timeoutMs: number): Promise<DeletedRecords> {
     return this.logManager.deleteRecords(this.replicas[partition], offset, timeoutMs);
   }

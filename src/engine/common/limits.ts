@@ -302,6 +302,13 @@ export const MAX_JOB_ERROR_BYTES = 8_000;
 export const MAX_JOB_ERRORS = 50;
 export const MAX_JOB_TRACE_BYTES = 2_000;
 
+/** A dead letter has the newest errors of its job that fit into this size. */
+export const MAX_DEAD_LETTER_ERROR_BYTES = 64_000;
+/** How often a value is passed on from one queue to its `deadLetter` queue. Its letter names all of them. */
+export const MAX_DEAD_LETTER_HOPS = 10;
+/** A value and its errors, with room for the other fields. */
+export const MAX_DEAD_LETTER_BYTES = MAX_JOB_VALUE_BYTES + MAX_DEAD_LETTER_ERROR_BYTES + 16_000;
+
 /** The steps of one job, and their size with its signals and its children's results. Each run of the job reads all of them. */
 export const MAX_JOB_STEPS = 10_000;
 export const MAX_JOB_STEP_BYTES = 64 * MIB;

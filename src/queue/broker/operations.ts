@@ -16,8 +16,10 @@ import {
   MAX_JOB_STEPS,
   MAX_QUEUE_RESPONSE_BYTES,
 } from '../../engine/common/limits.ts';
+import { checkTopicName } from '../../engine/core/metadata/topic-name.ts';
 import { isAllowed, JOB_ACTIONS } from '../core/actions.ts';
 import type { Encoder } from '../core/codec.ts';
+import type { Letters } from '../core/dead-letters.ts';
 import {
   Entry,
   isEntry,
@@ -117,6 +119,9 @@ export function runCommand(queue: JobQueue, wallMs: number, command: Call<Comman
         parsed(() => checkDelivery(command)),
       );
       return null;
+    case 'deliverLetters':
+      receiveLetters(queue, command);
+      return null;
     case 'schedule':
       queue.schedules.set(requireObject(command.schedule), wallMs);
       return null;
@@ -209,6 +214,7 @@ export function countJobs(queue: JobQueue): QueueCounts {
     reservedIds,
     workers: workers.size,
     oldestWaitingMs,
+    heldDeadLetters: queue.deadLetters.size,
     isPaused,
   };
 }
@@ -275,6 +281,21 @@ function checkDelivery({ calls, outcomes }: Commands['deliver'][0]) {
       return { ...ids(outcome), event: outcome.event };
     }),
   };
+}
+
+function receiveLetters(queue: JobQueue, command: Commands['deliverLetters'][0]): void {
+  const check = (): Letters => {
+    requireInteger('The number of letters', command.letters.length, 0, 2 * MAX_JOBS_PER_REQUEST);
+    return {
+      series: requireInteger('series', command.series, 0),
+      letters: command.letters.map(([number, content]) => [
+        requireInteger('The number of a letter', number, 0),
+        requireString('A letter', content),
+      ]),
+    };
+  };
+  checkTopicName(command.from, 'queue');
+  queue.deadLetters.receive(command.from, parsed(check));
 }
 
 function checkAttempts({ failures, isFailed, errors, entries = [] }: PastAttempts): PastAttempts {

@@ -1,6 +1,6 @@
 import type { BrokerHost } from '../../engine/broker/broker-host.ts';
 import { isQueue } from '../../engine/common/config.ts';
-import { type ErrorCode, TidemarkError } from '../../engine/common/errors.ts';
+import { type ErrorCode, show, TidemarkError } from '../../engine/common/errors.ts';
 import { MAX_IDEMPOTENT_DELIVERY_MS } from '../../engine/common/limits.ts';
 import type { Replica, WaitingRead } from '../../engine/core/replication/replica.ts';
 import { DiskError } from '../../engine/log/files/disk.ts';
@@ -30,9 +30,10 @@ import {
 } from '../protocol/requests.ts';
 import { Dispatcher, type Leased, parsed } from './dispatcher.ts';
 import { Inbox } from './inbox.ts';
+import { LetterRelay } from './letter-relay.ts';
 import { countJobs, orError, runCommand, runQuery } from './operations.ts';
 import { type LogHost, QueueLog } from './queue-log.ts';
-import { Relay } from './relay.ts';
+import { Relay, type RelayHost } from './relay.ts';
 import { type Events, Watchers } from './watchers.ts';
 
 /** A timer that fires this late shows that the broker was not running. */
@@ -55,7 +56,10 @@ interface Loaded {
 
 export interface QueueHost {
   readonly broker: LogHost &
-    Pick<BrokerHost, 'clock' | 'mayHaveBeenReplaced' | 'handleRequestError' | 'metadata' | 'peerMessages'>;
+    Pick<
+      BrokerHost,
+      'clock' | 'mayHaveBeenReplaced' | 'handleRequestError' | 'metadata' | 'peerMessages' | 'sync' | 'warn'
+    >;
   /** Whether a client was a thread of an earlier start of the process. */
   isStale(client: string): boolean;
   /** Makes the broker loop call `run` of this queue. */
@@ -74,6 +78,7 @@ export class PartitionQueue {
   readonly #inbox: Inbox;
   readonly #watchers: Watchers;
   readonly #relay: Relay;
+  readonly #letterRelay: LetterRelay;
   readonly #timer: DeadlineTimer;
   /** Wakes the queue when a producer has written to its topic. */
   readonly #nextRecord: WaitingRead;
@@ -96,7 +101,8 @@ export class PartitionQueue {
     this.#log = new QueueLog(host.broker, replica);
     this.#inbox = new Inbox(this.#log);
     this.#watchers = new Watchers(this.#log, replica, wake);
-    this.#relay = new Relay({
+    const relayHost: RelayHost = {
+      sync: () => this.#sync(),
       broker: host.broker,
       topic: replica.info.topic,
       isOpen: () => this.error === undefined,
@@ -106,7 +112,9 @@ export class PartitionQueue {
           this.#early.push(() => this.#step(resolve, ({ jobs }) => work(jobs)));
           wake();
         }),
-    });
+    };
+    this.#relay = new Relay(relayHost);
+    this.#letterRelay = new LetterRelay(relayHost);
     this.#timer = new DeadlineTimer(host.broker.clock, wake);
     this.#nextRecord = {
       offset: 0,
@@ -143,17 +151,24 @@ export class PartitionQueue {
     respond: Respond<{ result: Uint8Array }>,
     permissions?: Permissions,
   ): void {
-    this.#step(respond, ({ jobs }, nowMs) => {
-      const command = parsed(() => decodeJson<Call<Commands>>(request.command));
+    const command = orError(() => parsed(() => decodeJson<Call<Commands>>(request.command)));
+    if (command instanceof TidemarkError) {
+      respond(command);
+      return;
+    }
+    // The sender of dead letters deletes them next, so a power failure must not take them from this queue.
+    this.#step(command?.type === 'deliverLetters' ? this.#afterSync(respond) : respond, ({ jobs }, nowMs) => {
       const run = () => runCommand(jobs, this.#log.toWall(nowMs), command);
-      if (command?.type !== 'deliver') return { result: encodeJson(this.#once(request, run)) };
+      if (command?.type === 'configure') requireWritable(command.settings?.deadLetter, permissions);
+      if (command?.type !== 'deliver' && command?.type !== 'deliverLetters')
+        return { result: encodeJson(this.#once(request, run)) };
       if (permissions !== undefined)
         throw new TidemarkError(
           'CLUSTER_AUTHORIZATION_FAILED',
           'Only brokers deliver the messages of queues.',
         );
       // The sender must start over with a new leader, which may lack the calls before these.
-      if (command.epoch !== this.#replica.info.epoch)
+      if (command.type === 'deliver' && command.epoch !== this.#replica.info.epoch)
         throw new TidemarkError('NOT_LEADER_OR_FOLLOWER', 'The queue has another leader.');
       return { result: encodeJson(run()) };
     });
@@ -246,7 +261,7 @@ export class PartitionQueue {
       yield;
     }
     const nowMs = log.nowMs();
-    const jobs = new JobQueue(log, log.jobs, nowMs, log.toWall(nowMs));
+    const jobs = new JobQueue(this.#replica.info.topic, log, log.jobs, nowMs, log.toWall(nowMs));
     yield* jobs.restore(log.records, this.#replica.info.epoch);
     log.append();
     this.#dueMs = nowMs;
@@ -298,6 +313,7 @@ export class PartitionQueue {
         this.#setTimer(loaded, nowMs);
         const { routes } = loaded.jobs.children;
         if (routes.size > 0) this.#relay.wake(routes.values());
+        if (loaded.jobs.deadLetters.size > 0) this.#letterRelay.wake(loaded.jobs.deadLetters);
       } catch (error) {
         this.#fail(error);
       }
@@ -334,6 +350,16 @@ export class PartitionQueue {
     const [, result, code] = last;
     if (code !== undefined) throw new TidemarkError(code, result as string);
     return result as T;
+  }
+
+  async #sync(): Promise<TidemarkError | undefined> {
+    await this.#host.broker.sync(this.#replica);
+    return this.error;
+  }
+
+  #afterSync<T>(respond: Respond<T>): Respond<T> {
+    return async (response) =>
+      respond(response instanceof TidemarkError ? response : ((await this.#sync()) ?? response));
   }
 
   #respondOnCommit(): void {
@@ -379,6 +405,15 @@ export class PartitionQueue {
       this.close('UNKNOWN_SERVER_ERROR');
     }
   }
+}
+
+/** The broker adds dead letters to the other queue on behalf of whoever has named it. */
+function requireWritable(deadLetter: unknown, permissions: Permissions | undefined): void {
+  if (typeof deadLetter === 'string' && permissions?.allows('write', 'topic', deadLetter) === false)
+    throw new TidemarkError(
+      'INVALID_CONFIG',
+      `Setting deadLetter needs 'write' on the queue ${show(deadLetter)}.`,
+    );
 }
 
 function unwritableError(code: ErrorCode): TidemarkError {

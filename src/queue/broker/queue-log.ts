@@ -28,6 +28,9 @@ type BatchVisitor = (bytes: Uint8Array, at: number) => void;
 
 interface LocatedRecord extends StoredRecord, Location {}
 
+/** What stands in memory for the content of `putBytes`. */
+const IN_LOG: StoredRecord = { value: null, untilMs: Number.POSITIVE_INFINITY };
+
 /**
  * A queue's journal in its partition. It knows which entries are still needed, and frees the start of the log
  * by copying those to the end. Any method may throw an error of the disk, after which the queue must be loaded
@@ -115,6 +118,17 @@ export class QueueLog implements Journal {
     const { offset, position, size } = writer;
     this.#setRecord(name, { value, untilMs, offset, position, bytes: size - position });
     if (value === undefined) this.#removedAtMs = Math.min(this.#removedAtMs, this.nowMs());
+  }
+
+  putBytes(name: string, content: Uint8Array, crc?: number): void {
+    const writer = this.#open();
+    writer.putBytes(name, content, crc);
+    const { offset, position, size } = writer;
+    this.#setRecord(name, { ...IN_LOG, offset, position, bytes: size - position });
+  }
+
+  get(name: string): LocatedRecord | undefined {
+    return this.records.get(name);
   }
 
   expire(name: string): void {
@@ -231,7 +245,8 @@ export class QueueLog implements Journal {
       const value = content?.length ? JSON.parse(content.toString()) : undefined;
       const untilMs = writtenMs + reader.lifetimeMs();
       if (content !== undefined) this.#setRecord(name, { value, untilMs, offset, position, bytes });
-    } else if (kind === 'remove') {
+    } else if (kind === 'bytes') this.#setRecord(name, { ...IN_LOG, offset, position, bytes });
+    else if (kind === 'remove') {
       const job = this.jobs.get(name);
       if (job !== undefined) this.#release(job);
       this.jobs.delete(name);
@@ -388,10 +403,13 @@ export class QueueLog implements Journal {
       const name = reader.name();
       const isHere = (location: Location | undefined) =>
         location?.offset === offset && location.position === position;
-      if (kind === 'put') {
+      if (kind === 'put' || kind === 'bytes') {
         const record = this.records.get(name);
         if (record === undefined || !isHere(record)) continue;
-        if (record.untilMs > this.nowMs()) this.put(name, record.value, record.untilMs);
+        if (kind === 'bytes') {
+          if (reader.content() === undefined) this.reportDamage(offset);
+          this.putBytes(name, reader.rawContent, reader.contentCrc);
+        } else if (record.untilMs > this.nowMs()) this.put(name, record.value, record.untilMs);
         else this.expire(name);
         continue;
       }

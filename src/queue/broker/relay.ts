@@ -1,22 +1,25 @@
 import type { BrokerHost } from '../../engine/broker/broker-host.ts';
 import { isQueue } from '../../engine/common/config.ts';
 import { TidemarkError } from '../../engine/common/errors.ts';
+import type { PartitionInfo } from '../../engine/common/types.ts';
 import { pause } from '../../engine/platform/timers.ts';
-import type { Delivery, Route } from '../core/children.ts';
+import type { Address, Delivery, Route } from '../core/children.ts';
 import type { JobQueue } from '../core/job-queue.ts';
 import { alterQueue, type Call, type Commands, encodeJson } from '../protocol/requests.ts';
 
-const RETRY_MS = 50;
+export const RETRY_MS = 50;
 const REQUEST_TIMEOUT_MS = 5_000;
-/** At this interval a queue checks the leaders of the queues in which it has children. */
-const CHECK_MS = 1_000;
+/** At this interval a queue checks the leaders of the queues for which it has messages. */
+export const CHECK_MS = 1_000;
 /** A queue counts as deleted after this time. Until then, this broker may not have heard that it was created. */
-const MISSING_MS = 2_000;
+export const MISSING_MS = 2_000;
 
 export interface RelayHost {
-  readonly broker: Pick<BrokerHost, 'clock' | 'metadata' | 'peerMessages'>;
+  readonly broker: Pick<BrokerHost, 'clock' | 'metadata' | 'peerMessages' | 'warn'>;
   readonly topic: string;
   isOpen(): boolean;
+  /** Syncs what the queue has committed. Resolves to an error if that may have failed. */
+  sync(): Promise<TidemarkError | undefined>;
   /** Does work on the queue as a request would. Resolves once that is committed. */
   step<T extends object>(work: (jobs: JobQueue) => T): Promise<T | TidemarkError>;
 }
@@ -41,26 +44,17 @@ export class Relay {
   }
 
   async #follow(route: Route): Promise<void> {
-    const { broker, step, isOpen } = this.#host;
-    const { queue, topicId } = route.to;
+    const { broker, topic: from, step, isOpen } = this.#host;
     let epoch: number | undefined;
     let foundMs = broker.clock.nowMs();
     let delivery: Delivery | undefined;
     this.#wakers.set(route, () => undefined);
     while (isOpen() && route.messages.size > 0) {
-      // Null means that the main thread has not responded.
-      const topic = await broker
-        .metadata()
-        .then((metadata) => metadata.find(queue))
-        .catch(() => null);
-      const isMissing =
-        topic === undefined ||
-        (topic !== null && (!isQueue(topic.config) || (topicId ?? topic.topicId) !== topic.topicId));
-      const partition = isMissing ? undefined : topic?.partitions[0];
-      if (!isMissing) foundMs = broker.clock.nowMs();
+      const partition = await findQueue(broker, route.to);
+      if (partition !== 'missing') foundMs = broker.clock.nowMs();
       else if (broker.clock.nowMs() - foundMs > MISSING_MS)
         await step((jobs) => [jobs.children.abandon(route)]);
-      if (partition === undefined || partition.leader === -1) {
+      if (typeof partition !== 'object') {
         await pause(broker.clock, RETRY_MS);
         continue;
       }
@@ -71,7 +65,9 @@ export class Relay {
       }
       if (delivery !== undefined) {
         const sent = delivery;
-        if (await this.#send(partition.leader, queue, epoch, sent)) delivery = await this.#take(route, sent);
+        const command = { type: 'deliver', from, epoch, ...sent } as const;
+        if (await sendCommand(broker, partition.leader, route.to.queue, command))
+          delivery = await this.#take(route, sent);
         else await pause(broker.clock, RETRY_MS);
       } else if (route.unsent.size > 0) delivery = await this.#take(route);
       else await this.#wait(route);
@@ -88,19 +84,37 @@ export class Relay {
     return undefined;
   }
 
-  async #send(leader: number, topic: string, epoch: number, delivery: Delivery): Promise<boolean> {
-    const { broker, topic: from } = this.#host;
-    const command = encodeJson({ type: 'deliver', from, epoch, ...delivery } satisfies Call<Commands>);
-    const options = { version: 0, timeoutMs: REQUEST_TIMEOUT_MS };
-    return (
-      (await broker.peerMessages.request(leader, alterQueue, { topic, command }, options))?.errorCode === 0
-    );
-  }
-
   #wait(route: Route): Promise<void> {
     return new Promise((resolve) => {
       const cancel = this.#host.broker.clock.schedule(CHECK_MS, resolve);
       this.#wakers.set(route, () => resolve(cancel()));
     });
   }
+}
+
+/** Resolves to the partition of a queue. It is unavailable without a leader, or if the main thread has not responded. */
+export async function findQueue(
+  broker: RelayHost['broker'],
+  { queue, topicId }: Address,
+): Promise<PartitionInfo | 'missing' | 'unavailable'> {
+  const topic = await broker
+    .metadata()
+    .then((metadata) => metadata.find(queue))
+    .catch(() => null);
+  if (topic === null) return 'unavailable';
+  if (topic === undefined || !isQueue(topic.config) || (topicId ?? topic.topicId) !== topic.topicId)
+    return 'missing';
+  return topic.partitions[0].leader === -1 ? 'unavailable' : topic.partitions[0];
+}
+
+/** Resolves to whether the leader of another queue has confirmed a command. If not, it may still apply it. */
+export async function sendCommand(
+  broker: RelayHost['broker'],
+  leader: number,
+  topic: string,
+  command: Call<Commands>,
+): Promise<boolean> {
+  const request = { topic, command: encodeJson(command) };
+  const options = { version: 0, timeoutMs: REQUEST_TIMEOUT_MS };
+  return (await broker.peerMessages.request(leader, alterQueue, request, options))?.errorCode === 0;
 }

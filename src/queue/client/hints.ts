@@ -17,7 +17,7 @@ export const QUEUE_CALL_HINTS: Hints = {
   drain: "remove({ state: 'waiting' })",
   upsertJobScheduler: 'schedule(name, { cron }, value)',
   removeJobScheduler: 'unschedule(name)',
-  deadLetters: "list({ state: 'failed' }), retry() and remove()",
+  deadLetters: "list({ state: 'failed' }), retry() and remove(), or the option deadLetter",
   find: 'get(id)',
   peek: 'list({ state })',
   purge: 'remove({})',

@@ -2,9 +2,11 @@ import { inspect } from 'node:util';
 import { isError, show, TidemarkError, textOfThrown } from '../../engine/common/errors.ts';
 import { MAX_JOB_DELAY_MS, MAX_JOB_ERROR_BYTES } from '../../engine/common/limits.ts';
 import { jobNotFound } from '../core/actions.ts';
+import type { StoredOrigin } from '../core/dead-letters.ts';
 import type { EventType } from '../core/job.ts';
 import type { ErrorData } from '../core/outcomes.ts';
-import type { JobError } from './types.ts';
+import { parseEntry } from '../core/steps.ts';
+import type { JobError, JobOrigin } from './types.ts';
 
 const MAX_CAUSES = 4;
 
@@ -53,6 +55,12 @@ export function retryAfterMs(thrown: unknown): number | undefined {
 /** The inverse of errorData(). */
 export function toError({ cause, ...fields }: ErrorData): Error {
   return Object.assign(new Error(fields.message, cause && { cause: toError(cause) }), fields);
+}
+
+/** Returns undefined unless the text is the origin of a dead letter. */
+export function parseOrigin(text: string | undefined): JobOrigin | undefined {
+  const origin = parseEntry<StoredOrigin>(text);
+  return origin && { queue: origin.queue, id: origin.id, errors: origin.errors as JobError[] };
 }
 
 /** Returns why a job has no result. `content` is then its last error, if it has one. */

@@ -9,11 +9,20 @@ import {
 import { requireDelay } from '../core/job-options.ts';
 import type { AttemptOutcome, ChildJob, Lease, LeaseListener } from './backend.ts';
 import { addJobHints } from './hints.ts';
+import { parseOrigin } from './job-errors.ts';
 import { encodeLimited } from './options.ts';
 import { POSTPONED, type Postponed } from './postponed.ts';
 import type { Steps } from './steps.ts';
 import type { JobSpan } from './tracing.ts';
-import type { CallOptions, Decoded, RaceResult, StepContext, StepOptions, WaitOptions } from './types.ts';
+import type {
+  CallOptions,
+  Decoded,
+  JobOrigin,
+  RaceResult,
+  StepContext,
+  StepOptions,
+  WaitOptions,
+} from './types.ts';
 
 /** A queue, as `job.call()` takes it. */
 export interface ChildQueue<Input, Result> {
@@ -39,6 +48,8 @@ export class Job<Value = unknown> {
   readonly maxAttempts: number;
   /** When the job was sent, in milliseconds since 1970. */
   readonly sentAt: number;
+  /** If the job is a dead letter: the job that has failed, with its errors. */
+  readonly origin: JobOrigin | undefined;
   readonly #run: JobRun<Value>;
 
   /** @internal */
@@ -52,6 +63,7 @@ export class Job<Value = unknown> {
     this.attempt = lease.attempt;
     this.maxAttempts = lease.options.attempts;
     this.sentAt = lease.sentAt;
+    this.origin = parseOrigin(lease.origin);
     this.#run = run;
   }
 

@@ -39,6 +39,7 @@ export const QUEUE_OPTIONS = [
   'orderBy',
   'limit',
   'keep',
+  'deadLetter',
   'schema',
   'value',
   'leaseMs',
@@ -77,17 +78,25 @@ export interface CheckedOptions<Value> {
 
 export function checkQueueOptions<Value>(options: QueueOptions<Value, unknown>): CheckedOptions<Value> {
   requireOptions('queue options', options, QUEUE_OPTIONS, QUEUE_HINTS);
-  const { orderBy, limit, keep, schema, value: serializer = json, leaseMs = DEFAULT_LEASE_MS } = options;
+  const {
+    orderBy,
+    limit,
+    keep,
+    deadLetter,
+    schema,
+    value: serializer = json,
+    leaseMs = DEFAULT_LEASE_MS,
+  } = options;
   if (typeof serializer?.encode !== 'function' || typeof serializer.decode !== 'function')
     throw argumentError('The option value must be a serializer, such as json or text', serializer);
   if (schema !== undefined && typeof schema?.['~standard']?.validate !== 'function')
     throw argumentError('schema must be a Standard Schema, such as one of zod, valibot or arktype', schema);
-  const hasSettings = [orderBy, limit, keep].some((setting) => setting !== undefined);
+  const hasSettings = [orderBy, limit, keep, deadLetter].some((setting) => setting !== undefined);
   const defaults = jobOptions(options, DEFAULT_JOB_OPTIONS);
   return {
     defaults,
     defaultsWithoutId: jobOptions({ uniqueForMs: 0 }, defaults),
-    settings: hasSettings ? checkSettings({ orderBy, limit, keep }) : undefined,
+    settings: hasSettings ? checkSettings({ orderBy, limit, keep, deadLetter }) : undefined,
     schema,
     serializer,
     leaseMs: requireInteger('leaseMs', leaseMs, MIN_JOB_LEASE_MS, MAX_JOB_TIMEOUT_MS),

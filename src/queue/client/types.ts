@@ -34,7 +34,7 @@ export type JobDefaults = Pick<
   'priority' | 'attempts' | 'backoff' | 'timeoutMs' | 'expiresInMs' | 'uniqueForMs' | 'maxStalls'
 >;
 
-/** `orderBy`, `limit` and `keep` are stored with the queue. The other options apply to this process. */
+/** `orderBy`, `limit`, `keep` and `deadLetter` are stored with the queue. The other options apply to this process. */
 export interface QueueOptions<Value = unknown, Input = Value> extends JobDefaults, SettingsInput {
   /** Checks each value in `send`, which stores the schema's output. */
   readonly schema?: StandardSchema<Input, Value> | StandardSchema<unknown, Value>;
@@ -85,6 +85,12 @@ export interface JobError extends ErrorData {
 export interface JobReference {
   readonly queue: string;
   readonly id: string;
+}
+
+/** The job whose failure has sent a dead letter. */
+export interface JobOrigin extends JobReference {
+  /** The oldest first. If they have more than 64,000 bytes, the oldest are left out. */
+  readonly errors: readonly JobError[];
 }
 
 /** What the function of a step gets. */
@@ -169,6 +175,8 @@ export interface JobInfo<Value = unknown, Result = unknown> {
   readonly signals: readonly SignalInfo[];
   /** The job whose `job.call()` has sent this one. */
   readonly parent?: JobReference;
+  /** Set if the job is a dead letter. */
+  readonly origin?: JobOrigin;
   /** Milliseconds since 1970. Only a delayed job has `due`, and `started` refers to the last run. */
   readonly times: {
     readonly sent: number;

@@ -117,20 +117,30 @@ export interface Body<Value = Buffer | null> {
   readonly value: Value;
   /** Tells the job from all others with its id, even those of the same millisecond. A generated id needs none. */
   readonly nonce?: string | undefined;
+  /** A dead letter has a StoredOrigin, as JSON. */
+  readonly origin?: string | undefined;
 }
 
 export type NewBody = Body<Uint8Array | string | null>;
 
-export function encodeBody({ sentAt, trace, value, nonce }: NewBody): Buffer {
+export function encodeBody({ sentAt, trace, value, nonce, origin }: NewBody): Buffer {
   const expectedBytes =
     3 * MAX_NUMBER_BYTES + (trace?.length ?? 0) + (value?.length ?? 0) + (nonce?.length ?? 0);
   const encoder = new Encoder(expectedBytes).number(sentAt).data(trace).data(value);
+  if (origin !== undefined) return encoder.data(nonce).data(origin).written;
   return (nonce === undefined ? encoder : encoder.data(nonce)).written;
 }
 
+/** Stands in for a body that is damaged, or was never stored. */
+export const NO_BODY = encodeBody({ sentAt: 0, trace: undefined, value: null });
+
+/** Only NO_BODY, and a dead letter that was made of it, have no time of sending. */
+export const hasValue = (body: Uint8Array): boolean => body[0] !== 0;
+
 export function readBody(decoder: Decoder): Body {
   const [sentAt, trace, value] = [decoder.number(), decoder.text(), decoder.data()];
-  return { sentAt, trace, value, nonce: decoder.hasMore ? decoder.text() : undefined };
+  const nonce = decoder.hasMore ? decoder.text() : undefined;
+  return { sentAt, trace, value, nonce, origin: decoder.hasMore ? decoder.text() : undefined };
 }
 
 /** What a propagator of OpenTelemetry writes, such as `traceparent`, `tracestate` and `baggage`. */

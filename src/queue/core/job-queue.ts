@@ -8,7 +8,7 @@
 //       |             '---- suspended <--'|     cancel, expiry ------> cancelled
 //       '-- an attempt fails, postpone ---'
 
-import type { ErrorCode, TidemarkError } from '../../engine/common/errors.ts';
+import { argumentError, type ErrorCode, type TidemarkError } from '../../engine/common/errors.ts';
 import {
   MAX_JOB_DELAY_MS,
   MAX_JOB_ERRORS,
@@ -17,7 +17,8 @@ import {
 } from '../../engine/common/limits.ts';
 import { isAllowed, isNeeded, type JobAction, type JobChanges, tooManySignals } from './actions.ts';
 import { type Address, Children } from './children.ts';
-import { Decoder, Encoder, encodeBody, readNewJob, writeNewJob } from './codec.ts';
+import { Decoder, Encoder, encodeBody, hasValue, NO_BODY, readNewJob, writeNewJob } from './codec.ts';
+import { DeadLetters } from './dead-letters.ts';
 import {
   bySequence,
   Entry,
@@ -61,7 +62,6 @@ const MAX_CHANGED_PER_CALL = 1_000;
 const MAX_SCANNED_PER_CALL = 50_000;
 /** Each step has at most one event of its own, and new code may rename steps. */
 const MAX_ENTRIES = 5 * MAX_JOB_STEPS + MAX_JOB_SIGNALS;
-const NO_BODY = encodeBody({ sentAt: 0, trace: undefined, value: null });
 
 /** A child, which is sent together with the step that calls it. */
 export interface NewChild {
@@ -94,9 +94,11 @@ export type SequenceRange = readonly [after: number, last: number];
  * throws a TidemarkError has changed nothing.
  */
 export class JobQueue {
+  readonly name: string;
   readonly workers: Workers;
   readonly schedules: Schedules;
   readonly children: Children;
+  readonly deadLetters: DeadLetters;
   readonly #journal: Journal;
   readonly #jobs: Map<string, Job>;
   readonly #byState = Object.fromEntries(
@@ -124,7 +126,8 @@ export class JobQueue {
   #wallMs: number;
 
   /** The queue takes over the map of jobs. If its journal is not empty, call `restore` first. */
-  constructor(journal: Journal, jobs: Map<string, Job>, nowMs: number, wallMs: number) {
+  constructor(name: string, journal: Journal, jobs: Map<string, Job>, nowMs: number, wallMs: number) {
+    this.name = name;
     this.#journal = journal;
     this.#jobs = jobs;
     this.#nowMs = nowMs;
@@ -132,6 +135,7 @@ export class JobQueue {
     this.workers = new Workers(journal);
     this.schedules = new Schedules(journal);
     this.children = new Children(journal, this);
+    this.deadLetters = new DeadLetters(journal, this);
   }
 
   /**
@@ -139,7 +143,7 @@ export class JobQueue {
    * as hung. It writes to the journal only after the last yield.
    */
   *restore(records: ReadonlyMap<string, StoredRecord>, epoch: number): Generator<void> {
-    this.#settings = (records.get('settings')?.value as QueueSettings) ?? DEFAULT_SETTINGS;
+    this.#settings = { ...DEFAULT_SETTINGS, ...(records.get('settings')?.value as QueueSettings) };
     this.#isPaused = records.has('paused');
     this.#sequence = (records.get('sequence')?.value as number) ?? 0;
     this.#scheduler = new Scheduler(this.#settings);
@@ -155,6 +159,7 @@ export class JobQueue {
       }
     }
     this.children.restore(records, epoch);
+    yield* this.deadLetters.restore(records, epoch);
     yield* this.#restoreJobs(leases);
     this.schedules.realign(this.#wallMs);
   }
@@ -438,7 +443,7 @@ export class JobQueue {
     this.#move(job, 'waiting', this.#nowMs);
     this.#journal.update(job, undefined, Part.RESULT, '');
     const body = this.#journal.read(job);
-    if (body !== undefined && NO_BODY.equals(body))
+    if (body !== undefined && !hasValue(body))
       this.reject(
         job,
         'INVALID_RECORD',
@@ -465,10 +470,16 @@ export class JobQueue {
   configure(input: SettingsInput): readonly SettingChange[] {
     const before = this.#settings;
     const { settings, changes } = mergeSettings(before, input, (state) => this.count(state) > 0);
+    if (settings.deadLetter === this.name)
+      throw argumentError(
+        'deadLetter must name another queue. Without it, failed jobs stay in this one',
+        this.name,
+      );
     if (JSON.stringify(settings) === JSON.stringify(before)) return changes;
     this.#settings = settings;
     this.#journal.put('settings', settings);
-    if (JSON.stringify({ ...settings, keep: before.keep }) === JSON.stringify(before)) return changes;
+    if (JSON.stringify([settings.orderBy, settings.limit]) === JSON.stringify([before.orderBy, before.limit]))
+      return changes;
     const { starts } = this.#scheduler;
     this.#scheduler = new Scheduler(settings);
     for (const start of starts.values()) this.#restoreStart(start);
@@ -723,6 +734,7 @@ export class JobQueue {
     this.#move(job, state, this.#nowMs);
     this.#journal.update(job, state, part, content);
     this.children.onEnded(job, false);
+    if (state === 'failed') this.deadLetters.post(job);
     const successor = job.part(Part.SUCCESSOR);
     if (successor === undefined) {
       this.#evict(state);

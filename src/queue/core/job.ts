@@ -228,6 +228,9 @@ export interface Journal {
   read(location: Location): Uint8Array | undefined;
   /** Stores something that is not a job as JSON, at least until `untilMs`. Undefined deletes it. */
   put(name: string, value: unknown, untilMs?: number): void;
+  /** Like `put`, but the content does not stay in memory. `read` returns it. */
+  putBytes(name: string, content: Uint8Array): void;
+  get(name: string): (StoredRecord & Location) | undefined;
   /** Drops what was put and has passed its `untilMs`. That needs no entry, because a replay sees the time. */
   expire(name: string): void;
   /** Everything between two calls is stored atomically. Long loops call it to keep batches small. */

@@ -2,6 +2,7 @@
 
 import { requireInteger, requireOneOf, requireOptions } from '../../engine/common/errors.ts';
 import { MAX_JOB_DELAY_MS } from '../../engine/common/limits.ts';
+import { checkNewTopicName } from '../../engine/core/metadata/topic-name.ts';
 import type { FinishedState } from './job.ts';
 
 /** At most `jobs` jobs start within any period of `perMs`. */
@@ -30,6 +31,8 @@ export interface QueueSettings {
   readonly limit: Limits & { readonly perKey: Limits | null };
   /** How long finished jobs are kept, with their results and errors. */
   readonly keep: { readonly completed: Retention; readonly failed: Retention; readonly cancelled: Retention };
+  /** The queue that gets each job that fails for good. */
+  readonly deadLetter: string | null;
 }
 
 /** A setting that is left out stays as it is. Null removes a limit. */
@@ -40,6 +43,8 @@ export interface SettingsInput {
   readonly limit?: (Partial<Limits> & { readonly perKey?: Partial<Limits> | null }) | null;
   /** Default: 10,000 completed and 10,000 cancelled jobs for a day, and failed jobs until they are removed. */
   readonly keep?: { readonly [State in keyof QueueSettings['keep']]?: Partial<Retention> | null };
+  /** The name of a queue that gets each job that fails for good, exactly once. Default: none. */
+  readonly deadLetter?: string | null;
 }
 
 /** A change of a setting that may not be intended. */
@@ -55,6 +60,7 @@ export const DEFAULT_SETTINGS: QueueSettings = {
   orderBy: 'none',
   limit: { running: null, rate: null, perKey: null },
   keep: { completed: RECENT, failed: { count: null, ageMs: null }, cancelled: RECENT },
+  deadLetter: null,
 };
 
 type Check = (name: string, value: unknown) => unknown;
@@ -77,12 +83,18 @@ const checkRate: Check = (name, rate) => {
 
 const boundOf = (value: unknown): number => (value as number | null) ?? Number.POSITIVE_INFINITY;
 
+const checkQueueName: Check = (setting, name) => {
+  if (name !== null) checkNewTopicName(name, `${setting} queue`);
+  return name;
+};
+
 const LIMITS = { running: atLeast(1), rate: checkRate };
 const RETENTION = { count: atLeast(0), ageMs: atLeast(0, MAX_JOB_DELAY_MS) };
 const RULES: Rules = {
   orderBy: (name, value) => requireOneOf(name, value, ['key', 'none']),
   limit: { ...LIMITS, perKey: LIMITS },
   keep: { completed: RETENTION, failed: RETENTION, cancelled: RETENTION },
+  deadLetter: checkQueueName,
 };
 
 /**

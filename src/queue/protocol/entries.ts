@@ -12,6 +12,7 @@
 //             lease if running, name of a part, and the number of the job's steps, events and calls if it has any
 //   add:      the same, with key and options in place of the part
 //   put:      expiry time
+//   bytes:    nothing more. It is a put whose content is not JSON
 //
 // Every entry of a job has its whole state, and its own checksums. So no entry depends on another, any of them
 // can be copied to the end of the log, and damage costs no more than the entry that it hits.
@@ -50,7 +51,7 @@ export const FIRST_ENTRY = BATCH_HEADER_BYTES + 2 * LENGTH_BYTES + RECORD_FIELDS
 /** Writing times are stored relative to this one, which is in 2026. */
 const EPOCH_MS = 1_790_000_000_000;
 
-const KINDS = ['add', 'update', 'remove', 'put'] as const;
+const KINDS = ['add', 'update', 'remove', 'put', 'bytes'] as const;
 const STATES: readonly StoredState[] = [...JOB_STATES, 'reserved'];
 
 export type EntryKind = (typeof KINDS)[number];
@@ -135,6 +136,11 @@ export class EntryWriter {
     const out = this.#begin('put', undefined, name, content);
     out.number(untilMs === Number.POSITIVE_INFINITY ? -1 : Math.max(0, untilMs - this.#nowMs));
     this.#end();
+  }
+
+  putBytes(name: string, content: Uint8Array, crc?: number): void {
+    this.#begin('bytes', undefined, name, content);
+    this.#end(crc);
   }
 
   /** Returns the batch, which is valid until the next one is opened. */

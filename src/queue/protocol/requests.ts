@@ -31,6 +31,7 @@ import { api } from '../../rpc/protocol/schema/message.ts';
 import type { JobAction, JobChanges } from '../core/actions.ts';
 import type { Delivery } from '../core/children.ts';
 import { Decoder, type Encoder, readNewJob } from '../core/codec.ts';
+import type { Letters } from '../core/dead-letters.ts';
 import { Entry, type JobState, type Lease, type LeaseLoss } from '../core/job.ts';
 import { requireDelay, requireName } from '../core/job-options.ts';
 import type { JobFilter, NewChild, PastAttempts, SequenceRange } from '../core/job-queue.ts';
@@ -89,6 +90,8 @@ export interface Commands {
   ];
   /** Comes from the leader of another queue, for the leader in `epoch`. It needs no sequence number. */
   deliver: [Delivery & { readonly from: string; readonly epoch: number }, null];
+  /** Comes from the leader of another queue, and needs no sequence number either. */
+  deliverLetters: [Letters & { readonly from: string }, null];
   schedule: [{ readonly schedule: NewSchedule }, null];
   unschedule: [{ readonly name: string }, boolean];
 }
@@ -119,6 +122,8 @@ export interface QueueCounts extends Readonly<Record<JobState, number>> {
   readonly workers: number;
   /** How long the oldest waiting job has waited; 0 if there is none. */
   readonly oldestWaitingMs: number;
+  /** How many jobs have failed, and have not arrived in the `deadLetter` queue yet. */
+  readonly heldDeadLetters: number;
   readonly isPaused: boolean;
 }
 

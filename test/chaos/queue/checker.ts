@@ -276,6 +276,24 @@ const CHECKS: Record<string, (timeline: Timeline, expect: Expect) => void> = {
     }
   },
 
+  '9 each final failure sends one dead letter'(timeline, expect) {
+    const letters = finalLists(timeline).findLast(({ queue }) => queue === 'dead')?.jobs;
+    if (letters === undefined) return;
+    const failures = timeline.events
+      .filter(({ queue, type }) => type === 'failed' && 'deadLetter' in SETTINGS[queue])
+      .map(({ queue, id, content }) => `${queue} ${id} ${content}`);
+    const [sent, arrived] = [groupBy(failures, String), groupBy(letters, ({ origin }) => String(origin))];
+    for (const origin of new Set([...sent.keys(), ...arrived.keys()])) {
+      const own = arrived.get(origin) ?? [];
+      const hasValues = own.every(({ token }) => origin.includes(` ${timeline.sends.get(token ?? '')?.id} `));
+      expect(own.length === sent.get(origin)?.length && hasValues, () => `${origin} has sent ${show(own)}.`);
+    }
+    // The list has only the last job of an id.
+    const runs = timeline.events.filter(({ queue, type }) => queue === 'dead' && type === 'completed');
+    for (const [id, own] of groupBy(runs, ({ id }) => id))
+      expect(own.length === 1, () => `${id} was added twice.`);
+  },
+
   '9 removed jobs leave the disk'(timeline, expect) {
     for (const { before, after } of timeline.all('disk'))
       for (const token of before) expect(!after.includes(token), () => `${token} is still in the files.`);

@@ -223,11 +223,13 @@ export class Driver {
   // Calls
 
   async #manage(endMs: number): Promise<void> {
-    const [history, { jobs }] = [this.#history, this.#queues];
+    const [history, { jobs, ordered }] = [this.#history, this.#queues];
     for (let count = 1_000_000; nowMs() < endMs; count++) {
       await history.call(jobs, { op: 'configure', count }, () =>
         jobs.configure({ keep: { failed: { count } } }),
       );
+      // Half of the time, takeovers find letters that are held.
+      await ordered.configure({ deadLetter: count % 2 === 0 ? 'missing' : 'dead' });
       await sleep(this.#random(3_000));
       await history.call(jobs, { op: 'pause' }, () => jobs.pause());
       await sleep(this.#random(600));
@@ -247,11 +249,12 @@ export class Driver {
 
   /** Resolves to whether all jobs have finished. */
   async #drain(): Promise<boolean> {
-    const [history, { brief, rated }] = [this.#history, this.#queues];
+    const [history, { brief, rated, ordered }] = [this.#history, this.#queues];
     this.#isDraining = true;
     for (const { child } of this.#members) child.send('drain');
     await history.call(brief, { op: 'unschedule' }, () => brief.unschedule(SCHEDULE));
     await history.call(rated, { op: 'unlimit' }, () => rated.configure({ limit: null }));
+    await ordered.configure({ deadLetter: 'dead' });
     await until('the processes make no more calls', () => this.#allAre('drained'), START_TIMEOUT_MS);
     await this.#releaseWorkflows();
     return this.#readAll();
@@ -278,8 +281,14 @@ export class Driver {
   async #readAll(): Promise<boolean> {
     const queues = Object.values(this.#queues);
     const unfinished = await untilZero(async () => {
+      // A letter leaves its queue only after it has arrived, so the queue of dead letters is counted last.
       const all = await Promise.all(queues.map((queue) => queue.stats()));
-      return all.reduce((sum, each) => sum + each.waiting + each.delayed + each.running + each.suspended, 0);
+      all.push(await this.#queues.dead.stats());
+      return all.reduce(
+        (sum, each) =>
+          sum + each.heldDeadLetters + each.waiting + each.delayed + each.running + each.suspended,
+        0,
+      );
     });
     for (const queue of queues) {
       const list = async () => (await queue.list({ limit: 1_000_000 })).map(seenOf);
@@ -291,8 +300,14 @@ export class Driver {
 
   /** Shortens the time for which removed jobs may stay in the log. Earlier, the driver could miss events by that. */
   async #clean(): Promise<void> {
+    // The value of a job that has failed stays on the disk, in its dead letter.
+    const letters = new Set(
+      (await this.#queues.dead.list({ limit: 1_000_000 })).map(({ value }) => value.token),
+    );
     const removed = readHistory(this.#root).flatMap((entry) =>
-      entry.what === 'event' && entry.type === 'removed' && entry.id.startsWith('<') ? [entry.id] : [],
+      entry.what === 'event' && entry.type === 'removed' && entry.id.startsWith('<') && !letters.has(entry.id)
+        ? [entry.id]
+        : [],
     );
     const onDisk = (): string[] => {
       const files = [...this.#dataFiles().values()];

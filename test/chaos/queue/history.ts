@@ -12,13 +12,15 @@ export const DRIVER = 'driver';
 
 /** Only the driver passes these settings. The other processes open the queues without any. */
 export const SETTINGS = {
-  jobs: { limit: { perKey: { running: 2 } } },
-  ordered: { orderBy: 'key', limit: { running: 3 } },
+  jobs: { limit: { perKey: { running: 2 } }, deadLetter: 'dead' },
+  ordered: { orderBy: 'key', limit: { running: 3 }, deadLetter: 'dead' },
   /** One job runs at a time, so handlers start in the order that the queue has chosen. */
   turns: { limit: { running: 1, perKey: {} } },
   rated: { limit: { rate: { jobs: 3, perMs: 3_000 } } },
   brief: { keep: { completed: { count: 10 } } },
   damaged: {},
+  /** It gets the dead letters of two queues, and keeps all of them. */
+  dead: { keep: { completed: null } },
   /** Workflows, and some of their children. */
   flows: {},
   /** The other children, of which nothing is kept. */
@@ -60,6 +62,8 @@ export interface Sent extends SendOptions {
 export interface Seen extends Pick<JobInfo, 'id' | 'state' | 'attempts' | 'stalls' | 'progress' | 'result'> {
   readonly token: string | undefined;
   readonly errors: readonly string[];
+  /** For a dead letter: the queue, the id and the last error of the job that has failed. */
+  readonly origin?: string;
   /** The results of its steps, by name. */
   readonly steps?: Readonly<Record<string, string>>;
 }
@@ -210,6 +214,7 @@ export function seenOf({
   result,
   errors,
   steps,
+  origin,
 }: JobInfo<Value>): Seen {
   const seen = {
     id,
@@ -220,6 +225,7 @@ export function seenOf({
     progress,
     result,
     errors: errors.map(nameOf),
+    ...(origin && { origin: `${origin.queue} ${origin.id} ${origin.errors.map(nameOf).at(-1)}` }),
   };
   const results = steps
     .filter((step) => step.state === 'completed')

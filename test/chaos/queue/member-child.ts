@@ -182,6 +182,10 @@ history.listen(queues.ordered);
 for (const each of QUEUES) {
   history.noteWarnings(queues[each]);
   const queue = queues[each];
+  if (each === 'dead') {
+    queue.process(({ value }) => value.token);
+    continue;
+  }
   const worker =
     each === 'flows' || each === 'tasks'
       ? queue.process((job) => workflows.handle(queue, job), { concurrency: WORKFLOW_CONCURRENCY })

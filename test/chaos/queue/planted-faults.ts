@@ -93,6 +93,19 @@ export const plantedFaults: readonly PlantedFault[] = [
     replace: 'size > count + 1',
   },
   {
+    name: '9 a dead letter that is delivered twice is added twice',
+    module: 'queue/core/dead-letters',
+    // A takeover seldom falls between a delivery and its confirmation, so the letter also stays in the log.
+    find: 'this.#journal.put(LETTER + number, undefined);',
+    replace: "this.#update('dead', { series: this.#jobs.wallMs });",
+  },
+  {
+    name: '9 a takeover forgets the dead letters that are held',
+    module: 'queue/core/dead-letters',
+    find: 'name.startsWith(LETTER)',
+    replace: 'false',
+  },
+  {
     name: '10 the checksum of a value is not checked',
     module: 'queue/protocol/entries',
     find: '(crc32c(content) | 0) === this.contentCrc',

@@ -56,8 +56,9 @@ export class ServedQueue {
   /** Every topic name leads to this queue. Without it, no topic exists. */
   peer: ServedQueue | undefined;
   topicId = 'first';
-  /** The commands that this queue has sent to its peer. They are lost while `isCutOff` is set. */
+  /** The commands that this queue has sent to its peer, and the names that it has used. They are lost while `isCutOff` is set. */
   readonly sent: Uint8Array[] = [];
+  readonly sentTo: string[] = [];
   isCutOff = false;
   readonly #scheduler = new Scheduler(undefined);
   readonly #clock = {
@@ -209,9 +210,21 @@ export class ServedQueue {
       const replica = this.peer?.leader.replica;
       return replica && { topicId: this.peer?.topicId, config: replica.config, partitions: [replica.info] };
     };
-    const request = async (_peer: number, _api: unknown, { command }: { command: Uint8Array }) => {
+    const request = async (
+      _peer: number,
+      _api: unknown,
+      { topic, command }: { topic: string; command: Uint8Array },
+    ) => {
       this.sent.push(command);
-      return this.isCutOff ? undefined : this.peer?.ask(alterQueue, { command });
+      this.sentTo.push(topic);
+      const leader = this.isCutOff ? undefined : this.peer?.leader;
+      return (
+        leader &&
+        new Promise((resolve) => {
+          leader.request(alterQueue, { topic: TOPIC, command }, newClient('peer'), resolve);
+          leader.commit(leader.log.leo);
+        })
+      );
     };
     const peers = { metadata: async () => ({ find }), peerMessages: { request } };
     return peers as unknown as Pick<BrokerHost, 'metadata' | 'peerMessages'>;

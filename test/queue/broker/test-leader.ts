@@ -92,6 +92,7 @@ export class TestLeader {
       replicaOf: (topic) => (topic === TOPIC ? replica : undefined),
       appendOwn: (_replica, batch) => this.append(batch),
       flush: () => log.flush(),
+      sync: async () => undefined,
       mayHaveBeenReplaced: () => false,
       handleReadError: () => 'CORRUPT_MESSAGE',
       handleRequestError: (_api, error) => options.onError(error),

@@ -21,6 +21,7 @@ test('a setting that is left out stays as it is', () => {
     orderBy: 'key',
     limit: { running: 3, rate: null, perKey: { running: 1, rate: RATE } },
     keep: { ...DEFAULT_SETTINGS.keep, completed: { count: 7, ageMs: 9 } },
+    deadLetter: null,
   });
 });
 

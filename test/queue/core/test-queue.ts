@@ -38,6 +38,10 @@ class MemoryJournal implements Journal {
 
   put(): void {}
 
+  putBytes(): void {}
+
+  get(): undefined {}
+
   expire(): void {}
 
   split(): void {}
@@ -52,7 +56,7 @@ export class TestQueue {
   readonly #leases = new Map<string, readonly [Worker, number]>();
 
   constructor(settings: SettingsInput = {}) {
-    this.jobs = new JobQueue(this.journal, new Map(), this.#nowMs, this.wallMs);
+    this.jobs = new JobQueue('q', this.journal, new Map(), this.#nowMs, this.wallMs);
     this.jobs.configure(settings);
   }
 

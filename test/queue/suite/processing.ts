@@ -1,8 +1,14 @@
 // Workers, their handlers, and what happens when those fail.
 import { AsyncLocalStorage } from 'node:async_hooks';
 import * as assert from 'uvu/assert';
-import { MAX_JOB_ERROR_BYTES } from '../../../src/engine/common/limits.ts';
-import type { Job } from '../../../src/index.ts';
+import {
+  MAX_DEAD_LETTER_ERROR_BYTES,
+  MAX_JOB_ERROR_BYTES,
+  MAX_JOB_ERRORS,
+  MAX_JOB_RESULT_BYTES,
+  MAX_JOB_VALUE_BYTES,
+} from '../../../src/engine/common/limits.ts';
+import { type Job, UnrecoverableError } from '../../../src/index.ts';
 import { assertRejected, outcomeOf, rejection } from '../../engine/client/error-assertions.ts';
 import {
   BUSY,
@@ -540,6 +546,73 @@ export const processing: Features = {
       assert.is(worker.state, 'running');
     }),
   },
+
+  '`deadLetter`': refused(/deadLetter/, {
+    async 'a job that fails for good arrives in the other queue, with its value and errors'({ open }) {
+      const dead = await open();
+      const queue = await open({
+        deadLetter: dead.name,
+        attempts: 2,
+        keep: { failed: { count: 0 } },
+        ...NO_BACKOFF,
+      });
+      assert.is((await queue.settings()).deadLetter, dead.name);
+      await queue.sendBatch(named('good', 'cancelled'));
+      await queue.cancel('cancelled');
+      await queue.send('ä', { id: 'bad', name: 'checkout', key: 'ada', priority: -1, expiresInMs: HOUR });
+      queue.process(({ id, attempt }) => id === 'good' || Promise.reject(new Error(`attempt ${attempt}`)));
+      const held = new HeldJobs();
+      dead.process(held.handler);
+      await held.started(1);
+      const [{ id, value, name, key, priority, maxAttempts, origin }] = held.jobs;
+      assert.equal([value, name, key, priority, maxAttempts], ['ä', 'checkout', 'ada', 0, 5]);
+      assert.equal(
+        { ...origin, errors: origin?.errors.map(({ message }) => message) },
+        { queue: queue.name, id: 'bad', errors: ['attempt 1', 'attempt 2'] },
+      );
+      assert.equal((await dead.get(id))?.origin, origin);
+      await until('the letter is confirmed', async () => (await queue.stats()).heldDeadLetters === 0);
+      assert.equal(await countsOf(dead), { running: 1 });
+      held.release();
+    },
+
+    async 'the largest value arrives with the newest errors that fit, and can get the largest outcome'({
+      open,
+    }) {
+      const dead = await open(NO_BACKOFF);
+      const queue = await open({ deadLetter: dead.name, attempts: MAX_JOB_ERRORS, ...NO_BACKOFF });
+      const filled = (bytes: number): string => '.'.repeat(bytes - '""'.length);
+      queue.process(() => Promise.reject(filled(MAX_JOB_ERROR_BYTES)));
+      await queue.send(filled(MAX_JOB_VALUE_BYTES));
+      dead.process(() => filled(MAX_JOB_RESULT_BYTES));
+      await until('the letter is processed', async () => (await dead.stats()).completed === 1);
+      const [{ value, origin }] = await dead.list();
+      assert.ok(value === filled(MAX_JOB_VALUE_BYTES));
+      assert.is(origin?.errors.at(-1)?.attempt, MAX_JOB_ERRORS);
+      assert.ok(JSON.stringify(origin?.errors).length < MAX_DEAD_LETTER_ERROR_BYTES + MAX_JOB_ERRORS);
+    },
+
+    async 'in a cycle, a value fails once in each queue'({ open }) {
+      const queues = [await open(), await open(), await open()];
+      const fail = () => Promise.reject(new UnrecoverableError('on purpose'));
+      for (const [index, queue] of queues.entries()) {
+        await queue.configure({ deadLetter: queues[(index + 1) % queues.length].name });
+        queue.process(fail);
+      }
+      await queues[0].send('a');
+      await until('it has failed in the last queue', async () => (await queues[2].stats()).failed === 1);
+      assert.is((await queues[2].stats()).heldDeadLetters, 0);
+      assert.equal(await Promise.all(queues.map(countsOf)), new Array(3).fill({ failed: 1 }));
+    },
+
+    async 'the queue itself and an invalid name are rejected, and change nothing'({ open }) {
+      const queue = await open({ deadLetter: 'missing' });
+      await assertRejected(queue.configure({ deadLetter: queue.name }), 'INVALID_ARGUMENT');
+      for (const deadLetter of ['', 'a b', queue as never])
+        await assertRejected(queue.configure({ deadLetter }), 'INVALID_TOPIC_EXCEPTION');
+      assert.is((await queue.settings()).deadLetter, 'missing');
+    },
+  }),
 
   '`workers()`': refused(/workers\(\)/, {
     async 'workers() lists the workers of all queue objects, as they are now'({ open }) {

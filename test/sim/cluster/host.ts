@@ -43,6 +43,8 @@ export class Host implements StorageUsers {
   /** Maps each broker to its present thread. */
   readonly threads = new Map<number, SimThread>();
   violation: Violation | undefined;
+  /** Any other warning of a broker is a violation. */
+  expectedWarning: RegExp | undefined;
   isInspecting = false;
   isClosed = false;
   protected process: SimProcess | undefined;
@@ -114,6 +116,7 @@ export class Host implements StorageUsers {
       hardware,
       dice: dice.fork(),
       main: process.main,
+      isExpected: (warning) => this.expectedWarning?.test(warning) === true,
       newStrand: (thread) => this.#newStrand(`broker ${thread.id}`, thread),
       newLine,
       environmentOf: ({ id, strand }) => ({

@@ -21,6 +21,7 @@ import type { Strand } from './strand.ts';
 
 /** The environment of a simulated thread. */
 export interface ThreadWorld {
+  isExpected(warning: string): boolean;
   readonly hardware: Hardware;
   readonly dice: Dice;
   readonly main: Strand;
@@ -124,7 +125,8 @@ export class SimThread extends EventEmitter implements BrokerThread {
   #begin(): void {
     const notify = (notification: BrokerNotification): void => {
       // A handler has failed. The broker would go on, but the fault must be found.
-      if (notification.type === 'warning') throw new Error(notification.message);
+      if (notification.type === 'warning' && !this.#world.isExpected(notification.message))
+        throw new Error(notification.message);
       this.#post(notification, 'notification');
     };
     this.broker = new Broker(this.#data, this.#world.environmentOf(this), notify);

@@ -181,10 +181,11 @@ function isUrl(text: string): boolean {
   }
 }
 
-function requireSupported({ orderBy, limit, keep }: SettingsInput): void {
+function requireSupported({ orderBy, limit, keep, deadLetter }: SettingsInput): void {
   const advice = 'Leave it out, or keep this queue in a data directory.';
   if (orderBy === 'key') throw unsupported("orderBy: 'key'", advice);
   if (limit?.perKey) throw unsupported('limit.perKey', advice);
+  if (deadLetter) throw unsupported('deadLetter', advice);
   if (keep?.cancelled !== undefined && keep.cancelled?.count !== 0)
     throw unsupported('keep.cancelled', 'It deletes a job when it is cancelled.');
 }
@@ -414,6 +415,7 @@ class BullMQBackend implements QueueBackend {
         cancelled: 0,
         workers,
         oldestWaitingMs: Math.max(0, ...since.map((time) => epochMs() - time)),
+        heldDeadLetters: 0,
         isPaused,
       };
     }, timeoutMs);
@@ -573,7 +575,12 @@ class BullMQBackend implements QueueBackend {
     const meta = await this.#queue.getMeta();
     const { concurrency = null, max, duration = 0 } = meta;
     const rate = max === undefined ? null : { jobs: max, perMs: duration };
-    return { orderBy: 'none', limit: { running: concurrency, rate, perKey: null }, keep: keepOf(meta) };
+    return {
+      orderBy: 'none',
+      limit: { running: concurrency, rate, perKey: null },
+      keep: keepOf(meta),
+      deadLetter: null,
+    };
   }
 
   async configure(settings: SettingsInput): Promise<void> {

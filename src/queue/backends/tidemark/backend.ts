@@ -20,6 +20,7 @@ import type {
   Subscription,
 } from '../../client/backend.ts';
 import { restoredJob } from '../../client/backend.ts';
+import { parseOrigin } from '../../client/job-errors.ts';
 import { Sequencer } from '../../client/sequencer.ts';
 import { NO_ENTRIES, type StepEntries } from '../../client/step-entries.ts';
 import type { JobError, JobReference, QueueStats } from '../../client/types.ts';
@@ -480,7 +481,9 @@ function decodeJob(summary: JobSummary, data: Decoder, entries: StepEntries): St
   const { id, key, state, sequence, time, startedAt, failures, stalls } = summary;
   const options = parseJobOptions(summary.options);
   const { name, priority, attempts: maxAttempts } = options;
-  const body = decodeBody(data.data());
+  const stored = decodeBody(data.data());
+  const body = stored?.sentAt === 0 ? undefined : stored;
+  const origin = parseOrigin(stored?.origin);
   const parts = new Map(summary.parts.map((part) => [part, data.data()]));
   const numberOf = (part: string): number => Number(part.slice(Part.ERROR.length));
   const errors = summary.parts
@@ -504,6 +507,7 @@ function decodeJob(summary: JobSummary, data: Decoder, entries: StepEntries): St
     errors,
     entries,
     ...(parent && { parent: { queue: parent.queue, id: parent.id } }),
+    ...(origin && { origin }),
     times: {
       sent: body?.sentAt ?? time,
       ...(state === 'delayed' && { due: time }),
@@ -518,11 +522,10 @@ function decodeJob(summary: JobSummary, data: Decoder, entries: StepEntries): St
   };
 }
 
-/** Returns undefined if the body is damaged or was lost. */
+/** Returns undefined if the body is damaged. One that was lost has no time of sending. */
 function decodeBody(bytes: Buffer | null): Body | undefined {
   try {
-    const body = bytes === null ? undefined : readBody(new Decoder(bytes));
-    return body?.sentAt === 0 ? undefined : body;
+    return bytes === null ? undefined : readBody(new Decoder(bytes));
   } catch {
     return undefined;
   }

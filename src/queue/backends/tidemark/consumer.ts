@@ -79,6 +79,7 @@ class HeldLease implements Lease {
   readonly trace: string | undefined;
   readonly value: Buffer | null;
   readonly nonce: string | undefined;
+  readonly origin: string | undefined;
   readonly waitedMs: number;
   listener: LeaseListener | undefined = undefined;
   /** Whether its handler was called and has not settled. */
@@ -109,6 +110,7 @@ class HeldLease implements Lease {
       this.trace = decoder.text();
       this.value = decoder.data();
       this.nonce = decoder.hasMore ? decoder.text() : undefined;
+      this.origin = decoder.hasMore ? decoder.text() : undefined;
     } catch {
       this.sentAt = 0;
       this.value = Buffer.alloc(0);
