@@ -243,8 +243,9 @@ export class GroupRun {
       rates.push(speedOf(await this.#round(scenario)));
       scenario.warmUpMs = nowMs() - startedMs;
     }
-    // One fault warms up a failover, whose rate does not matter.
-    scenario.isWarm = !isRising(rates) || scenario.entry.kind === 'failover';
+    // One fault warms up a failover, whose rate does not matter. A scenario without a warm-up is meant to be cold.
+    const mayStillRise = scenario.entry.kind === 'failover' || scenario.pace.warmUpMaxMs === 0;
+    scenario.isWarm = mayStillRise || !isRising(rates);
   }
 
   async #measureRound(scenario: Running, index: number): Promise<void> {

@@ -153,13 +153,14 @@ async function main(): Promise<void> {
   }
   const options = benchOptions(args);
   if (options === undefined) return;
-  const { list, out, svg, compare, redo, guard, profile } = options;
+  const { list, out, svg, compare, redo, only, guard, profile } = options;
   if (list) {
     for (const [name, { what }] of Object.entries(SCENARIOS)) console.log(`${name.padEnd(24)}${what}`);
     return;
   }
   const first = redo === undefined ? undefined : runToRedo(redo);
-  const plan = first === undefined ? planOf(options) : redoPlanOf(first);
+  const named = only === undefined ? undefined : chosenScenarios(options, SCENARIOS);
+  const plan = first === undefined ? planOf(options) : redoPlanOf(first, named);
   const earlier = compare === undefined ? undefined : savedReport(compare);
   // Code is colder in short rounds, and so slower.
   if (earlier !== undefined && earlier.isQuick !== (options.quick === true))
@@ -189,7 +190,10 @@ async function main(): Promise<void> {
     pace: plan.pace,
     isQuick: options.quick === true,
   };
-  const report: Report = first === undefined ? { schema: 3, ...facts, ...run } : withRedone(first, run);
+  let report: Report = first === undefined ? { schema: 3, ...facts, ...run } : withRedone(first, run);
+  // These rows may be from newer code than the others, so the report names them.
+  if (first !== undefined && only !== undefined)
+    report = { ...report, command: `${first.command} && npm run bench -- --redo run.json --only ${only}` };
   writeFileSync(jsonPath, jsonOf(report));
   for (const [name, text] of [...histograms, ['index.html', pageOf(report)]])
     writeFileSync(join(directory, name), text);

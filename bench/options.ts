@@ -47,7 +47,10 @@ const BENCHMARKS = new Map([
   ['kit', { module: './kit/main.js', measures: 'checksums, codecs, batches, compaction and shared memory' }],
   ['processes', { module: './processes.js', measures: 'processes that share a directory, and takeovers' }],
   ['publish', { module: './publish-run.js', measures: 'writes a saved run into the READMEs' }],
-  ['queue', { module: './queue.js', measures: 'a queue with a million jobs, and an idle one' }],
+  [
+    'queue',
+    { module: './queue.js', measures: 'the start of a queue, an idle one, and one with a million jobs' },
+  ],
   ['steps', { module: './steps.js', measures: 'durable steps, sleeping jobs and children' }],
   ['rebalance', { module: './rebalance.js', measures: 'rebalances of a group of 100 consumers' }],
   ['replication', { module: './replication.js', measures: 'replica catch-up, and clusters of 21 brokers' }],
@@ -143,8 +146,8 @@ function commandLine(): Command {
     .addOption(
       new Option(
         '--redo <file>',
-        "measure the spoiled and skipped rows of a run's JSON again, with longer warm-ups where needed, and update that run",
-      ).conflicts(['quick', 'all', 'only', 'peers', 'rounds', 'guard', 'profile']),
+        "measure the spoiled and skipped rows of a run's JSON again, with longer warm-ups where needed, and update that run; with --only, those scenarios instead",
+      ).conflicts(['quick', 'all', 'peers', 'rounds', 'guard', 'profile']),
     )
     .addOption(
       new Option(

@@ -1,7 +1,7 @@
 // The figures in the READMEs, and their chart, are rendered from one saved run.
 import { readFileSync } from 'node:fs';
 import { chosenScenarios } from './options.ts';
-import { RIVALS, SYSTEMS } from './peers/index.ts';
+import { SYSTEMS } from './peers/index.ts';
 import { pictureOf } from './picture.ts';
 import { hasFailed, heldRoundOf, jsonOf, type Report, type Result, resultOf } from './report.ts';
 import { SCENARIOS, sustainedMs } from './scenarios.ts';
@@ -33,7 +33,7 @@ export function rejectionOf(report: Report): string | undefined {
   return [
     'These rows are spoiled or missing:',
     ...faults,
-    'Publish a run of --all --peers. --redo FILE measures its spoiled and skipped rows again.',
+    'Publish a run of --all --peers. --redo FILE measures its spoiled and skipped rows again, and with --only any others.',
   ].join('\n');
 }
 
@@ -81,9 +81,11 @@ function replicationTable(report: Report): string {
   ]);
 }
 
-/** Every system that works off a backlog of jobs, at every concurrency. */
+/** The queues that work off a backlog of jobs, at every concurrency. */
 function queueTable(report: Report): string {
-  const systems = ['tidemark', ...RIVALS.tidemark.filter((rival) => `jobs1.${rival}` in SCENARIOS)];
+  const systems = ['tidemark', 'cold', 'bullmq', 'plainjob'].filter((system) =>
+    resultOf(report, `jobs1.${system}`),
+  );
   const rows = [1, 16, 128].map((concurrency) => [
     `concurrency ${concurrency}`,
     ...resultsOf(report, ...systems.map((system) => `jobs${concurrency}.${system}`)).map(rateText),

@@ -1,18 +1,21 @@
-// `npm run bench -- queue`: what a long queue and an idle one cost. This file is also the host's program.
-import { type ChildProcess, fork } from 'node:child_process';
+// `npm run bench -- queue`: what a start, a long queue and an idle one cost. This file is also the host's program.
+import { type ChildProcess, execFileSync, fork } from 'node:child_process';
 import { once } from 'node:events';
-import { mkdtempSync, rmSync } from 'node:fs';
+import { mkdirSync, mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { fileURLToPath } from 'node:url';
 import { openQueue, type Queue } from '../src/index.ts';
 import { rejectArguments } from './options.ts';
-import { RECORD_BYTES } from './scenario.ts';
+import { optionalPackage } from './peers/redis.ts';
+import { Missing, RECORD_BYTES } from './scenario.ts';
 import { median } from './statistics.ts';
 
 const JOBS = 1_000_000;
 const CALL_JOBS = 1_000;
 const CALLS = 3_000;
+const STARTS = 21;
 const HOUR_MS = 3_600_000;
 /** Brokers sync their logs and write a checkpoint every five seconds. */
 const SETTLE_MS = 12_000;
@@ -93,6 +96,27 @@ async function longQueue(dataDir: string, state: 'waiting' | 'delayed'): Promise
   }
 }
 
+/** The systems alternate, each in a new process. The first start creates the files, and does not count. */
+async function starts(dataDir: string): Promise<void> {
+  const systems = ['tidemark'];
+  try {
+    for (const name of ['plainjob', 'better-sqlite3']) await optionalPackage(name);
+    systems.push('plainjob');
+  } catch (error) {
+    if (!(error instanceof Missing)) throw error;
+    console.log(`Skipped plainjob: ${error.message}.`);
+  }
+  const child = fileURLToPath(new URL('./start-child.js', import.meta.url));
+  const startMs = (system: string): number =>
+    Number(execFileSync(process.execPath, [child, system, join(dataDir, system)], { timeout: LIMIT_MS }));
+  for (const system of systems) mkdirSync(join(dataDir, system));
+  const [, ...rounds] = Array.from({ length: 1 + STARTS }, () => systems.map(startMs));
+  const medians = systems.map(
+    (system, at) => `${system} ${median(rounds.map((ms) => ms[at])).toFixed(0)} ms`,
+  );
+  console.log(`from import to the first acknowledged job, in an existing directory: ${medians.join(', ')}`);
+}
+
 async function idleQueue(dataDir: string): Promise<void> {
   const queue = await openQueue('jobs', { dataDir });
   queue.process(() => undefined);
@@ -112,8 +136,10 @@ async function inDirectory(use: (dataDir: string) => Promise<void>): Promise<voi
 async function main(): Promise<void> {
   rejectArguments(`npm run bench -- queue
 
-Measures an idle queue, and one with a million jobs: its memory, its calls from a connected process, and a takeover.
+Measures the start of a queue, beside plainjob's if that is installed, an idle queue, and one with a million jobs:
+its memory, its calls from a connected process, and a takeover.
 It takes no arguments, about three minutes, and 400 MB in the temporary directory.`);
+  await inDirectory(starts);
   await inDirectory(idleQueue);
   await inDirectory((dataDir) => longQueue(dataDir, 'waiting'));
   await inDirectory((dataDir) => longQueue(dataDir, 'delayed'));

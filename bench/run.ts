@@ -50,20 +50,20 @@ function partnersOf(name: string, group: readonly string[]): readonly string[] {
 }
 
 /**
- * Plans to measure the spoiled scenarios of a run again. Their partners run too, because a ratio needs figures that
- * were measured next to each other. A warm-up that was too short is doubled.
+ * Plans to measure some scenarios of a run again, or to add them to it. Their partners run too, because a ratio needs
+ * figures that were measured next to each other. A warm-up that was too short is doubled.
  */
-export function redoPlanOf(report: Report): Plan {
-  const spoiled = spoiledOf(report);
+export function redoPlanOf(report: Report, wanted: readonly string[] = spoiledOf(report)): Plan {
   const groups = groupsOf([
     ...report.results.map(({ scenario }) => scenario),
     ...Object.keys(report.skipped),
+    ...wanted,
   ]);
   const warmUpOf = ({ caveats, warmUpMs }: Result): number =>
     (caveats.includes('still warming up') ? 2 : 1) * warmUpMs;
   return {
     scenarios: groups.flatMap((group) =>
-      group.filter((name) => partnersOf(name, group).some((one) => spoiled.includes(one))),
+      group.filter((name) => partnersOf(name, group).some((one) => wanted.includes(one))),
     ),
     pace: report.pace,
     warmUpsMs: new Map(report.results.map((result) => [result.scenario, warmUpOf(result)])),

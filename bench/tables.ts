@@ -264,8 +264,10 @@ function peerTable(report: Report): Table {
       caveats.join(', '),
     ];
   });
-  const alone = resultOf(report, 'jobsBatch.tidemark');
-  if (alone) rows.push([SCENARIOS[alone.scenario].what, rateText(alone), '', '', '', '', caveatsOf(alone)]);
+  for (const alone of ['jobsBatch.tidemark', 'jobsSend.tidemark'].flatMap(
+    (name) => resultOf(report, name) ?? [],
+  ))
+    rows.push([SCENARIOS[alone.scenario].what, rateText(alone), '', '', '', '', caveatsOf(alone)]);
   const head = [
     'workload',
     'Tidemark, per second',

@@ -18,6 +18,8 @@ import { RedisStreams } from './redis.ts';
 /** The systems, by the last part of the scenarios' names. The first part names the workload. */
 export const SYSTEMS: Readonly<Record<string, string>> = {
   tidemark: 'Tidemark',
+  cold: 'the first 20,000 jobs of a process',
+  floor: 'the floor',
   onRedis: 'tidemark/bullmq on Redis',
   onPostgres: 'tidemark/bullmq on PostgreSQL',
   redis: 'Redis Streams',
@@ -29,7 +31,8 @@ export const SYSTEMS: Readonly<Record<string, string>> = {
 
 /** The systems that each of ours is compared with. */
 export const RIVALS: Readonly<Record<string, readonly string[]>> = {
-  tidemark: ['redis', 'bullmq', 'plainjob', 'kafka'],
+  tidemark: ['redis', 'bullmq', 'plainjob', 'floor', 'kafka'],
+  cold: ['tidemark'],
   onRedis: ['bullmq'],
   onPostgres: ['postgres'],
 };

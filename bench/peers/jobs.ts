@@ -1,20 +1,30 @@
 // The same jobs in Tidemark, in BullMQ on Redis, and in plainjob on SQLite. All three acknowledge from the page cache.
 // Tidemark's API on BullMQ is compared with plain BullMQ on the same store.
+import { execFile } from 'node:child_process';
 import { join } from 'node:path';
+import { fileURLToPath } from 'node:url';
+import { promisify } from 'node:util';
 import { type OpenQueueOptions, openQueue } from '../../src/index.ts';
 import { bullmq as backendOf } from '../../src/queue/backends/bullmq/index.ts';
 import { startPostgres } from '../../test/interop/servers.ts';
 import { callInLoops } from '../load.ts';
 import { newDirectory } from '../machine.ts';
-import { type Group, Missing, RECORD_BYTES, type RoundResult, type Scenario } from '../scenario.ts';
+import {
+  type Group,
+  Missing,
+  RECORD_BYTES,
+  type RoundResult,
+  type Scenario,
+  type ScenarioEntry,
+} from '../scenario.ts';
+import { FloorScenario, KEPT_JOBS } from './floor.ts';
 import { optionalPackage, RedisServer } from './redis.ts';
 
-/** Tidemark's default. BullMQ keeps as many, and plainjob keeps all jobs but no results. */
-const KEPT_JOBS = 10_000;
 const FILL_CALL_JOBS = 1_000;
 const MIN_BACKLOG = 1_000;
 const MAX_BACKLOG = 200_000;
 const BATCH_SIZE = 500;
+const COLD_JOBS = 20_000;
 
 interface Value {
   readonly number: number;
@@ -210,11 +220,27 @@ class BacklogScenario extends JobScenario {
   }
 
   async round(durationMs: number): Promise<RoundResult> {
-    // Half of the round is left for the filling.
-    const wanted = Math.min(MAX_BACKLOG, Math.max(MIN_BACKLOG, (this.#jobsPerMs * durationMs) / 2));
-    let records = 0;
-    for (; records < wanted; records += FILL_CALL_JOBS)
-      await this.jobs.addMany(Array.from({ length: FILL_CALL_JOBS }, () => this.newValue()));
+    const { records } = await this.fill(this.backlogFor(durationMs));
+    return this.workOff(records);
+  }
+
+  /** Half of a round is left for the filling. */
+  protected backlogFor(durationMs: number): number {
+    return Math.min(MAX_BACKLOG, Math.max(MIN_BACKLOG, (this.#jobsPerMs * durationMs) / 2));
+  }
+
+  async fill(wanted: number): Promise<RoundResult> {
+    let [records, elapsedMs] = [0, 0];
+    for (; records < wanted; records += FILL_CALL_JOBS) {
+      const values = Array.from({ length: FILL_CALL_JOBS }, () => this.newValue());
+      const calledMs = performance.now();
+      await this.jobs.addMany(values);
+      elapsedMs += performance.now() - calledMs;
+    }
+    return { records, failed: 0, elapsedMs, latenciesMs: [] };
+  }
+
+  async workOff(records: number): Promise<RoundResult> {
     let startedMs = 0;
     let left = records;
     let stop = (): Promise<unknown> => Promise.resolve();
@@ -234,17 +260,66 @@ class BacklogScenario extends JobScenario {
   }
 }
 
+/** Measures the filling instead. */
+class FillScenario extends BacklogScenario {
+  override async round(durationMs: number): Promise<RoundResult> {
+    const filled = await this.fill(this.backlogFor(durationMs));
+    await this.workOff(filled.records);
+    return filled;
+  }
+}
+
+type ColdRound = RoundResult & { readonly isValid: boolean };
+
+/** The program of cold-child.ts. */
+export async function coldRound(concurrency: number): Promise<ColdRound> {
+  const backlog = new BacklogScenario('tidemark', { concurrency });
+  await backlog.start();
+  await backlog.fill(COLD_JOBS);
+  const round = { ...(await backlog.workOff(COLD_JOBS)), isValid: await backlog.verify() };
+  await backlog.close();
+  return round;
+}
+
+/** Each round is the first backlog of a new process, in which V8 has not yet optimized the code of a worker. */
+function coldScenario(concurrency: number): Scenario {
+  const child = fileURLToPath(new URL('./cold-child.js', import.meta.url));
+  let areAllValid = true;
+  return {
+    start: async () => undefined,
+    round: async () => {
+      const { stdout } = await promisify(execFile)(process.execPath, [child, `${concurrency}`]);
+      const { isValid, ...round }: ColdRound = JSON.parse(stdout);
+      areAllValid &&= isValid;
+      return round;
+    },
+    verify: async () => areAllValid,
+    close: async () => undefined,
+  };
+}
+
 interface Workload {
   readonly what: string;
   readonly systems: readonly System[];
   make(system: System): Scenario;
+  /** The scenarios that run this workload in another way, by the last part of their names. */
+  readonly variants?: Readonly<Record<string, Pick<ScenarioEntry, 'make' | 'pace'>>>;
 }
 
 const backlog = (concurrency: number, ...others: readonly System[]): Workload => ({
   what: `a backlog of jobs, concurrency ${concurrency}`,
   systems: ['tidemark', 'bullmq', 'plainjob', ...others],
   make: (system) => new BacklogScenario(system, { concurrency }),
+  variants: {
+    cold: {
+      make: () => coldScenario(concurrency),
+      pace: () => ({ runInMs: 0, warmUpMinMs: 0, warmUpMaxMs: 0 }),
+    },
+    floor: { make: () => new FloorScenario(concurrency) },
+  },
 });
+
+const IN_BATCHES = { concurrency: 4, size: BATCH_SIZE };
 
 /** Maps the first part of a scenario's name to its workload. plainjob polls, so it has no row in which callers wait. */
 const WORKLOADS: Readonly<Record<string, Workload>> = {
@@ -254,7 +329,12 @@ const WORKLOADS: Readonly<Record<string, Workload>> = {
   jobsBatch: {
     what: `a backlog of jobs in batches of ${BATCH_SIZE}, four at a time`,
     systems: ['tidemark'],
-    make: (system) => new BacklogScenario(system, { concurrency: 4, size: BATCH_SIZE }),
+    make: (system) => new BacklogScenario(system, IN_BATCHES),
+  },
+  jobsSend: {
+    what: 'one caller adds jobs with sendBatch, 1,000 per call',
+    systems: ['tidemark'],
+    make: (system) => new FillScenario(system, IN_BATCHES),
   },
   jobs: {
     what: '128 callers add a job and wait for its handler',
@@ -268,11 +348,13 @@ const WORKLOADS: Readonly<Record<string, Workload>> = {
   },
 };
 
-export const JOB_PEERS: readonly Group[] = Object.entries(WORKLOADS).map(([name, { what, systems, make }]) =>
-  Object.fromEntries(
-    systems.map((system) => [
+export const JOB_PEERS: readonly Group[] = Object.entries(WORKLOADS).map(([name, workload]) => {
+  const { what, systems, make, variants = {} } = workload;
+  const usual = systems.map((system) => [system, { make: () => make(system) }] as const);
+  return Object.fromEntries(
+    [...usual, ...Object.entries(variants)].map(([system, entry]) => [
       `${name}.${system}`,
-      { what, make: () => make(system), only: 'peers', pace: () => ({ runInMs: 0 }) },
+      { what, only: 'peers', pace: () => ({ runInMs: 0 }), ...entry },
     ]),
-  ),
-);
+  );
+});

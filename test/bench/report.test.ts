@@ -1,11 +1,12 @@
 import { readFileSync } from 'node:fs';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { savedReport } from '../../bench/options.ts';
+import { chosenScenarios, savedReport } from '../../bench/options.ts';
 import { pageOf } from '../../bench/page.ts';
 import { pictureOf } from '../../bench/picture.ts';
 import { publishedFiles, ROOT, rejectionOf, SAVED_RUN } from '../../bench/publish.ts';
-import type { Report, Result } from '../../bench/report.ts';
+import { type Report, type Result, resultOf } from '../../bench/report.ts';
+import { SCENARIOS } from '../../bench/scenarios.ts';
 import { ownTables, peerTables, remarksOf, terminalTextOf } from '../../bench/tables.ts';
 import { atRates, report, result, round } from './report-fixtures.ts';
 
@@ -105,9 +106,12 @@ test('the sustained load is the highest that was held, beside what ended the nex
 });
 
 test('a run with a spoiled, skipped or missing row is not published', () => {
-  assert.is(rejectionOf(saved), undefined);
+  // Scenarios that are newer than the saved run must be in the next one.
+  const newer = chosenScenarios({ all: true, peers: true }, SCENARIOS).filter((one) => !resultOf(saved, one));
+  const results = [...saved.results, ...newer.map((one) => atRates(one, [1]))];
+  assert.is(rejectionOf({ ...saved, results }), undefined);
   const name = 'jobs1.plainjob';
-  const others = saved.results.filter(({ scenario }) => scenario !== name);
+  const others = results.filter(({ scenario }) => scenario !== name);
   const changes: Partial<Report>[] = [
     { results: [...others, atRates(name, [1], { caveats: ['speed changed'] })] },
     { results: others, skipped: { [name]: 'it is not installed' } },
@@ -136,6 +140,15 @@ test('a row that another system wins is shown like any other', () => {
   assert.equal(
     rows.map((row) => row[4]),
     ['ratio', '2.0', '0.75'],
+  );
+});
+
+test('a warm queue is compared with the floor, and a cold one with the warm one', () => {
+  const rates = { 'jobs16.tidemark': 50, 'jobs16.cold': 20, 'jobs16.floor': 200 };
+  const [{ rows }] = peerTables(report(Object.entries(rates).map(([name, rate]) => atRates(name, [rate]))));
+  assert.equal(
+    rows.map((row) => row[4]),
+    ['ratio', '0.25', '0.40'],
   );
 });
 

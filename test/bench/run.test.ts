@@ -201,4 +201,17 @@ test('a redo of another system measures only that workload, and Apache Kafka kee
   );
 });
 
+test('a redo of named scenarios measures them with their partners, and adds those that the run lacks', async () => {
+  const saved = report(['jobs1.tidemark', 'jobs16.tidemark'].map((name) => atRates(name, [1])));
+  const updated = withRedone(saved, await simulate(redoPlanOf(saved, ['jobs1.cold'])));
+  assert.equal(
+    updated.results.map((result) => [result.scenario, ratesOf(result)[0], result.caveats]),
+    [
+      ['jobs1.tidemark', 1000, []],
+      ['jobs1.cold', 1000, []],
+      ['jobs16.tidemark', 1, []],
+    ],
+  );
+});
+
 test.run();
