@@ -261,7 +261,12 @@ export class PartitionQueue {
       yield;
     }
     const nowMs = log.nowMs();
-    const jobs = new JobQueue(this.#replica.info.topic, log, log.jobs, nowMs, log.toWall(nowMs));
+    const { topic } = this.#replica.info;
+    const warn = (text: string): void => {
+      const message = `Queue '${topic}': ${text}`;
+      this.#host.broker.warn(message, message);
+    };
+    const jobs = new JobQueue(topic, log, log.jobs, nowMs, log.toWall(nowMs), warn);
     yield* jobs.restore(log.records, this.#replica.info.epoch);
     log.append();
     this.#dueMs = nowMs;

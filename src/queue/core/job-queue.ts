@@ -126,14 +126,21 @@ export class JobQueue {
   #wallMs: number;
 
   /** The queue takes over the map of jobs. If its journal is not empty, call `restore` first. */
-  constructor(name: string, journal: Journal, jobs: Map<string, Job>, nowMs: number, wallMs: number) {
+  constructor(
+    name: string,
+    journal: Journal,
+    jobs: Map<string, Job>,
+    nowMs: number,
+    wallMs: number,
+    warn: (message: string) => void,
+  ) {
     this.name = name;
     this.#journal = journal;
     this.#jobs = jobs;
     this.#nowMs = nowMs;
     this.#wallMs = wallMs;
     this.workers = new Workers(journal);
-    this.schedules = new Schedules(journal);
+    this.schedules = new Schedules(journal, warn);
     this.children = new Children(journal, this);
     this.deadLetters = new DeadLetters(journal, this);
   }

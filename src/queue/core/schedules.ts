@@ -14,7 +14,7 @@ import {
   MAX_SCHEDULE_BYTES,
   MAX_SCHEDULE_NAME_BYTES,
 } from '../../engine/common/limits.ts';
-import { packageModule } from '../../engine/common/package-files.ts';
+import { Cron } from './cron.ts';
 import type { Journal } from './job.ts';
 import { parseJobOptions, requireName } from './job-options.ts';
 import { SortedSet } from './sorted-set.ts';
@@ -51,7 +51,7 @@ export interface NewSchedule {
 }
 
 export interface Schedule extends NewSchedule {
-  /** The next tick. Null if a cron expression has no more. */
+  /** The next tick. Null if a cron expression has no more, or cannot be evaluated. */
   readonly nextAt: number | null;
   /** When `nextAt` was computed. It stays right unless the wall clock is set back to before this time. */
   readonly since?: number;
@@ -62,14 +62,16 @@ export interface Schedule extends NewSchedule {
 /** The schedules of a queue, in the order of their next ticks. */
 export class Schedules {
   readonly #journal: Journal;
+  readonly #warn: (message: string) => void;
   readonly #byName = new Map<string, Schedule>();
   readonly #byTime = new SortedSet<Schedule>(
     (one, other) => tickOf(one) - tickOf(other) || (one.name < other.name ? -1 : Number(one !== other)),
   );
   #bytes = 0;
 
-  constructor(journal: Journal) {
+  constructor(journal: Journal, warn: (message: string) => void) {
     this.#journal = journal;
+    this.#warn = warn;
   }
 
   get nextAt(): number {
@@ -99,7 +101,7 @@ export class Schedules {
     }
     const isSameRule = JSON.stringify(before?.rule) === JSON.stringify(schedule.rule);
     const { nextAt, since } =
-      isSameRule && before ? before : { nextAt: nextTick(schedule.rule, now), since: now };
+      isSameRule && before?.nextAt ? before : { nextAt: nextTick(schedule.rule, now), since: now };
     this.#store({ ...schedule, nextAt, since });
   }
 
@@ -113,7 +115,7 @@ export class Schedules {
   takeDue(now: number): Schedule | undefined {
     const schedule = this.#byTime.first;
     if (schedule === undefined || tickOf(schedule) > now) return undefined;
-    this.#store({ ...schedule, nextAt: nextTick(schedule.rule, now), since: now });
+    this.#store({ ...schedule, nextAt: this.#nextTick(schedule, now), since: now });
     return schedule;
   }
 
@@ -123,8 +125,9 @@ export class Schedules {
       const { rule, nextAt, since = Number.POSITIVE_INFINITY } = schedule;
       const toleranceMs = rule.everyMs ?? MAX_CLOCK_CORRECTION_MS;
       if (nextAt === null || since <= now || nextAt - now <= toleranceMs) continue;
-      const expected = nextTick(rule, now) ?? nextAt;
-      if (nextAt - expected > toleranceMs) this.#store({ ...schedule, nextAt: expected, since: now });
+      const expected = this.#nextTick(schedule, now);
+      if (expected === null || nextAt - expected > toleranceMs)
+        this.#store({ ...schedule, nextAt: expected, since: now });
       this.#journal.split();
     }
   }
@@ -133,6 +136,18 @@ export class Schedules {
     this.#byName.set(schedule.name, schedule);
     this.#byTime.add(schedule);
     this.#bytes += bytesOf(schedule);
+  }
+
+  /** A stored rule can become invalid, for example if another version of Node.js lacks its time zone. */
+  #nextTick({ name, rule }: Schedule, after: number): number | null {
+    try {
+      return nextTick(rule, after);
+    } catch (error) {
+      this.#warn(
+        `The schedule ${show(name)} has stopped, because its rule cannot be evaluated (${messageOfThrown(error)}). Set it again.`,
+      );
+      return null;
+    }
   }
 
   #store(schedule: Schedule): void {
@@ -206,7 +221,5 @@ function checkTimeZone(timeZone: string | undefined): string {
 
 function nextTick({ everyMs, cron, timeZone }: ScheduleRule, after: number): number | null {
   if (everyMs !== undefined) return (Math.floor(after / everyMs) + 1) * everyMs;
-  const { Cron } = packageModule('croner') as typeof import('croner');
-  const next = new Cron(cron, { timezone: timeZone }).nextRun(new Date(after));
-  return next === null ? null : next.getTime();
+  return new Cron(cron).next(after, timeZone ?? 'UTC');
 }

@@ -111,10 +111,22 @@ test('an invalid rule is rejected, and the old schedule stays', () => {
 test('a new leader evaluates no cron expression unless the wall clock was set back', () => {
   const queue = scheduled({ cron: '0 12 * * *', timeZone: 'UTC' });
   const { schedules } = queue.jobs;
-  // Evaluating this expression would throw.
+  // Evaluating this expression causes a warning.
   schedules.restore({ ...schedules.after('')[0], name: 'other', rule: { cron: 'invalid' } });
-  assert.not.throws(() => schedules.realign(queue.wallMs + HOUR));
-  assert.throws(() => schedules.realign(queue.wallMs - HOUR));
+  schedules.realign(queue.wallMs + HOUR);
+  assert.is(queue.warnings.length, 0);
+  schedules.realign(queue.wallMs - HOUR);
+  assert.is(queue.warnings.length, 1);
+});
+
+test('a stored rule that cannot be evaluated stops only its own schedule, with a warning', () => {
+  const queue = scheduled({ everyMs: HOUR });
+  const { schedules } = queue.jobs;
+  const rule = { cron: '0 * * * *', timeZone: 'Europe/Atlantis' };
+  schedules.restore({ ...schedules.after('')[0], name: 'b', rule });
+  queue.pass(2 * HOUR);
+  assert.is(ticks(queue), '01T01:00 01T01:00 01T02:00');
+  assert.equal([schedules.after('')[0].nextAt, queue.warnings.length], [null, 1]);
 });
 
 test.run();

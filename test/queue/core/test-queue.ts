@@ -50,13 +50,16 @@ class MemoryJournal implements Journal {
 export class TestQueue {
   readonly journal = new MemoryJournal();
   readonly jobs: JobQueue;
+  readonly warnings: string[] = [];
   wallMs = Date.UTC(2027, 0, 1);
   #nowMs = 0;
   /** The last lease of each job. */
   readonly #leases = new Map<string, readonly [Worker, number]>();
 
   constructor(settings: SettingsInput = {}) {
-    this.jobs = new JobQueue('q', this.journal, new Map(), this.#nowMs, this.wallMs);
+    this.jobs = new JobQueue('q', this.journal, new Map(), this.#nowMs, this.wallMs, (message) =>
+      this.warnings.push(message),
+    );
     this.jobs.configure(settings);
   }
 
