@@ -14,8 +14,6 @@ export const KEEP_ALL = { completed: { count: 1_000_000 } };
 export class Traffic {
   /** The jobs that the server has acknowledged. */
   readonly ids: string[] = [];
-  /** How many responses have asked the client to close its connection. */
-  closeRequests = 0;
   readonly ended: Promise<unknown>;
   readonly #agent = new Agent({ keepAlive: true });
 
@@ -28,7 +26,6 @@ export class Traffic {
     for (;;) {
       const posted = request(url, { method: 'POST', agent: this.#agent }).end();
       const [response] = (await once(posted, 'response')) as [IncomingMessage];
-      if (response.headers.connection === 'close') this.closeRequests++;
       if ((response.statusCode as number) < 300) this.ids.push(((await json(response)) as { id: string }).id);
       else await once(response.resume(), 'end');
     }

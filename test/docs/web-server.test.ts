@@ -6,6 +6,7 @@ import { once } from 'node:events';
 import { rmSync, writeFileSync } from 'node:fs';
 import { createConnection } from 'node:net';
 import { join } from 'node:path';
+import { text } from 'node:stream/consumers';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { openQueue } from '../../src/index.ts';
@@ -41,8 +42,8 @@ function start(file: string, ending: number | NodeJS.Signals = 0): () => Promise
     killSignal: 'SIGKILL',
   });
   let errors = '';
-  child.stderr.on('data', (text) => {
-    errors += text;
+  child.stderr.on('data', (chunk) => {
+    errors += chunk;
   });
   const closed = once(child, 'close');
   const stop = (signal: NodeJS.Signals) => {
@@ -67,6 +68,16 @@ function untilListening(): Promise<void> {
       () => false,
     );
   return until('the server listens', isListening, LIMIT_MS);
+}
+
+async function isRefused(): Promise<boolean> {
+  const socket = createConnection(port, '127.0.0.1');
+  const refused = await once(socket, 'connect').then(
+    () => false,
+    () => true,
+  );
+  socket.destroy();
+  return refused;
 }
 
 /** Stops a server that has busy connections and a silent one, and asserts that it has stored what it acknowledged. */
@@ -114,8 +125,18 @@ test("a worker that gets SIGTERM finishes the server's job, and both exit cleanl
 });
 
 test('the server exits under keep-alive traffic, and keeps the jobs that it has acknowledged', async () => {
-  const { closeRequests } = await stopUnderTraffic(start('server.mjs'), '/reports?month=may', 'reports');
-  assert.ok(closeRequests > 0);
+  const stop = start('server.mjs');
+  await untilListening();
+  // All other connections may be idle when the signal arrives. This one is in the middle of a request.
+  const slow = createConnection(port, '127.0.0.1');
+  await new Promise((written) => slow.write('POST /reports HTTP/1.1\r\nHost: localhost\r\n', written));
+  const finishRequest = async (): Promise<void> => {
+    await until('the server no longer listens', isRefused, LIMIT_MS);
+    slow.write('\r\n');
+    assert.match(await text(slow), /^HTTP\/1.1 202 .*^connection: close/ms);
+  };
+  const stopAndFinish = async (): Promise<void> => void (await Promise.all([stop(), finishRequest()]));
+  await stopUnderTraffic(stopAndFinish, '/reports?month=may', 'reports').finally(() => slow.destroy());
 });
 
 testUnless(obstacle)('the server of NestJS runs jobs, and exits under keep-alive traffic', async () => {
