@@ -412,7 +412,7 @@ export class PartitionQueue {
   }
 }
 
-/** The broker adds dead letters to the other queue on behalf of whoever has named it. */
+/** The broker adds dead letters to the other queue on behalf of the user who has set `deadLetter`. */
 function requireWritable(deadLetter: unknown, permissions: Permissions | undefined): void {
   if (typeof deadLetter === 'string' && permissions?.allows('write', 'topic', deadLetter) === false)
     throw new TidemarkError(
