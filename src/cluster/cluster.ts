@@ -206,7 +206,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
     try {
       cluster = await Cluster.startIn(environment, options, openDirectory);
       server ??= await HttpServer.listen(http, listen?.advertisedHost, isRef, cluster.#listeners?.keys);
-      await cluster.#serveHttp(server, listen);
+      await cluster.#serveHttp(server, options);
       return cluster;
     } catch (error) {
       server?.close();
@@ -497,7 +497,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
   }
 
   /** The web console uses the same authentication and ACLs as the brokers. */
-  async #serveHttp(server: HttpServer, listen: ListenSettings | undefined): Promise<void> {
+  async #serveHttp(server: HttpServer, { listen, monitoring }: CheckedOptions): Promise<void> {
     this.#http = server;
     this.#listeners?.onRenewal((keys) => server.renewKeys(keys));
     const { HttpLogin } = await import('../console/http-login.ts');
@@ -508,7 +508,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
       authenticator: await this.#requests.users(),
       acls: () => this.#coordinator.image.acls(),
     });
-    server.serve(this, login);
+    server.serve(this, login, monitoring.logger);
   }
 
   async #listen(settings: ListenSettings, directory: string | undefined): Promise<void> {

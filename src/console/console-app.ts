@@ -4,6 +4,8 @@
 import { promisify } from 'node:util';
 import { gzip } from 'node:zlib';
 import { isPlainObject, messageOfThrown, TidemarkError } from '../engine/common/errors.ts';
+import type { Logger } from '../engine/common/observers.ts';
+import { epochMs } from '../engine/platform/clock.ts';
 import type { Queue } from '../queue/client/queue.ts';
 import { type CallError, hasRole, type Overview, type Role } from './calls.ts';
 import { ClusterApi, type ClusterApiOptions } from './cluster-api.ts';
@@ -24,6 +26,13 @@ const STATUS_OF_CODE: Readonly<Record<string, number>> = {
   MESSAGE_TOO_LARGE: 413,
 };
 
+/** These arguments have the content of a job or a record, which may be secret. */
+const UNLOGGED_ARGUMENTS = ['json', 'value', 'headers'];
+
+interface ConsoleAppOptions extends ClusterApiOptions {
+  readonly logger?: Logger | undefined;
+}
+
 type AnyHandler = Handlers<{ any: [object, unknown] }>['any'];
 
 export class ConsoleApp {
@@ -31,8 +40,10 @@ export class ConsoleApp {
   readonly #page = loadPage();
   readonly #queues: QueueApi;
   readonly #cluster: ClusterApi | undefined;
+  readonly #logger: Logger | undefined;
 
-  constructor(source: readonly Queue[] | ConsoleClient, options: ClusterApiOptions) {
+  constructor(source: readonly Queue[] | ConsoleClient, options: ConsoleAppOptions) {
+    this.#logger = options.logger;
     const isClient = 'admin' in source;
     const queues = isClient ? queuesOf(source) : givenQueues(source);
     this.#queues = new QueueApi(queues);
@@ -42,9 +53,13 @@ export class ConsoleApp {
     );
   }
 
-  /** Without a role, the request is refused. */
-  async handle(request: ConsoleRequest, role: Role | undefined): Promise<ConsoleResponse> {
-    const response = await this.#route(request, role).catch(failed);
+  /** Without a role, the request is rejected. `user` is the name under which a change is logged. */
+  async handle(
+    request: ConsoleRequest,
+    role: Role | undefined,
+    user = 'anonymous',
+  ): Promise<ConsoleResponse> {
+    const response = await this.#route(request, role, user).catch(failed);
     const { body, headers } = response;
     if (body.length < MIN_COMPRESSED_BYTES || !request.takesGzip) return response;
     return {
@@ -59,7 +74,7 @@ export class ConsoleApp {
     await this.#queues.close();
   }
 
-  async #route(request: ConsoleRequest, role: Role | undefined): Promise<ConsoleResponse> {
+  async #route(request: ConsoleRequest, role: Role | undefined, user: string): Promise<ConsoleResponse> {
     const { method, query } = request;
     const isReading = method === 'GET' || method === 'HEAD';
     const crossSite = crossSiteMessage(request);
@@ -80,7 +95,31 @@ export class ConsoleApp {
     const given = parseJson(isReading ? (query.get('with') ?? '{}') : await request.body());
     if (!isPlainObject(given))
       return refusal(400, 'INVALID_ARGUMENT', 'The arguments of a call must be an object.');
-    return json(200, await handler.run(given));
+    if (handler.role === 'view') return json(200, await handler.run(given));
+    const logged = Object.entries(given).filter(([field]) => !UNLOGGED_ARGUMENTS.includes(field));
+    const change = { user, address: request.address, call: name, arguments: Object.fromEntries(logged) };
+    try {
+      const result = await handler.run(given);
+      this.#log('info', { ...change, result }, `${user} has called ${name} in the console.`);
+      return json(200, result);
+    } catch (error) {
+      // A change of many jobs may have failed halfway. The message may quote a value, so only the code is logged.
+      const code = error instanceof TidemarkError ? error.code : 'UNKNOWN_SERVER_ERROR';
+      this.#log('warn', { ...change, code }, `${user} has called ${name} in the console, which has failed.`);
+      throw error;
+    }
+  }
+
+  /** Without a working logger the line goes to stderr, so that no change is left without a trace. */
+  #log(level: keyof Logger, change: object, msg: string): void {
+    const fields = { event: 'console', ...change };
+    try {
+      this.#logger?.[level](fields, msg);
+      if (this.#logger !== undefined) return;
+    } catch (error) {
+      process.emitWarning("The console's logger has thrown.", { detail: messageOfThrown(error) });
+    }
+    console.error(JSON.stringify({ time: epochMs(), ...fields, msg }));
   }
 
   async #overview(role: Role): Promise<Overview> {

@@ -1,13 +1,17 @@
 import { argumentError, messageOfThrown, requireOneOf, requireOptions } from '../engine/common/errors.ts';
+import { checkLogger, type Logger } from '../engine/common/observers.ts';
 import type { Queue } from '../queue/client/queue.ts';
 import { ROLES, type Role } from './calls.ts';
 import { ConsoleApp, refusal } from './console-app.ts';
+import { foreignHostMessage, namesThisServer } from './guard.ts';
+import { requireHostNames } from './http-options.ts';
 import type { ConsoleClient } from './served-cluster.ts';
 import {
   type ConsoleRequest,
   type ConsoleResponse,
   fromFetch,
   fromNode,
+  text,
   toFetch,
   toNode,
 } from './transport.ts';
@@ -22,6 +26,12 @@ export interface ConsoleOptions<AppRequest = AnyRequest> {
    * refuses it by returning undefined. The console has no login of its own. Default: 'view'.
    */
   readonly role?: Role | ((request: AppRequest) => Role | undefined | Promise<Role | undefined>);
+  /** Returns who has sent a request, for the log of changes. It gets the same request as a function for roles. */
+  readonly user?: (request: AppRequest) => string | undefined | Promise<string | undefined>;
+  /** Gets a line for each change. Takes pino, or a logger with its interface. Default: JSON on stderr. */
+  readonly logger?: Logger;
+  /** The DNS names by which browsers call your application, without a port. IP addresses and localhost always work. */
+  readonly allowedHosts?: readonly string[];
   /** Adds buttons that kill, pause and isolate the brokers of a `Cluster`, for the role 'administer'. */
   readonly faults?: boolean;
 }
@@ -47,22 +57,32 @@ export function createConsole<AppRequest = AnyRequest>(
   source: AnyQueue | readonly AnyQueue[] | Pick<ConsoleClient, 'admin'>,
   options: ConsoleOptions<AppRequest> = {},
 ): ConsoleHandler<AppRequest> {
-  requireOptions('console options', options, ['role', 'faults']);
-  const { role = 'view', faults = false } = options;
+  requireOptions('console options', options, ['role', 'user', 'logger', 'allowedHosts', 'faults']);
+  const { role = 'view', user, allowedHosts = [], faults = false } = options;
   if (typeof role !== 'function') requireOneOf('role', role, ROLES);
-  const app = new ConsoleApp(checkSource(source), { faults: faults === true });
+  if (user !== undefined && typeof user !== 'function')
+    throw argumentError('user must be a function of the request', user);
+  requireHostNames('allowedHosts', allowedHosts);
+  const logger = checkLogger(options.logger);
+  const app = new ConsoleApp(checkSource(source), { faults: faults === true, logger });
   const handle = async (request: ConsoleRequest, original: AppRequest): Promise<ConsoleResponse> => {
-    let granted: unknown;
+    const headers = { host: request.header('host') };
+    if (!namesThisServer(headers, allowedHosts))
+      return text(403, foreignHostMessage(headers, 'the option allowedHosts of createConsole()'));
     try {
-      granted = typeof role === 'function' ? await role(original) : role;
+      const granted = typeof role === 'function' ? await role(original) : role;
+      const known = ROLES.find((each) => each === granted);
+      return app.handle(
+        request,
+        known,
+        known && request.method === 'POST' ? await user?.(original) : undefined,
+      );
     } catch (error) {
       // The error is the application's, and not for a user who may not be logged in.
-      const message = "The console's function for roles has failed.";
+      const message = "The console's function for roles or users has failed.";
       process.emitWarning(message, { detail: messageOfThrown(error) });
       return refusal(500, 'UNKNOWN_SERVER_ERROR', message);
     }
-    const known = ROLES.find((each) => each === granted);
-    return app.handle(request, known);
   };
   const handler = async (request: AnyRequest, response: AnyRequest): Promise<void> =>
     toNode(response, await handle(fromNode(request), request));

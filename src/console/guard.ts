@@ -7,6 +7,9 @@ import { parseAddress } from '../engine/common/address.ts';
 import { CHANGE_HEADER } from './calls.ts';
 import type { ConsoleRequest } from './transport.ts';
 
+const SERVER_NAME_OPTIONS =
+  'http.allowedHosts or listen.advertise (--advertise of `tidemark start`, --allowed-hosts of `tidemark console`)';
+
 /** These names always mean this machine. Docker gives the second one to it. */
 const OWN_NAMES = /^(([\w-]+\.)*localhost|host\.docker\.internal)$/;
 
@@ -76,8 +79,9 @@ export function namesThisServer({ host }: IncomingHttpHeaders, configured: reado
   return isIP(name) !== 0 || OWN_NAMES.test(name) || configured.some((each) => each.toLowerCase() === name);
 }
 
-export function foreignHostMessage({ host }: IncomingHttpHeaders): string {
-  return `Requests for the host '${host}' are rejected, because a foreign page could have sent them. Use the IP address of the machine, localhost, or a name in http.allowedHosts or listen.advertise (--advertise of \`tidemark start\`, --allowed-hosts of \`tidemark console\`).`;
+/** `option` says where the user can add the name. */
+export function foreignHostMessage({ host }: IncomingHttpHeaders, option = SERVER_NAME_OPTIONS): string {
+  return `Requests for the host '${host}' are rejected, because a foreign page could have sent them. Use an IP address or localhost, or add the name to ${option}.`;
 }
 
 function isOriginOf(origin: string, host: string | undefined): boolean {

@@ -1,4 +1,5 @@
 import {
+  argumentError,
   requireInteger,
   requireOneOf,
   requireOptions,
@@ -40,13 +41,11 @@ export function checkHttp(http: unknown = false): HttpSettings | undefined {
   requireInteger('http.port', port, 0, MAX_PORT);
   if (typeof host !== 'string' || host === '')
     throw new TidemarkError('INVALID_ARGUMENT', `http.host must be an address; got ${show(host)}.`);
-  if (
-    !Array.isArray(allowedHosts) ||
-    !allowedHosts.every((name) => typeof name === 'string' && DNS_NAME.test(name))
-  )
-    throw new TidemarkError(
-      'INVALID_ARGUMENT',
-      `http.allowedHosts must be a list of DNS names without ports; got ${show(allowedHosts)}.`,
-    );
+  requireHostNames('http.allowedHosts', allowedHosts);
   return { port, host, allowedHosts, role, faults: faults === true };
+}
+
+export function requireHostNames(option: string, names: unknown): void {
+  if (!Array.isArray(names) || !names.every((name) => typeof name === 'string' && DNS_NAME.test(name)))
+    throw argumentError(`${option} must be a list of DNS names without ports`, names);
 }

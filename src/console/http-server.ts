@@ -4,6 +4,7 @@ import { createServer as createSecureServer, Server as SecureServer } from 'node
 import type { AddressInfo, Socket } from 'node:net';
 import { formatAddress } from '../engine/common/address.ts';
 import { TidemarkError } from '../engine/common/errors.ts';
+import type { Logger } from '../engine/common/observers.ts';
 import { contextOf, type TlsKeys } from '../engine/platform/tcp-server.ts';
 import { isLoopback } from '../kafka/main/listen-options.ts';
 import { METRICS_CONTENT_TYPE } from '../monitor/exposition.ts';
@@ -92,15 +93,15 @@ export class HttpServer {
   }
 
   /** Serves the page, once the cluster is ready. */
-  serve(cluster: ServedCluster, login: HttpLogin): void {
+  serve(cluster: ServedCluster, login: HttpLogin, logger?: Logger): void {
     this.#login = login;
     this.#cluster = cluster;
-    this.serveConsole(cluster);
+    this.serveConsole(cluster, logger);
   }
 
   /** Serves only the page, without a login. Health and metrics are for the process that runs the brokers. */
-  serveConsole(client: ConsoleClient): void {
-    this.#app = new ConsoleApp(client, this.#settings);
+  serveConsole(client: ConsoleClient, logger?: Logger): void {
+    this.#app = new ConsoleApp(client, { ...this.#settings, logger });
   }
 
   /** What the users of the console may do. */
@@ -145,7 +146,7 @@ export class HttpServer {
       (principal !== undefined && login.allows(principal, socket.remoteAddress ?? '', operation));
     if (path === '/') {
       if (!allows('alter')) return ALTER_NEEDED;
-      return this.#app?.handle(fromNode(request), this.role) ?? NOT_READY;
+      return this.#app?.handle(fromNode(request), this.role, principal) ?? NOT_READY;
     }
     const cluster = this.#cluster;
     if (cluster === undefined && this.#app !== undefined) return text(404, 'There is nothing here. Try /.');

@@ -15,6 +15,8 @@ const COMMON_HEADERS = {
 export interface ConsoleRequest {
   readonly method: string;
   readonly query: URLSearchParams;
+  /** The other end of the connection, which may be a proxy. A `Request` of fetch() has none. */
+  readonly address?: string | undefined;
   header(name: string): string | undefined;
   body(): Promise<string>;
   readonly takesGzip: boolean;
@@ -60,6 +62,7 @@ export function fromNode(given: NodeRequest): ConsoleRequest {
   return {
     method,
     query: queryOf(url),
+    address: request.socket?.remoteAddress,
     header: (name) => headers[name]?.toString(),
     body: async () => {
       if (!request.readableEnded) return readBody(request);

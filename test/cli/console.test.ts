@@ -11,8 +11,8 @@ import { until } from '../threads/fixtures.ts';
 import { tidemark } from './fixtures.ts';
 import { launch } from './program-fixtures.ts';
 
-/** Runs the command until `use` is done. It must then end cleanly on SIGINT. */
-async function withConsole(args: readonly string[], use: (url: string) => Promise<void>): Promise<void> {
+/** Runs the command until `use` is done. It must then end cleanly on SIGINT. Resolves to its stderr. */
+async function withConsole(args: readonly string[], use: (url: string) => Promise<void>): Promise<string> {
   const { child, ended } = launch(['console', '--port', '0', ...args], '', 150_000);
   try {
     const line = await Promise.race([
@@ -26,6 +26,7 @@ async function withConsole(args: readonly string[], use: (url: string) => Promis
   }
   const { exitCode, err } = await ended;
   assert.is(exitCode, 0, err);
+  return err;
 }
 
 const overviewOf = async (url: string): Promise<Overview> =>
@@ -57,7 +58,7 @@ test('it leaves the directory to a host that restarts, and hosts it only if ther
       await host.close();
     }
 
-    await withConsole(['--data', dataDir], async (url) => {
+    const err = await withConsole(['--data', dataDir], async (url) => {
       const queue = await openQueue('emails', { dataDir, host: false });
       try {
         await until('the jobs are shown', async () => (await waitingIn(url)) === 2);
@@ -66,6 +67,7 @@ test('it leaves the directory to a host that restarts, and hosts it only if ther
         await queue.close();
       }
     });
+    assert.match(err, /"event":"console".*"call":"pauseQueue"/);
   }));
 
 test('over TCP and for other machines it is read-only, and a port in use names its option', async () => {

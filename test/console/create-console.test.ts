@@ -11,7 +11,7 @@ import type { Queue } from '../../src/index.ts';
 import { shareCluster } from '../queue/api-fixtures.ts';
 import { installCached } from '../tools/installing.ts';
 import { testUnless } from '../tools/platform.ts';
-import { CHANGE, send, withListener } from './fixtures.ts';
+import { CHANGE, callsOf, recordingLogger, send, withListener } from './fixtures.ts';
 import {
   type Context,
   type FastifyReply,
@@ -142,6 +142,55 @@ test('whatever the function for roles throws goes to a warning, and not to the u
   }
 });
 
+test('a page that points its own name to the application gets nothing, and the error names the option', async () => {
+  const handler = createConsole(open(), { allowedHosts: ['App.example'] });
+  await withListener(handler, async (origin) => {
+    for (const query of ['', '?call=overview'])
+      for (const [host, expected] of Object.entries({
+        'evil.example': 403,
+        'app.example:81': 200,
+        localhost: 200,
+      })) {
+        const { status, body } = await send(`${origin}/${query}`, { headers: { host } });
+        const fetched = await handler.fetch(new Request(`http://${host}/${query}`));
+        assert.equal([status, fetched.status], [expected, expected], host);
+        if (expected === 403) assert.match(body, 'allowedHosts');
+      }
+  });
+});
+
+test('each change is logged with its user and without its value, also if it fails, and a read is not', async () => {
+  const [jobs, logger] = [open(), recordingLogger()];
+  const [queue, id] = [jobs.name, await jobs.send('a')];
+  const call = callsOf(createConsole(jobs, { role: 'operate', user: async () => 'ada', logger }));
+  await call('job', { queue, id });
+  const copy = await call('sendAgain', { queue, id, json: '"secret"' });
+  await call('sendAgain', { queue, id, json: 'secret' }).catch(() => undefined);
+  const line = {
+    event: 'console',
+    user: 'ada',
+    address: undefined,
+    call: 'sendAgain',
+    arguments: { queue, id },
+  };
+  assert.equal(logger.lines, [
+    { level: 'info', ...line, result: copy },
+    { level: 'warn', ...line, code: 'INVALID_ARGUMENT' },
+  ]);
+});
+
+test('a logger that throws does not make a change look failed', async () => {
+  const jobs = open();
+  const logger = { ...recordingLogger(), info: () => assert.unreachable('The disk is full.') };
+  await jobs.ready();
+  const warned = once(process, 'warning');
+  await callsOf(createConsole(jobs, { role: 'operate', logger }))('pauseQueue', {
+    queue: jobs.name,
+    isPaused: true,
+  });
+  await warned;
+});
+
 test('the handler does not reject if the application has responded meanwhile', async () => {
   const handler = createConsole(open());
   let handled: Promise<void> | undefined;
@@ -163,6 +212,9 @@ test('what is not a source or a role is rejected at once', () => {
     [[queue, queue], {}],
     [queue, { role: 'admin' }],
     [queue, { roles: 'view' }],
+    [queue, { user: 'ada' }],
+    [queue, { logger: {} }],
+    [queue, { allowedHosts: ['app.example:3000'] }],
   ] as never[][])
     assert.throws(
       () => createConsole(source, options),

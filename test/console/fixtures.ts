@@ -5,6 +5,7 @@ import type { AddressInfo } from 'node:net';
 import { text } from 'node:stream/consumers';
 import * as assert from 'uvu/assert';
 import { CHANGE_HEADER, type Overview, type QueueCalls } from '../../src/console/calls.ts';
+import type { ClusterCalls } from '../../src/console/cluster-calls.ts';
 import type { ConsoleHandler } from '../../src/console/index.ts';
 
 export const CHANGE = { [CHANGE_HEADER]: '1' };
@@ -43,7 +44,14 @@ export async function withListener(
   }
 }
 
-type Calls = QueueCalls & { overview: [object, Overview] };
+/** A logger that keeps its lines, each with its level. */
+export function recordingLogger() {
+  const lines: Record<string, unknown>[] = [];
+  const at = (level: string) => (fields: object) => void lines.push({ level, ...fields });
+  return { lines, info: at('info'), warn: at('warn'), error: at('error') };
+}
+
+type Calls = QueueCalls & ClusterCalls & { overview: [object, Overview] };
 
 /** Returns a function that makes a call that has to succeed. */
 export function callsOf({ fetch }: ConsoleHandler) {

@@ -15,7 +15,7 @@ import { HttpServer } from '../../src/console/http-server.ts';
 import { Cluster, type ClusterOptions } from '../../src/index.ts';
 import { type KeyPair, selfSigned } from '../../src/kafka/security/self-signed.ts';
 import { until } from '../threads/fixtures.ts';
-import { CHANGE, type Sent, send } from './fixtures.ts';
+import { CHANGE, recordingLogger, type Sent, send } from './fixtures.ts';
 
 const OVERVIEW = '/?call=overview';
 const PAUSE = { method: 'POST', body: '{"queue":"q","isPaused":true}' };
@@ -97,6 +97,17 @@ test('only users who may alter the cluster use the console', async () => {
     assert.is(await statusOf('bob', '/?call=pauseQueue', 'POST'), 403);
     const headers = { authorization: `Basic ${btoa('ada:secret')}` };
     assert.is((await get<Overview>(cluster, OVERVIEW, { headers })).role, 'administer');
+  });
+});
+
+test("a change goes to the cluster's logger, with the user who has logged in", () => {
+  const logger = recordingLogger();
+  return withHttp({ listen: { port: 0, users: { ada: 'secret' } }, logger }, async (cluster) => {
+    await cluster.queue('q').ready();
+    const headers = { ...CHANGE, authorization: `Basic ${btoa('ada:secret')}` };
+    await get(cluster, '/?call=pauseQueue', { ...PAUSE, headers });
+    const [{ user, address, call }] = logger.lines.filter(({ event }) => event === 'console');
+    assert.equal([user, address, call], ['User:ada', '127.0.0.1', 'pauseQueue']);
   });
 });
 

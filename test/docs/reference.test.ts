@@ -91,6 +91,7 @@ for (const [header, type] of [
   ['option of `Cluster.start`', 'ClusterOptions'],
   ['option of `connect({ dataDir })`', 'DirectoryOptions'],
   ['option of `http`', 'HttpOptions'],
+  ['option of `createConsole`', 'ConsoleOptions'],
   ['option of `producer`', 'ProducerOptions'],
   ['option of `read`', 'ReadOptions'],
   ['option of `consumer`', 'ConsumerOptions'],
