@@ -109,6 +109,8 @@ export interface ShownStep {
 export interface ShownJob extends JobRow {
   readonly priority: number;
   readonly stalls: number;
+  /** Whether a part of its value is hidden. */
+  readonly isRedacted: boolean;
   readonly progress?: Shown | undefined;
   readonly result?: Shown | undefined;
   readonly errors: readonly (ShownError & {

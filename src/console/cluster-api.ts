@@ -12,7 +12,13 @@ import { countsOf, readStatus, type Status, sum } from './cluster-status.ts';
 import { DETAIL_LENGTH, type Handlers, PREVIEW_LENGTH, shown } from './handlers.ts';
 import type { QueueSource } from './queue-api.ts';
 import { READ_TIMEOUT_MS, recordRow, searchRecords } from './record-search.ts';
-import type { ClusterClient, ConsoleClient, DescribedGroup, ServedCluster } from './served-cluster.ts';
+import type {
+  ClusterClient,
+  ConsoleClient,
+  DescribedGroup,
+  RecordReader,
+  ServedCluster,
+} from './served-cluster.ts';
 
 const ROWS_PER_PAGE = 25;
 /** Bounds the listed headers of a record, and the topics and members of a group. */
@@ -31,6 +37,7 @@ export interface ClusterApiOptions {
 
 export class ClusterApi {
   readonly #client: ClusterClient;
+  readonly #reader: RecordReader;
   /** Undefined for a client. */
   readonly #cluster: ServedCluster | undefined;
   readonly #faults: ServedCluster['faults'] | undefined;
@@ -59,11 +66,11 @@ export class ClusterApi {
       return paged((topic ?? filter) === undefined ? partitions : partitions.filter(matches), page);
     }),
     records: view(async (query) =>
-      searchRecords(this.#client, await this.#partitions(query.topic, this.#history.freshMs), query),
+      searchRecords(this.#reader, await this.#partitions(query.topic, this.#history.freshMs), query),
     ),
     record: view(async ({ topic, partition, offset }) => {
       const options = { partition, offset, maxBytes: 1, timeoutMs: READ_TIMEOUT_MS };
-      const result = await this.#client.read(topic, options).catch((error) => {
+      const result = await this.#reader.read(topic, options).catch((error) => {
         if (error.code !== 'OFFSET_OUT_OF_RANGE') throw error;
       });
       const record = result?.records[0];
@@ -187,7 +194,13 @@ export class ClusterApi {
     },
   };
 
-  constructor(client: ConsoleClient, queues: QueueSource, { faults }: ClusterApiOptions) {
+  constructor(
+    client: ConsoleClient,
+    reader: RecordReader,
+    queues: QueueSource,
+    { faults }: ClusterApiOptions,
+  ) {
+    this.#reader = reader;
     this.#client = client as ClusterClient;
     this.#cluster = 'faults' in client ? (client as ServedCluster) : undefined;
     this.#faults = faults ? this.#cluster?.faults : undefined;

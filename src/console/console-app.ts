@@ -11,9 +11,11 @@ import { type CallError, hasRole, type Overview, type Role } from './calls.ts';
 import { ClusterApi, type ClusterApiOptions } from './cluster-api.ts';
 import { crossSiteMessage } from './guard.ts';
 import { type Handlers, parseJson } from './handlers.ts';
+import type { Redact } from './http-options.ts';
 import { loadPage } from './page.ts';
 import { QueueApi } from './queue-api.ts';
-import type { ConsoleClient } from './served-cluster.ts';
+import { Redactor } from './redaction.ts';
+import type { ConsoleClient, RecordReader } from './served-cluster.ts';
 import { givenQueues, queuesOf } from './sources.ts';
 import { type ConsoleRequest, type ConsoleResponse, json, text } from './transport.ts';
 
@@ -31,6 +33,7 @@ const UNLOGGED_ARGUMENTS = ['json', 'value', 'headers'];
 
 interface ConsoleAppOptions extends ClusterApiOptions {
   readonly logger?: Logger | undefined;
+  readonly redact?: Redact | undefined;
 }
 
 type AnyHandler = Handlers<{ any: [object, unknown] }>['any'];
@@ -45,9 +48,12 @@ export class ConsoleApp {
   constructor(source: readonly Queue[] | ConsoleClient, options: ConsoleAppOptions) {
     this.#logger = options.logger;
     const isClient = 'admin' in source;
-    const queues = isClient ? queuesOf(source) : givenQueues(source);
+    const redactor = new Redactor(options.redact);
+    const queues = isClient ? queuesOf(source, redactor) : givenQueues(source, redactor);
     this.#queues = new QueueApi(queues);
-    this.#cluster = isClient ? new ClusterApi(source, queues, options) : undefined;
+    this.#cluster = isClient
+      ? new ClusterApi(source, redactor.reader(source as ConsoleClient & RecordReader), queues, options)
+      : undefined;
     this.handlers = new Map(
       Object.entries({ ...this.#queues.handlers, ...this.#cluster?.handlers }) as [string, AnyHandler][],
     );

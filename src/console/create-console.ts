@@ -4,7 +4,7 @@ import type { Queue } from '../queue/client/queue.ts';
 import { ROLES, type Role } from './calls.ts';
 import { ConsoleApp, refusal } from './console-app.ts';
 import { foreignHostMessage, namesThisServer } from './guard.ts';
-import { requireHostNames } from './http-options.ts';
+import { checkRedact, type Redact, requireHostNames } from './http-options.ts';
 import type { ConsoleClient } from './served-cluster.ts';
 import {
   type ConsoleRequest,
@@ -26,6 +26,8 @@ export interface ConsoleOptions<AppRequest = AnyRequest> {
    * refuses it by returning undefined. The console has no login of its own. Default: 'view'.
    */
   readonly role?: Role | ((request: AppRequest) => Role | undefined | Promise<Role | undefined>);
+  /** Hides secrets in values, results, errors and headers before they leave the server. */
+  readonly redact?: Redact;
   /** Returns who has sent a request, for the log of changes. It gets the same request as a function for roles. */
   readonly user?: (request: AppRequest) => string | undefined | Promise<string | undefined>;
   /** Gets a line for each change. Takes pino, or a logger with its interface. Default: JSON on stderr. */
@@ -57,14 +59,15 @@ export function createConsole<AppRequest = AnyRequest>(
   source: AnyQueue | readonly AnyQueue[] | Pick<ConsoleClient, 'admin'>,
   options: ConsoleOptions<AppRequest> = {},
 ): ConsoleHandler<AppRequest> {
-  requireOptions('console options', options, ['role', 'user', 'logger', 'allowedHosts', 'faults']);
+  requireOptions('console options', options, ['role', 'redact', 'user', 'logger', 'allowedHosts', 'faults']);
   const { role = 'view', user, allowedHosts = [], faults = false } = options;
   if (typeof role !== 'function') requireOneOf('role', role, ROLES);
   if (user !== undefined && typeof user !== 'function')
     throw argumentError('user must be a function of the request', user);
   requireHostNames('allowedHosts', allowedHosts);
   const logger = checkLogger(options.logger);
-  const app = new ConsoleApp(checkSource(source), { faults: faults === true, logger });
+  const redact = checkRedact('redact', options.redact);
+  const app = new ConsoleApp(checkSource(source), { faults: faults === true, logger, redact });
   const handle = async (request: ConsoleRequest, original: AppRequest): Promise<ConsoleResponse> => {
     const headers = { host: request.header('host') };
     if (!namesThisServer(headers, allowedHosts))

@@ -47,6 +47,15 @@ function asJson(value: unknown, indent: number): string | undefined {
   }
 }
 
+/** The application may use any serializer, so what is not JSON stays bytes. */
+export function decodeAny(bytes: Buffer | null): unknown {
+  try {
+    return bytes && JSON.parse(bytes.toString());
+  } catch {
+    return bytes;
+  }
+}
+
 export function parseJson(text: unknown): unknown {
   if (typeof text !== 'string') throw argumentError('json must be a string', text);
   try {

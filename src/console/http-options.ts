@@ -9,6 +9,13 @@ import {
 import { serverOptions } from '../kafka/main/listen-options.ts';
 import { ROLES, type Role } from './calls.ts';
 
+/**
+ * Returns what the console shows instead of `value`. Like a replacer of `JSON.stringify`, it is called for the whole
+ * content, and then for each property inside. The whole is named 'value', 'result', 'progress', 'signal' or 'error',
+ * and a header by its name. `source` is the queue or the topic.
+ */
+export type Redact = (name: string, value: unknown, source: string) => unknown;
+
 export interface HttpOptions {
   /** The port to listen on. Default 8080. With 0, any free port: see `cluster.httpAddress`. */
   readonly port?: number;
@@ -21,11 +28,16 @@ export interface HttpOptions {
    * 'view'.
    */
   readonly role?: Role;
+  /** Hides secrets in values, results, errors and headers before the console shows them. */
+  readonly redact?: Redact;
   /** Adds buttons that kill, pause and isolate brokers, for the role 'administer'. */
   readonly faults?: boolean;
 }
 
-export type HttpSettings = Required<Omit<HttpOptions, 'role'>> & { readonly role: Role | undefined };
+export type HttpSettings = Required<Omit<HttpOptions, 'role' | 'redact'>> & {
+  readonly role: Role | undefined;
+  readonly redact?: Redact | undefined;
+};
 
 const PORT_DEFAULT = 8080;
 const HOST_DEFAULT = '127.0.0.1';
@@ -35,14 +47,20 @@ const DNS_NAME = /^[\w.-]+$/;
 export function checkHttp(http: unknown = false): HttpSettings | undefined {
   if (http === false) return undefined;
   const options: HttpOptions = serverOptions('http', http);
-  requireOptions('http', options, ['port', 'host', 'allowedHosts', 'role', 'faults']);
+  requireOptions('http', options, ['port', 'host', 'allowedHosts', 'role', 'redact', 'faults']);
   const { port = PORT_DEFAULT, host = HOST_DEFAULT, allowedHosts = [], role, faults = false } = options;
   if (role !== undefined) requireOneOf('http.role', role, ROLES);
   requireInteger('http.port', port, 0, MAX_PORT);
   if (typeof host !== 'string' || host === '')
     throw new TidemarkError('INVALID_ARGUMENT', `http.host must be an address; got ${show(host)}.`);
   requireHostNames('http.allowedHosts', allowedHosts);
-  return { port, host, allowedHosts, role, faults: faults === true };
+  const redact = checkRedact('http.redact', options.redact);
+  return { port, host, allowedHosts, role, redact, faults: faults === true };
+}
+
+export function checkRedact(option: string, redact: unknown): Redact | undefined {
+  if (redact === undefined || typeof redact === 'function') return redact as Redact | undefined;
+  throw argumentError(`${option} must be a function, such as (name, value) => value`, redact);
 }
 
 export function requireHostNames(option: string, names: unknown): void {

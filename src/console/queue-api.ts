@@ -4,7 +4,6 @@ import { requireOneOf, requireOptions, show, TidemarkError } from '../engine/com
 import { nowMs, systemClock } from '../engine/platform/clock.ts';
 import { withTimeout } from '../engine/platform/timers.ts';
 import { requireId } from '../queue/client/options.ts';
-import type { Queue } from '../queue/client/queue.ts';
 import type { JobInfo } from '../queue/client/types.ts';
 import { jobNotFound } from '../queue/core/actions.ts';
 import { isFinished } from '../queue/core/job.ts';
@@ -20,6 +19,7 @@ import type {
 } from './calls.ts';
 import { DETAIL_LENGTH, type Handlers, PREVIEW_LENGTH, parseJson, shown } from './handlers.ts';
 import { QueueChart } from './queue-chart.ts';
+import type { ConsoleQueue } from './redaction.ts';
 
 const JOBS_PER_PAGE = 50;
 /** A queue that does not respond must not hold up the page. */
@@ -38,16 +38,16 @@ const WAITS = {
 /** The queues that a console shows. */
 export interface QueueSource {
   /** Resolves to the queues by name, in the order in which they are shown. */
-  list(): Promise<ReadonlyMap<string, Queue>>;
+  list(): Promise<ReadonlyMap<string, ConsoleQueue>>;
   close(): Promise<void>;
 }
 
 export class QueueApi {
   readonly #source: QueueSource;
-  readonly #charts = new Map<Queue, QueueChart>();
+  readonly #charts = new Map<ConsoleQueue, QueueChart>();
   /** The number of waiting jobs at two earlier times, at least BACKLOG_MS apart. */
-  readonly #backlogs = new WeakMap<Queue, { before: number; latest: number; latestMs: number }>();
-  #listed: ReadonlyMap<string, Queue> = new Map();
+  readonly #backlogs = new WeakMap<ConsoleQueue, { before: number; latest: number; latestMs: number }>();
+  #listed: ReadonlyMap<string, ConsoleQueue> = new Map();
 
   readonly handlers: Handlers<QueueCalls> = {
     queue: {
@@ -57,7 +57,7 @@ export class QueueApi {
         const chart =
           this.#charts.get(queue) ??
           new QueueChart(
-            queue,
+            queue.direct,
             () => countsOf(queue),
             () => this.#charts.delete(queue),
           );
@@ -112,8 +112,8 @@ export class QueueApi {
         ] as const);
         const queue = await this.#queue(choice.queue);
         return 'filter' in choice
-          ? queue[action](filterOf(choice.filter))
-          : Number(await queue[action](requireId(choice.id)));
+          ? queue.direct[action](filterOf(choice.filter))
+          : Number(await queue.direct[action](requireId(choice.id)));
       },
     },
     signalJobs: {
@@ -126,20 +126,25 @@ export class QueueApi {
         const queue = await this.#queue(queueName);
         const job = await queue.get(id);
         if (job === undefined) throw jobNotFound(id);
+        if (job.isRedacted)
+          throw new TidemarkError(
+            'UNSUPPORTED',
+            'A part of this value is hidden, so a copy would lack it. Retry the job instead.',
+          );
         const { name, key, priority, maxAttempts: attempts } = job;
-        return queue.send(parseJson(json), { name, key, priority, attempts });
+        return queue.direct.send(parseJson(json), { name, key, priority, attempts });
       },
     },
     pauseQueue: {
       role: 'operate',
       run: async ({ queue, isPaused }) => {
-        await (await this.#queue(queue))[isPaused ? 'pause' : 'resume']();
+        await (await this.#queue(queue)).direct[isPaused ? 'pause' : 'resume']();
         return null;
       },
     },
     unschedule: {
       role: 'administer',
-      run: async ({ queue, name }) => (await this.#queue(queue)).unschedule(name),
+      run: async ({ queue, name }) => (await this.#queue(queue)).direct.unschedule(name),
     },
   };
 
@@ -172,11 +177,11 @@ export class QueueApi {
     return this.#source.close();
   }
 
-  async #queue(name: string): Promise<Queue> {
+  async #queue(name: string): Promise<ConsoleQueue> {
     return (await this.#find(name)).queue;
   }
 
-  async #find(name: string): Promise<{ queue: Queue; counts: QueueCounts }> {
+  async #find(name: string): Promise<{ queue: ConsoleQueue; counts: QueueCounts }> {
     const queue = (await this.#source.list()).get(name);
     if (queue === undefined)
       throw new TidemarkError('UNKNOWN_TOPIC_OR_PARTITION', `This console has no queue ${show(name)}.`);
@@ -184,7 +189,7 @@ export class QueueApi {
     return { queue, counts: await countsOf(queue) };
   }
 
-  #isGrowing(queue: Queue, { waiting, oldestWaitingMs }: QueueCounts): boolean {
+  #isGrowing(queue: ConsoleQueue, { waiting, oldestWaitingMs }: QueueCounts): boolean {
     const known = this.#backlogs.get(queue) ?? { before: waiting, latest: waiting, latestMs: nowMs() };
     const isDue = nowMs() - known.latestMs >= BACKLOG_MS;
     this.#backlogs.set(queue, isDue ? { before: known.latest, latest: waiting, latestMs: nowMs() } : known);
@@ -193,7 +198,7 @@ export class QueueApi {
 
   async #signal(choice: JobChoice, name: string, body: unknown): Promise<number> {
     const queue = await this.#queue(choice.queue);
-    if (!('filter' in choice)) return Number(await queue.signal(choice.id, name, body));
+    if (!('filter' in choice)) return Number(await queue.direct.signal(choice.id, name, body));
     // A job moves in the list when it gets the signal, so the ids are collected first.
     const ids = new Set<string>();
     for (let page: JobInfo[] | undefined; page?.length !== 0; ) {
@@ -206,15 +211,15 @@ export class QueueApi {
       for (const { id } of page) ids.add(id);
     }
     let signalled = 0;
-    for (const id of ids) signalled += Number(await queue.signal(id, name, body).catch(ignoreFinishedJob));
+    for (const id of ids)
+      signalled += Number(await queue.direct.signal(id, name, body).catch(ignoreFinishedJob));
     return signalled;
   }
 }
 
-async function countsOf(queue: Queue): Promise<QueueCounts> {
+async function countsOf(queue: ConsoleQueue): Promise<QueueCounts> {
   const timedOut = () => new TidemarkError('REQUEST_TIMED_OUT', 'Its host or its server is not responding.');
-  // With a timeout, this read does not create a queue that was deleted. The processes are of no use here.
-  const stats = withTimeout(systemClock, queue.backend.stats(COUNTS_TIMEOUT_MS), COUNTS_TIMEOUT_MS, timedOut);
+  const stats = withTimeout(systemClock, queue.stats(COUNTS_TIMEOUT_MS), COUNTS_TIMEOUT_MS, timedOut);
   const { processes: _, ...counts } = await stats;
   return counts;
 }
@@ -278,13 +283,13 @@ function noteOf({ state, steps, progress, result, errors }: JobInfo): string {
   return error === undefined ? '' : `${error.name}: ${error.message}`;
 }
 
-function shownJob(job: JobInfo): ShownJob {
-  const { priority, stalls, errors, parent } = job;
+function shownJob(job: JobInfo & Pick<ShownJob, 'isRedacted'>): ShownJob {
+  const { priority, stalls, errors, parent, isRedacted } = job;
   const optional = (value: unknown, maxLength: number) =>
     value === undefined ? undefined : shown(value, maxLength);
   return {
     ...jobRow(job),
-    ...{ priority, stalls, errors, parent },
+    ...{ priority, stalls, errors, parent, isRedacted },
     value: shown(job.value, DETAIL_LENGTH),
     progress: optional(job.progress, DETAIL_LENGTH),
     result: optional(job.result, DETAIL_LENGTH),

@@ -1,6 +1,6 @@
 import { epochMs, nowMs, systemClock } from '../engine/platform/clock.ts';
-import type { Queue } from '../queue/client/queue.ts';
 import type { QueueCounts, QueueSample } from './calls.ts';
+import type { ConsoleQueue } from './redaction.ts';
 
 const SAMPLE_MS = 2_000;
 /** Five minutes. */
@@ -11,7 +11,7 @@ const UNWATCHED_MS = 90_000;
 /** Samples a queue while a page shows it. Rates come from its events, because finished jobs need not be kept. */
 export class QueueChart {
   readonly samples: QueueSample[] = [];
-  readonly #queue: Queue;
+  readonly #queue: ConsoleQueue['direct'];
   readonly #readCounts: () => Promise<QueueCounts>;
   readonly #onClosed: () => void;
   readonly #stopTimer = systemClock.every(SAMPLE_MS, () =>
@@ -23,7 +23,7 @@ export class QueueChart {
   readonly #onCompleted = (): void => void this.#counted.completed++;
   readonly #onFailed = (): void => void this.#counted.failed++;
 
-  constructor(queue: Queue, readCounts: () => Promise<QueueCounts>, onClosed: () => void) {
+  constructor(queue: ConsoleQueue['direct'], readCounts: () => Promise<QueueCounts>, onClosed: () => void) {
     this.#queue = queue
       .on('completed', this.#onCompleted)
       .on('failed', this.#onFailed)

@@ -12,7 +12,7 @@ import {
 } from './cluster-calls.ts';
 import { sum } from './cluster-status.ts';
 import { PREVIEW_LENGTH, shown } from './handlers.ts';
-import type { ClusterClient } from './served-cluster.ts';
+import type { RecordReader } from './served-cluster.ts';
 
 const RECORDS_PER_CALL = 50;
 /** A call starts no further read after this many records, or after this time once it can have read each partition. */
@@ -48,7 +48,7 @@ export function recordRow(
 }
 
 export async function searchRecords(
-  client: Pick<ClusterClient, 'read'>,
+  client: RecordReader,
   all: readonly PartitionRow[],
   query: RecordQuery,
 ): Promise<FoundRecords> {
@@ -141,7 +141,7 @@ function decode(cursor: string): number[][] {
 
 /** Returns the ranges to merge now, and the partitions that come after them. */
 async function rangesOf(
-  client: Pick<ClusterClient, 'read'>,
+  client: RecordReader,
   chosen: readonly PartitionRow[],
   { topic, since, until, older, newer }: RecordQuery,
 ): Promise<{ ranges: Range[]; later: readonly PartitionRow[] }> {

@@ -41,11 +41,19 @@ export interface ClusterClient extends ConsoleClient {
   /** A client without `status()` has a session over TCP. */
   readonly session?: TcpSession;
   status?(): ClusterStatus | Promise<ClusterStatus>;
-  read(topic: string, options: ReadOptions): Promise<ReadResult>;
   producer(options: { deliveryTimeoutMs: number }): {
     send(topic: string, record: RecordInput): Promise<RecordPlace>;
     close(): Promise<void>;
   };
+}
+
+/**
+ * Every client is one. It is no part of ClusterClient, so that handlers can read only through a Redactor.
+ *
+ * @internal
+ */
+export interface RecordReader {
+  read(topic: string, options: ReadOptions): Promise<ReadResult>;
 }
 
 /** @internal */

@@ -5,7 +5,9 @@ import { TidemarkError } from '../engine/common/errors.ts';
 import { nowMs, systemClock } from '../engine/platform/clock.ts';
 import { withTimeout } from '../engine/platform/timers.ts';
 import type { Queue } from '../queue/client/queue.ts';
+import { decodeAny } from './handlers.ts';
 import type { QueueSource } from './queue-api.ts';
+import type { ConsoleQueue, Redactor } from './redaction.ts';
 import type { ConsoleClient } from './served-cluster.ts';
 
 /** A client retries for much longer than the page waits. */
@@ -14,26 +16,16 @@ const LIST_TIMEOUT_MS = 5_000;
 const KIND_MS = 30_000;
 const KIND_MS_PER_TOPIC = 50;
 
-/** The application may use any serializer, so what is not JSON stays bytes. */
-const ANY_VALUE: Serializer<unknown> = {
-  encode: (value) => JSON.stringify(value),
-  decode: (bytes) => {
-    try {
-      return bytes && JSON.parse(bytes.toString());
-    } catch {
-      return bytes;
-    }
-  },
-};
+const ANY_VALUE: Serializer<unknown> = { encode: (value) => JSON.stringify(value), decode: decodeAny };
 
-export function givenQueues(queues: readonly Queue[]): QueueSource {
-  const byName = new Map(queues.map((queue) => [queue.name, queue]));
+export function givenQueues(queues: readonly Queue[], redactor: Redactor): QueueSource {
+  const byName = new Map(queues.map((queue) => [queue.name, redactor.queue(queue)]));
   return { list: async () => byName, close: async () => undefined };
 }
 
-export function queuesOf(client: ConsoleClient): QueueSource {
+export function queuesOf(client: ConsoleClient, redactor: Redactor): QueueSource {
   const kinds = new Map<string, { readonly isQueue: Promise<boolean>; readonly untilMs: number }>();
-  const queues = new Map<string, Queue>();
+  const queues = new Map<string, { readonly queue: Queue; readonly redacted: ConsoleQueue }>();
   const isQueue = (name: string, topics: number): Promise<boolean> => {
     let kind = kinds.get(name);
     if (kind === undefined || kind.untilMs <= nowMs()) {
@@ -49,22 +41,22 @@ export function queuesOf(client: ConsoleClient): QueueSource {
   const keepOnly = (names: readonly string[]): Promise<unknown> => {
     const kept = new Set(names);
     const dropped = [...queues].filter(([name]) => !kept.has(name) && queues.delete(name));
-    return Promise.allSettled(dropped.map(([, queue]) => queue.close()));
+    return Promise.allSettled(dropped.map(([, { queue }]) => queue.close()));
   };
-  const list = async (): Promise<ReadonlyMap<string, Queue>> => {
+  const open = (name: string) => {
+    // The page reports what goes wrong, so the application's log need not.
+    const queue = client.queue(name, { value: ANY_VALUE }).on('warning', () => undefined);
+    const opened = { queue, redacted: redactor.queue(queue) };
+    queues.set(name, opened);
+    return opened;
+  };
+  const list = async (): Promise<ReadonlyMap<string, ConsoleQueue>> => {
     const topics = new Set(await client.admin.listTopics());
     for (const name of kinds.keys()) if (!topics.has(name)) kinds.delete(name);
     const found = await Promise.all(Array.from(topics, (name) => isQueue(name, topics.size)));
     const names = [...topics].filter((_, index) => found[index]).sort();
     void keepOnly(names);
-    // The page reports what goes wrong, so the application's log need not.
-    for (const name of names)
-      if (!queues.has(name))
-        queues.set(
-          name,
-          client.queue(name, { value: ANY_VALUE }).on('warning', () => undefined),
-        );
-    return new Map(names.map((name) => [name, queues.get(name) as Queue]));
+    return new Map(names.map((name) => [name, (queues.get(name) ?? open(name)).redacted]));
   };
   const timedOut = () => new TidemarkError('REQUEST_TIMED_OUT', 'The cluster is not responding.');
   return {

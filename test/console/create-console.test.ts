@@ -213,6 +213,7 @@ test('what is not a source or a role is rejected at once', () => {
     [queue, { role: 'admin' }],
     [queue, { roles: 'view' }],
     [queue, { user: 'ada' }],
+    [queue, { redact: ['password'] }],
     [queue, { logger: {} }],
     [queue, { allowedHosts: ['app.example:3000'] }],
   ] as never[][])

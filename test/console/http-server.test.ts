@@ -10,7 +10,7 @@ import { text } from 'node:stream/consumers';
 import { promisify } from 'node:util';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { Overview } from '../../src/console/calls.ts';
+import type { Overview, ShownJob } from '../../src/console/calls.ts';
 import { HttpServer } from '../../src/console/http-server.ts';
 import { Cluster, type ClusterOptions } from '../../src/index.ts';
 import { type KeyPair, selfSigned } from '../../src/kafka/security/self-signed.ts';
@@ -110,6 +110,13 @@ test("a change goes to the cluster's logger, with the user who has logged in", (
     assert.equal([user, address, call], ['User:ada', '127.0.0.1', 'pauseQueue']);
   });
 });
+
+test('http.redact hides a value', () =>
+  withHttp({ http: { port: 0, redact: () => 0 } }, async (cluster) => {
+    await cluster.queue('q').send('secret', { id: 'a' });
+    const { value } = await get<ShownJob>(cluster, '/?call=job&with={"queue":"q","id":"a"}');
+    assert.is(value.text, '0');
+  }));
 
 test('only users who may describe the cluster get metrics and problems, by any name of the server', () => {
   const listen = { port: 0, users: { bob: 'secret' } };

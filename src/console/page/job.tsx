@@ -28,6 +28,7 @@ export function JobView({ queue, id }: JobLink) {
         {job && <JobActions choice={{ queue, id }} state={job.state} what="this job" steps={job.steps} />}
         {job?.times.finished !== undefined &&
           job.value.type === 'json' &&
+          !job.isRedacted &&
           job.value.fullBytes === undefined && (
             <Action
               label="Edit and send again"

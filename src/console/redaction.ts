@@ -1,0 +1,134 @@
+// The only way by which the content of jobs and records enters the console. Handlers get a ConsoleQueue and a
+// RecordReader, and never the unredacted content, so neither a response nor the outcome of a search can reveal it.
+
+import { isUtf8 } from 'node:buffer';
+import { isUint8Array } from 'node:util/types';
+import { messageOfThrown } from '../engine/common/errors.ts';
+import type { Queue } from '../queue/client/queue.ts';
+import type { JobInfo } from '../queue/client/types.ts';
+import type { ErrorData } from '../queue/core/outcomes.ts';
+import { decodeAny } from './handlers.ts';
+import type { Redact } from './http-options.ts';
+import type { RecordReader } from './served-cluster.ts';
+
+const HIDDEN = '[hidden]';
+
+type Management =
+  | 'send'
+  | 'retry'
+  | 'cancel'
+  | 'remove'
+  | 'promote'
+  | 'signal'
+  | 'pause'
+  | 'resume'
+  | 'unschedule';
+
+/** A queue whose reads are redacted. */
+export interface ConsoleQueue extends Pick<Queue, 'list' | 'schedules'> {
+  /** The queue itself, with only those methods that return no content. */
+  readonly direct: Pick<Queue, Management | 'settings' | 'on' | 'off'>;
+  /** `isRedacted` says whether the job's value differs from the stored one. */
+  get(id: string): Promise<(JobInfo & { readonly isRedacted: boolean }) | undefined>;
+  /** Unlike the other reads, this one does not create a queue that was deleted. */
+  stats(timeoutMs: number): ReturnType<Queue['stats']>;
+}
+
+export class Redactor {
+  readonly #redact: Redact | undefined;
+  #hasWarned = false;
+
+  constructor(redact?: Redact) {
+    this.#redact = redact;
+  }
+
+  queue(queue: Queue): ConsoleQueue {
+    const { name } = queue;
+    return {
+      direct: queue,
+      get: (id) => queue.get(id).then((job) => job && this.#job(name, job)),
+      list: async (options) => (await queue.list(options)).map((job) => this.#job(name, job)),
+      schedules: async () =>
+        (await queue.schedules()).map((each) => ({
+          ...each,
+          value: this.#content(name, 'value', each.value),
+        })),
+      stats: (timeoutMs) => queue.backend.stats(timeoutMs),
+    };
+  }
+
+  reader(client: RecordReader): RecordReader {
+    if (this.#redact === undefined) return client;
+    return {
+      read: async (topic, options) => {
+        const hide = (name: string, bytes: Buffer | null) => bytes && this.#bytes(topic, name, bytes);
+        const result = await client.read(topic, options);
+        const records = result.records.map((record) => ({
+          ...record,
+          value: hide('value', record.value),
+          headers: record.headers.map(([name, value]): [string, Buffer | null] => [name, hide(name, value)]),
+        }));
+        return { ...result, records };
+      },
+    };
+  }
+
+  #job(queue: string, job: JobInfo): JobInfo & { isRedacted: boolean } {
+    const hide = (name: string, content: unknown) => this.#content(queue, name, content);
+    const hideError = <T extends ErrorData>({ cause, ...error }: T): T => {
+      for (const field of ['name', 'message', 'code', 'stack'] as const)
+        if (error[field] !== undefined)
+          Object.assign(error, { [field]: String(hide('error', error[field]) ?? '') });
+      return { ...error, ...(cause && { cause: hideError(cause) }) } as T;
+    };
+    const value = hide('value', job.value);
+    return {
+      ...job,
+      value,
+      isRedacted: value !== job.value,
+      result: hide('result', job.result),
+      progress: hide('progress', job.progress),
+      errors: job.errors.map(hideError),
+      steps: job.steps.map(({ result, error, ...step }) => ({
+        ...step,
+        result: hide('result', result),
+        ...(error && { error: hideError(error) }),
+      })),
+      signals: job.signals.map((signal) => ({ ...signal, body: hide('signal', signal.body) })),
+      ...(job.origin && { origin: { ...job.origin, errors: job.origin.errors.map(hideError) } }),
+    };
+  }
+
+  /** Returns the content itself if `redact` has changed nothing. */
+  #content(source: string, name: string, content: unknown): unknown {
+    const redact = this.#redact;
+    if (redact === undefined || content === undefined) return content;
+    if (isUint8Array(content)) return this.#bytes(source, name, Buffer.from(content));
+    try {
+      const whole = { [name]: content };
+      const before = JSON.stringify(whole);
+      const after = JSON.stringify(whole, function (this: Record<string, unknown>, key, value) {
+        if (value === whole) return value;
+        return isUint8Array(this[key]) ? HIDDEN : redact(key, value, source);
+      });
+      return after === before ? content : JSON.parse(after)[name];
+    } catch (error) {
+      if (!this.#hasWarned)
+        process.emitWarning(`The console hides content of '${source}', because it could not be redacted.`, {
+          detail: messageOfThrown(error),
+        });
+      this.#hasWarned = true;
+      return HIDDEN;
+    }
+  }
+
+  /** Binary data is hidden, because `redact` cannot look into it. */
+  #bytes(source: string, name: string, bytes: Buffer): Buffer {
+    if (!isUtf8(bytes)) return Buffer.from(HIDDEN);
+    const decoded = decodeAny(bytes);
+    const content = decoded === bytes ? bytes.toString() : decoded;
+    const hidden = this.#content(source, name, content);
+    if (hidden === content) return bytes;
+    return Buffer.from(typeof hidden === 'string' ? hidden : (JSON.stringify(hidden) ?? ''));
+  }
+}
