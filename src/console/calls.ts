@@ -61,6 +61,23 @@ export interface JobFilter {
   readonly state?: JobState | undefined;
   readonly name?: string | undefined;
   readonly key?: string | undefined;
+  /** The pattern of a Cause. */
+  readonly cause?: string | undefined;
+}
+
+/** Failed jobs with the same root cause. `text` is their message, or the pattern if their messages differ. */
+export interface Cause {
+  readonly pattern: string;
+  readonly text: string;
+  readonly count: number;
+  readonly lastTime: number | undefined;
+}
+
+/** The most frequent causes among the `searched` newest failed jobs. If `isPartial`, there may be older ones. */
+export interface FoundCauses {
+  readonly causes: readonly Cause[];
+  readonly searched: number;
+  readonly isPartial: boolean;
 }
 
 export interface JobRow {
@@ -130,9 +147,10 @@ export interface ShownSchedule {
   readonly nextAt?: number | undefined;
 }
 
-/** Names one job by its id, or all that match a filter. */
+/** Names one job by its id, several that were selected while they were in `state`, or all that match a filter. */
 export type JobChoice = { readonly queue: string } & (
   | { readonly id: string }
+  | { readonly ids: readonly string[]; readonly state: JobState }
   | { readonly filter: JobFilter }
 );
 
@@ -154,8 +172,9 @@ export interface QueueCalls {
   ];
   jobs: [
     { readonly queue: string; readonly filter: JobFilter; readonly after?: string | undefined },
-    { readonly jobs: readonly JobRow[]; readonly hasMore: boolean },
+    { readonly jobs: readonly JobRow[]; readonly next: string | undefined },
   ];
+  causes: [{ readonly queue: string; readonly filter: JobFilter }, FoundCauses];
   job: [JobLink, ShownJob | null];
   schedules: [{ readonly queue: string }, readonly ShownSchedule[]];
   /** These two resolve to the number of jobs that they have changed. */

@@ -1,6 +1,6 @@
 // The calls about queues. They know nothing of where jobs are kept, and so work on every backend.
 
-import { requireOneOf, requireOptions, show, TidemarkError } from '../engine/common/errors.ts';
+import { argumentError, requireOneOf, requireOptions, show, TidemarkError } from '../engine/common/errors.ts';
 import { nowMs, systemClock } from '../engine/platform/clock.ts';
 import { withTimeout } from '../engine/platform/timers.ts';
 import { requireId } from '../queue/client/options.ts';
@@ -11,6 +11,7 @@ import type {
   JobChoice,
   JobFilter,
   JobRow,
+  JobState,
   Problem,
   QueueCalls,
   QueueCounts,
@@ -18,6 +19,7 @@ import type {
   ShownJob,
 } from './calls.ts';
 import { DETAIL_LENGTH, type Handlers, PREVIEW_LENGTH, parseJson, shown } from './handlers.ts';
+import { errorText, findCauses, searchJobs, UNBOUNDED } from './job-search.ts';
 import { QueueChart } from './queue-chart.ts';
 import type { ConsoleQueue } from './redaction.ts';
 
@@ -78,9 +80,19 @@ export class QueueApi {
           limit: JOBS_PER_PAGE + 1,
           after: after ? { cursor: after } : undefined,
         } as const;
-        const jobs = await (await this.#queue(queue)).list(options);
-        return { jobs: jobs.slice(0, JOBS_PER_PAGE).map(jobRow), hasMore: jobs.length > JOBS_PER_PAGE };
+        const rows: JobRow[] = [];
+        const rest = await searchJobs(
+          await this.#queue(queue),
+          options,
+          (job) => rows.push(jobRow(job)) <= JOBS_PER_PAGE,
+        );
+        const jobs = rows.slice(0, JOBS_PER_PAGE);
+        return { jobs, next: rows.length > JOBS_PER_PAGE ? jobs.at(-1)?.cursor : rest };
       },
+    },
+    causes: {
+      role: 'view',
+      run: async ({ queue, filter }) => findCauses(await this.#queue(queue), filterOf(filter)),
     },
     job: {
       role: 'view',
@@ -111,14 +123,28 @@ export class QueueApi {
           'promote',
         ] as const);
         const queue = await this.#queue(choice.queue);
-        return 'filter' in choice
-          ? queue.direct[action](filterOf(choice.filter))
-          : Number(await queue.direct[action](requireId(choice.id)));
+        if ('id' in choice) return Number(await queue.direct[action](requireId(choice.id)));
+        if ('filter' in choice && filterOf(choice.filter).cause === undefined)
+          return queue.direct[action](choice.filter);
+        // Someone else may have retried a job since it was listed, and a completed job must not run again.
+        const state = 'ids' in choice ? choice.state : 'failed';
+        return changeEach(
+          queue,
+          choice,
+          state,
+          async (id) => (await queue.get(id))?.state === state && queue.direct[action](id),
+        );
       },
     },
     signalJobs: {
       role: 'operate',
-      run: (choice) => this.#signal(choice, choice.name, parseJson(choice.json)),
+      run: async ({ name, json, ...choice }) => {
+        const [queue, body] = [await this.#queue(choice.queue), parseJson(json)];
+        const signal = (id: string) => queue.direct.signal(id, name, body);
+        return 'id' in choice
+          ? Number(await signal(choice.id))
+          : changeEach(queue, choice, 'suspended', signal);
+      },
     },
     sendAgain: {
       role: 'operate',
@@ -195,26 +221,28 @@ export class QueueApi {
     this.#backlogs.set(queue, isDue ? { before: known.latest, latest: waiting, latestMs: nowMs() } : known);
     return waiting > (isDue ? known.latest : known.before) && oldestWaitingMs >= BACKLOG_MS;
   }
+}
 
-  async #signal(choice: JobChoice, name: string, body: unknown): Promise<number> {
-    const queue = await this.#queue(choice.queue);
-    if (!('filter' in choice)) return Number(await queue.direct.signal(choice.id, name, body));
-    // A job moves in the list when it gets the signal, so the ids are collected first.
-    const ids = new Set<string>();
-    for (let page: JobInfo[] | undefined; page?.length !== 0; ) {
-      page = await queue.list({
-        state: 'suspended',
-        ...filterOf(choice.filter),
-        after: page?.at(-1),
-        limit: 500,
-      });
-      for (const { id } of page) ids.add(id);
-    }
-    let signalled = 0;
-    for (const id of ids)
-      signalled += Number(await queue.direct.signal(id, name, body).catch(ignoreFinishedJob));
-    return signalled;
+/** Changes the chosen jobs by their ids, and resolves to the number of those that `change` has changed. */
+async function changeEach(
+  queue: ConsoleQueue,
+  choice: Exclude<JobChoice, { id: string }>,
+  state: JobState,
+  change: (id: string) => Promise<boolean>,
+): Promise<number> {
+  if ('ids' in choice && !Array.isArray(choice.ids)) throw argumentError('ids must be an array', choice.ids);
+  // A job moves in the list when it is changed, so the ids are collected first.
+  const ids = new Set('ids' in choice ? choice.ids.map((id) => requireId(id)) : []);
+  if ('filter' in choice)
+    await searchJobs(queue, { state, ...filterOf(choice.filter) }, ({ id }) => ids.add(id), UNBOUNDED);
+  // A retried job goes to the end of the queue, so the oldest are changed first.
+  const rest = [...ids].reverse();
+  let changed = 0;
+  while (rest.length > 0) {
+    const changes = rest.splice(0, JOBS_PER_PAGE).map((id) => change(id).catch(ignoreChangedJob));
+    changed += (await Promise.all(changes)).filter(Boolean).length;
   }
+  return changed;
 }
 
 async function countsOf(queue: ConsoleQueue): Promise<QueueCounts> {
@@ -224,14 +252,14 @@ async function countsOf(queue: ConsoleQueue): Promise<QueueCounts> {
   return counts;
 }
 
-function ignoreFinishedJob(error: TidemarkError): false {
+function ignoreChangedJob(error: TidemarkError): false {
   if (error.code === 'INVALID_JOB_STATE' || error.code === 'JOB_NOT_FOUND') return false;
   throw error;
 }
 
 /** A misspelt field would widen the filter, and so the change. */
 function filterOf(filter: JobFilter): JobFilter {
-  requireOptions('filter', filter, ['state', 'name', 'key']);
+  requireOptions('filter', filter, ['state', 'name', 'key', 'cause']);
   return filter;
 }
 
@@ -255,7 +283,7 @@ function problemsOf(
 
 function jobRow(job: JobInfo): JobRow {
   const { id, name, key, state, attempts, maxAttempts, times, cursor } = job;
-  const note = noteOf(job).slice(0, PREVIEW_LENGTH);
+  const note = noteOf(job).slice(0, 2 * PREVIEW_LENGTH);
   return {
     id,
     name,
@@ -278,9 +306,8 @@ function noteOf({ state, steps, progress, result, errors }: JobInfo): string {
   const value = state === 'completed' ? result : state === 'running' ? progress : undefined;
   if (value !== undefined) return shown(value, PREVIEW_LENGTH).text;
   const error = state === 'completed' ? undefined : errors.at(-1);
-  if (error?.step !== undefined)
-    return `${error.step}: ${((error.code === 'JOB_FAILED' && error.cause) || error).message}`;
-  return error === undefined ? '' : `${error.name}: ${error.message}`;
+  if (error === undefined) return '';
+  return error.step === undefined ? errorText(error) : `${error.step}: ${errorText(error)}`;
 }
 
 function shownJob(job: JobInfo & Pick<ShownJob, 'isRedacted'>): ShownJob {

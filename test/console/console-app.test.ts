@@ -13,7 +13,7 @@ const { cluster, open } = await shareCluster();
 
 /** The calls that a viewer may make. A call that changes something must never be added here. */
 const READS =
-  'brokers group groups history job jobs partitions queue record records schedules topic topics traffic'.split(
+  'brokers causes group groups history job jobs partitions queue record records schedules topic topics traffic'.split(
     ' ',
   );
 

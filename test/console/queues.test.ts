@@ -5,7 +5,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { type ConsoleOptions, createConsole } from '../../src/console/index.ts';
 import type { Queue } from '../../src/index.ts';
-import { countsOf, HOUR, ignore, named, shareCluster, untilState } from '../queue/api-fixtures.ts';
+import { countsOf, HOUR, ignore, named, SILENT, shareCluster, untilState } from '../queue/api-fixtures.ts';
 import { until } from '../threads/fixtures.ts';
 import { act, checkLooks, inBrowser, withPage, withServer } from './browser.ts';
 import type { Page } from './packages.ts';
@@ -26,7 +26,7 @@ async function withConsole(
   use: (page: Page) => Promise<void>,
   setup: Setup = {},
 ) {
-  const handler = createConsole(source, setup.options ?? { role: 'administer' });
+  const handler = createConsole(source, setup.options ?? { role: 'administer', logger: SILENT });
   await withServer(
     (request, response) => {
       const status = request.url?.startsWith(PREFIX) ? setup.intercept?.() : 404;
@@ -67,9 +67,10 @@ inBrowser('the headline leads to failed jobs, which can be read, retried, edited
     await see(page, '1 thing needs attention');
     await checkLooks(page, 'overview');
     await link(page, 'emails has 5 failed jobs.').click();
-    await link(page, MARKUP).waitFor();
+    const job = page.getByRole('region', { name: 'Jobs' }).getByRole('link', { name: MARKUP });
+    await job.waitFor();
     await checkLooks(page, 'failed-jobs');
-    await link(page, MARKUP).click();
+    await job.click();
     await page.reload();
     await see(page, `Caused by Error: ${MARKUP}`);
     await checkLooks(page, 'failed-job');
@@ -99,6 +100,31 @@ inBrowser('the headline leads to failed jobs, which can be read, retried, edited
     await link(page, 'emails has no workers for its 3 waiting jobs.').click();
     await act(page, 'Cancel all', {});
     assert.equal(await countsOf(queue), { cancelled: 3 });
+  });
+});
+
+inBrowser('one cause, or selected jobs, can be retried', async () => {
+  const queue = open<string>({ attempts: 1 }, 'mails').on('failed', ignore);
+  const worker = queue.process(({ value }) =>
+    Promise.reject(new Error('Could not send the mail', { cause: new Error(value.replace('-', ' ')) })),
+  );
+  await queue.sendBatch(named('full-1', 'full-2', 'full-3', 'refused-1', 'refused-2'));
+  await queue.idle();
+  await worker.close();
+  const idsIn = async (state: 'waiting' | 'failed') =>
+    (await queue.list({ state })).map(({ id }) => id).sort();
+  await withConsole(queue, async (page) => {
+    await visit(page, 'queues/mails');
+    await see(page, 'Could not send the mail: refused 2');
+    await link(page, 'full …').click();
+    await link(page, 'refused-1').waitFor({ state: 'hidden' });
+    for (const id of ['full-1', 'full-3']) await page.getByLabel(`Select ${id}`).check();
+    await checkLooks(page, 'cause');
+    await act(page, 'Retry selected', {});
+    assert.equal(await idsIn('waiting'), ['full-1', 'full-3']);
+    await page.getByRole('button', { name: 'Retry all…' }).waitFor();
+    await act(page.getByRole('row', { name: /^refused …/ }), 'Retry', {});
+    assert.equal(await idsIn('failed'), ['full-2']);
   });
 });
 

@@ -426,11 +426,14 @@ testWith('Redis')('the console reads and changes a queue on BullMQ', async () =>
   assert.ok((await call('jobs', { queue, filter: {} })).jobs.some(({ id }) => id === 'a'));
   assert.is((await call('job', { queue, id: 'a' }))?.errors[0].message, 'full');
   assert.is((await call('schedules', { queue }))[0].name, 'daily');
+  const [{ pattern: cause, count }] = (await call('causes', { queue, filter: {} })).causes;
+  assert.equal([cause, count], ['full', 1]);
+  assert.is(await call('changeJobs', { queue, filter: { ...filter, cause: 'other' }, action: 'retry' }), 0);
 
   assert.is(await call('unschedule', { queue, name: 'daily' }), true);
   const id = await call('sendAgain', { queue, id: 'a', json: '"c"' });
   assert.is((await jobs.get(id))?.value, 'c');
-  assert.is(await call('changeJobs', { queue, filter, action: 'retry' }), 1);
+  assert.is(await call('changeJobs', { queue, filter: { ...filter, cause }, action: 'retry' }), 1);
   assert.is(await call('changeJobs', { queue, id, action: 'remove' }), 1);
   assert.equal(await countsOf(jobs), { waiting: 1 });
   assert.is(await call('signalJobs', { queue, id: 'a', name: 'go', json: '1' }), 1);

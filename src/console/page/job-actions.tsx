@@ -44,19 +44,22 @@ export function JobActions(props: {
   state: JobState;
   what: string;
   steps?: readonly ShownStep[];
+  onDone?: () => void;
 }) {
-  const { choice, state, what, steps } = props;
-  const isMany = 'filter' in choice;
+  const { choice, state, what, steps, onDone } = props;
+  const isMany = !('id' in choice);
+  const which = 'ids' in choice ? 'selected' : 'all';
   const signal = steps?.find((step) => step.type === 'waitFor' && step.state === 'waiting')?.name;
   return (
     <>
       {(isMany ? state === 'suspended' : ACTIONS.cancel[2].includes(state)) && (
         <Action
-          label={isMany ? 'Signal all' : 'Signal'}
+          label={isMany ? `Signal ${which}` : 'Signal'}
           needs="operate"
           question={`Send a signal to ${what}?`}
           run={async ({ name, json }) => {
             const sent = await change('signalJobs', { ...choice, name, json });
+            onDone?.();
             return sent === 0
               ? 'No signal was sent, because there was one of this name.'
               : `Signalled ${plural(sent, 'job')}.`;
@@ -78,11 +81,15 @@ export function JobActions(props: {
           states.includes(state) && (
             <Action
               key={action}
-              label={isMany ? [verb, 'all', ...rest].join(' ') : action === 'cancel' ? 'Cancel job' : label}
+              label={isMany ? [verb, which, ...rest].join(' ') : action === 'cancel' ? 'Cancel job' : label}
               needs="operate"
               question={isMany || warning ? `${[verb, what, ...rest].join(' ')}?` : undefined}
               isDestructive={always !== undefined}
-              run={async () => `${done} ${plural(await change('changeJobs', { ...choice, action }), 'job')}.`}
+              run={async () => {
+                const changed = await change('changeJobs', { ...choice, action });
+                onDone?.();
+                return `${done} ${plural(changed, 'job')}.`;
+              }}
             >
               {warning && <p>{warning}</p>}
             </Action>

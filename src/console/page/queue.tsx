@@ -1,13 +1,12 @@
-import type { JobRow, JobState, QueueCounts, QueueRow, QueueSample } from '../calls.ts';
+import type { QueueRow, QueueSample } from '../calls.ts';
 import { Chart } from './chart.tsx';
 import { count, dateTime, duration, plural } from './format.ts';
-import { JobActions, STATES, StateBadge } from './job-actions.tsx';
-import { Action, Badge, Field, onFields, Preview, Show, Table, Time, Title } from './parts.tsx';
-import { go, href, type Query } from './route.ts';
+import { STATES } from './job-actions.tsx';
+import { Jobs } from './jobs.tsx';
+import { Action, Badge, Preview, Show, Table, Time, Title } from './parts.tsx';
+import { href, type Query } from './route.ts';
 import { change, useCall } from './server.ts';
 
-/** A search by name or key may have to look at every job of a queue. */
-const SEARCH_POLL_MS = 15_000;
 const SCHEDULE_POLL_MS = 10_000;
 
 export function QueueTable({ queues }: { queues: readonly QueueRow[] }) {
@@ -100,123 +99,6 @@ function Charts({ samples }: { samples: readonly QueueSample[] }) {
         series={[{ label: 'longest', color: 'warn', values: of('oldestWaitingMs') }]}
       />
     </div>
-  );
-}
-
-function Jobs({ queue, query, counts }: { queue: string; query: Query; counts: QueueCounts }) {
-  const { name, key, after } = query;
-  const path = ['queues', queue];
-  const state = STATES.find((each) => each === query.state);
-  const filter = { state, name, key };
-  const isSearch = (name ?? key) !== undefined;
-  const loaded = useCall('jobs', { queue, filter, after }, isSearch ? SEARCH_POLL_MS : undefined);
-  const matching = [name && `the name “${name}”`, key && `the key “${key}”`].filter(Boolean).join(' and ');
-  const total = (each: JobState | undefined): number =>
-    each ? counts[each] : STATES.reduce((sum, one) => sum + counts[one], 0);
-  return (
-    <>
-      <h2>Jobs</h2>
-      <nav class="tabs" aria-label="States">
-        {[undefined, ...STATES].map((each) => (
-          <a
-            key={each}
-            href={href(path, { state: each, name, key })}
-            aria-current={each === state ? 'page' : undefined}
-          >
-            {each ?? 'all'}{' '}
-            <b class={each === 'failed' && counts.failed > 0 ? 'bad' : undefined}>{count(total(each))}</b>
-          </a>
-        ))}
-      </nav>
-      <div class="toolbar">
-        <form
-          key={matching}
-          aria-label="Find jobs"
-          onSubmit={onFields(({ id, ...rest }) => (id ? go([...path, id]) : go(path, { state, ...rest })))}
-        >
-          <Field label="Exact id" name="id" type="search" />
-          <Field label="Name" name="name" type="search" value={name} />
-          <Field label="Key" name="key" type="search" value={key} />
-          <button type="submit">Find</button>
-        </form>
-        <div class="actions">
-          {state && counts[state] > 0 && (
-            <JobActions
-              key={state}
-              choice={{ queue, filter }}
-              state={state}
-              what={
-                isSearch
-                  ? `all ${state} jobs with ${matching}`
-                  : `all ${state} jobs (now ${count(counts[state])})`
-              }
-            />
-          )}
-        </div>
-      </div>
-      <Show of={loaded}>
-        {({ jobs, hasMore }) => (
-          <>
-            {jobs.length > 0 ? (
-              <JobTable queue={queue} jobs={jobs} />
-            ) : (
-              <p class="empty">
-                There are no {after && 'more '}
-                {state} jobs{isSearch && ` with ${matching}`}.
-              </p>
-            )}
-            <p class="actions">
-              {after && <a href={href(path, filter)}>First page</a>}
-              {hasMore && <a href={href(path, { ...filter, after: jobs.at(-1)?.cursor })}>Next page</a>}
-            </p>
-          </>
-        )}
-      </Show>
-    </>
-  );
-}
-
-function JobTable({ queue, jobs }: { queue: string; jobs: readonly JobRow[] }) {
-  const [hasNames, hasKeys] = [jobs.some(({ name }) => name), jobs.some(({ key }) => key)];
-  const columns = [
-    'Id',
-    'State',
-    'When',
-    hasNames && 'Name',
-    hasKeys && 'Key',
-    '#Attempts',
-    'Value',
-    'Details',
-  ];
-  return (
-    <Table label="Jobs" columns={columns.filter((title) => title !== false)}>
-      {jobs.map(({ id, state, times, name, key, attempts, maxAttempts, value, note }) => (
-        <tr key={id}>
-          <th scope="row">
-            <a href={href(['queues', queue, id])}>{id}</a>
-          </th>
-          <td>
-            <StateBadge of={state} />
-          </td>
-          <td>
-            <Time of={times.finished ?? times.due ?? times.started ?? times.sent} />
-          </td>
-          {hasNames && <td>{name}</td>}
-          {hasKeys && <td>{key}</td>}
-          <td class="number">
-            {attempts} of {maxAttempts}
-          </td>
-          <td>
-            <Preview of={value} />
-          </td>
-          <td>
-            <span class={state === 'failed' ? 'bad' : undefined} title={note}>
-              {note}
-            </span>
-          </td>
-        </tr>
-      ))}
-    </Table>
   );
 }
 

@@ -1,0 +1,72 @@
+// Goes through the jobs of a queue with `list`, which every backend has, and groups failed jobs by their cause.
+
+import { nowMs } from '../engine/platform/clock.ts';
+import type { JobInfo, ListOptions } from '../queue/client/types.ts';
+import type { ErrorData } from '../queue/core/outcomes.ts';
+import type { Cause, FoundCauses, JobFilter } from './calls.ts';
+import { PREVIEW_LENGTH } from './handlers.ts';
+import type { ConsoleQueue } from './redaction.ts';
+
+/** A page is one short request, so the queue's other requests are served in between. */
+const JOBS_PER_READ = 100;
+/** A search for a view reads no further page after this many jobs, or after this time. */
+const VIEW_BOUND = { jobs: 10_000, ms: 2_000 };
+export const UNBOUNDED = { jobs: Number.POSITIVE_INFINITY, ms: Number.POSITIVE_INFINITY };
+const MAX_CAUSES = 10;
+/** A word, an id or an address. The first group is an HTTP or SMTP status, which tells causes apart. */
+const WORD = /((?:^|\b(?:status|code|http|smtp)\W{1,2})[45]\d\d\b(?![.:]\d))|[\w@]+(?:[.+:-][\w@]+)*/gi;
+
+/** Calls `visit` for each job that matches, until it returns false. Resolves to a cursor unless it has reached the end. */
+export async function searchJobs(
+  queue: Pick<ConsoleQueue, 'list'>,
+  { cause, limit = JOBS_PER_READ, ...options }: JobFilter & ListOptions,
+  visit: (job: JobInfo) => unknown,
+  bound = VIEW_BOUND,
+): Promise<string | undefined> {
+  const deadlineMs = nowMs() + bound.ms;
+  for (let read = limit; ; read += limit) {
+    const page = await queue.list({ order: 'newest', ...options, limit });
+    for (const job of page)
+      if ((cause === undefined || causeOf(job).pattern === cause) && visit(job) === false) return job.cursor;
+    if (page.length < limit) return undefined;
+    options.after = page[limit - 1];
+    if (read >= bound.jobs || nowMs() > deadlineMs) return options.after.cursor;
+  }
+}
+
+export async function findCauses(queue: Pick<ConsoleQueue, 'list'>, filter: JobFilter): Promise<FoundCauses> {
+  const causes = new Map<string, Cause>();
+  let searched = 0;
+  const rest = await searchJobs(queue, { ...filter, state: 'failed' }, (job) => {
+    const { pattern, text } = causeOf(job);
+    const known = causes.get(pattern) ?? { pattern, text, count: 0, lastTime: job.times.finished };
+    causes.set(pattern, { ...known, text: known.text === text ? text : pattern, count: known.count + 1 });
+    searched++;
+  });
+  const sorted = [...causes.values()].sort((one, other) => other.count - one.count);
+  return { causes: sorted.slice(0, MAX_CAUSES), searched, isPartial: rest !== undefined };
+}
+
+/** Returns an error's message, followed by that of its root cause. */
+export function errorText(error: ErrorData): string {
+  const [outer, root] = [firstLine(error), firstLine(rootOf(error))];
+  return outer.includes(root) ? root : `${outer.slice(0, PREVIEW_LENGTH / 2).replace(/\.$/, '')}: ${root}`;
+}
+
+/** Jobs have the same pattern if the root causes of their last errors differ only in numbers, ids and addresses. */
+function causeOf({ errors }: JobInfo): Pick<Cause, 'pattern' | 'text'> {
+  const last = errors.at(-1);
+  const root = last ? rootOf(last) : { name: 'Error', message: 'The error is not stored.' };
+  const [type, message] = [root.name === 'Error' ? '' : `${root.name}: `, firstLine(root)];
+  const masked = message.replace(WORD, (word, status) => (status || !/[\d@]/.test(word) ? word : '…'));
+  return {
+    pattern: (type + masked).slice(0, PREVIEW_LENGTH),
+    text: (type + message).slice(0, PREVIEW_LENGTH),
+  };
+}
+
+const rootOf = (error: ErrorData): ErrorData => (error.cause ? rootOf(error.cause) : error);
+
+/** The AggregateError of a failed connection has only a code. */
+const firstLine = ({ message, code, name }: ErrorData): string =>
+  message.trim().split('\n', 1)[0] || code || name || 'Error';

@@ -1,0 +1,214 @@
+// The jobs of a queue: the failed ones by cause, and the list with its filters.
+
+import { useContext, useState } from 'preact/hooks';
+import { hasRole, type JobFilter, type JobRow, type JobState, type QueueCounts } from '../calls.ts';
+import { count, plural } from './format.ts';
+import { JobActions, STATES, StateBadge } from './job-actions.tsx';
+import { Action, Field, onFields, Preview, Shell, Show, Table, Time } from './parts.tsx';
+import { go, href, type Query } from './route.ts';
+import { change, useCall } from './server.ts';
+
+/** A search by name, key or cause may have to look at many jobs of a queue. */
+const SEARCH_POLL_MS = 15_000;
+
+const inWords = ({ name, key, cause }: JobFilter): string =>
+  [name && `the name “${name}”`, key && `the key “${key}”`, cause && `the cause “${cause}”`]
+    .filter(Boolean)
+    .join(' and ');
+
+function Causes({ queue, filter }: { queue: string; filter: JobFilter }) {
+  const loaded = useCall('causes', { queue, filter }, SEARCH_POLL_MS);
+  return (
+    <>
+      <h2>Failed jobs by cause</h2>
+      <Show of={loaded}>
+        {({ causes, searched, isPartial }) => {
+          const others = causes.reduce((rest, cause) => rest - cause.count, searched);
+          return (
+            <>
+              <Table label="Causes" columns={['Root cause', '#Jobs', 'Latest', 'Actions']}>
+                {causes.map(({ pattern, text, count: jobs, lastTime }) => {
+                  const group = { ...filter, state: 'failed', cause: pattern } as const;
+                  const retry = () => change('changeJobs', { queue, filter: group, action: 'retry' });
+                  return (
+                    <tr key={pattern}>
+                      <th scope="row" class="text">
+                        <a href={href(['queues', queue], group)}>{text}</a>
+                      </th>
+                      <td class="number">
+                        {isPartial && 'at least '}
+                        {count(jobs)}
+                      </td>
+                      <td>{lastTime && <Time of={lastTime} />}</td>
+                      <td class="controls">
+                        <Action
+                          label="Retry"
+                          needs="operate"
+                          question={`Retry all failed jobs with ${inWords(group)}?`}
+                          run={async () => `Retried ${plural(await retry(), 'job')}.`}
+                        />
+                      </td>
+                    </tr>
+                  );
+                })}
+              </Table>
+              <p class="soft note">
+                {others > 0 && `Other causes: ${plural(others, 'job')}. `}
+                {isPartial &&
+                  `Only the newest ${count(searched)} failed jobs are counted. A retry also reaches the older ones.`}
+              </p>
+            </>
+          );
+        }}
+      </Show>
+    </>
+  );
+}
+
+export function Jobs({ queue, query, counts }: { queue: string; query: Query; counts: QueueCounts }) {
+  const { name, key, after } = query;
+  const path = ['queues', queue];
+  const state = STATES.find((each) => each === query.state);
+  const filter = { state, name, key, cause: state === 'failed' ? query.cause : undefined };
+  const matching = inWords(filter);
+  const isSearch = matching !== '';
+  const loaded = useCall('jobs', { queue, filter, after }, isSearch ? SEARCH_POLL_MS : undefined);
+  // A selection lasts across pages, and ends with its filter.
+  const view = href(path, filter);
+  const [selection, setSelection] = useState({ view, ids: [] as readonly string[] });
+  const ids = selection.view === view ? selection.ids : [];
+  const select = (chosen: readonly string[]): void => setSelection({ view, ids: chosen });
+  const maySelect = hasRole(useContext(Shell).overview.role, 'operate') && state !== undefined;
+  const total = (each: JobState | undefined): number =>
+    each ? counts[each] : STATES.reduce((sum, one) => sum + counts[one], 0);
+  return (
+    <>
+      {counts.failed > 0 && (state ?? 'failed') === 'failed' && (
+        <Causes queue={queue} filter={{ name, key }} />
+      )}
+      <h2>Jobs</h2>
+      <nav class="tabs" aria-label="States">
+        {[undefined, ...STATES].map((each) => (
+          <a
+            key={each}
+            href={href(path, { state: each, name, key })}
+            aria-current={each === state ? 'page' : undefined}
+          >
+            {each ?? 'all'}{' '}
+            <b class={each === 'failed' && counts.failed > 0 ? 'bad' : undefined}>{count(total(each))}</b>
+          </a>
+        ))}
+      </nav>
+      <div class="toolbar">
+        <form
+          key={matching}
+          aria-label="Find jobs"
+          onSubmit={onFields(({ id, ...rest }) =>
+            id ? go([...path, id]) : go(path, { ...filter, ...rest }),
+          )}
+        >
+          <Field label="Exact id" name="id" type="search" />
+          <Field label="Name" name="name" type="search" value={name} />
+          <Field label="Key" name="key" type="search" value={key} />
+          <button type="submit">Find</button>
+        </form>
+        <div class="actions">
+          {state && counts[state] > 0 && (
+            <JobActions
+              key={state}
+              choice={ids.length > 0 ? { queue, ids, state } : { queue, filter }}
+              state={state}
+              what={
+                ids.length > 0
+                  ? plural(ids.length, 'selected job')
+                  : `all ${state} jobs ${isSearch ? `with ${matching}` : `(now ${count(counts[state])})`}`
+              }
+              onDone={() => select([])}
+            />
+          )}
+        </div>
+      </div>
+      {filter.cause && (
+        <p class="note">
+          Only jobs with the cause “{filter.cause}”.{' '}
+          <a href={href(path, { state, name, key })}>Show all causes</a>
+        </p>
+      )}
+      <Show of={loaded}>
+        {({ jobs, next }) => (
+          <>
+            {jobs.length > 0 ? (
+              <JobTable queue={queue} jobs={jobs} selected={ids} select={maySelect && select} />
+            ) : (
+              <p class="empty">
+                There are no {after && 'more '}
+                {state} jobs{isSearch && ` with ${matching}`}
+                {next && ' on this page'}.
+              </p>
+            )}
+            <p class="actions">
+              {after && <a href={href(path, filter)}>First page</a>}
+              {next && <a href={href(path, { ...filter, after: next })}>Next page</a>}
+            </p>
+          </>
+        )}
+      </Show>
+    </>
+  );
+}
+
+function JobTable(props: {
+  queue: string;
+  jobs: readonly JobRow[];
+  selected: readonly string[];
+  select: ((ids: readonly string[]) => void) | false;
+}) {
+  const { queue, jobs, selected, select } = props;
+  const [hasNames, hasKeys] = [jobs.some(({ name }) => name), jobs.some(({ key }) => key)];
+  const columns = [
+    'Id',
+    'State',
+    'When',
+    hasNames && 'Name',
+    hasKeys && 'Key',
+    '#Attempts',
+    'Value',
+    'Details',
+  ];
+  return (
+    <Table label="Jobs" columns={columns.filter((title) => title !== false)}>
+      {jobs.map(({ id, state, times, name, key, attempts, maxAttempts, value, note }) => (
+        <tr key={id}>
+          <th scope="row">
+            {select && (
+              <input
+                type="checkbox"
+                aria-label={`Select ${id}`}
+                checked={selected.includes(id)}
+                onChange={() =>
+                  select(selected.includes(id) ? selected.filter((each) => each !== id) : [...selected, id])
+                }
+              />
+            )}
+            <a href={href(['queues', queue, id])}>{id}</a>
+          </th>
+          <td>
+            <StateBadge of={state} />
+          </td>
+          <td>
+            <Time of={times.finished ?? times.due ?? times.started ?? times.sent} />
+          </td>
+          {hasNames && <td>{name}</td>}
+          {hasKeys && <td>{key}</td>}
+          <td class="number">
+            {attempts} of {maxAttempts}
+          </td>
+          <td>
+            <Preview of={value} />
+          </td>
+          <td class={state === 'failed' ? 'text bad' : 'text'}>{note}</td>
+        </tr>
+      ))}
+    </Table>
+  );
+}
