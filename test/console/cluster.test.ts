@@ -6,10 +6,10 @@ import * as assert from 'uvu/assert';
 import { type ConsoleOptions, createConsole } from '../../src/console/index.ts';
 import { connect } from '../../src/index.ts';
 import { withSharing } from '../cluster/processes/process-fixtures.ts';
-import { shareCluster } from '../queue/api-fixtures.ts';
+import { SILENT, shareCluster } from '../queue/api-fixtures.ts';
 import { until } from '../threads/fixtures.ts';
 import { act, checkLooks, inBrowser, withPage, withServer } from './browser.ts';
-import type { Page } from './packages.ts';
+import type { Locator, Page } from './packages.ts';
 
 const MARKUP = '<img src=x onerror="alert(1)">/?#%';
 const TIMEOUT_MS = 60_000;
@@ -26,7 +26,7 @@ async function withConsole(
   use: (page: Page) => Promise<void>,
   { expected, ...options }: ConsoleOptions & { expected?: RegExp } = {},
 ) {
-  const handler = createConsole(source, { role: 'administer', ...options });
+  const handler = createConsole(source, { role: 'administer', logger: SILENT, ...options });
   await withServer(handler, (origin) => withPage(`${origin}/admin#/${view}`, use, expected)).finally(() =>
     handler.close(),
   );
@@ -143,6 +143,11 @@ inBrowser('a failover shows in the headline, on the timeline and in the replicas
     await link(page, 'brokers').click();
     await act(card, 'Start');
     await see(page, 'Broker 2 joined the ISR of');
+    await see(page, 'Broker 2 is running');
+    const bands = page.locator('.track').nth(1).locator('i');
+    const tones = await Promise.all((await bands.all()).map((band: Locator) => band.getAttribute('class')));
+    assert.equal(tones, ['good', 'bad', 'good', 'unknown'], 'the outage stays down');
+    await checkLooks(page, 'brokers-restart');
     await act(card, 'Pause', {});
     assert.ok(broker(2).isPaused);
     await act(card, 'Resume');

@@ -18,6 +18,9 @@ export const stateName = (state: string): string => (state === 'closed' ? 'stopp
 export const stateTone = (state: string) =>
   state === 'running' ? 'good' : state.endsWith('ing') ? 'warn' : 'bad';
 
+/** No event says when a broker begins to start, so the band of 'starting' covers its whole outage. */
+const bandTone = (state: string) => (state === 'starting' ? 'bad' : stateTone(state));
+
 function textOf(event: TimelineEvent): string {
   if (event.type === 'broker')
     return `Broker ${event.broker} ${event.state === 'failed' ? 'has' : 'is'} ${stateName(event.state)}`;
@@ -38,12 +41,12 @@ export function Timeline({ of: { now, since, events, brokers, comparedEveryMs } 
           return [
             <b key={id}>Broker {id}</b>,
             <div key={`lane ${id}`} class="track">
-              <i class={stateTone(state)} />
+              <i class={bandTone(state)} />
               {/* Each band reaches back to the left edge, and the earlier ones cover it. */}
               {own.map(
                 (event, index) =>
                   event.type === 'broker' && (
-                    <i key={index} class={stateTone(event.previous)} style={{ right: ago(event.time) }} />
+                    <i key={index} class={bandTone(event.previous)} style={{ right: ago(event.time) }} />
                   ),
               )}
               <i class="unknown" style={{ right: ago(since) }} />
