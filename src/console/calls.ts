@@ -17,8 +17,12 @@ export interface CallError {
   readonly message: string;
 }
 
+/** 'critical': a part of the cluster is down. 'major': work is held up, or data is at risk. 'minor': single jobs have failed. */
+export const SEVERITIES = ['critical', 'major', 'minor'] as const;
+
 /** Something that needs attention, with the path of the view that shows it. */
 export interface Problem {
+  readonly severity: (typeof SEVERITIES)[number];
   readonly text: string;
   readonly path: readonly string[];
   readonly query?: Readonly<Record<string, string>>;
@@ -161,6 +165,7 @@ export interface Overview {
   readonly queues: readonly QueueRow[];
   /** Whether there are views of topics, groups and brokers. */
   readonly hasCluster: boolean;
+  /** The most severe first. */
   readonly problems: readonly Problem[];
 }
 

@@ -10,6 +10,7 @@ import type { ClusterCalls, GroupRow, Paged, PartitionRow, TopicRow } from './cl
 import { ClusterHistory } from './cluster-history.ts';
 import { countsOf, readStatus, type Status, sum } from './cluster-status.ts';
 import { DETAIL_LENGTH, type Handlers, PREVIEW_LENGTH, shown } from './handlers.ts';
+import { LagTracker } from './lag-tracker.ts';
 import type { QueueSource } from './queue-api.ts';
 import { READ_TIMEOUT_MS, recordRow, searchRecords } from './record-search.ts';
 import type {
@@ -42,6 +43,10 @@ export class ClusterApi {
   readonly #cluster: ServedCluster | undefined;
   readonly #faults: ServedCluster['faults'] | undefined;
   readonly #history: ClusterHistory;
+  readonly #lags = new LagTracker(
+    () => inTime(this.#client.admin.listGroups()),
+    (group) => this.#describe(group),
+  );
   readonly #groups = new Map<
     string,
     { described: Promise<DescribedGroup & { time: number }>; keptUntil: number }
@@ -208,8 +213,12 @@ export class ClusterApi {
   }
 
   /** Never rejects: a cluster that does not respond is a problem too. */
-  problems(): Promise<Problem[]> {
-    return this.#status().then(problemsOf, (error) => [{ text: messageOfThrown(error), path: ['brokers'] }]);
+  async problems(): Promise<Problem[]> {
+    try {
+      return [...problemsOf(await this.#status()), ...this.#lags.problems()];
+    } catch (error) {
+      return [{ severity: 'critical', text: messageOfThrown(error), path: ['brokers'] }];
+    }
   }
 
   close(): void {
@@ -313,20 +322,18 @@ function problemsOf({ brokers, partitions, counts, quorum }: Status): Problem[] 
       ? `${first} has ${what}.`
       : `${count.toLocaleString('en')} partitions have ${what}, among them ${first}.`;
   };
-  const texts = [
-    [
+  const problems: Problem[] = [];
+  const add = (severity: Problem['severity'], section: string, text: string | false) =>
+    text && problems.push({ severity, text, path: [section] });
+  if (quorum && quorum.leaderId === undefined)
+    add('critical', 'brokers', 'The metadata quorum has no leader, so partitions cannot fail over.');
+  add('critical', 'replication', those(0, counts.leaderless, 'no leader'));
+  if (down.length > 0)
+    add(
+      'critical',
       'brokers',
-      quorum &&
-        quorum.leaderId === undefined &&
-        'The metadata quorum has no leader, so partitions cannot fail over.',
-    ],
-    ['replication', those(0, counts.leaderless, 'no leader')],
-    [
-      'brokers',
-      down.length > 0 &&
-        `${down.length === 1 ? `Broker ${down[0]} is` : `Brokers ${down.join(', ')} are`} not running.`,
-    ],
-    ['replication', those(counts.leaderless, counts.underReplicated, 'too few in-sync replicas')],
-  ] as const;
-  return texts.flatMap(([section, text]) => (text ? [{ text, path: [section] }] : []));
+      `${down.length === 1 ? `Broker ${down[0]} is` : `Brokers ${down.join(', ')} are`} not running.`,
+    );
+  add('major', 'replication', those(counts.leaderless, counts.underReplicated, 'too few in-sync replicas'));
+  return problems;
 }

@@ -7,7 +7,7 @@ import { isPlainObject, messageOfThrown, TidemarkError } from '../engine/common/
 import type { Logger } from '../engine/common/observers.ts';
 import { epochMs } from '../engine/platform/clock.ts';
 import type { Queue } from '../queue/client/queue.ts';
-import { type CallError, hasRole, type Overview, type Role } from './calls.ts';
+import { type CallError, hasRole, type Overview, type Role, SEVERITIES } from './calls.ts';
 import { ClusterApi, type ClusterApiOptions } from './cluster-api.ts';
 import { crossSiteMessage } from './guard.ts';
 import { type Handlers, parseJson } from './handlers.ts';
@@ -138,7 +138,10 @@ export class ConsoleApp {
       version: this.#page.version,
       queues,
       hasCluster: this.#cluster !== undefined,
-      problems: [...problems, ...others],
+      // Within a severity, the cluster's problems come first, because they may have caused those of its queues.
+      problems: SEVERITIES.flatMap((each) =>
+        [...others, ...problems].filter(({ severity }) => severity === each),
+      ),
     };
   }
 }

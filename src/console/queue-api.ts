@@ -188,10 +188,8 @@ export class QueueApi {
         const counts = await countsOf(queue);
         return { row: { name, counts }, problems: problemsOf(name, counts, this.#isGrowing(queue, counts)) };
       } catch (error) {
-        return {
-          row: { name },
-          problems: [{ text: `${name} cannot be read. ${(error as Error).message}`, path: ['queues', name] }],
-        };
+        const text = `${name} cannot be read. ${(error as Error).message}`;
+        return { row: { name }, problems: [{ severity: 'critical', text, path: ['queues', name] } as const] };
       }
     });
     const all = await Promise.all(rows);
@@ -271,8 +269,13 @@ function problemsOf(
   const jobs = (count: number, state: string): string =>
     `${count.toLocaleString('en')} ${state} job${count === 1 ? '' : 's'}`;
   const problems: Problem[] = [];
-  const add = (state: string, text: string) =>
-    problems.push({ text, path: ['queues', name], query: { state } });
+  const add = (state: JobState, text: string) =>
+    problems.push({
+      severity: state === 'failed' ? 'minor' : 'major',
+      text,
+      path: ['queues', name],
+      query: { state },
+    });
   if (failed > 0) add('failed', `${name} has ${jobs(failed, 'failed')}.`);
   if (waiting > 0 && isPaused) add('waiting', `${name} is paused, with ${jobs(waiting, 'waiting')}.`);
   else if (waiting > 0 && workers === 0)

@@ -4,13 +4,14 @@ import type { Problem } from '../calls.ts';
 import { CLUSTER_VIEWS, ClusterSummary } from './cluster.tsx';
 import { dateTime, plural } from './format.ts';
 import { JobView } from './job.tsx';
-import { Shell, Title } from './parts.tsx';
+import { Badge, Shell, Title } from './parts.tsx';
 import { QueueTable, QueueView } from './queue.tsx';
 import { href, type Route, useRoute } from './route.ts';
 import { useCall } from './server.ts';
 
 const NOTICE_MS = 8_000;
 const MAX_PROBLEMS = 5;
+const SEVERITY_TONES = { critical: 'bad', major: 'warn', minor: 'plain' } as const;
 const FIRST_JOB = `const emails = await openQueue('emails', { dataDir: './data' });
 emails.process(async (job) => console.log(job.value));
 await emails.send({ to: 'ada@example.org' });`;
@@ -140,9 +141,9 @@ function Home() {
 function Problems({ of }: { of: readonly Problem[] }) {
   return (
     <ul class="problems">
-      {of.map(({ text, path, query }, index) => (
-        <li key={index}>
-          <a href={href(path, query)}>{text}</a>
+      {of.map(({ severity, text, path, query }, index) => (
+        <li key={index} class={SEVERITY_TONES[severity]}>
+          <Badge tone={SEVERITY_TONES[severity]}>{severity}</Badge> <a href={href(path, query)}>{text}</a>
         </li>
       ))}
     </ul>

@@ -1,0 +1,62 @@
+import { systemClock } from '../engine/platform/clock.ts';
+import type { Clock } from '../engine/platform/ports.ts';
+import type { Problem } from './calls.ts';
+import type { PartitionLag } from './cluster-calls.ts';
+import { sum } from './cluster-status.ts';
+import type { DescribedGroup } from './served-cluster.ts';
+
+/** Kafka's consumers commit every five seconds by default, so a healthy group has committed several times in between. */
+const INTERVAL_MS = 15_000;
+
+type Describe = (group: string) => Promise<Pick<DescribedGroup, 'partitions'>>;
+
+/** Finds the groups whose lag is growing. It measures only while a page asks, and one group at a time. */
+export class LagTracker {
+  readonly #list: () => Promise<readonly { group: string }[]>;
+  readonly #describe: Describe;
+  readonly #clock: Clock;
+  #groups = new Map<string, { readonly partitions: readonly PartitionLag[]; readonly isGrowing: boolean }>();
+  #dueMs = 0;
+
+  constructor(list: () => Promise<readonly { group: string }[]>, describe: Describe, clock = systemClock) {
+    this.#list = list;
+    this.#describe = describe;
+    this.#clock = clock;
+  }
+
+  /** Returns what the last measurement has found, because the next one may take long. */
+  problems(): Problem[] {
+    if (this.#clock.nowMs() >= this.#dueMs) void this.#measure();
+    return [...this.#groups]
+      .filter(([, { isGrowing }]) => isGrowing)
+      .map(([group, { partitions }]) => ({
+        severity: 'major',
+        text: `The lag of the group ${group} is growing: ${sum(partitions, ({ lag }) => Math.max(lag, 0)).toLocaleString('en')} records.`,
+        path: ['groups', group],
+      }));
+  }
+
+  async #measure(): Promise<void> {
+    this.#dueMs = Number.POSITIVE_INFINITY;
+    const earlier = this.#groups;
+    const groups: typeof earlier = new Map();
+    for (const { group } of await this.#list().catch(() => [])) {
+      const { partitions } = await this.#describe(group).catch(() => ({ partitions: [] }));
+      const before = earlier.get(group);
+      // The description of a large group is cached, and may be the same as last time.
+      if (before?.partitions === partitions) groups.set(group, before);
+      else groups.set(group, { partitions, isGrowing: fallsBehind(before?.partitions ?? [], partitions) });
+    }
+    this.#groups = groups;
+    this.#dueMs = this.#clock.nowMs() + INTERVAL_MS;
+  }
+}
+
+/** The lag of a healthy group varies too, but it commits all that was there before, except perhaps a transaction's marker. */
+function fallsBehind(earlier: readonly PartitionLag[], latest: readonly PartitionLag[]): boolean {
+  const byName = new Map(earlier.map((each) => [`${each.topic}-${each.partition}`, each]));
+  return latest.some(({ topic, partition, offset, lag }) => {
+    const before = byName.get(`${topic}-${partition}`);
+    return before !== undefined && lag > before.lag && offset + 1 < before.offset + before.lag;
+  });
+}

@@ -1,0 +1,53 @@
+import { test } from 'uvu';
+import * as assert from 'uvu/assert';
+import { LagTracker } from '../../src/console/lag-tracker.ts';
+import { yieldToEventLoop } from '../../src/engine/platform/clock.ts';
+import { FakeClock } from '../engine/coordinator/environment-fixtures.ts';
+
+type Position = readonly [offset: number, lag: number];
+
+/** Measures a group once for each list of its partitions, and returns whether its lag counts as growing in the end. */
+async function isReported(...measurements: Position[][]): Promise<boolean> {
+  const clock = new FakeClock();
+  const describe = async () => ({
+    partitions: (measurements.shift() ?? []).map(([offset, lag], partition) => ({
+      topic: 't',
+      partition,
+      offset,
+      lag,
+    })),
+  });
+  const tracker = new LagTracker(async () => [{ group: 'g' }], describe, clock);
+  while (measurements.length > 0) {
+    clock.advance(15_000);
+    tracker.problems();
+    await yieldToEventLoop();
+  }
+  return tracker.problems().length > 0;
+}
+
+test('a group that is slow, has never committed, or is stuck in one partition is reported', async () => {
+  assert.ok(await isReported([[0, 100]], [[50, 150]]));
+  assert.ok(await isReported([[-1, 10]], [[-1, 20]]));
+  assert.ok(
+    await isReported(
+      [
+        [0, 10],
+        [0, 10],
+      ],
+      [
+        [0, 20],
+        [9_000, 0],
+      ],
+    ),
+  );
+});
+
+test('a group is not reported if it keeps up, catches up, or its lag was unknown or only a marker', async () => {
+  assert.not.ok(await isReported([[0, 100]], [[900, 150]]));
+  assert.not.ok(await isReported([[0, 100]], [[50, 150]], [[120, 140]]));
+  assert.not.ok(await isReported([[0, -1]], [[0, 50]]));
+  assert.not.ok(await isReported([[5, 1]], [[5, 3]]));
+});
+
+test.run();
