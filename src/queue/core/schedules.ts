@@ -51,7 +51,7 @@ export interface NewSchedule {
 }
 
 export interface Schedule extends NewSchedule {
-  /** The next tick. Null if a cron expression has no more, or cannot be evaluated. */
+  /** The next tick. Null if a cron expression has no more, or if the schedule has failed. */
   readonly nextAt: number | null;
   /** When `nextAt` was computed. It stays right unless the wall clock is set back to before this time. */
   readonly since?: number;
@@ -115,6 +115,14 @@ export class Schedules {
   takeDue(now: number): Schedule | undefined {
     const schedule = this.#byTime.first;
     if (schedule === undefined || tickOf(schedule) > now) return undefined;
+    try {
+      // Another version of Tidemark may have stored options that this one does not know.
+      parseJobOptions(schedule.options);
+    } catch (error) {
+      this.#warnStopped(schedule, error);
+      this.#store({ ...schedule, nextAt: null });
+      return undefined;
+    }
     this.#store({ ...schedule, nextAt: this.#nextTick(schedule, now), since: now });
     return schedule;
   }
@@ -139,15 +147,19 @@ export class Schedules {
   }
 
   /** A stored rule can become invalid, for example if another version of Node.js lacks its time zone. */
-  #nextTick({ name, rule }: Schedule, after: number): number | null {
+  #nextTick(schedule: Schedule, after: number): number | null {
     try {
-      return nextTick(rule, after);
+      return nextTick(schedule.rule, after);
     } catch (error) {
-      this.#warn(
-        `The schedule ${show(name)} has stopped, because its rule cannot be evaluated (${messageOfThrown(error)}). Set it again.`,
-      );
+      this.#warnStopped(schedule, error);
       return null;
     }
+  }
+
+  #warnStopped({ name }: Schedule, error: unknown): void {
+    this.#warn(
+      `The schedule ${show(name)} has stopped, because it cannot be evaluated (${messageOfThrown(error)}). Set it again.`,
+    );
   }
 
   #store(schedule: Schedule): void {

@@ -129,4 +129,13 @@ test('a stored rule that cannot be evaluated stops only its own schedule, with a
   assert.equal([schedules.after('')[0].nextAt, queue.warnings.length], [null, 1]);
 });
 
+test('stored options that are unknown stop only their own schedule, with a warning', () => {
+  const queue = scheduled({ everyMs: HOUR });
+  const { schedules } = queue.jobs;
+  schedules.restore({ ...schedules.after('')[0], name: 'b', options: '{"ofALaterVersion":1}' });
+  queue.pass(2 * HOUR);
+  assert.is(ticks(queue), '01T01:00 01T02:00');
+  assert.equal([schedules.after('')[0].nextAt, queue.warnings.length], [null, 1]);
+});
+
 test.run();
