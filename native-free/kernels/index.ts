@@ -54,17 +54,14 @@ export function snappyBoundBytes(length: number): number {
 
 let compiled: WebAssembly.Module | undefined;
 
-let location: string | URL | undefined;
-
-/** Sets the path of kernels.wasm. By default it is next to this module, but a bundler may move the module. */
-export function locateKernels(file: string): void {
-  location = file;
+/** Spares this thread reading kernels.wasm, which is no longer next to this module after bundling. */
+export function useKernels(module: WebAssembly.Module): void {
+  compiled = module;
 }
 
 /** Compiles the kernels once for this thread. Workers that receive the module do not have to compile it. */
 export function compileKernels(): WebAssembly.Module {
-  location ??= new URL('./kernels.wasm', import.meta.url);
-  compiled ??= new WebAssembly.Module(readFileSync(location));
+  compiled ??= new WebAssembly.Module(readFileSync(new URL('./kernels.wasm', import.meta.url)));
   return compiled;
 }
 

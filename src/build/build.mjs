@@ -39,15 +39,19 @@ const EXPORTED = {
   console: 'src/console/index.ts',
 };
 const MAIN_THREAD = { ...EXPORTED, cli: 'src/cli/main.ts' };
-/** The broker thread is a single file, because each broker waits for its thread to load. */
-const BROKER_THREAD = { 'broker-thread': 'src/cluster/broker/thread.ts' };
-const LAZY_LOADED = {
+/** Threads that run from memory, so each is a single CommonJS script. */
+const SCRIPTS = {
+  'broker-thread': 'src/cluster/broker/thread.ts',
   'pool-thread': 'src/engine/pool/background-worker.ts',
-  'job-thread': 'src/queue/client/module-thread.ts',
-  lz4: 'native-free/lz4/index.ts',
-  snappy: 'native-free/snappy/index.ts',
-  'scratch-memory': 'native-free/kernels/scratch-memory.ts',
 };
+/** Other packages that a host runs from memory: the package, and the file beside its entry point. */
+const PACKAGE_SCRIPTS = {
+  piscina: ['piscina', 'main.js'],
+  'piscina-thread': ['piscina', 'worker.js'],
+  re2js: ['re2js', 'index.cjs'],
+};
+/** This thread imports a module of the user, so it starts from a file, with the user's loaders. */
+const JOB_THREAD = { 'job-thread': 'src/queue/client/module-thread.ts' };
 /** The sources of the web console, which are bundled into one file. */
 const PAGE = join('src', 'console', 'page');
 const BUILD_INFO = join('dist', 'tsconfig.tsbuildinfo');
@@ -75,6 +79,10 @@ function manifestOf(packageName) {
 
 function filesIn(folder) {
   return readdirSync(join(root, folder), { recursive: true }).map((path) => join(folder, path));
+}
+
+function namesOf(entries, ending) {
+  return Object.keys(entries).map((name) => `${name}${ending}`);
 }
 
 function isMissing(path) {
@@ -154,6 +162,16 @@ async function bundled(entries, options) {
   return outputFiles;
 }
 
+/** Bundles a file of another package, with its license on top. */
+function packageScript([name, [packageName, file]], options) {
+  const folder = dirname(require.resolve(packageName));
+  const license = readFileSync(join(folder, '../LICENSE'), 'utf8');
+  return bundled(
+    { [name]: join(folder, file) },
+    { ...options, minify: true, sourcemap: false, banner: { js: `/*! ${packageName}\n\n${license}*/` } },
+  );
+}
+
 /**
  * Returns the page with its script and style inlined. The replacements are functions, so that `$` in the text
  * has no special meaning.
@@ -176,7 +194,7 @@ async function page() {
 
 /**
  * Next.js and other tools deploy only the files that they can trace from an application's imports. They cannot
- * follow packageFile() and packageModule(), so this names what those load, in functions that are never called.
+ * follow keepFile() or packageModule(), so this names what those load, in functions that are never called.
  * The list is in the entry point's CommonJS file. Its ES module imports `#traced/NAME`, which package.json
  * resolves to that file for a tracer, and to the module itself for a bundler, which must leave the threads alone.
  */
@@ -232,6 +250,7 @@ const compiled = sources
   )
   .map((path) => join('dist', path).replace(/\.ts$/, '.js'));
 const wasm = join('dist', KERNELS, 'kernels.wasm');
+const scripts = namesOf({ ...SCRIPTS, ...PACKAGE_SCRIPTS }, '.cjs');
 const pageInputs = filesIn(PAGE).filter((path) => !path.endsWith('.ts'));
 const inputs = [
   ...sources,
@@ -243,18 +262,26 @@ const inputs = [
   'src/build/public-types.mjs',
   'src/build/require.cjs',
   ...tools,
+  ...Object.values(PACKAGE_SCRIPTS).map(([packageName]) => require.resolve(packageName)),
 ];
 
 async function build() {
   // Threads load minified code in half the time. Names are kept, and lines are short enough for a stack
   // trace. The bundles that applications import stay readable, because Node.js prints the line that threw.
   const small = { minifyWhitespace: true, minifySyntax: true, lineLimit: 160 };
+  const script = {
+    ...small,
+    format: 'cjs',
+    outExtension: { '.js': '.cjs' },
+    define: { 'import.meta.url': 'undefined' },
+  };
   const [html, bundles] = await Promise.all([
     page(),
     Promise.all([
       bundled(MAIN_THREAD, { splitting: true }),
-      bundled(BROKER_THREAD, small),
-      bundled(LAZY_LOADED, { ...small, splitting: true }),
+      bundled(JOB_THREAD, small),
+      bundled(SCRIPTS, script),
+      ...Object.entries(PACKAGE_SCRIPTS).map((entry) => packageScript(entry, script)),
     ]),
     compile(compiled),
     ifChanged('kernels', kernelInputs, [wasm], compileKernels),
@@ -268,9 +295,13 @@ async function build() {
     files.set(`${name}.d.cts`, types);
     files.set(`${name}.d.ts`, `export * from './${name}.cjs';\n`);
   }
-  const threads = Object.keys({ ...BROKER_THREAD, ...LAZY_LOADED }).map((name) => `${name}.js`);
   const assets = [...files.keys()].filter((name) => !/\.(c?js|c?ts|map)$/.test(name));
-  addTraceHints(files, 'index', [...threads, ...assets], Object.keys(dependencies));
+  addTraceHints(
+    files,
+    'index',
+    [...namesOf(JOB_THREAD, '.js'), ...scripts, ...assets],
+    Object.keys(dependencies),
+  );
   addTraceHints(files, 'bullmq', [], ['bullmq', 'bullmq/package.json']);
   addTraceHints(files, 'console', [], []);
   writePackage(files);
@@ -279,8 +310,8 @@ async function build() {
 try {
   if (clean) rmSync(join(root, 'dist'), { recursive: true, force: true });
   mkdirSync(join(root, 'dist', KERNELS), { recursive: true });
-  const bundles = Object.keys({ ...MAIN_THREAD, ...BROKER_THREAD, ...LAZY_LOADED });
-  const outputs = [...compiled, wasm, ...bundles.map((name) => join(PACKAGE, `${name}.js`))];
+  const bundles = [...namesOf({ ...MAIN_THREAD, ...JOB_THREAD }, '.js'), ...scripts];
+  const outputs = [...compiled, wasm, ...bundles.map((name) => join(PACKAGE, name))];
   await ifChanged('everything', inputs, outputs, build);
 } catch (error) {
   fail(`the build failed: ${error.message}`);

@@ -38,7 +38,7 @@ import type {
   TopicCreated,
 } from '../engine/shared/admin-requests.ts';
 import type { DeletedRecords } from '../engine/shared/control-messages.ts';
-import type { Users } from '../kafka/main/users.ts';
+import { Users } from '../kafka/main/users.ts';
 
 /** Added to the leader's own timeout, because its response is more informative than a local timeout. */
 const RESPONSE_GRACE_MS = 1_000;
@@ -49,16 +49,18 @@ const THROTTLE_RATE = 'follower.replication.throttled.rate';
 /** Handles the requests of Admin, which may come from any thread. */
 export class AdminRequests {
   readonly warnings = new SettingWarnings((message) => this.#coordinator.warn(message));
+  /** The SCRAM users. */
+  readonly users: Users;
   readonly #coordinator: Coordinator;
   readonly #config: ClusterConfigDescription;
   readonly #listenerSettingsOf: (broker: number) => PropertyValues | undefined;
-  #users: Promise<Users> | undefined;
 
   constructor(
     coordinator: Coordinator,
     config: ClusterConfigDescription = {},
     listenerSettingsOf: (broker: number) => PropertyValues | undefined = () => undefined,
   ) {
+    this.users = new Users(coordinator);
     this.#coordinator = coordinator;
     this.#config = config;
     this.#listenerSettingsOf = listenerSettingsOf;
@@ -71,12 +73,6 @@ export class AdminRequests {
     const rates = ids.map((id) => Number(image.brokerConfig(id)[THROTTLE_RATE]));
     const limits = rates.filter(Number.isSafeInteger);
     return limits.length === 0 ? undefined : Math.max(1, Math.min(...limits));
-  }
-
-  /** The SCRAM users. Loaded lazily, so that it does not delay startup. */
-  users(): Promise<Users> {
-    this.#users ??= import('../kafka/main/users.ts').then(({ Users }) => new Users(this.#coordinator));
-    return this.#users;
   }
 
   async handle(request: Exclude<AdminRequest, BrokerRequest>): Promise<unknown> {
@@ -138,9 +134,9 @@ export class AdminRequests {
         return { ...quorum, logEnds } satisfies QuorumDescription;
       }
       case 'alter-user':
-        return this.users().then((users) => users.alter(request));
+        return this.users.alter(request);
       case 'describe-users':
-        return this.users().then((users) => users.describe(request.names));
+        return this.users.describe(request.names);
       case 'list-topics':
         return this.#coordinator.topicNames;
       case 'delete-records':

@@ -1,7 +1,7 @@
 import { resolve } from 'node:path';
 import { argumentError, requireOptions } from '../engine/common/errors.ts';
 import type { BackupOptions, BackupResult } from '../engine/common/status-types.ts';
-import type { BackupSource } from '../engine/data-directory/backup/backup.ts';
+import { type BackupSource, backUp } from '../engine/data-directory/backup/backup.ts';
 import { SELF_SIGNED_FILES } from '../kafka/security/certificates.ts';
 import { directoryPath } from './cluster-options.ts';
 
@@ -19,7 +19,5 @@ export async function backUpTo(
   if (signal !== undefined && typeof signal?.throwIfAborted !== 'function')
     throw argumentError('signal must be an AbortSignal', signal);
   source.requireOpen();
-  // Loaded lazily, because most processes never need it.
-  const { backUp } = await import('../engine/data-directory/backup/backup.ts');
   return backUp({ ...source, files: Object.values(SELF_SIGNED_FILES) }, path, options);
 }

@@ -31,6 +31,7 @@ import type { Durability } from '../engine/common/types.ts';
 import type { CoordinatorOptions } from '../engine/coordinator/coordinator.ts';
 import { ALL_BROKERS } from '../engine/core/metadata/records.ts';
 import type { DataDirectory } from '../engine/data-directory/data-directory.ts';
+import { readMetadata } from '../engine/data-directory/metadata-reader.ts';
 import type { MaintenanceSettings } from '../engine/shared/control-messages.ts';
 import {
   checkListen,
@@ -240,7 +241,6 @@ export async function settingsIn(directory: DataDirectory, options: CheckedOptio
 
 /** With another default, a topic that inherits it would be compacted, or its gaps would count as corruption. */
 async function requireOwnPolicies(path: string): Promise<void> {
-  const { readMetadata } = await import('../engine/data-directory/metadata-reader.ts');
   const image = await readMetadata(path, () => undefined);
   if (image === undefined || 'cleanup.policy' in image.brokerConfig(ALL_BROKERS)) return;
   const topic = image.topics().find(({ config }) => !('cleanup.policy' in config));

@@ -28,7 +28,6 @@ import {
   BROKER_STORE_TIMEOUT_MS,
   FLUSH_TIMEOUT_MS,
 } from '../engine/common/limits.ts';
-import { packageFile } from '../engine/common/package-files.ts';
 import type {
   BackupOptions,
   BackupResult,
@@ -80,6 +79,7 @@ import { SessionResources } from './client/session-resources.ts';
 import type { ThreadAttachment } from './client/thread-client.ts';
 import { type CheckedOptions, type ClusterOptions, checkedOptions, settingsIn } from './cluster-options.ts';
 import { Faults } from './faults.ts';
+import { keepThreadCode, loadHttp } from './host-code.ts';
 import { ProcessServer } from './processes/process-server.ts';
 import type { Host } from './processes/remote-host.ts';
 
@@ -195,9 +195,10 @@ export class Cluster extends EventEmitter<ClusterEvents> {
 
   static async #open(options: CheckedOptions, openDirectory: () => Promise<DataDirectory>): Promise<Cluster> {
     const { http, listen, isRef } = options;
-    const environment = processEnvironment(packageFile('./broker-thread.js'), isRef);
+    keepThreadCode();
+    const environment = processEnvironment('./broker-thread.cjs', isRef);
     if (http === undefined) return Cluster.startIn(environment, options, openDirectory);
-    const { HttpServer } = await import('../console/http-server.ts');
+    const [{ HttpServer }] = await loadHttp();
     // The web console may need the brokers' certificate, which exists only once they listen.
     const isSecure =
       listen?.tls !== undefined && (!isLoopback(http.host) || requiresClientCertificate(listen));
@@ -500,12 +501,12 @@ export class Cluster extends EventEmitter<ClusterEvents> {
   async #serveHttp(server: HttpServer, { listen, monitoring }: CheckedOptions): Promise<void> {
     this.#http = server;
     this.#listeners?.onRenewal((keys) => server.renewKeys(keys));
-    const { HttpLogin } = await import('../console/http-login.ts');
+    const [, { HttpLogin }] = await loadHttp();
     const login = new HttpLogin({
       asksForLogin: listen?.users !== undefined,
       asksForCertificate: listen !== undefined && requiresClientCertificate(listen),
       config: this.config,
-      authenticator: await this.#requests.users(),
+      authenticator: this.#requests.users,
       acls: () => this.#coordinator.image.acls(),
     });
     server.serve(this, login, monitoring.logger);
@@ -515,7 +516,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
     // With `ref: false`, nothing else keeps the process alive during this step.
     this.#session.hold();
     try {
-      if (settings.users !== undefined) await (await this.#requests.users()).configure(settings.users);
+      if (settings.users !== undefined) await this.#requests.users.configure(settings.users);
       this.#listeners = new Listeners(this.#coordinator, settings, directory);
       await this.#listeners.start();
     } catch (error) {
@@ -637,11 +638,11 @@ export class Cluster extends EventEmitter<ClusterEvents> {
         return this.#coordinator.attachments.link(client, broker);
       }
       case 'challenge':
-        return this.#requests.users().then((users) => users.challengeFor(argument as ChallengeRequest));
+        return this.#requests.users.challengeFor(argument as ChallengeRequest);
       case 'login':
-        return this.#requests.users().then((users) => users.logIn(argument as LoginAttempt));
+        return this.#requests.users.logIn(argument as LoginAttempt);
       case 'cancel-login':
-        return this.#requests.users().then((users) => users.cancelLogin(argument as LoginId));
+        return this.#requests.users.cancelLogin(argument as LoginId);
       default:
         return this.#handleRequest(request, argument);
     }

@@ -1,7 +1,5 @@
 import { createHash } from 'node:crypto';
-import { readFileSync } from 'node:fs';
-import { packageFile } from '../engine/common/package-files.ts';
-
+import { keptText } from '../engine/platform/kept-files.ts';
 import { type ConsoleResponse, respond } from './transport.ts';
 
 /**
@@ -9,7 +7,7 @@ import { type ConsoleResponse, respond } from './transport.ts';
  * load nothing else.
  */
 export function loadPage(): { readonly response: ConsoleResponse; readonly version: string } {
-  const html = readFileSync(packageFile('./page.html'), 'utf8');
+  const html = keptText('./page.html');
   const hashOf = (element: string): string => {
     const [, content = ''] = new RegExp(`<${element}[^>]*>([^]*?)</${element}>`).exec(html) ?? [];
     return `'sha256-${createHash('sha256').update(content).digest('base64')}'`;

@@ -43,9 +43,10 @@ export function withPlanted<T>(fault: PlantedFault, use: (built: string) => Prom
 export function bundleBroker(built: string): void {
   buildSync({
     entryPoints: [join(built, 'src/cluster/broker/thread.js')],
-    outfile: join(built, 'package/broker-thread.js'),
+    outfile: join(built, 'package/broker-thread.cjs'),
     bundle: true,
-    format: 'esm',
+    format: 'cjs',
+    define: { 'import.meta.url': 'undefined' },
     platform: 'node',
     packages: 'external',
   });

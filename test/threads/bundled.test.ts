@@ -82,30 +82,67 @@ test('a bundle of webpack, which names the place where it was built, can run els
   }
 });
 
+const read = (name: string): string => readFileSync(join(dist, 'package', name), 'utf8');
+
+function matchesIn(names: Iterable<string>, pattern: RegExp): Set<string> {
+  // Long lines are broken, even within strings.
+  const text = Array.from(names, read).join('\n').replaceAll('\\\n', '');
+  return new Set(Array.from(text.matchAll(pattern), ([, match]) => match));
+}
+
+/** Returns the files that `import 'tidemark'` loads. */
+function importedFiles(): Set<string> {
+  const files = new Set(['index.js']);
+  for (const file of files)
+    for (const name of matchesIn([file], /(?:from|import) "\.\/(.+?)"/g)) files.add(name);
+  return files;
+}
+
+const CODE_FILES = readdirSync(join(dist, 'package')).filter((name) => /\.c?js$/.test(name));
+const INSTALLED_READ = /package(?:File|Module)\d*\(\s*"(?:\.\/)?(.+?)"/g;
+const KEPT_READ = /(?:keepFile|keptText|keptThread|runKept|processEnvironment)\d*\(\s*"\.\/(.+?)"/g;
+
 test('everything that the package loads by name is listed for tools that trace files', () => {
-  const read = (ending: string): string =>
-    readdirSync(join(dist, 'package'))
-      .filter((name) => name.endsWith(ending))
-      .map((name) => readFileSync(join(dist, 'package', name), 'utf8'))
-      .join('\n');
-  const calls = read('.js').matchAll(/package(?:File|Module)\d*\(\s*"(?:\.\/)?(.+?)"/g);
-  const loaded = new Set(Array.from(calls, ([, name]) => name));
-  const listed = new Set(Array.from(read('.cjs').matchAll(/'(?:\.\/)?([\w./-]+)'\)/g), ([, name]) => name));
+  const loaded = [...matchesIn(CODE_FILES, INSTALLED_READ), ...matchesIn(CODE_FILES, KEPT_READ)];
+  const listed = matchesIn(CODE_FILES, /'(?:\.\/)?([\w./-]+)'\)/g);
   // Tracers always take a package's manifest, and the source map is optional.
-  assert.equal([...loaded].filter((name) => !listed.has(name)).sort(), [
-    'broker-thread.js.map',
+  assert.equal(loaded.filter((name) => !listed.has(name)).sort(), [
+    'broker-thread.cjs.map',
     'tidemark/package.json',
   ]);
 });
 
+test('whatever a host loads after its start is in memory by then', () => {
+  const hostCode = readFileSync(join(dist, 'src/cluster/host-code.js'), 'utf8');
+  const unlisted = [...matchesIn(CODE_FILES, KEPT_READ)].filter((name) => !hostCode.includes(`'./${name}'`));
+  // findKernels() keeps this one.
+  assert.equal(unlisted, ['kernels.wasm']);
+  assert.equal(
+    [...matchesIn([...importedFiles(), 'broker-thread.cjs', 'pool-thread.cjs'], INSTALLED_READ)].sort(),
+    [
+      // This is optional.
+      'broker-thread.cjs.map',
+      // The threads of a handler need the user's module too.
+      'job-thread.js',
+      'piscina',
+      // This is read at the start.
+      'tidemark/package.json',
+    ],
+  );
+  // loadHttp() has the first two, and the third is the client for TCP.
+  assert.equal([...matchesIn(importedFiles(), /import\("\.\/(.+?)"\)/g)].map(exportsOf).sort(), [
+    'HttpLogin',
+    'HttpServer',
+    'clientOf, openSession',
+  ]);
+});
+
+function exportsOf(file: string): string {
+  return [...matchesIn([file], /^export \{([^}]+)\}/gm)].join().trim().replace(/\s+/g, ' ');
+}
+
 test("importing 'tidemark' loads only the options of the console", () => {
-  const files = new Set(['index.js']);
-  const sources: string[] = [];
-  const read = (name: string): string => readFileSync(join(dist, 'package', name), 'utf8');
-  for (const file of files) {
-    for (const [, name] of read(file).matchAll(/(?:from|import) "\.\/(.+?)"/g)) files.add(name);
-    sources.push(...JSON.parse(read(`${file}.map`)).sources);
-  }
+  const sources: string[] = [...importedFiles()].flatMap((file) => JSON.parse(read(`${file}.map`)).sources);
   const names = sources.flatMap((path) => path.split('src/console/').slice(1));
   assert.equal(names.sort(), ['calls.ts', 'http-options.ts']);
 });

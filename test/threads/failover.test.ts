@@ -3,6 +3,7 @@
 
 import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
+import { fileURLToPath } from 'node:url';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { connect } from '../../src/index.ts';
@@ -67,12 +68,12 @@ test('stack traces in the errors and warnings of a broker point to the lines of 
     const crashed = once(thread, 'error');
     thread.postMessage(null);
     const [{ stack }] = await crashed;
-    assert.not.match(stack, 'broker-thread.js');
+    assert.not.match(stack, 'broker-thread.cjs');
     const [, path, line] = /tidemark\/(src\/\S+\.ts):(\d+):\d+/.exec(stack) ?? [];
     const source = readFileSync(new URL(`../../../${path}`, import.meta.url), 'utf8');
     assert.match(source.split('\n')[Number(line) - 1], "'task' in message");
 
-    const bundle = new URL('../../package/broker-thread.js', import.meta.url);
+    const bundle = fileURLToPath(new URL('../../package/broker-thread.cjs', import.meta.url));
     const warned = once(process, 'warning');
     other.emit('message', { type: 'warning', message: `at serve (${bundle}:100:1)` });
     assert.match((await warned)[0].message, /at serve \(tidemark\/\S+\.ts:\d+:\d+\)/);

@@ -70,8 +70,8 @@ test.after(() => rmSync(root, { recursive: true, force: true }));
 
 test('a clean build writes all files, and the next build none', () => {
   assert.is(build('--clean'), 0);
-  assert.match(built('package/broker-thread.js'), 'log(1)');
-  const files = ['package/broker-thread.js', 'src/number.js', 'native-free/kernels/kernels.wasm'];
+  assert.match(built('package/broker-thread.cjs'), 'log(1)');
+  const files = ['package/broker-thread.cjs', 'src/number.js', 'native-free/kernels/kernels.wasm'];
   const before = files.map(writtenMs);
   assert.is(build(), 0);
   assert.equal(files.map(writtenMs), before);
@@ -82,7 +82,7 @@ test('a changed source is rebuilt, also in the bundle of a thread, and the kerne
   write('src/number.ts', 'export const number: number = 2;\n');
   assert.is(build(), 0);
   assert.match(built('src/number.js'), 'number = 2');
-  assert.match(built('package/broker-thread.js'), 'log(2)');
+  assert.match(built('package/broker-thread.cjs'), 'log(2)');
   assert.is(writtenMs('native-free/kernels/kernels.wasm'), kernelsMs);
 });
 

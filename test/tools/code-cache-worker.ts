@@ -1,25 +1,17 @@
-// Runs the bundle of the broker thread as a script, because Node.js 20 has no code cache for modules. See code-cache.ts.
+// Runs the bundle of the broker thread with a code cache, which Node.js 20 does not have for modules. See code-cache.ts.
 
 // An import would load every lazy part of these modules.
 const { existsSync, readFileSync, renameSync, statSync, writeFileSync } = process.getBuiltinModule('node:fs');
 const { Script } = process.getBuiltinModule('node:vm');
-const { threadId } = process.getBuiltinModule('node:worker_threads');
+const { threadId, workerData } = process.getBuiltinModule('node:worker_threads');
 
-const bundle = new URL('../../package/broker-thread.js', import.meta.url);
+const { path, bytes } = workerData.tidemarkFiles[workerData.keptScript];
 // V8 compares only the length of the source, so each build needs a cache of its own.
-const cache = `${process.env.TIDEMARK_CODE_CACHE}/${statSync(bundle).mtimeMs}`;
+const cache = `${process.env.TIDEMARK_CODE_CACHE}/${statSync(path).mtimeMs}`;
 
 // The code keeps its lines and columns, so that stack traces and the source map stay right.
-let imports = '';
-const code = readFileSync(bundle, 'utf8')
-  .replace(/\bimport\s*(\{[^}]*\})\s*from\s*("node:[^"]+")/g, (statement, names: string, from: string) => {
-    imports += `const ${names.replace(/\sas\s/g, ':').replace(/\s/g, '')} = process.getBuiltinModule(${from});`;
-    return statement.replace(/\S/g, ' ');
-  })
-  .replaceAll('import.meta.url', 'import_meta_url');
-
-const script = new Script(`(async function (import_meta_url) { 'use strict'; ${imports}\n${code}\n})`, {
-  filename: bundle.href,
+const script = new Script(`(function (require, __filename) {\n${Buffer.from(bytes.buffer)}\n})`, {
+  filename: path,
   lineOffset: -1,
   cachedData: existsSync(cache) ? readFileSync(cache) : undefined,
 });
@@ -32,4 +24,4 @@ if (script.cachedDataRejected !== false)
     renameSync(written, cache);
   });
 
-await script.runInThisContext()(bundle.href);
+script.runInThisContext()(process.getBuiltinModule, path);

@@ -1,7 +1,12 @@
-// The entry point of a broker thread, published as broker-thread.js.
+// The entry point of a broker thread, published as broker-thread.cjs.
 import { runBrokerThread } from '../../engine/broker/broker-thread.ts';
 
-await runBrokerThread(async (...args) => {
+runBrokerThread(async (...args) => {
   const { MessageServer } = await import('./message-server.ts');
   return new MessageServer(...args);
+}).catch((error) => {
+  // An uncaught exception ends the thread, whatever --unhandled-rejections says.
+  process.nextTick(() => {
+    throw error;
+  });
 });

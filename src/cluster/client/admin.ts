@@ -44,6 +44,7 @@ import type {
   OffsetReset,
   ResetOffsetsOptions,
 } from '../../groups/client/types.ts';
+import { saltedPasswords } from '../../kafka/security/scram.ts';
 
 export interface ChangeTopicOptions {
   /**
@@ -320,7 +321,6 @@ export class Admin {
     // Error messages never show the password.
     if (typeof password !== 'string' || password === '' || password.includes('\0'))
       throw new TidemarkError('INVALID_ARGUMENT', 'The password must be a non-empty string.');
-    const { saltedPasswords } = await import('../../kafka/security/scram.ts');
     const set = await saltedPasswords(password, newSalt());
     await this.#send({ type: 'alter-user', name, set, remove: [], timeoutMs: DEFAULT_ADMIN_TIMEOUT_MS });
   }

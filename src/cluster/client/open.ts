@@ -1,4 +1,4 @@
-import { findKernels } from '../../engine/common/package-files.ts';
+import { findKernels } from '../../engine/platform/kept-files.ts';
 import { checkAddresses } from '../../kafka/client/address.ts';
 import { checkSecurity, type SecurityOptions } from '../../kafka/client/security.ts';
 import { TcpAdmin } from '../../kafka/client/tcp-admin.ts';

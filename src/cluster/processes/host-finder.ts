@@ -4,7 +4,6 @@ import { diskErrorOf, HostWatch } from '../../engine/client/host-watch.ts';
 import { LocalSession } from '../../engine/client/local/local-session.ts';
 import type { ClientMetadata } from '../../engine/client/session.ts';
 import { TidemarkError } from '../../engine/common/errors.ts';
-import { findKernels, packageFile, packageVersion } from '../../engine/common/package-files.ts';
 import type { Processes } from '../../engine/common/status-types.ts';
 import type { Durability } from '../../engine/common/types.ts';
 import { isInternalTopic } from '../../engine/core/coordinator-partition.ts';
@@ -18,7 +17,6 @@ import {
   directoryError,
   invalidDirectoryError,
   isDirectory,
-  readIfExists,
 } from '../../engine/data-directory/directory-layout.ts';
 import {
   connectToHolder,
@@ -35,11 +33,13 @@ import {
   readLock,
 } from '../../engine/data-directory/lock-holder.ts';
 import { systemClock } from '../../engine/platform/clock.ts';
+import { findKernels } from '../../engine/platform/kept-files.ts';
 import { newUuid } from '../../engine/platform/random.ts';
 import { pause, withTimeout } from '../../engine/platform/timers.ts';
 import type { NewProducer, TopicInfo, TopicResponse } from '../../engine/shared/client-messages.ts';
 import { Cluster } from '../cluster.ts';
 import { type ClusterOptions, checkedOptions } from '../cluster-options.ts';
+import { keepThreadCode, loadHttp } from '../host-code.ts';
 import { describeThisProcess, PROTOCOL } from './host-protocol.ts';
 import { type Host, HostEnded, RemoteHost } from './remote-host.ts';
 
@@ -104,6 +104,10 @@ export class HostFinder implements ClientMetadata {
   /** Resolves when there is a host. */
   static async open(settings: FinderSettings): Promise<HostFinder> {
     findKernels();
+    if (settings.hosts === 'always') {
+      keepThreadCode();
+      if (settings.cluster.http) await loadHttp();
+    }
     const finder = new HostFinder(settings);
     finder.session.hold();
     try {
@@ -270,12 +274,7 @@ export class HostFinder implements ClientMetadata {
     else if (!mayHost)
       throw invalidDirectoryError(`The path ${path} is not a directory, or does not exist. ${hint}`);
     if (!this.session.isOpen) return undefined;
-    if (!mayHost) return noHost(path, hint);
-    if (isFirst || isPackageUnchanged()) return this.#takeOver(isFirst);
-    return noHost(
-      path,
-      'This process cannot take over, because its Tidemark package was replaced or removed. Restart it.',
-    );
+    return mayHost ? this.#takeOver(isFirst) : noHost(path, hint);
   }
 
   /** A session caches the topics and producer ids of one cluster, so it cannot continue with another. */
@@ -409,15 +408,6 @@ function watchTouches(path: string): () => boolean {
     }
     return last?.text === before?.text && last?.touchedMs !== before?.touchedMs;
   };
-}
-
-/** Brokers load their code from the package's files, which may not match the running code after a deploy. */
-function isPackageUnchanged(): boolean {
-  try {
-    return JSON.parse(readIfExists(packageFile('tidemark/package.json')) ?? '').version === packageVersion();
-  } catch {
-    return false;
-  }
 }
 
 function noHost(path: string, hint: string): TidemarkError {

@@ -1,4 +1,5 @@
 import { parentPort, workerData } from 'node:worker_threads';
+import { useKernels } from '../../../native-free/kernels/index.ts';
 import { closeBell, Sleeper } from '../../../native-free/sharedarraybuffer-utils/index.ts';
 import { HOT_WAIT_MS, MAX_THROTTLE_MS, SYNC_YIELD_INTERVAL_MS, YIELD_INTERVAL_MS } from '../common/limits.ts';
 import { DiskError } from '../log/files/disk.ts';
@@ -28,6 +29,7 @@ export async function runBrokerThread(loadExtension?: ExtensionLoader): Promise<
   // An uncaught exception ends the thread.
   process.once('uncaughtExceptionMonitor', beforeThreadExit);
   const data = workerData as BrokerThreadData;
+  useKernels(data.module);
   const background = new BackgroundClient((message) => parent.postMessage(message));
   const lock = data.logDir?.lock && new HeldLock(data.logDir.lock);
   const addresses = data.brokers.find(({ id }) => id === data.id);

@@ -1,6 +1,5 @@
 // Locates the package's built files and its dependencies, even if a bundler has moved this code.
 // Tools that trace the files to deploy cannot follow these calls: addTraceHints() in build.mjs lists the files for them.
-import { locateKernels } from '../../../native-free/kernels/index.ts';
 import { TidemarkError } from './errors.ts';
 
 /**
@@ -11,7 +10,7 @@ const moduleLocation: string = import.meta.url ?? __filename;
 
 let loader: NodeJS.Require | undefined;
 
-/** Loads a dependency, or a file of the package, such as './lz4.js'. */
+/** Loads a dependency, or a module of the package, from the installation. */
 export function packageModule(specifier: string): unknown {
   loader ??= newLoader();
   return loader(specifier);
@@ -25,11 +24,6 @@ export function packageFile(specifier: string): string {
 
 export function packageVersion(): string {
   return (packageModule('tidemark/package.json') as { version: string }).version;
-}
-
-/** Must be called in each thread before the WebAssembly kernels are used. */
-export function findKernels(): void {
-  locateKernels(packageFile('./kernels.wasm'));
 }
 
 function newLoader(): NodeJS.Require {

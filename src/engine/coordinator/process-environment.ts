@@ -3,9 +3,10 @@ import { SourceMap } from 'node:module';
 import { isMainThread, MessageChannel, type MessagePort, Worker } from 'node:worker_threads';
 import { closeBell, reopenBell } from '../../../native-free/sharedarraybuffer-utils/index.ts';
 import { REQUEST_CHANNEL_BYTES, RESPONSE_CHANNEL_BYTES, TAIL_RING_BYTES } from '../common/limits.ts';
-import { findKernels, packageFile } from '../common/package-files.ts';
+import { packageFile } from '../common/package-files.ts';
 import { openFilesPerBroker } from '../platform/descriptors.ts';
 import { diskSpaceOf } from '../platform/disk-space.ts';
+import { findKernels, keptThread } from '../platform/kept-files.ts';
 import { requireAddressSpace } from '../platform/process-limits.ts';
 import { profileFlags } from '../platform/profile-flags.ts';
 import { systemPlatform } from '../platform/system.ts';
@@ -19,7 +20,7 @@ let running = 0;
 /** The running threads that may not have reserved their address space yet. */
 const starting = new Set<Worker>();
 
-const BUNDLE_LOCATION = /file:\S*\/package\/broker-thread\.js:(\d+):(\d+)/g;
+const BUNDLE_LOCATION = /(?<=at |\()(?:[A-Z]:)?[\\/].*[\\/]broker-thread\.cjs:(\d+):(\d+)/g;
 let sourceMap: SourceMap | undefined;
 
 /**
@@ -29,7 +30,7 @@ let sourceMap: SourceMap | undefined;
 function withSourceLocations(stack: string): string {
   try {
     return stack.replace(BUNDLE_LOCATION, (location, line: string, column: string) => {
-      sourceMap ??= new SourceMap(JSON.parse(readFileSync(packageFile('./broker-thread.js.map'), 'utf8')));
+      sourceMap ??= new SourceMap(JSON.parse(readFileSync(packageFile('./broker-thread.cjs.map'), 'utf8')));
       const entry = sourceMap.findEntry(Number(line) - 1, Number(column) - 1);
       if (!('originalSource' in entry)) return location;
       const source = entry.originalSource.replace('../../', 'tidemark/');
@@ -49,13 +50,16 @@ class BrokerWorker extends Worker {
 
   constructor(script: string | URL, data: BrokerThreadData) {
     const { port1, port2: liveness } = new MessageChannel();
-    super(script, {
+    const options = {
       name: `tidemark broker ${data.id}`,
       workerData: { ...data, maxOpenFiles: openFilesPerBroker(data.brokers.length), liveness },
       transferList: [...(data.peers.map(([, port]) => port) as unknown as MessagePort[]), liveness],
       // A broker must not inherit the caller's loader and inspector flags.
       execArgv: profileFlags(`broker-${data.id}`),
-    });
+    };
+    const [source, workerOptions] =
+      typeof script === 'string' ? keptThread(script, options) : [script, options];
+    super(source, workerOptions);
     this.#liveness = port1;
     const { bell } = data.brokers.find(({ id }) => id === data.id) as BrokerThreadData['brokers'][number];
     this.#bell = [new Int32Array(data.memory.buffer), bell / 4];
@@ -72,7 +76,10 @@ class BrokerWorker extends Worker {
       afterThreadExit();
     });
     // These listeners run before those of the coordinator.
-    this.on('error', (error) => {
+    this.on('error', (error: NodeJS.ErrnoException) => {
+      if (error?.syscall === 'uv_cwd')
+        error.message =
+          'Node.js starts no thread, because the working directory was deleted. Restart the process';
       if (typeof error?.stack === 'string') error.stack = withSourceLocations(error.stack);
     });
     this.on('message', (message: BrokerNotification) => {
@@ -93,8 +100,8 @@ class BrokerWorker extends Worker {
 }
 
 /**
- * The real environment: a worker thread for each broker, and the clock of the process. `script` has to call
- * runBrokerThread(). Unless `isRef`, the threads do not keep the process alive.
+ * The real environment: a worker thread for each broker, and the clock of the process. `script` is the name of
+ * a script of the package, or a file, and has to call runBrokerThread(). Unless `isRef`, the threads do not keep the process alive.
  */
 export function processEnvironment(script: string | URL, isRef = true): ClusterEnvironment {
   findKernels();

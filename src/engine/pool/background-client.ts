@@ -3,6 +3,9 @@ import { DiskError } from '../log/files/disk.ts';
 import type { ScrubbedSegment, ScrubFault } from '../log/recovery/scrub.ts';
 import type { SegmentScan, SegmentScanOptions } from '../log/segments/segment-scan.ts';
 
+/** The name under which piscina requires the function that runs a task. It is no file. */
+export const TASKS_MODULE = 'tidemark:tasks';
+
 interface PendingTask {
   readonly kind: BackgroundRequest['kind'];
   readonly onProgress: BackgroundProgress | undefined;

@@ -1,3 +1,4 @@
+// The entry point of a thread of the pool, published as pool-thread.cjs.
 import { type MessagePort, receiveMessageOnPort } from 'node:worker_threads';
 import { checkRecords } from '../log/batch/codecs.ts';
 import { compact } from '../log/compaction/compaction.ts';
@@ -5,6 +6,7 @@ import { scrub } from '../log/recovery/scrub.ts';
 import { scanSegment } from '../log/segments/segment-scan.ts';
 import { nowMs } from '../platform/clock.ts';
 import { FileDisk } from '../platform/file-disk.ts';
+import { findKernels, runKept } from '../platform/kept-files.ts';
 import { beforeThreadExit } from '../platform/thread-end.ts';
 import {
   AbortError,
@@ -12,6 +14,7 @@ import {
   type BackgroundResponse,
   type BackgroundResult,
   failureOf,
+  TASKS_MODULE,
 } from './background-client.ts';
 
 /** Shorter sleeps would cost more than they save. */
@@ -20,6 +23,8 @@ const REPORT_INTERVAL_MS = 100;
 
 // An uncaught exception terminates the thread.
 process.once('uncaughtExceptionMonitor', beforeThreadExit);
+findKernels();
+runKept('./piscina-thread.cjs', { [TASKS_MODULE]: { run } });
 
 /** Runs one task. The port sends progress, and any message from the other side aborts the task. */
 export async function run(task: {

@@ -1,9 +1,9 @@
 import { availableParallelism } from 'node:os';
-import { MessageChannel } from 'node:worker_threads';
+import { MessageChannel, Worker, type WorkerOptions } from 'node:worker_threads';
 import type { Piscina } from 'piscina';
 import { TidemarkError } from '../common/errors.ts';
-import { packageFile, packageModule } from '../common/package-files.ts';
 import { systemClock } from '../platform/clock.ts';
+import { keptThread, runKept } from '../platform/kept-files.ts';
 import { profileFlags } from '../platform/profile-flags.ts';
 import { terminateSafely } from '../platform/thread-end.ts';
 import { withTimeout } from '../platform/timers.ts';
@@ -14,6 +14,7 @@ import {
   type BackgroundResult,
   errorOf,
   failureOf,
+  TASKS_MODULE,
   type TaskMessage,
   type TaskReply,
 } from './background-client.ts';
@@ -48,6 +49,15 @@ interface RunningTask {
   readonly finished: Promise<unknown>;
 }
 
+/** Piscina would start each thread from a file of its own package. It gets this class instead of Worker. */
+class PoolThread extends Worker {
+  constructor(_file: string, options: WorkerOptions) {
+    super(...keptThread('./pool-thread.cjs', options));
+  }
+}
+
+let piscina: typeof import('piscina') | undefined;
+
 /**
  * A cluster's thread pool for work that would block broker threads: scans, compaction, scrubbing and the
  * validation of large batches. The main thread owns it. It is created, and its code loaded, with the first
@@ -63,7 +73,8 @@ export class Background {
   /** Runs the checks without a limit. A decompression bomb blocks its thread for a third of a second. */
   #unlimited: Background | undefined;
 
-  constructor(worker: string | URL = packageFile('./pool-thread.js')) {
+  /** `worker` is the module that exports `run`. */
+  constructor(worker: string | URL = TASKS_MODULE) {
     this.#worker = worker;
   }
 
@@ -159,10 +170,9 @@ export class Background {
   }
 
   async #openPool(): Promise<Pool> {
-    // This does not use import(): a bundler would follow it, and the pool finds its own worker only in its
-    // own package.
-    const { Piscina } = packageModule('piscina') as typeof import('piscina');
-    const pool: Pool = new Piscina({
+    const threads = { ...process.getBuiltinModule('node:worker_threads'), Worker: PoolThread };
+    piscina ??= runKept('./piscina.cjs', { 'node:worker_threads': threads }) as typeof import('piscina');
+    const pool: Pool = new piscina.Piscina({
       filename: `${this.#worker}`,
       name: 'run',
       minThreads: 0,

@@ -1,7 +1,7 @@
 // Subscription patterns use RE2 syntax, as in Kafka. RE2 matches in linear time, whereas JavaScript's regular
 // expressions can backtrack catastrophically even on a short name.
 import type { RE2JS } from 're2js';
-import { packageModule } from '../../engine/common/package-files.ts';
+import { runKept } from '../../engine/platform/kept-files.ts';
 
 const MAX_PATTERN_LENGTH = 1_000;
 /** Bounds the time to compile: RE2 copies the operand of `{n}` n times before the program's size is known. */
@@ -13,6 +13,8 @@ const MATCH_TIMEOUT_MS = 500;
 
 /** A counted repetition, quoted text, an escape, a character class, or any other character. */
 const TOKENS = /\{(\d{1,4})(?:,(\d{0,4}))?\}|\\Q.*?(?:\\E|$)|\\.|\[\^?\]?(?:\[:\^?\w+:\]|\\.|[^\]\\])*\]|./gs;
+
+let re2: typeof import('re2js') | undefined;
 
 /** Returns the names that a pattern matches as a whole, or undefined if it is invalid or too expensive. */
 export function matchTopics(
@@ -33,9 +35,9 @@ export function matchTopics(
 
 function compile(pattern: string): RE2JS | undefined {
   if (pattern.length > MAX_PATTERN_LENGTH || expandedLength(pattern) > MAX_EXPANDED_LENGTH) return undefined;
-  const { RE2JS } = packageModule('re2js') as typeof import('re2js');
+  re2 ??= runKept('./re2js.cjs') as typeof import('re2js');
   try {
-    const expression = RE2JS.compile(pattern);
+    const expression = re2.RE2JS.compile(pattern);
     return expression.programSize() <= MAX_PROGRAM_SIZE ? expression : undefined;
   } catch {
     return undefined;

@@ -11,7 +11,7 @@ import { connectionsPerBroker } from '../../engine/platform/descriptors.ts';
 import type { TlsKeys } from '../../engine/platform/tcp-server.ts';
 import { withTimeout } from '../../engine/platform/timers.ts';
 import type { ListenResult } from '../../engine/shared/control-messages.ts';
-import type { Certificates } from '../security/certificates.ts';
+import { Certificates } from '../security/certificates.ts';
 import { isWildcard, type ListenSettings } from './listen-options.ts';
 
 const ANNOUNCE_TIMEOUT_MS = 1_000;
@@ -73,7 +73,7 @@ export class Listeners implements ClusterListener {
 
   /** Resolves when each broker can advertise all others. Rejects if an address is not available. */
   async start(): Promise<void> {
-    await this.#loadKeys();
+    this.#loadKeys();
     this.#coordinator.addListener(this);
     const { ids } = this.#coordinator.brokers;
     for (const id of this.#settings.advertisedByBroker?.keys() ?? [])
@@ -193,11 +193,9 @@ export class Listeners implements ClusterListener {
     this.#ports.set(id, result.port);
   }
 
-  async #loadKeys(): Promise<void> {
+  #loadKeys(): void {
     const { tls, host, advertisedHost, advertisedByBroker } = this.#settings;
     if (tls === undefined) return;
-    // Loaded lazily, so that a start without TLS does not wait for it.
-    const { Certificates } = await import('../security/certificates.ts');
     const names = new Set([advertisedHost, host, 'localhost', '127.0.0.1', '::1']);
     for (const address of advertisedByBroker?.values() ?? []) names.add(address.host);
     const own = [...names].filter((name) => !isWildcard(name));

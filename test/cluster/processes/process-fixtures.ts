@@ -19,10 +19,12 @@ export const containerObstacle =
     ? undefined
     : 'this user cannot make namespaces';
 
+const ENTRY = new URL('../../../package/index.js', import.meta.url);
+
 /** Runs each line of its input as the body of a function, with the exports of Tidemark and its `client` at hand. */
 const PROGRAM = `
   import { createInterface } from 'node:readline';
-  Object.assign(globalThis, await import(${JSON.stringify(new URL('../../../package/index.js', import.meta.url).href)}));
+  Object.assign(globalThis, await import(process.argv[1]));
   const AsyncFunction = (async () => {}).constructor;
   for await (const line of createInterface({ input: process.stdin })) {
     const { sequence, code } = JSON.parse(line);
@@ -38,8 +40,15 @@ class Peer {
   readonly #ended: Promise<unknown>;
   readonly #responses = new Map<number, (response: { value?: unknown; error?: TidemarkError }) => void>();
 
-  constructor(within: readonly string[] = []) {
-    const [program, ...args] = [...within, process.execPath, '--input-type=module', '-e', PROGRAM];
+  constructor(within: readonly string[] = [], entry = ENTRY) {
+    const [program, ...args] = [
+      ...within,
+      process.execPath,
+      '--input-type=module',
+      '-e',
+      PROGRAM,
+      entry.href,
+    ];
     const child = spawn(program, args, { stdio: ['pipe', 'pipe', 'inherit'] });
     child.stdin.on('error', () => undefined);
     createInterface({ input: child.stdout }).on('line', (line) => {
@@ -109,8 +118,8 @@ export interface Sharing {
   open(options?: Options): Promise<DirectoryClient>;
   /** Starts another process, and connects it in the same way. */
   start(options?: Options): Promise<Peer>;
-  /** Starts a process that has not connected yet. */
-  spawn(within?: readonly string[]): Peer;
+  /** Starts a process that has not connected yet. It imports Tidemark from `entry`. */
+  spawn(within?: readonly string[], entry?: URL): Peer;
 }
 
 /** Runs a test, and ends its clients and processes afterwards, even if it fails. */
@@ -119,7 +128,8 @@ export function withSharing(run: (sharing: Sharing) => Promise<void>): Promise<v
     const dataDir = join(root, 'data');
     const clients: DirectoryClient[] = [];
     const peers: Peer[] = [];
-    const spawnPeer = (within?: readonly string[]): Peer => peers[peers.push(new Peer(within)) - 1];
+    const spawnPeer = (within?: readonly string[], entry?: URL): Peer =>
+      peers[peers.push(new Peer(within, entry)) - 1];
     try {
       await run({
         root,

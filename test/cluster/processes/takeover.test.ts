@@ -230,28 +230,6 @@ test('the ports move to the next host, which goes on without them if they are ta
     taken.close();
   }));
 
-test('a process does not take over after another version was installed over its files', () =>
-  withSharing(async ({ dataDir, open, spawn }) => {
-    const host = await open();
-    const old = await spawn().connect({ dataDir, host: true, deliveryTimeoutMs: 500 });
-    await old.run(`
-      const fs = (await import('node:fs')).default;
-      const { readFileSync } = fs;
-      fs.readFileSync = (path, ...rest) =>
-        String(path).endsWith('package.json') ? '{ "version": "99.0.0" }' : readFileSync(path, ...rest);
-      (await import('node:module')).syncBuiltinESMExports();`);
-    await host.close();
-    await eventually(() =>
-      assertRejected(
-        old.run('await client.producer().send("t", { value: "v" })'),
-        'HOST_UNAVAILABLE',
-        /replaced/,
-      ),
-    );
-    await open();
-    await until('it has connected again', () => old.run('return (await client.health()).ready.ok'));
-  }));
-
 test('a process does not go on with another cluster when its directory was deleted', () =>
   withSharing(async ({ dataDir, start, open }) => {
     const host = await start();

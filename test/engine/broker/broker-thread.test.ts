@@ -1,7 +1,7 @@
 // real threads
 // also in npm test: it is short, and checks what a broker loads
 import { existsSync, readFileSync } from 'node:fs';
-import { dirname, join } from 'node:path';
+import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { buildSync } from 'esbuild';
 import { test } from 'uvu';
@@ -19,11 +19,6 @@ const LAZY_MODULES = [
   'src/engine/log/recovery/open-log.ts',
   'src/engine/log/segments/scan.ts',
   'src/engine/platform/file-stamps.ts',
-  'native-free/lz4/block.ts',
-  'native-free/lz4/compress-frame.ts',
-  'native-free/lz4/decompress-frame.ts',
-  'native-free/snappy/compress.ts',
-  'native-free/snappy/decompress.ts',
 ];
 /** Node.js has loaded these before the thread begins. */
 const BUILT_IN = new Set([
@@ -57,7 +52,7 @@ function loadedWith(entry: string): string[] {
   return [...loaded];
 }
 
-const THREAD = join(ROOT, 'dist/package/broker-thread.js');
+const THREAD = join(ROOT, 'dist/package/broker-thread.cjs');
 
 test('the thread of a broker loads only the modules that its start needs', () => {
   const loaded = loadedWith('src/cluster/broker/thread.ts');
@@ -72,21 +67,15 @@ test('the thread of a broker loads only the modules that its start needs', () =>
   );
 });
 
-test('the thread is bundled into one file, and finds the modules that it loads later', () => {
+test('the thread is bundled into one file', () => {
   // Long lines are broken, even within strings.
   const text = readFileSync(THREAD, 'utf8').replaceAll('\\\n', '');
-  const imported = Array.from(
-    text.matchAll(/\bimport *\{[^}]+\} *from *"([^"]+)"/g),
-    ([, specifier]) => specifier,
-  );
+  const imported = Array.from(text.matchAll(/\brequire\("([^"]+)"\)/g), ([, specifier]) => specifier);
   assert.ok(imported.length > 0);
   assert.equal(
     imported.filter((specifier) => !BUILT_IN.has(specifier)),
     [],
   );
-  const later = Array.from(text.matchAll(/"(\.\/[\w-]+\.(?:js|wasm|html))"/g), ([, place]) => place);
-  assert.ok(later.includes('./lz4.js'));
-  for (const place of later) assert.ok(existsSync(join(dirname(THREAD), place)), place);
 });
 
 test.run();

@@ -26,9 +26,7 @@ export const threadEnvironment: BrokerEnvironment = {
 };
 
 /** The environment of a coordinator whose brokers run in real threads. */
-export const clusterEnvironment = processEnvironment(
-  new URL('../../../package/broker-thread.js', import.meta.url),
-);
+export const clusterEnvironment = processEnvironment('./broker-thread.cjs');
 
 /** For tests in which the wall clock is not set: times are stored as they are. */
 export const steadyClock = new SteadyClock(systemClock);

@@ -4,6 +4,7 @@ import { once } from 'node:events';
 import { closeSync, mkdtempSync, openSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { pathToFileURL } from 'node:url';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { processEnvironment } from '../../../src/engine/coordinator/process-environment.ts';
@@ -27,7 +28,7 @@ testWithPosix('mkfifo')(
     try {
       const memory = { buffer: new SharedArrayBuffer(4) };
       const data = { id: 1, brokers: [{ id: 1, bell: 0 }], peers: [], memory };
-      const thread = processEnvironment(script).startThread(data as never);
+      const thread = processEnvironment(pathToFileURL(script)).startThread(data as never);
       await once(thread, 'message');
       void thread.terminate();
       const [error] = await once(thread, 'error', { signal: AbortSignal.timeout(30_000) });

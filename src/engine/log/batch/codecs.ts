@@ -1,5 +1,6 @@
-import type { OutputConsumer } from '../../../../native-free/kernels/scratch-memory.ts';
-import { packageModule } from '../../common/package-files.ts';
+import { type OutputConsumer, withScratchMemory } from '../../../../native-free/kernels/scratch-memory.ts';
+import { lz4CompressFrame, lz4DecompressFrame } from '../../../../native-free/lz4/index.ts';
+import { snappyCompressXerial, snappyDecompress } from '../../../../native-free/snappy/index.ts';
 import {
   BATCH_HEADER_BYTES,
   batchBytes,
@@ -33,12 +34,8 @@ const ZSTD_MAGIC = [0x28, 0xb5, 0x2f, 0xfd];
 
 export const ZSTD_MISSING = `zstd needs Node.js 22.15 or newer; this is ${process.version}.`;
 
-// Each codec is loaded with the first batch that needs it, to keep thread startup fast.
+// zlib is loaded with the first batch that needs it, to keep thread startup fast.
 const zlib = (): typeof import('node:zlib') => process.getBuiltinModule('node:zlib');
-const lz4 = () => packageModule('./lz4.js') as typeof import('../../../../native-free/lz4/index.ts');
-const snappy = () => packageModule('./snappy.js') as typeof import('../../../../native-free/snappy/index.ts');
-const scratchMemory = () =>
-  packageModule('./scratch-memory.js') as typeof import('../../../../native-free/kernels/scratch-memory.ts');
 
 /**
  * Decompresses for the log. Excludes zstd, because what compaction can clean must not depend on the Node
@@ -52,8 +49,8 @@ export const decompress: Decompress = (codec, bytes, limitBytes) => {
     );
     return zlib().gunzipSync(bytes, { maxOutputLength: limitBytes, chunkSize });
   }
-  if (codec === CODECS.snappy) return snappy().snappyDecompress(bytes, limitBytes);
-  if (codec === CODECS.lz4) return lz4().lz4DecompressFrame(bytes, limitBytes);
+  if (codec === CODECS.snappy) return snappyDecompress(bytes, limitBytes);
+  if (codec === CODECS.lz4) return lz4DecompressFrame(bytes, limitBytes);
   throw new UnsupportedCompressionError(
     `Records that are compressed with ${CODEC_NAMES[codec] ?? `codec ${codec}`} cannot be read here.`,
   );
@@ -98,7 +95,6 @@ export function checkRecords(
   const codec = codecOf(readAttributes(bytes, at));
   const count = readRecordCount(bytes, at);
   const section = bytes.subarray(at + BATCH_HEADER_BYTES, at + batchBytes(bytes, at));
-  const { withScratchMemory } = scratchMemory();
   const check = (records: Uint8Array): number =>
     withScratchMemory((scratch) =>
       scratch.kernels.checkRecords(scratch.copyIn(records), records.length, count),
@@ -111,8 +107,8 @@ export function checkRecords(
   // A failed decompression may have taken as long as the largest one.
   decompressed.bytes += limitBytes;
   try {
-    if (codec === CODECS.snappy) return snappy().snappyDecompress(section, limitBytes, checkInPlace);
-    if (codec === CODECS.lz4) return lz4().lz4DecompressFrame(section, limitBytes, checkInPlace);
+    if (codec === CODECS.snappy) return snappyDecompress(section, limitBytes, checkInPlace);
+    if (codec === CODECS.lz4) return lz4DecompressFrame(section, limitBytes, checkInPlace);
     const records = decompressAny(codec, section, limitBytes);
     decompressed.bytes += records.length - limitBytes;
     return check(records);
@@ -125,8 +121,8 @@ export function checkRecords(
 /** Compresses in the framing of Kafka's Java client. */
 export function compress(codec: number, bytes: Uint8Array): Uint8Array {
   if (codec === CODECS.gzip) return zlib().gzipSync(bytes);
-  if (codec === CODECS.snappy) return snappy().snappyCompressXerial(bytes);
-  if (codec === CODECS.lz4) return lz4().lz4CompressFrame(bytes);
+  if (codec === CODECS.snappy) return snappyCompressXerial(bytes);
+  if (codec === CODECS.lz4) return lz4CompressFrame(bytes);
   const { zstdCompressSync } = zlib() as Zstd;
   if (zstdCompressSync === undefined) throw new UnsupportedCompressionError(ZSTD_MISSING);
   return zstdCompressSync(bytes);

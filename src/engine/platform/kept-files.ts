@@ -1,0 +1,67 @@
+// `npm ci` and deployments remove or replace the installation under a running process. So the files that it may need later
+// are read once and kept in shared memory, and the threads of brokers and of the pool run from there.
+import { readFileSync } from 'node:fs';
+import { type WorkerOptions, workerData } from 'node:worker_threads';
+import { useKernels } from '../../../native-free/kernels/index.ts';
+import { packageFile } from '../common/package-files.ts';
+
+interface KeptFile {
+  /** Where the file was, for stack traces, debuggers and coverage. */
+  readonly path: string;
+  readonly bytes: Uint8Array;
+}
+
+/** What loaders and transpilers use to run a CommonJS module from a string. */
+interface CompilableModule extends NodeJS.Module {
+  _compile(text: string, path: string): void;
+}
+
+/** The files by their names, such as './kernels.wasm'. A thread starts with those of its parent. */
+const kept: Record<string, KeptFile> = workerData?.tidemarkFiles ?? {};
+let kernels: WebAssembly.Module | undefined;
+
+/** The first code of a thread. It is runKept() for a thread that has no code yet. */
+const BOOTSTRAP = `{
+  const { tidemarkFiles, keptScript } = require('node:worker_threads').workerData;
+  const { path, bytes } = tidemarkFiles[keptScript];
+  new (require('node:module'))(path)._compile(Buffer.from(bytes.buffer).toString(), path);
+}`;
+
+/** Returns a file of the package. Only the first call reads it. */
+export function keepFile(name: string): KeptFile {
+  if (name in kept) return kept[name];
+  const path = packageFile(name);
+  const content = readFileSync(path);
+  const bytes = new Uint8Array(new SharedArrayBuffer(content.length));
+  bytes.set(content);
+  kept[name] = { path, bytes };
+  return kept[name];
+}
+
+export function keptText(name: string): string {
+  return Buffer.from(keepFile(name).bytes.buffer).toString();
+}
+
+/** Runs a CommonJS script of the package, and returns its exports. Its require() prefers `modules`. */
+export function runKept(name: string, modules: Readonly<Record<string, unknown>> = {}): unknown {
+  const { Module } = process.getBuiltinModule('node:module');
+  const { path } = keepFile(name);
+  const script = new Module(path) as CompilableModule;
+  const load = script.require.bind(script);
+  script.require = (specifier) => modules[specifier] ?? load(specifier);
+  script._compile(keptText(name), path);
+  return script.exports;
+}
+
+/** Returns the arguments of `new Worker()` for a thread that runs a CommonJS script of the package. */
+export function keptThread(name: string, options: WorkerOptions): [code: string, options: WorkerOptions] {
+  keepFile(name);
+  const data = { ...options.workerData, tidemarkFiles: kept, keptScript: name };
+  return [BOOTSTRAP, { ...options, eval: true, workerData: data }];
+}
+
+/** Must be called in each thread before the WebAssembly kernels are used. */
+export function findKernels(): void {
+  kernels ??= new WebAssembly.Module(keepFile('./kernels.wasm').bytes);
+  useKernels(kernels);
+}
