@@ -145,7 +145,7 @@ export type {
 export type { QueueWorker, WorkerEvents, WorkerState } from './queue/client/worker.ts';
 export type { JobChanges } from './queue/core/actions.ts';
 export type { JobState } from './queue/core/job.ts';
-export type { JobFilter } from './queue/core/job-queue.ts';
+export type { JobFilter } from './queue/core/job-index.ts';
 export type { ScheduleRule } from './queue/core/schedules.ts';
 export type { QueueSettings, RateLimit, SettingsInput } from './queue/core/settings.ts';
 export type { WorkerInfo } from './queue/protocol/requests.ts';

@@ -200,14 +200,14 @@ export const queueFaults: readonly PlantedFault[] = [
     name: 'cleaning does not wait for open transactions',
     seed: 3,
     module: 'queue/broker/inbox',
-    find: 'for (const [offset] of this.#open.values())',
-    replace: 'for (const [offset] of [])',
+    find: 'return this.#starts.first ??',
+    replace: 'return this.#pending.first?.offsets[0] ??',
   },
   {
     name: 'a new leader adds the jobs of producers again',
     seed: 1,
     module: 'queue/broker/inbox',
-    find: 'batch.visibleAt >= visibleAt',
+    find: 'next.visibleAt >= visibleAt',
     replace: 'true',
   },
   {

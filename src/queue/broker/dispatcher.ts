@@ -17,6 +17,7 @@ import type { Job, LeaseLoss } from '../core/job.ts';
 import { requireName } from '../core/job-options.ts';
 import type { JobQueue, NewChild } from '../core/job-queue.ts';
 import { type ErrorData, queueError } from '../core/outcomes.ts';
+import type { Task } from '../core/task.ts';
 import type { Worker } from '../core/workers.ts';
 import { NO_CONTENT } from '../protocol/entries.ts';
 import {
@@ -87,11 +88,16 @@ export class Dispatcher {
     return dueMs;
   }
 
-  settle(request: SettleRequest, client: RequestClient, nowMs: number, permissions?: Permissions): Leased {
+  *settle(
+    request: SettleRequest,
+    client: RequestClient,
+    nowMs: number,
+    permissions?: Permissions,
+  ): Task<Leased> {
     const queue = this.#queue;
     const reports = parsed(() => checkReports(request.reports));
     let losses = new Map<number, LeaseLoss>();
-    if (request.join.length > 0) losses = this.#join(request, client);
+    if (request.join.length > 0) losses = yield* this.#join(request, client);
     const connection = this.#connectionOf(request, nowMs);
     const { worker } = connection;
     for (const { lease, report, isRunning } of reports) {
@@ -105,17 +111,17 @@ export class Dispatcher {
         isAccepted = queue.step(worker, lease, name, content, send);
       }
       if (!isAccepted && !losses.has(lease)) losses.set(lease, 'cancelled');
-      this.#log.split();
+      yield;
     }
     if (losses.size > 0) queue.workers.setLosses(worker, [...losses]);
     worker.isActive = request.slots >= 0 && !request.isLeaving;
     connection.slots = request.slots;
     if (request.isLeaving) {
       this.#polls.get(connection)?.end(NOTHING);
-      queue.leave(worker);
+      yield* queue.leave(worker);
     }
     return {
-      jobs: this.#take(connection),
+      jobs: yield* this.#take(connection),
       losses: losses.size === 0 ? NO_CONTENT : encodeJson(worker.losses),
     };
   }
@@ -145,7 +151,7 @@ export class Dispatcher {
   }
 
   /** Ends the polls that have jobs, cancellations or a timeout to report. */
-  dispatch(nowMs: number): void {
+  *dispatch(nowMs: number): Task {
     const queue = this.#queue;
     for (const [connection, { deadlineMs, end }] of this.#polls) {
       const { worker } = connection;
@@ -153,7 +159,7 @@ export class Dispatcher {
         end(unknownWorker());
         continue;
       }
-      const jobs = this.#take(connection);
+      const jobs = yield* this.#take(connection);
       if (jobs.length === 0 && worker.cancelled.length === 0 && deadlineMs > nowMs) continue;
       const losses = worker.cancelled.splice(0).map((lease) => [lease, 'cancelled']);
       end({ jobs, losses: losses.length === 0 ? NO_CONTENT : encodeJson(losses) });
@@ -174,7 +180,7 @@ export class Dispatcher {
     if (refusal !== undefined) children.fail(parent.id, child.job.id, refusal);
   }
 
-  #join(request: SettleRequest, { clientHost }: RequestClient): Map<number, LeaseLoss> {
+  *#join(request: SettleRequest, { clientHost }: RequestClient): Task<Map<number, LeaseLoss>> {
     const { epoch } = request;
     const { batchSize, nextLease, held, ...identity } = parsed(() => checkJoin(request.join));
     const id = requireName('The id of a worker', request.worker);
@@ -182,7 +188,7 @@ export class Dispatcher {
     const before = known && this.#connections.get(known);
     if (known !== undefined && known.identity.epoch >= epoch) throw unknownWorker();
     if (before !== undefined) this.#polls.get(before)?.end(NOTHING);
-    const { worker, losses } = this.#queue.join(
+    const { worker, losses } = yield* this.#queue.join(
       { ...identity, id, client: clientHost, epoch },
       nextLease,
       held,
@@ -201,7 +207,7 @@ export class Dispatcher {
   }
 
   /** Leases jobs for the free slots of a worker, and returns them encoded. */
-  #take(connection: Connection): Uint8Array {
+  *#take(connection: Connection): Task<Uint8Array> {
     const queue = this.#queue;
     const { worker, batchSize } = connection;
     const free = (connection.slots - connection.filled) * batchSize;
@@ -224,7 +230,7 @@ export class Dispatcher {
         queue.start(job, worker);
         taken++;
       }
-      this.#log.split();
+      yield;
     }
     connection.filled += Math.ceil(taken / batchSize);
     return out.written;

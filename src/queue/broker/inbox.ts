@@ -1,6 +1,5 @@
 import { messageOfThrown, requireOptions, TidemarkError } from '../../engine/common/errors.ts';
 import { MAX_JOB_TRACE_BYTES, MAX_JOB_VALUE_BYTES } from '../../engine/common/limits.ts';
-import type { DecodedHeader } from '../../engine/common/types.ts';
 import { decompressAny } from '../../engine/log/batch/codecs.ts';
 import {
   CorruptBatchError,
@@ -12,12 +11,13 @@ import {
   readProducerId,
   UnsupportedCompressionError,
 } from '../../engine/log/batch/record-batch.ts';
-import { readRecords } from '../../engine/log/batch/record-batch-reader.ts';
+import { type RecordVisitor, readRecords } from '../../engine/log/batch/record-batch-reader.ts';
 import { readMarker } from '../../engine/log/batch/transaction-marker.ts';
 import { decodeTrace, encodeBody, encodeTrace } from '../core/codec.ts';
 import { DEFAULT_JOB_OPTIONS, type NewJob, newJob, SEND_OPTIONS } from '../core/job-options.ts';
 import type { JobQueue } from '../core/job-queue.ts';
 import { SortedSet } from '../core/sorted-set.ts';
+import type { Task } from '../core/task.ts';
 import { OPTIONS_HEADER, TRACE_HEADER } from '../protocol/requests.ts';
 import type { QueueLog } from './queue-log.ts';
 
@@ -27,10 +27,13 @@ const W3C_TRACE_HEADERS = ['traceparent', 'tracestate', 'baggage'];
 /** Orders records: by the offset at which they became visible, and then by their own. */
 type Position = readonly [visibleAt: number, offset: number];
 
-interface ProducedBatch {
-  /** The offset of the batch, or of the marker that has committed its transaction. */
+/** One batch of a producer, or all batches of a committed transaction. */
+interface Visible {
+  /** The offset of the batch, or of the marker that has committed the transaction. */
   readonly visibleAt: number;
-  readonly offset: number;
+  readonly offsets: readonly number[];
+  /** How many of the batches have become jobs. */
+  done: number;
 }
 
 /**
@@ -41,9 +44,9 @@ export class Inbox {
   readonly #log: QueueLog;
   /** Maps a producer to the offsets of the batches of its open transaction. */
   readonly #open = new Map<number, number[]>();
-  readonly #pending = new SortedSet<ProducedBatch>(
-    (one, other) => one.visibleAt - other.visibleAt || one.offset - other.offset,
-  );
+  readonly #pending = new SortedSet<Visible>((one, other) => one.visibleAt - other.visibleAt);
+  /** The first offset of everything that is open or pending. */
+  readonly #starts = new SortedSet<number>((one, other) => one - other);
 
   constructor(log: QueueLog) {
     this.#log = log;
@@ -55,75 +58,70 @@ export class Inbox {
 
   /** The log must be kept from this offset on. */
   get oldest(): number {
-    let oldest = Number.POSITIVE_INFINITY;
-    for (const { offset } of this.#pending.values()) oldest = Math.min(oldest, offset);
-    for (const [offset] of this.#open.values()) oldest = Math.min(oldest, offset);
-    return oldest;
+    return this.#starts.first ?? Number.POSITIVE_INFINITY;
   }
 
   /** Call this for each batch of a producer and each transaction marker, in order. */
-  readonly add = (bytes: Uint8Array, at: number): void => {
-    const offset = readBaseOffset(bytes, at);
-    if (!isTransactional(readAttributes(bytes, at))) {
-      this.#pending.add({ visibleAt: offset, offset });
+  readonly add = (batch: Uint8Array): void => {
+    const offset = readBaseOffset(batch, 0);
+    if (!isTransactional(readAttributes(batch, 0))) {
+      this.#starts.add(offset);
+      this.#pending.add({ visibleAt: offset, offsets: [offset], done: 0 });
       return;
     }
-    const producer = readProducerId(bytes, at);
-    const batches = this.#open.get(producer) ?? [];
-    const marker = readMarker(bytes, at);
+    const producer = readProducerId(batch, 0);
+    const offsets = this.#open.get(producer) ?? [];
+    const marker = readMarker(batch, 0);
     if (marker === undefined) {
-      batches.push(offset);
-      this.#open.set(producer, batches);
-      return;
+      if (offsets.push(offset) === 1) this.#starts.add(offset);
+      this.#open.set(producer, offsets);
+    } else if (this.#open.delete(producer)) {
+      if (marker.isCommit) this.#pending.add({ visibleAt: offset, offsets, done: 0 });
+      else this.#starts.delete(offsets[0]);
     }
-    this.#open.delete(producer);
-    if (marker.isCommit) for (const batch of batches) this.#pending.add({ visibleAt: offset, offset: batch });
   };
 
   /** Adds some of the records that are not jobs yet. */
-  drain(queue: JobQueue): void {
+  *drain(queue: JobQueue): Task {
     let left = MAX_RECORDS_PER_CALL;
-    for (let batch = this.#pending.first; batch !== undefined && left > 0; batch = this.#pending.first) {
-      const [visibleAt, offset] = (this.#log.records.get('inbox')?.value as Position) ?? [-1, 0];
-      const from = batch.visibleAt === visibleAt ? Math.max(offset, batch.offset) : batch.offset;
-      if (batch.visibleAt >= visibleAt) left -= this.#read(queue, batch, from, left);
-      if (left > 0) this.#pending.delete(batch);
+    for (let next = this.#pending.first; next !== undefined && left > 0; next = this.#pending.first) {
+      const [visibleAt, offset] = (this.#log.get('inbox')?.value as Position) ?? [-1, 0];
+      const base = next.offsets[next.done];
+      const from = next.visibleAt === visibleAt ? Math.max(offset, base) : base;
+      if (next.visibleAt >= visibleAt) {
+        const records = this.#read(base, from, left);
+        for (const [index, record] of records.entries()) {
+          const id = `record-${from + index}`;
+          if (record instanceof TidemarkError) queue.addFailed(plainJob(id), record);
+          else addRecord(queue, id, record);
+          this.#log.put('inbox', [next.visibleAt, from + index + 1] satisfies Position);
+          yield;
+        }
+        left -= records.length;
+      }
+      if (left > 0 && ++next.done === next.offsets.length) {
+        this.#pending.delete(next);
+        this.#starts.delete(next.offsets[0]);
+      }
+      yield;
     }
   }
 
-  /** Adds up to `max` records of a batch, and returns how many. */
-  #read(queue: JobQueue, { visibleAt, offset: base }: ProducedBatch, from: number, max: number): number {
-    const log = this.#log;
-    let next = from;
-    const take = (addJob: (id: string) => void): void => {
-      if (next - from === max) return;
-      addJob(`record-${next}`);
-      log.put('inbox', [visibleAt, ++next] satisfies Position);
-      log.split();
-    };
-    log.visit(base, log.scannedTo, 1, (bytes, at) => {
-      try {
-        if (!matchesCrc(bytes, at)) log.reportDamage(base);
-        if (!matchesCrc(bytes, at)) throw new CorruptBatchError('Its batch does not match its checksum.');
-        readRecords(
-          bytes,
-          at,
-          bytes.length,
-          (_, ...record) => take((id) => addRecord(queue, id, ...record)),
-          {
-            decompress: decompressAny,
-            fromOffset: from,
-          },
-        );
-      } catch (cause) {
-        if (!(cause instanceof CorruptBatchError || cause instanceof UnsupportedCompressionError))
-          throw cause;
-        const error = new TidemarkError('CORRUPT_MESSAGE', `The record cannot be read. ${cause.message}`);
-        const end = Math.min(nextOffset(bytes, at), from + max);
-        while (next < end) take((id) => queue.addFailed(plainJob(id), error));
-      }
-    });
-    return next - from;
+  /** Returns up to `max` records of the batch at `base`, or for each why it cannot be read. */
+  #read(base: number, from: number, max: number): (Parameters<RecordVisitor> | TidemarkError)[] {
+    const [batch] = this.#log.batches(base, this.#log.scannedTo, 1);
+    const records: (Parameters<RecordVisitor> | TidemarkError)[] = [];
+    const add: RecordVisitor = (...record) => void (records.length < max && records.push(record));
+    try {
+      if (!matchesCrc(batch, 0)) this.#log.reportDamage(base);
+      if (!matchesCrc(batch, 0)) throw new CorruptBatchError('Its batch does not match its checksum.');
+      readRecords(batch, 0, batch.length, add, { decompress: decompressAny, fromOffset: from });
+    } catch (cause) {
+      if (!(cause instanceof CorruptBatchError || cause instanceof UnsupportedCompressionError)) throw cause;
+      const error = new TidemarkError('CORRUPT_MESSAGE', `The record cannot be read. ${cause.message}`);
+      while (records.length < Math.min(nextOffset(batch, 0) - from, max)) records.push(error);
+    }
+    return records;
   }
 }
 
@@ -134,10 +132,7 @@ function plainJob(id: string): NewJob {
 function addRecord(
   queue: JobQueue,
   id: string,
-  sentAt: number,
-  key: Buffer | null,
-  value: Buffer | null,
-  headers: readonly DecodedHeader[],
+  [, sentAt, key, value, headers]: Parameters<RecordVisitor>,
 ): void {
   const header = (name: string) => headers.find(([each]) => each === name)?.[1]?.toString();
   let job: NewJob;

@@ -1,6 +1,7 @@
 import { TidemarkError } from '../../engine/common/errors.ts';
 import { pause } from '../../engine/platform/timers.ts';
 import type { DeadLetters } from '../core/dead-letters.ts';
+import { atomically } from '../core/task.ts';
 import { CHECK_MS, findQueue, MISSING_MS, RETRY_MS, type RelayHost, sendCommand } from './relay.ts';
 
 /** Delivers a queue's dead letters to the leader of its `deadLetter` queue, with one request in flight. */
@@ -28,7 +29,7 @@ export class LetterRelay {
       if (broker.clock.nowMs() - foundMs > MISSING_MS) {
         const message = `The queue '${topic}' holds ${letters.size} dead letters, because there is no queue '${to}'. Open that queue, or set deadLetter to another.`;
         broker.warn(`dead letters ${topic}`, message);
-        await step(() => [letters.onMissing(to)]);
+        await step(() => atomically(() => letters.onMissing(to)));
         await pause(broker.clock, CHECK_MS);
       } else if (typeof partition !== 'object' || !(await this.#deliver(letters, to, partition.leader)))
         await pause(broker.clock, RETRY_MS);
@@ -44,6 +45,6 @@ export class LetterRelay {
     if (taken instanceof TidemarkError || taken.letters.length === 0 || (await sync()) !== undefined)
       return false;
     if (!(await sendCommand(broker, leader, to, { type: 'deliverLetters', from, ...taken }))) return false;
-    return !((await step(() => [letters.confirm(taken)])) instanceof TidemarkError);
+    return !((await step(() => letters.confirm(taken))) instanceof TidemarkError);
   }
 }

@@ -31,8 +31,11 @@ import {
   Part,
   type StoredPart,
 } from '../core/job.ts';
+import type { JobFilter } from '../core/job-index.ts';
 import { requireDelay, requireName } from '../core/job-options.ts';
-import type { JobFilter, JobQueue, PastAttempts } from '../core/job-queue.ts';
+import { type JobQueue, MAX_PAGE_BYTES, type PastAttempts } from '../core/job-queue.ts';
+import type { Schedule } from '../core/schedules.ts';
+import { compareText, sorted, type Task } from '../core/task.ts';
 import type { Worker } from '../core/workers.ts';
 import {
   type Call,
@@ -49,7 +52,7 @@ import {
 import { parsed } from './dispatcher.ts';
 import type { QueueLog } from './queue-log.ts';
 
-/** These bounds keep a request to a few milliseconds. */
+/** These bounds keep a request short, so that others of the same queue get their turn. */
 const MAX_JOBS_PER_REQUEST = 1_000;
 const MAX_SCANNED_JOBS = 50_000;
 const MAX_LISTED_WORKERS = 1_000;
@@ -58,7 +61,19 @@ const SUMMARY_BYTES = 1_000;
 
 type Result<Calls extends Record<keyof Calls, [unknown, unknown]>> = Calls[keyof Calls][1];
 
-export function runCommand(queue: JobQueue, wallMs: number, command: Call<Commands>): Result<Commands> {
+/** The commands that only the leader of another queue may send. They can be repeated, so they need not be atomic. */
+export type PeerCommand = Call<Pick<Commands, 'deliver' | 'deliverLetters'>>;
+
+export function runPeerCommand(queue: JobQueue, command: PeerCommand): Task {
+  if (command.type === 'deliverLetters') return receiveLetters(queue, command);
+  return queue.children.receive(
+    requireName('from', command.from),
+    parsed(() => checkDelivery(command)),
+  );
+}
+
+/** A command is stored atomically with its result, so each is bounded instead of being a Task. */
+export function runCommand(queue: JobQueue, command: Call<Commands>): Result<Commands> {
   requireObject(command);
   switch (command.type) {
     case 'configure':
@@ -108,22 +123,20 @@ export function runCommand(queue: JobQueue, wallMs: number, command: Call<Comman
         MAX_COMMANDS_PER_BATCH,
       );
       for (const each of commands) requireOneOf('type', requireObject(each).type, ['change', 'signal']);
-      return commands.map((each) => {
-        const result = orError(() => runCommand(queue, wallMs, each) as boolean);
-        return result instanceof TidemarkError ? { code: result.code, message: result.message } : result;
-      });
+      const results: Commands['batch'][1][number][] = [];
+      let bytes = 0;
+      for (const each of commands) {
+        bytes += (typeof each.id === 'string' && queue.get(each.id)?.storedBytes) || 0;
+        if (bytes > MAX_PAGE_BYTES && results.length > 0) break;
+        const result = orError(() => runCommand(queue, each) as boolean);
+        results.push(
+          result instanceof TidemarkError ? { code: result.code, message: result.message } : result,
+        );
+      }
+      return results;
     }
-    case 'deliver':
-      queue.children.receive(
-        requireName('from', command.from),
-        parsed(() => checkDelivery(command)),
-      );
-      return null;
-    case 'deliverLetters':
-      receiveLetters(queue, command);
-      return null;
     case 'schedule':
-      queue.schedules.set(requireObject(command.schedule), wallMs);
+      queue.schedules.set(requireObject(command.schedule), queue.wallMs);
       return null;
     case 'unschedule':
       return queue.schedules.delete(command.name);
@@ -133,12 +146,12 @@ export function runCommand(queue: JobQueue, wallMs: number, command: Call<Comman
 }
 
 /** Writes the bodies and parts of the returned jobs to `data`. */
-export function runQuery(
+export function* runQuery(
   queue: JobQueue,
   log: QueueLog,
   query: Call<Queries>,
   data: Encoder,
-): Result<Queries> {
+): Task<Result<Queries>> {
   requireObject(query);
   switch (query.type) {
     case 'get': {
@@ -149,17 +162,22 @@ export function runQuery(
     case 'list': {
       const limit = Math.min(requireInteger('limit', query.limit, 1), MAX_JOBS_PER_REQUEST);
       const after = requireInteger('after', query.after, 0);
-      const found = queue.search(checkFilter(query.filter), after, limit, MAX_SCANNED_JOBS, query.isReversed);
+      const found = yield* queue.search(
+        checkFilter(query.filter),
+        after,
+        limit,
+        MAX_SCANNED_JOBS,
+        query.isReversed,
+      );
       const jobs: JobSummary[] = [];
       let jsonBytes = 0;
       for (const job of found.jobs) {
         jsonBytes += SUMMARY_BYTES + Buffer.byteLength(JSON.stringify([job.id, job.key, job.options.text]));
-        const parts = job.history?.parts ?? [];
-        const bytes = parts.reduce((sum, part) => sum + part.bytes, job.bytes);
-        const isFull = data.at + bytes + jsonBytes > MAX_QUEUE_RESPONSE_BYTES;
+        const isFull = data.at + job.storedBytes + jsonBytes > MAX_QUEUE_RESPONSE_BYTES;
         if (isFull && jobs.length > 0) return { jobs, last: jobs[jobs.length - 1].sequence };
         const { sequence } = job;
         if (checked(queue, log, job)?.sequence === sequence) jobs.push(describe(log, job, data));
+        yield;
       }
       return { jobs, last: found.last };
     }
@@ -169,21 +187,26 @@ export function runQuery(
       const lease = query.lease && queue.workers.get(query.lease.worker)?.leases.get(query.lease.number);
       if (query.lease && lease?.job === undefined) return { names: [], loss: lease ? 'cancelled' : 'lost' };
       const entries = (lease?.job ?? queue.get(query.id))?.history?.entries;
-      const all = [...(entries?.keys() ?? [])]
-        .filter((name) => name > after && !name.startsWith(Entry.CALL))
-        .sort();
+      const names = [...(entries?.keys() ?? [])].filter(
+        (name) => name > after && !name.startsWith(Entry.CALL),
+      );
+      const all = yield* sorted(names, compareText);
       const page: StoredPart[] = [];
       let bytes = 0;
-      for (const name of all) {
+      for (const name of all.values()) {
         const part = entries?.get(name) as StoredPart;
         bytes += part.bytes + 6 * name.length;
         if (bytes > MAX_QUEUE_RESPONSE_BYTES && page.length > 0) break;
         page.push(part);
       }
-      const last = page.length < all.length ? page.at(-1)?.name : undefined;
+      const last = page.length < all.size ? page.at(-1)?.name : undefined;
       // In the order of the log, neighbours share the read of their batch.
-      for (const part of page.sort((one, other) => one.offset - other.offset)) data.data(log.read(part));
-      return { names: page.map(({ name }) => name), last };
+      const parts = [...(yield* sorted(page, byLocation)).values()];
+      for (const part of parts) {
+        data.data(log.read(part));
+        yield;
+      }
+      return { names: parts.map(({ name }) => name), last };
     }
     case 'stats':
       return countJobs(queue);
@@ -192,18 +215,25 @@ export function runQuery(
     case 'settings':
       return queue.settings;
     case 'schedules': {
-      const schedules = queue.schedules.after(requireString('after', query.after));
+      const after = requireString('after', query.after);
+      const all = yield* sorted(queue.schedules.values(), (one, other) => compareText(one.name, other.name));
+      const page: Schedule[] = [];
       let bytes = 0;
-      const end = schedules.findIndex((schedule, index) => {
+      for (const schedule of all.values(({ name }) => name <= after)) {
         bytes += Buffer.byteLength(JSON.stringify(schedule));
-        return index > 0 && bytes > MAX_QUEUE_RESPONSE_BYTES;
-      });
-      return end === -1 ? schedules : schedules.slice(0, end);
+        if (bytes > MAX_QUEUE_RESPONSE_BYTES && page.length > 0) break;
+        page.push(schedule);
+        yield;
+      }
+      return page;
     }
     default:
       throw argumentError('The query is unknown', (query as { type: unknown }).type);
   }
 }
+
+const byLocation = (one: StoredPart, other: StoredPart): number =>
+  one.offset - other.offset || one.position - other.position;
 
 export function countJobs(queue: JobQueue): QueueCounts {
   const counts = Object.fromEntries(JOB_STATES.map((state) => [state, queue.count(state)]));
@@ -283,7 +313,7 @@ function checkDelivery({ calls, outcomes }: Commands['deliver'][0]) {
   };
 }
 
-function receiveLetters(queue: JobQueue, command: Commands['deliverLetters'][0]): void {
+function receiveLetters(queue: JobQueue, command: Commands['deliverLetters'][0]): Task {
   const check = (): Letters => {
     requireInteger('The number of letters', command.letters.length, 0, 2 * MAX_JOBS_PER_REQUEST);
     return {
@@ -295,7 +325,7 @@ function receiveLetters(queue: JobQueue, command: Commands['deliverLetters'][0])
     };
   };
   checkTopicName(command.from, 'queue');
-  queue.deadLetters.receive(command.from, parsed(check));
+  return queue.deadLetters.receive(command.from, parsed(check));
 }
 
 function checkAttempts({ failures, isFailed, errors, entries = [] }: PastAttempts): PastAttempts {

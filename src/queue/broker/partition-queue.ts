@@ -13,6 +13,7 @@ import type { Fields, Message } from '../../rpc/protocol/schema/types.ts';
 import { Encoder } from '../core/codec.ts';
 import { requireName } from '../core/job-options.ts';
 import { JobQueue } from '../core/job-queue.ts';
+import { atomically, type Task } from '../core/task.ts';
 import {
   type alterQueue,
   type Call,
@@ -31,9 +32,10 @@ import {
 import { Dispatcher, type Leased, parsed } from './dispatcher.ts';
 import { Inbox } from './inbox.ts';
 import { LetterRelay } from './letter-relay.ts';
-import { countJobs, orError, runCommand, runQuery } from './operations.ts';
+import { countJobs, orError, type PeerCommand, runCommand, runPeerCommand, runQuery } from './operations.ts';
 import { type LogHost, QueueLog } from './queue-log.ts';
 import { Relay, type RelayHost } from './relay.ts';
+import { type Slice, StepRunner } from './step-runner.ts';
 import { type Events, Watchers } from './watchers.ts';
 
 /** A timer that fires this late shows that the broker was not running. */
@@ -49,6 +51,11 @@ export type RequestOf<A> = A extends Api<infer Q, Fields> ? Message<Q> : never;
 /** The last request of a client. With a code it was rejected, and the result is the error's message. */
 type Applied = readonly [sequence: number, result: unknown, code?: ErrorCode];
 
+/** The result of a step that sends its response itself, later. */
+const WAITING = Symbol('waiting');
+
+type Work<T> = (loaded: Loaded, nowMs: number) => Task<T | typeof WAITING>;
+
 interface Loaded {
   readonly jobs: JobQueue;
   readonly dispatcher: Dispatcher;
@@ -63,13 +70,14 @@ export interface QueueHost {
   /** Whether a client was a thread of an earlier start of the process. */
   isStale(client: string): boolean;
   /** Makes the broker loop call `run` of this queue. */
-  wake(queue: PartitionQueue): void;
+  schedule(queue: PartitionQueue): void;
+  startSlice(): Slice;
 }
 
 /**
  * A queue while this broker leads its partition in one epoch. Each request is a step: the state machine
  * decides, its changes are appended, and the response waits until they are committed. So no client sees anything
- * that a failover could undo.
+ * that a failover could undo. A long step runs in slices.
  */
 export class PartitionQueue {
   readonly #host: QueueHost;
@@ -82,11 +90,11 @@ export class PartitionQueue {
   readonly #timer: DeadlineTimer;
   /** Wakes the queue when a producer has written to its topic. */
   readonly #nextRecord: WaitingRead;
-  /** Each of its steps loads a slice of the queue. */
-  readonly #loading = this.#load();
+  /** Its first step loads the queue. */
+  readonly #steps: StepRunner;
   #loaded: Loaded | undefined;
-  /** What waits for the broker loop: the relay's steps, and requests that arrive while the log is replayed. */
-  readonly #early: (() => void)[] = [];
+  /** Whether a step of `wake` is waiting. */
+  #isWoken = false;
   /** The responses of the current step. */
   #responses: ((error: TidemarkError | undefined) => void)[] = [];
   /** When the queue expected to run next. */
@@ -95,10 +103,11 @@ export class PartitionQueue {
   #error: TidemarkError | undefined;
 
   constructor(host: QueueHost, replica: Replica) {
-    const wake = (): void => host.wake(this);
+    const { wake } = this;
     this.#host = host;
     this.#replica = replica;
     this.#log = new QueueLog(host.broker, replica);
+    this.#steps = new StepRunner(this.#log, this.#load());
     this.#inbox = new Inbox(this.#log);
     this.#watchers = new Watchers(this.#log, replica, wake);
     const relayHost: RelayHost = {
@@ -108,9 +117,8 @@ export class PartitionQueue {
       isOpen: () => this.error === undefined,
       step: (work) =>
         new Promise((resolve) => {
-          if (this.error !== undefined) return resolve(this.error);
-          this.#early.push(() => this.#step(resolve, ({ jobs }) => work(jobs)));
-          wake();
+          this.#addStep(resolve, ({ jobs }) => work(jobs));
+          host.schedule(this);
         }),
     };
     this.#relay = new Relay(relayHost);
@@ -134,16 +142,13 @@ export class PartitionQueue {
   }
 
   send(request: RequestOf<typeof sendJobs>, respond: Respond<{ rejected: number[] }>): void {
-    this.#step(respond, ({ jobs }) => {
-      const sent = parsed(() => decodeJobs(request.jobs));
-      const rejected = this.#once(request, () => {
-        const indexes: number[] = [];
-        for (const [index, job] of sent.entries())
-          if (!jobs.send(job, job.body) && job.ifExists === 'reject') indexes.push(index);
-        return indexes;
-      });
-      return { rejected };
-    });
+    const add = (jobs: JobQueue): number[] => {
+      const rejected: number[] = [];
+      for (const [index, job] of parsed(() => decodeJobs(request.jobs)).entries())
+        if (!jobs.send(job, job.body) && job.ifExists === 'reject') rejected.push(index);
+      return rejected;
+    };
+    this.#step(respond, ({ jobs }) => atomically(() => ({ rejected: this.#once(request, () => add(jobs)) })));
   }
 
   alter(
@@ -156,34 +161,44 @@ export class PartitionQueue {
       respond(command);
       return;
     }
-    // The sender of dead letters deletes them next, so a power failure must not take them from this queue.
-    this.#step(command?.type === 'deliverLetters' ? this.#afterSync(respond) : respond, ({ jobs }, nowMs) => {
-      const run = () => runCommand(jobs, this.#log.toWall(nowMs), command);
+    if (command?.type === 'deliver' || command?.type === 'deliverLetters') {
+      // The sender of dead letters deletes them next, so a power failure must not take them from this queue.
+      const end = command.type === 'deliverLetters' ? this.#afterSync(respond) : respond;
+      this.#step(end, ({ jobs }) => this.#receive(jobs, command, permissions));
+      return;
+    }
+    const run = (jobs: JobQueue) => {
       if (command?.type === 'configure') requireWritable(command.settings?.deadLetter, permissions);
-      if (command?.type !== 'deliver' && command?.type !== 'deliverLetters')
-        return { result: encodeJson(this.#once(request, run)) };
-      if (permissions !== undefined)
-        throw new TidemarkError(
-          'CLUSTER_AUTHORIZATION_FAILED',
-          'Only brokers deliver the messages of queues.',
-        );
-      // The sender must start over with a new leader, which may lack the calls before these.
-      if (command.type === 'deliver' && command.epoch !== this.#replica.info.epoch)
-        throw new TidemarkError('NOT_LEADER_OR_FOLLOWER', 'The queue has another leader.');
-      return { result: encodeJson(run()) };
-    });
+      return { result: encodeJson(this.#once(request, () => runCommand(jobs, command))) };
+    };
+    this.#step(respond, ({ jobs }) => atomically(() => run(jobs)));
+  }
+
+  *#receive(
+    jobs: JobQueue,
+    command: PeerCommand,
+    permissions: Permissions | undefined,
+  ): Task<{ result: Uint8Array }> {
+    if (permissions !== undefined)
+      throw new TidemarkError('CLUSTER_AUTHORIZATION_FAILED', 'Only brokers deliver the messages of queues.');
+    // The sender must start over with a new leader, which may lack the calls before these.
+    if (command.type === 'deliver' && command.epoch !== this.#replica.info.epoch)
+      throw new TidemarkError('NOT_LEADER_OR_FOLLOWER', 'The queue has another leader.');
+    yield* runPeerCommand(jobs, command);
+    return { result: encodeJson(null) };
   }
 
   read(
     request: RequestOf<typeof readQueue>,
     respond: Respond<{ result: Uint8Array; data: Uint8Array }>,
   ): void {
-    const work = ({ jobs }: Loaded) => {
-      const data = new Encoder();
-      const query = parsed(() => decodeJson<Call<Queries>>(request.query));
-      return { result: encodeJson(runQuery(jobs, this.#log, query, data)), data: data.written };
-    };
-    this.#step(respond, work, true);
+    this.#step(respond, ({ jobs }) => this.#query(jobs, request.query), true);
+  }
+
+  *#query(jobs: JobQueue, encoded: Uint8Array): Task<{ result: Uint8Array; data: Uint8Array }> {
+    const data = new Encoder();
+    const query = parsed(() => decodeJson<Call<Queries>>(encoded));
+    return { result: encodeJson(yield* runQuery(jobs, this.#log, query, data)), data: data.written };
   }
 
   settle(
@@ -201,44 +216,57 @@ export class PartitionQueue {
       if (leased instanceof TidemarkError || leased.jobs.length + leased.losses.length === 0) respond(leased);
       else this.#responses.push((error) => respond(error ?? leased));
     };
-    this.#step(respond, ({ dispatcher }, nowMs) => void dispatcher.poll(request, client, nowMs, end));
+    this.#step(respond, ({ dispatcher }, nowMs) =>
+      waiting(() => dispatcher.poll(request, client, nowMs, end)),
+    );
   }
 
   watch(request: RequestOf<typeof watchJobs>, client: RequestClient, respond: Respond<Events>): void {
-    this.#step(respond, (_, nowMs) => void this.#watchers.watch(request, client, nowMs, respond), true);
+    this.#step(
+      respond,
+      (_, nowMs) => waiting(() => this.#watchers.watch(request, client, nowMs, respond)),
+      true,
+    );
   }
 
   /** Resolves to undefined if the queue cannot be loaded. */
   measure(): Promise<QueueCounts | undefined> {
     return new Promise((resolve) => {
-      const count = ({ jobs }: Loaded) => void resolve(countJobs(jobs));
+      const count = ({ jobs }: Loaded) => waiting(() => resolve(countJobs(jobs)));
       this.#step(() => resolve(undefined), count, true);
     });
   }
 
   /** Expires the leases of a client that has ended, so that other workers get its jobs at once. */
   onClientClosed(client: string): void {
-    if (this.#loaded === undefined) this.#early.push(() => this.onClientClosed(client));
-    else this.#expireClients(this.#loaded.jobs, (each) => each === client);
-    this.#host.wake(this);
+    const expire = (): void => {
+      this.#expireClients((this.#loaded as Loaded).jobs, (each) => each === client);
+      this.wake();
+    };
+    if (this.#error !== undefined) return;
+    this.#steps.add({ task: atomically(expire), reject: ignore });
+    this.#host.schedule(this);
   }
 
-  /** Does a slice of the work that no request has asked for: the replay, what is due, and cleaning. */
-  run(): void {
+  /** Adds a step for the work that no request has asked for: what is due, and cleaning. */
+  readonly wake = (): void => {
+    if (this.#error !== undefined) return;
+    if (!this.#isWoken) this.#steps.add({ task: this.#maintain(), reject: ignore });
+    this.#isWoken = true;
+    this.#host.schedule(this);
+  };
+
+  /** Runs steps until none is left, or the slice is over. */
+  run(isOver: Slice): void {
     if (this.error !== undefined) return;
     try {
-      if (this.#loaded !== undefined) this.#clean();
-      else if (this.#loading.next().done !== true) this.#host.wake(this);
+      // A paused step goes on at the present time, or the jobs that it starts would escape a rate limit.
+      if (this.#steps.isBusy && this.#writeError === undefined) this.#setTime();
+      this.#steps.run(isOver);
+      if (this.#steps.hasWork) this.#host.schedule(this);
     } catch (error) {
       this.#fail(error);
     }
-    if (this.#loaded === undefined) return;
-    this.#step(
-      () => undefined,
-      () => undefined,
-      true,
-    );
-    for (const serve of this.#early.splice(0)) serve();
   }
 
   close(code: ErrorCode, message = `The broker does not serve the queue: ${code}.`): void {
@@ -250,15 +278,14 @@ export class PartitionQueue {
     this.#watchers.close(error);
     this.#loaded?.dispatcher.close(error);
     for (const respond of this.#responses.splice(0)) respond(error);
-    for (const serve of this.#early.splice(0)) serve();
+    this.#steps.close(error);
   }
 
-  *#load(): Generator<void> {
+  *#load(): Task {
     const log = this.#log;
-    for (;;) {
-      log.scan(true, this.#inbox.add);
-      if (log.scannedTo >= this.#replica.log.leo) break;
-      yield;
+    while (log.hasUnscanned) {
+      yield* log.scan(true, this.#inbox.add);
+      yield* log.countReleased();
     }
     const nowMs = log.nowMs();
     const { topic } = this.#replica.info;
@@ -271,7 +298,7 @@ export class PartitionQueue {
     log.append();
     this.#dueMs = nowMs;
     this.#expireClients(jobs, (client) => this.#host.isStale(client));
-    this.#loaded = { jobs, dispatcher: new Dispatcher(jobs, log, () => this.#host.wake(this)) };
+    this.#loaded = { jobs, dispatcher: new Dispatcher(jobs, log, this.wake) };
   }
 
   #expireClients({ workers }: JobQueue, hasEnded: (client: string) => boolean): void {
@@ -279,11 +306,15 @@ export class PartitionQueue {
       if (hasEnded(worker.identity.client)) workers.expireAt(worker, Number.NEGATIVE_INFINITY);
   }
 
-  #clean(): void {
-    const nowMs = this.#log.nowMs();
-    if (this.#writeError !== undefined || Math.max(this.#log.cleanDueMs, this.#cleanAfterMs) > nowMs) return;
-    if (!this.#log.clean(Math.min(this.#inbox.oldest, this.#watchers.oldest)))
-      this.#cleanAfterMs = nowMs + RETRY_MS;
+  *#maintain(): Task {
+    const log = this.#log;
+    const nowMs = log.nowMs();
+    this.#isWoken = false;
+    if (this.#writeError === undefined && Math.max(log.cleanDueMs, this.#cleanAfterMs) <= nowMs) {
+      const hasCleaned = yield* log.clean(Math.min(this.#inbox.oldest, this.#watchers.oldest));
+      if (!hasCleaned) this.#cleanAfterMs = nowMs + RETRY_MS;
+    }
+    yield* this.#serve(ignore, () => waiting(ignore), true);
   }
 
   get #writeError(): ErrorCode | undefined {
@@ -291,48 +322,60 @@ export class PartitionQueue {
     return this.#replica.hasMinIsr ? undefined : 'NOT_ENOUGH_REPLICAS';
   }
 
-  /** Runs `work`, and responds with what it returns or throws. If it returns undefined, it responds itself. */
-  #step<T>(
-    respond: Respond<T>,
-    work: (loaded: Loaded, nowMs: number) => T | undefined,
-    isRead = false,
-  ): void {
-    const loaded = this.#loaded;
-    const writeError = this.#writeError;
-    if (this.error !== undefined) respond(this.error);
-    else if (loaded === undefined) this.#early.push(() => this.#step(respond, work, isRead));
-    else if (writeError !== undefined && !isRead) respond(unwritableError(writeError));
-    else {
-      let response: T | TidemarkError | undefined;
-      this.#responses.push((error) => respond(error ?? (response as T)));
-      try {
-        this.#host.broker.steadyClock.tick();
-        const nowMs = this.#log.nowMs();
-        if (writeError === undefined) this.#advance(loaded.jobs, nowMs);
-        response = orError(() => work(loaded, nowMs));
-        if (response === undefined) this.#responses.shift();
-        if (writeError === undefined) loaded.dispatcher.dispatch(nowMs);
-        this.#log.append();
-        this.#watchers.serve(nowMs);
-        this.#respondOnCommit();
-        this.#setTimer(loaded, nowMs);
-        const { routes } = loaded.jobs.children;
-        if (routes.size > 0) this.#relay.wake(routes.values());
-        if (loaded.jobs.deadLetters.size > 0) this.#letterRelay.wake(loaded.jobs.deadLetters);
-      } catch (error) {
-        this.#fail(error);
-      }
-    }
+  /** Serves a request at once, unless the queue is in the middle of another step. */
+  #step<T>(respond: Respond<T>, work: Work<T>, isRead = false): void {
+    this.#addStep(respond, work, isRead);
+    if (!this.#steps.isBusy) this.run(this.#host.startSlice());
   }
 
-  #advance(jobs: JobQueue, nowMs: number): void {
-    // Workers could not renew their leases while this broker was stalled, or could not write.
+  #addStep<T>(respond: Respond<T>, work: Work<T>, isRead = false): void {
+    if (this.error !== undefined) respond(this.error);
+    else this.#steps.add({ task: this.#serve(respond, work, isRead), reject: respond });
+  }
+
+  /** Runs `work`, and responds with what it returns or throws. */
+  *#serve<T>(respond: Respond<T>, work: Work<T>, isRead: boolean): Task {
+    const loaded = this.#loaded as Loaded;
+    const { jobs, dispatcher } = loaded;
+    const writeError = this.#writeError;
+    if (this.error !== undefined) return respond(this.error);
+    if (writeError !== undefined && !isRead) return respond(unwritableError(writeError));
+    let response: T | TidemarkError | typeof WAITING;
+    this.#responses.push((error) => respond(error ?? (response as T)));
+    const nowMs = writeError === undefined ? this.#setTime() : this.#log.nowMs();
+    if (writeError === undefined) yield* this.#advance(jobs, nowMs);
+    try {
+      response = yield* work(loaded, nowMs);
+    } catch (error) {
+      if (!(error instanceof TidemarkError)) throw error;
+      response = error;
+    }
+    if (response === WAITING) this.#responses.shift();
+    if (writeError === undefined) yield* dispatcher.dispatch(nowMs);
+    this.#log.append();
+    yield* this.#watchers.serve(nowMs);
+    this.#respondOnCommit();
+    yield* this.#log.countReleased();
+    this.#setTimer(loaded, nowMs);
+    if (jobs.children.routes.size > 0) this.#relay.wake(jobs.children.routes.values());
+    if (jobs.deadLetters.size > 0) this.#letterRelay.wake(jobs.deadLetters);
+  }
+
+  #setTime(): number {
+    this.#host.broker.steadyClock.tick();
+    const nowMs = this.#log.nowMs();
+    this.#loaded?.jobs.setTime(nowMs, this.#log.toWall(nowMs));
+    return nowMs;
+  }
+
+  *#advance(jobs: JobQueue, nowMs: number): Task {
+    // Workers could not renew their leases while this broker was stalled, busy with a long step, or could not write.
     if (nowMs - this.#dueMs > STALL_MS)
       for (const worker of jobs.workers.values())
         if (worker.untilMs >= this.#dueMs) worker.untilMs = nowMs + worker.identity.leaseMs;
-    jobs.advance(nowMs, this.#log.toWall(nowMs));
-    this.#log.scan(false, this.#inbox.add);
-    this.#inbox.drain(jobs);
+    yield* jobs.advance();
+    if (this.#log.hasUnscanned) yield* this.#log.scan(false, this.#inbox.add);
+    if (!this.#inbox.isEmpty) yield* this.#inbox.drain(jobs);
   }
 
   /**
@@ -341,7 +384,7 @@ export class PartitionQueue {
    */
   #once<T>({ client, sequence }: RequestOf<typeof sendJobs | typeof alterQueue>, apply: () => T): T {
     const name = `client ${requireName('The id of a client', client)}`;
-    let last = this.#log.records.get(name)?.value as Applied | undefined;
+    let last = this.#log.get(name)?.value as Applied | undefined;
     if (last !== undefined && last[0] > sequence)
       throw new TidemarkError('OUT_OF_ORDER_SEQUENCE_NUMBER', 'The client has given this request up.');
     if (last?.[0] !== sequence) {
@@ -381,12 +424,13 @@ export class PartitionQueue {
     });
   }
 
+  /** `nowMs` is when the step has started, so that the next one notices if this one took long. */
   #setTimer({ jobs, dispatcher }: Loaded, nowMs: number): void {
     const log = this.#log;
     const replica = this.#replica;
     let dueMs = this.#watchers.dueMs;
     if (this.#writeError === undefined) {
-      const hasRecords = !this.#inbox.isEmpty || log.scannedTo < replica.log.leo;
+      const hasRecords = !this.#inbox.isEmpty || log.hasUnscanned;
       // A run shortly before a lease expires makes every stall that lasts until then long enough to be noticed.
       const checkMs = jobs.workers.expiryMs - STALL_MS - 1;
       const stallCheckMs = checkMs > nowMs ? checkMs : Number.POSITIVE_INFINITY;
@@ -395,9 +439,9 @@ export class PartitionQueue {
       this.#nextRecord.offset = log.scannedTo;
       replica.reads.add(this.#nextRecord);
     } else dueMs = Math.min(dueMs, nowMs + RETRY_MS);
-    if (dueMs <= nowMs) this.#host.wake(this);
-    else if (dueMs !== Number.POSITIVE_INFINITY)
-      this.#timer.set(this.#host.broker.clock.nowMs() + dueMs - nowMs);
+    const delayMs = dueMs - log.nowMs();
+    if (delayMs <= 0) this.wake();
+    else if (delayMs !== Number.POSITIVE_INFINITY) this.#timer.set(this.#host.broker.clock.nowMs() + delayMs);
   }
 
   /** The state in memory may now differ from the log, so it is dropped. The next request loads it again. */
@@ -411,6 +455,15 @@ export class PartitionQueue {
     }
   }
 }
+
+/** Makes the task of a request that waits, or has no response. It does not yield, so no close can answer it twice. */
+// biome-ignore lint/correctness/useYield: see above
+function* waiting(start: () => void): Task<typeof WAITING> {
+  start();
+  return WAITING;
+}
+
+function ignore(): void {}
 
 /** The broker adds dead letters to the other queue on behalf of the user who has set `deadLetter`. */
 function requireWritable(deadLetter: unknown, permissions: Permissions | undefined): void {

@@ -10,6 +10,7 @@ import type { Api } from '../../rpc/protocol/schema/message.ts';
 import type { Fields, Message, Partially } from '../../rpc/protocol/schema/types.ts';
 import { alterQueue, pollJobs, readQueue, sendJobs, settleJobs, watchJobs } from '../protocol/requests.ts';
 import { MAX_MESSAGE_LENGTH, PartitionQueue, type QueueHost, type Respond } from './partition-queue.ts';
+import { type Slice, startSlice } from './step-runner.ts';
 
 /**
  * Serves the queues that this broker leads, as a part of the broker loop. It loads each one as soon as it
@@ -19,14 +20,21 @@ export class QueueCoordinator implements ClientConnection, QueueHost {
   readonly client = CONNECTION_NUMBERS.queues;
   readonly broker: BrokerHost;
   readonly isStale: QueueHost['isStale'];
+  readonly startSlice: () => Slice;
   readonly #wakeBroker: () => void;
   readonly #queues = new Map<Replica, PartitionQueue>();
-  #woken = new Set<PartitionQueue>();
+  readonly #woken = new Set<PartitionQueue>();
   /** The steady clock's `aheadMs` at the last tick. */
   #aheadMs = 0;
 
-  /** `wakeBroker` schedules an iteration of the broker loop. */
-  constructor(broker: BrokerHost, isStale: QueueHost['isStale'], wakeBroker: () => void) {
+  /** `wakeBroker` schedules an iteration of the broker loop. On simulated time, slices must end by another rule. */
+  constructor(
+    broker: BrokerHost,
+    isStale: QueueHost['isStale'],
+    wakeBroker: () => void,
+    slices = () => startSlice(broker.clock),
+  ) {
+    this.startSlice = slices;
     this.broker = broker;
     this.isStale = isStale;
     this.#wakeBroker = wakeBroker;
@@ -47,7 +55,7 @@ export class QueueCoordinator implements ClientConnection, QueueHost {
   tick(): boolean {
     const { aheadMs } = this.broker.steadyClock;
     // Schedules follow the wall clock, so the timers of their queues are wrong after it has jumped.
-    if (aheadMs !== this.#aheadMs) for (const queue of this.#queues.values()) this.wake(queue);
+    if (aheadMs !== this.#aheadMs) for (const queue of this.#queues.values()) queue.wake();
     this.#aheadMs = aheadMs;
     for (const [replica, queue] of this.#queues) {
       // A queue whose log cannot be read is loaded again only on request.
@@ -72,7 +80,7 @@ export class QueueCoordinator implements ClientConnection, QueueHost {
     for (const queue of this.#queues.values()) queue.onClientClosed(client);
   }
 
-  wake(queue: PartitionQueue): void {
+  schedule(queue: PartitionQueue): void {
     this.#woken.add(queue);
     this.#wakeBroker();
   }
@@ -83,9 +91,14 @@ export class QueueCoordinator implements ClientConnection, QueueHost {
 
   serve(): boolean {
     if (this.#woken.size === 0) return false;
-    const woken = this.#woken;
-    this.#woken = new Set();
-    for (const queue of woken) queue.run();
+    const isOver = this.startSlice();
+    // The queues share one slice. Those that it does not reach are the first in the next.
+    for (const queue of [...this.#woken]) {
+      this.#woken.delete(queue);
+      queue.run(isOver);
+      if (isOver()) break;
+    }
+    if (this.#woken.size > 0) this.#wakeBroker();
     return true;
   }
 

@@ -10,21 +10,30 @@ import {
   nextOffset,
   readBaseOffset,
 } from '../../engine/log/batch/record-batch.ts';
-import { type EventType, Job, type Journal, type Location, type StoredRecord } from '../core/job.ts';
+import {
+  type Entries,
+  type EventType,
+  Job,
+  type Journal,
+  type Location,
+  type StoredRecord,
+} from '../core/job.ts';
+import { JobIndex } from '../core/job-index.ts';
 import { DEFAULT_JOB_OPTIONS, parseJobOptions } from '../core/job-options.ts';
+import { LargeMap } from '../core/large-map.ts';
+import type { Task } from '../core/task.ts';
 import { EntryReader, EntryWriter, hasEntries, NO_CONTENT } from '../protocol/entries.ts';
 import { LogUsage } from './log-usage.ts';
 
 /** Reading one job reads its whole batch, so batches are split at this size where atomicity allows it. */
 const SPLIT_BYTES = 64 << 10;
-/** How much is read at a time. Other partitions get their turn in between. */
-export const SLICE_BYTES = 1 << 20;
+/** How much of the log is read at a time. */
+export const READ_BYTES = 1 << 20;
 
 export type LogHost = Pick<
   BrokerHost,
   'steadyClock' | 'appendOwn' | 'flush' | 'handleReadError' | 'deleteRecords'
 >;
-type BatchVisitor = (bytes: Uint8Array, at: number) => void;
 
 interface LocatedRecord extends StoredRecord, Location {}
 
@@ -37,9 +46,9 @@ const IN_LOG: StoredRecord = { value: null, untilMs: Number.POSITIVE_INFINITY };
  * again.
  */
 export class QueueLog implements Journal {
-  /** The replay fills this map, and then JobQueue owns it. */
-  readonly jobs = new Map<string, Job>();
-  readonly records = new Map<string, LocatedRecord>();
+  /** The replay fills this index, and then JobQueue owns it. */
+  readonly jobs = new JobIndex();
+  readonly records = new LargeMap<LocatedRecord>();
   /** The offset after the batches that were written or scanned. Those of producers follow. */
   scannedTo: number;
   readonly #host: LogHost;
@@ -53,6 +62,8 @@ export class QueueLog implements Journal {
   #cache = NO_CONTENT;
   /** Nothing before its first region is needed any more. */
   readonly #usage: LogUsage;
+  /** The steps and events of removed jobs, which `#usage` still counts. A job may have tens of thousands. */
+  readonly #released: Entries[] = [];
   /** Cleaning goes on up to this offset, unless it has freed enough before. */
   #reclaimTo = 0;
   /** When the oldest removal that is still in the log took place. */
@@ -142,6 +153,7 @@ export class QueueLog implements Journal {
     return content;
   }
 
+  /** Appends the entries so far if there are many. Everything between two calls is one batch, and so atomic. */
   split(): void {
     if (!this.#writer.isEmpty && this.#writer.size >= SPLIT_BYTES) this.append();
   }
@@ -170,38 +182,40 @@ export class QueueLog implements Journal {
 
   // Reading
 
-  /** Visits a slice of the batches from `offset` on. Returns the offset after them. */
-  visit(offset: number, end: number, maxBytes: number, visitor: BatchVisitor): number {
+  /** Returns copies of some of the batches from `offset` on, at least one. */
+  batches(offset: number, end: number, maxBytes: number): Buffer[] {
     const { log } = this.#replica;
     if (end > log.written) this.#host.flush();
     const extent = log.read(offset, maxBytes, end);
     if (extent === undefined) throw new Error(`The log of the queue has no batch at offset ${offset}.`);
-    // The visitor may read from the log too, which would overwrite the bytes of this read.
+    // The next read from any log may overwrite the bytes of this one.
     const bytes = Buffer.allocUnsafe(extent.to - extent.from);
     copyBytes(bytes, 0, extent.bytes.subarray(extent.from, extent.to));
-    let next = offset;
-    for (let at = 0; at < bytes.length; at += batchBytes(bytes, at)) {
-      next = nextOffset(bytes, at);
-      visitor(bytes, at);
-    }
-    return next;
+    const batches: Buffer[] = [];
+    for (let at = 0; at < bytes.length; at += batchBytes(bytes, at))
+      batches.push(bytes.subarray(at, at + batchBytes(bytes, at)));
+    return batches;
   }
 
-  /** Scans a slice of the new batches, and passes those of producers on. A replay also applies all entries. */
-  scan(isReplay: boolean, onProduced: BatchVisitor): void {
+  get hasUnscanned(): boolean {
+    return this.scannedTo < this.#replica.log.leo;
+  }
+
+  /** Scans some of the new batches, and passes those of producers on. A replay also applies all entries. */
+  *scan(isReplay: boolean, onProduced: (batch: Buffer) => void): Task {
     const { leo, logStart } = this.#replica.log;
     // An earlier load may have left a deletion under way. Skipping it would bring removed jobs back.
     if (this.scannedTo < logStart) throw new Error('The start of the log was deleted during its replay.');
-    if (this.scannedTo >= leo) return;
-    this.scannedTo = this.visit(this.scannedTo, leo, SLICE_BYTES, (bytes, at) => {
-      const isOwn = hasEntries(bytes, at);
-      const offset = readBaseOffset(bytes, at);
+    for (const batch of this.batches(this.scannedTo, leo, READ_BYTES)) {
+      const isOwn = hasEntries(batch, 0);
+      const offset = readBaseOffset(batch, 0);
       if (isReplay) this.#usage.cut(offset, this.#regionBytes);
-      if (isReplay || !isOwn) this.#usage.addBatch(offset, batchBytes(bytes, at));
-      if (!isOwn) onProduced(bytes, at);
-      else if (isReplay)
-        for (const reader = new EntryReader(bytes, at); reader.next(); ) this.#replay(reader);
-    });
+      if (isReplay || !isOwn) this.#usage.addBatch(offset, batch.length);
+      if (!isOwn) onProduced(batch);
+      else if (isReplay) for (const reader = new EntryReader(batch, 0); reader.next(); ) this.#replay(reader);
+      this.scannedTo = nextOffset(batch, 0);
+      yield;
+    }
   }
 
   #readerOf(offset: number): EntryReader | undefined {
@@ -234,7 +248,7 @@ export class QueueLog implements Journal {
     if (kind === 'damaged') {
       // The entry's job is unknown. A job without a body stands in for it, and fails.
       this.reportDamage(offset);
-      this.#jobOf(`damaged-${offset}-${position}`);
+      this.#jobOf(`damaged-${offset}-${position}`, 0);
       return;
     }
     const name = reader.name();
@@ -248,21 +262,23 @@ export class QueueLog implements Journal {
     } else if (kind === 'bytes') this.#setRecord(name, { ...IN_LOG, offset, position, bytes });
     else if (kind === 'remove') {
       const job = this.jobs.get(name);
-      if (job !== undefined) this.#release(job);
-      this.jobs.delete(name);
-    } else this.#replayJob(this.#jobOf(name), reader, writtenMs);
+      if (job !== undefined) {
+        this.#release(job);
+        this.jobs.delete(job);
+      }
+    } else this.#replayJob(name, reader, writtenMs);
     if (kind === 'remove' || (kind === 'put' && contentBytes === 0))
       this.#removedAtMs = Math.min(this.#removedAtMs, writtenMs);
   }
 
-  #replayJob(job: Job, reader: EntryReader, writtenMs: number): void {
+  #replayJob(id: string, reader: EntryReader, writtenMs: number): void {
     const { offset, position, bytes } = reader;
     const fields = reader.job();
     const { state, sequence, timeMs, failures, stalls, sinceStartMs, worker, lease, key, options, part } =
       fields;
+    const job = this.#jobOf(id, fields.firstSequence);
     job.state = state;
     job.sequence = sequence;
-    job.firstSequence = fields.firstSequence;
     job.timeMs = writtenMs + timeMs;
     if (options !== undefined) {
       job.key = key;
@@ -278,12 +294,14 @@ export class QueueLog implements Journal {
     history.lease = worker === undefined ? undefined : { worker, number: lease, key: job.key, job };
   }
 
-  #jobOf(id: string): Job {
-    let job = this.jobs.get(id);
-    if (job === undefined) {
-      job = new Job(id, undefined, DEFAULT_JOB_OPTIONS);
-      this.jobs.set(id, job);
-    }
+  #jobOf(id: string, firstSequence: number): Job {
+    const known = this.jobs.get(id);
+    if (known?.firstSequence === firstSequence) return known;
+    // A known job has another number only if damage has cost its removal.
+    if (known !== undefined) this.jobs.delete(known);
+    const job = known ?? new Job(id, undefined, DEFAULT_JOB_OPTIONS);
+    job.firstSequence = firstSequence;
+    this.jobs.add(job);
     return job;
   }
 
@@ -320,7 +338,7 @@ export class QueueLog implements Journal {
     this.#free(job);
     if (job.history === undefined) return;
     for (const part of job.history.parts) this.#free(part);
-    for (const part of job.history.entries?.values() ?? []) this.#free(part);
+    if (job.history.entries !== undefined) this.#released.push(job.history.entries);
   }
 
   #free(location: Location | undefined): void {
@@ -336,6 +354,15 @@ export class QueueLog implements Journal {
     }
   }
 
+  /** Counts the steps and events of removed jobs as garbage. */
+  *countReleased(): Task {
+    for (const entries of this.#released.splice(0))
+      for (const part of entries.values()) {
+        this.#free(part);
+        yield;
+      }
+  }
+
   // Cleaning
 
   /** When `clean` has something to do, unless the log grows before. */
@@ -349,7 +376,7 @@ export class QueueLog implements Journal {
    * Frees the start of the log: skips the regions that are not needed, moves the entries of at most one other
    * to the end, and deletes them. Everything from `keepFrom` on stays. Returns whether it has made progress.
    */
-  clean(keepFrom: number): boolean {
+  *clean(keepFrom: number): Task<boolean> {
     const { config, log, hwm } = this.#replica;
     const usage = this.#usage;
     const { from } = usage.first;
@@ -368,7 +395,10 @@ export class QueueLog implements Journal {
     const { firstEnd } = usage;
     if (firstEnd <= Math.min(end, Math.max(this.#purgeTo, this.#reclaimTo))) {
       for (let offset = Math.max(usage.first.from, log.logStart); offset < firstEnd; )
-        offset = this.visit(offset, firstEnd, 2 * SLICE_BYTES, (bytes, at) => this.#moveEntries(bytes, at));
+        for (const batch of this.batches(offset, firstEnd, 2 * READ_BYTES)) {
+          if (hasEntries(batch, 0)) yield* this.#moveEntries(batch);
+          offset = nextOffset(batch, 0);
+        }
       this.append();
       usage.dropFirst();
     }
@@ -384,7 +414,7 @@ export class QueueLog implements Journal {
   }
 
   get #regionBytes(): number {
-    return Math.min(SLICE_BYTES, this.#replica.config['segment.bytes'] / 4);
+    return Math.min(READ_BYTES, this.#replica.config['segment.bytes'] / 4);
   }
 
   /** Copying starts at a ratio of 2 and stops at 1, so its cost is a constant share of what was written. */
@@ -393,10 +423,9 @@ export class QueueLog implements Journal {
     return bytes - liveBytes > ratio * (liveBytes + this.#replica.config['segment.bytes']);
   }
 
-  #moveEntries(bytes: Uint8Array, at: number): void {
-    if (!hasEntries(bytes, at)) return;
-    const offset = readBaseOffset(bytes, at);
-    for (const reader = new EntryReader(bytes, at); reader.next(); this.split()) {
+  *#moveEntries(batch: Uint8Array): Task {
+    const offset = readBaseOffset(batch, 0);
+    for (const reader = new EntryReader(batch, 0); reader.next(); yield) {
       const { kind, position, contentBytes } = reader;
       if (kind === 'damaged') this.reportDamage(offset);
       if (contentBytes === 0) continue;

@@ -5,6 +5,7 @@ import type { PartitionInfo } from '../../engine/common/types.ts';
 import { pause } from '../../engine/platform/timers.ts';
 import type { Address, Delivery, Route } from '../core/children.ts';
 import type { JobQueue } from '../core/job-queue.ts';
+import type { Task } from '../core/task.ts';
 import { alterQueue, type Call, type Commands, encodeJson } from '../protocol/requests.ts';
 
 export const RETRY_MS = 50;
@@ -21,7 +22,7 @@ export interface RelayHost {
   /** Syncs what the queue has committed. Resolves to an error if that may have failed. */
   sync(): Promise<TidemarkError | undefined>;
   /** Does work on the queue as a request would. Resolves once that is committed. */
-  step<T extends object>(work: (jobs: JobQueue) => T): Promise<T | TidemarkError>;
+  step<T>(work: (jobs: JobQueue) => Task<T>): Promise<T | TidemarkError>;
 }
 
 /** Delivers a queue's messages to the leaders of other queues, with one request in flight for each. */
@@ -39,7 +40,7 @@ export class Relay {
     for (const route of routes) {
       const wake = this.#wakers.get(route);
       if (wake === undefined) void this.#follow(route);
-      else if (route.unsent.size > 0) wake();
+      else if (route.nextUnsent !== undefined) wake();
     }
   }
 
@@ -49,11 +50,11 @@ export class Relay {
     let foundMs = broker.clock.nowMs();
     let delivery: Delivery | undefined;
     this.#wakers.set(route, () => undefined);
-    while (isOpen() && route.messages.size > 0) {
+    while (isOpen() && route.first !== undefined) {
       const partition = await findQueue(broker, route.to);
       if (partition !== 'missing') foundMs = broker.clock.nowMs();
       else if (broker.clock.nowMs() - foundMs > MISSING_MS)
-        await step((jobs) => [jobs.children.abandon(route)]);
+        await step((jobs) => jobs.children.abandon(route));
       if (typeof partition !== 'object') {
         await pause(broker.clock, RETRY_MS);
         continue;
@@ -69,7 +70,7 @@ export class Relay {
         if (await sendCommand(broker, partition.leader, route.to.queue, command))
           delivery = await this.#take(route, sent);
         else await pause(broker.clock, RETRY_MS);
-      } else if (route.unsent.size > 0) delivery = await this.#take(route);
+      } else if (route.nextUnsent !== undefined) delivery = await this.#take(route);
       else await this.#wait(route);
     }
   }

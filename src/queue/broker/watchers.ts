@@ -5,9 +5,10 @@ import type { RequestClient } from '../../rpc/broker/context.ts';
 import type { Message } from '../../rpc/protocol/schema/types.ts';
 import { Encoder } from '../core/codec.ts';
 import { EVENT_TYPES } from '../core/job.ts';
+import type { Task } from '../core/task.ts';
 import { EntryReader, hasEntries } from '../protocol/entries.ts';
 import type { watchJobs } from '../protocol/requests.ts';
-import { type QueueLog, SLICE_BYTES } from './queue-log.ts';
+import { type QueueLog, READ_BYTES } from './queue-log.ts';
 
 /** How long the log is kept for a watcher that has no request waiting. */
 const WATCHER_TIMEOUT_MS = 10_000;
@@ -95,7 +96,7 @@ export class Watchers {
   }
 
   /** Ends the requests that have events or have timed out. */
-  serve(nowMs: number): void {
+  *serve(nowMs: number): Task {
     if (this.#watchers.size === 0) return;
     const { hwm, reads } = this.#replica;
     for (const [id, watcher] of this.#watchers) {
@@ -110,7 +111,7 @@ export class Watchers {
         this.#watchers.delete(id);
         continue;
       }
-      const events = watcher.offset < hwm ? this.#read(watcher, request.types, hwm) : new Uint8Array();
+      const events = watcher.offset < hwm ? yield* this.#read(watcher, request.types, hwm) : new Uint8Array();
       if (watcher.offset > watcher.from) watcher.deadlineMs = Math.min(deadlineMs, nowMs + REPORT_OFFSET_MS);
       if (events.length > 0 || deadlineMs <= nowMs) request.end({ offset: watcher.offset, events });
     }
@@ -123,18 +124,19 @@ export class Watchers {
     for (const { request } of this.#watchers.values()) request?.end(error);
   }
 
-  /** Returns the events of a slice of the log, and moves the watcher past it. */
-  #read(watcher: Watcher, types: number, end: number): Uint8Array {
+  /** Returns the events of some batches, and moves the watcher past them. */
+  *#read(watcher: Watcher, types: number, end: number): Task<Uint8Array> {
     const out = new Encoder();
-    this.#log.visit(watcher.offset, end, SLICE_BYTES, (bytes, at) => {
-      watcher.offset = nextOffset(bytes, at);
-      if (!hasEntries(bytes, at)) return;
-      for (const reader = new EntryReader(bytes, at); reader.next(); ) {
+    for (const batch of this.#log.batches(watcher.offset, end, READ_BYTES)) {
+      watcher.offset = nextOffset(batch, 0);
+      if (!hasEntries(batch, 0)) continue;
+      for (const reader = new EntryReader(batch, 0); reader.next(); ) {
         const type = reader.event === undefined ? -1 : EVENT_TYPES.indexOf(reader.event);
         if (type === -1 || (types & (1 << type)) === 0) continue;
         out.number(type).data(reader.name()).data(reader.content());
       }
-    });
+      yield;
+    }
     return out.written;
   }
 }

@@ -17,6 +17,7 @@ import {
   type MetricRegistry,
 } from '../../engine/common/observers.ts';
 import { JOB_STATES } from '../core/job.ts';
+import type { JobFilter } from '../core/job-index.ts';
 import {
   DEFAULT_JOB_OPTIONS,
   JOB_OPTIONS,
@@ -25,7 +26,6 @@ import {
   requireName,
   SEND_HINTS,
 } from '../core/job-options.ts';
-import type { JobFilter } from '../core/job-queue.ts';
 import { DEFAULT_SETTINGS, mergeSettings, type SettingsInput } from '../core/settings.ts';
 import { QUEUE_METRICS } from './metrics.ts';
 import type { BatchOptions, QueueOptions, SchemaIssue, SchemaResult, StandardSchema } from './types.ts';

@@ -27,6 +27,7 @@ import { abortable, throwLater } from '../../engine/platform/timers.ts';
 import type { JobWriter } from '../../transactions/client/transaction.ts';
 import { type JobAction, type JobChanges, jobNotFound } from '../core/actions.ts';
 import { Entry, EVENT_TYPES, type EventType, type JobState } from '../core/job.ts';
+import type { JobFilter } from '../core/job-index.ts';
 import {
   JOB_OPTIONS,
   jobOptions,
@@ -36,7 +37,6 @@ import {
   SEND_HINTS,
   SEND_OPTIONS,
 } from '../core/job-options.ts';
-import type { JobFilter } from '../core/job-queue.ts';
 import { checkRule, type ScheduleRule } from '../core/schedules.ts';
 import type { QueueSettings, SettingChange, SettingsInput } from '../core/settings.ts';
 import type { StoredEvent } from '../core/steps.ts';

@@ -8,6 +8,7 @@
 
 import { MAX_JOB_RESULT_BYTES, MAX_QUEUE_REQUEST_BYTES } from '../../engine/common/limits.ts';
 import {
+  type Entries,
   Entry,
   type FinishedState,
   isFinished,
@@ -18,7 +19,10 @@ import {
   type StoredRecord,
 } from './job.ts';
 import type { NewJob } from './job-options.ts';
+import { LargeMap } from './large-map.ts';
+import { SortedSet } from './sorted-set.ts';
 import { parseEntry, type StoredEvent } from './steps.ts';
+import { compareText, type Task } from './task.ts';
 
 /** An allowance for the fields of a message, which also bounds the number of messages in a request. */
 const MESSAGE_BYTES = 128;
@@ -64,19 +68,64 @@ export interface Delivery<CallJob = string> {
   readonly outcomes: readonly ChildOutcome[];
 }
 
-/** The messages for one queue, by the names of their records. */
+/** A message whose effect is not confirmed yet. */
+interface Pending {
+  /** The name of its record. */
+  readonly name: string;
+  readonly message: Message;
+  readonly route: Route;
+  /** Its place in the route. */
+  readonly position: number;
+}
+
+const byPosition = (one: Pending, other: Pending): number => one.position - other.position;
+
+/** The messages for one queue, in the order in which they are sent. */
 export class Route {
   readonly to: Address;
-  readonly messages = new Map<string, Message>();
-  unsent = new Set<string>();
+  readonly #all = new SortedSet(byPosition);
+  /** The messages up to this position have been sent. `#again` has those of them that are due once more. */
+  #sentUpTo = 0;
+  #again = new SortedSet(byPosition);
+  #lastPosition = 0;
 
   constructor(to: Address) {
     this.to = to;
   }
 
+  get first(): Pending | undefined {
+    return this.#all.first;
+  }
+
+  get nextUnsent(): Pending | undefined {
+    return this.#again.first ?? this.#all.values(({ position }) => position <= this.#sentUpTo).next().value;
+  }
+
+  add(name: string, message: Message): Pending {
+    const pending = { name, message, route: this, position: ++this.#lastPosition };
+    this.#all.add(pending);
+    return pending;
+  }
+
+  delete(pending: Pending): void {
+    this.#all.delete(pending);
+    if (this.#again.has(pending)) this.#again.delete(pending);
+  }
+
+  /** Call this with `nextUnsent`. */
+  markSent(pending: Pending): void {
+    if (pending.position > this.#sentUpTo) this.#sentUpTo = pending.position;
+    else this.#again.delete(pending);
+  }
+
+  repeatOne(pending: Pending): void {
+    if (pending.position <= this.#sentUpTo && !this.#again.has(pending)) this.#again.add(pending);
+  }
+
   /** Sends all messages again, in their order. */
   repeat(): void {
-    this.unsent = new Set(this.messages.keys());
+    this.#sentUpTo = 0;
+    this.#again = new SortedSet(byPosition);
   }
 }
 
@@ -94,8 +143,9 @@ export class Children {
   readonly #jobs: Jobs;
   /** A route without messages is deleted. */
   readonly routes = new Map<string, Route>();
-  /** The route of each message. */
-  readonly #routeOf = new Map<string, Route>();
+  readonly #pending = new LargeMap<Pending>();
+  /** The entries of parents that have ended, until `cancelOrphans` has gone through their calls. */
+  readonly #ended: Entries[] = [];
   /** The number of the last call of each queue and series, by the name of its record. */
   readonly #received = new Map<string, number>();
   #series: number | undefined;
@@ -106,18 +156,24 @@ export class Children {
     this.#jobs = jobs;
   }
 
-  restore(records: ReadonlyMap<string, StoredRecord>, epoch: number): void {
-    const messages: [string, Message][] = [];
+  *restore(records: Iterable<readonly [string, StoredRecord]>, epoch: number): Task {
+    const calls = new SortedSet<Call & Message>(
+      (one, other) => one.sequence - other.sequence || compareText(one.child, other.child),
+    );
     for (const [name, { value }] of records) {
       const [kind] = name.split(' ', 1);
-      if (kind === 'call' || kind === 'outcome') messages.push([name, value as Message]);
+      if (kind === 'call') calls.add(value as Call & Message);
+      else if (kind === 'outcome') this.#add(name, value as Message);
       else if (kind === 'received') this.#received.set(name, value as number);
+      yield;
     }
-    const last = records.get('calls')?.value as CallNumber | undefined;
+    const last = this.#journal.get('calls')?.value as CallNumber | undefined;
     this.#series = last?.series;
     this.#sequence = Math.max(last?.sequence ?? 0, epoch * CALLS_PER_EPOCH);
-    messages.sort(([, one], [, other]) => ((one as Call).sequence ?? 0) - ((other as Call).sequence ?? 0));
-    for (const [name, message] of messages) this.#add(name, message);
+    for (const call of calls.values()) {
+      this.#add(Entry.CALL + call.child, call);
+      yield;
+    }
   }
 
   // The parent's side
@@ -146,7 +202,7 @@ export class Children {
   /** Cancels a child whose outcome has not arrived. */
   cancel(parent: Job, child: string): void {
     const name = Entry.CALL + child;
-    const call = this.#routeOf.get(name)?.messages.get(name);
+    const call = this.#pending.get(name)?.message;
     if (call?.parent === parent.id) this.#post(name, { ...call, isCancelled: true });
   }
 
@@ -156,10 +212,26 @@ export class Children {
   }
 
   /** Ends the calls of a restored job whose messages are damaged. */
-  failLostCalls(job: Job): void {
-    for (const name of job.history?.entries?.keys() ?? [])
-      if (name.startsWith(Entry.CALL) && !this.#routeOf.has(name))
+  *failLostCalls(job: Job): Task {
+    for (const name of job.history?.entries?.keys() ?? []) {
+      if (name.startsWith(Entry.CALL) && this.#pending.get(name) === undefined)
         this.fail(job.id, name.slice(Entry.CALL.length), damaged('call'));
+      yield;
+    }
+  }
+
+  get hasOrphans(): boolean {
+    return this.#ended.length > 0;
+  }
+
+  /** Repeats the calls of parents that no longer wait. They then go without their jobs, which cancels the children. */
+  *cancelOrphans(): Task {
+    for (const entries of this.#ended.splice(0))
+      for (const name of entries.keys()) {
+        const pending = this.#pending.get(name);
+        pending?.route.repeatOne(pending);
+        yield;
+      }
   }
 
   #onOutcome({ parent, child, event: whole }: ChildOutcome): void {
@@ -182,8 +254,7 @@ export class Children {
   /** Call this when a job has finished, and before it is deleted. */
   onEnded(job: Job, isDeleted: boolean): void {
     const { entries } = job.history ?? {};
-    if (entries?.calls && (isDeleted || !waitsForChildren(job)))
-      for (const name of entries.keys()) this.#routeOf.get(name)?.unsent.add(name);
+    if (entries?.calls && (isDeleted || !waitsForChildren(job))) this.#ended.push(entries);
     const part = isDeleted && isFinished(job.state) ? undefined : job.part(Part.PARENT);
     const parent = part && this.#text(part);
     if (!parent) return;
@@ -192,17 +263,17 @@ export class Children {
   }
 
   /** Deletes the outcomes that were delivered, and returns the next messages of a route. */
-  take(route: Route, delivered: Delivery | undefined): Delivery {
+  *take(route: Route, delivered: Delivery | undefined): Task<Delivery> {
     for (const outcome of delivered?.outcomes ?? []) {
       const name = `outcome ${outcome.child}`;
-      if (route.messages.get(name) === outcome) this.#delete(name);
+      if (this.#pending.get(name)?.message === outcome) this.#delete(name);
+      yield;
     }
     const [calls, outcomes]: [Delivery['calls'][number][], ChildOutcome[]] = [[], []];
     let bytes = 0;
-    for (const name of route.unsent) {
-      if (bytes >= MAX_QUEUE_REQUEST_BYTES) break;
-      const message = route.messages.get(name) as Message;
-      route.unsent.delete(name);
+    for (let next = route.nextUnsent; next && bytes < MAX_QUEUE_REQUEST_BYTES; next = route.nextUnsent) {
+      const { name, message } = next;
+      route.markSent(next);
       if ('event' in message) outcomes.push(message);
       else {
         const parent = this.#jobs.get(message.parent);
@@ -215,25 +286,28 @@ export class Children {
       }
       bytes += ('keys' in message && message.keys?.join().length) || 0;
       bytes += MESSAGE_BYTES + (('event' in message ? message.event : calls.at(-1)?.job)?.length ?? 0);
+      yield;
     }
     return { calls, outcomes };
   }
 
   /** Ends some of the messages for a queue that no longer exists. */
-  abandon(route: Route): void {
+  *abandon(route: Route): Task {
     const message = `The child's queue '${route.to.queue}' was deleted, or is in another cluster than that of its parent.`;
-    let left = MAX_ABANDONED;
-    for (const [name, { parent, child }] of route.messages) {
-      if (left-- === 0) return;
+    for (let count = 0; count < MAX_ABANDONED && route.first !== undefined; count++) {
+      const {
+        name,
+        message: { parent, child },
+      } = route.first;
       if (name.startsWith(Entry.CALL))
         this.fail(parent, child, { name: 'TidemarkError', code: 'UNKNOWN_TOPIC_OR_PARTITION', message });
       else this.#delete(name);
-      this.#journal.split();
+      yield;
     }
   }
 
   /** Applies the messages of another queue. They may arrive more than once. */
-  receive(from: string, { calls, outcomes }: Delivery<NewJob & { readonly body: Uint8Array }>): void {
+  *receive(from: string, { calls, outcomes }: Delivery<NewJob & { readonly body: Uint8Array }>): Task {
     const jobs = this.#jobs;
     for (const { parent, child, series, sequence, keys, job: sent } of calls) {
       const record = `received ${from} ${series}`;
@@ -252,12 +326,12 @@ export class Children {
         this.#journal.update(job, undefined, Part.PARENT, JSON.stringify({ queue: from, id: parent, keys }));
       if (job !== undefined && !isFinished(job.state)) {
         if (sent === undefined) jobs.change('cancel', child);
-      } else if (!this.#routeOf.has(`outcome ${child}`)) this.#report(from, parent, child, job);
-      this.#journal.split();
+      } else if (this.#pending.get(`outcome ${child}`) === undefined) this.#report(from, parent, child, job);
+      yield;
     }
     for (const outcome of outcomes) {
       this.#onOutcome(outcome);
-      this.#journal.split();
+      yield;
     }
   }
 
@@ -299,18 +373,16 @@ export class Children {
     const key = keyOf(message.to);
     const route = this.routes.get(key) ?? new Route(message.to);
     this.routes.set(key, route);
-    this.#routeOf.set(name, route);
-    route.messages.set(name, message);
-    route.unsent.add(name);
+    this.#pending.set(name, route.add(name, message));
   }
 
   #delete(name: string): void {
-    const route = this.#routeOf.get(name);
-    if (route === undefined) return;
-    this.#routeOf.delete(name);
-    route.messages.delete(name);
-    route.unsent.delete(name);
-    if (route.messages.size === 0) this.routes.delete(keyOf(route.to));
+    const pending = this.#pending.get(name);
+    if (pending === undefined) return;
+    const { route } = pending;
+    this.#pending.delete(name);
+    route.delete(pending);
+    if (route.first === undefined) this.routes.delete(keyOf(route.to));
     this.#journal.put(name, undefined);
   }
 }

@@ -28,6 +28,7 @@ import { DEFAULT_JOB_OPTIONS, type NewJob, newJob } from './job-options.ts';
 import type { QueueSettings } from './settings.ts';
 import { SortedSet } from './sorted-set.ts';
 import { parseEntry } from './steps.ts';
+import type { Task } from './task.ts';
 
 /** The name of a letter's record is this prefix and its number. */
 const LETTER = 'letter ';
@@ -35,7 +36,6 @@ const LETTER = 'letter ';
 const LETTERS_PER_EPOCH = 2 ** 32;
 /** An allowance for the fields of a letter, which also bounds the number of letters in a request. */
 const LETTER_FIELD_BYTES = 128;
-const RESTORED_PER_SLICE = 5_000;
 /** The id of a letter's job starts with this much of the name of its sender, which leaves room for two numbers. */
 const MAX_SENDER_LENGTH = 230;
 
@@ -87,8 +87,7 @@ export class DeadLetters {
     this.#jobs = jobs;
   }
 
-  *restore(records: Iterable<readonly [string, unknown]>, epoch: number): Generator<void> {
-    let count = 0;
+  *restore(records: Iterable<readonly [string, unknown]>, epoch: number): Task {
     this.#floor = epoch * LETTERS_PER_EPOCH;
     for (const [name] of records) {
       if (name.startsWith(LETTER)) {
@@ -96,7 +95,7 @@ export class DeadLetters {
         this.#held.add(number);
         this.#floor = Math.max(this.#floor, number);
       }
-      if (++count % RESTORED_PER_SLICE === 0) yield;
+      yield;
     }
   }
 
@@ -135,7 +134,7 @@ export class DeadLetters {
   }
 
   /** Returns the next letters, or none if they are no longer meant for this queue. */
-  take(to: string): Letters {
+  *take(to: string): Task<Letters> {
     if (to !== this.destination) return { series: 0, letters: [] };
     const letters: [number, string][] = [];
     const { sent } = this.#state ?? {};
@@ -146,16 +145,18 @@ export class DeadLetters {
       const content = this.#read(number);
       letters.push([number, content]);
       bytes += LETTER_FIELD_BYTES + content.length;
+      yield;
     }
     const { series } = this.#update(to, { sent: { to, last: letters[letters.length - 1][0] } });
     return { series, letters };
   }
 
   /** Deletes letters that have arrived. */
-  confirm({ letters }: Letters): void {
+  *confirm({ letters }: Letters): Task {
     for (const [number] of letters) {
       this.#held.delete(number);
       this.#journal.put(LETTER + number, undefined);
+      yield;
     }
   }
 
@@ -202,7 +203,7 @@ export class DeadLetters {
   // The receiver's side
 
   /** Adds a job for each letter of another queue. Letters may arrive more than once. */
-  receive(from: string, { series, letters }: Letters): void {
+  *receive(from: string, { series, letters }: Letters): Task {
     const record = `letters ${from} ${series}`;
     for (const [number, content] of letters) {
       if (number <= ((this.#journal.get(record)?.value as number | undefined) ?? 0)) continue;
@@ -212,7 +213,7 @@ export class DeadLetters {
       this.#jobs.send({ ...letter, id }, body);
       const job = hasValue(body) ? undefined : this.#jobs.get(id);
       if (job?.state === 'waiting') this.#jobs.rejectDamaged(job);
-      this.#journal.split();
+      yield;
     }
   }
 }

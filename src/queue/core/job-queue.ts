@@ -26,7 +26,6 @@ import {
   FINISHED_STATES,
   type FinishedState,
   isFinished,
-  JOB_STATES,
   Job,
   type JobState,
   type Journal,
@@ -37,6 +36,7 @@ import {
   type StoredRecord,
   type StoredState,
 } from './job.ts';
+import { deadlineOf, type JobFilter, type JobIndex, matches } from './job-index.ts';
 import { backoffMs, jobOptions, type NewJob, parseJobOptions } from './job-options.ts';
 import { type ErrorData, expiredError, type Outcome, queueError, stalledError } from './outcomes.ts';
 import { Scheduler, type Start } from './scheduler.ts';
@@ -49,17 +49,16 @@ import {
   type SettingChange,
   type SettingsInput,
 } from './settings.ts';
-import { SortedSet } from './sorted-set.ts';
 import { entryAfterRetry, parseEntry, resumeDelayMs } from './steps.ts';
+import type { Task } from './task.ts';
 import { type StoredWorker, type Worker, type WorkerIdentity, Workers } from './workers.ts';
 
-/** Bounds the work of one call of `advance`, for each kind of thing that can be due. */
+/** Bounds one call of `advance`, for each kind of thing that can be due, so that requests get their turn. */
 const MAX_DUE_PER_CALL = 2_000;
-/** Restoring this many jobs takes some tens of milliseconds. */
-const RESTORED_PER_SLICE = 5_000;
-/** These bounds keep one call of `changeAll` to a few milliseconds. */
-const MAX_CHANGED_PER_CALL = 1_000;
-const MAX_SCANNED_PER_CALL = 50_000;
+/** A page of changes is atomic, so it cannot be paused. These bounds keep it to a few milliseconds. */
+export const MAX_CHANGED_PER_PAGE = 250;
+const MAX_SCANNED_PER_PAGE = 10_000;
+export const MAX_PAGE_BYTES = 1 << 20;
 /** Each step has at most one event of its own, and new code may rename steps. */
 const MAX_ENTRIES = 5 * MAX_JOB_STEPS + MAX_JOB_SIGNALS;
 
@@ -79,18 +78,12 @@ export interface PastAttempts {
   readonly errors: readonly (ErrorData & { readonly attempt: number; readonly time: number })[];
 }
 
-export interface JobFilter {
-  readonly state?: JobState;
-  readonly key?: string;
-  readonly name?: string;
-}
-
 /** The jobs whose first sequence numbers are above `after`, and at most `last`. */
 export type SequenceRange = readonly [after: number, last: number];
 
 /**
  * The state machine of a queue. It decides everything about its jobs, and writes each change to the journal. It
- * has no clock, no randomness and no I/O: call `advance` with the time before anything else. A method that
+ * has no clock, no randomness and no I/O: call `setTime` and `advance` before anything else. A method that
  * throws a TidemarkError has changed nothing.
  */
 export class JobQueue {
@@ -100,36 +93,23 @@ export class JobQueue {
   readonly children: Children;
   readonly deadLetters: DeadLetters;
   readonly #journal: Journal;
-  readonly #jobs: Map<string, Job>;
-  readonly #byState = Object.fromEntries(
-    [...JOB_STATES, 'reserved'].map((state) => [state, new SortedSet(bySequence)]),
-  ) as Record<StoredState, SortedSet<Job>>;
-  /** All jobs, in an order that no change of state disturbs. Two share a number only if damage has undone a removal. */
-  readonly #byArrival = new SortedSet<Job>(
-    (one, other) =>
-      one.firstSequence - other.firstSequence || Number(one.id > other.id) - Number(one.id < other.id),
-  );
-  /** The waiting jobs by time. One that resumes or is put back keeps its old place in line, but waits anew. */
-  readonly #waitingByTime = new SortedSet<Job>(
-    (one, other) => one.timeMs - other.timeMs || bySequence(one, other),
-  );
-  /** The jobs that have a deadline. */
-  readonly #timers = new SortedSet<Job>(
-    (one, other) => deadlineOf(one) - deadlineOf(other) || one.sequence - other.sequence,
-  );
+  readonly #jobs: JobIndex;
   #settings = DEFAULT_SETTINGS;
   #scheduler = new Scheduler(DEFAULT_SETTINGS);
+  /** False from a change of `orderBy` or `limit` until `advance` has built a new scheduler. No job starts meanwhile. */
+  #isSchedulerCurrent = true;
   #isPaused = false;
   #sequence = 0;
   #nowMs: number;
   /** The wall clock's time, in milliseconds since 1970. */
   #wallMs: number;
+  #wasClockSetBack = false;
 
-  /** The queue takes over the map of jobs. If its journal is not empty, call `restore` first. */
+  /** The queue takes over the index. If its journal is not empty, call `restore` first. */
   constructor(
     name: string,
     journal: Journal,
-    jobs: Map<string, Job>,
+    jobs: JobIndex,
     nowMs: number,
     wallMs: number,
     warn: (message: string) => void,
@@ -145,14 +125,12 @@ export class JobQueue {
     this.deadLetters = new DeadLetters(journal, this);
   }
 
-  /**
-   * Indexes what the journal contains. It yields now and then, because a broker that blocks for seconds counts
-   * as hung. It writes to the journal only after the last yield.
-   */
-  *restore(records: ReadonlyMap<string, StoredRecord>, epoch: number): Generator<void> {
-    this.#settings = { ...DEFAULT_SETTINGS, ...(records.get('settings')?.value as QueueSettings) };
-    this.#isPaused = records.has('paused');
-    this.#sequence = (records.get('sequence')?.value as number) ?? 0;
+  /** Indexes what the journal contains. */
+  *restore(records: Iterable<readonly [string, StoredRecord]>, epoch: number): Task {
+    const journal = this.#journal;
+    this.#settings = { ...DEFAULT_SETTINGS, ...(journal.get('settings')?.value as QueueSettings) };
+    this.#isPaused = journal.get('paused') !== undefined;
+    this.#sequence = (journal.get('sequence')?.value as number) ?? 0;
     this.#scheduler = new Scheduler(this.#settings);
     const leases: Lease[] = [];
     for (const [name, { value, untilMs }] of records) {
@@ -164,11 +142,12 @@ export class JobQueue {
         this.#restoreStart({ ...(value as Start), untilMs });
         this.#sequence = Math.max(this.#sequence, (value as Start).sequence);
       }
+      yield;
     }
-    this.children.restore(records, epoch);
+    yield* this.children.restore(records, epoch);
     yield* this.deadLetters.restore(records, epoch);
     yield* this.#restoreJobs(leases);
-    this.schedules.realign(this.#wallMs);
+    yield* this.schedules.realign(this.#wallMs);
   }
 
   get settings(): QueueSettings {
@@ -180,11 +159,11 @@ export class JobQueue {
   }
 
   count(state: StoredState): number {
-    return this.#byState[state].size;
+    return this.#jobs.inState(state).size;
   }
 
   get oldestWaitingMs(): number {
-    return this.#nowMs - (this.#waitingByTime.first?.timeMs ?? this.#nowMs);
+    return this.#nowMs - (this.#jobs.longestWaiting?.timeMs ?? this.#nowMs);
   }
 
   /** Returns for how long a waiting job has been waiting, in whole milliseconds. */
@@ -197,32 +176,8 @@ export class JobQueue {
     return job?.state === 'reserved' ? undefined : job;
   }
 
-  /**
-   * Looks at up to `maxScanned` jobs with sequence numbers above `after`, in that order, and returns up to
-   * `limit` that match. The search continues after `last`, which is undefined if no job is left. With
-   * `isReversed`, it goes down from `after` instead.
-   */
-  search(filter: JobFilter, after: number, limit: number, maxScanned: number, isReversed = false) {
-    const direction = isReversed ? -1 : 1;
-    const cursors = (filter.state === undefined ? JOB_STATES : [filter.state]).map((each) => {
-      const rest = isReversed
-        ? this.#byState[each].valuesBefore((job) => job.sequence < after)
-        : this.#byState[each].values((job) => job.sequence <= after);
-      return { rest, job: rest.next().value };
-    });
-    const jobs: Job[] = [];
-    let last = after;
-    for (let scanned = 0; scanned < maxScanned && jobs.length < limit; scanned++) {
-      const cursor = cursors.reduce((one, other) =>
-        other.job && (!one.job || direction * bySequence(other.job, one.job) < 0) ? other : one,
-      );
-      const { job } = cursor;
-      if (job === undefined) return { jobs, last: undefined };
-      if (matches(filter, job)) jobs.push(job);
-      last = job.sequence;
-      cursor.job = cursor.rest.next().value;
-    }
-    return { jobs, last };
+  search(...query: Parameters<JobIndex['search']>): ReturnType<JobIndex['search']> {
+    return this.#jobs.search(...query);
   }
 
   // Time
@@ -233,7 +188,8 @@ export class JobQueue {
 
   /** When `advance` next has something to do. */
   get dueMs(): number {
-    const timer = this.#timers.first;
+    if (!this.#isSchedulerCurrent || this.#wasClockSetBack || this.children.hasOrphans) return this.#nowMs;
+    const timer = this.#jobs.nextDue;
     let dueMs = Math.min(this.workers.expiryMs, timer ? deadlineOf(timer) : Number.POSITIVE_INFINITY);
     for (const state of FINISHED_STATES) dueMs = Math.min(dueMs, this.#retentionDueMs(state));
     const start = this.#scheduler.starts.first;
@@ -241,22 +197,30 @@ export class JobQueue {
     return Math.min(dueMs, this.#nowMs + this.schedules.nextAt - this.#wallMs);
   }
 
-  /** Sets the time, and does some of what is due. `dueMs` tells if more is left. */
-  advance(nowMs: number, wallMs: number): void {
-    const wasSetBack = wallMs - nowMs < this.#wallMs - this.#nowMs - 1_000;
+  setTime(nowMs: number, wallMs: number): void {
+    this.#wasClockSetBack ||= wallMs - nowMs < this.#wallMs - this.#nowMs - 1_000;
     this.#nowMs = nowMs;
     this.#wallMs = wallMs;
-    if (wasSetBack) this.schedules.realign(wallMs);
-    this.#scheduler.expireStarts(nowMs, this.#journal);
-    for (const worker of this.workers.expired(nowMs)) this.#dismiss(worker);
-    for (let done = 0; done < MAX_DUE_PER_CALL && this.#fireTimer(); done++) this.#journal.split();
-    for (let done = 0; done < MAX_DUE_PER_CALL / 20 && this.#fireSchedule(); done++) this.#journal.split();
+  }
+
+  /** Does some of what is due. `dueMs` tells if more is left. */
+  *advance(): Task {
+    for (const worker of this.workers.expired(this.#nowMs)) yield* this.#dismiss(worker);
+    if (this.#wasClockSetBack) {
+      this.#wasClockSetBack = false;
+      yield* this.schedules.realign(this.#wallMs);
+    }
+    while (this.#scheduler.expireStart(this.#nowMs, this.#journal)) yield;
+    if (!this.#isSchedulerCurrent) yield* this.#rebuildScheduler();
+    for (let done = 0; done < MAX_DUE_PER_CALL && this.#fireTimer(); done++) yield;
+    for (let done = 0; done < MAX_DUE_PER_CALL / 20 && this.#fireSchedule(); done++) yield;
     for (const state of FINISHED_STATES)
-      for (let done = 0; done < MAX_DUE_PER_CALL && this.#evict(state); done++) this.#journal.split();
+      for (let done = 0; done < MAX_DUE_PER_CALL && this.#evict(state); done++) yield;
+    if (this.children.hasOrphans) yield* this.children.cancelOrphans();
   }
 
   #fireTimer(): boolean {
-    const job = this.#timers.first;
+    const job = this.#jobs.nextDue;
     if (job === undefined || deadlineOf(job) > this.#nowMs) return false;
     if (job.state === 'reserved') this.#delete(job);
     else if (job.state === 'suspended') this.#endTimer(job);
@@ -282,7 +246,7 @@ export class JobQueue {
 
   #retentionDueMs(state: FinishedState): number {
     const { count, ageMs } = this.#settings.keep[state];
-    const { first, size } = this.#byState[state];
+    const { first, size } = this.#jobs.inState(state);
     if (count !== null && size > count) return this.#nowMs;
     return first === undefined || ageMs === null ? Number.POSITIVE_INFINITY : first.timeMs + ageMs;
   }
@@ -290,7 +254,7 @@ export class JobQueue {
   /** Removes the oldest job in this state if it exceeds the retention. Its id may stay reserved. */
   #evict(state: FinishedState): boolean {
     if (this.#retentionDueMs(state) > this.#nowMs) return false;
-    const job = this.#byState[state].first as Job;
+    const job = this.#jobs.inState(state).first as Job;
     this.#delete(job);
     const untilMs = this.#takenUntilMs(job);
     if (untilMs > this.#nowMs)
@@ -320,7 +284,7 @@ export class JobQueue {
 
   /** Adds a job that comes from another queue. Returns false if there is a job or a reservation with its id. */
   adopt(input: NewJob, body: Uint8Array, { failures, isFailed, errors, entries }: PastAttempts): boolean {
-    if (this.#jobs.has(input.id)) return false;
+    if (this.#jobs.get(input.id) !== undefined) return false;
     this.send(input, body);
     const job = this.#jobs.get(input.id) as Job;
     // A job that has started no longer expires.
@@ -333,13 +297,12 @@ export class JobQueue {
       this.#journal.update(job, undefined, Part.ERROR + (index + 1), JSON.stringify(error));
     if (isFailed) this.#move(job, 'failed', this.#nowMs);
     if (isFailed || failures > 0) this.#journal.update(job);
-    this.#journal.split();
     return true;
   }
 
   /** Adds a job that can never run, so that users see what has become of it. */
   addFailed(input: NewJob, error: TidemarkError): void {
-    if (this.#jobs.has(input.id)) return;
+    if (this.#jobs.get(input.id) !== undefined) return;
     this.send(input, NO_BODY);
     this.reject(this.#jobs.get(input.id) as Job, error.code, error.message);
   }
@@ -380,11 +343,15 @@ export class JobQueue {
     const [after, last] = range ?? [0, this.#sequence];
     const found: Job[] = [];
     let next: SequenceRange | undefined;
-    let scanned = 0;
-    for (const job of this.#byArrival.values(({ firstSequence }) => firstSequence <= after)) {
+    let [scanned, bytes] = [0, 0];
+    for (const job of this.#jobs.arrivals(after)) {
       if (job.firstSequence > last) break;
-      if (matches(filter, job) && isAllowed(action, job)) found.push(job);
-      if (++scanned < MAX_SCANNED_PER_CALL && found.length < MAX_CHANGED_PER_CALL) continue;
+      if (matches(filter, job) && isAllowed(action, job)) {
+        found.push(job);
+        bytes += job.storedBytes;
+      }
+      if (++scanned < MAX_SCANNED_PER_PAGE && found.length < MAX_CHANGED_PER_PAGE && bytes < MAX_PAGE_BYTES)
+        continue;
       next = [job.firstSequence, last];
       break;
     }
@@ -485,16 +452,29 @@ export class JobQueue {
     if (JSON.stringify(settings) === JSON.stringify(before)) return changes;
     this.#settings = settings;
     this.#journal.put('settings', settings);
-    if (JSON.stringify([settings.orderBy, settings.limit]) === JSON.stringify([before.orderBy, before.limit]))
-      return changes;
-    const { starts } = this.#scheduler;
-    this.#scheduler = new Scheduler(settings);
-    for (const start of starts.values()) this.#restoreStart(start);
-    for (const { leases } of this.workers.values())
-      for (const { key } of leases.values()) this.#scheduler.countRunning(key, 1);
-    for (const state of ['waiting', 'delayed', 'running', 'suspended'] as const)
-      for (const job of this.#byState[state].values()) this.#scheduler.add(job);
+    if (JSON.stringify([settings.orderBy, settings.limit]) !== JSON.stringify([before.orderBy, before.limit]))
+      this.#isSchedulerCurrent = false;
     return changes;
+  }
+
+  *#rebuildScheduler(): Task {
+    const { starts } = this.#scheduler;
+    this.#scheduler = new Scheduler(this.#settings);
+    this.#isSchedulerCurrent = true;
+    for (const start of starts.values()) {
+      this.#restoreStart(start);
+      yield;
+    }
+    for (const { leases } of this.workers.values())
+      for (const { key } of leases.values()) {
+        this.#scheduler.countRunning(key, 1);
+        yield;
+      }
+    for (const state of ['waiting', 'delayed', 'running', 'suspended'] as const)
+      for (const job of this.#jobs.inState(state).values()) {
+        this.#scheduler.add(job);
+        yield;
+      }
   }
 
   setPaused(isPaused: boolean): void {
@@ -508,7 +488,11 @@ export class JobQueue {
    * Registers a worker, and compares the leases that it knows, by number and job id, with those that it has
    * here. They differ if a response was lost, or if the worker was silent for too long.
    */
-  join(identity: WorkerIdentity, nextLease: number, held: ReadonlyMap<number, string>) {
+  *join(
+    identity: WorkerIdentity,
+    nextLease: number,
+    held: ReadonlyMap<number, string>,
+  ): Task<{ worker: Worker; losses: Map<number, LeaseLoss> }> {
     // A worker is forgotten when its leases expire. So if it is known, it has ended the missing leases itself.
     const missing = this.workers.get(identity.id) === undefined ? 'lost' : 'settled';
     const worker = this.workers.register(identity, this.#nowMs);
@@ -517,7 +501,7 @@ export class JobQueue {
     worker.cancelled = [];
     for (const number of [...worker.leases.keys()]) {
       if (!held.has(number)) this.settle(worker, number, { type: 'released' });
-      this.#journal.split();
+      yield;
     }
     const losses = new Map<number, LeaseLoss>();
     for (const [number, id] of held) {
@@ -529,8 +513,8 @@ export class JobQueue {
       } else if (job !== undefined && expired?.worker === identity.id && expired.number === number) {
         // No other worker has started the job since it stalled, so its handler may go on.
         this.#lease(job, worker, number);
-        this.#journal.split();
       } else losses.set(number, earlier.get(number) ?? missing);
+      yield;
     }
     return { worker, losses };
   }
@@ -539,23 +523,27 @@ export class JobQueue {
    * Removes a worker that has closed. Its jobs go back without a stall. If it still has handlers running, their
    * keys stay held until its leases expire.
    */
-  leave(worker: Worker): void {
+  *leave(worker: Worker): Task {
     worker.isActive = false;
     for (const { number, job } of [...worker.leases.values()]) {
       if (job !== undefined) this.settle(worker, number, { type: 'released' });
-      this.#journal.split();
+      yield;
     }
     if (worker.leases.size === 0) this.workers.delete(worker);
   }
 
+  get #mayStart(): boolean {
+    return !this.#isPaused && this.#isSchedulerCurrent;
+  }
+
   /** Whether some worker could get a job now. */
   get hasNext(): boolean {
-    return !this.#isPaused && (this.#scheduler.next ?? this.#scheduler.nextAlone) !== undefined;
+    return this.#mayStart && (this.#scheduler.next ?? this.#scheduler.nextAlone) !== undefined;
   }
 
   /** Returns the job that this worker may start now. */
   next(worker: Worker): Job | undefined {
-    if (this.#isPaused || !worker.isActive) return undefined;
+    if (!this.#mayStart || !worker.isActive) return undefined;
     const job = this.workers.choose(worker, this.#scheduler.next, this.#scheduler.nextAlone);
     // An expired job must not start while `advance` works through a long list of timers.
     return job !== undefined && deadlineOf(job) > this.#nowMs ? job : undefined;
@@ -697,11 +685,11 @@ export class JobQueue {
     this.#scheduler.addStart({ ...start, untilMs: Math.min(start.untilMs, this.#after(perMs)) });
   }
 
-  #dismiss(worker: Worker): void {
+  *#dismiss(worker: Worker): Task {
     for (const lease of [...worker.leases.values()]) {
       this.#endLease(worker, lease);
       if (lease.job !== undefined) this.#stall(lease.job);
-      this.#journal.split();
+      yield;
     }
     this.workers.delete(worker);
   }
@@ -773,8 +761,7 @@ export class JobQueue {
     job.timeMs = timeMs;
     job.sequence = ++this.#sequence;
     job.firstSequence = firstSequence ?? job.sequence;
-    this.#jobs.set(job.id, job);
-    this.#byArrival.add(job);
+    this.#jobs.add(job);
     this.#link(job);
     this.#journal.add(job, body);
   }
@@ -782,23 +769,18 @@ export class JobQueue {
   #delete(job: Job, event?: EventType): void {
     this.children.onEnded(job, true);
     this.#unlink(job);
-    this.#byArrival.delete(job);
-    this.#jobs.delete(job.id);
+    this.#jobs.delete(job);
     this.#journal.remove(job, event);
   }
 
   /** Adds a job to the indexes. Whatever orders them may change only between `#unlink` and `#link`. */
   #link(job: Job): void {
-    this.#byState[job.state].add(job);
-    if (job.state === 'waiting') this.#waitingByTime.add(job);
-    if (deadlineOf(job) !== Number.POSITIVE_INFINITY) this.#timers.add(job);
+    this.#jobs.link(job);
     this.#scheduler.add(job);
   }
 
   #unlink(job: Job): void {
-    this.#byState[job.state].delete(job);
-    if (job.state === 'waiting') this.#waitingByTime.delete(job);
-    if (deadlineOf(job) !== Number.POSITIVE_INFINITY) this.#timers.delete(job);
+    this.#jobs.unlink(job);
     this.#scheduler.delete(job);
   }
 
@@ -812,29 +794,26 @@ export class JobQueue {
     return isFinished(state) ? timeMs + options.uniqueForMs : Number.POSITIVE_INFINITY;
   }
 
-  #restoreJob(job: Job): void {
-    this.#byArrival.add(job);
-    this.#link(job);
-  }
-
   /** Indexes the restored jobs. Damage to the journal may have cost a job its body, a step or its worker. */
-  *#restoreJobs(leases: Lease[]): Generator<void> {
+  *#restoreJobs(leases: Lease[]): Task {
     const damaged: Job[] = [];
     const parents: Job[] = [];
-    let count = 0;
-    for (const job of this.#jobs.values()) {
+    for (const job of this.#jobs.arrivals()) {
       this.#sequence = Math.max(this.#sequence, job.sequence);
-      if (job.sequence > 0) this.#restoreJob(job);
+      if (job.sequence > 0) this.#link(job);
       if (job.state === 'running') leases.push(job.track().lease as Lease);
       if (job.offset === -1 || job.history?.entries?.lost) damaged.push(job);
       if (job.history?.entries?.calls) parents.push(job);
-      if (++count % RESTORED_PER_SLICE === 0) yield;
+      yield;
     }
     // The stand-in for a damaged entry has no number yet.
     for (const job of damaged.filter(({ sequence }) => sequence === 0)) {
+      this.#jobs.delete(job);
       job.sequence = ++this.#sequence;
       job.firstSequence = job.sequence;
-      this.#restoreJob(job);
+      this.#jobs.add(job);
+      this.#link(job);
+      yield;
     }
     for (const lease of leases) {
       const identity = { id: lease.worker, concurrency: 0, process: '', client: '', leaseMs: 0, epoch: -1 };
@@ -845,29 +824,13 @@ export class JobQueue {
         this.settle(worker, lease.number, { type: 'released' }, true);
         if (lease.job !== undefined) this.#putBack(lease.job);
       }
+      yield;
     }
-    for (const job of parents) this.children.failLostCalls(job);
+    for (const job of parents) yield* this.children.failLostCalls(job);
     for (const job of damaged) {
       if (job.offset === -1) this.#journal.add(job, NO_BODY);
       if (job.state !== 'reserved' && !isFinished(job.state)) this.rejectDamaged(job);
-      this.#journal.split();
+      yield;
     }
   }
-}
-
-function matches({ state, key, name }: JobFilter, job: Job): boolean {
-  const { options } = job;
-  return (
-    (state ?? job.state) === job.state &&
-    (key ?? job.key) === job.key &&
-    (name ?? options.name) === options.name
-  );
-}
-
-/** When a delay, a suspension, a reservation or the wait of a job with `expiresInMs` ends. */
-function deadlineOf(job: Job): number {
-  if (job.state === 'delayed' || job.state === 'suspended' || job.state === 'reserved') return job.timeMs;
-  const { expiresInMs } = job.options;
-  const expires = expiresInMs > 0 && job.state === 'waiting' && !job.hasStarted;
-  return expires ? job.timeMs + expiresInMs : Number.POSITIVE_INFINITY;
 }

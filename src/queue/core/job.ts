@@ -176,6 +176,11 @@ export class Job implements Location {
     return history?.entries?.get(name) ?? history?.parts.find((part) => part.name === name);
   }
 
+  /** The size of its body and its parts, apart from steps and events. A change of the job reads or copies at most those. */
+  get storedBytes(): number {
+    return (this.history?.parts ?? NO_PARTS).reduce((sum, part) => sum + part.bytes, this.bytes);
+  }
+
   /** Whether an event of this size fits within the job's limit. Each run reads all events. */
   hasRoomFor(event: string): boolean {
     return (this.history?.entries?.eventBytes ?? 0) + event.length <= MAX_JOB_STEP_BYTES;
@@ -217,7 +222,10 @@ export interface Lease {
  */
 export type LeaseLoss = 'cancelled' | 'lost' | 'settled';
 
-/** The durable record of a queue. A new leader restores the queue from it, without deciding anything again. */
+/**
+ * The durable record of a queue. A new leader restores the queue from it, without deciding anything again. What a
+ * Task writes between two yields is stored atomically.
+ */
 export interface Journal {
   /** Stores a job's state together with its key, its options and its body. */
   add(job: Job, body: Uint8Array): void;
@@ -233,8 +241,6 @@ export interface Journal {
   get(name: string): (StoredRecord & Location) | undefined;
   /** Drops what was put and has passed its `untilMs`. That needs no entry, because a replay sees the time. */
   expire(name: string): void;
-  /** Everything between two calls is stored atomically. Long loops call it to keep batches small. */
-  split(): void;
 }
 
 /** What a journal returns for a call of `put`. */

@@ -1,4 +1,5 @@
 import { bySequence, isFinished, type Job, type Journal } from './job.ts';
+import { LargeMap } from './large-map.ts';
 import type { Limits, QueueSettings } from './settings.ts';
 import { SortedSet } from './sorted-set.ts';
 
@@ -57,7 +58,7 @@ export class Scheduler {
   readonly #isOrdered: boolean;
   readonly #takesTurns: boolean;
   readonly #total: Usage = { running: 0, starts: 0 };
-  readonly #lanes = new Map<string, Lane>();
+  readonly #lanes = new LargeMap<Lane>();
   readonly #common = new Lane(undefined, byPriority, 0);
   /** Jobs that must run alone have their own lane, because other jobs need not wait for them. */
   readonly #alone = new Lane(undefined, byPriority, -1);
@@ -119,12 +120,14 @@ export class Scheduler {
     this.#countStart(start, 1);
   }
 
-  expireStarts(nowMs: number, journal: Journal): void {
-    for (let start = this.starts.first; start && start.untilMs <= nowMs; start = this.starts.first) {
-      this.starts.delete(start);
-      this.#countStart(start, -1);
-      journal.expire(`start ${start.sequence}`);
-    }
+  /** Forgets the oldest start if it no longer counts. */
+  expireStart(nowMs: number, journal: Journal): boolean {
+    const start = this.starts.first;
+    if (start === undefined || start.untilMs > nowMs) return false;
+    this.starts.delete(start);
+    this.#countStart(start, -1);
+    journal.expire(`start ${start.sequence}`);
+    return true;
   }
 
   #countStart({ key }: Start, change: 1 | -1): void {

@@ -18,6 +18,7 @@ import { Cron } from './cron.ts';
 import type { Journal } from './job.ts';
 import { parseJobOptions, requireName } from './job-options.ts';
 import { SortedSet } from './sorted-set.ts';
+import { compareText, type Task } from './task.ts';
 
 const MIN_INTERVAL_MS = 100;
 const MAX_CRON_LENGTH = 500;
@@ -65,7 +66,7 @@ export class Schedules {
   readonly #warn: (message: string) => void;
   readonly #byName = new Map<string, Schedule>();
   readonly #byTime = new SortedSet<Schedule>(
-    (one, other) => tickOf(one) - tickOf(other) || (one.name < other.name ? -1 : Number(one !== other)),
+    (one, other) => tickOf(one) - tickOf(other) || compareText(one.name, other.name),
   );
   #bytes = 0;
 
@@ -78,10 +79,8 @@ export class Schedules {
     return this.#byTime.first?.nextAt ?? Number.POSITIVE_INFINITY;
   }
 
-  /** Returns the schedules whose names follow this one. */
-  after(name: string): Schedule[] {
-    const found = [...this.#byName.values()].filter((schedule) => schedule.name > name);
-    return found.sort((one, other) => (one.name < other.name ? -1 : 1));
+  values(): Iterable<Schedule> {
+    return this.#byName.values();
   }
 
   /** A schedule whose rule stays the same keeps its next tick, even if that is overdue. */
@@ -128,7 +127,7 @@ export class Schedules {
   }
 
   /** Call this when the wall clock may have been set back, so that no schedule pauses until it has caught up. */
-  realign(now: number): void {
+  *realign(now: number): Task {
     for (const schedule of [...this.#byName.values()]) {
       const { rule, nextAt, since = Number.POSITIVE_INFINITY } = schedule;
       const toleranceMs = rule.everyMs ?? MAX_CLOCK_CORRECTION_MS;
@@ -136,7 +135,7 @@ export class Schedules {
       const expected = this.#nextTick(schedule, now);
       if (expected === null || nextAt - expected > toleranceMs)
         this.#store({ ...schedule, nextAt: expected, since: now });
-      this.#journal.split();
+      yield;
     }
   }
 

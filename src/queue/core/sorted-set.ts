@@ -24,6 +24,10 @@ export class SortedSet<T> {
     return this.#size === 0 ? undefined : this.#chunks[0][0];
   }
 
+  has(item: T): boolean {
+    return this.values((other) => this.#compare(other, item) < 0).next().value === item;
+  }
+
   add(item: T): void {
     const chunks = this.#chunks;
     const last = this.#size++ === 0 ? undefined : chunks[chunks.length - 1];

@@ -33,8 +33,9 @@ import type { Delivery } from '../core/children.ts';
 import { Decoder, type Encoder, readNewJob } from '../core/codec.ts';
 import type { Letters } from '../core/dead-letters.ts';
 import { Entry, type JobState, type Lease, type LeaseLoss } from '../core/job.ts';
+import type { JobFilter } from '../core/job-index.ts';
 import { requireDelay, requireName } from '../core/job-options.ts';
-import type { JobFilter, NewChild, PastAttempts, SequenceRange } from '../core/job-queue.ts';
+import type { NewChild, PastAttempts, SequenceRange } from '../core/job-queue.ts';
 import type { Outcome } from '../core/outcomes.ts';
 import type { NewSchedule, Schedule } from '../core/schedules.ts';
 import type { QueueSettings, SettingChange, SettingsInput } from '../core/settings.ts';
@@ -62,6 +63,9 @@ export const sendJobs = api({
   },
 });
 
+/** How many jobs a request may add. They are stored atomically, so the broker cannot pause between them. */
+export const MAX_JOBS_PER_SEND = 1_000;
+
 /** How many commands a batch may have. Its result, with the messages of errors, is stored in the log. */
 export const MAX_COMMANDS_PER_BATCH = 256;
 
@@ -83,7 +87,7 @@ export interface Commands {
     skipped: number[],
   ];
   signal: [{ readonly id: string; readonly name: string; readonly content: string }, boolean];
-  /** Runs commands in order. One that is rejected does not affect the others. */
+  /** Runs commands in order, at least the first, and has a result for each that has run. A rejection affects no other. */
   batch: [
     { readonly commands: readonly JobCommand[] },
     readonly (boolean | { readonly code: ErrorCode; readonly message: string })[],
@@ -342,7 +346,10 @@ export function readReports(encoded: Uint8Array): ReadReport[] {
         throw argumentError('error must be an object', error);
       report = { type, error, delayMs };
     }
-    reports.push({ lease, report, isRunning: (flags & 1) === 1, bytes: data.length });
+    if (
+      reports.push({ lease, report, isRunning: (flags & 1) === 1, bytes: data.length }) > MAX_JOBS_PER_WORKER
+    )
+      throw argumentError('The request has too many reports', reports.length);
   }
   return reports;
 }
@@ -373,8 +380,7 @@ export function decodeJobs(encoded: Uint8Array): ReturnType<typeof readNewJob>[]
     const { length } = job.body;
     if (length === 0 || length > MAX_JOB_VALUE_BYTES + BODY_FIELD_BYTES)
       throw argumentError('The body of a job has an invalid size', length);
-    if (jobs.push(job) > MAX_JOBS_PER_WORKER)
-      throw argumentError('The request has too many jobs', jobs.length);
+    if (jobs.push(job) > MAX_JOBS_PER_SEND) throw argumentError('The request has too many jobs', jobs.length);
   }
   return jobs;
 }

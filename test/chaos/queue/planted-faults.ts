@@ -6,7 +6,7 @@ export const plantedFaults: readonly PlantedFault[] = [
     name: '1 a replay forgets delayed jobs',
     module: 'queue/broker/queue-log',
     find: 'job.state = state;',
-    replace: "job.state = state; this.jobs[state === 'delayed' ? 'delete' : 'has'](job.id);",
+    replace: "job.state = state; if (state === 'delayed') this.jobs.delete(job);",
   },
   {
     name: '2 a cancelled job still gets the outcome of its handler',
@@ -169,8 +169,8 @@ export const plantedFaults: readonly PlantedFault[] = [
   {
     name: '11 a takeover forgets the pending calls',
     module: 'queue/core/children',
-    find: "kind === 'call' || ",
-    replace: '',
+    find: "kind === 'call'",
+    replace: 'false',
   },
   {
     name: '11 a cancellation does not reach the children',

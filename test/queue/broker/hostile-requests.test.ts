@@ -208,6 +208,8 @@ test('hostile steps and suspensions do no harm, and change nothing if they are r
     const worker = `w${++count}`;
     queue.send(worker, '', { priority: count });
     queue.ask(settleJobs, { worker, join: encodeJson(JOIN), slots: 1 });
+    // Cleaning that is due would otherwise run before the request, and write.
+    while (queue.leader.queues.serve());
     const { leo } = queue.leader.log;
     if (codeOf(queue.ask(settleJobs, { worker, reports, isLeaving: true })) !== 'NONE')
       assert.is(queue.leader.log.leo, leo);

@@ -2,6 +2,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { SendOptions } from '../../../src/engine/common/types.ts';
+import { MAX_CHANGED_PER_PAGE } from '../../../src/queue/core/job-queue.ts';
 import {
   alterQueue,
   type Commands,
@@ -104,12 +105,14 @@ test('discard removes for good only the jobs that are as they were listed', () =
 
 /** Fills the first page of a change by filter, and returns the function that runs the next page. */
 function startChangeAll(queue: ServedQueue, action: string, prepare: () => void) {
-  const jobs = Array.from({ length: 1_000 }, (_, n) => encodeJob(`filler ${n}`, '', { delayMs: 1e9 }));
+  const jobs = Array.from({ length: MAX_CHANGED_PER_PAGE }, (_, n) =>
+    encodeJob(`filler ${n}`, '', { delayMs: 1e9 }),
+  );
   queue.ask(sendJobs, { ...queue.once, jobs: Buffer.concat(jobs) });
   prepare();
   const command = { type: 'changeAll', action, filter: {} };
   const { count, next } = queue.command(command) as Commands['changeAll'][1];
-  assert.is(count, 1_000);
+  assert.is(count, MAX_CHANGED_PER_PAGE);
   return () => queue.command({ ...command, range: next });
 }
 

@@ -6,7 +6,6 @@ import {
   MAX_JOB_VALUE_BYTES,
   MAX_READ_BYTES,
 } from '../../../src/engine/common/limits.ts';
-import { SLICE_BYTES } from '../../../src/queue/broker/queue-log.ts';
 import { Encoder, encodeBody, writeNewJob } from '../../../src/queue/core/codec.ts';
 import { DEFAULT_JOB_OPTIONS, newJob } from '../../../src/queue/core/job-options.ts';
 import { alterQueue, encodeJson, sendJobs, settleJobs } from '../../../src/queue/protocol/requests.ts';
@@ -78,19 +77,6 @@ test('no lease expires because a new leader was suspended until just after its e
   assert.equal(queue.describe(), ['a running']);
   await queue.pass(5_100);
   assert.equal(queue.describe(), ['a waiting']);
-});
-
-test('a long queue is indexed over several iterations of the broker loop, so the broker does not seem hung', () => {
-  const queue = new ServedQueue({ 'segment.bytes': 16 << 20 });
-  for (let request = 0; request < 4; request++) {
-    const jobs = Array.from({ length: 3_000 }, (_, index) => encodeJob(`${request}-${index}`, ''));
-    queue.ask(sendJobs, { ...queue.once, jobs: Buffer.concat(jobs) });
-  }
-  // The log is short enough to be read in one iteration.
-  assert.ok(queue.leader.log.bytes < SLICE_BYTES);
-  queue.restart();
-  assert.ok(queue.loadIterations > 2);
-  assert.is(queue.query('stats', {}).waiting, 12_000);
 });
 
 test('a rate limit with a shorter period takes effect within that period, also across a restart', async () => {

@@ -4,8 +4,9 @@ import * as assert from 'uvu/assert';
 import { wallTime } from '../../../src/engine/common/wall-time.ts';
 import { matchesCrc } from '../../../src/engine/log/batch/record-batch.ts';
 import { encodeMarker } from '../../../src/engine/log/batch/transaction-marker.ts';
-import { QueueLog, SLICE_BYTES } from '../../../src/queue/broker/queue-log.ts';
+import { QueueLog, READ_BYTES } from '../../../src/queue/broker/queue-log.ts';
 import { encodeJson, sendJobs, settleJobs, watchJobs } from '../../../src/queue/protocol/requests.ts';
+import { finish } from '../core/test-queue.ts';
 import { readEntries } from '../protocol/read-entries.ts';
 import { codeOf, encodeJob, JOIN, ServedQueue } from './served-queue.ts';
 import { newClient, producedBatch, SEGMENT_BYTES, TOPIC } from './test-leader.ts';
@@ -202,14 +203,14 @@ test('retrying a job whose value was never stored fails it again, instead of run
 
 test('a replay does not skip removals that are deleted while it runs', () => {
   const queue = new ServedQueue();
-  for (const id of ['a', 'b']) queue.send(id, 'x'.repeat(0.75 * SLICE_BYTES));
+  for (const id of ['a', 'b']) queue.send(id, 'x'.repeat(0.75 * READ_BYTES));
   queue.command({ type: 'changeAll', action: 'remove', filter: {} });
   const { queues, replica, log } = queue.leader;
   const replayed = new QueueLog(queues.broker, replica);
-  replayed.scan(true, () => undefined);
-  assert.ok(replayed.jobs.has('a'));
+  finish(replayed.scan(true, () => undefined));
+  assert.ok(replayed.jobs.get('a'));
   log.deleteBefore(log.leo);
-  assert.throws(() => replayed.scan(true, () => undefined));
+  assert.throws(() => finish(replayed.scan(true, () => undefined)));
 });
 
 test.run();

@@ -5,6 +5,7 @@ import type { TopicConfigInput } from '../../../src/engine/common/config.ts';
 import { responseError } from '../../../src/engine/common/errors.ts';
 import type { SendOptions } from '../../../src/engine/common/types.ts';
 import { SteadyClock, wallTime } from '../../../src/engine/common/wall-time.ts';
+import type { Slice } from '../../../src/queue/broker/step-runner.ts';
 import { Decoder, Encoder, encodeBody, writeNewJob } from '../../../src/queue/core/codec.ts';
 import { DEFAULT_JOB_OPTIONS, newJob } from '../../../src/queue/core/job-options.ts';
 import {
@@ -47,10 +48,14 @@ export function codeOf(response: { readonly errorCode: number } | undefined): st
   return response.errorCode === 0 ? 'NONE' : responseError(response.errorCode);
 }
 
+interface Slicing {
+  startSlice(): Slice;
+  /** Runs one iteration of the broker loop, or serves one request. */
+  iterate(work: () => void): void;
+}
+
 export class ServedQueue {
   leader: TestLeader;
-  /** How many iterations of the broker loop the last start took. */
-  loadIterations = 0;
   /** What has made the leader drop its state. */
   readonly errors: unknown[] = [];
   /** Every topic name leads to this queue. Without it, no topic exists. */
@@ -69,10 +74,12 @@ export class ServedQueue {
   #aheadMs = 0;
   #suspendedMs = 0;
   readonly #config: TopicConfigInput;
+  readonly #slicing: Slicing | undefined;
   #sequence = 0;
   #eligible: readonly number[] = [];
 
-  constructor(config: TopicConfigInput = {}) {
+  constructor(config: TopicConfigInput = {}, slicing?: Slicing) {
+    this.#slicing = slicing;
     this.#config = config;
     this.leader = this.#lead(EMPTY_LOG, 0);
   }
@@ -130,10 +137,16 @@ export class ServedQueue {
     request: Partially<Message<Q>>,
   ): Message<A> | undefined {
     let response: Message<A> | undefined;
-    this.leader.request(api, { topic: TOPIC, ...request }, newClient('client'), (served) => {
+    const { leader } = this;
+    const respond = (served: Message<A>): void => {
       response = served;
-    });
-    this.leader.commit(this.leader.log.leo);
+    };
+    this.#iterate(() => leader.request(api, { topic: TOPIC, ...request }, newClient('client'), respond));
+    leader.commit(leader.log.leo);
+    while (this.#slicing !== undefined && response === undefined && leader.queues.hasWork()) {
+      this.#iterate(() => leader.queues.serve());
+      leader.commit(leader.log.leo);
+    }
     return response;
   }
 
@@ -205,6 +218,11 @@ export class ServedQueue {
     );
   }
 
+  #iterate(work: () => void): void {
+    if (this.#slicing === undefined) work();
+    else this.#slicing.iterate(work);
+  }
+
   get #peers() {
     const find = async () => {
       const replica = this.peer?.leader.replica;
@@ -221,7 +239,9 @@ export class ServedQueue {
       return (
         leader &&
         new Promise((resolve) => {
-          leader.request(alterQueue, { topic: TOPIC, command }, newClient('peer'), resolve);
+          this.#iterate(() =>
+            leader.request(alterQueue, { topic: TOPIC, command }, newClient('peer'), resolve),
+          );
           leader.commit(leader.log.leo);
         })
       );
@@ -232,6 +252,11 @@ export class ServedQueue {
 
   #lead(copy: LogCopy, epoch: number): TestLeader {
     const clock = this.#clock;
+    let isIterationDue = false;
+    const serve = (): void => {
+      isIterationDue = false;
+      this.#iterate(() => leader.queues.serve());
+    };
     const leader: TestLeader = new TestLeader({
       clock,
       steadyClock: new SteadyClock(clock),
@@ -249,11 +274,14 @@ export class ServedQueue {
       copy,
       peers: this.#peers,
       onAppend: () => clock.schedule(0, () => leader.commit(leader.log.leo)),
-      onWake: () => clock.schedule(0, () => leader.queues.serve()),
+      startSlice: this.#slicing?.startSlice,
+      onWake: () => {
+        if (!isIterationDue) clock.schedule(0, serve);
+        isIterationDue = true;
+      },
       onError: (error) => this.errors.push(error),
     });
-    this.loadIterations = 0;
-    for (leader.queues.tick(); leader.queues.serve(); ) this.loadIterations++;
+    for (leader.queues.tick(); leader.queues.hasWork(); ) this.#iterate(() => leader.queues.serve());
     return leader;
   }
 }

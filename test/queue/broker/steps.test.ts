@@ -13,6 +13,7 @@ import {
   settleJobs,
   writeReport,
 } from '../../../src/queue/protocol/requests.ts';
+import { finish } from '../core/test-queue.ts';
 import { readEntries } from '../protocol/read-entries.ts';
 import { callReport, codeOf, JOIN, ServedQueue, stepReport } from './served-queue.ts';
 import { EMPTY_LOG, type LogCopy } from './test-leader.ts';
@@ -59,8 +60,8 @@ class Family {
   get messages(): string[] {
     return [this.parents, this.children].flatMap(({ leader: { queues, replica } }) => {
       const log = new QueueLog(queues.broker, replica);
-      while (log.scannedTo < replica.log.leo) log.scan(true, () => undefined);
-      return [...log.records.keys()].filter((name) => /^(call|outcome) /.test(name));
+      while (log.hasUnscanned) finish(log.scan(true, () => undefined));
+      return Array.from(log.records, ([name]) => name).filter((name) => /^(call|outcome) /.test(name));
     });
   }
 }

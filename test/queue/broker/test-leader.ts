@@ -19,6 +19,7 @@ import { BatchWriter } from '../../../src/engine/log/batch/record-batch-writer.t
 import type { SegmentLog } from '../../../src/engine/log/segments/segment-log.ts';
 import type { Clock } from '../../../src/engine/platform/ports.ts';
 import { QueueCoordinator } from '../../../src/queue/broker/queue-coordinator.ts';
+import type { Slice } from '../../../src/queue/broker/step-runner.ts';
 import { OPTIONS_HEADER } from '../../../src/queue/protocol/requests.ts';
 import type { RequestClient, RequestContext, RequestHandler } from '../../../src/rpc/broker/context.ts';
 import type { Api } from '../../../src/rpc/protocol/schema/message.ts';
@@ -52,6 +53,8 @@ export interface LeaderOptions {
   readonly copy: LogCopy;
   /** How the broker reaches other queues. */
   readonly peers?: Pick<BrokerHost, 'metadata' | 'peerMessages'>;
+  /** When a slice ends. Default: by the clock, and so never on simulated time. */
+  readonly startSlice?: (() => Slice) | undefined;
   onAppend(batch: Uint8Array): void;
   /** The broker loop should call `queues.serve()`. */
   onWake(): void;
@@ -109,7 +112,7 @@ export class TestLeader {
     this.log = log;
     this.replica = replica;
     this.previousStart = copy.start;
-    this.queues = new QueueCoordinator(host as BrokerHost, () => false, options.onWake);
+    this.queues = new QueueCoordinator(host as BrokerHost, () => false, options.onWake, options.startSlice);
     this.#handlers = new Map(this.queues.handlers().map((handler) => [handler.api.key, handler]));
   }
 

@@ -42,7 +42,7 @@ test('key order applies to the jobs that already run when it is set', () => {
   const queue = new TestQueue();
   queue.send('a b c', { key: 'k' });
   queue.take(2);
-  queue.jobs.configure({ orderBy: 'key' });
+  queue.configure({ orderBy: 'key' });
   queue.settle('a');
   assert.is(queue.take(), '');
   queue.settle('b');
@@ -97,7 +97,7 @@ test('the rate limit of a key outlasts its jobs and a change of other settings, 
   const queue = new TestQueue({ limit: { perKey: { rate: { jobs: 1, perMs: 100 } } } });
   queue.send('a1', { key: 'a' });
   queue.settle(queue.take());
-  queue.jobs.configure({ limit: { running: 10 } });
+  queue.configure({ limit: { running: 10 } });
   queue.send('a2', { key: 'a' });
   queue.send('b1', { key: 'b' });
   assert.is(queue.take(), 'b1');

@@ -2,7 +2,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { TidemarkError } from '../../../src/engine/common/errors.ts';
 import type { ScheduleRule } from '../../../src/queue/core/schedules.ts';
-import { TestQueue } from './test-queue.ts';
+import { finish, TestQueue } from './test-queue.ts';
 
 const MINUTE = 60_000;
 const HOUR = 60 * MINUTE;
@@ -112,10 +112,10 @@ test('a new leader evaluates no cron expression unless the wall clock was set ba
   const queue = scheduled({ cron: '0 12 * * *', timeZone: 'UTC' });
   const { schedules } = queue.jobs;
   // Evaluating this expression causes a warning.
-  schedules.restore({ ...schedules.after('')[0], name: 'other', rule: { cron: 'invalid' } });
-  schedules.realign(queue.wallMs + HOUR);
+  schedules.restore({ ...[...schedules.values()][0], name: 'other', rule: { cron: 'invalid' } });
+  finish(schedules.realign(queue.wallMs + HOUR));
   assert.is(queue.warnings.length, 0);
-  schedules.realign(queue.wallMs - HOUR);
+  finish(schedules.realign(queue.wallMs - HOUR));
   assert.is(queue.warnings.length, 1);
 });
 
@@ -123,19 +123,25 @@ test('a stored rule that cannot be evaluated stops only its own schedule, with a
   const queue = scheduled({ everyMs: HOUR });
   const { schedules } = queue.jobs;
   const rule = { cron: '0 * * * *', timeZone: 'Europe/Atlantis' };
-  schedules.restore({ ...schedules.after('')[0], name: 'b', rule });
+  schedules.restore({ ...[...schedules.values()][0], name: 'b', rule });
   queue.pass(2 * HOUR);
   assert.is(ticks(queue), '01T01:00 01T01:00 01T02:00');
-  assert.equal([schedules.after('')[0].nextAt, queue.warnings.length], [null, 1]);
+  assert.equal(
+    [[...schedules.values()].find(({ name }) => name === 'b')?.nextAt, queue.warnings.length],
+    [null, 1],
+  );
 });
 
 test('stored options that are unknown stop only their own schedule, with a warning', () => {
   const queue = scheduled({ everyMs: HOUR });
   const { schedules } = queue.jobs;
-  schedules.restore({ ...schedules.after('')[0], name: 'b', options: '{"ofALaterVersion":1}' });
+  schedules.restore({ ...[...schedules.values()][0], name: 'b', options: '{"ofALaterVersion":1}' });
   queue.pass(2 * HOUR);
   assert.is(ticks(queue), '01T01:00 01T02:00');
-  assert.equal([schedules.after('')[0].nextAt, queue.warnings.length], [null, 1]);
+  assert.equal(
+    [[...schedules.values()].find(({ name }) => name === 'b')?.nextAt, queue.warnings.length],
+    [null, 1],
+  );
 });
 
 test.run();

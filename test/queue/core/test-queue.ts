@@ -3,15 +3,24 @@
 import type { SendOptions } from '../../../src/engine/common/types.ts';
 import { Decoder, encodeBody, readBody } from '../../../src/queue/core/codec.ts';
 import type { EventType, Job, Journal, Location } from '../../../src/queue/core/job.ts';
+import { JobIndex } from '../../../src/queue/core/job-index.ts';
 import { DEFAULT_JOB_OPTIONS, newJob } from '../../../src/queue/core/job-options.ts';
 import { JobQueue } from '../../../src/queue/core/job-queue.ts';
 import type { Outcome } from '../../../src/queue/core/outcomes.ts';
 import type { SettingsInput } from '../../../src/queue/core/settings.ts';
+import type { Task } from '../../../src/queue/core/task.ts';
 import type { Worker } from '../../../src/queue/core/workers.ts';
 
 export const LEASE_MS = 1_000_000;
 const COMPLETED = { type: 'completed', result: '1' } as const;
 export const FAILED = { type: 'failed', error: { name: 'Error', message: 'It failed.' } } as const;
+
+export function finish<Result>(task: Task<Result>): Result {
+  for (;;) {
+    const { done, value } = task.next();
+    if (done) return value;
+  }
+}
 
 class MemoryJournal implements Journal {
   readonly events: string[] = [];
@@ -43,8 +52,6 @@ class MemoryJournal implements Journal {
   get(): undefined {}
 
   expire(): void {}
-
-  split(): void {}
 }
 
 export class TestQueue {
@@ -57,10 +64,15 @@ export class TestQueue {
   readonly #leases = new Map<string, readonly [Worker, number]>();
 
   constructor(settings: SettingsInput = {}) {
-    this.jobs = new JobQueue('q', this.journal, new Map(), this.#nowMs, this.wallMs, (message) =>
+    this.jobs = new JobQueue('q', this.journal, new JobIndex(), this.#nowMs, this.wallMs, (message) =>
       this.warnings.push(message),
     );
+    this.configure(settings);
+  }
+
+  configure(settings: SettingsInput): void {
     this.jobs.configure(settings);
+    finish(this.jobs.advance());
   }
 
   /** Lets time pass. As on a leader, the queue advances only when it says that something is due. */
@@ -77,7 +89,8 @@ export class TestQueue {
   jump(steadyMs: number, wallMs: number): void {
     this.#nowMs += steadyMs;
     this.wallMs += wallMs;
-    this.jobs.advance(this.#nowMs, this.wallMs);
+    this.jobs.setTime(this.#nowMs, this.wallMs);
+    finish(this.jobs.advance());
   }
 
   /** Sends a job for each of the ids, which spaces separate. */
@@ -98,7 +111,7 @@ export class TestQueue {
       epoch: 0,
     };
     const leases = new Map(held.map((id) => [this.#leaseOf(id)[1], id]));
-    const { worker, losses } = this.jobs.join(identity, 0, leases);
+    const { worker, losses } = finish(this.jobs.join(identity, 0, leases));
     worker.isActive = true;
     for (const [number, id] of leases) this.#leases.set(id, [worker, number]);
     return Object.fromEntries([...losses].map(([number, loss]) => [leases.get(number), loss]));
@@ -141,7 +154,7 @@ export class TestQueue {
 
   /** The ids of all jobs, in the order of a list. */
   ids(): string[] {
-    return this.jobs.search({}, 0, 1e6, 1e6).jobs.map(({ id }) => id);
+    return finish(this.jobs.search({}, 0, 1e6, 1e6)).jobs.map(({ id }) => id);
   }
 
   #leaseOf(id: string): readonly [Worker, number] {

@@ -27,6 +27,8 @@ const MAX_ELECTION_MS = 300;
 const MAX_OUTAGE_MS = 3_000;
 /** The chance of a failover right after the start of the log was deleted, in percent. */
 const RISK = 10;
+/** The chance that a slice ends wherever a step can be paused, in percent. */
+const PAUSES = 3;
 const QUERIES = [
   { type: 'stats' },
   { type: 'settings' },
@@ -63,6 +65,7 @@ export class SimPartition {
   readonly #shared: Pick<LeaderOptions, 'clock' | 'steadyClock' | 'config' | 'onError'>;
   #pending: Pending[] = [];
   #lastCommitMs = 0;
+  #mayPause = true;
 
   constructor(scheduler: Scheduler, dice: Dice, checker: QueueChecker, maxLagMs: number) {
     const clock: Clock = { ...clockOf(scheduler), wallClock: () => this.wallClock };
@@ -131,7 +134,7 @@ export class SimPartition {
         if (response.errorCode === 0) respond(`${result} ${data.toString('latin1')}`);
       });
     // The leader first finishes its replay, and does what is due.
-    for (let left = leader.log.segments.length; left > 0; left--) leader.queues.serve();
+    this.#mayPause = false;
     for (let count = 0; count < 3; count++) {
       leader.queues.serve();
       ask(leader, QUERIES[0], () => undefined);
@@ -150,6 +153,7 @@ export class SimPartition {
         ask(leader, query, (state) => this.#checker.compare(state, expected)),
       );
     replayed.queues.close();
+    this.#mayPause = true;
   }
 
   #lead(copy: LogCopy): void {
@@ -162,6 +166,7 @@ export class SimPartition {
       ...this.#shared,
       info: this.info,
       copy,
+      startSlice: () => () => this.#mayPause && this.#dice.percent(PAUSES),
       onAppend: (batch) => {
         this.#pending.push({ batch, end: nextOffset(batch, 0), appendedMs: this.#scheduler.nowMs });
         this.#expectCommit(leader);

@@ -32,8 +32,8 @@ import {
   tooManySignals,
 } from '../../core/actions.ts';
 import type { JobState } from '../../core/job.ts';
+import type { JobFilter } from '../../core/job-index.ts';
 import { parseJobOptions } from '../../core/job-options.ts';
-import type { JobFilter } from '../../core/job-queue.ts';
 import type { NewSchedule, Schedule } from '../../core/schedules.ts';
 import {
   DEFAULT_SETTINGS,

@@ -27,8 +27,9 @@ import type { JobError, JobReference, QueueStats } from '../../client/types.ts';
 import type { JobAction, JobChanges } from '../../core/actions.ts';
 import { type Body, Decoder, Encoder, encodeBody, readBody, writeNewJob } from '../../core/codec.ts';
 import { isFinished, Part } from '../../core/job.ts';
+import type { JobFilter } from '../../core/job-index.ts';
 import { parseJobOptions } from '../../core/job-options.ts';
-import type { JobFilter, PastAttempts, SequenceRange } from '../../core/job-queue.ts';
+import type { PastAttempts, SequenceRange } from '../../core/job-queue.ts';
 import type { NewSchedule, Schedule } from '../../core/schedules.ts';
 import type { QueueSettings, SettingsInput } from '../../core/settings.ts';
 import {
@@ -39,6 +40,7 @@ import {
   type JobCommand,
   type JobSummary,
   MAX_COMMANDS_PER_BATCH,
+  MAX_JOBS_PER_SEND,
   OPTIONS_HEADER,
   type Queries,
   readQueue,
@@ -236,7 +238,8 @@ export class TidemarkBackend implements QueueBackend {
       const now = sinceEpochMs(this.#session.clock.wallClock());
       const encoder = new Encoder();
       const attempts: PastAttempts[] = [];
-      for (let bytes = 0; next < jobs.length && encoder.at + bytes < MAX_QUEUE_REQUEST_BYTES / 2; next++) {
+      const end = Math.min(jobs.length, first + MAX_JOBS_PER_SEND);
+      for (let bytes = 0; next < end && encoder.at + bytes < MAX_QUEUE_REQUEST_BYTES / 2; next++) {
         const { failures, isFailed, errors, entries, ...job } = restoredJob(jobs[next], now);
         writeNewJob(encoder, job, encodeBody(job.body));
         attempts.push({ failures, isFailed, errors, entries });
@@ -347,7 +350,10 @@ export class TidemarkBackend implements QueueBackend {
     commands: readonly JobCommand[],
     calledMs: number,
   ): Promise<PromiseSettledResult<boolean>[]> {
-    return (await this.#prepare('batch', { commands })(calledMs)).map((result) =>
+    const results: Commands['batch'][1][number][] = [];
+    while (results.length < commands.length)
+      results.push(...(await this.#prepare('batch', { commands: commands.slice(results.length) })(calledMs)));
+    return results.map((result) =>
       typeof result === 'boolean'
         ? { status: 'fulfilled', value: result }
         : { status: 'rejected', reason: new TidemarkError(result.code, result.message) },
@@ -466,9 +472,8 @@ export class TidemarkBackend implements QueueBackend {
 }
 
 function shareOfJob({ id, key = '', options, body }: SentJob): number {
-  return (
-    (JOB_FIELD_BYTES + id.length + key.length + options.text.length + body.length) / MAX_QUEUE_REQUEST_BYTES
-  );
+  const bytes = JOB_FIELD_BYTES + id.length + key.length + options.text.length + body.length;
+  return Math.max(1 / MAX_JOBS_PER_SEND, bytes / MAX_QUEUE_REQUEST_BYTES);
 }
 
 function shareOfCommand(command: JobCommand): number {

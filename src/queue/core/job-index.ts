@@ -1,0 +1,129 @@
+import { bySequence, JOB_STATES, type Job, type JobState, type StoredState } from './job.ts';
+import { LargeMap } from './large-map.ts';
+import { SortedSet } from './sorted-set.ts';
+import { compareText, type Task } from './task.ts';
+
+export interface JobFilter {
+  readonly state?: JobState;
+  readonly key?: string;
+  readonly name?: string;
+}
+
+/** Finds the jobs of a queue by id, arrival, state and deadline. A replay adds the jobs, and JobQueue links them. */
+export class JobIndex {
+  readonly #byId = new LargeMap<Job>();
+  /** All jobs, in an order that no change of state disturbs. Two share a number only if damage has undone a removal. */
+  readonly #byArrival = new SortedSet<Job>(
+    (one, other) => one.firstSequence - other.firstSequence || compareText(one.id, other.id),
+  );
+  readonly #byState = Object.fromEntries(
+    [...JOB_STATES, 'reserved'].map((state) => [state, new SortedSet(bySequence)]),
+  ) as Record<StoredState, SortedSet<Job>>;
+  /** The waiting jobs by time. One that resumes or is put back keeps its old place in line, but waits anew. */
+  readonly #waitingByTime = new SortedSet<Job>(
+    (one, other) => one.timeMs - other.timeMs || bySequence(one, other),
+  );
+  /** The jobs that have a deadline. */
+  readonly #timers = new SortedSet<Job>(
+    (one, other) => deadlineOf(one) - deadlineOf(other) || bySequence(one, other),
+  );
+
+  get(id: string): Job | undefined {
+    return this.#byId.get(id);
+  }
+
+  /** The job's first sequence number must not change until it is deleted. */
+  add(job: Job): void {
+    this.#byId.set(job.id, job);
+    this.#byArrival.add(job);
+  }
+
+  delete(job: Job): void {
+    this.#byId.delete(job.id);
+    this.#byArrival.delete(job);
+  }
+
+  /** Indexes a job by its state, sequence number, time and options. Those may change only after `unlink`. */
+  link(job: Job): void {
+    this.#byState[job.state].add(job);
+    if (job.state === 'waiting') this.#waitingByTime.add(job);
+    if (deadlineOf(job) !== Number.POSITIVE_INFINITY) this.#timers.add(job);
+  }
+
+  unlink(job: Job): void {
+    this.#byState[job.state].delete(job);
+    if (job.state === 'waiting') this.#waitingByTime.delete(job);
+    if (deadlineOf(job) !== Number.POSITIVE_INFINITY) this.#timers.delete(job);
+  }
+
+  /** The jobs in a state, by sequence number. */
+  inState(state: StoredState): Pick<SortedSet<Job>, 'first' | 'size' | 'values'> {
+    return this.#byState[state];
+  }
+
+  get longestWaiting(): Job | undefined {
+    return this.#waitingByTime.first;
+  }
+
+  /** The job with the earliest deadline. */
+  get nextDue(): Job | undefined {
+    return this.#timers.first;
+  }
+
+  /** Iterates over the jobs whose first sequence numbers are above `after`. */
+  arrivals(after = -1): Iterable<Job> {
+    return this.#byArrival.values(({ firstSequence }) => firstSequence <= after);
+  }
+
+  /**
+   * Looks at up to `maxScanned` jobs with sequence numbers above `after`, in that order, and returns up to
+   * `limit` that match. The search continues after `last`, which is undefined if no job is left. With
+   * `isReversed`, it goes down from `after` instead.
+   */
+  *search(
+    filter: JobFilter,
+    after: number,
+    limit: number,
+    maxScanned: number,
+    isReversed = false,
+  ): Task<{ jobs: Job[]; last: number | undefined }> {
+    const direction = isReversed ? -1 : 1;
+    const cursors = (filter.state === undefined ? JOB_STATES : [filter.state]).map((each) => {
+      const rest = isReversed
+        ? this.#byState[each].valuesBefore((job) => job.sequence < after)
+        : this.#byState[each].values((job) => job.sequence <= after);
+      return { rest, job: rest.next().value };
+    });
+    const jobs: Job[] = [];
+    let last = after;
+    for (let scanned = 0; scanned < maxScanned && jobs.length < limit; scanned++) {
+      const cursor = cursors.reduce((one, other) =>
+        other.job && (!one.job || direction * bySequence(other.job, one.job) < 0) ? other : one,
+      );
+      const { job } = cursor;
+      if (job === undefined) return { jobs, last: undefined };
+      if (matches(filter, job)) jobs.push(job);
+      last = job.sequence;
+      cursor.job = cursor.rest.next().value;
+      yield;
+    }
+    return { jobs, last };
+  }
+}
+
+export function matches({ state, key, name }: JobFilter, job: Job): boolean {
+  const { options } = job;
+  return (
+    (state ?? job.state) === job.state &&
+    (key ?? job.key) === job.key &&
+    (name ?? options.name) === options.name
+  );
+}
+
+/** When a delay, a suspension, a reservation or the wait of a job with `expiresInMs` ends. */
+export function deadlineOf(job: Job): number {
+  if (job.state === 'delayed' || job.state === 'suspended' || job.state === 'reserved') return job.timeMs;
+  const { expiresInMs } = job.options;
+  const expires = expiresInMs > 0 && job.state === 'waiting' && !job.hasStarted;
+  return expires ? job.timeMs + expiresInMs : Number.POSITIVE_INFINITY;
+}
