@@ -3,9 +3,10 @@ import type { ReadStream } from 'node:tty';
 import type { TidemarkError } from '../engine/common/errors.ts';
 
 export interface Terminal {
+  /** `out` and `err` throw if they cannot write, but not those that a command gets: see CommandContext. */
   out(text: string): void;
   err(text: string): void;
-  /** Resolves when the text so far is written. Missing if `out` and `err` write it at once. */
+  /** Resolves when the text so far is written, or rejects. Missing if `out` and `err` write it at once. */
   drained?(): Promise<void>;
   /** Whether stderr is a TTY. */
   readonly showsProgress: boolean;
@@ -14,7 +15,15 @@ export interface Terminal {
   readonly keys: ReadStream | undefined;
 }
 
+/**
+ * The terminal as a command gets it. A failed write never interrupts the command, so it finishes its changes.
+ * runCommandLine() reports the failure afterwards, and sets the exit code.
+ */
 export interface CommandContext extends Terminal {
+  /** Throws if a write to stdout has failed. A command that only prints calls it, to stop early. */
+  requireOutput(): void;
+  /** Waits until the text so far is written, and then does the same. */
+  drained(): Promise<void>;
   setExitCode(code: ExitCode): void;
 }
 
@@ -24,10 +33,12 @@ export const ExitCode = {
   FAILED: 1,
   /** The arguments are invalid, or name something that does not exist. */
   USAGE: 2,
+  /** The reader has closed the output, as `head` does. Shells report this code for a process that SIGPIPE ends. */
+  OUTPUT_CLOSED: 141,
 } as const;
 export type ExitCode = (typeof ExitCode)[keyof typeof ExitCode];
 
-/** Ends a command with this message on stderr. */
+/** Ends a command with this message on stderr, unless it is empty. */
 export class CommandError extends Error {
   override readonly name = 'CommandError';
   readonly exitCode: ExitCode;
@@ -44,11 +55,6 @@ export function exitCodeOf({ code, retriable }: TidemarkError): ExitCode {
   // The command is valid, but the user lacks a permission, or the group still has members.
   const isForbidden = code.endsWith('AUTHORIZATION_FAILED') || code === 'NON_EMPTY_GROUP';
   return retriable || isForbidden ? ExitCode.FAILED : ExitCode.USAGE;
-}
-
-/** Thrown when the reader of the output has closed it, as in `tidemark log dump FILE | head`. */
-export class OutputClosed extends Error {
-  override readonly name = 'OutputClosed';
 }
 
 export function isSystemError(error: unknown): error is NodeJS.ErrnoException {

@@ -2,13 +2,13 @@ import { type Command, Option } from 'commander';
 import type { Isolation, ReadRecord } from '../engine/common/types.ts';
 import type { Consumer } from '../groups/client/consumer.ts';
 import { POSITIONS_HELP, type Position, positionOrOffset, wholeNumber } from './arguments.ts';
-import { CommandError, examples, type Terminal } from './command-line.ts';
-import { Output } from './output.ts';
+import { type CommandContext, CommandError, ExitCode, examples } from './command-line.ts';
+import { printResults } from './output.ts';
 import { encodeRecord } from './records.ts';
 import { JSON_LINES, type RemoteCluster, type RemoteOptions, remoteCommand, withCluster } from './remote.ts';
 import { StopSignals } from './stop-signals.ts';
 
-/** How often the command flushes its output and checks for the end of the topic. */
+/** How often the command checks for Ctrl-C and for the end of the topic. */
 const POLL_INTERVAL_MS = 20;
 /** How long a read of one partition waits for new records with --follow. */
 const FOLLOW_WAIT_MS = 500;
@@ -26,7 +26,7 @@ interface ConsumeOptions extends RemoteOptions {
   readonly keySeparator?: string;
 }
 
-export function consumeCommand(terminal: Terminal): Command {
+export function consumeCommand(context: CommandContext): Command {
   return remoteCommand('consume', 'print the records of a topic')
     .addHelpText(
       ...examples(
@@ -53,83 +53,104 @@ export function consumeCommand(terminal: Terminal): Command {
     )
     .option('--key-separator <text>', 'print the key and this separator before each value')
     .option(...JSON_LINES)
-    .action((topic: string, options: ConsumeOptions) => consume(topic, options, terminal));
+    .action((topic: string, options: ConsumeOptions) => consume(topic, options, context));
 }
 
-async function consume(topic: string, options: ConsumeOptions, terminal: Terminal): Promise<void> {
-  const { from, follow, group, isolation, partition } = options;
-  if (partition !== undefined) return consumePartition(topic, partition, options, terminal);
-  if (typeof from === 'number')
+async function consume(topic: string, options: ConsumeOptions, context: CommandContext): Promise<void> {
+  const { from, follow, count, group, partition } = options;
+  if (partition === undefined && typeof from === 'number')
     throw new CommandError('An offset in --from requires a partition, such as --partition 0.');
-  const signals = new StopSignals();
-  const output = new Output(terminal, options.json === true);
-  await withCluster(options, async (cluster) => {
-    await refuseQueue(cluster, topic);
-    const ends = follow ? undefined : await endOffsets(topic, cluster, isolation);
-    const consumer = cluster.client.consumer({
-      topics: topic,
-      from,
-      isolation,
-      ...(group !== undefined && { group }),
-    });
-    consumer.on('warning', ({ message }) => terminal.err(`tidemark: ${message}\n`));
-    void signals.requested.then(() => consumer.close());
-    let failure: unknown;
-    const pollTimer = setInterval(() => {
-      try {
-        output.flush();
-      } catch (error) {
-        failure ??= error;
-      }
-      if (failure !== undefined || (ends !== undefined && isAtEnd(consumer, ends))) void consumer.close();
-    }, POLL_INTERVAL_MS);
-    try {
-      await print(consumer, () => void consumer.close(), output, options);
-    } finally {
-      clearInterval(pollTimer);
-      await consumer.close();
-    }
-    if (failure !== undefined) throw failure;
-    output.flush();
-  });
-  signals.dispose();
-}
-
-async function consumePartition(
-  topic: string,
-  partition: number,
-  options: ConsumeOptions,
-  terminal: Terminal,
-): Promise<void> {
-  const { from, follow, group, isolation } = options;
-  if (group !== undefined)
+  if (partition !== undefined && group !== undefined)
     throw new CommandError(
       '--partition cannot be used with --group, because a group assigns partitions itself.',
     );
   const signals = new StopSignals();
-  const output = new Output(terminal, options.json === true);
+  let left = count ?? Number.POSITIVE_INFINITY;
+  const printer: Printer = {
+    isDone: () => left === 0 || signals.isRequested,
+    print: async (records) => {
+      const taken = records.slice(0, left);
+      left -= taken.length;
+      if (options.json) printResults(context, options, taken.map(encodeRecord), []);
+      else context.out(taken.map((record) => `${textOf(record, options.keySeparator)}\n`).join(''));
+      await context.drained();
+      return taken.length;
+    },
+  };
   await withCluster(options, async (cluster) => {
     await refuseQueue(cluster, topic);
-    const end = follow ? undefined : (await endOffsets(topic, cluster, isolation)).get(partition);
-    let isDone = false;
-    async function* records(): AsyncGenerator<ReadRecord> {
-      let position = startPosition(from);
-      while (!isDone && !signals.isRequested) {
-        const waitMs = follow ? FOLLOW_WAIT_MS : 0;
-        const read = await cluster.client.read(topic, { partition, ...position, isolation, waitMs });
-        yield* read.records;
-        output.flush();
-        if (end !== undefined && read.nextOffset >= end) return;
-        position = { offset: read.nextOffset };
-      }
-    }
-    const onLimit = (): void => {
-      isDone = true;
-    };
-    await print(records(), onLimit, output, options);
-    output.flush();
+    if (partition === undefined) await printTopic(cluster, topic, options, printer, context);
+    else await printPartition(cluster, topic, partition, options, printer);
+  }).finally(() => signals.dispose());
+  const isEndless = follow && count === undefined;
+  if (signals.isRequested && left > 0 && !isEndless)
+    throw new CommandError('Interrupted, so there may be more records.', ExitCode.FAILED);
+}
+
+interface Printer {
+  /** Whether --count is reached, or Ctrl-C was pressed. */
+  isDone(): boolean;
+  /** Prints as many of the records as --count allows. Resolves to their number once they are written. */
+  print(records: readonly ReadRecord[]): Promise<number>;
+}
+
+async function printTopic(
+  cluster: RemoteCluster,
+  topic: string,
+  { from, follow, group, isolation }: ConsumeOptions,
+  { isDone, print }: Printer,
+  context: CommandContext,
+): Promise<void> {
+  const ends = follow ? undefined : await endOffsets(topic, cluster, isolation);
+  const consumer = cluster.client.consumer({
+    topics: topic,
+    from: from as Position,
+    isolation,
+    ...(group !== undefined && { group }),
   });
-  signals.dispose();
+  let state: 'waiting' | 'printing' | 'closing' = 'waiting';
+  consumer.on('warning', ({ message }) => {
+    context.err(`tidemark: ${message}\n`);
+    // The last commit has failed.
+    if (state === 'closing' && group !== undefined) context.setExitCode(ExitCode.FAILED);
+  });
+  // A close during a write would not wait long for a slow reader, and leave printed records uncommitted.
+  const closeIfDone = (): void => {
+    if (state !== 'waiting' || !(isDone() || (ends !== undefined && isAtEnd(consumer, ends)))) return;
+    state = 'closing';
+    void consumer.close();
+  };
+  const pollTimer = setInterval(closeIfDone, POLL_INTERVAL_MS);
+  try {
+    // A batch may be committed as soon as the loop requests the next one, so it is written before that.
+    for await (const { partition, records } of consumer.batches()) {
+      state = 'printing';
+      const next = records.at(await print(records));
+      if (next !== undefined && group !== undefined) consumer.seek(topic, partition, next.offset);
+      state = 'waiting';
+      closeIfDone();
+    }
+  } finally {
+    clearInterval(pollTimer);
+    await consumer.close();
+  }
+}
+
+async function printPartition(
+  cluster: RemoteCluster,
+  topic: string,
+  partition: number,
+  { from, follow, isolation }: ConsumeOptions,
+  { isDone, print }: Printer,
+): Promise<void> {
+  const end = follow ? undefined : (await endOffsets(topic, cluster, isolation)).get(partition);
+  const waitMs = follow ? FOLLOW_WAIT_MS : 0;
+  for (let position = startPosition(from); !isDone(); ) {
+    const read = await cluster.client.read(topic, { partition, ...position, isolation, waitMs });
+    await print(read.records);
+    if (end !== undefined && read.nextOffset >= end) return;
+    position = { offset: read.nextOffset };
+  }
 }
 
 /** Consumers skip the entries of a queue, so it would look empty. */
@@ -146,27 +167,6 @@ function startPosition(from: Position | number): { offset: number } | { timestam
   if (typeof from === 'number') return { offset: from };
   if (from === 'earliest') return { timestamp: 0 };
   return { timestamp: from === 'latest' ? MAX_TIMESTAMP : from.getTime() };
-}
-
-/** Prints the records, and calls `onLimit` when --count is reached. */
-async function print(
-  records: AsyncIterable<ReadRecord>,
-  onLimit: () => void,
-  output: Output,
-  { count, keySeparator, json }: ConsumeOptions,
-): Promise<void> {
-  let printed = 0;
-  if (count === 0) return;
-  for await (const record of records) {
-    // This record stays unprocessed, so that the group continues with it.
-    if (printed === count) break;
-    if (json) output.line('', encodeRecord(record));
-    else output.line(textOf(record, keySeparator), {});
-    // The loop must continue, because only the next iteration marks this record as processed.
-    if (++printed === count) onLimit();
-    const drained = output.drained();
-    if (drained !== undefined) await drained;
-  }
 }
 
 function textOf({ key, value }: ReadRecord, keySeparator: string | undefined): string {

@@ -95,8 +95,8 @@ export function logDumpCommand(context: CommandContext): Command {
     .action((path: string, options: DumpOptions) => {
       const output = new Output(context, options.json === true);
       const isValid = dump(path, options, output);
-      output.flush();
       context.setExitCode(isValid ? ExitCode.OK : ExitCode.FAILED);
+      output.flush();
     });
 }
 

@@ -1,18 +1,17 @@
 import { printable } from '../engine/common/errors.ts';
-import type { Terminal } from './command-line.ts';
+import type { CommandContext, Terminal } from './command-line.ts';
 
 /** Each write to a pipe wakes its reader, so writes should be few. */
 const MAX_BUFFERED_CHARACTERS = 64 * 1024;
 
-/** Buffers long output, as text or as JSON. */
+/** Buffers long output, as text or as JSON. It ends the command once a write has failed. */
 export class Output {
-  readonly #terminal: Terminal;
+  readonly #context: CommandContext;
   readonly #isJson: boolean;
   #buffer = '';
-  #hasFlushed = false;
 
-  constructor(terminal: Terminal, isJson: boolean) {
-    this.#terminal = terminal;
+  constructor(context: CommandContext, isJson: boolean) {
+    this.#context = context;
     this.#isJson = isJson;
   }
 
@@ -34,16 +33,9 @@ export class Output {
   }
 
   flush(): void {
-    this.#terminal.out(this.#buffer);
-    this.#hasFlushed ||= this.#buffer !== '';
+    this.#context.out(this.#buffer);
     this.#buffer = '';
-  }
-
-  /** Await this after each line, or the output for a slow reader piles up in memory. */
-  drained(): Promise<void> | undefined {
-    if (!this.#hasFlushed) return undefined;
-    this.#hasFlushed = false;
-    return this.#terminal.drained?.();
+    this.#context.requireOutput();
   }
 }
 

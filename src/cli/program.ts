@@ -8,7 +8,6 @@ import {
   ExitCode,
   exitCodeOf,
   isSystemError,
-  OutputClosed,
   type Terminal,
 } from './command-line.ts';
 import { addConnectionOptions } from './security-options.ts';
@@ -39,37 +38,74 @@ const COMMANDS: Readonly<Record<string, () => Promise<CommandFactory>>> = {
 
 export async function runCommandLine(args: readonly string[], terminal: Terminal): Promise<ExitCode> {
   let exitCode: ExitCode = ExitCode.OK;
-  const setExitCode = (code: ExitCode): void => {
+  const context = contextOf(terminal, (code) => {
     exitCode = code;
+  });
+  const root = await program(args, context);
+  let failure: unknown;
+  const fail = (error: unknown): void => {
+    if (error === failure) return;
+    failure = error;
+    const code = report(error, context);
+    // The command's own result says more than that its output was closed.
+    if (exitCode === ExitCode.OK || code === ExitCode.USAGE) exitCode = code;
   };
-  const root = await program(args, { ...terminal, setExitCode });
-  try {
-    await root.parseAsync(args, { from: 'user' });
-    await terminal.drained?.();
-    return exitCode;
-  } catch (error) {
-    if (error instanceof OutputClosed) return ExitCode.OK;
-    if (error instanceof CommanderError) {
-      // Commander has already printed its message. Help is not an error.
-      if (error.exitCode === 0) return ExitCode.OK;
-      const meant = parentsOf(root, args[0]).map((parent) => `tidemark ${parent.name()} ${args[0]}`);
-      if (meant.length > 0) terminal.err(`(did you mean ${meant.join(' or ')}?)\n`);
-      return ExitCode.USAGE;
-    }
-    if (error instanceof CommandError) {
-      terminal.err(`tidemark: ${error.message}\n`);
-      return error.exitCode;
-    }
-    if (error instanceof DiskError || error instanceof TidemarkError) {
-      terminal.err(`tidemark: ${error.message}\n`);
-      return error instanceof TidemarkError ? exitCodeOf(error) : ExitCode.USAGE;
-    }
-    if (isSystemError(error)) {
-      terminal.err(`tidemark: ${error.message}.\n`);
-      return ExitCode.USAGE;
-    }
-    throw error;
+  await root.parseAsync(args, { from: 'user' }).catch(fail);
+  if (failure instanceof CommanderError && failure.exitCode !== 0) {
+    const meant = parentsOf(root, args[0]).map((parent) => `tidemark ${parent.name()} ${args[0]}`);
+    if (meant.length > 0) context.err(`(did you mean ${meant.join(' or ')}?)\n`);
   }
+  await context.drained().catch(fail);
+  return exitCode;
+}
+
+function contextOf(terminal: Terminal, setExitCode: CommandContext['setExitCode']): CommandContext {
+  let outputError: CommandError | undefined;
+  const onError = ({ code, message }: NodeJS.ErrnoException): void => {
+    const text = `The output is incomplete (${message}). What the command has changed stays changed.`;
+    outputError ??=
+      code === 'EPIPE'
+        ? new CommandError('', ExitCode.OUTPUT_CLOSED)
+        : new CommandError(text, ExitCode.FAILED);
+  };
+  const requireOutput = (): void => {
+    if (outputError !== undefined) throw outputError;
+  };
+  return {
+    ...terminal,
+    setExitCode,
+    requireOutput,
+    drained: async () => {
+      await terminal.drained?.().catch(onError);
+      requireOutput();
+    },
+    out: (text) => {
+      try {
+        if (outputError === undefined && text !== '') terminal.out(text);
+      } catch (error) {
+        onError(error as Error);
+      }
+    },
+    err: (text) => {
+      try {
+        terminal.err(text);
+      } catch {
+        // There is nowhere to report this, and no result depends on diagnostics.
+      }
+    },
+  };
+}
+
+/** Prints the error that has ended a command, and returns its exit code. Rethrows a bug. */
+function report(error: unknown, terminal: Terminal): ExitCode {
+  // Commander has already printed its message. Help is not an error.
+  if (error instanceof CommanderError) return error.exitCode === 0 ? ExitCode.OK : ExitCode.USAGE;
+  const isOurs =
+    error instanceof CommandError || error instanceof TidemarkError || error instanceof DiskError;
+  if (!isOurs && !isSystemError(error)) throw error;
+  if (error.message !== '') terminal.err(`tidemark: ${error.message}${isOurs ? '' : '.'}\n`);
+  if (error instanceof CommandError) return error.exitCode;
+  return error instanceof TidemarkError ? exitCodeOf(error) : ExitCode.USAGE;
 }
 
 async function program(args: readonly string[], context: CommandContext): Promise<Command> {

@@ -157,7 +157,7 @@ async function possibleQueues({ admin }: Client): Promise<string[]> {
   return names.filter((_, n) => found[n] === 'queue');
 }
 
-function jobsCommand(terminal: Terminal): Command {
+function jobsCommand(context: CommandContext): Command {
   return addFilter(queueCommand('jobs', 'list jobs, by default the oldest first'), JOB_STATES)
     .option('--newest', 'list the newest jobs first')
     .option('--count <jobs>', 'exit after this many jobs (default: all)', wholeNumber)
@@ -173,7 +173,8 @@ function jobsCommand(terminal: Terminal): Command {
             limit: Math.min(left, JOBS_PER_PAGE),
           });
           const lines = options.json ? [] : table([headers, ...jobs.map(jobRow)], 'There are no such jobs.');
-          printResults(terminal, options, options.json ? jobs.map(jobJson) : [], lines.slice(after ? 1 : 0));
+          printResults(context, options, options.json ? jobs.map(jobJson) : [], lines.slice(after ? 1 : 0));
+          await context.drained();
           if (jobs.length < JOBS_PER_PAGE) return;
           after = jobs.at(-1);
         }

@@ -1,4 +1,4 @@
-import { ExitCode, OutputClosed } from './command-line.ts';
+import { ExitCode } from './command-line.ts';
 
 const SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const;
 
@@ -25,11 +25,7 @@ export class StopSignals {
     // Exit handlers still remove temporary files and release the data directory.
     if (this.#isRequested) process.exit(ExitCode.FAILED);
     this.#isRequested = true;
-    try {
-      this.#onStop();
-    } catch (error) {
-      if (!(error instanceof OutputClosed)) throw error;
-    }
+    this.#onStop();
     this.#resolve();
   };
 

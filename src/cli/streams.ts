@@ -2,7 +2,7 @@
 import { write, writeSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { promisify } from 'node:util';
-import { OutputClosed, type Terminal } from './command-line.ts';
+import type { Terminal } from './command-line.ts';
 
 const STDOUT = 1;
 const STDERR = 2;
@@ -21,7 +21,7 @@ export function blockingStreams(): Streams {
       try {
         at += writeSync(fd, bytes, at);
       } catch (error) {
-        throwUnlessFull(error);
+        throwUnlessPipeIsFull(error);
       }
     }
   };
@@ -43,7 +43,7 @@ export function queuedStreams(): Streams {
         at += (await writeSome(fd, bytes, at)).bytesWritten;
         retries = 0;
       } catch (error) {
-        throwUnlessFull(error);
+        throwUnlessPipeIsFull(error);
         if (retries++ > 0) await sleep(Math.min(2 ** (retries - 2), MAX_RETRY_MS));
       }
     }
@@ -68,9 +68,6 @@ export function queuedStreams(): Streams {
   };
 }
 
-function throwUnlessFull(error: unknown): void {
-  const { code } = error as NodeJS.ErrnoException;
-  // EIO: the terminal is gone.
-  if (code === 'EPIPE' || code === 'EIO') throw new OutputClosed();
-  if (code !== 'EAGAIN') throw error;
+function throwUnlessPipeIsFull(error: unknown): void {
+  if ((error as NodeJS.ErrnoException).code !== 'EAGAIN') throw error;
 }

@@ -1,6 +1,7 @@
 import { mkdirSync, mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { Readable } from 'node:stream';
 import { runCommandLine } from '../../src/cli/program.ts';
 import { writeClusterFile } from '../../src/engine/data-directory/cluster-file.ts';
 import { createVoterFiles, openVoterFiles } from '../../src/engine/data-directory/voter-files.ts';
@@ -34,6 +35,34 @@ export async function tidemark(...args: string[]): Promise<CommandResult> {
     keys: undefined,
   });
   return { exitCode, out, err };
+}
+
+/** Calls `run` while stdin has these chunks. */
+export async function withInput<T>(chunks: readonly string[], run: () => Promise<T>): Promise<T> {
+  const original = Object.getOwnPropertyDescriptor(process, 'stdin') as PropertyDescriptor;
+  Object.defineProperty(process, 'stdin', {
+    value: Readable.from(chunks.map((chunk) => Buffer.from(chunk))),
+  });
+  try {
+    return await run();
+  } finally {
+    Object.defineProperty(process, 'stdin', original);
+  }
+}
+
+/** The names of the commands that this help lists. */
+export function commandsIn(help: string): string[] {
+  const section = help.split('Commands:\n')[1]?.split('\n\n')[0] ?? '';
+  return Array.from(section.matchAll(/^ {2}([\w-]+)/gm), ([, name]) => name).filter(
+    (name) => name !== 'help',
+  );
+}
+
+/** All commands that do something, such as 'topics create'. */
+export async function allCommands(...parent: string[]): Promise<string[]> {
+  const names = commandsIn((await tidemark(...parent, '--help')).out);
+  if (names.length === 0) return [parent.join(' ')];
+  return (await Promise.all(names.map((name) => allCommands(...parent, name)))).flat();
 }
 
 /** The parsed lines of a command's --json output. */

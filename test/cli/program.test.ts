@@ -111,7 +111,7 @@ testWithPosix('bash')(
         timeout: 20_000,
       });
       assert.is(stderr, '');
-      assert.is(status, 0);
+      assert.is(status, 141);
       assert.is(stdout.split('\n').length, 2);
     });
   },

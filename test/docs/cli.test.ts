@@ -5,7 +5,7 @@ import { execFile } from 'node:child_process';
 import { promisify } from 'node:util';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { tidemark } from '../cli/fixtures.ts';
+import { commandsIn, tidemark } from '../cli/fixtures.ts';
 import { program, withServer } from '../cli/program-fixtures.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { examplesOf, readPage, tableOf } from '../tools/examples.ts';
@@ -23,12 +23,6 @@ test('the examples print what the guide says', () =>
       assert.is(stdout, printed);
     }
   }));
-
-const commandsIn = (help: string): string[] =>
-  Array.from(
-    (help.split('Commands:\n')[1]?.split('\n\n')[0] ?? '').matchAll(/^ {2}([\w-]+)/gm),
-    ([, name]) => name,
-  ).filter((name) => name !== 'help');
 
 async function helpExamplesOf(...command: string[]): Promise<string[]> {
   const { out } = await tidemark(...command, '--help');

@@ -423,6 +423,23 @@ testStores(
   ['Redis'],
 );
 
+testStores(
+  'a move whose output is closed or full moves everything, and does not exit with 0',
+  async (places) => {
+    const source = await places.open(places.dataDir);
+    for (const [code, exitCode] of Object.entries({ EPIPE: 141, ENOSPC: 1 })) {
+      await source.sendBatch(numbers(1_000));
+      const fail = (): never => {
+        throw Object.assign(new Error(code), { code });
+      };
+      const terminal = { out: fail, err: fail, showsProgress: true, hasColors: false, keys: undefined };
+      assert.is(await runCommandLine(places.move(places.dataDir), terminal), exitCode);
+      assert.is((await source.stats()).waiting, 0);
+    }
+  },
+  ['Redis'],
+);
+
 const CHANGES = 'addJobs moveToActive retryJob moveToFailed moveToDelayed changeDelay promote changePriority';
 
 /** Restores the jobs, and lets BullMQ make only this many changes. Resolves to whether that was too few. */
