@@ -1,6 +1,6 @@
 import { threadId } from 'node:worker_threads';
 import { closedError, TidemarkError } from '../common/errors.ts';
-import { CONTROL_TIMEOUT_MS } from '../common/limits.ts';
+import { CONTROL_TIMEOUT_MS, REQUEST_GRACE_MS } from '../common/limits.ts';
 import type { Channel, Clock, Platform } from '../platform/ports.ts';
 import { randomFraction } from '../platform/random.ts';
 import { withTimeout } from '../platform/timers.ts';
@@ -186,12 +186,15 @@ export class AttachClient {
       this.#pending.set(sequence, { request, resolve, reject });
     });
     this.#send(request);
+    // The cluster's own error says more, such as that it has no quorum, so that must arrive first.
+    const { timeoutMs: changeMs = 0 } = Object(argument) as { timeoutMs?: number };
+    const timeoutMs = Math.max(changeMs, CONTROL_TIMEOUT_MS) + REQUEST_GRACE_MS;
     const timeoutError = () =>
       new TidemarkError(
         'REQUEST_TIMED_OUT',
-        `The cluster did not respond within ${CONTROL_TIMEOUT_MS} ms. Is the thread that started it blocked?`,
+        `The cluster did not respond within ${timeoutMs} ms. Is the thread that started it blocked?`,
       );
-    return withTimeout(this.#clock, result, CONTROL_TIMEOUT_MS, timeoutError).finally(() =>
+    return withTimeout(this.#clock, result, timeoutMs, timeoutError).finally(() =>
       this.#pending.delete(sequence),
     );
   }

@@ -256,4 +256,17 @@ test('a creation that timed out completes once it is committed, but one that wai
     assert.equal(topicNames(cluster), ['t', 'u', 'w']);
   }));
 
+test('another thread learns that the quorum is missing, however long it waits', () =>
+  withCluster({ durability: 'os' }, async (cluster) => {
+    const { admin } = await connect(cluster.handle);
+    await cluster.faults.kill(2);
+    await cluster.faults.kill(3);
+    await sleep(5_000);
+    for (const timeoutMs of [30_000, 45_000])
+      await assertRejected(
+        admin.alterTopicConfig('t', { set: { 'retention.ms': 1 }, timeoutMs }),
+        'NOT_CONTROLLER',
+      );
+  }));
+
 test.run();
