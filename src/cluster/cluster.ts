@@ -160,9 +160,11 @@ export class Cluster extends EventEmitter<ClusterEvents> {
   static async start(options: ClusterOptions = {}): Promise<Cluster> {
     const checked = checkedOptions(options);
     const { dataDir, durability, coordinator, controllers } = checked;
-    const cluster = await Cluster.#open(checked, () =>
-      openDataDirectory(dataDir, durability, coordinator.brokers, controllers),
-    );
+    let directory: DataDirectory | undefined;
+    const cluster = await Cluster.#open(checked, async () => {
+      directory = await openDataDirectory(dataDir, durability, coordinator.brokers, controllers);
+      return directory;
+    }).catch((error) => Promise.reject(directory?.startError(error) ?? error));
     cluster.#serveProcesses();
     return cluster;
   }
@@ -179,7 +181,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
       await attachSession(cluster.#coordinator, session);
     } catch (error) {
       await (cluster ?? directory).close().catch(() => undefined);
-      throw error;
+      throw directory.startError(error);
     }
     const hosted = cluster;
     hosted.#serveProcesses();

@@ -447,6 +447,27 @@ test('a backup that lacks part of a file does not open, and the next backup repa
     assert.equal(await restored(target, numbersOf), [0, 1]);
   }));
 
+test('a failed start says that it has restored a backup, which then opens', () =>
+  withSource({}, async (cluster, { root }) => {
+    await send(cluster, 0, 2, 10);
+    const starts = {
+      cluster: (dataDir: string) => Cluster.start({ dataDir, brokers: 2 }),
+      host: (dataDir: string) => connect({ dataDir, host: { brokers: 2 } }),
+    };
+    for (const [name, start] of Object.entries(starts)) {
+      const { path } = await cluster.backup(join(root, name));
+      for (const isFirst of [true, false]) {
+        const { code, message } = await start(path).catch((error) => error);
+        assert.equal(
+          [code, message.includes(`backup ${path}`)],
+          ['DATA_DIRECTORY_INVALID', isFirst],
+          message,
+        );
+      }
+      assert.equal(await restored(path, numbersOf), [0, 1]);
+    }
+  }));
+
 test('a backup that names files outside of itself does not open, and they stay', () =>
   withSource({}, async (cluster, { root, target }) => {
     await cluster.backup(target);

@@ -12,7 +12,7 @@ import {
 import { rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
-import { show } from '../common/errors.ts';
+import { show, TidemarkError } from '../common/errors.ts';
 import { LOCK_CHECK_INTERVAL_MS } from '../common/limits.ts';
 import type { Durability } from '../common/types.ts';
 import type { MetadataImage } from '../core/metadata/image.ts';
@@ -65,6 +65,8 @@ export class DataDirectory {
   /** Whether this start has created the cluster. */
   readonly isNew: boolean;
   readonly durability: Durability;
+  /** Whether this start has turned a backup into this directory. */
+  isRestored = false;
   readonly #layout: DirectoryLayout | undefined;
   /** Maps a broker to the in-memory disk with its voter's files. */
   readonly #disks: Map<number, Disk>;
@@ -211,6 +213,13 @@ export class DataDirectory {
     if (this.isKept) await storeSettings(this.path as string, settings);
   }
 
+  /** Returns the error of a failed start. It may have written to a backup, which the user would think unchanged. */
+  startError(cause: unknown): unknown {
+    if (!this.isRestored || !(cause instanceof TidemarkError)) return cause;
+    const message = `${cause.message} The backup ${this.path} has become a data directory all the same. It can be started again, but later backups need another target.`;
+    return new TidemarkError(cause.code, message, { cause });
+  }
+
   /** Records that all brokers have recovered their logs. */
   markRecovered(): void {
     this.#isRecovered = true;
@@ -344,7 +353,8 @@ async function openPersistent(
     return released;
   });
   try {
-    if (isBackup(path)) await restoreBackup(path);
+    const isRestored = isBackup(path);
+    if (isRestored) await restoreBackup(path);
     await removeBackupLinks(lock.root);
     const known = readClusterFile(path);
     const durability = given ?? readSettings(path).durability ?? 'os';
@@ -352,7 +362,8 @@ async function openPersistent(
     // Timers and clocks may each be off by a millisecond.
     if (known !== undefined)
       await new Promise<void>((wake) => systemClock.scheduleKeepAlive(LOCK_CHECK_INTERVAL_MS + 2, wake));
-    if (known?.isBootstrapping === false) return new DataDirectory(known, false, layout, durability);
+    if (known?.isBootstrapping === false)
+      return Object.assign(new DataDirectory(known, false, layout, durability), { isRestored });
     const cluster = newClusterFile(voterIds, known);
     await bootstrap(layout, cluster);
     return new DataDirectory(cluster, true, layout, durability);
