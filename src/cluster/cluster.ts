@@ -21,6 +21,7 @@ import {
   isUndecided,
   requireInteger,
   requireOptions,
+  show,
   TidemarkError,
 } from '../engine/common/errors.ts';
 import {
@@ -252,6 +253,11 @@ export class Cluster extends EventEmitter<ClusterEvents> {
       );
       cluster = new Cluster(coordinator, session, processes, settings, monitoring);
       cluster.#requests.warnings.report(options.config);
+      for (const [id, rack] of options.coordinator.racks ?? [])
+        if (!coordinator.brokers.ids.includes(id))
+          coordinator.warn(
+            `The rack ${show(rack)} is given for broker ${id}, which the cluster does not have.`,
+          );
       if (settings.isLowered)
         coordinator.warn(
           `The durability of ${directory.path} was lowered from 'fsync' to 'os', so a power failure can lose acknowledged records. It stays so until a host asks for 'fsync'.`,

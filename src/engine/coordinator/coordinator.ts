@@ -495,7 +495,8 @@ export class Coordinator {
         ids,
       );
     const unknown = [...racks.keys()].find((id) => !ids.includes(id));
-    if (unknown !== undefined) {
+    // The broker may have been removed since the first start, whose options must still work.
+    if (unknown !== undefined && existing.length === 0) {
       throw new TidemarkError(
         'INVALID_ARGUMENT',
         `The option racks names broker ${unknown}, which does not exist. The brokers are ${ids.join(', ')}.`,

@@ -147,6 +147,21 @@ test('replicas are spread over racks, which survive restarts and can be given to
     assertSpread(cluster, 't', 2);
   }));
 
+test('the options of the first start still work after brokers were added and removed', () =>
+  simulate(async (simulation) => {
+    const options = { brokers: 3, durability: 'os', racks: RACKS } as const;
+    let cluster = await simulation.start(options);
+    await cluster.addBroker({ rack: 'd' });
+    await cluster.removeBroker(2, { reassign: true });
+    await cluster.close();
+    const warnings: string[] = [];
+    const ignore = (): void => undefined;
+    const logger = { info: ignore, error: ignore, warn: (_: object, text: string) => warnings.push(text) };
+    cluster = await simulation.start({ ...options, logger });
+    assert.equal(racksOf(cluster), ['a', 'c', 'd']);
+    assert.is(warnings.filter((text) => /'b'.*broker 2/.test(text)).length, 1);
+  }));
+
 test('invalid racks are rejected', () =>
   simulate(async (simulation) => {
     const start = (racks: unknown) =>
