@@ -11,7 +11,7 @@ import {
 } from '../engine/core/access/acl.ts';
 import { CommandError, examples, type Terminal } from './command-line.ts';
 import { printResults, table } from './output.ts';
-import { JSON_LINES, type RemoteOptions, remoteCommand, withCluster } from './remote.ts';
+import { changeCluster, JSON_LINES, type RemoteOptions, remoteCommand, withCluster } from './remote.ts';
 import { unknownUserWarning } from './users.ts';
 
 interface ResourceOptions extends RemoteOptions {
@@ -115,7 +115,7 @@ function changeCommand(
           }),
         ),
       );
-      await withCluster(options, ({ client }) => change(client, acls));
+      await changeCluster(options, ({ client }) => change(client, acls));
     });
 }
 

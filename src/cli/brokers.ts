@@ -1,4 +1,3 @@
-import { setTimeout as pause } from 'node:timers/promises';
 import { Command, Option } from 'commander';
 import type { Admin } from '../cluster/client/admin.ts';
 import type { BrokerDescription } from '../engine/shared/admin-requests.ts';
@@ -6,9 +5,8 @@ import { duration, wholeNumber } from './arguments.ts';
 import { CommandError, ExitCode, type Terminal } from './command-line.ts';
 import { printResults, table } from './output.ts';
 import { ProgressLine } from './progress.ts';
-import { JSON_LINES, type RemoteOptions, remoteCommand, withCluster } from './remote.ts';
+import { changeCluster, JSON_LINES, type RemoteOptions, remoteCommand, withCluster } from './remote.ts';
 
-const POLL_INTERVAL_MS = 250;
 const TIMEOUT = new Option('--timeout <duration>', 'give up after this long without progress')
   .argParser(duration)
   .default(60_000, '1min');
@@ -26,11 +24,11 @@ interface BrokerOptions extends RemoteOptions {
 type Change = (admin: Admin, id: number, options: BrokerOptions, terminal: Terminal) => Promise<string>;
 
 export function brokersCommand(terminal: Terminal): Command {
-  const changeCommand = (name: string, description: string, change: Change): Command =>
+  const changeCommand = (name: string, description: string, change: Change, use = withCluster): Command =>
     remoteCommand(name, description)
       .argument('<id>', 'the id of the broker', wholeNumber)
       .action((id: number, options: BrokerOptions) =>
-        withCluster(options, async ({ client: { admin }, describe }) => {
+        use(options, async ({ client: { admin }, describe }) => {
           const { brokers } = await describe([]);
           terminal.out(`${await change(admin, id, options, terminal)}\n`);
           const isOnlyAddress = brokers.find((each) => each.id === id)?.endpoint === options.bootstrap;
@@ -44,7 +42,12 @@ export function brokersCommand(terminal: Terminal): Command {
     .addCommand(listCommand(terminal), { isDefault: true })
     .addCommand(addCommand(terminal))
     .addCommand(
-      changeCommand('remove', "move a broker's replicas to the others, and then remove it", remove)
+      changeCommand(
+        'remove',
+        "move a broker's replicas to the others, and then remove it",
+        remove,
+        changeCluster,
+      )
         .option('--throttle <bytes>', 'maximum bytes per second that each broker copies', wholeNumber)
         .addOption(TIMEOUT)
         .addHelpText('after', '\nAfter Ctrl-C, the replicas go on moving. Run the command again to finish.'),
@@ -87,7 +90,7 @@ function addCommand(terminal: Terminal): Command {
     .option('--advertise <host[:port]>', 'address at which clients reach the broker, if it differs')
     .option(...JSON_LINES)
     .action((options: BrokerOptions) =>
-      withCluster(options, async ({ client: { admin } }) => {
+      changeCluster(options, async ({ client: { admin } }) => {
         const { rack, advertise } = options;
         const { id } = await admin.alterBroker({ action: 'add', id: options.id, rack, advertise });
         const added = (await admin.describeBrokers()).filter((broker) => broker.id === id);
@@ -103,7 +106,11 @@ function addCommand(terminal: Terminal): Command {
 }
 
 const remove: Change = async (admin, id, { throttle, timeout }, terminal) => {
-  const isRemoved = await waitWhileProgressing(terminal, timeout, 'replicas have to move', async () => {
+  const texts = {
+    remaining: 'replicas have to move',
+    interrupted: `The replicas go on moving, and broker ${id} stays. Run this command again to remove it, or \`tidemark reassign --cancel\` to cancel the moves.`,
+  };
+  const isRemoved = await waitWhileProgressing(terminal, timeout, texts, async () => {
     // Each request also moves the replicas of topics that were created since the one before.
     if ((await admin.alterBroker({ action: 'remove', id, throttle })).isDone) return undefined;
     const brokers = await admin.describeBrokers();
@@ -132,7 +139,8 @@ const kill: Change = async (admin, id) => {
 
 const start: Change = async (admin, id, { timeout }, terminal) => {
   await admin.alterBroker({ action: 'start', id });
-  const isInSync = await waitWhileProgressing(terminal, timeout, 'replicas have to catch up', async () => {
+  const texts = { remaining: 'replicas have to catch up', interrupted: `Broker ${id} goes on catching up.` };
+  const isInSync = await waitWhileProgressing(terminal, timeout, texts, async () => {
     const broker = (await admin.describeBrokers()).find((each) => each.id === id);
     const isDone = broker?.state === 'running' && broker.outOfSync === 0;
     return isDone ? undefined : { replicas: broker?.outOfSync ?? 0, lag: broker?.lag ?? 0 };
@@ -150,24 +158,23 @@ type Remaining = Pick<BrokerDescription, 'replicas' | 'lag'>;
 async function waitWhileProgressing(
   terminal: Terminal,
   timeoutMs: number,
-  what: string,
+  texts: { readonly remaining: string; readonly interrupted: string },
   poll: () => Promise<Remaining | undefined>,
 ): Promise<boolean> {
   const progress = new ProgressLine(terminal);
   let before: Remaining | undefined;
   let checkAtMs = 0;
-  try {
-    for (let now = await poll(); now !== undefined; now = await poll()) {
-      if (performance.now() >= checkAtMs) {
-        if (before !== undefined && now.replicas >= before.replicas && now.lag >= before.lag) return false;
-        before = now;
-        checkAtMs = performance.now() + timeoutMs;
-      }
-      if (progress.isDue) progress.show(`${now.replicas} ${what}, with ${now.lag} records to copy`);
-      await pause(POLL_INTERVAL_MS);
+  let now: Remaining | undefined;
+  await progress.pollUntil(async () => {
+    now = await poll();
+    if (now === undefined) return true;
+    if (performance.now() >= checkAtMs) {
+      if (before !== undefined && now.replicas >= before.replicas && now.lag >= before.lag) return true;
+      before = now;
+      checkAtMs = performance.now() + timeoutMs;
     }
-    return true;
-  } finally {
-    progress.clear();
-  }
+    if (progress.isDue) progress.show(`${now.replicas} ${texts.remaining}, with ${now.lag} records to copy`);
+    return false;
+  }, texts.interrupted);
+  return now === undefined;
 }

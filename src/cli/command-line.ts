@@ -57,6 +57,36 @@ export function exitCodeOf({ code, retriable }: TidemarkError): ExitCode {
   return retriable || isForbidden ? ExitCode.FAILED : ExitCode.USAGE;
 }
 
+/** The library's messages advise calls and options. These are the commands and flags that do the same. */
+const COMMAND_LINE_TERMS: readonly (readonly [RegExp, string])[] = [
+  [/\bcluster\.(start|remove)Broker\(([^,)]+)[^)]*\)/g, '`tidemark brokers $1 $2`'],
+  [/\bcluster\.admin\.createTopic\('?([^')]+)'?\)/g, '`tidemark topics create $1`'],
+  [/\bcluster\.admin\.electLeaders\(\{ type: 'unclean' \}\)/g, '`tidemark elect --unclean`'],
+  [
+    /\badmin\.alterTopicConfig\('(.+?)', \{ set: \{ '(.+?)': '(.+?)' \} \}\)/g,
+    '`tidemark topics alter $1 --config $2=$3`',
+  ],
+  [/\badmin\.listReassignments\(\)/g, '`tidemark reassign`'],
+  [/\badmin\.cancelReassignments\(\)/g, '`tidemark reassign --cancel`'],
+  [/\bstatus\(\)\.quorum\.voters/g, '`tidemark brokers --json`'],
+  [/\bstatus\(\)(?= gives the reason)/g, "the cluster's log"],
+  [/\bstatus\(\)/g, '`tidemark brokers`'],
+  [/\bcall(?= `tidemark)/g, 'run'],
+  [/, or (call faults\.heal|use cluster\.admin|give the consumer)\b[^,.]*/g, ''],
+  [/\bthrottleBytesPerSecond\b/g, '--throttle'],
+  [/\b(delay|timeout|every|expiresIn|uniqueFor)Ms must be/g, '$1, in milliseconds, must be'],
+  [/\bwithout sasl\b/g, 'without --login'],
+  [/\blisten\.(?=port|host|advertise|users)/g, '--'],
+];
+
+export function inCommandLineTerms(message: string): string {
+  return COMMAND_LINE_TERMS.reduce((text, [term, replacement]) => text.replace(term, replacement), message);
+}
+
+export function printError(terminal: Terminal, message: string): void {
+  terminal.err(`tidemark: ${inCommandLineTerms(message)}\n`);
+}
+
 export function isSystemError(error: unknown): error is NodeJS.ErrnoException {
   return error instanceof Error && 'syscall' in error;
 }

@@ -2,7 +2,7 @@ import { type Command, Option } from 'commander';
 import type { Isolation, ReadRecord } from '../engine/common/types.ts';
 import type { Consumer } from '../groups/client/consumer.ts';
 import { POSITIONS_HELP, type Position, positionOrOffset, wholeNumber } from './arguments.ts';
-import { type CommandContext, CommandError, ExitCode, examples } from './command-line.ts';
+import { type CommandContext, CommandError, ExitCode, examples, printError } from './command-line.ts';
 import { printResults } from './output.ts';
 import { encodeRecord } from './records.ts';
 import { JSON_LINES, type RemoteCluster, type RemoteOptions, remoteCommand, withCluster } from './remote.ts';
@@ -110,7 +110,7 @@ async function printTopic(
   });
   let state: 'waiting' | 'printing' | 'closing' = 'waiting';
   consumer.on('warning', ({ message }) => {
-    context.err(`tidemark: ${message}\n`);
+    printError(context, message);
     // The last commit has failed.
     if (state === 'closing' && group !== undefined) context.setExitCode(ExitCode.FAILED);
   });

@@ -3,7 +3,7 @@ import type { ElectionResult } from '../engine/common/status-types.ts';
 import type { DescribedTopic } from '../kafka/client/cluster-description.ts';
 import { type CommandContext, ExitCode } from './command-line.ts';
 import { printResults, table } from './output.ts';
-import { type ChangeOptions, DRY_RUN, JSON_LINES, remoteCommand, withCluster } from './remote.ts';
+import { type ChangeOptions, changeCluster, DRY_RUN, JSON_LINES, remoteCommand } from './remote.ts';
 
 interface ElectOptions extends ChangeOptions {
   readonly unclean?: true;
@@ -21,7 +21,7 @@ export function electCommand(context: CommandContext): Command {
     .action(async (names: string[], options: ElectOptions) => {
       const topics = names.length > 0 ? names : undefined;
       const type = options.unclean ? 'unclean' : 'preferred';
-      const results = await withCluster(options, async ({ client, describe }) => {
+      const results = await changeCluster(options, async ({ client, describe }) => {
         const described = await describe(topics);
         return options.dryRun
           ? described.topics.flatMap((topic) => predictElection(topic, type))

@@ -2,6 +2,7 @@ import { Command } from 'commander';
 import { notAuthorizedMessage } from '../engine/client/common-errors.ts';
 import { didYouMean } from '../engine/common/did-you-mean.ts';
 import { printable, TidemarkError } from '../engine/common/errors.ts';
+import { OFFSETS_TOPIC } from '../engine/core/coordinator-partition.ts';
 import type { GroupDescription, GroupListing, ResetOffsetsOptions } from '../groups/client/types.ts';
 import {
   integer,
@@ -15,6 +16,7 @@ import { type CommandContext, CommandError, ExitCode, examples, type Terminal } 
 import { printResults, table } from './output.ts';
 import {
   type ChangeOptions,
+  changeCluster,
   DRY_RUN,
   forEachName,
   JSON_LINES,
@@ -46,8 +48,14 @@ function listCommand(context: CommandContext): Command {
     .argument('[group...]')
     .option(...JSON_LINES)
     .action(async (names: string[], options: RemoteOptions) => {
-      const groups = await withCluster(options, async ({ client: { admin } }) => {
+      const groups = await withCluster(options, async ({ client: { admin }, describe }) => {
         const isListed = names.length === 0;
+        // The topic may not exist yet, or be hidden from this user.
+        const offsets = isListed ? await describe([OFFSETS_TOPIC]).catch(() => undefined) : undefined;
+        if (offsets?.topics[0].partitions.some(({ leader }) => leader === -1)) {
+          context.err(`tidemark: Groups may be missing: a partition of '${OFFSETS_TOPIC}' has no leader.\n`);
+          context.setExitCode(ExitCode.FAILED);
+        }
         const all = isListed ? (await admin.listGroups()).map(({ group }) => group) : names;
         return forEachName(all, (name) => admin.describeGroup(name), context, isListed);
       });
@@ -85,7 +93,7 @@ function resetCommand(terminal: Terminal): Command {
       if ((to === undefined) === (shiftBy === undefined))
         throw new CommandError('Specify either --to or --shift-by.');
       const target = to ?? { shiftBy: shiftBy as number };
-      const changes = await withCluster(options, async ({ client: { admin } }) => {
+      const changes = await changeCluster(options, async ({ client: { admin } }) => {
         const groups = await admin.listGroups();
         const reset = { ...selectionOf(options.topic), to: target, dryRun };
         const resets = await admin.resetOffsets(group, reset).catch((error) => {
@@ -151,7 +159,7 @@ function deleteCommand(context: CommandContext): Command {
       repeated,
     )
     .action(async (names: string[], { topic, ...options }: DeleteOptions) => {
-      await withCluster(options, ({ client: { admin } }) =>
+      await changeCluster(options, ({ client: { admin } }) =>
         forEachName(
           names,
           (name) => (topic === undefined ? admin.deleteGroup(name) : admin.deleteOffsets(name, topic)),

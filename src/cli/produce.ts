@@ -4,7 +4,7 @@ import type { RecordInput } from '../engine/common/types.ts';
 import type { Producer } from '../transactions/client/producer.ts';
 import { CommandError, examples, type Terminal } from './command-line.ts';
 import { decodeRecord, linesOf } from './records.ts';
-import { type RemoteOptions, remoteCommand, withCluster } from './remote.ts';
+import { changeCluster, type RemoteOptions, remoteCommand } from './remote.ts';
 
 /** Each batch holds the lines of one input chunk of up to 64 KiB. */
 const MAX_BATCHES_IN_FLIGHT = 16;
@@ -27,7 +27,7 @@ export function produceCommand(terminal: Terminal): Command {
     .option('--json', 'read each line as a JSON record, as printed by consume --json')
     .option('--keep-partitions', 'with --json: write each record to its partition (default: by key)')
     .action((topic: string, options: ProduceOptions) =>
-      withCluster(options, async ({ client }) => {
+      changeCluster(options, async ({ client }) => {
         const producer = client.producer();
         if (terminal.keys !== undefined) terminal.err('Each line becomes a record. Ctrl-D ends the input.\n');
         const count = await writeLines(process.stdin, topic, producer, lineParser(options));

@@ -8,6 +8,7 @@ import {
   ExitCode,
   exitCodeOf,
   isSystemError,
+  printError,
   type Terminal,
 } from './command-line.ts';
 import { addConnectionOptions } from './security-options.ts';
@@ -103,7 +104,7 @@ function report(error: unknown, terminal: Terminal): ExitCode {
   const isOurs =
     error instanceof CommandError || error instanceof TidemarkError || error instanceof DiskError;
   if (!isOurs && !isSystemError(error)) throw error;
-  if (error.message !== '') terminal.err(`tidemark: ${error.message}${isOurs ? '' : '.'}\n`);
+  if (error.message !== '') printError(terminal, isOurs ? error.message : `${error.message}.`);
   if (error instanceof CommandError) return error.exitCode;
   return error instanceof TidemarkError ? exitCodeOf(error) : ExitCode.USAGE;
 }

@@ -1,6 +1,9 @@
-import type { Terminal } from './command-line.ts';
+import { setTimeout as pause } from 'node:timers/promises';
+import { CommandError, ExitCode, type Terminal } from './command-line.ts';
+import { StopSignals } from './stop-signals.ts';
 
 const UPDATE_INTERVAL_MS = 500;
+export const POLL_INTERVAL_MS = 250;
 const MIB = 1024 * 1024;
 
 export function mebibytes(bytes: number): string {
@@ -31,6 +34,20 @@ export class ProgressLine {
     this.#shownMs = Date.now();
     this.#terminal.err(`\r${text.padEnd(this.#shownLength)}`);
     this.#shownLength = text.length;
+  }
+
+  /** Waits for work in the cluster. Ctrl-C ends only the waiting, so `ifInterrupted` must say what goes on. */
+  async pollUntil(isDone: () => Promise<boolean>, ifInterrupted: string): Promise<void> {
+    const signals = new StopSignals();
+    try {
+      while (!(await isDone())) {
+        await pause(POLL_INTERVAL_MS);
+        if (signals.isRequested) throw new CommandError(`Interrupted. ${ifInterrupted}`, ExitCode.FAILED);
+      }
+    } finally {
+      signals.dispose();
+      this.clear();
+    }
   }
 
   clear(): void {

@@ -17,6 +17,7 @@ import { printResults, table } from './output.ts';
 import { moveCommand } from './queues-move.ts';
 import { linesOf } from './records.ts';
 import {
+  changeCluster,
   forEachName,
   JSON_LINES,
   type RemoteCluster,
@@ -213,14 +214,15 @@ function sendCommand(context: CommandContext): Command {
       const { id, ifExists, uniqueFor: uniqueForMs, delay: delayMs } = options;
       const sendOptions = { ...jobOptionsOf(options), id, ifExists, uniqueForMs, delayMs };
       const batches = value === undefined ? readValues(context, id) : [[requireJson(value)]];
-      return withCluster(options, async ({ client }) => {
+      const send = async ({ client }: RemoteCluster): Promise<void> => {
         const queue = client.queue(name, { value: BYTES });
         for await (const values of batches) {
           const ids = await queue.sendBatch(values.map((value) => ({ ...sendOptions, value })));
           if (options.wait) await printOutcomes(context, options, queue, ids);
           else printResults(context, options, ids.map(idJson), ids.map(printable));
         }
-      });
+      };
+      return changeCluster(options, send, name);
     });
 }
 
@@ -302,7 +304,7 @@ function changeCommand(context: CommandContext, action: keyof typeof ACTIONS): C
         throw new CommandError(
           `Specify the jobs to ${action} in exactly one way: by ids, by a filter (--state, --job-key, --name), or with --all.`,
         );
-      const changed = await withQueue(options, name, async (queue) => {
+      const changed = await changeQueue(options, name, async (queue) => {
         if (ids.length === 0) return queue[action](Object.fromEntries(given));
         const change = async (id: string): Promise<boolean> => {
           const isChanged = await queue[action](id);
@@ -325,7 +327,7 @@ function rescheduleCommand(terminal: Terminal): Command {
       const { delay: delayMs, priority } = options;
       if ((delayMs ?? priority) === undefined)
         throw new CommandError('Nothing to change: specify --delay or --priority.');
-      await withQueue(options, name, (queue) => queue.reschedule(id, { delayMs, priority }));
+      await changeQueue(options, name, (queue) => queue.reschedule(id, { delayMs, priority }));
       printResults(terminal, options, [{ id }], []);
     });
 }
@@ -337,7 +339,7 @@ function signalCommand(terminal: Terminal): Command {
     .argument('[body]', 'what waitFor resolves to, as JSON', 'null')
     .action(async (name: string, id: string, signal: string, text: string, options: Options) => {
       const body = JSON.parse(`${requireJson(text)}`);
-      const changed = await withQueue(options, name, async (queue) => {
+      const changed = await changeQueue(options, name, async (queue) => {
         const steps = (await queue.get(id))?.steps ?? [];
         const waits = steps.flatMap((step) =>
           step.type === 'waitFor' && step.state === 'waiting' ? [step.name] : [],
@@ -355,7 +357,7 @@ function signalCommand(terminal: Terminal): Command {
 
 function pauseCommand(terminal: Terminal, action: 'pause' | 'resume', description: string): Command {
   return queueCommand(action, description).action(async (name: string, options: Options) => {
-    await withQueue(options, name, (queue) => queue[action]());
+    await changeQueue(options, name, (queue) => queue[action]());
     printResults(terminal, options, [{ name, isPaused: action === 'pause' }], []);
   });
 }
@@ -370,7 +372,7 @@ function settingsCommand(terminal: Terminal): Command {
     )
     .option('--set <name=value>', 'change a setting; null removes a limit; repeatable', property)
     .action(async (name: string, options: Options) => {
-      const settings = await withQueue(options, name, async (queue) => {
+      const settings = await (options.set ? changeQueue : withQueue)(options, name, async (queue) => {
         let changes = {};
         for (const [path, text] of Object.entries(options.set ?? {})) {
           const parsed = valueJson(Buffer.from(text));
@@ -424,7 +426,7 @@ function scheduleCommand(terminal: Terminal): Command {
     const { cron, timeZone, every: everyMs } = options;
     if ((cron ?? everyMs) === undefined) throw new CommandError('A schedule needs --cron or --every.');
     const value = requireJson(text);
-    return withQueue(options, name, async (queue) => {
+    return changeQueue(options, name, async (queue) => {
       await queue.schedule(
         schedule,
         { cron, timeZone, everyMs } as ScheduleRule,
@@ -440,7 +442,7 @@ function unscheduleCommand(terminal: Terminal): Command {
   return queueCommand('unschedule', 'remove a schedule, but not the jobs that it has sent')
     .argument('<schedule>', 'the name of the schedule')
     .action(async (name: string, schedule: string, options: Options) => {
-      if (!(await withQueue(options, name, (queue) => queue.unschedule(schedule))))
+      if (!(await changeQueue(options, name, (queue) => queue.unschedule(schedule))))
         throw new CommandError(
           `There is no schedule ${show(schedule)}. \`tidemark queues schedules ${name}\` lists all.`,
         );
@@ -487,6 +489,14 @@ function filterOf({ state, jobKey, name }: Options) {
 
 function withQueue<T>(options: Options, name: string, use: (queue: Queue<Value>) => Promise<T>): Promise<T> {
   return withCluster(options, async (cluster) => use(await existingQueue(cluster, name)));
+}
+
+function changeQueue<T>(
+  options: Options,
+  name: string,
+  use: (queue: Queue<Value>) => Promise<T>,
+): Promise<T> {
+  return changeCluster(options, async (cluster) => use(await existingQueue(cluster, name)), name);
 }
 
 /** Fails if the queue does not exist, where `client.queue()` alone would create it. */

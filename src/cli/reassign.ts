@@ -2,12 +2,21 @@ import type { Command } from 'commander';
 import { didYouMean } from '../engine/common/did-you-mean.ts';
 import type { Reassignment } from '../engine/common/status-types.ts';
 import { Replacement } from '../engine/core/metadata/replacement.ts';
+import { minIsrOf } from '../engine/core/replication/min-isr.ts';
 import type { PartitionName } from '../engine/shared/admin-requests.ts';
 import type { ClusterDescription } from '../kafka/client/cluster-description.ts';
 import { wholeNumber, wholeNumbers } from './arguments.ts';
 import { CommandError, examples, type Terminal } from './command-line.ts';
 import { printResults, table } from './output.ts';
-import { type ChangeOptions, DRY_RUN, JSON_LINES, remoteCommand, withCluster } from './remote.ts';
+import {
+  type ChangeOptions,
+  changeCluster,
+  DRY_RUN,
+  JSON_LINES,
+  type RemoteCluster,
+  remoteCommand,
+  withCluster,
+} from './remote.ts';
 
 interface ReassignOptions extends ChangeOptions {
   readonly all?: true;
@@ -22,7 +31,7 @@ interface Move extends PartitionName {
 }
 
 export function reassignCommand(terminal: Terminal): Command {
-  return remoteCommand('reassign', 'move replicas to other brokers, or list ongoing reassignments')
+  return remoteCommand('reassign', 'start moving replicas to other brokers, or list ongoing reassignments')
     .addHelpText(...examples('tidemark reassign orders --brokers 1,2 --replicas 2 --dry-run'))
     .argument('[topic...]')
     .option('--all', 'all topics, including internal ones')
@@ -38,18 +47,22 @@ export function reassignCommand(terminal: Terminal): Command {
       if (isMove && cancel) throw new CommandError('--cancel cannot be used with --brokers or --replicas.');
       if (isMove && !isAll && topics.length === 0)
         throw new CommandError('--brokers and --replicas require topic names or --all.');
-      const moves = await withCluster(options, async ({ client: { admin }, describe }) => {
+      const moves = await (isMove || cancel ? changeCluster : withCluster)(options, async (remote) => {
+        const { admin } = remote.client;
         if (isMove) {
-          const cluster = await describe();
+          const cluster = await remote.describe();
           const planned = plan(cluster, isAll ? cluster.topics.map(({ name }) => name) : topics, options);
           const targets = planned.map(({ topic, partition, after }) => ({
             topic,
             partition,
             replicas: after,
           }));
+          await warnBelowMinIsr(remote, planned, terminal);
           if (!dryRun && targets.length > 0) await admin.reassign(targets);
           return planned;
         }
+        // This rejects a mistyped name, which would look like a topic without moves.
+        await remote.describe(topics);
         const all = await admin.listReassignments();
         const ongoing = all.filter(({ topic }) => topics.length === 0 || topics.includes(topic));
         if (!cancel) return ongoing.map(moveOf);
@@ -61,6 +74,21 @@ export function reassignCommand(terminal: Terminal): Command {
       const text = table([['topic', 'partition', 'before', 'after'], ...rows], 'No replicas move.');
       printResults(terminal, options, moves, text);
     });
+}
+
+async function warnBelowMinIsr(
+  remote: RemoteCluster,
+  moves: readonly Move[],
+  terminal: Terminal,
+): Promise<void> {
+  const reduced = moves.filter(({ before, after }) => after.length < before.length);
+  for (const [topic, count] of new Map(reduced.map(({ topic, after }) => [topic, after.length]))) {
+    const minIsr = minIsrOf(await remote.minIsrOf(topic), count);
+    if (count < minIsr)
+      terminal.err(
+        `Warning: '${topic}' gets fewer replicas than its min.insync.replicas of ${minIsr}, so writes with acks 'all' fail until you run \`tidemark topics alter ${topic} --config min.insync.replicas=${count}\`.\n`,
+      );
+  }
 }
 
 function moveOf({ topic, partition, replicas, adding, removing }: Reassignment): Move {

@@ -4,17 +4,16 @@ import type { BrokerLoad, PlannedMove, Rebalance } from '../engine/common/status
 import { wholeNumber, wholeNumbers } from './arguments.ts';
 import { CommandError, ExitCode, type Terminal } from './command-line.ts';
 import { printResults, table } from './output.ts';
-import { mebibytes, ProgressLine } from './progress.ts';
+import { mebibytes, POLL_INTERVAL_MS, ProgressLine } from './progress.ts';
 import {
   type ChangeOptions,
+  changeCluster,
   DRY_RUN,
   JSON_LINES,
   type RemoteCluster,
   remoteCommand,
-  withCluster,
 } from './remote.ts';
 
-const POLL_INTERVAL_MS = 250;
 /** A broker learns of a move after the controller has ended it, so its description is read up to this often. */
 const MAX_DESCRIPTIONS = 20;
 
@@ -42,7 +41,7 @@ export function rebalanceCommand(terminal: Terminal): Command {
     )
     .action(async (options: RebalanceOptions) => {
       const { brokers, throttle, dryRun = false } = options;
-      await withCluster(options, async (cluster) => {
+      await changeCluster(options, async (cluster) => {
         const plan = await cluster.client.admin.rebalance({
           dryRun,
           ...(brokers !== undefined && { brokers }),
@@ -50,6 +49,15 @@ export function rebalanceCommand(terminal: Terminal): Command {
         });
         printResults(terminal, options, [plan], planText(plan));
         if (!dryRun) await waitForMoves(cluster, plan.moves, new ProgressLine(terminal));
+        const kept = plan.after.filter(
+          ({ broker, replicas }) => replicas > 0 && brokers?.includes(broker) === false,
+        );
+        const counts = kept.map(({ broker, replicas }) => `Broker ${broker} keeps ${replicas} replicas.`);
+        if (kept.length > 0)
+          throw new CommandError(
+            `${counts.join(' ')} Their partitions have no leader, or more replicas than --brokers can take. Add a broker, or run \`tidemark reassign TOPIC --brokers ${brokers} --replicas ${brokers?.length}\`.`,
+            ExitCode.FAILED,
+          );
       });
     });
 }
@@ -80,18 +88,16 @@ export async function waitForMoves(
   progress: ProgressLine,
 ): Promise<void> {
   const total = moves.reduce((sum, { bytes }) => sum + bytes, 0);
-  for (;;) {
+  await progress.pollUntil(async () => {
     const remaining = (await client.admin.listReassignments()).length;
-    if (remaining === 0) break;
-    if (progress.isDue) {
+    if (remaining > 0 && progress.isDue) {
       const copied = Math.min(total, copiedBytes(moves, (await describeStorage()).sizes));
       progress.show(
         `${moves.length - remaining} of ${moves.length} partitions have moved, ${mebibytes(copied)} of ${mebibytes(total)} are copied`,
       );
     }
-    await pause(POLL_INTERVAL_MS);
-  }
-  progress.clear();
+    return remaining === 0;
+  }, 'The replicas go on moving. `tidemark reassign` lists the moves, and with --cancel cancels them.');
   for (let descriptions = 1; ; descriptions++) {
     const { topics } = await describe();
     const unmoved = moves.filter(({ topic, partition, after }) => {

@@ -6,16 +6,19 @@ import { clientOf, openSession } from '../cluster/client/open.ts';
 import type { DirectoryClient } from '../cluster/processes/directory-client.ts';
 import { TidemarkError } from '../engine/common/errors.ts';
 import type { ClusterStatus, Processes } from '../engine/common/status-types.ts';
+import type { MinIsrSetting } from '../engine/core/replication/min-isr.ts';
 import { guarded, holdsCluster, isDirectory } from '../engine/data-directory/directory-layout.ts';
 import {
   type ClusterDescription,
   describeCluster,
+  describeMinIsr,
   describeStorage,
   type StorageDescription,
   unknownName,
 } from '../kafka/client/cluster-description.ts';
+import { LOGIN_HINT } from '../kafka/client/connection.ts';
 import { usableTopics } from '../monitor/status.ts';
-import { type CommandContext, CommandError, ExitCode, exitCodeOf } from './command-line.ts';
+import { type CommandContext, CommandError, ExitCode, exitCodeOf, printError } from './command-line.ts';
 import { type LoginOptions, securityOf } from './security-options.ts';
 
 /** A command should not retry for minutes if the cluster is unreachable. */
@@ -37,6 +40,8 @@ export interface RemoteCluster {
   /** Describes all topics by default. */
   describe(topics?: readonly string[]): Promise<ClusterDescription & { readonly processes?: Processes }>;
   describeStorage(): Promise<Pick<StorageDescription, 'failed' | 'sizes'>>;
+  /** Unlike the topic's description, this tells a number that was set from the default, which follows the replicas. */
+  minIsrOf(topic: string): Promise<MinIsrSetting>;
 }
 
 const DEFAULT_BOOTSTRAP = '127.0.0.1:9092';
@@ -72,11 +77,43 @@ export async function withCluster<T>(
   }
 }
 
+/**
+ * Like withCluster, for a command that changes something. It fails at once if the metadata quorum has no majority,
+ * where the change would wait for its whole timeout. A write to `topic` needs none while its in-sync replicas run.
+ */
+export function changeCluster<T>(
+  options: RemoteOptions,
+  use: (cluster: RemoteCluster) => Promise<T>,
+  topic?: string,
+): Promise<T> {
+  return withCluster(options, async (cluster) => {
+    const { admin, session } = cluster.client;
+    // Apache Kafka does not know this request, and the user may lack its permission.
+    const brokers = await admin.describeBrokers().catch(() => []);
+    const down = brokers.filter(({ state }) => state === 'stopped' || state === 'failed').map(({ id }) => id);
+    const voters = brokers.filter(({ isVoter }) => isVoter).map(({ id }) => id);
+    const absent = voters.filter((id) => down.includes(id));
+    // A voter outlives its broker while it is the only one.
+    if (voters.length <= 1 || absent.length < voters.length / 2) return use(cluster);
+    const written = topic === undefined ? undefined : await session.metadata.find(topic);
+    if (written?.partitions.every(({ leader, isr }) => leader !== -1 && !isr.some((id) => down.includes(id))))
+      return use(cluster);
+    throw new CommandError(
+      `Nothing was changed, because the metadata quorum has no majority: of its ${voters.length} voters, the brokers ${absent.join(', ')} are down. First run \`tidemark brokers start ${absent[0]}\`.`,
+      ExitCode.FAILED,
+    );
+  });
+}
+
 async function connectOverTcp(options: RemoteOptions): Promise<RemoteCluster> {
   const addresses = options.bootstrap.split(/\s*,\s*/);
   const security = securityOf(options);
   const session = await openSession(addresses, DELIVERY_TIMEOUT_MS, undefined, security).catch((error) => {
     if (!(error instanceof TidemarkError) || error.code !== 'BROKER_FAILED') throw error;
+    if (error.message.includes(LOGIN_HINT))
+      throw new CommandError(
+        `The cluster at ${options.bootstrap} is running, but closes connections without a login. Add --login USER, with the password in TIDEMARK_PASSWORD.`,
+      );
     const hint =
       'Set the addresses with --bootstrap. For a data directory, such as that of openQueue(), use --data DIR instead. `npx tidemark start` starts a cluster.';
     throw new CommandError(`${error.message} ${hint}`, ExitCode.FAILED);
@@ -85,6 +122,7 @@ async function connectOverTcp(options: RemoteOptions): Promise<RemoteCluster> {
     client: clientOf(session),
     describe: (topics) => describeCluster(session, topics ?? null),
     describeStorage: () => describeStorage(session),
+    minIsrOf: (topic) => describeMinIsr(session, topic),
   };
 }
 
@@ -116,6 +154,7 @@ async function connectToDirectory(dataDir: string): Promise<RemoteCluster> {
   return {
     client,
     describe: async (topics) => describeStatus(await client.status(), topics),
+    minIsrOf: async (topic) => (await client.session.topic(topic)).config['min.insync.replicas'],
     describeStorage: async () => {
       const [{ brokers }, sizes] = await Promise.all([client.status(), client.storage()]);
       return {
@@ -206,7 +245,7 @@ export async function forEachName<T>(
   }
   if (messages.length === 0) return values;
   if (values.length === 0) throw new CommandError(messages.join('\ntidemark: '), exitCode);
-  for (const message of messages) context.err(`tidemark: ${message}\n`);
+  for (const message of messages) printError(context, message);
   context.setExitCode(exitCode);
   return values;
 }

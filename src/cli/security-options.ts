@@ -17,7 +17,11 @@ export interface LoginOptions {
 export function addConnectionOptions(command: Command): void {
   if (!command.options.some(({ long }) => long === '--bootstrap')) return;
   const help = 'use this data directory instead, through its host if it has one';
-  command.addOption(new Option('--data <directory>', help).conflicts('bootstrap'));
+  command.option('--data <directory>', help).hook('preAction', () => {
+    // Commander's conflicts() would count TIDEMARK_BOOTSTRAP too, which --data overrides.
+    if (command.opts().data !== undefined && command.getOptionValueSource('bootstrap') === 'cli')
+      throw new CommandError('--data cannot be used with --bootstrap.');
+  });
   const login = new Option('--login <user>', 'log in as this user, with the password in TIDEMARK_PASSWORD');
   const mechanism = new Option('--mechanism <name>', 'the SASL mechanism (default: SCRAM-SHA-256)');
   const ca = new Option('--ca <file>', 'use TLS, and trust this certificate');

@@ -16,7 +16,7 @@ import type {
 import type { Durability } from '../engine/common/types.ts';
 import { CLUSTER_FILE } from '../engine/data-directory/cluster-file.ts';
 import { list, listenAddress, type TopicArgument, topic, wholeNumber, wholeNumbers } from './arguments.ts';
-import { CommandError, examples, exitCodeOf, type Terminal } from './command-line.ts';
+import { CommandError, examples, exitCodeOf, inCommandLineTerms, type Terminal } from './command-line.ts';
 import { table } from './output.ts';
 import { recordProfiles, writeProfileText } from './profile.ts';
 import { ProgressLine } from './progress.ts';
@@ -193,7 +193,7 @@ async function startCluster(
       ...(config !== undefined && { config }),
       ...(logger !== undefined && { logger }),
     });
-    if (!isNew && options.brokers !== undefined) await resize(cluster, options.brokers, terminal);
+    if (!isNew && options.brokers !== undefined) await resize(cluster, options.brokers, racks, terminal);
     return cluster;
   } catch (error) {
     if (!(error instanceof TidemarkError)) throw error;
@@ -216,7 +216,12 @@ function listenSecurity({ users, tls, cert, key, clientCa }: StartOptions) {
 }
 
 /** Adds or removes brokers of an existing data directory. No partition loses a replica. */
-async function resize(cluster: Cluster, brokers: number, terminal: Terminal): Promise<void> {
+async function resize(
+  cluster: Cluster,
+  brokers: number,
+  racks: StartOptions['racks'],
+  terminal: Terminal,
+): Promise<void> {
   const { brokers: existing, topics } = cluster.status();
   const leaving = existing.slice(brokers).reverse();
   const needsMore = ({ partitions }: TopicStatus): boolean =>
@@ -226,7 +231,9 @@ async function resize(cluster: Cluster, brokers: number, terminal: Terminal): Pr
       throw new CommandError(
         `The directory has ${existing.length} brokers, and partitions with more than ${brokers} replicas, so no broker was removed. Start without --brokers, run \`tidemark reassign --all --replicas ${brokers}\`, and try again.`,
       );
-    for (let count = existing.length; count < brokers; count++) await cluster.addBroker();
+    const lastId = Math.max(...existing.map(({ id }) => id));
+    for (let n = 0; n < brokers - existing.length; n++)
+      await cluster.addBroker({ rack: racks?.[lastId + n] });
     for (const { id } of leaving) await cluster.removeBroker(id, { reassign: true });
   } catch (error) {
     await cluster.close();
@@ -287,8 +294,7 @@ function showWarnings(terminal: Terminal, logger: Logger | undefined): void {
 
 /** Replaces the library's option names in a message with the command's flags. */
 function withOptionNames(message: string): string {
-  return message
-    .replace(/\blisten\.(?=port|host|advertise)/g, '--')
+  return inCommandLineTerms(message)
     .replace(/\bhttp\.(?:port|host)/g, '--http')
     .replace(/\bport(?= 0\b)/g, '--port')
     .replace(/(?<!\{ )\bdataDir\b/g, '--data');

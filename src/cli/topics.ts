@@ -8,6 +8,7 @@ import { type CommandContext, CommandError, examples, type Terminal } from './co
 import { printResults, table } from './output.ts';
 import {
   type ChangeOptions,
+  changeCluster,
   DRY_RUN,
   forEachName,
   JSON_LINES,
@@ -75,7 +76,7 @@ function createCommand(context: CommandContext): Command {
           ...(replicationFactor !== undefined && { replicationFactor }),
         });
       };
-      await withCluster(options, ({ client }) =>
+      await changeCluster(options, ({ client }) =>
         forEachName([...partitionsOf.keys()], (name) => create(client, name), context),
       );
     });
@@ -85,7 +86,7 @@ function deleteCommand(context: CommandContext): Command {
   return remoteCommand('delete', 'delete topics and their records')
     .argument('<topic...>')
     .action(async (names: string[], options: RemoteOptions) => {
-      await withCluster(options, (cluster) => {
+      await changeCluster(options, (cluster) => {
         const remove = (name: string) => withTopic(cluster, name, cluster.client.admin.deleteTopic(name));
         return forEachName(names, remove, context);
       });
@@ -136,7 +137,7 @@ function alterCommand(terminal: Terminal): Command {
       const { partitions, config, reset, dryRun } = options;
       if ((partitions ?? config ?? reset) === undefined)
         throw new CommandError('Nothing to change: specify --config, --reset or --partitions.');
-      const changes = await withCluster(options, async (cluster) => {
+      const changes = await changeCluster(options, async (cluster) => {
         const found: Change[] = [];
         for (const topic of topics) found.push(...(await changesOf(cluster, topic, options)));
         // All changes are validated first, so that an invalid one changes nothing.

@@ -3,7 +3,14 @@ import type { Client } from '../cluster/client/client.ts';
 import { didYouMean } from '../engine/common/did-you-mean.ts';
 import { type CommandContext, CommandError, type Terminal } from './command-line.ts';
 import { printResults } from './output.ts';
-import { forEachName, JSON_LINES, type RemoteOptions, remoteCommand, withCluster } from './remote.ts';
+import {
+  changeCluster,
+  forEachName,
+  JSON_LINES,
+  type RemoteOptions,
+  remoteCommand,
+  withCluster,
+} from './remote.ts';
 
 const ENTER = /[\r\n]/;
 const INTERRUPT = '\u0003';
@@ -43,7 +50,7 @@ function setCommand(terminal: Terminal): Command {
     .action(async (name: string, options: RemoteOptions) => {
       const password = await readPassword(name, terminal);
       if (password === '') throw new CommandError('The input has no password.');
-      await withCluster(options, ({ client }) => client.admin.setUser(name, password));
+      await changeCluster(options, ({ client }) => client.admin.setUser(name, password));
       if (!options.login)
         terminal.err(
           'This cluster accepts unauthenticated clients, so passwords have no effect yet. Start it with --users to require them.\n',
@@ -55,7 +62,7 @@ function deleteCommand(context: CommandContext): Command {
   return remoteCommand('delete', 'delete users')
     .argument('<name...>')
     .action((names: string[], options: RemoteOptions) =>
-      withCluster(options, async ({ client }) => {
+      changeCluster(options, async ({ client }) => {
         await forEachName(names, (name) => client.admin.deleteUser(name), context);
       }),
     );

@@ -21,7 +21,7 @@ interface ManagedCluster {
   startBroker(id: number): Promise<void>;
 }
 
-export function describeBrokers({ brokers, topics }: ClusterStatus): BrokerDescription[] {
+export function describeBrokers({ brokers, topics, quorum }: ClusterStatus): BrokerDescription[] {
   const partitions = topics.flatMap((topic) => topic.partitions);
   const described = brokers.map(({ id, state, endpoint: address, rack }) => {
     const held = partitions.filter(({ replicas }) => replicas.includes(id));
@@ -31,6 +31,7 @@ export function describeBrokers({ brokers, topics }: ClusterStatus): BrokerDescr
       state: state === 'closed' ? 'stopped' : state,
       address,
       rack,
+      isVoter: quorum.voters.includes(id),
       leaders: held.filter(({ leader }) => leader === id).length,
       replicas: held.length,
       outOfSync: behind.length,

@@ -64,18 +64,31 @@ test('brokers are stopped and started, but not if the cluster needs them', () =>
     await isRefused(cluster, 'remove 3', 1, /tidemark brokers start 3/);
     await succeeds(cluster, 'kill', '2');
     assert.is(stateOf(cluster, 2), 'failed');
-    for (const last of ['stop 1 --force', 'kill 1', 'remove 1'])
+    for (const last of ['stop 1 --force', 'kill 1'])
       await isRefused(cluster, last, 2, /tidemark brokers add/);
+    await isRefused(cluster, 'remove 1', 1, /tidemark brokers start 2/);
   }));
 
-test('a drain shows its progress, and one that cannot finish is cancelled', () =>
+test('a drain shows its progress and outlives Ctrl-C, and one that cannot finish is cancelled', () =>
   withCluster({ ...OPTIONS, brokers: 1 }, async (cluster) => {
     const producer = cluster.producer();
     for (let batch = 0; batch < 20; batch++) await producer.sendBatch('t', numbered(10, 10_000));
+    await isRefused(cluster, 'remove 1', 2, /tidemark brokers add/);
     const [added] = linesOf(await succeeds(cluster, 'add', '--id', '7', '--rack', 'b', '--json'));
     assert.equal([added.id, added.rack, added.address], [7, 'b', cluster.addresses[1]]);
     await isRefused(cluster, 'remove 1 --throttle 1 --timeout 300ms', 1, /--throttle/);
     assert.equal(await cluster.admin.listReassignments(), []);
+
+    const interrupt = (event: string) => event === 'SIGINT' && setImmediate(() => process.emit('SIGINT'));
+    process.on('newListener', interrupt);
+    for (const command of ['brokers remove 1', 'rebalance --brokers 7']) {
+      const line = `${command} --throttle 1 --bootstrap ${cluster.addresses.join()}`;
+      const { exitCode, err } = await tidemark(...line.split(' '));
+      assert.equal([exitCode, (await cluster.admin.listReassignments()).length], [1, 1], err);
+      assert.match(err, 'tidemark reassign');
+      await cluster.admin.cancelReassignments([{ topic: 't', partition: 0 }]);
+    }
+    process.off('newListener', interrupt);
 
     let shown = '';
     const show = (text: string): void => {
@@ -118,12 +131,17 @@ test('listing brokers needs the permission to describe the cluster, and changing
     },
   ));
 
-test('brokers are managed through a data directory too', () =>
+test('brokers are managed through a data directory too, whatever TIDEMARK_BOOTSTRAP says', () =>
   withDirectory((dataDir) =>
     withCluster({ dataDir, durability: 'os', brokers: 1 }, async () => {
       for (const args of [['add'], ['remove', '1']])
         assert.is((await tidemark('brokers', ...args, '--data', dataDir)).err, '');
-      const listed = linesOf((await tidemark('brokers', '--json', '--data', dataDir)).out);
+      assert.is((await tidemark('brokers', '--data', dataDir, '--bootstrap', 'kafka:9092')).exitCode, 2);
+      process.env.TIDEMARK_BOOTSTRAP = 'kafka:9092';
+      const { exitCode, out } = await tidemark('brokers', '--json', '--data', dataDir);
+      delete process.env.TIDEMARK_BOOTSTRAP;
+      assert.is(exitCode, 0);
+      const listed = linesOf(out);
       assert.equal(
         listed.map(({ id, replicas }) => [id, replicas]),
         [[2, 1]],
@@ -141,5 +159,13 @@ test('without a cluster, the error says how to start one', async () => {
   assert.is(exitCode, 1);
   assert.match(err, /tidemark start/);
 });
+
+test('a forgotten login is a wrong command line, and not an outage', () =>
+  withCluster({ brokers: 1, listen: { port: 0, users: { ada: 'secret' } } }, async (cluster) => {
+    const { exitCode, err } = await tidemark('brokers', '--bootstrap', `${cluster.addresses},127.0.0.1:1`);
+    assert.is(exitCode, 2);
+    assert.match(err, '--login');
+    assert.not.match(err, 'tidemark start');
+  }));
 
 test.run();

@@ -1,6 +1,7 @@
 // real threads
 // time limit: 120 s
-// Every command, with an output that is closed or on a full disk. Exit code 0 means that all of it was done.
+// Every command, with an output that is closed or on a full disk, and without a quorum.
+// Exit code 0 means that all of it was done.
 import { execFile } from 'node:child_process';
 import { appendFileSync, readdirSync } from 'node:fs';
 import { join } from 'node:path';
@@ -60,6 +61,7 @@ function failing(fault: Fault, isQueued = false, onWrite = (): unknown => undefi
 /**
  * Each command with arguments that succeed, in an order that can be repeated. The flags:
  *
+ *    changes  it needs the metadata quorum
  *    quiet    it prints nothing, so it succeeds with any output
  *    local    it takes no --bootstrap
  *    server   it runs until Ctrl-C
@@ -69,50 +71,50 @@ const COMMANDS: readonly (readonly [command: string, args: string, ...flags: str
   ['console', '--port 0', 'server'],
   ['status', ''],
   ['topic-properties', '', 'local'],
-  ['topics create', 'new', 'quiet'],
+  ['topics create', 'new', 'quiet', 'changes'],
   ['topics list', ''],
-  ['topics alter', 'new --partitions 2'],
+  ['topics alter', 'new --partitions 2', 'changes'],
   ['configs', 'new'],
-  ['produce', 'new', 'quiet'],
+  ['produce', 'new', 'quiet', 'changes'],
   ['consume', 'new'],
   ['consume', 'new --group g'],
   ['consume', 't --partition 0 --follow'],
   ['topics verify', 'new'],
-  ['groups reset', 'g --to latest --topic new'],
+  ['groups reset', 'g --to latest --topic new', 'changes'],
   ['groups list', 'g'],
-  ['groups delete', 'g', 'quiet'],
-  ['topics delete', 'new', 'quiet'],
-  ['queues send', 'q 1 --id a --delay 1h'],
+  ['groups delete', 'g', 'quiet', 'changes'],
+  ['topics delete', 'new', 'quiet', 'changes'],
+  ['queues send', 'q 1 --id a --delay 1h', 'changes'],
   ['queues list', 'q'],
   ['queues jobs', 'q'],
   ['queues get', 'q a'],
-  ['queues reschedule', 'q a --delay 2h --json'],
-  ['queues signal', 'q a go'],
-  ['queues promote', 'q a'],
-  ['queues cancel', 'q a'],
-  ['queues retry', 'q a'],
-  ['queues remove', 'q a'],
-  ['queues pause', 'q --json'],
-  ['queues resume', 'q --json'],
-  ['queues settings', 'q --set limit.running=2'],
-  ['queues schedule', 'q s 1 --every 7d'],
+  ['queues reschedule', 'q a --delay 2h --json', 'changes'],
+  ['queues signal', 'q a go', 'changes'],
+  ['queues promote', 'q a', 'changes'],
+  ['queues cancel', 'q a', 'changes'],
+  ['queues retry', 'q a', 'changes'],
+  ['queues remove', 'q a', 'changes'],
+  ['queues pause', 'q --json', 'changes'],
+  ['queues resume', 'q --json', 'changes'],
+  ['queues settings', 'q --set limit.running=2', 'changes'],
+  ['queues schedule', 'q s 1 --every 7d', 'changes'],
   ['queues schedules', 'q'],
-  ['queues unschedule', 'q s --json'],
-  ['acls add', 'ada read --topic other', 'quiet'],
+  ['queues unschedule', 'q s --json', 'changes'],
+  ['acls add', 'ada read --topic other', 'quiet', 'changes'],
   ['acls list', ''],
-  ['acls remove', 'ada read --topic other', 'quiet'],
-  ['users set', 'ada', 'quiet'],
+  ['acls remove', 'ada read --topic other', 'quiet', 'changes'],
+  ['users set', 'ada', 'quiet', 'changes'],
   ['users list', ''],
-  ['users delete', 'ada', 'quiet'],
-  ['brokers add', '--id 2'],
+  ['users delete', 'ada', 'quiet', 'changes'],
+  ['brokers add', '--id 2', 'changes'],
   ['brokers list', ''],
   ['brokers kill', '2'],
   ['brokers start', '2'],
   ['brokers stop', '2'],
-  ['brokers remove', '2'],
-  ['reassign', 't --brokers 1'],
-  ['rebalance', ''],
-  ['elect', ''],
+  ['brokers remove', '2', 'changes'],
+  ['reassign', 't --brokers 1', 'changes'],
+  ['rebalance', '', 'changes'],
+  ['elect', '', 'changes'],
   ['backup', 'ROOT/backup --data ROOT/data', 'local'],
   ['log verify', 'ROOT/backup', 'local'],
   ['log repair', 'ROOT/backup --yes', 'local'],
@@ -154,6 +156,35 @@ test('no command exits with 0 if its output is lost, and each finishes its chang
       }
     }),
   ));
+
+test('without a quorum, each change fails at once and names a broker to start', () =>
+  withCluster({ durability: 'os', listen: { port: 0 } }, async (cluster) => {
+    const run = (line: string) =>
+      withInput(['1\n'], () => runWith({}, `${line} --bootstrap ${cluster.addresses[0]}`));
+    await cluster.admin.createTopic('alone', { assignments: [[1]], config: { 'cleanup.policy': 'queue' } });
+    await cluster.queue('alone').send(1);
+    await cluster.queue('q').send(1);
+    await cluster.admin.createTopic('near', { assignments: [[1]] });
+    await cluster.admin.resetOffsets('g', { topics: 'near', to: 0 });
+    await cluster.faults.kill(2);
+    await cluster.faults.kill(3);
+    for (const [command, args, ...flags] of COMMANDS) {
+      if (!flags.includes('changes')) continue;
+      const { exitCode, err } = await run(`${command} ${args}`.trim());
+      assert.is(exitCode, 1, `${command}: ${err}`);
+      assert.match(err, 'tidemark brokers start 2', command);
+    }
+    const groups = await run('groups list');
+    assert.equal([groups.exitCode, groups.err.includes('__consumer_offsets')], [1, true], groups.err);
+    for (const line of [
+      'status',
+      'queues jobs alone',
+      'queues send alone 2',
+      'brokers start 2',
+      'topics create new',
+    ])
+      assert.equal(await run(line), { exitCode: 0, err: '' }, line);
+  }));
 
 test('help and the version do not exit with 0 either if their output is lost', async () => {
   for (const line of ['--help', '--version'])

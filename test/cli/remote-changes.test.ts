@@ -3,6 +3,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { partitionOf } from '../cluster/helpers.ts';
+import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { allInSync, until, withCluster } from '../threads/fixtures.ts';
 import { linesOf, tidemark } from './fixtures.ts';
 import { runOn, type Server, startServer } from './program-fixtures.ts';
@@ -80,6 +81,28 @@ test('replicas move, but not by a dry run', async () => {
 
   await run(['topics', 'delete', 'm']);
 });
+
+test('reassign warns below a min.insync.replicas that is set, and rebalance fails if a broker keeps replicas', () =>
+  withDirectory((dataDir) =>
+    withCluster({ dataDir, durability: 'os', listen: { port: 0 } }, async (cluster) => {
+      await cluster.admin.createTopic('set', { config: { 'min.insync.replicas': 2 } });
+      for (const place of [`--bootstrap=${cluster.addresses}`, `--data=${dataDir}`]) {
+        const run = (line: string) => tidemark(...line.split(' '), place);
+        // The default of 't' is 2 as well, but follows the number of replicas.
+        const { exitCode, err } = await run('reassign t set --replicas 1 --dry-run');
+        assert.equal([exitCode, err.match(/topics alter \w+/g)], [0, ['topics alter set']]);
+        assert.is((await run('reassign set --replicas 2 --dry-run')).err, '');
+        assert.is((await run('reassign sett --cancel')).exitCode, 2);
+        const kept = await run('rebalance --brokers 1,2');
+        assert.is(kept.exitCode, 1);
+        assert.match(kept.err, /Broker 3 keeps 2 replicas/);
+        assert.match(
+          (await run('queues send t 1')).err,
+          'tidemark topics alter t --config cleanup.policy=queue',
+        );
+      }
+    }),
+  ));
 
 test('all topics move together, also those of the cluster', async () => {
   await run(['topics', 'create', 'm']);

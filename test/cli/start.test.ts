@@ -13,7 +13,7 @@ import type { Terminal } from '../../src/cli/command-line.ts';
 import { handleKey } from '../../src/cli/start.ts';
 import { withCluster } from '../threads/fixtures.ts';
 import { newKafka } from '../tools/kafkajs.ts';
-import { tidemark } from './fixtures.ts';
+import { linesOf, tidemark } from './fixtures.ts';
 import { launch, program, runOn, startServer, withServer } from './program-fixtures.ts';
 
 async function withDirectory(use: (path: string) => Promise<void>): Promise<void> {
@@ -128,9 +128,16 @@ test('--log-level writes events as lines of pino, from that level on', async () 
 test('--brokers adds brokers to a directory in use, and removes some if no partition needs them', () =>
   withDirectory(async (path) => {
     await withServer(['--data', path, '--brokers', '1', '--topic', 'orders'], async () => undefined);
-    await withServer(['--data', path, '--brokers', '3', '--topic', 'safe'], async ({ brokers }) => {
-      assert.is(brokers.length, 3);
-    });
+    await withServer(
+      ['--data', path, '--brokers', '3', '--racks', 'a,b,c', '--topic', 'safe'],
+      async (server) => {
+        const brokers = linesOf(await runOn(server, ['brokers', '--json']));
+        assert.equal(
+          brokers.map(({ rack }) => rack),
+          ['a', 'b', 'c'],
+        );
+      },
+    );
     const { exitCode, err } = await launch(['start', '--port', '0', '--data', path, '--brokers', '2']).ended;
     assert.is(exitCode, 2);
     assert.match(err, /has 3 brokers/);

@@ -133,6 +133,8 @@ export interface BrokerDescription {
   readonly state: string;
   readonly address: string | null;
   readonly rack: string | null;
+  /** Whether it votes in the metadata quorum. */
+  readonly isVoter: boolean;
   readonly leaders: number;
   readonly replicas: number;
   /** How many of its replicas have a leader and are not in sync, and how many records those lack. */

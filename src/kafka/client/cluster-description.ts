@@ -1,10 +1,13 @@
 import { notAuthorizedMessage } from '../../engine/client/common-errors.ts';
+import { HALF_OF_REPLICAS } from '../../engine/common/config.ts';
 import { didYouMean } from '../../engine/common/did-you-mean.ts';
 import { responseError, TidemarkError } from '../../engine/common/errors.ts';
+import type { MinIsrSetting } from '../../engine/core/replication/min-isr.ts';
 import { TIMESTAMP } from '../../engine/shared/client-requests.ts';
+import { CONFIG_SOURCE, RESOURCE } from '../../rpc/protocol/numbers.ts';
 import { describeLogDirs } from '../protocol/cluster.ts';
 import { listOffsets } from '../protocol/records.ts';
-import { metadata } from '../protocol/topics.ts';
+import { describeConfigs, metadata } from '../protocol/topics.ts';
 import { addressOf } from './address.ts';
 import type { Metadata } from './tcp-metadata.ts';
 import type { TcpSession } from './tcp-session.ts';
@@ -94,6 +97,15 @@ async function describe(session: TcpSession, names: readonly string[] | null): P
       }))
       .sort((one, other) => (one.name < other.name ? -1 : 1)),
   };
+}
+
+/** Apache Kafka's default is 1, which never asks for more than half of the replicas. */
+export async function describeMinIsr(session: TcpSession, topic: string): Promise<MinIsrSetting> {
+  const resource = { resourceType: RESOURCE.topic, resourceName: topic };
+  const resources = [{ ...resource, configurationKeys: ['min.insync.replicas'] }];
+  const { results } = await session.cluster.request(describeConfigs, { resources }, OPTIONS);
+  const set = results[0].configs.find(({ configSource }) => configSource !== CONFIG_SOURCE.default);
+  return set === undefined ? HALF_OF_REPLICAS : Number(set.value);
 }
 
 /** Returns the error for an unknown topic, with a suggestion of a similar name. */

@@ -21,6 +21,9 @@ const LINGER_MS = 500;
 /** The client logs in again after this fraction of the SASL session's lifetime. */
 const REAUTH_FRACTION = 0.8;
 
+/** For a broker that has answered ApiVersions and then closed the connection, as it does if it requires a login. */
+export const LOGIN_HINT = 'It may ask for a user and a password: then set the option sasl.';
+
 /** Decoded responses keep views of their frames, so these are copied out of the socket's buffer. */
 const OWN_BUFFERS: BufferSource = { acquire: Buffer.allocUnsafe, release: () => undefined };
 
@@ -192,8 +195,7 @@ export class BrokerConnection {
     // Brokers that expect TLS close such connections silently.
     if (isEnded && this.#responseCount === 0 && tls === undefined)
       return `${reason} It may speak TLS: then set the option tls, or --ca FILE on the command line.`;
-    if (isEnded && this.#responseCount === 1 && sasl === undefined)
-      return `${reason} It may ask for a user and a password: then set the option sasl, or --login USER on the command line.`;
+    if (isEnded && this.#responseCount === 1 && sasl === undefined) return `${reason} ${LOGIN_HINT}`;
     return reason;
   }
 

@@ -27,6 +27,7 @@ export const describeBrokers = api({
       state: string(),
       address: nullableString(),
       rack: nullableString(),
+      isVoter: bool(),
       leaders: int32(),
       replicas: int32(),
       outOfSync: int32(),
