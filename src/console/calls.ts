@@ -51,14 +51,28 @@ export interface QueueRow {
   readonly counts?: QueueCounts;
 }
 
-/** The rates are per second, since the previous sample. */
-export interface QueueSample {
-  readonly time: number;
-  readonly completed: number;
-  /** Failed attempts, whether or not another follows. */
-  readonly failed: number;
-  readonly waiting: number;
-  readonly oldestWaitingMs: number;
+/** Events per second, since the previous sample. A rate that is not known is missing. */
+export type RateSample = { readonly time: number } & Partial<
+  Record<'completed' | 'failed' | 'retrying', number>
+>;
+
+export type BacklogSample = Record<'time' | 'waiting' | 'oldestWaitingMs', number>;
+
+interface ShownLimits {
+  readonly running: number | null;
+  readonly rate: Record<'jobs' | 'perMs', number> | null;
+}
+
+export interface ShownQueue {
+  readonly counts: QueueCounts;
+  readonly rates: readonly RateSample[];
+  readonly backlog: readonly BacklogSample[];
+  readonly settings: {
+    readonly orderBy: 'key' | 'none';
+    readonly limit: ShownLimits & { readonly perKey: ShownLimits | null };
+    readonly keep: Record<'completed' | 'failed', Record<'count' | 'ageMs', number | null>>;
+    readonly deadLetter: string | null;
+  };
 }
 
 export interface JobFilter {
@@ -135,6 +149,7 @@ export interface ShownJob extends JobRow {
   readonly progress?: Shown | undefined;
   readonly result?: Shown | undefined;
   readonly errors: readonly (ShownError & {
+    readonly summary: string;
     readonly attempt: number;
     readonly time: number;
     readonly step?: string;
@@ -146,7 +161,8 @@ export interface ShownJob extends JobRow {
 
 export interface ShownSchedule {
   readonly name: string;
-  readonly rule: string;
+  /** A cron expression with its time zone, or a period in milliseconds. */
+  readonly rule: string | number;
   readonly value: Shown;
   readonly nextAt?: number | undefined;
 }
@@ -171,10 +187,7 @@ export interface Overview {
 
 /** Each call, with its arguments and its result. */
 export interface QueueCalls {
-  queue: [
-    { readonly queue: string },
-    { readonly counts: QueueCounts; readonly samples: readonly QueueSample[] },
-  ];
+  queue: [{ readonly queue: string }, ShownQueue];
   jobs: [
     { readonly queue: string; readonly filter: JobFilter; readonly after?: string | undefined },
     { readonly jobs: readonly JobRow[]; readonly next: string | undefined },

@@ -93,6 +93,7 @@ export interface BrokerInfo {
   readonly id: number;
   readonly state: string;
   readonly endpoint: string | null;
+  readonly rack?: string | null;
   readonly error?: string;
   readonly isPaused?: boolean;
   readonly isIsolated?: boolean;

@@ -1,14 +1,12 @@
 import { epochMs, nowMs, systemClock } from '../engine/platform/clock.ts';
 import type { PartitionRow, ShownHistory, TimelineEvent, TrafficSample } from './cluster-calls.ts';
 import { type Status, sum } from './cluster-status.ts';
+import { UNWATCHED_MS, withSample } from './samples.ts';
 import type { ServedCluster } from './served-cluster.ts';
 
 /** A status costs time for each partition, so the interval grows by 2 ms for each, within these limits. */
 const MIN_INTERVAL_MS = 2_000;
 const MAX_INTERVAL_MS = 20_000;
-const SAMPLES_KEPT_MS = 300_000;
-/** Browsers run the timers of a hidden page once a minute. */
-const UNWATCHED_MS = 90_000;
 const EVENTS_KEPT = 200;
 /** The failure of a broker may concern thousands of partitions, which make one event up to a pause this long. */
 const MERGED_MS = 1_500;
@@ -214,10 +212,6 @@ export class ClusterHistory {
     if (this.#events.unshift(entry) > EVENTS_KEPT) this.#events.pop();
     this.#eventMs = nowMs();
   }
-}
-
-function withSample<T extends { readonly time: number }>(samples: readonly T[], sample: T): T[] {
-  return [...samples.filter(({ time }) => sample.time - time < SAMPLES_KEPT_MS), sample];
 }
 
 /** Rates come from the high watermarks, which every kind of client can see. */

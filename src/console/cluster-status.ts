@@ -46,8 +46,8 @@ async function overTcp({ session }: ClusterClient): Promise<Pick<ClusterStatus, 
     brokers: [...new Set([...brokers.map(({ id }) => id), ...holders])]
       .sort((one, other) => one - other)
       .map((id) => {
-        const endpoint = brokers.find((broker) => broker.id === id)?.endpoint ?? null;
-        return { id, endpoint, state: endpoint ? 'running' : 'closed', rack: null, metadataOffset: -1 };
+        const { endpoint = null, rack = null } = brokers.find((broker) => broker.id === id) ?? {};
+        return { id, endpoint, state: endpoint ? 'running' : 'closed', rack, metadataOffset: -1 };
       }),
     topics: topics.map((topic) => ({
       ...topic,

@@ -1,13 +1,15 @@
 // The calls about queues. They know nothing of where jobs are kept, and so work on every backend.
 
 import { argumentError, requireOneOf, requireOptions, show, TidemarkError } from '../engine/common/errors.ts';
-import { nowMs, systemClock } from '../engine/platform/clock.ts';
+import { epochMs, systemClock } from '../engine/platform/clock.ts';
+import type { Clock } from '../engine/platform/ports.ts';
 import { withTimeout } from '../engine/platform/timers.ts';
 import { requireId } from '../queue/client/options.ts';
 import type { JobInfo } from '../queue/client/types.ts';
 import { jobNotFound } from '../queue/core/actions.ts';
 import { isFinished } from '../queue/core/job.ts';
 import type {
+  BacklogSample,
   JobChoice,
   JobFilter,
   JobRow,
@@ -20,8 +22,9 @@ import type {
 } from './calls.ts';
 import { DETAIL_LENGTH, type Handlers, PREVIEW_LENGTH, parseJson, shown } from './handlers.ts';
 import { errorText, findCauses, searchJobs, UNBOUNDED } from './job-search.ts';
-import { QueueChart } from './queue-chart.ts';
+import { QueueRates, SAMPLE_MS } from './queue-rates.ts';
 import type { ConsoleQueue } from './redaction.ts';
+import { withSample } from './samples.ts';
 
 const JOBS_PER_PAGE = 50;
 /** A queue that does not respond must not hold up the page. */
@@ -46,9 +49,10 @@ export interface QueueSource {
 
 export class QueueApi {
   readonly #source: QueueSource;
-  readonly #charts = new Map<ConsoleQueue, QueueChart>();
-  /** The number of waiting jobs at two earlier times, at least BACKLOG_MS apart. */
-  readonly #backlogs = new WeakMap<ConsoleQueue, { before: number; latest: number; latestMs: number }>();
+  readonly #clock: Clock;
+  readonly #rates = new Map<ConsoleQueue, QueueRates>();
+  readonly #backlogs = new WeakMap<ConsoleQueue, readonly BacklogSample[]>();
+  readonly #stopTimer: () => void;
   #listed: ReadonlyMap<string, ConsoleQueue> = new Map();
 
   readonly handlers: Handlers<QueueCalls> = {
@@ -56,16 +60,10 @@ export class QueueApi {
       role: 'view',
       run: async ({ queue: name }) => {
         const { queue, counts } = await this.#find(name);
-        const chart =
-          this.#charts.get(queue) ??
-          new QueueChart(
-            queue.direct,
-            () => countsOf(queue),
-            () => this.#charts.delete(queue),
-          );
-        this.#charts.set(queue, chart);
-        chart.watch();
-        return { counts, samples: chart.samples };
+        const rates = this.#rates.get(queue) ?? new QueueRates(queue, () => this.#rates.delete(queue));
+        this.#rates.set(queue, rates);
+        const backlog = this.#sample(queue, counts);
+        return { counts, backlog, rates: await rates.samples(), settings: await queue.direct.settings() };
       },
     },
     jobs: {
@@ -107,7 +105,7 @@ export class QueueApi {
         (await (await this.#queue(queue)).schedules()).map(
           ({ name, cron, timeZone, everyMs, value, nextAt }) => ({
             name,
-            rule: cron === undefined ? `every ${everyMs} ms` : `${cron} (${timeZone})`,
+            rule: cron === undefined ? everyMs : `${cron} (${timeZone})`,
             value: shown(value, PREVIEW_LENGTH),
             nextAt,
           }),
@@ -174,8 +172,11 @@ export class QueueApi {
     },
   };
 
-  constructor(source: QueueSource) {
+  constructor(source: QueueSource, clock = systemClock) {
     this.#source = source;
+    this.#clock = clock;
+    // Nothing stores how long a backlog was, so it is sampled even while no page is open.
+    this.#stopTimer = clock.every(BACKLOG_MS, () => void this.overview());
   }
 
   async overview(): Promise<{ queues: QueueRow[]; problems: Problem[] }> {
@@ -197,7 +198,8 @@ export class QueueApi {
   }
 
   close(): Promise<void> {
-    for (const chart of this.#charts.values()) chart.close();
+    this.#stopTimer();
+    for (const rates of this.#rates.values()) rates.close();
     return this.#source.close();
   }
 
@@ -213,11 +215,20 @@ export class QueueApi {
     return { queue, counts: await countsOf(queue) };
   }
 
-  #isGrowing(queue: ConsoleQueue, { waiting, oldestWaitingMs }: QueueCounts): boolean {
-    const known = this.#backlogs.get(queue) ?? { before: waiting, latest: waiting, latestMs: nowMs() };
-    const isDue = nowMs() - known.latestMs >= BACKLOG_MS;
-    this.#backlogs.set(queue, isDue ? { before: known.latest, latest: waiting, latestMs: nowMs() } : known);
-    return waiting > (isDue ? known.latest : known.before) && oldestWaitingMs >= BACKLOG_MS;
+  /** Adds the counts to the queue's samples, and returns those. */
+  #sample(queue: ConsoleQueue, { waiting, oldestWaitingMs }: QueueCounts): readonly BacklogSample[] {
+    const [time, samples] = [epochMs(this.#clock), this.#backlogs.get(queue) ?? []];
+    if (samples.some((sample) => Math.abs(time - sample.time) < SAMPLE_MS)) return samples;
+    const added = withSample(samples, { time, waiting, oldestWaitingMs });
+    this.#backlogs.set(queue, added);
+    return added;
+  }
+
+  #isGrowing(queue: ConsoleQueue, counts: QueueCounts): boolean {
+    const before = this.#sample(queue, counts).findLast(
+      ({ time }) => epochMs(this.#clock) - time >= BACKLOG_MS,
+    );
+    return before !== undefined && counts.waiting > before.waiting && counts.oldestWaitingMs >= BACKLOG_MS;
   }
 }
 
@@ -314,12 +325,13 @@ function noteOf({ state, steps, progress, result, errors }: JobInfo): string {
 }
 
 function shownJob(job: JobInfo & Pick<ShownJob, 'isRedacted'>): ShownJob {
-  const { priority, stalls, errors, parent, isRedacted } = job;
+  const { priority, stalls, parent, isRedacted } = job;
   const optional = (value: unknown, maxLength: number) =>
     value === undefined ? undefined : shown(value, maxLength);
   return {
     ...jobRow(job),
-    ...{ priority, stalls, errors, parent, isRedacted },
+    ...{ priority, stalls, parent, isRedacted },
+    errors: job.errors.map((error) => ({ ...error, summary: errorText(error).slice(0, 2 * PREVIEW_LENGTH) })),
     value: shown(job.value, DETAIL_LENGTH),
     progress: optional(job.progress, DETAIL_LENGTH),
     result: optional(job.result, DETAIL_LENGTH),

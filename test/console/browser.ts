@@ -33,8 +33,10 @@ const AUDIT = `axe.run({ preload: false, resultTypes: ['violations'] })
   .then(({ violations }) => violations.map(({ id, nodes }) => id + ': ' + nodes[0].html))`;
 const LOOKS = [
   { width: 360, colorScheme: 'dark' },
-  { width: 1920, colorScheme: 'light' },
+  { width: 1280, colorScheme: 'light' },
 ] as const;
+const CUT_OFF = `[...document.querySelectorAll('.table, th, td')]
+  .filter((each) => each.scrollWidth > each.clientWidth + 1).map((each) => each.textContent.slice(0, 80))`;
 
 const folders = (process.env.PATH ?? '').split(delimiter);
 const executablePath =
@@ -56,7 +58,7 @@ export async function withPage(
   use: (page: Page) => Promise<void>,
   expected?: RegExp,
 ): Promise<void> {
-  const page = await (browser as Browser).newPage();
+  const page = await (browser as Browser).newPage({ timezoneId: 'Asia/Kolkata' });
   const errors: string[] = [];
   page.setDefaultTimeout(TIMEOUT_MS);
   page.on('pageerror', (error: Error) => errors.push(String(error)));
@@ -117,6 +119,7 @@ export async function checkLooks(page: Page, name: string): Promise<void> {
       await page.evaluate(`document.documentElement.scrollWidth <= ${width}`),
       `${name} is wider than ${width}`,
     );
+    assert.equal(await page.evaluate(CUT_OFF), [], `${name} is cut off at ${width} pixels`);
     const { SCREENSHOTS } = process.env;
     if (SCREENSHOTS)
       await page.screenshot({ path: join(SCREENSHOTS, `${name}-${width}.png`), fullPage: true });

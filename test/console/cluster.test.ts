@@ -15,6 +15,7 @@ const MARKUP = '<img src=x onerror="alert(1)">/?#%';
 const TIMEOUT_MS = 60_000;
 const { cluster, open } = await shareCluster({
   brokers: 3,
+  racks: ['north', 'east', 'west'],
   listen: { port: 0 },
   config: { 'broker.session.timeout.ms': TIMEOUT_MS },
 });
@@ -123,6 +124,7 @@ inBrowser('a failover shows in the headline, on the timeline and in the replicas
   await fill('payments', 300);
   const use = async (page: Page): Promise<void> => {
     const card = region(page, 'Broker 2');
+    await card.getByText('east').waitFor();
     await act(card, 'Kill', {});
     await fill('payments', 120);
     await see(page, /Broker \d was elected leader of/);
@@ -164,6 +166,7 @@ inBrowser('over TCP, a broker is stopped and started, and the page says what it 
   const use = async (page: Page): Promise<void> => {
     const card = region(page, 'Broker 3');
     await see(page, 'do not report their processes');
+    await card.getByText('west').waitFor();
     assert.is(await page.getByRole('button', { name: 'Kill' }).count(), 0);
     await act(card, 'Stop', {});
     assert.is(broker(3).state, 'closed');

@@ -73,6 +73,7 @@ inBrowser('the headline leads to failed jobs, which can be read, retried, edited
     await job.click();
     await page.reload();
     await see(page, `Caused by Error: ${MARKUP}`);
+    await see(page, `The mailbox is full: ${MARKUP}`);
     await checkLooks(page, 'failed-job');
     assert.is(await page.locator('img').count(), 0);
     await act(page, 'Edit and send again', { Value: '{"to":"bob"}' });
@@ -125,6 +126,22 @@ inBrowser('one cause, or selected jobs, can be retried', async () => {
     await page.getByRole('button', { name: 'Retry all…' }).waitFor();
     await act(page.getByRole('row', { name: /^refused …/ }), 'Retry', {});
     assert.equal(await idsIn('failed'), ['full-2']);
+  });
+});
+
+inBrowser('a queue shows its limits and readable times, and on a phone its failed jobs first', async () => {
+  const queue = await withFailedJobs('limited', 'a');
+  await queue.configure({ limit: { running: 32, perKey: { rate: { jobs: 10, perMs: 60_000 } } } });
+  await queue.schedule('often', { everyMs: 900_000 }, 'b');
+  await queue.schedule('yearly', { cron: '0 3 1 1 *', timeZone: 'UTC' }, 'c');
+  await withConsole(queue, async (page) => {
+    await page.setViewportSize({ width: 360, height: 640 });
+    const topOf = async (text: string) => Number((await page.getByText(text).first().boundingBox())?.y);
+    await link(page, 'limited').click();
+    for (const text of ['32 running', '10 per 1 min', 'every 15 min', /\d{4}-01-01 08:30:00 UTC\+5:30/])
+      await see(page, text);
+    assert.ok((await topOf('Failed jobs by cause')) < (await topOf('Per second')));
+    await checkLooks(page, 'queue');
   });
 });
 

@@ -1,6 +1,6 @@
 import type { BrokerInfo, Fault, ShownBrokers, ShownHistory } from '../cluster-calls.ts';
 import { Chart } from './chart.tsx';
-import { bytes, compact, count, plural } from './format.ts';
+import { bytes, count, duration, plural } from './format.ts';
 import { Action, Badge, Facts, Show, Table, Title } from './parts.tsx';
 import { change, useCall } from './server.ts';
 import { stateName, stateTone, Timeline } from './timeline.tsx';
@@ -108,6 +108,7 @@ function Broker({ of: broker, cluster }: { of: ShownBrokers['brokers'][number]; 
           Leads: plural(leaders, 'partition'),
           'Replicas in sync': `${count(inSync)} of ${count(replicas)}`,
           Address: endpoint ?? undefined,
+          Rack: broker.rack ?? undefined,
         }}
       />
       {error && <p class="bad">{error}</p>}
@@ -158,7 +159,7 @@ function Traffic({ of: { samples } }: { of: ShownHistory }) {
           <Chart
             title="Time to commit"
             times={times}
-            format={(ms) => `${compact(ms)} ms`}
+            format={duration}
             series={[line('median', 'accent', 'p50'), line('p99', 'warn', 'p99')]}
           />
         )}

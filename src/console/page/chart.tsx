@@ -1,11 +1,9 @@
 import { useEffect, useRef } from 'preact/hooks';
 import Plot from 'uplot';
-import { compact } from './format.ts';
+import { compact, timeOfDay } from './format.ts';
 
 const HEIGHT = 130;
-const MIN_WINDOW_S = 60;
 const DARK = matchMedia('(prefers-color-scheme: dark)');
-const CLOCK = new Intl.DateTimeFormat(undefined, { timeStyle: 'medium', hourCycle: 'h23' });
 
 export interface Series {
   readonly label: string;
@@ -20,10 +18,11 @@ interface ChartProps {
   times: readonly number[];
   series: readonly Series[];
   format?: (value: number) => string;
+  minWindowS?: number;
 }
 
 /** The caption has the latest values, so the chart is of use without seeing it. */
-export function Chart({ title, times, series, format = compact }: ChartProps) {
+export function Chart({ title, times, series, format = compact, minWindowS = 60 }: ChartProps) {
   const element = useRef<HTMLDivElement>(null);
   const plot = useRef<Plot>(undefined);
   const data = [times.map((time) => time / 1_000), ...series.map(({ values }) => values)] as Plot.AlignedData;
@@ -37,6 +36,8 @@ export function Chart({ title, times, series, format = compact }: ChartProps) {
       ticks: { show: false },
       font: '11px system-ui',
     };
+    // A single sample makes no line.
+    const points = { show: ({ data: [seconds] }: Plot) => seconds.length === 1 };
     const options: Plot.Options = {
       width: parent.clientWidth,
       height: HEIGHT,
@@ -47,7 +48,7 @@ export function Chart({ title, times, series, format = compact }: ChartProps) {
           // For a single sample, uPlot would suggest a range of years.
           range: ({ data: [seconds] }) => {
             const max = seconds[seconds.length - 1] ?? Date.now() / 1_000;
-            return [Math.min(seconds[0] ?? max, max - MIN_WINDOW_S), max];
+            return [Math.min(seconds[0] ?? max, max - minWindowS), max];
           },
         },
         y: { range: (_, __, max) => [0, 1.1 * (max || 1)] },
@@ -56,15 +57,12 @@ export function Chart({ title, times, series, format = compact }: ChartProps) {
         {
           ...axis,
           size: 24,
-          space: 90,
-          values: (_, ticks) => ticks.map((tick) => CLOCK.format(1_000 * tick)),
+          space: 58,
+          values: (_, ticks) => ticks.map((tick) => timeOfDay(1_000 * tick)),
         },
         { ...axis, size: 52, values: (_, ticks) => ticks.map(format) },
       ],
-      series: [
-        {},
-        ...series.map((each) => ({ stroke: color(each.color), width: 2, points: { show: false } })),
-      ],
+      series: [{}, ...series.map((each) => ({ stroke: color(each.color), width: 2, points }))],
     };
     const created = new Plot(options, data, parent);
     const observer = new ResizeObserver(() => created.setSize({ width: parent.clientWidth, height: HEIGHT }));

@@ -5,7 +5,9 @@ const COMPACT = new Intl.NumberFormat('en', {
   maximumFractionDigits: 2,
   roundingPriority: 'lessPrecision',
 });
-const TIME = new Intl.DateTimeFormat(undefined, { dateStyle: 'medium', timeStyle: 'medium' });
+/** Swedish writes dates and times as ISO 8601 does. */
+const TIME = new Intl.DateTimeFormat('sv', { dateStyle: 'short', timeStyle: 'medium' });
+const ZONE = new Intl.DateTimeFormat('en', { timeZoneName: 'shortOffset' });
 const UNITS = [
   ['d', 86_400_000],
   ['h', 3_600_000],
@@ -25,9 +27,17 @@ export function bytes(value: number): string {
   return `${compact(value / 1_000 ** power)} ${['B', 'kB', 'MB', 'GB', 'TB'][power]}`;
 }
 
+/** A measured time, rounded. */
 export function duration(ms: number): string {
   const [unit, unitMs] = UNITS.find(([, each]) => ms >= each) ?? ['ms', 1];
-  return `${Number((ms / unitMs).toFixed(ms < 10 * unitMs ? 1 : 0))} ${unit}`;
+  const digits = ms % unitMs === 0 || ms >= 10 * unitMs ? 0 : ms < 1 ? 2 : 1;
+  return `${(ms / unitMs).toFixed(digits)} ${unit}`;
+}
+
+/** A configured time, which must not be rounded. */
+export function period(ms: number): string {
+  const [unit, unitMs] = UNITS.find(([, each]) => ms >= each && ms % each === 0) ?? ['ms', 1];
+  return `${count(ms / unitMs)} ${unit}`;
 }
 
 export function relative(time: number): string {
@@ -37,6 +47,14 @@ export function relative(time: number): string {
   return ms < 0 ? `${text} ago` : `in ${text}`;
 }
 
+/** The browser's offset from UTC at that time, such as 'UTC+1'. */
+const zoneAt = (time: number): string => ZONE.format(time).replace(/.*GMT(\+0$)?/, 'UTC');
+
 /** A producer chooses the timestamp of its record, which need not be a valid date. */
 export const dateTime = (time: number): string =>
-  Math.abs(time) <= 8.64e15 ? TIME.format(time) : String(time);
+  Math.abs(time) <= 8.64e15 ? `${TIME.format(time)} ${zoneAt(time)}` : String(time);
+
+/** For an axis, which has no space for the date and the zone. */
+export const timeOfDay = (time: number): string => TIME.format(time).slice(-8);
+
+export const localZone = (): string => zoneAt(Date.now());

@@ -90,7 +90,7 @@ function Details({ job }: { job: ShownJob }) {
           <summary>
             Attempt {error.attempt}
             {error.step !== undefined && `, in the step “${error.step}”`}, <Time of={error.time} />:{' '}
-            <span class="bad">{error.message.slice(0, 200)}</span>
+            <span class="bad">{error.summary}</span>
           </summary>
           <pre>{stackOf(error)}</pre>
         </details>
@@ -116,7 +116,7 @@ function Details({ job }: { job: ShownJob }) {
                 <td>
                   <Time of={signal.time} />
                 </td>
-                <td>
+                <td class="text">
                   <Preview of={signal.body} />
                 </td>
               </tr>
@@ -167,7 +167,7 @@ function Steps({ steps }: { steps: readonly ShownStep[] }) {
                 </div>
               </td>
               <td class="number">{state !== 'abandoned' && duration(ms)}</td>
-              <td>
+              <td class="text">
                 {child && <LinkTo job={child} />} {result && <Preview of={result} />}
                 {error && (
                   <span class="bad" title={error.message}>

@@ -24,6 +24,7 @@ function Causes({ queue, filter }: { queue: string; filter: JobFilter }) {
       <Show of={loaded}>
         {({ causes, searched, isPartial }) => {
           const others = causes.reduce((rest, cause) => rest - cause.count, searched);
+          if (searched === 0) return <p class="empty">No failed job matches.</p>;
           return (
             <>
               <Table label="Causes" columns={['Root cause', '#Jobs', 'Latest', 'Actions']}>
@@ -53,6 +54,7 @@ function Causes({ queue, filter }: { queue: string; filter: JobFilter }) {
                 })}
               </Table>
               <p class="soft note">
+                Counted <Time of={loaded.loadedAt as number} />.{' '}
                 {others > 0 && `Other causes: ${plural(others, 'job')}. `}
                 {isPartial &&
                   `Only the newest ${count(searched)} failed jobs are counted. A retry also reaches the older ones.`}
@@ -179,7 +181,7 @@ function JobTable(props: {
     <Table label="Jobs" columns={columns.filter((title) => title !== false)}>
       {jobs.map(({ id, state, times, name, key, attempts, maxAttempts, value, note }) => (
         <tr key={id}>
-          <th scope="row">
+          <th scope="row" class="id">
             {select && (
               <input
                 type="checkbox"
@@ -190,7 +192,9 @@ function JobTable(props: {
                 }
               />
             )}
-            <a href={href(['queues', queue, id])}>{id}</a>
+            <a class="name" href={href(['queues', queue, id])}>
+              {id}
+            </a>
           </th>
           <td>
             <StateBadge of={state} />
@@ -198,12 +202,12 @@ function JobTable(props: {
           <td>
             <Time of={times.finished ?? times.due ?? times.started ?? times.sent} />
           </td>
-          {hasNames && <td>{name}</td>}
-          {hasKeys && <td>{key}</td>}
+          {hasNames && <td>{name && <span class="name">{name}</span>}</td>}
+          {hasKeys && <td>{key && <span class="name">{key}</span>}</td>}
           <td class="number">
             {attempts} of {maxAttempts}
           </td>
-          <td>
+          <td class="text">
             <Preview of={value} />
           </td>
           <td class={state === 'failed' ? 'text bad' : 'text'}>{note}</td>

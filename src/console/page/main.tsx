@@ -2,7 +2,7 @@ import { render } from 'preact';
 import { useContext, useEffect, useRef, useState } from 'preact/hooks';
 import type { Problem } from '../calls.ts';
 import { CLUSTER_VIEWS, ClusterSummary } from './cluster.tsx';
-import { dateTime, plural } from './format.ts';
+import { dateTime, localZone, plural } from './format.ts';
 import { JobView } from './job.tsx';
 import { Badge, Shell, Title } from './parts.tsx';
 import { QueueTable, QueueView } from './queue.tsx';
@@ -83,6 +83,7 @@ function App() {
           )}
         </div>
       </main>
+      <footer class="soft">Times are in {localZone()}.</footer>
     </>
   );
 }

@@ -1,7 +1,7 @@
 // The building blocks of all views. Preact sets every string as text, so no name or value can become markup.
 
 import { type ComponentChildren, createContext } from 'preact';
-import { useContext, useEffect, useId, useRef, useState } from 'preact/hooks';
+import { useContext, useEffect, useId, useLayoutEffect, useRef, useState } from 'preact/hooks';
 import { type CallError, hasRole, type Overview, type Role, type Shown } from '../calls.ts';
 import { bytes, dateTime, relative } from './format.ts';
 import { CONNECTION_ERRORS, type Loaded } from './server.ts';
@@ -61,7 +61,7 @@ export function Show<T>({
   );
 }
 
-/** A column whose title starts with '#' has numbers. A narrow screen scrolls the table, and so can a keyboard. */
+/** A column whose title starts with '#' has numbers. On a narrow screen, each row becomes a card of labelled cells. */
 export function Table({
   label,
   columns,
@@ -71,6 +71,11 @@ export function Table({
   columns: readonly string[];
   children: ComponentChildren;
 }) {
+  const body = useRef<HTMLTableSectionElement>(null);
+  useLayoutEffect(() => {
+    for (const row of body.current?.rows ?? [])
+      for (const cell of row.cells) cell.dataset.label = columns[cell.cellIndex].replace('#', '');
+  });
   return (
     // biome-ignore lint/a11y/noNoninteractiveTabindex: A region that scrolls needs the focus.
     <section class="table" aria-label={label} tabIndex={0}>
@@ -84,7 +89,7 @@ export function Table({
             ))}
           </tr>
         </thead>
-        <tbody>{children}</tbody>
+        <tbody ref={body}>{children}</tbody>
       </table>
     </section>
   );
@@ -119,10 +124,10 @@ export function Badge({
   return <span class={`badge ${tone}`}>{children}</span>;
 }
 
-/** A value on one line. */
+/** The beginning of a value. */
 export function Preview({ of }: { of: Shown }) {
   return (
-    <code>
+    <code class="preview">
       {of.type === 'binary' && 'binary '}
       {of.text}
       {of.fullBytes !== undefined && '…'}

@@ -1,13 +1,14 @@
-import type { QueueRow, QueueSample } from '../calls.ts';
+import type { QueueRow, ShownQueue } from '../calls.ts';
 import { Chart } from './chart.tsx';
-import { count, dateTime, duration, plural } from './format.ts';
+import { count, dateTime, duration, period, plural } from './format.ts';
 import { STATES } from './job-actions.tsx';
 import { Jobs } from './jobs.tsx';
-import { Action, Badge, Preview, Show, Table, Time, Title } from './parts.tsx';
+import { Action, Badge, Facts, Preview, Show, Table, Time, Title } from './parts.tsx';
 import { href, type Query } from './route.ts';
 import { change, useCall } from './server.ts';
 
 const SCHEDULE_POLL_MS = 10_000;
+const CHART_WINDOW_S = 300;
 
 export function QueueTable({ queues }: { queues: readonly QueueRow[] }) {
   return (
@@ -24,7 +25,7 @@ export function QueueTable({ queues }: { queues: readonly QueueRow[] }) {
               {counts?.isPaused && <Badge tone="warn">paused</Badge>}
             </th>
             {STATES.map((state) => (
-              <td key={state} class="number">
+              <td key={state} class={`number ${state} ${counts?.[state] ? '' : 'zero'}`}>
                 {counts?.[state] ? (
                   <a
                     class={state === 'failed' ? 'bad' : undefined}
@@ -62,41 +63,69 @@ export function QueueView({ queue, query }: { queue: string; query: Query }) {
         {loaded.data && <Action label={isPaused ? 'Resume' : 'Pause'} needs="operate" run={togglePause} />}
       </Title>
       <Show of={loaded}>
-        {({ counts, samples }) => (
-          <>
-            <Charts samples={samples} />
-            <Jobs queue={queue} query={query} counts={counts} />
-            <Schedules queue={queue} />
-          </>
+        {(shown) => (
+          <div class="queue">
+            <Settings of={shown.settings} />
+            <Charts of={shown} />
+            <div class="jobs">
+              <Jobs queue={queue} query={query} counts={shown.counts} />
+            </div>
+            <div>
+              <Schedules queue={queue} />
+            </div>
+          </div>
         )}
       </Show>
     </>
   );
 }
 
-function Charts({ samples }: { samples: readonly QueueSample[] }) {
-  const times = samples.map(({ time }) => time);
-  const of = (field: keyof QueueSample): number[] => samples.map((sample) => sample[field]);
+function Settings({ of: { limit, orderBy, keep, deadLetter } }: { of: ShownQueue['settings'] }) {
+  const limits = ({ running, rate }: Omit<typeof limit, 'perKey'>): string =>
+    [running && `${count(running)} running`, rate && `${count(rate.jobs)} per ${period(rate.perMs)}`]
+      .filter(Boolean)
+      .join(', ') || 'none';
+  const kept = ({ count: jobs, ageMs }: typeof keep.failed): string =>
+    `${jobs === null ? 'all' : `up to ${count(jobs)}`}${ageMs === null ? '' : `, for ${period(ageMs)}`}`;
+  return (
+    <Facts
+      of={{
+        Limits: limits(limit),
+        'Limits per key': limit.perKey ? limits(limit.perKey) : undefined,
+        Order: orderBy === 'key' ? 'by key' : undefined,
+        'Keeps completed': kept(keep.completed),
+        'Keeps failed': kept(keep.failed),
+        'Dead letters': deadLetter ?? undefined,
+      }}
+    />
+  );
+}
+
+function Charts({ of: { rates, backlog } }: { of: ShownQueue }) {
+  const rate = (label: 'completed' | 'failed' | 'retrying', color: 'good' | 'bad' | 'warn') => ({
+    label,
+    color,
+    values: rates.map((sample) => sample[label] ?? null),
+  });
+  const common = { minWindowS: CHART_WINDOW_S, times: backlog.map(({ time }) => time) };
   return (
     <div class="charts">
       <Chart
+        {...common}
         title="Per second"
-        times={times}
-        series={[
-          { label: 'completed', color: 'good', values: of('completed') },
-          { label: 'failed', color: 'bad', values: of('failed') },
-        ]}
+        times={rates.map(({ time }) => time)}
+        series={[rate('completed', 'good'), rate('retrying', 'warn'), rate('failed', 'bad')]}
       />
       <Chart
+        {...common}
         title="Backlog"
-        times={times}
-        series={[{ label: 'waiting', color: 'accent', values: of('waiting') }]}
+        series={[{ label: 'waiting', color: 'accent', values: backlog.map(({ waiting }) => waiting) }]}
       />
       <Chart
+        {...common}
         title="Waiting time"
-        times={times}
         format={duration}
-        series={[{ label: 'longest', color: 'warn', values: of('oldestWaitingMs') }]}
+        series={[{ label: 'longest', color: 'warn', values: backlog.map((each) => each.oldestWaitingMs) }]}
       />
     </div>
   );
@@ -112,9 +141,7 @@ function Schedules({ queue }: { queue: string }) {
         {data.map(({ name, rule, nextAt, value }) => (
           <tr key={name}>
             <th scope="row">{name}</th>
-            <td>
-              <code>{rule}</code>
-            </td>
+            <td>{typeof rule === 'number' ? `every ${period(rule)}` : <code>{rule}</code>}</td>
             <td>
               {nextAt === undefined ? (
                 'never'
@@ -127,10 +154,10 @@ function Schedules({ queue }: { queue: string }) {
                 </>
               )}
             </td>
-            <td>
+            <td class="text">
               <Preview of={value} />
             </td>
-            <td>
+            <td class="controls">
               <Action
                 label="Unschedule"
                 needs="administer"

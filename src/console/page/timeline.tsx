@@ -1,10 +1,9 @@
 import type { ShownHistory, TimelineEvent } from '../cluster-calls.ts';
-import { duration, plural } from './format.ts';
+import { dateTime, duration, plural, timeOfDay } from './format.ts';
 import { Table, Time } from './parts.tsx';
 
 const [MIN_WINDOW_MS, MAX_WINDOW_MS] = [60_000, 300_000];
 const LISTED_EVENTS = 50;
-const CLOCK = new Intl.DateTimeFormat(undefined, { timeStyle: 'medium', hourCycle: 'h23' });
 /** For each type of event: its mark, its color, its name, and what it says of a broker. */
 const MARKS = {
   elected: ['◆', 'busy', 'elected', 'was elected leader of'],
@@ -67,7 +66,7 @@ export function Timeline({ of: { now, since, events, brokers, comparedEveryMs } 
         })}
         <div class="axis soft">
           {[1, 0.5, 0].map((part) => (
-            <span key={part}>{CLOCK.format(now - part * windowMs)}</span>
+            <span key={part}>{timeOfDay(now - part * windowMs)}</span>
           ))}
         </div>
         <div class="marks">
@@ -86,12 +85,12 @@ export function Timeline({ of: { now, since, events, brokers, comparedEveryMs } 
             {events.slice(0, LISTED_EVENTS).map((event, index) => (
               <tr key={index}>
                 <td>
-                  {CLOCK.format(event.time)}{' '}
+                  {dateTime(event.time)}{' '}
                   <span class="soft">
                     <Time of={event.time} />
                   </span>
                 </td>
-                <td>
+                <td class="text">
                   <span
                     class={event.type === 'broker' ? stateTone(event.state) : MARKS[event.type][1]}
                     data-mark={event.type === 'broker' ? '▬' : MARKS[event.type][0]}

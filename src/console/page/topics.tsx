@@ -212,7 +212,7 @@ function Records({ search, isFollowing }: { search: RecordQuery; isFollowing: bo
                     </th>
                     <td>{dateTime(timestamp)}</td>
                     <td>{key && <Preview of={key} />}</td>
-                    <td>{value ? <Preview of={value} /> : NULL}</td>
+                    <td class="text">{value ? <Preview of={value} /> : NULL}</td>
                   </tr>
                 ))}
               </Table>
