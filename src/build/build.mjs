@@ -17,7 +17,7 @@ import {
   writeFileSync,
 } from 'node:fs';
 import { createRequire } from 'node:module';
-import { basename, dirname, join, relative, resolve } from 'node:path';
+import { basename, dirname, join, relative, resolve, sep } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { publicTypes } from './public-types.mjs';
 
@@ -162,6 +162,27 @@ async function bundled(entries, options) {
   return outputFiles;
 }
 
+/**
+ * Splitting makes a chunk for each set of entry points that share code. That would cut the library into forty files, and make its
+ * import half as slow again. So every other entry point and lazily imported module imports all of the library.
+ */
+const oneLibraryChunk = {
+  name: 'one-library-chunk',
+  setup({ onResolve, onLoad }) {
+    onResolve({ filter: /\.ts$/ }, ({ kind, path, resolveDir }) => {
+      const source = relative(root, resolve(resolveDir, path));
+      // The CLI installs its signal handlers before it loads anything.
+      const isExempt = [MAIN_THREAD.index, MAIN_THREAD.cli].some((entry) => join(entry) === source);
+      if (kind === 'import-statement' || isExempt) return undefined;
+      return { namespace: 'with-library', path: source.replaceAll(sep, '/') };
+    });
+    onLoad({ filter: /./, namespace: 'with-library' }, ({ path }) => ({
+      contents: `import {} from './${MAIN_THREAD.index}'; export * from './${path}';`,
+      resolveDir: root,
+    }));
+  },
+};
+
 /** Bundles a file of another package, with its license on top. */
 function packageScript([name, [packageName, file]], options) {
   const folder = dirname(require.resolve(packageName));
@@ -278,7 +299,7 @@ async function build() {
   const [html, bundles] = await Promise.all([
     page(),
     Promise.all([
-      bundled(MAIN_THREAD, { splitting: true }),
+      bundled(MAIN_THREAD, { splitting: true, plugins: [oneLibraryChunk] }),
       bundled(JOB_THREAD, small),
       bundled(SCRIPTS, script),
       ...Object.entries(PACKAGE_SCRIPTS).map((entry) => packageScript(entry, script)),

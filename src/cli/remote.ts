@@ -3,10 +3,11 @@ import { accessSync, constants } from 'node:fs';
 import { Command, Option } from 'commander';
 import type { Client } from '../cluster/client/client.ts';
 import { clientOf, openSession } from '../cluster/client/open.ts';
-import type { DirectoryClient } from '../cluster/processes/directory-client.ts';
+import { checkDirectoryOptions, DirectoryClient } from '../cluster/processes/directory-client.ts';
 import { TidemarkError } from '../engine/common/errors.ts';
 import type { ClusterStatus, Processes } from '../engine/common/status-types.ts';
 import type { MinIsrSetting } from '../engine/core/replication/min-isr.ts';
+import { isBackup } from '../engine/data-directory/backup/backup-files.ts';
 import { guarded, holdsCluster, isDirectory } from '../engine/data-directory/directory-layout.ts';
 import {
   type ClusterDescription,
@@ -128,9 +129,6 @@ async function connectOverTcp(options: RemoteOptions): Promise<RemoteCluster> {
 
 /** Connects to the directory's host, or hosts the directory while the command runs. */
 export async function openDirectory(dataDir: string): Promise<DirectoryClient> {
-  // Imported lazily, because commands over TCP do not need it.
-  const { checkDirectoryOptions, DirectoryClient } = await import('../cluster/processes/directory-client.ts');
-  const { isBackup } = await import('../engine/data-directory/backup/backup-files.ts');
   const settings = checkDirectoryOptions({
     dataDir,
     deliveryTimeoutMs: DELIVERY_TIMEOUT_MS,

@@ -141,6 +141,10 @@ function exportsOf(file: string): string {
   return [...matchesIn([file], /^export \{([^}]+)\}/gm)].join().trim().replace(/\s+/g, ' ');
 }
 
+test("importing 'tidemark' loads the library as one file", () => {
+  assert.is(importedFiles().size, 2);
+});
+
 test("importing 'tidemark' loads only the options of the console", () => {
   const sources: string[] = [...importedFiles()].flatMap((file) => JSON.parse(read(`${file}.map`)).sources);
   const names = sources.flatMap((path) => path.split('src/console/').slice(1));
