@@ -238,13 +238,14 @@ export class Cluster extends EventEmitter<ClusterEvents> {
       await directory.close().catch(() => undefined);
       throw error;
     }
+    const endUnusedThreads = environment.prepareThreads?.(directory.initialVoters.map(({ id }) => id));
     const processes = new ProcessServer(directory, directory.durability);
     const coordinator = await Coordinator.start({
       ...settings.coordinator,
       directory,
       environment,
       tracksLoad: true,
-    });
+    }).finally(endUnusedThreads);
     let cluster: Cluster;
     try {
       await directory.storeSettings(settings.stored);

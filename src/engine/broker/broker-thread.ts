@@ -1,4 +1,4 @@
-import { parentPort, workerData } from 'node:worker_threads';
+import { parentPort } from 'node:worker_threads';
 import { useKernels } from '../../../native-free/kernels/index.ts';
 import { closeBell, Sleeper } from '../../../native-free/sharedarraybuffer-utils/index.ts';
 import { HOT_WAIT_MS, MAX_THROTTLE_MS, SYNC_YIELD_INTERVAL_MS, YIELD_INTERVAL_MS } from '../common/limits.ts';
@@ -28,10 +28,13 @@ export async function runBrokerThread(loadExtension?: ExtensionLoader): Promise<
   const parent = parentPort;
   // An uncaught exception ends the thread.
   process.once('uncaughtExceptionMonitor', beforeThreadExit);
-  const data = workerData as BrokerThreadData;
+  // The thread may have started before its broker was known. Undefined means that it is not needed after all.
+  const data = await new Promise<BrokerThreadData | undefined>((resolve) => parent.once('message', resolve));
+  if (data === undefined) return;
   useKernels(data.module);
   const background = new BackgroundClient((message) => parent.postMessage(message));
-  const lock = data.logDir?.lock && new HeldLock(data.logDir.lock);
+  const { logDir } = data;
+  const lock = logDir?.lock && new HeldLock(logDir.lock);
   const addresses = data.brokers.find(({ id }) => id === data.id);
   if (addresses === undefined) throw new Error(`broker ${data.id} is missing from the list of brokers`);
   const { int32 } = new ArenaView(data.memory);
@@ -56,9 +59,9 @@ export async function runBrokerThread(loadExtension?: ExtensionLoader): Promise<
     clock: systemClock,
     wake,
     newUuid: () => crypto.randomUUID(),
-    openDisk: (logDir) => {
-      if (logDir === undefined) return new MemoryDisk();
-      const { path, root, isTemporary } = logDir;
+    openDisk: (directory) => {
+      if (directory === undefined) return new MemoryDisk();
+      const { path, root, isTemporary } = directory;
       return new FileDisk(path, { root, isPersistent: !isTemporary, requireLock: lock?.require });
     },
     // Loaded lazily: most brokers never need it.
@@ -81,7 +84,6 @@ export async function runBrokerThread(loadExtension?: ExtensionLoader): Promise<
 
   /** Open files stay writable after their directory was deleted, so nothing else would detect that soon. */
   function checkLogDir(): void {
-    const { logDir } = data;
     if (isLogDirLost || logDir === undefined) return;
     if (leadsTo(logDir.path, logDir.root ?? logDir.path) && lock?.renew() !== false) return;
     isLogDirLost = true;

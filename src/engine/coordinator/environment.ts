@@ -25,5 +25,10 @@ export interface ClusterEnvironment extends Platform {
   diskSpaceAt(path: string): DiskSpace;
   /** Returns the two ends of a new connection between brokers. */
   connect(): readonly [Port, Port];
+  /**
+   * Lets the threads of these brokers load their code while the coordinator starts. Returns a function that ends those
+   * which startThread() has not taken.
+   */
+  prepareThreads?(brokers: readonly number[]): () => void;
   startThread(data: BrokerThreadData): BrokerThread;
 }

@@ -7,7 +7,7 @@ import { packageFile } from '../common/package-files.ts';
 import { openFilesPerBroker } from '../platform/descriptors.ts';
 import { diskSpaceOf } from '../platform/disk-space.ts';
 import { findKernels, keptThread } from '../platform/kept-files.ts';
-import { requireAddressSpace } from '../platform/process-limits.ts';
+import { isAddressSpaceLimited, requireAddressSpace } from '../platform/process-limits.ts';
 import { profileFlags } from '../platform/profile-flags.ts';
 import { systemPlatform } from '../platform/system.ts';
 import { afterThreadExit, beforeThreadExit, terminateSafely } from '../platform/thread-end.ts';
@@ -42,27 +42,26 @@ function withSourceLocations(stack: string): string {
   }
 }
 
+/** A thread that loads the code of a broker, and then waits for run() or discard(). */
 class BrokerWorker extends Worker {
-  /** Undefined once the thread has exited, because its successor uses the same bell. */
+  /** Undefined before run(), and once the thread has exited, because its successor uses the same bell. */
   #bell: readonly [int32: Int32Array, index: number] | undefined;
   /** Closes when the thread has run its last JavaScript. */
   readonly #liveness: MessagePort;
 
-  constructor(script: string | URL, data: BrokerThreadData) {
+  constructor(script: string | URL, id: number) {
     const { port1, port2: liveness } = new MessageChannel();
     const options = {
-      name: `tidemark broker ${data.id}`,
-      workerData: { ...data, maxOpenFiles: openFilesPerBroker(data.brokers.length), liveness },
-      transferList: [...(data.peers.map(([, port]) => port) as unknown as MessagePort[]), liveness],
+      name: `tidemark broker ${id}`,
+      workerData: { liveness },
+      transferList: [liveness],
       // A broker must not inherit the caller's loader and inspector flags.
-      execArgv: profileFlags(`broker-${data.id}`),
+      execArgv: profileFlags(`broker-${id}`),
     };
     const [source, workerOptions] =
       typeof script === 'string' ? keptThread(script, options) : [script, options];
     super(source, workerOptions);
     this.#liveness = port1;
-    const { bell } = data.brokers.find(({ id }) => id === data.id) as BrokerThreadData['brokers'][number];
-    this.#bell = [new Int32Array(data.memory.buffer), bell / 4];
     // The process terminates its threads when it exits. So does a worker thread, but then the process
     // continues, and `afterThreadExit` would never be called.
     if (running++ === 0 && isMainThread) process.on('exit', beforeThreadExit);
@@ -88,6 +87,20 @@ class BrokerWorker extends Worker {
     });
   }
 
+  run(data: BrokerThreadData): void {
+    const { bell } = data.brokers.find(({ id }) => id === data.id) as BrokerThreadData['brokers'][number];
+    this.#bell = [new Int32Array(data.memory.buffer), bell / 4];
+    const ports = data.peers.map(([, port]) => port) as unknown as MessagePort[];
+    this.postMessage({ ...data, maxOpenFiles: openFilesPerBroker(data.brokers.length) }, ports);
+    // The caller has missed the event if the thread was prepared.
+    if (!starting.has(this)) process.nextTick(() => this.emit('online'));
+  }
+
+  /** Lets a thread that runs no broker end by itself. */
+  discard(): void {
+    this.postMessage(undefined);
+  }
+
   override terminate(): Promise<number> {
     if (this.#bell === undefined) return super.terminate();
     closeBell(...this.#bell);
@@ -105,6 +118,8 @@ class BrokerWorker extends Worker {
  */
 export function processEnvironment(script: string | URL, isRef = true): ClusterEnvironment {
   findKernels();
+  /** The threads that wait for a broker, by its id. */
+  const prepared = new Map<number, BrokerWorker>();
   return {
     ...systemPlatform,
     sizes: {
@@ -118,10 +133,26 @@ export function processEnvironment(script: string | URL, isRef = true): ClusterE
       const { port1, port2 } = new MessageChannel();
       return [port1, port2];
     },
+    prepareThreads: (ids) => {
+      // If a thread cannot be prepared or fails, startThread() starts another, whose error is reported.
+      try {
+        // Scarce address space goes to the shared memory first.
+        for (const id of isAddressSpaceLimited ? [] : ids) {
+          const forget = (): boolean => prepared.delete(id);
+          prepared.set(id, new BrokerWorker(script, id).once('error', forget).once('exit', forget));
+        }
+      } catch {}
+      return () => {
+        for (const thread of prepared.values()) thread.discard();
+        prepared.clear();
+      };
+    },
     startThread: (data) => {
       // One thread is for the pool, which starts later.
       requireAddressSpace(starting.size + 2);
-      const thread = new BrokerWorker(script, data);
+      const thread = prepared.get(data.id) ?? new BrokerWorker(script, data.id);
+      prepared.delete(data.id);
+      thread.run(data);
       // This must wait for 'online', because the first listener for the thread's messages makes it keep the
       // process alive again.
       if (!isRef) thread.once('online', () => thread.unref());

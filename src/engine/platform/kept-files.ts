@@ -20,11 +20,13 @@ interface CompilableModule extends NodeJS.Module {
 const kept: Record<string, KeptFile> = workerData?.tidemarkFiles ?? {};
 let kernels: WebAssembly.Module | undefined;
 
-/** The first code of a thread. It is runKept() for a thread that has no code yet. */
+/** The first code of a thread: runKept(), with the compile cache of its parent. */
 const BOOTSTRAP = `{
-  const { tidemarkFiles, keptScript } = require('node:worker_threads').workerData;
+  const { tidemarkFiles, keptScript, compileCache } = require('node:worker_threads').workerData;
   const { path, bytes } = tidemarkFiles[keptScript];
-  new (require('node:module'))(path)._compile(Buffer.from(bytes.buffer).toString(), path);
+  const Module = require('node:module');
+  if (compileCache !== undefined) Module.enableCompileCache(compileCache);
+  new Module(path)._compile(Buffer.from(bytes.buffer).toString(), path);
 }`;
 
 /** Returns a file of the package. Only the first call reads it. */
@@ -56,7 +58,10 @@ export function runKept(name: string, modules: Readonly<Record<string, unknown>>
 /** Returns the arguments of `new Worker()` for a thread that runs a CommonJS script of the package. */
 export function keptThread(name: string, options: WorkerOptions): [code: string, options: WorkerOptions] {
   keepFile(name);
-  const data = { ...options.workerData, tidemarkFiles: kept, keptScript: name };
+  // The application decides whether there is a cache, because whoever can write to it can run code. Node.js 20 has none.
+  const modules = process.getBuiltinModule('node:module') as { getCompileCacheDir?(): string | undefined };
+  const compileCache = modules.getCompileCacheDir?.();
+  const data = { ...options.workerData, tidemarkFiles: kept, keptScript: name, compileCache };
   return [BOOTSTRAP, { ...options, eval: true, workerData: data }];
 }
 

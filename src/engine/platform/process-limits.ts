@@ -32,8 +32,10 @@ export function softLimit(name: 'open files' | 'address space'): number | undefi
 
 const addressLimit = softLimit('address space') ?? Number.POSITIVE_INFINITY;
 
+export const isAddressSpaceLimited = addressLimit !== Number.POSITIVE_INFINITY;
+
 function freeAddressSpace(): number {
-  if (addressLimit === Number.POSITIVE_INFINITY) return addressLimit;
+  if (!isAddressSpaceLimited) return addressLimit;
   return addressLimit - 1024 * Number(readOwn('status', /^VmSize:\s+(\d+) kB/m) ?? 0);
 }
 
