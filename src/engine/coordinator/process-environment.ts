@@ -79,7 +79,9 @@ class BrokerWorker extends Worker {
       if (error?.syscall === 'uv_cwd')
         error.message =
           'Node.js starts no thread, because the working directory was deleted. Restart the process';
-      if (typeof error?.stack === 'string') error.stack = withSourceLocations(error.stack);
+      // In Node.js 24, the stack of a thread's error cannot be assigned.
+      if (typeof error?.stack === 'string')
+        Reflect.defineProperty(error, 'stack', { value: withSourceLocations(error.stack) });
     });
     this.on('message', (message: BrokerNotification) => {
       if (message.type === 'warning')
