@@ -264,7 +264,7 @@ class Move {
           target,
         );
         this.#showProgress(page.length);
-        // BullMQ can only continue after a job that it still has.
+        // Redis can continue in a list only after a job that it still has.
         cursor = page.findLast((job) => !removed.has(job))?.cursor ?? cursor;
         isDone = page.length < JOBS_PER_PAGE;
       }

@@ -80,6 +80,21 @@ export const managing: Features = {
       await assertRejected(queue.list({ after: { cursor: 'not a cursor' } }), 'INVALID_ARGUMENT');
     },
 
+    async 'the next page follows a job that has left, in each state and order'({ open }) {
+      const queue = await open<number>({ attempts: 1 });
+      await queue.sendBatch(numbers(10));
+      const worker = queue.process(({ value }) => value < 5 || Promise.reject(new Error('on purpose')));
+      await queue.idle();
+      await worker.close();
+      await queue.sendBatch([...numbers(5), ...numbers(5, { delayMs: HOUR })]);
+      for (const state of ['completed', 'failed', 'waiting', 'delayed'] as const)
+        for (const order of ['oldest', 'newest'] as const) {
+          const [, after, ...rest] = await queue.list({ state, order });
+          await queue.remove(after.id);
+          assert.equal(await queue.list({ state, order, after }), rest, `${state}, ${order} first`);
+        }
+    },
+
     async 'a job whose delay has ended waits, even without a worker, and counts in oldestWaitingMs'({
       open,
     }) {

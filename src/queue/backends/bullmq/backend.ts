@@ -42,6 +42,7 @@ import {
   type SettingsInput,
 } from '../../core/settings.ts';
 import { BullMQConsumer } from './consumer.ts';
+import { dueTimeOf, INDEXES, idsOf, type Position, parseCursor, positionOf, readPage } from './indexes.ts';
 import {
   bodyOf,
   bullIdOf,
@@ -73,16 +74,6 @@ const CONCURRENT_CHANGES = 16;
 const KEEP_FIELD = 'tidemark.keep';
 /** BullMQ has no state for cancelled jobs, so none is kept. */
 const DEFAULT_KEEP = { ...DEFAULT_SETTINGS.keep, cancelled: { count: 0, ageMs: null } };
-/** The states of BullMQ in the order of a list, with those of ours that their jobs can have. */
-const LISTS: Readonly<Record<string, readonly JobState[]>> = {
-  completed: ['completed'],
-  failed: ['failed'],
-  active: ['running'],
-  'waiting-children': ['suspended'],
-  waiting: ['waiting'],
-  prioritized: ['waiting'],
-  delayed: ['waiting', 'delayed'],
-};
 
 /** A change of one job. */
 interface Change {
@@ -328,10 +319,13 @@ class BullMQBackend implements QueueBackend {
   async #withState(found: Bull.Job | undefined): Promise<[Bull.Job, StoredJob] | undefined> {
     for (let job = found; job !== undefined; ) {
       const type = await job.getState();
-      const again = await this.#queue.getJob(job.id as string);
+      const [again, position]: [Bull.Job | undefined, Position] = await Promise.all([
+        this.#queue.getJob(job.id as string),
+        positionOf(this.#store, type, job.id as string),
+      ]);
       const isSame = again?.finishedOn === job.finishedOn && again?.attemptsMade === job.attemptsMade;
       if (again !== undefined && isSame) {
-        const stored = await toStoredJob(this.#store, again, type);
+        const stored = await toStoredJob(again, position);
         return stored && [again, stored];
       }
       job = again;
@@ -346,37 +340,31 @@ class BullMQBackend implements QueueBackend {
     isReversed = false,
   ): Promise<StoredJob[]> {
     return this.#read(async () => {
-      const listed: StoredJob[] = [];
-      for await (const page of this.#search(filter, Math.min(limit, JOBS_PER_CALL), cursor, isReversed))
-        if (listed.push(...page) >= limit) break;
-      return Promise.all(listed.slice(0, limit).map((job) => this.#withEntries(job)));
+      // A job that changes its state during the search is found again.
+      const listed = new Map<string, StoredJob>();
+      for await (const page of this.#search(filter, Math.min(limit, JOBS_PER_CALL), cursor, isReversed)) {
+        for (const job of page) if (!listed.has(bullIdOf(job))) listed.set(bullIdOf(job), job);
+        if (listed.size >= limit) break;
+      }
+      return Promise.all([...listed.values()].slice(0, limit).map((job) => this.#withEntries(job)));
     });
   }
 
-  /** BullMQ pages by position, which would skip jobs while others leave. So this pages through a list of ids. */
-  async *#search({ state, key, name }: JobFilter, pageSize: number, cursor = '', isReversed = false) {
-    const [, cursorType, cursorId] = /^(\S+) (.*)$/s.exec(cursor) ?? [];
-    const types = isReversed ? Object.keys(LISTS).reverse() : Object.keys(LISTS);
-    if (cursor !== '' && !types.includes(cursorType))
-      throw argumentError('The cursor is not that of a job', cursor);
-    for (const type of types.slice(Math.max(0, types.indexOf(cursorType)))) {
-      if (state !== undefined && !LISTS[type].includes(state)) continue;
-      const readIds = async (end: number): Promise<string[]> => {
-        const ids = await this.#queue.getRanges([type as Bull.JobType], 0, end, true);
-        const isDueOnly = type === 'delayed' && state === 'waiting';
-        return isDueOnly ? ids.slice(0, await this.#queue.getDelayedCount(epochMs() + 1)) : ids;
-      };
-      for await (const ids of pagesOf(
-        readIds,
-        pageSize,
-        type === cursorType ? cursorId : undefined,
-        isReversed,
-      )) {
-        const read = ids.map(async (jobId) => {
-          const job = await this.#queue.getJob(jobId);
-          const isFinished = type === 'completed' || type === 'failed';
+  /** Yields the matching jobs of each `pageSize` that it reads. */
+  async *#search({ state, key, name }: JobFilter, pageSize: number, cursor?: string, isReversed = false) {
+    const start = cursor === undefined ? undefined : parseCursor(cursor);
+    const types = isReversed ? Object.keys(INDEXES).reverse() : Object.keys(INDEXES);
+    for (const type of types.slice(start && types.indexOf(start.type))) {
+      if (state !== undefined && !INDEXES[type].includes(state)) continue;
+      const isFinished = type === 'completed' || type === 'failed';
+      const dueBy = type === 'delayed' && state === 'waiting' ? epochMs() : undefined;
+      let after = type === start?.type ? start : undefined;
+      do {
+        const page = await readPage(this.#store, type, pageSize, { after, isReversed, dueBy });
+        const read = page.map(async (position) => {
+          const job = await this.#queue.getJob(position.jobId);
           return job && isFinished === (job.finishedOn !== undefined)
-            ? toStoredJob(this.#store, job, type)
+            ? toStoredJob(job, position)
             : undefined;
         });
         yield (await Promise.all(read)).filter(
@@ -386,7 +374,8 @@ class BullMQBackend implements QueueBackend {
             (key ?? job.key) === job.key &&
             (name ?? job.name) === job.name,
         );
-      }
+        after = page.length < pageSize ? undefined : page.at(-1);
+      } while (after !== undefined);
     }
   }
 
@@ -400,10 +389,10 @@ class BullMQBackend implements QueueBackend {
         this.#store.countWorkers(),
         queue.isPaused(),
         queue.getJobs(['waiting', 'prioritized'], 0, 0, true),
-        due > 0 ? queue.getRanges(['delayed'], 0, 0, true) : [],
+        due > 0 ? readPage(this.#store, 'delayed', 1) : [],
       ]);
       const since = next.map((job) => job.processedOn ?? firstDueAt(job));
-      if (delayed !== undefined) since.push((await this.#store.dueAt(delayed)) ?? epochMs());
+      if (delayed !== undefined) since.push(dueTimeOf(delayed) as number);
       const stillDue = Math.min(due, counts.delayed);
       return {
         waiting: counts.waiting + counts.prioritized + stillDue,
@@ -521,8 +510,8 @@ class BullMQBackend implements QueueBackend {
     const store = this.#store;
     const applies = (each: JobState): boolean =>
       (state ?? each) === each && isAllowed(action, { state: each });
-    const types = Object.keys(LISTS).filter((type) => LISTS[type].some(applies));
-    const jobIds = await store.call(() => store.idsOf(types), 10 * store.timeoutMs);
+    const types = Object.keys(INDEXES).filter((type) => INDEXES[type].some(applies));
+    const jobIds = await store.call(() => idsOf(store, types), 10 * store.timeoutMs);
     for (const jobId of jobIds) listing.add(jobId);
     this.#listings.add(listing);
     yield 0;
@@ -727,26 +716,6 @@ class BullMQBackend implements QueueBackend {
       throw error;
     }
   }
-}
-
-/** If the cursor's job has left, the pages start again, which may repeat jobs but skips none. */
-async function* pagesOf(
-  readIds: (end: number) => Promise<string[]>,
-  size: number,
-  cursor: string | undefined,
-  isReversed: boolean,
-) {
-  // A long list is slow to read, and its head is often enough.
-  const head = isReversed ? [] : await readIds(2 * JOBS_PER_CALL);
-  const start = head.indexOf(cursor as string) + 1;
-  const isInHead = !isReversed && (cursor === undefined || start > 0);
-  for (let at = start; isInHead && at < head.length; at += size) yield head.slice(at, at + size);
-  if (isInHead && head.length <= 2 * JOBS_PER_CALL) return;
-  const known = new Set(isInHead ? head : []);
-  const ids = (await readIds(-1)).filter((id) => !known.has(id));
-  if (isReversed) ids.reverse();
-  for (let at = ids.indexOf(cursor as string) + 1; at < ids.length; at += size)
-    yield ids.slice(at, at + size);
 }
 
 function ignoreChangedJob(error: TidemarkError): false {

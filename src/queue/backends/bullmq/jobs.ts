@@ -15,9 +15,9 @@ import type { EncodedJob, StoredJob } from '../../client/backend.ts';
 import { NO_ENTRIES } from '../../client/step-entries.ts';
 import type { JobError } from '../../client/types.ts';
 import { type Body, decodeTrace, encodeTrace } from '../../core/codec.ts';
-import type { JobState } from '../../core/job.ts';
 import { DEFAULT_JOB_OPTIONS, type JobOptions, jobOptions, parseJobOptions } from '../../core/job-options.ts';
 import { stalledError } from '../../core/outcomes.ts';
+import { dueTimeOf, INDEXES, type Position, parseCursor, toCursor } from './indexes.ts';
 import { HELPER_QUEUE, type Store } from './store.ts';
 
 /** Every job of BullMQ has a name. Bull Board shows this one as none. */
@@ -65,7 +65,7 @@ export const toBullPriority = (priority: number): number => BASE_PRIORITY - prio
 
 export const toBullId = (id: string): string => (UNSAFE_ID.test(id) ? `~${encodeURIComponent(id)}` : id);
 
-export const bullIdOf = ({ cursor }: StoredJob): string => cursor.slice(cursor.indexOf(' ') + 1);
+export const bullIdOf = ({ cursor }: StoredJob): string => parseCursor(cursor).jobId;
 
 export function fromBullId(jobId: string): string {
   try {
@@ -278,22 +278,10 @@ export function errorsOf({
   );
 }
 
-const STATES: Partial<Record<string, JobState>> = {
-  waiting: 'waiting',
-  prioritized: 'waiting',
-  // BullMQ keeps a job that is due among the delayed ones, until a worker asks for work.
-  delayed: 'waiting',
-  active: 'running',
-  'waiting-children': 'suspended',
-  completed: 'completed',
-  failed: 'failed',
-};
-
-/** `type` is the job's state in BullMQ. */
-export async function toStoredJob(store: Store, job: Bull.Job, type: string): Promise<StoredJob | undefined> {
+export async function toStoredJob(job: Bull.Job, position: Position): Promise<StoredJob | undefined> {
   const { id = '', attemptsMade, processedOn: started, finishedOn: finished } = job;
-  const due = type === 'delayed' ? await store.dueAt(id) : undefined;
-  const state = due !== undefined && due > epochMs() ? 'delayed' : STATES[type];
+  const due = dueTimeOf(position);
+  const state = due !== undefined && due > epochMs() ? 'delayed' : INDEXES[position.type]?.[0];
   if (state === undefined) return undefined;
   const options = optionsOf(job);
   const { value, trace, nonce } = bodyOf(job);
@@ -324,7 +312,7 @@ export async function toStoredJob(store: Store, job: Bull.Job, type: string): Pr
       ...(started !== undefined && { started }),
       ...(finished !== undefined && { finished }),
     },
-    cursor: `${type} ${id}`,
+    cursor: toCursor(position),
     options,
     trace,
     nonce,

@@ -9,6 +9,7 @@ import { epochMs } from '../../../engine/platform/clock.ts';
 import { restoredJob, type StoredJob } from '../../client/backend.ts';
 import { Entry, isEvent } from '../../core/job.ts';
 import { queueError } from '../../core/outcomes.ts';
+import { parseCursor } from './indexes.ts';
 import {
   failAttempt,
   hasOwnMaxStalls,
@@ -155,7 +156,7 @@ async function finish(copy: Bull.Job, { state, times, priority }: StoredJob): Pr
 export async function discardJobs(store: Store, jobs: readonly StoredJob[]): Promise<string[]> {
   const { queue } = store;
   const kept = jobs.map(async ({ id, cursor, times, entries }) => {
-    const [, type, jobId] = /^(\S+) (.*)$/s.exec(cursor) as string[];
+    const { type, jobId } = parseCursor(cursor);
     // A producer may have sent the id of a failed job again.
     const job = await queue.getJob(jobId);
     if (job?.timestamp !== times.sent) return job === undefined ? [] : [id];

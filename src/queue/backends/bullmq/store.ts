@@ -67,7 +67,7 @@ export class Store {
   /** Queues in the same place can call each other. */
   readonly place: string;
   readonly #queues = new Map<string, Bull.Queue>();
-  #hasScript = false;
+  readonly #definedLua = new Set<string>();
   #usesSteps = false;
   readonly #options: Pick<Bull.QueueOptions, 'connection' | 'prefix'>;
   readonly #factory: Bull.BackendFactory<Bull.RedisQueueBackend>;
@@ -155,14 +155,27 @@ export class Store {
       const { pool } = (this.backend as Bull.PostgresQueueBackend).connection;
       return (await pool.query<{ result: string }>(text, values)).rows[0]?.result;
     }
-    const client = await this.queue.getBackend().client;
-    if (!this.#hasScript) client.defineCommand('tidemarkSteps', { numberOfKeys: 1, lua: LUA });
-    this.#hasScript = true;
     const prefix = this.queue.qualifiedName.slice(0, -this.queue.name.length);
     const key = `${prefix}${args.queue}:${args.jobId}`;
-    return (
-      (await client.runCommand('tidemarkSteps', [key, JSON.stringify({ ...args, prefix })])) ?? undefined
-    );
+    const result = await this.runLua<string | null>('tidemarkJob', LUA, [
+      key,
+      JSON.stringify({ ...args, prefix }),
+    ]);
+    return result ?? undefined;
+  }
+
+  /** Runs a script in Redis. Its first argument is its key. */
+  async runLua<Reply>(name: string, lua: string, args: unknown[]): Promise<Reply> {
+    const client = await this.queue.getBackend().client;
+    if (!this.#definedLua.has(name)) client.defineCommand(name, { numberOfKeys: 1, lua });
+    this.#definedLua.add(name);
+    return client.runCommand(name, args);
+  }
+
+  /** Runs a statement in PostgreSQL. Its first parameter is the queue's name. */
+  async query<Row>(sql: string, ...values: unknown[]): Promise<Row[]> {
+    const { pool } = (this.backend as Bull.PostgresQueueBackend).connection;
+    return (await pool.query<Row>(sql, [this.queue.name, ...values])).rows;
   }
 
   /** Opens a connection that may wait for events. */
@@ -200,38 +213,12 @@ export class Store {
     return new Promise((resolve) => systemClock.scheduleKeepAlive(RETRY_DELAY_MS, resolve));
   }
 
-  /**
-   * Resolves to the time at which a job is due, if it is delayed. BullMQ has no call for that, and a job's fields
-   * do not tell it after a retry or `changeDelay`, so this reads BullMQ's own index.
-   */
-  async dueAt(jobId: string): Promise<number | undefined> {
-    if (this.isPostgres) {
-      const sql = "SELECT process_at_ms AS due FROM job WHERE queue = $1 AND id = $2 AND state = 'delayed'";
-      const { pool } = (this.backend as Bull.PostgresQueueBackend).connection;
-      const { rows } = await pool.query<{ due: string }>(sql, [this.queue.name, jobId]);
-      return rows.length === 0 ? undefined : Number(rows[0].due);
-    }
-    const score = await (await this.queue.getBackend().client).zscore(this.queue.toKey('delayed'), jobId);
-    return score === null ? undefined : Math.floor(Number(score) / 0x1000);
-  }
-
-  /** Resolves to the ids of the jobs in these states of BullMQ at one moment. In PostgreSQL, BullMQ reads each state apart. */
-  async idsOf(types: readonly string[]): Promise<string[]> {
-    if (types.length === 0) return [];
-    if (!this.isPostgres) return this.queue.getRanges(types as Bull.JobType[], 0, -1, true);
-    // The state 'waiting' includes the prioritized jobs here.
-    const sql = `SELECT id FROM job WHERE queue = $1 AND state::text = ANY($2)
-      ORDER BY COALESCE(finished_at_ms, process_at_ms), seq`;
-    const { pool } = (this.backend as Bull.PostgresQueueBackend).connection;
-    return (await pool.query<{ id: string }>(sql, [this.queue.name, types])).rows.map(({ id }) => id);
-  }
-
   /** In PostgreSQL, BullMQ refuses to remove a scheduler's job even after the scheduler. It has no call for this. */
   async detachFromScheduler(jobId: string): Promise<void> {
     if (!this.isPostgres) return;
     const sql = `UPDATE job SET scheduler_id = NULL WHERE queue = $1 AND id = $2
       AND NOT EXISTS (SELECT FROM scheduler s WHERE s.queue = $1 AND s.scheduler_id = job.scheduler_id)`;
-    await (this.backend as Bull.PostgresQueueBackend).connection.pool.query(sql, [this.queue.name, jobId]);
+    await this.query(sql, jobId);
   }
 
   /** PostgreSQL stores no NUL characters and no lone surrogates, which JSON has as escapes. */
