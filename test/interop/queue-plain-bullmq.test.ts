@@ -270,6 +270,19 @@ for (const store of ['Redis', 'PostgreSQL'] as const) {
     );
   });
 
+  testStore(
+    'an id that names both a plain job and one of ours is rejected, and changes neither',
+    async () => {
+      const { ours, plain } = await openBoth(store);
+      const { id = '' } = await plain.add('theirs', 'theirs');
+      await ours.send('ours', { id, name: 'ours' });
+      for (const call of ['get', 'result', 'cancel', 'remove'] as const)
+        await assertRejected(ours[call](id), 'UNSUPPORTED');
+      assert.is(await ours.cancel({ name: 'ours' }), 1);
+      assert.is((await ours.get(id))?.value, 'theirs');
+    },
+  );
+
   testStore('setting a schedule again keeps the tick that is due', async () => {
     const { ours } = await openBoth(store);
     const waiting = async () =>

@@ -2,7 +2,7 @@
 
 import { isDeepStrictEqual } from 'node:util';
 import type * as Bull from 'bullmq';
-import { TidemarkError } from '../../../engine/common/errors.ts';
+import { show, TidemarkError } from '../../../engine/common/errors.ts';
 import {
   MAX_JOB_ATTEMPTS,
   MAX_JOB_DELAY_MS,
@@ -31,6 +31,8 @@ const BASE_PRIORITY = 2 ** 21 - 1 - MAX_JOB_PRIORITY;
 /** BullMQ refuses integers and colons in ids. In Redis, these words would collide with the keys of the queue. */
 const UNSAFE_ID =
   /^~|[:\0]|^(-?\d+|NaN|active|completed|de|delayed|events|failed|id|limiter|marker|meta|metrics|paused|pc|prioritized|priority|repeat|stalled(-check)?|wait(ing-children)?)$/;
+/** The ids that plain BullMQ chooses or takes, and that ours would be escaped for. */
+const PLAIN_ID = /^(\d+|repeat:.*:\d+|[^:]+:[^:]+:[^:]+)$/;
 
 /** A line in the log of a job that can expire. */
 export const NOT_RUN = 'A paused worker has given the job back without running it.';
@@ -76,10 +78,17 @@ export function fromBullId(jobId: string): string {
   }
 }
 
-/** Also finds the jobs whose ids BullMQ has chosen. */
+/** Also finds the jobs of plain BullMQ, whose ids are not escaped. Throws rather than choose between two jobs. */
 export async function findJob({ queue }: Store, id: string): Promise<Bull.Job | undefined> {
-  const job = await queue.getJob(toBullId(id));
-  return job ?? (/^(\d+|repeat:.*:\d+|[^:]+:[^:]+:[^:]+)$/.test(id) ? queue.getJob(id) : undefined);
+  const [ours, plain] = await Promise.all([
+    queue.getJob(toBullId(id)),
+    PLAIN_ID.test(id) ? queue.getJob(id) : undefined,
+  ]);
+  if (ours === undefined || plain === undefined) return ours ?? plain;
+  throw unsupported(
+    `two jobs with the id ${show(id)}, of which plain BullMQ has added one`,
+    "Choose between them with a filter, and give your ids a prefix such as 'order-'.",
+  );
 }
 
 export function unsupported(what: string, advice: string): TidemarkError {
