@@ -1,5 +1,5 @@
 import * as assert from 'uvu/assert';
-import { UnrecoverableError } from '../../../src/index.ts';
+import { type Job, UnrecoverableError } from '../../../src/index.ts';
 import { JOB_STATES } from '../../../src/queue/core/job.ts';
 import { assertRejected } from '../../engine/client/error-assertions.ts';
 import {
@@ -93,6 +93,27 @@ export const managing: Features = {
           await queue.remove(after.id);
           assert.equal(await queue.list({ state, order, after }), rest, `${state}, ${order} first`);
         }
+    },
+
+    async 'oldestWaitingMs counts from the end of a sleep, a backoff, a postponement or a failure'({ open }) {
+      const handlers: Record<string, (job: Job<string>) => unknown> = {
+        sleep: (job) => job.sleep('nap', HOUR),
+        backoff: () => Promise.reject(new Error('on purpose')),
+        postponement: (job) => job.postpone(HOUR),
+        failure: () => Promise.reject(new UnrecoverableError('on purpose')),
+      };
+      for (const [way, handler] of Object.entries(handlers)) {
+        const queue = await open({ backoff: { baseMs: HOUR } });
+        const id = await queue.send(way);
+        const worker = queue.process(handler);
+        await queue.idle();
+        await worker.close();
+        await sleep(50);
+        const endedAt = epochMs();
+        await (way === 'failure' ? queue.retry(id) : queue.promote(id));
+        const { waiting, oldestWaitingMs } = await queue.stats();
+        assert.equal([waiting, oldestWaitingMs <= epochMs() - endedAt + 2], [1, true], way);
+      }
     },
 
     async 'a job whose delay has ended waits, even without a worker, and counts in oldestWaitingMs'({
@@ -216,6 +237,18 @@ export const managing: Features = {
         await assertRejected(queue[call]('x'), 'JOB_NOT_FOUND');
       assert.is(await queue.remove('x'), false);
       assert.equal(await queue.list(), before);
+      held.release();
+    },
+
+    async 'the progress of a cancelled handler does not reach a new job with its id'({ open }) {
+      const queue = await open();
+      const held = new HeldJobs();
+      queue.process(held.handler);
+      await queue.send('old', { id: 'a' });
+      await held.started(1);
+      await Promise.all([queue.cancel('a'), queue.send('new', { id: 'a', delayMs: HOUR })]);
+      await held.jobs[0].progress('old');
+      assert.equal(await fieldsOf(queue, 'a', 'value', 'progress'), ['new', undefined]);
       held.release();
     },
 
@@ -392,16 +425,10 @@ export const managing: Features = {
     },
   },
 
-  '`reschedule()` with a delay, for a job that waits or can expire': refused(/reschedule with delayMs/, {
+  '`reschedule()` with a delay, for a job that waits': refused(/reschedule with delayMs/, {
     async 'reschedule() delays a waiting job'({ open }) {
       const queue = await open();
       await queue.reschedule(await queue.send('a'), { delayMs: HOUR });
-      assert.equal(await countsOf(queue), { delayed: 1 });
-    },
-
-    async 'reschedule() delays a job that can expire'({ open }) {
-      const queue = await open();
-      await queue.reschedule(await queue.send('a', { delayMs: HOUR, expiresInMs: 1 }), { delayMs: 2 * HOUR });
       assert.equal(await countsOf(queue), { delayed: 1 });
     },
   }),

@@ -365,6 +365,31 @@ export const sending: Features = {
       assert.equal(held.values, ['started', 'started']);
       assert.equal(await fieldsOf(queue, 'expires', 'errors'), [differs(['JOB_EXPIRED'], undefined)]);
     },
+
+    async 'expiresInMs counts from when promote() or reschedule() has made a job due'({ open }) {
+      const queue = await open({ expiresInMs: 20 });
+      await queue.sendBatch(named('promoted', 'rescheduled').map((job) => ({ ...job, delayMs: HOUR })));
+      const outcomes = ['promoted', 'rescheduled'].map((id) =>
+        assertRejected(queue.result(id), 'JOB_CANCELLED'),
+      );
+      await quiesce(queue);
+      await queue.promote('promoted');
+      await queue.reschedule('rescheduled', { delayMs: 1 });
+      await sleep(30);
+      queue.process(ignore);
+      await Promise.all(outcomes);
+    },
+
+    async 'expired jobs do not count for limit.rate'({ open }) {
+      const queue = await open({ limit: { rate: { jobs: 2, perMs: HOUR } } });
+      await queue.sendBatch(named('a', 'b', 'c').map((job) => ({ ...job, expiresInMs: 1 })));
+      await queue.sendBatch(named('first', 'second', 'third'));
+      await sleep(10);
+      queue.process(ignore);
+      await untilState(queue, 'second', 'completed');
+      await quiesce(queue);
+      assert.equal(await fieldsOf(queue, 'third', 'state'), ['waiting']);
+    },
   },
 
   "`ifExists: 'reject'`": refused(/ifExists/, {

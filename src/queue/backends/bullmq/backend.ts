@@ -46,14 +46,15 @@ import { dueTimeOf, INDEXES, idsOf, type Position, parseCursor, positionOf, read
 import {
   bodyOf,
   bullIdOf,
+  dueAt,
   findJob,
-  firstDueAt,
   fromBullId,
   isIncomplete,
   keyOf,
   optionsOf,
   parseObject,
   requireStorable,
+  setDue,
   toBullId,
   toBullJob,
   toBullPriority,
@@ -391,7 +392,7 @@ class BullMQBackend implements QueueBackend {
         queue.getJobs(['waiting', 'prioritized'], 0, 0, true),
         due > 0 ? readPage(this.#store, 'delayed', 1) : [],
       ]);
-      const since = next.map((job) => job.processedOn ?? firstDueAt(job));
+      const since = next.map((job) => Math.max(job.processedOn ?? 0, dueAt(job)));
       if (delayed !== undefined) since.push(dueTimeOf(delayed) as number);
       const stillDue = Math.min(due, counts.delayed);
       return {
@@ -428,12 +429,7 @@ class BullMQBackend implements QueueBackend {
   }
 
   /** Decides by the job's state. If that changes before BullMQ applies the action, it decides again. */
-  async #apply(
-    action: JobAction,
-    id: string,
-    { delayMs, priority }: JobChanges,
-    listed?: Listed,
-  ): Promise<boolean> {
+  async #apply(action: JobAction, id: string, changes: JobChanges, listed?: Listed): Promise<boolean> {
     const deadlineMs = nowMs() + this.#store.timeoutMs / 2;
     for (; nowMs() < deadlineMs; await this.#store.pause()) {
       const found = listed ? this.#queue.getJob(listed.jobId) : findJob(this.#store, id);
@@ -443,26 +439,15 @@ class BullMQBackend implements QueueBackend {
       if (job === undefined && action === 'remove')
         return (await this.#queue.removeDeduplicationKey(toBullId(id))) > 0;
       if (!isNeeded(action, id, stored) || job === undefined || stored === undefined) return false;
-      const { state, cursor } = stored;
+      const { state } = stored;
       try {
         if (action === 'promote' && state === 'suspended') return await endTimer(this.#store, job);
-        if (action === 'retry' && state === 'failed') await forgetFailure(this.#store, job);
-        if (action === 'retry') await job.retry(state as Bull.FinishedStatus, { resetAttemptsMade: true });
-        else if (action === 'promote') await job.promote();
-        else if (action === 'reschedule') {
-          const isDelayed = cursor.startsWith('delayed');
-          if (delayMs && !isDelayed)
-            throw unsupported(
-              'reschedule with delayMs for a waiting job',
-              'Remove the job, and send it again.',
-            );
-          if (delayMs && stored.options.expiresInMs > 0)
-            throw unsupported(
-              'reschedule with delayMs for a job with expiresInMs',
-              'Remove the job, and send it again.',
-            );
-          if (delayMs !== undefined && isDelayed) await job.changeDelay(delayMs + Math.sign(delayMs));
-          if (priority !== undefined) await job.changePriority({ priority: toBullPriority(priority) });
+        if (action === 'promote' || action === 'reschedule')
+          await this.#reschedule(job, state, action === 'promote' ? { delayMs: 0 } : changes);
+        else if (action === 'retry') {
+          if (state === 'failed') await forgetFailure(this.#store, job);
+          await setDue(this.#store, job, 0);
+          await job.retry(state as Bull.FinishedStatus, { resetAttemptsMade: true });
         } else if (state === 'running') await cancelActive(job, '0');
         else {
           if (action === 'cancel') await announce(this.#store, job, { state: 'cancelled' });
@@ -483,6 +468,16 @@ class BullMQBackend implements QueueBackend {
       'INVALID_JOB_STATE',
       `Cannot ${action} the job ${show(id)}, because a worker holds its lock. Try again after leaseMs.`,
     );
+  }
+
+  async #reschedule(job: Bull.Job, state: JobState, { delayMs, priority }: JobChanges): Promise<void> {
+    if (delayMs && state === 'waiting')
+      throw unsupported('reschedule with delayMs for a waiting job', 'Remove the job, and send it again.');
+    if (priority !== undefined) await job.changePriority({ priority: toBullPriority(priority) });
+    if (delayMs === undefined || state === 'waiting') return;
+    await setDue(this.#store, job, delayMs);
+    // The clock is rounded to milliseconds, so one more keeps a delay from ending early.
+    await (delayMs === 0 ? job.promote() : job.changeDelay(delayMs + 1));
   }
 
   async changeAll(action: JobAction, filter: JobFilter): Promise<number> {

@@ -19,15 +19,16 @@ import type { QueueSettings } from '../../core/settings.ts';
 import { resumeDelayMs } from '../../core/steps.ts';
 import {
   bodyOf,
-  expiresAt,
+  dueAt,
   failAttempt,
-  firstDueAt,
   fromBullId,
   isIncomplete,
   isInPlainFlow,
   keyOf,
   NOT_RUN,
   optionsOf,
+  refOf,
+  setDue,
 } from './jobs.ts';
 import {
   addStep,
@@ -274,22 +275,29 @@ class BullMQLease implements Lease {
     this.key = keyOf(job);
     this.options = optionsOf(job);
     this.attempt = job.attemptsMade + 1;
-    this.waitedMs = job.attemptsStarted > 1 ? 0 : Math.max(0, epochMs() - firstDueAt(job));
+    this.waitedMs = job.attemptsStarted > 1 ? 0 : Math.max(0, epochMs() - dueAt(job));
     ({ sentAt: this.sentAt, trace: this.trace, value: this.value, nonce: this.nonce } = bodyOf(job));
     consumer.held.add(this);
   }
 
   get isOverdue(): boolean {
-    return expiresAt(this.#job, this.options) <= epochMs() && !isIncomplete(this.#job);
+    const { expiresInMs } = this.options;
+    return expiresInMs > 0 && dueAt(this.#job) + expiresInMs <= epochMs() && !isIncomplete(this.#job);
   }
 
   /** Cancels the job unless it has run before. BullMQ also counts a fetch by a paused worker as a start. */
   async expire(): Promise<void> {
     const job = this.#job;
-    const { logs } = await this.#consumer.store.queue.getJobLogs(this.jobId).catch(() => ({ logs: [] }));
+    const { store } = this.#consumer;
+    const { logs } = await store.queue.getJobLogs(this.jobId).catch(() => ({ logs: [] }));
     if (job.attemptsStarted > 1 + logs.filter((line) => line === NOT_RUN).length) return;
     this.isSettled = true;
-    this.#queue(() => this.#end(() => cancelActive(job, this.token, this.options.expiresInMs)));
+    this.#queue(() =>
+      this.#end(async () => {
+        await store.runScript('refund', { ...refOf(job), token: this.token });
+        await cancelActive(job, this.token, this.options.expiresInMs);
+      }),
+    );
   }
 
   /** Returns whether the job may run, and otherwise settles it. */
@@ -317,11 +325,10 @@ class BullMQLease implements Lease {
     this.#progress = progress;
     if (!isQueued)
       this.#queue(() => {
-        const latest = JSON.parse(this.#progress as string);
+        // BullMQ's own call would also reach a later job with this id.
+        const args = { ...refOf(this.#job), token: this.token, progress: this.#progress };
         this.#progress = undefined;
-        return store
-          .call(() => this.#job.updateProgress(latest))
-          .catch((error) => isRefusal(error) || store.warn(error));
+        return store.call(() => store.runScript('progress', args)).catch(store.warn);
       });
     await this.writes;
   }
@@ -379,6 +386,11 @@ class BullMQLease implements Lease {
     if (!(await suspend(this.#consumer.store, this.#job, this.token, outcome, resumeMs))) await this.lose();
   }
 
+  async #postpone(delayMs: number): Promise<void> {
+    await setDue(this.#consumer.store, this.#job, delayMs);
+    await this.#job.moveToDelayed(epochMs() + delayMs + Math.sign(delayMs), this.token);
+  }
+
   settle(outcome: Outcome<string>): void {
     if (this.isSettled) return;
     if (outcome.type === 'completed' && !this.#consumer.store.canStore(outcome.result)) {
@@ -393,9 +405,7 @@ class BullMQLease implements Lease {
     else if (outcome.type === 'released') this.#queue(() => this.#end(() => job.moveToWait(token)));
     else if (outcome.type === 'suspended') this.#queue(() => this.#end(() => this.#suspend(outcome)));
     else if (outcome.type === 'postponed')
-      this.#queue(() =>
-        this.#end(() => job.moveToDelayed(epochMs() + outcome.delayMs + Math.sign(outcome.delayMs), token)),
-      );
+      this.#queue(() => this.#end(() => this.#postpone(outcome.delayMs)));
     else this.#queue(() => this.#fail(outcome));
   }
 
@@ -446,7 +456,8 @@ class BullMQLease implements Lease {
       : (delayMs ?? backoffMs(options, attempt, randomFraction() * 2 ** 31));
     if (isFinal) this.#job.opts.removeOnFail ??= this.#consumer.retention('failed');
     return this.#end(async () => {
-      if (isFinal) await announce(store, this.#job, { state: 'failed', content: error });
+      if (retryInMs === undefined) await announce(store, this.#job, { state: 'failed', content: error });
+      else await setDue(store, this.#job, retryInMs);
       await failAttempt(this.#job, this.token, error, retryInMs);
       this.listener?.onStored(outcome);
       if (!isFinal) await store.publish(RETRYING, { jobId, error: JSON.stringify(error) }).catch(store.warn);

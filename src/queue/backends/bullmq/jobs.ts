@@ -18,6 +18,7 @@ import { type Body, decodeTrace, encodeTrace } from '../../core/codec.ts';
 import { DEFAULT_JOB_OPTIONS, type JobOptions, jobOptions, parseJobOptions } from '../../core/job-options.ts';
 import { stalledError } from '../../core/outcomes.ts';
 import { dueTimeOf, INDEXES, type Position, parseCursor, toCursor } from './indexes.ts';
+import { DUE_OPTION } from './scripts.ts';
 import { HELPER_QUEUE, type Store } from './store.ts';
 
 /** Every job of BullMQ has a name. Bull Board shows this one as none. */
@@ -51,7 +52,6 @@ interface Extras {
   readonly options: string;
   /** How the job's data holds a value that is not JSON. */
   readonly encoding?: 'utf8' | 'base64' | 'null';
-  readonly expiresAt?: number;
   readonly nonce?: string;
   readonly parent?: JobRef;
 }
@@ -60,8 +60,14 @@ interface Extras {
 interface JobData {
   readonly name: string;
   readonly data: unknown;
-  readonly opts: Bull.JobsOptions & { readonly tidemark?: Extras };
+  readonly opts: Bull.JobsOptions & { readonly tidemark?: Extras; readonly [DUE_OPTION]?: number };
 }
+
+export const refOf = ({ queueName, id, timestamp }: Bull.Job): JobRef => ({
+  queue: queueName,
+  jobId: id as string,
+  sent: timestamp,
+});
 
 export const toBullPriority = (priority: number): number => BASE_PRIORITY - priority;
 
@@ -156,12 +162,12 @@ function asJson(bytes: Buffer): string | undefined {
 export function toBullJob(store: Store, job: EncodedJob, isJson: boolean): JobData {
   const { id, options, delayMs, body, hasOwnId } = job;
   const template = toTemplate(store, job, isJson);
-  const dueAt = epochMs() + delayMs;
+  const due = epochMs() + delayMs;
   Object.assign(template.opts, { jobId: toBullId(id), timestamp: body.sentAt });
   // The clock is rounded to milliseconds, so one more keeps a delay from ending early.
-  if (delayMs > 0) template.opts.delay = Math.max(1, dueAt + 1 - body.sentAt);
-  if (options.expiresInMs > 0)
-    Object.assign(template.opts.tidemark as Extras, { expiresAt: dueAt + options.expiresInMs });
+  if (delayMs > 0) template.opts.delay = Math.max(1, due + 1 - body.sentAt);
+  // A job that is moved here keeps its timestamp, but its expiry starts again.
+  if (options.expiresInMs > 0) Object.assign(template.opts, { [DUE_OPTION]: due });
   if (body.nonce !== undefined) Object.assign(template.opts.tidemark as Extras, { nonce: body.nonce });
   // This keeps the id taken if the finished job is not kept.
   if (hasOwnId && options.uniqueForMs > 0)
@@ -224,14 +230,17 @@ export function optionsOf({
   return jobOptions(input, DEFAULT_JOB_OPTIONS);
 }
 
-/** Returns when a job was first due. The id of a scheduler's job ends with its tick. */
-export function firstDueAt({ id = '', repeatJobKey, timestamp, opts }: Bull.Job): number {
-  return (repeatJobKey && Number(id.slice(id.lastIndexOf(':') + 1))) || timestamp + (opts.delay ?? 0);
+/** Returns when a job last became due, or will. The id of a scheduler's job ends with its tick. */
+export function dueAt({ id = '', repeatJobKey, timestamp, opts }: Bull.Job & JobData): number {
+  const stored = opts[DUE_OPTION];
+  // The job of a tick can inherit the options of the one before.
+  if (repeatJobKey) return Math.max(Number(id.slice(id.lastIndexOf(':') + 1)), stored ?? 0);
+  return stored ?? timestamp + (opts.delay ?? 0);
 }
 
-export function expiresAt(job: Bull.Job, { expiresInMs }: JobOptions): number {
-  if (expiresInMs === 0) return Number.POSITIVE_INFINITY;
-  return (job as JobData).opts.tidemark?.expiresAt ?? firstDueAt(job) + expiresInMs;
+/** Call this before a change after which a job waits again, or has another delay. */
+export async function setDue(store: Store, job: Bull.Job, delayMs: number): Promise<void> {
+  await store.runScript('due', { ...refOf(job), at: epochMs() + delayMs });
 }
 
 /** Fails an attempt. BullMQ keeps only an error's stack, so the other fields follow it as a line of JSON. */

@@ -15,11 +15,12 @@ import {
   hasOwnMaxStalls,
   isIncomplete,
   NOT_RUN,
+  refOf,
   toBullId,
   toBullJob,
   toBullPriority,
 } from './jobs.ts';
-import { addEvent, addStep, refOf, removeHelpers, seal } from './steps.ts';
+import { addEvent, addStep, removeHelpers, seal } from './steps.ts';
 import { isRefusal, type Store } from './store.ts';
 
 /** All moves share one token, so that each can unlock the jobs of an interrupted one. */

@@ -1,4 +1,4 @@
-// The changes that steps need and BullMQ cannot make atomically, as Lua for Redis and as SQL for PostgreSQL. They
+// The changes of a job that BullMQ cannot make, or not atomically, as Lua for Redis and as SQL for PostgreSQL. They
 // depend on how BullMQ 6 stores jobs. Each applies to the job `queue`, `jobId` that was `sent` at that time and, if
 // there is a `token`, is locked with it. Otherwise it changes nothing, and has no result.
 //
@@ -10,10 +10,25 @@
 //   suspend   suspends the job, replaces its timer, and resumes it at once if it has more than `events`.
 //   watch     makes the job, unless it has completed, the pending dependency of its watcher.
 //   seal      makes the job refuse signals `until` a time, if it has no more than `events`.
+//   progress  stores the job's `progress`, and publishes it.
+//   due       stores the time `at` which the job will next be waiting. Resuming a job stores that too.
+//   refund    gives back what the job's start has taken from the queue's rate limit.
 
 import { Entry } from '../../core/job.ts';
 
-export type ScriptName = 'check' | 'step' | 'event' | 'suspend' | 'watch' | 'seal';
+export type ScriptName =
+  | 'check'
+  | 'step'
+  | 'event'
+  | 'suspend'
+  | 'watch'
+  | 'seal'
+  | 'progress'
+  | 'due'
+  | 'refund';
+
+/** The option of a job that the script 'due' sets. BullMQ forgets a due time once it has passed. */
+export const DUE_OPTION = 'tidemarkDueAt';
 
 /** The first outcome of a child counts, unless the child has been retried with success. */
 const SUCCESS = '{"state":"completed"';
@@ -36,6 +51,11 @@ local function enqueue(to, id, since)
   elseif (tonumber(priority) or 0) == 0 then call('LPUSH', to .. 'wait', id)
   else call('ZADD', to .. 'prioritized', priority * 0x100000000 + call('INCR', to .. 'pc') % 0x100000000, id) end
   call('ZADD', to .. 'marker', 0, '0')
+end
+local function setDue(at)
+  local opts = cjson.decode(call('HGET', key, 'opts'))
+  opts.${DUE_OPTION} = at
+  call('HSET', key, 'opts', cjson.encode(opts))
 end
 local function watch(jobKey, id, data)
   local watcher = helper .. id
@@ -70,6 +90,7 @@ elseif a.script == 'event' then
   call('HSET', key, field, isSuccess and 1 or 0, 'tidemark events', known and events or events + 1, 'tidemark bytes', bytes)
   call('RPUSH', key .. ':logs', a.row)
   if call('SCARD', key .. ':dependencies') == 0 and call('ZREM', queue .. 'waiting-children', a.jobId) == 1 then
+    setDue(a.now)
     enqueue(queue, a.jobId, a.now)
   end
 elseif a.script == 'suspend' then
@@ -92,6 +113,14 @@ elseif a.script == 'watch' then
 elseif a.script == 'seal' then
   if events > a.events then return end
   call('HSET', key, 'tidemark sealed', a['until'])
+elseif a.script == 'progress' then
+  local maxEvents = call('HGET', queue .. 'meta', 'opts.maxLenEvents') or 10000
+  call('HSET', key, 'progress', a.progress)
+  call('XADD', queue .. 'events', 'MAXLEN', '~', maxEvents, '*', 'event', 'progress', 'jobId', a.jobId, 'data', a.progress)
+elseif a.script == 'due' then
+  setDue(a.at)
+elseif a.script == 'refund' then
+  if (tonumber(call('GET', queue .. 'limiter')) or 0) > 0 then call('DECR', queue .. 'limiter') end
 end
 return 'done'`;
 
@@ -127,6 +156,7 @@ export const SQL: Record<ScriptName | 'sweep', string> = {
       OR starts_with(EXCLUDED.row, $name || ' ${SUCCESS}') AND NOT starts_with(job_log.row, $name || ' ${SUCCESS}')
       RETURNING (xmax = 0)::int AS increase),
     counted AS (UPDATE job SET opts = opts || jsonb_build_object(${COUNTER}, ${EVENTS} + increase, ${BYTE_COUNTER}, ${BYTES})
+      || CASE WHEN state = 'waiting-children' THEN jsonb_build_object('${DUE_OPTION}', $now::bigint) ELSE '{}' END
       FROM added WHERE ${JOB} RETURNING pending_deps)
     SELECT (SELECT ${RESUME} FROM counted WHERE pending_deps = 0), CASE WHEN EXISTS (SELECT FROM counted) THEN 'done'
       WHEN takes OR EXISTS (SELECT FROM job_log WHERE queue = $queue AND job_id = $jobId AND idx = ${INDEX}) THEN 'known'
@@ -146,6 +176,10 @@ export const SQL: Record<ScriptName | 'sweep', string> = {
       ON CONFLICT (parent_queue, parent_id, child_key) DO UPDATE SET status = 'pending', value = NULL RETURNING 'done' AS result`,
   seal: `UPDATE job SET opts = opts || jsonb_build_object('tidemarkSealed', $until::bigint)
     WHERE ${JOB} AND ${EVENTS} <= $events RETURNING 'done' AS result`,
+  progress: `SELECT update_progress(queue, id, $progress), 'done' AS result FROM (SELECT queue, id FROM job WHERE ${JOB} FOR UPDATE) target`,
+  due: `UPDATE job SET opts = opts || jsonb_build_object('${DUE_OPTION}', $at::bigint) WHERE ${JOB} RETURNING 'done' AS result`,
+  refund: `UPDATE rate_limit SET points = points - 1 FROM job WHERE rate_limit.queue = $queue AND points > 0 AND ${JOB}
+    RETURNING 'done' AS result`,
   // In PostgreSQL, a retention deletes jobs without telling their parents. This starts the watchers of such jobs.
   sweep: `WITH gone AS (DELETE FROM job_dependency d WHERE parent_queue = $helper AND status = 'pending' AND NOT EXISTS
       (SELECT FROM job WHERE queue = child_queue AND id = child_id AND job.parent_id = d.parent_id) RETURNING parent_id AS watcher),

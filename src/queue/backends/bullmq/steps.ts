@@ -23,6 +23,7 @@ import {
   type JobRef,
   parentOf,
   parseObject,
+  refOf,
   requireStorable,
   toBullId,
   toBullJob,
@@ -35,12 +36,6 @@ const HELPER_OPTS = { attempts: 2 ** 31 - 1, backoff: { type: 'fixed', delay: 1_
 const ALL_LINES = 2 ** 31 - 1;
 
 type Helped = JobRef & { readonly parent?: JobRef; readonly timer?: string };
-
-export const refOf = ({ queueName, id, timestamp }: Bull.Job): JobRef => ({
-  queue: queueName,
-  jobId: id as string,
-  sent: timestamp,
-});
 
 const helperId = (kind: 'timer' | 'watcher', { queue, jobId, sent }: JobRef): string =>
   [kind, queue, sent, jobId.replaceAll(':', '%3A')].join('/');
