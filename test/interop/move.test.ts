@@ -335,10 +335,7 @@ testStores("a scheduler's failed and overdue ticks move with it", async (places)
   await assertMove(places.move(places.url), { waiting, failed, schedules: 1 });
   assert.equal([await statesOf(source), await source.schedules()], [[], []]);
   const arrived = await statesOf(await places.open(places.dataDir));
-  assert.equal(
-    arrived.filter((state) => state.startsWith('repeat:')),
-    states,
-  );
+  assert.equal(arrived.slice(0, states.length), states);
 });
 
 testStores("a schedule does not overwrite the options of the target's", async (places) => {

@@ -40,7 +40,7 @@ import { deadlineOf, type JobFilter, type JobIndex, matches } from './job-index.
 import { backoffMs, jobOptions, type NewJob, parseJobOptions } from './job-options.ts';
 import { type ErrorData, expiredError, type Outcome, queueError, stalledError } from './outcomes.ts';
 import { Scheduler, type Start } from './scheduler.ts';
-import { type Schedule, Schedules } from './schedules.ts';
+import { type Schedule, Schedules, tickId } from './schedules.ts';
 import {
   DEFAULT_SETTINGS,
   mergeSettings,
@@ -237,7 +237,7 @@ export class JobQueue {
     const schedule = this.schedules.takeDue(this.#wallMs);
     if (schedule === undefined) return false;
     const { name, key, nextAt, value } = schedule;
-    const id = `${name}@${new Date(nextAt as number).toISOString()}`;
+    const id = tickId(name, nextAt as number);
     const bytes = value === null ? null : Buffer.from(value, 'base64');
     const body = encodeBody({ sentAt: this.#wallMs, trace: undefined, value: bytes });
     this.send({ id, key, options: parseJobOptions(schedule.options), delayMs: 0, ifExists: 'ignore' }, body);

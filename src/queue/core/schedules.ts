@@ -176,6 +176,17 @@ export class Schedules {
   }
 }
 
+/** Returns the id of the job that a schedule sends at a tick. */
+export function tickId(name: string, time: number): string {
+  return `${name}@${new Date(time).toISOString()}`;
+}
+
+/** The inverse of tickId(). Returns undefined for other ids. */
+export function parseTickId(id: string): { name: string; time: number } | undefined {
+  const [, name, time] = /^(.+)@(\d{4}-[\d-]{5}T[\d:.]{12}Z)$/s.exec(id) ?? [];
+  return name === undefined ? undefined : { name, time: Date.parse(time) };
+}
+
 function tickOf({ nextAt }: Schedule): number {
   return nextAt ?? Number.MAX_SAFE_INTEGER;
 }

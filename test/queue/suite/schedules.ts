@@ -75,7 +75,19 @@ export const schedules: Features = {
       await until('it has fired', async () => (await queue.stats()).waiting >= differs(3, 1));
       await sleep(200);
       await queue.unschedule('often');
-      assert.is((await queue.stats()).waiting >= 3, differs(true, false));
+      assert.is(Math.min((await queue.stats()).waiting, 3), differs(3, 1));
+    },
+
+    async 'no change of jobs moves the next tick of a schedule'({ open }) {
+      const queue = await open();
+      await queue.schedule('yearly', { cron: '0 0 1 1 *' }, 'tick');
+      const before = [await queue.schedules(), await queue.list()];
+      assert.equal([await queue.promote({}), await queue.cancel({})], [0, 0]);
+      for (const { id } of await queue.list()) {
+        await assertRejected(queue.promote(id), 'INVALID_JOB_STATE');
+        await assertRejected(queue.reschedule(id, { delayMs: 1 }), 'INVALID_JOB_STATE');
+      }
+      assert.equal([await queue.schedules(), await queue.list()], before);
     },
 
     async 'the jobs of a schedule have its options, and an id with their tick'({ open, differs }) {
@@ -90,8 +102,9 @@ export const schedules: Features = {
       queue.process(({ signal }) => new Promise((resolve) => signal.addEventListener('abort', resolve)));
       await until('a job has failed', () => events.some((event) => event.startsWith('failed')));
       await queue.unschedule('often');
-      const [{ id }] = await queue.list({ state: 'failed' });
-      assert.match(id, differs(/^often@.+00Z$/, /^repeat:often:\d{13}$/));
+      const [{ id, times }] = await queue.list({ state: 'failed' });
+      assert.match(id, /^often@.+00Z$/);
+      assert.ok(times.sent >= Date.parse(id.slice('often@'.length)), 'The job was sent before its tick.');
       assert.equal(await fieldsOf(queue, id, 'name', 'errors'), ['n', ['JOB_TIMED_OUT', 'JOB_TIMED_OUT']]);
       assert.is(
         await queue.remove(id).catch(({ code }) => code),

@@ -46,6 +46,7 @@ import { dueTimeOf, INDEXES, idsOf, type Position, parseCursor, positionOf, read
 import {
   bodyOf,
   bullIdOf,
+  bullTickId,
   dueAt,
   findJob,
   fromBullId,
@@ -54,6 +55,7 @@ import {
   optionsOf,
   parseObject,
   requireStorable,
+  sentAt,
   setDue,
   toBullId,
   toBullJob,
@@ -439,6 +441,8 @@ class BullMQBackend implements QueueBackend {
       if (job === undefined && action === 'remove')
         return (await this.#queue.removeDeduplicationKey(toBullId(id))) > 0;
       if (!isNeeded(action, id, stored) || job === undefined || stored === undefined) return false;
+      // A change of this job would move or drop the schedule's next tick.
+      if (stored.tiedTo === 'schedule') throw belongsToSchedule(action, id);
       const { state } = stored;
       try {
         if (action === 'promote' && state === 'suspended') return await endTimer(this.#store, job);
@@ -458,10 +462,7 @@ class BullMQBackend implements QueueBackend {
       } catch (error) {
         if (!isRefusal(error)) throw error;
         if (error.code === this.#store.bull.ErrorCode.JobBelongsToJobScheduler)
-          throw new TidemarkError(
-            'INVALID_JOB_STATE',
-            `Cannot ${action} the job ${show(id)}, because it belongs to a schedule of BullMQ. Use unschedule().`,
-          );
+          throw belongsToSchedule(action, id);
       }
     }
     throw new TidemarkError(
@@ -518,7 +519,7 @@ class BullMQBackend implements QueueBackend {
       for (const job of await store.call(read)) {
         if (job === undefined || (key ?? keyOf(job)) !== keyOf(job)) continue;
         if (name !== undefined && name !== optionsOf(job).name) continue;
-        const [jobId, sent] = [job.id as string, job.timestamp];
+        const [jobId, sent] = [job.id as string, sentAt(job)];
         found.push({
           jobId,
           matches: (now) => listing.has(jobId) && now.times.sent === sent && applies(now.state),
@@ -614,28 +615,37 @@ class BullMQBackend implements QueueBackend {
       }
       // BullMQ deletes the job of a scheduler's next tick whenever the scheduler is set, even if that job is due.
       const old = await this.#queue.getJobScheduler(name);
-      const next = old?.next ?? 0;
-      const tick = await this.#queue.getJob(`repeat:${name}:${next}`);
+      const tick = await this.#queue.getJob(bullTickId(name, old?.next ?? 0));
       const { data = {}, opts } = old?.template ?? {};
       const before = [old?.pattern, old?.tz, old?.every, data, (opts as typeof template.opts)?.tidemark];
       const after = [pattern, tz, every, template.data ?? {}, template.opts.tidemark];
       if (tick !== undefined && isDeepStrictEqual(before, after)) return;
       // It adds the job again only if the interval stays the same.
-      if (tick?.attemptsStarted === 0 && next <= epochMs() && (every === undefined || every !== old?.every)) {
-        const jobId = toBullId(`${name}@${new Date(next).toISOString()}`);
-        await this.#queue.add(tick.name, tick.data, { ...opts, jobId });
-      }
+      if (tick !== undefined && (every === undefined || every !== old?.every))
+        await this.#keepIfDue(tick, opts);
       await this.#queue.upsertJobScheduler(name, repeat, template);
     });
   }
 
   unschedule(name: string): Promise<boolean> {
     return this.#change(async () => {
+      const old = await this.#queue.getJobScheduler(name);
+      const tickId = bullTickId(name, old?.next ?? 0);
+      const tick = await this.#queue.getJob(tickId);
       // What this call of BullMQ returns differs between its stores.
-      const existed = (await this.#queue.getJobScheduler(name)) !== undefined;
       await this.#queue.removeJobScheduler(name);
-      return existed;
+      // BullMQ deletes the job of the next tick only while it is among the delayed ones.
+      if (tick !== undefined && (await this.#queue.getJob(tickId)) === undefined)
+        await this.#keepIfDue(tick, old?.template?.opts);
+      return old !== undefined;
     });
+  }
+
+  /** Adds the job of a tick that is due as an ordinary job, which outlives its scheduler. */
+  async #keepIfDue(tick: Bull.Job, opts: Bull.JobsOptions | undefined): Promise<void> {
+    if (tick.attemptsStarted > 0 || sentAt(tick) > epochMs()) return;
+    const jobId = toBullId(fromBullId(tick.id as string));
+    await this.#queue.add(tick.name, tick.data, { ...opts, jobId, timestamp: sentAt(tick) });
   }
 
   async schedules(): Promise<Schedule[]> {
@@ -711,6 +721,11 @@ class BullMQBackend implements QueueBackend {
       throw error;
     }
   }
+}
+
+function belongsToSchedule(action: JobAction, id: string): TidemarkError {
+  const message = `Cannot ${action} the job ${show(id)}, because it belongs to a schedule of BullMQ. Use schedule() or unschedule() to change the schedule, and send() for an extra job.`;
+  return new TidemarkError('INVALID_JOB_STATE', message);
 }
 
 function ignoreChangedJob(error: TidemarkError): false {

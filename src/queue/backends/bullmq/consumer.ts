@@ -28,6 +28,7 @@ import {
   NOT_RUN,
   optionsOf,
   refOf,
+  sentAt,
   setDue,
 } from './jobs.ts';
 import {
@@ -276,7 +277,8 @@ class BullMQLease implements Lease {
     this.options = optionsOf(job);
     this.attempt = job.attemptsMade + 1;
     this.waitedMs = job.attemptsStarted > 1 ? 0 : Math.max(0, epochMs() - dueAt(job));
-    ({ sentAt: this.sentAt, trace: this.trace, value: this.value, nonce: this.nonce } = bodyOf(job));
+    this.sentAt = sentAt(job);
+    ({ trace: this.trace, value: this.value, nonce: this.nonce } = bodyOf(job));
     consumer.held.add(this);
   }
 
@@ -420,7 +422,7 @@ class BullMQLease implements Lease {
       this.#job.extendLock(this.token, 1),
     ]).catch(() => [this.#job]);
     const message = `The worker did not renew its lock within leaseMs (${options.leaseMs} ms), so another worker may run the job.`;
-    if (job?.timestamp !== this.sentAt)
+    if (job?.timestamp !== this.#job.timestamp)
       this.listener?.onAbort(new TidemarkError('JOB_CANCELLED', 'The job was cancelled.'));
     else {
       this.listener?.onLost(new TidemarkError('JOB_STALLED', message));

@@ -17,6 +17,7 @@ import type { JobError } from '../../client/types.ts';
 import { type Body, decodeTrace, encodeTrace } from '../../core/codec.ts';
 import { DEFAULT_JOB_OPTIONS, type JobOptions, jobOptions, parseJobOptions } from '../../core/job-options.ts';
 import { stalledError } from '../../core/outcomes.ts';
+import { parseTickId, tickId } from '../../core/schedules.ts';
 import { dueTimeOf, INDEXES, type Position, parseCursor, toCursor } from './indexes.ts';
 import { DUE_OPTION } from './scripts.ts';
 import { HELPER_QUEUE, type Store } from './store.ts';
@@ -33,7 +34,9 @@ const BASE_PRIORITY = 2 ** 21 - 1 - MAX_JOB_PRIORITY;
 const UNSAFE_ID =
   /^~|[:\0]|^(-?\d+|NaN|active|completed|de|delayed|events|failed|id|limiter|marker|meta|metrics|paused|pc|prioritized|priority|repeat|stalled(-check)?|wait(ing-children)?)$/;
 /** The ids that plain BullMQ chooses or takes, and that ours would be escaped for. */
-const PLAIN_ID = /^(\d+|repeat:.*:\d+|[^:]+:[^:]+:[^:]+)$/;
+const PLAIN_ID = /^(\d+|[^:]+:[^:]+:[^:]+)$/;
+/** BullMQ's id for the job of a tick has the schedule's name and the time. */
+const TICK_ID = /^repeat:(.+):(\d{13})$/s;
 
 /** A line in the log of a job that can expire. */
 export const NOT_RUN = 'A paused worker has given the job back without running it.';
@@ -73,9 +76,13 @@ export const toBullPriority = (priority: number): number => BASE_PRIORITY - prio
 
 export const toBullId = (id: string): string => (UNSAFE_ID.test(id) ? `~${encodeURIComponent(id)}` : id);
 
+export const bullTickId = (name: string, time: number): string => `repeat:${name}:${time}`;
+
 export const bullIdOf = ({ cursor }: StoredJob): string => parseCursor(cursor).jobId;
 
 export function fromBullId(jobId: string): string {
+  const [, name, time] = TICK_ID.exec(jobId) ?? [];
+  if (name !== undefined) return tickId(name, Number(time));
   try {
     const id = jobId.startsWith('~') ? decodeURIComponent(jobId.slice(1)) : jobId;
     return toBullId(id) === jobId ? id : jobId;
@@ -86,6 +93,8 @@ export function fromBullId(jobId: string): string {
 
 /** Also finds the jobs of plain BullMQ, whose ids are not escaped. Throws rather than choose between two jobs. */
 export async function findJob({ queue }: Store, id: string): Promise<Bull.Job | undefined> {
+  const tick = parseTickId(id);
+  if (tick) return (await queue.getJob(toBullId(id))) ?? queue.getJob(bullTickId(tick.name, tick.time));
   const [ours, plain] = await Promise.all([
     queue.getJob(toBullId(id)),
     PLAIN_ID.test(id) ? queue.getJob(id) : undefined,
@@ -175,7 +184,7 @@ export function toBullJob(store: Store, job: EncodedJob, isJson: boolean): JobDa
   return template;
 }
 
-export function bodyOf({ data, opts, timestamp = 0 }: JobData & { readonly timestamp?: number }): Body {
+export function bodyOf({ data, opts }: JobData): Omit<Body, 'sentAt'> {
   // The data may have been edited, for example in Bull Board.
   const isEncoded =
     opts.tidemark?.encoding === 'null'
@@ -185,7 +194,6 @@ export function bodyOf({ data, opts, timestamp = 0 }: JobData & { readonly times
   const metadata = opts.telemetry?.metadata;
   const text = encoding === undefined ? JSON.stringify(data) : (data as string);
   return {
-    sentAt: timestamp,
     trace: metadata === undefined ? undefined : encodeTrace(parseObject(metadata) ?? {}),
     value: encoding === 'null' ? null : Buffer.from(text, encoding),
     nonce: opts.tidemark?.nonce,
@@ -230,12 +238,16 @@ export function optionsOf({
   return jobOptions(input, DEFAULT_JOB_OPTIONS);
 }
 
-/** Returns when a job last became due, or will. The id of a scheduler's job ends with its tick. */
-export function dueAt({ id = '', repeatJobKey, timestamp, opts }: Bull.Job & JobData): number {
-  const stored = opts[DUE_OPTION];
+/** BullMQ adds the job of a tick one period ahead, so that job counts as sent at its tick. */
+export const sentAt = ({ id = '', timestamp }: Bull.Job): number =>
+  Number(TICK_ID.exec(id)?.[2] ?? timestamp);
+
+/** Returns when a job last became due, or will. */
+export function dueAt(job: Bull.Job & JobData): number {
+  const stored = job.opts[DUE_OPTION];
   // The job of a tick can inherit the options of the one before.
-  if (repeatJobKey) return Math.max(Number(id.slice(id.lastIndexOf(':') + 1)), stored ?? 0);
-  return stored ?? timestamp + (opts.delay ?? 0);
+  if (job.repeatJobKey) return Math.max(sentAt(job), stored ?? 0);
+  return stored ?? job.timestamp + (job.opts.delay ?? 0);
 }
 
 /** Call this before a change after which a job waits again, or has another delay. */
@@ -325,7 +337,7 @@ export async function toStoredJob(job: Bull.Job, position: Position): Promise<St
     entries: NO_ENTRIES,
     ...(parent && { parent: { queue: parent.queue, id: fromBullId(parent.jobId) } }),
     times: {
-      sent: job.timestamp,
+      sent: sentAt(job),
       ...(state === 'delayed' && { due }),
       ...(started !== undefined && { started }),
       ...(finished !== undefined && { finished }),

@@ -16,6 +16,7 @@ import {
   isIncomplete,
   NOT_RUN,
   refOf,
+  sentAt,
   toBullId,
   toBullJob,
   toBullPriority,
@@ -160,7 +161,7 @@ export async function discardJobs(store: Store, jobs: readonly StoredJob[]): Pro
     const { type, jobId } = parseCursor(cursor);
     // A producer may have sent the id of a failed job again.
     const job = await queue.getJob(jobId);
-    if (job?.timestamp !== times.sent) return job === undefined ? [] : [id];
+    if (job === undefined || sentAt(job) !== times.sent) return job === undefined ? [] : [id];
     if (!(await seal(store, job, [...entries.keys()].filter(isEvent).length))) return [id];
     try {
       if (job.repeatJobKey !== undefined) await store.detachFromScheduler(jobId);
