@@ -18,11 +18,12 @@ import { holdsCluster } from '../engine/data-directory/directory-layout.ts';
 import { DirectoryLock } from '../engine/data-directory/directory-lock.ts';
 import { bullmq } from '../queue/backends/bullmq/index.ts';
 import type { QueueBackend, StoredJob } from '../queue/client/backend.ts';
-import { openCalls } from '../queue/client/step-entries.ts';
+import { openCalls, type StepEntries } from '../queue/client/step-entries.ts';
 import type { JobError, QueueStats } from '../queue/client/types.ts';
 import { Entry, isFinished } from '../queue/core/job.ts';
-import { checkRule, type Schedule } from '../queue/core/schedules.ts';
-import { parseEntry, type StoredStep } from '../queue/core/steps.ts';
+import { parseJobOptions } from '../queue/core/job-options.ts';
+import { checkRule, parseTickId, type Schedule } from '../queue/core/schedules.ts';
+import { parseEntry, type StoredEvent, type StoredStep } from '../queue/core/steps.ts';
 import { type CommandContext, CommandError, ExitCode, examples } from './command-line.ts';
 import { printResults } from './output.ts';
 import { ProgressLine } from './progress.ts';
@@ -202,6 +203,7 @@ class Move {
   async run(target: QueueBackend | undefined): Promise<void> {
     if (target !== undefined) await this.#checkTarget(target);
     try {
+      if (target !== undefined && !this.#options.dryRun) await this.#removeRepeatedTicks(target);
       await this.#moveJobs(target);
       await this.#moveSchedules(target);
       // BullMQ keeps a schedule's last job until the schedule is gone, and a schedule may have ticked meanwhile.
@@ -253,6 +255,32 @@ class Move {
     if (ours.failed === 0 || count === null || ours.failed + theirs.failed <= count) return;
     const message = `The target keeps only ${count} failed jobs, but would have ${ours.failed + theirs.failed}. Raise its keep.failed.count, or remove failed jobs.`;
     throw new CommandError(message, ExitCode.FAILED);
+  }
+
+  /**
+   * Producers that have switched may have set a schedule in the target, while the source's workers still ran its
+   * ticks. A tick has the same id on both sides, so this removes the target's job wherever the source has one too.
+   */
+  async #removeRepeatedTicks(target: QueueBackend): Promise<void> {
+    const originals = await this.#source.schedules();
+    for (const schedule of await target.schedules()) {
+      const { name, options, isBounded } = schedule;
+      if (isBounded || !originals.some((each) => each.name === name && isSameSchedule(each, schedule)))
+        continue;
+      // BullMQ cannot remove a due tick while its schedule exists. If the move stops here, the next one sets it again.
+      await target.unschedule(name);
+      const filter = { state: 'waiting', name: parseJobOptions(options).name } as const;
+      let page: StoredJob[] = [];
+      do {
+        page = await target.list(filter, page.at(-1)?.cursor, JOBS_PER_PAGE);
+        const ticks = page.filter(
+          ({ id, times }) => parseTickId(id)?.name === name && times.started === undefined,
+        );
+        const inSource = await Promise.all(ticks.map(({ id }) => this.#source.get(id)));
+        await target.discard(ticks.filter((_, at) => inSource[at] && inSource[at].tiedTo !== 'schedule'));
+      } while (page.length === JOBS_PER_PAGE);
+      await target.schedule(schedule);
+    }
   }
 
   async #moveJobs(target: QueueBackend | undefined): Promise<void> {
@@ -367,16 +395,22 @@ function problemOf(job: StoredJob, copy: StoredJob | undefined): string | undefi
   if (value === undefined) return 'its value is damaged. Remove it';
   if ((value?.length ?? 0) > MAX_JOB_VALUE_BYTES || Buffer.byteLength(id) > MAX_JOB_NAME_BYTES)
     return 'its value or its id is too large';
+  // While both sides have a schedule, each sends its own job for a tick.
+  const isNewTick = parseTickId(id) !== undefined && job.nonce === undefined && job.attempts === 0;
   const isCopy =
-    copy === undefined || (identityOf(copy) === identityOf(job) && isSameValue(copy.value, value));
+    copy === undefined ||
+    ((isNewTick || identityOf(copy) === identityOf(job)) && isSameValue(copy.value, value));
   return isCopy ? problemOfSteps(job, copy) : TAKEN;
 }
 
 function problemOfSteps(
-  { state, parent, entries }: StoredJob,
+  { parent, entries, errors }: StoredJob,
   copy: StoredJob | undefined,
 ): string | undefined {
-  if (parent !== undefined && !isFinished(state)) return 'it is the child of another job. Let it finish';
+  // A link between a parent and its child does not move, and a failed child needs it to report a retry.
+  if (parent !== undefined) return 'it is the child of another job. Let it complete, or remove it';
+  if (needsFailedChild(entries, errors.at(-1)))
+    return 'one of its children has failed. Retry the child until it completes, or remove this job';
   if (openCalls(entries) > 0)
     return 'the outcome of one of its children has not arrived. Let the child finish';
   if ([...entries.values()].includes(undefined)) return 'one of its steps or signals is damaged. Remove it';
@@ -398,6 +432,16 @@ function problemOfSteps(
   return isBehind
     ? 'it has steps or signals that its earlier copy in the target lacks. Remove one of them'
     : undefined;
+}
+
+/** Whether a job has failed through a child that has not completed since, or has yet to see such a failure. */
+function needsFailedChild(entries: StepEntries, error: JobError | undefined): boolean {
+  return [...entries].some(([name, content]) => {
+    const step = name.startsWith(Entry.STEP) ? parseEntry<StoredStep>(content) : undefined;
+    const outcome = step?.child && parseEntry<StoredEvent>(entries.get(Entry.CHILD + step.child.id));
+    const isOpen = step?.finished === undefined && !step?.isClosed;
+    return outcome?.state === 'failed' && (isOpen || name === Entry.STEP + error?.step);
+  });
 }
 
 /** A step is missing, waiting or finished. */

@@ -16,7 +16,17 @@ import { Store } from '../../src/queue/backends/bullmq/store.ts';
 import type { StoredJob } from '../../src/queue/client/backend.ts';
 import { tidemark } from '../cli/fixtures.ts';
 import { launch } from '../cli/program-fixtures.ts';
-import { countsOf, fieldsOf, HOUR, NO_BACKOFF, named, numbers, untilState } from '../queue/api-fixtures.ts';
+import { assertRejected } from '../engine/client/error-assertions.ts';
+import {
+  countsOf,
+  eventsOf,
+  fieldsOf,
+  HOUR,
+  NO_BACKOFF,
+  named,
+  numbers,
+  untilState,
+} from '../queue/api-fixtures.ts';
 import { freePorts, sleep, until } from '../threads/fixtures.ts';
 import { readPage } from '../tools/examples.ts';
 import { bull, essenceOf, jobsOf, Places, STORES, statesOf, testMoves, testStores } from './move-fixtures.ts';
@@ -44,7 +54,11 @@ function untilWorkers(queue: Queue, count: number): Promise<void> {
 }
 
 /** Runs a worker until `done` resolves. */
-async function work(queue: Queue, handler: () => unknown, done: () => Promise<unknown>): Promise<void> {
+async function work(
+  queue: Queue,
+  handler: (job: Job) => unknown,
+  done: () => Promise<unknown>,
+): Promise<void> {
   const worker = queue.process(handler);
   await done();
   await worker.close();
@@ -175,6 +189,62 @@ testMoves(
     assert.equal(await statesOf(target), ['ahead waiting']);
   },
 );
+
+testMoves(
+  'a failed child and the parent that it has failed stay, and recover in the source',
+  async (places, from, to) => {
+    const [source, target] = [await places.open(from, { attempts: 1 }), await places.open(to)];
+    let isRepaired = false;
+    const handler = (job: Job) =>
+      job.id === 'parent'
+        ? job.call('child', source, 'child')
+        : isRepaired || Promise.reject(new Error('broken'));
+    await source.send('parent', { id: 'parent' });
+    await work(source, handler, () => untilState(source, 'parent', 'failed'));
+    await assertMove(places.move(from), { left: 2, problems: 2 });
+
+    isRepaired = true;
+    await source.retry((await source.get('parent'))?.steps[0].child?.id as string);
+    const hasOutcome = async () =>
+      [...((await source.backend.get('parent', true))?.entries.values() ?? [])].some((entry) =>
+        entry?.includes('"completed"'),
+      );
+    await work(source, handler, () => until('the parent has the outcome', hasOutcome, LIMIT_MS));
+    await assertMove(places.move(from), { failed: 1 });
+    await target.retry('parent');
+    target.process((job) => job.call('child', target, 'child'));
+    assert.is(await target.result('parent'), true);
+  },
+);
+
+testMoves(
+  'a result() that waits in the source rejects once the target has its job',
+  async (places, from, to) => {
+    const [source, target] = [await places.open(from), await places.open(to)];
+    const events = await eventsOf(source);
+    await source.send('a', { id: 'a' });
+    const result = assertRejected(source.result('a'), 'JOB_NOT_FOUND').then(() => target.result('a'));
+    await assertMove(places.move(from), { waiting: 1 });
+    target.process(() => 'done');
+    assert.equal([await result, events], ['done', ['removed a']]);
+  },
+);
+
+testMoves('each tick runs once, although both sides have had the schedule', async (places, from, to) => {
+  const [source, target] = [await places.open(from), await places.open(to)];
+  const ticks: string[] = [];
+  const handler = ({ id }: Job) => void ticks.push(id);
+  const untilTwoMore = (count = ticks.length + 2) =>
+    until('two ticks have run', () => ticks.length >= count, LIMIT_MS);
+  for (const queue of [source, target]) await queue.schedule('s', { cron: '* * * * * *' }, null);
+  await work(source, handler, untilTwoMore);
+  await until('a tick waits in the source', async () => (await source.stats()).waiting > 0, LIMIT_MS);
+  const { exitCode, err } = await tidemark(...places.move(from));
+  assert.equal([exitCode, err], [0, '']);
+  await work(target, handler, () => untilTwoMore().then(() => target.idle()));
+  assert.equal(ticks, [...new Set(ticks)]);
+  for (const id of ticks) assert.match(id, /^s@/);
+});
 
 testMoves('a job whose id the target has stays in the source', async (places, from, to) => {
   const source = await places.open(from);

@@ -49,7 +49,7 @@ export function isNeeded(
 export function jobNotFound(id: string): TidemarkError {
   return new TidemarkError(
     'JOB_NOT_FOUND',
-    `There is no job ${show(id)}. It was never sent, was removed, or is no longer kept: see the queue option keep.`,
+    `There is no job ${show(id)}. It was never sent, was removed, has moved with its queue, or is no longer kept: see the queue option keep.`,
   );
 }
 

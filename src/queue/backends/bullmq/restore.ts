@@ -23,6 +23,7 @@ import {
 } from './jobs.ts';
 import { addEvent, addStep, removeHelpers, seal } from './steps.ts';
 import { isRefusal, type Store } from './store.ts';
+import { removeInactive } from './subscription.ts';
 
 /** All moves share one token, so that each can unlock the jobs of an interrupted one. */
 const TOKEN = 'tidemark-move';
@@ -167,7 +168,7 @@ export async function discardJobs(store: Store, jobs: readonly StoredJob[]): Pro
       if (job.repeatJobKey !== undefined) await store.detachFromScheduler(jobId);
       // A removal scans Redis's list from its newest job. This call scans from the oldest, and moves the job there.
       else if (type === 'waiting' && !store.isPostgres) await job.changePriority({ priority: 0 });
-      if (!(await queue.remove(jobId, { removeChildren: false }))) return [id];
+      if (!(await removeInactive(store, job, false))) return [id];
       await removeHelpers(store, job);
       return [];
     } catch (error) {
