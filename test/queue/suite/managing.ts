@@ -116,6 +116,24 @@ export const managing: Features = {
       }
     },
 
+    async "a send that reuses the id of a finished job causes no event 'removed'"({ open }) {
+      const queue = await open();
+      const events = await eventsOf(queue);
+      queue.process(ignore);
+      for (const value of ['old', 'new']) await queue.result(await queue.send(value, { id: 'a' }));
+      await until('the events have arrived', () => events.length >= 2);
+      assert.equal(events, ['completed a', 'completed a']);
+    },
+
+    async 'a postponed job lines up behind the waiting ones'({ open }) {
+      const queue = await open();
+      const order: string[] = [];
+      await queue.sendBatch(named('a', 'b'));
+      queue.process((job) => (order.push(job.id) === 1 ? job.postpone(0) : undefined));
+      await queue.result('a');
+      assert.equal(order, ['a', 'b', 'a']);
+    },
+
     async 'a job whose delay has ended waits, even without a worker, and counts in oldestWaitingMs'({
       open,
     }) {
@@ -240,16 +258,19 @@ export const managing: Features = {
       held.release();
     },
 
-    async 'the progress of a cancelled handler does not reach a new job with its id'({ open }) {
+    async 'neither the progress nor the error of a cancelled handler reaches a new job with its id'({
+      open,
+    }) {
       const queue = await open();
       const held = new HeldJobs();
-      queue.process(held.handler);
+      const worker = queue.process(held.handler);
       await queue.send('old', { id: 'a' });
       await held.started(1);
       await Promise.all([queue.cancel('a'), queue.send('new', { id: 'a', delayMs: HOUR })]);
       await held.jobs[0].progress('old');
-      assert.equal(await fieldsOf(queue, 'a', 'value', 'progress'), ['new', undefined]);
-      held.release();
+      held.settle('old', new Error('old'));
+      await worker.close();
+      assert.equal(await fieldsOf(queue, 'a', 'value', 'progress', 'errors'), ['new', undefined, []]);
     },
 
     async 'the id of a cancelled job is free while its handler still runs, whose outcome is not that of the new job'({

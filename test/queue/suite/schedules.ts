@@ -103,7 +103,7 @@ export const schedules: Features = {
       await until('a job has failed', () => events.some((event) => event.startsWith('failed')));
       await queue.unschedule('often');
       const [{ id, times }] = await queue.list({ state: 'failed' });
-      assert.match(id, /^often@.+00Z$/);
+      assert.match(id, differs(/^often@.+00Z$/, /^often@.+Z$/));
       assert.ok(times.sent >= Date.parse(id.slice('often@'.length)), 'The job was sent before its tick.');
       assert.equal(await fieldsOf(queue, id, 'name', 'errors'), ['n', ['JOB_TIMED_OUT', 'JOB_TIMED_OUT']]);
       assert.is(

@@ -67,7 +67,7 @@ import {
 import { discardJobs, restoreJobs } from './restore.ts';
 import { addSignal, announce, endTimer, forgetFailure, readEntries } from './steps.ts';
 import { isPostgres, isRefusal, loadBullMQ, Store } from './store.ts';
-import { BullMQSubscription, cancelActive, removeInactive } from './subscription.ts';
+import { BullMQSubscription, cancelActive, REPLACING, removeInactive } from './subscription.ts';
 
 const DEFAULT_TIMEOUT_MS = 30_000;
 const JOBS_PER_CALL = 1_000;
@@ -276,6 +276,8 @@ class BullMQBackend implements QueueBackend {
     if (job.finishedOn === undefined) return false;
     const { uniqueForMs } = optionsOf(job);
     if (uniqueForMs > 0 && job.finishedOn + uniqueForMs > epochMs()) return false;
+    // Only Redis has an event for this removal.
+    if (!this.#store.isPostgres) await this.#store.publish(REPLACING, { jobId });
     await this.#queue.remove(jobId, { removeChildren: false });
     return true;
   }
@@ -452,10 +454,10 @@ class BullMQBackend implements QueueBackend {
           if (state === 'failed') await forgetFailure(this.#store, job);
           await setDue(this.#store, job, 0);
           await job.retry(state as Bull.FinishedStatus, { resetAttemptsMade: true });
-        } else if (state === 'running') await cancelActive(job, '0');
+        } else if (state === 'running') await cancelActive(this.#store, job);
         else {
           if (action === 'cancel') await announce(this.#store, job, { state: 'cancelled' });
-          // In Redis, the lock of a cancelled job with this id remains until its worker notices.
+          // In Redis, the lock of a cancelled job with this id can remain until its worker notices.
           if (!(await removeInactive(this.#store, job, action === 'cancel', state))) continue;
         }
         return true;

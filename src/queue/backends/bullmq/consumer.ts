@@ -219,7 +219,7 @@ export class BullMQConsumer implements Consumer {
     store.runScript('sweep', { now: epochMs() }).catch(store.warn);
   }
 
-  /** A cancellation takes a job out of the active ones. In Redis its lock remains, so both are checked. */
+  /** A cancellation takes a job out of the active ones. In Redis its lock can remain, so both are checked. */
   async #renew(): Promise<void> {
     const leases = [...this.held].filter(({ isLost }) => !isLost);
     if (leases.length === 0) return;
@@ -297,7 +297,7 @@ class BullMQLease implements Lease {
     this.#queue(() =>
       this.#end(async () => {
         await store.runScript('refund', { ...refOf(job), token: this.token });
-        await cancelActive(job, this.token, this.options.expiresInMs);
+        await cancelActive(store, job, this.token, this.options.expiresInMs);
       }),
     );
   }
@@ -416,7 +416,7 @@ class BullMQLease implements Lease {
     if (this.isLost) return;
     this.isLost = true;
     const { store, options } = this.#consumer;
-    // In Redis the lock of a cancelled job would stay, and keep a new job with its id from being removed.
+    // In Redis the lock of a cancelled job can remain, and keep a new job with its id from being removed.
     const [job] = await Promise.all([
       store.queue.getJob(this.jobId),
       this.#job.extendLock(this.token, 1),

@@ -177,7 +177,9 @@ export const SQL: Record<ScriptName | 'sweep', string> = {
   seal: `UPDATE job SET opts = opts || jsonb_build_object('tidemarkSealed', $until::bigint)
     WHERE ${JOB} AND ${EVENTS} <= $events RETURNING 'done' AS result`,
   progress: `SELECT update_progress(queue, id, $progress), 'done' AS result FROM (SELECT queue, id FROM job WHERE ${JOB} FOR UPDATE) target`,
-  due: `UPDATE job SET opts = opts || jsonb_build_object('${DUE_OPTION}', $at::bigint) WHERE ${JOB} RETURNING 'done' AS result`,
+  // BullMQ would leave a job that is delayed again at its old place in line, from where it can starve all others.
+  due: `UPDATE job SET opts = opts || jsonb_build_object('${DUE_OPTION}', $at::bigint), seq = nextval('job_seq')
+    WHERE ${JOB} RETURNING 'done' AS result`,
   refund: `UPDATE rate_limit SET points = points - 1 FROM job WHERE rate_limit.queue = $queue AND points > 0 AND ${JOB}
     RETURNING 'done' AS result`,
   // In PostgreSQL, a retention deletes jobs without telling their parents. This starts the watchers of such jobs.

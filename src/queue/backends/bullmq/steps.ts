@@ -277,7 +277,7 @@ export async function cancelChild(store: Store, { queue, id }: JobReference): Pr
 async function cancel(store: Store, child: JobRef): Promise<void> {
   for (let job = await find(store, child); job && !job.finishedOn; job = await find(store, child)) {
     await announce(store, job, { state: 'cancelled' });
-    if (await job.isActive()) await cancelActive(job, '0');
+    if (await job.isActive()) await cancelActive(store, job);
     else await removeInactive(store, job, true);
   }
 }

@@ -12,8 +12,11 @@ import type { Store } from './store.ts';
 export const RETRYING = 'tidemark:retrying';
 /** The removal of the job that follows this event is a cancellation. */
 const CANCELLING = 'tidemark:cancelling';
+/** The removal of the job that follows this event only frees its id for a new job. */
+export const REPLACING = 'tidemark:replacing';
 /** A reader that gets its own marker has read all earlier events. */
 const MARKER = 'tidemark:marker';
+const UNLOCK_LUA = "if redis.call('EXISTS', KEYS[1]) == 0 then redis.call('DEL', KEYS[1] .. ':lock') end";
 const CANCELLED_REASON = /^Cancelled by Tidemark(?: after (\d+) ms)?$/;
 /** BullMQ trims its stream without telling slow readers, so they assume a gap at this interval. */
 const GAP_INTERVAL_MS = 5_000;
@@ -24,10 +27,18 @@ const GAP_INTERVAL_MS = 5_000;
 const REWIND_INTERVAL_MS = 500;
 
 /** Cancels an active job by failing and deleting it in one step. The token '0' overrides any worker's lock. */
-export async function cancelActive(job: Bull.Job, token: string, expiresInMs?: number): Promise<void> {
+export async function cancelActive(
+  store: Store,
+  job: Bull.Job,
+  token = '0',
+  expiresInMs?: number,
+): Promise<void> {
   Object.assign(job.opts, { attempts: 0, removeOnFail: true });
   const reason = `Cancelled by Tidemark${expiresInMs ? ` after ${expiresInMs} ms` : ''}`;
   await job.moveToFailed(new Error(reason), token);
+  // Redis keeps a lock that was overridden. With it, the old handler could store its error in a new job with this id.
+  const key = store.queueOf(job.queueName).toKey(job.id as string);
+  if (token === '0' && !store.isPostgres) await store.runLua('tidemarkUnlock', UNLOCK_LUA, [key]);
   await job.removeDeduplicationKey();
 }
 
@@ -59,7 +70,8 @@ export class BullMQSubscription implements Subscription {
   /** Runs an operation before all later changes of the queue. */
   readonly #enqueue: (operation: () => Promise<void>) => Promise<void>;
   readonly #markers = new Map<string, () => void>();
-  readonly #cancelling = new Set<string>();
+  /** The event that has announced the removal of a job, by its id. */
+  readonly #announced = new Map<string, string>();
   #types: readonly EventType[] = [];
   #started: Promise<void> | undefined;
   #reader: Bull.IQueueBackend | undefined;
@@ -155,14 +167,15 @@ export class BullMQSubscription implements Subscription {
     const emit = (type: EventType, content?: unknown): void => {
       if (this.#types.includes(type)) this.#listener.onEvent(type, fromBullId(jobId), content);
     };
-    const isCancelling = ['completed', 'failed', 'removed'].includes(event) && this.#cancelling.delete(jobId);
+    const announced = this.#announced.get(jobId);
+    if (['completed', 'failed', 'removed'].includes(event)) this.#announced.delete(jobId);
     const cancellation = cancellationOf(failedReason);
-    if (event === CANCELLING) this.#cancelling.add(jobId);
+    if (event === CANCELLING || event === REPLACING) this.#announced.set(jobId, event);
     else if (event === RETRYING) emit('retrying', JSON.parse(error));
     else if (event === 'completed') emit(event, JSON.parse(returnvalue || 'null') ?? undefined);
     else if (event === 'progress') emit(event, JSON.parse(data || 'null'));
     else if (event === 'stalled') emit(event);
-    else if (event === 'removed') emit(isCancelling ? 'cancelled' : event);
+    else if (event === 'removed' && announced !== REPLACING) emit(announced ? 'cancelled' : event);
     else if (cancellation) emit('cancelled', cancellation.error);
     else if (event === 'failed' && this.#types.includes(event)) {
       const job = await this.#store.call(() => this.#store.queue.getJob(jobId)).catch(() => undefined);
