@@ -18,5 +18,6 @@ jobs:
         with:
           node-version: 24
           cache: npm
+      - run: sudo apt-get update && sudo apt-get install -y redis-server postgresql
       - run: npm ci
       - run: npm run soak -- --minutes 60

@@ -55,6 +55,12 @@ const backups: Source = {
   jobOf: (dice) => ({ script: 'chaos', args: ['--backups', '3', '--seed', seedOf(dice)], limitMs: HANG_MS }),
 };
 
+/** Without Redis and PostgreSQL, its tests are skipped. */
+function differential(name: string, tests: string): Source {
+  const args = ['test/interop/queue-differential.test.ts', '--name', tests, '--seed'];
+  return { name, jobOf: (dice) => ({ script: 'test', args: [...args, seedOf(dice)], limitMs: HANG_MS }) };
+}
+
 const plantedInSimulator: Source = {
   name: 'planted sim',
   jobOf: (dice) => {
@@ -102,5 +108,7 @@ export function sourcesIn(root: string): Source[] {
     testFiles(root),
     plantedInSimulator,
     plantedInQueue,
+    differential('differential', 'random operations'),
+    differential('planted differential', 'they find'),
   ];
 }

@@ -125,6 +125,17 @@ export const managing: Features = {
       assert.equal(events, ['completed a', 'completed a']);
     },
 
+    async 'a job that becomes due without a worker lines up at that time'({ open, differs }) {
+      const queue = await open();
+      await queue.sendBatch([{ id: 'due', value: 'due', delayMs: 20 }, ...named('before')]);
+      await untilState(queue, 'due', 'waiting');
+      await queue.send('after');
+      const order: string[] = [];
+      queue.process(({ value }) => void order.push(value));
+      await queue.idle();
+      assert.is(order.join(), differs('before,due,after', 'before,after,due', 'due,before,after'));
+    },
+
     async 'a postponed job lines up behind the waiting ones'({ open }) {
       const queue = await open();
       const order: string[] = [];

@@ -1,0 +1,120 @@
+// How the differential test allows for each difference that src/docs/queue/backends.md declares. That page is the list:
+// an allowance applies only to the backends under whose heading its title stands.
+import type { QueueOptions } from '../../../src/index.ts';
+import { readPage } from '../../tools/examples.ts';
+import type { JobView, Observation, Operation } from './operations.ts';
+
+export const BACKENDS = ['Redis', 'PostgreSQL'] as const;
+export type Backend = (typeof BACKENDS)[number];
+
+/** What the data directory has before an operation. */
+export interface Before {
+  readonly jobs: readonly JobView[];
+  /** The operations so far. */
+  readonly history: readonly Operation[];
+}
+
+export interface Allowance {
+  /** The options with which a data directory behaves as BullMQ does. */
+  readonly options?: QueueOptions;
+  /** Whether the backends would have different jobs after this operation. It is then left out. */
+  avoids?(operation: Operation, before: Before): boolean;
+  /** Hides the difference in what either side shows. */
+  hide?(observation: Observation): Observation;
+  hideEvents?(events: readonly string[]): readonly string[];
+}
+
+/** The difference needs time to pass, a fault, a race or values that the operations lack. Other tests show it. */
+const OUT_OF_REACH: Allowance = {};
+const LIST_ORDER = ['completed', 'failed', 'running', 'suspended', 'waiting', 'delayed'];
+
+function withJobs(
+  change: (jobs: readonly JobView[]) => readonly JobView[],
+): (seen: Observation) => Observation {
+  return (seen) => ({ ...seen, found: change(seen.found), jobs: change(seen.jobs) });
+}
+
+/** Returns the jobs that a change names, or that its filter may match. */
+function targetsOf(operation: Operation, { jobs }: Before): JobView[] {
+  const target = 'target' in operation ? operation.target : 'id' in operation ? operation.id : undefined;
+  if (typeof target !== 'object') return jobs.filter(({ id }) => id === target);
+  return jobs.filter((job) =>
+    Object.entries(target).every(([field, value]) => job[field as 'key'] === value),
+  );
+}
+
+function isUnique({ id, value }: JobView, { history }: Before): boolean {
+  const sent = history.flatMap((operation) => (operation.type === 'send' ? operation.jobs : []));
+  return sent.some((job) => job.id === id && job.value === value && job.uniqueForMs !== undefined);
+}
+
+/** Finished jobs, and waiting jobs of one priority, keep their order. */
+function inListOrder(one: JobView, other: JobView): number {
+  if (one.state !== other.state) return LIST_ORDER.indexOf(one.state) - LIST_ORDER.indexOf(other.state);
+  if (one.state === 'waiting') return other.priority - one.priority;
+  return one.hasFinished ? 0 : one.id.localeCompare(other.id);
+}
+
+const isTick = ({ id }: JobView): boolean => id.includes('@');
+
+export const ALLOWANCES: Readonly<Record<string, Allowance>> = {
+  'A cancelled or expired job is deleted.': { options: { keep: { cancelled: { count: 0 } } } },
+  'Only workers act.': OUT_OF_REACH,
+  'Limits are less exact.': OUT_OF_REACH,
+  '`uniqueForMs` ends when a job is cancelled.': {
+    avoids: (operation, before) =>
+      operation.type === 'cancel' && targetsOf(operation, before).some((job) => isUnique(job, before)),
+  },
+  'A job that has started never expires.': OUT_OF_REACH,
+  'BullMQ cannot remove a job on a condition.': OUT_OF_REACH,
+  'Some outcomes read as `undefined`.': {
+    hide: (seen) =>
+      withJobs((jobs) =>
+        jobs.map((job) => ({ ...job, result: job.result ?? undefined, progress: job.progress || undefined })),
+      )({ ...seen, outcome: seen.outcome ?? undefined }),
+  },
+  '`list()` is not in order of age.': { hide: withJobs((jobs) => jobs.toSorted(inListOrder)) },
+  'A filter changes jobs in another order.': {
+    hideEvents: (events) =>
+      events.toSorted((one, other) => one.split(' ')[1].localeCompare(other.split(' ')[1])),
+    avoids: (operation, before) =>
+      operation.type === 'promote' &&
+      targetsOf(operation, before).filter(({ state }) => state === 'delayed' || state === 'suspended')
+        .length > 1,
+  },
+  '`reschedule()` treats a waiting job differently.': {
+    avoids: (operation, before) =>
+      operation.type === 'reschedule' &&
+      targetsOf(operation, before).some(({ state }) => state === 'waiting'),
+  },
+  'A delay can cost or gain a job its place.': OUT_OF_REACH,
+  "A schedule's next tick is a delayed job.": {
+    hide: (seen) => ({
+      ...withJobs((jobs) => jobs.filter((job) => !isTick(job)))(seen),
+      counts: { ...seen.counts, delayed: seen.counts.delayed - seen.jobs.filter(isTick).length },
+    }),
+    hideEvents: (events) => events.filter((event) => !event.includes('@')),
+  },
+  'Steps need a worker.': OUT_OF_REACH,
+  'A slow listener loses events.': OUT_OF_REACH,
+  'A page of running jobs can repeat earlier ones.': OUT_OF_REACH,
+  '`retry()` forgets the errors of a job.': {
+    hide: withJobs((jobs) =>
+      jobs.map((job) => ({ ...job, errors: job.state === 'failed' ? job.errors.slice(-1) : [] })),
+    ),
+  },
+  'Not every value can be stored as it is.': OUT_OF_REACH,
+  'Events can come a second late, and out of order.': { hideEvents: (events) => events.toSorted() },
+  'Some jobs cannot be removed at once.': OUT_OF_REACH,
+};
+
+/** Returns the titles of the differences that the page declares for a backend. */
+export function declaredFor(backend: Backend): string[] {
+  const section = /^## Differences$(.*?)^## /ms.exec(readPage('queue/backends.md'))?.[1] ?? '';
+  return section
+    .split(/^### /m)
+    .filter((part) => part.split('\n', 1)[0].includes(backend))
+    .flatMap((part) =>
+      Array.from(part.matchAll(/^- (?:\*\*(.*?)\*\*|.*)/gm), ([line, title]) => title ?? line),
+    );
+}
