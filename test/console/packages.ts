@@ -10,10 +10,10 @@ import type { FastifyReply, FastifyRequest, fastify } from 'fastify';
 // @ts-ignore
 import type { Context, Hono } from 'hono';
 // @ts-ignore
-import type { Browser, ConsoleMessage, chromium, Locator, Page, Request } from 'playwright-core';
+import type { Browser, ConsoleMessage, chromium, Locator, Page, Request, Route } from 'playwright-core';
 import { cacheOf } from '../tools/installing.ts';
 
-export type { Browser, ConsoleMessage, Context, FastifyReply, FastifyRequest, Locator, Page, Request };
+export type { Browser, ConsoleMessage, Context, FastifyReply, FastifyRequest, Locator, Page, Request, Route };
 
 const load = (set: string, name: string) => createRequire(join(cacheOf(set), 'package.json'))(name);
 

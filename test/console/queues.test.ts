@@ -8,7 +8,7 @@ import type { Queue } from '../../src/index.ts';
 import { countsOf, HOUR, ignore, named, SILENT, shareCluster, untilState } from '../queue/api-fixtures.ts';
 import { until } from '../threads/fixtures.ts';
 import { act, checkLooks, inBrowser, withPage, withServer } from './browser.ts';
-import type { Page } from './packages.ts';
+import type { Page, Route } from './packages.ts';
 
 const PREFIX = '/admin/queues';
 const MARKUP = '<img src=x onerror="alert(1)">/?#%';
@@ -126,6 +126,16 @@ inBrowser('one cause, or selected jobs, can be retried', async () => {
     await page.getByRole('button', { name: 'Retry all…' }).waitFor();
     await act(page.getByRole('row', { name: /^refused …/ }), 'Retry', {});
     assert.equal(await idsIn('failed'), ['full-2']);
+  });
+});
+
+inBrowser('the page says if it has counted only a part of the failed jobs', async () => {
+  await withConsole(await withFailedJobs('many', 'a'), async (page) => {
+    const causes = [{ pattern: 'full', text: 'full', count: 9_000 }];
+    const json = { causes, searched: 10_000, isPartial: true };
+    await page.route(/call=causes/, (route: Route) => route.fulfill({ json }));
+    await visit(page, 'queues/many');
+    for (const text of ['at least 9,000', 'Other causes: 1,000 jobs', 'newest 10,000']) await see(page, text);
   });
 });
 
