@@ -238,8 +238,8 @@ export class Cluster extends EventEmitter<ClusterEvents> {
       await directory.close().catch(() => undefined);
       throw error;
     }
-    const endUnusedThreads = environment.prepareThreads?.(directory.initialVoters.map(({ id }) => id));
     const processes = new ProcessServer(directory, directory.durability);
+    const endUnusedThreads = environment.prepareThreads?.(directory.initialVoters.map(({ id }) => id));
     const coordinator = await Coordinator.start({
       ...settings.coordinator,
       directory,
