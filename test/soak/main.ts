@@ -1,6 +1,6 @@
 // `npm run soak`: spends a given time on fresh seeds. See --help.
 import { randomInt } from 'node:crypto';
-import { mkdtempSync, readdirSync, rmSync } from 'node:fs';
+import { chmodSync, mkdtempSync, readdirSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
@@ -34,6 +34,8 @@ const print = (line: string): void => void process.stdout.write(`${line}\n`);
 /** Each job has its own temporary directory, because one that is ended cannot clean up. */
 async function runJob({ script, args, limitMs }: Job, signal: AbortSignal): Promise<JobEnd> {
   const directory = mkdtempSync(join(TEMPORARY, 'soak-'));
+  // PostgreSQL runs as another user when root starts it.
+  chmodSync(directory, 0o711);
   Object.assign(process.env, { TMPDIR: directory, TEMP: directory });
   const startedMs = performance.now();
   const end = await runProgram(process.execPath, [SCRIPTS[script], ...args], limitMs, ROOT, signal).then(
