@@ -2,6 +2,7 @@
 // only in test:all: it fills queues with up to a million jobs
 // time limit: 900 s
 import { readFileSync } from 'node:fs';
+import { GCProfiler } from 'node:v8';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { MAX_JOB_STEPS, MAX_JOBS_PER_WORKER } from '../../../src/engine/common/limits.ts';
@@ -35,38 +36,55 @@ const FAILED = { type: 'unrecoverable', error: { name: 'Error', message: 'It fai
 const threadMs = (): number =>
   Number.parseInt(readFileSync('/proc/thread-self/schedstat', 'latin1'), 10) / 1e6;
 
+/** The longest iteration of an operation. The pauses of V8's collector depend on the heap, and no slice can end them. */
+interface Longest {
+  ms: number;
+  withGcMs: number;
+}
+
 /** Queues whose slices follow the real clock, and the longest iteration of each operation on them. */
 class Measured {
-  readonly #longestMs = new Map<string, number>();
-  #operation = '';
+  readonly #operations = new Map<string, Longest>();
+  #longest: Longest = { ms: 0, withGcMs: 0 };
 
   newQueue(): ServedQueue {
-    const iterate = (work: () => void): void => {
-      const startMs = threadMs();
-      work();
-      const longestMs = Math.max(threadMs() - startMs, this.#longestMs.get(this.#operation) ?? 0);
-      this.#longestMs.set(this.#operation, longestMs);
+    const slicing = {
+      startSlice: () => startSlice({ nowMs: () => performance.now() }),
+      iterate: this.#iterate,
     };
-    const slicing = { startSlice: () => startSlice({ nowMs: () => performance.now() }), iterate };
     return new ServedQueue({ 'segment.bytes': 16 << 20, 'max.compaction.lag.ms': HOUR }, slicing);
   }
 
   begin(operation: string): void {
-    this.#operation = operation;
+    this.#longest = { ms: 0, withGcMs: 0 };
+    this.#operations.set(operation, this.#longest);
   }
 
   check(...queues: ServedQueue[]): void {
-    const all = [...this.#longestMs].map(([operation, ms]) => [operation, Math.round(ms)] as const);
-    if (!isSampled) console.log(all.map(([operation, ms]) => `${operation}: ${ms} ms`).join('\n'));
+    const all = [...this.#operations];
+    if (!isSampled)
+      for (const [operation, { ms, withGcMs }] of all)
+        console.log(`${operation}: ${ms.toFixed(0)} ms, or ${withGcMs.toFixed(0)} with garbage collection`);
     assert.equal(
       queues.flatMap(({ errors }) => errors),
       [],
     );
     assert.equal(
-      all.filter(([, ms]) => ms > MAX_ITERATION_MS),
+      all.filter(([, { ms }]) => ms > MAX_ITERATION_MS),
       [],
     );
   }
+
+  readonly #iterate = (work: () => void): void => {
+    const profiler = new GCProfiler();
+    profiler.start();
+    const startMs = threadMs();
+    work();
+    const ms = threadMs() - startMs;
+    const gcMs = profiler.stop().statistics.reduce((sum, { cost }) => sum + cost / 1_000, 0);
+    this.#longest.ms = Math.max(this.#longest.ms, ms - gcMs);
+    this.#longest.withGcMs = Math.max(this.#longest.withGcMs, ms);
+  };
 }
 
 function fill(
