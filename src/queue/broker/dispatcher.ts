@@ -6,6 +6,7 @@ import {
   MAX_JOB_RESULT_BYTES,
   MAX_JOB_TIMEOUT_MS,
   MAX_JOBS_PER_WORKER,
+  MAX_QUEUE_REQUEST_BYTES,
   MAX_QUEUE_RESPONSE_BYTES,
   MIN_JOB_LEASE_MS,
 } from '../../engine/common/limits.ts';
@@ -213,7 +214,9 @@ export class Dispatcher {
     const free = (connection.slots - connection.filled) * batchSize;
     const max = Math.min(free, MAX_JOBS_PER_WORKER - worker.leases.size);
     if (max <= 0 || !queue.hasNext) return NO_CONTENT;
-    const out = new Encoder(Math.min(max, 64) * 256);
+    const out = new Encoder(
+      Math.min(max * ((queue.next(worker)?.bytes ?? 0) + JOB_FIELD_BYTES), MAX_QUEUE_REQUEST_BYTES),
+    );
     let taken = 0;
     for (
       let job = queue.next(worker);

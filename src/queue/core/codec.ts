@@ -4,10 +4,12 @@
 import { requireOneOf } from '../../engine/common/errors.ts';
 import { MAX_JOB_TRACE_BYTES } from '../../engine/common/limits.ts';
 import { CorruptBatchError } from '../../engine/log/batch/record-batch.ts';
+import { BufferView } from '../../engine/log/batch/record-batch-reader.ts';
 import { VarintReader, writeVarint, writeVarlong } from '../../engine/log/batch/varint.ts';
 import { IF_EXISTS, type NewJob, parseJobOptions, requireDelay, requireName } from './job-options.ts';
 
 const MAX_NUMBER_BYTES = 10;
+export const PADDED_LENGTH_BYTES = 4;
 /** Up to this length, a loop is faster than the native call that encodes text. */
 const SHORT_TEXT = 32;
 
@@ -33,7 +35,7 @@ export class Encoder {
 
   number(value: number): this {
     this.reserve(MAX_NUMBER_BYTES);
-    this.at = (value === (value | 0) ? writeVarint : writeVarlong)(this.bytes, this.at, value);
+    this.at = writeVarlong(this.bytes, this.at, value);
     return this;
   }
 
@@ -72,10 +74,15 @@ export class Encoder {
 /** Throws a CorruptBatchError if the bytes end too early. */
 export class Decoder extends VarintReader {
   declare bytes: Buffer;
+  /** The getters of `bytes` for these two are slow. */
+  readonly #memory: ArrayBufferLike;
+  readonly #byteOffset: number;
 
   constructor(bytes: Uint8Array) {
     const buffer = Buffer.isBuffer(bytes) ? bytes : Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length);
     super(buffer, 0, bytes.length);
+    this.#memory = bytes.buffer;
+    this.#byteOffset = bytes.byteOffset;
   }
 
   get hasMore(): boolean {
@@ -95,7 +102,11 @@ export class Decoder extends VarintReader {
   /** Returns a view of the bytes. */
   data(): Buffer | null {
     const from = this.#skipField();
-    return from === -1 ? null : this.bytes.subarray(from, this.at);
+    return from === -1 ? null : this.view(from, this.at - from);
+  }
+
+  view(from: number, length: number): Buffer {
+    return new BufferView(this.#memory, this.#byteOffset + from, length);
   }
 
   /** Returns where the content starts, or -1 if there is none. */
@@ -123,12 +134,26 @@ export interface Body<Value = Buffer | null> {
 
 export type NewBody = Body<Uint8Array | string | null>;
 
-export function encodeBody({ sentAt, trace, value, nonce, origin }: NewBody): Buffer {
-  const expectedBytes =
-    3 * MAX_NUMBER_BYTES + (trace?.length ?? 0) + (value?.length ?? 0) + (nonce?.length ?? 0);
-  const encoder = new Encoder(expectedBytes).number(sentAt).data(trace).data(value);
-  if (origin !== undefined) return encoder.data(nonce).data(origin).written;
-  return (nonce === undefined ? encoder : encoder.data(nonce)).written;
+/** Returns about how many bytes a body takes. It counts each character of a text as one. */
+export function estimateBody({ trace, value, nonce }: NewBody): number {
+  return 2 * MAX_NUMBER_BYTES + (trace?.length ?? 0) + (value?.length ?? 0) + (nonce?.length ?? 0);
+}
+
+export function encodeBody(body: NewBody): Buffer {
+  return writeBody(new Encoder(estimateBody(body) + MAX_NUMBER_BYTES), body).written;
+}
+
+function writeBody(encoder: Encoder, { sentAt, trace, value, nonce, origin }: NewBody): Encoder {
+  encoder.number(sentAt).data(trace).data(value);
+  if (origin !== undefined) return encoder.data(nonce).data(origin);
+  return nonce === undefined ? encoder : encoder.data(nonce);
+}
+
+/** Writes a length in PADDED_LENGTH_BYTES, so that what follows can be written before its length is known. */
+export function writePaddedLength(bytes: Uint8Array, at: number, length: number): void {
+  for (let index = 0; index < PADDED_LENGTH_BYTES; index++)
+    bytes[at + index] =
+      (((2 * length) >>> (7 * index)) & 0x7f) | (index < PADDED_LENGTH_BYTES - 1 ? 0x80 : 0);
 }
 
 /** Stands in for a body that is damaged, or was never stored. */
@@ -162,22 +187,24 @@ export function decodeTrace(trace: string): TraceFields {
   );
 }
 
-export function writeNewJob(encoder: Encoder, job: NewJob, body: Uint8Array): Encoder {
+export function writeNewJob(encoder: Encoder, job: NewJob, body: Uint8Array | NewBody): Encoder {
   const { id, key, options, delayMs, ifExists } = job;
-  return encoder
-    .data(id)
-    .data(key)
-    .data(options.text)
-    .number(delayMs)
-    .number(IF_EXISTS.indexOf(ifExists))
-    .data(body);
+  encoder.data(id).data(key).data(options.text).number(delayMs).number(IF_EXISTS.indexOf(ifExists));
+  if (!('sentAt' in body)) return encoder.data(body);
+  encoder.reserve(PADDED_LENGTH_BYTES);
+  encoder.at += PADDED_LENGTH_BYTES;
+  const from = encoder.at;
+  writeBody(encoder, body);
+  writePaddedLength(encoder.bytes, from - PADDED_LENGTH_BYTES, encoder.at - from);
+  return encoder;
 }
 
 /** Throws if the job is invalid. */
 export function readNewJob(decoder: Decoder): NewJob & { readonly body: Buffer } {
-  const [id, key] = [decoder.text(), decoder.text()];
+  const id = requireName('id', decoder.text());
+  const key = decoder.text();
   return {
-    id: requireName('id', id),
+    id,
     key: key === undefined ? undefined : requireName('key', key),
     options: parseJobOptions(decoder.text() ?? ''),
     delayMs: requireDelay(decoder.number()),

@@ -16,7 +16,6 @@ import {
   type Body,
   Decoder,
   Encoder,
-  encodeBody,
   hasValue,
   NO_BODY,
   readBody,
@@ -127,7 +126,7 @@ export class DeadLetters {
     // The other options were chosen for another handler. With `expiresInMs`, nobody might ever see the letter.
     const letter = newJob({ key: job.key, name: job.options.name }, DEFAULT_JOB_OPTIONS, () => job.id);
     const number = Math.max(this.#state?.last ?? 0, this.#floor) + 1;
-    const encoded = writeNewJob(new Encoder(), letter, encodeBody({ ...body, origin })).written;
+    const encoded = writeNewJob(new Encoder(), letter, { ...body, origin }).written;
     this.#journal.putBytes(LETTER + number, encoded);
     this.#update(to, { last: number, to });
     this.#held.add(number);

@@ -97,8 +97,17 @@ export function newJob(input: SendOptions, defaults: JobOptions, newId: () => st
 /** Returns `defaults` with the options that the input sets. */
 export function jobOptions(input: SendOptions, defaults: JobOptions): JobOptions {
   const { name, priority, attempts, backoff, timeoutMs, expiresInMs, uniqueForMs, maxStalls } = input;
+  const isPlain =
+    name === undefined &&
+    priority === undefined &&
+    attempts === undefined &&
+    backoff === undefined &&
+    timeoutMs === undefined &&
+    expiresInMs === undefined &&
+    uniqueForMs === undefined &&
+    maxStalls === undefined;
+  if (isPlain) return defaults;
   const given = { name, priority, attempts, timeoutMs, expiresInMs, uniqueForMs, maxStalls };
-  if (backoff === undefined && Object.values(given).every((value) => value === undefined)) return defaults;
   const values: Record<string, unknown> = backoff === undefined ? given : { ...given, ...backoffOf(backoff) };
   const changed: Record<string, unknown> = {};
   for (const [option, initial] of Object.entries(DEFAULTS)) {

@@ -67,7 +67,7 @@ export const Entry = {
 };
 const ENTRY_NAME = new RegExp(`^(?:${Object.values(Entry).join('|')})`);
 
-export const isEntry = (name: string): boolean => ENTRY_NAME.test(name);
+export const isEntry = (name: string): boolean => name !== Part.RESULT && ENTRY_NAME.test(name);
 export const isEvent = (name: string): boolean =>
   isEntry(name) && !name.startsWith(Entry.STEP) && !name.startsWith(Entry.CALL);
 
@@ -173,7 +173,9 @@ export class Job implements Location {
 
   part(name: string): StoredPart | undefined {
     const { history } = this;
-    return history?.entries?.get(name) ?? history?.parts.find((part) => part.name === name);
+    if (history === undefined) return undefined;
+    for (const part of history.parts) if (part.name === name) return part;
+    return history.entries?.get(name);
   }
 
   /** The size of its body and its parts, apart from steps and events. A change of the job reads or copies at most those. */

@@ -59,6 +59,7 @@ export class Scheduler {
   readonly #takesTurns: boolean;
   readonly #total: Usage = { running: 0, starts: 0 };
   readonly #lanes = new LargeMap<Lane>();
+  /** Most jobs are in this lane, so it is in no set, which each of them would have to update. */
   readonly #common = new Lane(undefined, byPriority, 0);
   /** Jobs that must run alone have their own lane, because other jobs need not wait for them. */
   readonly #alone = new Lane(undefined, byPriority, -1);
@@ -77,7 +78,11 @@ export class Scheduler {
 
   /** The next job among those that may run together with others. */
   get next(): Job | undefined {
-    return allows(this.#limit, this.#total) ? this.#ready.first?.jobs.first : undefined;
+    if (!allows(this.#limit, this.#total)) return undefined;
+    const lane = this.#ready.first;
+    const common = this.#common;
+    return (lane === undefined || (common.jobs.size > 0 && byRank(common, lane) < 0) ? common : lane).jobs
+      .first;
   }
 
   /** The next job among those that must run alone. */
@@ -167,6 +172,7 @@ export class Scheduler {
       return;
     lane.priority = job.options.priority;
     lane.rank = this.#takesTurns ? lane.turn : job.sequence;
+    if (lane === this.#common) return;
     lane.readyIn = mustRunAlone(job) ? this.#readyAlone : this.#ready;
     lane.readyIn.add(lane);
   }

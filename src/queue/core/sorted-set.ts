@@ -10,6 +10,8 @@ export class SortedSet<T> {
   readonly #compare: (one: T, other: T) => number;
   /** No chunk is empty. */
   readonly #chunks: T[][] = [];
+  /** How many items were deleted from the start of the first chunk. Closing that gap each time would cost more. */
+  #gap = 0;
   #size = 0;
 
   constructor(compare: (one: T, other: T) => number) {
@@ -21,7 +23,7 @@ export class SortedSet<T> {
   }
 
   get first(): T | undefined {
-    return this.#size === 0 ? undefined : this.#chunks[0][0];
+    return this.#size === 0 ? undefined : this.#chunks[0][this.#gap];
   }
 
   has(item: T): boolean {
@@ -46,8 +48,11 @@ export class SortedSet<T> {
   delete(item: T): void {
     const chunks = this.#chunks;
     if (item === this.first) {
-      if (chunks[0].length === 1) chunks.shift();
-      else chunks[0].shift();
+      chunks[0][this.#gap++] = undefined as T;
+      if (this.#gap === chunks[0].length) {
+        chunks.shift();
+        this.#gap = 0;
+      }
     } else {
       const [index, position] = this.#find((other) => this.#compare(other, item) < 0);
       if (chunks[index]?.[position] !== item) throw new Error('The item is not in the sorted set.');
@@ -73,6 +78,8 @@ export class SortedSet<T> {
 
   /** Returns the chunk and the position of the first item for which `isBefore` does not hold. */
   #find(isBefore: (item: T) => boolean): [index: number, position: number] {
+    if (this.#gap > 0) this.#chunks[0].splice(0, this.#gap);
+    this.#gap = 0;
     const index = countLeading(this.#chunks, (chunk) => isBefore(chunk[chunk.length - 1]));
     return [index, index === this.#chunks.length ? 0 : countLeading(this.#chunks[index], isBefore)];
   }

@@ -32,7 +32,8 @@ import {
   writeBatchHeader,
   writeCrc,
 } from '../../engine/log/batch/record-batch.ts';
-import { Decoder, Encoder } from '../core/codec.ts';
+import { writeVarlong } from '../../engine/log/batch/varint.ts';
+import { Decoder, Encoder, PADDED_LENGTH_BYTES as LENGTH_BYTES, writePaddedLength } from '../core/codec.ts';
 import { EVENT_TYPES, type EventType, isEntry, JOB_STATES, type Job, type StoredState } from '../core/job.ts';
 
 /** The type in the key of the control record. Kafka's own control records have low types. */
@@ -43,10 +44,9 @@ const MAGIC = 0xff;
 const HEAD_FROM = 7;
 const FIELDS_FROM = 11;
 const MAX_HEAD_BYTES = 4_096;
-/** The record's two lengths are padded to this size, so that an entry's position is known before they are. */
-const LENGTH_BYTES = 4;
 /** The record's attributes, timestamp delta, offset delta and key. */
 const RECORD_FIELDS = Uint8Array.of(0, 0, 0, 8, 0, 0, ENTRIES_TYPE >> 8, ENTRIES_TYPE & 0xff);
+/** The record's two lengths are padded, so that an entry's position is known before they are. */
 export const FIRST_ENTRY = BATCH_HEADER_BYTES + 2 * LENGTH_BYTES + RECORD_FIELDS.length;
 /** Writing times are stored relative to this one, which is in 2026. */
 const EPOCH_MS = 1_790_000_000_000;
@@ -110,13 +110,18 @@ export class EntryWriter {
   job(job: Job, event: EventType | undefined, part: string | undefined, content: Uint8Array, crc?: number) {
     const out = this.#begin(part === undefined ? 'add' : 'update', event, job.id, content);
     const { history } = job;
-    out
-      .number(STATES.indexOf(job.state))
-      .number(job.sequence)
-      .number(job.sequence - job.firstSequence);
-    out.number(job.timeMs - this.#nowMs);
-    out.number(history?.failures ?? 0).number(history?.stalls ?? 0);
-    out.number(history?.startedMs === undefined ? -1 : Math.max(0, this.#nowMs - history.startedMs));
+    const { bytes } = out;
+    let at = writeVarlong(bytes, out.at, STATES.indexOf(job.state));
+    at = writeVarlong(bytes, at, job.sequence);
+    at = writeVarlong(bytes, at, job.sequence - job.firstSequence);
+    at = writeVarlong(bytes, at, job.timeMs - this.#nowMs);
+    at = writeVarlong(bytes, at, history?.failures ?? 0);
+    at = writeVarlong(bytes, at, history?.stalls ?? 0);
+    out.at = writeVarlong(
+      bytes,
+      at,
+      history?.startedMs === undefined ? -1 : Math.max(0, this.#nowMs - history.startedMs),
+    );
     if (job.state === 'running') out.data(history?.lease?.worker).number(history?.lease?.number ?? 0);
     if (part === undefined) out.data(job.key).data(job.options.text);
     else out.data(part);
@@ -163,20 +168,23 @@ export class EntryWriter {
     const out = this.#out;
     this.position = out.at;
     this.#content = content;
-    out.reserve(FIELDS_FROM);
-    out.at += FIELDS_FROM;
-    out.number(content.length).number(KINDS.indexOf(kind));
-    out.number(event === undefined ? -1 : EVENT_TYPES.indexOf(event));
-    return out.number(this.#wallMs - EPOCH_MS).data(name);
+    out.reserve(MAX_HEAD_BYTES);
+    const { bytes } = out;
+    let at = writeVarlong(bytes, out.at + FIELDS_FROM, content.length);
+    at = writeVarlong(bytes, at, KINDS.indexOf(kind));
+    at = writeVarlong(bytes, at, event === undefined ? -1 : EVENT_TYPES.indexOf(event));
+    out.at = writeVarlong(bytes, at, this.#wallMs - EPOCH_MS);
+    return out.data(name);
   }
 
-  #end(contentCrc = crc32c(this.#content)): void {
+  #end(contentCrc = this.#content.length === 0 ? 0 : crc32c(this.#content)): void {
     const { bytes, at: end } = this.#out;
     const at = this.position;
     bytes[at] = MAGIC;
-    bytes.writeUInt16BE(end - at, at + 1);
-    bytes.writeInt32BE(contentCrc | 0, at + HEAD_FROM);
-    bytes.writeInt32BE(crc32cByTable(bytes, seedOf(this.offset, at), at + HEAD_FROM, end) | 0, at + 3);
+    bytes[at + 1] = (end - at) >> 8;
+    bytes[at + 2] = end - at;
+    writeInt32(bytes, at + HEAD_FROM, contentCrc);
+    writeInt32(bytes, at + 3, crc32cByTable(bytes, seedOf(this.offset, at), at + HEAD_FROM, end));
     if (this.#content.length > 0) this.#out.raw(this.#content);
   }
 }
@@ -188,10 +196,15 @@ function seedOf(offset: number, position: number): number {
   return (offset + position) | 0;
 }
 
-function writePaddedLength(bytes: Uint8Array, at: number, length: number): void {
-  for (let index = 0; index < LENGTH_BYTES; index++)
-    bytes[at + index] = (((2 * length) >>> (7 * index)) & 0x7f) | (index < LENGTH_BYTES - 1 ? 0x80 : 0);
+function writeInt32(bytes: Uint8Array, at: number, value: number): void {
+  bytes[at] = value >> 24;
+  bytes[at + 1] = value >> 16;
+  bytes[at + 2] = value >> 8;
+  bytes[at + 3] = value;
 }
+
+const readInt32 = (bytes: Uint8Array, at: number): number =>
+  (bytes[at] << 24) | (bytes[at + 1] << 16) | (bytes[at + 2] << 8) | bytes[at + 3];
 
 /** Reads the entries of a batch. It holds the fields of the current entry, and decodes the rest on request. */
 export class EntryReader {
@@ -244,11 +257,11 @@ export class EntryReader {
     const { bytes } = decoder;
     const at = this.#from + position;
     if (bytes[at] !== MAGIC || at + FIELDS_FROM > this.#end) return false;
-    const headBytes = bytes.readUInt16BE(at + 1);
+    const headBytes = (bytes[at + 1] << 8) | bytes[at + 2];
     const end = at + headBytes;
     if (headBytes <= FIELDS_FROM || headBytes > MAX_HEAD_BYTES || end > this.#end) return false;
     const crc = crc32cByTable(bytes, seedOf(this.offset, position), at + HEAD_FROM, end);
-    if ((crc | 0) !== bytes.readInt32BE(at + 3)) return false;
+    if ((crc | 0) !== readInt32(bytes, at + 3)) return false;
     decoder.at = at + FIELDS_FROM;
     this.#contentFrom = end;
     this.contentBytes = decoder.number();
@@ -298,11 +311,11 @@ export class EntryReader {
 
   /** A view of the content, which may be damaged. */
   get rawContent(): Buffer {
-    return this.#in.bytes.subarray(this.#contentFrom, this.#contentFrom + this.contentBytes);
+    return this.#in.view(this.#contentFrom, this.contentBytes);
   }
 
   get contentCrc(): number {
-    return this.#in.bytes.readInt32BE(this.#from + this.position + HEAD_FROM);
+    return readInt32(this.#in.bytes, this.#from + this.position + HEAD_FROM);
   }
 
   /** Returns a view of the content, or undefined if it is damaged. */

@@ -323,7 +323,9 @@ export interface ReadReport {
 export function readReports(encoded: Uint8Array): ReadReport[] {
   const reports: ReadReport[] = [];
   for (const decoder = new Decoder(encoded); decoder.hasMore; ) {
-    const [lease, flags, data] = [decoder.number(), decoder.number(), decoder.data() ?? Buffer.alloc(0)];
+    const lease = decoder.number();
+    const flags = decoder.number();
+    const data = decoder.data() ?? Buffer.alloc(0);
     const type = requireOneOf('The type of a report', REPORT_TYPES[flags >> 1], REPORT_TYPES);
     let report: Report<Uint8Array>;
     if (type === 'completed') report = { type, result: data };

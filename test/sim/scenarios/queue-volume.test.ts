@@ -37,6 +37,20 @@ test('the largest value and the largest result get from one queue to the other',
     assert.is(await parents.result(await parents.send('p')), true);
   }));
 
+test('jobs that wait for their request keep their values, whether those are reused bytes or wide characters', () =>
+  withQueues({}, async ({ open }) => {
+    const reused = Buffer.alloc(1);
+    const encode = (value: number | string) => (typeof value === 'string' ? value : reused.fill(value));
+    const decode = (bytes: Buffer | null) => (bytes?.length === 1 ? bytes[0] : String(bytes));
+    const queue = open<number | string>({ value: { encode, decode } });
+    const values = [1, 2, ...Array.from({ length: 30 }, () => '€'.repeat(10_000)), 3];
+    await Promise.all(values.map((value) => queue.send(value)));
+    assert.equal(
+      (await queue.list()).map(({ value }) => value),
+      values,
+    );
+  }));
+
 test('schedule() does not depend on the number of delayed jobs', () =>
   withQueues({}, async ({ open }) => {
     const queue = open<number>();

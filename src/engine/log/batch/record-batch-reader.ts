@@ -61,7 +61,7 @@ const noText = Buffer.alloc(0);
  * The class behind every Buffer. Its constructor is as fast as that of a Uint8Array, while Buffer.from and
  * subarray take up to twice as long.
  */
-const BufferView = (Buffer as unknown as Record<symbol, unknown>)[Symbol.species] as new (
+export const BufferView = (Buffer as unknown as Record<symbol, unknown>)[Symbol.species] as new (
   memory: ArrayBufferLike,
   from: number,
   size: number,

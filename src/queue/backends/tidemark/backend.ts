@@ -25,7 +25,7 @@ import { Sequencer } from '../../client/sequencer.ts';
 import { NO_ENTRIES, type StepEntries } from '../../client/step-entries.ts';
 import type { JobError, JobReference, QueueStats } from '../../client/types.ts';
 import type { JobAction, JobChanges } from '../../core/actions.ts';
-import { type Body, Decoder, Encoder, encodeBody, readBody, writeNewJob } from '../../core/codec.ts';
+import { type Body, Decoder, Encoder, estimateBody, readBody, writeNewJob } from '../../core/codec.ts';
 import { isFinished, Part } from '../../core/job.ts';
 import type { JobFilter } from '../../core/job-index.ts';
 import { parseJobOptions } from '../../core/job-options.ts';
@@ -67,9 +67,6 @@ export interface TopicAdmin {
   createTopic(name: string, options: { partitions: number; config: TopicConfigInput }): Promise<unknown>;
 }
 
-/** A job whose body is encoded, so that its size is known and its caller may reuse the value. */
-type SentJob = Omit<EncodedJob, 'body'> & { readonly body: Buffer };
-
 /**
  * Keeps a queue in a topic of Tidemark's brokers. One request with changes is in flight at a time, under one series of
  * sequence numbers. So on any transport, a request that has timed out cannot take effect after a later one.
@@ -82,7 +79,7 @@ export class TidemarkBackend implements QueueBackend {
   readonly #leader: Leader;
   readonly #client: string;
   #sequence = 0;
-  readonly #sequencer = new Sequencer<SentJob, JobCommand>({
+  readonly #sequencer = new Sequencer<EncodedJob, JobCommand>({
     nowMs: () => this.#leader.nowMs(),
     sends: { shareOf: shareOfJob, run: (jobs, calledMs) => this.#sendJobs(jobs, calledMs) },
     changes: { shareOf: shareOfCommand, run: (commands, calledMs) => this.#changeJobs(commands, calledMs) },
@@ -120,7 +117,7 @@ export class TidemarkBackend implements QueueBackend {
   }
 
   send(jobs: readonly EncodedJob[]): Promise<number[]> {
-    return this.#sequencer.send(jobs.map((job) => ({ ...job, body: encodeBody(job.body) })));
+    return this.#sequencer.send(jobs.map(withOwnValue));
   }
 
   /** Writes the job as a record, which the leader turns into a job once the transaction is committed. */
@@ -241,7 +238,7 @@ export class TidemarkBackend implements QueueBackend {
       const end = Math.min(jobs.length, first + MAX_JOBS_PER_SEND);
       for (let bytes = 0; next < end && encoder.at + bytes < MAX_QUEUE_REQUEST_BYTES / 2; next++) {
         const { failures, isFailed, errors, entries, ...job } = restoredJob(jobs[next], now);
-        writeNewJob(encoder, job, encodeBody(job.body));
+        writeNewJob(encoder, job, job.body);
         attempts.push({ failures, isFailed, errors, entries });
         bytes += Buffer.byteLength(JSON.stringify(attempts.at(-1)));
       }
@@ -339,8 +336,8 @@ export class TidemarkBackend implements QueueBackend {
 
   // Requests
 
-  async #sendJobs(jobs: readonly SentJob[], calledMs: number): Promise<SentJob[]> {
-    const encoder = new Encoder();
+  async #sendJobs(jobs: readonly EncodedJob[], calledMs: number): Promise<EncodedJob[]> {
+    const encoder = new Encoder(jobs.reduce((sum, job) => sum + estimateJob(job), JOB_FIELD_BYTES));
     for (const job of jobs) writeNewJob(encoder, job, job.body);
     const { rejected } = await this.#requestOnce(sendJobs, { jobs: encoder.written }, calledMs);
     return rejected.map((index) => jobs[index]);
@@ -471,9 +468,21 @@ export class TidemarkBackend implements QueueBackend {
   }
 }
 
-function shareOfJob({ id, key = '', options, body }: SentJob): number {
-  const bytes = JOB_FIELD_BYTES + id.length + key.length + options.text.length + body.length;
-  return Math.max(1 / MAX_JOBS_PER_SEND, bytes / MAX_QUEUE_REQUEST_BYTES);
+/** A job is encoded when its turn comes. By then, the caller may have reused the bytes of its value. */
+function withOwnValue(job: EncodedJob): EncodedJob {
+  const { value } = job.body;
+  return value === null || typeof value === 'string'
+    ? job
+    : { ...job, body: { ...job.body, value: Buffer.from(value) } };
+}
+
+/** Text that is not ASCII takes up to three times as much, which a request has room for. */
+function estimateJob({ id, key = '', options, body }: EncodedJob): number {
+  return JOB_FIELD_BYTES + id.length + key.length + options.text.length + estimateBody(body);
+}
+
+function shareOfJob(job: EncodedJob): number {
+  return Math.max(1 / MAX_JOBS_PER_SEND, estimateJob(job) / MAX_QUEUE_REQUEST_BYTES);
 }
 
 function shareOfCommand(command: JobCommand): number {

@@ -16,7 +16,7 @@ import {
 } from '../../client/backend.ts';
 import { NO_ENTRIES, type StepEntries } from '../../client/step-entries.ts';
 import type { JobReference } from '../../client/types.ts';
-import { Decoder, Encoder, encodeBody, writeNewJob } from '../../core/codec.ts';
+import { Decoder, Encoder, writeNewJob } from '../../core/codec.ts';
 import type { LeaseLoss } from '../../core/job.ts';
 import { type JobOptions, parseJobOptions } from '../../core/job-options.ts';
 import type { NewChild } from '../../core/job-queue.ts';
@@ -186,7 +186,7 @@ class HeldLease implements Lease {
 
 function encodeChild({ queue, address, job }: ChildJob): NewChild {
   if (!address.startsWith(ADDRESS_PREFIX)) throw foreignChild(queue);
-  const encoded = writeNewJob(new Encoder(), job, encodeBody(job.body)).written;
+  const encoded = writeNewJob(new Encoder(), job, job.body).written;
   return { to: { queue, topicId: address.slice(ADDRESS_PREFIX.length) }, job, encoded };
 }
 
