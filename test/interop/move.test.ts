@@ -223,10 +223,10 @@ testMoves(
     const [source, target] = [await places.open(from), await places.open(to)];
     const events = await eventsOf(source);
     await source.send('a', { id: 'a' });
-    const result = assertRejected(source.result('a'), 'JOB_NOT_FOUND').then(() => target.result('a'));
+    const result = assertRejected(source.result('a'), 'JOB_MOVED').then(() => target.result('a'));
     await assertMove(places.move(from), { waiting: 1 });
     target.process(() => 'done');
-    assert.equal([await result, events], ['done', ['removed a']]);
+    assert.equal([await result, events], ['done', ['moved a']]);
   },
 );
 

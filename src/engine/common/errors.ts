@@ -103,6 +103,7 @@ export const errorCodes = {
   JOB_FAILED: { kafka: -1, retriable: false },
   JOB_CANCELLED: { kafka: -1, retriable: false },
   JOB_EXPIRED: { kafka: -1, retriable: false },
+  JOB_MOVED: { kafka: -1, retriable: false },
   JOB_TIMED_OUT: { kafka: -1, retriable: false },
   JOB_STALLED: { kafka: -1, retriable: false },
   INVALID_STEP: { kafka: -1, retriable: false },

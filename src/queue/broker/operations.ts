@@ -107,7 +107,9 @@ export function runCommand(queue: JobQueue, command: Call<Commands>): Result<Com
           job.sequence === sequence &&
           (job.history?.entries?.size ?? 0) === entries &&
           job.part(Part.SUCCESSOR) === undefined;
-        return isSame && isAllowed('remove', job) && queue.change('remove', id) ? [] : [index];
+        if (!isSame || !isAllowed('remove', job)) return [index];
+        queue.discard(job);
+        return [];
       });
     }
     case 'signal': {

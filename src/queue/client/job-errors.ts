@@ -68,6 +68,11 @@ export function outcomeError(id: string, type: EventType, content: unknown): Tid
   const error = content as JobError | undefined;
   if (type === 'completed') return undefined;
   if (type === 'removed') return jobNotFound(id);
+  if (type === 'moved')
+    return new TidemarkError(
+      'JOB_MOVED',
+      `The job ${show(id)} has moved with its queue. Call result() where the queue is now.`,
+    );
   if (type === 'failed') {
     const reason = String(error?.message).replace(/\.?$/, '.');
     return new TidemarkError('JOB_FAILED', `The job ${show(id)} has failed: ${reason}`, { cause: error });

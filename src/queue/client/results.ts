@@ -7,7 +7,7 @@ import { outcomeError } from './job-errors.ts';
 import type { JobError } from './types.ts';
 
 /** The events after which a job may have its outcome. */
-export const FINAL_EVENTS: readonly EventType[] = ['completed', 'failed', 'cancelled', 'removed'];
+export const FINAL_EVENTS: readonly EventType[] = ['completed', 'failed', 'cancelled', 'removed', 'moved'];
 
 interface ResultEvents extends Pick<Subscription, 'catchUp'> {
   /** Subscribes to FINAL_EVENTS if `isWaiting` holds, and otherwise unsubscribes. */

@@ -232,6 +232,8 @@ export interface QueueEvents<Result = unknown> {
   stalled: [event: { readonly id: string }];
   /** `remove()` has removed the job. */
   removed: [event: { readonly id: string }];
+  /** `tidemark queues move` has taken the job from this queue. */
+  moved: [event: { readonly id: string }];
   /** Something needs attention. Without a listener or a logger, Node.js prints it. */
   warning: [error: TidemarkError];
 }

@@ -300,6 +300,11 @@ export class JobQueue {
     return true;
   }
 
+  /** Deletes a job that another queue has adopted. It must not be running. */
+  discard(job: Job): void {
+    this.#delete(job, 'moved');
+  }
+
   /** Adds a job that can never run, so that users see what has become of it. */
   addFailed(input: NewJob, error: TidemarkError): void {
     if (this.#jobs.get(input.id) !== undefined) return;

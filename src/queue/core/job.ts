@@ -22,6 +22,7 @@ export const EVENT_TYPES = [
   'retrying',
   'stalled',
   'progress',
+  'moved',
 ] as const;
 
 /** A job is in exactly one state. It ends in one of the last three. */

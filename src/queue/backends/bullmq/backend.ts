@@ -458,7 +458,8 @@ class BullMQBackend implements QueueBackend {
         else {
           if (action === 'cancel') await announce(this.#store, job, { state: 'cancelled' });
           // In Redis, the lock of a cancelled job with this id can remain until its worker notices.
-          if (!(await removeInactive(this.#store, job, action === 'cancel', state))) continue;
+          if (!(await removeInactive(this.#store, job, action === 'cancel' ? 'cancelled' : 'removed', state)))
+            continue;
         }
         return true;
       } catch (error) {

@@ -168,7 +168,7 @@ export async function discardJobs(store: Store, jobs: readonly StoredJob[]): Pro
       if (job.repeatJobKey !== undefined) await store.detachFromScheduler(jobId);
       // A removal scans Redis's list from its newest job. This call scans from the oldest, and moves the job there.
       else if (type === 'waiting' && !store.isPostgres) await job.changePriority({ priority: 0 });
-      if (!(await removeInactive(store, job, false))) return [id];
+      if (!(await removeInactive(store, job, 'moved'))) return [id];
       await removeHelpers(store, job);
       return [];
     } catch (error) {

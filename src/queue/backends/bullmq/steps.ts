@@ -278,6 +278,6 @@ async function cancel(store: Store, child: JobRef): Promise<void> {
   for (let job = await find(store, child); job && !job.finishedOn; job = await find(store, child)) {
     await announce(store, job, { state: 'cancelled' });
     if (await job.isActive()) await cancelActive(store, job);
-    else await removeInactive(store, job, true);
+    else await removeInactive(store, job, 'cancelled');
   }
 }

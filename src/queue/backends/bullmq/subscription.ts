@@ -12,6 +12,8 @@ import type { Store } from './store.ts';
 export const RETRYING = 'tidemark:retrying';
 /** The removal of the job that follows this event is a cancellation. */
 const CANCELLING = 'tidemark:cancelling';
+/** The removal of the job that follows this event completes its move to another place. */
+const MOVING = 'tidemark:moving';
 /** The removal of the job that follows this event only frees its id for a new job. */
 export const REPLACING = 'tidemark:replacing';
 /** A reader that gets its own marker has read all earlier events. */
@@ -46,11 +48,11 @@ export async function cancelActive(
 export async function removeInactive(
   store: Store,
   job: Bull.Job,
-  isCancelled: boolean,
+  outcome: 'removed' | 'cancelled' | 'moved',
   prev = 'unknown',
 ): Promise<boolean> {
   const [queue, jobId] = [store.queueOf(job.queueName), job.id as string];
-  if (isCancelled) await store.publish(CANCELLING, { jobId }, queue);
+  if (outcome !== 'removed') await store.publish(outcome === 'moved' ? MOVING : CANCELLING, { jobId }, queue);
   if (!(await queue.remove(jobId, { removeChildren: false }))) return false;
   // BullMQ publishes this event only in Redis.
   if (store.isPostgres) await store.publish('removed', { jobId, prev }, queue);
@@ -170,11 +172,12 @@ export class BullMQSubscription implements Subscription {
     const announced = this.#announced.get(jobId);
     if (['completed', 'failed', 'removed'].includes(event)) this.#announced.delete(jobId);
     const cancellation = cancellationOf(failedReason);
-    if (event === CANCELLING || event === REPLACING) this.#announced.set(jobId, event);
+    if (event === CANCELLING || event === REPLACING || event === MOVING) this.#announced.set(jobId, event);
     else if (event === RETRYING) emit('retrying', JSON.parse(error));
     else if (event === 'completed') emit(event, JSON.parse(returnvalue || 'null') ?? undefined);
     else if (event === 'progress') emit(event, JSON.parse(data || 'null'));
     else if (event === 'stalled') emit(event);
+    else if (event === 'removed' && announced === MOVING) emit('moved');
     else if (event === 'removed' && announced !== REPLACING) emit(announced ? 'cancelled' : event);
     else if (cancellation) emit('cancelled', cancellation.error);
     else if (event === 'failed' && this.#types.includes(event)) {
