@@ -73,15 +73,22 @@ export class Redactor {
     };
   }
 
+  /** Content that has come from another queue passes the rules of both. */
   #job(queue: string, job: JobInfo): JobInfo & { isRedacted: boolean } {
-    const hide = (name: string, content: unknown) => this.#content(queue, name, content);
+    const hide = (name: string, content: unknown, others: readonly (string | undefined)[] = []) =>
+      [...new Set([queue, ...others])].reduce(
+        (hidden, source) => (source === undefined ? hidden : this.#content(source, name, hidden)),
+        content,
+      );
+    // An error may quote that of a child, or the value of a dead letter.
+    const related = [...new Set([job.origin?.queue, ...job.steps.map(({ child }) => child?.queue)])];
     const hideError = <T extends ErrorData>({ cause, ...error }: T): T => {
       for (const field of ['name', 'message', 'code', 'stack'] as const)
         if (error[field] !== undefined)
-          Object.assign(error, { [field]: String(hide('error', error[field]) ?? '') });
+          Object.assign(error, { [field]: String(hide('error', error[field], related) ?? '') });
       return { ...error, ...(cause && { cause: hideError(cause) }) } as T;
     };
-    const value = hide('value', job.value);
+    const value = hide('value', job.value, [job.origin?.queue]);
     return {
       ...job,
       value,
@@ -91,7 +98,9 @@ export class Redactor {
       errors: job.errors.map(hideError),
       steps: job.steps.map(({ result, error, ...step }) => ({
         ...step,
-        result: hide('result', result),
+        result: hide('result', step.type === 'waitFor' ? hide('signal', result) : result, [
+          step.child?.queue,
+        ]),
         ...(error && { error: hideError(error) }),
       })),
       signals: job.signals.map((signal) => ({ ...signal, body: hide('signal', signal.body) })),
@@ -103,7 +112,11 @@ export class Redactor {
   #content(source: string, name: string, content: unknown): unknown {
     const redact = this.#redact;
     if (redact === undefined || content === undefined) return content;
-    if (isUint8Array(content)) return this.#bytes(source, name, Buffer.from(content));
+    if (isUint8Array(content)) {
+      const bytes = Buffer.from(content);
+      const hidden = this.#bytes(source, name, bytes);
+      return hidden === bytes ? content : hidden;
+    }
     try {
       const whole = { [name]: content };
       const before = JSON.stringify(whole);

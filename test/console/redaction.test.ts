@@ -6,6 +6,7 @@ import * as assert from 'uvu/assert';
 import { ConsoleApp } from '../../src/console/console-app.ts';
 import { createConsole, type Redact } from '../../src/console/index.ts';
 import { HOUR, ignore, SILENT, shareCluster } from '../queue/api-fixtures.ts';
+import { until } from '../threads/fixtures.ts';
 import { CHANGE, callsOf } from './fixtures.ts';
 
 const { cluster, open } = await shareCluster();
@@ -91,6 +92,49 @@ test('a search cannot guess a secret, binary data is hidden, and other records s
   assert.equal(await found(), [untouched, '[hidden]', '{"password":"searched"}']);
   assert.equal(await found('hunter'), []);
   await handler.close();
+});
+
+test('a rule for signals or for one queue also covers the copies in steps and dead letters', async () => {
+  const letters = open<string>({}, 'letters');
+  const payments = open<string, string>({ attempts: 1, deadLetter: 'letters' }, 'payments').on(
+    'failed',
+    ignore,
+  );
+  const orders = open<null>({ attempts: 1 }, 'orders').on('failed', ignore);
+  await letters.ready();
+  payments.process(({ value }) =>
+    value === 'good' ? 'secret-result' : Promise.reject(new Error('secret-error')),
+  );
+  const id = await orders.send(null);
+  await orders.signal(id, 'go', 'secret-signal');
+  orders.process(async (job) => {
+    await job.waitFor('go');
+    await job.call('good', payments, 'good');
+    await job.call('bad', payments, 'secret-value');
+  });
+  await orders.result(id).catch(ignore);
+  await until('the letter has arrived', async () => (await letters.list()).length === 1);
+  const secretsWith = async (redact?: Redact) => {
+    const handler = createConsole(cluster, { redact });
+    const shown = [
+      await callsOf(handler)('job', { queue: 'orders', id }),
+      await callsOf(handler)('job', { queue: 'letters', id: (await letters.list())[0].id }),
+    ];
+    await handler.close();
+    return new Set(JSON.stringify(shown).match(SECRETS)).size;
+  };
+  assert.is(await secretsWith(), 4);
+  assert.is(
+    await secretsWith((name, value, source) => (name === 'signal' || source === 'payments' ? '***' : value)),
+    0,
+  );
+});
+
+test('bytes that redact leaves alone do not count as hidden', async () => {
+  const queue = open<Buffer | null>({ value: { encode: (bytes) => bytes, decode: (bytes) => bytes } });
+  const id = await queue.send(Buffer.from('plain'));
+  const handler = createConsole(queue, { redact: hideSecrets });
+  assert.is((await callsOf(handler)('job', { queue: queue.name, id }))?.isRedacted, false);
 });
 
 test('bytes inside a value are hidden', async () => {
