@@ -265,8 +265,10 @@ class Move {
     const originals = await this.#source.schedules();
     for (const schedule of await target.schedules()) {
       const { name, options, isBounded } = schedule;
-      if (isBounded || !originals.some((each) => each.name === name && isSameSchedule(each, schedule)))
-        continue;
+      const original = originals.find((each) => each.name === name);
+      if (isBounded || original === undefined) continue;
+      const hasPassed = (id: string): boolean => (parseTickId(id)?.time ?? 0) < (original.nextAt ?? 0);
+      const doubtful: StoredJob[] = [];
       // BullMQ cannot remove a due tick while its schedule exists. If the move stops here, the next one sets it again.
       await target.unschedule(name);
       const filter = { state: 'waiting', name: parseJobOptions(options).name } as const;
@@ -278,8 +280,14 @@ class Move {
         );
         const inSource = await Promise.all(ticks.map(({ id }) => this.#source.get(id)));
         await target.discard(ticks.filter((_, at) => inSource[at] && inSource[at].tiedTo !== 'schedule'));
+        doubtful.push(...ticks.filter(({ id }, at) => inSource[at] === undefined && hasPassed(id)));
       } while (page.length === JOBS_PER_PAGE);
       await target.schedule(schedule);
+      // An interrupted move leaves the same picture, with ticks that have never run. So they cannot be removed here.
+      if (doubtful.length > 0)
+        this.#context.err(
+          `The source has no job for ${doubtful.length} of the ticks that wait in the target, from ${show(doubtful[0].id)} on. If it has run them, remove them there before you start the workers.\n`,
+        );
     }
   }
 

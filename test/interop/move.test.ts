@@ -246,6 +246,25 @@ testMoves('each tick runs once, although both sides have had the schedule', asyn
   for (const id of ticks) assert.match(id, /^s@/);
 });
 
+testMoves(
+  'the move names the ticks that the source may have run, even if the schedules differ',
+  async (places, from, to) => {
+    const [source, target] = [await places.open(from), await places.open(to)];
+    const ticks: string[] = [];
+    await source.configure({ keep: { completed: { count: 0 } } });
+    for (const [value, queue] of [target, source].entries())
+      await queue.schedule('s', { cron: '* * * * * *' }, value);
+    await work(
+      source,
+      ({ id }: Job) => void ticks.push(id),
+      () => until('a tick has run', () => ticks.length > 0, LIMIT_MS),
+    );
+    const { exitCode, err } = await tidemark(...places.move(from));
+    assert.is(exitCode, 1);
+    assert.ok(err.includes((await target.list({ state: 'waiting' }))[0].id), err);
+  },
+);
+
 testMoves('a job whose id the target has stays in the source', async (places, from, to) => {
   const source = await places.open(from);
   const target = await places.open(to, { keep: { completed: { count: 1 } } });
