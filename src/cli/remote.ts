@@ -83,11 +83,12 @@ export async function withCluster<T>(
  * where the change would wait for its whole timeout. A write to `topic` needs none while its in-sync replicas run.
  */
 export function changeCluster<T>(
-  options: RemoteOptions,
+  options: ChangeOptions,
   use: (cluster: RemoteCluster) => Promise<T>,
   topic?: string,
 ): Promise<T> {
   return withCluster(options, async (cluster) => {
+    if (options.dryRun) return use(cluster);
     const { admin, session } = cluster.client;
     // Apache Kafka does not know this request, and the user may lack its permission.
     const brokers = await admin.describeBrokers().catch(() => []);

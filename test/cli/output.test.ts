@@ -179,6 +179,7 @@ test('without a quorum, each change fails at once and names a broker to start', 
     for (const line of [
       'status',
       'queues jobs alone',
+      'rebalance --dry-run',
       'queues send alone 2',
       'brokers start 2',
       'topics create new',
