@@ -101,6 +101,12 @@ export class Dispatcher {
     if (request.join.length > 0) losses = yield* this.#join(request, client);
     const connection = this.#connectionOf(request, nowMs);
     const { worker } = connection;
+    // Losses are stored before their leases end, because a failover may keep only the start of this step.
+    const joinLosses = losses.size;
+    for (const { lease } of reports)
+      if (worker.leases.get(lease)?.job === undefined && !losses.has(lease)) losses.set(lease, 'cancelled');
+    const storedLosses = losses.size;
+    if (storedLosses > joinLosses) queue.workers.setLosses(worker, [...losses]);
     for (const { lease, report, isRunning } of reports) {
       let isAccepted: boolean;
       if (report.type === 'progress') isAccepted = queue.progress(worker, lease, report.progress);
@@ -114,7 +120,7 @@ export class Dispatcher {
       if (!isAccepted && !losses.has(lease)) losses.set(lease, 'cancelled');
       yield;
     }
-    if (losses.size > 0) queue.workers.setLosses(worker, [...losses]);
+    if (losses.size > storedLosses) queue.workers.setLosses(worker, [...losses]);
     worker.isActive = request.slots >= 0 && !request.isLeaving;
     connection.slots = request.slots;
     if (request.isLeaving) {
@@ -127,13 +133,13 @@ export class Dispatcher {
     };
   }
 
-  /** Makes a poll wait. `dispatch` ends it. */
-  poll(request: PollRequest, { waits }: RequestClient, nowMs: number, respond: Poll['end']): void {
+  /** Makes a poll wait, and `dispatch` ends it. Without a client, its connection has closed while it waited for its turn. */
+  poll(request: PollRequest, client: RequestClient | undefined, nowMs: number, respond: Poll['end']): void {
     const connection = this.#connectionOf(request, nowMs);
     const { worker } = connection;
     const forget = (): void => {
       this.#polls.delete(connection);
-      waits.delete(onDisconnect);
+      client?.waits.delete(onDisconnect);
     };
     const onDisconnect = (): void => {
       forget();
@@ -141,7 +147,11 @@ export class Dispatcher {
       this.#onDisconnect();
     };
     this.#polls.get(connection)?.end(NOTHING);
-    waits.add(onDisconnect);
+    if (client === undefined) {
+      onDisconnect();
+      return;
+    }
+    client.waits.add(onDisconnect);
     this.#polls.set(connection, {
       deadlineMs: nowMs + request.maxWaitMs,
       end: (leased) => {

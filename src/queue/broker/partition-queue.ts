@@ -71,7 +71,8 @@ export interface QueueHost {
   isStale(client: string): boolean;
   /** Makes the broker loop call `run` of this queue. */
   schedule(queue: PartitionQueue): void;
-  startSlice(): Slice;
+  /** The slice that all requests of this iteration of the broker loop share. */
+  requestSlice(): Slice;
 }
 
 /**
@@ -216,8 +217,20 @@ export class PartitionQueue {
       if (leased instanceof TidemarkError || leased.jobs.length + leased.losses.length === 0) respond(leased);
       else this.#responses.push((error) => respond(error ?? leased));
     };
-    this.#step(respond, ({ dispatcher }, nowMs) =>
-      waiting(() => dispatcher.poll(request, client, nowMs, end)),
+    let connected: RequestClient | undefined = client;
+    const onDisconnect = (): void => {
+      connected = undefined;
+    };
+    const reject: Respond<Leased> = (error) => {
+      client.waits.delete(onDisconnect);
+      respond(error);
+    };
+    client.waits.add(onDisconnect);
+    this.#step(reject, ({ dispatcher }, nowMs) =>
+      waiting(() => {
+        client.waits.delete(onDisconnect);
+        dispatcher.poll(request, connected, nowMs, end);
+      }),
     );
   }
 
@@ -322,10 +335,12 @@ export class PartitionQueue {
     return this.#replica.hasMinIsr ? undefined : 'NOT_ENOUGH_REPLICAS';
   }
 
-  /** Serves a request at once, unless the queue is in the middle of another step. */
+  /** Serves a request at once, unless the queue is in the middle of another step, or earlier requests have used the slice. */
   #step<T>(respond: Respond<T>, work: Work<T>, isRead = false): void {
     this.#addStep(respond, work, isRead);
-    if (!this.#steps.isBusy) this.run(this.#host.startSlice());
+    const isOver = this.#host.requestSlice();
+    if (this.#steps.isBusy || isOver()) this.#host.schedule(this);
+    else this.run(isOver);
   }
 
   #addStep<T>(respond: Respond<T>, work: Work<T>, isRead = false): void {
@@ -350,6 +365,7 @@ export class PartitionQueue {
       if (!(error instanceof TidemarkError)) throw error;
       response = error;
     }
+    // The first response is this step's own.
     if (response === WAITING) this.#responses.shift();
     if (writeError === undefined) yield* dispatcher.dispatch(nowMs);
     this.#log.append();
@@ -456,7 +472,10 @@ export class PartitionQueue {
   }
 }
 
-/** Makes the task of a request that waits, or has no response. It does not yield, so no close can answer it twice. */
+/**
+ * Makes the task of a request that waits, or has no response. It does not yield: in a pause, a close would answer
+ * both the step and the wait.
+ */
 // biome-ignore lint/correctness/useYield: see above
 function* waiting(start: () => void): Task<typeof WAITING> {
   start();

@@ -20,7 +20,8 @@ export class QueueCoordinator implements ClientConnection, QueueHost {
   readonly client = CONNECTION_NUMBERS.queues;
   readonly broker: BrokerHost;
   readonly isStale: QueueHost['isStale'];
-  readonly startSlice: () => Slice;
+  readonly #startSlice: () => Slice;
+  #requestSlice: Slice | undefined;
   readonly #wakeBroker: () => void;
   readonly #queues = new Map<Replica, PartitionQueue>();
   readonly #woken = new Set<PartitionQueue>();
@@ -34,7 +35,7 @@ export class QueueCoordinator implements ClientConnection, QueueHost {
     wakeBroker: () => void,
     slices = () => startSlice(broker.clock),
   ) {
-    this.startSlice = slices;
+    this.#startSlice = slices;
     this.broker = broker;
     this.isStale = isStale;
     this.#wakeBroker = wakeBroker;
@@ -85,13 +86,18 @@ export class QueueCoordinator implements ClientConnection, QueueHost {
     this.#wakeBroker();
   }
 
+  requestSlice(): Slice {
+    this.#requestSlice ??= this.#startSlice();
+    return this.#requestSlice;
+  }
+
   hasWork(): boolean {
     return this.#woken.size > 0;
   }
 
   serve(): boolean {
     if (this.#woken.size === 0) return false;
-    const isOver = this.startSlice();
+    const isOver = this.#startSlice();
     // The queues share one slice. Those that it does not reach are the first in the next.
     for (const queue of [...this.#woken]) {
       this.#woken.delete(queue);
@@ -102,8 +108,9 @@ export class QueueCoordinator implements ClientConnection, QueueHost {
     return true;
   }
 
+  /** Ends an iteration of the broker loop. The responses go through the clients' own connections. */
   flush(): void {
-    // The responses go through the clients' own connections.
+    this.#requestSlice = undefined;
   }
 
   close(): void {

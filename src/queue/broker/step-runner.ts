@@ -25,7 +25,7 @@ export class StepRunner {
   readonly #log: QueueLog;
   readonly #waiting: Step[] = [];
   #current: Task | undefined;
-  /** Whether `run` is executing, or must be called again because its slice was over. */
+  /** True unless the last call of `run` has finished all its steps. */
   isBusy = true;
 
   constructor(log: QueueLog, first: Task) {

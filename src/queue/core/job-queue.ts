@@ -500,7 +500,7 @@ export class JobQueue {
   ): Task<{ worker: Worker; losses: Map<number, LeaseLoss> }> {
     // A worker is forgotten when its leases expire. So if it is known, it has ended the missing leases itself.
     const missing = this.workers.get(identity.id) === undefined ? 'lost' : 'settled';
-    const worker = this.workers.register(identity, this.#nowMs);
+    const worker = this.workers.restore(identity, this.#nowMs);
     const earlier = new Map(worker.losses);
     worker.nextLease = Math.max(worker.nextLease, nextLease);
     worker.cancelled = [];
@@ -521,6 +521,8 @@ export class JobQueue {
       } else losses.set(number, earlier.get(number) ?? missing);
       yield;
     }
+    // A leader that found the worker stored without its losses would take them for stored outcomes.
+    this.workers.setLosses(worker, [...losses]);
     return { worker, losses };
   }
 
@@ -691,12 +693,13 @@ export class JobQueue {
   }
 
   *#dismiss(worker: Worker): Task {
+    // The worker goes first. After a failover halfway, its ended leases would otherwise count as settled.
+    this.workers.delete(worker);
     for (const lease of [...worker.leases.values()]) {
       this.#endLease(worker, lease);
       if (lease.job !== undefined) this.#stall(lease.job);
       yield;
     }
-    this.workers.delete(worker);
   }
 
   #stall(job: Job): void {

@@ -68,6 +68,7 @@ export const Entry = {
 };
 const ENTRY_NAME = new RegExp(`^(?:${Object.values(Entry).join('|')})`);
 
+/** Most calls are for a result, which is quicker to compare than to match. */
 export const isEntry = (name: string): boolean => name !== Part.RESULT && ENTRY_NAME.test(name);
 export const isEvent = (name: string): boolean =>
   isEntry(name) && !name.startsWith(Entry.STEP) && !name.startsWith(Entry.CALL);

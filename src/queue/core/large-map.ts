@@ -29,7 +29,7 @@ export class LargeMap<Value> {
     for (const shard of this.#shards) yield* shard;
   }
 
-  /** Generated ids count up in their last characters. Ignoring those keeps neighbours in one shard, and so in the CPU's cache. */
+  /** Generated ids count up in their last two characters. Ignoring their low seven bits keeps neighbours in one shard, and so in the CPU's cache. */
   #shardOf(key: string): Map<string, Value> {
     const shards = this.#shards;
     if (shards.length === 1) return shards[0];

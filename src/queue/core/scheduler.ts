@@ -59,7 +59,7 @@ export class Scheduler {
   readonly #takesTurns: boolean;
   readonly #total: Usage = { running: 0, starts: 0 };
   readonly #lanes = new LargeMap<Lane>();
-  /** Most jobs are in this lane, so it is in no set, which each of them would have to update. */
+  /** Most jobs are in this lane, so it is never in `#ready`, which each of them would have to update. */
   readonly #common = new Lane(undefined, byPriority, 0);
   /** Jobs that must run alone have their own lane, because other jobs need not wait for them. */
   readonly #alone = new Lane(undefined, byPriority, -1);

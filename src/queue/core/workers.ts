@@ -63,22 +63,14 @@ export class Workers {
     return this.#byId.values();
   }
 
-  /** Adds a worker, or updates its identity. */
-  register(identity: WorkerIdentity, nowMs: number): Worker {
-    const worker = this.restore(identity, nowMs);
-    this.#store(worker);
-    return worker;
-  }
-
+  /** Stores the worker. */
   setLosses(worker: Worker, losses: Worker['losses']): void {
+    const { identity } = worker;
     worker.losses = losses;
-    this.#store(worker);
-  }
-
-  #store({ identity, losses }: Worker): void {
     this.#journal.put(`worker ${identity.id}`, { ...identity, losses } satisfies StoredWorker);
   }
 
+  /** Adds a worker, or updates its identity. That changes only memory. */
   restore({ losses = [], ...identity }: StoredWorker, nowMs: number): Worker {
     const worker = this.#byId.get(identity.id) ?? {
       identity,
@@ -95,7 +87,7 @@ export class Workers {
     return worker;
   }
 
-  /** The worker must have no leases. */
+  /** The caller ends the worker's leases. */
   delete({ identity: { id } }: Worker): void {
     this.#byId.delete(id);
     this.#journal.put(`worker ${id}`, undefined);

@@ -8,8 +8,17 @@ import {
 } from '../../../src/engine/common/limits.ts';
 import { Encoder, encodeBody, writeNewJob } from '../../../src/queue/core/codec.ts';
 import { DEFAULT_JOB_OPTIONS, newJob } from '../../../src/queue/core/job-options.ts';
-import { alterQueue, encodeJson, sendJobs, settleJobs } from '../../../src/queue/protocol/requests.ts';
+import {
+  alterQueue,
+  encodeJson,
+  pollJobs,
+  readQueue,
+  sendJobs,
+  settleJobs,
+  writeReport,
+} from '../../../src/queue/protocol/requests.ts';
 import { codeOf, encodeJob, JOIN, ServedQueue } from './served-queue.ts';
+import { newClient, TOPIC } from './test-leader.ts';
 
 test('a repeated request takes effect once, also after a restart', () => {
   const queue = new ServedQueue();
@@ -138,6 +147,74 @@ test('a worker that takes up many leases again does not make one huge batch', as
   queue.ask(settleJobs, { worker: 'w', epoch: 1, join: encodeJson({ ...join, held }) });
   assert.is(queue.query('stats', {}).running, held.length);
   assert.ok(queue.leader.copy(leo).batches.every(({ length }) => length < 100_000));
+});
+
+/** A queue whose slices end wherever they can, so that each item of a step is a batch of its own. */
+function pausingQueue(): ServedQueue {
+  return new ServedQueue({}, { startSlice: () => () => true, iterate: (work) => work() });
+}
+
+for (const cause of ['a stall', 'a cancellation'])
+  test(`after ${cause}, no failover in the middle of a step makes a discarded outcome count as stored`, async () => {
+    const queue = pausingQueue();
+    const held = ['a', 'b'].map((id, lease) => [lease, id] as const);
+    const join = (epoch: number, leases: typeof held) => ({
+      worker: 'w',
+      epoch,
+      join: encodeJson({ ...JOIN, leaseMs: 1_000, held: leases }),
+    });
+    for (const [, id] of held) queue.send(id);
+    queue.ask(settleJobs, { ...join(0, []), slots: 2 });
+    const from = queue.leader.log.leo;
+    if (cause === 'a stall') await queue.pass(1_100);
+    queue.command({ type: 'changeAll', action: 'cancel', filter: {} });
+    const reports = new Encoder();
+    for (const [lease] of held) writeReport(reports, lease, { type: 'completed', result: '1' }, false);
+    queue.ask(settleJobs, {
+      ...join(1, held),
+      reports: reports.written,
+      ...(cause !== 'a stall' && { epoch: 0, join: new Uint8Array() }),
+    });
+    const copies = Array.from({ length: queue.leader.log.leo - from }, (_, index) => from + index + 1).map(
+      (end) => ({ ...queue.leader.copy(0, end), hwm: end }),
+    );
+    for (const copy of copies) {
+      queue.restartWith(copy);
+      const response = queue.ask(settleJobs, join(2, held));
+      assert.is(codeOf(response), 'NONE');
+      assert.not.match(Buffer.from(response?.losses ?? []).toString(), 'settled');
+    }
+  });
+
+test('a poll whose client has gone while it waited for its turn gets no job', async () => {
+  const queue = pausingQueue();
+  const client = newClient('gone');
+  queue.ask(settleJobs, { worker: 'w', join: encodeJson(JOIN), slots: 1 });
+  queue.leader.request(pollJobs, { topic: TOPIC, worker: 'w', maxWaitMs: 1_000 }, client, () => undefined);
+  for (const cancel of client.waits) cancel();
+  queue.send('a');
+  assert.equal(queue.describe(), ['a waiting']);
+  await queue.pass(6_000);
+  assert.is(queue.query('stats', {}).workers, 0);
+});
+
+test('the requests of one iteration share a slice', () => {
+  const startSlice = () => {
+    let checks = 0;
+    return () => ++checks > 100;
+  };
+  const queue = new ServedQueue({}, { startSlice, iterate: (work) => work() });
+  for (let id = 0; id < 20; id++) queue.send(`${id}`);
+  const request = {
+    topic: TOPIC,
+    query: encodeJson({ type: 'list', filter: { name: 'none' }, after: 0, limit: 1 }),
+  };
+  let served = 0;
+  for (let count = 0; count < 64; count++)
+    queue.leader.request(readQueue, request, newClient('c'), () => served++, false);
+  assert.ok(served > 0 && served <= 5, `${served}`);
+  while (queue.leader.queues.serve());
+  assert.is(served, 64);
 });
 
 test('a leader that hands its partition over rejects new jobs', () => {

@@ -122,6 +122,7 @@ export class TestLeader {
     request: Partially<Message<Q>>,
     client: RequestClient,
     respond: (response: Message<A>) => void,
+    endsIteration = true,
   ): void {
     const handler = this.#handlers.get(api.key) as unknown as RequestHandler<RequestContext, Q, A>;
     const [sent, received] = [new Writer(), new Writer()];
@@ -134,6 +135,7 @@ export class TestLeader {
         respond(api.response.read(new Reader(received.written), 0));
       },
     );
+    if (endsIteration) this.queues.flush();
   }
 
   /** The batch stays staged until something flushes the log, as in a broker. */
