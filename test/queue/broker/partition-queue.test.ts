@@ -190,9 +190,10 @@ test('a poll whose client has gone while it waited for its turn gets no job', as
   const queue = pausingQueue();
   const client = newClient('gone');
   queue.ask(settleJobs, { worker: 'w', join: encodeJson(JOIN), slots: 1 });
+  const send = { topic: TOPIC, ...queue.once, jobs: encodeJob('a', '') };
+  queue.leader.request(sendJobs, send, newClient('other'), () => undefined);
   queue.leader.request(pollJobs, { topic: TOPIC, worker: 'w', maxWaitMs: 1_000 }, client, () => undefined);
   for (const cancel of client.waits) cancel();
-  queue.send('a');
   assert.equal(queue.describe(), ['a waiting']);
   await queue.pass(6_000);
   assert.is(queue.query('stats', {}).workers, 0);
