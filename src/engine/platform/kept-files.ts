@@ -58,7 +58,7 @@ export function runKept(name: string, modules: Readonly<Record<string, unknown>>
 /** Returns the arguments of `new Worker()` for a thread that runs a CommonJS script of the package. */
 export function keptThread(name: string, options: WorkerOptions): [code: string, options: WorkerOptions] {
   keepFile(name);
-  // The application decides whether there is a cache, because whoever can write to it can run code. Node.js 20 has none.
+  // The application decides whether there is a cache, because write access to it allows running code. Node.js 20 has none.
   const modules = process.getBuiltinModule('node:module') as { getCompileCacheDir?(): string | undefined };
   const compileCache = modules.getCompileCacheDir?.();
   const data = { ...options.workerData, tidemarkFiles: kept, keptScript: name, compileCache };
