@@ -377,7 +377,7 @@ export class LifecycleRun {
       fileURLToPath(new URL('./host.js', import.meta.url)),
       [join(this.#directory, 'data'), String(this.#port)],
       {
-        execArgv: ['--import', new URL('./stepping-clock.js', import.meta.url).href],
+        execArgv: ['--import', new URL('./stepping-clock.cjs', import.meta.url).href],
         env: { ...process.env, CLOCK_FILE: this.#clockFile },
       },
     );

@@ -4,6 +4,7 @@ import { type ChildProcess, fork } from 'node:child_process';
 import { readdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { fileURLToPath } from 'node:url';
 import { nowMs } from '../../../src/engine/platform/clock.ts';
 import { connect, openQueue } from '../../../src/index.ts';
 import { type Random, seededRandom } from '../../engine/log/seeded-random.ts';
@@ -130,7 +131,8 @@ export class Driver {
     const name = `p${this.#started++}`;
     const args = [this.#dataDir, join(this.#root, `${name}.jsonl`), name, String(this.#random(2 ** 30))];
     // Broker threads do not inherit execArgv.
-    const NODE_OPTIONS = `--import ${new URL('../lifecycle/stepping-clock.js', import.meta.url).href}`;
+    const clock = fileURLToPath(new URL('../lifecycle/stepping-clock.cjs', import.meta.url));
+    const NODE_OPTIONS = `--require ${JSON.stringify(clock)}`;
     const child = fork(new URL('./member-child.js', import.meta.url), args, {
       env: { ...process.env, NODE_OPTIONS, CLOCK_FILE: join(this.#root, 'clock') },
       stdio: ['ignore', 'ignore', 'pipe', 'ipc'],

@@ -1,5 +1,6 @@
 // Lets the wall clock of a thread step, as when a laptop wakes up or the time is set. CLOCK_FILE has the offset.
-import { readFileSync } from 'node:fs';
+// It is CommonJS, because only --require reaches the threads of brokers.
+const { readFileSync } = process.getBuiltinModule('node:fs');
 
 const MAX_AGE_MS = 10;
 
