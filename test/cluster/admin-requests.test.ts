@@ -7,7 +7,7 @@ test('what would make transactions under way unknown to their coordinators is re
   const done = () => Promise.resolve();
   const topicChanges = { delete: done, createPartitions: done };
   const topics = new Map([['__transaction_state', { partitions: [] }]]);
-  const requests = new AdminRequests({ topicChanges, topics } as unknown as Coordinator);
+  const requests = new AdminRequests({ topicChanges, topics, platform: {} } as unknown as Coordinator);
   const name = '__transaction_state';
   const timeoutMs = 1_000;
   for (const request of [

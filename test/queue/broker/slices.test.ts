@@ -256,8 +256,8 @@ testWithProc(`${COUNT} records become jobs and dead letters in slices`, async ()
   const [queue, dead] = [measured.newQueue(), measured.newQueue()];
   queue.command({ type: 'configure', settings: { deadLetter: 'dead', keep: { failed: { count: 0 } } } });
   measured.begin('records');
-  const batch = producedBatch(Array.from({ length: 20_000 }, () => ({ value: '1' })));
-  for (let count = 0; count < COUNT; count += 20_000) queue.leader.append(batch);
+  const batch = producedBatch(Array.from({ length: 10_000 }, () => ({ value: '1' })));
+  for (let count = 0; count < COUNT; count += 10_000) queue.leader.append(batch);
   await queue.pass(100);
   assert.is(queue.query('stats', {}).waiting, COUNT);
   measured.begin('fail');
