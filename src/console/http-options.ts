@@ -1,3 +1,4 @@
+import { isAsyncFunction } from 'node:util/types';
 import {
   argumentError,
   requireInteger,
@@ -59,6 +60,8 @@ export function checkHttp(http: unknown = false): HttpSettings | undefined {
 }
 
 export function checkRedact(option: string, redact: unknown): Redact | undefined {
+  if (isAsyncFunction(redact))
+    throw argumentError(`${option} must return its value at once, so it cannot be async`, redact);
   if (redact === undefined || typeof redact === 'function') return redact as Redact | undefined;
   throw argumentError(`${option} must be a function, such as (name, value) => value`, redact);
 }

@@ -137,6 +137,12 @@ test('bytes that redact leaves alone do not count as hidden', async () => {
   assert.is((await callsOf(handler)('job', { queue: queue.name, id }))?.isRedacted, false);
 });
 
+test('an async redact is rejected', () =>
+  assert.throws(
+    () => createConsole(cluster, { redact: async (_name, value) => value }),
+    ({ code }: { code: string }) => code === 'INVALID_ARGUMENT',
+  ));
+
 test('bytes inside a value are hidden', async () => {
   const queue = open<unknown>({
     value: { encode: serialize, decode: (bytes) => bytes && deserialize(bytes) },
