@@ -172,7 +172,9 @@ function parseRange(item: string, field: Field): Test<number> {
   const to = toNumber(last, names.indexOf(last, from - min));
   const step = Number(every);
   if (match === null || !(min <= from && from <= to && to <= max && step >= 1 && step <= max - min + 1))
-    throw new Error(`'${item}' is not a valid ${name}: use a value from ${min} to ${max}, a range, or *`);
+    throw new Error(
+      `'${item}' is not a valid ${name}: use a value from ${min} to ${max}, a range from the lower to the higher, or *. A step such as /5 may follow the last two, and must fit into the field`,
+    );
   return (value) => value >= from && value <= to && (value - from) % step === 0;
 }
 

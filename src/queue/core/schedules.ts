@@ -206,6 +206,8 @@ export function checkRule(rule: ScheduleRule): ScheduleRule {
   const { everyMs, cron, timeZone } = rule;
   if (everyMs !== undefined && (cron ?? timeZone) === undefined)
     return { everyMs: requireInteger('everyMs', everyMs, MIN_INTERVAL_MS, MAX_JOB_DELAY_MS) };
+  if (everyMs !== undefined && cron === undefined)
+    throw argumentError('timeZone applies only to cron, so leave it out with everyMs', timeZone);
   if (everyMs !== undefined || cron === undefined)
     throw new TidemarkError(
       'INVALID_ARGUMENT',
