@@ -43,7 +43,7 @@ test('on a noisy machine only what ran next to bare copying is compared', () => 
 
 const slowFollowers: PlantedFault = {
   name: 'followers check each batch again and again',
-  module: '../package/broker-thread',
+  module: '../package/broker-thread.cjs',
   find: 'kernels.crc32c(at+CRC_FROM,',
   replace:
     'Array.from({length:40},()=>kernels.crc32c(at+CRC_FROM,length-CRC_FROM)).length>0&&kernels.crc32c(at+CRC_FROM,',

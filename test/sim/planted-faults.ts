@@ -4,7 +4,7 @@
 export interface PlantedFault {
   /** The fault in one sentence. */
   readonly name: string;
-  /** The path below src, without its extension. */
+  /** The path below src. Only a CommonJS file has its extension. */
   readonly module: string;
   /** Must occur exactly once in the compiled module. */
   readonly find: string;

@@ -26,7 +26,7 @@ let planted: Promise<unknown> = Promise.resolve();
 export function withPlanted<T>(fault: PlantedFault, use: (built: string) => Promise<T>): Promise<T> {
   const run = planted.then(async () => {
     copy ??= newCopy();
-    const path = join(copy, 'src', `${fault.module}.js`);
+    const path = join(copy, 'src', fault.module.endsWith('.cjs') ? fault.module : `${fault.module}.js`);
     const original = readFileSync(path, 'utf8');
     writeFileSync(path, withFault(original, fault));
     try {
