@@ -28,9 +28,11 @@ import {
   matchesCrc,
   readAttributes,
   readBaseOffset,
+  readInt32,
   writeAttributes,
   writeBatchHeader,
   writeCrc,
+  writeInt32,
 } from '../../engine/log/batch/record-batch.ts';
 import { writeVarlong } from '../../engine/log/batch/varint.ts';
 import { Decoder, Encoder, PADDED_LENGTH_BYTES as LENGTH_BYTES, writePaddedLength } from '../core/codec.ts';
@@ -195,16 +197,6 @@ export const NO_CONTENT = Buffer.alloc(0);
 function seedOf(offset: number, position: number): number {
   return (offset + position) | 0;
 }
-
-function writeInt32(bytes: Uint8Array, at: number, value: number): void {
-  bytes[at] = value >> 24;
-  bytes[at + 1] = value >> 16;
-  bytes[at + 2] = value >> 8;
-  bytes[at + 3] = value;
-}
-
-const readInt32 = (bytes: Uint8Array, at: number): number =>
-  (bytes[at] << 24) | (bytes[at + 1] << 16) | (bytes[at + 2] << 8) | bytes[at + 3];
 
 /** Reads the entries of a batch. It holds the fields of the current entry, and decodes the rest on request. */
 export class EntryReader {

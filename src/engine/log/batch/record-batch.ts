@@ -265,11 +265,11 @@ function writeInt16(bytes: Uint8Array, at: number, value: number): void {
   bytes[at + 1] = value;
 }
 
-function readInt32(bytes: Uint8Array, at: number): number {
+export function readInt32(bytes: Uint8Array, at: number): number {
   return (bytes[at] << 24) | (bytes[at + 1] << 16) | (bytes[at + 2] << 8) | bytes[at + 3];
 }
 
-function writeInt32(bytes: Uint8Array, at: number, value: number): void {
+export function writeInt32(bytes: Uint8Array, at: number, value: number): void {
   bytes[at] = value >>> 24;
   bytes[at + 1] = value >>> 16;
   bytes[at + 2] = value >>> 8;
