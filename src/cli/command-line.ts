@@ -72,7 +72,7 @@ const COMMAND_LINE_TERMS: readonly (readonly [RegExp, string])[] = [
   [/\bstatus\(\)(?= gives the reason)/g, "the cluster's log"],
   [/\bstatus\(\)/g, '`tidemark brokers`'],
   [/\bcall(?= `tidemark)/g, 'run'],
-  [/, or (call faults\.heal|use cluster\.admin|give the consumer)\b[^,.]*/g, ''],
+  [/, or (call faults\.reconnect|use cluster\.admin|give the consumer)\b[^,.]*/g, ''],
   [/\bthrottleBytesPerSecond\b/g, '--throttle'],
   [/\b(delay|timeout|every|expiresIn|uniqueFor)Ms must be/g, '$1, in milliseconds, must be'],
   [/\bwithout sasl\b/g, 'without --login'],

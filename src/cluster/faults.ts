@@ -62,18 +62,18 @@ export class Faults {
   }
 
   /** Reconnects all isolated brokers. Brokers that were fenced in the meantime return as followers. */
-  async heal(): Promise<void> {
-    await this.#whileOpen(async () => this.#coordinator.heal());
+  async reconnect(): Promise<void> {
+    await this.#whileOpen(async () => this.#coordinator.reconnect());
   }
 
   /**
-   * Makes a broker's disk slow, full or failing. The fault persists across restarts until 'sound' clears it.
+   * Makes a broker's disk slow, full or failing. The fault persists across restarts until 'healthy' clears it.
    * After 'full', an offline broker then restarts by itself; after 'failing', it needs restart(). 'wiped'
    * stops the broker, deletes all its data, including its Raft state, and starts it again.
    */
   async disk(broker: number, fault: DiskFault): Promise<void> {
     checkBroker(broker);
-    const condition = requireOneOf('a disk', fault, ['slow', 'full', 'failing', 'wiped', 'sound'] as const);
+    const condition = requireOneOf('a disk', fault, ['slow', 'full', 'failing', 'wiped', 'healthy'] as const);
     const { lifecycle, brokers } = this.#coordinator;
     if (condition === 'wiped') await this.#whileOpen(() => lifecycle.wipe(broker), broker);
     else await this.#whileOpen(() => brokers.injectDiskFault(broker, condition));

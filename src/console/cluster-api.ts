@@ -192,7 +192,7 @@ export class ClusterApi {
         const faults = this.#faults;
         if (faults === undefined)
           throw new TidemarkError('UNSUPPORTED', "This needs the console's option faults, and a Cluster.");
-        requireOneOf('fault', fault, ['kill', 'pause', 'resume', 'isolate', 'heal']);
+        requireOneOf('fault', fault, ['kill', 'pause', 'resume', 'isolate', 'reconnect']);
         await this.#changed(fault === 'isolate' ? faults.isolate([id]) : faults[fault](id));
         return null;
       },

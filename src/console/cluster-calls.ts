@@ -110,7 +110,7 @@ export interface ShownBrokers extends PartitionCounts {
 
 type ProcessRow = Record<'pid' | 'threadId', number> & Record<'program' | 'hostname' | 'version', string>;
 
-export type Fault = 'kill' | 'pause' | 'resume' | 'isolate' | 'heal';
+export type Fault = 'kill' | 'pause' | 'resume' | 'isolate' | 'reconnect';
 
 /** What has happened to a broker, or to any number of its partitions at about the same time. */
 export type TimelineEvent = { readonly time: number; readonly broker: number } & (

@@ -79,7 +79,7 @@ export interface ServedCluster extends ClusterClient {
     pause(broker: number): Promise<void>;
     resume(broker: number): Promise<void>;
     isolate(brokers: readonly number[]): Promise<void>;
-    heal(): Promise<void>;
+    reconnect(): Promise<void>;
   };
   stopBroker(id: number): Promise<void>;
   health(): Health;

@@ -221,10 +221,10 @@ export class TestKafka {
 
   async #clearFaults(): Promise<void> {
     const { faults } = this;
-    await faults.heal();
+    await faults.reconnect();
     const brokers = this.cluster.status().brokers.map(async ({ id, state }) => {
       await faults.resume(id);
-      await faults.disk(id, 'sound');
+      await faults.disk(id, 'healthy');
       if (state !== 'running') await faults.restart(id);
     });
     await Promise.all(brokers);

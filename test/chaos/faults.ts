@@ -67,7 +67,7 @@ export function faultsOf(
   const breakDisk = (how: DiskFault) => (broker: number) => faults.disk(broker, how);
   // The broker may be offline already, if it has written to the disk.
   const repairDisk = async (broker: number): Promise<void> => {
-    await faults.disk(broker, 'sound');
+    await faults.disk(broker, 'healthy');
     await faults.restart(broker);
   };
   return [
@@ -86,16 +86,16 @@ export function faultsOf(
       25,
       false,
       (broker) => faults.isolate([broker]),
-      () => faults.heal(),
+      () => faults.reconnect(),
     ),
     fault(
       'isolate-two',
       5,
       false,
       (broker) => faults.isolate([broker, (broker % brokers) + 1]),
-      () => faults.heal(),
+      () => faults.reconnect(),
     ),
-    fault('slow', 8, false, breakDisk('slow'), breakDisk('sound')),
+    fault('slow', 8, false, breakDisk('slow'), breakDisk('healthy')),
     fault('full', 3, losesAll, breakDisk('full'), repairDisk),
     fault('failing', 3, losesAll, breakDisk('failing'), repairDisk),
     fault('wipe', 4, true, breakDisk('wiped')),

@@ -46,7 +46,7 @@ const partition: Scenario = {
     const now = cluster.status().topics[0].partitions[0];
     stage.require(now.leo[leader] === leo[leader], `broker ${leader} gets no new records`);
     stage.require(stage.stateOf(leader) === 'fenced', `broker ${leader} is fenced`);
-    await stage.act('the network is healed', () => cluster.faults.heal());
+    await stage.act('the network is healed', () => cluster.faults.reconnect());
     await stage.untilInSync();
     await stage.work(paceMs);
   },
@@ -73,7 +73,7 @@ const minorityUnavailable: Scenario = {
       stage.isr.includes(three),
       `broker ${three} is still in the ISR, which only a majority of voters can change`,
     );
-    await stage.act('the network is healed', () => cluster.faults.heal());
+    await stage.act('the network is healed', () => cluster.faults.reconnect());
     await stage.untilAcknowledged();
     await stage.untilInSync();
   },
@@ -95,7 +95,7 @@ const diskFull: Scenario = {
     await stage.untilAcknowledged();
     await stage.work(paceMs);
     await stage.act(`the disk has free space again, and broker ${leader} is restarted`, async () => {
-      await cluster.faults.disk(leader, 'sound');
+      await cluster.faults.disk(leader, 'healthy');
       await cluster.faults.restart(leader);
     });
     await stage.untilInSync();

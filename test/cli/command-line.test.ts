@@ -7,7 +7,7 @@ import { inCommandLineTerms } from '../../src/cli/command-line.ts';
 const SOURCES = fileURLToPath(new URL('../../../src/', import.meta.url));
 const CALL = /\b(?:(?:cluster|admin|faults)\.[\w.]+|status)\(/;
 /** Only a call of the API causes these errors, or only one can help. */
-const FOR_THE_API = /faults\.heal\(\)|cluster\.queue\(/;
+const FOR_THE_API = /faults\.reconnect\(\)|cluster\.queue\(/;
 
 test('no message that can reach the command line advises a call of the API there', () => {
   const messages = readdirSync(SOURCES, { recursive: true, encoding: 'utf8' })
@@ -30,7 +30,7 @@ test('a call becomes the command with the same arguments', () => {
     ['call cluster.startBroker(3).', 'run `tidemark brokers start 3`.'],
     ['cluster.removeBroker(2, { reassign: true })', '`tidemark brokers remove 2`'],
     ["cluster.admin.createTopic('orders')", '`tidemark topics create orders`'],
-    ['Restart one, or call faults.heal() if isolated, and try again', 'Restart one, and try again'],
+    ['Restart one, or call faults.reconnect() if isolated, and try again', 'Restart one, and try again'],
     ['Set listen.users.', 'Set --users.'],
   ])
     assert.is(inCommandLineTerms(call), command);

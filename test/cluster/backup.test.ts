@@ -423,7 +423,7 @@ test('a corrupt batch or a full data directory fails the backup, and not the bro
     await cluster.backup(target);
     await cluster.faults.disk(1, 'full');
     assert.is(await codeOf(cluster.backup(target)), 'KAFKA_STORAGE_ERROR');
-    await cluster.faults.disk(1, 'sound');
+    await cluster.faults.disk(1, 'healthy');
     await send(cluster, 1, 2, 10);
     const segment = join(dataDir, segmentsIn(dataDir)[0]);
     writeFileSync(segment, readFileSync(segment, 'latin1').replace('1....', '7....'), {

@@ -155,7 +155,7 @@ inBrowser('a failover shows in the headline, on the timeline and in the replicas
     await act(card, 'Resume');
     await act(card, 'Isolate', {});
     assert.equal([broker(2).isPaused, broker(2).isIsolated], [undefined, true]);
-    await act(card, 'Heal');
+    await act(card, 'Reconnect');
     await until('it is back', () => !broker(2).isIsolated && broker(2).state === 'running', TIMEOUT_MS);
   };
   await withConsole(cluster, 'brokers', use, { faults: true });

@@ -65,7 +65,7 @@ function flipHeader(path: string): void {
 }
 
 function counted(cluster: Cluster, broker: number): number {
-  return cluster.metrics()[broker - 1].counters.damagedSegments;
+  return cluster.metrics()[broker - 1].counters.corruptSegments;
 }
 
 for (const [what, corrupt] of [

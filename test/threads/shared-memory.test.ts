@@ -12,7 +12,7 @@ const rounds = Math.ceil((2 * TAIL_RING_BYTES) / (hundred.length * value.length)
 test('a follower that the ring has overtaken reads the log, and ends with the same bytes', () =>
   withCluster({ brokers: 2, topicConfig: { 'retention.bytes': -1 } }, async (cluster) => {
     const producer = cluster.producer({ acks: 1 });
-    const counted = (name: 'laps' | 'catchUps' | 'corruptFrames'): number =>
+    const counted = (name: 'ringOverruns' | 'catchUps' | 'corruptFrames'): number =>
       cluster.metrics().reduce((sum, { counters }) => sum + counters[name], 0);
     const follower = 3 - partitionOf(cluster).leader;
     // The follower reads from the ring only once it has caught up.
@@ -22,7 +22,7 @@ test('a follower that the ring has overtaken reads the log, and ends with the sa
     await cluster.faults.resume(follower);
     const written = (1 + rounds) * hundred.length;
     await until('the follower has all records', () => partitionOf(cluster).leo[follower] === written);
-    assert.ok(counted('laps') > 0, 'the follower was not overtaken');
+    assert.ok(counted('ringOverruns') > 0, 'the follower was not overtaken');
     assert.ok(counted('catchUps') > 0);
     await assertReplicated(cluster, written);
     await producer.sendBatch('t', hundred);

@@ -44,7 +44,7 @@ testOverTcp(
     for (const id of [2, 3]) await cluster.stopBroker(id);
     await cluster.admin.createTopic('u');
     const sent = client.producer().send('u', { value: 'v' });
-    const retried = until('the send is retried', () => cluster.metrics()[0].counters.batchesRefused > 1);
+    const retried = until('the send is retried', () => cluster.metrics()[0].counters.batchesRejected > 1);
     await Promise.all([sent, retried.then(() => cluster.startBroker(2))]);
   },
 );

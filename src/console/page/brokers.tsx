@@ -9,9 +9,9 @@ import { stateName, stateTone, Timeline } from './timeline.tsx';
 const FAULTS: Readonly<Record<Fault, readonly [string, string, string?]>> = {
   kill: ['Kill', 'Killed', 'Its thread ends at once, as in a crash. It stays down until you start it.'],
   pause: ['Pause', 'Paused', 'Its thread hangs until you resume it.'],
-  isolate: ['Isolate', 'Isolated', 'It cannot reach the other brokers until you heal the network.'],
+  isolate: ['Isolate', 'Isolated', 'It cannot reach the other brokers until you reconnect it.'],
   resume: ['Resume', 'Resumed'],
-  heal: ['Heal', 'Healed the network of all brokers, including'],
+  reconnect: ['Reconnect', 'Reconnected all brokers, including'],
 };
 
 export function BrokerBadge({ of: { state, isPaused, isIsolated } }: { of: BrokerInfo }) {
@@ -122,7 +122,7 @@ function Broker({ of: broker, cluster }: { of: ShownBrokers['brokers'][number]; 
               () => change('changeBroker', { id, action: 'stop' }),
             )}
         {!isDown && [fault('kill'), fault(isPaused ? 'resume' : 'pause')]}
-        {isIsolated ? fault('heal') : !isDown && fault('isolate')}
+        {isIsolated ? fault('reconnect') : !isDown && fault('isolate')}
       </div>
     </section>
   );

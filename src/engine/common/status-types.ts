@@ -3,28 +3,28 @@ import type { ErrorCode } from './errors.ts';
 /**
  * A broker's counters. As a leader, it counts the follower fetches that it rejected in
  * `replicaFetchesRejected`, and those among them with the wrong leader epoch in `replicaFetchesFenced`. As a
- * follower, it counts bad frames in a leader's ring: `corruptFrames`, and `unfitFrames`, which are intact but
- * do not continue its log. `requestsFenced` and `sequencesRefused` are also included in the other rejection
+ * follower, it counts bad frames in a leader's ring: `corruptFrames`, and `outOfOrderFrames`, which are intact but
+ * do not continue its log. `requestsFenced` and `sequencesRejected` are also included in the other rejection
  * counters.
  */
 export type CounterName =
   | 'batchesAppended'
-  | 'batchesRefused'
+  | 'batchesRejected'
   | 'duplicateBatches'
   | 'corruptFrames'
-  | 'laps'
+  | 'ringOverruns'
   | 'catchUps'
-  | 'damagedSegments'
-  | 'readsRefused'
+  | 'corruptSegments'
+  | 'readsRejected'
   | 'requestsFenced'
   | 'requestsTimedOut'
   | 'isrShrinks'
   | 'isrExpansions'
   | 'corruptRequests'
-  | 'unfitFrames'
+  | 'outOfOrderFrames'
   | 'replicaFetchesRejected'
   | 'replicaFetchesFenced'
-  | 'sequencesRefused';
+  | 'sequencesRejected';
 
 /** How far a follower lags behind a leader, in the partition where it lags most. */
 export interface FollowerLag {
@@ -82,9 +82,9 @@ export interface BrokerChange {
 /**
  * A simulated disk fault. 'slow': each call blocks the broker for 20 ms. 'full': files can be read and
  * overwritten, but cannot grow. 'failing': every call fails. 'wiped': the disk is replaced by an empty one,
- * once. 'sound': clears the fault.
+ * once. 'healthy': clears the fault.
  */
-export type DiskFault = 'slow' | 'full' | 'failing' | 'wiped' | 'sound';
+export type DiskFault = 'slow' | 'full' | 'failing' | 'wiped' | 'healthy';
 
 /** The faults that persist. A wiped disk is healthy afterwards. */
 export type DiskCondition = Exclude<DiskFault, 'wiped'>;
@@ -230,7 +230,7 @@ export interface ClusterStatus {
     readonly metadataOffset: number;
     /** Why the broker has failed or is offline. */
     readonly error?: string;
-    /** Set by `faults.pause` and `faults.isolate`; cleared by `resume` and `heal`. */
+    /** Set by `faults.pause` and `faults.isolate`; cleared by `resume` and `reconnect`. */
     readonly isPaused?: boolean;
     readonly isIsolated?: boolean;
   }[];

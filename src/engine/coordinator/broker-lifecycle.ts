@@ -353,7 +353,7 @@ export class BrokerLifecycle {
     if (this.#brokers.network.isWithCoordinator(id)) return;
     throw new TidemarkError(
       'INVALID_ARGUMENT',
-      `Broker ${id} is isolated from the coordinator. Call faults.heal() first.`,
+      `Broker ${id} is isolated from the coordinator. Call faults.reconnect() first.`,
     );
   }
 
@@ -568,7 +568,7 @@ class HeartbeatMonitor {
       const handle = handles.get(incarnation) as BrokerHandle;
       const reason = brokers.network.isWithCoordinator(handle.id)
         ? 'something blocks its thread'
-        : 'it is isolated until faults.heal()';
+        : 'it is isolated until faults.reconnect()';
       this.#options.onHang(handle, reason);
     }
     for (const incarnation of recovered) {

@@ -305,7 +305,7 @@ export class BrokerRegistry {
   }
 
   /** Reconnects all brokers, and delivers the messages that were held back. */
-  heal(): void {
+  reconnect(): void {
     this.network.moveToSide(this.ids, COORDINATOR_SIDE);
     for (const { handle } of this.all) handle.messages.release();
     this.ringAll();
@@ -314,7 +314,7 @@ export class BrokerRegistry {
   /** Puts a broker's disk into this condition, for the running incarnation and all later ones. */
   async injectDiskFault(id: number, condition: DiskCondition): Promise<void> {
     const { handle } = this.get(id);
-    if (condition === 'sound') this.#diskFaults.delete(id);
+    if (condition === 'healthy') this.#diskFaults.delete(id);
     else this.#diskFaults.set(id, condition);
     if (handle.hasEnded) return;
     await handle.request({ type: 'inject-disk-fault', condition }).catch((error) => {

@@ -341,8 +341,8 @@ export class Coordinator {
   }
 
   /** Reconnects all isolated brokers. */
-  heal(): void {
-    this.brokers.heal();
+  reconnect(): void {
+    this.brokers.reconnect();
     this.#metadata.elect();
   }
 
@@ -367,7 +367,7 @@ export class Coordinator {
     // A command that was decided while the brokers stop would be rejected for lack of brokers.
     this.#metadata.stopDeciding();
     for (const id of this.brokers.ids) this.brokers.resume(id);
-    this.brokers.heal();
+    this.brokers.reconnect();
     // The brokers and the pool close together: brokers cancel their tasks in the pool, and the pool cancels
     // the rest.
     const brokers = this.brokers.all.map(({ handle }) => handle.close());

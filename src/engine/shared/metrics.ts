@@ -83,22 +83,22 @@ export function percentiles(counts: Uint32Array): Percentiles {
 /** The index of each counter, in words. The type ensures that every counter has one. */
 const COUNTER_INDEX: Readonly<Record<CounterName, number>> = {
   batchesAppended: 0,
-  batchesRefused: 1,
+  batchesRejected: 1,
   duplicateBatches: 2,
   corruptFrames: 3,
-  laps: 4,
+  ringOverruns: 4,
   catchUps: 5,
-  damagedSegments: 6,
-  readsRefused: 7,
+  corruptSegments: 6,
+  readsRejected: 7,
   requestsFenced: 8,
   requestsTimedOut: 9,
   isrShrinks: 10,
   isrExpansions: 11,
   corruptRequests: 12,
-  unfitFrames: 13,
+  outOfOrderFrames: 13,
   replicaFetchesRejected: 14,
   replicaFetchesFenced: 15,
-  sequencesRefused: 16,
+  sequencesRejected: 16,
 };
 
 const COUNTERS_BYTES = 128;

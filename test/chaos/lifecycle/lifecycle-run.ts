@@ -322,7 +322,7 @@ export class LifecycleRun {
     const broker = this.brokers[a % this.brokers.length];
     await this.own('disk', broker, 'full');
     await this.withTopic(a, (name, topic) => this.send(name, topic, 50));
-    await this.own('disk', broker, 'sound');
+    await this.own('disk', broker, 'healthy');
     await this.own('restart', broker);
   }
 

@@ -130,7 +130,7 @@ test('an invalid batch is rejected and counted, and neither appended nor publish
     assert.is(client.produce(valid, { partition: -1 }), 'UNKNOWN_TOPIC_OR_PARTITION');
     for (const elsewhere of [1, 2 ** 30])
       assert.is(client.produce(valid, { partition: elsewhere }), 'NOT_LEADER_OR_FOLLOWER');
-    assert.is(brokers.counters(1).batchesRefused, Object.keys(badBatches).length + 6);
+    assert.is(brokers.counters(1).batchesRejected, Object.keys(badBatches).length + 6);
     assert.is(brokers.counters(1).requestsFenced, 4);
     assert.is(brokers.counters(1).batchesAppended, 1);
     assert.is(brokers.get(1).ring.position, position);
@@ -150,8 +150,8 @@ test('a follower rejects batches, and reads that want the leader', () =>
     assert.is(client.fetch(0), 'NOT_LEADER_OR_FOLLOWER');
     assert.is(client.fetch(0, { fromAnyReplica: true }), 'NONE');
     assert.is(client.fetch(0, { fromAnyReplica: true, epoch: EPOCH + 1 }), 'UNKNOWN_LEADER_EPOCH');
-    assert.is(brokers.counters(2).batchesRefused, 1);
-    assert.is(brokers.counters(2).readsRefused, 2);
+    assert.is(brokers.counters(2).batchesRejected, 1);
+    assert.is(brokers.counters(2).readsRejected, 2);
     assert.is(brokers.counters(2).requestsFenced, 3);
     assert.is(brokers.replica(2, 0).log.leo, 0);
   }));
@@ -168,8 +168,8 @@ test('batches that break the sequence of their producer are rejected, and have a
     assert.is(client.produce(batch(10, 0, 5)), 'UNKNOWN_PRODUCER_ID');
     assert.is(client.produce(batch(9, 1, 0)), 'NONE');
     assert.is(client.produce(badBatches['a wrong checksum'][0]), 'CORRUPT_MESSAGE');
-    assert.is(brokers.counters(1).sequencesRefused, 3);
-    assert.is(brokers.counters(1).batchesRefused, 4);
+    assert.is(brokers.counters(1).sequencesRejected, 3);
+    assert.is(brokers.counters(1).batchesRejected, 4);
     assert.is(brokers.counters(1).duplicateBatches, 1);
     assert.is(brokers.replica(1, partition).log.leo, 1);
   }));
@@ -186,7 +186,7 @@ test('reads outside of the log, or in another leader epoch, are rejected and cou
     assert.is(client.fetch(0, { epoch: EPOCH + 1 }), 'UNKNOWN_LEADER_EPOCH');
     assert.is(client.fetch(0, { epoch: -1 }), 'NONE');
     assert.is(client.fetch(0, { partition: 9 }), 'NOT_LEADER_OR_FOLLOWER');
-    assert.is(brokers.counters(1).readsRefused, 6);
+    assert.is(brokers.counters(1).readsRejected, 6);
     assert.is(brokers.counters(1).requestsFenced, 3);
   }));
 

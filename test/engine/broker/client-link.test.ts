@@ -132,7 +132,7 @@ test('a gap, an older producer epoch and an unknown producer are each rejected w
       ],
     );
     assert.is(leo(brokers), 1);
-    assert.is(brokers.counters(1).batchesRefused, 5);
+    assert.is(brokers.counters(1).batchesRejected, 5);
     assert.equal(client.send({ producer: [5, 1, 1] }, { producer: [5, 2, 0] }, {}), [1, 2, 3]);
   }));
 

@@ -188,7 +188,7 @@ test('a broker that was stopped or killed on purpose stays down, and so does one
     threads[3].end();
     await advance(20);
     assert.equal([1, 2, 3, 4].map(stateOf), ['closed', 'failed', 'offline', 'failed']);
-    await brokers.injectDiskFault(4, 'sound');
+    await brokers.injectDiskFault(4, 'healthy');
     threads[2].emit('message', { type: 'disk-failed', code: 'ENOSPC', message: 'The disk is full.' });
     await advance(1);
     while (stateOf(3) !== 'running' || stateOf(4) !== 'running') await settled();

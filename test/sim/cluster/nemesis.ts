@@ -162,7 +162,7 @@ export class Nemesis {
       'fault',
       () => 'the network is healed',
       () => {
-        if (this.#world.coordinator === coordinator) coordinator.brokers.heal();
+        if (this.#world.coordinator === coordinator) coordinator.brokers.reconnect();
       },
     );
   }

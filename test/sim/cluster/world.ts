@@ -188,7 +188,7 @@ export class World extends Host implements WorldView {
     this.storage.healAll();
     this.process?.main.resume();
     for (const thread of this.threads.values()) thread.strand.resume();
-    this.coordinator?.brokers.heal();
+    this.coordinator?.brokers.reconnect();
     for (const id of this.ids) {
       if (this.coordinator?.brokers.find(id) !== undefined) this.coordinator.brokers.resume(id);
     }

@@ -112,21 +112,21 @@ test('metrics count what each broker has done', () =>
     for (const { broker, counters, lagHwm, lagFollower } of metrics) {
       assert.equal(counters, {
         batchesAppended: broker === 1 ? 10 : 0,
-        batchesRefused: 0,
+        batchesRejected: 0,
         corruptFrames: 0,
-        laps: 0,
+        ringOverruns: 0,
         catchUps: 0,
-        damagedSegments: 0,
-        readsRefused: 0,
+        corruptSegments: 0,
+        readsRejected: 0,
         requestsFenced: 0,
         requestsTimedOut: 0,
         isrShrinks: 0,
         isrExpansions: 0,
         corruptRequests: 0,
-        unfitFrames: 0,
+        outOfOrderFrames: 0,
         replicaFetchesRejected: 0,
         replicaFetchesFenced: 0,
-        sequencesRefused: 0,
+        sequencesRejected: 0,
         duplicateBatches: 0,
       });
       const [busy, idle] = broker === 1 ? [lagHwm, lagFollower] : [lagFollower, lagHwm];

@@ -75,7 +75,7 @@ test('reading a corrupt segment fails, and the broker goes on', () =>
     await until('the corruption is reported', () => cluster.recovery.length > 0);
     assert.is(cluster.recovery.length, 1);
     assert.is(cluster.recovery[0].action, 'reported');
-    assert.is(cluster.metrics()[0].counters.damagedSegments, 1);
+    assert.is(cluster.metrics()[0].counters.corruptSegments, 1);
     assert.ok((await cluster.read('t', { partition: 0, offset: 0 })).records.length > 0);
     await fill(cluster, RECORDS);
     assert.is(cluster.status().brokers[0].state, 'running');

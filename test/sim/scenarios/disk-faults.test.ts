@@ -37,7 +37,7 @@ for (const durability of ['os', 'fsync', 'memory'] as const) {
         });
         await cluster.producer().sendBatch('t', numbered(100));
         for (const partition of [0, 1, 2]) assert.is.not(partitionOf(cluster, partition).leader, 2);
-        await cluster.faults.disk(2, 'sound');
+        await cluster.faults.disk(2, 'healthy');
         await cluster.faults.restart(2);
         await allInSync(cluster);
         await cluster.producer().sendBatch('t', numbered(100));
@@ -81,7 +81,7 @@ for (const brokers of [1, 3]) {
             /t-0.\d+\.log: ENOSPC.*16 MiB/,
           ),
         );
-      for (const id of ids) await cluster.faults.disk(id, 'sound');
+      for (const id of ids) await cluster.faults.disk(id, 'healthy');
       for (const id of ids) if (brokerOf(cluster, id).state === 'offline') await cluster.startBroker(id);
       const { offset } = await producer.send('t', { value: 'after' });
       const { records } = await cluster.read('t', { partition: 0, offset });
@@ -95,7 +95,7 @@ test('a slow disk delays the acknowledgements of its leader, until it is sound a
     await producer.send('t', { value: 'first' });
     await cluster.faults.disk(1, 'slow');
     await takes(20, 45, producer.send('t', { value: 'slow' }));
-    await cluster.faults.disk(1, 'sound');
+    await cluster.faults.disk(1, 'healthy');
     await takes(0, 5, producer.send('t', { value: 'fast' }));
   }));
 
@@ -141,7 +141,7 @@ test('the last in-sync replica is lost with its disk: an eligible one leads, wit
       assert.is(partitionOf(cluster).hwm, hwm);
       await cluster.faults.disk(leader, 'wiped');
       for (const id of followers) {
-        await cluster.faults.disk(id, 'sound');
+        await cluster.faults.disk(id, 'healthy');
         await cluster.faults.restart(id);
       }
       await until('one of the others leads', () => followers.includes(partitionOf(cluster).leader));

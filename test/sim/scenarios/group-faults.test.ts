@@ -25,7 +25,7 @@ async function injectFaults(cluster: Cluster, between?: (n: number) => Promise<v
   const outages: [(id: number) => Promise<void>, (id: number) => Promise<void>][] = [
     [(id) => faults.kill(id), (id) => faults.restart(id)],
     [(id) => faults.pause(id), (id) => faults.resume(id)],
-    [(id) => faults.isolate([id]), () => faults.heal()],
+    [(id) => faults.isolate([id]), () => faults.reconnect()],
   ];
   for (const [n, [begin, end]] of outages.entries()) {
     await sleep(500);

@@ -30,7 +30,7 @@ for (const durability of ['os', 'memory'] as const)
         assert.is(countersOf(cluster, successor).duplicateBatches, idempotent ? 1 : 0);
         await producer.send('t', { value: '4' });
         assert.is((await valuesOf(cluster)).join(''), idempotent ? '01234' : '01231234');
-        assert.is(countersOf(cluster, successor).sequencesRefused, 0);
+        assert.is(countersOf(cluster, successor).sequencesRejected, 0);
       }));
 
 for (const [event, end] of Object.entries<(cluster: Cluster) => Promise<void>>({
@@ -52,8 +52,8 @@ for (const [event, end] of Object.entries<(cluster: Cluster) => Promise<void>>({
       for (const broker of [2, 3]) await cluster.startBroker(broker);
       assert.equal(await sent, { partition: 0, offset: 11 });
       assert.equal(await idle.send('t', { value: 'last' }), { partition: 0, offset: 12 });
-      const { duplicateBatches, sequencesRefused } = countersOf(cluster, 2);
-      assert.equal([duplicateBatches > 0, sequencesRefused], [true, 0]);
+      const { duplicateBatches, sequencesRejected } = countersOf(cluster, 2);
+      assert.equal([duplicateBatches > 0, sequencesRejected], [true, 0]);
       await assertReplicated(cluster, 13);
     }));
 

@@ -264,7 +264,7 @@ test('an invalid broker id is rejected with its value, and changes nothing', () 
       (id) => cluster.faults.restart(id),
       (id) => cluster.faults.pause(id),
       (id) => cluster.faults.resume(id),
-      (id) => cluster.faults.disk(id, 'sound'),
+      (id) => cluster.faults.disk(id, 'healthy'),
       (id) => cluster.faults.isolate([2, id]),
     ];
     for (const call of calls) {

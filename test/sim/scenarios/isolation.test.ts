@@ -25,7 +25,7 @@ for (const durability of ['memory', 'fsync'] as const) {
       assert.is(stateOf(cluster, follower), 'fenced');
       assert.ok(cluster.status().brokers.find(({ id }) => id === follower)?.error);
       assert.is(partitionOf(cluster).leo[follower], 100);
-      await cluster.faults.heal();
+      await cluster.faults.reconnect();
       await allInSync(cluster);
       await producer.sendBatch('t', numbered(100, 0, 200));
       assert.is(partitionOf(cluster).epoch, epoch);
@@ -51,7 +51,7 @@ for (const durability of ['memory', 'fsync'] as const) {
       const ends = partitionOf(cluster);
       await cluster.producer().sendBatch('t', numbered(100, 0, 100));
       assert.is(partitionOf(cluster).leo[leader], ends.leo[leader]);
-      await cluster.faults.heal();
+      await cluster.faults.reconnect();
       await allInSync(cluster);
       await assertReplicated(cluster, partitionOf(cluster).hwm);
       assert.is(new Set(await valuesOf(cluster)).size, partitionOf(cluster).hwm);
@@ -68,7 +68,7 @@ test('records that a cut-off leader acknowledges with acks=1 are lost', () =>
     await untilFenced(cluster, leader);
     await until('another broker leads', () => ![leader, -1].includes(partitionOf(cluster).leader));
     await cluster.producer().send('t', { value: '10' });
-    await cluster.faults.heal();
+    await cluster.faults.reconnect();
     await allInSync(cluster);
     assert.equal(await valuesOf(cluster), valuesTo(11));
     await assertReplicated(cluster, 11);
@@ -86,7 +86,7 @@ test('brokers that are cut off together go on committing without the coordinator
     await takes(2 * BROKER_SESSION_MS - TICK_INTERVAL_MS, 2 * BROKER_SESSION_MS + TICK_INTERVAL_MS, fenced);
     assert.is(partitionOf(cluster).hwm, 100);
     assert.is(partitionOf(cluster).isr.length, 3);
-    await cluster.faults.heal();
+    await cluster.faults.reconnect();
     await until('all run again', () => [1, 2, 3].every((id) => stateOf(cluster, id) === 'running'));
     await allInSync(cluster);
     await cluster.producer().sendBatch('t', numbered(100, 0, 100));
@@ -98,7 +98,7 @@ test('a rejected restart leaves the broker running', () =>
     await cluster.faults.isolate([2]);
     await assertRejected(cluster.faults.restart(2), 'INVALID_ARGUMENT');
     assert.is.not(stateOf(cluster, 2), 'failed');
-    await cluster.faults.heal();
+    await cluster.faults.reconnect();
     await until('it runs again', () => stateOf(cluster, 2) === 'running');
   }));
 
@@ -119,7 +119,7 @@ test('without a majority of voters the ISR stays and nothing is committed, until
     assert.is(partitionOf(cluster).isr.length, 3);
     assert.is(partitionOf(cluster).hwm, 10);
     assert.equal(await valuesOf(cluster), valuesTo(10));
-    await cluster.faults.heal();
+    await cluster.faults.reconnect();
     await allInSync(cluster);
     await until('it is committed', () => partitionOf(cluster).hwm === 11);
     assert.equal(await sent, { partition: 0, offset: 10 });
@@ -137,7 +137,7 @@ test('when the leading voter is cut off another one leads, and still leads when 
     assert.is.not(quorum.leaderId, leaderId);
     // Its voter has time to campaign.
     await sleep(10_000);
-    await cluster.faults.heal();
+    await cluster.faults.reconnect();
     await until('it runs again', () => stateOf(cluster, leaderId as number) === 'running');
     assert.is(cluster.status().quorum.term, quorum.term);
     assert.is(cluster.status().quorum.leaderId, quorum.leaderId);
@@ -157,12 +157,12 @@ test('each call of isolate() makes a separate partition of the network', () =>
     await cluster.producer({ acks: 1 }).send('t', { value: '1' });
     await sleep(1_000);
     assert.is(partitionOf(cluster).leo[one], 1);
-    await cluster.faults.heal();
+    await cluster.faults.reconnect();
     await until('both records are committed', () => partitionOf(cluster).hwm === 2);
     await assertReplicated(cluster, 2);
   }));
 
-test('a broker that is cut off can be killed, and restarted after heal()', () =>
+test('a broker that is cut off can be killed, and restarted after reconnect()', () =>
   withCluster({ durability: 'os' }, async (cluster) => {
     const { leader } = partitionOf(cluster);
     await cluster.producer().sendBatch('t', numbered(10));
@@ -170,7 +170,7 @@ test('a broker that is cut off can be killed, and restarted after heal()', () =>
     await cluster.faults.kill(leader);
     await assertRejected(cluster.faults.restart(leader), 'INVALID_ARGUMENT');
     await cluster.producer().sendBatch('t', numbered(10, 0, 10));
-    await cluster.faults.heal();
+    await cluster.faults.reconnect();
     await cluster.faults.restart(leader);
     await allInSync(cluster);
     await assertReplicated(cluster, 20);
@@ -188,7 +188,7 @@ test('a broker that was cut off learns of all changes, also of restarts of anoth
       await cluster.faults.restart(killed);
     }
     await producer.sendBatch('t', numbered(10, 0, 10));
-    await cluster.faults.heal();
+    await cluster.faults.reconnect();
     await allInSync(cluster);
     // Either may lead now, and must reach the other.
     await cluster.admin.reassign([{ topic: 't', partition: 0, replicas: [killed, cutOff] }]);
@@ -204,7 +204,7 @@ test('isolate() rejects unknown brokers and an empty list', () =>
     await assertRejected(cluster.faults.isolate(2 as never), 'INVALID_ARGUMENT');
     await assertRejected(cluster.faults.isolate(['2'] as never), 'INVALID_ARGUMENT');
     await cluster.producer().sendBatch('t', numbered(10));
-    await cluster.faults.heal();
+    await cluster.faults.reconnect();
     await assertReplicated(cluster, 10);
   }));
 
@@ -223,7 +223,7 @@ test('records are committed while the metadata cannot change', () =>
     await producer.sendBatch('t', numbered(1_000, 0, 1));
     assert.is(partitionOf(cluster).hwm, 1_001);
     assert.is(((await proposed) as { code?: string }).code, 'NOT_CONTROLLER');
-    await cluster.faults.heal();
+    await cluster.faults.reconnect();
     await assertReplicated(cluster, 1_001);
   }));
 

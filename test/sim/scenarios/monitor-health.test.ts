@@ -35,7 +35,7 @@ test('problems name a broker that is away, what lacks replicas, a full disk, and
     await cluster.faults.disk(2, 'full');
     const [full] = await cluster.problems();
     assert.match(full, /disk of broker 2 has 0 MiB left/);
-    await cluster.faults.disk(2, 'sound');
+    await cluster.faults.disk(2, 'healthy');
     let end = (): void => undefined;
     const hanging = new Promise<void>((resolve) => {
       end = resolve;

@@ -284,7 +284,7 @@ test('on a full disk, calls reject and outcomes wait, and no job is lost or runs
     held.settle('running', 'stored later');
     held.release();
     await until('the worker has warned', () => queue.warnings.includes('KAFKA_STORAGE_ERROR'));
-    await cluster.faults.disk(1, 'sound');
+    await cluster.faults.disk(1, 'healthy');
     await cluster.faults.restart(1);
     await queue.result('waiting');
     assert.is(await queue.result('running'), 'stored later');

@@ -251,7 +251,7 @@ test('a creation that timed out completes once it is committed, but one that wai
       assertRejected(create('u', 100), 'REQUEST_TIMED_OUT'),
       assertRejected(create('v', 50), 'NOT_CONTROLLER'),
     ]);
-    await cluster.faults.heal();
+    await cluster.faults.reconnect();
     await create('w', 30_000);
     assert.equal(topicNames(cluster), ['t', 'u', 'w']);
   }));

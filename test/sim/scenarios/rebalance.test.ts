@@ -61,7 +61,7 @@ test('replicas leave a broker whose disk has failed', () =>
     await load.end();
     await assertReplicated(cluster, await load.assertKept());
     // The broker is back with an empty disk, and gets replicas again.
-    await cluster.faults.disk(2, 'sound');
+    await cluster.faults.disk(2, 'healthy');
     await cluster.startBroker(2);
     await cluster.admin.rebalance();
     await settled(cluster);
@@ -104,7 +104,7 @@ test('a rebalance that cannot work is rejected', () =>
     const third = await cluster.addBroker();
     await cluster.faults.disk(third, 'full');
     await assertRejected(admin.rebalance(), 'KAFKA_STORAGE_ERROR');
-    await cluster.faults.disk(third, 'sound');
+    await cluster.faults.disk(third, 'healthy');
     const both = await Promise.allSettled([admin.rebalance(), admin.rebalance()]);
     assert.equal(
       both.map((outcome) => (outcome.status === 'fulfilled' ? 'done' : outcome.reason.code)),

@@ -208,7 +208,7 @@ test('a topic is created although the disk of a broker fails', () =>
     await cluster.faults.disk(2, 'failing');
     await cluster.admin.createTopic('u', { partitions: 6, replicationFactor: 3 });
     await until('the broker is offline', () => cluster.status().brokers[1].state === 'offline');
-    await cluster.faults.disk(2, 'sound');
+    await cluster.faults.disk(2, 'healthy');
     await cluster.faults.restart(2);
     await assertUsable(cluster, 'u');
   }));

@@ -204,7 +204,7 @@ export function missingReplicaError(partitionId: number): ErrorCode {
 }
 
 function countRejectedRead({ metrics }: HandlerHost, error: ErrorCode): void {
-  metrics.count('readsRefused');
+  metrics.count('readsRejected');
   if (isEpochMismatch(error)) metrics.count('requestsFenced');
 }
 

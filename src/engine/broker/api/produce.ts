@@ -251,11 +251,11 @@ function respondToDuplicate(
 }
 
 function countRejection({ metrics }: HandlerHost, error: ErrorCode): void {
-  metrics.count('batchesRefused');
+  metrics.count('batchesRejected');
   if (isEpochMismatch(error)) metrics.count('requestsFenced');
   const isOutOfSequence =
     error === 'OUT_OF_ORDER_SEQUENCE_NUMBER' ||
     error === 'INVALID_PRODUCER_EPOCH' ||
     error === 'UNKNOWN_PRODUCER_ID';
-  if (isOutOfSequence) metrics.count('sequencesRefused');
+  if (isOutOfSequence) metrics.count('sequencesRejected');
 }

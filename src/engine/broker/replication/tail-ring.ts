@@ -286,7 +286,7 @@ export class LeaderTail {
     const isIntact = this.#host.flush();
     const isCorrupt = this.#isCorrupt;
     if (isCorrupt) this.#recover('corruptFrames');
-    else if (!isIntact || reader.lapped || (readBytes > 0 && !reader.intact())) this.#recover('laps');
+    else if (!isIntact || reader.lapped || (readBytes > 0 && !reader.intact())) this.#recover('ringOverruns');
     if (readBytes > 0) this.#host.reportProgress(this.leader);
     return readBytes > 0 || isCorrupt;
   }
@@ -342,7 +342,7 @@ export class LeaderTail {
       kernels.crc32c(at + CRC_FROM, length - CRC_FROM) === readCrc(bytes, at);
     if (!isValid) {
       if (!this.#reader.intact()) return false;
-      metrics.count(status === 'next' ? 'corruptFrames' : 'unfitFrames');
+      metrics.count(status === 'next' ? 'corruptFrames' : 'outOfOrderFrames');
       this.#host.switchToLog(replica);
       return false;
     }
@@ -371,7 +371,7 @@ export class LeaderTail {
    * Recovers after the reader was lapped, or a frame is so corrupt that its partition is unknown. Any
    * partition followed here may have missed a batch, so each fetches from its leader's log.
    */
-  #recover(reason: 'laps' | 'corruptFrames'): void {
+  #recover(reason: 'ringOverruns' | 'corruptFrames'): void {
     this.#context.metrics.count(reason);
     this.#isCorrupt = false;
     this.#reader.seekToEnd();

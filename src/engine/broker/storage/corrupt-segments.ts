@@ -95,7 +95,7 @@ export class CorruptSegments {
     const { id } = replica;
     const first = this.#firstCorrupt(replica);
     if (first === undefined || segment.baseOffset < first.baseOffset) this.#first.set(id, segment);
-    this.#context.metrics.count('damagedSegments');
+    this.#context.metrics.count('corruptSegments');
     const { topic, partition } = replica.info;
     const { path: file, bytes } = segment;
     this.#context.notify({

@@ -187,7 +187,7 @@ export class Controller {
     const needed = Math.floor(voters / 2) + 1;
     let reason = 'earlier changes have not finished in time. Try again later';
     if (running < needed)
-      reason = `the metadata quorum has no leader: ${running} of its ${voters} voters are running, and it needs ${needed}. Restart a broker that has a voter, or call faults.heal() if brokers are isolated, and try again`;
+      reason = `the metadata quorum has no leader: ${running} of its ${voters} voters are running, and it needs ${needed}. Restart a broker that has a voter, or call faults.reconnect() if brokers are isolated, and try again`;
     else if (this.quorum.leader === undefined)
       reason =
         'the metadata quorum has no leader: its voters have not elected one in time. Try again; if that does not help, check whether brokers hang';

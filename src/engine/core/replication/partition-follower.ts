@@ -108,11 +108,15 @@ function truncateToEpoch(replica: Replica, theirs: EpochEnd, leaderStart: number
   return 'refetch';
 }
 
-/** Classifies a batch in the leader's ring. 'unfit' means that it does not continue this log. */
-export function checkFrame(replica: Replica, baseOffset: number, epoch: number): 'known' | 'next' | 'unfit' {
+/** Classifies a batch in the leader's ring. 'out of order' means that it does not continue this log. */
+export function checkFrame(
+  replica: Replica,
+  baseOffset: number,
+  epoch: number,
+): 'known' | 'next' | 'out of order' {
   const { leo } = replica.log;
   if (baseOffset < leo) return 'known';
-  return baseOffset === leo && epoch === replica.info.epoch ? 'next' : 'unfit';
+  return baseOffset === leo && epoch === replica.info.epoch ? 'next' : 'out of order';
 }
 
 const MIN_BACKOFF_MS = 25;

@@ -79,7 +79,7 @@ test('acks decide what the client waits for, and with acks 0 it gets no response
   }
   const { host, connection } = send({ acks: 0, epoch: EPOCH - 1 });
   assert.equal([host.appended, connection.responses], [[], []]);
-  assert.equal(host.counters, { batchesRefused: 1, requestsFenced: 1 });
+  assert.equal(host.counters, { batchesRejected: 1, requestsFenced: 1 });
 });
 
 test('acks other than -1, 0 and 1 are invalid', () => {

@@ -227,7 +227,7 @@ test('a batch that is corrupt in the leader’s log is reported, and not sent ag
     await brokers.pass(200);
     // Once in the ring, and once in a response.
     assert.is(brokers.counters(2).corruptFrames, 2);
-    assert.is(brokers.counters(1).damagedSegments, 1);
+    assert.is(brokers.counters(1).corruptSegments, 1);
     const corruptions = brokers.notifications.filter(
       (notification) => notification.type === 'corrupt-segment',
     );

@@ -36,7 +36,7 @@ test('nothing passes between two sides of a network partition, and what was miss
     assert.is(brokers.replica(1, partition).hwm, LAP);
     assert.is(responses.length, LAP);
     assert.ok(brokers.isEqual(partition));
-    assert.ok(brokers.counters(2).laps > 0);
+    assert.ok(brokers.counters(2).ringOverruns > 0);
   }));
 
 test('a leader that is cut off with one follower still waits for the other', () =>

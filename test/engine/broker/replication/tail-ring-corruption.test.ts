@@ -83,7 +83,7 @@ for (const [name, corrupt] of [...Object.entries(corruptions), ...Object.entries
       assert.is(brokers.replica(2, partition).log.leo, 2);
       assert.is(brokers.get(2).table.loadLeo(partition), 2);
       assert.is(brokers.counters(2).corruptFrames, name in invalidBatches ? 0 : 1);
-      assert.is(brokers.counters(2).unfitFrames, name in invalidBatches ? 1 : 0);
+      assert.is(brokers.counters(2).outOfOrderFrames, name in invalidBatches ? 1 : 0);
       assert.is(brokers.replica(2, partition).source, 'log');
       brokers.get(1).runOnce();
       const leader = brokers.get(1);
@@ -139,7 +139,7 @@ for (const [name, corrupt] of Object.entries(headers)) {
         assert.is(brokers.replica(2, id).source, 'log');
       }
       assert.is(brokers.counters(2).corruptFrames, 1);
-      assert.is(brokers.counters(2).laps, 0);
+      assert.is(brokers.counters(2).ringOverruns, 0);
       brokers.append(other, 2, 300);
       await brokers.settle();
       for (const id of [partition, other]) {

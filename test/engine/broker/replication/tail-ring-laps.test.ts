@@ -59,7 +59,7 @@ test('a follower that was lapped counts it and ends with the same bytes', () =>
     await brokers.settle();
     for (const partition of partitions.slice(1)) lap(brokers, partition);
     brokers.get(2).runOnce();
-    assert.is(brokers.counters(2).laps, 1);
+    assert.is(brokers.counters(2).ringOverruns, 1);
     await brokers.settle();
     for (const partition of partitions) {
       assert.is(brokers.replica(2, partition).source, 'ring');
@@ -83,7 +83,7 @@ for (const moment of ['before the append', 'before the copy'] as const) {
       brokers.get(2).runOnce();
       assert.is(brokers.get(2).table.loadLeo(partition), 3, 'what was taken is not visible');
       assert.is(brokers.replica(2, partition).log.leo, 3, 'what was taken is undone');
-      assert.is(brokers.counters(2).laps, 1);
+      assert.is(brokers.counters(2).ringOverruns, 1);
       await brokers.settle();
       assert.ok(brokers.isEqual(partition));
       assert.ok(brokers.isEqual(other));

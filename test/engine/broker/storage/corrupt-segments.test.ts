@@ -30,7 +30,7 @@ test('a corrupt segment is set aside once, and only at a follower that has left 
     // The replica has moved away and back, so its corruption is reported again.
     await follower.applyLeaderAndIsr([{ ...info, isr: [1] }]);
     report(2);
-    assert.is(brokers.counters(2).damagedSegments, 2);
+    assert.is(brokers.counters(2).corruptSegments, 2);
     assert.is((await follower.reReplicate(0))?.fromOffset, 0);
     assert.is(await follower.reReplicate(0), undefined);
     await brokers.settle();

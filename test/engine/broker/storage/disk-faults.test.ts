@@ -63,7 +63,7 @@ test('a full disk can be read and overwritten, but nothing on it grows', () => {
 
 test('a failing disk rejects every call, also on files that are open, until it recovers', async () => {
   const disk = written();
-  injectDiskFault(disk, clock, 'sound');
+  injectDiskFault(disk, clock, 'healthy');
   const file = disk.open('d/a');
   injectDiskFault(disk, clock, 'failing');
   for (const act of [
@@ -84,7 +84,7 @@ test('a failing disk rejects every call, also on files that are open, until it r
     );
     assert.is((error as DiskError | undefined)?.code, 'EIO', `${act}`);
   }
-  injectDiskFault(disk, clock, 'sound');
+  injectDiskFault(disk, clock, 'healthy');
   assert.equal(Buffer.from(file.read(0, 4)), bytes);
   await Promise.all([file.sync(), disk.syncDirectoryLater('d')]);
   assert.equal(disk.list('d'), ['a']);

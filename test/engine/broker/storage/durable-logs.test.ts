@@ -213,7 +213,7 @@ for (const flushes of ['at the end of the iteration', 'in the middle of it'] as 
       assert.is(log.leo, 3, 'no staged batch is kept');
       assert.is(brokers.get(2).table.loadLeo(partition), 3, 'no staged batch is published');
       assert.is(brokers.replica(2, partition).source, 'log');
-      assert.is(brokers.counters(2).laps, 1);
+      assert.is(brokers.counters(2).ringOverruns, 1);
       const counted = (): number => brokers.get(2).metrics.read(2).lagFollower.count;
       await brokers.settle();
       assert.is(counted(), 1, 'the lag of dropped batches is never counted');

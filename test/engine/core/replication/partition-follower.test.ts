@@ -200,9 +200,9 @@ test('a follower takes a batch from the ring only at the end of its log and in i
   const { replica } = replicaOf({ epoch: 5, brokerId: 2, records: 3 });
   assert.is(checkFrame(replica, 2, 5), 'known');
   assert.is(checkFrame(replica, 3, 5), 'next');
-  assert.is(checkFrame(replica, 4, 5), 'unfit');
-  assert.is(checkFrame(replica, 3, 4), 'unfit');
-  assert.is(checkFrame(replica, 3, 6), 'unfit');
+  assert.is(checkFrame(replica, 4, 5), 'out of order');
+  assert.is(checkFrame(replica, 3, 4), 'out of order');
+  assert.is(checkFrame(replica, 3, 6), 'out of order');
 });
 
 /** Three replicas of a partition. Announcements and messages arrive in random order and at random times. */
