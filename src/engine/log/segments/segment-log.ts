@@ -85,10 +85,9 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     // A crash may have left producer snapshots beyond the log's end. They are removed.
     if (state.names !== undefined) this.producers.onTruncated(state.leo);
     if (state.areEpochsStale) this.#writeEpochs();
-    // A killed process may have written these files without a sync.
-    if (!this.isSynced)
-      for (const name of state.names ?? [])
-        if (name === EPOCHS_FILE || name === PARTITION_METADATA_FILE) this.markWritten(name);
+    // A killed process may have written these files without a sync, even if the log has no records yet.
+    for (const name of state.names ?? [])
+      if (name === EPOCHS_FILE || name === PARTITION_METADATA_FILE) this.markWritten(name);
     for (const segment of state.segments) {
       this.#bytes += segment.bytes;
       if (!segment.isSynced) this.#unsynced.add(segment);

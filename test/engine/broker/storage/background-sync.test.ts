@@ -71,6 +71,19 @@ test('the last write before idleness is synced after a second, with the small fi
   });
 });
 
+test('the first records of a log that was empty when its broker was killed are synced with the topic id', async () => {
+  const disk = new FaultyDisk();
+  let restarted = disk;
+  await withBroker(disk, {}, () => {
+    restarted = disk.kill();
+  });
+  await withBroker(restarted, { isKept: true }, async ({ brokers, pass }) => {
+    brokers.append(0);
+    await pass(SYNC_INTERVAL_MS);
+    await assertSurvives(restarted, 1);
+  });
+});
+
 test('a slow sync delays no commit, leaves a thread of the pool free, and shows in the metrics', () => {
   const disk = new FaultyDisk();
   return withBroker(disk, { partitions: 8 }, async ({ brokers, clock, pass }) => {
