@@ -7,13 +7,6 @@ import { isDeepStrictEqual } from 'node:util';
 import { Command } from 'commander';
 import { openQueue } from '../cluster/open-queue.ts';
 import { printable, show, TidemarkError } from '../engine/common/errors.ts';
-import {
-  MAX_JOB_ERROR_BYTES,
-  MAX_JOB_ERRORS,
-  MAX_JOB_NAME_BYTES,
-  MAX_JOB_STEPS,
-  MAX_JOB_VALUE_BYTES,
-} from '../engine/common/limits.ts';
 import { holdsCluster } from '../engine/data-directory/directory-layout.ts';
 import { DirectoryLock } from '../engine/data-directory/directory-lock.ts';
 import { bullmq } from '../queue/backends/bullmq/index.ts';
@@ -24,6 +17,13 @@ import { Entry, isFinished } from '../queue/core/job.ts';
 import { parseJobOptions } from '../queue/core/job-options.ts';
 import { checkRule, parseTickId, type Schedule } from '../queue/core/schedules.ts';
 import { parseEntry, type StoredEvent, type StoredStep } from '../queue/core/steps.ts';
+import {
+  MAX_JOB_ERROR_BYTES,
+  MAX_JOB_ERRORS,
+  MAX_JOB_NAME_BYTES,
+  MAX_JOB_STEPS,
+  MAX_JOB_VALUE_BYTES,
+} from '../queue/limits.ts';
 import { type CommandContext, CommandError, ExitCode, examples } from './command-line.ts';
 import { printResults } from './output.ts';
 import { ProgressLine } from './progress.ts';

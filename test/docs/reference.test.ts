@@ -13,6 +13,8 @@ import { hintFor, isIgnored } from '../../src/engine/common/ignored-settings.ts'
 import * as limits from '../../src/engine/common/limits.ts';
 import type { Metric } from '../../src/engine/common/observers.ts';
 import { Consumer } from '../../src/groups/client/consumer.ts';
+import * as groupLimits from '../../src/groups/limits.ts';
+import * as kafkaLimits from '../../src/kafka/limits.ts';
 import { metricFamilies } from '../../src/monitor/metric-families.ts';
 import { JOB_CALL_HINTS, JOB_FIELD_HINTS, QUEUE_CALL_HINTS } from '../../src/queue/client/hints.ts';
 import { Job } from '../../src/queue/client/job.ts';
@@ -20,6 +22,8 @@ import { QUEUE_METRICS } from '../../src/queue/client/metrics.ts';
 import { QUEUE_OPTIONS } from '../../src/queue/client/options.ts';
 import { Queue } from '../../src/queue/client/queue.ts';
 import { QueueWorker } from '../../src/queue/client/worker.ts';
+import * as queueLimits from '../../src/queue/limits.ts';
+import * as rpcLimits from '../../src/rpc/limits.ts';
 import { Producer } from '../../src/transactions/client/producer.ts';
 import { listPages, readPage, tableOf } from '../tools/examples.ts';
 
@@ -140,39 +144,39 @@ test('the tables of limits equal their definition', () => {
     'Shared memory per broker': limits.TAIL_RING_BYTES,
     'Shared memory per client thread and broker':
       limits.REQUEST_CHANNEL_BYTES + limits.RESPONSE_CHANNEL_BYTES,
-    'Value of a job': limits.MAX_JOB_VALUE_BYTES,
-    Result: limits.MAX_JOB_RESULT_BYTES,
-    'Steps per job': limits.MAX_JOB_STEPS,
-    'All steps of a job': limits.MAX_JOB_STEP_BYTES,
-    'Ancestors of a job that hold a key': limits.MAX_ANCESTOR_KEYS,
-    'Body of a signal': limits.MAX_JOB_SIGNAL_BYTES,
-    'Signals per job': limits.MAX_JOB_SIGNALS,
-    Progress: limits.MAX_JOB_PROGRESS_BYTES,
-    'Error, with its stack and causes': limits.MAX_JOB_ERROR_BYTES,
-    'Errors kept per job': limits.MAX_JOB_ERRORS,
-    'Errors in a dead letter': limits.MAX_DEAD_LETTER_ERROR_BYTES,
-    'Dead-letter queues in a row': limits.MAX_DEAD_LETTER_HOPS,
-    'Id, key or name of a job': limits.MAX_JOB_NAME_BYTES,
-    'Attempts or stalls': limits.MAX_JOB_ATTEMPTS,
-    'Priority, above or below zero': limits.MAX_JOB_PRIORITY,
-    Delay: limits.MAX_JOB_DELAY_MS,
-    'Timeout or lease': limits.MAX_JOB_TIMEOUT_MS,
-    'Shortest lease': limits.MIN_JOB_LEASE_MS,
-    'Running jobs per worker': limits.MAX_JOBS_PER_WORKER,
-    'Name of a schedule': limits.MAX_SCHEDULE_NAME_BYTES,
-    'All schedules of a queue': limits.MAX_SCHEDULE_BYTES,
+    'Value of a job': queueLimits.MAX_JOB_VALUE_BYTES,
+    Result: queueLimits.MAX_JOB_RESULT_BYTES,
+    'Steps per job': queueLimits.MAX_JOB_STEPS,
+    'All steps of a job': queueLimits.MAX_JOB_STEP_BYTES,
+    'Ancestors of a job that hold a key': queueLimits.MAX_ANCESTOR_KEYS,
+    'Body of a signal': queueLimits.MAX_JOB_SIGNAL_BYTES,
+    'Signals per job': queueLimits.MAX_JOB_SIGNALS,
+    Progress: queueLimits.MAX_JOB_PROGRESS_BYTES,
+    'Error, with its stack and causes': queueLimits.MAX_JOB_ERROR_BYTES,
+    'Errors kept per job': queueLimits.MAX_JOB_ERRORS,
+    'Errors in a dead letter': queueLimits.MAX_DEAD_LETTER_ERROR_BYTES,
+    'Dead-letter queues in a row': queueLimits.MAX_DEAD_LETTER_HOPS,
+    'Id, key or name of a job': queueLimits.MAX_JOB_NAME_BYTES,
+    'Attempts or stalls': queueLimits.MAX_JOB_ATTEMPTS,
+    'Priority, above or below zero': queueLimits.MAX_JOB_PRIORITY,
+    Delay: queueLimits.MAX_JOB_DELAY_MS,
+    'Timeout or lease': queueLimits.MAX_JOB_TIMEOUT_MS,
+    'Shortest lease': queueLimits.MIN_JOB_LEASE_MS,
+    'Running jobs per worker': queueLimits.MAX_JOBS_PER_WORKER,
+    'Name of a schedule': queueLimits.MAX_SCHEDULE_NAME_BYTES,
+    'All schedules of a queue': queueLimits.MAX_SCHEDULE_BYTES,
     Connections: limits.MAX_CONNECTIONS,
-    'Request size, with records': limits.MAX_REQUEST_BYTES,
-    'Request size, without records': limits.MAX_PLAIN_REQUEST_BYTES,
+    'Request size, with records': kafkaLimits.MAX_REQUEST_BYTES,
+    'Request size, without records': kafkaLimits.MAX_PLAIN_REQUEST_BYTES,
     'Request size without a reservation': limits.MAX_UNRESERVED_BYTES,
     'Request memory by default': limits.DEFAULT_QUEUED_REQUEST_BYTES,
-    'Topics, groups or partitions per request': limits.MAX_REQUEST_ELEMENTS,
-    'Length of a group or transactional id': limits.MAX_NAME_LENGTH,
+    'Topics, groups or partitions per request': kafkaLimits.MAX_REQUEST_ELEMENTS,
+    'Length of a group or transactional id': rpcLimits.MAX_NAME_LENGTH,
     'Decompressed size per request': limits.MAX_DECOMPRESSED_BYTES,
-    'Unread responses per connection': limits.CONNECTION_BUFFER_BYTES,
-    'Unread responses in total': limits.LISTENER_BUFFER_BYTES,
-    'Partitions in waiting fetches': limits.MAX_WAITING_PARTITIONS,
-    'Group metadata per address': limits.MAX_GROUP_BYTES_PER_HOST,
+    'Unread responses per connection': kafkaLimits.CONNECTION_BUFFER_BYTES,
+    'Unread responses in total': kafkaLimits.LISTENER_BUFFER_BYTES,
+    'Partitions in waiting fetches': kafkaLimits.MAX_WAITING_PARTITIONS,
+    'Group metadata per address': groupLimits.MAX_GROUP_BYTES_PER_HOST,
   });
 });
 

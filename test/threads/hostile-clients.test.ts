@@ -4,11 +4,8 @@ import { connect as connectSocket, type Socket } from 'node:net';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { errorCode as codeOf, errorNumber } from '../../src/engine/common/errors.ts';
-import {
-  MAX_CONNECTIONS,
-  MAX_GROUP_BYTES_PER_HOST,
-  NEW_OFFSETS_BYTES_PER_SECOND,
-} from '../../src/engine/common/limits.ts';
+import { MAX_CONNECTIONS } from '../../src/engine/common/limits.ts';
+import { MAX_GROUP_BYTES_PER_HOST, NEW_OFFSETS_BYTES_PER_SECOND } from '../../src/groups/limits.ts';
 import { findCoordinator, joinGroup, offsetCommit } from '../../src/groups/protocol/groups.ts';
 import { type Cluster, connect } from '../../src/index.ts';
 import { deleteRecords, describeProducers, produce } from '../../src/kafka/protocol/records.ts';

@@ -9,7 +9,6 @@ import {
 import {
   BACKUP_CUT_TIMEOUT_MS,
   DEFAULT_DELIVERY_TIMEOUT_MS,
-  DEFAULT_HOST_TIMEOUT_MS,
   REQUEST_GRACE_MS,
 } from '../../engine/common/limits.ts';
 import type { BackupOptions, BackupResult, ClusterStatus } from '../../engine/common/status-types.ts';
@@ -22,6 +21,7 @@ import type { StorageUse } from '../../monitor/status.ts';
 import { backUpTo } from '../backup.ts';
 import { Client } from '../client/client.ts';
 import { type ClusterOptions, checkedOptions, directoryPath } from '../cluster-options.ts';
+import { DEFAULT_HOST_TIMEOUT_MS } from '../limits.ts';
 import { type FinderSettings, HostFinder } from './host-finder.ts';
 
 const HEALTH_TIMEOUT_MS = 2_000;

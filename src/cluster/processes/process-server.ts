@@ -1,6 +1,5 @@
 import type { Socket } from 'node:net';
 import { TidemarkError } from '../../engine/common/errors.ts';
-import { MAX_HELLO_BYTES, MAX_HOST_MESSAGE_BYTES } from '../../engine/common/limits.ts';
 import type { Processes, ProcessInfo } from '../../engine/common/status-types.ts';
 import type { Durability } from '../../engine/common/types.ts';
 import type { ClusterListener } from '../../engine/coordinator/cluster-listener.ts';
@@ -11,6 +10,7 @@ import { systemClock } from '../../engine/platform/clock.ts';
 import { UnrefWriter } from '../../engine/platform/local-socket.ts';
 import { pause } from '../../engine/platform/timers.ts';
 import type { CutRequest } from '../../engine/shared/backup-cut.ts';
+import { MAX_HELLO_BYTES, MAX_HOST_MESSAGE_BYTES } from '../limits.ts';
 import {
   describeThisProcess,
   encodeLine,

@@ -1,7 +1,7 @@
-// All limits, each with its reason. assertLimits() at the end checks how they relate.
+// The engine's limits, each with its reason. Their relations are asserted at the end.
 
-const KIB = 1024;
-const MIB = 1024 * KIB;
+export const KIB = 1024;
+export const MIB = 1024 * KIB;
 
 /**
  * Partitions in one chunk of a broker's partition table. At one cache line each, a chunk is 64 KiB, so small
@@ -143,73 +143,20 @@ export const MAX_CONCURRENT_SYNCS = 4;
  */
 export const CATCH_UP_BYTES = 4 * MIB;
 
-/** The largest request of a remote client. Kafka's default is 100 MiB; its producers send 1 MiB. */
-export const MAX_REQUEST_BYTES = 16 * MIB;
-
 /** The default of queued.max.request.bytes. One client may take half, which is two of the largest requests. */
 export const DEFAULT_QUEUED_REQUEST_BYTES = 64 * MIB;
 
 /**
- * Requests up to this size need no reservation from that budget, so heartbeats and logins never wait for memory. It
- * also bounds how far a socket is read beyond a reservation.
+ * Requests up to this size need no reservation from queued.max.request.bytes, so heartbeats and logins never
+ * wait for memory. It also bounds how far a socket is read beyond a reservation.
  */
 export const MAX_UNRESERVED_BYTES = 64 * KIB;
-
-/** The largest request without records, plus an allowance per partition in the cluster. */
-export const MAX_PLAIN_REQUEST_BYTES = 2 * MIB;
-export const PLAIN_BYTES_PER_PARTITION = KIB;
-
-/** Memory for the subscriptions and assignments of one host's group members, per broker. */
-export const MAX_GROUP_BYTES_PER_HOST = 64 * MIB;
-
-/**
- * Beyond that limit, a host's clients may add committed offsets only at this rate. Brokers keep offsets for a
- * week, and a consumer needs a few hundred bytes per partition, once.
- */
-export const NEW_OFFSETS_BYTES_PER_SECOND = 100 * KIB;
-
-/** Applies to group, member and transactional ids, which brokers keep for days. */
-export const MAX_NAME_LENGTH = 1_000;
-
-/**
- * Topics, partitions and other array elements in one request of a remote client. Each takes tens of
- * microseconds, during which the broker serves no other client.
- */
-export const MAX_REQUEST_ELEMENTS = 10_000;
-
-/** An allowance per partition in the cluster: a request may name all of them, with their replicas. */
-export const ELEMENTS_PER_PARTITION = 8;
 
 /**
  * Once a request's batches have decompressed to this size, the rest get a retriable error. The broker
  * decompresses batches to validate their records, at about 400 MB/s with gzip.
  */
 export const MAX_DECOMPRESSED_BYTES = 128 * MIB;
-
-/** A batch that decompresses to more is validated in the background pool. This much takes up to 15 ms. */
-export const MAX_INLINE_DECOMPRESSED_BYTES = 2 * MIB;
-
-/**
- * A request may decompress to this size without delay. For the excess, its client is throttled to the rate
- * below.
- */
-export const DECOMPRESSED_BURST_BYTES = 16 * MIB;
-export const DECOMPRESSED_BYTES_PER_SECOND = 40 * MIB;
-
-/** The most record data in one fetch response, over all partitions. It is copied out of the logs. */
-export const FETCH_RESPONSE_BYTES = 4 * MIB;
-
-/**
- * The largest response that a TCP client accepts. Apache Kafka may be configured for batches of up to 100
- * MiB. A length prefix alone allocates no memory.
- */
-export const MAX_TCP_RESPONSE_BYTES = 128 * MIB;
-
-/**
- * Partitions in all fetch sessions of a broker, at about 250 bytes each. Beyond that, clients send full fetch
- * requests.
- */
-export const MAX_FETCH_SESSION_PARTITIONS = 200_000;
 
 /** The settings of a broker that were changed while it ran, as JSON. Listener prefixes allow endless names. */
 export const MAX_BROKER_CONFIG_BYTES = 65_536;
@@ -219,28 +166,6 @@ export const MAX_ACLS = 10_000;
 
 /** Stored users are part of the metadata, which is held in memory. */
 export const MAX_STORED_USERS = 10_000;
-
-/** Partitions in all waiting requests of a broker, at a kilobyte each. */
-export const MAX_WAITING_PARTITIONS = 100_000;
-
-/** How much a client buffers in a socket. Further batches wait where they can still be combined. */
-export const MAX_UNSENT_BYTES = MIB;
-
-/** Per connection. Kafka's clients send 5 by default. */
-export const MAX_IN_FLIGHT_REQUESTS = 100;
-
-/** A connection is no longer read while this many bytes are buffered in either direction. */
-export const CONNECTION_BUFFER_BYTES = 2 * MIB;
-
-/** The largest connection buffer that is pooled for reuse, and the total size of a broker's idle buffers. */
-export const MAX_POOLED_BUFFER_BYTES = 4 * MIB;
-export const BUFFER_POOL_BYTES = 16 * MIB;
-
-/** Buffered bytes over all connections of a broker, without the requests that have a reservation. */
-export const LISTENER_BUFFER_BYTES = 256 * MIB;
-
-/** After a wrong password, the same user's next login waits this long. Clients wait ten seconds for a login. */
-export const GUESS_INTERVAL_MS = 1_000;
 
 /** Each connection takes tens of kilobytes and a file descriptor. */
 export const MAX_CONNECTIONS = 2_000;
@@ -272,65 +197,6 @@ export const DEFAULT_REQUEST_TIMEOUT_MS = 30_000;
 
 /** How much longer a client waits for that response before it resends the batch. */
 export const REQUEST_GRACE_MS = 1_000;
-
-/** A hundred years, so that sums of times stay exact. */
-export const MAX_JOB_DELAY_MS = 100 * 365 * 24 * 3_600_000;
-
-/** The largest value of a timer. It limits the duration of an attempt, and of a lease. */
-export const MAX_JOB_TIMEOUT_MS = 2 ** 31 - 1;
-
-/** A worker renews its leases when a third of their time is over, and a busy event loop may be late. */
-export const MIN_JOB_LEASE_MS = 1_000;
-
-/** Applies to the options `attempts` and `maxStalls`. */
-export const MAX_JOB_ATTEMPTS = 1_000_000;
-
-/** The most urgent priority. The default is 0, and the least urgent is the negative of this. */
-export const MAX_JOB_PRIORITY = 1_000_000;
-
-/** Applies to the id, the key and the name of a job, which a queue's leader keeps in memory. */
-export const MAX_JOB_NAME_BYTES = 256;
-
-/** The id of a scheduled job is the name of its schedule and the time of its tick. */
-export const MAX_SCHEDULE_NAME_BYTES = 200;
-
-/** A job with all of these at their limits must fit into one response. */
-export const MAX_JOB_VALUE_BYTES = 1_000_000;
-export const MAX_JOB_RESULT_BYTES = 500_000;
-export const MAX_JOB_PROGRESS_BYTES = 32_000;
-export const MAX_JOB_ERROR_BYTES = 8_000;
-export const MAX_JOB_ERRORS = 50;
-export const MAX_JOB_TRACE_BYTES = 2_000;
-
-/** A dead letter has the newest errors of its job that fit into this size. */
-export const MAX_DEAD_LETTER_ERROR_BYTES = 64_000;
-/** How often a value is passed on from one queue to its `deadLetter` queue. Its letter names all of them. */
-export const MAX_DEAD_LETTER_HOPS = 10;
-/** A value and its errors, with room for the other fields. */
-export const MAX_DEAD_LETTER_BYTES = MAX_JOB_VALUE_BYTES + MAX_DEAD_LETTER_ERROR_BYTES + 16_000;
-
-/** The steps of one job, and their size with its signals and its children's results. Each run of the job reads all of them. */
-export const MAX_JOB_STEPS = 10_000;
-export const MAX_JOB_STEP_BYTES = 64 * MIB;
-
-/** Each call carries the keys that its ancestors hold in queues with key order. */
-export const MAX_ANCESTOR_KEYS = 100;
-
-/** Applies to the body of a signal, and to the number of a job's signals. */
-export const MAX_JOB_SIGNAL_BYTES = 100_000;
-export const MAX_JOB_SIGNALS = 10_000;
-
-/** The memory of all schedules of a queue, at two kilobytes each plus their values. */
-export const MAX_SCHEDULE_BYTES = 64 * MIB;
-
-/** Limits a worker's concurrency times its batch size. */
-export const MAX_JOBS_PER_WORKER = 20_000;
-
-/** A request of a queue's client takes no more jobs beyond this size. Its changes are one batch in the log. */
-export const MAX_QUEUE_REQUEST_BYTES = 128 * KIB;
-
-/** A response of a queue's leader takes no more jobs beyond this size. */
-export const MAX_QUEUE_RESPONSE_BYTES = MIB;
 
 /** How long a send may wait for space in the producer's buffer; Kafka's max.block.ms. */
 export const DEFAULT_MAX_BLOCK_MS = 60_000;
@@ -392,17 +258,8 @@ export const LOCK_STALE_MS = 10_000;
  */
 export const LOCK_CHECK_INTERVAL_MS = 5;
 
-/** How long opening a data directory waits for a missing or unresponsive host. */
-export const DEFAULT_HOST_TIMEOUT_MS = 10_000;
-
-/** How long a close() with a timeout waits, after the handlers, for the last records and job outcomes. */
+/** How long a close() with a timeout waits, after the handlers, for the last writes. */
 export const FLUSH_TIMEOUT_MS = 2_000;
-
-/** Limits the first message to a host, which arrives before the process is authenticated. */
-export const MAX_HELLO_BYTES = 16 * KIB;
-
-/** Limits both a host's unsent messages to a connected process, and one request of that process. */
-export const MAX_HOST_MESSAGE_BYTES = 64 * MIB;
 
 /**
  * How often a broker sends a heartbeat, and checks for expired requests, lagging followers, and the loss of its
@@ -447,28 +304,28 @@ export const BACKUP_CUT_TIMEOUT_MS = 30_000;
 /** The default timeoutMs of admin requests; Kafka's request.timeout.ms. */
 export const DEFAULT_ADMIN_TIMEOUT_MS = 30_000;
 
-function assertLimits(): void {
-  const relations: [boolean, string][] = [
-    [MAX_IDEMPOTENT_DELIVERY_MS <= MIN_PRODUCER_EXPIRATION_MS, 'producer state outlives the retries'],
-    [Number.isInteger(Math.log2(PARTITIONS_PER_CHUNK)), 'a mask finds a partition in its chunk'],
-    [MAX_BROKERS_PER_PROCESS < MAX_BROKERS, 'every broker of a process has a line in a progress row'],
-    [MAX_LARGE_MESSAGE_BYTES < MAX_REQUEST_BYTES, 'the largest batch fits a request'],
-    [MAX_MESSAGE_BYTES * 2 <= REQUEST_CHANNEL_BYTES, 'two of the largest batches fit a request channel'],
-    [MAX_READ_BYTES * 2 <= RESPONSE_CHANNEL_BYTES, 'two of the largest responses fit a response channel'],
-    [MAX_MESSAGE_BYTES * 4 <= TAIL_RING_BYTES, 'the largest batch fits a quarter of a tail ring'],
-    [
-      2 * MAX_AHEAD_BYTES + MAX_MESSAGE_BYTES <= TAIL_RING_BYTES,
-      'a leader that waits is far from lapping a follower',
-    ],
-    [DEFAULT_MESSAGE_BYTES <= MAX_MESSAGE_BYTES, 'the default message size is within the maximum'],
-    [DEFAULT_BATCH_BYTES <= DEFAULT_MESSAGE_BYTES, "a producer's default batch fits a topic's default limit"],
-    [5 * TICK_INTERVAL_MS <= BROKER_SESSION_MS, 'a few late heartbeats do not fence a broker'],
-    [IDLE_TICK_INTERVAL_MS <= LOCK_TOUCH_INTERVAL_MS, 'an idle broker touches the lock in time'],
-    [4 * LOCK_TOUCH_INTERVAL_MS <= LOCK_STALE_MS, 'a few late touches do not cost the lock'],
-    [MAX_MESSAGE_BYTES <= CATCH_UP_BYTES, 'a follower can catch up by at least one batch per response'],
-  ];
+/** Checks the relations between a subject's limits when their module loads. */
+export function assertLimits(relations: readonly [holds: boolean, description: string][]): void {
   for (const [holds, description] of relations) {
     if (!holds) throw new Error(`limits: ${description}`);
   }
 }
-assertLimits();
+
+assertLimits([
+  [MAX_IDEMPOTENT_DELIVERY_MS <= MIN_PRODUCER_EXPIRATION_MS, 'producer state outlives the retries'],
+  [Number.isInteger(Math.log2(PARTITIONS_PER_CHUNK)), 'a mask finds a partition in its chunk'],
+  [MAX_BROKERS_PER_PROCESS < MAX_BROKERS, 'every broker of a process has a line in a progress row'],
+  [MAX_MESSAGE_BYTES * 2 <= REQUEST_CHANNEL_BYTES, 'two of the largest batches fit a request channel'],
+  [MAX_READ_BYTES * 2 <= RESPONSE_CHANNEL_BYTES, 'two of the largest responses fit a response channel'],
+  [MAX_MESSAGE_BYTES * 4 <= TAIL_RING_BYTES, 'the largest batch fits a quarter of a tail ring'],
+  [
+    2 * MAX_AHEAD_BYTES + MAX_MESSAGE_BYTES <= TAIL_RING_BYTES,
+    'a leader that waits is far from lapping a follower',
+  ],
+  [DEFAULT_MESSAGE_BYTES <= MAX_MESSAGE_BYTES, 'the default message size is within the maximum'],
+  [DEFAULT_BATCH_BYTES <= DEFAULT_MESSAGE_BYTES, "a producer's default batch fits a topic's default limit"],
+  [5 * TICK_INTERVAL_MS <= BROKER_SESSION_MS, 'a few late heartbeats do not fence a broker'],
+  [IDLE_TICK_INTERVAL_MS <= LOCK_TOUCH_INTERVAL_MS, 'an idle broker touches the lock in time'],
+  [4 * LOCK_TOUCH_INTERVAL_MS <= LOCK_STALE_MS, 'a few late touches do not cost the lock'],
+  [MAX_MESSAGE_BYTES <= CATCH_UP_BYTES, 'a follower can catch up by at least one batch per response'],
+]);

@@ -1,6 +1,5 @@
 import type { BrokerHost, MessageSettings } from '../../engine/broker/broker-host.ts';
 import { isStaleHost } from '../../engine/broker/messages.ts';
-import { MAX_GROUP_BYTES_PER_HOST, NEW_OFFSETS_BYTES_PER_SECOND } from '../../engine/common/limits.ts';
 import { OFFSETS_TOPIC } from '../../engine/core/coordinator-partition.ts';
 import { pause } from '../../engine/platform/timers.ts';
 import type { MeasuredGroup } from '../../engine/shared/measurements.ts';
@@ -11,6 +10,7 @@ import { ConsumerGroup } from '../core/consumer/consumer-group.ts';
 import type { Group } from '../core/group.ts';
 import { GroupShard, type ShardHost } from '../core/group-shard.ts';
 import type { GroupError } from '../core/membership.ts';
+import { MAX_GROUP_BYTES_PER_HOST, NEW_OFFSETS_BYTES_PER_SECOND } from '../limits.ts';
 import { CONSUMER_PROTOCOL } from '../protocol/consumer-protocol.ts';
 import { OffsetBounds } from './offset-bounds.ts';
 import { decodeShardRecord, encodeShardRecord } from './shard-records.ts';

@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer';
-import { BUFFER_POOL_BYTES, MAX_POOLED_BUFFER_BYTES } from '../../engine/common/limits.ts';
+import { BUFFER_POOL_BYTES, MAX_POOLED_BUFFER_BYTES } from '../limits.ts';
 
 /** Smaller buffers are cheaper to allocate than to pool. */
 const MIN_POOLED_BYTES = 16 << 10;

@@ -1,20 +1,19 @@
 import type { Socket } from 'node:net';
 import type { MetadataCache } from '../../engine/broker/api/handler-host.ts';
-import {
-  CONNECTION_BUFFER_BYTES,
-  ELEMENTS_PER_PARTITION,
-  ITERATION_BYTES,
-  MAX_IN_FLIGHT_REQUESTS,
-  MAX_PLAIN_REQUEST_BYTES,
-  MAX_REQUEST_BYTES,
-  MAX_REQUEST_ELEMENTS,
-  MAX_UNRESERVED_BYTES,
-  PLAIN_BYTES_PER_PARTITION,
-} from '../../engine/common/limits.ts';
+import { ITERATION_BYTES, MAX_UNRESERVED_BYTES } from '../../engine/common/limits.ts';
 import { syncGroup } from '../../groups/protocol/groups.ts';
 import type { RemoteClient, RemoteContext, RequestLimits } from '../../rpc/broker/context.ts';
 import type { Api } from '../../rpc/protocol/schema/message.ts';
 import { MalformedMessageError } from '../../rpc/protocol/schema/reader.ts';
+import {
+  CONNECTION_BUFFER_BYTES,
+  ELEMENTS_PER_PARTITION,
+  MAX_IN_FLIGHT_REQUESTS,
+  MAX_PLAIN_REQUEST_BYTES,
+  MAX_REQUEST_BYTES,
+  MAX_REQUEST_ELEMENTS,
+  PLAIN_BYTES_PER_PARTITION,
+} from '../limits.ts';
 import { FrameError, FrameReader, MIN_REQUEST_BYTES } from '../protocol/frames.ts';
 import { fetch, produce } from '../protocol/records.ts';
 import { createPartitions, createTopics } from '../protocol/topics.ts';

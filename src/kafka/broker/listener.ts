@@ -5,20 +5,14 @@ import {
   type BrokerMetadataCache,
   CONNECTION_NUMBERS,
 } from '../../engine/broker/broker-host.ts';
-import {
-  ITERATION_BYTES,
-  LISTENER_BUFFER_BYTES,
-  MAX_CONNECTIONS,
-  MAX_FETCH_SESSION_PARTITIONS,
-  MAX_WAITING_PARTITIONS,
-  MIN_BATCH_COST_BYTES,
-} from '../../engine/common/limits.ts';
+import { ITERATION_BYTES, MAX_CONNECTIONS, MIN_BATCH_COST_BYTES } from '../../engine/common/limits.ts';
 import { queueMicrotask } from '../../engine/platform/clock.ts';
 import { listenOnTcp, type TcpServer, type TlsKeys } from '../../engine/platform/tcp-server.ts';
 import type { ListenAddress, ListenResult } from '../../engine/shared/control-messages.ts';
 import type { ClientLimits } from '../../engine/shared/measurements.ts';
 import { type Services, serveRequest } from '../../rpc/broker/requests.ts';
 import { MalformedMessageError } from '../../rpc/protocol/schema/reader.ts';
+import { LISTENER_BUFFER_BYTES, MAX_FETCH_SESSION_PARTITIONS, MAX_WAITING_PARTITIONS } from '../limits.ts';
 import type { FrameError } from '../protocol/frames.ts';
 import { BatchChecks } from './api/batch-checks.ts';
 import { Login, type LoginHost } from './api/login.ts';

@@ -1,5 +1,5 @@
-import { MAX_PLAIN_REQUEST_BYTES } from '../../engine/common/limits.ts';
 import type { Clock } from '../../engine/platform/ports.ts';
+import { MAX_PLAIN_REQUEST_BYTES } from '../limits.ts';
 
 export const STALL_CHECK_INTERVAL_MS = 3_000;
 /** The part of a request that must arrive between two checks. A slower one takes longer than clients wait. */

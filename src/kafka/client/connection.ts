@@ -1,11 +1,12 @@
 import type { Socket } from 'node:net';
 import type { RequestOptions } from '../../engine/client/link.ts';
 import { TidemarkError } from '../../engine/common/errors.ts';
-import { MAX_TCP_RESPONSE_BYTES, MAX_UNSENT_BYTES } from '../../engine/common/limits.ts';
 import { nowMs, systemClock } from '../../engine/platform/clock.ts';
 import { connectToTcp } from '../../engine/platform/tcp-client.ts';
 import type { RequestType } from '../../engine/shared/client-requests.ts';
+import { MAX_TCP_RESPONSE_BYTES } from '../../rpc/limits.ts';
 import { MalformedMessageError } from '../../rpc/protocol/schema/reader.ts';
+import { MAX_UNSENT_BYTES } from '../limits.ts';
 import { apiVersions } from '../protocol/cluster.ts';
 import { type BufferSource, FrameError, FrameReader } from '../protocol/frames.ts';
 import { type Address, NO_TLS, reasonOf } from './address.ts';

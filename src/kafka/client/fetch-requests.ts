@@ -1,6 +1,6 @@
 import type { RequestTimeout } from '../../engine/client/link.ts';
 import { responseError, TidemarkError } from '../../engine/common/errors.ts';
-import { DEFAULT_REQUEST_TIMEOUT_MS, FETCH_RESPONSE_BYTES } from '../../engine/common/limits.ts';
+import { DEFAULT_REQUEST_TIMEOUT_MS } from '../../engine/common/limits.ts';
 import { BATCH_HEADER_BYTES, batchBytes } from '../../engine/log/batch/record-batch.ts';
 import { nowMs, queueMicrotask } from '../../engine/platform/clock.ts';
 import type { FetchRequest, FetchResponse } from '../../engine/shared/client-requests.ts';
@@ -8,6 +8,7 @@ import { byTopic } from '../../rpc/protocol/by-topic.ts';
 import { isolationLevelOf } from '../../rpc/protocol/numbers.ts';
 import { ZERO_UUID } from '../../rpc/protocol/schema/fields.ts';
 import type { Decoded } from '../../rpc/protocol/schema/message.ts';
+import { FETCH_RESPONSE_BYTES } from '../limits.ts';
 import { fetch } from '../protocol/records.ts';
 import type { Connections } from './connections.ts';
 import type { LinkHost } from './hosts.ts';

@@ -1,7 +1,7 @@
 import { TidemarkError } from '../../engine/common/errors.ts';
-import { GUESS_INTERVAL_MS } from '../../engine/common/limits.ts';
 import type { Clock } from '../../engine/platform/ports.ts';
 import type { LoginId } from '../../engine/shared/control-messages.ts';
+import { GUESS_INTERVAL_MS } from '../limits.ts';
 
 /** Longer than any check, whose duration would reveal whether the user exists. */
 export const RESULT_DELAY_MS = 200;

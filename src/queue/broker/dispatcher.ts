@@ -1,15 +1,4 @@
 import { argumentError, requireInteger, show, TidemarkError } from '../../engine/common/errors.ts';
-import {
-  MAX_ANCESTOR_KEYS,
-  MAX_JOB_ERROR_BYTES,
-  MAX_JOB_PROGRESS_BYTES,
-  MAX_JOB_RESULT_BYTES,
-  MAX_JOB_TIMEOUT_MS,
-  MAX_JOBS_PER_WORKER,
-  MAX_QUEUE_REQUEST_BYTES,
-  MAX_QUEUE_RESPONSE_BYTES,
-  MIN_JOB_LEASE_MS,
-} from '../../engine/common/limits.ts';
 import type { RequestClient } from '../../rpc/broker/context.ts';
 import type { Permissions } from '../../rpc/broker/permissions.ts';
 import type { Message } from '../../rpc/protocol/schema/types.ts';
@@ -20,6 +9,17 @@ import type { JobQueue, NewChild } from '../core/job-queue.ts';
 import { type ErrorData, queueError } from '../core/outcomes.ts';
 import type { Task } from '../core/task.ts';
 import type { Worker } from '../core/workers.ts';
+import {
+  MAX_ANCESTOR_KEYS,
+  MAX_JOB_ERROR_BYTES,
+  MAX_JOB_PROGRESS_BYTES,
+  MAX_JOB_RESULT_BYTES,
+  MAX_JOB_TIMEOUT_MS,
+  MAX_JOBS_PER_WORKER,
+  MAX_QUEUE_REQUEST_BYTES,
+  MAX_QUEUE_RESPONSE_BYTES,
+  MIN_JOB_LEASE_MS,
+} from '../limits.ts';
 import { NO_CONTENT } from '../protocol/entries.ts';
 import {
   decodeJson,

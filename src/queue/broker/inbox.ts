@@ -1,5 +1,4 @@
 import { messageOfThrown, requireOptions, TidemarkError } from '../../engine/common/errors.ts';
-import { MAX_JOB_TRACE_BYTES, MAX_JOB_VALUE_BYTES } from '../../engine/common/limits.ts';
 import { decompressAny } from '../../engine/log/batch/codecs.ts';
 import {
   CorruptBatchError,
@@ -18,6 +17,7 @@ import { DEFAULT_JOB_OPTIONS, type NewJob, newJob, SEND_OPTIONS } from '../core/
 import type { JobQueue } from '../core/job-queue.ts';
 import { SortedSet } from '../core/sorted-set.ts';
 import type { Task } from '../core/task.ts';
+import { MAX_JOB_TRACE_BYTES, MAX_JOB_VALUE_BYTES } from '../limits.ts';
 import { OPTIONS_HEADER, TRACE_HEADER } from '../protocol/requests.ts';
 import type { QueueLog } from './queue-log.ts';
 

@@ -7,15 +7,6 @@ import {
   requireOneOf,
   TidemarkError,
 } from '../../engine/common/errors.ts';
-import {
-  MAX_ANCESTOR_KEYS,
-  MAX_JOB_ATTEMPTS,
-  MAX_JOB_ERROR_BYTES,
-  MAX_JOB_ERRORS,
-  MAX_JOB_NAME_BYTES,
-  MAX_JOB_STEPS,
-  MAX_QUEUE_RESPONSE_BYTES,
-} from '../../engine/common/limits.ts';
 import { checkTopicName } from '../../engine/core/metadata/topic-name.ts';
 import { isAllowed, JOB_ACTIONS } from '../core/actions.ts';
 import type { Encoder } from '../core/codec.ts';
@@ -37,6 +28,15 @@ import { type JobQueue, MAX_PAGE_BYTES, type PastAttempts } from '../core/job-qu
 import type { Schedule } from '../core/schedules.ts';
 import { compareText, sorted, type Task } from '../core/task.ts';
 import type { Worker } from '../core/workers.ts';
+import {
+  MAX_ANCESTOR_KEYS,
+  MAX_JOB_ATTEMPTS,
+  MAX_JOB_ERROR_BYTES,
+  MAX_JOB_ERRORS,
+  MAX_JOB_NAME_BYTES,
+  MAX_JOB_STEPS,
+  MAX_QUEUE_RESPONSE_BYTES,
+} from '../limits.ts';
 import {
   type Call,
   type Commands,

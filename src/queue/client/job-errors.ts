@@ -1,11 +1,11 @@
 import { inspect } from 'node:util';
 import { isError, show, TidemarkError, textOfThrown } from '../../engine/common/errors.ts';
-import { MAX_JOB_DELAY_MS, MAX_JOB_ERROR_BYTES } from '../../engine/common/limits.ts';
 import { jobNotFound } from '../core/actions.ts';
 import type { StoredOrigin } from '../core/dead-letters.ts';
 import type { EventType } from '../core/job.ts';
 import type { ErrorData } from '../core/outcomes.ts';
 import { parseEntry } from '../core/steps.ts';
+import { MAX_JOB_DELAY_MS, MAX_JOB_ERROR_BYTES } from '../limits.ts';
 import type { JobError, JobOrigin } from './types.ts';
 
 const MAX_CAUSES = 4;

@@ -1,12 +1,12 @@
 import { isDate } from 'node:util/types';
 import { argumentError, requireInteger, requireOptions, TidemarkError } from '../../engine/common/errors.ts';
+import { requireDelay } from '../core/job-options.ts';
 import {
   MAX_JOB_ATTEMPTS,
   MAX_JOB_DELAY_MS,
   MAX_JOB_PROGRESS_BYTES,
   MAX_JOB_RESULT_BYTES,
-} from '../../engine/common/limits.ts';
-import { requireDelay } from '../core/job-options.ts';
+} from '../limits.ts';
 import type { AttemptOutcome, ChildJob, Lease, LeaseListener } from './backend.ts';
 import { addJobHints } from './hints.ts';
 import { parseOrigin } from './job-errors.ts';

@@ -9,7 +9,6 @@ import {
   requireOptions,
   TidemarkError,
 } from '../../engine/common/errors.ts';
-import { MAX_JOB_TIMEOUT_MS, MAX_JOBS_PER_WORKER, MIN_JOB_LEASE_MS } from '../../engine/common/limits.ts';
 import {
   checkLogger,
   checkRegistry,
@@ -27,6 +26,7 @@ import {
   SEND_HINTS,
 } from '../core/job-options.ts';
 import { DEFAULT_SETTINGS, mergeSettings, type SettingsInput } from '../core/settings.ts';
+import { MAX_JOB_TIMEOUT_MS, MAX_JOBS_PER_WORKER, MIN_JOB_LEASE_MS } from '../limits.ts';
 import { QUEUE_METRICS } from './metrics.ts';
 import type { BatchOptions, QueueOptions, SchemaIssue, SchemaResult, StandardSchema } from './types.ts';
 

@@ -12,11 +12,6 @@ import {
   show,
   TidemarkError,
 } from '../../engine/common/errors.ts';
-import {
-  MAX_JOB_SIGNAL_BYTES,
-  MAX_JOB_VALUE_BYTES,
-  MAX_SCHEDULE_NAME_BYTES,
-} from '../../engine/common/limits.ts';
 import { requireOutsideNextBuild } from '../../engine/common/next-js.ts';
 import type { BackupOptions, BackupResult } from '../../engine/common/status-types.ts';
 import type { SendOptions } from '../../engine/common/types.ts';
@@ -40,6 +35,7 @@ import {
 import { checkRule, type ScheduleRule } from '../core/schedules.ts';
 import type { QueueSettings, SettingChange, SettingsInput } from '../core/settings.ts';
 import type { StoredEvent } from '../core/steps.ts';
+import { MAX_JOB_SIGNAL_BYTES, MAX_JOB_VALUE_BYTES, MAX_SCHEDULE_NAME_BYTES } from '../limits.ts';
 import type { WorkerInfo } from '../protocol/requests.ts';
 import type {
   BackendOptions,

@@ -1,10 +1,10 @@
 // Interprets the entries of a job: for its runs, for `get`, and for moves. See core/steps.ts for their format.
 
 import { show, TidemarkError } from '../../engine/common/errors.ts';
-import { MAX_JOB_STEP_BYTES } from '../../engine/common/limits.ts';
 import { Entry, type JobState } from '../core/job.ts';
 import type { ErrorData } from '../core/outcomes.ts';
 import { parseEntry, type StoredEvent, type StoredStep } from '../core/steps.ts';
+import { MAX_JOB_STEP_BYTES } from '../limits.ts';
 import { errorData, outcomeError } from './job-errors.ts';
 import type { SignalInfo, StepInfo } from './types.ts';
 

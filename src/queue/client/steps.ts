@@ -3,13 +3,13 @@
 
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { isPlainObject, isUnrecoverable, show, type TidemarkError } from '../../engine/common/errors.ts';
-import { MAX_JOB_RESULT_BYTES, MAX_JOB_STEP_BYTES, MAX_JOB_STEPS } from '../../engine/common/limits.ts';
 import { afterMicrotasks, epochMs } from '../../engine/platform/clock.ts';
 import type { Clock } from '../../engine/platform/ports.ts';
 import { Entry, isEvent } from '../core/job.ts';
 import { backoffMs, requireName } from '../core/job-options.ts';
 import type { Outcome } from '../core/outcomes.ts';
 import { type StepType, type StoredStep, withoutFailure } from '../core/steps.ts';
+import { MAX_JOB_RESULT_BYTES, MAX_JOB_STEP_BYTES, MAX_JOB_STEPS } from '../limits.ts';
 import type { ChildJob, Lease } from './backend.ts';
 import { errorData, retryAfterMs, toError } from './job-errors.ts';
 import { encodeLimited } from './options.ts';

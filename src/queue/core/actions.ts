@@ -1,7 +1,7 @@
 // What users can do with a job, and in which states. All backends and the console follow these rules.
 
 import { show, TidemarkError } from '../../engine/common/errors.ts';
-import { MAX_JOB_SIGNALS, MAX_JOB_STEP_BYTES } from '../../engine/common/limits.ts';
+import { MAX_JOB_SIGNALS, MAX_JOB_STEP_BYTES } from '../limits.ts';
 import { isFinished, type Job } from './job.ts';
 
 export const JOB_ACTIONS = ['cancel', 'retry', 'remove', 'promote', 'reschedule'] as const;

@@ -6,7 +6,7 @@
 // A message is stored together with the change that causes it. A call stays until its outcome has arrived, and
 // is sent again whenever either queue has a new leader. So a lost tail of either log leaves no parent waiting.
 
-import { MAX_JOB_RESULT_BYTES, MAX_QUEUE_REQUEST_BYTES } from '../../engine/common/limits.ts';
+import { MAX_JOB_RESULT_BYTES, MAX_QUEUE_REQUEST_BYTES } from '../limits.ts';
 import {
   type Entries,
   Entry,

@@ -2,10 +2,10 @@
 // zigzag varints. Text and data have their length in front, and -1 stands for none.
 
 import { requireOneOf } from '../../engine/common/errors.ts';
-import { MAX_JOB_TRACE_BYTES } from '../../engine/common/limits.ts';
 import { CorruptBatchError } from '../../engine/log/batch/record-batch.ts';
 import { BufferView } from '../../engine/log/batch/record-batch-reader.ts';
 import { VarintReader, writeVarint, writeVarlong } from '../../engine/log/batch/varint.ts';
+import { MAX_JOB_TRACE_BYTES } from '../limits.ts';
 import { IF_EXISTS, type NewJob, parseJobOptions, requireDelay, requireName } from './job-options.ts';
 
 const MAX_NUMBER_BYTES = 10;

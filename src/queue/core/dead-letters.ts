@@ -11,7 +11,7 @@ import {
   MAX_DEAD_LETTER_ERROR_BYTES,
   MAX_DEAD_LETTER_HOPS,
   MAX_QUEUE_REQUEST_BYTES,
-} from '../../engine/common/limits.ts';
+} from '../limits.ts';
 import {
   type Body,
   Decoder,

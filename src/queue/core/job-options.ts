@@ -1,14 +1,14 @@
 // Clients and brokers check the options of a job with the same functions.
 
 import { argumentError, requireInteger, requireOneOf, requireOptions } from '../../engine/common/errors.ts';
+import type { SendOptions } from '../../engine/common/types.ts';
 import {
   MAX_JOB_ATTEMPTS,
   MAX_JOB_DELAY_MS,
   MAX_JOB_NAME_BYTES,
   MAX_JOB_PRIORITY,
   MAX_JOB_TIMEOUT_MS,
-} from '../../engine/common/limits.ts';
-import type { SendOptions } from '../../engine/common/types.ts';
+} from '../limits.ts';
 
 const DEFAULT_BACKOFF_MAX_MS = 300_000;
 const DEFAULTS = {

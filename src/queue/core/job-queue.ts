@@ -9,12 +9,7 @@
 //       '-- an attempt fails, postpone ---'
 
 import { argumentError, type ErrorCode, type TidemarkError } from '../../engine/common/errors.ts';
-import {
-  MAX_JOB_DELAY_MS,
-  MAX_JOB_ERRORS,
-  MAX_JOB_SIGNALS,
-  MAX_JOB_STEPS,
-} from '../../engine/common/limits.ts';
+import { MAX_JOB_DELAY_MS, MAX_JOB_ERRORS, MAX_JOB_SIGNALS, MAX_JOB_STEPS } from '../limits.ts';
 import { isAllowed, isNeeded, type JobAction, type JobChanges, tooManySignals } from './actions.ts';
 import { type Address, Children } from './children.ts';
 import { Decoder, Encoder, encodeBody, hasValue, NO_BODY, readNewJob, writeNewJob } from './codec.ts';

@@ -1,7 +1,7 @@
 // What a queue's leader keeps in memory of a job, and the journal in which it stores the rest. All times are
 // on the leader's monotonic clock.
 
-import { MAX_JOB_STEP_BYTES } from '../../engine/common/limits.ts';
+import { MAX_JOB_STEP_BYTES } from '../limits.ts';
 import type { JobOptions } from './job-options.ts';
 
 export const JOB_STATES = [

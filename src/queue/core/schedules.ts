@@ -13,7 +13,7 @@ import {
   MAX_JOB_VALUE_BYTES,
   MAX_SCHEDULE_BYTES,
   MAX_SCHEDULE_NAME_BYTES,
-} from '../../engine/common/limits.ts';
+} from '../limits.ts';
 import { Cron } from './cron.ts';
 import type { Journal } from './job.ts';
 import { parseJobOptions, requireName } from './job-options.ts';

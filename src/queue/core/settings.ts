@@ -1,8 +1,8 @@
 // The settings that are stored with a queue, and hold for every process.
 
 import { requireInteger, requireOneOf, requireOptions } from '../../engine/common/errors.ts';
-import { MAX_JOB_DELAY_MS } from '../../engine/common/limits.ts';
 import { checkNewTopicName } from '../../engine/core/metadata/topic-name.ts';
+import { MAX_JOB_DELAY_MS } from '../limits.ts';
 import type { FinishedState } from './job.ts';
 
 /** At most `jobs` jobs start within any period of `perMs`. */

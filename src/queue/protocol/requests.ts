@@ -10,14 +10,6 @@ import {
   requireOneOf,
 } from '../../engine/common/errors.ts';
 import {
-  MAX_JOB_NAME_BYTES,
-  MAX_JOB_RESULT_BYTES,
-  MAX_JOB_TRACE_BYTES,
-  MAX_JOB_VALUE_BYTES,
-  MAX_JOBS_PER_WORKER,
-  MAX_QUEUE_REQUEST_BYTES,
-} from '../../engine/common/limits.ts';
-import {
   array,
   bool,
   bytes,
@@ -39,6 +31,14 @@ import type { NewChild, PastAttempts, SequenceRange } from '../core/job-queue.ts
 import type { Outcome } from '../core/outcomes.ts';
 import type { NewSchedule, Schedule } from '../core/schedules.ts';
 import type { QueueSettings, SettingChange, SettingsInput } from '../core/settings.ts';
+import {
+  MAX_JOB_NAME_BYTES,
+  MAX_JOB_RESULT_BYTES,
+  MAX_JOB_TRACE_BYTES,
+  MAX_JOB_VALUE_BYTES,
+  MAX_JOBS_PER_WORKER,
+  MAX_QUEUE_REQUEST_BYTES,
+} from '../limits.ts';
 
 /** An allowance for the fields of a job's body besides its value. */
 const BODY_FIELD_BYTES = MAX_JOB_TRACE_BYTES + 100;

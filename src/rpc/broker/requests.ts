@@ -2,9 +2,9 @@
 
 import type { BrokerHost } from '../../engine/broker/broker-host.ts';
 import { type ErrorCode, errorNumber } from '../../engine/common/errors.ts';
-import { MAX_NAME_LENGTH } from '../../engine/common/limits.ts';
 import { coordinatorPartition } from '../../engine/core/coordinator-partition.ts';
 import type { TopicInfo } from '../../engine/shared/client-messages.ts';
+import { MAX_NAME_LENGTH } from '../limits.ts';
 import {
   type Api,
   type Decoded,

@@ -1,6 +1,6 @@
 // Valid requests that ask for as much as the protocol lets them: long lists, long names, and the same name again and again.
 
-import { MAX_REQUEST_ELEMENTS } from '../../../src/engine/common/limits.ts';
+import { MAX_REQUEST_ELEMENTS } from '../../../src/kafka/limits.ts';
 import type { Api } from '../../../src/rpc/protocol/schema/message.ts';
 import type { Fields } from '../../../src/rpc/protocol/schema/types.ts';
 import type { Random } from '../../engine/log/seeded-random.ts';

@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { BUFFER_POOL_BYTES, MAX_POOLED_BUFFER_BYTES } from '../../../src/engine/common/limits.ts';
 import { BufferPool } from '../../../src/kafka/broker/buffer-pool.ts';
+import { BUFFER_POOL_BYTES, MAX_POOLED_BUFFER_BYTES } from '../../../src/kafka/limits.ts';
 
 test('a buffer is used again once it was given back', () => {
   const buffers = new BufferPool();

@@ -4,18 +4,18 @@ import { type AddressInfo, createServer, type Socket } from 'node:net';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { MetadataCache } from '../../../src/engine/broker/api/handler-host.ts';
-import {
-  CONNECTION_BUFFER_BYTES,
-  MAX_IN_FLIGHT_REQUESTS,
-  MAX_POOLED_BUFFER_BYTES,
-  MAX_UNRESERVED_BYTES,
-} from '../../../src/engine/common/limits.ts';
+import { MAX_UNRESERVED_BYTES } from '../../../src/engine/common/limits.ts';
 import { yieldToEventLoop } from '../../../src/engine/platform/clock.ts';
 import { heartbeat } from '../../../src/groups/protocol/groups.ts';
 import type { Login } from '../../../src/kafka/broker/api/login.ts';
 import { BufferPool } from '../../../src/kafka/broker/buffer-pool.ts';
 import { Connection, type ConnectionOwner } from '../../../src/kafka/broker/connection.ts';
 import { RequestBudget } from '../../../src/kafka/broker/request-budget.ts';
+import {
+  CONNECTION_BUFFER_BYTES,
+  MAX_IN_FLIGHT_REQUESTS,
+  MAX_POOLED_BUFFER_BYTES,
+} from '../../../src/kafka/limits.ts';
 import { produce } from '../../../src/kafka/protocol/records.ts';
 import type { Api } from '../../../src/rpc/protocol/schema/message.ts';
 import { FakeClock } from '../../engine/coordinator/environment-fixtures.ts';

@@ -4,8 +4,8 @@
 import { connect as connectSocket, type Socket } from 'node:net';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { LISTENER_BUFFER_BYTES } from '../../../src/engine/common/limits.ts';
 import { type Cluster, connect } from '../../../src/index.ts';
+import { LISTENER_BUFFER_BYTES } from '../../../src/kafka/limits.ts';
 import { fetch } from '../../../src/kafka/protocol/records.ts';
 import { metadata } from '../../../src/kafka/protocol/topics.ts';
 import { numbered } from '../../cluster/helpers.ts';

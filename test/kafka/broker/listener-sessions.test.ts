@@ -3,9 +3,9 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { errorCode } from '../../../src/engine/common/errors.ts';
-import { MAX_FETCH_SESSION_PARTITIONS, MAX_WAITING_PARTITIONS } from '../../../src/engine/common/limits.ts';
 import type { Cluster } from '../../../src/index.ts';
 import { FetchSession } from '../../../src/kafka/broker/api/fetch-session.ts';
+import { MAX_FETCH_SESSION_PARTITIONS, MAX_WAITING_PARTITIONS } from '../../../src/kafka/limits.ts';
 import { fetch } from '../../../src/kafka/protocol/records.ts';
 import { metadata } from '../../../src/kafka/protocol/topics.ts';
 import type { Decoded } from '../../../src/rpc/protocol/schema/message.ts';

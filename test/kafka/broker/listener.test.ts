@@ -8,15 +8,12 @@ import type { Broker } from '../../../src/engine/broker/broker.ts';
 import { describeClusterConfig } from '../../../src/engine/common/cluster-config.ts';
 import { topicConfig } from '../../../src/engine/common/config.ts';
 import { errorNumber } from '../../../src/engine/common/errors.ts';
-import {
-  ITERATION_BYTES,
-  MAX_REQUEST_BYTES,
-  MIN_BATCH_COST_BYTES,
-} from '../../../src/engine/common/limits.ts';
+import { ITERATION_BYTES, MIN_BATCH_COST_BYTES } from '../../../src/engine/common/limits.ts';
 import { systemPlatform } from '../../../src/engine/platform/system.ts';
 import { AttachServer, newClusterHandle } from '../../../src/engine/shared/attach-channel.ts';
 import type { ListenResult } from '../../../src/engine/shared/control-messages.ts';
 import { type Cluster, connect as connectTo } from '../../../src/index.ts';
+import { MAX_REQUEST_BYTES } from '../../../src/kafka/limits.ts';
 import { apiVersions } from '../../../src/kafka/protocol/cluster.ts';
 import { fetch, produce } from '../../../src/kafka/protocol/records.ts';
 import { metadata } from '../../../src/kafka/protocol/topics.ts';

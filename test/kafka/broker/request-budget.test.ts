@@ -1,12 +1,13 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { DEFAULT_QUEUED_REQUEST_BYTES, MAX_REQUEST_BYTES } from '../../../src/engine/common/limits.ts';
+import { DEFAULT_QUEUED_REQUEST_BYTES } from '../../../src/engine/common/limits.ts';
 import {
   MAX_WAITING_CHECKS,
   RequestBudget,
   type Reservation,
   STALL_CHECK_INTERVAL_MS,
 } from '../../../src/kafka/broker/request-budget.ts';
+import { MAX_REQUEST_BYTES } from '../../../src/kafka/limits.ts';
 import { FakeClock } from '../../engine/coordinator/environment-fixtures.ts';
 import * as fc from '../../tools/fast-check.ts';
 

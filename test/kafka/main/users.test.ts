@@ -1,8 +1,8 @@
 // Logins on a fake clock.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { GUESS_INTERVAL_MS } from '../../../src/engine/common/limits.ts';
 import { yieldToEventLoop } from '../../../src/engine/platform/clock.ts';
+import { GUESS_INTERVAL_MS } from '../../../src/kafka/limits.ts';
 import { LoginThrottle, RESULT_DELAY_MS } from '../../../src/kafka/main/login-throttle.ts';
 import { scramMechanisms } from '../../../src/kafka/security/scram.ts';
 import { FakeClock } from '../../engine/coordinator/environment-fixtures.ts';

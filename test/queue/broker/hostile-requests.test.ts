@@ -2,12 +2,8 @@
 // only in test:all: it takes seconds of CPU time
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import {
-  MAX_JOB_ERROR_BYTES,
-  MAX_JOB_VALUE_BYTES,
-  MAX_JOBS_PER_WORKER,
-} from '../../../src/engine/common/limits.ts';
 import { Encoder } from '../../../src/queue/core/codec.ts';
+import { MAX_JOB_ERROR_BYTES, MAX_JOB_VALUE_BYTES, MAX_JOBS_PER_WORKER } from '../../../src/queue/limits.ts';
 import {
   alterQueue,
   encodeJson,

@@ -1,13 +1,10 @@
 // Requests that are repeated, or that come late.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import {
-  MAX_JOB_TRACE_BYTES,
-  MAX_JOB_VALUE_BYTES,
-  MAX_READ_BYTES,
-} from '../../../src/engine/common/limits.ts';
+import { MAX_READ_BYTES } from '../../../src/engine/common/limits.ts';
 import { Encoder, encodeBody, writeNewJob } from '../../../src/queue/core/codec.ts';
 import { DEFAULT_JOB_OPTIONS, newJob } from '../../../src/queue/core/job-options.ts';
+import { MAX_JOB_TRACE_BYTES, MAX_JOB_VALUE_BYTES } from '../../../src/queue/limits.ts';
 import {
   alterQueue,
   encodeJson,

@@ -5,11 +5,11 @@ import { readFileSync } from 'node:fs';
 import { GCProfiler } from 'node:v8';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { MAX_JOB_STEPS, MAX_JOBS_PER_WORKER } from '../../../src/engine/common/limits.ts';
 import type { SendOptions } from '../../../src/engine/common/types.ts';
 import { startSlice } from '../../../src/queue/broker/step-runner.ts';
 import type { JobAction } from '../../../src/queue/core/actions.ts';
 import { Decoder, Encoder } from '../../../src/queue/core/codec.ts';
+import { MAX_JOB_STEPS, MAX_JOBS_PER_WORKER } from '../../../src/queue/limits.ts';
 import {
   type Commands,
   encodeJson,

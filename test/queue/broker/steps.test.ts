@@ -2,9 +2,9 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { topicConfig } from '../../../src/engine/common/config.ts';
-import { MAX_JOB_RESULT_BYTES } from '../../../src/engine/common/limits.ts';
 import { QueueLog } from '../../../src/queue/broker/queue-log.ts';
 import { Encoder } from '../../../src/queue/core/codec.ts';
+import { MAX_JOB_RESULT_BYTES } from '../../../src/queue/limits.ts';
 import {
   alterQueue,
   decodeJson,

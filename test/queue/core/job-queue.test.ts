@@ -2,8 +2,8 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { TidemarkError } from '../../../src/engine/common/errors.ts';
-import { MAX_JOB_ERRORS } from '../../../src/engine/common/limits.ts';
 import { JOB_ACTIONS } from '../../../src/queue/core/actions.ts';
+import { MAX_JOB_ERRORS } from '../../../src/queue/limits.ts';
 import { FAILED, LEASE_MS, TestQueue } from './test-queue.ts';
 
 const REPLACE = { ifExists: 'replace' } as const;

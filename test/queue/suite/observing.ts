@@ -1,13 +1,13 @@
 import { pino } from 'pino';
 import { Registry } from 'prom-client';
 import * as assert from 'uvu/assert';
+import type { TidemarkError } from '../../../src/index.ts';
 import {
   MAX_JOB_PROGRESS_BYTES,
   MAX_JOB_RESULT_BYTES,
   MAX_JOB_TRACE_BYTES,
   MAX_JOB_VALUE_BYTES,
-} from '../../../src/engine/common/limits.ts';
-import type { TidemarkError } from '../../../src/index.ts';
+} from '../../../src/queue/limits.ts';
 import { assertRejected, outcomeOf, rejection } from '../../engine/client/error-assertions.ts';
 import { Scrape } from '../../monitor/samples.ts';
 import {

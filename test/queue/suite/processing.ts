@@ -1,14 +1,14 @@
 // Workers, their handlers, and what happens when those fail.
 import { AsyncLocalStorage } from 'node:async_hooks';
 import * as assert from 'uvu/assert';
+import { type Job, UnrecoverableError } from '../../../src/index.ts';
 import {
   MAX_DEAD_LETTER_ERROR_BYTES,
   MAX_JOB_ERROR_BYTES,
   MAX_JOB_ERRORS,
   MAX_JOB_RESULT_BYTES,
   MAX_JOB_VALUE_BYTES,
-} from '../../../src/engine/common/limits.ts';
-import { type Job, UnrecoverableError } from '../../../src/index.ts';
+} from '../../../src/queue/limits.ts';
 import { assertRejected, outcomeOf, rejection } from '../../engine/client/error-assertions.ts';
 import {
   BUSY,

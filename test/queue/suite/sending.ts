@@ -1,7 +1,7 @@
 import * as assert from 'uvu/assert';
 import { z } from 'zod';
-import { MAX_JOB_VALUE_BYTES } from '../../../src/engine/common/limits.ts';
 import { JobExistsError, json, type TidemarkError, text } from '../../../src/index.ts';
+import { MAX_JOB_VALUE_BYTES } from '../../../src/queue/limits.ts';
 import { assertRejected, outcomeOf } from '../../engine/client/error-assertions.ts';
 import {
   circular,

@@ -1,8 +1,8 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
 import * as assert from 'uvu/assert';
-import { MAX_JOB_RESULT_BYTES, MAX_JOB_STEP_BYTES } from '../../../src/engine/common/limits.ts';
 import { type Job, type JobError, type JobInfo, type Queue, UnrecoverableError } from '../../../src/index.ts';
 import type { Lease } from '../../../src/queue/client/backend.ts';
+import { MAX_JOB_RESULT_BYTES, MAX_JOB_STEP_BYTES } from '../../../src/queue/limits.ts';
 import { assertRejected } from '../../engine/client/error-assertions.ts';
 import {
   circular,

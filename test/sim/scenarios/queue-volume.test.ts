@@ -1,7 +1,7 @@
 // only in test:all: it sends many jobs, and large ones
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { MAX_JOB_RESULT_BYTES, MAX_JOB_VALUE_BYTES } from '../../../src/engine/common/limits.ts';
+import { MAX_JOB_RESULT_BYTES, MAX_JOB_VALUE_BYTES } from '../../../src/queue/limits.ts';
 import { HeldJobs, HOUR, numbers, quiesce } from '../../queue/api-fixtures.ts';
 import { cpuMs } from '../../tools/cpu-time.ts';
 import { withQueues } from './queue-fixtures.ts';

@@ -1,12 +1,9 @@
 // A few kilobytes of compressed records can take half a second to validate. This module spreads that work, so
 // that the broker serves its other clients meanwhile.
+
 import {
-  DECOMPRESSED_BURST_BYTES,
-  DECOMPRESSED_BYTES_PER_SECOND,
   ITERATION_BYTES,
-  LISTENER_BUFFER_BYTES,
   MAX_DECOMPRESSED_BYTES,
-  MAX_INLINE_DECOMPRESSED_BYTES,
   MIN_BATCH_COST_BYTES,
 } from '../../../engine/common/limits.ts';
 import { checkRecords, inputCostOf, isCodecAvailable } from '../../../engine/log/batch/codecs.ts';
@@ -17,6 +14,12 @@ import {
   readAttributes,
 } from '../../../engine/log/batch/record-batch.ts';
 import type { SliceScheduler } from '../../../rpc/broker/request-parts.ts';
+import {
+  DECOMPRESSED_BURST_BYTES,
+  DECOMPRESSED_BYTES_PER_SECOND,
+  LISTENER_BUFFER_BYTES,
+  MAX_INLINE_DECOMPRESSED_BYTES,
+} from '../../limits.ts';
 import type { ConnectionContext } from '../connection.ts';
 import { partitionIdOf } from './metadata.ts';
 

@@ -6,7 +6,6 @@ import {
   readRecords,
 } from '../../../engine/broker/api/fetch.ts';
 import { type ErrorCode, errorNumber } from '../../../engine/common/errors.ts';
-import { FETCH_RESPONSE_BYTES } from '../../../engine/common/limits.ts';
 import type { EpochEnd } from '../../../engine/common/types.ts';
 import { ANY_EPOCH } from '../../../engine/core/replication/partition-leader.ts';
 import { copyBytes } from '../../../engine/log/batch/record-batch.ts';
@@ -14,6 +13,7 @@ import type { PartitionFetch } from '../../../engine/shared/client-requests.ts';
 import { epochEndOf } from '../../../groups/broker/offset-bounds.ts';
 import { handler } from '../../../rpc/broker/context.ts';
 import { isolationOf } from '../../../rpc/protocol/numbers.ts';
+import { FETCH_RESPONSE_BYTES } from '../../limits.ts';
 import { fetch as fetchApi } from '../../protocol/records.ts';
 import type { ConnectionContext } from '../connection.ts';
 import type { CachedPartition, FetchSession } from './fetch-session.ts';

@@ -1,6 +1,6 @@
 import type { ErrorCode } from '../../../engine/common/errors.ts';
-import { MAX_FETCH_SESSION_PARTITIONS, MAX_WAITING_PARTITIONS } from '../../../engine/common/limits.ts';
 import type { Decoded } from '../../../rpc/protocol/schema/message.ts';
+import { MAX_FETCH_SESSION_PARTITIONS, MAX_WAITING_PARTITIONS } from '../../limits.ts';
 import type { fetch } from '../../protocol/records.ts';
 
 type FetchMessage = Decoded<typeof fetch.request>;

@@ -1,4 +1,3 @@
-import { DECOMPRESSED_BURST_BYTES, MAX_INLINE_DECOMPRESSED_BYTES } from '../../../engine/common/limits.ts';
 import { decompressAny, inputCostOf } from '../../../engine/log/batch/codecs.ts';
 import {
   checkProducedBatch,
@@ -7,6 +6,7 @@ import {
   readRecordCount,
 } from '../../../engine/log/batch/record-batch.ts';
 import { type Decompress, readRecords } from '../../../engine/log/batch/record-batch-reader.ts';
+import { DECOMPRESSED_BURST_BYTES, MAX_INLINE_DECOMPRESSED_BYTES } from '../../limits.ts';
 
 /** Decoding a record and naming it in the response take about as long as decompressing this much. */
 const RECORD_COST_BYTES = 256;

@@ -8,7 +8,6 @@ import {
   show,
   TidemarkError,
 } from '../../../engine/common/errors.ts';
-import { MAX_JOB_TIMEOUT_MS } from '../../../engine/common/limits.ts';
 import { epochMs, nowMs } from '../../../engine/platform/clock.ts';
 import type {
   BackendOptions,
@@ -41,6 +40,7 @@ import {
   type QueueSettings,
   type SettingsInput,
 } from '../../core/settings.ts';
+import { MAX_JOB_TIMEOUT_MS } from '../../limits.ts';
 import { BullMQConsumer } from './consumer.ts';
 import { dueTimeOf, INDEXES, idsOf, type Position, parseCursor, positionOf, readPage } from './indexes.ts';
 import {

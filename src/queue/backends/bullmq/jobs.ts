@@ -3,13 +3,6 @@
 import { isDeepStrictEqual } from 'node:util';
 import type * as Bull from 'bullmq';
 import { show, TidemarkError } from '../../../engine/common/errors.ts';
-import {
-  MAX_JOB_ATTEMPTS,
-  MAX_JOB_DELAY_MS,
-  MAX_JOB_ERRORS,
-  MAX_JOB_PRIORITY,
-  MAX_JOB_TIMEOUT_MS,
-} from '../../../engine/common/limits.ts';
 import { epochMs } from '../../../engine/platform/clock.ts';
 import type { EncodedJob, StoredJob } from '../../client/backend.ts';
 import { NO_ENTRIES } from '../../client/step-entries.ts';
@@ -18,6 +11,13 @@ import { type Body, decodeTrace, encodeTrace } from '../../core/codec.ts';
 import { DEFAULT_JOB_OPTIONS, type JobOptions, jobOptions, parseJobOptions } from '../../core/job-options.ts';
 import { stalledError } from '../../core/outcomes.ts';
 import { parseTickId, tickId } from '../../core/schedules.ts';
+import {
+  MAX_JOB_ATTEMPTS,
+  MAX_JOB_DELAY_MS,
+  MAX_JOB_ERRORS,
+  MAX_JOB_PRIORITY,
+  MAX_JOB_TIMEOUT_MS,
+} from '../../limits.ts';
 import { dueTimeOf, INDEXES, type Position, parseCursor, toCursor } from './indexes.ts';
 import { DUE_OPTION } from './scripts.ts';
 import { HELPER_QUEUE, type Store } from './store.ts';

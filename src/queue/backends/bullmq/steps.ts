@@ -7,7 +7,6 @@
 
 import type * as Bull from 'bullmq';
 import { TidemarkError } from '../../../engine/common/errors.ts';
-import { MAX_JOB_SIGNALS, MAX_JOB_STEP_BYTES, MAX_JOB_STEPS } from '../../../engine/common/limits.ts';
 import { epochMs } from '../../../engine/platform/clock.ts';
 import { type ChildJob, foreignChild } from '../../client/backend.ts';
 import type { StepEntries } from '../../client/step-entries.ts';
@@ -16,6 +15,7 @@ import { jobNotFound } from '../../core/actions.ts';
 import { Entry, isEntry } from '../../core/job.ts';
 import type { Outcome } from '../../core/outcomes.ts';
 import { entryAfterRetry, type StoredEvent } from '../../core/steps.ts';
+import { MAX_JOB_SIGNALS, MAX_JOB_STEP_BYTES, MAX_JOB_STEPS } from '../../limits.ts';
 import {
   errorsOf,
   fromBullId,

@@ -3,7 +3,7 @@ import { inTime } from '../../../engine/client/host-watch.ts';
 import type { Session } from '../../../engine/client/session.ts';
 import { isQueue, QUEUE_FORMAT, type TopicConfigInput } from '../../../engine/common/config.ts';
 import { argumentError, TidemarkError } from '../../../engine/common/errors.ts';
-import { DEFAULT_ADMIN_TIMEOUT_MS, MAX_QUEUE_REQUEST_BYTES } from '../../../engine/common/limits.ts';
+import { DEFAULT_ADMIN_TIMEOUT_MS } from '../../../engine/common/limits.ts';
 import { sinceEpochMs } from '../../../engine/common/wall-time.ts';
 import { checkNewTopicName } from '../../../engine/core/metadata/topic-name.ts';
 import { newShortId } from '../../../engine/platform/random.ts';
@@ -32,6 +32,7 @@ import { parseJobOptions } from '../../core/job-options.ts';
 import type { PastAttempts, SequenceRange } from '../../core/job-queue.ts';
 import type { NewSchedule, Schedule } from '../../core/schedules.ts';
 import type { QueueSettings, SettingsInput } from '../../core/settings.ts';
+import { MAX_QUEUE_REQUEST_BYTES } from '../../limits.ts';
 import {
   alterQueue,
   type Commands,

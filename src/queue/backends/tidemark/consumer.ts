@@ -2,7 +2,7 @@ import { AsyncResource } from 'node:async_hooks';
 import { inTime } from '../../../engine/client/host-watch.ts';
 import type { Session } from '../../../engine/client/session.ts';
 import { TidemarkError } from '../../../engine/common/errors.ts';
-import { DEFAULT_REQUEST_TIMEOUT_MS, MAX_QUEUE_REQUEST_BYTES } from '../../../engine/common/limits.ts';
+import { DEFAULT_REQUEST_TIMEOUT_MS } from '../../../engine/common/limits.ts';
 import { queueMicrotask } from '../../../engine/platform/clock.ts';
 import { newShortId } from '../../../engine/platform/random.ts';
 import type { Message } from '../../../rpc/protocol/schema/types.ts';
@@ -21,6 +21,7 @@ import type { LeaseLoss } from '../../core/job.ts';
 import { type JobOptions, parseJobOptions } from '../../core/job-options.ts';
 import type { NewChild } from '../../core/job-queue.ts';
 import type { Outcome } from '../../core/outcomes.ts';
+import { MAX_QUEUE_REQUEST_BYTES } from '../../limits.ts';
 import {
   decodeJson,
   encodeJson,

@@ -1,4 +1,4 @@
-import { MAX_TCP_RESPONSE_BYTES } from '../../../engine/common/limits.ts';
+import { MAX_TCP_RESPONSE_BYTES } from '../../limits.ts';
 
 const INITIAL_BYTES = 256;
 /** Up to this size, a loop copies ASCII faster than a call into Node.js. */

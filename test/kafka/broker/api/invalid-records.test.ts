@@ -1,6 +1,5 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { MAX_INLINE_DECOMPRESSED_BYTES } from '../../../../src/engine/common/limits.ts';
 import { compress } from '../../../../src/engine/log/batch/codecs.ts';
 import {
   BATCH_HEADER_BYTES,
@@ -8,6 +7,7 @@ import {
   writeAttributes,
 } from '../../../../src/engine/log/batch/record-batch.ts';
 import { recordsWithoutKey } from '../../../../src/kafka/broker/api/invalid-records.ts';
+import { MAX_INLINE_DECOMPRESSED_BYTES } from '../../../../src/kafka/limits.ts';
 import { encodeBatch } from '../../../engine/log/batch/record-batch-fixtures.ts';
 
 function gzipped(batch: Uint8Array): Buffer {

@@ -2,8 +2,8 @@
 // time limit: 300 s
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { GUESS_INTERVAL_MS } from '../../../../src/engine/common/limits.ts';
 import { Login, type LoginHost } from '../../../../src/kafka/broker/api/login.ts';
+import { GUESS_INTERVAL_MS } from '../../../../src/kafka/limits.ts';
 import { RESULT_DELAY_MS } from '../../../../src/kafka/main/login-throttle.ts';
 import { metadata } from '../../../../src/kafka/protocol/topics.ts';
 import { ScramClient } from '../../../../src/kafka/security/scram.ts';

@@ -1,6 +1,6 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { MAX_TCP_RESPONSE_BYTES } from '../../../../src/engine/common/limits.ts';
+import { MAX_TCP_RESPONSE_BYTES } from '../../../../src/rpc/limits.ts';
 import { stringCodec } from '../../../../src/rpc/protocol/schema/fields.ts';
 import {
   MAX_STRING_BYTES,

@@ -1,0 +1,61 @@
+// The limits of queues and jobs, each with its reason.
+import { KIB, MIB } from '../engine/common/limits.ts';
+
+/** A hundred years, so that sums of times stay exact. */
+export const MAX_JOB_DELAY_MS = 100 * 365 * 24 * 3_600_000;
+
+/** The largest value of a timer. It limits the duration of an attempt, and of a lease. */
+export const MAX_JOB_TIMEOUT_MS = 2 ** 31 - 1;
+
+/** A worker renews its leases when a third of their time is over, and a busy event loop may be late. */
+export const MIN_JOB_LEASE_MS = 1_000;
+
+/** Applies to the options `attempts` and `maxStalls`. */
+export const MAX_JOB_ATTEMPTS = 1_000_000;
+
+/** The most urgent priority. The default is 0, and the least urgent is the negative of this. */
+export const MAX_JOB_PRIORITY = 1_000_000;
+
+/** Applies to the id, the key and the name of a job, which a queue's leader keeps in memory. */
+export const MAX_JOB_NAME_BYTES = 256;
+
+/** The id of a scheduled job is the name of its schedule and the time of its tick. */
+export const MAX_SCHEDULE_NAME_BYTES = 200;
+
+/** A job with all of these at their limits must fit into one response. */
+export const MAX_JOB_VALUE_BYTES = 1_000_000;
+export const MAX_JOB_RESULT_BYTES = 500_000;
+export const MAX_JOB_PROGRESS_BYTES = 32_000;
+export const MAX_JOB_ERROR_BYTES = 8_000;
+export const MAX_JOB_ERRORS = 50;
+export const MAX_JOB_TRACE_BYTES = 2_000;
+
+/** A dead letter has the newest errors of its job that fit into this size. */
+export const MAX_DEAD_LETTER_ERROR_BYTES = 64_000;
+/** How often a value is passed on from one queue to its `deadLetter` queue. Its letter names all of them. */
+export const MAX_DEAD_LETTER_HOPS = 10;
+/** A value and its errors, with room for the other fields. */
+export const MAX_DEAD_LETTER_BYTES = MAX_JOB_VALUE_BYTES + MAX_DEAD_LETTER_ERROR_BYTES + 16_000;
+
+/** The steps of one job, and their size with its signals and its children's results. Each run of the job reads all of them. */
+export const MAX_JOB_STEPS = 10_000;
+export const MAX_JOB_STEP_BYTES = 64 * MIB;
+
+/** Each call carries the keys that its ancestors hold in queues with key order. */
+export const MAX_ANCESTOR_KEYS = 100;
+
+/** Applies to the body of a signal, and to the number of a job's signals. */
+export const MAX_JOB_SIGNAL_BYTES = 100_000;
+export const MAX_JOB_SIGNALS = 10_000;
+
+/** The memory of all schedules of a queue, at two kilobytes each plus their values. */
+export const MAX_SCHEDULE_BYTES = 64 * MIB;
+
+/** Limits a worker's concurrency times its batch size. */
+export const MAX_JOBS_PER_WORKER = 20_000;
+
+/** A request of a queue's client takes no more jobs beyond this size. Its changes are one batch in the log. */
+export const MAX_QUEUE_REQUEST_BYTES = 128 * KIB;
+
+/** A response of a queue's leader takes no more jobs beyond this size. */
+export const MAX_QUEUE_RESPONSE_BYTES = MIB;
