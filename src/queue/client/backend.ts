@@ -86,7 +86,7 @@ export interface LeaseListener {
   onStored(outcome: AttemptOutcome): void;
 }
 
-export interface ConsumerOptions {
+export interface JobConsumerOptions {
   readonly name: string | undefined;
   /** The number of slots at first. */
   readonly concurrency: number;
@@ -99,7 +99,7 @@ export interface ConsumerOptions {
 }
 
 /** Fetches jobs for the free slots of one worker, and never more. It starts paused. */
-export interface Consumer {
+export interface JobConsumer {
   setPaused(isPaused: boolean): void;
   /** If more slots than this are busy, no job starts until fewer are. */
   setConcurrency(concurrency: number): void;
@@ -173,7 +173,7 @@ export interface QueueBackend {
   schedule(schedule: NewSchedule): Promise<void>;
   unschedule(name: string): Promise<boolean>;
   schedules(): Promise<Schedule[]>;
-  consume(options: ConsumerOptions): Consumer;
+  consume(options: JobConsumerOptions): JobConsumer;
   subscribe(listener: EventListener): Subscription;
   /** Waits for the calls so far, and ends all consumers and subscriptions. */
   close(): Promise<void>;

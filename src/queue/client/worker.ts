@@ -11,7 +11,7 @@ import {
 } from '../../engine/common/errors.ts';
 import type { Clock } from '../../engine/platform/ports.ts';
 import { DeadlineTimer, throwLater } from '../../engine/platform/timers.ts';
-import type { AttemptOutcome, Consumer, Lease, QueueBackend } from './backend.ts';
+import type { AttemptOutcome, JobConsumer, Lease, QueueBackend } from './backend.ts';
 import { requireEvent, requireOneParameter } from './hints.ts';
 import { encodeResult, type Job, JobRun, type RunListener, stepsUnsupported, type Thrown } from './job.ts';
 import { errorData, retryAfterMs, toError } from './job-errors.ts';
@@ -89,7 +89,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
   readonly #host: WorkerHost<Value>;
   readonly #handler: (jobs: never) => unknown;
   readonly #settings: WorkerSettings;
-  readonly #consumer: Consumer;
+  readonly #consumer: JobConsumer;
   /** Maps the first run of each call to that call. */
   readonly #calls = new Map<JobRun<Value>, Call<Value>>();
   /** One timer serves all calls, because a timer for each would cost more than a quick job. */

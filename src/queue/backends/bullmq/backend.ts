@@ -11,11 +11,11 @@ import {
 import { epochMs, nowMs } from '../../../engine/platform/clock.ts';
 import type {
   BackendOptions,
-  Consumer,
-  ConsumerOptions,
   EncodedJob,
   EventListener,
   ExternalBackend,
+  JobConsumer,
+  JobConsumerOptions,
   QueueBackend,
   StoredJob,
   Subscription,
@@ -214,7 +214,7 @@ class BullMQBackend implements QueueBackend {
   /** For each change by filter that is under way, the ids of BullMQ that it has listed. */
   readonly #listings = new Set<Set<string>>();
   readonly #reads = new Set<Promise<unknown>>();
-  readonly #consumers = new Set<Consumer>();
+  readonly #consumers = new Set<JobConsumer>();
   readonly #subscriptions = new Set<BullMQSubscription>();
 
   constructor(store: Store, options: BackendOptions) {
@@ -671,7 +671,7 @@ class BullMQBackend implements QueueBackend {
       .sort((one, other) => (one.name < other.name ? -1 : 1));
   }
 
-  consume(options: ConsumerOptions): Consumer {
+  consume(options: JobConsumerOptions): JobConsumer {
     // Listeners that are added right after the worker is started must not miss its first jobs.
     const ready = Promise.resolve().then(() => this.flush());
     const consumer = new BullMQConsumer(this.#store, options, ready, keepOf);

@@ -6,8 +6,8 @@ import { withTimeout } from '../../../engine/platform/timers.ts';
 import type {
   AttemptOutcome,
   ChildJob,
-  Consumer,
-  ConsumerOptions,
+  JobConsumer,
+  JobConsumerOptions,
   Lease,
   LeaseListener,
 } from '../../client/backend.ts';
@@ -56,9 +56,9 @@ const SWEEP_INTERVAL_MS = 60_000;
 type Keep = QueueSettings['keep'];
 
 /** Runs a BullMQ Worker. Each call of its processor occupies one slot. */
-export class BullMQConsumer implements Consumer {
+export class BullMQConsumer implements JobConsumer {
   readonly store: Store;
-  readonly options: ConsumerOptions;
+  readonly options: JobConsumerOptions;
   readonly held = new Set<BullMQLease>();
   readonly #keepOf: (meta: object) => Keep;
   readonly #workerOptions: Partial<Bull.WorkerOptions>;
@@ -77,7 +77,7 @@ export class BullMQConsumer implements Consumer {
   /** The worker starts once `ready` has resolved. */
   constructor(
     store: Store,
-    options: ConsumerOptions,
+    options: JobConsumerOptions,
     ready: Promise<unknown>,
     keepOf: (meta: object) => Keep,
   ) {

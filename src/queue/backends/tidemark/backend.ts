@@ -11,10 +11,10 @@ import type { RequestType } from '../../../engine/shared/client-requests.ts';
 import type { JobWriter } from '../../../transactions/client/transaction.ts';
 import type {
   BackendOptions,
-  Consumer,
-  ConsumerOptions,
   EncodedJob,
   EventListener,
+  JobConsumer,
+  JobConsumerOptions,
   QueueBackend,
   StoredJob,
   Subscription,
@@ -289,7 +289,7 @@ export class TidemarkBackend implements QueueBackend {
     }
   }
 
-  consume(options: ConsumerOptions): Consumer {
+  consume(options: JobConsumerOptions): JobConsumer {
     this.#session.requireOpen();
     const ready = async (isFirst: boolean): Promise<void> => {
       // Listeners that are added right after the worker is started must not miss its first jobs.

@@ -8,9 +8,9 @@ import { newShortId } from '../../../engine/platform/random.ts';
 import type { Message } from '../../../rpc/protocol/schema/types.ts';
 import {
   type ChildJob,
-  type Consumer,
-  type ConsumerOptions,
   foreignChild,
+  type JobConsumer,
+  type JobConsumerOptions,
   type Lease,
   type LeaseListener,
 } from '../../client/backend.ts';
@@ -196,9 +196,9 @@ function encodeChild({ queue, address, job }: ChildJob): NewChild {
  * the next jobs, and PollJobs waits for jobs that become available later. After any failure it starts a new
  * epoch, in which it first tells the leader what it holds. So nothing depends on a response that was lost.
  */
-export class TidemarkConsumer implements Consumer {
+export class TidemarkConsumer implements JobConsumer {
   readonly #leader: Leader;
-  readonly #options: ConsumerOptions;
+  readonly #options: JobConsumerOptions;
   readonly #host: ConsumerHost & LeaseHost;
   readonly #failures: Failures;
   readonly #id: string;
@@ -227,7 +227,7 @@ export class TidemarkConsumer implements Consumer {
   #leaving: 'no' | 'idle' | 'now' = 'no';
   #onFlushed: (() => void)[] = [];
 
-  constructor(leader: Leader, options: ConsumerOptions, host: ConsumerHost) {
+  constructor(leader: Leader, options: JobConsumerOptions, host: ConsumerHost) {
     this.#leader = leader;
     this.#id = newShortId(leader.session.platform);
     this.#options = options;
