@@ -30,5 +30,7 @@ jobs:
       - run: npm ci
       - run: npm run lint
         if: runner.os == 'Linux'
+      - run: node test/tools/check-production.mjs
+        if: runner.os == 'Linux'
       - run: npm test
       - run: npm run bench -- --quick --only cluster.acksAll

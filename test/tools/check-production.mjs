@@ -1,4 +1,4 @@
-// Checks the package that users get: packs it, installs it as a user does, compiles a program with its types
+// Checks the package that users get: packs and lints it, installs it as a user does, compiles a program with its types
 // in each way that compilers have, and runs programs that must not load native code.
 import { execFile } from 'node:child_process';
 import {
@@ -23,6 +23,12 @@ const environment = Object.fromEntries(Object.entries(process.env).filter(([name
 
 /** Many times as long as any of the commands takes. */
 const LIMIT_MS = 120_000;
+
+/** They are not development dependencies, because only this check needs their many packages. */
+const LINTERS = [
+  ['publint@0.3.25', 'run', '--strict'],
+  ['@arethetypeswrong/cli@0.18.5', '--format', 'ascii'],
+];
 
 const PROGRAMS = ['use-installed.mjs', 'use-installed.cjs'];
 
@@ -88,16 +94,25 @@ function missingPages(paths) {
   return [...new Set(linked)].filter((path) => !paths.includes(path) && existsSync(join(root, path)));
 }
 
-async function install(directory) {
+/** Resolves to the name of the archive that it has written to `directory`. */
+async function pack(directory) {
   // The caller has just built dist/. A second build could disturb running tests.
   const args = ['pack', '--json', '--ignore-scripts', '--pack-destination', directory];
   const [{ filename, files, unpackedSize }] = JSON.parse(await run('npm', args, root));
   console.log(`packed ${files.length} files, ${Math.round(unpackedSize / 1024)} KiB unpacked`);
   const missing = missingPages(files.map(({ path }) => path));
   if (missing.length > 0) throw new Error(`its pages link to others that it lacks: ${missing.join(', ')}`);
+  return filename;
+}
 
+async function lint(directory, archive) {
+  for (const linter of LINTERS) await run('npx', ['--yes', ...linter, archive], directory);
+  console.log('publint and arethetypeswrong find no problems');
+}
+
+async function install(directory, archive) {
   writeFileSync(join(directory, 'package.json'), '{ "private": true }\n');
-  const packages = [`./${filename}`, 'typescript@5'];
+  const packages = [`./${archive}`, 'typescript@5'];
   await run('npm', ['install', '--no-audit', '--no-fund', ...packages], directory);
   if (existsSync(join(directory, 'node_modules/lz4'))) throw new Error('it installs lz4, a native addon');
   if (existsSync(join(directory, 'node_modules/bullmq')))
@@ -135,7 +150,9 @@ async function use(directory) {
 
 const directory = mkdtempSync(join(tmpdir(), 'tidemark-production-'));
 try {
-  await install(directory);
+  const archive = await pack(directory);
+  await lint(directory, archive);
+  await install(directory, archive);
   await compile(directory);
   await use(directory);
   console.log('the production check passed');
