@@ -1,9 +1,9 @@
 import type {
   BrokerExtension,
-  BrokerHost,
+  BrokerServices,
   InboundMessage,
   MessageSettings,
-} from '../../engine/broker/broker-host.ts';
+} from '../../engine/broker/broker-services.ts';
 import { isStaleHost } from '../../engine/broker/messages.ts';
 import type { TlsKeys } from '../../engine/platform/tcp-server.ts';
 import type { ListenAddress, ListenResult } from '../../engine/shared/control-messages.ts';
@@ -32,7 +32,7 @@ export class MessageServer implements BrokerExtension, Services {
   readonly groups: GroupCoordinator;
   readonly queues: QueueCoordinator;
   readonly transactions: TransactionCoordinator;
-  readonly host: BrokerHost;
+  readonly host: BrokerServices;
   readonly handlers: RequestHandlers;
   readonly scheduler: SliceScheduler;
   /** Schedules an iteration of the broker loop. */
@@ -40,7 +40,7 @@ export class MessageServer implements BrokerExtension, Services {
   readonly #newUuid: () => string;
   #listener: Listener | undefined;
 
-  constructor(broker: BrokerHost, settings: MessageSettings, newUuid: () => string, wake: () => void) {
+  constructor(broker: BrokerServices, settings: MessageSettings, newUuid: () => string, wake: () => void) {
     this.host = broker;
     this.scheduler = new SliceScheduler(broker.clock);
     this.#wake = wake;

@@ -16,7 +16,7 @@ import type { BrokerThreadData } from '../shared/control-messages.ts';
 import { Heartbeat } from '../shared/heartbeat.ts';
 import { Broker } from './broker.ts';
 import { BrokerControl } from './broker-control.ts';
-import type { BrokerEnvironment, ExtensionLoader } from './broker-host.ts';
+import type { BrokerEnvironment, ExtensionLoader } from './broker-services.ts';
 import { Ticker } from './ticker.ts';
 
 /**

@@ -27,8 +27,8 @@ import type {
 } from '../shared/control-messages.ts';
 import { PartitionTable, type ReadonlyPartitionTable } from '../shared/partition-table.ts';
 import { ProgressRow } from '../shared/progress.ts';
-import type { ClientConnection } from './api/handler-host.ts';
-import type { BrokerContext, BrokerEnvironment, BrokerHost, InboundMessage } from './broker-host.ts';
+import type { ClientConnection } from './api/log-services.ts';
+import type { BrokerContext, BrokerEnvironment, BrokerServices, InboundMessage } from './broker-services.ts';
 import { CallbackAppends } from './callback-appends.ts';
 import { Commits } from './commits.ts';
 import { Messages } from './messages.ts';
@@ -65,7 +65,7 @@ const MAX_WARNINGS_PER_INTERVAL = 10;
  *   CatchUp        the fetches of followers that cannot continue from a ring
  *   LogManager     retention and checkpoints
  */
-export class Broker implements BrokerHost {
+export class Broker implements BrokerServices {
   readonly id: number;
   readonly logDir: string | undefined;
   readonly clock: Clock;
@@ -81,10 +81,10 @@ export class Broker implements BrokerHost {
   readonly peers: Peers;
   readonly catchUp: CatchUp;
   readonly background: BackgroundClient | undefined;
-  readonly peerMessages: BrokerHost['peerMessages'];
+  readonly peerMessages: BrokerServices['peerMessages'];
   readonly messages: Messages;
-  readonly appendOwn: BrokerHost['appendOwn'];
-  readonly produce: BrokerHost['produce'];
+  readonly appendOwn: BrokerServices['appendOwn'];
+  readonly produce: BrokerServices['produce'];
   readonly injectDiskFault: (condition: DiskCondition) => Promise<void>;
   readonly #wakeThread: () => void;
   readonly #connections = new Map<number, ClientConnection>();
@@ -341,7 +341,7 @@ export class Broker implements BrokerHost {
     this.#inCriticalSection = false;
   }
 
-  readonly metadata: BrokerHost['metadata'] = () => this.messages.metadata();
+  readonly metadata: BrokerServices['metadata'] = () => this.messages.metadata();
 
   readonly serveMessage = (message: InboundMessage, respond: (response: Buffer) => void): void =>
     this.messages.serve(message, respond);

@@ -4,9 +4,9 @@ import { leadershipError } from '../core/replication/partition-leader.ts';
 import type { Replica } from '../core/replication/replica.ts';
 import { readProducerEpoch, readProducerId } from '../log/batch/record-batch.ts';
 import { readLog } from './api/fetch.ts';
-import type { AppendClient, HandlerHost } from './api/handler-host.ts';
+import type { AppendClient, LogServices } from './api/log-services.ts';
 import { produce } from './api/produce.ts';
-import { type BrokerHost, CONNECTION_NUMBERS } from './broker-host.ts';
+import { type BrokerServices, CONNECTION_NUMBERS } from './broker-services.ts';
 
 type Done = (error: ErrorCode, baseOffset: number) => void;
 
@@ -14,26 +14,26 @@ type Done = (error: ErrorCode, baseOffset: number) => void;
  * Appends batches and reports the result to a callback. Used for clients in other processes, and for the
  * broker's own batches, such as transaction markers.
  */
-export class CallbackAppends implements AppendClient, Pick<HandlerHost, 'appendOwn' | 'produce'> {
+export class CallbackAppends implements AppendClient, Pick<LogServices, 'appendOwn' | 'produce'> {
   readonly client = CONNECTION_NUMBERS.ownAppends;
-  readonly #broker: BrokerHost;
+  readonly #broker: BrokerServices;
   readonly #wake: () => void;
   /** Keyed by correlation id. */
   readonly #callbacks = new Map<number, Done>();
   #correlation = 0;
 
-  constructor(broker: BrokerHost, wake: () => void) {
+  constructor(broker: BrokerServices, wake: () => void) {
     this.#broker = broker;
     this.#wake = wake;
   }
 
-  readonly produce: HandlerHost['produce'] = (batch, done) => {
+  readonly produce: LogServices['produce'] = (batch, done) => {
     produce(this.#broker, this, batch.acks === 0 ? 0 : this.#register(done), batch);
     // A batch that had to wait arrives between two iterations.
     this.#wake();
   };
 
-  readonly appendOwn: HandlerHost['appendOwn'] = (replica, batch, done, isForced = false) => {
+  readonly appendOwn: LogServices['appendOwn'] = (replica, batch, done, isForced = false) => {
     const error = isForced ? 'NONE' : this.#validate(replica, batch);
     if (error !== 'NONE') {
       done(error);

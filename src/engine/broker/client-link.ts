@@ -31,9 +31,9 @@ import {
 import type { FetchResponse, InboundBatch, ListOffsetsResponse } from '../shared/client-requests.ts';
 import type { FramePipe, FrameReader, FrameWriter } from '../shared/frame-pipe.ts';
 import { countServed, type FetchedPartition, fetch, listOffsets, readRecords } from './api/fetch.ts';
-import type { ClientConnection, FetchClient } from './api/handler-host.ts';
+import type { ClientConnection, FetchClient } from './api/log-services.ts';
 import { produce } from './api/produce.ts';
-import type { BrokerHost } from './broker-host.ts';
+import type { BrokerServices } from './broker-services.ts';
 
 /**
  * Serves a client on this machine: reads requests from its pipe, passes them to the handlers in api/, and
@@ -42,7 +42,7 @@ import type { BrokerHost } from './broker-host.ts';
 export class ClientLink implements ClientConnection, FetchClient {
   readonly client: number;
   readonly waits = new Set<() => void>();
-  readonly #broker: BrokerHost;
+  readonly #broker: BrokerServices;
   readonly #pipe: FramePipe;
   readonly #requests: FrameReader;
   readonly #responses: FrameWriter;
@@ -56,7 +56,7 @@ export class ClientLink implements ClientConnection, FetchClient {
   readonly #lastFetchOffsets = new Map<number, number>();
   #needsFlush = false;
 
-  constructor(broker: BrokerHost, client: number, pipe: FramePipe) {
+  constructor(broker: BrokerServices, client: number, pipe: FramePipe) {
     this.client = client;
     this.#broker = broker;
     this.#pipe = pipe;

@@ -4,8 +4,8 @@ import { NO_CLIENT, type PendingBatch, type WaitingClient } from '../core/replic
 import { isTransferDone, startTransfer } from '../core/replication/partition-leader.ts';
 import type { Replica } from '../core/replication/replica.ts';
 import type { PartitionTable } from '../shared/partition-table.ts';
-import type { AppendClient } from './api/handler-host.ts';
-import type { BrokerContext } from './broker-host.ts';
+import type { AppendClient } from './api/log-services.ts';
+import type { BrokerContext } from './broker-services.ts';
 import type { Peers } from './replication/peers.ts';
 import type { DurableLogs } from './storage/durable-logs.ts';
 

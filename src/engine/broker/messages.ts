@@ -6,11 +6,11 @@ import type { ListenAddress, ListenResult } from '../shared/control-messages.ts'
 import type {
   BrokerEnvironment,
   BrokerExtension,
-  BrokerHost,
   BrokerMetadataCache,
+  BrokerServices,
   InboundMessage,
   MessageSettings,
-} from './broker-host.ts';
+} from './broker-services.ts';
 import type { ProcessLinks } from './process-links.ts';
 
 type Settings = MessageSettings & { readonly cluster: ClusterHandle };
@@ -25,7 +25,7 @@ export function isStaleHost(clientHost: string, startId: string): boolean {
 
 /** Passes requests to the broker's extension, which is loaded on first use to keep start-up fast. */
 export class Messages {
-  readonly #broker: BrokerHost;
+  readonly #broker: BrokerServices;
   readonly #settings: Settings;
   readonly #environment: BrokerEnvironment;
   readonly #wake: () => void;
@@ -35,7 +35,7 @@ export class Messages {
   #processes: ProcessLinks | undefined;
   #isClosed = false;
 
-  constructor(broker: BrokerHost, settings: Settings, environment: BrokerEnvironment, wake: () => void) {
+  constructor(broker: BrokerServices, settings: Settings, environment: BrokerEnvironment, wake: () => void) {
     this.#broker = broker;
     this.#settings = settings;
     this.#environment = environment;

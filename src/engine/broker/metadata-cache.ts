@@ -11,7 +11,7 @@ import {
   withChange,
 } from '../shared/client-messages.ts';
 import type { AccessRules, Authenticator, ClusterView, ScramChallenge } from '../shared/control-messages.ts';
-import type { BrokerMetadataCache } from './broker-host.ts';
+import type { BrokerMetadataCache } from './broker-services.ts';
 
 /**
  * All topics and brokers of the cluster. The main thread pushes every change, so that Metadata requests are

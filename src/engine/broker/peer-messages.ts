@@ -1,10 +1,10 @@
 import type { RequestType } from '../shared/client-requests.ts';
 import {
-  type BrokerHost,
+  type BrokerServices,
   CONNECTION_NUMBERS,
   type PeerLink,
   type PeerRequestOptions,
-} from './broker-host.ts';
+} from './broker-services.ts';
 
 /** A Kafka protocol request from one broker to another. */
 export interface PeerRequest {
@@ -21,7 +21,7 @@ export interface PeerResponse {
   readonly bytes: Uint8Array<ArrayBuffer>;
 }
 
-export type PeerMessageHost = Pick<BrokerHost, 'id' | 'clock' | 'serveMessage'>;
+export type PeerMessageHost = Pick<BrokerServices, 'id' | 'clock' | 'serveMessage'>;
 
 interface PendingRequest {
   readonly peer: number;

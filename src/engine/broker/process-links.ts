@@ -1,7 +1,7 @@
 import type { Server, Socket } from 'node:net';
 import { listenAt } from '../platform/local-socket.ts';
 import { SocketPipe } from '../shared/socket-pipe.ts';
-import { type BrokerHost, CONNECTION_NUMBERS } from './broker-host.ts';
+import { type BrokerServices, CONNECTION_NUMBERS } from './broker-services.ts';
 import { ClientLink } from './client-link.ts';
 
 /**
@@ -10,7 +10,7 @@ import { ClientLink } from './client-link.ts';
  * that the process's workers and consumers are gone.
  */
 export class ProcessLinks {
-  readonly #broker: BrokerHost;
+  readonly #broker: BrokerServices;
   readonly #wake: () => void;
   readonly #sockets = new Set<Socket>();
   /** Maps a client to the name of its process, which stays the same when another process becomes the host. */
@@ -19,7 +19,7 @@ export class ProcessLinks {
   #nextClient: number = CONNECTION_NUMBERS.firstProcess;
   #isClosed = false;
 
-  constructor(broker: BrokerHost, wake: () => void) {
+  constructor(broker: BrokerServices, wake: () => void) {
     this.#broker = broker;
     this.#wake = wake;
   }

@@ -1,4 +1,4 @@
-import type { BrokerHost, MessageSettings } from '../../engine/broker/broker-host.ts';
+import type { BrokerServices, MessageSettings } from '../../engine/broker/broker-services.ts';
 import { isStaleHost } from '../../engine/broker/messages.ts';
 import { OFFSETS_TOPIC } from '../../engine/core/coordinator-partition.ts';
 import { pause } from '../../engine/platform/timers.ts';
@@ -31,13 +31,13 @@ export class GroupCoordinator {
   readonly settings: MessageSettings['groups'];
   readonly bounds: OffsetBounds;
   readonly #shards: LedShards<GroupShard>;
-  readonly #broker: BrokerHost;
+  readonly #broker: BrokerServices;
   #memberBytesByHost = new Map<string, number>();
   /** The bytes of new offsets that each client host has committed. The count decays over time. */
   readonly #offsetBytesByHost = new Map<string, { readonly atMs: number; readonly bytes: number }>();
   #countedAtMs = 0;
 
-  constructor(broker: BrokerHost, settings: MessageSettings, newMemberName: () => string) {
+  constructor(broker: BrokerServices, settings: MessageSettings, newMemberName: () => string) {
     this.settings = settings.groups;
     this.bounds = new OffsetBounds(broker);
     this.#broker = broker;

@@ -1,4 +1,4 @@
-import type { MetadataCache } from '../../engine/broker/api/handler-host.ts';
+import type { MetadataCache } from '../../engine/broker/api/log-services.ts';
 import { type ErrorCode, errorNumber, TidemarkError } from '../../engine/common/errors.ts';
 import { newUuid } from '../../engine/platform/random.ts';
 import type { RemoteContext } from '../../rpc/broker/context.ts';

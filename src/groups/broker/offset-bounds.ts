@@ -2,8 +2,8 @@
 // offsets. A client that commits a leader epoch with its offset detects that itself (KIP-320). For all others the
 // coordinator does: it notes the epoch at the commit, and returns no offset beyond the end of that epoch.
 import { readLog, validateReader } from '../../engine/broker/api/fetch.ts';
-import type { MetadataCache } from '../../engine/broker/api/handler-host.ts';
-import type { BrokerHost } from '../../engine/broker/broker-host.ts';
+import type { MetadataCache } from '../../engine/broker/api/log-services.ts';
+import type { BrokerServices } from '../../engine/broker/broker-services.ts';
 import { errorNumber } from '../../engine/common/errors.ts';
 import type { EpochEnd, PartitionLog } from '../../engine/common/types.ts';
 import { pause } from '../../engine/platform/timers.ts';
@@ -32,10 +32,10 @@ interface FetchedOffsets {
 type OffsetsByTopic = Map<string, Map<number, FetchedOffset>>;
 
 export class OffsetBounds {
-  readonly #broker: BrokerHost;
+  readonly #broker: BrokerServices;
   #cluster: MetadataCache | undefined;
 
-  constructor(broker: BrokerHost) {
+  constructor(broker: BrokerServices) {
     this.#broker = broker;
   }
 

@@ -1,5 +1,5 @@
 import type { Socket } from 'node:net';
-import type { MetadataCache } from '../../engine/broker/api/handler-host.ts';
+import type { MetadataCache } from '../../engine/broker/api/log-services.ts';
 import { ITERATION_BYTES, MAX_UNRESERVED_BYTES } from '../../engine/common/limits.ts';
 import { syncGroup } from '../../groups/protocol/groups.ts';
 import type { RemoteClient, RemoteContext, RequestLimits } from '../../rpc/broker/context.ts';

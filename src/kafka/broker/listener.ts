@@ -1,10 +1,10 @@
 import type { AddressInfo, Socket } from 'node:net';
-import type { ClientConnection } from '../../engine/broker/api/handler-host.ts';
+import type { ClientConnection } from '../../engine/broker/api/log-services.ts';
 import {
-  type BrokerHost,
   type BrokerMetadataCache,
+  type BrokerServices,
   CONNECTION_NUMBERS,
-} from '../../engine/broker/broker-host.ts';
+} from '../../engine/broker/broker-services.ts';
 import { ITERATION_BYTES, MAX_CONNECTIONS, MIN_BATCH_COST_BYTES } from '../../engine/common/limits.ts';
 import { queueMicrotask } from '../../engine/platform/clock.ts';
 import { listenOnTcp, type TcpServer, type TlsKeys } from '../../engine/platform/tcp-server.ts';
@@ -29,7 +29,7 @@ export class Listener implements ClientConnection, ConnectionOwner {
   readonly client = CONNECTION_NUMBERS.listener;
   readonly buffers = new BufferPool();
   readonly budget: RequestBudget;
-  readonly #broker: BrokerHost;
+  readonly #broker: BrokerServices;
   readonly #services: Services;
   readonly #checks: BatchChecks;
   readonly cluster: BrokerMetadataCache;

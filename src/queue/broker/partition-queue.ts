@@ -1,4 +1,4 @@
-import type { BrokerHost } from '../../engine/broker/broker-host.ts';
+import type { BrokerServices } from '../../engine/broker/broker-services.ts';
 import { isQueue } from '../../engine/common/config.ts';
 import { type ErrorCode, show, TidemarkError } from '../../engine/common/errors.ts';
 import { MAX_IDEMPOTENT_DELIVERY_MS } from '../../engine/common/limits.ts';
@@ -64,7 +64,7 @@ interface Loaded {
 export interface QueueHost {
   readonly broker: LogHost &
     Pick<
-      BrokerHost,
+      BrokerServices,
       'clock' | 'mayHaveBeenReplaced' | 'handleRequestError' | 'metadata' | 'peerMessages' | 'sync' | 'warn'
     >;
   /** Whether a client was a thread of an earlier start of the process. */

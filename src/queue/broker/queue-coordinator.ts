@@ -1,5 +1,5 @@
-import type { ClientConnection } from '../../engine/broker/api/handler-host.ts';
-import { type BrokerHost, CONNECTION_NUMBERS } from '../../engine/broker/broker-host.ts';
+import type { ClientConnection } from '../../engine/broker/api/log-services.ts';
+import { type BrokerServices, CONNECTION_NUMBERS } from '../../engine/broker/broker-services.ts';
 import { isQueue, QUEUE_FORMAT } from '../../engine/common/config.ts';
 import { errorNumber, TidemarkError } from '../../engine/common/errors.ts';
 import type { Replica } from '../../engine/core/replication/replica.ts';
@@ -18,7 +18,7 @@ import { type Slice, startSlice } from './step-runner.ts';
  */
 export class QueueCoordinator implements ClientConnection, QueueHost {
   readonly client = CONNECTION_NUMBERS.queues;
-  readonly broker: BrokerHost;
+  readonly broker: BrokerServices;
   readonly isStale: QueueHost['isStale'];
   readonly #startSlice: () => Slice;
   #requestSlice: Slice | undefined;
@@ -30,7 +30,7 @@ export class QueueCoordinator implements ClientConnection, QueueHost {
 
   /** `wakeBroker` schedules an iteration of the broker loop. On simulated time, slices must end by another rule. */
   constructor(
-    broker: BrokerHost,
+    broker: BrokerServices,
     isStale: QueueHost['isStale'],
     wakeBroker: () => void,
     slices = () => startSlice(broker.clock),

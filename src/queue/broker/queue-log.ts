@@ -1,4 +1,4 @@
-import type { BrokerHost } from '../../engine/broker/broker-host.ts';
+import type { BrokerServices } from '../../engine/broker/broker-services.ts';
 import { readVerified } from '../../engine/broker/storage/corrupt-segments.ts';
 import { DEFAULT_REQUEST_TIMEOUT_MS } from '../../engine/common/limits.ts';
 import { sinceEpochMs, wallTime } from '../../engine/common/wall-time.ts';
@@ -31,7 +31,7 @@ const SPLIT_BYTES = 64 << 10;
 export const READ_BYTES = 1 << 20;
 
 export type LogHost = Pick<
-  BrokerHost,
+  BrokerServices,
   'steadyClock' | 'appendOwn' | 'flush' | 'handleReadError' | 'deleteRecords'
 >;
 

@@ -1,4 +1,4 @@
-import type { BrokerHost } from '../../engine/broker/broker-host.ts';
+import type { BrokerServices } from '../../engine/broker/broker-services.ts';
 import { isQueue } from '../../engine/common/config.ts';
 import { TidemarkError } from '../../engine/common/errors.ts';
 import type { PartitionInfo } from '../../engine/common/types.ts';
@@ -16,7 +16,7 @@ export const CHECK_MS = 1_000;
 export const MISSING_MS = 2_000;
 
 export interface RelayHost {
-  readonly broker: Pick<BrokerHost, 'clock' | 'metadata' | 'peerMessages' | 'warn'>;
+  readonly broker: Pick<BrokerServices, 'clock' | 'metadata' | 'peerMessages' | 'warn'>;
   readonly topic: string;
   isOpen(): boolean;
   /** Syncs what the queue has committed. Resolves to an error if that may have failed. */

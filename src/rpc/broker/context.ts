@@ -1,5 +1,5 @@
-import type { MetadataCache } from '../../engine/broker/api/handler-host.ts';
-import type { BrokerHost } from '../../engine/broker/broker-host.ts';
+import type { MetadataCache } from '../../engine/broker/api/log-services.ts';
+import type { BrokerServices } from '../../engine/broker/broker-services.ts';
 import type { Api } from '../protocol/schema/message.ts';
 import type { Fields, Message, Partially } from '../protocol/schema/types.ts';
 import type { Permissions } from './permissions.ts';
@@ -48,7 +48,7 @@ export interface RequestContext {
   readonly client: RequestClient;
   /** Undefined if the client may do everything. */
   permissions: Permissions | undefined;
-  readonly host: BrokerHost;
+  readonly host: BrokerServices;
   /** Returns the broker's monotonic time. */
   nowMs(): number;
   /** Undefined for clients in this process. They store the topic's id with their offsets themselves. */

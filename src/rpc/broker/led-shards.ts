@@ -1,5 +1,5 @@
 import { crc32c } from '../../../native-free/crc32c/index.ts';
-import type { BrokerHost } from '../../engine/broker/broker-host.ts';
+import type { BrokerServices } from '../../engine/broker/broker-services.ts';
 import { readVerified } from '../../engine/broker/storage/corrupt-segments.ts';
 import type { ErrorCode } from '../../engine/common/errors.ts';
 import { DEFAULT_MESSAGE_BYTES, MAX_READ_BYTES } from '../../engine/common/limits.ts';
@@ -76,12 +76,12 @@ interface LedShard<S> {
  * first use, by replaying the partition's log.
  */
 export class LedShards<S extends Shard> {
-  readonly #broker: BrokerHost;
+  readonly #broker: BrokerServices;
   readonly #kind: ShardKind<S>;
   /** Keyed by partition id. */
   readonly #led = new Map<number, LedShard<S>>();
 
-  constructor(broker: BrokerHost, kind: ShardKind<S>) {
+  constructor(broker: BrokerServices, kind: ShardKind<S>) {
     this.#broker = broker;
     this.#kind = kind;
   }

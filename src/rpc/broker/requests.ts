@@ -1,6 +1,6 @@
 // Serves all requests of Kafka's protocol: from clients in this process, other brokers and remote clients.
 
-import type { BrokerHost } from '../../engine/broker/broker-host.ts';
+import type { BrokerServices } from '../../engine/broker/broker-services.ts';
 import { type ErrorCode, errorNumber } from '../../engine/common/errors.ts';
 import { coordinatorPartition } from '../../engine/core/coordinator-partition.ts';
 import type { TopicInfo } from '../../engine/shared/client-messages.ts';
@@ -21,7 +21,7 @@ import { type SliceScheduler, serveSlices, slicesOf, withoutDuplicates } from '.
 
 export interface Services {
   readonly handlers: RequestHandlers;
-  readonly host: BrokerHost;
+  readonly host: BrokerServices;
   readonly scheduler: SliceScheduler;
 }
 

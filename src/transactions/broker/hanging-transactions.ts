@@ -1,4 +1,4 @@
-import type { BrokerHost } from '../../engine/broker/broker-host.ts';
+import type { BrokerServices } from '../../engine/broker/broker-services.ts';
 import { TRANSACTIONS_TOPIC } from '../../engine/core/coordinator-partition.ts';
 import type { Replica } from '../../engine/core/replication/replica.ts';
 import { listTransactions } from '../protocol/transactions.ts';
@@ -10,7 +10,7 @@ const REQUEST_TIMEOUT_MS = 1_000;
 const MAX_PRODUCER_IDS = 1_000;
 const UNFINISHED_STATES = ['Ongoing', 'PrepareCommit', 'PrepareAbort'];
 
-type Broker = Pick<BrokerHost, 'clock' | 'metadata' | 'peerMessages' | 'replicas'>;
+type Broker = Pick<BrokerServices, 'clock' | 'metadata' | 'peerMessages' | 'replicas'>;
 
 /** An open transaction that a leader has inherited with its log. */
 interface Inherited {

@@ -1,5 +1,5 @@
-import type { MetadataCache } from '../../engine/broker/api/handler-host.ts';
-import type { BrokerHost } from '../../engine/broker/broker-host.ts';
+import type { MetadataCache } from '../../engine/broker/api/log-services.ts';
+import type { BrokerServices } from '../../engine/broker/broker-services.ts';
 import { errorNumber } from '../../engine/common/errors.ts';
 import { pause } from '../../engine/platform/timers.ts';
 import type { TopicPartitions } from '../core/transaction.ts';
@@ -22,7 +22,7 @@ const REQUEST_TIMEOUT_MS = 1_000;
  */
 const SETTLED: ReadonlySet<number> = new Set((['NONE', 'INVALID_PRODUCER_EPOCH'] as const).map(errorNumber));
 
-type Broker = Pick<BrokerHost, 'clock' | 'metadata' | 'peerMessages'>;
+type Broker = Pick<BrokerServices, 'clock' | 'metadata' | 'peerMessages'>;
 
 /**
  * Writes a transaction's marker to all its partitions, through their leaders. Resolves once every partition

@@ -1,4 +1,4 @@
-import type { BrokerHost, MessageSettings } from '../../engine/broker/broker-host.ts';
+import type { BrokerServices, MessageSettings } from '../../engine/broker/broker-services.ts';
 import { type ErrorCode, responseError } from '../../engine/common/errors.ts';
 import { coordinatorPartition, TRANSACTIONS_TOPIC } from '../../engine/core/coordinator-partition.ts';
 import { pause } from '../../engine/platform/timers.ts';
@@ -29,7 +29,7 @@ const TRANSIENT_ERRORS: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
 
 /** Coordinates the transactions whose partition of __transaction_state this broker leads. */
 export class TransactionCoordinator {
-  readonly #broker: BrokerHost;
+  readonly #broker: BrokerServices;
   /** The result of the last batch that waits for join(), by partition and producer. NONE if it was appended. */
   readonly waitingBatches = new Map<string, Promise<ErrorCode>>();
   readonly #shards: LedShards<TransactionShard>;
@@ -43,7 +43,7 @@ export class TransactionCoordinator {
   /** Schedules an iteration of the broker loop, which sends the responses produced outside it. */
   readonly #wake: () => void;
 
-  constructor(broker: BrokerHost, { transactions }: MessageSettings, wake: () => void) {
+  constructor(broker: BrokerServices, { transactions }: MessageSettings, wake: () => void) {
     this.#broker = broker;
     this.#wake = wake;
     this.#hanging = new HangingTransactions(broker);

@@ -5,7 +5,7 @@ import { compileKernels } from '../../../native-free/kernels/index.ts';
 import { ASLEEP, ringBytes, Sleeper } from '../../../native-free/sharedarraybuffer-utils/index.ts';
 import { Broker } from '../../../src/engine/broker/broker.ts';
 import { inspectReplica } from '../../../src/engine/broker/broker-control.ts';
-import type { ExtensionLoader } from '../../../src/engine/broker/broker-host.ts';
+import type { ExtensionLoader } from '../../../src/engine/broker/broker-services.ts';
 import { ClientLink } from '../../../src/engine/broker/client-link.ts';
 import { BrokerLink } from '../../../src/engine/client/local/broker-link.ts';
 import { type ClusterConfigInput, clusterConfig } from '../../../src/engine/common/cluster-config.ts';

@@ -1,7 +1,7 @@
 import { setImmediate as settle } from 'node:timers/promises';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { BrokerExtension } from '../../../src/engine/broker/broker-host.ts';
+import type { BrokerExtension } from '../../../src/engine/broker/broker-services.ts';
 import { PeerMessages } from '../../../src/engine/broker/peer-messages.ts';
 import { isQueue, topicConfig } from '../../../src/engine/common/config.ts';
 import { DiskError } from '../../../src/engine/log/files/disk.ts';

@@ -1,5 +1,5 @@
 import { randomUUID } from 'node:crypto';
-import type { BrokerEnvironment } from '../../../src/engine/broker/broker-host.ts';
+import type { BrokerEnvironment } from '../../../src/engine/broker/broker-services.ts';
 import { ThreadMetadataCache } from '../../../src/engine/broker/metadata-cache.ts';
 import { SteadyClock, type WallTime, wallTime } from '../../../src/engine/common/wall-time.ts';
 import { processEnvironment } from '../../../src/engine/coordinator/process-environment.ts';

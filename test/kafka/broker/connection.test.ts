@@ -3,7 +3,7 @@ import { once } from 'node:events';
 import { type AddressInfo, createServer, type Socket } from 'node:net';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { MetadataCache } from '../../../src/engine/broker/api/handler-host.ts';
+import type { MetadataCache } from '../../../src/engine/broker/api/log-services.ts';
 import { MAX_UNRESERVED_BYTES } from '../../../src/engine/common/limits.ts';
 import { yieldToEventLoop } from '../../../src/engine/platform/clock.ts';
 import { heartbeat } from '../../../src/groups/protocol/groups.ts';

@@ -1,6 +1,6 @@
 // A queue on a single broker that commits at once, on a simulated clock.
 
-import type { BrokerHost } from '../../../src/engine/broker/broker-host.ts';
+import type { BrokerServices } from '../../../src/engine/broker/broker-services.ts';
 import type { TopicConfigInput } from '../../../src/engine/common/config.ts';
 import { responseError } from '../../../src/engine/common/errors.ts';
 import type { SendOptions } from '../../../src/engine/common/types.ts';
@@ -247,7 +247,7 @@ export class ServedQueue {
       );
     };
     const peers = { metadata: async () => ({ find }), peerMessages: { request } };
-    return peers as unknown as Pick<BrokerHost, 'metadata' | 'peerMessages'>;
+    return peers as unknown as Pick<BrokerServices, 'metadata' | 'peerMessages'>;
   }
 
   #lead(copy: LogCopy, epoch: number): TestLeader {

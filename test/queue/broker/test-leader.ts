@@ -2,7 +2,7 @@
 // the broker loop runs, and when batches are committed.
 
 import { crc32cByTable } from '../../../native-free/crc32c/index.ts';
-import type { BrokerHost } from '../../../src/engine/broker/broker-host.ts';
+import type { BrokerServices } from '../../../src/engine/broker/broker-services.ts';
 import { QUEUE_FORMAT, type TopicConfigInput, topicConfig } from '../../../src/engine/common/config.ts';
 import type { PartitionInfo } from '../../../src/engine/common/types.ts';
 import type { SteadyClock } from '../../../src/engine/common/wall-time.ts';
@@ -52,7 +52,7 @@ export interface LeaderOptions {
   readonly config: TopicConfigInput;
   readonly copy: LogCopy;
   /** How the broker reaches other queues. */
-  readonly peers?: Pick<BrokerHost, 'metadata' | 'peerMessages'>;
+  readonly peers?: Pick<BrokerServices, 'metadata' | 'peerMessages'>;
   /** When a slice ends. Default: by the clock, and so never on simulated time. */
   readonly startSlice?: (() => Slice) | undefined;
   onAppend(batch: Uint8Array): void;
@@ -87,7 +87,7 @@ export class TestLeader {
     const replica = new Replica(info, topicConfig(config), log, info.leader);
     replica.hwm = copy.hwm;
     replica.leaderEpochStart = log.leo;
-    const host: Partial<BrokerHost> = {
+    const host: Partial<BrokerServices> = {
       ...options.peers,
       clock,
       steadyClock,
@@ -112,7 +112,12 @@ export class TestLeader {
     this.log = log;
     this.replica = replica;
     this.previousStart = copy.start;
-    this.queues = new QueueCoordinator(host as BrokerHost, () => false, options.onWake, options.startSlice);
+    this.queues = new QueueCoordinator(
+      host as BrokerServices,
+      () => false,
+      options.onWake,
+      options.startSlice,
+    );
     this.#handlers = new Map(this.queues.handlers().map((handler) => [handler.api.key, handler]));
   }
 

@@ -9,7 +9,7 @@ import '../../../src/engine/log/recovery/open-log.ts';
 import '../../../src/engine/platform/file-stamps.ts';
 import { ASLEEP, AWAKE } from '../../../native-free/sharedarraybuffer-utils/index.ts';
 import { MessageServer } from '../../../src/cluster/broker/message-server.ts';
-import type { BrokerMetadataCache } from '../../../src/engine/broker/broker-host.ts';
+import type { BrokerMetadataCache } from '../../../src/engine/broker/broker-services.ts';
 import { ThreadMetadataCache } from '../../../src/engine/broker/metadata-cache.ts';
 import type { ClusterEnvironment } from '../../../src/engine/coordinator/environment.ts';
 import { MemoryDisk } from '../../../src/engine/log/files/memory-disk.ts';

@@ -1,4 +1,4 @@
-import type { BrokerMetadataCache } from '../../../src/engine/broker/broker-host.ts';
+import type { BrokerMetadataCache } from '../../../src/engine/broker/broker-services.ts';
 import type { TidemarkError } from '../../../src/engine/common/errors.ts';
 import type { Coordinator } from '../../../src/engine/coordinator/coordinator.ts';
 import { Authorizer } from '../../../src/engine/core/access/authorizer.ts';

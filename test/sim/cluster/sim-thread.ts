@@ -2,7 +2,7 @@ import { EventEmitter } from 'node:events';
 import { ASLEEP, AWAKE } from '../../../native-free/sharedarraybuffer-utils/index.ts';
 import { Broker } from '../../../src/engine/broker/broker.ts';
 import { BrokerControl } from '../../../src/engine/broker/broker-control.ts';
-import type { BrokerEnvironment } from '../../../src/engine/broker/broker-host.ts';
+import type { BrokerEnvironment } from '../../../src/engine/broker/broker-services.ts';
 import { Ticker } from '../../../src/engine/broker/ticker.ts';
 import { MAX_THROTTLE_MS } from '../../../src/engine/common/limits.ts';
 import type { BrokerThread } from '../../../src/engine/coordinator/environment.ts';

@@ -1,5 +1,5 @@
 // A simulated cluster under random faults: it restarts its process, and runs the checkers after every event.
-import type { BrokerMetadataCache } from '../../../src/engine/broker/broker-host.ts';
+import type { BrokerMetadataCache } from '../../../src/engine/broker/broker-services.ts';
 import { topicConfig, topicDefaults } from '../../../src/engine/common/config.ts';
 import { Coordinator, type CoordinatorOptions } from '../../../src/engine/coordinator/coordinator.ts';
 import type { ClusterEnvironment } from '../../../src/engine/coordinator/environment.ts';

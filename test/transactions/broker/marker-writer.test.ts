@@ -1,6 +1,6 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { BrokerHost } from '../../../src/engine/broker/broker-host.ts';
+import type { BrokerServices } from '../../../src/engine/broker/broker-services.ts';
 import { ThreadMetadataCache } from '../../../src/engine/broker/metadata-cache.ts';
 import { systemClock } from '../../../src/engine/platform/clock.ts';
 import { systemPlatform } from '../../../src/engine/platform/system.ts';
@@ -48,7 +48,7 @@ async function markedAfter(view: number, now: number): Promise<number[]> {
   const marker = { producerId: 1, producerEpoch: 1, isCommit: true, version: 2 };
   const topics = [{ topic: 't', partitions: [0, 1] }];
   try {
-    await writeMarkers(broker as unknown as BrokerHost, { ...marker, topics }, 0, () => true);
+    await writeMarkers(broker as unknown as BrokerServices, { ...marker, topics }, 0, () => true);
   } finally {
     metadata.close();
     server.close();
@@ -79,7 +79,7 @@ test('a partition that has no leader for long is asked less often', async () => 
   };
   const topics = [{ topic: 't', partitions: [0] }];
   const marker = { producerId: 1, producerEpoch: 1, isCommit: true, version: 2, topics };
-  await writeMarkers(broker as unknown as BrokerHost, marker, 0, () => nowMs < 10_000);
+  await writeMarkers(broker as unknown as BrokerServices, marker, 0, () => nowMs < 10_000);
   assert.is(pauses[0], 20);
   assert.is(pauses.at(-1), 500);
 });

@@ -24,7 +24,7 @@ import {
   type PartitionFetch,
   TIMESTAMP,
 } from '../../shared/client-requests.ts';
-import type { FetchClient, HandlerHost } from './handler-host.ts';
+import type { FetchClient, LogServices } from './log-services.ts';
 
 const NO_BYTES = new Uint8Array(0);
 const NONE_ABORTED: readonly AbortedRecords[] = [];
@@ -41,16 +41,16 @@ export interface FetchedPartition {
  * may be called synchronously. If the connection closes first, the fetch is cancelled through `client.waits`.
  */
 export function fetch(
-  host: HandlerHost,
+  broker: LogServices,
   client: FetchClient,
   requests: readonly PartitionFetch[],
   waitMs: number,
   respond: (partitions: readonly FetchedPartition[]) => void,
 ): void {
-  const partitions = requests.map((request) => validateFetch(host, request));
-  const isReady = partitions.some((partition) => partition.error !== 'NONE' || hasRecords(host, partition));
+  const partitions = requests.map((request) => validateFetch(broker, request));
+  const isReady = partitions.some((partition) => partition.error !== 'NONE' || hasRecords(broker, partition));
   if (isReady || waitMs <= 0) respond(partitions);
-  else waitForRecords(host, client, partitions, waitMs, respond);
+  else waitForRecords(broker, client, partitions, waitMs, respond);
 }
 
 /**
@@ -59,7 +59,7 @@ export function fetch(
  * that fetches the same offset again because the records were corrupt.
  */
 export function readRecords(
-  host: HandlerHost,
+  broker: LogServices,
   { request, replica, error }: FetchedPartition,
   maxBytes = request.maxBytes,
   verifyCrc = false,
@@ -70,7 +70,7 @@ export function readRecords(
   let errorCode = error;
   if (replica !== undefined && error === 'NONE') {
     const { offset, isolation } = request;
-    errorCode = readLog(host, replica, (log) => {
+    errorCode = readLog(broker, replica, (log) => {
       end = readableEnd(replica, isolation);
       // The log start offset may have advanced since the request was admitted.
       if (offset < log.logStart) return;
@@ -139,17 +139,17 @@ function readableEnd({ log, hwm }: Replica, isolation: Isolation): number {
  * Returns readableEnd() for a partition of a fetch. If the log cannot be read, its next read reports the
  * error.
  */
-export function endOfRecords(host: HandlerHost, { request, replica }: FetchedPartition): number {
+export function endOfRecords(broker: LogServices, { request, replica }: FetchedPartition): number {
   let end = replica?.hwm ?? 0;
   if (replica === undefined || request.isolation === 'read_uncommitted') return end;
-  readLog(host, replica, () => {
+  readLog(broker, replica, () => {
     end = readableEnd(replica, request.isolation);
   });
   return end;
 }
 
-function hasRecords(host: HandlerHost, partition: FetchedPartition): boolean {
-  return endOfRecords(host, partition) > partition.request.offset;
+function hasRecords(broker: LogServices, partition: FetchedPartition): boolean {
+  return endOfRecords(broker, partition) > partition.request.offset;
 }
 
 /** Returns the producers of transactional batches, and the offset after the last batch. */
@@ -164,18 +164,18 @@ function transactionsIn({ bytes, from, to }: Extent): { producers: Set<number>; 
   return { producers, to: next };
 }
 
-function validateFetch(host: HandlerHost, given: PartitionFetch): FetchedPartition {
-  const replica = host.replicas[given.partitionId];
+function validateFetch(broker: LogServices, given: PartitionFetch): FetchedPartition {
+  const replica = broker.replicas[given.partitionId];
   const skipTo = replica?.skipTo ?? 0;
   const request = given.offset >= 0 && given.offset < skipTo ? { ...given, offset: skipTo } : given;
   const { offset } = request;
-  let error = validateReader(host, request);
+  let error = validateReader(broker, request);
   if (error === 'NONE') {
     const { log, hwm } = replica as Replica;
     // A client may be ahead of this replica's HWM if it has seen a higher one at another replica.
     if (offset < log.logStart || offset > Math.max(hwm, log.leo)) error = 'OFFSET_OUT_OF_RANGE';
   }
-  if (error !== 'NONE') countRejectedRead(host, error);
+  if (error !== 'NONE') countRejectedRead(broker, error);
   return { request, replica, error };
 }
 
@@ -184,12 +184,12 @@ function validateFetch(host: HandlerHost, given: PartitionFetch): FetchedPartiti
  * replica.
  */
 export function validateReader(
-  host: HandlerHost,
+  broker: LogServices,
   { partitionId, epoch, fromAnyReplica }: Pick<PartitionFetch, 'partitionId' | 'epoch' | 'fromAnyReplica'>,
 ): ErrorCode {
-  const replica = host.replicas[partitionId];
+  const replica = broker.replicas[partitionId];
   if (replica === undefined) return missingReplicaError(partitionId);
-  host.refreshHwm(replica);
+  broker.refreshHwm(replica);
   const error = leadershipError(replica, epoch === ANY_EPOCH ? replica.info.epoch : epoch);
   if (error !== 'NONE' && !(fromAnyReplica && error === 'NOT_LEADER_OR_FOLLOWER')) return error;
   return replica.state === 'online' ? 'NONE' : 'KAFKA_STORAGE_ERROR';
@@ -203,19 +203,19 @@ export function missingReplicaError(partitionId: number): ErrorCode {
   return partitionId < 0 ? 'UNKNOWN_TOPIC_OR_PARTITION' : 'NOT_LEADER_OR_FOLLOWER';
 }
 
-function countRejectedRead({ metrics }: HandlerHost, error: ErrorCode): void {
+function countRejectedRead({ metrics }: LogServices, error: ErrorCode): void {
   metrics.count('readsRejected');
   if (isEpochMismatch(error)) metrics.count('requestsFenced');
 }
 
 /** Calls `read` with the log. Returns an error code if the disk fails or a segment is corrupt. */
-export function readLog(host: HandlerHost, replica: Replica, read: (log: PartitionLog) => void): ErrorCode {
+export function readLog(broker: LogServices, replica: Replica, read: (log: PartitionLog) => void): ErrorCode {
   if (replica.state !== 'online') return 'KAFKA_STORAGE_ERROR';
   try {
     read(replica.log);
     return 'NONE';
   } catch (error) {
-    return host.handleReadError(replica, error);
+    return broker.handleReadError(replica, error);
   }
 }
 
@@ -223,7 +223,7 @@ export function readLog(host: HandlerHost, replica: Replica, read: (log: Partiti
  * Starts a long poll. It ends when the HWM passes a requested offset, a replica is lost, or `waitMs` expires.
  */
 function waitForRecords(
-  host: HandlerHost,
+  broker: LogServices,
   client: FetchClient,
   partitions: readonly FetchedPartition[],
   waitMs: number,
@@ -237,19 +237,19 @@ function waitForRecords(
   client.waits.add(cancel);
   const onTimeout = (): void => {
     cancel();
-    for (const { replica } of partitions) host.refreshHwm(replica as Replica);
+    for (const { replica } of partitions) broker.refreshHwm(replica as Replica);
     respond(partitions);
     // The broker flushes at the end of each iteration, but timers run between iterations.
     client.flush();
   };
-  cleanups.push(host.clock.schedule(waitMs, onTimeout));
+  cleanups.push(broker.clock.schedule(waitMs, onTimeout));
   for (const partition of partitions) {
     const replica = partition.replica as Replica;
     const read = {
       // The last stable offset can only advance when the HWM does.
       offset: Math.max(partition.request.offset, replica.hwm),
       respond: (reason: ErrorCode) => {
-        if (reason === 'NONE' && !hasRecords(host, partition)) {
+        if (reason === 'NONE' && !hasRecords(broker, partition)) {
           read.offset = replica.hwm;
           return;
         }
@@ -262,19 +262,19 @@ function waitForRecords(
     };
     cleanups.push(() => replica.reads.delete(read));
     replica.reads.add(read);
-    host.watchHwm(replica);
+    broker.watchHwm(replica);
   }
 }
 
 /** Finds the first committed record at or after a timestamp. */
-export function listOffsets(host: HandlerHost, request: ListOffsetsRequest): ListOffsetsResponse {
-  const replica = host.replicas[request.partitionId];
-  let error = validateReader(host, request);
-  if (error !== 'NONE') countRejectedRead(host, error);
+export function listOffsets(broker: LogServices, request: ListOffsetsRequest): ListOffsetsResponse {
+  const replica = broker.replicas[request.partitionId];
+  let error = validateReader(broker, request);
+  if (error !== 'NONE') countRejectedRead(broker, error);
   let found: TimestampedOffset | undefined;
   let hwm = replica?.hwm ?? -1;
   if (replica !== undefined && error === 'NONE') {
-    error = readLog(host, replica, (log) => {
+    error = readLog(broker, replica, (log) => {
       hwm = readableEnd(replica, request.isolation);
       found =
         request.endOfEpoch === undefined

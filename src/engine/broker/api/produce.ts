@@ -23,7 +23,7 @@ import {
 import { readRecords } from '../../log/batch/record-batch-reader.ts';
 import type { InboundBatch } from '../../shared/client-requests.ts';
 import { missingReplicaError } from './fetch.ts';
-import type { AppendClient, HandlerHost } from './handler-host.ts';
+import type { AppendClient, LogServices } from './log-services.ts';
 
 /** Up to these limits, a retried batch whose bytes have changed is compared with the stored one. */
 const MAX_COMPARED_RECORDS = 5_000;
@@ -34,35 +34,35 @@ const MAX_COMPARED_BYTES = 2 << 20;
  * now or later, except with acks 0. Keeps no reference to `batch`.
  */
 export function produce(
-  host: HandlerHost,
+  broker: LogServices,
   connection: AppendClient,
   correlation: number,
   batch: InboundBatch,
 ): void {
   const { acks, length, timeoutMs } = batch;
-  const replica = host.replicas[batch.partitionId];
+  const replica = broker.replicas[batch.partitionId];
   if (replica?.successor !== undefined) {
     // Respond only once there is a new leader. A client that refreshed its metadata now would be sent here
     // again.
-    countRejection(host, 'NOT_LEADER_OR_FOLLOWER');
+    countRejection(broker, 'NOT_LEADER_OR_FOLLOWER');
     if (acks !== 0) replica.pending.pushLate(connection.client, correlation);
     return;
   }
-  const error = validateBatch(host, replica, batch);
+  const error = validateBatch(broker, replica, batch);
   if (error === 'NONE') {
     const client = acks === 0 ? NO_CLIENT : connection.client;
     const waitsFor = acks === 1 ? 'durable' : 'committed';
-    host.append(replica as Replica, length, client, correlation, waitsFor, timeoutMs);
+    broker.append(replica as Replica, length, client, correlation, waitsFor, timeoutMs);
   } else if (error === 'DUPLICATE_SEQUENCE_NUMBER') {
-    respondToDuplicate(host, connection, correlation, replica as Replica, batch);
+    respondToDuplicate(broker, connection, correlation, replica as Replica, batch);
   } else {
-    countRejection(host, error);
+    countRejection(broker, error);
     if (acks !== 0) connection.respondProduced(correlation, error, -1);
   }
 }
 
 /** Checks everything before the append, so that a rejected batch leaves no trace in the log. */
-function validateBatch(host: HandlerHost, replica: Replica | undefined, batch: InboundBatch): ErrorCode {
+function validateBatch(broker: LogServices, replica: Replica | undefined, batch: InboundBatch): ErrorCode {
   const { acks, epoch, bytes, at, length, partitionId } = batch;
   if (acks < -1 || acks > 1) return 'INVALID_REQUIRED_ACKS';
   if (replica === undefined) return missingReplicaError(partitionId);
@@ -71,11 +71,11 @@ function validateBatch(host: HandlerHost, replica: Replica | undefined, batch: I
   if (replica.state !== 'online') return 'KAFKA_STORAGE_ERROR';
   if (length > replica.config['max.message.bytes']) return 'MESSAGE_TOO_LARGE';
   const fault = checkProducedBatch(bytes, at, length, length);
-  if (fault !== 0) return errorCodeOf(host, fault, batch);
+  if (fault !== 0) return errorCodeOf(broker, fault, batch);
   if (batchBytes(bytes, at) !== length) return 'CORRUPT_MESSAGE';
   if (acks === -1 && !replica.hasMinIsr) return 'NOT_ENOUGH_REPLICAS';
   // This comes after the cheap checks, because staging copies the batch.
-  const staged = stageBatch(host, replica, batch);
+  const staged = stageBatch(broker, replica, batch);
   if (staged !== 'NONE') return staged;
   const error = validateRecords(replica, batch);
   if (error !== 'NONE' || readProducerId(bytes, at) < 0) return error;
@@ -86,12 +86,12 @@ function validateBatch(host: HandlerHost, replica: Replica | undefined, batch: I
     return isForeign ? 'OUT_OF_ORDER_SEQUENCE_NUMBER' : result;
   } catch (cause) {
     // The log may have had to load its producer state from disk.
-    return host.handleReadError(replica, cause);
+    return broker.handleReadError(replica, cause);
   }
 }
 
-function stageBatch(host: HandlerHost, replica: Replica, { bytes, at, length }: InboundBatch): ErrorCode {
-  if (host.stage(bytes, at, length) !== readCrc(bytes, at)) return 'CORRUPT_MESSAGE';
+function stageBatch(broker: LogServices, replica: Replica, { bytes, at, length }: InboundBatch): ErrorCode {
+  if (broker.stage(bytes, at, length) !== readCrc(bytes, at)) return 'CORRUPT_MESSAGE';
   // Staging may flush earlier batches, and detect a disk failure.
   return replica.state === 'online' ? 'NONE' : 'KAFKA_STORAGE_ERROR';
 }
@@ -186,7 +186,7 @@ function hashRecords({ bytes, at, end }: BatchSlice): string | undefined {
  * Returns the error code for an invalid batch. Some codes blame the producer, which is only right if the
  * checksum matches. Otherwise the batch was corrupted in transit.
  */
-function errorCodeOf(host: HandlerHost, fault: BatchFault, { bytes, at, length }: InboundBatch): ErrorCode {
+function errorCodeOf(broker: LogServices, fault: BatchFault, { bytes, at, length }: InboundBatch): ErrorCode {
   switch (fault) {
     case BatchFault.HEADER_TRUNCATED:
     case BatchFault.BODY_TRUNCATED:
@@ -195,7 +195,7 @@ function errorCodeOf(host: HandlerHost, fault: BatchFault, { bytes, at, length }
     case BatchFault.TOO_LARGE:
       return 'CORRUPT_MESSAGE';
   }
-  const isIntact = batchBytes(bytes, at) === length && host.stage(bytes, at, length) === readCrc(bytes, at);
+  const isIntact = batchBytes(bytes, at) === length && broker.stage(bytes, at, length) === readCrc(bytes, at);
   if (!isIntact) return 'CORRUPT_MESSAGE';
   return fault === BatchFault.UNKNOWN_CODEC ? 'UNSUPPORTED_COMPRESSION_TYPE' : 'INVALID_RECORD';
 }
@@ -225,20 +225,20 @@ function validateRecords({ config }: Replica, batch: InboundBatch): ErrorCode {
 
 /** Responds to a duplicate with the offset of the original, once that is as durable as `acks` requires. */
 function respondToDuplicate(
-  host: HandlerHost,
+  broker: LogServices,
   connection: AppendClient,
   correlation: number,
   replica: Replica,
   { acks, timeoutMs, bytes, at }: InboundBatch,
 ): void {
-  host.metrics.count('duplicateBatches');
+  broker.metrics.count('duplicateBatches');
   if (acks === 0) return;
   const { baseOffset, nextOffset } = replica.log.producers.findDuplicate(bytes, at) as ProducedBatch;
   if (nextOffset <= (acks === 1 ? replica.durableEnd : replica.hwm)) {
     connection.respondProduced(correlation, 'NONE', baseOffset);
     return;
   }
-  const appendedAtMs = host.clock.nowMs();
+  const appendedAtMs = broker.clock.nowMs();
   replica.pending.join({
     nextOffset,
     baseOffset,
@@ -250,7 +250,7 @@ function respondToDuplicate(
   });
 }
 
-function countRejection({ metrics }: HandlerHost, error: ErrorCode): void {
+function countRejection({ metrics }: LogServices, error: ErrorCode): void {
   metrics.count('batchesRejected');
   if (isEpochMismatch(error)) metrics.count('requestsFenced');
   const isOutOfSequence =

@@ -9,7 +9,7 @@ import type { ReplicaFetch } from '../../core/replication/partition-leader.ts';
 import type { Replica } from '../../core/replication/replica.ts';
 import { batchBytes, checkBatch, matchesCrc, readBaseOffset } from '../../log/batch/record-batch.ts';
 import type { Port } from '../../platform/ports.ts';
-import type { BrokerContext, BrokerHost } from '../broker-host.ts';
+import type { BrokerContext, BrokerServices } from '../broker-services.ts';
 import { PeerMessages } from '../peer-messages.ts';
 import type { DurableLogs } from '../storage/durable-logs.ts';
 import {
@@ -50,7 +50,7 @@ type Outcome = 'wait' | 'done' | { readonly replica: Replica; readonly result: C
 type NextLeos = ReadonlyMap<Replica, number | undefined>;
 
 /** The calls that CatchUp makes to its broker. */
-interface CatchUpHost extends FetchServerHost, Pick<BrokerHost, 'serveMessage'> {
+interface CatchUpHost extends FetchServerHost, Pick<BrokerServices, 'serveMessage'> {
   readonly logs: DurableLogs;
   /** Writes the staged batches. */
   flush(): void;

@@ -8,7 +8,7 @@ import {
 } from '../../core/replication/partition-leader.ts';
 import { batchBytes, nextOffset, readBaseOffset } from '../../log/batch/record-batch.ts';
 import type { Port } from '../../platform/ports.ts';
-import type { BrokerContext, BrokerHost } from '../broker-host.ts';
+import type { BrokerContext, BrokerServices } from '../broker-services.ts';
 import type { PeerRequest, PeerResponse } from '../peer-messages.ts';
 import type { Peers } from './peers.ts';
 import type { TailRing } from './tail-ring.ts';
@@ -69,7 +69,7 @@ interface LastResponse {
 }
 
 /** The calls that a FetchServer makes to its broker. */
-export interface FetchServerHost extends Pick<BrokerHost, 'handleReadError'> {
+export interface FetchServerHost extends Pick<BrokerServices, 'handleReadError'> {
   readonly peers: Peers;
   readonly ring: Pick<TailRing, 'position'>;
   readonly fetchSettings: ReplicaFetchSettings;

@@ -7,7 +7,7 @@ import type { BrokerAddresses } from '../../shared/control-messages.ts';
 import { NetworkPartitions } from '../../shared/heartbeat.ts';
 import { PartitionTable, type ReadonlyPartitionTable } from '../../shared/partition-table.ts';
 import { ProgressRow } from '../../shared/progress.ts';
-import type { BrokerContext } from '../broker-host.ts';
+import type { BrokerContext } from '../broker-services.ts';
 import { LeaderTail, type TailHost } from './tail-ring.ts';
 
 /** Another broker, with the shared memory to read and the bell to ring. */
@@ -94,7 +94,7 @@ export class Peers {
     return table;
   }
 
-  /** See BrokerHost. The partition or its leader may be so new that this broker has not heard of them. */
+  /** See BrokerServices. The partition or its leader may be so new that this broker has not heard of them. */
   hwmOf({ id, leader, epoch }: PartitionInfo): number {
     const table = leader === this.#context.id ? this.#context.table : this.#byId.get(leader)?.table;
     return table?.has(id) === true && this.isLinked(leader) ? table.loadHwmIn(epoch, id) : -1;

@@ -7,7 +7,7 @@ import type { Replica } from '../../core/replication/replica.ts';
 import { partitionDirectory } from '../../log/files/file-names.ts';
 import type { LeaderAssignment, OpenedReplica, PartitionAssignment } from '../../shared/control-messages.ts';
 import type { PartitionTable } from '../../shared/partition-table.ts';
-import type { BrokerContext } from '../broker-host.ts';
+import type { BrokerContext } from '../broker-services.ts';
 import type { Commits } from '../commits.ts';
 import type { DurableLogs } from '../storage/durable-logs.ts';
 import {

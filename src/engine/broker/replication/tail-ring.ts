@@ -27,7 +27,7 @@ import type { Clock } from '../../platform/ports.ts';
 import type { ArenaView } from '../../shared/arena.ts';
 import type { BrokerAddresses } from '../../shared/control-messages.ts';
 import type { ReadonlyPartitionTable } from '../../shared/partition-table.ts';
-import type { BrokerContext } from '../broker-host.ts';
+import type { BrokerContext } from '../broker-services.ts';
 import type { DurableLogs } from '../storage/durable-logs.ts';
 
 // Both ends of a tail ring: TailRing publishes a leader's batches, LeaderTail reads them as a follower.

@@ -6,7 +6,7 @@ import { keepsCorruptBatches } from '../../log/recovery/known-log.ts';
 import { indexOfSegment, limitIndexes, type Segment } from '../../log/segments/segment.ts';
 import type { SegmentLog } from '../../log/segments/segment-log.ts';
 import type { LastBatch, LedPartition, LogCut } from '../../shared/backup-cut.ts';
-import type { BrokerHost } from '../broker-host.ts';
+import type { BrokerServices } from '../broker-services.ts';
 import { segmentLogOf } from './replica-loader.ts';
 
 /** How many logs or links to prepare before yielding to the event loop. Each takes some tens of microseconds. */
@@ -24,7 +24,7 @@ export class BackupLinkError extends Error {
   }
 }
 
-type Broker = Pick<BrokerHost, 'clock' | 'replicas' | 'handleReadError'>;
+type Broker = Pick<BrokerServices, 'clock' | 'replicas' | 'handleReadError'>;
 
 interface PreparedLog {
   readonly replica: Replica;

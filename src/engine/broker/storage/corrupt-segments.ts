@@ -3,8 +3,8 @@ import type { Extent } from '../../common/types.ts';
 import type { Replica } from '../../core/replication/replica.ts';
 import { CorruptSegmentError, type Segment } from '../../log/segments/segment.ts';
 import type { SetAsideSegment } from '../../shared/control-messages.ts';
-import type { HandlerHost } from '../api/handler-host.ts';
-import type { BrokerContext } from '../broker-host.ts';
+import type { LogServices } from '../api/log-services.ts';
+import type { BrokerContext } from '../broker-services.ts';
 import type { CatchUp } from '../replication/catch-up.ts';
 import type { DurableLogs } from './durable-logs.ts';
 import { segmentLogOf } from './replica-loader.ts';
@@ -15,7 +15,7 @@ import { segmentLogOf } from './replica-loader.ts';
  * as they are.
  */
 export function readVerified(
-  broker: Pick<HandlerHost, 'handleReadError'>,
+  broker: Pick<LogServices, 'handleReadError'>,
   replica: Replica,
   offset: number,
   maxBytes: number,

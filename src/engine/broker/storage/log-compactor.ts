@@ -17,7 +17,7 @@ import type { Clock } from '../../platform/ports.ts';
 import { pause } from '../../platform/timers.ts';
 import { AbortError, type BackgroundClient } from '../../pool/background-client.ts';
 import type { MaintenanceSettings, SegmentFault } from '../../shared/control-messages.ts';
-import type { BrokerContext } from '../broker-host.ts';
+import type { BrokerContext } from '../broker-services.ts';
 import type { Peers } from '../replication/peers.ts';
 import type { CorruptSegments } from './corrupt-segments.ts';
 import type { DurableLogs } from './durable-logs.ts';

@@ -6,7 +6,7 @@ import {
 } from '../../common/limits.ts';
 import type { SegmentLog } from '../../log/segments/segment-log.ts';
 import type { MaintenanceSettings } from '../../shared/control-messages.ts';
-import type { BrokerContext } from '../broker-host.ts';
+import type { BrokerContext } from '../broker-services.ts';
 import type { CompactorDeps, LogCompactor } from './log-compactor.ts';
 import type { LogScrubber, ScrubberDeps } from './log-scrubber.ts';
 

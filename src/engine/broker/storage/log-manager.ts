@@ -16,7 +16,7 @@ import type { SegmentLog } from '../../log/segments/segment-log.ts';
 import { pause } from '../../platform/timers.ts';
 import type { BackgroundClient } from '../../pool/background-client.ts';
 import type { BrokerLogDir, BrokerThreadData, DeletedRecords } from '../../shared/control-messages.ts';
-import type { BrokerContext } from '../broker-host.ts';
+import type { BrokerContext } from '../broker-services.ts';
 import type { CatchUp } from '../replication/catch-up.ts';
 import type { Peers } from '../replication/peers.ts';
 import type { CorruptSegments } from './corrupt-segments.ts';

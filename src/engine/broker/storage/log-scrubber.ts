@@ -6,7 +6,7 @@ import type { Segment } from '../../log/segments/segment.ts';
 import type { SegmentLog } from '../../log/segments/segment-log.ts';
 import { AbortError, type BackgroundClient } from '../../pool/background-client.ts';
 import type { MaintenanceSettings } from '../../shared/control-messages.ts';
-import type { BrokerContext } from '../broker-host.ts';
+import type { BrokerContext } from '../broker-services.ts';
 import type { CorruptSegments } from './corrupt-segments.ts';
 import type { DurableLogs } from './durable-logs.ts';
 import { segmentLogOf } from './replica-loader.ts';

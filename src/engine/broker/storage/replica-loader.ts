@@ -24,7 +24,7 @@ import type {
   OpenedReplica,
   PartitionAssignment,
 } from '../../shared/control-messages.ts';
-import type { BrokerEnvironment } from '../broker-host.ts';
+import type { BrokerEnvironment } from '../broker-services.ts';
 import { BrokerCheckpoints } from './broker-checkpoints.ts';
 
 /** Why a partition's log was not opened. */

@@ -1,7 +1,7 @@
 // Authorizes remote requests. This is the only place that decides which of them reach a handler. It removes
 // the unauthorized parts and adds their errors to the response, so handlers need no checks of their own.
 
-import type { MetadataCache } from '../../../engine/broker/api/handler-host.ts';
+import type { MetadataCache } from '../../../engine/broker/api/log-services.ts';
 import { type ErrorCode, errorNumber, show } from '../../../engine/common/errors.ts';
 import { CLUSTER_RESOURCE, type Operation, type ResourceType } from '../../../engine/core/access/acl.ts';
 import type { Permissions } from '../../../rpc/broker/permissions.ts';

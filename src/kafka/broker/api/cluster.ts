@@ -1,4 +1,4 @@
-import type { MetadataCache } from '../../../engine/broker/api/handler-host.ts';
+import type { MetadataCache } from '../../../engine/broker/api/log-services.ts';
 import { errorNumber, TidemarkError } from '../../../engine/common/errors.ts';
 import type { PartitionInfo } from '../../../engine/common/types.ts';
 import {

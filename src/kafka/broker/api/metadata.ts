@@ -1,4 +1,4 @@
-import type { MetadataCache } from '../../../engine/broker/api/handler-host.ts';
+import type { MetadataCache } from '../../../engine/broker/api/log-services.ts';
 import { type ErrorCode, errorNumber, TidemarkError } from '../../../engine/common/errors.ts';
 import type { PartitionInfo } from '../../../engine/common/types.ts';
 import { isInternalTopic } from '../../../engine/core/coordinator-partition.ts';

@@ -1,5 +1,5 @@
 import { readLog } from '../../../engine/broker/api/fetch.ts';
-import type { HandlerHost } from '../../../engine/broker/api/handler-host.ts';
+import type { LogServices } from '../../../engine/broker/api/log-services.ts';
 import { isCompacted } from '../../../engine/common/config.ts';
 import { type ErrorCode, errorNumber } from '../../../engine/common/errors.ts';
 import { isInternalTopic } from '../../../engine/core/coordinator-partition.ts';
@@ -275,7 +275,7 @@ async function joinTransaction(
 }
 
 /** Returns when the broker appended the batch if the topic uses LogAppendTime, otherwise -1. */
-function appendTimeOf(host: HandlerHost, partitionId: number, baseOffset: number): number {
+function appendTimeOf(host: LogServices, partitionId: number, baseOffset: number): number {
   const replica = host.replicas[partitionId];
   let time = -1;
   if (baseOffset < 0 || replica?.config['message.timestamp.type'] !== 'LogAppendTime') return time;

@@ -1,7 +1,7 @@
 // The permissions that each API requires, as Kafka's documentation lists them. An API that is missing here
 // requires the permission to alter the cluster.
 
-import type { MetadataCache } from '../../../engine/broker/api/handler-host.ts';
+import type { MetadataCache } from '../../../engine/broker/api/log-services.ts';
 import { errorNumber } from '../../../engine/common/errors.ts';
 import type { ResourceType } from '../../../engine/core/access/acl.ts';
 import type { Permissions } from '../../../rpc/broker/permissions.ts';

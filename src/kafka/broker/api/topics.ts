@@ -1,4 +1,4 @@
-import type { MetadataCache } from '../../../engine/broker/api/handler-host.ts';
+import type { MetadataCache } from '../../../engine/broker/api/log-services.ts';
 import { propertyNames, type TopicConfigInput } from '../../../engine/common/config.ts';
 import { type ErrorCode, errorNumber, TidemarkError } from '../../../engine/common/errors.ts';
 import { kafkaSetting } from '../../../engine/common/kafka-settings.ts';

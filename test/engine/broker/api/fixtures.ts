@@ -5,8 +5,8 @@ import { commonHandlers, type MessageServer } from '../../../../src/cluster/brok
 import type {
   ClientConnection,
   FetchClient,
-  HandlerHost,
-} from '../../../../src/engine/broker/api/handler-host.ts';
+  LogServices,
+} from '../../../../src/engine/broker/api/log-services.ts';
 import { RequestTimes } from '../../../../src/engine/broker/meters.ts';
 import { type TopicConfigInput, topicConfig } from '../../../../src/engine/common/config.ts';
 import type { ErrorCode } from '../../../../src/engine/common/errors.ts';
@@ -66,7 +66,7 @@ interface Appended {
   readonly timeoutMs: number;
 }
 
-export class TestHost implements HandlerHost {
+export class TestHost implements LogServices {
   readonly id = 1;
   readonly clock = new FakeClock();
   readonly steadyClock = new SteadyClock(this.clock);

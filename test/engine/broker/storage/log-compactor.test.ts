@@ -4,7 +4,7 @@
 
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { BrokerContext } from '../../../../src/engine/broker/broker-host.ts';
+import type { BrokerContext } from '../../../../src/engine/broker/broker-services.ts';
 import { CorruptSegments } from '../../../../src/engine/broker/storage/corrupt-segments.ts';
 import { LogCompactor } from '../../../../src/engine/broker/storage/log-compactor.ts';
 import type { TopicConfigInput } from '../../../../src/engine/common/config.ts';

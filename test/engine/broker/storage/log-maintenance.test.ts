@@ -1,6 +1,6 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { BrokerContext } from '../../../../src/engine/broker/broker-host.ts';
+import type { BrokerContext } from '../../../../src/engine/broker/broker-services.ts';
 import type { CorruptSegments } from '../../../../src/engine/broker/storage/corrupt-segments.ts';
 import { LogMaintenance } from '../../../../src/engine/broker/storage/log-maintenance.ts';
 import { yieldToEventLoop } from '../../../../src/engine/platform/clock.ts';

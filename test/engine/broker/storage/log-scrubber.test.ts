@@ -1,7 +1,7 @@
 // Which segments are checked, and when. The pool is a fake that records its requests.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { BrokerContext } from '../../../../src/engine/broker/broker-host.ts';
+import type { BrokerContext } from '../../../../src/engine/broker/broker-services.ts';
 import type { CorruptSegments } from '../../../../src/engine/broker/storage/corrupt-segments.ts';
 import { LogScrubber } from '../../../../src/engine/broker/storage/log-scrubber.ts';
 import { segmentLogOf } from '../../../../src/engine/broker/storage/replica-loader.ts';

@@ -1,7 +1,7 @@
 // The group APIs, from the bytes of a request to those of its response.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { MetadataCache } from '../../../../src/engine/broker/api/handler-host.ts';
+import type { MetadataCache } from '../../../../src/engine/broker/api/log-services.ts';
 import { clusterConfig } from '../../../../src/engine/common/cluster-config.ts';
 import { errorCode, errorNumber } from '../../../../src/engine/common/errors.ts';
 import type { GroupCoordinator } from '../../../../src/groups/broker/group-coordinator.ts';

@@ -1,6 +1,6 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { MetadataCache } from '../../../../src/engine/broker/api/handler-host.ts';
+import type { MetadataCache } from '../../../../src/engine/broker/api/log-services.ts';
 import { errorNumber, TidemarkError } from '../../../../src/engine/common/errors.ts';
 import { findTopic } from '../../../../src/kafka/broker/api/metadata.ts';
 

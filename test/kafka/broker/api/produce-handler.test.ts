@@ -1,6 +1,6 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { HandlerHost } from '../../../../src/engine/broker/api/handler-host.ts';
+import type { LogServices } from '../../../../src/engine/broker/api/log-services.ts';
 import { type ErrorCode, errorNumber } from '../../../../src/engine/common/errors.ts';
 import { BatchAttribute } from '../../../../src/engine/log/batch/record-batch.ts';
 import { systemClock } from '../../../../src/engine/platform/clock.ts';
@@ -26,7 +26,7 @@ class Leader {
 
   constructor() {
     const log = { producers: { hasOpenTransaction: () => true } } as never;
-    const produce: HandlerHost['produce'] = ({ bytes }, done) => {
+    const produce: LogServices['produce'] = ({ bytes }, done) => {
       this.appended.push(Buffer.from(bytes).toString('latin1').slice(-2, -1));
       done('NONE', -1);
     };

@@ -2,7 +2,7 @@
 // half. The broker serves no other client meanwhile.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { MetadataCache } from '../../../../src/engine/broker/api/handler-host.ts';
+import type { MetadataCache } from '../../../../src/engine/broker/api/log-services.ts';
 import { errorNumber } from '../../../../src/engine/common/errors.ts';
 import { Authorizer } from '../../../../src/engine/core/access/authorizer.ts';
 import { remoteHandlers } from '../../../../src/kafka/broker/api/remote-handlers.ts';

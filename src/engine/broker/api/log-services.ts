@@ -13,7 +13,7 @@ import type { Metrics } from '../../shared/metrics.ts';
 import type { RequestTimes } from '../meters.ts';
 
 /** The parts of a broker that request handlers use. */
-export interface HandlerHost {
+export interface LogServices {
   readonly id: number;
   readonly clock: Pick<Clock, 'nowMs' | 'schedule' | 'wallClock'>;
   /** The clock for times that are stored, or were read from storage. */

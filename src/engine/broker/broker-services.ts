@@ -19,7 +19,7 @@ import type {
 } from '../shared/control-messages.ts';
 import type { BrokerMeasurements } from '../shared/measurements.ts';
 import type { ReadonlyPartitionTable } from '../shared/partition-table.ts';
-import type { ClientConnection, HandlerHost, MetadataCache } from './api/handler-host.ts';
+import type { ClientConnection, LogServices, MetadataCache } from './api/log-services.ts';
 import type { Meters } from './meters.ts';
 
 /**
@@ -54,7 +54,7 @@ export type MessageSettings = Pick<BrokerThreadData, 'groups' | 'transactions' |
 
 /**
  * Everything that a broker serves on top of the log: consumer groups, transactions, queues and clients over TCP.
- * It joins the broker loop with `host.attach()`.
+ * It joins the broker loop with `attach()`.
  */
 export interface BrokerExtension {
   /** Serves a request of a client with a link, or of another broker. */
@@ -75,7 +75,7 @@ export interface BrokerExtension {
 
 /** Loads the extension of a broker. `wake` schedules an iteration of the broker loop. */
 export type ExtensionLoader = (
-  host: BrokerHost,
+  host: BrokerServices,
   settings: MessageSettings,
   newUuid: () => string,
   wake: () => void,
@@ -99,7 +99,7 @@ export interface PeerLink {
 }
 
 /** The broker as its extension sees it, such as the coordinators of groups and queues. */
-export interface BrokerHost extends HandlerHost {
+export interface BrokerServices extends LogServices {
   readonly clock: Clock;
   readonly arena: ArenaView;
   readonly metrics: Meters;
@@ -133,7 +133,7 @@ export interface BrokerHost extends HandlerHost {
 
 /** What all parts of a broker share. A part that calls other parts gets those in its constructor. */
 export interface BrokerContext
-  extends Pick<BrokerHost, 'id' | 'clock' | 'steadyClock' | 'arena' | 'metrics'> {
+  extends Pick<BrokerServices, 'id' | 'clock' | 'steadyClock' | 'arena' | 'metrics'> {
   readonly kernels: Kernels;
   /** The replicas, indexed by partition id. Only ReplicaRoles adds and removes them. */
   readonly replicas: readonly (Replica | undefined)[];
