@@ -159,43 +159,37 @@ test('what is removed leaves the disk within max.compaction.lag.ms, and the rest
     assert.equal(await fieldsOf(queue, 'kept', 'state', 'value'), ['delayed', 'kept value']);
   }));
 
-for (const file of ['paused-queue.json', 'share-groups.json'])
-  test(`${file}: a queue in the old format is refused, its files stay, and other topics work`, () =>
-    withDirectory(async (dataDir) => {
-      restoreVector(file, dataDir);
-      const directory = join(dataDir, 'broker-1', 'jobs-0');
-      // Each start elects a leader for each partition, which adds a line to that file.
-      const files = () =>
-        readdirSync(directory)
-          .filter((name) => name !== EPOCHS_FILE)
-          .map((name) => [name, readFileSync(join(directory, name), 'hex')]);
-      const before = files();
-      const old = await Cluster.start({
-        brokers: 1,
-        dataDir,
-        config: LONG_SESSION,
-        maintenance: { intervalMs: 10 },
-      });
-      try {
-        const queue = old.queue('jobs', { limit: { running: 1 } });
-        const warnings: string[] = [];
-        queue.process(() => warnings.push('a job has run')).on('warning', ({ code }) => warnings.push(code));
-        for (const call of [
-          () => queue.ready(),
-          () => queue.send(1),
-          () => queue.list(),
-          () => queue.resume(),
-        ])
-          await assertRejected(call(), 'UNSUPPORTED', /another version/);
-        await until('the worker has warned', () => warnings.length > 0);
-        assert.equal(warnings, ['UNSUPPORTED']);
-        assert.is((await valuesOf(old)).length, 5);
-        await old.queue('new').send(1);
-      } finally {
-        await old.close();
-      }
-      await assertRejected(openQueue('jobs', { dataDir }), 'UNSUPPORTED');
-      assert.equal(files(), before);
-    }));
+test('a queue in another format is rejected, its files stay, and other topics work', () =>
+  withDirectory(async (dataDir) => {
+    restoreVector('share-groups.json', dataDir);
+    const directory = join(dataDir, 'broker-1', 'jobs-0');
+    // Each start elects a leader for each partition, which adds a line to that file.
+    const files = () =>
+      readdirSync(directory)
+        .filter((name) => name !== EPOCHS_FILE)
+        .map((name) => [name, readFileSync(join(directory, name), 'hex')]);
+    const before = files();
+    const old = await Cluster.start({
+      brokers: 1,
+      dataDir,
+      config: LONG_SESSION,
+      maintenance: { intervalMs: 10 },
+    });
+    try {
+      const queue = old.queue('jobs', { limit: { running: 1 } });
+      const warnings: string[] = [];
+      queue.process(() => warnings.push('a job has run')).on('warning', ({ code }) => warnings.push(code));
+      for (const call of [() => queue.ready(), () => queue.send(1), () => queue.list(), () => queue.resume()])
+        await assertRejected(call(), 'UNSUPPORTED', /another version/);
+      await until('the worker has warned', () => warnings.length > 0);
+      assert.equal(warnings, ['UNSUPPORTED']);
+      assert.is((await valuesOf(old)).length, 5);
+      await old.queue('new').send(1);
+    } finally {
+      await old.close();
+    }
+    await assertRejected(openQueue('jobs', { dataDir }), 'UNSUPPORTED');
+    assert.equal(files(), before);
+  }));
 
 test.run();

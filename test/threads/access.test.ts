@@ -7,7 +7,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { errorCode } from '../../src/engine/common/errors.ts';
 import { consumerGroupHeartbeat, findCoordinator } from '../../src/groups/protocol/groups.ts';
-import { type Acl, type Client, Cluster, connect } from '../../src/index.ts';
+import { type Acl, type Client, type Cluster, connect } from '../../src/index.ts';
 import { createAcls } from '../../src/kafka/protocol/access.ts';
 import { apiVersions } from '../../src/kafka/protocol/cluster.ts';
 import { fetch } from '../../src/kafka/protocol/records.ts';
@@ -17,9 +17,9 @@ import { DEFAULT_JOB_OPTIONS } from '../../src/queue/core/job-options.ts';
 import { pollJobs, watchJobs } from '../../src/queue/protocol/requests.ts';
 import { valuesOf } from '../cluster/helpers.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
-import { restoreVector, withDirectory } from '../engine/data-directory/directory-fixtures.ts';
+import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { newKafka } from '../tools/kafkajs.ts';
-import { LONG_SESSION, until, withCluster } from './fixtures.ts';
+import { until, withCluster } from './fixtures.ts';
 import { ask, WireClient } from './wire-client.ts';
 
 const { AclOperationTypes, AclPermissionTypes, AclResourceTypes, ResourcePatternTypes } = kafkajs;
@@ -423,17 +423,6 @@ test('bad rules are rejected with a message, and the others are taken', () =>
     assert.equal(codes, ['NONE', ...Array(5).fill('INVALID_ARGUMENT')]);
     for (const { errorMessage } of results.slice(1)) assert.ok(errorMessage);
     assert.is((await cluster.admin.listAcls()).length, 1);
-  }));
-
-test('a data directory with quota records in its metadata snapshot and log still opens', () =>
-  withDirectory(async (dataDir) => {
-    // The last version with client quotas wrote these files. Its snapshot has two quota records. After the
-    // snapshot, its log has another quota record, and then an access rule.
-    restoreVector('with-quotas.json', dataDir);
-    await using cluster = await Cluster.start({ dataDir, config: LONG_SESSION });
-    assert.equal(await cluster.admin.listAcls(), [rule({ principal: 'User:alice' })]);
-    await cluster.producer().send('t', { value: 'w' });
-    assert.equal(await valuesOf(cluster), ['v', 'w']);
   }));
 
 test('DescribeClientQuotas and AlterClientQuotas are not offered, and a request for them closes the connection', () =>

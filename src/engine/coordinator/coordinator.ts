@@ -392,7 +392,6 @@ export class Coordinator {
     for (const id of ids) {
       const rack = this.#options.racks?.get(id) ?? this.rackOf(id);
       identities.push({ broker: id, directoryId: await this.#directory.prepare(id), rack });
-      this.#directory.requireSeparateTopics(id, this.#metadata.image);
     }
     await brokers.startAll(ids);
     for (const { handle } of brokers.all) handle.markReady();

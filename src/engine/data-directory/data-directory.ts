@@ -12,13 +12,11 @@ import {
 import { rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
-import { show, TidemarkError } from '../common/errors.ts';
+import { TidemarkError } from '../common/errors.ts';
 import { LOCK_CHECK_INTERVAL_MS } from '../common/limits.ts';
 import type { Durability } from '../common/types.ts';
-import type { MetadataImage } from '../core/metadata/image.ts';
 import { votersFor } from '../core/metadata/voter-set.ts';
 import type { Member } from '../core/raft/index.ts';
-import { META_PROPERTIES_FILE } from '../log/files/checkpoint-files.ts';
 import type { Disk } from '../log/files/disk.ts';
 import { MemoryDisk } from '../log/files/memory-disk.ts';
 import { systemClock } from '../platform/clock.ts';
@@ -161,19 +159,6 @@ export class DataDirectory {
     if (this.#layout === undefined) return newUuid();
     await this.#layout.makeLogDir(broker);
     return identify(this.#layout, this.clusterId, broker);
-  }
-
-  /**
-   * Throws if topics whose names differ only in case would share their files on a broker's disk. Call it after
-   * prepare(), and before the broker opens a log.
-   */
-  requireSeparateTopics(broker: number, image: MetadataImage): void {
-    const names = [...image.fields.spellings.values()].find(({ length }) => length > 1);
-    if (names === undefined || this.#layout === undefined) return;
-    if (!existsSync(join(this.#layout.rootOf(broker), META_PROPERTIES_FILE.toUpperCase()))) return;
-    throw invalidDirectoryError(
-      `The directory ${this.#layout.path} has the topics ${names.map(show).join(' and ')}, but its disk ignores case, so they would overwrite each other. A copy to such a disk has already mixed their files: keep the original. Open it on a disk that tells case apart, delete all but one of these topics, and copy it again.`,
-    );
   }
 
   /** Deletes all data of a broker and its voter, which must not be running, as if the disk was replaced. */

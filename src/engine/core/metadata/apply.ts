@@ -180,19 +180,12 @@ class Draft {
   }
 
   #addTopic({ name, topicId, config }: TopicRecord): void {
-    if (this.fields.topics.has(name)) invalidRecord(`topic '${name}' is new`);
+    const lowerCase = name.toLowerCase();
+    if (this.fields.namesByLowerCase.has(lowerCase)) invalidRecord(`topic '${name}' is new`);
     if (this.fields.namesById.has(topicId)) invalidRecord(`topic id ${topicId} is new`);
     this.fields.namesById = this.fields.namesById.set(topicId, name, this.#owner);
+    this.fields.namesByLowerCase = this.fields.namesByLowerCase.set(lowerCase, name, this.#owner);
     this.#setTopic({ name, topicId, config: sortedConfig(config), partitions: NONE });
-    this.#changeSpellings(name, (others) => [...others, name].sort());
-  }
-
-  #changeSpellings(name: string, change: (names: readonly string[]) => readonly string[]): void {
-    const { spellings } = this.fields;
-    const key = name.toLowerCase();
-    const names = change(spellings.get(key) ?? []);
-    this.fields.spellings =
-      names.length === 0 ? spellings.delete(key, this.#owner) : spellings.set(key, names, this.#owner);
   }
 
   #setTopic(topic: MetadataTopic): void {
@@ -209,7 +202,7 @@ class Draft {
     this.#removePartitions(topic, 0);
     this.fields.topics = this.fields.topics.delete(topic.name, this.#owner);
     this.fields.namesById = this.fields.namesById.delete(topic.topicId, this.#owner);
-    this.#changeSpellings(topic.name, (names) => names.filter((name) => name !== topic.name));
+    this.fields.namesByLowerCase = this.fields.namesByLowerCase.delete(topic.name.toLowerCase(), this.#owner);
     const deleted = { name: topic.name, topicId: topic.topicId };
     this.fields.deletedTopics = [...this.fields.deletedTopics, deleted].slice(-MAX_DELETED_TOPICS);
   }

@@ -44,7 +44,7 @@ export function createTopic(
   const { name, validateOnly } = command;
   checkNewTopicName(name);
   if (image.topic(name) !== undefined) throw topicExistsError(name);
-  const [similar] = image.spellingsOf(name);
+  const similar = image.fields.namesByLowerCase.get(name.toLowerCase());
   if (similar !== undefined) throw caseCollisionError(name, similar);
   const given = parseConfig(command.config, clusterDefaults(image, context.defaults));
   const eligibility = new Eligibility(image, context);

@@ -103,9 +103,6 @@ const fieldsByType: { readonly [type in MetadataRecord['type']]: Fields } = {
   ids: { nextPartition: integer(0, MAX_PARTITIONS), nextBrokerEpoch: counter, nextProducerId: counter },
 };
 
-/** Record types of earlier versions, which are now skipped. */
-const RETIRED: ReadonlySet<unknown> = new Set(['cut-over', 'quota']);
-
 /**
  * Decodes the output of encodeRecords(), which may be corrupt in any way. `where` names the file and position
  * in errors.
@@ -120,7 +117,7 @@ export function decodeRecords(bytes: Uint8Array, where: string): MetadataRecord[
   }
   if (!Array.isArray(parsed))
     throw corruptError(where, `it must be a list of records; it is ${show(parsed)}`);
-  return parsed.flatMap((value, n) => (RETIRED.has(value?.type) ? [] : [recordOf(where, n, value)]));
+  return parsed.map((value, n) => recordOf(where, n, value));
 }
 
 function recordOf(where: string, n: number, value: unknown): MetadataRecord {
@@ -137,8 +134,6 @@ function recordOf(where: string, n: number, value: unknown): MetadataRecord {
       throw newerVersionError(where, `record ${n} (${type}) has a field ${show(name)}`);
     }
   }
-  // This property of earlier versions is no longer known.
-  if (isObject(value.config)) delete value.config['queue.paused'];
   const record: Record<string, unknown> = { type };
   for (const name of Object.keys(fields)) {
     const field = value[name];

@@ -70,10 +70,10 @@ export interface ImageFields {
   /** Keyed by topic name. */
   readonly topics: PersistentMap<string, MetadataTopic>;
   readonly namesById: PersistentMap<string, string>;
+  /** No two topic names differ only in case. */
+  readonly namesByLowerCase: PersistentMap<string, string>;
   /** The topics that were deleted last, the oldest first. */
   readonly deletedTopics: readonly DeletedTopic[];
-  /** Maps a name in lower case to the topics that spell it. Only earlier versions have created more than one. */
-  readonly spellings: PersistentMap<string, readonly string[]>;
   readonly partitions: PersistentMap<number, MetadataPartition>;
   /** Keyed by keyOfAcl(). */
   readonly acls: PersistentMap<string, Acl>;
@@ -139,11 +139,6 @@ export class MetadataImage {
     return this.fields.topics.get(name);
   }
 
-  /** Returns the topics that have this name if case is ignored, sorted. */
-  spellingsOf(name: string): readonly string[] {
-    return this.fields.spellings.get(name.toLowerCase()) ?? [];
-  }
-
   topicById(topicId: string): MetadataTopic | undefined {
     const name = this.fields.namesById.get(topicId);
     return name === undefined ? undefined : this.fields.topics.get(name);
@@ -202,8 +197,8 @@ export const emptyImage = new MetadataImage({
   users: PersistentMap.empty(),
   topics: PersistentMap.empty(),
   namesById: PersistentMap.empty(),
+  namesByLowerCase: PersistentMap.empty(),
   deletedTopics: [],
-  spellings: PersistentMap.empty(),
   partitions: PersistentMap.empty(),
   acls: PersistentMap.empty(),
   held: PersistentMap.empty(),

@@ -80,7 +80,7 @@ export function withQueueFormat(before: ConfigValues, after: ConfigValues, parti
     );
   }
   if (isNew) requireOnePartition(partitions);
-  return sortedConfig({ ...others, 'queue.format': isNew ? QUEUE_FORMAT : (before['queue.format'] ?? 1) });
+  return sortedConfig({ ...others, 'queue.format': isNew ? QUEUE_FORMAT : before['queue.format'] });
 }
 
 export function requireOnePartition(partitions: number): void {

@@ -161,12 +161,6 @@ test('a configuration property named __proto__ is rejected', () => {
   assert.throws(decoding, rejection('DATA_DIRECTORY_INVALID', /config of record 0/));
 });
 
-test("the property 'queue.paused' of earlier versions is dropped", () => {
-  const config = { 'cleanup.policy': 'queue' };
-  const record = { type: 'topic-config', topicId, config: { ...config, 'queue.paused': 'true' } } as const;
-  assert.equal(decodeRecords(encodeRecords([record]), 'here'), [{ ...record, config }]);
-});
-
 test('changed bytes are either decoded or rejected with an error', () => {
   const whole = encodeRecords(all);
   const flips = fc.array(fc.tuple(fc.nat(whole.length - 1), fc.nat(255)), { minLength: 1, maxLength: 3 });
