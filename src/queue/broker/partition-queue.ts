@@ -56,6 +56,9 @@ const WAITING = Symbol('waiting');
 
 type Work<T> = (loaded: Loaded, nowMs: number) => Task<T | typeof WAITING>;
 
+/** Makes a long poll wait. `client` is undefined if it has disconnected while the request was queued. */
+type StartPoll = (loaded: Loaded, client: RequestClient | undefined, nowMs: number) => void;
+
 interface Loaded {
   readonly jobs: JobQueue;
   readonly dispatcher: Dispatcher;
@@ -217,29 +220,15 @@ export class PartitionQueue {
       if (leased instanceof TidemarkError || leased.jobs.length + leased.losses.length === 0) respond(leased);
       else this.#responses.push((error) => respond(error ?? leased));
     };
-    let connected: RequestClient | undefined = client;
-    const onDisconnect = (): void => {
-      connected = undefined;
-    };
-    const reject: Respond<Leased> = (error) => {
-      client.waits.delete(onDisconnect);
-      respond(error);
-    };
-    client.waits.add(onDisconnect);
-    this.#step(reject, ({ dispatcher }, nowMs) =>
-      waiting(() => {
-        client.waits.delete(onDisconnect);
-        dispatcher.poll(request, connected, nowMs, end);
-      }),
+    this.#longPoll(client, respond, ({ dispatcher }, connected, nowMs) =>
+      dispatcher.poll(request, connected, nowMs, end),
     );
   }
 
   watch(request: RequestOf<typeof watchJobs>, client: RequestClient, respond: Respond<Events>): void {
-    this.#step(
-      respond,
-      (_, nowMs) => waiting(() => this.#watchers.watch(request, client, nowMs, respond)),
-      true,
-    );
+    const start: StartPoll = (_, connected, nowMs) =>
+      this.#watchers.watch(request, connected, nowMs, respond);
+    this.#longPoll(client, respond, start, true);
   }
 
   /** Resolves to undefined if the queue cannot be loaded. */
@@ -341,6 +330,25 @@ export class PartitionQueue {
     const isOver = this.#host.requestSlice();
     if (this.#steps.isBusy || isOver()) this.#host.schedule(this);
     else this.run(isOver);
+  }
+
+  /** Serves a request that responds later by itself. Its client may disconnect before its step starts. */
+  #longPoll(client: RequestClient, respond: Respond<never>, start: StartPoll, isRead = false): void {
+    let connected: RequestClient | undefined = client;
+    const onDisconnect = (): void => {
+      connected = undefined;
+    };
+    const reject: Respond<never> = (error) => {
+      client.waits.delete(onDisconnect);
+      respond(error);
+    };
+    const work: Work<never> = (loaded, nowMs) =>
+      waiting(() => {
+        client.waits.delete(onDisconnect);
+        start(loaded, connected, nowMs);
+      });
+    client.waits.add(onDisconnect);
+    this.#step(reject, work, isRead);
   }
 
   #addStep<T>(respond: Respond<T>, work: Work<T>, isRead = false): void {

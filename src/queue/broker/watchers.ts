@@ -66,10 +66,10 @@ export class Watchers {
     return dueMs;
   }
 
-  /** Makes a request wait. `serve` ends it. */
+  /** Makes a request wait until `serve` ends it. `client` is undefined if it has already disconnected. */
   watch(
     { watcher: id, offset, types, maxWaitMs }: Message<typeof watchJobs.request.fields>,
-    { waits }: RequestClient,
+    client: RequestClient | undefined,
     nowMs: number,
     respond: (events: Events | TidemarkError) => void,
   ): void {
@@ -82,7 +82,7 @@ export class Watchers {
     }
     if (offset < log.logStart || offset > log.leo) throw eventsMissed();
     const forget = (): void => {
-      waits.delete(forget);
+      client?.waits.delete(forget);
       watcher.request = undefined;
       watcher.deadlineMs = this.#log.nowMs() + WATCHER_TIMEOUT_MS;
     };
@@ -91,7 +91,8 @@ export class Watchers {
       respond(events);
     };
     const watcher: Watcher = { from: offset, offset, deadlineMs: nowMs + maxWaitMs, request: { types, end } };
-    waits.add(forget);
+    if (client === undefined) forget();
+    else client.waits.add(forget);
     this.#watchers.set(id, watcher);
   }
 

@@ -12,6 +12,7 @@ import {
   readQueue,
   sendJobs,
   settleJobs,
+  watchJobs,
   writeReport,
 } from '../../../src/queue/protocol/requests.ts';
 import { codeOf, encodeJob, JOIN, ServedQueue } from './served-queue.ts';
@@ -194,6 +195,21 @@ test('a poll whose client has gone while it waited for its turn gets no job', as
   assert.equal(queue.describe(), ['a waiting']);
   await queue.pass(6_000);
   assert.is(queue.query('stats', {}).workers, 0);
+});
+
+test('a watch whose client has gone while it was queued does not wait for events', async () => {
+  const queue = pausingQueue();
+  const client = newClient('gone');
+  let responses = 0;
+  queue.send('a');
+  const request = { topic: TOPIC, watcher: 'w', offset: queue.leader.log.leo, types: -1, maxWaitMs: 30_000 };
+  queue.leader.request(watchJobs, request, client, () => responses++);
+  for (const cancel of client.waits) cancel();
+  await queue.pass(1);
+  assert.is(client.waits.size, 0);
+  queue.command({ type: 'change', action: 'cancel', id: 'a' });
+  await queue.pass(31_000);
+  assert.is(responses, 0);
 });
 
 test('the requests of one iteration share a slice', () => {
