@@ -107,7 +107,7 @@ export function runCommand(queue: JobQueue, command: Call<Commands>): Result<Com
           job.sequence === sequence &&
           (job.history?.entries?.size ?? 0) === entries &&
           job.part(Part.SUCCESSOR) === undefined;
-        if (!isSame || !isAllowed('remove', job)) return [index];
+        if (!isSame || !isAllowed('remove', job.state)) return [index];
         queue.discard(job);
         return [];
       });

@@ -2,7 +2,7 @@
 
 import { show, TidemarkError } from '../../engine/common/errors.ts';
 import { MAX_JOB_SIGNALS, MAX_JOB_STEP_BYTES } from '../limits.ts';
-import { isFinished, type Job } from './job.ts';
+import { FINISHED_STATES, type StoredState, UNFINISHED_STATES } from './job.ts';
 
 export const JOB_ACTIONS = ['cancel', 'retry', 'remove', 'promote', 'reschedule'] as const;
 export type JobAction = (typeof JOB_ACTIONS)[number];
@@ -14,35 +14,50 @@ export interface JobChanges {
   readonly priority?: number;
 }
 
-const STATE_HINTS: Readonly<Record<JobAction | 'signal', string>> = {
-  cancel: 'Only unfinished jobs can be cancelled.',
-  retry: 'Only finished jobs can be retried. To run a delayed job now, promote it.',
-  remove: 'Cancel it first.',
-  promote: 'Only delayed and suspended jobs can be promoted.',
-  signal: 'Only unfinished jobs take signals.',
-  reschedule: 'Only waiting and delayed jobs can be rescheduled.',
+interface ActionRule {
+  /** The states in which the action applies. */
+  readonly from: readonly StoredState[];
+  /** The state in which the job is already as the action would leave it. */
+  readonly doneIn?: StoredState | 'missing';
+  /** Part of the error for any other state. */
+  readonly hint: string;
+}
+
+const RULES: Readonly<Record<JobAction | 'signal', ActionRule>> = {
+  cancel: { from: UNFINISHED_STATES, doneIn: 'cancelled', hint: 'Only unfinished jobs can be cancelled.' },
+  retry: {
+    from: FINISHED_STATES,
+    hint: 'Only finished jobs can be retried. To run a delayed job now, promote it.',
+  },
+  remove: {
+    from: ['waiting', 'delayed', 'suspended', ...FINISHED_STATES, 'reserved'],
+    doneIn: 'missing',
+    hint: 'Cancel it first.',
+  },
+  promote: {
+    from: ['delayed', 'suspended'],
+    doneIn: 'waiting',
+    hint: 'Only delayed and suspended jobs can be promoted.',
+  },
+  reschedule: { from: ['waiting', 'delayed'], hint: 'Only waiting and delayed jobs can be rescheduled.' },
+  signal: { from: UNFINISHED_STATES, hint: 'Only unfinished jobs take signals.' },
 };
 
-/** Returns whether `action` applies to a job in this state. */
-export function isAllowed(action: JobAction | 'signal', { state }: Pick<Job, 'state'>): boolean {
-  if (action === 'remove') return state !== 'running';
-  if (action === 'reschedule') return state === 'waiting' || state === 'delayed';
-  if (action === 'promote') return state === 'delayed' || state === 'suspended';
-  if (action === 'signal') return !isFinished(state);
-  return isFinished(state) === (action === 'retry');
+export function isAllowed(action: JobAction | 'signal', state: StoredState): boolean {
+  return RULES[action].from.includes(state);
 }
 
 /** Returns false if the job is already as the action would leave it. Throws if the action does not apply. */
 export function isNeeded(
   action: JobAction | 'signal',
   id: string,
-  job: Pick<Job, 'state'> | undefined,
+  state: StoredState | 'missing' = 'missing',
 ): boolean {
-  if (job === undefined && action === 'remove') return false;
-  if (job === undefined) throw jobNotFound(id);
-  if (job.state === (action === 'cancel' ? 'cancelled' : action === 'promote' && 'waiting')) return false;
-  if (isAllowed(action, job)) return true;
-  const message = `Cannot ${action} the job ${show(id)}, because it is ${job.state}. ${STATE_HINTS[action]}`;
+  const { doneIn, hint } = RULES[action];
+  if (state === doneIn) return false;
+  if (state === 'missing') throw jobNotFound(id);
+  if (isAllowed(action, state)) return true;
+  const message = `Cannot ${action} the job ${show(id)}, because it is ${state}. ${hint}`;
   throw new TidemarkError('INVALID_JOB_STATE', message);
 }
 

@@ -322,7 +322,7 @@ export class JobQueue {
   change(action: JobAction, id: string, changes: JobChanges = {}): boolean {
     // A removal also frees an id that is only reserved.
     const job = action === 'remove' ? this.#jobs.get(id) : this.get(id);
-    if (!isNeeded(action, id, job) || job === undefined) return false;
+    if (!isNeeded(action, id, job?.state) || job === undefined) return false;
     if (action === 'remove') this.#delete(job, 'removed');
     else if (action === 'cancel') this.#cancel(job);
     else if (action === 'retry') this.#retry(job);
@@ -346,7 +346,7 @@ export class JobQueue {
     let [scanned, bytes] = [0, 0];
     for (const job of this.#jobs.arrivals(after)) {
       if (job.firstSequence > last) break;
-      if (matches(filter, job) && isAllowed(action, job)) {
+      if (matches(filter, job) && isAllowed(action, job.state)) {
         found.push(job);
         bytes += job.storedBytes;
       }
@@ -368,7 +368,7 @@ export class JobQueue {
   signal(id: string, name: string, content: string): boolean {
     const job = this.get(id);
     if (job?.part(name) !== undefined) return false;
-    if (!isNeeded('signal', id, job) || job === undefined) return false;
+    if (!isNeeded('signal', id, job?.state) || job === undefined) return false;
     const { signals = 0, size = 0 } = job.history?.entries ?? {};
     if (signals >= MAX_JOB_SIGNALS || size >= MAX_ENTRIES || !job.hasRoomFor(content))
       throw tooManySignals(id);

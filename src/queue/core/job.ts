@@ -4,6 +4,8 @@
 import { MAX_JOB_STEP_BYTES } from '../limits.ts';
 import type { JobOptions } from './job-options.ts';
 
+export const UNFINISHED_STATES = ['waiting', 'delayed', 'running', 'suspended'] as const;
+export const FINISHED_STATES = ['completed', 'failed', 'cancelled'] as const;
 export const JOB_STATES = [
   'waiting',
   'delayed',
@@ -13,7 +15,6 @@ export const JOB_STATES = [
   'failed',
   'cancelled',
 ] as const;
-export const FINISHED_STATES = ['completed', 'failed', 'cancelled'] as const;
 export const EVENT_TYPES = [
   'completed',
   'failed',

@@ -301,7 +301,7 @@ class BullMQBackend implements QueueBackend {
     if (job === undefined || isIncomplete(job)) throw jobNotFound(id);
     const result = await addSignal(this.#store, job, name, content);
     if (result !== 'refused') return result === 'done';
-    isNeeded('signal', id, (await this.#withState(job))?.[1]);
+    isNeeded('signal', id, (await this.#withState(job))?.[1].state);
     throw tooManySignals(id);
   }
 
@@ -442,7 +442,7 @@ class BullMQBackend implements QueueBackend {
       if (listed && !(stored && listed.matches(stored))) return false;
       if (job === undefined && action === 'remove')
         return (await this.#queue.removeDeduplicationKey(toBullId(id))) > 0;
-      if (!isNeeded(action, id, stored) || job === undefined || stored === undefined) return false;
+      if (!isNeeded(action, id, stored?.state) || job === undefined || stored === undefined) return false;
       // A change of this job would move or drop the schedule's next tick.
       if (stored.tiedTo === 'schedule') throw belongsToSchedule(action, id);
       const { state } = stored;
@@ -507,8 +507,7 @@ class BullMQBackend implements QueueBackend {
     listing: Set<string>,
   ): AsyncGenerator<number, undefined> {
     const store = this.#store;
-    const applies = (each: JobState): boolean =>
-      (state ?? each) === each && isAllowed(action, { state: each });
+    const applies = (each: JobState): boolean => (state ?? each) === each && isAllowed(action, each);
     const types = Object.keys(INDEXES).filter((type) => INDEXES[type].some(applies));
     const jobIds = await store.call(() => idsOf(store, types), 10 * store.timeoutMs);
     for (const jobId of jobIds) listing.add(jobId);
