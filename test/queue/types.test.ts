@@ -34,8 +34,8 @@ async function typesFlowFromTypeArguments(cluster: Cluster): Promise<void> {
   await orders.send({ items: '1' });
   // @ts-expect-error The result is not a string.
   orders.process(() => 1);
-  // @ts-expect-error The option was removed.
-  await orders.send({ items: 1 }, { dedupeId: 'a' });
+  // @ts-expect-error There is no such option.
+  await orders.send({ items: 1 }, { jobId: 'a' });
   // @ts-expect-error There is no such event.
   orders.on('drained', () => undefined);
   // @ts-expect-error A schedule has either an interval or a cron expression.

@@ -1,4 +1,4 @@
-// Makes the names of BullMQ and of earlier versions throw an error that says what to use instead.
+// Makes the names of BullMQ throw an error that says what to use instead.
 
 import { didYouMean } from '../../engine/common/did-you-mean.ts';
 import { show, TidemarkError } from '../../engine/common/errors.ts';
@@ -17,21 +17,12 @@ export const QUEUE_CALL_HINTS: Hints = {
   drain: "remove({ state: 'waiting' })",
   upsertJobScheduler: 'schedule(name, { cron }, value)',
   removeJobScheduler: 'unschedule(name)',
-  deadLetters: "list({ state: 'failed' }), retry() and remove(), or the option deadLetter",
-  find: 'get(id)',
-  peek: 'list({ state })',
-  purge: 'remove({})',
-  receive: 'process() or processBatch()',
-  request: 'result(await send(value))',
 };
 
 export const JOB_CALL_HINTS: Hints = {
   updateProgress: 'job.progress(value)',
   log: 'your logger, with job.id',
-  ack: 'return, which completes the job',
   retry: 'throw, which costs an attempt, or return job.postpone(ms)',
-  reject: 'throw new UnrecoverableError(message)',
-  extend: 'the option timeoutMs for long jobs: leases are renewed automatically',
 };
 
 export const JOB_FIELD_HINTS: Hints = {
@@ -47,8 +38,7 @@ export function addCallHints(target: object, owner: string, hints: Hints): void 
     const fail = (): never => {
       throw new TidemarkError('UNSUPPORTED', `There is no ${owner}.${name}. Use ${hint}.`);
     };
-    const value = Object.assign(fail, name === 'deadLetters' && { list: fail, resend: fail, drop: fail });
-    Object.defineProperty(target, name, { value, writable: true, configurable: true });
+    Object.defineProperty(target, name, { value: fail, writable: true, configurable: true });
   }
 }
 

@@ -1,4 +1,4 @@
-// Checks the arguments of a queue's API. A hint says what replaces an option of BullMQ, or a removed one.
+// Checks the arguments of a queue's API. A hint says what replaces an option of BullMQ.
 
 import { json, type Serializer } from '../../engine/client/serializers.ts';
 import {
@@ -58,7 +58,6 @@ export const QUEUE_HINTS = {
   lockDuration: 'Use leaseMs.',
   maxStalledCount: 'Use maxStalls.',
   prefix: 'Put it into the name of the queue.',
-  rateLimit: RATE_HINT,
   removeOnComplete: SEND_HINTS.removeOnComplete,
   removeOnFail: SEND_HINTS.removeOnFail,
   telemetry: 'No option is needed: a queue uses the tracer provider that is registered with OpenTelemetry.',
@@ -126,7 +125,6 @@ export function checkWorkerOptions(options: BatchOptions, isBatch: boolean): Wor
     ['concurrency', 'timeoutMs', 'name', ...(isBatch ? ['size'] : [])],
     {
       limiter: RATE_HINT,
-      rateLimit: RATE_HINT,
       lockDuration: 'Use the queue option leaseMs.',
       maxStalledCount: 'Use maxStalls, an option of send() and of the queue that sends.',
       size: 'Use processBatch().',
@@ -150,9 +148,8 @@ export function requireConcurrency(concurrency: number, jobsPerSlot = 1): number
 }
 
 export function checkFilter(what: string, filter: JobFilter, more: readonly string[] = []): JobFilter {
-  requireOptions(what, filter, ['state', 'key', 'name', ...more], { max: 'Use limit.' });
+  requireOptions(what, filter, ['state', 'key', 'name', ...more]);
   const { state, key, name } = filter;
-  if ((state as string) === 'dead') throw argumentError("The state is now called 'failed'", state);
   if (state !== undefined) requireOneOf('state', state, JOB_STATES);
   for (const [field, value] of Object.entries({ key, name }))
     if (value !== undefined && typeof value !== 'string')

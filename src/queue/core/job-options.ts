@@ -58,8 +58,6 @@ export const JOB_OPTIONS = [
 /** The options of one job. `send` itself also takes a signal. */
 export const SEND_OPTIONS = ['id', 'name', 'key', 'delayMs', 'ifExists', ...JOB_OPTIONS];
 export const SEND_HINTS = {
-  dedupeId: 'Use id, and uniqueForMs to keep it taken after the job has finished.',
-  dedupeMs: 'Use uniqueForMs.',
   jobId: 'Use id.',
   deduplication: 'Use id, with uniqueForMs or ifExists.',
   delay: 'Use delayMs.',

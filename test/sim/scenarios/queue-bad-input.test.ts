@@ -51,29 +51,18 @@ test('unknown options, and values outside their range, are rejected', () =>
     assert.equal(await countsOf(queue), {});
   }));
 
-test('a removed option or call, or an option of BullMQ, is rejected with the name of its replacement', () =>
+test('an option of BullMQ is rejected with the name of its replacement', () =>
   withQueues({}, async ({ open }) => {
     const queue = open();
-    const options = {
-      dedupeId: /Use id/,
-      dedupeMs: /Use uniqueForMs/,
-      jobId: /Use id/,
-      delay: /Use delayMs/,
-    };
+    const options = { jobId: /Use id/, delay: /Use delayMs/ };
     for (const [option, hint] of Object.entries(options))
       await assertRejected(queue.send('a', { [option]: 1 }), 'INVALID_ARGUMENT', hint);
-    const rateLimit = { rateLimit: { jobs: 1 } } as never;
+    const limiter = { limiter: { max: 1 } } as never;
     assert.throws(
-      () => queue.process(() => undefined, rateLimit),
+      () => queue.process(() => undefined, limiter),
       rejection('INVALID_ARGUMENT', /option limit/),
     );
     await assertRejected(openQueue('q', { connection: {} } as never), 'INVALID_ARGUMENT', /dataDir/);
-    await assertRejected(queue.list({ state: 'dead' as never }), 'INVALID_ARGUMENT', /'failed'/);
-    const old = queue as unknown as Record<string, { (): void; list(): void }>;
-    const calls = { find: /get/, peek: /list/, purge: /remove/, receive: /process/, request: /result/ };
-    for (const [call, hint] of Object.entries(calls))
-      assert.throws(() => old[call](), rejection('UNSUPPORTED', hint));
-    assert.throws(() => old.deadLetters.list(), rejection('UNSUPPORTED', /state: 'failed'/));
   }));
 
 test("BullMQ's commonest names throw an error with ours, and show in no log or copy", () =>
@@ -88,8 +77,7 @@ test("BullMQ's commonest names throw an error with ours, and show in no log or c
     const hints = { add: /send\(/, addBulk: /sendBatch/, getJob: /get\(/, upsertJobScheduler: /schedule\(/ };
     for (const [call, hint] of Object.entries(hints))
       assert.throws(calls[call], rejection('UNSUPPORTED', hint));
-    for (const call of ['updateProgress', 'ack', 'retry', 'reject', 'extend'])
-      assert.throws(job[call], rejection('UNSUPPORTED', /Use/));
+    for (const call of ['updateProgress', 'retry']) assert.throws(job[call], rejection('UNSUPPORTED', /Use/));
     assert.throws(() => job.data, rejection('UNSUPPORTED', /job\.value/));
     assert.throws(() => job.attemptsMade, rejection('UNSUPPORTED', /job\.attempt,/));
     assert.throws(() => job.parent, rejection('UNSUPPORTED', /queue\.get/));
