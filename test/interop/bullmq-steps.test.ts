@@ -65,7 +65,7 @@ testStores('a queue with steps of another format is refused', async (places) => 
   await places
     .plainQueue()
     .getBackend()
-    .setQueueMeta({ [STEPS_FIELD]: 1 });
+    .setQueueMeta({ [STEPS_FIELD]: 2 });
   await assertRejected(places.open(places.url), 'UNSUPPORTED');
 });
 

@@ -5,12 +5,14 @@ import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { BatchAttribute, CRC_FROM } from '../../src/engine/log/batch/record-batch.ts';
+import { crc32c } from '../../native-free/crc32c/index.ts';
+import { QUEUE_FORMAT } from '../../src/engine/common/config.ts';
+import { BatchAttribute, batchBytes, CRC_FROM, writeCrc } from '../../src/engine/log/batch/record-batch.ts';
 import { EPOCHS_FILE } from '../../src/engine/log/files/file-names.ts';
 import { Cluster, openQueue, type Queue } from '../../src/index.ts';
 import { partitionOf, valuesOf } from '../cluster/helpers.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
-import { restoreVector, withDirectory } from '../engine/data-directory/directory-fixtures.ts';
+import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { allInSync, assertReplicated, LONG_SESSION, until } from '../threads/fixtures.ts';
 import { countsOf, fieldsOf, HOUR } from './api-fixtures.ts';
 
@@ -159,9 +161,25 @@ test('what is removed leaves the disk within max.compaction.lag.ms, and the rest
     assert.equal(await fieldsOf(queue, 'kept', 'state', 'value'), ['delayed', 'kept value']);
   }));
 
+/** Creates the queue 'jobs' and the topic 't', and makes the metadata say that the next version has written the queue. */
+async function writeNextFormat(dataDir: string): Promise<void> {
+  const cluster = await Cluster.start({ brokers: 1, dataDir, config: LONG_SESSION });
+  await cluster.queue('jobs').send(1);
+  await cluster.admin.createTopic('t', { partitions: 1 });
+  await cluster.producer().send('t', { value: 'kept' });
+  await cluster.close();
+  const directory = join(dataDir, 'broker-1', '__cluster_metadata-0');
+  const path = join(directory, readdirSync(directory).find((name) => name.endsWith('.log')) as string);
+  const log = readFileSync(path);
+  log.write(`"queue.format":${QUEUE_FORMAT + 1}`, log.indexOf(`"queue.format":${QUEUE_FORMAT}`));
+  for (let at = 0; at < log.length; at += batchBytes(log, at))
+    writeCrc(log, at, crc32c(log.subarray(at + CRC_FROM, at + batchBytes(log, at))));
+  writeFileSync(path, log);
+}
+
 test('a queue in another format is rejected, its files stay, and other topics work', () =>
   withDirectory(async (dataDir) => {
-    restoreVector('share-groups.json', dataDir);
+    await writeNextFormat(dataDir);
     const directory = join(dataDir, 'broker-1', 'jobs-0');
     // Each start elects a leader for each partition, which adds a line to that file.
     const files = () =>
@@ -169,24 +187,24 @@ test('a queue in another format is rejected, its files stay, and other topics wo
         .filter((name) => name !== EPOCHS_FILE)
         .map((name) => [name, readFileSync(join(directory, name), 'hex')]);
     const before = files();
-    const old = await Cluster.start({
+    const cluster = await Cluster.start({
       brokers: 1,
       dataDir,
       config: LONG_SESSION,
       maintenance: { intervalMs: 10 },
     });
     try {
-      const queue = old.queue('jobs', { limit: { running: 1 } });
+      const queue = cluster.queue('jobs', { limit: { running: 1 } });
       const warnings: string[] = [];
       queue.process(() => warnings.push('a job has run')).on('warning', ({ code }) => warnings.push(code));
       for (const call of [() => queue.ready(), () => queue.send(1), () => queue.list(), () => queue.resume()])
         await assertRejected(call(), 'UNSUPPORTED', /another version/);
       await until('the worker has warned', () => warnings.length > 0);
       assert.equal(warnings, ['UNSUPPORTED']);
-      assert.is((await valuesOf(old)).length, 5);
-      await old.queue('new').send(1);
+      assert.is((await valuesOf(cluster)).length, 1);
+      await cluster.queue('new').send(1);
     } finally {
-      await old.close();
+      await cluster.close();
     }
     await assertRejected(openQueue('jobs', { dataDir }), 'UNSUPPORTED');
     assert.equal(files(), before);

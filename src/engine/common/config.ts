@@ -253,7 +253,7 @@ export function isCompacted(config: TopicConfig): boolean {
 }
 
 /** The value of 'queue.format' for the queues of this version. */
-export const QUEUE_FORMAT = 4;
+export const QUEUE_FORMAT = 1;
 
 /** The leader of a queue deletes finished jobs. */
 export function isQueue(config: TopicConfig): boolean {

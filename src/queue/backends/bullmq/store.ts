@@ -14,7 +14,7 @@ export const HELPER_QUEUE = 'tidemark~steps';
 /** This field of a queue's metadata tells its workers to serve the helper queue. Its value is STEPS_FORMAT. */
 export const STEPS_FIELD = 'tidemark.steps';
 /** Raise this if stored steps can no longer be read. */
-const STEPS_FORMAT = '2';
+const STEPS_FORMAT = '1';
 const RETRY_DELAY_MS = 250;
 /** During an outage each connection reports each attempt, so a warning is not repeated for this long. */
 const WARNING_INTERVAL_MS = 30_000;

@@ -63,14 +63,14 @@ test('a topic gets the format of this version when it becomes a queue, whatever 
     assert.equal(image.topic('t')?.config, { ...QUEUE, 'queue.format': QUEUE_FORMAT });
 });
 
-test('a queue keeps its format', () => {
+test('a queue keeps its format, also that of another version', () => {
   const cluster = clusterWith(QUEUE);
-  for (const part of [{ set: { 'queue.format': 1 } }, { remove: ['queue.format'] }, { set: QUEUE }])
+  for (const part of [{ set: { 'queue.format': 7 } }, { remove: ['queue.format'] }, { set: QUEUE }])
     assert.equal(cluster.recordsOf(altering(part)), [], JSON.stringify(part));
   const topicId = cluster.image.topic('t')?.topicId as string;
-  cluster.commit([{ type: 'topic-config', topicId, config: { ...QUEUE, 'queue.format': 1 } }]);
+  cluster.commit([{ type: 'topic-config', topicId, config: { ...QUEUE, 'queue.format': 7 } }]);
   cluster.run(altering({ set: { ...QUEUE, 'queue.format': QUEUE_FORMAT } }));
-  assert.equal(cluster.image.topic('t')?.config, { ...QUEUE, 'queue.format': 1 });
+  assert.equal(cluster.image.topic('t')?.config, { ...QUEUE, 'queue.format': 7 });
 });
 
 test('a queue has one partition', () => {
