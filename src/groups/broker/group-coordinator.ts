@@ -8,7 +8,7 @@ import { LedShards } from '../../rpc/broker/led-shards.ts';
 import { byTopicName, readAssignment } from '../core/consumer/classic-members.ts';
 import { ConsumerGroup } from '../core/consumer/consumer-group.ts';
 import type { Group } from '../core/group.ts';
-import { GroupShard, type ShardHost } from '../core/group-shard.ts';
+import { GroupShard } from '../core/group-shard.ts';
 import type { GroupError } from '../core/membership.ts';
 import { MAX_GROUP_BYTES_PER_HOST, NEW_OFFSETS_BYTES_PER_SECOND } from '../limits.ts';
 import { CONSUMER_PROTOCOL } from '../protocol/consumer-protocol.ts';
@@ -44,8 +44,8 @@ export class GroupCoordinator {
     const { steadyClock } = broker;
     this.#shards = new LedShards<GroupShard>(broker, {
       topic: OFFSETS_TOPIC,
-      create: (append) => {
-        const host: ShardHost = {
+      create: (append) =>
+        new GroupShard({
           ...settings.groups,
           matchTopics: (pattern, names) => matchTopics(pattern, names, () => steadyClock.nowMs()),
           newMemberName,
@@ -55,9 +55,7 @@ export class GroupCoordinator {
               done,
               producer,
             ),
-        };
-        return new GroupShard(host);
-      },
+        }),
       begin: (shard, nowMs) => {
         shard.finishLoading(nowMs);
         // Members from an earlier start were threads of a process that has exited.

@@ -1,17 +1,17 @@
 import type { TopicPartitions } from '../core/assignors/assignor.ts';
-import { type FetchedBatch, type FetcherHost, offsetOf, PartitionFetcher } from './partition-fetcher.ts';
+import { type FetchedBatch, type FetcherOptions, offsetOf, PartitionFetcher } from './partition-fetcher.ts';
 import type { StartPosition } from './types.ts';
 
 /** The partitions that a consumer currently reads. Their fetched records are delivered round-robin. */
 export class Assignment {
-  readonly #host: Omit<FetcherHost, 'onRecords'>;
+  readonly #options: Omit<FetcherOptions, 'onRecords'>;
   #fetchers: PartitionFetcher[] = [];
   #lastIndex = 0;
   #isPaused = false;
   #wake: () => void = () => undefined;
 
-  constructor(host: Omit<FetcherHost, 'onRecords'>) {
-    this.#host = host;
+  constructor(options: Omit<FetcherOptions, 'onRecords'>) {
+    this.#options = options;
   }
 
   get fetchers(): readonly PartitionFetcher[] {
@@ -24,12 +24,16 @@ export class Assignment {
     topicIds: ReadonlyMap<string, string | undefined>,
     startOf: (topic: string, partition: number) => StartPosition,
   ): void {
-    const host: FetcherHost = { ...this.#host, onRecords: () => this.wake() };
+    const options: FetcherOptions = { ...this.#options, onRecords: () => this.wake() };
     for (const [topic, numbers] of partitions) {
       for (const partition of numbers) {
         if (this.find(topic, partition) !== undefined) continue;
         const start = startOf(topic, partition);
-        const fetcher = new PartitionFetcher(host, { topic, partition, topicId: topicIds.get(topic) }, start);
+        const fetcher = new PartitionFetcher(
+          options,
+          { topic, partition, topicId: topicIds.get(topic) },
+          start,
+        );
         fetcher.committed = offsetOf(start) ?? -1;
         if (this.#isPaused) fetcher.pause();
         this.#fetchers.push(fetcher);

@@ -16,7 +16,7 @@ import {
   checkOptions,
   checkSeekPosition,
 } from './consumer-options.ts';
-import { Delivery, type DeliveryHost, type RunHandler } from './delivery.ts';
+import { type ConsumerView, Delivery, type RunHandler } from './delivery.ts';
 import type { RunOptions } from './failure-policy.ts';
 import { type MemberIdentity, Membership } from './membership.ts';
 import { OffsetStore, REBALANCE_ERRORS, retryDuringRebalance } from './offsets.ts';
@@ -95,7 +95,7 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
       topicsChanged: () => void this.#topics.refresh(),
       ended: (error) => this.#fail(error),
     };
-    this.#delivery = new Delivery(this.#deliveryHost(), this.#options);
+    this.#delivery = new Delivery(this.#view(), this.#options);
     session.listen(this.#listener);
     session.hold();
     if (group !== undefined) {
@@ -263,7 +263,7 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
     await this.#drain(this.#assignment.clear());
   }
 
-  #deliveryHost(): DeliveryHost {
+  #view(): ConsumerView {
     const consumer = this;
     return {
       session: this.#session,

@@ -24,8 +24,12 @@ const IDLE_POLL_MS = 5;
 /** The handler of run(). It receives `output` only with the exactlyOnce option. */
 export type RunHandler<V> = (record: ConsumedRecord<V>, output: RecordOutput) => unknown;
 
-/** @internal */
-export interface DeliveryHost {
+/**
+ * The state and the events of the consumer whose records are delivered.
+ *
+ * @internal
+ */
+export interface ConsumerView {
   readonly session: Session;
   readonly assignment: Assignment;
   readonly state: 'open' | 'closing' | 'closed';
@@ -45,13 +49,13 @@ export interface DeliveryHost {
  * @internal
  */
 export class Delivery<V> {
-  readonly #host: DeliveryHost;
+  readonly #consumer: ConsumerView;
   readonly #options: CheckedOptions<V>;
   #isActive = false;
   #isInLoopBody = false;
 
-  constructor(host: DeliveryHost, options: CheckedOptions<V>) {
-    this.#host = host;
+  constructor(consumer: ConsumerView, options: CheckedOptions<V>) {
+    this.#consumer = consumer;
     this.#options = options;
   }
 
@@ -71,7 +75,7 @@ export class Delivery<V> {
         yield this.#recordsOf(batch);
     } finally {
       this.#isActive = false;
-      await this.#host.closing;
+      await this.#consumer.closing;
     }
   }
 
@@ -96,7 +100,7 @@ export class Delivery<V> {
       }
     } finally {
       this.#isActive = false;
-      await this.#host.closing;
+      await this.#consumer.closing;
     }
   }
 
@@ -114,7 +118,7 @@ export class Delivery<V> {
     }
     requireOutsideNextBuild('A consumer');
     this.#activate();
-    const { session, assignment } = this.#host;
+    const { session, assignment } = this.#consumer;
     const { exactlyOnce, onFailure } = checked;
     const producer = exactlyOnce || typeof onFailure === 'object' ? new Producer(session, {}) : undefined;
     const rounds = exactlyOnce ? this.#createRounds(producer as Producer, checked) : undefined;
@@ -123,10 +127,9 @@ export class Delivery<V> {
       rounds === undefined
         ? call(this.#decode(record))
         : rounds.handle(record, (output) => call(this.#decode(record), output));
-    const processor = new RecordProcessor(handle, checked, {
-      platform: session.platform,
-      onAttemptFailed: (attempt) => this.#host.onAttemptFailed(attempt),
-      warn: (error) => this.#host.warn(error),
+    const processor = new RecordProcessor(handle, checked, session.platform, {
+      onAttemptFailed: (attempt) => this.#consumer.onAttemptFailed(attempt),
+      warn: (error) => this.#consumer.warn(error),
       sendDeadLetter: async (topic, record, from) =>
         rounds === undefined ? producer?.send(topic, record) : rounds.write(from, topic, record),
     });
@@ -144,23 +147,24 @@ export class Delivery<V> {
       }
     } finally {
       // A handler that never finishes delays the end of the run no longer than it delays close().
-      while (runner.isBusy && this.#host.state !== 'closed') await pause(session.clock, IDLE_POLL_MS);
+      while (runner.isBusy && this.#consumer.state !== 'closed') await pause(session.clock, IDLE_POLL_MS);
       for (const fetcher of assignment.fetchers) fetcher.rewind();
       await producer?.close();
       this.#isActive = false;
     }
     runner.throwIfFailed();
     // The caller may exit the process after this, and must not lose the last commit.
-    await this.#host.closing;
+    await this.#consumer.closing;
   }
 
   #createRounds(producer: Producer, { concurrency }: CheckedRunOptions): ExactlyOnce {
-    const { assignment, group } = this.#host;
+    const { assignment, group } = this.#consumer;
     if (group === undefined) throw new Error('checked before: there is a group');
-    const isCancelled = (): boolean => this.#host.state === 'closed' || this.#host.error !== undefined;
+    const isCancelled = (): boolean =>
+      this.#consumer.state === 'closed' || this.#consumer.error !== undefined;
     return new ExactlyOnce({
       ...group,
-      clock: this.#host.session.clock,
+      clock: this.#consumer.session.clock,
       assignment,
       producer,
       concurrency,
@@ -170,7 +174,7 @@ export class Delivery<V> {
 
   #activate(): void {
     // An application may be shut down while it starts. That is not an error, so its loop just ends.
-    if (this.#host.state !== 'open' && this.#options.signal?.aborted !== true)
+    if (this.#consumer.state !== 'open' && this.#options.signal?.aborted !== true)
       throw new TidemarkError('CLOSED', 'The consumer is closed. Create another one.');
     if (this.#isActive) {
       throw new TidemarkError(
@@ -184,11 +188,11 @@ export class Delivery<V> {
   /** Waits for a batch from any partition. Resolves to undefined once the consumer closes or is cancelled. */
   async #next(isCancelled: () => boolean = () => false): Promise<FetchedBatch | undefined> {
     for (;;) {
-      if (this.#host.error !== undefined) throw this.#host.error;
-      if (this.#host.state !== 'open' || isCancelled()) return undefined;
-      const batch = this.#host.assignment.take();
+      if (this.#consumer.error !== undefined) throw this.#consumer.error;
+      if (this.#consumer.state !== 'open' || isCancelled()) return undefined;
+      const batch = this.#consumer.assignment.take();
       if (batch !== undefined) return batch;
-      await this.#host.assignment.changed();
+      await this.#consumer.assignment.changed();
     }
   }
 

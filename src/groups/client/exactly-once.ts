@@ -31,7 +31,7 @@ const REBALANCE_ERRORS: ReadonlySet<string> = new Set([
   'UNKNOWN_MEMBER_ID',
 ]);
 
-export interface ExactlyOnceHost {
+export interface ExactlyOnceOptions {
   readonly clock: Clock;
   readonly assignment: Assignment;
   readonly offsets: OffsetStore;
@@ -42,13 +42,13 @@ export interface ExactlyOnceHost {
 }
 
 export class ExactlyOnce {
-  readonly #host: ExactlyOnceHost;
+  readonly #options: ExactlyOnceOptions;
   readonly #parts = new Map<string, RoundPartition>();
   readonly #output: { readonly from: ReadRecord; readonly topic: string; readonly record: RecordInput }[] =
     [];
 
-  constructor(host: ExactlyOnceHost) {
-    this.#host = host;
+  constructor(options: ExactlyOnceOptions) {
+    this.#options = options;
   }
 
   /** Calls the handler for the record `from`, and buffers its output if it succeeds. */
@@ -70,8 +70,8 @@ export class ExactlyOnce {
 
   /** Processes these records and others that are ready, and commits what is done. */
   async round(first: FetchedBatch, runner: RecordRunner): Promise<void> {
-    const { assignment, concurrency } = this.#host;
-    const endMs = this.#host.clock.nowMs() + ROUND_MS;
+    const { assignment, concurrency } = this.#options;
+    const endMs = this.#options.clock.nowMs() + ROUND_MS;
     try {
       let batch: FetchedBatch | undefined = first;
       // Slices start small and grow, because the handler's duration is not known in advance.
@@ -83,7 +83,11 @@ export class ExactlyOnce {
         }
         await runner.add(part.take(batch, size));
         await runner.settled();
-        if (runner.isFailed || this.#host.clock.nowMs() >= endMs || this.#output.length >= MAX_OUTPUT_RECORDS)
+        if (
+          runner.isFailed ||
+          this.#options.clock.nowMs() >= endMs ||
+          this.#output.length >= MAX_OUTPUT_RECORDS
+        )
           break;
         batch = assignment.take();
       }
@@ -103,7 +107,7 @@ export class ExactlyOnce {
   }
 
   async #commit(): Promise<void> {
-    const { producer, offsets, member, isCancelled } = this.#host;
+    const { producer, offsets, member, isCancelled } = this.#options;
     for (;;) {
       const parts = [...this.#parts.values()].filter((part) => part.isCurrent && part.hasDone);
       if (parts.length === 0) return;
@@ -123,7 +127,7 @@ export class ExactlyOnce {
           throw error;
         if (isCancelled()) throw error;
       }
-      await pause(this.#host.clock, RETRY_MS);
+      await pause(this.#options.clock, RETRY_MS);
       // If the response was lost, the transaction may have committed anyway.
       if (await this.#isCommitted(parts)) {
         for (const part of parts) part.committed();
@@ -142,15 +146,15 @@ export class ExactlyOnce {
       partitions.set(offset.topic, [...(partitions.get(offset.topic) ?? []), offset.partition]);
     for (;;) {
       try {
-        const found = await this.#host.offsets.fetch(partitions);
+        const found = await this.#options.offsets.fetch(partitions);
         const current = parts.filter((part) => part.isCurrent);
         return current.every(
           ({ offset: { topic, partition, offset } }) => found.get(topic)?.get(partition)?.offset === offset,
         );
       } catch (error) {
-        if (!(error instanceof TidemarkError) || !error.retriable || this.#host.isCancelled()) throw error;
+        if (!(error instanceof TidemarkError) || !error.retriable || this.#options.isCancelled()) throw error;
       }
-      await pause(this.#host.clock, RETRY_MS);
+      await pause(this.#options.clock, RETRY_MS);
     }
   }
 

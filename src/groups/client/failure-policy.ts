@@ -93,8 +93,7 @@ function checkDeadLetterTopic(name: string, { names, patterns }: RunningConsumer
   );
 }
 
-export interface FailureHost {
-  readonly platform: Platform;
+export interface FailureReporter {
   /** Returns whether the event had a listener. */
   onAttemptFailed(attempt: FailedAttempt): boolean;
   warn(error: TidemarkError): void;
@@ -106,13 +105,20 @@ export interface FailureHost {
 export class RecordProcessor {
   readonly #handler: (record: ReadRecord) => unknown;
   readonly #options: CheckedRunOptions;
-  readonly #host: FailureHost;
+  readonly #reporter: FailureReporter;
+  readonly #platform: Platform;
   #hasWarned = false;
 
-  constructor(handler: (record: ReadRecord) => unknown, options: CheckedRunOptions, host: FailureHost) {
+  constructor(
+    handler: (record: ReadRecord) => unknown,
+    options: CheckedRunOptions,
+    platform: Platform,
+    reporter: FailureReporter,
+  ) {
     this.#handler = handler;
     this.#options = options;
-    this.#host = host;
+    this.#reporter = reporter;
+    this.#platform = platform;
   }
 
   /**
@@ -131,7 +137,7 @@ export class RecordProcessor {
 
   async #retry(record: ReadRecord, firstError: unknown, isCancelled: () => boolean): Promise<boolean> {
     const { retries, onFailure } = this.#options;
-    const { clock, random } = this.#host.platform;
+    const { clock, random } = this.#platform;
     let error = firstError;
     let hasListener = this.#report(record, error, 1);
     for (let n = 0; n < retries; n++) {
@@ -150,13 +156,18 @@ export class RecordProcessor {
     }
     if (onFailure === 'stop') throw error ?? new Error('The handler has failed without an error.');
     if (onFailure !== 'skip')
-      await this.#host.sendDeadLetter(onFailure.deadLetterTopic, deadLetterOf(record, error), record);
+      await this.#reporter.sendDeadLetter(onFailure.deadLetterTopic, deadLetterOf(record, error), record);
     else if (!hasListener) this.#warnSkipped(record, error);
     return true;
   }
 
   #report(record: ReadRecord, error: unknown, attempt: number): boolean {
-    return this.#host.onAttemptFailed({ record, error, attempt, isLast: attempt > this.#options.retries });
+    return this.#reporter.onAttemptFailed({
+      record,
+      error,
+      attempt,
+      isLast: attempt > this.#options.retries,
+    });
   }
 
   /** Warns only once per run, because a faulty handler may fail on every record. */
@@ -164,7 +175,7 @@ export class RecordProcessor {
     if (this.#hasWarned) return;
     this.#hasWarned = true;
     const message = `The record at offset ${offset} in partition ${partition} of '${topic}' was skipped, because its handler failed: ${textOfThrown(error)}. Listen to the 'failed' event to see every failure.`;
-    this.#host.warn(new TidemarkError('HANDLER_FAILED', message, { cause: error }));
+    this.#reporter.warn(new TidemarkError('HANDLER_FAILED', message, { cause: error }));
   }
 }
 

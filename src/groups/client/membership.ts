@@ -18,7 +18,7 @@ export interface MembershipOptions {
   readonly rack: string | null;
 }
 
-export interface MembershipHost {
+export interface RebalanceListener {
   /** Resolves to the subscribed topics, after the first metadata lookup. */
   topics(): Promise<readonly string[]>;
   /** Omits topics that do not exist. */
@@ -51,7 +51,7 @@ const LEAVE_TIMEOUT_MS = 3_000;
 export class Membership {
   readonly #client: CoordinatorClient;
   readonly #options: MembershipOptions;
-  readonly #host: MembershipHost;
+  readonly #listener: RebalanceListener;
   #memberId = '';
   #generation = -1;
   #owned: TopicPartitions = NO_PARTITIONS;
@@ -62,10 +62,10 @@ export class Membership {
   /** Resolves the promise of #waitForRebalance(). */
   #interrupt: (error: ErrorCode) => void = () => undefined;
 
-  constructor(client: CoordinatorClient, options: MembershipOptions, host: MembershipHost) {
+  constructor(client: CoordinatorClient, options: MembershipOptions, listener: RebalanceListener) {
     this.#client = client;
     this.#options = options;
-    this.#host = host;
+    this.#listener = listener;
     void this.#run();
     void this.#sendHeartbeats();
   }
@@ -88,7 +88,7 @@ export class Membership {
     if (this.#isLeaving) return;
     this.#state = 'leaving';
     this.#interrupt('NONE');
-    await this.#host.revoke(this.#owned);
+    await this.#listener.revoke(this.#owned);
     this.#state = 'left';
     await this.#sendLeaveGroup();
   }
@@ -126,8 +126,8 @@ export class Membership {
         if (this.#isLeaving) return;
         if (!(error instanceof TidemarkError) || !error.retriable) {
           this.#state = 'left';
-          this.#host.lose();
-          this.#host.onError(error as TidemarkError);
+          this.#listener.lose();
+          this.#listener.onError(error as TidemarkError);
           return;
         }
         await pause(this.#client.clock, RETRY_MS);
@@ -155,7 +155,7 @@ export class Membership {
       case 'UNKNOWN_MEMBER_ID':
       case 'ILLEGAL_GENERATION':
         // The group has moved on without this member: its partitions have new owners.
-        this.#host.lose();
+        this.#listener.lose();
         this.#owned = NO_PARTITIONS;
         this.#generation = -1;
         if (error === 'UNKNOWN_MEMBER_ID') this.#memberId = '';
@@ -193,8 +193,8 @@ export class Membership {
   /** Returns the new assignment, or undefined if the member has to join again. */
   async #join(): Promise<TopicPartitions | undefined> {
     const { assignors, instanceId, sessionTimeoutMs, rebalanceTimeoutMs, rack } = this.#options;
-    if (!this.#isCooperative && this.#owned.size > 0) await this.#host.revoke(this.#owned);
-    const topics = await this.#host.topics();
+    if (!this.#isCooperative && this.#owned.size > 0) await this.#listener.revoke(this.#owned);
+    const topics = await this.#listener.topics();
     if (this.#isLeaving) return undefined;
     this.#isOutdated = false;
     const subscription = {
@@ -258,7 +258,7 @@ export class Membership {
       decodeSubscription(assignor.name, { id, instanceId, metadata }),
     );
     const topics = new Set(subscribers.flatMap((each) => each.topics));
-    const assigned = assignor.assign(await this.#host.partitionCounts([...topics]), subscribers);
+    const assigned = assignor.assign(await this.#listener.partitionCounts([...topics]), subscribers);
     return members.map(({ memberId }) => ({
       memberId,
       assignment: encodeAssignment(assignor.name, assigned.get(memberId) ?? NO_PARTITIONS),
@@ -271,10 +271,10 @@ export class Membership {
     const added = this.#isCooperative ? without(assignment, this.#owned) : assignment;
     const isRevoking = this.#isCooperative && removed.size > 0;
     if (isRevoking) {
-      await this.#host.revoke(removed);
+      await this.#listener.revoke(removed);
       this.#owned = without(this.#owned, removed);
     }
-    await this.#host.assign(added);
+    await this.#listener.assign(added);
     // Set last: if assign() fails, the next assignment has to add these partitions again.
     this.#owned = assignment;
     return !isRevoking;

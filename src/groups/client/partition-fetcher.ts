@@ -21,7 +21,7 @@ interface Fetched extends FetchedBatch {
   readonly rest?: RecordDecoder;
 }
 
-export interface FetcherHost {
+export interface FetcherOptions {
   readonly session: Session;
   readonly maxBytes: number;
   readonly isolation: Isolation;
@@ -49,7 +49,7 @@ const RETRY_MS = 100;
 export class PartitionFetcher {
   readonly topic: string;
   readonly partition: number;
-  readonly #host: FetcherHost;
+  readonly #options: FetcherOptions;
   readonly #fetched: Fetched[] = [];
   /** The in-flight fetch, or the lookup of the start offset. */
   #reading: Pick<ReadOperation, 'cancel'> | undefined;
@@ -75,11 +75,11 @@ export class PartitionFetcher {
   hwm = -1;
 
   constructor(
-    host: FetcherHost,
+    options: FetcherOptions,
     { topic, partition, topicId }: { topic: string; partition: number; topicId: string | undefined },
     start: StartPosition,
   ) {
-    this.#host = host;
+    this.#options = options;
     this.topic = topic;
     this.partition = partition;
     this.topicId = topicId;
@@ -138,7 +138,7 @@ export class PartitionFetcher {
 
   resume(): void {
     this.#isPaused = false;
-    if (this.hasRecords) this.#host.onRecords();
+    if (this.hasRecords) this.#options.onRecords();
     this.#fetch();
   }
 
@@ -190,7 +190,7 @@ export class PartitionFetcher {
       this.#fetched.length > MAX_PREFETCHED
     )
       return;
-    const { session, maxBytes, isolation } = this.#host;
+    const { session, maxBytes, isolation } = this.#options;
     const { topic, partition } = this;
     if (this.#isReplaced()) {
       this.#restart();
@@ -225,7 +225,7 @@ export class PartitionFetcher {
         this.progress ??= new PartitionProgress(records[0]?.offset ?? nextOffset);
         if (records.length > 0) this.#fetched.push({ fetcher: this, records, nextOffset, rest });
         this.#fetch();
-        if (records.length > 0) this.#host.onRecords();
+        if (records.length > 0) this.#options.onRecords();
       },
       (error) => {
         if (this.#reading !== reading) return;
@@ -237,7 +237,7 @@ export class PartitionFetcher {
 
   /** Whether the topic that the offsets belong to was deleted and recreated. */
   #isReplaced(): boolean {
-    const { session } = this.#host;
+    const { session } = this.#options;
     if (this.topicId !== undefined && session.isReplaced(this.topic, this.topicId)) return true;
     this.topicId = session.topicId(this.topic) ?? this.topicId;
     return false;
@@ -248,13 +248,13 @@ export class PartitionFetcher {
    * offsets for the new topic.
    */
   #restart(): void {
-    if (this.progress !== undefined) this.#host.onReset(this, this.progress.done);
+    if (this.progress !== undefined) this.#options.onReset(this, this.progress.done);
     this.progress = undefined;
     this.#fetched.length = 0;
-    const topicId = this.#host.session.topicId(this.topic);
+    const topicId = this.#options.session.topicId(this.topic);
     const lookup = { cancel: () => undefined };
     this.#reading = lookup;
-    this.#host.startOf(this.topic, this.partition).then(
+    this.#options.startOf(this.topic, this.partition).then(
       (start) => {
         if (this.#reading !== lookup) return;
         this.topicId = topicId;
@@ -271,26 +271,26 @@ export class PartitionFetcher {
 
   #handleError(error: TidemarkError): void {
     const offset = offsetOf(this.#next);
-    if (error instanceof UnreadableBatchError && this.#host.skipUnreadable) {
-      this.#host.warn(error);
+    if (error instanceof UnreadableBatchError && this.#options.skipUnreadable) {
+      this.#options.warn(error);
       this.progress?.skip(error.offset, error.nextOffset);
       this.#next = { offset: error.nextOffset };
       this.#fetch();
     } else if (error instanceof LogTruncatedError && offset !== undefined) {
-      this.#host.onReset(this, offset);
+      this.#options.onReset(this, offset);
       const resumed = Math.min(error.endOffset, this.progress?.done ?? offset);
       this.seek({ offset: resumed, leaderEpoch: this.leaderEpoch });
     } else if (error.code === 'OFFSET_OUT_OF_RANGE' && offset !== undefined) {
-      this.#host.onReset(this, offset);
-      this.seek(this.#host.from);
+      this.#options.onReset(this, offset);
+      this.seek(this.#options.from);
     } else if (error instanceof TidemarkError && error.retriable) {
       // A deleted topic is dropped from the next assignment, unless it is recreated.
       if (error.code !== 'UNKNOWN_TOPIC_OR_PARTITION' && error.code !== this.#lastError)
-        this.#host.warn(error);
+        this.#options.warn(error);
       this.#lastError = error.code;
-      this.#host.session.clock.schedule(RETRY_MS, () => this.#fetch());
+      this.#options.session.clock.schedule(RETRY_MS, () => this.#fetch());
     } else {
-      this.#host.onError(error);
+      this.#options.onError(error);
     }
   }
 }

@@ -7,7 +7,7 @@ import { isInternalTopic } from '../../engine/core/coordinator-partition.ts';
 const POLL_INTERVAL_MS = 500;
 const WARN_AFTER_MS = 2_000;
 
-export interface TopicWatchHost {
+export interface TopicListener {
   /** Called when topics were created or deleted, or their partition counts have changed. */
   onChange(): void;
   warn(error: TidemarkError): void;
@@ -18,7 +18,7 @@ export class TopicWatch {
   readonly #session: Session;
   readonly #names: readonly string[];
   readonly #patterns: readonly RegExp[];
-  readonly #host: TopicWatchHost;
+  readonly #listener: TopicListener;
   /**
    * The last known partition count of each topic, or 0 if it is missing. On a group's leader this includes
    * the topics of the other members.
@@ -36,11 +36,16 @@ export class TopicWatch {
   #isOutdated = false;
   #hasWarned = false;
 
-  constructor(session: Session, names: readonly string[], patterns: readonly RegExp[], host: TopicWatchHost) {
+  constructor(
+    session: Session,
+    names: readonly string[],
+    patterns: readonly RegExp[],
+    listener: TopicListener,
+  ) {
     this.#session = session;
     this.#names = names;
     this.#patterns = patterns;
-    this.#host = host;
+    this.#listener = listener;
     this.#sinceMs = session.clock.nowMs();
     for (const name of names) this.#counts.set(name, 0);
     this.#stop = session.clock.every(POLL_INTERVAL_MS, () => {
@@ -115,7 +120,7 @@ export class TopicWatch {
     }
     this.#hasStarted = true;
     const isChanged = [...this.#counts].some(([name, count]) => (before.get(name) ?? 0) !== count);
-    if (isChanged) this.#host.onChange();
+    if (isChanged) this.#listener.onChange();
   }
 
   async #warnIfMissing(): Promise<void> {
@@ -129,7 +134,7 @@ export class TopicWatch {
     this.#hasWarned = true;
     const hint = didYouMean(missing, await this.#session.metadata.names());
     const message = `Topic '${missing}' does not exist yet; the consumer waits for it.${hint}`;
-    this.#host.warn(new TidemarkError('UNKNOWN_TOPIC_OR_PARTITION', message));
+    this.#listener.warn(new TidemarkError('UNKNOWN_TOPIC_OR_PARTITION', message));
   }
 }
 

@@ -11,7 +11,7 @@ import {
 import { ConsumerGroup, type HeartbeatRequest, type HeartbeatResult } from './consumer/consumer-group.ts';
 import type { ConsumerRecord } from './consumer/records.ts';
 import type { GroupTopics, TopicMatcher } from './consumer/target.ts';
-import { Group, type GroupHost } from './group.ts';
+import { Group, type GroupServices } from './group.ts';
 import {
   electProtocol,
   failedJoin,
@@ -48,7 +48,7 @@ export interface GroupRecord {
 
 export type ShardRecord = OffsetRecord | GroupRecord | ConsumerRecord;
 
-export interface ShardHost extends GroupSettings {
+export interface GroupShardServices extends GroupSettings {
   readonly matchTopics: TopicMatcher;
   newMemberName(): string;
   /**
@@ -84,22 +84,22 @@ interface ReadTopic {
  */
 export class GroupShard {
   readonly offsets: GroupOffsets;
-  readonly #host: ShardHost;
-  readonly #groupHost: GroupHost;
+  readonly #services: GroupShardServices;
+  readonly #groupServices: GroupServices;
   readonly #classicGroups = new Map<string, Group>();
   /** An id is never in both this map and #classicGroups. */
   readonly #consumerGroups = new Map<string, ConsumerGroup>();
   /** For each group and partition, the topic for which a member last fetched the offset. */
   readonly #reading = new WeakMap<Group | ConsumerGroup, Map<string, ReadTopic>>();
 
-  constructor(host: ShardHost) {
-    this.#host = host;
-    this.offsets = new GroupOffsets((records, done, producer) => host.append(records, done, producer));
-    this.#groupHost = {
-      initialRebalanceDelayMs: host.initialRebalanceDelayMs,
-      groupMaxSize: host.groupMaxSize,
-      newMemberName: () => host.newMemberName(),
-      store: (group, stored) => host.append([recordOf(group)], stored),
+  constructor(services: GroupShardServices) {
+    this.#services = services;
+    this.offsets = new GroupOffsets((records, done, producer) => services.append(records, done, producer));
+    this.#groupServices = {
+      initialRebalanceDelayMs: services.initialRebalanceDelayMs,
+      groupMaxSize: services.groupMaxSize,
+      newMemberName: () => services.newMemberName(),
+      store: (group, stored) => services.append([recordOf(group)], stored),
     };
   }
 
@@ -130,7 +130,7 @@ export class GroupShard {
     }
   }
 
-  /** Removes the members whose hosts are gone. Static members stay, because they may return. */
+  /** Removes the members whose clients are gone. Static members stay, because they may return. */
   dropMembers(isGone: (clientHost: string) => boolean, nowMs: number): void {
     for (const group of this.#classicGroups.values()) {
       const gone = [...group.members.values()].filter(
@@ -166,7 +166,7 @@ export class GroupShard {
    * partitions.
    */
   heartbeatIntervalMs(id: string, memberId: string, nowMs: number): number {
-    const { consumerHeartbeatMs: regularMs } = this.#host;
+    const { consumerHeartbeatMs: regularMs } = this.#services;
     const group = this.#consumerGroups.get(id);
     const isAssigning = group?.state === 'assigning';
     const isWaiting = group?.members.get(memberId)?.progress.phase === 'waiting';
@@ -220,7 +220,7 @@ export class GroupShard {
     const isNew = request.epoch === 0;
     if (classic !== undefined && isNew) {
       // A rejected member must not upgrade the group.
-      const error = new ConsumerGroup(id, this.#host).validate(request);
+      const error = new ConsumerGroup(id, this.#services).validate(request);
       if (error !== 'NONE') {
         respond({ error, epoch: 0, assigned: undefined });
         return;
@@ -239,12 +239,12 @@ export class GroupShard {
     const group = this.#classicGroups.get(id);
     const consumerGroup = this.#consumerGroups.get(id);
     if (consumerGroup !== undefined && consumerGroup.state !== 'empty') {
-      joinClassic(consumerGroup, request, this.#host.newMemberName(), nowMs, respond);
+      joinClassic(consumerGroup, request, this.#services.newMemberName(), nowMs, respond);
       return;
     }
     if (consumerGroup !== undefined) {
       this.#consumerGroups.delete(id);
-      this.#host.append(consumerGroup.tombstones(), () => undefined);
+      this.#services.append(consumerGroup.tombstones(), () => undefined);
     }
     if (group !== undefined) group.join(request, nowMs, respond);
     // A client that already has a member id was in a group that is gone. It has to join without an id.
@@ -356,7 +356,7 @@ export class GroupShard {
    * that have no offsets left.
    */
   expire(nowMs: number): void {
-    const beforeMs = nowMs - this.#host.offsetsRetentionMs;
+    const beforeMs = nowMs - this.#services.offsetsRetentionMs;
     const busy = new Set(this.offsets.uncommitted().map(({ group }) => group));
     for (const id of this.ids()) {
       const group = this.#classicGroups.get(id);
@@ -374,7 +374,7 @@ export class GroupShard {
   #ensureClassicGroup(id: string, nowMs: number): Group {
     const known = this.#classicGroups.get(id);
     if (known !== undefined) return known;
-    const group = new Group(id, this.#groupHost, nowMs);
+    const group = new Group(id, this.#groupServices, nowMs);
     this.#classicGroups.set(id, group);
     return group;
   }
@@ -392,7 +392,7 @@ export class GroupShard {
     if (!isConsumer || members.length < group.members.size) return false;
     group.close('REBALANCE_IN_PROGRESS', nowMs);
     this.#classicGroups.delete(id);
-    this.#host.append([{ kind: 'group', group: id, value: null }], () => undefined);
+    this.#services.append([{ kind: 'group', group: id, value: null }], () => undefined);
     if (members.length > 0) this.#ensureConsumerGroup(id).adopt(members, generation, nowMs);
     return true;
   }
@@ -413,13 +413,13 @@ export class GroupShard {
     const protocol = electProtocol(members);
     group.restore({ generation, protocolType: CONSUMER_PROTOCOL, protocol, leader, sinceMs: nowMs }, members);
     group.rebalance(nowMs);
-    this.#host.append([...consumerGroup.tombstones(), recordOf(group)], () => undefined);
+    this.#services.append([...consumerGroup.tombstones(), recordOf(group)], () => undefined);
   }
 
   #ensureConsumerGroup(id: string): ConsumerGroup {
     const known = this.#consumerGroups.get(id);
     if (known !== undefined) return known;
-    const group = new ConsumerGroup(id, this.#host);
+    const group = new ConsumerGroup(id, this.#services);
     this.#consumerGroups.set(id, group);
     return group;
   }
@@ -433,7 +433,7 @@ export class GroupShard {
     // A member that joins from now on starts a new group, whose records follow the tombstones in the log.
     this.#consumerGroups.delete(id);
     const tombstones = consumerGroup?.tombstones() ?? [{ kind: 'group', group: id, value: null }];
-    this.#host.append([...offsets, ...tombstones], (error, nowMs) => {
+    this.#services.append([...offsets, ...tombstones], (error, nowMs) => {
       if (error === 'NONE') {
         applyTombstones();
         // A member that has joined since keeps the group: its record will follow the tombstone in the log.

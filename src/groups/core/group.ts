@@ -29,14 +29,14 @@ import {
  */
 export type GroupState = 'empty' | 'joining' | 'syncing' | 'stable' | 'dead';
 
-export interface GroupHost {
+export interface GroupServices {
   readonly initialRebalanceDelayMs: number;
   readonly groupMaxSize: number;
   /** Returns the unique part of a new member id. */
   newMemberName(): string;
   /**
-   * Writes the group's current state, and calls `onStored` when that is committed or has failed. The host
-   * reads everything it needs from the group before it returns.
+   * Writes the group's current state, and calls `onStored` when that is committed or has failed. It
+   * reads all that it needs from the group before it returns.
    */
   store(group: Group, onStored: (error: GroupError, nowMs: number) => void): void;
 }
@@ -53,7 +53,7 @@ const MAX_ID_PREFIX_LENGTH = 1_000;
  */
 export class Group {
   readonly id: string;
-  readonly #host: GroupHost;
+  readonly #services: GroupServices;
   readonly #members = new Members();
   #state: GroupState = 'empty';
   #sinceMs: number;
@@ -76,15 +76,15 @@ export class Group {
   #delayEndsMs = 0;
   /** Whether a member has joined during the delay, which extends it. */
   #hasNewMember = false;
-  /** The last generation whose assignments were passed to the host. */
+  /** The last generation whose assignments were passed to store(). */
   #assignedGeneration = -1;
   /** Callbacks for the commit of the next record, which no longer contains the removed members. */
   #removals: ((error: GroupError) => void)[] = [];
   #isStoringRemoval = false;
 
-  constructor(id: string, host: GroupHost, nowMs: number) {
+  constructor(id: string, services: GroupServices, nowMs: number) {
     this.id = id;
-    this.#host = host;
+    this.#services = services;
     this.#sinceMs = nowMs;
   }
 
@@ -259,13 +259,13 @@ export class Group {
     // The partitions of a member that has just left have no owner yet.
     const isUnassigned = this.#members.size > 0 && this.#leader === null;
     // The limit may have been lowered. The rebalance rejects the last members to join.
-    if (isUnassigned || this.#members.size > this.#host.groupMaxSize) this.rebalance(nowMs);
+    if (isUnassigned || this.#members.size > this.#services.groupMaxSize) this.rebalance(nowMs);
   }
 
   /** Starts a rebalance unless one is in progress, and completes it if all members have joined. */
   rebalance(nowMs: number): void {
     if (this.#state !== 'joining') {
-      const delayMs = this.#state === 'empty' ? this.#host.initialRebalanceDelayMs : 0;
+      const delayMs = this.#state === 'empty' ? this.#services.initialRebalanceDelayMs : 0;
       this.#delayEndsMs = delayMs > 0 ? nowMs + delayMs : 0;
       this.#hasNewMember = false;
       this.#deadlineMs = nowMs + Math.max(delayMs, this.#members.rebalanceTimeoutMs);
@@ -299,7 +299,7 @@ export class Group {
 
   /** During a rebalance only members that have rejoined count, because the others may not come back. */
   #isFullFor(member: Member | undefined): boolean {
-    const { groupMaxSize } = this.#host;
+    const { groupMaxSize } = this.#services;
     if (this.#members.size < groupMaxSize) return false;
     if (this.#state !== 'joining') return member === undefined;
     const joined = [...this.#members].filter(({ joining }) => joining !== undefined);
@@ -332,7 +332,7 @@ export class Group {
 
   #newId({ instanceId, clientId }: JoinRequest): string {
     const name = instanceId ?? clientId;
-    return `${name.length > MAX_ID_PREFIX_LENGTH ? 'member' : name}-${this.#host.newMemberName()}`;
+    return `${name.length > MAX_ID_PREFIX_LENGTH ? 'member' : name}-${this.#services.newMemberName()}`;
   }
 
   #addPendingMember(request: JoinRequest, nowMs: number, respond: (result: JoinResult) => void): void {
@@ -381,7 +381,7 @@ export class Group {
       this.rebalance(nowMs);
       return;
     }
-    this.#host.store(this, (error, storedAtMs) => {
+    this.#services.store(this, (error, storedAtMs) => {
       // If a rebalance has started since, its completion responds to this member.
       if (member.joining !== respond || this.#state !== 'stable') return;
       const joined = { ...this.#joinResult(member), skipAssignment: member.id === this.#leader };
@@ -423,7 +423,7 @@ export class Group {
     const removals = this.#removals;
     this.#removals = [];
     this.#isStoringRemoval = true;
-    this.#host.store(this, (error) => {
+    this.#services.store(this, (error) => {
       this.#isStoringRemoval = false;
       for (const stored of removals) stored(error);
       this.#storeRemovals();
@@ -449,7 +449,7 @@ export class Group {
     if (this.#delayEndsMs === 0) return false;
     if (this.#hasNewMember && nowMs < this.#deadlineMs) {
       this.#hasNewMember = false;
-      this.#delayEndsMs = Math.min(nowMs + this.#host.initialRebalanceDelayMs, this.#deadlineMs);
+      this.#delayEndsMs = Math.min(nowMs + this.#services.initialRebalanceDelayMs, this.#deadlineMs);
       return true;
     }
     this.#delayEndsMs = 0;
@@ -481,7 +481,7 @@ export class Group {
     this.#assignedGeneration = generation;
     const given = new Map(assignments.map(({ memberId, assignment }) => [memberId, assignment]));
     for (const member of this.#members) member.assignment = given.get(member.id) ?? NO_BYTES;
-    this.#host.store(this, (error, nowMs) => {
+    this.#services.store(this, (error, nowMs) => {
       if (this.#state !== 'syncing' || this.#generation !== generation) return;
       if (error === 'NONE') this.#transitionTo('stable', nowMs);
       for (const member of this.#members)

@@ -10,7 +10,7 @@ import { MAX_UNSENT_BYTES } from '../limits.ts';
 import { apiVersions } from '../protocol/cluster.ts';
 import { type BufferSource, FrameError, FrameReader } from '../protocol/frames.ts';
 import { type Address, NO_TLS, reasonOf } from './address.ts';
-import type { ConnectionsHost } from './hosts.ts';
+import type { LinkContext } from './link-context.ts';
 import { logIn } from './security.ts';
 import { type SupportedVersions, versionFor } from './versions.ts';
 
@@ -38,11 +38,6 @@ interface PendingRequest {
   fail(error: TidemarkError): void;
 }
 
-interface ConnectionHost extends Omit<ConnectionsHost, 'outdated'> {
-  /** Called after all requests of the connection have failed. */
-  onClose(connection: BrokerConnection): void;
-}
-
 /**
  * One connection to a broker. Responses come in request order, so a delayed request blocks those after it.
  */
@@ -56,7 +51,8 @@ export class BrokerConnection {
   onDrain: () => void = () => undefined;
   /** Called when the connection has closed, after all of its requests have failed. */
   onClose: (error: TidemarkError) => void = () => undefined;
-  readonly #host: ConnectionHost;
+  readonly #context: LinkContext;
+  readonly #onClosed: () => void;
   readonly #socket: Socket;
   #versions: SupportedVersions = new Map();
   readonly #pending: PendingRequest[] = [];
@@ -67,10 +63,12 @@ export class BrokerConnection {
   #failure: TidemarkError | undefined;
   #cause: unknown;
 
-  constructor(address: Address, host: ConnectionHost) {
+  /** `onClosed` is called last when the connection has closed. */
+  constructor(address: Address, context: LinkContext, onClosed: () => void) {
     this.address = address;
-    this.#host = host;
-    this.#socket = connectToTcp(address.host, address.port, host.security.tls);
+    this.#context = context;
+    this.#onClosed = onClosed;
+    this.#socket = connectToTcp(address.host, address.port, context.security.tls);
     const frames = new FrameReader(
       MAX_TCP_RESPONSE_BYTES,
       (frame) => this.#onFrame(frame),
@@ -86,10 +84,10 @@ export class BrokerConnection {
         this.#cause = cause;
         this.#socket.destroy();
       }
-      this.#host.onSettled();
+      this.#context.onSettled();
     });
     this.#socket.on('drain', () => this.onDrain());
-    let isSecure = host.security.tls === undefined;
+    let isSecure = context.security.tls === undefined;
     this.#socket.on('secureConnect', () => {
       isSecure = true;
     });
@@ -153,7 +151,7 @@ export class BrokerConnection {
     const sentAtMs = nowMs();
     const expiresAtMs = sentAtMs + timeoutMs;
     this.#pending.push({ correlationId, sentAtMs, expiresAtMs, api, version, onResponse, fail });
-    this.#host.onRequestSent();
+    this.#context.onRequestSent();
   }
 
   /** Whether the oldest request has timed out. */
@@ -171,14 +169,14 @@ export class BrokerConnection {
     this.#socket.once('close', cancel);
     for (const { fail } of this.#pending.splice(0)) fail(failure);
     this.onClose(failure);
-    this.#host.onClose(this);
+    this.#onClosed();
   }
 
   async #open(): Promise<void> {
     const { apiKeys } = await this.request(apiVersions, {}, { timeoutMs: CONNECT_TIMEOUT_MS });
     this.#versions = new Map(apiKeys.map(({ apiKey, ...versions }) => [apiKey, versions]));
-    this.#host.onApiVersions(this.#versions);
-    const { sasl } = this.#host.security;
+    this.#context.onApiVersions(this.#versions);
+    const { sasl } = this.#context.security;
     if (sasl === undefined) return;
     try {
       const lifetimeMs = await logIn(this, this.address, sasl);
@@ -191,7 +189,7 @@ export class BrokerConnection {
 
   #reason(): string {
     const reason = reasonOf(this.address, this.#cause);
-    const { tls, sasl } = this.#host.security;
+    const { tls, sasl } = this.#context.security;
     const isEnded = this.#cause === undefined || (this.#cause as NodeJS.ErrnoException).code === 'ECONNRESET';
     // Brokers that expect TLS close such connections silently.
     if (isEnded && this.#responseCount === 0 && tls === undefined)

@@ -4,7 +4,7 @@ import type { RequestType } from '../../engine/shared/client-requests.ts';
 import { apiVersions } from '../protocol/cluster.ts';
 import type { Address } from './address.ts';
 import { BrokerConnection } from './connection.ts';
-import type { ConnectionsHost } from './hosts.ts';
+import type { LinkContext } from './link-context.ts';
 
 /** A broker that takes longer for a request that is not delayed is hanging. */
 const FAST_REQUEST_TIMEOUT_MS = 5_000;
@@ -15,16 +15,16 @@ const MAX_IDLE = 4;
 /** The connections to one broker, opened on demand. */
 export class Connections implements RequestLink {
   readonly address: Address;
-  readonly #host: ConnectionsHost;
+  readonly #context: LinkContext;
   readonly #all = new Set<BrokerConnection>();
   readonly #idle: BrokerConnection[] = [];
   /** Carries all requests that are not delayed. */
   #shared: BrokerConnection | undefined;
   #failure: TidemarkError | undefined;
 
-  constructor(address: Address, host: ConnectionsHost) {
+  constructor(address: Address, context: LinkContext) {
     this.address = address;
-    this.#host = host;
+    this.#context = context;
   }
 
   get outstanding(): number {
@@ -87,7 +87,7 @@ export class Connections implements RequestLink {
    * have taken over from it.
    */
   #probe(): void {
-    this.#host.outdated();
+    this.#context.outdated();
     if (this.#shared !== undefined && this.#shared.outstanding > 0) return;
     this.request(apiVersions, {}, { timeoutMs: FAST_REQUEST_TIMEOUT_MS }).catch(() => undefined);
   }
@@ -105,14 +105,15 @@ export class Connections implements RequestLink {
     const index = this.#idle.indexOf(connection);
     if (index !== -1) this.#idle.splice(index, 1);
     // The broker may have stopped.
-    if (isLost) this.#host.outdated();
-    this.#host.onSettled();
+    if (isLost) this.#context.outdated();
+    this.#context.onSettled();
   }
 
   #connect(): BrokerConnection {
     if (this.#failure !== undefined) throw this.#failure;
-    const host = { ...this.#host, onClose: (closed: BrokerConnection) => this.#onClose(closed) };
-    const connection = new BrokerConnection(this.address, host);
+    const connection: BrokerConnection = new BrokerConnection(this.address, this.#context, () =>
+      this.#onClose(connection),
+    );
     this.#all.add(connection);
     return connection;
   }

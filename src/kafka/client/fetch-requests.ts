@@ -11,7 +11,7 @@ import type { Decoded } from '../../rpc/protocol/schema/message.ts';
 import { FETCH_RESPONSE_BYTES } from '../limits.ts';
 import { fetch } from '../protocol/records.ts';
 import type { Connections } from './connections.ts';
-import type { LinkHost } from './hosts.ts';
+import type { LinkContext } from './link-context.ts';
 
 /**
  * Kafka's fetch.max.wait.ms: how long one request waits for records, and so how soon separately fetched
@@ -46,7 +46,7 @@ interface PendingRead {
  */
 export class FetchRequests {
   readonly #connections: Connections;
-  readonly #host: LinkHost;
+  readonly #context: LinkContext;
   readonly #waiting = new Set<PendingRead>();
   /** Reads that no request includes yet. */
   #new: PendingRead[] = [];
@@ -54,9 +54,9 @@ export class FetchRequests {
   #polls = 0;
   #inFlight = 0;
 
-  constructor(connections: Connections, host: LinkHost) {
+  constructor(connections: Connections, context: LinkContext) {
     this.#connections = connections;
-    this.#host = host;
+    this.#context = context;
   }
 
   get outstanding(): number {
@@ -143,7 +143,7 @@ export class FetchRequests {
     const now = nowMs();
     const remainingMs = reads.map(({ untilMs }) => Math.max(0, Math.ceil(untilMs - now)));
     const requested = reads.map(({ request: { partitionId, offset, maxBytes, epoch } }) => {
-      const { topic: name, topicId, partition } = this.#host.partition(partitionId);
+      const { topic: name, topicId, partition } = this.#context.partition(partitionId);
       // Some reads may not know yet that their topic was deleted and recreated.
       const topic = `${name} ${topicId}`;
       const wanted = { fetchOffset: offset, partitionMaxBytes: maxBytes, currentLeaderEpoch: epoch };
@@ -171,11 +171,11 @@ export class FetchRequests {
     for (const { topic, topicId, partitions } of responses)
       for (const each of partitions) byPartition.set(`${topic || topicId} ${each.partitionIndex}`, each);
     for (const read of reads) {
-      const { topic, topicId, partition } = this.#host.partition(read.request.partitionId);
+      const { topic, topicId, partition } = this.#context.partition(read.request.partitionId);
       const response = byPartition.get(`${topicId} ${partition}`) ?? byPartition.get(`${topic} ${partition}`);
       if (response !== undefined && isFinal(response, read, now) && this.#waiting.delete(read)) {
         const found = toFetchResponse(response, read.request);
-        this.#host.onError(found.error);
+        this.#context.onError(found.error);
         read.onResponse(found);
       }
     }

@@ -27,7 +27,7 @@ import type { Address } from './address.ts';
 import type { BrokerConnection } from './connection.ts';
 import { Connections } from './connections.ts';
 import { FetchRequests } from './fetch-requests.ts';
-import type { LinkHost } from './hosts.ts';
+import type { LinkContext } from './link-context.ts';
 
 /** Batches are combined up to this size: Kafka's max.request.size. One larger batch is sent alone. */
 const MAX_REQUEST_BYTES = 1 << 20;
@@ -38,15 +38,15 @@ const OVERHEAD_BYTES = 32;
 
 export class TcpLink implements Link {
   readonly #connections: Connections;
-  readonly #host: LinkHost;
+  readonly #context: LinkContext;
   readonly #produces: ProduceRequests;
   readonly #fetches: FetchRequests;
 
-  constructor(address: Address, host: LinkHost) {
-    this.#host = host;
-    this.#connections = new Connections(address, host);
-    this.#produces = new ProduceRequests(this.#connections, host);
-    this.#fetches = new FetchRequests(this.#connections, host);
+  constructor(address: Address, context: LinkContext) {
+    this.#context = context;
+    this.#connections = new Connections(address, context);
+    this.#produces = new ProduceRequests(this.#connections, context);
+    this.#fetches = new FetchRequests(this.#connections, context);
   }
 
   get address(): Address {
@@ -144,7 +144,7 @@ export class TcpLink implements Link {
     { partitionId, epoch: currentLeaderEpoch, timeoutMs }: ListOffsetsRequest & RequestTimeout,
     leaderEpoch: number,
   ): Promise<ListOffsetsResponse> {
-    const { topic, partition } = this.#host.partition(partitionId);
+    const { topic, partition } = this.#context.partition(partitionId);
     const request = {
       replicaId: -1,
       topics: [{ topic, partitions: [{ partition, currentLeaderEpoch, leaderEpoch }] }],
@@ -152,7 +152,7 @@ export class TcpLink implements Link {
     const { topics } = await this.#connections.request(offsetForLeaderEpoch, request, { timeoutMs });
     const found = topics[0]?.partitions[0];
     const error = found === undefined ? 'UNKNOWN_SERVER_ERROR' : responseError(found.errorCode);
-    this.#host.onError(error);
+    this.#context.onError(error);
     return { error, offset: found?.endOffset ?? -1, timestamp: -1, hwm: -1 };
   }
 
@@ -163,14 +163,14 @@ export class TcpLink implements Link {
     isolation,
     timeoutMs,
   }: ListOffsetsRequest & RequestTimeout): Promise<ListOffsetsResponse> {
-    const { topic: name, partition: partitionIndex } = this.#host.partition(partitionId);
+    const { topic: name, partition: partitionIndex } = this.#context.partition(partitionId);
     const partitions = [{ partitionIndex, timestamp, currentLeaderEpoch }];
     const isolationLevel = isolationLevelOf(isolation);
     const request = { replicaId: -1, isolationLevel, topics: [{ name, partitions }] };
     const { topics } = await this.#connections.request(listOffsets, request, { timeoutMs });
     const found = topics[0]?.partitions[0];
     const error = found === undefined ? 'UNKNOWN_SERVER_ERROR' : responseError(found.errorCode);
-    this.#host.onError(error);
+    this.#context.onError(error);
     return { error, offset: found?.offset ?? -1, timestamp: found?.timestamp ?? -1, hwm: -1 };
   }
 }
@@ -182,7 +182,7 @@ export class TcpLink implements Link {
  */
 class ProduceRequests implements BatchLink {
   readonly #connections: Connections;
-  readonly #host: LinkHost;
+  readonly #context: LinkContext;
   #queue: OutboundBatch[] = [];
   /** Batches in flight, with the number of the last request that carried them. */
   readonly #sent = new Map<OutboundBatch, number>();
@@ -190,9 +190,9 @@ class ProduceRequests implements BatchLink {
   #connection: BrokerConnection | undefined;
   #state: 'idle' | 'scheduled' | 'connecting' = 'idle';
 
-  constructor(connections: Connections, host: LinkHost) {
+  constructor(connections: Connections, context: LinkContext) {
     this.#connections = connections;
-    this.#host = host;
+    this.#context = context;
   }
 
   get outstanding(): number {
@@ -274,7 +274,7 @@ class ProduceRequests implements BatchLink {
     const topicData: { name: string; partitionData: { index: number; records: Uint8Array }[] }[] = [];
     let bytes = OVERHEAD_BYTES + (transactionalId?.length ?? 0);
     for (const batch of batches) {
-      const { topic: name, partition: index } = this.#host.partition(batch.partitionId);
+      const { topic: name, partition: index } = this.#context.partition(batch.partitionId);
       const { bytes: records } = batch;
       writeCrc(records, 0, crc32c(records.subarray(CRC_FROM)));
       bytes += OVERHEAD_BYTES + name.length + records.length;
@@ -316,12 +316,12 @@ class ProduceRequests implements BatchLink {
     { responses }: Decoded<typeof produce.response>,
   ): void {
     for (const batch of batches) {
-      const { topic, partition } = this.#host.partition(batch.partitionId);
+      const { topic, partition } = this.#context.partition(batch.partitionId);
       const results = responses.find(({ name }) => name === topic)?.partitionResponses;
       const result = results?.find(({ index }) => index === partition);
       const code = result === undefined ? 'UNKNOWN_SERVER_ERROR' : responseError(result.errorCode);
       if (code !== 'NONE' && code !== 'DUPLICATE_SEQUENCE_NUMBER') {
-        this.#host.onError(code);
+        this.#context.onError(code);
         this.#fail(batch, number, produceError(code, result?.errorMessage));
       } else if (this.#sent.get(batch) === number) {
         this.#sent.delete(batch);

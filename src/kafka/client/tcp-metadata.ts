@@ -13,7 +13,7 @@ import { RESOURCE } from '../../rpc/protocol/numbers.ts';
 import type { Decoded } from '../../rpc/protocol/schema/message.ts';
 import { initProducerId } from '../../transactions/protocol/transactions.ts';
 import { describeConfigs, metadata } from '../protocol/topics.ts';
-import type { IdentifiedPartition } from './hosts.ts';
+import type { IdentifiedPartition } from './link-context.ts';
 
 export type Metadata = Decoded<typeof metadata.response>;
 type KafkaTopic = Metadata['topics'][number];
@@ -28,7 +28,7 @@ const DELETED_AFTER_MS = 1_000;
 const MAX_NAMES_AGE_MS = 2_000;
 const NOT_READY: ReadonlySet<string> = new Set(['UNKNOWN_TOPIC_OR_PARTITION', 'LEADER_NOT_AVAILABLE']);
 
-export interface MetadataHost {
+export interface TcpMetadataOptions {
   readonly clock: Clock;
   /** Sends to any broker. */
   readonly cluster: RequestLink;
@@ -39,7 +39,7 @@ export interface MetadataHost {
 /** The metadata cache of a remote client. Kafka does not push changes, so the client has to poll. */
 export class TcpMetadata implements ClientMetadata {
   clusterId: string | undefined;
-  readonly #host: MetadataHost;
+  readonly #options: TcpMetadataOptions;
   readonly #topics = new Map<string, TopicInfo>();
   /** Indexed by ids that this client assigns, because Kafka has no partition ids. */
   readonly #partitions: IdentifiedPartition[] = [];
@@ -49,8 +49,8 @@ export class TcpMetadata implements ClientMetadata {
   #names: readonly string[] = [];
   #listedAtMs = Number.NEGATIVE_INFINITY;
 
-  constructor(host: MetadataHost) {
-    this.#host = host;
+  constructor(options: TcpMetadataOptions) {
+    this.#options = options;
   }
 
   partition(id: number): IdentifiedPartition {
@@ -74,18 +74,18 @@ export class TcpMetadata implements ClientMetadata {
   }
 
   async provide(name: string): Promise<TopicInfo | undefined> {
-    const deadlineMs = this.#host.clock.nowMs() + CREATION_TIMEOUT_MS;
+    const deadlineMs = this.#options.clock.nowMs() + CREATION_TIMEOUT_MS;
     for (;;) {
       const topic = await this.#lookUp(name, true);
       const isReady = topic?.partitions.every(({ leader }) => leader !== -1) === true;
-      if (isReady || this.#host.clock.nowMs() >= deadlineMs) return topic;
-      await pause(this.#host.clock, CREATION_POLL_MS);
+      if (isReady || this.#options.clock.nowMs() >= deadlineMs) return topic;
+      await pause(this.#options.clock, CREATION_POLL_MS);
     }
   }
 
   /** Evicts a topic that this client has deleted. */
   evict(name: string): void {
-    if (this.#topics.delete(name)) this.#host.topicsChanged();
+    if (this.#topics.delete(name)) this.#options.topicsChanged();
   }
 
   /**
@@ -93,7 +93,7 @@ export class TcpMetadata implements ClientMetadata {
    * be many topics, so the list is cached.
    */
   async names(): Promise<readonly string[]> {
-    return this.#host.clock.nowMs() - this.#listedAtMs < MAX_NAMES_AGE_MS ? this.#names : this.list();
+    return this.#options.clock.nowMs() - this.#listedAtMs < MAX_NAMES_AGE_MS ? this.#names : this.list();
   }
 
   /** The names of all topics, bypassing the cache. */
@@ -102,12 +102,12 @@ export class TcpMetadata implements ClientMetadata {
     this.#names = topics
       .flatMap(({ name, isInternal }) => (name === null || isInternal ? [] : [name]))
       .sort();
-    this.#listedAtMs = this.#host.clock.nowMs();
+    this.#listedAtMs = this.#options.clock.nowMs();
     return this.#names;
   }
 
   async newProducerId(): Promise<NewProducer> {
-    const response = await this.#host.cluster.request(
+    const response = await this.#options.cluster.request(
       initProducerId,
       { transactionTimeoutMs: 60_000 },
       OPTIONS,
@@ -123,7 +123,7 @@ export class TcpMetadata implements ClientMetadata {
     const { topics } = await this.#request(names, false);
     let isChanged = false;
     for (const topic of topics) if (this.#update(topic)) isChanged = true;
-    if (isChanged) this.#host.topicsChanged();
+    if (isChanged) this.#options.topicsChanged();
   }
 
   /**
@@ -147,15 +147,19 @@ export class TcpMetadata implements ClientMetadata {
     if (error !== 'NONE' && !NOT_READY.has(error))
       throw new TidemarkError(error, `The cluster does not give access to topic '${name}': ${error}.`);
     if (topic === undefined || topic.partitions.length === 0) return undefined;
-    if (this.#update(topic, await this.#configOf(name))) this.#host.topicsChanged();
+    if (this.#update(topic, await this.#configOf(name))) this.#options.topicsChanged();
     return this.#topics.get(name);
   }
 
   async #request(names: readonly string[] | null, allowAutoTopicCreation: boolean): Promise<Metadata> {
     const topics = names?.map((name) => ({ name })) ?? null;
-    const response = await this.#host.cluster.request(metadata, { topics, allowAutoTopicCreation }, OPTIONS);
+    const response = await this.#options.cluster.request(
+      metadata,
+      { topics, allowAutoTopicCreation },
+      OPTIONS,
+    );
     this.clusterId = response.clusterId ?? undefined;
-    this.#host.onBrokers(response);
+    this.#options.onBrokers(response);
     return response;
   }
 
@@ -184,9 +188,9 @@ export class TcpMetadata implements ClientMetadata {
 
   #markMissing(name: string, errorCode: number): boolean {
     if (responseError(errorCode) !== 'UNKNOWN_TOPIC_OR_PARTITION') return false;
-    const sinceMs = this.#missingSinceMs.get(name) ?? this.#host.clock.nowMs();
+    const sinceMs = this.#missingSinceMs.get(name) ?? this.#options.clock.nowMs();
     this.#missingSinceMs.set(name, sinceMs);
-    if (this.#host.clock.nowMs() - sinceMs < DELETED_AFTER_MS) return false;
+    if (this.#options.clock.nowMs() - sinceMs < DELETED_AFTER_MS) return false;
     this.#missingSinceMs.delete(name);
     return this.#topics.delete(name);
   }
@@ -233,7 +237,7 @@ export class TcpMetadata implements ClientMetadata {
     const configurationKeys = ['cleanup.policy', 'max.message.bytes'];
     const resources = [{ resourceType: RESOURCE.topic, resourceName: name, configurationKeys }];
     try {
-      const { results } = await this.#host.cluster.request(describeConfigs, { resources }, OPTIONS);
+      const { results } = await this.#options.cluster.request(describeConfigs, { resources }, OPTIONS);
       const values = new Map(results[0]?.configs.map((each) => [each.name, each.value]));
       const bytes = Number(values.get('max.message.bytes') ?? defaults['max.message.bytes']);
       return {

@@ -10,7 +10,7 @@ import { findCoordinator } from '../../groups/protocol/groups.ts';
 import type { Api } from '../../rpc/protocol/schema/message.ts';
 import { type Address, addressOf } from './address.ts';
 import { Connections } from './connections.ts';
-import type { LinkHost } from './hosts.ts';
+import type { LinkContext } from './link-context.ts';
 import type { Security } from './security.ts';
 import { TcpLink } from './tcp-link.ts';
 import { type Metadata, TcpMetadata } from './tcp-metadata.ts';
@@ -226,14 +226,14 @@ export class TcpSession extends Session {
       const address = addressOf(host, port, nodeId);
       const before = this.#links.get(nodeId);
       if (before?.address.name === address.name) continue;
-      this.#links.set(nodeId, new TcpLink(address, this.#linkHost));
+      this.#links.set(nodeId, new TcpLink(address, this.#linkContext));
       before?.fail(new TidemarkError('BROKER_FAILED', `Broker ${nodeId} has moved to ${address.name}.`));
       hasNew = true;
     }
     if (hasNew) this.retries.resumeAll();
   }
 
-  get #linkHost(): LinkHost {
+  get #linkContext(): LinkContext {
     return {
       security: this.#security,
       onRequestSent: (): void => this.ref(),
@@ -267,7 +267,7 @@ export class TcpSession extends Session {
     });
     const seeds = this.#seeds.map((address) => async () => {
       this.requireOpen();
-      const connections = new Connections(address, { ...this.#linkHost, outdated: () => undefined });
+      const connections = new Connections(address, { ...this.#linkContext, outdated: () => undefined });
       this.#seedConnections.add(connections);
       try {
         return await connections.request(api, request, options);

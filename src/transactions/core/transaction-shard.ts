@@ -25,7 +25,7 @@ export interface Marker extends ProducerIdentity {
   readonly topics: readonly TopicPartitions[];
 }
 
-export interface TransactionShardHost {
+export interface TransactionShardServices {
   /** The longest transaction timeout that a producer may request. */
   readonly maxTimeoutMs: number;
   /** An id expires after this time without a transaction. */
@@ -71,11 +71,11 @@ interface Entry {
  * committed there before its request gets a response, and before any marker is written.
  */
 export class TransactionShard {
-  readonly #host: TransactionShardHost;
+  readonly #services: TransactionShardServices;
   readonly #entries = new Map<string, Entry>();
 
-  constructor(host: TransactionShardHost) {
-    this.#host = host;
+  constructor(services: TransactionShardServices) {
+    this.#services = services;
   }
 
   /**
@@ -119,7 +119,7 @@ export class TransactionShard {
     respond: (result: ProducerResult) => void,
   ): void {
     if (id === '') respond(rejection('INVALID_ARGUMENT'));
-    else if (timeoutMs <= 0 || timeoutMs > this.#host.maxTimeoutMs)
+    else if (timeoutMs <= 0 || timeoutMs > this.#services.maxTimeoutMs)
       respond(rejection('INVALID_TRANSACTION_TIMEOUT'));
     else {
       const entry = this.#entryOf(id);
@@ -223,13 +223,13 @@ export class TransactionShard {
 
   /** Deletes the ids that have been unused for `idExpirationMs`. */
   expire(nowMs: number): void {
-    const beforeMs = nowMs - this.#host.idExpirationMs;
+    const beforeMs = nowMs - this.#services.idExpirationMs;
     for (const entry of this.#entries.values()) {
       const { id, transaction, isChanging } = entry;
       if (transaction === undefined || isChanging || transaction.updatedAtMs > beforeMs) continue;
       if (transaction.state === 'Ongoing' || isEnding(transaction)) continue;
       entry.isChanging = true;
-      this.#host.append(id, null, (error) => {
+      this.#services.append(id, null, (error) => {
         entry.isChanging = false;
         if (error === 'NONE' && this.#entries.get(id) === entry) this.#entries.delete(id);
       });
@@ -270,7 +270,7 @@ export class TransactionShard {
       return;
     }
     entry.isChanging = true;
-    this.#host.newProducerId((producerId, atMs) => {
+    this.#services.newProducerId((producerId, atMs) => {
       entry.isChanging = false;
       if (!this.#isCurrent(entry)) request.respond('NOT_COORDINATOR', atMs);
       else if (producerId !== undefined) decide(producerId, atMs);
@@ -283,7 +283,7 @@ export class TransactionShard {
 
   #store(entry: Entry, next: Transaction, done: (error: ErrorCode, nowMs: number) => void): void {
     entry.isChanging = true;
-    this.#host.append(entry.id, next, (error, nowMs) => {
+    this.#services.append(entry.id, next, (error, nowMs) => {
       entry.isChanging = false;
       const outcome = error === 'NONE' && !this.#isCurrent(entry) ? 'NOT_COORDINATOR' : error;
       if (outcome === 'NONE') entry.transaction = next;
@@ -299,7 +299,7 @@ export class TransactionShard {
     if (transaction === undefined || !isEnding(transaction)) return;
     const { producerId, producerEpoch, state, version, topics } = transaction;
     const marker = { producerId, producerEpoch, isCommit: state === 'PrepareCommit', version, topics };
-    this.#host.writeMarkers(id, marker, (nowMs) => {
+    this.#services.writeMarkers(id, marker, (nowMs) => {
       if (!this.#isCurrent(entry)) return;
       entry.hasMarkers = true;
       this.#complete(entry, nowMs);

@@ -3,7 +3,7 @@ import * as assert from 'uvu/assert';
 import { TidemarkError } from '../../../src/engine/common/errors.ts';
 import type { RecordInput } from '../../../src/engine/common/types.ts';
 import { systemClock } from '../../../src/engine/platform/clock.ts';
-import { ExactlyOnce, type ExactlyOnceHost } from '../../../src/groups/client/exactly-once.ts';
+import { ExactlyOnce, type ExactlyOnceOptions } from '../../../src/groups/client/exactly-once.ts';
 import type { FetchedBatch, PartitionFetcher } from '../../../src/groups/client/partition-fetcher.ts';
 import { PartitionProgress } from '../../../src/groups/client/progress.ts';
 import type { RecordRunner, WorkBatch } from '../../../src/groups/client/record-runner.ts';
@@ -47,7 +47,7 @@ test('output whose commit got no response is not written again after another mem
     producer: { transaction },
     concurrency: 1,
     isCancelled: () => false,
-  } as unknown as ExactlyOnceHost);
+  } as unknown as ExactlyOnceOptions);
   const work = {
     add: ({ fetcher, records, nextOffset }: WorkBatch) => {
       for (const record of records) once.write(record, 'out', { value: `${record.partition}` });

@@ -8,7 +8,7 @@ import { BATCH_HEADER_BYTES, CRC_FROM, writeCrc } from '../../../src/engine/log/
 import type { FetchResponse } from '../../../src/engine/shared/client-requests.ts';
 import {
   type FetchedBatch,
-  type FetcherHost,
+  type FetcherOptions,
   PartitionFetcher,
 } from '../../../src/groups/client/partition-fetcher.ts';
 import { type FakeClock, fakePlatform } from '../../engine/coordinator/environment-fixtures.ts';
@@ -87,7 +87,7 @@ function sessionWith(
 async function takeAll(
   session: Session,
   end: number,
-  host: Partial<FetcherHost> = {},
+  overrides: Partial<FetcherOptions> = {},
 ): Promise<FetchedBatch[]> {
   const unexpected = (...args: unknown[]): never => assert.unreachable(String(args)) as never;
   const fetcher = new PartitionFetcher(
@@ -102,7 +102,7 @@ async function takeAll(
       onReset: unexpected,
       warn: unexpected,
       onError: unexpected,
-      ...host,
+      ...overrides,
     },
     { topic: 't', partition: 0, topicId: undefined },
     { offset: 0 },

@@ -26,9 +26,9 @@ test('a member that leaves stops retrying its SyncGroup', async () => {
     isSyncCancelled = isCancelled;
     return new Promise(() => undefined);
   };
-  const host = { topics: async () => ['t'], revoke: async () => undefined };
+  const listener = { topics: async () => ['t'], revoke: async () => undefined };
   const client = { send, clock: new FakeClock() };
-  const membership = new Membership(client as never, { assignors: [] } as never, host as never);
+  const membership = new Membership(client as never, { assignors: [] } as never, listener as never);
   await settle();
   assert.is(isSyncCancelled?.(), false);
   await membership.leave();

@@ -4,7 +4,11 @@ import { clusterConfig } from '../../../src/engine/common/cluster-config.ts';
 import { decodeShardRecord, encodeShardRecord } from '../../../src/groups/broker/shard-records.ts';
 import { matchTopics } from '../../../src/groups/broker/topic-pattern.ts';
 import type { Group } from '../../../src/groups/core/group.ts';
-import { GroupShard, type ShardHost, type ShardRecord } from '../../../src/groups/core/group-shard.ts';
+import {
+  GroupShard,
+  type GroupShardServices,
+  type ShardRecord,
+} from '../../../src/groups/core/group-shard.ts';
 import type {
   GroupError,
   JoinRequest,
@@ -35,7 +39,10 @@ interface Append {
 }
 
 export type CoordinatorOptions = Partial<
-  Pick<ShardHost, 'initialRebalanceDelayMs' | 'groupMaxSize' | 'offsetsRetentionMs' | 'consumerAssignmentMs'>
+  Pick<
+    GroupShardServices,
+    'initialRebalanceDelayMs' | 'groupMaxSize' | 'offsetsRetentionMs' | 'consumerAssignmentMs'
+  >
 >;
 
 export class TestCoordinator {

@@ -6,9 +6,9 @@ export const transactionFaults: readonly PlantedFault[] = [
     name: 'markers are written before the decision is committed',
     seed: 24,
     module: 'transactions/core/transaction-shard',
-    find: 'entry.isChanging = true;\n        this.#host.append(entry.id, next,',
+    find: 'entry.isChanging = true;\n        this.#services.append(entry.id, next,',
     replace:
-      'entry.isChanging = true;\n        if (isEnding(next)) { entry.transaction = next; this.#writeMarkers(entry); }\n        this.#host.append(entry.id, next,',
+      'entry.isChanging = true;\n        if (isEnding(next)) { entry.transaction = next; this.#writeMarkers(entry); }\n        this.#services.append(entry.id, next,',
   },
   {
     name: 'a new coordinator does not go on with what was decided',

@@ -36,7 +36,7 @@ const MAX_INITIAL_DELAYS = 3;
 /** A single member waits only this fraction of `consumerAssignmentMs` for others that start with it. */
 const SINGLE_MEMBER_DELAY_FRACTION = 1 / 4;
 
-export interface ConsumerGroupHost {
+export interface ConsumerGroupServices {
   readonly groupMaxSize: number;
   readonly consumerSessionMs: number;
   readonly consumerAssignmentMs: number;
@@ -75,7 +75,7 @@ const NO_PARTITIONS: TopicPartitions = new Map();
  */
 export class ConsumerGroup {
   readonly id: string;
-  readonly #host: ConsumerGroupHost;
+  readonly #services: ConsumerGroupServices;
   readonly #writer: RecordWriter<ConsumerRecord>;
   readonly #members: ConsumerMembers;
   readonly #targets = new Map<string, TopicPartitions>();
@@ -91,11 +91,11 @@ export class ConsumerGroup {
   #firstJoinMs = Number.NEGATIVE_INFINITY;
   #lastJoinMs = Number.NEGATIVE_INFINITY;
 
-  constructor(id: string, host: ConsumerGroupHost) {
+  constructor(id: string, services: ConsumerGroupServices) {
     this.id = id;
-    this.#host = host;
-    this.#members = new ConsumerMembers(host.consumerSessionMs);
-    this.#writer = new RecordWriter(host.append, ({ part, member }) => `${part} ${member}`);
+    this.#services = services;
+    this.#members = new ConsumerMembers(services.consumerSessionMs);
+    this.#writer = new RecordWriter(services.append, ({ part, member }) => `${part} ${member}`);
   }
 
   get members(): ReadonlyMap<string, ConsumerMember> {
@@ -115,7 +115,7 @@ export class ConsumerGroup {
    * first member would get all partitions and have to revoke them again.
    */
   get assignableFromMs(): number {
-    const delayMs = this.#host.consumerAssignmentMs;
+    const delayMs = this.#services.consumerAssignmentMs;
     if (this.#targets.size > 0) return this.#assignedAtMs + delayMs;
     if (this.members.size <= 1) return this.#firstJoinMs + delayMs * SINGLE_MEMBER_DELAY_FRACTION;
     return Math.min(this.#lastJoinMs + delayMs, this.#firstJoinMs + MAX_INITIAL_DELAYS * delayMs);
@@ -247,7 +247,7 @@ export class ConsumerGroup {
     for (const { topics, pattern } of this.#profiles)
       if (
         topics.includes(topic) ||
-        (pattern !== null && this.#host.matchTopics(pattern, [topic])?.length === 1)
+        (pattern !== null && this.#services.matchTopics(pattern, [topic])?.length === 1)
       )
         return true;
     return false;
@@ -345,7 +345,7 @@ export class ConsumerGroup {
     }
     this.#resolvedAtMs = nowMs;
     const members = [...this.members.values()];
-    const subscriptions = resolveSubscriptions(members, topics, this.#host.matchTopics);
+    const subscriptions = resolveSubscriptions(members, topics, this.#services.matchTopics);
     if (subscriptions.hash !== this.#topicsHash) {
       this.#topicsHash = subscriptions.hash;
       this.#bumpEpoch();
@@ -374,7 +374,7 @@ export class ConsumerGroup {
 
   validate({ memberId, instanceId, epoch, owned, assignor, pattern }: HeartbeatRequest): GroupError {
     if (typeof assignor === 'string' && !serverAssignors.has(assignor)) return 'UNSUPPORTED_ASSIGNOR';
-    if (pattern && (this.#host.matchTopics(pattern, []) === undefined || !this.#acceptsPattern(pattern)))
+    if (pattern && (this.#services.matchTopics(pattern, []) === undefined || !this.#acceptsPattern(pattern)))
       return 'INVALID_REGULAR_EXPRESSION';
     const member = this.#members.get(memberId);
     const holder = this.getStatic(instanceId);
@@ -382,7 +382,7 @@ export class ConsumerGroup {
     if (epoch === 0) {
       if (isTaken && holder.progress.epoch !== STATIC_LEAVE_EPOCH && holder.profile.classic === null)
         return 'UNRELEASED_INSTANCE_ID';
-      const isFull = this.members.size >= this.#host.groupMaxSize;
+      const isFull = this.members.size >= this.#services.groupMaxSize;
       return isFull && member === undefined && holder === undefined ? 'GROUP_MAX_SIZE_REACHED' : 'NONE';
     }
     if (isTaken) return 'FENCED_INSTANCE_ID';

@@ -1,0 +1,25 @@
+import type { ErrorCode } from '../../engine/common/errors.ts';
+import type { PartitionName } from '../../engine/shared/admin-requests.ts';
+import type { Security } from './security.ts';
+import type { SupportedVersions } from './versions.ts';
+
+/** Kafka identifies a partition by its topic's name or id, and its number. */
+export interface IdentifiedPartition extends PartitionName {
+  readonly topicId: string;
+}
+
+/** What a session provides to its links and their connections. */
+export interface LinkContext {
+  readonly security: Security;
+  /** Looks up a partition by the id that this client has assigned to it. */
+  partition(id: number): IdentifiedPartition;
+  /** Keeps the process alive for the response. */
+  onRequestSent(): void;
+  /** Called when requests have completed or failed. */
+  onSettled(): void;
+  /** Called when the cached brokers and leaders may be stale. */
+  outdated(): void;
+  /** Called with the error code of a response, which may mean that the partition has another leader. */
+  onError(error: ErrorCode): void;
+  onApiVersions(versions: SupportedVersions): void;
+}
