@@ -6,7 +6,7 @@ import { asyncHandler, handler, type RequestContext, type RequestHandler } from 
 import { operationsOn } from '../../rpc/broker/permissions.ts';
 import type { Decoded } from '../../rpc/protocol/schema/message.ts';
 import type { ConsumerGroup, ConsumerGroupState, HeartbeatRequest } from '../core/consumer/consumer-group.ts';
-import type { Group, GroupState } from '../core/group.ts';
+import type { ClassicGroupState, Group } from '../core/group.ts';
 import type { GroupShard } from '../core/group-shard.ts';
 import { type GroupError, type JoinResult, lengthOf, metadataOf } from '../core/membership.ts';
 import { CONSUMER_PROTOCOL } from '../protocol/consumer-protocol.ts';
@@ -173,7 +173,7 @@ const syncGroupHandler = (coordinator: GroupCoordinator) =>
     );
   });
 
-const classicStateNames: Readonly<Record<GroupState, string>> = {
+const classicStateNames: Readonly<Record<ClassicGroupState, string>> = {
   empty: 'Empty',
   joining: 'PreparingRebalance',
   syncing: 'CompletingRebalance',
@@ -272,7 +272,7 @@ const deleteGroupsHandler = (coordinator: GroupCoordinator) =>
     }
   });
 
-type Request = Decoded<typeof consumerGroupHeartbeat.request>;
+type HeartbeatMessage = Decoded<typeof consumerGroupHeartbeat.request>;
 
 /** In the consumer protocol (KIP-848), members join, leave and get their partitions through heartbeats. */
 export const consumerGroupHeartbeatHandler = (coordinator: GroupCoordinator) =>
@@ -307,7 +307,7 @@ export const consumerGroupHeartbeatHandler = (coordinator: GroupCoordinator) =>
 
 function toHeartbeatRequest(
   { clientId, client, permissions }: RemoteContext,
-  request: Request,
+  request: HeartbeatMessage,
 ): HeartbeatRequest {
   const { memberEpoch: epoch, instanceId, rackId, rebalanceTimeoutMs, topicPartitions } = request;
   return {
@@ -330,7 +330,7 @@ function toHeartbeatRequest(
 }
 
 /** Returns an error message if the request is invalid regardless of the group's state. */
-function validateHeartbeat(request: Request, version: number): string | undefined {
+function validateHeartbeat(request: HeartbeatMessage, version: number): string | undefined {
   const { memberId, memberEpoch, instanceId, rackId, rebalanceTimeoutMs, topicPartitions } = request;
   if (memberId === '' && (version > 0 || memberEpoch !== 0)) return 'The member id is missing.';
   if (instanceId === '') return 'The instance id is empty.';

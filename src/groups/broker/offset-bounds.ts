@@ -29,7 +29,7 @@ interface FetchedOffsets {
 }
 
 /** Offsets by topic and partition. */
-type OffsetsByTopic = Map<string, Map<number, FetchedOffset>>;
+type FetchedByTopic = Map<string, Map<number, FetchedOffset>>;
 
 export class OffsetBounds {
   readonly #broker: BrokerServices;
@@ -83,7 +83,7 @@ export class OffsetBounds {
     }
   }
 
-  async #lower(leader: number, led: OffsetsByTopic): Promise<void> {
+  async #lower(leader: number, led: FetchedByTopic): Promise<void> {
     if (leader === -1) return;
     const topics = Array.from(led, ([topic, offsets]) => ({
       topic,
@@ -113,13 +113,13 @@ export class OffsetBounds {
 function uncheckedByLeader(
   cluster: MetadataCache,
   topics: readonly FetchedOffsets[],
-): Map<number, OffsetsByTopic> {
-  const byLeader = new Map<number, OffsetsByTopic>();
+): Map<number, FetchedByTopic> {
+  const byLeader = new Map<number, FetchedByTopic>();
   for (const { name, partitions } of topics) {
     for (const offset of partitions) {
       const { leader = -1, epoch = -1 } = cluster.topics.get(name)?.partitions[offset.partitionIndex] ?? {};
       if (epoch <= (offset.notedEpoch ?? epoch)) continue;
-      const led: OffsetsByTopic = byLeader.get(leader) ?? new Map();
+      const led: FetchedByTopic = byLeader.get(leader) ?? new Map();
       led.set(name, (led.get(name) ?? new Map()).set(offset.partitionIndex, offset));
       byLeader.set(leader, led);
     }

@@ -8,7 +8,7 @@ import type { TransactionCoordinator } from '../../transactions/broker/transacti
 import { txnOffsetCommit } from '../../transactions/protocol/transactions.ts';
 import type { Group } from '../core/group.ts';
 import type { GroupShard, OffsetCommit } from '../core/group-shard.ts';
-import type { Member } from '../core/membership.ts';
+import type { ClassicMember } from '../core/membership.ts';
 import {
   splitNotedEpoch,
   topicIdIn,
@@ -431,6 +431,6 @@ const offsetDeleteHandler = (coordinator: GroupCoordinator) =>
 function subscriptionOf({ members, protocolType }: Group): ReadonlySet<string> | undefined {
   if (members.size > 0 && protocolType !== CONSUMER_PROTOCOL) return undefined;
   // A member lists the same topics for every assignor.
-  const topicsOf = ({ protocols }: Member) => decodeSubscription(protocols[0].metadata).topics;
+  const topicsOf = ({ protocols }: ClassicMember) => decodeSubscription(protocols[0].metadata).topics;
   return unlessMalformed(() => new Set([...members.values()].flatMap(topicsOf)));
 }

@@ -52,7 +52,7 @@ export interface ConsumerOptions<V = Buffer | null> {
   readonly signal?: AbortSignal;
 }
 
-export interface CheckedOptions<V> {
+export interface CheckedConsumerOptions<V> {
   readonly group: string | undefined;
   readonly names: readonly string[];
   readonly patterns: readonly RegExp[];
@@ -108,7 +108,7 @@ const HEARTBEATS_PER_SESSION = 5;
 /** Members learn of a rebalance through heartbeats, which are cheap within one process. */
 const MAX_HEARTBEAT_INTERVAL_MS = 250;
 
-export function checkOptions<V>(options: ConsumerOptions<V>): CheckedOptions<V> {
+export function checkOptions<V>(options: ConsumerOptions<V>): CheckedConsumerOptions<V> {
   requireOptions('consumer options', options, OPTIONS, OPTION_HINTS);
   const { group, instanceId, clientId = 'tidemark', value, signal } = options;
   checkOptionalString('group', group);

@@ -11,14 +11,14 @@ import type { TopicPartitions } from '../core/assignors/assignor.ts';
 import { assignorsByName } from '../core/assignors/built-in.ts';
 import { Assignment } from './assignment.ts';
 import {
-  type CheckedOptions,
+  type CheckedConsumerOptions,
   type ConsumerOptions,
   checkOptions,
   checkSeekPosition,
 } from './consumer-options.ts';
-import { type ConsumerView, Delivery, type RunHandler } from './delivery.ts';
+import { type ConsumerView, RecordDelivery, type RunHandler } from './delivery.ts';
 import type { RunOptions } from './failure-policy.ts';
-import { type MemberIdentity, Membership } from './membership.ts';
+import { type MemberGeneration, Membership } from './membership.ts';
 import { OffsetStore, REBALANCE_ERRORS, retryDuringRebalance } from './offsets.ts';
 import type { PartitionFetcher } from './partition-fetcher.ts';
 import type { PartitionProgress } from './progress.ts';
@@ -49,7 +49,7 @@ const ignore = (): void => undefined;
  */
 export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
   readonly #session: Session;
-  readonly #options: CheckedOptions<V>;
+  readonly #options: CheckedConsumerOptions<V>;
   readonly #assignment: Assignment;
   readonly #offsets: OffsetStore | undefined;
   readonly #membership: Membership | undefined;
@@ -58,7 +58,7 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
   readonly #onAbort = (): void => void this.closeFully();
   readonly #topics: TopicWatch;
   #state: 'open' | 'closing' | 'closed' = 'open';
-  readonly #delivery: Delivery<V>;
+  readonly #delivery: RecordDelivery<V>;
   #error: TidemarkError | undefined;
   #closeTimeoutMs = 0;
   #unreadSinceMs: number | undefined;
@@ -95,7 +95,7 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
       topicsChanged: () => void this.#topics.refresh(),
       ended: (error) => this.#fail(error),
     };
-    this.#delivery = new Delivery(this.#view(), this.#options);
+    this.#delivery = new RecordDelivery(this.#view(), this.#options);
     session.listen(this.#listener);
     session.hold();
     if (group !== undefined) {
@@ -553,7 +553,7 @@ class TransactionPart {
    * Commits the offsets in the transaction. Until one succeeds, only transactions may commit these
    * partitions: a lower offset that arrived later would cause the records to be delivered again.
    */
-  async commit(id: TransactionalId, member: () => MemberIdentity): Promise<void> {
+  async commit(id: TransactionalId, member: () => MemberGeneration): Promise<void> {
     const ends = [...this.#ends.values()];
     if (ends.length === 0) return;
     for (const { fetcher } of ends) fetcher.isInTransaction = true;

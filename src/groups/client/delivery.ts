@@ -5,7 +5,7 @@ import type { ReadRecord } from '../../engine/common/types.ts';
 import { pause } from '../../engine/platform/timers.ts';
 import { Producer } from '../../transactions/client/producer.ts';
 import type { Assignment } from './assignment.ts';
-import type { CheckedOptions } from './consumer-options.ts';
+import type { CheckedConsumerOptions } from './consumer-options.ts';
 import { ExactlyOnce, type RecordOutput } from './exactly-once.ts';
 import {
   type CheckedRunOptions,
@@ -13,7 +13,7 @@ import {
   RecordProcessor,
   type RunOptions,
 } from './failure-policy.ts';
-import type { MemberIdentity } from './membership.ts';
+import type { MemberGeneration } from './membership.ts';
 import type { OffsetStore } from './offsets.ts';
 import type { FetchedBatch } from './partition-fetcher.ts';
 import { RecordRunner } from './record-runner.ts';
@@ -37,7 +37,7 @@ export interface ConsumerView {
   readonly error: TidemarkError | undefined;
   /** Resolves once the consumer has left its group. Undefined while the consumer is open. */
   readonly closing: Promise<void> | undefined;
-  readonly group: { readonly offsets: OffsetStore; member(): MemberIdentity } | undefined;
+  readonly group: { readonly offsets: OffsetStore; member(): MemberGeneration } | undefined;
   /** Reports a handler failure. Returns whether the event had a listener. */
   onAttemptFailed(attempt: FailedAttempt): boolean;
   warn(error: TidemarkError): void;
@@ -48,13 +48,13 @@ export interface ConsumerView {
  *
  * @internal
  */
-export class Delivery<V> {
+export class RecordDelivery<V> {
   readonly #consumer: ConsumerView;
-  readonly #options: CheckedOptions<V>;
+  readonly #options: CheckedConsumerOptions<V>;
   #isActive = false;
   #isInLoopBody = false;
 
-  constructor(consumer: ConsumerView, options: CheckedOptions<V>) {
+  constructor(consumer: ConsumerView, options: CheckedConsumerOptions<V>) {
     this.#consumer = consumer;
     this.#options = options;
   }

@@ -12,8 +12,8 @@ import { pause } from '../../engine/platform/timers.ts';
 import type { Producer } from '../../transactions/client/producer.ts';
 import type { Assignment } from './assignment.ts';
 import { isPromise } from './failure-policy.ts';
-import type { MemberIdentity } from './membership.ts';
-import type { OffsetStore, PartitionOffset } from './offsets.ts';
+import type { MemberGeneration } from './membership.ts';
+import type { OffsetStore, OffsetToCommit } from './offsets.ts';
 import type { FetchedBatch, PartitionFetcher } from './partition-fetcher.ts';
 import { PartitionProgress } from './progress.ts';
 import type { RecordRunner, WorkBatch } from './record-runner.ts';
@@ -35,7 +35,7 @@ export interface ExactlyOnceOptions {
   readonly clock: Clock;
   readonly assignment: Assignment;
   readonly offsets: OffsetStore;
-  member(): MemberIdentity;
+  member(): MemberGeneration;
   readonly producer: Producer;
   readonly concurrency: number;
   isCancelled(): boolean;
@@ -111,7 +111,7 @@ export class ExactlyOnce {
     for (;;) {
       const parts = [...this.#parts.values()].filter((part) => part.isCurrent && part.hasDone);
       if (parts.length === 0) return;
-      const currentOffsets = (): PartitionOffset[] => {
+      const currentOffsets = (): OffsetToCommit[] => {
         if (parts.every((part) => part.isCurrent)) return parts.map((part) => part.offset);
         throw new TidemarkError('REBALANCE_IN_PROGRESS', 'A partition of the transaction has another owner.');
       };
@@ -206,7 +206,7 @@ class RoundPartition {
     return this.#done.done > this.#start;
   }
 
-  get offset(): PartitionOffset {
+  get offset(): OffsetToCommit {
     const { topic, partition, topicId, leaderEpoch } = this.#fetcher;
     return { topic, partition, topicId, leaderEpoch, offset: this.#done.done };
   }

@@ -10,7 +10,7 @@ import type { ReadRecord, RecordInput } from '../../engine/common/types.ts';
 import { checkTopicName } from '../../engine/core/metadata/topic-name.ts';
 import type { Platform } from '../../engine/platform/ports.ts';
 import { pause } from '../../engine/platform/timers.ts';
-import type { CheckedOptions } from './consumer-options.ts';
+import type { CheckedConsumerOptions } from './consumer-options.ts';
 import { matches } from './topic-watch.ts';
 import type { FailedAttempt, OrderBy } from './types.ts';
 
@@ -45,7 +45,7 @@ const POLL_INTERVAL_MS = 20;
 export type CheckedRunOptions = Required<RunOptions>;
 
 /** The consumer options that the options of a run must be compatible with. */
-type RunningConsumer = Pick<CheckedOptions<unknown>, 'names' | 'patterns' | 'group' | 'isolation'>;
+type RunningConsumer = Pick<CheckedConsumerOptions<unknown>, 'names' | 'patterns' | 'group' | 'isolation'>;
 
 export function checkRunOptions(options: RunOptions, consumer: RunningConsumer): CheckedRunOptions {
   requireOptions('run options', options, OPTIONS);

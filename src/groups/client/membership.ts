@@ -32,7 +32,7 @@ export interface RebalanceListener {
   onError(error: TidemarkError): void;
 }
 
-export interface MemberIdentity {
+export interface MemberGeneration {
   readonly memberId: string;
   readonly generation: number;
 }
@@ -70,7 +70,7 @@ export class Membership {
     void this.#sendHeartbeats();
   }
 
-  get identity(): MemberIdentity {
+  get identity(): MemberGeneration {
     return { memberId: this.#memberId, generation: this.#generation };
   }
 

@@ -6,7 +6,7 @@ import type { TransactionalId } from '../../transactions/client/transactional-id
 import type { TopicPartitions } from '../core/assignors/assignor.ts';
 import { metadataForTopic, topicIdIn } from '../core/offset-metadata.ts';
 import { offsetCommit, offsetDelete, offsetFetch } from '../protocol/groups.ts';
-import type { MemberIdentity } from './membership.ts';
+import type { MemberGeneration } from './membership.ts';
 import type { PartitionFetcher } from './partition-fetcher.ts';
 
 const TIMEOUT_MS = 10_000;
@@ -102,7 +102,7 @@ interface Committer {
   readonly generationIdOrMemberEpoch: number;
 }
 
-export interface PartitionOffset {
+export interface OffsetToCommit {
   readonly topic: string;
   readonly partition: number;
   readonly offset: number;
@@ -112,7 +112,7 @@ export interface PartitionOffset {
   readonly topicId?: string | undefined;
 }
 
-function topicsOf(client: CoordinatorClient, offsets: readonly PartitionOffset[]) {
+function topicsOf(client: CoordinatorClient, offsets: readonly OffsetToCommit[]) {
   return offsets.map(({ topic, partition, offset, leaderEpoch = -1, topicId = client.topicId(topic) }) => ({
     name: topic,
     partitions: [
@@ -132,7 +132,7 @@ function topicsOf(client: CoordinatorClient, offsets: readonly PartitionOffset[]
  */
 export async function commitOffsets(
   client: CoordinatorClient,
-  offsets: readonly PartitionOffset[],
+  offsets: readonly OffsetToCommit[],
   member?: Committer,
 ): Promise<ErrorCode> {
   const { response } = await client.send(
@@ -184,15 +184,15 @@ export class OffsetStore {
    * Commits the progress of these partitions, where it has changed. The arguments are evaluated only when the
    * commit starts: a member of a new generation must not commit partitions that it has lost.
    */
-  commit(fetchers: () => readonly PartitionFetcher[], member: () => MemberIdentity): Promise<void> {
+  commit(fetchers: () => readonly PartitionFetcher[], member: () => MemberGeneration): Promise<void> {
     return this.#enqueue(() => this.#commit(fetchers(), this.#committerOf(member())));
   }
 
   /** Commits offsets as part of a transaction. */
   commitIn(
     id: TransactionalId,
-    offsets: () => readonly PartitionOffset[],
-    member: () => MemberIdentity,
+    offsets: () => readonly OffsetToCommit[],
+    member: () => MemberGeneration,
   ): Promise<void> {
     const client = this.#client;
     return this.#enqueue(() =>
@@ -209,7 +209,7 @@ export class OffsetStore {
     return committed;
   }
 
-  #committerOf({ memberId, generation }: MemberIdentity): Committer {
+  #committerOf({ memberId, generation }: MemberGeneration): Committer {
     return { memberId, groupInstanceId: this.#instanceId, generationIdOrMemberEpoch: generation };
   }
 

@@ -17,7 +17,7 @@ import {
   encodeLastAssignment,
 } from '../protocol/consumer-protocol.ts';
 
-export interface Subscription {
+export interface MemberSubscription {
   readonly topics: readonly string[];
   /** The member's last assignment and its generation. Initially empty and -1. */
   readonly owned: TopicPartitions;
@@ -32,7 +32,7 @@ export interface Subscription {
 const KAFKAJS_VERSION = 0;
 const NO_BYTES = new Uint8Array(0);
 
-export function encodeSubscription(assignor: string, subscription: Subscription): Buffer {
+export function encodeSubscription(assignor: string, subscription: MemberSubscription): Buffer {
   const { topics, owned, generation, keepsOwned, rack } = subscription;
   const message = {
     topics: [...topics].sort(),
@@ -44,7 +44,7 @@ export function encodeSubscription(assignor: string, subscription: Subscription)
   return consumerSubscription.encode(message, versionFor(assignor));
 }
 
-function userDataFor(assignor: string, { owned, generation }: Subscription): Uint8Array | null {
+function userDataFor(assignor: string, { owned, generation }: MemberSubscription): Uint8Array | null {
   switch (assignor) {
     case sticky.name:
       return generation < 0 ? null : encodeLastAssignment({ previousAssignment: listOf(owned), generation });
@@ -106,14 +106,14 @@ export function decodeAssignment(assignment: Uint8Array): TopicPartitions {
   return mapOf(decodeMemberAssignment(assignment).assignedPartitions);
 }
 
-type PartitionsOfTopic = ConsumerSubscription['ownedPartitions'][number];
+type OwnedPartitions = ConsumerSubscription['ownedPartitions'][number];
 
-function listOf(partitions: TopicPartitions): PartitionsOfTopic[] {
+function listOf(partitions: TopicPartitions): OwnedPartitions[] {
   return [...partitions].map(([topic, numbers]) => ({ topic, partitions: [...numbers] }));
 }
 
 /** Merges topics that are listed more than once, as other clients may do. */
-function mapOf(list: readonly PartitionsOfTopic[]): TopicPartitions {
+function mapOf(list: readonly OwnedPartitions[]): TopicPartitions {
   const map = new Map<string, number[]>();
   for (const { topic, partitions } of list) map.set(topic, [...(map.get(topic) ?? []), ...partitions]);
   return map;

@@ -1,4 +1,5 @@
 import type { GroupSettings } from '../../engine/common/types.ts';
+import type { ProducerIdentity } from '../../transactions/core/transaction.ts';
 import { CONSUMER_PROTOCOL } from '../protocol/consumer-protocol.ts';
 import {
   heartbeatClassic,
@@ -13,6 +14,7 @@ import type { ConsumerRecord } from './consumer/records.ts';
 import type { GroupTopics, TopicMatcher } from './consumer/target.ts';
 import { Group, type GroupServices } from './group.ts';
 import {
+  type ClassicMember,
   electProtocol,
   failedJoin,
   failedSync,
@@ -20,12 +22,11 @@ import {
   type JoinRequest,
   type JoinResult,
   lengthOf,
-  type Member,
   type MemberIdentity,
   type SyncRequest,
   type SyncResult,
 } from './membership.ts';
-import { GroupOffsets, type OffsetRecord, type TransactionalProducer } from './offsets.ts';
+import { GroupOffsets, type OffsetRecord } from './offsets.ts';
 
 const WAITING_HEARTBEAT_MS = 100;
 const MIN_HEARTBEAT_MS = 10;
@@ -36,7 +37,7 @@ export interface GroupSnapshot {
   readonly protocol: string | null;
   readonly leader: string | null;
   readonly sinceMs: number;
-  readonly members: readonly Member[];
+  readonly members: readonly ClassicMember[];
 }
 
 export interface GroupRecord {
@@ -59,7 +60,7 @@ export interface GroupShardServices extends GroupSettings {
   append(
     records: readonly ShardRecord[],
     done: (error: GroupError, nowMs: number) => void,
-    producer?: TransactionalProducer,
+    producer?: ProducerIdentity,
   ): void;
 }
 
@@ -69,7 +70,7 @@ export interface OffsetCommit extends MemberIdentity {
   readonly generation: number;
   readonly offsets: readonly Omit<OffsetRecord, 'kind' | 'group'>[];
   /** Set for a transactional commit. */
-  readonly producer?: TransactionalProducer | undefined;
+  readonly producer?: ProducerIdentity | undefined;
 }
 
 interface ReadTopic {

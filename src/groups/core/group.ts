@@ -1,4 +1,5 @@
 import {
+  type ClassicMember,
   electProtocol,
   failedJoin,
   failedSync,
@@ -9,7 +10,6 @@ import {
   type JoinRequest,
   type JoinResult,
   keepAlive,
-  type Member,
   type MemberIdentity,
   Members,
   metadataOf,
@@ -27,7 +27,7 @@ import {
  * stable: the assignments are committed.
  * dead: the group was deleted, or another broker coordinates it.
  */
-export type GroupState = 'empty' | 'joining' | 'syncing' | 'stable' | 'dead';
+export type ClassicGroupState = 'empty' | 'joining' | 'syncing' | 'stable' | 'dead';
 
 export interface GroupServices {
   readonly initialRebalanceDelayMs: number;
@@ -55,7 +55,7 @@ export class Group {
   readonly id: string;
   readonly #services: GroupServices;
   readonly #members = new Members();
-  #state: GroupState = 'empty';
+  #state: ClassicGroupState = 'empty';
   #sinceMs: number;
   #generation = 0;
   #protocolType: string | null = null;
@@ -88,11 +88,11 @@ export class Group {
     this.#sinceMs = nowMs;
   }
 
-  get members(): ReadonlyMap<string, Member> {
+  get members(): ReadonlyMap<string, ClassicMember> {
     return this.#members.byId;
   }
 
-  get state(): GroupState {
+  get state(): ClassicGroupState {
     return this.#state;
   }
 
@@ -160,7 +160,7 @@ export class Group {
       respond(failedSync(error));
       return;
     }
-    const member = this.#members.get(request.memberId) as Member;
+    const member = this.#members.get(request.memberId) as ClassicMember;
     this.#unsynced.delete(member.id);
     keepAlive(member, nowMs);
     if (this.#state === 'stable') {
@@ -175,7 +175,7 @@ export class Group {
   heartbeat({ memberId, instanceId }: MemberIdentity, generation: number, nowMs: number): GroupError {
     const error = this.#memberError(memberId, instanceId, generation);
     if (error !== 'NONE') return error;
-    keepAlive(this.#members.get(memberId) as Member, nowMs);
+    keepAlive(this.#members.get(memberId) as ClassicMember, nowMs);
     return this.#state === 'joining' ? 'REBALANCE_IN_PROGRESS' : 'NONE';
   }
 
@@ -198,7 +198,7 @@ export class Group {
       if (this.#pendingMembers.delete(memberId)) return 'NONE';
       const id = memberId === '' ? (this.#members.getStatic(instanceId)?.id ?? '') : memberId;
       const error = this.#members.validate(id, instanceId);
-      if (error === 'NONE') this.#remove(this.#members.get(id) as Member);
+      if (error === 'NONE') this.#remove(this.#members.get(id) as ClassicMember);
       return error;
     });
     if (this.#members.size === size) {
@@ -218,7 +218,7 @@ export class Group {
     if (error !== 'NONE') return error;
     // The partitions of the new generation are not assigned yet.
     if (this.#state === 'syncing') return 'REBALANCE_IN_PROGRESS';
-    keepAlive(this.#members.get(memberId) as Member, nowMs);
+    keepAlive(this.#members.get(memberId) as ClassicMember, nowMs);
     return 'NONE';
   }
 
@@ -241,7 +241,7 @@ export class Group {
 
   restore(
     stored: Pick<Group, 'generation' | 'protocolType' | 'protocol' | 'leader' | 'sinceMs'>,
-    members: readonly Member[],
+    members: readonly ClassicMember[],
   ): void {
     this.#generation = stored.generation;
     this.#protocolType = stored.protocolType;
@@ -298,7 +298,7 @@ export class Group {
   }
 
   /** During a rebalance only members that have rejoined count, because the others may not come back. */
-  #isFullFor(member: Member | undefined): boolean {
+  #isFullFor(member: ClassicMember | undefined): boolean {
     const { groupMaxSize } = this.#services;
     if (this.#members.size < groupMaxSize) return false;
     if (this.#state !== 'joining') return member === undefined;
@@ -363,7 +363,7 @@ export class Group {
 
   /** Replaces a static member that has restarted. It keeps its assignment, and the old process is fenced. */
   #replaceStaticMember(
-    before: Member,
+    before: ClassicMember,
     request: JoinRequest,
     nowMs: number,
     respond: (result: JoinResult) => void,
@@ -372,7 +372,7 @@ export class Group {
     this.#members.remove(before);
     this.#unsynced.delete(before.id);
     const { clientId, clientHost } = request;
-    const member: Member = { ...before, id: this.#newId(request), clientId, clientHost };
+    const member: ClassicMember = { ...before, id: this.#newId(request), clientId, clientHost };
     this.#members.add(member);
     if (this.#leader === before.id) this.#leader = member.id;
     update(member, request, nowMs);
@@ -394,7 +394,12 @@ export class Group {
    * metadata has changed or it leads a stable group: the leader knows of changes that no metadata shows, such
    * as new partitions.
    */
-  #rejoin(member: Member, request: JoinRequest, nowMs: number, respond: (result: JoinResult) => void): void {
+  #rejoin(
+    member: ClassicMember,
+    request: JoinRequest,
+    nowMs: number,
+    respond: (result: JoinResult) => void,
+  ): void {
     const hasChanged = !haveSameProtocols(member.protocols, request.protocols);
     const isLeaderOfStable = this.#state === 'stable' && member.id === this.#leader;
     update(member, request, nowMs);
@@ -407,7 +412,7 @@ export class Group {
     this.rebalance(nowMs);
   }
 
-  #remove(member: Member): void {
+  #remove(member: ClassicMember): void {
     failPendingRequests(member, 'UNKNOWN_MEMBER_ID');
     this.#members.remove(member);
     this.#unsynced.delete(member.id);
@@ -490,7 +495,7 @@ export class Group {
     });
   }
 
-  #joinResult(member: Member): JoinResult {
+  #joinResult(member: ClassicMember): JoinResult {
     const isLeader = member.id === this.#leader;
     return {
       error: 'NONE',
@@ -508,11 +513,11 @@ export class Group {
     };
   }
 
-  #syncResult({ assignment }: Member): SyncResult {
+  #syncResult({ assignment }: ClassicMember): SyncResult {
     return { error: 'NONE', protocolType: this.#protocolType, protocol: this.#protocol, assignment };
   }
 
-  #transitionTo(state: GroupState, nowMs: number): void {
+  #transitionTo(state: ClassicGroupState, nowMs: number): void {
     this.#state = state;
     this.#sinceMs = nowMs;
   }

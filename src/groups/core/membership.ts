@@ -6,7 +6,7 @@ export interface GroupProtocol {
   readonly metadata: Uint8Array;
 }
 
-export interface Member {
+export interface ClassicMember {
   readonly id: string;
   /** Set for a static member, which keeps its membership and its assignment when it restarts. */
   readonly instanceId: string | null;
@@ -86,7 +86,7 @@ export interface JoinResult {
   readonly protocol: string | null;
   readonly leader: string;
   /** All members with their metadata. Only the leader gets them, to assign the partitions. */
-  readonly members: readonly (Pick<Member, 'id' | 'instanceId'> & { readonly metadata: Uint8Array })[];
+  readonly members: readonly (Pick<ClassicMember, 'id' | 'instanceId'> & { readonly metadata: Uint8Array })[];
   /** Set for a static leader that has restarted: it must keep the existing assignments. */
   readonly skipAssignment: boolean;
 }
@@ -109,11 +109,11 @@ export function failedSync(error: GroupError): SyncResult {
   return { error, protocolType: null, protocol: null, assignment: NO_BYTES };
 }
 
-export function metadataOf({ protocols }: Member, protocol: string | null): Uint8Array {
+export function metadataOf({ protocols }: ClassicMember, protocol: string | null): Uint8Array {
   return protocols.find(({ name }) => name === protocol)?.metadata ?? NO_BYTES;
 }
 
-function isSupportedByAll(protocol: string, members: Iterable<Member>): boolean {
+function isSupportedByAll(protocol: string, members: Iterable<ClassicMember>): boolean {
   for (const { protocols } of members) if (!protocols.some(({ name }) => name === protocol)) return false;
   return true;
 }
@@ -121,7 +121,7 @@ function isSupportedByAll(protocol: string, members: Iterable<Member>): boolean 
 /**
  * Each member votes for its first protocol that all members support. Ties go to the first that got a vote.
  */
-export function electProtocol(members: Iterable<Member>): string | null {
+export function electProtocol(members: Iterable<ClassicMember>): string | null {
   const all = [...members];
   const candidates = new Set(
     all[0]?.protocols.map(({ name }) => name).filter((name) => isSupportedByAll(name, all)),
@@ -154,36 +154,36 @@ export function lengthOf(parts: readonly { readonly length: number }[]): number 
 
 /** The members of one group, indexed by member id and instance id. */
 export class Members {
-  readonly #byId = new Map<string, Member>();
+  readonly #byId = new Map<string, ClassicMember>();
   readonly #idOfInstance = new Map<string, string>();
 
   get size(): number {
     return this.#byId.size;
   }
 
-  get byId(): ReadonlyMap<string, Member> {
+  get byId(): ReadonlyMap<string, ClassicMember> {
     return this.#byId;
   }
 
-  [Symbol.iterator](): IterableIterator<Member> {
+  [Symbol.iterator](): IterableIterator<ClassicMember> {
     return this.#byId.values();
   }
 
-  get(id: string): Member | undefined {
+  get(id: string): ClassicMember | undefined {
     return this.#byId.get(id);
   }
 
-  getStatic(instanceId: string | null): Member | undefined {
+  getStatic(instanceId: string | null): ClassicMember | undefined {
     const id = instanceId === null ? undefined : this.#idOfInstance.get(instanceId);
     return id === undefined ? undefined : this.#byId.get(id);
   }
 
-  add(member: Member): void {
+  add(member: ClassicMember): void {
     this.#byId.set(member.id, member);
     if (member.instanceId !== null) this.#idOfInstance.set(member.instanceId, member.id);
   }
 
-  remove({ id, instanceId }: Member): void {
+  remove({ id, instanceId }: ClassicMember): void {
     this.#byId.delete(id);
     if (instanceId !== null && this.#idOfInstance.get(instanceId) === id)
       this.#idOfInstance.delete(instanceId);
@@ -224,15 +224,15 @@ export class Members {
 }
 
 /** A member sends no heartbeats while one of its requests is pending. */
-export function isWaiting({ joining, syncing }: Member): boolean {
+export function isWaiting({ joining, syncing }: ClassicMember): boolean {
   return joining !== undefined || syncing !== undefined;
 }
 
-export function keepAlive(member: Member, nowMs: number): void {
+export function keepAlive(member: ClassicMember, nowMs: number): void {
   member.sessionEndsMs = nowMs + member.sessionTimeoutMs;
 }
 
-export function update(member: Member, request: JoinRequest, nowMs: number): void {
+export function update(member: ClassicMember, request: JoinRequest, nowMs: number): void {
   member.sessionTimeoutMs = request.sessionTimeoutMs;
   member.rebalanceTimeoutMs = request.rebalanceTimeoutMs;
   member.protocols = request.protocols;
@@ -240,14 +240,14 @@ export function update(member: Member, request: JoinRequest, nowMs: number): voi
 }
 
 /** Restarts the session, because the wait may have been longer than its timeout. */
-export function respondToJoin(member: Member, result: JoinResult, nowMs: number): void {
+export function respondToJoin(member: ClassicMember, result: JoinResult, nowMs: number): void {
   const { joining } = member;
   member.joining = undefined;
   keepAlive(member, nowMs);
   joining?.(result);
 }
 
-export function respondToSync(member: Member, result: SyncResult, nowMs: number): void {
+export function respondToSync(member: ClassicMember, result: SyncResult, nowMs: number): void {
   const { syncing } = member;
   if (syncing === undefined) return;
   member.syncing = undefined;
@@ -255,7 +255,7 @@ export function respondToSync(member: Member, result: SyncResult, nowMs: number)
   syncing(result);
 }
 
-export function failPendingRequests(member: Member, error: GroupError): void {
+export function failPendingRequests(member: ClassicMember, error: GroupError): void {
   member.joining?.(failedJoin(error, member.id));
   member.syncing?.(failedSync(error));
   member.joining = undefined;

@@ -1,3 +1,4 @@
+import type { ProducerIdentity } from '../../transactions/core/transaction.ts';
 import type { GroupError } from './membership.ts';
 
 export interface CommittedOffset {
@@ -17,12 +18,6 @@ export interface OffsetRecord {
   readonly value: CommittedOffset | null;
 }
 
-/** The offsets that a transactional producer commits take effect when its transaction commits. */
-export interface TransactionalProducer {
-  readonly producerId: number;
-  readonly producerEpoch: number;
-}
-
 /** An offset of an open transaction. */
 interface PendingOffset {
   readonly record: OffsetRecord;
@@ -35,7 +30,7 @@ type Offsets = Map<string, Map<number, CommittedOffset>>;
 type Append = (
   records: readonly OffsetRecord[],
   done: (error: GroupError) => void,
-  producer?: TransactionalProducer,
+  producer?: ProducerIdentity,
 ) => void;
 
 /** The committed offsets of all groups of a shard. An offset takes effect once its record is committed. */
@@ -99,7 +94,7 @@ export class GroupOffsets {
   write(
     records: readonly OffsetRecord[],
     done: (error: GroupError) => void,
-    producer?: TransactionalProducer,
+    producer?: ProducerIdentity,
   ): void {
     if (producer !== undefined) {
       // The offsets stay pending even if the append fails: the batch may be in the log anyway, and the

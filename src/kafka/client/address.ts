@@ -3,7 +3,7 @@ import { show, TidemarkError } from '../../engine/common/errors.ts';
 import { MalformedMessageError } from '../../rpc/protocol/schema/reader.ts';
 import { FrameError } from '../protocol/frames.ts';
 
-export interface Address {
+export interface BrokerAddress {
   readonly host: string;
   readonly port: number;
   /** 'host:port', for messages. */
@@ -37,12 +37,12 @@ const TLS_REASONS: Readonly<Record<string, string>> = {
   ERR_SSL_TLSV13_ALERT_CERTIFICATE_REQUIRED: 'asks clients for a certificate. Set tls.cert and tls.key.',
 };
 
-export function addressOf(host: string, port: number, broker?: number): Address {
+export function addressOf(host: string, port: number, broker?: number): BrokerAddress {
   return { host, port, broker, name: formatAddress(host, port) };
 }
 
 /** Empty strings come from unset environment variables, and count as missing. */
-export function checkAddresses(brokers: unknown): Address[] {
+export function checkAddresses(brokers: unknown): BrokerAddress[] {
   const named = Array.isArray(brokers) ? brokers.filter((each) => each !== '') : [];
   if (named.length === 0) {
     throw new TidemarkError(
@@ -61,7 +61,7 @@ export function checkAddresses(brokers: unknown): Address[] {
 }
 
 /** Returns a message that explains why a connection to this address closed. */
-export function reasonOf({ name, broker }: Address, cause: unknown): string {
+export function reasonOf({ name, broker }: BrokerAddress, cause: unknown): string {
   // Clients that reach one broker may not reach the addresses that it advertises: the usual trap with
   // containers.
   const address = broker === undefined ? name : `${name} (announced by broker ${broker})`;

@@ -9,7 +9,7 @@ import { describeLogDirs } from '../protocol/cluster.ts';
 import { listOffsets } from '../protocol/records.ts';
 import { describeConfigs, metadata } from '../protocol/topics.ts';
 import { addressOf } from './address.ts';
-import type { Metadata } from './tcp-metadata.ts';
+import type { MetadataResponse } from './tcp-metadata.ts';
 import type { TcpSession } from './tcp-session.ts';
 
 const OPTIONS = { timeoutMs: 10_000 };
@@ -119,7 +119,7 @@ export function unknownName(name: string, known: readonly string[]): TidemarkErr
 /** Returns offsets keyed by `topic-partition`. Omits partitions without a leader. */
 async function findOffsets(
   session: TcpSession,
-  topics: Metadata['topics'],
+  topics: MetadataResponse['topics'],
   timestamp: number,
 ): Promise<ReadonlyMap<string, number>> {
   const found = new Map<string, number>();

@@ -9,7 +9,7 @@ import { MalformedMessageError } from '../../rpc/protocol/schema/reader.ts';
 import { MAX_UNSENT_BYTES } from '../limits.ts';
 import { apiVersions } from '../protocol/cluster.ts';
 import { type BufferSource, FrameError, FrameReader } from '../protocol/frames.ts';
-import { type Address, NO_TLS, reasonOf } from './address.ts';
+import { type BrokerAddress, NO_TLS, reasonOf } from './address.ts';
 import type { LinkContext } from './link-context.ts';
 import { logIn } from './security.ts';
 import { type SupportedVersions, versionFor } from './versions.ts';
@@ -42,7 +42,7 @@ interface PendingRequest {
  * One connection to a broker. Responses come in request order, so a delayed request blocks those after it.
  */
 export class BrokerConnection {
-  readonly address: Address;
+  readonly address: BrokerAddress;
   /**
    * Resolves once the broker's API versions are known. Rejects if it is unreachable, or is not a Kafka
    * broker.
@@ -64,7 +64,7 @@ export class BrokerConnection {
   #cause: unknown;
 
   /** `onClosed` is called last when the connection has closed. */
-  constructor(address: Address, context: LinkContext, onClosed: () => void) {
+  constructor(address: BrokerAddress, context: LinkContext, onClosed: () => void) {
     this.address = address;
     this.#context = context;
     this.#onClosed = onClosed;

@@ -2,7 +2,7 @@ import type { RequestLink, RequestOptions } from '../../engine/client/link.ts';
 import { TidemarkError } from '../../engine/common/errors.ts';
 import type { RequestType } from '../../engine/shared/client-requests.ts';
 import { apiVersions } from '../protocol/cluster.ts';
-import type { Address } from './address.ts';
+import type { BrokerAddress } from './address.ts';
 import { BrokerConnection } from './connection.ts';
 import type { LinkContext } from './link-context.ts';
 
@@ -14,7 +14,7 @@ const MAX_IDLE = 4;
 
 /** The connections to one broker, opened on demand. */
 export class Connections implements RequestLink {
-  readonly address: Address;
+  readonly address: BrokerAddress;
   readonly #context: LinkContext;
   readonly #all = new Set<BrokerConnection>();
   readonly #idle: BrokerConnection[] = [];
@@ -22,7 +22,7 @@ export class Connections implements RequestLink {
   #shared: BrokerConnection | undefined;
   #failure: TidemarkError | undefined;
 
-  constructor(address: Address, context: LinkContext) {
+  constructor(address: BrokerAddress, context: LinkContext) {
     this.address = address;
     this.#context = context;
   }

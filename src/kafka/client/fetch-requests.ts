@@ -26,7 +26,7 @@ const NO_BYTES = Buffer.alloc(0);
 /** A batch starts with its offset and its length, which take this many bytes. */
 const LENGTH_END_BYTES = 12;
 
-type FetchedPartition = Decoded<typeof fetch.response>['responses'][number]['partitions'][number];
+type PartitionData = Decoded<typeof fetch.response>['responses'][number]['partitions'][number];
 
 /** A read that waits for records of one partition. */
 interface PendingRead {
@@ -166,7 +166,7 @@ export class FetchRequests {
     const error = responseError(errorCode);
     if (error !== 'NONE') throw new TidemarkError(error, `A fetch was rejected: ${error}.`);
     const now = nowMs();
-    const byPartition = new Map<string, FetchedPartition>();
+    const byPartition = new Map<string, PartitionData>();
     // Depending on the version, either the name or the id identifies the topic.
     for (const { topic, topicId, partitions } of responses)
       for (const each of partitions) byPartition.set(`${topic || topicId} ${each.partitionIndex}`, each);
@@ -190,19 +190,19 @@ export class FetchRequests {
  * Whether this response completes the read. If it has no records, other partitions may have used up the size
  * limit.
  */
-function isFinal(response: FetchedPartition, { request, untilMs }: PendingRead, now: number): boolean {
+function isFinal(response: PartitionData, { request, untilMs }: PendingRead, now: number): boolean {
   if (response.errorCode !== 0 || (response.records?.length ?? 0) > 0) return true;
   return now >= untilMs && readableEnd(response, request) <= request.offset;
 }
 
 function readableEnd(
-  { highWatermark, lastStableOffset }: FetchedPartition,
+  { highWatermark, lastStableOffset }: PartitionData,
   { isolation }: Pick<FetchRequest, 'isolation'>,
 ): number {
   return isolation === 'read_committed' && lastStableOffset >= 0 ? lastStableOffset : highWatermark;
 }
 
-function toFetchResponse(response: FetchedPartition, request: FetchRequest): FetchResponse {
+function toFetchResponse(response: PartitionData, request: FetchRequest): FetchResponse {
   const { errorCode, logStartOffset, abortedTransactions, records } = response;
   const bytes = records ?? NO_BYTES;
   return {

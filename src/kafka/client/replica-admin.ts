@@ -6,6 +6,7 @@ import { describeRebalance, rebalanceInProgress } from '../../engine/core/balanc
 import { Replacement } from '../../engine/core/metadata/replacement.ts';
 import type {
   AdminRequest,
+  ElectionRequest,
   PartitionName,
   PartitionReplicas,
   RebalanceRequest,
@@ -34,7 +35,6 @@ type ReplicaRequest = Extract<
       | 'elect-leaders';
   }
 >;
-type ElectionRequest = Extract<AdminRequest, { type: 'elect-leaders' }>;
 
 const LIST_TIMEOUT_MS = 10_000;
 const ELECTION_TYPES = { preferred: 0, unclean: 1 } as const;

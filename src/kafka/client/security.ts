@@ -14,7 +14,7 @@ import { newUuid } from '../../engine/platform/random.ts';
 import type { TlsTrust } from '../../engine/platform/tcp-client.ts';
 import { saslAuthenticate, saslHandshake } from '../protocol/access.ts';
 import { ScramClient, scramMechanisms } from '../security/scram.ts';
-import type { Address } from './address.ts';
+import type { BrokerAddress } from './address.ts';
 
 export interface ClientTlsOptions {
   /** The certificate of the brokers, or of their authority: a path or PEM. Default: what Node.js trusts. */
@@ -78,7 +78,7 @@ function checkSasl(sasl: SaslOptions): Required<SaslOptions> {
  */
 export async function logIn(
   link: RequestLink,
-  address: Address,
+  address: BrokerAddress,
   { mechanism, username, password }: Required<SaslOptions>,
 ): Promise<number> {
   let lifetimeMs = 0;
@@ -116,7 +116,7 @@ export async function logIn(
   return lifetimeMs;
 }
 
-function loginError({ name }: Address, code: ErrorCode, reason: string): TidemarkError {
+function loginError({ name }: BrokerAddress, code: ErrorCode, reason: string): TidemarkError {
   // Apache Kafka leaves out the full stop.
   const message = reason.replace(/[^.?!]$/, '$&.');
   return new TidemarkError(code, `The broker at ${name} has rejected the login. ${message}`);

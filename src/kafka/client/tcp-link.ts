@@ -23,7 +23,7 @@ import { offsetForLeaderEpoch } from '../../groups/protocol/groups.ts';
 import { isolationLevelOf } from '../../rpc/protocol/numbers.ts';
 import type { Decoded } from '../../rpc/protocol/schema/message.ts';
 import { listOffsets, produce } from '../protocol/records.ts';
-import type { Address } from './address.ts';
+import type { BrokerAddress } from './address.ts';
 import type { BrokerConnection } from './connection.ts';
 import { Connections } from './connections.ts';
 import { FetchRequests } from './fetch-requests.ts';
@@ -42,14 +42,14 @@ export class TcpLink implements Link {
   readonly #produces: ProduceRequests;
   readonly #fetches: FetchRequests;
 
-  constructor(address: Address, context: LinkContext) {
+  constructor(address: BrokerAddress, context: LinkContext) {
     this.#context = context;
     this.#connections = new Connections(address, context);
     this.#produces = new ProduceRequests(this.#connections, context);
     this.#fetches = new FetchRequests(this.#connections, context);
   }
 
-  get address(): Address {
+  get address(): BrokerAddress {
     return this.#connections.address;
   }
 

@@ -15,8 +15,8 @@ import { initProducerId } from '../../transactions/protocol/transactions.ts';
 import { describeConfigs, metadata } from '../protocol/topics.ts';
 import type { IdentifiedPartition } from './link-context.ts';
 
-export type Metadata = Decoded<typeof metadata.response>;
-type KafkaTopic = Metadata['topics'][number];
+export type MetadataResponse = Decoded<typeof metadata.response>;
+type KafkaTopic = MetadataResponse['topics'][number];
 type KafkaPartition = KafkaTopic['partitions'][number];
 
 const OPTIONS = { timeoutMs: 10_000 };
@@ -32,7 +32,7 @@ export interface TcpMetadataOptions {
   readonly clock: Clock;
   /** Sends to any broker. */
   readonly cluster: RequestLink;
-  onBrokers(response: Metadata): void;
+  onBrokers(response: MetadataResponse): void;
   topicsChanged(): void;
 }
 
@@ -151,7 +151,10 @@ export class TcpMetadata implements ClientMetadata {
     return this.#topics.get(name);
   }
 
-  async #request(names: readonly string[] | null, allowAutoTopicCreation: boolean): Promise<Metadata> {
+  async #request(
+    names: readonly string[] | null,
+    allowAutoTopicCreation: boolean,
+  ): Promise<MetadataResponse> {
     const topics = names?.map((name) => ({ name })) ?? null;
     const response = await this.#options.cluster.request(
       metadata,

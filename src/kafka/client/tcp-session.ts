@@ -8,12 +8,12 @@ import { pause } from '../../engine/platform/timers.ts';
 import type { RequestType } from '../../engine/shared/client-requests.ts';
 import { findCoordinator } from '../../groups/protocol/groups.ts';
 import type { Api } from '../../rpc/protocol/schema/message.ts';
-import { type Address, addressOf } from './address.ts';
+import { addressOf, type BrokerAddress } from './address.ts';
 import { Connections } from './connections.ts';
 import type { LinkContext } from './link-context.ts';
 import type { Security } from './security.ts';
 import { TcpLink } from './tcp-link.ts';
-import { type Metadata, TcpMetadata } from './tcp-metadata.ts';
+import { type MetadataResponse, TcpMetadata } from './tcp-metadata.ts';
 import type { SupportedVersions } from './versions.ts';
 
 /** Apache Kafka remembers this many batches of a producer. */
@@ -44,7 +44,7 @@ export class TcpSession extends Session {
   /** Sends to any broker. */
   readonly cluster: RequestLink;
   /** The bootstrap addresses. They are tried when no other broker responds. */
-  readonly #seeds: readonly Address[];
+  readonly #seeds: readonly BrokerAddress[];
   readonly #security: Security;
   readonly #links = new Map<number, TcpLink>();
   readonly #seedConnections = new Set<Connections>();
@@ -60,7 +60,7 @@ export class TcpSession extends Session {
   #isRefreshing = false;
 
   private constructor(
-    seeds: readonly Address[],
+    seeds: readonly BrokerAddress[],
     deliveryTimeoutMs: number,
     rack: string | undefined,
     security: Security,
@@ -88,7 +88,7 @@ export class TcpSession extends Session {
 
   /** Rejects if no broker can be reached. */
   static async open(
-    seeds: readonly Address[],
+    seeds: readonly BrokerAddress[],
     deliveryTimeoutMs: number,
     rack: string | undefined,
     security: Security,
@@ -212,7 +212,7 @@ export class TcpSession extends Session {
     this.#isRefreshing = false;
   }
 
-  #updateBrokers({ brokers, controllerId }: Metadata): void {
+  #updateBrokers({ brokers, controllerId }: MetadataResponse): void {
     this.#controller = controllerId;
     const running = new Set(brokers.map(({ nodeId }) => nodeId));
     for (const [id, link] of this.#links) {

@@ -3,7 +3,7 @@ import type { RequestType } from '../../engine/shared/client-requests.ts';
 import { findCoordinator, offsetFetch } from '../../groups/protocol/groups.ts';
 import { fetch, produce } from '../protocol/records.ts';
 import { metadata } from '../protocol/topics.ts';
-import type { Address } from './address.ts';
+import type { BrokerAddress } from './address.ts';
 
 interface Range {
   readonly minVersion: number;
@@ -38,7 +38,7 @@ export function versionFor(
   api: RequestType<never, unknown>,
   newest: number | undefined,
   served: Range | undefined,
-  { name }: Address,
+  { name }: BrokerAddress,
 ): number {
   const { minVersion = api.minVersion, maxVersion = api.maxVersion } = USABLE.get(api) ?? {};
   const version = Math.min(maxVersion, newest ?? maxVersion, served?.maxVersion ?? -1);

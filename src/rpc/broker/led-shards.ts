@@ -27,19 +27,22 @@ export type ShardError = 'NONE' | 'NOT_COORDINATOR' | 'COORDINATOR_NOT_AVAILABLE
 /** Why a broker cannot serve a shard now. */
 export type NotReadyError = 'NOT_COORDINATOR' | 'COORDINATOR_LOAD_IN_PROGRESS';
 
-export interface StoredRecord {
+export interface ShardEntry {
   readonly key: Uint8Array;
   readonly value: Uint8Array | null;
 }
 
-/** The transactional producer whose transaction the records belong to, if there is one. */
-type Producer = { readonly producerId: number; readonly producerEpoch: number } | undefined;
+/** The producer whose transaction appended records belong to. */
+interface TransactionOwner {
+  readonly producerId: number;
+  readonly producerEpoch: number;
+}
 
 /** Appends records to the partition of a shard. Calls `done` once they are committed, or with an error. */
 export type AppendRecords = (
-  records: readonly StoredRecord[],
+  records: readonly ShardEntry[],
   done: (error: ShardError, nowMs: number) => void,
-  producer?: Producer,
+  producer?: TransactionOwner,
 ) => void;
 
 /** A coordinator's state for one partition. All of it can be rebuilt from the partition's records. */
@@ -249,9 +252,9 @@ export class LedShards<S extends Shard> {
   /** Appends the records as one batch, or as several if they do not fit into one. */
   #append(
     led: LedShard<S>,
-    records: readonly StoredRecord[],
+    records: readonly ShardEntry[],
     done: (error: ShardError, nowMs: number) => void,
-    producer?: Producer,
+    producer?: TransactionOwner,
   ): void {
     const timestamp = sinceEpochMs(this.#broker.clock.wallClock());
     let outcome: ShardError = 'NONE';

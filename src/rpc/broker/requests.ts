@@ -26,21 +26,16 @@ export interface Services {
 }
 
 /**
- * Sends a length-prefixed response, in pieces for a socket. There are no pieces if the client expects no
- * response.
- */
-export type Respond = (response: readonly Buffer[]) => void;
-
-/**
- * Serves a request, which starts with its header. Calls `respond` once, now or later. The memory of a Produce
- * request may be reused once this returns; other requests must not change. Returns the decompressed size of
- * the request's batches. Throws a MalformedMessageError if no response could tell the client what is wrong.
+ * Serves a request, which starts with its header. Calls `respond` once, now or later, with the pieces of the
+ * length-prefixed response, or with none if the client expects no response. The memory of a Produce request may
+ * be reused once this returns; other requests must not change. Returns the decompressed size of the request's
+ * batches. Throws a MalformedMessageError if no response could tell the client what is wrong.
  */
 export function serveRequest(
   request: Buffer,
   services: Services,
   client: RequestClient | RemoteClient,
-  respond: Respond,
+  respond: (pieces: readonly Buffer[]) => void,
 ): number {
   const remote = 'cluster' in client ? client : undefined;
   const start = new Reader(request);

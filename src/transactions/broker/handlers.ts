@@ -11,10 +11,10 @@ import {
   type RequestHandler,
 } from '../../rpc/broker/context.ts';
 import {
+  type PartitionsOfTopic,
   type ProducerIdentity,
-  type TopicPartitions,
   TRANSACTION_STATES,
-  type Transaction,
+  type TransactionMetadata,
 } from '../core/transaction.ts';
 import {
   addOffsetsToTxn,
@@ -173,7 +173,7 @@ function add(
   const shard = coordinator.shardOf(context, transactionalId);
   if (typeof shard === 'string') complete(shard);
   else {
-    const added: TopicPartitions[] = topics.map(({ name: topic, partitions }) => ({ topic, partitions }));
+    const added: PartitionsOfTopic[] = topics.map(({ name: topic, partitions }) => ({ topic, partitions }));
     shard.add(transactionalId, producer, added, context.nowMs(), complete);
   }
 }
@@ -223,7 +223,7 @@ const addOffsetsToTxnHandler = (coordinator: TransactionCoordinator) =>
     const { transactionalId, producerId, producerEpoch, groupId } = request;
     const complete = (error: ErrorCode): void =>
       respond({ errorCode: errorNumber(fencingError(error, context.version, 2)) });
-    const proceed = (topic: TopicPartitions | undefined): void => {
+    const proceed = (topic: PartitionsOfTopic | undefined): void => {
       const shard = coordinator.shardOf(context, transactionalId);
       if (typeof shard === 'string') complete(shard);
       else if (topic === undefined) complete('COORDINATOR_NOT_AVAILABLE');
@@ -239,7 +239,7 @@ const addOffsetsToTxnHandler = (coordinator: TransactionCoordinator) =>
 export async function offsetsPartitionOf(
   context: RequestContext,
   group: string,
-): Promise<TopicPartitions | undefined> {
+): Promise<PartitionsOfTopic | undefined> {
   try {
     const partitions = (await (await context.host.metadata()).findOrCreate(OFFSETS_TOPIC))?.partitions;
     if (partitions === undefined) return undefined;
@@ -383,7 +383,7 @@ const listTransactionsHandler = (coordinator: TransactionCoordinator) =>
         return;
       }
       const nowMs = context.nowMs();
-      const matchesFilters = ({ state, producerId, startedAtMs }: Transaction): boolean =>
+      const matchesFilters = ({ state, producerId, startedAtMs }: TransactionMetadata): boolean =>
         (stateFilters.length === 0 || stateFilters.includes(state)) &&
         (producerIdFilters.length === 0 || producerIdFilters.includes(producerId)) &&
         (durationFilter < 0 || (startedAtMs >= 0 && nowMs - startedAtMs > durationFilter));

@@ -2,7 +2,7 @@ import type { MetadataCache } from '../../engine/broker/api/log-services.ts';
 import type { BrokerServices } from '../../engine/broker/broker-services.ts';
 import { errorNumber } from '../../engine/common/errors.ts';
 import { pause } from '../../engine/platform/timers.ts';
-import type { TopicPartitions } from '../core/transaction.ts';
+import type { PartitionsOfTopic } from '../core/transaction.ts';
 import type { Marker } from '../core/transaction-shard.ts';
 import { writeTxnMarkers } from '../protocol/transactions.ts';
 
@@ -48,8 +48,8 @@ async function attempt(
   broker: Broker,
   marker: Marker,
   coordinatorEpoch: number,
-): Promise<readonly TopicPartitions[]> {
-  let byLeader: ReadonlyMap<number, readonly TopicPartitions[]>;
+): Promise<readonly PartitionsOfTopic[]> {
+  let byLeader: ReadonlyMap<number, readonly PartitionsOfTopic[]>;
   try {
     byLeader = await groupByLeader(await broker.metadata(), marker.topics);
   } catch {
@@ -69,7 +69,7 @@ async function sendToLeader(
   leader: number,
   { producerId, producerEpoch, isCommit, version, topics }: Marker,
   coordinatorEpoch: number,
-): Promise<readonly TopicPartitions[]> {
+): Promise<readonly PartitionsOfTopic[]> {
   const request = {
     producerId,
     producerEpoch,
@@ -99,9 +99,9 @@ async function sendToLeader(
 /** Groups the partitions by leader, omitting those of deleted topics. */
 async function groupByLeader(
   metadata: MetadataCache,
-  topics: readonly TopicPartitions[],
-): Promise<Map<number, TopicPartitions[]>> {
-  const byLeader = new Map<number, TopicPartitions[]>();
+  topics: readonly PartitionsOfTopic[],
+): Promise<Map<number, PartitionsOfTopic[]>> {
+  const byLeader = new Map<number, PartitionsOfTopic[]>();
   for (const { topic, partitions } of topics) {
     const infos = (await metadata.find(topic, Math.max(...partitions)))?.partitions ?? [];
     const leaders = new Map<number, number[]>();

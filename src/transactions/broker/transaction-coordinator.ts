@@ -4,7 +4,7 @@ import { coordinatorPartition, TRANSACTIONS_TOPIC } from '../../engine/core/coor
 import { pause } from '../../engine/platform/timers.ts';
 import type { RequestContext } from '../../rpc/broker/context.ts';
 import { LedShards } from '../../rpc/broker/led-shards.ts';
-import type { ProducerIdentity, TopicPartitions } from '../core/transaction.ts';
+import type { PartitionsOfTopic, ProducerIdentity } from '../core/transaction.ts';
 import { TransactionShard } from '../core/transaction-shard.ts';
 import { decodeState, encodeState } from '../protocol/transaction-records.ts';
 import { addPartitionsToTxn } from '../protocol/transactions.ts';
@@ -100,7 +100,7 @@ export class TransactionCoordinator {
   join(
     transactionalId: string,
     producer: ProducerIdentity,
-    topics: readonly TopicPartitions[],
+    topics: readonly PartitionsOfTopic[],
     shouldAdd: boolean,
   ): Promise<ErrorCode> {
     const key = JSON.stringify([transactionalId, producer, topics, shouldAdd]);
@@ -158,7 +158,7 @@ export class TransactionCoordinator {
   async #join(
     transactionalId: string,
     producer: ProducerIdentity,
-    topics: readonly TopicPartitions[],
+    topics: readonly PartitionsOfTopic[],
     shouldAdd: boolean,
   ): Promise<ErrorCode> {
     let partition: { readonly id: number; readonly leader: number } | undefined;

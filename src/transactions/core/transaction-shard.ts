@@ -2,27 +2,27 @@ import type { ErrorCode } from '../../engine/common/errors.ts';
 import {
   addPartitions,
   completeEnd,
-  type Decision,
   initProducer,
   isEnding,
   isExhausted,
   NO_ID,
   newTransaction,
+  type PartitionsOfTopic,
   type ProducerIdentity,
   prepareEnd,
   prepareFence,
   successorOf,
-  type TopicPartitions,
-  type Transaction,
+  type TransactionMetadata,
+  type Transition,
   verifyPartitions,
 } from './transaction.ts';
 
 /** The commit or abort marker that is written to each partition of a transaction. */
 export interface Marker extends ProducerIdentity {
   readonly isCommit: boolean;
-  /** See Transaction.version. */
+  /** See TransactionMetadata.version. */
   readonly version: number;
-  readonly topics: readonly TopicPartitions[];
+  readonly topics: readonly PartitionsOfTopic[];
 }
 
 export interface TransactionShardServices {
@@ -34,7 +34,11 @@ export interface TransactionShardServices {
    * Stores the state of an id; null deletes it. Calls `done` when it is committed or has failed. Even after a
    * failure, the state may be in the log.
    */
-  append(id: string, transaction: Transaction | null, done: (error: ErrorCode, nowMs: number) => void): void;
+  append(
+    id: string,
+    transaction: TransactionMetadata | null,
+    done: (error: ErrorCode, nowMs: number) => void,
+  ): void;
   /** Calls `done` with an unused producer id, or with undefined if none is available. */
   newProducerId(done: (producerId: number | undefined, nowMs: number) => void): void;
   /** Calls `done` once each partition has the marker, or was deleted. */
@@ -52,7 +56,7 @@ const MARKERS_WAIT_MS = 1_000;
 interface Entry {
   readonly id: string;
   /** The last committed state. Undefined while a new id is being stored. */
-  transaction: Transaction | undefined;
+  transaction: TransactionMetadata | undefined;
   /**
    * The producer id that was loaded from the log. A power loss may have taken its latest epochs from there and left
    * them in partitions, so the next producer gets another id.
@@ -81,7 +85,7 @@ export class TransactionShard {
   /**
    * Applies a record from the partition's log. Call it for every record in order, and then finishLoading().
    */
-  replay(id: string, transaction: Transaction | null): void {
+  replay(id: string, transaction: TransactionMetadata | null): void {
     if (transaction === null) this.#entries.delete(id);
     else this.#entryOf(id).transaction = transaction;
   }
@@ -101,12 +105,12 @@ export class TransactionShard {
     for (const { waiting } of entries) waiting?.respond('NOT_COORDINATOR');
   }
 
-  *transactions(): Iterable<readonly [id: string, transaction: Transaction]> {
+  *transactions(): Iterable<readonly [id: string, transaction: TransactionMetadata]> {
     for (const { id, transaction } of this.#entries.values())
       if (transaction !== undefined) yield [id, transaction];
   }
 
-  get(id: string): Transaction | undefined {
+  get(id: string): TransactionMetadata | undefined {
     return this.#entries.get(id)?.transaction;
   }
 
@@ -148,7 +152,7 @@ export class TransactionShard {
   add(
     id: string,
     producer: ProducerIdentity,
-    topics: readonly TopicPartitions[],
+    topics: readonly PartitionsOfTopic[],
     nowMs: number,
     respond: (error: ErrorCode) => void,
   ): void {
@@ -156,20 +160,21 @@ export class TransactionShard {
     if (entry?.transaction === undefined) respond('INVALID_PRODUCER_ID_MAPPING');
     else
       this.#transition(entry, false, nowMs, {
-        decide: (transaction, _, atMs) => addPartitions(transaction as Transaction, producer, topics, atMs),
+        decide: (transaction, _, atMs) =>
+          addPartitions(transaction as TransactionMetadata, producer, topics, atMs),
         respond,
       });
   }
 
   /** Checks whether the partitions belong to the producer's transaction. */
-  verify(id: string, producer: ProducerIdentity, topics: TopicPartitions): ErrorCode {
+  verify(id: string, producer: ProducerIdentity, topics: PartitionsOfTopic): ErrorCode {
     const transaction = this.get(id);
     return transaction === undefined
       ? 'INVALID_PRODUCER_ID_MAPPING'
       : verifyPartitions(transaction, producer, topics);
   }
 
-  /** Commits or aborts the producer's transaction. See Transaction for `version`. */
+  /** Commits or aborts the producer's transaction. See TransactionMetadata for `version`. */
   finish(
     id: string,
     producer: ProducerIdentity,
@@ -185,7 +190,7 @@ export class TransactionShard {
     }
     this.#transition(entry, version >= 2 && isExhausted(entry.transaction), nowMs, {
       decide: (transaction, newProducerId, atMs) =>
-        prepareEnd(transaction as Transaction, producer, isCommit, version, newProducerId, atMs),
+        prepareEnd(transaction as TransactionMetadata, producer, isCommit, version, newProducerId, atMs),
       respond: (error, atMs) => {
         const { transaction } = entry;
         if (error !== 'NONE' || transaction === undefined) {
@@ -252,7 +257,7 @@ export class TransactionShard {
     needsId: boolean,
     nowMs: number,
     request: {
-      decide(transaction: Transaction | undefined, newProducerId: number, nowMs: number): Decision;
+      decide(transaction: TransactionMetadata | undefined, newProducerId: number, nowMs: number): Transition;
       respond(error: ErrorCode, nowMs: number): void;
     },
   ): void {
@@ -281,7 +286,7 @@ export class TransactionShard {
     });
   }
 
-  #store(entry: Entry, next: Transaction, done: (error: ErrorCode, nowMs: number) => void): void {
+  #store(entry: Entry, next: TransactionMetadata, done: (error: ErrorCode, nowMs: number) => void): void {
     entry.isChanging = true;
     this.#services.append(entry.id, next, (error, nowMs) => {
       entry.isChanging = false;
@@ -308,7 +313,7 @@ export class TransactionShard {
 
   /** If the completion cannot be stored now, tick() retries. */
   #complete(entry: Entry, nowMs: number): void {
-    const next = completeEnd(entry.transaction as Transaction, nowMs);
+    const next = completeEnd(entry.transaction as TransactionMetadata, nowMs);
     this.#store(entry, next, (error) => {
       if (error !== 'NONE') return;
       entry.hasMarkers = false;

@@ -23,13 +23,13 @@ export interface ProducerIdentity {
   readonly producerEpoch: number;
 }
 
-export interface TopicPartitions {
+export interface PartitionsOfTopic {
   readonly topic: string;
   readonly partitions: readonly number[];
 }
 
 /** The state of one transactional id, as __transaction_state stores it. */
-export interface Transaction extends ProducerIdentity {
+export interface TransactionMetadata extends ProducerIdentity {
   readonly state: TransactionState;
   /** The producer id of the previous transaction, if it was a different one. */
   readonly previousProducerId: number;
@@ -41,7 +41,7 @@ export interface Transaction extends ProducerIdentity {
   readonly lastEpoch: number;
   readonly timeoutMs: number;
   /** The partitions that have records or offsets of the transaction. */
-  readonly topics: readonly TopicPartitions[];
+  readonly topics: readonly PartitionsOfTopic[];
   /** -1 if there is no transaction. */
   readonly startedAtMs: number;
   readonly updatedAtMs: number;
@@ -52,9 +52,9 @@ export interface Transaction extends ProducerIdentity {
 }
 
 /** The result of a request: the next state, or only an error code to respond with. */
-export type Decision = { readonly next: Transaction } | { readonly error: ErrorCode };
+export type Transition = { readonly next: TransactionMetadata } | { readonly error: ErrorCode };
 
-export function newTransaction(producerId: number, timeoutMs: number, nowMs: number): Transaction {
+export function newTransaction(producerId: number, timeoutMs: number, nowMs: number): TransactionMetadata {
   return {
     state: 'Empty',
     producerId,
@@ -70,12 +70,12 @@ export function newTransaction(producerId: number, timeoutMs: number, nowMs: num
   };
 }
 
-export function isEnding({ state }: Transaction): boolean {
+export function isEnding({ state }: TransactionMetadata): boolean {
   return state === 'PrepareCommit' || state === 'PrepareAbort';
 }
 
 /** Whether the producer id has no epochs left. */
-export function isExhausted({ producerEpoch }: Transaction): boolean {
+export function isExhausted({ producerEpoch }: TransactionMetadata): boolean {
   return producerEpoch >= MAX_EPOCH - 1;
 }
 
@@ -84,12 +84,12 @@ export function isExhausted({ producerEpoch }: Transaction): boolean {
  * recovering from an error (KIP-360). `newProducerId` is NO_ID unless the producer has to change its id.
  */
 export function initProducer(
-  transaction: Transaction,
+  transaction: TransactionMetadata,
   expected: ProducerIdentity | undefined,
   timeoutMs: number,
   newProducerId: number,
   nowMs: number,
-): Decision {
+): Transition {
   const { producerId, producerEpoch, previousProducerId, lastEpoch } = transaction;
   if (expected !== undefined && !isCurrentProducer(transaction, expected))
     return { error: 'PRODUCER_FENCED' };
@@ -112,11 +112,11 @@ export function initProducer(
 
 /** AddPartitionsToTxn and AddOffsetsToTxn: the first partition starts the transaction. */
 export function addPartitions(
-  transaction: Transaction,
+  transaction: TransactionMetadata,
   producer: ProducerIdentity,
-  topics: readonly TopicPartitions[],
+  topics: readonly PartitionsOfTopic[],
   nowMs: number,
-): Decision {
+): Transition {
   const error = validateProducer(transaction, producer);
   if (error !== 'NONE') return { error };
   const isNew = transaction.state !== 'Ongoing';
@@ -129,9 +129,9 @@ export function addPartitions(
 
 /** Checks that these partitions are part of the producer's ongoing transaction. */
 export function verifyPartitions(
-  transaction: Transaction,
+  transaction: TransactionMetadata,
   producer: ProducerIdentity,
-  topics: TopicPartitions,
+  topics: PartitionsOfTopic,
 ): ErrorCode {
   const error = validateProducer(transaction, producer);
   if (error !== 'NONE') return error;
@@ -144,13 +144,13 @@ export function verifyPartitions(
  * epoch. `newProducerId` is used if the epochs are exhausted.
  */
 export function prepareEnd(
-  transaction: Transaction,
+  transaction: TransactionMetadata,
   producer: ProducerIdentity,
   isCommit: boolean,
   version: number,
   newProducerId: number,
   nowMs: number,
-): Decision {
+): Transition {
   const { state, producerEpoch } = transaction;
   const isRetry = version >= 2 && isEndRetry(transaction, producer);
   if (!isRetry && transaction.producerId !== producer.producerId)
@@ -168,7 +168,7 @@ export function prepareEnd(
   if (isComplete) return { error: state === `Complete${wanted}` ? 'NONE' : 'INVALID_TXN_STATE' };
   // A producer that does not know whether its transaction has started aborts it, to be safe.
   if (state !== 'Ongoing' && isCommit) return { error: 'INVALID_TXN_STATE' };
-  const next: Transaction = {
+  const next: TransactionMetadata = {
     ...transaction,
     state: `Prepare${wanted}`,
     topics: state === 'Ongoing' ? transaction.topics : [],
@@ -186,14 +186,18 @@ export function prepareEnd(
  * two: with one, the fenced producer could mistake it for a response that it missed. `requesterEpoch` is the
  * epoch of the producer that requested the abort.
  */
-export function prepareFence(transaction: Transaction, nowMs: number, requesterEpoch = NO_ID): Transaction {
+export function prepareFence(
+  transaction: TransactionMetadata,
+  nowMs: number,
+  requesterEpoch = NO_ID,
+): TransactionMetadata {
   const producerEpoch = Math.min(transaction.producerEpoch + 2, MAX_EPOCH);
   const fence = { producerEpoch, lastEpoch: requesterEpoch, nextProducerId: NO_ID, version: 2 };
   return { ...transaction, ...fence, state: 'PrepareAbort', updatedAtMs: nowMs };
 }
 
 /** Completes a transaction when all its partitions have the marker. */
-export function completeEnd(transaction: Transaction, nowMs: number): Transaction {
+export function completeEnd(transaction: TransactionMetadata, nowMs: number): TransactionMetadata {
   const { state, producerId, nextProducerId } = transaction;
   const done = {
     ...transaction,
@@ -207,7 +211,11 @@ export function completeEnd(transaction: Transaction, nowMs: number): Transactio
 }
 
 /** The producer's identity after this transaction has ended. */
-export function successorOf({ producerId, producerEpoch, nextProducerId }: Transaction): ProducerIdentity {
+export function successorOf({
+  producerId,
+  producerEpoch,
+  nextProducerId,
+}: TransactionMetadata): ProducerIdentity {
   return nextProducerId === NO_ID
     ? { producerId, producerEpoch }
     : { producerId: nextProducerId, producerEpoch: 0 };
@@ -215,7 +223,7 @@ export function successorOf({ producerId, producerEpoch, nextProducerId }: Trans
 
 /** Whether no other producer has started since this one. */
 function isCurrentProducer(
-  transaction: Transaction,
+  transaction: TransactionMetadata,
   { producerId, producerEpoch }: ProducerIdentity,
 ): boolean {
   const isKnownEpoch = producerEpoch === transaction.producerEpoch || producerEpoch === transaction.lastEpoch;
@@ -227,7 +235,10 @@ function isCurrentProducer(
  * Whether a producer that gets a new epoch per transaction has already ended this one, but missed the
  * response.
  */
-function isEndRetry(transaction: Transaction, { producerId, producerEpoch }: ProducerIdentity): boolean {
+function isEndRetry(
+  transaction: TransactionMetadata,
+  { producerId, producerEpoch }: ProducerIdentity,
+): boolean {
   const { state } = transaction;
   if (state === 'Empty' || state === 'Ongoing') return false;
   if (producerId === transaction.producerId) return producerEpoch + 1 === transaction.producerEpoch;
@@ -236,7 +247,7 @@ function isEndRetry(transaction: Transaction, { producerId, producerEpoch }: Pro
 }
 
 function validateProducer(
-  transaction: Transaction,
+  transaction: TransactionMetadata,
   { producerId, producerEpoch }: ProducerIdentity,
 ): ErrorCode {
   if (producerId !== transaction.producerId) return wrongIdError(transaction, producerId);
@@ -244,17 +255,17 @@ function validateProducer(
   return isEnding(transaction) ? 'CONCURRENT_TRANSACTIONS' : 'NONE';
 }
 
-function wrongIdError({ previousProducerId }: Transaction, producerId: number): ErrorCode {
+function wrongIdError({ previousProducerId }: TransactionMetadata, producerId: number): ErrorCode {
   const isReplaced = producerId !== NO_ID && producerId === previousProducerId;
   return isReplaced ? 'PRODUCER_FENCED' : 'INVALID_PRODUCER_ID_MAPPING';
 }
 
-function includes(topics: readonly TopicPartitions[], { topic, partitions }: TopicPartitions): boolean {
+function includes(topics: readonly PartitionsOfTopic[], { topic, partitions }: PartitionsOfTopic): boolean {
   const known = topics.find((each) => each.topic === topic)?.partitions ?? [];
   return partitions.every((partition) => known.includes(partition));
 }
 
-function union(one: readonly TopicPartitions[], other: readonly TopicPartitions[]): TopicPartitions[] {
+function union(one: readonly PartitionsOfTopic[], other: readonly PartitionsOfTopic[]): PartitionsOfTopic[] {
   const all = new Map(one.map(({ topic, partitions }) => [topic, new Set(partitions)]));
   for (const { topic, partitions } of other) {
     const known = all.get(topic) ?? new Set();

@@ -13,7 +13,7 @@ import {
 } from '../../rpc/protocol/schema/fields.ts';
 import { VersionedSchema } from '../../rpc/protocol/schema/message.ts';
 import { unlessMalformed } from '../../rpc/protocol/schema/reader.ts';
-import { NO_ID, TRANSACTION_STATES, type Transaction } from '../core/transaction.ts';
+import { NO_ID, TRANSACTION_STATES, type TransactionMetadata } from '../core/transaction.ts';
 
 export const transactionKey = new VersionedSchema({ transactionalId: string() }, { versions: [0, 0] });
 
@@ -40,7 +40,7 @@ export const transactionValue = new VersionedSchema(
 /** Null deletes the id. */
 export function encodeState(
   transactionalId: string,
-  transaction: Transaction | null,
+  transaction: TransactionMetadata | null,
   clock: SteadyClock,
 ): { key: Buffer; value: Buffer | null } {
   const key = transactionKey.encode({ transactionalId });
@@ -65,7 +65,7 @@ export function decodeState(
   key: Uint8Array,
   value: Uint8Array | null,
   clock: SteadyClock,
-): { readonly id: string; readonly transaction: Transaction | null } | undefined {
+): { readonly id: string; readonly transaction: TransactionMetadata | null } | undefined {
   return unlessMalformed(() => {
     const { transactionalId: id } = transactionKey.decode(key);
     if (value === null) return { id, transaction: null };
@@ -73,7 +73,7 @@ export function decodeState(
     const state = TRANSACTION_STATES[stored.transactionStatus];
     if (state === undefined) return undefined;
     const { producerId, producerEpoch, previousProducerId, nextProducerId } = stored;
-    const transaction: Transaction = {
+    const transaction: TransactionMetadata = {
       state,
       producerId,
       producerEpoch,

@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { RequestLink } from '../../../src/engine/client/link.ts';
-import { type Metadata, TcpMetadata } from '../../../src/kafka/client/tcp-metadata.ts';
+import { type MetadataResponse, TcpMetadata } from '../../../src/kafka/client/tcp-metadata.ts';
 import { metadata } from '../../../src/kafka/protocol/topics.ts';
 import { FakeClock } from '../../engine/coordinator/environment-fixtures.ts';
 
@@ -46,7 +46,7 @@ class Bench {
     await this.metadata.refresh();
   }
 
-  #response(): Metadata {
+  #response(): MetadataResponse {
     const { leaders = [], errorCode = 0, topicId = IDS[0], clusterId = 'one' } = this.response;
     const partitions = leaders.map(([leaderId, leaderEpoch], partitionIndex) => ({
       ...{ errorCode: 0, partitionIndex, leaderId, leaderEpoch },
@@ -60,7 +60,11 @@ class Bench {
       isInternal: false,
       topicAuthorizedOperations: 0,
     };
-    return { clusterId, brokers: [{ nodeId: 1 }, { nodeId: 2 }], topics: [topic] } as unknown as Metadata;
+    return {
+      clusterId,
+      brokers: [{ nodeId: 1 }, { nodeId: 2 }],
+      topics: [topic],
+    } as unknown as MetadataResponse;
   }
 }
 

@@ -1,5 +1,5 @@
 import type { ErrorCode } from '../../../src/engine/common/errors.ts';
-import type { ProducerIdentity, Transaction } from '../../../src/transactions/core/transaction.ts';
+import type { ProducerIdentity, TransactionMetadata } from '../../../src/transactions/core/transaction.ts';
 import {
   type Marker,
   type ProducerResult,
@@ -43,8 +43,8 @@ export class TestTransactions {
     this.shard = this.#newShard();
   }
 
-  get state(): Transaction {
-    return this.shard.get(ID) as Transaction;
+  get state(): TransactionMetadata {
+    return this.shard.get(ID) as TransactionMetadata;
   }
 
   get uncommitted(): number {

@@ -5,7 +5,6 @@ import type { ErrorCode } from '../../../src/engine/common/errors.ts';
 import {
   addPartitions,
   completeEnd,
-  type Decision,
   initProducer,
   isEnding,
   isExhausted,
@@ -14,8 +13,9 @@ import {
   prepareEnd,
   prepareFence,
   successorOf,
-  type Transaction,
+  type TransactionMetadata,
   type TransactionState,
+  type Transition,
   verifyPartitions,
 } from '../../../src/transactions/core/transaction.ts';
 import { Dice } from '../../sim/dice.ts';
@@ -25,14 +25,15 @@ const LAST_EPOCH = 32_766;
 const [topic, partitions] = ['t', [0]];
 const topics = [{ topic, partitions }];
 
-function at(state: TransactionState, fields: Partial<Transaction> = {}): Transaction {
+function at(state: TransactionState, fields: Partial<TransactionMetadata> = {}): TransactionMetadata {
   const isOpen = state === 'Ongoing' || state.startsWith('Prepare');
   const common = { state, producerEpoch: 5, topics: isOpen ? topics : [], startedAtMs: isOpen ? 1 : -1 };
   return { ...newTransaction(7, 60_000, 1), ...common, ...fields };
 }
 
-const errorOf = (decision: Decision): ErrorCode | 'next' => ('error' in decision ? decision.error : 'next');
-const nextOf = (decision: Decision): Transaction => (decision as { next: Transaction }).next;
+const errorOf = (decision: Transition): ErrorCode | 'next' => ('error' in decision ? decision.error : 'next');
+const nextOf = (decision: Transition): TransactionMetadata =>
+  (decision as { next: TransactionMetadata }).next;
 const by = (producerEpoch: number, producerId = 7): ProducerIdentity => ({ producerId, producerEpoch });
 
 /** From KIP-890. `last`: the producer repeats the request that ended its last transaction. */
@@ -133,7 +134,11 @@ test('a partition belongs to the transaction of its producer once it was added',
 });
 
 /** One step of a random history: what a producer, another one, or the clock may do. */
-function step(transaction: Transaction, dice: Dice, identities: readonly ProducerIdentity[]): Decision {
+function step(
+  transaction: TransactionMetadata,
+  dice: Dice,
+  identities: readonly ProducerIdentity[],
+): Transition {
   const producer = dice.pick(identities);
   const newId = 100 + dice.below(1_000_000);
   if (isEnding(transaction) && dice.percent(60)) return { next: completeEnd(transaction, NOW_MS) };

@@ -10,12 +10,12 @@ import {
 } from '../../protocol/consumer-protocol.ts';
 import type { TopicPartitions } from '../assignors/assignor.ts';
 import {
+  type ClassicMember,
   failedJoin,
   failedSync,
   type GroupError,
   type JoinRequest,
   type JoinResult,
-  type Member,
   type MemberIdentity,
   type SyncRequest,
   type SyncResult,
@@ -122,7 +122,7 @@ export function leaveClassic(
 
 /** Converts a classic member to the consumer protocol. Returns undefined if it is not a consumer. */
 export function toConsumer(
-  { id, assignment, sessionTimeoutMs, protocols, ...member }: Member,
+  { id, assignment, sessionTimeoutMs, protocols, ...member }: ClassicMember,
   topics: GroupTopics,
 ): { readonly id: string; readonly profile: MemberProfile; readonly assigned: TopicPartitions } | undefined {
   const subscription = readSubscription(protocols[0].metadata);
@@ -146,8 +146,8 @@ export function toConsumer(
  * Converts the members for a classic group. Returns undefined if there are none, or if one still uses the
  * consumer protocol.
  */
-export function toClassic(group: ConsumerGroup): Member[] | undefined {
-  const members: Member[] = [];
+export function toClassic(group: ConsumerGroup): ClassicMember[] | undefined {
+  const members: ClassicMember[] = [];
   for (const { id, profile, progress, sessionEndsMs } of group.members.values()) {
     const { classic, instanceId, clientId, clientHost, rebalanceTimeoutMs } = profile;
     if (classic === null) return undefined;

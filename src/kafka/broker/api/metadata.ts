@@ -25,12 +25,12 @@ export const metadataHandler = asyncHandler(
   metadata,
   async ({ cluster, version, permissions }: RemoteContext, request) => {
     const { topics, allowAutoTopicCreation, includeTopicAuthorizedOperations } = request;
-    const describe = (topic: TopicInfo): DescribedTopic => {
+    const describe = (topic: TopicInfo): MetadataTopic => {
       const operations = includeTopicAuthorizedOperations
         ? operationsOn(permissions, 'topic', topic.name)
         : undefined;
       const make = () => ({ ...describeTopic(cluster, topic), topicAuthorizedOperations: operations });
-      return new SharedStruct(contentKey(cluster, topic, operations), make) as DescribedTopic;
+      return new SharedStruct(contentKey(cluster, topic, operations), make) as MetadataTopic;
     };
     // In version 0, an empty list means all topics.
     const isAllTopics = topics === null || (version === 0 && topics.length === 0);
@@ -48,7 +48,7 @@ export const metadataHandler = asyncHandler(
   },
 );
 
-type DescribedTopic = Partially<Decoded<typeof metadata.response>['topics'][number]>;
+type MetadataTopic = Partially<Decoded<typeof metadata.response>['topics'][number]>;
 
 /**
  * The cache keys of encoded topics, by brokers and authorized operations. When a topic or the brokers change,
@@ -82,8 +82,8 @@ function findAll(
   cluster: MetadataCache,
   topics: NonNullable<Decoded<typeof metadata.request>['topics']>,
   mayCreate: boolean,
-  describe: (topic: TopicInfo) => DescribedTopic,
-): Promise<DescribedTopic[]> {
+  describe: (topic: TopicInfo) => MetadataTopic,
+): Promise<MetadataTopic[]> {
   const created = new Set<string>();
   return mapInBatches(topics, async ({ topicId, name }) => {
     const known = name === null ? cluster.topicById(topicId) : cluster.topics.get(name);

@@ -32,7 +32,7 @@ import { findTopic } from './metadata.ts';
 /** Requests use this value for the cluster's default number of partitions or replicas. */
 const DEFAULT = -1;
 
-type Assignment = Decoded<typeof createTopics.request>['topics'][number]['assignments'][number];
+type ReplicaAssignment = Decoded<typeof createTopics.request>['topics'][number]['assignments'][number];
 
 const createTopicsHandler = asyncHandler(
   createTopics,
@@ -63,7 +63,7 @@ const createTopicsHandler = asyncHandler(
 );
 
 /** Returns the replicas of partition 0, 1 and so on. */
-function inOrder(assignments: readonly Assignment[]): (readonly number[])[] {
+function inOrder(assignments: readonly ReplicaAssignment[]): (readonly number[])[] {
   const sorted = [...assignments].sort((one, other) => one.partitionIndex - other.partitionIndex);
   if (sorted.some(({ partitionIndex }, n) => partitionIndex !== n)) {
     const indexes = sorted.map(({ partitionIndex }) => partitionIndex).join(', ');
@@ -131,7 +131,7 @@ const createPartitionsHandler = asyncHandler(
   }),
 );
 
-type DescribedTopic = Partially<Decoded<typeof describeTopicPartitions.response>['topics'][number]>;
+type TopicInPage = Partially<Decoded<typeof describeTopicPartitions.response>['topics'][number]>;
 
 /** Kafka's default for max.request.partition.size.limit. */
 const MAX_PARTITIONS_PER_PAGE = 2_000;
@@ -142,14 +142,14 @@ const describeTopicPartitionsHandler = asyncHandler(
   async ({ cluster, permissions }: RemoteContext, { topics, responsePartitionLimit, cursor }) => {
     const requested = topics.length === 0 ? cluster.topics.keys() : topics.map(({ name }) => name);
     const names = [...new Set(requested)].filter((name) => name >= (cursor?.topicName ?? '')).sort();
-    const page: DescribedTopic[] = [];
+    const page: TopicInPage[] = [];
     let remaining = Math.max(1, Math.min(responsePartitionLimit, MAX_PARTITIONS_PER_PAGE));
     // Even a topic that does not exist counts toward the page size.
     const described = await mapInBatches(names.slice(0, remaining), (name) => findTopic(cluster, name));
     for (const [n, topicName] of names.entries()) {
       const from = cursor?.topicName === topicName ? Math.max(0, cursor.partitionIndex) : 0;
       if (remaining === 0) return { topics: page, nextCursor: { topicName, partitionIndex: from } };
-      const topic: DescribedTopic = described[n];
+      const topic: TopicInPage = described[n];
       const { partitions = [] } = topic;
       const included = partitions.slice(from, from + remaining);
       page.push({
@@ -220,7 +220,7 @@ function brokerOf(
   throw new TidemarkError('INVALID_ARGUMENT', `No broker with the id '${name}' is running.`);
 }
 
-export interface ConfigChange {
+interface ConfigEdit {
   readonly set: ReadonlyMap<string, string | null>;
   /** 'others' removes all that are not in `set`. */
   readonly remove: readonly string[] | 'others';
@@ -249,7 +249,7 @@ function nameOfResource({ resourceType, resourceName }: Resource): Resource {
 async function changeConfig(
   { cluster }: RemoteContext,
   { resourceType, resourceName }: Resource,
-  { set: given, remove }: ConfigChange,
+  { set: given, remove }: ConfigEdit,
   validateOnly: boolean,
 ): Promise<object> {
   if (resourceType === RESOURCE.group) {
@@ -273,7 +273,9 @@ async function changeConfig(
   return {};
 }
 
-type Operation = Decoded<typeof incrementalAlterConfigs.request>['resources'][number]['configs'][number];
+type ConfigOperation = Decoded<
+  typeof incrementalAlterConfigs.request
+>['resources'][number]['configs'][number];
 
 const incrementalAlterConfigsHandler = asyncHandler(
   incrementalAlterConfigs,
@@ -288,8 +290,8 @@ const incrementalAlterConfigsHandler = asyncHandler(
 async function changeOf(
   cluster: MetadataCache,
   resource: Resource,
-  operations: readonly Operation[],
-): Promise<ConfigChange> {
+  operations: readonly ConfigOperation[],
+): Promise<ConfigEdit> {
   const set = new Map<string, string | null>();
   const remove: string[] = [];
   for (const { name, configOperation, value } of operations) {
@@ -302,7 +304,11 @@ async function changeOf(
   return { set, remove };
 }
 
-async function editedList(cluster: MetadataCache, resource: Resource, operation: Operation): Promise<string> {
+async function editedList(
+  cluster: MetadataCache,
+  resource: Resource,
+  operation: ConfigOperation,
+): Promise<string> {
   const { name, configOperation, value } = operation;
   const isSubtraction = configOperation === CONFIG_OPERATION.subtract;
   if (!isSubtraction && configOperation !== CONFIG_OPERATION.append)
