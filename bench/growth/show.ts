@@ -23,12 +23,12 @@ const COLUMNS: readonly Column[] = [
 export function tableOf(what: string, points: readonly Point[]): string {
   const columns = COLUMNS.filter(({ value }) => points.some((point) => value(point) !== undefined));
   const row = (cells: readonly string[]): string => `| ${cells.join(' | ')} |`;
-  const cell = (point: Point, { value, unit }: Column): string => {
+  const cell = (point: Point, { value }: Column): string => {
     const number = value(point);
-    return number === undefined ? '–' : `${rounded(number)} ${unit}`;
+    return number === undefined ? '–' : rounded(number);
   };
   return [
-    row([what, ...columns.map(({ name }) => name)]),
+    row([what, ...columns.map(({ name, unit }) => `${name} (${unit})`)]),
     row(['---', ...columns.map(() => '---')]),
     ...points.map((point) =>
       row([point.size.toLocaleString('en-US'), ...columns.map((column) => cell(point, column))]),
