@@ -27,16 +27,17 @@ import { ALL_BROKERS } from '../engine/core/metadata/records.ts';
 import { minIsrOf, replicationFactorOf } from '../engine/core/replication/min-isr.ts';
 import type {
   AdminRequest,
+  AdminResult,
   BrokerConfigChange,
   BrokerRequest,
   ConfigChange,
   ConfigOverrides,
   CreateTopicRequest,
   DeleteRecordsRequest,
-  QuorumDescription,
   TopicConfigDescription,
   TopicCreated,
 } from '../engine/shared/admin-requests.ts';
+import { dispatch } from '../engine/shared/calls.ts';
 import type { DeletedRecords } from '../engine/shared/control-messages.ts';
 import { Users } from '../kafka/main/users.ts';
 
@@ -46,6 +47,15 @@ const RESPONSE_GRACE_MS = 1_000;
 /** Kafka's tools set this on the brokers before they start a reassignment. */
 const THROTTLE_RATE = 'follower.replication.throttled.rate';
 
+/** Requests about brokers need the whole Cluster. They are handled in broker-requests.ts. */
+type HandledRequest = Exclude<AdminRequest, BrokerRequest>;
+
+type Handlers = {
+  readonly [Request in HandledRequest as Request['type']]: (
+    request: Request,
+  ) => AdminResult<Request['type']> | Promise<AdminResult<Request['type']>>;
+};
+
 /** Handles the requests of Admin, which may come from any thread. */
 export class AdminRequests {
   readonly warnings = new SettingWarnings((message) => this.#coordinator.warn(message));
@@ -54,6 +64,7 @@ export class AdminRequests {
   readonly #coordinator: Coordinator;
   readonly #config: ClusterConfigDescription;
   readonly #listenerSettingsOf: (broker: number) => PropertyValues | undefined;
+  readonly #handlers: Handlers;
 
   constructor(
     coordinator: Coordinator,
@@ -64,6 +75,7 @@ export class AdminRequests {
     this.#coordinator = coordinator;
     this.#config = config;
     this.#listenerSettingsOf = listenerSettingsOf;
+    this.#handlers = this.#handlersFor(coordinator);
   }
 
   /** The default throttle for reassignments: the lowest rate that is set for a running broker. */
@@ -75,73 +87,54 @@ export class AdminRequests {
     return limits.length === 0 ? undefined : Math.max(1, Math.min(...limits));
   }
 
-  async handle(request: Exclude<AdminRequest, BrokerRequest>): Promise<unknown> {
+  async handle(request: HandledRequest): Promise<unknown> {
     protectTransactionsTopic(request);
-    const { topicChanges, reassignments, rebalancer } = this.#coordinator;
-    switch (request.type) {
-      case 'create-topic':
-        return this.#createTopic(request);
-      case 'delete-topic':
+    return dispatch(this.#handlers, request.type, request);
+  }
+
+  #handlersFor(coordinator: Coordinator): Handlers {
+    const { topicChanges, reassignments, rebalancer } = coordinator;
+    return {
+      'create-topic': (request) => this.#createTopic(request),
+      'delete-topic': ({ name, timeoutMs, id }) => {
         if (this.#config['delete.topic.enable']?.value === 'false')
           throw new TidemarkError(
             'TOPIC_DELETION_DISABLED',
-            `Topic '${request.name}' was not deleted. To allow that, start the cluster with delete.topic.enable=true.`,
+            `Topic '${name}' was not deleted. To allow that, start the cluster with delete.topic.enable=true.`,
           );
-        return topicChanges.delete(request.name, request.timeoutMs, request.id);
-      case 'create-partitions': {
-        const { name, total, assignments, validateOnly, timeoutMs } = request;
-        return topicChanges.createPartitions(name, total, { assignments, validateOnly, timeoutMs });
-      }
-      case 'alter-config':
-        return this.#alterConfig(request);
-      case 'alter-broker-config':
-        return this.#alterBrokerConfig(request);
-      case 'reassign':
-        return reassignments.reassign(request.targets, request.throttle ?? this.#throttle, request.timeoutMs);
-      case 'resize':
-        return reassignments.resize(
-          request.topic,
-          request.replicationFactor,
-          request.throttle ?? this.#throttle,
-          request.timeoutMs,
-        );
-      case 'rebalance':
-        return rebalancer.rebalance({ ...request, throttle: request.throttle ?? this.#throttle });
-      case 'list-reassignments':
-        return reassignments.list();
-      case 'cancel-reassignments':
-        return reassignments.cancel(request.partitions, request.timeoutMs);
-      case 'elect-leaders':
-        return reassignments.elect(request);
-      case 'create-acls': {
-        const { timeoutMs, ...command } = request;
-        return this.#coordinator.changeAccess(command, timeoutMs);
-      }
-      case 'delete-acls': {
-        const { timeoutMs, ...command } = request;
-        return this.#coordinator.changeAccess(command, timeoutMs).then(({ deleted }) => deleted);
-      }
-      case 'list-acls':
-        return this.#coordinator.image.acls().filter((acl) => matchesFilter(acl, request.filter));
-      case 'describe-config':
-        return this.#describeConfig(request.name);
-      case 'describe-overrides':
-        return request.topic === undefined
-          ? this.#brokerOverrides(request.broker ?? ALL_BROKERS)
-          : this.#topicOverrides(this.#visibleTopic(request.topic));
-      case 'describe-quorum': {
-        const { quorum, metadataLogEnds: logEnds } = this.#coordinator;
-        return { ...quorum, logEnds } satisfies QuorumDescription;
-      }
-      case 'alter-user':
-        return this.users.alter(request);
-      case 'describe-users':
-        return this.users.describe(request.names);
-      case 'list-topics':
-        return this.#coordinator.topicNames;
-      case 'delete-records':
-        return this.#deleteRecords(request);
-    }
+        return topicChanges.delete(name, timeoutMs, id);
+      },
+      'create-partitions': ({ name, total, assignments, validateOnly, timeoutMs }) =>
+        topicChanges.createPartitions(name, total, { assignments, validateOnly, timeoutMs }),
+      'delete-records': (request) => this.#deleteRecords(request),
+      'list-topics': () => coordinator.topicNames,
+
+      'alter-config': (request) => this.#alterConfig(request),
+      'alter-broker-config': (request) => this.#alterBrokerConfig(request),
+      'describe-config': ({ name }) => this.#describeConfig(name),
+      'describe-overrides': ({ topic, broker }) =>
+        topic === undefined
+          ? this.#brokerOverrides(broker ?? ALL_BROKERS)
+          : this.#topicOverrides(this.#visibleTopic(topic)),
+
+      reassign: ({ targets, throttle, timeoutMs }) =>
+        reassignments.reassign(targets, throttle ?? this.#throttle, timeoutMs),
+      resize: ({ topic, replicationFactor, throttle, timeoutMs }) =>
+        reassignments.resize(topic, replicationFactor, throttle ?? this.#throttle, timeoutMs),
+      rebalance: (request) =>
+        rebalancer.rebalance({ ...request, throttle: request.throttle ?? this.#throttle }),
+      'list-reassignments': () => reassignments.list(),
+      'cancel-reassignments': ({ partitions, timeoutMs }) => reassignments.cancel(partitions, timeoutMs),
+      'elect-leaders': (request) => reassignments.elect(request),
+      'describe-quorum': () => ({ ...coordinator.quorum, logEnds: coordinator.metadataLogEnds }),
+
+      'create-acls': ({ timeoutMs, ...command }) => coordinator.changeAccess(command, timeoutMs),
+      'delete-acls': async ({ timeoutMs, ...command }) =>
+        (await coordinator.changeAccess(command, timeoutMs)).deleted,
+      'list-acls': ({ filter }) => coordinator.image.acls().filter((acl) => matchesFilter(acl, filter)),
+      'alter-user': (request) => this.users.alter(request),
+      'describe-users': ({ names }) => this.users.describe(names),
+    };
   }
 
   async #createTopic(request: CreateTopicRequest): Promise<TopicCreated> {
@@ -238,7 +231,7 @@ export class AdminRequests {
     });
   }
 
-  async #describeConfig(name: string): Promise<TopicConfigDescription> {
+  #describeConfig(name: string): TopicConfigDescription {
     const topic = this.#visibleTopic(name);
     const { own, shared } = this.#topicOverrides(topic);
     const minIsr = minIsrOf(topic.config['min.insync.replicas'], lowestReplicationFactor(topic));

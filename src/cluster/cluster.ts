@@ -48,13 +48,9 @@ import { keepProcessAlive, withTimeout } from '../engine/platform/timers.ts';
 import type { AdminRequest } from '../engine/shared/admin-requests.ts';
 import { AttachServer, type ClusterHandle } from '../engine/shared/attach-channel.ts';
 import type { CutRequest } from '../engine/shared/backup-cut.ts';
-import type { TopicResponse } from '../engine/shared/client-messages.ts';
-import type {
-  ChallengeRequest,
-  ClusterView,
-  LoginAttempt,
-  LoginId,
-} from '../engine/shared/control-messages.ts';
+import { dispatch } from '../engine/shared/calls.ts';
+import type { ClusterNotification, TopicResponse } from '../engine/shared/client-messages.ts';
+import type { BrokerCalls } from '../engine/shared/control-messages.ts';
 import type { Consumer } from '../groups/client/consumer.ts';
 import type { ConsumerOptions } from '../groups/client/consumer-options.ts';
 import {
@@ -75,9 +71,9 @@ import type { Producer } from '../transactions/client/producer.ts';
 import { AdminRequests } from './admin-requests.ts';
 import { backUpTo } from './backup.ts';
 import { alterBroker, describeBrokers } from './broker-requests.ts';
+import type { ClientCalls, ThreadCalls } from './calls.ts';
 import { Admin } from './client/admin.ts';
 import { SessionResources } from './client/session-resources.ts';
-import type { ThreadAttachment } from './client/thread-client.ts';
 import { type CheckedOptions, type ClusterOptions, checkedOptions, settingsIn } from './cluster-options.ts';
 import { Faults } from './faults.ts';
 import { keepThreadCode, loadHttp } from './host-code.ts';
@@ -143,15 +139,16 @@ export class Cluster extends EventEmitter<ClusterEvents> {
     this.durability = settings.coordinator.durability;
     this.#requests = new AdminRequests(coordinator, settings.config, (id) => this.#listeners?.settingsOf(id));
     this.admin = new Admin((request) => this.#whileOpen(() => this.#administer(request)), session);
+    const calls = this.#threadCalls();
     this.#server = new AttachServer(coordinator.platform, coordinator.handle, (name, argument) => {
       this.#checkOpen();
-      return this.#handleThreadRequest(name, argument);
+      return dispatch(calls, name, argument);
     });
     this.#processes = processes;
     this.#unwatch = watchThreads((threadId) => coordinator.attachments.threadExited(threadId));
-    const notify = (name: string, argument: unknown): void => {
-      this.#server.notify(name, argument);
-      processes.notify(name, argument);
+    const notify = (...notification: ClusterNotification): void => {
+      this.#server.notify(...notification);
+      processes.notify(...notification);
     };
     coordinator.addListener(clusterNotifications(coordinator, notify));
     this.#monitor = new Monitor(coordinator, () => this.status(), this, monitoring);
@@ -166,7 +163,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
       directory = await openDataDirectory(dataDir, durability, coordinator.brokers, controllers);
       return directory;
     }).catch((error) => Promise.reject(directory?.startError(error) ?? error));
-    cluster.#serveProcesses();
+    cluster.#processes.serve(cluster.#coordinator, cluster.#clientCalls());
     return cluster;
   }
 
@@ -185,13 +182,14 @@ export class Cluster extends EventEmitter<ClusterEvents> {
       throw directory.startError(error);
     }
     const hosted = cluster;
-    hosted.#serveProcesses();
+    const calls = hosted.#clientCalls();
+    hosted.#processes.serve(hosted.#coordinator, calls);
     return {
       topics: hosted.#coordinator.topics,
       get processes() {
         return hosted.#processes.processes;
       },
-      request: async (name, argument) => hosted.#handleRequest(name, argument),
+      request: (async (name, ...[argument]) => dispatch(calls, name, argument)) as Host['request'],
       close: () => hosted.close(),
     };
   }
@@ -500,12 +498,6 @@ export class Cluster extends EventEmitter<ClusterEvents> {
     return this.close();
   }
 
-  /** Other processes are served until the brokers stop, even while close() waits for handlers. */
-  #serveProcesses(): void {
-    const handle = (name: string, argument: unknown): unknown => this.#handleRequest(name, argument);
-    this.#processes.serve({ coordinator: this.#coordinator, handle });
-  }
-
   /** The web console uses the same authentication and ACLs as the brokers. */
   async #serveHttp(server: HttpServer, { listen, monitoring }: CheckedOptions): Promise<void> {
     this.#http = server;
@@ -545,6 +537,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
     const unwatch = this.#abortIfStuck();
     await this.#resources.close(options).finally(unwatch);
     this.#unwatch();
+    // Other processes are served for as long as close() waits for handlers.
     this.#processes.close();
     this.#server.announceClosing();
     await this.#session.close('cluster');
@@ -595,29 +588,6 @@ export class Cluster extends EventEmitter<ClusterEvents> {
     }
   }
 
-  /** The metadata that brokers serve to TCP clients. */
-  get #view(): ClusterView {
-    const { clusterId, topics, topicsVersion: version, image } = this.#coordinator;
-    return {
-      clusterId,
-      version,
-      config: this.config,
-      access: { acls: image.acls() },
-      brokers: this.#listeners?.endpoints ?? [],
-      topics: [...topics.values()],
-    };
-  }
-
-  async #attach(threadId: number): Promise<ThreadAttachment> {
-    const { attachments, arena, module } = this.#coordinator;
-    const attachment = await attachments.attach(threadId);
-    return { memory: arena.memory, module, attachment, deliveryTimeoutMs: this.#session.deliveryTimeoutMs };
-  }
-
-  #topicResponse(name: string): TopicResponse {
-    return { version: this.#coordinator.topicsVersion, topic: this.#coordinator.topics.get(name) };
-  }
-
   /** Says why no broker can store anything, if the reason is a full or failed disk. */
   #diskProblem(): string | undefined {
     const { brokers } = this.#coordinator;
@@ -632,59 +602,53 @@ export class Cluster extends EventEmitter<ClusterEvents> {
     return this.#requests.handle(request);
   }
 
-  /** Handles a request from an attached thread or a broker. */
-  #handleThreadRequest(request: string, argument: unknown): unknown {
-    switch (request) {
-      case 'view':
-        return this.#view;
-      case 'attach':
-        return this.#attach(argument as number);
-      case 'detach':
-        return this.#coordinator.attachments.detach(argument as number);
-      case 'link': {
-        // A broker has restarted, and the thread needs a link to its new incarnation.
-        const { client, broker } = argument as { client: number; broker: number };
-        return this.#coordinator.attachments.link(client, broker);
-      }
-      case 'challenge':
-        return this.#requests.users.challengeFor(argument as ChallengeRequest);
-      case 'login':
-        return this.#requests.users.logIn(argument as LoginAttempt);
-      case 'cancel-login':
-        return this.#requests.users.cancelLogin(argument as LoginId);
-      default:
-        return this.#handleRequest(request, argument);
-    }
+  #clientCalls(): ClientCalls {
+    const coordinator = this.#coordinator;
+    const topic = (name: string): TopicResponse => ({
+      version: coordinator.topicsVersion,
+      topic: coordinator.topics.get(name),
+    });
+    return {
+      topic,
+      provide: (name) => coordinator.provisioner.getOrCreate(name).then(() => topic(name)),
+      admin: (request) => this.#administer(request),
+      'producer-id': () => this.#session.metadata.newProducerId(),
+      ping: () => this.#diskProblem(),
+      status: () => this.status(),
+      health: () => this.health(),
+      storage: () => storageOf(coordinator),
+      'take-cut': (request) => coordinator.backupCuts.take(request),
+      'release-cut': (id) => coordinator.backupCuts.release(id),
+    };
   }
 
-  /** Handles a request that any thread or process may send. */
-  #handleRequest(request: string, argument: unknown): unknown {
-    switch (request) {
-      case 'topic':
-        return this.#topicResponse(argument as string);
-      case 'provide':
-        return this.#coordinator.provisioner
-          .getOrCreate(argument as string)
-          .then(() => this.#topicResponse(argument as string));
-      case 'admin':
-        return this.#administer(argument as AdminRequest);
-      case 'producer-id':
-        return this.#session.metadata.newProducerId();
-      case 'ping':
-        return this.#diskProblem();
-      case 'take-cut':
-        return this.#coordinator.backupCuts.take(argument as CutRequest);
-      case 'release-cut':
-        return this.#coordinator.backupCuts.release(argument as string);
-      case 'status':
-        return this.status();
-      case 'health':
-        return this.health();
-      case 'storage':
-        return storageOf(this.#coordinator);
-      default:
-        throw new TidemarkError('UNSUPPORTED', `The cluster does not know the request '${request}'.`);
-    }
+  /** Brokers and client threads use the same channel. */
+  #threadCalls(): ThreadCalls & BrokerCalls {
+    const coordinator = this.#coordinator;
+    const { attachments } = coordinator;
+    const { users } = this.#requests;
+    return {
+      ...this.#clientCalls(),
+      attach: async (threadId) => ({
+        attachment: await attachments.attach(threadId),
+        memory: coordinator.arena.memory,
+        module: coordinator.module,
+        deliveryTimeoutMs: this.#session.deliveryTimeoutMs,
+      }),
+      detach: (client) => attachments.detach(client),
+      link: ({ client, broker }) => attachments.link(client, broker),
+      view: () => ({
+        clusterId: coordinator.clusterId,
+        version: coordinator.topicsVersion,
+        config: this.config,
+        access: { acls: coordinator.image.acls() },
+        brokers: this.#listeners?.endpoints ?? [],
+        topics: [...coordinator.topics.values()],
+      }),
+      challenge: (request) => users.challengeFor(request),
+      login: (attempt) => users.logIn(attempt),
+      'cancel-login': (login) => users.cancelLogin(login),
+    };
   }
 }
 

@@ -28,6 +28,7 @@ import { USER_NAME } from '../../engine/core/metadata/records.ts';
 import { checkNewTopicName, checkTopicName } from '../../engine/core/metadata/topic-name.ts';
 import { newSalt } from '../../engine/platform/random.ts';
 import type {
+  Administer,
   AdminRequest,
   BrokerChangeRequest,
   BrokerChangeResult,
@@ -35,7 +36,6 @@ import type {
   PartitionName,
   PartitionReplicas,
   TopicConfigDescription,
-  UserDescription,
 } from '../../engine/shared/admin-requests.ts';
 import { GroupAdmin } from '../../groups/client/group-admin.ts';
 import type {
@@ -114,12 +114,12 @@ const MAX_ADMIN_TIMEOUT_MS = 24 * 60 * 60 * 1000;
 
 /** Manages topics, partitions, replicas, consumer groups, users and ACLs. */
 export class Admin {
-  readonly #send: (request: AdminRequest) => Promise<unknown>;
+  readonly #send: Administer;
   readonly #groups: GroupAdmin;
 
   /** @internal */
   constructor(send: (request: AdminRequest) => Promise<unknown>, session: Session) {
-    this.#send = send;
+    this.#send = send as Administer;
     this.#groups = new GroupAdmin(session);
   }
 
@@ -179,7 +179,7 @@ export class Admin {
   /** Returns the value and the source of every property of a topic. */
   async describeTopicConfig(name: string): Promise<TopicConfigDescription> {
     checkTopicName(name);
-    return (await this.#send({ type: 'describe-config', name })) as TopicConfigDescription;
+    return this.#send({ type: 'describe-config', name });
   }
 
   /**
@@ -227,12 +227,12 @@ export class Admin {
     const throttle = checkThrottle(options.throttleBytesPerSecond);
     const timeoutMs = checkTimeout(options);
     if (brokers !== undefined) checkBrokers(brokers);
-    return (await this.#send({ type: 'rebalance', brokers, throttle, dryRun, timeoutMs })) as Rebalance;
+    return this.#send({ type: 'rebalance', brokers, throttle, dryRun, timeoutMs });
   }
 
   /** Lists the ongoing reassignments and their progress. */
   async listReassignments(): Promise<Reassignment[]> {
-    return (await this.#send({ type: 'list-reassignments' })) as Reassignment[];
+    return this.#send({ type: 'list-reassignments' });
   }
 
   /**
@@ -254,12 +254,12 @@ export class Admin {
     requireOneOf('type', election, ['preferred', 'unclean'] as const);
     const topics = options.topics === undefined ? undefined : checkNames('topics', 'topics', options.topics);
     const timeoutMs = checkTimeout(options);
-    return (await this.#send({ type: 'elect-leaders', topics, election, timeoutMs })) as ElectionResult[];
+    return this.#send({ type: 'elect-leaders', topics, election, timeoutMs });
   }
 
   /** @internal */
   describeBrokers(): Promise<BrokerDescription[]> {
-    return this.#send({ type: 'describe-brokers' }) as Promise<BrokerDescription[]>;
+    return this.#send({ type: 'describe-brokers' });
   }
 
   /** @internal */
@@ -268,12 +268,12 @@ export class Admin {
     if (change.id !== undefined) requireInteger('the id of a broker', change.id, 1, MAX_BROKERS - 1);
     checkThrottle(change.throttle);
     const request = { ...change, type: 'alter-broker', timeoutMs: DEFAULT_ADMIN_TIMEOUT_MS } as const;
-    return (await this.#send(request)) as BrokerChangeResult;
+    return this.#send(request);
   }
 
   /** Lists the names of all topics, sorted, except for the consumer offsets topic. */
   async listTopics(): Promise<string[]> {
-    return (await this.#send({ type: 'list-topics' })) as string[];
+    return [...(await this.#send({ type: 'list-topics' }))];
   }
 
   /**
@@ -289,7 +289,7 @@ export class Admin {
     requireOptions('deleteRecords options', options, ['timeoutMs']);
     const timeoutMs = checkTimeout(options);
     const request = { type: 'delete-records', topic, offsets: checkOffsets(offsets), timeoutMs } as const;
-    return Object.fromEntries((await this.#send(request)) as Map<number, number>);
+    return Object.fromEntries(await this.#send(request));
   }
 
   /** Adds ACLs for clients in other processes. ACLs that already exist are left unchanged. */
@@ -301,7 +301,7 @@ export class Admin {
 
   /** Lists the ACLs that match the filter. Default: all. */
   async listAcls(filter: AclFilter = {}): Promise<Acl[]> {
-    return (await this.#send({ type: 'list-acls', filter: checkAclFilter(filter) })) as Acl[];
+    return this.#send({ type: 'list-acls', filter: checkAclFilter(filter) });
   }
 
   /** Deletes the ACLs that match the filter, and resolves to them. `{}` deletes all. */
@@ -309,7 +309,7 @@ export class Admin {
     requireOptions('deleteAcls options', options, ['timeoutMs']);
     const filters = [checkAclFilter(filter)];
     const request = { type: 'delete-acls', filters, timeoutMs: checkTimeout(options) } as const;
-    return ((await this.#send(request)) as Acl[][])[0];
+    return [...(await this.#send(request))[0]];
   }
 
   /**
@@ -330,7 +330,7 @@ export class Admin {
    */
   async deleteUser(name: string): Promise<void> {
     checkUser(name);
-    const [{ credentials }] = await this.#describeUsers([name]);
+    const [{ credentials }] = await this.#send({ type: 'describe-users', names: [name] });
     if (credentials.length === 0)
       throw new TidemarkError('RESOURCE_NOT_FOUND', `There is no user '${name}'.`);
     const remove = credentials.map(({ mechanism }) => mechanism);
@@ -339,11 +339,7 @@ export class Admin {
 
   /** Lists the names of all users, sorted. */
   async listUsers(): Promise<string[]> {
-    return (await this.#describeUsers(undefined)).map(({ name }) => name);
-  }
-
-  #describeUsers(names: readonly string[] | undefined): Promise<UserDescription[]> {
-    return this.#send({ type: 'describe-users', names }) as Promise<UserDescription[]>;
+    return (await this.#send({ type: 'describe-users', names: undefined })).map(({ name }) => name);
   }
 
   /** Lists all groups that have members or committed offsets, sorted by name. */

@@ -1,7 +1,7 @@
 import { types } from 'node:util';
 import { watchDisk } from '../../engine/client/host-watch.ts';
 import { LocalSession } from '../../engine/client/local/local-session.ts';
-import type { Session } from '../../engine/client/session.ts';
+import type { ClientMetadata, Session } from '../../engine/client/session.ts';
 import { TidemarkError } from '../../engine/common/errors.ts';
 import type { ClusterStatus } from '../../engine/common/status-types.ts';
 import { findKernels } from '../../engine/platform/kept-files.ts';
@@ -9,27 +9,25 @@ import { systemPlatform } from '../../engine/platform/system.ts';
 import { ArenaView } from '../../engine/shared/arena.ts';
 import { AttachClient, type ClusterHandle } from '../../engine/shared/attach-channel.ts';
 import {
-  type Attachment,
   type BrokerEvent,
-  type ClientEndpoint,
-  type NewProducer,
   type TopicInfo,
   type TopicNotification,
   type TopicResponse,
   withChange,
 } from '../../engine/shared/client-messages.ts';
+import type { ThreadCalls } from '../calls.ts';
 import { Client } from './client.ts';
 
 const MAX_ATTEMPTS = 5;
 
 /** A client of a cluster that was started by another thread of this process. */
 export class ThreadClient extends Client {
-  readonly #channel: AttachClient;
+  readonly #channel: AttachClient<ThreadCalls>;
   readonly #topics: KnownTopics;
   readonly #clientId: number;
 
   /** @internal */
-  constructor(session: Session, channel: AttachClient, topics: KnownTopics, clientId: number) {
+  constructor(session: Session, channel: AttachClient<ThreadCalls>, topics: KnownTopics, clientId: number) {
     super(session, (request) => channel.request('admin', request));
     this.#channel = channel;
     this.#topics = topics;
@@ -41,8 +39,8 @@ export class ThreadClient extends Client {
     return this.#topics.offset;
   }
 
-  async status(): Promise<ClusterStatus> {
-    return (await this.#channel.request('status', undefined)) as ClusterStatus;
+  status(): Promise<ClusterStatus> {
+    return this.#channel.request('status');
   }
 
   protected override async leave(): Promise<void> {
@@ -50,14 +48,6 @@ export class ThreadClient extends Client {
     await this.#channel.request('detach', this.#clientId).catch(() => undefined);
     this.#channel.close();
   }
-}
-
-/** What the cluster's thread sends to a client thread that attaches. */
-export interface ThreadAttachment {
-  readonly memory: WebAssembly.Memory;
-  readonly module: WebAssembly.Module;
-  readonly attachment: Attachment;
-  readonly deliveryTimeoutMs: number;
 }
 
 function requireShared(handle: ClusterHandle): void {
@@ -83,16 +73,17 @@ export async function attach(
   let client: ThreadClient | undefined;
   let session: LocalSession | undefined;
   let clientId = 0;
-  const channel = new AttachClient(platform, handle, (name, argument) => {
+  const channel = new AttachClient<ThreadCalls>(platform, handle, (name, argument) => {
     if (name === 'closing') {
       if (client === undefined) channel.close();
       else void client.abandon().then(() => channel.close());
       return;
     }
     const apply = (): void => {
-      if (name === 'topics') topics.applyUpdate(argument as TopicNotification);
-      if (name === 'topics') session?.topicsChanged();
-      if (name === 'broker') brokerChanged(argument as BrokerEvent);
+      if (name === 'broker') brokerChanged(argument);
+      if (name !== 'topics') return;
+      topics.applyUpdate(argument);
+      session?.topicsChanged();
     };
     if (client === undefined) pendingNotifications.push(apply);
     else apply();
@@ -105,18 +96,18 @@ export async function attach(
     if (what !== 'started' || client === undefined) return;
     // If the broker stops in the meantime, later events report that and its restart.
     channel.request('link', { client: clientId, broker }).then(
-      (endpoint) => session?.brokerStarted(endpoint as ClientEndpoint),
+      (endpoint) => session?.brokerStarted(endpoint),
       () => undefined,
     );
   };
   try {
-    const { memory, module, attachment, deliveryTimeoutMs } = (await channel.request(
+    const { memory, module, attachment, deliveryTimeoutMs } = await channel.request(
       'attach',
       channel.threadId,
-    )) as ThreadAttachment;
+    );
     clientId = attachment.client;
     session = new LocalSession(metadataOver(channel, topics), deliveryTimeoutMs, rack, platform);
-    session.watch = watchDisk(platform.clock, () => channel.request('ping', undefined));
+    session.watch = watchDisk(platform.clock, () => channel.request('ping'));
     session.useMemory(new ArenaView(memory), module, attachment);
     client = new ThreadClient(session, channel, topics, clientId);
     for (const apply of pendingNotifications) apply();
@@ -127,17 +118,13 @@ export async function attach(
   }
 }
 
-function metadataOver(channel: AttachClient, topics: KnownTopics) {
-  const find = (name: string): Promise<TopicResponse> =>
-    channel.request('topic', name) as Promise<TopicResponse>;
-  const provide = (name: string): Promise<TopicResponse> =>
-    channel.request('provide', name) as Promise<TopicResponse>;
+function metadataOver(channel: AttachClient<ThreadCalls>, topics: KnownTopics): ClientMetadata {
   return {
-    known: (name: string) => topics.get(name),
-    find: (name: string) => topics.find(name, find),
-    provide: (name: string) => topics.find(name, provide),
+    known: (name) => topics.get(name),
+    find: (name) => topics.find(name, () => channel.request('topic', name)),
+    provide: (name) => topics.find(name, () => channel.request('provide', name)),
     names: () => channel.request('admin', { type: 'list-topics' }) as Promise<string[]>,
-    newProducerId: () => channel.request('producer-id', undefined) as Promise<NewProducer>,
+    newProducerId: () => channel.request('producer-id'),
   };
 }
 
@@ -157,13 +144,10 @@ export class KnownTopics {
   }
 
   /** Retries if a notification that arrived in the meantime is newer than the response. */
-  async find(
-    name: string,
-    request: (name: string) => Promise<TopicResponse>,
-  ): Promise<TopicInfo | undefined> {
-    let response = await request(name);
+  async find(name: string, request: () => Promise<TopicResponse>): Promise<TopicInfo | undefined> {
+    let response = await request();
     for (let attempts = 1; response.version < this.#version && attempts < MAX_ATTEMPTS; attempts++)
-      response = await request(name);
+      response = await request();
     if (response.topic !== undefined) this.#byName.set(name, response.topic);
     return response.topic;
   }

@@ -14,7 +14,7 @@ import {
 import type { BackupOptions, BackupResult, ClusterStatus } from '../../engine/common/status-types.ts';
 import type { Durability } from '../../engine/common/types.ts';
 import type { AdminRequest } from '../../engine/shared/admin-requests.ts';
-import type { ClusterCut, CutRequest } from '../../engine/shared/backup-cut.ts';
+import type { CutRequest } from '../../engine/shared/backup-cut.ts';
 import type { TopicInfo } from '../../engine/shared/client-messages.ts';
 import type { Health } from '../../monitor/health.ts';
 import type { StorageUse } from '../../monitor/status.ts';
@@ -23,6 +23,7 @@ import { Client } from '../client/client.ts';
 import { type ClusterOptions, checkedOptions, directoryPath } from '../cluster-options.ts';
 import { DEFAULT_HOST_TIMEOUT_MS } from '../limits.ts';
 import { type FinderSettings, HostFinder } from './host-finder.ts';
+import type { Host } from './remote-host.ts';
 
 const HEALTH_TIMEOUT_MS = 2_000;
 
@@ -103,13 +104,13 @@ export class DirectoryClient extends Client {
 
   /** Returns the brokers, topics and processes, as the host sees them. */
   status(): Promise<ClusterStatus> {
-    return this.#request('status', this.#hostTimeoutMs) as Promise<ClusterStatus>;
+    return this.#request((host) => host.request('status'));
   }
 
   /** Returns the health that the host reports. If no host responds, the cluster is live but not ready. */
   async health(): Promise<Health> {
     try {
-      return (await this.#request('health', HEALTH_TIMEOUT_MS)) as Health;
+      return await this.#request((host) => host.request('health'), HEALTH_TIMEOUT_MS);
     } catch (error) {
       const failed = { ok: false, problems: [(error as Error).message] };
       const live = (error as TidemarkError).code === 'HOST_UNAVAILABLE' ? { ok: true, problems: [] } : failed;
@@ -124,11 +125,10 @@ export class DirectoryClient extends Client {
       clusterId: this.#finder.clusterId,
       takeCut: (request: CutRequest) =>
         this.#request(
-          'take-cut',
+          (host) => host.request('take-cut', request),
           BACKUP_CUT_TIMEOUT_MS + this.#hostTimeoutMs,
-          request,
-        ) as Promise<ClusterCut>,
-      release: (id: string) => this.#request('release-cut', this.#hostTimeoutMs, id),
+        ),
+      release: (id: string) => this.#request((host) => host.request('release-cut', id)),
       requireOpen: () => this.#finder.session.requireOpen(),
     };
     return backUpTo(source, target, options);
@@ -136,16 +136,16 @@ export class DirectoryClient extends Client {
 
   /** @internal */
   storage(): Promise<StorageUse> {
-    return this.#request('storage', this.#hostTimeoutMs) as Promise<StorageUse>;
+    return this.#request((host) => host.request('storage'));
   }
 
   protected override leave(): Promise<void> {
     return this.#finder.close();
   }
 
-  async #request(name: string, timeoutMs: number, argument?: unknown): Promise<unknown> {
+  async #request<T>(send: (host: Host) => Promise<T>, timeoutMs = this.#hostTimeoutMs): Promise<T> {
     this.#finder.session.requireOpen();
-    return this.#finder.request((host) => host.request(name, argument), timeoutMs);
+    return this.#finder.request(send, timeoutMs);
   }
 }
 

@@ -36,7 +36,7 @@ import { systemClock } from '../../engine/platform/clock.ts';
 import { findKernels } from '../../engine/platform/kept-files.ts';
 import { newUuid } from '../../engine/platform/random.ts';
 import { pause, withTimeout } from '../../engine/platform/timers.ts';
-import type { NewProducer, TopicInfo, TopicResponse } from '../../engine/shared/client-messages.ts';
+import type { NewProducer, TopicInfo } from '../../engine/shared/client-messages.ts';
 import { Cluster } from '../cluster.ts';
 import { type ClusterOptions, checkedOptions } from '../cluster-options.ts';
 import { keepThreadCode, loadHttp } from '../host-code.ts';
@@ -150,7 +150,7 @@ export class HostFinder implements ClientMetadata {
   }
 
   newProducerId(): Promise<NewProducer> {
-    return this.request((host) => host.request('producer-id')) as Promise<NewProducer>;
+    return this.request((host) => host.request('producer-id'));
   }
 
   /** Sends a request to the host, and retries with the next host if this one exits before it responds. */
@@ -206,8 +206,8 @@ export class HostFinder implements ClientMetadata {
     return unavailable(unresponsiveMessage(this.#settings.path, name, forMs));
   }
 
-  async #requestTopic(method: string, name: string): Promise<TopicInfo | undefined> {
-    const { topic } = (await this.request((host) => host.request(method, name))) as TopicResponse;
+  async #requestTopic(method: 'topic' | 'provide', name: string): Promise<TopicInfo | undefined> {
+    const { topic } = await this.request((host) => host.request(method, name));
     // Notifications that arrive together with the response may be newer.
     return topic && (this.known(name) ?? topic);
   }

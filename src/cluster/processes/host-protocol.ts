@@ -6,15 +6,15 @@ import { packageVersion } from '../../engine/common/package-files.ts';
 import type { Processes, ProcessInfo } from '../../engine/common/status-types.ts';
 import type { Durability } from '../../engine/common/types.ts';
 import { thisProgram } from '../../engine/platform/process-identity.ts';
-import type { TopicInfo } from '../../engine/shared/client-messages.ts';
+import type { ClusterNotification, TopicInfo } from '../../engine/shared/client-messages.ts';
 
 /**
  * Two versions of Tidemark can share a directory if this number is equal. Increment it for every incompatible
- * change to these messages, to shared/admin-requests.ts or shared/client-frames.ts, or to the newest version
+ * change to these messages, to ClientCalls, to shared/admin-requests.ts or shared/client-frames.ts, or to the newest version
  * of a request in a protocol/ folder. `Hello` and `HostResponse` must never change, because they carry the
  * version check.
  */
-export const PROTOCOL = 2;
+export const PROTOCOL = 1;
 
 /**
  * The argument of the first request, 'hello'. The host responds immediately, and sends a Welcome when it is
@@ -54,10 +54,13 @@ export interface HostResponse {
   readonly error?: { readonly code: ErrorCode; readonly message: string };
 }
 
-export interface HostNotification {
-  readonly notice: string;
-  readonly argument: unknown;
-}
+export type ProcessNotification =
+  | ClusterNotification
+  | [name: 'welcome', argument: Welcome]
+  | [name: 'brokers', argument: readonly ListeningBroker[]]
+  | [name: 'processes', argument: Processes];
+
+export type HostMessage = HostResponse | { readonly notification: ProcessNotification };
 
 let described: ProcessInfo | undefined;
 
@@ -66,17 +69,17 @@ export function describeThisProcess(): ProcessInfo {
   return described;
 }
 
-export function encodeLine(message: HostRequest | HostResponse | HostNotification): string {
+export function encodeLine(message: HostRequest | HostMessage): string {
   return `${JSON.stringify(message, toJson)}\n`;
 }
 
 /**
  * Calls `onMessage` for each message. Closes the connection if a line is not JSON or exceeds `maxBytes()`.
  */
-export function readLines(
+export function readLines<Message extends object>(
   socket: Socket,
-  onMessage: (message: object) => void,
-  maxBytes: () => number,
+  onMessage: (message: Message) => void,
+  maxBytes = () => Number.POSITIVE_INFINITY,
 ): void {
   let chunks: Buffer[] = [];
   let bufferedBytes = 0;
@@ -88,7 +91,7 @@ export function readLines(
       bufferedBytes = 0;
       from = end + 1;
       if (message === undefined) socket.destroy();
-      else onMessage(message);
+      else onMessage(message as Message);
     }
     // The next read overwrites these bytes.
     if (from < bytes.length) chunks.push(Buffer.from(bytes.subarray(from)));

@@ -10,6 +10,9 @@ import { systemClock } from '../../engine/platform/clock.ts';
 import { UnrefWriter } from '../../engine/platform/local-socket.ts';
 import { pause } from '../../engine/platform/timers.ts';
 import type { CutRequest } from '../../engine/shared/backup-cut.ts';
+
+import { dispatch } from '../../engine/shared/calls.ts';
+import type { ClientCalls } from '../calls.ts';
 import { MAX_HELLO_BYTES, MAX_HOST_MESSAGE_BYTES } from '../limits.ts';
 import {
   describeThisProcess,
@@ -18,6 +21,7 @@ import {
   type HostRequest,
   type ListeningBroker,
   PROTOCOL,
+  type ProcessNotification,
   readLines,
   type Welcome,
 } from './host-protocol.ts';
@@ -29,7 +33,7 @@ const LISTEN_RETRY_MS = 1_000;
 /** A cluster that is ready for other processes. */
 interface Served {
   readonly coordinator: Coordinator;
-  handle(name: string, argument: unknown): unknown;
+  readonly calls: ClientCalls;
 }
 
 /**
@@ -68,15 +72,15 @@ export class ProcessServer implements ClusterListener {
   }
 
   /** Starts sending Welcome to waiting and future processes. */
-  serve(served: Served): void {
-    this.#served = served;
-    served.coordinator.addListener(this);
+  serve(coordinator: Coordinator, calls: ClientCalls): void {
+    this.#served = { coordinator, calls };
+    coordinator.addListener(this);
     void this.#welcome();
   }
 
-  notify(notice: string, argument: unknown): void {
+  notify(...notification: ProcessNotification): void {
     if (this.#connected.size === 0 || this.#isClosed) return;
-    const line = encodeLine({ notice, argument });
+    const line = encodeLine({ notification });
     for (const socket of this.#connected.keys()) this.#send(socket, line);
   }
 
@@ -100,8 +104,7 @@ export class ProcessServer implements ClusterListener {
 
   #accept(socket: Socket): void {
     const isKnown = (): boolean => this.#waiting.has(socket) || this.#connected.has(socket);
-    const onMessage = (message: object): void => {
-      const request = message as HostRequest;
+    const onMessage = (request: HostRequest): void => {
       if (isKnown()) void this.#respond(socket, request, () => this.#handle(socket, request));
       else void this.#respond(socket, request, () => this.#handleHello(socket, request));
     };
@@ -133,7 +136,7 @@ export class ProcessServer implements ClusterListener {
   #handle(socket: Socket, { name, argument }: Omit<HostRequest, 'sequence'>): unknown {
     if (name === 'take-cut') this.#backups.set((argument as CutRequest).id, socket);
     if (name === 'release-cut') this.#backups.delete(argument as string);
-    return this.#served?.handle(name, argument);
+    return this.#served && dispatch(this.#served.calls, name, argument);
   }
 
   /** Throws if the process cannot use this host. */
@@ -181,7 +184,7 @@ export class ProcessServer implements ClusterListener {
       brokers: [...this.#brokers.values()],
       processes: all,
     };
-    const line = encodeLine({ notice: 'welcome', argument: welcome });
+    const line = encodeLine({ notification: ['welcome', welcome] });
     for (const [socket, info] of joined) {
       this.#connected.set(socket, info);
       this.#send(socket, line);

@@ -8,21 +8,18 @@ import { describeHolder, type HolderConnection } from '../../engine/data-directo
 import { nowMs, systemClock } from '../../engine/platform/clock.ts';
 import { connectTo } from '../../engine/platform/local-socket.ts';
 import { withTimeout } from '../../engine/platform/timers.ts';
-import {
-  type BrokerEvent,
-  type TopicInfo,
-  type TopicNotification,
-  withChange,
-} from '../../engine/shared/client-messages.ts';
+import { type ArgumentOf, type Caller, PendingCalls, type ResultOf } from '../../engine/shared/calls.ts';
+import { type TopicInfo, withChange } from '../../engine/shared/client-messages.ts';
 import { SocketPipe } from '../../engine/shared/socket-pipe.ts';
+import type { ClientCalls } from '../calls.ts';
 import {
   encodeLine,
   type Hello,
-  type HostNotification,
+  type HostMessage,
   type HostResponse,
   type ListeningBroker,
+  type ProcessNotification,
   readLines,
-  type Welcome,
 } from './host-protocol.ts';
 
 /** The delay before reconnecting to a broker whose socket has closed while the host still lists it. */
@@ -30,22 +27,18 @@ const RECONNECT_DELAY_MS = 100;
 /** How long a closing client waits for brokers to read its last requests. */
 const LINGER_MS = 2_000;
 
-/** The cluster that a session currently uses, in this thread or in another process. */
-export interface Host {
+/**
+ * The cluster that a session currently uses, in this thread or in another process. A request rejects with HostEnded
+ * if it must be retried with the next host.
+ */
+export interface Host extends Caller<ClientCalls> {
   readonly topics: ReadonlyMap<string, TopicInfo>;
   readonly processes: Processes;
-  /** Rejects with HostEnded if the request must be retried with the next host. */
-  request(name: string, argument?: unknown): Promise<unknown>;
   /** With `isSilent`, it does not wait for the host. */
   close(isSilent?: boolean): Promise<void>;
 }
 
 export class HostEnded extends Error {}
-
-interface PendingRequest {
-  resolve(value: unknown): void;
-  reject(error: Error): void;
-}
 
 /** A host in another process: one socket to its main thread, and one to each of its brokers. */
 export class RemoteHost implements Host {
@@ -58,12 +51,11 @@ export class RemoteHost implements Host {
   readonly #session: LocalSession;
   /** Identifies this process's workers and consumers to the brokers. */
   readonly #name: string;
-  readonly #pending = new Map<number, PendingRequest>();
+  readonly #pending = new PendingCalls();
   readonly #sockets = new Map<number, { readonly incarnation: number; readonly socket: Socket }>();
   #brokers: readonly ListeningBroker[] = [];
   #onWelcome: () => void = () => undefined;
   #greeted: Promise<unknown> | undefined;
-  #sequence = 0;
   #state: 'joining' | 'used' | 'ended' = 'joining';
 
   constructor(connection: HolderConnection, session: LocalSession, name: string) {
@@ -71,11 +63,10 @@ export class RemoteHost implements Host {
     this.#connection = connection;
     this.#session = session;
     this.#name = name;
-    readLines(
-      socket,
-      (message) => this.#handleMessage(message as HostResponse | HostNotification),
-      () => Number.POSITIVE_INFINITY,
-    );
+    readLines<HostMessage>(socket, (message) => {
+      if ('notification' in message) this.#handleNotification(...message.notification);
+      else this.#handleResponse(message);
+    });
     this.ended = new Promise((resolve) => {
       socket.once('close', () => {
         this.#end();
@@ -89,7 +80,7 @@ export class RemoteHost implements Host {
     const welcome = new Promise<true>((resolve) => {
       this.#onWelcome = () => resolve(true);
     });
-    this.#greeted = this.request('hello', { ...hello, secret: this.#connection.holder.secret });
+    this.#greeted = this.#call('hello', { ...hello, secret: this.#connection.holder.secret });
     await this.#greeted;
     if (!(await Promise.race([welcome, this.ended]))) throw new HostEnded();
   }
@@ -106,11 +97,11 @@ export class RemoteHost implements Host {
     this.#connectBrokers();
   }
 
-  request(name: string, argument?: unknown): Promise<unknown> {
-    if (this.#state === 'ended') return Promise.reject(new HostEnded());
-    const sequence = ++this.#sequence;
-    this.#connection.socket.write(encodeLine({ sequence, name, argument }));
-    return new Promise((resolve, reject) => this.#pending.set(sequence, { resolve, reject }));
+  request<Name extends keyof ClientCalls>(
+    name: Name,
+    ...[argument]: ArgumentOf<ClientCalls[Name]>
+  ): Promise<ResultOf<ClientCalls[Name]>> {
+    return this.#call(name, argument);
   }
 
   /** Disconnects after the brokers have read everything that was sent, which matters with acks 0. */
@@ -129,46 +120,47 @@ export class RemoteHost implements Host {
     this.#end();
   }
 
-  #handleMessage(message: HostResponse | HostNotification): void {
-    if ('notice' in message) {
-      this.#handleNotification(message);
-      return;
+  #call<Result>(name: string, argument: unknown): Promise<Result> {
+    if (this.#state === 'ended') return Promise.reject(new HostEnded());
+    const { socket } = this.#connection;
+    return this.#pending.call(undefined, (sequence) =>
+      socket.write(encodeLine({ sequence, name, argument })),
+    );
+  }
+
+  #handleResponse({ sequence, value, error }: HostResponse): void {
+    const call = this.#pending.get(sequence);
+    if (error === undefined) call?.resolve(value);
+    else {
+      // The code may come from Node.js or from a newer version of Tidemark.
+      const code = Object.hasOwn(errorCodes, error.code) ? error.code : 'UNKNOWN_SERVER_ERROR';
+      call?.reject(new TidemarkError(code, error.message));
     }
-    const { sequence, value, error } = message;
-    const pending = this.#pending.get(sequence);
-    this.#pending.delete(sequence);
-    if (error === undefined) {
-      pending?.resolve(value);
-      return;
-    }
-    // The code may come from Node.js or from a newer version of Tidemark.
-    const code = Object.hasOwn(errorCodes, error.code) ? error.code : 'UNKNOWN_SERVER_ERROR';
-    pending?.reject(new TidemarkError(code, error.message));
   }
 
   /** Ignores unknown notifications, so that newer versions can add some. */
-  #handleNotification({ notice, argument }: HostNotification): void {
-    if (notice === 'welcome') {
-      const { clusterId, topics, brokers, processes } = argument as Welcome;
+  #handleNotification(...[name, argument]: ProcessNotification): void {
+    if (name === 'welcome') {
+      const { clusterId, topics, brokers, processes } = argument;
       for (const topic of topics) this.topics.set(topic.name, topic);
       this.clusterId = clusterId;
       this.#brokers = brokers;
       this.processes = processes;
       this.#onWelcome();
-    } else if (notice === 'topics') {
-      const { changed, removed } = argument as TopicNotification;
+    } else if (name === 'topics') {
+      const { changed, removed } = argument;
       for (const change of changed)
         this.topics.set(change.name, withChange(this.topics.get(change.name), change));
       for (const name of removed) this.topics.delete(name);
       if (this.#state === 'used') this.#session.topicsChanged();
-    } else if (notice === 'brokers') {
-      this.#brokers = argument as ListeningBroker[];
+    } else if (name === 'brokers') {
+      this.#brokers = argument;
       this.#connectBrokers();
-    } else if (notice === 'broker') {
-      const { what, broker, incarnation, message } = argument as BrokerEvent;
+    } else if (name === 'broker') {
+      const { what, broker, incarnation, message } = argument;
       if (what === 'hangs' && this.#sockets.get(broker)?.incarnation === incarnation)
         this.#session.failPending(broker, new Error(message));
-    } else if (notice === 'processes') this.processes = argument as Processes;
+    } else if (name === 'processes') this.processes = argument;
   }
 
   /** Never closes a socket: the broker would consider this process dead and redeliver its jobs. */
@@ -211,7 +203,6 @@ export class RemoteHost implements Host {
       this.#session.dropLink(broker);
     }
     this.#sockets.clear();
-    for (const { reject } of this.#pending.values()) reject(new HostEnded());
-    this.#pending.clear();
+    this.#pending.rejectAll(new HostEnded());
   }
 }

@@ -1,16 +1,17 @@
 import type { ClusterConfigDescription } from '../common/cluster-config.ts';
 import type { BrokerEndpoint } from '../common/types.ts';
 import { Authorizer, authorizerSettings } from '../core/access/authorizer.ts';
-import type { AdminRequest } from '../shared/admin-requests.ts';
+import type { Administer } from '../shared/admin-requests.ts';
 import { AttachClient, type ChannelPlatform, type ClusterHandle } from '../shared/attach-channel.ts';
 import {
+  type AccessRules,
+  type ClusterNotification,
   type NewProducer,
   type TopicInfo,
   type TopicNotification,
-  type TopicResponse,
   withChange,
 } from '../shared/client-messages.ts';
-import type { AccessRules, Authenticator, ClusterView, ScramChallenge } from '../shared/control-messages.ts';
+import type { Authenticator, BrokerCalls, ClusterView } from '../shared/control-messages.ts';
 import type { BrokerMetadataCache } from './broker-services.ts';
 
 /**
@@ -25,25 +26,26 @@ export class ThreadMetadataCache implements BrokerMetadataCache {
   partitionCount = 0;
   authorizer = new Authorizer([], authorizerSettings({}));
   readonly authenticator: Authenticator = {
-    challengeFor: (request) => this.#channel.request('challenge', request) as Promise<ScramChallenge>,
-    logIn: (attempt) => this.#channel.request('login', attempt) as Promise<string | undefined>,
+    challengeFor: (request) => this.#channel.request('challenge', request),
+    logIn: (attempt) => this.#channel.request('login', attempt),
     cancelLogin: (login) => void this.#channel.request('cancel-login', login).catch(() => undefined),
   };
-  readonly #channel: AttachClient;
+  readonly administer = ((request) => this.#channel.request('admin', request)) as Administer;
+  readonly #channel: AttachClient<BrokerCalls>;
   readonly #namesById = new Map<string, string>();
   /** Notifications that arrive before the initial view, which may already contain their changes. */
   #buffered: TopicNotification[] | undefined = [];
 
   private constructor(handle: ClusterHandle, platform: ChannelPlatform) {
-    this.#channel = new AttachClient(platform, handle, (name, argument) =>
-      this.#onNotification(name, argument),
+    this.#channel = new AttachClient(platform, handle, (...notification) =>
+      this.#onNotification(...notification),
     );
   }
 
   static async open(handle: ClusterHandle, platform: ChannelPlatform): Promise<ThreadMetadataCache> {
     const metadata = new ThreadMetadataCache(handle, platform);
     try {
-      metadata.#initialize((await metadata.#channel.request('view', undefined)) as ClusterView);
+      metadata.#initialize(await metadata.#channel.request('view'));
       return metadata;
     } catch (error) {
       metadata.close();
@@ -78,16 +80,12 @@ export class ThreadMetadataCache implements BrokerMetadataCache {
     };
     const before = cached();
     if (before !== undefined) return before;
-    const { topic } = (await this.#channel.request(requestName, name)) as TopicResponse;
+    const { topic } = await this.#channel.request(requestName, name);
     return cached() ?? topic;
   }
 
-  administer(request: AdminRequest): Promise<unknown> {
-    return this.#channel.request('admin', request);
-  }
-
   newProducer(): Promise<NewProducer> {
-    return this.#channel.request('producer-id', undefined) as Promise<NewProducer>;
+    return this.#channel.request('producer-id');
   }
 
   close(): void {
@@ -110,11 +108,11 @@ export class ThreadMetadataCache implements BrokerMetadataCache {
     this.authorizer = new Authorizer(acls, authorizerSettings(this.config));
   }
 
-  #onNotification(name: string, argument: unknown): void {
-    if (name === 'access') this.#setAccess(argument as AccessRules);
+  #onNotification(...[name, argument]: ClusterNotification): void {
+    if (name === 'access') this.#setAccess(argument);
     if (name !== 'topics') return;
-    if (this.#buffered === undefined) this.#applyChanges(argument as TopicNotification);
-    else this.#buffered.push(argument as TopicNotification);
+    if (this.#buffered === undefined) this.#applyChanges(argument);
+    else this.#buffered.push(argument);
   }
 
   #applyChanges({ changed, removed }: TopicNotification): void {

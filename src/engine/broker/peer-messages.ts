@@ -1,3 +1,4 @@
+import { PendingCalls } from '../shared/calls.ts';
 import type { RequestType } from '../shared/client-requests.ts';
 import {
   type BrokerServices,
@@ -23,12 +24,6 @@ export interface PeerResponse {
 
 export type PeerMessageHost = Pick<BrokerServices, 'id' | 'clock' | 'serveMessage'>;
 
-interface PendingRequest {
-  readonly peer: number;
-  /** `response` is undefined if none will come. */
-  settle(response: Buffer | undefined): void;
-}
-
 /**
  * Sends Kafka protocol requests between brokers, over the ports that followers use to fetch. The handlers are
  * the same as for clients. Responses to requests that have timed out are ignored.
@@ -37,8 +32,8 @@ export class PeerMessages implements PeerLink {
   readonly #broker: PeerMessageHost;
   /** Returns false if that broker cannot be reached now. */
   readonly #post: (peer: number, message: PeerRequest | PeerResponse) => boolean;
-  readonly #pending = new Map<number, PendingRequest>();
-  #sequence = 0;
+  /** The context of a call is its peer. */
+  readonly #pending = new PendingCalls<number>();
 
   constructor(broker: PeerMessageHost, post: (peer: number, message: PeerRequest | PeerResponse) => boolean) {
     this.#broker = broker;
@@ -57,29 +52,9 @@ export class PeerMessages implements PeerLink {
     { version, timeoutMs, coordinatorPartition = -1 }: PeerRequestOptions,
   ): Promise<A | undefined> {
     const bytes = api.encodeRequest(request, version, { clientId: `broker ${this.#broker.id}` });
-    const response = await new Promise<Buffer | undefined>((resolve) => {
-      if (peer === this.#broker.id) {
-        // A request that fails may get no response.
-        const cancel = this.#broker.clock.schedule(timeoutMs, () => resolve(undefined));
-        this.#serve(bytes, peer, coordinatorPartition, (reply) => {
-          cancel();
-          resolve(reply);
-        });
-        return;
-      }
-      const sequence = ++this.#sequence;
-      const settle = (response: Buffer | undefined): void => {
-        this.#pending.delete(sequence);
-        cancel();
-        resolve(response);
-      };
-      const cancel = this.#broker.clock.schedule(timeoutMs, () => settle(undefined));
-      this.#pending.set(sequence, { peer, settle });
-      // The port transfers the buffer, so the bytes need one of their own.
-      const copy = new Uint8Array(bytes);
-      if (!this.#post(peer, { type: 'kafka-request', sequence, bytes: copy, coordinatorPartition }))
-        settle(undefined);
-    });
+    const response = await (peer === this.#broker.id
+      ? this.#serveOwn(bytes, coordinatorPartition, timeoutMs)
+      : this.#send(peer, bytes, coordinatorPartition, timeoutMs));
     return response === undefined ? undefined : api.decodeResponse(response, version);
   }
 
@@ -87,7 +62,7 @@ export class PeerMessages implements PeerLink {
     const { sequence } = message;
     const bytes = Buffer.from(message.bytes.buffer, message.bytes.byteOffset, message.bytes.length);
     if (message.type === 'kafka-response') {
-      this.#pending.get(sequence)?.settle(bytes);
+      this.#pending.get(sequence)?.resolve(bytes);
       return;
     }
     this.#serve(bytes, peer, message.coordinatorPartition, (response) => {
@@ -97,7 +72,30 @@ export class PeerMessages implements PeerLink {
 
   /** Fails the requests to a broker that has stopped or become unreachable. */
   onPeerLost(peer: number): void {
-    for (const request of [...this.#pending.values()]) if (request.peer === peer) request.settle(undefined);
+    for (const [, { context, resolve }] of this.#pending) if (context === peer) resolve(undefined);
+  }
+
+  #send(peer: number, request: Buffer, coordinatorPartition: number, timeoutMs: number) {
+    let cancelTimeout: () => void;
+    const response = this.#pending.call<Buffer | undefined>(peer, (sequence) => {
+      const giveUp = () => this.#pending.get(sequence)?.resolve(undefined);
+      cancelTimeout = this.#broker.clock.schedule(timeoutMs, giveUp);
+      // The port transfers the buffer, so the bytes need one of their own.
+      const bytes = new Uint8Array(request);
+      if (!this.#post(peer, { type: 'kafka-request', sequence, bytes, coordinatorPartition })) giveUp();
+    });
+    return response.finally(() => cancelTimeout());
+  }
+
+  #serveOwn(request: Buffer, coordinatorPartition: number, timeoutMs: number) {
+    return new Promise<Buffer | undefined>((resolve) => {
+      // A request that fails may get no response.
+      const cancelTimeout = this.#broker.clock.schedule(timeoutMs, () => resolve(undefined));
+      this.#serve(request, this.#broker.id, coordinatorPartition, (response) => {
+        cancelTimeout();
+        resolve(response);
+      });
+    });
   }
 
   #serve(

@@ -12,6 +12,7 @@ import type { Clock } from '../platform/ports.ts';
 import { withTimeout } from '../platform/timers.ts';
 import type { Background } from '../pool/background.ts';
 import type { TaskMessage, TaskReply } from '../pool/background-client.ts';
+import { PendingCalls } from '../shared/calls.ts';
 import type {
   BrokerNotification,
   BrokerThreadData,
@@ -70,9 +71,7 @@ const TRANSITIONS: { readonly [state in BrokerState]: { readonly [event in Broke
   failed: { 'keep down': 'closed' },
 };
 
-interface PendingRequest {
-  resolve(value: unknown): void;
-  reject(error: Error): void;
+interface RequestContext {
   /** Whether the response arrives even while the broker is isolated from the coordinator. */
   readonly isExempt: boolean;
   /** Fencing the broker rejects only requests with a timeout. */
@@ -103,7 +102,7 @@ export class BrokerHandle {
   readonly #thread: BrokerThread;
   readonly #threadExit: Promise<void>;
   readonly #clock: Clock;
-  readonly #pending = new Map<number, PendingRequest>();
+  readonly #pending = new PendingCalls<RequestContext>();
   readonly #owner: HandleOwner;
   readonly #background: Background;
   /** The broker's tasks in the pool, by task number. */
@@ -115,7 +114,6 @@ export class BrokerHandle {
   #diskError: string | undefined;
   #killReason: Error | undefined;
   #closing: Promise<void> | undefined;
-  #sequence = 0;
 
   constructor(thread: BrokerThread, data: BrokerThreadData, incarnation: number, deps: HandleDeps) {
     this.id = data.id;
@@ -191,9 +189,9 @@ export class BrokerHandle {
    */
   fence(error: string): void {
     if (!this.#transition('missed heartbeats', error)) return;
-    for (const { reject, isExempt, hasTimeout } of this.#pending.values()) {
-      const isReachable = isExempt && this.messages.areHeld;
-      if (hasTimeout && !isReachable) reject(new TidemarkError('BROKER_FAILED', error));
+    for (const [, { context, reject }] of this.#pending) {
+      const isReachable = context.isExempt && this.messages.areHeld;
+      if (context.hasTimeout && !isReachable) reject(new TidemarkError('BROKER_FAILED', error));
     }
   }
 
@@ -228,21 +226,17 @@ export class BrokerHandle {
     if (this.hasEnded) {
       return Promise.reject(new TidemarkError('BROKER_FAILED', `Broker ${this.id} is not running.`));
     }
-    const sequence = ++this.#sequence;
     const isExempt = ISOLATION_EXEMPT.has(request.type);
     const hasTimeout = timeoutMs < Number.POSITIVE_INFINITY;
-    const response = new Promise<unknown>((resolve, reject) => {
-      this.#pending.set(sequence, { resolve, reject, isExempt, hasTimeout });
-    });
-    const post = (): void => this.#post(sequence, request);
-    if (this.#state !== 'closing') {
-      if (isExempt) post();
-      else this.messages.send(post);
-    }
-    const timeoutError = () =>
+    const send = (sequence: number): void => {
+      if (this.#state === 'closing') return;
+      if (isExempt) this.#post(sequence, request);
+      else this.messages.send(() => this.#post(sequence, request));
+    };
+    const error = () =>
       new TidemarkError('REQUEST_TIMED_OUT', `Broker ${this.id} did not respond in ${timeoutMs} ms.`);
-    const result = hasTimeout ? withTimeout(this.#clock, response, timeoutMs, timeoutError) : response;
-    return result.finally(() => this.#pending.delete(sequence));
+    const timeout = hasTimeout ? { clock: this.#clock, ms: timeoutMs, error } : undefined;
+    return this.#pending.call({ isExempt, hasTimeout }, send, timeout);
   }
 
   /** Shuts the thread down gracefully, or terminates it after a timeout. */
@@ -326,19 +320,15 @@ export class BrokerHandle {
     this.#runningTasks.add(running);
   }
 
-  #handleReply(reply: ControlReply): void {
-    const pending = this.#pending.get(reply.sequence);
-    if (pending === undefined || pending.isExempt) this.#settleRequest(pending, reply);
-    else this.messages.send(() => this.#settleRequest(this.#pending.get(reply.sequence), reply));
-  }
-
-  #settleRequest(pending: PendingRequest | undefined, reply: ControlReply): void {
-    if (reply.error !== undefined) {
-      const { code = 'BROKER_FAILED', error } = reply;
-      pending?.reject(new TidemarkError(code, `Broker ${this.id}: ${error}`));
-    } else {
-      pending?.resolve(reply.value);
-    }
+  #handleReply({ sequence, value, error, code = 'BROKER_FAILED' }: ControlReply): void {
+    const call = this.#pending.get(sequence);
+    if (call === undefined) return;
+    const settle = (): void => {
+      if (error === undefined) call.resolve(value);
+      else call.reject(new TidemarkError(code, `Broker ${this.id}: ${error}`));
+    };
+    if (call.context.isExempt) settle();
+    else this.messages.send(settle);
   }
 
   #handleExit(reason: Error): void {
@@ -350,8 +340,7 @@ export class BrokerHandle {
     const message = `Broker ${this.id} has ended: ${cause.message.replace(/\.?$/, '.')}`;
     const error = new TidemarkError('BROKER_FAILED', message, { cause });
     this.#transition('exit', isExpected ? this.#error : error.message);
-    for (const pending of this.#pending.values()) pending.reject(error);
-    this.#pending.clear();
+    this.#pending.rejectAll(error);
     if (!isExpected) this.#owner.onFailure(this, error);
   }
 }

@@ -1,6 +1,11 @@
 import type { BrokerChange, QuorumStatus, RecoveryReport } from '../common/status-types.ts';
-import type { BrokerEvent, TopicChange, TopicInfo, TopicNotification } from '../shared/client-messages.ts';
-import type { AccessRules } from '../shared/control-messages.ts';
+import type {
+  AccessRules,
+  BrokerEvent,
+  ClusterNotification,
+  TopicChange,
+  TopicInfo,
+} from '../shared/client-messages.ts';
 
 /** Receives the broker and topic events that clients need, and those that need an operator's attention. */
 export interface ClusterListener {
@@ -22,7 +27,7 @@ export interface ClusterListener {
 /** Turns broker and topic events into notifications for other threads and processes. */
 export function clusterNotifications(
   coordinator: { readonly topicsVersion: number; readonly quorum: QuorumStatus },
-  notify: (name: string, argument: unknown) => void,
+  notify: (...notification: ClusterNotification) => void,
 ): Required<Omit<ClusterListener, 'brokerChanged' | 'corruptionFound' | 'warned'>> {
   /** The topics as they were last announced. */
   const announced = new Map<string, TopicInfo>();
@@ -54,8 +59,7 @@ export function clusterNotifications(
       const version = coordinator.topicsVersion;
       const { offset } = coordinator.quorum;
       for (const name of removed) announced.delete(name);
-      const notification: TopicNotification = { version, offset, changed: changed.map(changeOf), removed };
-      notify('topics', notification);
+      notify('topics', { version, offset, changed: changed.map(changeOf), removed });
     },
   };
 }

@@ -2,22 +2,20 @@ import type { CompactionJob, CompactionResult } from '../log/compaction/compacti
 import { DiskError } from '../log/files/disk.ts';
 import type { ScrubbedSegment, ScrubFault } from '../log/recovery/scrub.ts';
 import type { SegmentScan, SegmentScanOptions } from '../log/segments/segment-scan.ts';
+import { PendingCalls } from '../shared/calls.ts';
 
 /** The name under which piscina requires the function that runs a task. It is no file. */
 export const TASKS_MODULE = 'tidemark:tasks';
 
-interface PendingTask {
+interface TaskContext {
   readonly kind: BackgroundRequest['kind'];
   readonly onProgress: BackgroundProgress | undefined;
-  resolve(result: unknown): void;
-  reject(error: Error): void;
 }
 
 /** Lets a broker thread run tasks in the pool, which belongs to the main thread. */
 export class BackgroundClient {
   readonly #post: (message: TaskMessage) => void;
-  readonly #pending = new Map<number, PendingTask>();
-  #sequence = 0;
+  readonly #pending = new PendingCalls<TaskContext>();
 
   constructor(post: (message: TaskMessage) => void) {
     this.#post = post;
@@ -28,30 +26,23 @@ export class BackgroundClient {
     request: Request,
     { signal, onProgress }: { signal?: AbortSignal; onProgress?: BackgroundProgress } = {},
   ): Promise<BackgroundResult<Request>> {
-    this.#sequence += 1;
-    const task = this.#sequence;
-    const abort = (): void => this.#post({ task, abort: true });
-    const done = new Promise<unknown>((resolve, reject) => {
-      this.#pending.set(task, { kind: request.kind, onProgress, resolve, reject });
-    });
-    this.#post({ task, request });
-    if (signal?.aborted === true) abort();
-    else signal?.addEventListener('abort', abort, { once: true });
-    return done.finally(() => signal?.removeEventListener('abort', abort)) as Promise<
-      BackgroundResult<Request>
-    >;
+    let abort: () => void;
+    const send = (task: number): void => {
+      abort = () => this.#post({ task, abort: true });
+      this.#post({ task, request });
+      if (signal?.aborted === true) abort();
+      else signal?.addEventListener('abort', abort, { once: true });
+    };
+    return this.#pending
+      .call<BackgroundResult<Request>>({ kind: request.kind, onProgress }, send)
+      .finally(() => signal?.removeEventListener('abort', abort));
   }
 
   handleReply(reply: TaskReply): void {
-    const pending = this.#pending.get(reply.task);
-    if (pending === undefined) return;
-    if ('doneBytes' in reply) {
-      pending.onProgress?.(reply.doneBytes);
-      return;
-    }
-    this.#pending.delete(reply.task);
-    if ('failure' in reply) pending.reject(errorOf(pending.kind, reply.failure));
-    else pending.resolve(reply.result);
+    const call = this.#pending.get(reply.task);
+    if ('doneBytes' in reply) call?.context.onProgress?.(reply.doneBytes);
+    else if ('failure' in reply) call?.reject(errorOf(call.context.kind, reply.failure));
+    else call?.resolve(reply.result);
   }
 }
 

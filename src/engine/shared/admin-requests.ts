@@ -1,7 +1,7 @@
 // Admin requests, from callers on any thread.
 import type { ClusterConfigDescription } from '../common/cluster-config.ts';
 import type { PropertyName, PropertyValue, PropertyValues, TopicConfigInput } from '../common/config.ts';
-import type { QuorumStatus } from '../common/status-types.ts';
+import type { ElectionResult, QuorumStatus, Reassignment, Rebalance } from '../common/status-types.ts';
 import type { ScramCredential, ScramMechanism } from '../common/types.ts';
 import type { Acl, AclFilter } from '../core/access/acl.ts';
 
@@ -94,7 +94,6 @@ export interface ElectionRequest {
   readonly timeoutMs: number;
 }
 
-/** The response is a Rebalance, sent once its moves have started. */
 export interface RebalanceRequest {
   readonly type: 'rebalance';
   /**
@@ -173,7 +172,7 @@ export interface UserDescription {
 export type AdminRequest =
   | BrokerRequest
   | UserChange
-  /** The response has a UserDescription for each user. Undefined means all users. */
+  /** Undefined means all users. */
   | { readonly type: 'describe-users'; readonly names: readonly string[] | undefined }
   | CreateTopicRequest
   | DeleteRecordsRequest
@@ -209,14 +208,44 @@ export type AdminRequest =
       readonly timeoutMs: number;
     }
   | { readonly type: 'create-acls'; readonly acls: readonly Acl[]; readonly timeoutMs: number }
-  /** The response lists the deleted ACLs for each filter. */
   | { readonly type: 'delete-acls'; readonly filters: readonly AclFilter[]; readonly timeoutMs: number }
   | { readonly type: 'list-acls'; readonly filter: AclFilter }
   | { readonly type: 'describe-config'; readonly name: string }
-  /** The response is the ConfigOverrides of a topic, of a broker, or without either, of all brokers. */
+  /** Describes a topic, a broker, or without either, the settings that all brokers share. */
   | { readonly type: 'describe-overrides'; readonly topic?: string; readonly broker?: number | undefined }
   | { readonly type: 'describe-quorum' }
   | { readonly type: 'list-topics' };
+
+/** The results of the requests that have one. */
+interface AdminResults {
+  'create-topic': TopicCreated;
+  /** The id of the deleted topic. */
+  'delete-topic': string;
+  /** Maps each partition to its new log start offset. */
+  'delete-records': Map<number, number>;
+  'list-topics': readonly string[];
+  'describe-config': TopicConfigDescription;
+  'describe-overrides': ConfigOverrides;
+  /** The plan, once its moves have started. */
+  rebalance: Rebalance;
+  'list-reassignments': Reassignment[];
+  'elect-leaders': ElectionResult[];
+  'describe-quorum': QuorumDescription;
+  'describe-brokers': BrokerDescription[];
+  'alter-broker': BrokerChangeResult;
+  'list-acls': Acl[];
+  /** The deleted ACLs for each filter. */
+  'delete-acls': readonly (readonly Acl[])[];
+  'describe-users': UserDescription[];
+}
+
+export type AdminResult<Type extends AdminRequest['type']> = Type extends keyof AdminResults
+  ? AdminResults[Type]
+  : unknown;
+
+export type Administer = <Request extends AdminRequest>(
+  request: Request,
+) => Promise<AdminResult<Request['type']>>;
 
 /**
  * The configuration of a topic. Maps a property to its value, and to whether that was set for the topic or is

@@ -3,7 +3,8 @@ import { closedError, TidemarkError } from '../common/errors.ts';
 import { CONTROL_TIMEOUT_MS, REQUEST_GRACE_MS } from '../common/limits.ts';
 import type { Channel, Clock, Platform } from '../platform/ports.ts';
 import { randomFraction } from '../platform/random.ts';
-import { withTimeout } from '../platform/timers.ts';
+import { type ArgumentOf, type Caller, PendingCalls, type ResultOf } from './calls.ts';
+import type { ClusterNotification } from './client-messages.ts';
 
 /**
  * Lets another thread connect to a cluster. Unlike a port, a handle is plain data, and can be passed on to
@@ -35,26 +36,12 @@ interface AttachRequest {
   readonly argument: unknown;
 }
 
-interface PendingRequest {
-  readonly request: AttachRequest;
-  resolve(value: unknown): void;
-  reject(error: Error): void;
-}
-
 interface AttachResponse {
   readonly to: string;
   readonly sequence: number;
   readonly value?: unknown;
   readonly error?: { readonly code: TidemarkError['code']; readonly message: string };
 }
-
-interface Notification {
-  readonly type: 'notification';
-  readonly name: string;
-  readonly argument: unknown;
-}
-
-const OPENED = 'opened';
 
 /**
  * Requests and responses are batched per microtask, because every thread of the cluster receives each
@@ -63,7 +50,8 @@ const OPENED = 'opened';
 type Message =
   | { readonly type: 'requests'; readonly from: string; readonly requests: readonly AttachRequest[] }
   | { readonly type: 'responses'; readonly responses: readonly AttachResponse[] }
-  | Notification;
+  | { readonly type: 'notification'; readonly notification: ClusterNotification }
+  | { readonly type: 'opened' };
 
 function channelName({ clusterId, state }: ClusterHandle): string {
   return `tidemark ${clusterId} ${state[1]}`;
@@ -91,7 +79,7 @@ export class AttachServer {
     });
     this.#channel.unref();
     // Brokers may have sent requests before this thread could receive them.
-    this.notify(OPENED, undefined);
+    this.#channel.postMessage({ type: 'opened' } satisfies Message);
   }
 
   async #serve(to: string, { sequence, name, argument }: AttachRequest): Promise<void> {
@@ -121,9 +109,9 @@ export class AttachServer {
     this.#channel.postMessage({ type: 'responses', responses } satisfies Message);
   }
 
-  notify(name: string, argument: unknown): void {
+  notify(...notification: ClusterNotification): void {
     this.#flush();
-    this.#channel.postMessage({ type: 'notification', name, argument } satisfies Notification);
+    this.#channel.postMessage({ type: 'notification', notification } satisfies Message);
   }
 
   /** Prevents further threads from attaching, and notifies the attached ones. */
@@ -143,32 +131,29 @@ export class AttachServer {
  * An attached thread's side of the broadcast channel. It keeps that thread's event loop alive until it is
  * closed.
  */
-export class AttachClient {
+export class AttachClient<Calls> implements Caller<Calls> {
   readonly threadId = threadId;
   readonly #handle: ClusterHandle;
   readonly #clock: Clock;
   readonly #channel: Channel;
   /** Unique among the threads of this process. A UUID would load node:crypto with every broker. */
   readonly #self = `${threadId} ${randomFraction()}`;
-  readonly #pending = new Map<number, PendingRequest>();
+  readonly #pending = new PendingCalls<Omit<AttachRequest, 'sequence'>>();
   #requests: AttachRequest[] = [];
-  #sequence = 0;
   #isClosed = false;
 
   constructor(
     platform: ChannelPlatform,
     handle: ClusterHandle,
-    onNotification: (name: string, argument: unknown) => void,
+    onNotification: (...notification: ClusterNotification) => void,
   ) {
     if (!isOpen(handle)) throw closedErrorOf(handle);
     this.#handle = handle;
     this.#clock = platform.clock;
     this.#channel = platform.openChannel(channelName(handle), (data) => {
       const message = data as Message;
-      if (message.type === 'notification') {
-        if (message.name === OPENED) this.#resendPending();
-        else onNotification(message.name, message.argument);
-      }
+      if (message.type === 'opened') this.#resendPending();
+      if (message.type === 'notification') onNotification(...message.notification);
       if (message.type !== 'responses') return;
       for (const { to, sequence, value, error } of message.responses) {
         const pending = to === this.#self ? this.#pending.get(sequence) : undefined;
@@ -178,30 +163,27 @@ export class AttachClient {
     });
   }
 
-  request(name: string, argument: unknown): Promise<unknown> {
+  request<Name extends keyof Calls & string>(
+    name: Name,
+    ...[argument]: ArgumentOf<Calls[Name]>
+  ): Promise<ResultOf<Calls[Name]>> {
     if (this.#isClosed) return Promise.reject(closedErrorOf(this.#handle));
-    const sequence = ++this.#sequence;
-    const request = { sequence, name, argument };
-    const result = new Promise((resolve, reject) => {
-      this.#pending.set(sequence, { request, resolve, reject });
-    });
-    this.#send(request);
     // The cluster's own error says more, such as that it has no quorum, so that must arrive first.
     const { timeoutMs: changeMs = 0 } = Object(argument) as { timeoutMs?: number };
     const timeoutMs = Math.max(changeMs, CONTROL_TIMEOUT_MS) + REQUEST_GRACE_MS;
-    const timeoutError = () =>
+    const error = () =>
       new TidemarkError(
         'REQUEST_TIMED_OUT',
         `The cluster did not respond within ${timeoutMs} ms. Is the thread that started it blocked?`,
       );
-    return withTimeout(this.#clock, result, timeoutMs, timeoutError).finally(() =>
-      this.#pending.delete(sequence),
-    );
+    const send = (sequence: number): void => this.#send({ sequence, name, argument });
+    return this.#pending.call({ name, argument }, send, { clock: this.#clock, ms: timeoutMs, error });
   }
 
   #resendPending(): void {
-    for (const { request } of this.#pending.values())
-      if (!this.#requests.includes(request)) this.#send(request);
+    const unsent = new Set(this.#requests.map(({ sequence }) => sequence));
+    for (const [sequence, { context }] of this.#pending)
+      if (!unsent.has(sequence)) this.#send({ sequence, ...context });
   }
 
   #send(request: AttachRequest): void {
@@ -221,7 +203,7 @@ export class AttachClient {
     this.#flush();
     this.#isClosed = true;
     this.#channel.close();
-    for (const { reject } of this.#pending.values()) reject(closedErrorOf(this.#handle));
+    this.#pending.rejectAll(closedErrorOf(this.#handle));
   }
 }
 

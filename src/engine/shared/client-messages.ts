@@ -1,8 +1,31 @@
 import type { TopicConfig } from '../common/config.ts';
 import type { PartitionInfo } from '../common/types.ts';
+import type { Acl } from '../core/access/acl.ts';
+import type { AdminRequest } from './admin-requests.ts';
 import type { LinkAddresses } from './client-frames.ts';
 
 // Messages about the cluster between the main thread and client threads.
+
+/** The calls that the main thread serves for every client and broker. */
+export interface MetadataCalls {
+  topic(name: string): TopicResponse;
+  /** Like `topic`, but creates a missing topic if the cluster's settings allow it. */
+  provide(name: string): Promise<TopicResponse>;
+  /** AdminResults has the result of each request. */
+  admin(request: AdminRequest): Promise<unknown>;
+  'producer-id'(): Promise<NewProducer>;
+}
+
+/** What the main thread broadcasts to other threads and processes. */
+export type ClusterNotification =
+  | [name: 'topics', argument: TopicNotification]
+  | [name: 'broker', argument: BrokerEvent]
+  | [name: 'access', argument: AccessRules]
+  | [name: 'closing', argument: undefined];
+
+export interface AccessRules {
+  readonly acls: readonly Acl[];
+}
 
 /** The identity of an idempotent producer. */
 export interface NewProducer {

@@ -12,7 +12,6 @@ import type {
   ScramMechanism,
   TransactionSettings,
 } from '../common/types.ts';
-import type { Acl } from '../core/access/acl.ts';
 import type { DeletedTopic } from '../core/metadata/image.ts';
 import type { LogEnd } from '../core/metadata/startup-election.ts';
 import type { RecoveryCut } from '../log/recovery/open-log.ts';
@@ -22,7 +21,7 @@ import type { TlsKeys } from '../platform/tcp-server.ts';
 import type { ClusterHandle } from './attach-channel.ts';
 import type { LedPartition } from './backup-cut.ts';
 import type { LinkAddresses } from './client-frames.ts';
-import type { TopicInfo } from './client-messages.ts';
+import type { AccessRules, MetadataCalls, TopicInfo } from './client-messages.ts';
 
 // Messages between the main thread and broker threads.
 
@@ -321,8 +320,12 @@ export type BrokerNotification =
 
 // Descriptions of the whole cluster, which the main thread sends to brokers that serve other processes.
 
-export interface AccessRules {
-  readonly acls: readonly Acl[];
+/** The calls that the main thread serves for brokers. The last three are those of Authenticator. */
+export interface BrokerCalls extends MetadataCalls {
+  view(): ClusterView;
+  challenge(request: ChallengeRequest): Promise<ScramChallenge>;
+  login(attempt: LoginAttempt): Promise<string | undefined>;
+  'cancel-login'(login: LoginId): void;
 }
 
 /** A snapshot of the cluster for a broker's metadata cache. Notifications report all later changes. */

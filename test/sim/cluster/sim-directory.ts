@@ -85,7 +85,7 @@ export class SimDirectory implements BrokerMetadataCache {
     throw new Error('no client logs in to the simulated cluster');
   }
 
-  administer(): Promise<unknown> {
+  administer(): never {
     throw new Error('no broker changes the simulated cluster');
   }
 

@@ -2,7 +2,8 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { ChannelWriter, ringBell } from '../../../native-free/sharedarraybuffer-utils/index.ts';
-import { attach, type ThreadAttachment } from '../../../src/cluster/client/thread-client.ts';
+import type { ThreadAttachment } from '../../../src/cluster/calls.ts';
+import { attach } from '../../../src/cluster/client/thread-client.ts';
 import { BROKER_SESSION_MS } from '../../../src/engine/common/limits.ts';
 import { OFFSETS_TOPIC } from '../../../src/engine/core/coordinator-partition.ts';
 import type { Platform } from '../../../src/engine/platform/ports.ts';

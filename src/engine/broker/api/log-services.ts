@@ -6,7 +6,7 @@ import type { Authorizer } from '../../core/access/authorizer.ts';
 import type { PendingBatch } from '../../core/replication/commit-queue.ts';
 import type { Replica } from '../../core/replication/replica.ts';
 import type { Clock } from '../../platform/ports.ts';
-import type { AdminRequest } from '../../shared/admin-requests.ts';
+import type { Administer } from '../../shared/admin-requests.ts';
 import type { NewProducer, TopicInfo } from '../../shared/client-messages.ts';
 import type { InboundBatch } from '../../shared/client-requests.ts';
 import type { Metrics } from '../../shared/metrics.ts';
@@ -118,6 +118,6 @@ export interface MetadataCache {
   find(name: string, partition?: number): Promise<TopicInfo | undefined>;
   findOrCreate(name: string): Promise<TopicInfo | undefined>;
   /** Forwards a request to the main thread, which handles it like one from the in-process Admin. */
-  administer(request: AdminRequest): Promise<unknown>;
+  readonly administer: Administer;
   newProducer(): Promise<NewProducer>;
 }

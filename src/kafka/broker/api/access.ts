@@ -4,7 +4,7 @@ import {
   DEFAULT_ADMIN_TIMEOUT_MS as timeoutMs,
 } from '../../../engine/common/limits.ts';
 import type { ScramMechanism } from '../../../engine/common/types.ts';
-import { type Acl, checkAcl, checkAclFilter, matchesFilter } from '../../../engine/core/access/acl.ts';
+import { checkAcl, checkAclFilter, matchesFilter } from '../../../engine/core/access/acl.ts';
 import { USER_NAME } from '../../../engine/core/metadata/records.ts';
 import type { UserDescription } from '../../../engine/shared/admin-requests.ts';
 import { asyncHandler, handler, type RemoteContext } from '../../../rpc/broker/context.ts';
@@ -94,7 +94,7 @@ const deleteAclsHandler = asyncHandler(deleteAcls, async ({ cluster }: RemoteCon
   filterResults: await mapInBatches(filters, (fields) =>
     resultOf(async () => {
       const request = { type: 'delete-acls', filters: [filterOf(fields)], timeoutMs } as const;
-      const [deleted] = (await cluster.administer(request)) as Acl[][];
+      const [deleted] = await cluster.administer(request);
       return { matchingAcls: deleted.map(fieldsOf) };
     }),
   ),
@@ -106,7 +106,7 @@ const describeUserScramCredentialsHandler = asyncHandler(
     resultOf(async () => {
       // An empty list means all users, as in Kafka.
       const names = users?.length ? [...new Set(users.map(({ name }) => name))] : undefined;
-      const found = (await cluster.administer({ type: 'describe-users', names })) as UserDescription[];
+      const found = await cluster.administer({ type: 'describe-users', names });
       return { results: found.map(resultFor) };
     }),
 );

@@ -7,12 +7,7 @@ import {
   TRANSACTIONS_TOPIC,
 } from '../../../engine/core/coordinator-partition.ts';
 import { METADATA_TOPIC } from '../../../engine/core/metadata/topic-name.ts';
-import type {
-  BrokerChangeRequest,
-  BrokerChangeResult,
-  BrokerDescription,
-  QuorumDescription,
-} from '../../../engine/shared/admin-requests.ts';
+import type { BrokerChangeRequest, QuorumDescription } from '../../../engine/shared/admin-requests.ts';
 import { findCoordinator } from '../../../groups/protocol/groups.ts';
 import type { RemoteContext } from '../../../rpc/broker/context.ts';
 import {
@@ -146,9 +141,7 @@ const describeClusterHandler = handler(
 );
 
 const describeQuorumHandler = asyncHandler(describeQuorum, async ({ cluster }: RemoteContext, { topics }) => {
-  const quorum = await resultOf(
-    () => cluster.administer({ type: 'describe-quorum' }) as Promise<QuorumDescription>,
-  );
+  const quorum = await resultOf(() => cluster.administer({ type: 'describe-quorum' }));
   if ('errorCode' in quorum) return quorum;
   return {
     topics: topics.map(({ topicName, partitions }) => ({
@@ -215,25 +208,24 @@ const describeLogDirsHandler = handler(
 
 const describeBrokersHandler = asyncHandler(describeBrokers, ({ cluster }: RemoteContext) =>
   resultOf(async () => ({
-    brokers: (await cluster.administer({ type: 'describe-brokers' })) as BrokerDescription[],
+    brokers: await cluster.administer({ type: 'describe-brokers' }),
   })),
 );
 
 const alterBrokerHandler = asyncHandler(
   alterBroker,
   ({ cluster }: RemoteContext, { action, id, rack, advertise, throttle, force, timeoutMs }) =>
-    resultOf(
-      () =>
-        cluster.administer({
-          type: 'alter-broker',
-          action: action as BrokerChangeRequest['action'],
-          id: id === -1 ? undefined : id,
-          rack: rack ?? undefined,
-          advertise: advertise ?? undefined,
-          throttle: throttle > 0 ? throttle : undefined,
-          force,
-          timeoutMs: adminTimeout(timeoutMs),
-        }) as Promise<BrokerChangeResult>,
+    resultOf(() =>
+      cluster.administer({
+        type: 'alter-broker',
+        action: action as BrokerChangeRequest['action'],
+        id: id === -1 ? undefined : id,
+        rack: rack ?? undefined,
+        advertise: advertise ?? undefined,
+        throttle: throttle > 0 ? throttle : undefined,
+        force,
+        timeoutMs: adminTimeout(timeoutMs),
+      }),
     ),
 );
 

@@ -56,7 +56,7 @@ const deleteRecordsHandler = asyncHandler(
       if (offset < ALL_COMMITTED) return failure('OFFSET_OUT_OF_RANGE', 'An offset cannot be negative.');
       const offsets = [[partition, offset]] as const;
       const request = { type: 'delete-records', topic, offsets, timeoutMs: adminTimeout(timeoutMs) } as const;
-      const starts = (await cluster.administer(request)) as ReadonlyMap<number, number>;
+      const starts = await cluster.administer(request);
       return { lowWatermark: starts.get(partition) };
     };
     return {

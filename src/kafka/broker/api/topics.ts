@@ -3,8 +3,7 @@ import { propertyNames, type TopicConfigInput } from '../../../engine/common/con
 import { type ErrorCode, errorNumber, TidemarkError } from '../../../engine/common/errors.ts';
 import { kafkaSetting } from '../../../engine/common/kafka-settings.ts';
 import { DEFAULT_ADMIN_TIMEOUT_MS } from '../../../engine/common/limits.ts';
-import type { ElectionResult, Reassignment, Rebalance } from '../../../engine/common/status-types.ts';
-import type { ConfigOverrides, PartitionName, TopicCreated } from '../../../engine/shared/admin-requests.ts';
+import type { PartitionName } from '../../../engine/shared/admin-requests.ts';
 import { asyncHandler, type RemoteContext } from '../../../rpc/broker/context.ts';
 import { operationsOn } from '../../../rpc/broker/permissions.ts';
 import { byTopic } from '../../../rpc/protocol/by-topic.ts';
@@ -41,7 +40,7 @@ const createTopicsHandler = asyncHandler(
       topics,
       ({ name }) => ({ name }),
       async ({ name, numPartitions, replicationFactor, assignments, configs }) => {
-        const created = (await cluster.administer({
+        const created = await cluster.administer({
           type: 'create-topic',
           name,
           partitions: numPartitions === DEFAULT ? undefined : numPartitions,
@@ -50,7 +49,7 @@ const createTopicsHandler = asyncHandler(
           config: configInput(configs),
           validateOnly,
           timeoutMs: adminTimeout(timeoutMs),
-        })) as TopicCreated;
+        });
         return {
           topicId: created.topicId,
           numPartitions: created.partitions,
@@ -96,7 +95,7 @@ const deleteTopicsHandler = asyncHandler(
           throw new TidemarkError('INVALID_ARGUMENT', 'A topic is named by its name or its id, not by both.');
         const id = givenName === null ? givenId : undefined;
         const request = { type: 'delete-topic', name, id, timeoutMs: adminTimeout(timeoutMs) } as const;
-        const topicId = (await cluster.administer(request)) as string;
+        const topicId = await cluster.administer(request);
         return { name, topicId };
       },
     );
@@ -194,7 +193,7 @@ const describeConfigsHandler = asyncHandler(
 
 async function entriesOf(cluster: MetadataCache, resource: Resource) {
   const overridesOf = (of: { topic?: string; broker?: number | undefined }) =>
-    cluster.administer({ type: 'describe-overrides', ...of }) as Promise<ConfigOverrides>;
+    cluster.administer({ type: 'describe-overrides', ...of });
   // Groups have no configs, but Kafka's tools request them.
   if (resource.resourceType === RESOURCE.group) return [];
   if (resource.resourceType === RESOURCE.topic)
@@ -333,14 +332,13 @@ const electLeadersHandler = asyncHandler(
     const requested = topicPartitions?.flatMap(({ topic, partitions }) =>
       partitions.map((partition) => ({ topic, partition })),
     );
-    const outcome = await resultOf(
-      () =>
-        cluster.administer({
-          type: 'elect-leaders',
-          partitions: requested,
-          election: electionType === UNCLEAN ? 'unclean' : 'preferred',
-          timeoutMs: adminTimeout(timeoutMs),
-        }) as Promise<ElectionResult[]>,
+    const outcome = await resultOf(() =>
+      cluster.administer({
+        type: 'elect-leaders',
+        partitions: requested,
+        election: electionType === UNCLEAN ? 'unclean' : 'preferred',
+        timeoutMs: adminTimeout(timeoutMs),
+      }),
     );
     if ('errorCode' in outcome) return { errorCode: outcome.errorCode };
 
@@ -397,9 +395,7 @@ const alterPartitionReassignmentsHandler = asyncHandler(
 const listPartitionReassignmentsHandler = asyncHandler(
   listPartitionReassignments,
   async ({ cluster }: RemoteContext, { topics }) => {
-    const moving = await resultOf(
-      () => cluster.administer({ type: 'list-reassignments' }) as Promise<Reassignment[]>,
-    );
+    const moving = await resultOf(() => cluster.administer({ type: 'list-reassignments' }));
     if ('errorCode' in moving) return moving;
     const requested = topics && new Map(topics.map(({ name, partitionIndexes }) => [name, partitionIndexes]));
     const listed = moving.filter(
@@ -423,15 +419,14 @@ const listPartitionReassignmentsHandler = asyncHandler(
 const rebalanceHandler = asyncHandler(
   rebalanceCluster,
   ({ cluster }: RemoteContext, { brokers, throttle, dryRun, timeoutMs }) =>
-    resultOf(
-      () =>
-        cluster.administer({
-          type: 'rebalance',
-          brokers: brokers ?? undefined,
-          throttle: throttle > 0 ? throttle : undefined,
-          dryRun,
-          timeoutMs: adminTimeout(timeoutMs),
-        }) as Promise<Rebalance>,
+    resultOf(() =>
+      cluster.administer({
+        type: 'rebalance',
+        brokers: brokers ?? undefined,
+        throttle: throttle > 0 ? throttle : undefined,
+        dryRun,
+        timeoutMs: adminTimeout(timeoutMs),
+      }),
     ),
 );
 

@@ -1,0 +1,71 @@
+// Calls to another thread or process. The caller numbers each request, and the response repeats that number.
+import { TidemarkError } from '../common/errors.ts';
+import type { Clock } from '../platform/ports.ts';
+import { withTimeout } from '../platform/timers.ts';
+
+// A protocol is an interface with one method for each call, of at most one argument. The serving side implements it.
+
+export type ArgumentOf<Method> = Method extends (...argument: infer Argument) => unknown ? Argument : never;
+export type ResultOf<Method> = Method extends (argument: never) => infer Result ? Awaited<Result> : never;
+
+/** The calling side of a protocol. */
+export interface Caller<Calls> {
+  request<Name extends keyof Calls & string>(
+    name: Name,
+    ...argument: ArgumentOf<Calls[Name]>
+  ): Promise<ResultOf<Calls[Name]>>;
+}
+
+/** Passes a request to the method with its name. The name may come from another version of Tidemark. */
+export function dispatch(calls: object, name: string, argument: unknown): unknown {
+  if (!Object.hasOwn(calls, name))
+    throw new TidemarkError('UNSUPPORTED', `The cluster does not know the request '${name}'.`);
+  return (calls as Record<string, (argument: unknown) => unknown>)[name](argument);
+}
+
+export interface CallTimeout {
+  readonly clock: Clock;
+  readonly ms: number;
+  error(): Error;
+}
+
+interface PendingCall<Context> {
+  /** What the caller needs to know about the call when its response arrives, or its connection ends. */
+  readonly context: Context;
+  resolve(result: unknown): void;
+  reject(error: Error): void;
+}
+
+/** The calls over one port or socket that wait for their response. */
+export class PendingCalls<Context = undefined> {
+  readonly #calls = new Map<number, PendingCall<Context>>();
+  #sequence = 0;
+
+  get size(): number {
+    return this.#calls.size;
+  }
+
+  /** Numbers a call, lets `send` post it, and waits until it is resolved, is rejected or times out. */
+  call<Result>(context: Context, send: (sequence: number) => void, timeout?: CallTimeout): Promise<Result> {
+    const sequence = ++this.#sequence;
+    const response = new Promise<Result>((resolve, reject) => {
+      this.#calls.set(sequence, { context, resolve, reject });
+    });
+    send(sequence);
+    const result = timeout ? withTimeout(timeout.clock, response, timeout.ms, timeout.error) : response;
+    return result.finally(() => this.#calls.delete(sequence));
+  }
+
+  /** Undefined if the call has already ended, for example by its timeout. */
+  get(sequence: number): PendingCall<Context> | undefined {
+    return this.#calls.get(sequence);
+  }
+
+  [Symbol.iterator](): IterableIterator<[sequence: number, call: PendingCall<Context>]> {
+    return this.#calls.entries();
+  }
+
+  rejectAll(error: Error): void {
+    for (const { reject } of this.#calls.values()) reject(error);
+  }
+}
