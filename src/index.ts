@@ -1,4 +1,9 @@
 // The public API, documented in src/docs/README.md.
+import { Cluster } from './cluster/cluster.ts';
+import { loadHttpServer } from './console/load-server.ts';
+
+// The web console is built on Cluster, so Cluster cannot import it.
+Cluster.loadHttpServer = loadHttpServer;
 
 export type {
   Admin,
@@ -21,9 +26,9 @@ export {
   connect,
 } from './cluster/connect.ts';
 export type { Faults } from './cluster/faults.ts';
+export type { HttpOptions } from './cluster/http-options.ts';
 export { type OpenQueueOptions, openQueue } from './cluster/open-queue.ts';
 export type { DirectoryClient, HostOptions } from './cluster/processes/directory-client.ts';
-export type { HttpOptions } from './console/http-options.ts';
 export type {
   AddBrokerOptions,
   CloseOptions,
@@ -109,7 +114,7 @@ export type {
 export type { ListenOptions } from './kafka/main/listen-options.ts';
 export type { ClusterEvents, IsrChange, LeaderChange } from './monitor/changes.ts';
 export { METRICS_CONTENT_TYPE } from './monitor/exposition.ts';
-export type { Health, HealthAnswer, HealthOptions, ProblemsOptions } from './monitor/health.ts';
+export type { Health, HealthCheck, HealthOptions, ProblemsOptions } from './monitor/health.ts';
 export type { Latency, Rates, Traffic, TrafficMeter } from './monitor/traffic-meter.ts';
 export type { ExternalBackend } from './queue/client/backend.ts';
 export type { ChildQueue, Job } from './queue/client/job.ts';

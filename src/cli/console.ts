@@ -1,6 +1,6 @@
 import { type Command, Option } from 'commander';
-import { ROLES, type Role } from '../console/calls.ts';
-import { checkHttp, type HttpSettings } from '../console/http-options.ts';
+import { checkHttp, type HttpSettings } from '../cluster/http-options.ts';
+import { ROLES, type Role } from '../cluster/http-roles.ts';
 import { HttpServer } from '../console/http-server.ts';
 import { TidemarkError } from '../engine/common/errors.ts';
 import { isLoopback } from '../kafka/main/listen-options.ts';

@@ -3,7 +3,6 @@ import { hostname } from 'node:os';
 import { join, resolve } from 'node:path';
 import type { ReadStream } from 'node:tty';
 import { Command, Option } from 'commander';
-import { Cluster } from '../cluster/cluster.ts';
 import { TidemarkError } from '../engine/common/errors.ts';
 import type { Logger } from '../engine/common/observers.ts';
 import { packageVersion } from '../engine/common/package-files.ts';
@@ -15,6 +14,7 @@ import type {
 } from '../engine/common/status-types.ts';
 import type { Durability } from '../engine/common/types.ts';
 import { CLUSTER_FILE } from '../engine/data-directory/cluster-file.ts';
+import { Cluster } from '../index.ts';
 import { list, listenAddress, type TopicArgument, topic, wholeNumber, wholeNumbers } from './arguments.ts';
 import { CommandError, examples, exitCodeOf, inCommandLineTerms, type Terminal } from './command-line.ts';
 import { table } from './output.ts';

@@ -1,5 +1,4 @@
 import { fileURLToPath } from 'node:url';
-import { checkHttp, type HttpOptions, type HttpSettings } from '../console/http-options.ts';
 import { checkBrokerIds, checkRacks, type Racks } from '../engine/client/argument-checks.ts';
 import {
   type ClusterConfigInput,
@@ -42,6 +41,7 @@ import {
 } from '../kafka/main/listen-options.ts';
 import { checkClusterRegistry } from '../monitor/exposition.ts';
 import type { MonitorOptions } from '../monitor/monitor.ts';
+import { checkHttp, type HttpOptions, type HttpSettings } from './http-options.ts';
 
 export interface ClusterOptions {
   /** The number of brokers, each in its own thread. Default: as many as `dataDir` has, or 1 for a new one. */

@@ -1,5 +1,4 @@
 import { EventEmitter } from 'node:events';
-import type { HttpServer } from '../console/http-server.ts';
 import {
   type AddBrokerOptions,
   type CloseOptions,
@@ -50,15 +49,10 @@ import { AttachServer, type ClusterHandle } from '../engine/shared/attach-channe
 import type { CutRequest } from '../engine/shared/backup-cut.ts';
 import { dispatch } from '../engine/shared/calls.ts';
 import type { ClusterNotification, TopicResponse } from '../engine/shared/client-messages.ts';
-import type { BrokerCalls } from '../engine/shared/control-messages.ts';
+import type { Authenticator, BrokerCalls } from '../engine/shared/control-messages.ts';
 import type { Consumer } from '../groups/client/consumer.ts';
 import type { ConsumerOptions } from '../groups/client/consumer-options.ts';
-import {
-  checkAdvertise,
-  isLoopback,
-  type ListenSettings,
-  requiresClientCertificate,
-} from '../kafka/main/listen-options.ts';
+import { checkAdvertise, type ListenSettings } from '../kafka/main/listen-options.ts';
 import { Listeners } from '../kafka/main/listeners.ts';
 import type { ClusterEvents } from '../monitor/changes.ts';
 import { type Health, type HealthOptions, healthOf, type ProblemsOptions } from '../monitor/health.ts';
@@ -76,7 +70,8 @@ import { Admin } from './client/admin.ts';
 import { SessionResources } from './client/session-resources.ts';
 import { type CheckedOptions, type ClusterOptions, checkedOptions, settingsIn } from './cluster-options.ts';
 import { Faults } from './faults.ts';
-import { keepThreadCode, loadHttp } from './host-code.ts';
+import { keepThreadCode } from './host-code.ts';
+import type { HttpSettings } from './http-options.ts';
 import { ProcessServer } from './processes/process-server.ts';
 import type { Host } from './processes/remote-host.ts';
 
@@ -86,6 +81,22 @@ export interface InspectOptions {
   /** Default: the start of the log. */
   readonly offset?: number;
   readonly maxBytes?: number;
+}
+
+/**
+ * The server of the option `http`, as its cluster sees it.
+ *
+ * @internal
+ */
+interface AttachedServer {
+  readonly address: string;
+  close(): void;
+}
+
+/** @internal */
+interface HttpModule {
+  /** Starts the server of the option `http`, and with `start` the cluster that it serves. */
+  startWithHttp(http: HttpSettings, options: CheckedOptions, start: () => Promise<Cluster>): Promise<Cluster>;
 }
 
 const INSPECT_BYTES = 1 << 20;
@@ -98,6 +109,13 @@ const DEFAULT_FILE_CLOSE_TIMEOUT_MS = BROKER_STORE_TIMEOUT_MS + BROKER_STOP_TIME
 
 /** Brokers that run in this process, and a client connected to them. */
 export class Cluster extends EventEmitter<ClusterEvents> {
+  /**
+   * Set by the package's entry point.
+   *
+   * @internal
+   */
+  static loadHttpServer: () => Promise<HttpModule>;
+
   readonly admin: Admin;
   /** Injects broker, disk and network faults, for tests and demonstrations. */
   readonly faults: Faults;
@@ -114,7 +132,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
   readonly #unwatch: () => void;
   readonly #monitor: Monitor;
   #listeners: Listeners | undefined;
-  #http: HttpServer | undefined;
+  #http: AttachedServer | undefined;
   #closing: Promise<void> | undefined;
   /** Stops keeping the process alive. The broker threads also keep it alive, unless all have crashed. */
   #unref: () => void = () => undefined;
@@ -195,26 +213,11 @@ export class Cluster extends EventEmitter<ClusterEvents> {
   }
 
   static async #open(options: CheckedOptions, openDirectory: () => Promise<DataDirectory>): Promise<Cluster> {
-    const { http, listen, isRef } = options;
     keepThreadCode();
-    const environment = processEnvironment('./broker-thread.cjs', isRef);
-    if (http === undefined) return Cluster.startIn(environment, options, openDirectory);
-    const [{ HttpServer }] = await loadHttp();
-    // The web console may need the brokers' certificate, which exists only once they listen.
-    const isSecure =
-      listen?.tls !== undefined && (!isLoopback(http.host) || requiresClientCertificate(listen));
-    let server = isSecure ? undefined : await HttpServer.listen(http, listen?.advertisedHost, isRef);
-    let cluster: Cluster | undefined;
-    try {
-      cluster = await Cluster.startIn(environment, options, openDirectory);
-      server ??= await HttpServer.listen(http, listen?.advertisedHost, isRef, cluster.#listeners?.keys);
-      await cluster.#serveHttp(server, options);
-      return cluster;
-    } catch (error) {
-      server?.close();
-      await cluster?.close();
-      throw error;
-    }
+    const environment = processEnvironment('./broker-thread.cjs', options.isRef);
+    const start = (): Promise<Cluster> => Cluster.startIn(environment, options, openDirectory);
+    if (options.http === undefined) return start();
+    return (await Cluster.loadHttpServer()).startWithHttp(options.http, options, start);
   }
 
   /**
@@ -300,12 +303,31 @@ export class Cluster extends EventEmitter<ClusterEvents> {
   }
 
   /**
-   * For the test kit.
+   * This and the next two are for the test kit and the HTTP server.
    *
    * @internal
    */
   get coordinator(): Coordinator {
     return this.#coordinator;
+  }
+
+  /** @internal */
+  get tcpListeners(): Listeners | undefined {
+    return this.#listeners;
+  }
+
+  /** @internal */
+  get authenticator(): Authenticator {
+    return this.#requests.users;
+  }
+
+  /**
+   * Makes the server close with the cluster.
+   *
+   * @internal
+   */
+  attachHttp(server: AttachedServer): void {
+    this.#http = server;
   }
 
   /** Creates a producer. A serializer sets the value type: `producer<Order>({ value: json })`. */
@@ -496,21 +518,6 @@ export class Cluster extends EventEmitter<ClusterEvents> {
 
   [Symbol.asyncDispose](): Promise<void> {
     return this.close();
-  }
-
-  /** The web console uses the same authentication and ACLs as the brokers. */
-  async #serveHttp(server: HttpServer, { listen, monitoring }: CheckedOptions): Promise<void> {
-    this.#http = server;
-    this.#listeners?.onRenewal((keys) => server.renewKeys(keys));
-    const [, { HttpLogin }] = await loadHttp();
-    const login = new HttpLogin({
-      asksForLogin: listen?.users !== undefined,
-      asksForCertificate: listen !== undefined && requiresClientCertificate(listen),
-      config: this.config,
-      authenticator: this.#requests.users,
-      acls: () => this.#coordinator.image.acls(),
-    });
-    server.serve(this, login, monitoring.logger);
   }
 
   async #listen(settings: ListenSettings, directory: string | undefined): Promise<void> {

@@ -1,5 +1,4 @@
 import { isDeepStrictEqual } from 'node:util';
-import type { HttpOptions } from '../console/http-options.ts';
 import { requireTopicName } from '../engine/client/common-errors.ts';
 import { requireOptions, show, TidemarkError } from '../engine/common/errors.ts';
 import type { Durability } from '../engine/common/types.ts';
@@ -10,6 +9,7 @@ import { QUEUE_HINTS, QUEUE_OPTIONS } from '../queue/client/options.ts';
 import { Queue } from '../queue/client/queue.ts';
 import type { QueueOptions } from '../queue/client/types.ts';
 import { Cluster } from './cluster.ts';
+import type { HttpOptions } from './http-options.ts';
 import { checkDirectoryOptions, DirectoryClient, namedIn } from './processes/directory-client.ts';
 
 export interface OpenQueueOptions<Value = unknown, Input = Value> extends QueueOptions<Value, Input> {

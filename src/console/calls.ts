@@ -1,12 +1,7 @@
 // What the page asks of the server, as JSON. The page runs in a browser and shares this file, so it imports nothing
 // of the server. Times are milliseconds since 1970.
 
-/** 'view' changes nothing, 'operate' manages jobs and produces records, and 'administer' may do everything. */
-export type Role = 'view' | 'operate' | 'administer';
-
-export const ROLES: readonly Role[] = ['view', 'operate', 'administer'];
-
-export const hasRole = (role: Role, needed: Role): boolean => ROLES.indexOf(role) >= ROLES.indexOf(needed);
+import type { Role } from '../cluster/http-roles.ts';
 
 /** The page sends this header with each change. A page of another site cannot, without a CORS preflight. */
 export const CHANGE_HEADER = 'x-tidemark';

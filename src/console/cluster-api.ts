@@ -1,25 +1,23 @@
 // The calls about topics, groups and brokers.
 
+import type { Client } from '../cluster/client/client.ts';
+import type { Cluster } from '../cluster/cluster.ts';
+import type { Faults } from '../cluster/faults.ts';
 import { unknownTopic } from '../engine/client/common-errors.ts';
 import { messageOfThrown, requireOneOf, TidemarkError } from '../engine/common/errors.ts';
 import { isInternalTopic } from '../engine/core/coordinator-partition.ts';
 import { epochMs, systemClock } from '../engine/platform/clock.ts';
 import { withTimeout } from '../engine/platform/timers.ts';
+import type { GroupDescription } from '../groups/client/types.ts';
 import type { Problem } from './calls.ts';
 import type { ClusterCalls, GroupRow, Paged, PartitionRow, TopicRow } from './cluster-calls.ts';
 import { ClusterHistory } from './cluster-history.ts';
-import { countsOf, readStatus, type Status, sum } from './cluster-status.ts';
+import { type ClusterClient, countsOf, readStatus, type Status, sum } from './cluster-status.ts';
 import { DETAIL_LENGTH, type Handlers, PREVIEW_LENGTH, shown } from './handlers.ts';
 import { LagTracker } from './lag-tracker.ts';
 import type { QueueSource } from './queue-api.ts';
 import { READ_TIMEOUT_MS, recordRow, searchRecords } from './record-search.ts';
-import type {
-  ClusterClient,
-  ConsoleClient,
-  DescribedGroup,
-  RecordReader,
-  ServedCluster,
-} from './served-cluster.ts';
+import type { RecordReader } from './redaction.ts';
 
 const ROWS_PER_PAGE = 25;
 /** Bounds the listed headers of a record, and the topics and members of a group. */
@@ -40,8 +38,8 @@ export class ClusterApi {
   readonly #client: ClusterClient;
   readonly #reader: RecordReader;
   /** Undefined for a client. */
-  readonly #cluster: ServedCluster | undefined;
-  readonly #faults: ServedCluster['faults'] | undefined;
+  readonly #cluster: Cluster | undefined;
+  readonly #faults: Faults | undefined;
   readonly #history: ClusterHistory;
   readonly #lags = new LagTracker(
     () => inTime(this.#client.admin.listGroups()),
@@ -49,7 +47,7 @@ export class ClusterApi {
   );
   readonly #groups = new Map<
     string,
-    { described: Promise<DescribedGroup & { time: number }>; keptUntil: number }
+    { described: Promise<GroupDescription & { time: number }>; keptUntil: number }
   >();
 
   readonly handlers: Handlers<ClusterCalls> = {
@@ -182,7 +180,7 @@ export class ClusterApi {
         requireOneOf('action', action, ['start', 'stop']);
         // The page has said what becomes unavailable. From outside its thread, the last broker cannot be stopped.
         const stopped = action === 'stop' ? this.#cluster?.stopBroker(id) : undefined;
-        await this.#changed(stopped ?? this.#client.admin.alterBroker({ action, id, force: true }));
+        await this.#changed<unknown>(stopped ?? this.#client.admin.alterBroker({ action, id, force: true }));
         return null;
       },
     },
@@ -200,14 +198,14 @@ export class ClusterApi {
   };
 
   constructor(
-    client: ConsoleClient,
+    client: Cluster | Client,
     reader: RecordReader,
     queues: QueueSource,
     { faults }: ClusterApiOptions,
   ) {
     this.#reader = reader;
-    this.#client = client as ClusterClient;
-    this.#cluster = 'faults' in client ? (client as ServedCluster) : undefined;
+    this.#client = client;
+    this.#cluster = 'faults' in client ? client : undefined;
     this.#faults = faults ? this.#cluster?.faults : undefined;
     this.#history = new ClusterHistory(() => readStatus(this.#client, queues), this.#cluster);
   }
@@ -253,7 +251,7 @@ export class ClusterApi {
   }
 
   /** `among` is the number of groups that the page shows. */
-  #describe(group: string, among = 1): Promise<DescribedGroup & { time: number }> {
+  #describe(group: string, among = 1): Promise<GroupDescription & { time: number }> {
     for (const [name, { keptUntil }] of this.#groups) if (keptUntil <= epochMs()) this.#groups.delete(name);
     const known = this.#groups.get(group);
     if (known !== undefined) return inTime(known.described, GROUP_TIMEOUT_MS);
@@ -296,11 +294,11 @@ function paged<Row>(all: readonly Row[], wanted?: string): Paged<Row> {
   };
 }
 
-const topicsOf = ({ partitions }: DescribedGroup): string[] => [
+const topicsOf = ({ partitions }: GroupDescription): string[] => [
   ...new Set(partitions.map(({ topic }) => topic)),
 ];
 
-function groupRow(described: DescribedGroup): GroupRow {
+function groupRow(described: GroupDescription): GroupRow {
   const { group, state, members, partitions } = described;
   const isKnown = partitions.length > 0 && partitions.every(({ lag }) => lag >= 0);
   return {

@@ -1,8 +1,9 @@
+import type { Cluster } from '../cluster/cluster.ts';
 import { epochMs, nowMs, systemClock } from '../engine/platform/clock.ts';
+import type { TrafficMeter } from '../monitor/traffic-meter.ts';
 import type { PartitionRow, ShownHistory, TimelineEvent, TrafficSample } from './cluster-calls.ts';
 import { type Status, sum } from './cluster-status.ts';
 import { UNWATCHED_MS, withSample } from './samples.ts';
-import type { ServedCluster } from './served-cluster.ts';
 
 /** A status costs time for each partition, so the interval grows by 2 ms for each, within these limits. */
 const MIN_INTERVAL_MS = 2_000;
@@ -29,7 +30,7 @@ type Sample = Omit<ShownHistory['samples'][number], 'perSecond' | 'lags'> & {
  */
 export class ClusterHistory {
   readonly #read: () => Promise<Status>;
-  readonly #cluster: ServedCluster | undefined;
+  readonly #cluster: Cluster | undefined;
   readonly #events: Entry[] = [];
   #samples: Sample[] = [];
   /** With the time at which the request for it was made. */
@@ -42,9 +43,9 @@ export class ClusterHistory {
   /** Undefined while no page is open. */
   #stopTimer: (() => void) | undefined;
   #isClosed = false;
-  #traffic: { meter: ReturnType<ServedCluster['meter']>; samples: TrafficSample[]; atMs: number } | undefined;
+  #traffic: { meter: TrafficMeter; samples: TrafficSample[]; atMs: number } | undefined;
 
-  constructor(read: () => Promise<Status>, cluster?: ServedCluster) {
+  constructor(read: () => Promise<Status>, cluster?: Cluster) {
     this.#read = read;
     this.#cluster = cluster;
     this.#listen('on');

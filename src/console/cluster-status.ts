@@ -1,12 +1,20 @@
 // The status of a cluster in one form, whether it runs in this thread, in another process or behind TCP.
 
+import type { Client } from '../cluster/client/client.ts';
+import type { Session } from '../engine/client/session.ts';
 import type { ClusterStatus, PartitionStatus } from '../engine/common/status-types.ts';
 import { describeCluster } from '../kafka/client/cluster-description.ts';
 import type { TcpSession } from '../kafka/client/tcp-session.ts';
 import { usableTopics } from '../monitor/status.ts';
 import type { BrokerInfo, PartitionCounts, PartitionRow, TopicRow } from './cluster-calls.ts';
 import type { QueueSource } from './queue-api.ts';
-import type { ClusterClient } from './served-cluster.ts';
+
+/** A cluster or any client of one. It lacks `read`, because handlers may get records only through a Redactor. */
+export interface ClusterClient extends Pick<Client, 'admin' | 'producer'> {
+  status?(): ClusterStatus | Promise<ClusterStatus>;
+  /** A client without `status()` has a TcpSession. */
+  readonly session?: Session;
+}
 
 export interface Status extends Partial<Pick<ClusterStatus, 'quorum' | 'processes'>> {
   readonly brokers: readonly BrokerInfo[];

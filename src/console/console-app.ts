@@ -3,19 +3,21 @@
 
 import { promisify } from 'node:util';
 import { gzip } from 'node:zlib';
+import type { Client } from '../cluster/client/client.ts';
+import type { Cluster } from '../cluster/cluster.ts';
+import type { Redact } from '../cluster/http-options.ts';
+import { hasRole, type Role } from '../cluster/http-roles.ts';
 import { isPlainObject, messageOfThrown, TidemarkError } from '../engine/common/errors.ts';
 import type { Logger } from '../engine/common/observers.ts';
 import { epochMs } from '../engine/platform/clock.ts';
 import type { Queue } from '../queue/client/queue.ts';
-import { type CallError, hasRole, type Overview, type Role, SEVERITIES } from './calls.ts';
+import { type CallError, type Overview, SEVERITIES } from './calls.ts';
 import { ClusterApi, type ClusterApiOptions } from './cluster-api.ts';
 import { crossSiteMessage } from './guard.ts';
 import { type Handlers, parseJson } from './handlers.ts';
-import type { Redact } from './http-options.ts';
 import { loadPage } from './page.ts';
 import { QueueApi } from './queue-api.ts';
 import { Redactor } from './redaction.ts';
-import type { ConsoleClient, RecordReader } from './served-cluster.ts';
 import { givenQueues, queuesOf } from './sources.ts';
 import { type ConsoleRequest, type ConsoleResponse, json, text } from './transport.ts';
 
@@ -45,15 +47,13 @@ export class ConsoleApp {
   readonly #cluster: ClusterApi | undefined;
   readonly #logger: Logger | undefined;
 
-  constructor(source: readonly Queue[] | ConsoleClient, options: ConsoleAppOptions) {
+  constructor(source: readonly Queue[] | Cluster | Client, options: ConsoleAppOptions) {
     this.#logger = options.logger;
     const isClient = 'admin' in source;
     const redactor = new Redactor(options.redact);
     const queues = isClient ? queuesOf(source, redactor) : givenQueues(source, redactor);
     this.#queues = new QueueApi(queues);
-    this.#cluster = isClient
-      ? new ClusterApi(source, redactor.reader(source as ConsoleClient & RecordReader), queues, options)
-      : undefined;
+    this.#cluster = isClient ? new ClusterApi(source, redactor.reader(source), queues, options) : undefined;
     this.handlers = new Map(
       Object.entries({ ...this.#queues.handlers, ...this.#cluster?.handlers }) as [string, AnyHandler][],
     );

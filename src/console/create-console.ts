@@ -1,11 +1,12 @@
+import type { Client } from '../cluster/client/client.ts';
+import type { Cluster } from '../cluster/cluster.ts';
+import { checkRedact, type Redact, requireHostNames } from '../cluster/http-options.ts';
+import { ROLES, type Role } from '../cluster/http-roles.ts';
 import { argumentError, messageOfThrown, requireOneOf, requireOptions } from '../engine/common/errors.ts';
 import { checkLogger, type Logger } from '../engine/common/observers.ts';
 import type { Queue } from '../queue/client/queue.ts';
-import { ROLES, type Role } from './calls.ts';
 import { ConsoleApp, refusal } from './console-app.ts';
 import { foreignHostMessage, namesThisServer } from './guard.ts';
-import { checkRedact, type Redact, requireHostNames } from './http-options.ts';
-import type { ConsoleClient } from './served-cluster.ts';
 import {
   type ConsoleRequest,
   type ConsoleResponse,
@@ -56,7 +57,7 @@ type AnyQueue = Queue<any, any, any>;
  * topics, groups and brokers of a cluster or of a client from `connect()`.
  */
 export function createConsole<AppRequest = AnyRequest>(
-  source: AnyQueue | readonly AnyQueue[] | Pick<ConsoleClient, 'admin'>,
+  source: AnyQueue | readonly AnyQueue[] | Cluster | Client,
   options: ConsoleOptions<AppRequest> = {},
 ): ConsoleHandler<AppRequest> {
   requireOptions('console options', options, ['role', 'redact', 'user', 'logger', 'allowedHosts', 'faults']);
@@ -95,8 +96,8 @@ export function createConsole<AppRequest = AnyRequest>(
   });
 }
 
-function checkSource(source: unknown): readonly Queue[] | ConsoleClient {
-  if ((source as ConsoleClient | undefined)?.admin !== undefined) return source as ConsoleClient;
+function checkSource(source: unknown): readonly Queue[] | Cluster | Client {
+  if ((source as Client | undefined)?.admin !== undefined) return source as Cluster | Client;
   const queues = [source].flat() as Queue[];
   if (!queues.every((queue) => typeof queue?.stats === 'function'))
     throw argumentError(

@@ -1,8 +1,9 @@
 import { isUtf8 } from 'node:buffer';
 import { inspect } from 'node:util';
 import { isUint8Array } from 'node:util/types';
+import type { Role } from '../cluster/http-roles.ts';
 import { argumentError, messageOfThrown, TidemarkError } from '../engine/common/errors.ts';
-import type { Role, Shown } from './calls.ts';
+import type { Shown } from './calls.ts';
 
 /** The arguments come from anyone, so a handler checks those that it does not pass to a public API. */
 export type Handlers<Calls> = {

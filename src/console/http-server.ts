@@ -1,20 +1,24 @@
 // The HTTP server of a cluster: metrics and health for monitoring, and the web console with its requests.
+
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http';
 import { createServer as createSecureServer, Server as SecureServer } from 'node:https';
 import type { AddressInfo, Socket } from 'node:net';
+import type { Client } from '../cluster/client/client.ts';
+import type { Cluster } from '../cluster/cluster.ts';
+import type { CheckedOptions } from '../cluster/cluster-options.ts';
+import type { HttpSettings } from '../cluster/http-options.ts';
+import type { Role } from '../cluster/http-roles.ts';
 import { formatAddress } from '../engine/common/address.ts';
 import { TidemarkError } from '../engine/common/errors.ts';
 import type { Logger } from '../engine/common/observers.ts';
 import { contextOf, type TlsKeys } from '../engine/platform/tcp-server.ts';
-import { isLoopback } from '../kafka/main/listen-options.ts';
+import { isLoopback, requiresClientCertificate } from '../kafka/main/listen-options.ts';
 import { METRICS_CONTENT_TYPE } from '../monitor/exposition.ts';
-import type { HealthAnswer } from '../monitor/health.ts';
-import type { CallError, Role } from './calls.ts';
+import type { HealthCheck } from '../monitor/health.ts';
+import type { CallError } from './calls.ts';
 import { ConsoleApp, failed } from './console-app.ts';
 import { foreignHostMessage, namesThisServer, rejectionOf } from './guard.ts';
-import type { HttpLogin } from './http-login.ts';
-import type { HttpSettings } from './http-options.ts';
-import type { ConsoleClient, ServedCluster } from './served-cluster.ts';
+import { HttpLogin } from './http-login.ts';
 import { type ConsoleResponse, fromNode, json, respond, text, toNode } from './transport.ts';
 
 const LOGIN_NEEDED = text(401, 'Log in as a user of the cluster.', {
@@ -36,9 +40,29 @@ const NOT_FOUND = text(
 const NOT_READY = json(503, { code: 'STARTING', message: 'The cluster is starting.' } satisfies CallError);
 
 /**
- * Serves HTTP. It listens before the cluster starts, so that a port in use is detected first, and health
- * checks get a response.
+ * Starts a cluster with the option `http`. The server listens first, so that a port in use is detected early, and health
+ * checks get a response during recovery. With HTTPS it has to wait for the brokers' certificate.
  */
+export async function startWithHttp(
+  http: HttpSettings,
+  { listen, isRef, monitoring }: CheckedOptions,
+  start: () => Promise<Cluster>,
+): Promise<Cluster> {
+  const isSecure = listen?.tls !== undefined && (!isLoopback(http.host) || requiresClientCertificate(listen));
+  let server = isSecure ? undefined : await HttpServer.listen(http, listen?.advertisedHost, isRef);
+  let cluster: Cluster | undefined;
+  try {
+    cluster = await start();
+    server ??= await HttpServer.listen(http, listen?.advertisedHost, isRef, cluster.tcpListeners?.keys);
+    server.serve(cluster, new HttpLogin(cluster, listen), monitoring.logger);
+    return cluster;
+  } catch (error) {
+    server?.close();
+    await cluster?.close();
+    throw error;
+  }
+}
+
 export class HttpServer {
   /** The server's address, such as http://127.0.0.1:8080. */
   readonly address: string;
@@ -48,7 +72,7 @@ export class HttpServer {
   readonly #names: readonly string[];
   /** Maps a connection to the end of its last request. */
   readonly #last = new WeakMap<Socket, Promise<void>>();
-  #cluster: ServedCluster | undefined;
+  #cluster: Cluster | undefined;
   #app: ConsoleApp | undefined;
   /** Undefined until the cluster is ready. */
   #login: HttpLogin | undefined;
@@ -87,20 +111,19 @@ export class HttpServer {
     return new HttpServer(server, settings, [...allowedHosts, advertised ?? host]);
   }
 
-  /** Uses this certificate for new connections. */
-  renewKeys(keys: TlsKeys): void {
-    if (this.#server instanceof SecureServer) this.#server.setSecureContext(contextFor(keys));
-  }
-
   /** Serves the page, once the cluster is ready. */
-  serve(cluster: ServedCluster, login: HttpLogin, logger?: Logger): void {
+  serve(cluster: Cluster, login: HttpLogin, logger?: Logger): void {
     this.#login = login;
     this.#cluster = cluster;
+    cluster.attachHttp(this);
+    cluster.tcpListeners?.onRenewal((keys) => {
+      if (this.#server instanceof SecureServer) this.#server.setSecureContext(contextFor(keys));
+    });
     this.serveConsole(cluster, logger);
   }
 
   /** Serves only the page, without a login. Health and metrics are for the process that runs the brokers. */
-  serveConsole(client: ConsoleClient, logger?: Logger): void {
+  serveConsole(client: Cluster | Client, logger?: Logger): void {
     this.#app = new ConsoleApp(client, { ...this.#settings, logger });
   }
 
@@ -153,7 +176,7 @@ export class HttpServer {
     // A page that has pointed its own name to this machine has no password.
     const mayBeForeign =
       login?.asksForLogin !== true && !namesThisServer(headers, [this.#settings.host, ...this.#names]);
-    const health = ({ ok, problems }: HealthAnswer): ConsoleResponse =>
+    const health = ({ ok, problems }: HealthCheck): ConsoleResponse =>
       json(ok ? 200 : 503, !mayBeForeign && allows('describe') ? { ok, problems } : { ok });
     const route = `${method === 'HEAD' ? 'GET' : method} ${path}`;
     switch (route) {
@@ -176,7 +199,7 @@ export class HttpServer {
   }
 }
 
-const STARTING: HealthAnswer = { ok: false, problems: ['The cluster is starting.'] };
+const STARTING: HealthCheck = { ok: false, problems: ['The cluster is starting.'] };
 
 /**
  * Returns the TLS context. The handshake needs no certificate, so that readers without one get an error

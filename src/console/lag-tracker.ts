@@ -3,12 +3,11 @@ import type { Clock } from '../engine/platform/ports.ts';
 import type { Problem } from './calls.ts';
 import type { PartitionLag } from './cluster-calls.ts';
 import { sum } from './cluster-status.ts';
-import type { DescribedGroup } from './served-cluster.ts';
 
 /** Kafka's consumers commit every five seconds by default, so a healthy group has committed several times in between. */
 const INTERVAL_MS = 15_000;
 
-type Describe = (group: string) => Promise<Pick<DescribedGroup, 'partitions'>>;
+type Describe = (group: string) => Promise<{ readonly partitions: readonly PartitionLag[] }>;
 
 /** Finds the groups whose lag is growing. It measures only while a page asks, and one group at a time. */
 export class LagTracker {

@@ -12,7 +12,7 @@ import {
 } from './cluster-calls.ts';
 import { sum } from './cluster-status.ts';
 import { PREVIEW_LENGTH, shown } from './handlers.ts';
-import type { RecordReader } from './served-cluster.ts';
+import type { RecordReader } from './redaction.ts';
 
 const RECORDS_PER_CALL = 50;
 /** A call starts no further read after this many records, or after this time once it can have read each partition. */

@@ -3,13 +3,13 @@
 
 import { isUtf8 } from 'node:buffer';
 import { isUint8Array } from 'node:util/types';
+import type { Client } from '../cluster/client/client.ts';
+import type { Redact } from '../cluster/http-options.ts';
 import { messageOfThrown } from '../engine/common/errors.ts';
 import type { Queue } from '../queue/client/queue.ts';
 import type { JobInfo } from '../queue/client/types.ts';
 import type { ErrorData } from '../queue/core/outcomes.ts';
 import { decodeAny } from './handlers.ts';
-import type { Redact } from './http-options.ts';
-import type { RecordReader } from './served-cluster.ts';
 
 const HIDDEN = '[hidden]';
 
@@ -23,6 +23,8 @@ type Management =
   | 'pause'
   | 'resume'
   | 'unschedule';
+
+export type RecordReader = Pick<Client, 'read'>;
 
 /** A queue whose reads are redacted. */
 export interface ConsoleQueue extends Pick<Queue, 'list' | 'schedules'> {

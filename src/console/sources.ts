@@ -1,5 +1,7 @@
 // Where a console gets its queues: from the application, or from the topics of a cluster.
 
+import type { Client } from '../cluster/client/client.ts';
+import type { Cluster } from '../cluster/cluster.ts';
 import type { Serializer } from '../engine/client/serializers.ts';
 import { TidemarkError } from '../engine/common/errors.ts';
 import { nowMs, systemClock } from '../engine/platform/clock.ts';
@@ -8,7 +10,6 @@ import type { Queue } from '../queue/client/queue.ts';
 import { decodeAny } from './handlers.ts';
 import type { QueueSource } from './queue-api.ts';
 import type { ConsoleQueue, Redactor } from './redaction.ts';
-import type { ConsoleClient } from './served-cluster.ts';
 
 /** A client retries for much longer than the page waits. */
 const LIST_TIMEOUT_MS = 5_000;
@@ -23,7 +24,7 @@ export function givenQueues(queues: readonly Queue[], redactor: Redactor): Queue
   return { list: async () => byName, close: async () => undefined };
 }
 
-export function queuesOf(client: ConsoleClient, redactor: Redactor): QueueSource {
+export function queuesOf(client: Cluster | Client, redactor: Redactor): QueueSource {
   const kinds = new Map<string, { readonly isQueue: Promise<boolean>; readonly untilMs: number }>();
   const queues = new Map<string, { readonly queue: Queue; readonly redacted: ConsoleQueue }>();
   const isQueue = (name: string, topics: number): Promise<boolean> => {

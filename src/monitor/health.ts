@@ -8,7 +8,8 @@ import { isUnderMinIsr } from '../engine/core/replication/min-isr.ts';
 import type { ClusterReading, GroupReading } from './cluster-reader.ts';
 import { countOf } from './event-log.ts';
 
-export interface HealthAnswer {
+/** The result of one health check. */
+export interface HealthCheck {
   readonly ok: boolean;
   /** One message per problem. Empty if all is well. */
   readonly problems: readonly string[];
@@ -16,11 +17,11 @@ export interface HealthAnswer {
 
 export interface Health {
   /** Whether the cluster works at all. If it does not, only a restart helps. */
-  readonly live: HealthAnswer;
+  readonly live: HealthCheck;
   /** Whether all topics can be written and read. */
-  readonly ready: HealthAnswer;
+  readonly ready: HealthCheck;
   /** Whether everything written more than two seconds ago is synced, so that a power failure would not lose it. */
-  readonly durable: HealthAnswer;
+  readonly durable: HealthCheck;
   /** The host, and the processes that share its data directory. Undefined while there is no host. */
   readonly processes?: Processes | undefined;
 }
@@ -171,6 +172,6 @@ function nameOf([{ topic, partition }]: readonly PartitionInfo[]): string {
   return `${topic}-${partition}`;
 }
 
-function resultOf(problems: readonly string[]): HealthAnswer {
+function resultOf(problems: readonly string[]): HealthCheck {
   return { ok: problems.length === 0, problems };
 }

@@ -3,12 +3,12 @@
 import { EventEmitter } from 'node:events';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import type { Cluster } from '../../src/cluster/cluster.ts';
 import { CHANGE_HEADER } from '../../src/console/calls.ts';
 import type { ClusterCalls, FoundRecords, RecordQuery } from '../../src/console/cluster-calls.ts';
 import { ClusterHistory } from '../../src/console/cluster-history.ts';
 import { countsOf, type Status } from '../../src/console/cluster-status.ts';
 import { createConsole } from '../../src/console/index.ts';
-import type { ServedCluster } from '../../src/console/served-cluster.ts';
 import { shareCluster } from '../queue/api-fixtures.ts';
 import { until } from '../threads/fixtures.ts';
 
@@ -146,7 +146,7 @@ test('the history of a client comes from comparing one status with the next', as
 test('the elections of thousands of partitions leave the event that caused them, and each finds its own', () => {
   const events = new EventEmitter();
   const status = statusWith(2, [2]);
-  const history = new ClusterHistory(async () => status, events as unknown as ServedCluster);
+  const history = new ClusterHistory(async () => status, events as unknown as Cluster);
   events.emit('broker', { broker: 1, state: 'failed', previous: 'running' });
   for (let partition = 2_000; partition >= 0; partition--)
     events.emit('leader', { topic: 't', partition, leader: 2, previous: 1 });

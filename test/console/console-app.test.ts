@@ -2,7 +2,7 @@
 // real threads
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { Role } from '../../src/console/calls.ts';
+import type { Role } from '../../src/cluster/http-roles.ts';
 import { ConsoleApp } from '../../src/console/console-app.ts';
 import { createConsole } from '../../src/console/index.ts';
 import { fromNode, toNode } from '../../src/console/transport.ts';

@@ -113,7 +113,9 @@ test('everything that the package loads by name is listed for tools that trace f
 });
 
 test('whatever a host loads after its start is in memory by then', () => {
-  const hostCode = readFileSync(join(dist, 'src/cluster/host-code.js'), 'utf8');
+  const hostCode = ['src/cluster/host-code.js', 'src/console/load-server.js']
+    .map((path) => readFileSync(join(dist, path), 'utf8'))
+    .join();
   const unlisted = [...matchesIn(CODE_FILES, KEPT_READ)].filter((name) => !hostCode.includes(`'./${name}'`));
   // findKernels() keeps this one.
   assert.equal(unlisted, ['kernels.wasm']);
@@ -129,10 +131,9 @@ test('whatever a host loads after its start is in memory by then', () => {
       'tidemark/package.json',
     ],
   );
-  // loadHttp() has the first two, and the third is the client for TCP.
+  // loadHttpServer() has the first, and the second is the client for TCP.
   assert.equal([...matchesIn(importedFiles(), /import\("\.\/(.+?)"\)/g)].map(exportsOf).sort(), [
-    'HttpLogin',
-    'HttpServer',
+    'HttpServer, startWithHttp',
     'clientOf, openSession',
   ]);
 });
@@ -145,10 +146,10 @@ test("importing 'tidemark' loads the library as one file", () => {
   assert.is(importedFiles().size, 2);
 });
 
-test("importing 'tidemark' loads only the options of the console", () => {
+test("importing 'tidemark' loads only the loader of the console", () => {
   const sources: string[] = [...importedFiles()].flatMap((file) => JSON.parse(read(`${file}.map`)).sources);
   const names = sources.flatMap((path) => path.split('src/console/').slice(1));
-  assert.equal(names.sort(), ['calls.ts', 'http-options.ts']);
+  assert.equal(names.sort(), ['load-server.ts']);
 });
 
 test.run();

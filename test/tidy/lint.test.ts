@@ -77,7 +77,7 @@ function foldersIn(path: string): string[] {
 
 test('a subject imports only the subjects below it', () => {
   const toGroups = ['engine', 'rpc', 'transactions', 'groups'];
-  const toCluster = [...toGroups, 'queue', 'kafka', 'monitor', 'console', 'cluster'];
+  const toCluster = [...toGroups, 'queue', 'kafka', 'monitor', 'cluster'];
   const allowed: Record<string, string[]> = {
     engine: [],
     rpc: ['engine'],
@@ -86,10 +86,10 @@ test('a subject imports only the subjects below it', () => {
     queue: toGroups,
     kafka: toGroups,
     monitor: ['engine'],
-    console: ['engine', 'queue', 'kafka', 'monitor'],
+    console: toCluster,
     cluster: toCluster,
     'test-kit': toCluster,
-    cli: toCluster,
+    cli: [...toCluster, 'console'],
   };
   const subjects = Object.keys(allowed).sort();
   assert.equal(foldersIn('src'), subjects);

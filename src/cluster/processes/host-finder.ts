@@ -39,7 +39,7 @@ import { pause, withTimeout } from '../../engine/platform/timers.ts';
 import type { NewProducer, TopicInfo } from '../../engine/shared/client-messages.ts';
 import { Cluster } from '../cluster.ts';
 import { type ClusterOptions, checkedOptions } from '../cluster-options.ts';
-import { keepThreadCode, loadHttp } from '../host-code.ts';
+import { keepThreadCode } from '../host-code.ts';
 import { describeThisProcess, PROTOCOL } from './host-protocol.ts';
 import { type Host, HostEnded, RemoteHost } from './remote-host.ts';
 
@@ -106,7 +106,7 @@ export class HostFinder implements ClientMetadata {
     findKernels();
     if (settings.hosts === 'always') {
       keepThreadCode();
-      if (settings.cluster.http) await loadHttp();
+      if (settings.cluster.http) await Cluster.loadHttpServer();
     }
     const finder = new HostFinder(settings);
     finder.session.hold();

@@ -1,5 +1,6 @@
 import { useContext, useLayoutEffect, useState } from 'preact/hooks';
-import { type CallError, hasRole } from '../calls.ts';
+import { hasRole } from '../../cluster/http-roles.ts';
+import type { CallError } from '../calls.ts';
 import type { GroupRow, Reset, ShownGroup } from '../cluster-calls.ts';
 import { count, plural } from './format.ts';
 import { Filter, Pager } from './lists.tsx';

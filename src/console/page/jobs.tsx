@@ -1,7 +1,8 @@
 // The jobs of a queue: the failed ones by cause, and the list with its filters.
 
 import { useContext, useState } from 'preact/hooks';
-import { hasRole, type JobFilter, type JobRow, type JobState, type QueueCounts } from '../calls.ts';
+import { hasRole } from '../../cluster/http-roles.ts';
+import type { JobFilter, JobRow, JobState, QueueCounts } from '../calls.ts';
 import { count, plural } from './format.ts';
 import { JobActions, STATES, StateBadge } from './job-actions.tsx';
 import { Action, Field, onFields, Preview, Shell, Show, Table, Time } from './parts.tsx';

@@ -2,7 +2,8 @@
 
 import { type ComponentChildren, createContext } from 'preact';
 import { useContext, useEffect, useId, useLayoutEffect, useRef, useState } from 'preact/hooks';
-import { type CallError, hasRole, type Overview, type Role, type Shown } from '../calls.ts';
+import { hasRole, type Role } from '../../cluster/http-roles.ts';
+import type { CallError, Overview, Shown } from '../calls.ts';
 import { bytes, dateTime, relative } from './format.ts';
 import { CONNECTION_ERRORS, type Loaded } from './server.ts';
 

@@ -1,6 +1,6 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { checkHttp } from '../../../src/console/http-options.ts';
+import { checkHttp } from '../../../src/cluster/http-options.ts';
 import type { TidemarkError } from '../../../src/engine/common/errors.ts';
 import { checkListen, type ListenOptions } from '../../../src/kafka/main/listen-options.ts';
 

@@ -8,7 +8,7 @@ import {
   TidemarkError,
 } from '../engine/common/errors.ts';
 import { serverOptions } from '../kafka/main/listen-options.ts';
-import { ROLES, type Role } from './calls.ts';
+import { ROLES, type Role } from './http-roles.ts';
 
 /**
  * Returns what the console shows instead of `value`. Like a replacer of `JSON.stringify`, it is called for the whole
