@@ -1,29 +1,9 @@
-// Classifies produce errors: whether the batch is retried, whether it may have been written, and which
-// message the caller gets.
+// Classifies produce errors: whether the batch may have been written, and which message the caller gets.
 
 import { type ErrorCode, TidemarkError } from '../common/errors.ts';
 import type { PartitionInfo } from '../common/types.ts';
 import { isMinIsrUnreachable, type MinIsrSetting } from '../core/replication/min-isr.ts';
 import { notAuthorizedMessage } from './common-errors.ts';
-
-/** Transient errors, which a new leader, a returning replica, free disk space or time can resolve. */
-export const RETRIABLE_ERRORS: ReadonlySet<ErrorCode> = new Set([
-  'BROKER_FAILED',
-  // Apache Kafka responds so while its coordinator is busy with the same transactional id.
-  'CONCURRENT_TRANSACTIONS',
-  'FENCED_LEADER_EPOCH',
-  'INVALID_PRODUCER_EPOCH',
-  'KAFKA_STORAGE_ERROR',
-  'LEADER_NOT_AVAILABLE',
-  'NOT_ENOUGH_REPLICAS',
-  'NOT_ENOUGH_REPLICAS_AFTER_APPEND',
-  'NOT_LEADER_OR_FOLLOWER',
-  'OUT_OF_ORDER_SEQUENCE_NUMBER',
-  'REQUEST_TIMED_OUT',
-  'UNKNOWN_LEADER_EPOCH',
-  'UNKNOWN_PRODUCER_ID',
-  'UNKNOWN_TOPIC_OR_PARTITION',
-]);
 
 /** Errors for a batch that does not continue the producer's sequence. */
 export const SEQUENCE_ERRORS: ReadonlySet<ErrorCode> = new Set([

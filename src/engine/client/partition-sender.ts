@@ -1,11 +1,12 @@
 import type { TidemarkError } from '../common/errors.ts';
+import { isRetried } from '../common/retry.ts';
 import type { PartitionInfo } from '../common/types.ts';
 import { isMinIsrUnreachable, type MinIsrSetting } from '../core/replication/min-isr.ts';
 import type { BatchWriter } from '../log/batch/record-batch-writer.ts';
 import type { Clock } from '../platform/ports.ts';
 import type { NewProducer } from '../shared/client-messages.ts';
 import { leaderStopped, noLeader } from './common-errors.ts';
-import { deliveryError, RETRIABLE_ERRORS } from './delivery-errors.ts';
+import { deliveryError, SEQUENCE_ERRORS } from './delivery-errors.ts';
 import type { BatchLink } from './link.ts';
 import { type BatchOwner, ProducerBatch } from './producer-batch.ts';
 import type { SendBuffer, TransactionContext } from './send-buffer.ts';
@@ -172,10 +173,11 @@ export class PartitionSender implements BatchOwner {
     batch.recordError(code, this.#wasAcknowledged);
     this.#lastError = error;
     const isStateExpired = code === 'UNKNOWN_PRODUCER_ID' && batch.mayBeWritten;
-    const isFatal =
-      isStateExpired ||
-      !RETRIABLE_ERRORS.has(code) ||
-      (code === 'NOT_ENOUGH_REPLICAS' && isMinIsrUnreachable(this.#info, this.#limits.minIsr));
+    const lacksReplicas =
+      code === 'NOT_ENOUGH_REPLICAS' && isMinIsrUnreachable(this.#info, this.#limits.minIsr);
+    // After a sequence error the batch is sent again, behind the missing one or in a new sequence.
+    const isTransient = isRetried('produce', code) || SEQUENCE_ERRORS.has(code);
+    const isFatal = !isTransient || isStateExpired || lacksReplicas;
     const isFinal = this.#state === 'ended' || isFatal;
     if (isFinal || batch.deadlineMs <= this.#clock.nowMs()) {
       // The error that stopped the sender is more informative than the leader's last response.

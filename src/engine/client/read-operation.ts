@@ -1,5 +1,6 @@
 import { type ErrorCode, TidemarkError } from '../common/errors.ts';
 import { DEFAULT_REQUEST_TIMEOUT_MS } from '../common/limits.ts';
+import { isRetried } from '../common/retry.ts';
 import type { Isolation, PartitionInfo, ReadResult } from '../common/types.ts';
 import { ANY_EPOCH } from '../core/replication/partition-leader.ts';
 import type { FetchResponse } from '../shared/client-requests.ts';
@@ -53,19 +54,6 @@ export class LogTruncatedError extends TidemarkError {
     this.endOffset = endOffset;
   }
 }
-
-/** Transient errors, which a new leader or time can resolve. */
-const RETRIABLE: ReadonlySet<ErrorCode> = new Set([
-  'BROKER_FAILED',
-  'FENCED_LEADER_EPOCH',
-  'KAFKA_STORAGE_ERROR',
-  'LEADER_NOT_AVAILABLE',
-  'NOT_LEADER_OR_FOLLOWER',
-  'REQUEST_TIMED_OUT',
-  'UNKNOWN_LEADER_EPOCH',
-  'UNKNOWN_TOPIC_ID',
-  'UNKNOWN_TOPIC_OR_PARTITION',
-]);
 
 /** One read, from the call to its result, including retries across leader changes. */
 export class ReadOperation implements SessionListener {
@@ -335,7 +323,7 @@ export class ReadOperation implements SessionListener {
     this.#state = 'waiting';
     this.#session.tickSoon();
     const isRetriable =
-      RETRIABLE.has(error.code) && this.#request.broker === undefined && this.#session.isOpen;
+      isRetried('fetch', error.code) && this.#request.broker === undefined && this.#session.isOpen;
     if (isRetriable && this.#session.clock.nowMs() < this.#deadlineMs)
       this.#session.retries.waitAfter(++this.#failures, this);
     else this.#fail(error);

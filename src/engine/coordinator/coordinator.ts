@@ -1,3 +1,4 @@
+import { retry } from '../common/retry.ts';
 import { compileKernels } from '../../../native-free/kernels/index.ts';
 import { clusterConfig, type TopicCreation } from '../common/cluster-config.ts';
 import type { TopicConfig } from '../common/config.ts';
@@ -629,16 +630,11 @@ export class ProducerIds {
   }
 
   async #renew(): Promise<void> {
-    for (let attempt = 1; ; attempt++) {
-      try {
-        const { first, count } = await this.#allocate();
-        this.#next = first;
-        this.#end = first + count;
-        return;
-      } catch (error) {
-        const isStale = error instanceof TidemarkError && error.code === 'STALE_BROKER_EPOCH';
-        if (!isStale || attempt === MAX_ALLOCATE_ATTEMPTS) throw error;
-      }
-    }
+    const { first, count } = await retry(
+      this.#allocate,
+      ({ code }, failures) => code === 'STALE_BROKER_EPOCH' && failures < MAX_ALLOCATE_ATTEMPTS,
+    );
+    this.#next = first;
+    this.#end = first + count;
   }
 }

@@ -1,5 +1,6 @@
 import { type ErrorCode, TidemarkError } from '../common/errors.ts';
 import { CONTROL_TIMEOUT_MS } from '../common/limits.ts';
+import { retry } from '../common/retry.ts';
 import type { ElectionResult, Reassignment, ReplicaProgress } from '../common/status-types.ts';
 import { currentLoad, weighLoads } from '../core/balance/broker-loads.ts';
 import type { ReassignTarget } from '../core/metadata/commands.ts';
@@ -121,22 +122,15 @@ export class Reassignments {
   ): Promise<void> {
     const { clock } = this.#deps;
     const deadlineMs = clock.nowMs() + timeoutMs;
-    for (;;) {
-      const targets = (partitions ?? this.#moving()).map(({ topic, partition }) => ({
-        topic,
-        partition,
-        replicas: null,
-      }));
-      if (targets.length === 0) return;
-      try {
-        await this.reassign(targets, undefined, deadlineMs - clock.nowMs());
-        return;
-      } catch (error) {
-        // A move that has just ended is an error only for a caller who named it.
-        const isGone = error instanceof TidemarkError && ENDED_CODES.includes(error.code);
-        if (!isGone || partitions !== undefined) throw error;
-      }
-    }
+    await retry(
+      async () => {
+        const moves = partitions ?? this.#moving();
+        const targets = moves.map(({ topic, partition }) => ({ topic, partition, replicas: null }));
+        if (targets.length > 0) await this.reassign(targets, undefined, deadlineMs - clock.nowMs());
+      },
+      // A move that has just ended is an error only for a caller who named it.
+      ({ code }) => partitions === undefined && ENDED_CODES.includes(code),
+    );
   }
 
   /** Elects leaders where that is needed. Returns the results of those partitions only. */

@@ -6,6 +6,7 @@
 
 import { ANY_TOPIC, checkRecord, snapshotOf, throwInvalidCall } from '../../engine/client/record-check.ts';
 import { TidemarkError } from '../../engine/common/errors.ts';
+import { retry } from '../../engine/common/retry.ts';
 import type { ReadRecord, RecordInput } from '../../engine/common/types.ts';
 import type { Clock } from '../../engine/platform/ports.ts';
 import { pause } from '../../engine/platform/timers.ts';
@@ -144,18 +145,17 @@ export class ExactlyOnce {
     const partitions = new Map<string, number[]>();
     for (const { offset } of parts)
       partitions.set(offset.topic, [...(partitions.get(offset.topic) ?? []), offset.partition]);
-    for (;;) {
-      try {
-        const found = await this.#options.offsets.fetch(partitions);
-        const current = parts.filter((part) => part.isCurrent);
-        return current.every(
-          ({ offset: { topic, partition, offset } }) => found.get(topic)?.get(partition)?.offset === offset,
-        );
-      } catch (error) {
-        if (!(error instanceof TidemarkError) || !error.retriable || this.#options.isCancelled()) throw error;
-      }
-      await pause(this.#options.clock, RETRY_MS);
-    }
+    const { clock, offsets, isCancelled } = this.#options;
+    const found = await retry(
+      () => offsets.fetch(partitions),
+      ({ retriable }) => retriable && !isCancelled(),
+      () => pause(clock, RETRY_MS),
+    );
+    return parts
+      .filter((part) => part.isCurrent)
+      .every(
+        ({ offset: { topic, partition, offset } }) => found.get(topic)?.get(partition)?.offset === offset,
+      );
   }
 
   /**

@@ -1,4 +1,5 @@
 import { type ErrorCode, TidemarkError } from '../../engine/common/errors.ts';
+import { retry } from '../../engine/common/retry.ts';
 import type { Clock } from '../../engine/platform/ports.ts';
 import { pause } from '../../engine/platform/timers.ts';
 import { type CoordinatorClient, commitErrorOf } from '../../rpc/client/coordinator-client.ts';
@@ -78,22 +79,17 @@ function errorOf({
 }
 
 /** Retries a commit during a rebalance, until the group reaches its next generation. */
-export async function retryDuringRebalance(
+export function retryDuringRebalance(
   clock: Clock,
   commit: () => Promise<void>,
   timeoutMs: number,
 ): Promise<void> {
   const endMs = clock.nowMs() + timeoutMs;
-  for (;;) {
-    try {
-      await commit();
-      return;
-    } catch (error) {
-      const isRebalancing = error instanceof TidemarkError && REBALANCE_ERRORS.has(error.code);
-      if (!isRebalancing || clock.nowMs() >= endMs) throw error;
-      await pause(clock, RETRY_MS);
-    }
-  }
+  return retry(
+    commit,
+    ({ code }) => REBALANCE_ERRORS.has(code) && clock.nowMs() < endMs,
+    () => pause(clock, RETRY_MS),
+  );
 }
 
 interface Committer {

@@ -2,21 +2,12 @@ import { inTime } from '../../engine/client/host-watch.ts';
 import type { CoordinatedKind, Session } from '../../engine/client/session.ts';
 import { type ErrorCode, errorNumber, responseError, TidemarkError } from '../../engine/common/errors.ts';
 import { REQUEST_GRACE_MS } from '../../engine/common/limits.ts';
+import { isRetried, retry } from '../../engine/common/retry.ts';
 import type { Clock } from '../../engine/platform/ports.ts';
 import { pause } from '../../engine/platform/timers.ts';
 import type { Api } from '../protocol/schema/message.ts';
 import type { Fields, Message, Partially } from '../protocol/schema/types.ts';
 
-/** Errors that are retried: there will soon be another coordinator, or a transaction is about to end. */
-const TRANSIENT: ReadonlySet<ErrorCode> = new Set([
-  'COORDINATOR_LOAD_IN_PROGRESS',
-  'COORDINATOR_NOT_AVAILABLE',
-  'NOT_COORDINATOR',
-  'BROKER_FAILED',
-  'LEADER_NOT_AVAILABLE',
-  'CONCURRENT_TRANSACTIONS',
-  'UNSTABLE_OFFSET_COMMIT',
-]);
 const RETRY_MS = 20;
 
 export interface CoordinatorRequestOptions<A extends Fields> {
@@ -50,23 +41,20 @@ export function commitErrorOf({ topics }: CommitResponse): number {
 }
 
 /** Retries while coordinators change. Rejects with the last error after `timeoutMs`. */
-export async function retryTransient<T>(
+export function retryTransient<T>(
   session: Session,
   attempt: () => Promise<T>,
   timeoutMs: number,
   isCancelled: () => boolean = () => false,
-  isTransient: (code: ErrorCode) => boolean = (code) => TRANSIENT.has(code),
+  isTransient: (code: ErrorCode) => boolean = (code) => isRetried('coordinator', code),
 ): Promise<T> {
-  const deadlineMs = session.clock.nowMs() + timeoutMs;
-  for (;;) {
-    try {
-      return await attempt();
-    } catch (error) {
-      if (!(error instanceof TidemarkError) || !isTransient(error.code)) throw error;
-      if (session.clock.nowMs() >= deadlineMs || isCancelled() || !session.isOpen) throw error;
-    }
-    await pause(session.clock, RETRY_MS);
-  }
+  const { clock } = session;
+  const deadlineMs = clock.nowMs() + timeoutMs;
+  return retry(
+    attempt,
+    ({ code }) => isTransient(code) && clock.nowMs() < deadlineMs && !isCancelled() && session.isOpen,
+    () => pause(clock, RETRY_MS),
+  );
 }
 
 /** Sends the requests of one consumer group, or of one transactional id, to its coordinator. */
@@ -107,11 +95,11 @@ export class CoordinatorClient {
       const settings = { clientId, version, timeoutMs: Math.min(attemptMs ?? timeoutMs, timeoutMs, leftMs) };
       const response = await coordinator.request(api, request, settings);
       const error = responseError(errorOf(response));
-      if (!TRANSIENT.has(error)) return { response, error };
+      if (!isRetried('coordinator', error)) return { response, error };
       throw new TidemarkError(error, `The coordinator of ${this.#kind} '${key}' is not ready: ${error}.`);
     };
     const isTransient = (code: ErrorCode): boolean =>
-      TRANSIENT.has(code) || (attemptMs !== undefined && code === 'REQUEST_TIMED_OUT');
+      isRetried('coordinator', code) || (attemptMs !== undefined && code === 'REQUEST_TIMED_OUT');
     return retryTransient(this.#session, attempt, timeoutMs, isCancelled, isTransient);
   }
 

@@ -1,5 +1,6 @@
 import type { BrokerServices, MessageSettings } from '../../engine/broker/broker-services.ts';
 import { type ErrorCode, responseError } from '../../engine/common/errors.ts';
+import { isRetried } from '../../engine/common/retry.ts';
 import { coordinatorPartition, TRANSACTIONS_TOPIC } from '../../engine/core/coordinator-partition.ts';
 import { pause } from '../../engine/platform/timers.ts';
 import type { RequestContext } from '../../rpc/broker/context.ts';
@@ -18,14 +19,6 @@ const JOIN_RETRY_MS = 5;
  * Bounds the cache of transactional ids. For any other producer, the broker queries the coordinator again.
  */
 const MAX_CACHED_OWNERS = 10_000;
-
-/** The coordinator is about to change, or the producer's previous transaction is about to complete. */
-const TRANSIENT_ERRORS: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
-  'CONCURRENT_TRANSACTIONS',
-  'COORDINATOR_LOAD_IN_PROGRESS',
-  'COORDINATOR_NOT_AVAILABLE',
-  'NOT_COORDINATOR',
-]);
 
 /** Coordinates the transactions whose partition of __transaction_state this broker leads. */
 export class TransactionCoordinator {
@@ -127,7 +120,7 @@ export class TransactionCoordinator {
     const deadlineMs = clock.nowMs() + JOIN_TIMEOUT_MS;
     for (;;) {
       const error = await this.#join(...request);
-      if (TRANSIENT_ERRORS.has(error) && clock.nowMs() < deadlineMs) {
+      if (isRetried('coordinator', error) && clock.nowMs() < deadlineMs) {
         await pause(clock, JOIN_RETRY_MS);
         continue;
       }

@@ -4,6 +4,7 @@ import type { Session } from '../../../engine/client/session.ts';
 import { isQueue, QUEUE_FORMAT, type TopicConfigInput } from '../../../engine/common/config.ts';
 import { argumentError, TidemarkError } from '../../../engine/common/errors.ts';
 import { DEFAULT_ADMIN_TIMEOUT_MS } from '../../../engine/common/limits.ts';
+import { retry } from '../../../engine/common/retry.ts';
 import { sinceEpochMs } from '../../../engine/common/wall-time.ts';
 import { checkNewTopicName } from '../../../engine/core/metadata/topic-name.ts';
 import { newShortId } from '../../../engine/platform/random.ts';
@@ -452,20 +453,19 @@ export class TidemarkBackend implements QueueBackend {
     this.#openedId = topicId;
   }
 
-  async #findOrCreate() {
-    for (let tries = 1; ; tries++) {
-      try {
+  #findOrCreate() {
+    return retry(
+      async () => {
         this.#session.requireOpen();
         const found = await this.#session.metadata.find(this.#topic);
         if (found !== undefined) return found;
         await this.#admin.createTopic(this.#topic, { partitions: 1, config: TOPIC_CONFIG }).catch((error) => {
           if (error.code !== 'TOPIC_ALREADY_EXISTS') throw error;
         });
-        return await this.#session.topic(this.#topic);
-      } catch (error) {
-        if ((error as TidemarkError).code !== 'BROKER_FAILED' || tries === MAX_OPEN_TRIES) throw error;
-      }
-    }
+        return this.#session.topic(this.#topic);
+      },
+      ({ code }, failures) => code === 'BROKER_FAILED' && failures < MAX_OPEN_TRIES,
+    );
   }
 }
 

@@ -8,6 +8,7 @@ import { inTime } from '../../../engine/client/host-watch.ts';
 import type { Session, SessionListener } from '../../../engine/client/session.ts';
 import { responseError, TidemarkError } from '../../../engine/common/errors.ts';
 import { DEFAULT_REQUEST_TIMEOUT_MS } from '../../../engine/common/limits.ts';
+import { retry } from '../../../engine/common/retry.ts';
 import type { PartitionInfo } from '../../../engine/common/types.ts';
 import type { RequestType } from '../../../engine/shared/client-requests.ts';
 
@@ -85,22 +86,23 @@ export class Leader implements SessionListener {
     deadlineMs: number,
     prepare?: () => Promise<void> | undefined,
   ): Promise<A> {
+    const attempt = async (): Promise<A> => {
+      const preparing = prepare?.();
+      if (preparing !== undefined) await inTime(this.session, preparing, deadlineMs - this.nowMs());
+      const leftMs = Math.max(MIN_ATTEMPT_MS, deadlineMs - this.nowMs());
+      const response = this.attempt(api, request, 0, Math.min(leftMs, DEFAULT_REQUEST_TIMEOUT_MS));
+      // The timeout of an attempt does not include the time to connect.
+      return inTime(this.session, response, deadlineMs - this.nowMs());
+    };
     this.session.hold();
     try {
-      for (let failures = 1; ; failures++) {
-        try {
-          const preparing = prepare?.();
-          if (preparing !== undefined) await inTime(this.session, preparing, deadlineMs - this.nowMs());
-          const leftMs = Math.max(MIN_ATTEMPT_MS, deadlineMs - this.nowMs());
-          const response = this.attempt(api, request, 0, Math.min(leftMs, DEFAULT_REQUEST_TIMEOUT_MS));
-          // The timeout of an attempt does not include the time to connect.
-          return await inTime(this.session, response, deadlineMs - this.nowMs());
-        } catch (error) {
-          if (this.#endedBy !== undefined) throw this.#endedBy;
-          if (!this.mayPass(error) || this.nowMs() >= deadlineMs) throw error;
-        }
-        await this.backoff(failures);
-      }
+      return await retry(
+        attempt,
+        (error) => this.#endedBy === undefined && this.mayPass(error) && this.nowMs() < deadlineMs,
+        (failures) => this.backoff(failures),
+      );
+    } catch (error) {
+      throw this.#endedBy ?? error;
     } finally {
       this.session.release();
     }

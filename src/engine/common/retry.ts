@@ -1,0 +1,61 @@
+import { type ErrorCode, type errorCodes, TidemarkError } from './errors.ts';
+
+/** 'coordinator' is a request to the coordinator of a group or transaction. 'admin' changes the cluster. */
+type RequestKind = 'produce' | 'fetch' | 'coordinator' | 'admin';
+
+type RetriableCode = {
+  [code in ErrorCode]: (typeof errorCodes)[code]['retriable'] extends true ? code : never;
+}[ErrorCode];
+
+/**
+ * The retriable errors after which a client repeats a request by itself. In all other cases the error reaches the
+ * caller, because a repetition could apply a change twice, or because the cause is unlikely to pass in time.
+ */
+const RETRIED: { readonly [code in RetriableCode]?: readonly RequestKind[] } = {
+  // The partition has no leader, or the client's metadata is stale.
+  LEADER_NOT_AVAILABLE: ['produce', 'fetch', 'coordinator', 'admin'],
+  NOT_LEADER_OR_FOLLOWER: ['produce', 'fetch', 'admin'],
+  FENCED_LEADER_EPOCH: ['produce', 'fetch'],
+  UNKNOWN_LEADER_EPOCH: ['produce', 'fetch'],
+  KAFKA_STORAGE_ERROR: ['produce', 'fetch'],
+  UNKNOWN_TOPIC_OR_PARTITION: ['produce', 'fetch'],
+  UNKNOWN_TOPIC_ID: ['fetch'],
+  // The request may or may not have been applied.
+  BROKER_FAILED: ['produce', 'fetch', 'coordinator'],
+  REQUEST_TIMED_OUT: ['produce', 'fetch'],
+  // Replicas are down or catching up.
+  NOT_ENOUGH_REPLICAS: ['produce'],
+  NOT_ENOUGH_REPLICAS_AFTER_APPEND: ['produce'],
+  // Another broker is taking over as coordinator or controller.
+  COORDINATOR_LOAD_IN_PROGRESS: ['coordinator'],
+  COORDINATOR_NOT_AVAILABLE: ['coordinator'],
+  NOT_COORDINATOR: ['coordinator'],
+  NOT_CONTROLLER: ['admin'],
+  // An earlier transaction is about to end.
+  CONCURRENT_TRANSACTIONS: ['produce', 'coordinator'],
+  UNSTABLE_OFFSET_COMMIT: ['coordinator'],
+};
+
+/** Whether a request of this kind is repeated after this error. */
+export function isRetried(kind: RequestKind, code: ErrorCode): boolean {
+  return RETRIED[code as RetriableCode]?.includes(kind) === true;
+}
+
+/**
+ * Repeats `attempt` until it succeeds, or `shouldRetry` returns false for its error. `backoff` runs between the
+ * attempts. Anything other than a TidemarkError is a bug, and is never retried.
+ */
+export async function retry<T>(
+  attempt: () => Promise<T>,
+  shouldRetry: (error: TidemarkError, failures: number) => boolean,
+  backoff?: (failures: number) => Promise<void>,
+): Promise<T> {
+  for (let failures = 1; ; failures++) {
+    try {
+      return await attempt();
+    } catch (error) {
+      if (!(error instanceof TidemarkError) || !shouldRetry(error, failures)) throw error;
+    }
+    await backoff?.(failures);
+  }
+}
