@@ -1,7 +1,7 @@
 /** A request of a client, or of the administrator of the voters. */
 export interface Call {
   readonly id: number;
-  readonly kind: 'propose' | 'read' | 'add' | 'remove' | 'transfer';
+  readonly kind: 'propose' | 'add' | 'remove' | 'transfer';
   /** The voter that was asked, or 0 for any leader. */
   readonly node: number;
   readonly what: string;

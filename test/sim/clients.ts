@@ -1,17 +1,18 @@
-// Clients that change and read the metadata through any voter that takes itself for the leader.
+// Clients that change the metadata through any voter that takes itself for the leader.
 import { topicDefaults } from '../../src/engine/common/config.ts';
 import type { Voter } from '../../src/engine/coordinator/metadata/voter.ts';
 import type { Command, DecisionContext } from '../../src/engine/core/metadata/commands.ts';
 import { decideAll } from '../../src/engine/core/metadata/controller.ts';
 import type { MetadataImage } from '../../src/engine/core/metadata/image.ts';
 import { encodeRecords } from '../../src/engine/core/metadata/records.ts';
-import { markOf } from './call.ts';
+import { type Call, markOf } from './call.ts';
 import type { Dice } from './dice.ts';
 import type { World } from './world.ts';
 
 const BROKERS = [1, 2, 3, 4, 5];
 const MAX_TOPICS = 6;
 const LIMIT_MS = 1_500;
+const CREATE_CLUSTER: Command = { type: 'create-cluster', clusterId: 'simulated' };
 const ALPHABET = 'ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_';
 
 export class Clients {
@@ -60,13 +61,16 @@ export class Clients {
     const leaders = this.#world.leaders();
     if (leaders.length === 0) return;
     const leader = this.#dice.pick(leaders);
-    if (this.#dice.percent(30)) this.read(leader);
-    else if (this.#dice.percent(50) && isReady(leader) && !this.#busy.has(leader)) this.#decide(leader);
+    if (this.#dice.percent(50) && isReady(leader) && !this.#busy.has(leader)) this.#decide(leader);
     else for (let left = this.#dice.pick([1, 1, 1, 2, 8]); left > 0; left--) this.write(leader);
   }
 
-  read(leader: Voter): void {
-    this.#world.ask({ kind: 'read', node: leader.self.id, what: '', data: undefined }, () => leader.read());
+  /** Proposes an entry that creates the cluster if there is none yet. Returns false if the leader is still busy. */
+  probe(leader: Voter, onSettled: (call: Call) => void): boolean {
+    if (!isReady(leader) || this.#busy.has(leader)) return false;
+    const image = this.#world.node(leader.self.id).machine?.image as MetadataImage;
+    this.#propose(leader, 'at the end', decideAll(image, [CREATE_CLUSTER], this.#context).records, onSettled);
+    return true;
   }
 
   /** Proposes an entry that does not depend on earlier ones, so that several can be pending. */
@@ -83,7 +87,12 @@ export class Clients {
     if (records.length > 0) this.#propose(leader, what, records);
   }
 
-  #propose(leader: Voter, what: string, records: Parameters<typeof encodeRecords>[0]): void {
+  #propose(
+    leader: Voter,
+    what: string,
+    records: Parameters<typeof encodeRecords>[0],
+    onSettled?: (call: Call) => void,
+  ): void {
     const world = this.#world;
     const data = encodeRecords([...records, markOf(world.nextCall)]);
     const isDecision = records.length > 0;
@@ -97,13 +106,16 @@ export class Clients {
         isForAny && process !== undefined
           ? process.quorum.request(LIMIT_MS, (asked) => asked.propose(data))
           : leader.propose(data),
-      () => this.#busy.delete(leader),
+      (call) => {
+        this.#busy.delete(leader);
+        onSettled?.(call);
+      },
     );
   }
 
   #command(image: MetadataImage): Command {
     const dice = this.#dice;
-    if (image.clusterId === undefined) return { type: 'create-cluster', clusterId: 'simulated' };
+    if (image.clusterId === undefined) return CREATE_CLUSTER;
     const brokers = image.brokers();
     const broker = brokers.length === 0 ? undefined : dice.pick(brokers);
     if (broker === undefined || dice.percent(15)) return this.#register(dice.pick(BROKERS));

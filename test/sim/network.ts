@@ -99,11 +99,10 @@ function contentOf(message: Message): string {
         ? ` accepted up to ${message.index}`
         : ` rejected at ${message.index}, has term ${message.conflictTerm} from ${message.conflictIndex}`;
     case 'heartbeat':
-      return ` round ${message.round} commit ${message.commit}`;
-    case 'heartbeat-response':
-      return ` round ${message.round}`;
+      return ` commit ${message.commit}`;
     case 'snapshot':
       return ` of ${message.snapshot.index}/${message.snapshot.term}`;
+    case 'heartbeat-response':
     case 'timeout-now':
       return '';
   }

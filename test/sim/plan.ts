@@ -63,7 +63,6 @@ export function drawPlan(dice: Dice): Plan {
       maxInFlightBytes: 8 << 20,
       maxUncommittedEntries: dice.pick([2, 20, 4_096]),
       maxUncommittedBytes: dice.pick([600, 8 << 20]),
-      maxPendingReads: dice.pick([2, 4_096]),
       tailEntries: dice.pick([0, 2, 20]),
       catchUpTimeoutMs: 3_000,
     },

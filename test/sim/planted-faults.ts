@@ -115,20 +115,6 @@ export const plantedFaults: readonly PlantedFault[] = [
     replace: 'false',
   },
   {
-    name: 'a read is served without a confirmation from the other voters',
-    seed: 77,
-    module: 'engine/core/raft/replication',
-    find: 'index === undefined || round > confirmed',
-    replace: 'index === undefined',
-  },
-  {
-    name: 'a read does not wait for the first entry of the term',
-    seed: 7,
-    module: 'engine/core/raft/leader',
-    find: 'commit >= leadership.termStart ? commit : undefined',
-    replace: 'commit',
-  },
-  {
     name: 'messages are sent before the state is persisted',
     seed: 1,
     module: 'engine/coordinator/metadata/voter',

@@ -97,18 +97,13 @@ async function recover(world: World, nemesis: Nemesis, clients: Clients): Promis
       if (probe === 'succeeded') return true;
       const leader = world.leader;
       if (leader === undefined) return false;
-      probe = 'pending';
-      world.ask(
-        { kind: 'read', node: leader.self.id, what: 'at the end', data: undefined },
-        () => leader.read(),
-        ({ outcome }) => {
-          probe = outcome;
-          if (outcome === 'succeeded') clients.write(leader);
-        },
-      );
+      const isAsked = clients.probe(leader, ({ outcome }) => {
+        probe = outcome;
+      });
+      if (isAsked) probe = 'pending';
       return false;
     },
-    () => `no read succeeds: ${probe}`,
+    () => `no proposal succeeds: ${probe}`,
   );
   await waitUntil(
     () => world.pendingCalls.length === 0,

@@ -6,12 +6,12 @@ import { CommittedOnce } from './committed-once.ts';
 import { KeptFiles } from './kept-files.ts';
 import { KnownVoters } from './known-voters.ts';
 import { LeaderCompleteness } from './leader-completeness.ts';
-import { ProposalsOnce, ReadsSeeAll } from './linearizability.ts';
 import { LogMatching } from './log-matching.ts';
 import { OneLeader } from './one-leader.ts';
 import { OneVote } from './one-vote.ts';
 import { PersistedFirst } from './persisted-first.ts';
 import { PreVoteFirst } from './pre-vote-first.ts';
+import { ProposalsOnce } from './proposals-once.ts';
 import { RisingTerms } from './rising-terms.ts';
 import { SameState } from './same-state.ts';
 
@@ -40,6 +40,5 @@ export function allCheckers(world: WorldView): Observer[] {
     new KnownVoters(world, committed.ledger),
     new SameState(world),
     proposals,
-    new ReadsSeeAll(world, proposals),
   ];
 }

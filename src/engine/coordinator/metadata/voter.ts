@@ -160,11 +160,6 @@ export class Voter {
     return this.#request((id) => ({ kind: 'propose', id, data, after, as }));
   }
 
-  /** Resolves when the machine has applied everything that was committed at the time of the call. */
-  read(): Promise<LogPosition> {
-    return this.#request((id) => ({ kind: 'read', id }));
-  }
-
   addVoter(voter: Member): Promise<LogPosition> {
     return this.#request((id) => ({ kind: 'add-voter', id, voter }));
   }
@@ -319,9 +314,8 @@ export class Voter {
     }
   }
 
-  #settleRequests({ reads, results }: RaftOutput): void {
+  #settleRequests({ results }: RaftOutput): void {
     const { term } = this.node;
-    for (const { id, index } of reads) this.#takeRequest(id)?.resolve({ index, term });
     for (const result of results) {
       if (result.kind === 'done') this.#takeRequest(result.id)?.resolve({ index: this.#applied, term });
       if (result.kind !== 'rejected') continue;

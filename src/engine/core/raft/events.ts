@@ -16,7 +16,6 @@ export type RaftEvent = { readonly nowMs: number } & (
       /** Default: 'data'. */
       readonly as?: ProposalKind | undefined;
     }
-  | { readonly kind: 'read'; readonly id: number }
   | { readonly kind: 'add-voter'; readonly id: number; readonly voter: Member }
   | { readonly kind: 'remove-voter'; readonly id: number; readonly voter: Member }
   | { readonly kind: 'transfer'; readonly id: number; readonly to: number }
@@ -51,17 +50,11 @@ export type RaftError =
  *   this index and term. It has failed once `committed` contains an entry with this index and another term. A
  *   snapshot that covers the index, or the loss of leadership, leaves the outcome open.
  * - `done`: the change of voters is committed, or the target of a transfer campaigns.
- * - `rejected`: includes the leader's id, if the leader is known and is another node.
  */
 export type RaftResult =
   | { readonly kind: 'appended'; readonly id: number; readonly index: number; readonly term: number }
   | { readonly kind: 'done'; readonly id: number }
-  | {
-      readonly kind: 'rejected';
-      readonly id: number;
-      readonly error: RaftError;
-      readonly leader: number | undefined;
-    };
+  | { readonly kind: 'rejected'; readonly id: number; readonly error: RaftError };
 
 /** The writes of a step, in the order of the fields. Undefined or empty fields are skipped. */
 export interface Persist {
@@ -90,7 +83,7 @@ export interface Persist {
  *    must not be stepped again, because its messages would no longer be true.
  * 2. Send `messages`, in order. None of them has to arrive.
  * 3. Replace the state machine by `snapshot`, if there is one, and then apply `committed`, in order.
- * 4. Resolve `reads` and `results`. By now the state machine has applied the index of each read.
+ * 4. Settle the requests in `results`.
  *
  * Then the host calls `clearOutput`, and only then steps the node again. Events that arrive in the meantime
  * wait, and are stepped together. The node counts its own entries and votes as persisted as soon as they are
@@ -103,8 +96,6 @@ export interface RaftOutput {
   readonly messages: Message[];
   snapshot: Snapshot | undefined;
   readonly committed: Entry[];
-  /** Confirmed reads: at the time of each request, the node was the leader and `index` was committed. */
-  readonly reads: { readonly id: number; readonly index: number }[];
   readonly results: RaftResult[];
 }
 
@@ -121,7 +112,6 @@ export function newOutput(): RaftOutput {
     messages: [],
     snapshot: undefined,
     committed: [],
-    reads: [],
     results: [],
   };
 }
@@ -137,7 +127,6 @@ export function clearOutput(out: RaftOutput): void {
   out.messages.length = 0;
   out.snapshot = undefined;
   out.committed.length = 0;
-  out.reads.length = 0;
   out.results.length = 0;
 }
 
@@ -152,11 +141,8 @@ export function hasToPersist({ persist }: RaftOutput): boolean {
   );
 }
 
-/** The result includes the leader's id if that is another node. */
-export function reject(state: RaftState, out: RaftOutput, id: number, error: RaftError): void {
-  const { leader, self } = state;
-  const other = leader === undefined || leader.id === self.id ? undefined : leader.id;
-  out.results.push({ kind: 'rejected', id, error, leader: other });
+export function reject(out: RaftOutput, id: number, error: RaftError): void {
+  out.results.push({ kind: 'rejected', id, error });
 }
 
 /** Returns why this node cannot accept a request, or undefined if it can. */

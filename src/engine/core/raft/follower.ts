@@ -71,13 +71,7 @@ export function onHeartbeat(state: RaftState, message: Heartbeat, out: RaftOutpu
   const { self, term } = state;
   acceptLeader(state, message.from, out);
   if (message.commit > state.commit) commitTo(state, message.commit, out);
-  out.messages.push({
-    kind: 'heartbeat-response',
-    from: self,
-    to: message.from,
-    term,
-    round: message.round,
-  });
+  out.messages.push({ kind: 'heartbeat-response', from: self, to: message.from, term });
 }
 
 export function onSnapshot(state: RaftState, message: SnapshotRequest, out: RaftOutput): void {

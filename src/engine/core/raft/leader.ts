@@ -3,14 +3,7 @@ import { assert } from './assert.ts';
 import { type RaftEvent, type RaftOutput, reject, requestError } from './events.ts';
 import { advanceChange, expireChange } from './membership.ts';
 import type { RaftState } from './raft-state.ts';
-import {
-  advanceCommit,
-  advanceReads,
-  hasQuorum,
-  quorumLostMs,
-  replicateToAll,
-  startRound,
-} from './replication.ts';
+import { advanceCommit, hasQuorum, quorumLostMs, replicateToAll, sendHeartbeats } from './replication.ts';
 import { becomeFollower, campaignSoon } from './roles.ts';
 import { appendAsLeader } from './storage.ts';
 import { isSameMember } from './types.ts';
@@ -20,7 +13,7 @@ type Proposal = Extract<RaftEvent, { kind: 'propose' }>;
 export function propose(state: RaftState, { id, data, as: kind = 'data' }: Proposal, out: RaftOutput): void {
   const error = requestError(state) ?? (isFull(state, data.length) ? 'BUSY' : undefined);
   if (error !== undefined) {
-    reject(state, out, id, error);
+    reject(out, id, error);
     return;
   }
   const { index, term } = appendAsLeader(state, kind, data, out);
@@ -38,18 +31,6 @@ function isFull({ leadership, log, commit, options }: RaftState, bytes: number):
   return leadership.uncommittedBytes > 0 && leadership.uncommittedBytes + bytes > options.maxUncommittedBytes;
 }
 
-export function read(state: RaftState, id: number, out: RaftOutput): void {
-  const { leadership, commit, options } = state;
-  const error =
-    requestError(state) ?? ((leadership?.reads.length ?? 0) >= options.maxPendingReads ? 'BUSY' : undefined);
-  if (error !== undefined || leadership === undefined) {
-    reject(state, out, id, error ?? 'NOT_LEADER');
-    return;
-  }
-  const index = commit >= leadership.termStart ? commit : undefined;
-  leadership.reads.push({ id, index, round: leadership.round + 1 });
-}
-
 /** Transfers leadership to another voter, once that has the whole log and all of it is committed. */
 export function transfer(state: RaftState, id: number, to: number, out: RaftOutput): void {
   const { leadership, configuration, nowMs, options, self } = state;
@@ -61,7 +42,7 @@ export function transfer(state: RaftState, id: number, to: number, out: RaftOutp
     (isBusy ? 'BUSY' : undefined) ??
     (target === undefined ? 'VOTER_NOT_FOUND' : undefined);
   if (error !== undefined || leadership === undefined || target === undefined) {
-    reject(state, out, id, error ?? 'NOT_LEADER');
+    reject(out, id, error ?? 'NOT_LEADER');
     return;
   }
   leadership.transfer = { id, to: target, deadlineMs: nowMs + options.electionTimeoutMs, isSent: false };
@@ -72,7 +53,7 @@ function cancelTransfer(state: RaftState, out: RaftOutput): void {
   if (leadership?.transfer === undefined) return;
   const { id } = leadership.transfer;
   leadership.transfer = undefined;
-  reject(state, out, id, 'TIMED_OUT');
+  reject(out, id, 'TIMED_OUT');
 }
 
 function advanceTransfer({ leadership, log, commit, self, term }: RaftState, out: RaftOutput): void {
@@ -94,7 +75,6 @@ export function advanceLeader(state: RaftState, out: RaftOutput): void {
     return;
   }
   advanceTransfer(state, out);
-  advanceReads(state, out);
   replicateToAll(state, out);
 }
 
@@ -118,7 +98,7 @@ export function tickLeader(state: RaftState, out: RaftOutput): void {
   if (leadership.transfer !== undefined && nowMs >= leadership.transfer.deadlineMs)
     cancelTransfer(state, out);
   expireChange(state, out);
-  if (nowMs >= leadership.heartbeatDueMs) startRound(state, out);
+  if (nowMs >= leadership.heartbeatDueMs) sendHeartbeats(state, out);
 }
 
 /** When this leader needs the next tick. One without peers sends no heartbeats. */
@@ -162,5 +142,5 @@ export function resumeLeader(state: RaftState, out: RaftOutput): void {
   if (change?.phase === 'catching-up') {
     leadership.change = { ...change, deadlineMs: nowMs + options.catchUpTimeoutMs, roundStartMs: nowMs };
   }
-  startRound(state, out);
+  sendHeartbeats(state, out);
 }

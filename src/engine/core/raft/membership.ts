@@ -13,7 +13,7 @@ export function addVoter(state: RaftState, id: number, voter: Member, out: RaftO
   const isKnown = configuration.voters.some((other) => other.id === voter.id);
   const error = changeError(state) ?? (isKnown ? 'DUPLICATE_VOTER' : undefined);
   if (error !== undefined || leadership === undefined) {
-    reject(state, out, id, error ?? 'NOT_LEADER');
+    reject(out, id, error ?? 'NOT_LEADER');
     return;
   }
   leadership.peers.set(voter.id, new Progress(voter, options, log.lastIndex, nowMs));
@@ -34,7 +34,7 @@ export function removeVoter(state: RaftState, id: number, voter: Member, out: Ra
     (isVoter(configuration, voter) ? undefined : 'VOTER_NOT_FOUND') ??
     (configuration.voters.length === 1 ? 'LAST_VOTER' : undefined);
   if (error !== undefined) {
-    reject(state, out, id, error);
+    reject(out, id, error);
     return;
   }
   changeVoters(state, id, votersWithout(configuration, voter), voter, out);
@@ -111,5 +111,5 @@ export function expireChange(state: RaftState, out: RaftOutput): void {
   if (leadership === undefined || change?.phase !== 'catching-up' || nowMs < change.deadlineMs) return;
   leadership.peers.delete(change.voter.id);
   leadership.change = undefined;
-  reject(state, out, change.id, 'TIMED_OUT');
+  reject(out, change.id, 'TIMED_OUT');
 }

@@ -48,17 +48,15 @@ export interface AppendResponse extends Envelope {
   readonly conflictIndex: number;
 }
 
-/** Announces the leader, and asks the peers to confirm it. */
+/** Keeps followers from campaigning. The responses tell the leader that it still has a majority. */
 export interface Heartbeat extends Envelope {
   readonly kind: 'heartbeat';
   /** Never above the receiver's match index. */
   readonly commit: number;
-  readonly round: number;
 }
 
 export interface HeartbeatResponse extends Envelope {
   readonly kind: 'heartbeat-response';
-  readonly round: number;
 }
 
 /** Acknowledged with an AppendResponse. */

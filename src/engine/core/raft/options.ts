@@ -18,8 +18,6 @@ export interface RaftOptions {
   /** Limits for uncommitted proposals. Beyond them the leader returns BUSY. */
   readonly maxUncommittedEntries: number;
   readonly maxUncommittedBytes: number;
-  /** How many reads may wait for a round of heartbeats. */
-  readonly maxPendingReads: number;
   /** How many entries below a snapshot are kept for slightly lagging peers. */
   readonly tailEntries: number;
   /** How long a new voter may take to catch up before it is rejected. */
@@ -41,7 +39,6 @@ export const defaultRaftOptions: RaftOptions = {
   maxInFlightBytes: 8 * MIB,
   maxUncommittedEntries: 4_096,
   maxUncommittedBytes: 8 * MIB,
-  maxPendingReads: 4_096,
   tailEntries: 1_000,
   catchUpTimeoutMs: 30_000,
 };

@@ -29,8 +29,6 @@ export class Progress {
   #snapshotIndex = 0;
   /** When the peer last responded in this term. -Infinity if the host has reported it dead. */
   heardMs: number;
-  /** The latest heartbeat round that the peer has acknowledged. */
-  confirmedRound = 0;
   /** The commit index that the peer will know once it has everything that was sent. */
   sentCommit = 0;
 

@@ -16,7 +16,6 @@ import {
   leaderDueMs,
   onPeerLost,
   propose,
-  read,
   resumeLeader,
   tickLeader,
   transfer,
@@ -32,16 +31,6 @@ import { type Configuration, type Entry, isSameMember, type Member, type Role } 
 /** Two votes have to fit into an election timeout, and each takes up to three times as long as an entry. */
 const WRITES_PER_TIMEOUT = 8;
 const MAX_TIMEOUT_FACTOR = 10;
-
-export interface PeerProgress {
-  readonly member: Member;
-  readonly isVoter: boolean;
-  readonly state: 'probe' | 'replicate' | 'snapshot';
-  readonly match: number;
-  readonly next: number;
-  /** -Infinity if the host has reported it dead. */
-  readonly heardMs: number;
-}
 
 export class RaftNode {
   readonly self: Member;
@@ -133,15 +122,6 @@ export class RaftNode {
   entryAt(index: number): Entry {
     return this.#state.log.entryAt(index);
   }
-
-  /** Empty unless this node is the leader. */
-  progress(): PeerProgress[] {
-    const { leadership, configuration } = this.#state;
-    return [...(leadership?.peers.values() ?? [])].map(({ member, state, match, next, heardMs }) => {
-      const isVoter = configuration.voters.some((voter) => isSameMember(voter, member));
-      return { member, isVoter, state, match, next, heardMs };
-    });
-  }
 }
 
 function dispatch(state: RaftState, event: RaftEvent, out: RaftOutput): void {
@@ -155,9 +135,6 @@ function dispatch(state: RaftState, event: RaftEvent, out: RaftOutput): void {
       return;
     case 'propose':
       propose(state, event, out);
-      return;
-    case 'read':
-      read(state, event.id, out);
       return;
     case 'add-voter':
       addVoter(state, event.id, event.voter, out);
@@ -224,7 +201,7 @@ function isFromLeader({ kind }: Message): boolean {
 function onStaleMessage(state: RaftState, message: Message, out: RaftOutput): void {
   if (!isFromLeader(message)) return;
   const { self, term } = state;
-  out.messages.push({ kind: 'heartbeat-response', from: self, to: message.from, term, round: 0 });
+  out.messages.push({ kind: 'heartbeat-response', from: self, to: message.from, term });
 }
 
 function deliver(state: RaftState, message: Message, out: RaftOutput): void {

@@ -29,14 +29,6 @@ export type VoterChange =
       readonly leaving: Member | undefined;
     };
 
-interface PendingRead {
-  readonly id: number;
-  /** The commit index at the request, or undefined until an entry of the leader's term is committed. */
-  readonly index: number | undefined;
-  /** The read completes when a majority has acknowledged this heartbeat round. */
-  readonly round: number;
-}
-
 /** State that exists only on the leader. */
 export interface Leadership {
   /**
@@ -46,10 +38,6 @@ export interface Leadership {
   /** All nodes that the leader sends to: the other voters, and one that is being added or removed. */
   readonly peers: Map<number, Progress>;
   heartbeatDueMs: number;
-  /** The latest round of heartbeats. */
-  round: number;
-  /** In the order of their rounds. */
-  reads: PendingRead[];
   change: VoterChange | undefined;
   transfer:
     | { readonly id: number; readonly to: Member; readonly deadlineMs: number; isSent: boolean }

@@ -1,4 +1,4 @@
-// Log replication on the leader: appends, their responses, commits and reads.
+// Log replication on the leader: appends, heartbeats, their responses, and commits.
 import { assert } from './assert.ts';
 import { reachedByMajority } from './configuration.ts';
 import type { RaftOutput } from './events.ts';
@@ -33,10 +33,7 @@ export function onAppendResponse(state: RaftState, message: AppendResponse): voi
 }
 
 export function onHeartbeatResponse(state: RaftState, message: HeartbeatResponse): void {
-  const peer = markAlive(state, message.from);
-  if (peer === undefined) return;
-  peer.confirmedRound = Math.max(peer.confirmedRound, message.round);
-  peer.onHeartbeatResponse(state.nowMs);
+  markAlive(state, message.from)?.onHeartbeatResponse(state.nowMs);
 }
 
 /** Commits what a majority of the voters has persisted. Nodes without a vote do not count. */
@@ -60,55 +57,12 @@ export function quorumLostMs(state: RaftState): number {
   return heardMs + state.electionTimeoutMs;
 }
 
-export function startRound(state: RaftState, out: RaftOutput): void {
+export function sendHeartbeats(state: RaftState, out: RaftOutput): void {
   const { leadership, self, term, commit } = state;
   assert(leadership !== undefined, 'a node that does not lead sends heartbeats');
-  leadership.round++;
   leadership.heartbeatDueMs = state.nowMs + state.options.heartbeatMs;
   for (const { member, match } of leadership.peers.values()) {
-    out.messages.push({
-      kind: 'heartbeat',
-      from: self,
-      to: member,
-      term,
-      commit: Math.min(commit, match),
-      round: leadership.round,
-    });
-  }
-}
-
-/** Completes the reads that a majority has confirmed, and starts the next round for the others. */
-export function advanceReads(state: RaftState, out: RaftOutput): void {
-  const { leadership } = state;
-  assert(leadership !== undefined, 'a node that does not lead serves reads');
-  if (leadership.reads.length === 0 || state.commit < leadership.termStart) return;
-  // Reads from before the term's first commit come first in the list. The commit index is now known to be
-  // current.
-  if (leadership.reads[0].index === undefined) {
-    leadership.reads = leadership.reads.map(({ id }) => ({
-      id,
-      index: state.commit,
-      round: leadership.round + 1,
-    }));
-  }
-  completeReads(state, out);
-  if (leadership.reads.length === 0 || confirmedRound(state) < leadership.round) return;
-  startRound(state, out);
-  completeReads(state, out);
-}
-
-function confirmedRound(state: RaftState): number {
-  return reachedByMajority(state.valuesOfVoters(state.leadership?.round ?? 0, (peer) => peer.confirmedRound));
-}
-
-function completeReads(state: RaftState, out: RaftOutput): void {
-  const { leadership } = state;
-  const confirmed = confirmedRound(state);
-  while (leadership !== undefined && leadership.reads.length > 0) {
-    const { id, index, round } = leadership.reads[0];
-    if (index === undefined || round > confirmed) return;
-    out.reads.push({ id, index });
-    leadership.reads.shift();
+    out.messages.push({ kind: 'heartbeat', from: self, to: member, term, commit: Math.min(commit, match) });
   }
 }
 

@@ -112,8 +112,6 @@ export function becomeLeader(state: RaftState): void {
     termStart: log.lastIndex + 1,
     peers,
     heartbeatDueMs: nowMs + options.heartbeatMs,
-    round: 0,
-    reads: [],
     change: undefined,
     transfer: undefined,
     uncommittedBytes,
@@ -125,9 +123,8 @@ function endLeadership(state: RaftState, out: RaftOutput): void {
   const { leadership } = state;
   assert(leadership !== undefined, 'a node that does not lead ends its leadership');
   state.leadership = undefined;
-  for (const { id } of leadership.reads) reject(state, out, id, 'NOT_LEADER');
-  if (leadership.transfer !== undefined) reject(state, out, leadership.transfer.id, 'NOT_LEADER');
+  if (leadership.transfer !== undefined) reject(out, leadership.transfer.id, 'NOT_LEADER');
   const { change } = leadership;
   if (change === undefined) return;
-  reject(state, out, change.id, change.phase === 'committing' ? 'LEADERSHIP_LOST' : 'NOT_LEADER');
+  reject(out, change.id, change.phase === 'committing' ? 'LEADERSHIP_LOST' : 'NOT_LEADER');
 }

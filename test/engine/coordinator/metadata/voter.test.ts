@@ -191,7 +191,7 @@ test('a proposal that arrives with the winning vote, and loses the leadership in
   const proposed = rejectionOf(propose('a'));
   voter.handle({
     kind: 'message',
-    message: { kind: 'heartbeat', from: member(3), to: member(1), term: 7, commit: 0, round: 1 },
+    message: { kind: 'heartbeat', from: member(3), to: member(1), term: 7, commit: 0 },
   });
   await settled();
   assert.is(voter.node.term, 7);
@@ -288,7 +288,7 @@ test('a waiting tick is handled after the messages that arrived meanwhile', asyn
   test.nowMs = 60_000;
   voter.handle({ kind: 'tick' });
   assert.is(voter.dueMs, Number.POSITIVE_INFINITY, 'one tick is enough');
-  voter.handle({ kind: 'message', message: { kind: 'heartbeat-response', ...from, round: 1 } });
+  voter.handle({ kind: 'message', message: { kind: 'heartbeat-response', ...from } });
   store.letGo();
   await settled();
   assert.ok(voter.isLeader);

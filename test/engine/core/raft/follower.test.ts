@@ -108,13 +108,13 @@ test('an append from below the commit index is used from there on', () => {
 
 test('a heartbeat commits what the leader knows to be in this log', () => {
   const lone = new LoneNode({ terms: [1, 1] });
-  const out = lone.receive(2, { kind: 'heartbeat', term: 1, commit: 1, round: 7 });
+  const out = lone.receive(2, { kind: 'heartbeat', term: 1, commit: 1 });
   assert.equal(
     out.committed.map(({ index }) => index),
     [1],
   );
   const [message] = out.messages;
-  assert.is(message.kind === 'heartbeat-response' && message.round, 7);
+  assert.is(message.kind, 'heartbeat-response');
 });
 
 test('a snapshot replaces a log that conflicts with it', () => {

@@ -63,7 +63,7 @@ test('the target of a transfer first gets what it lacks, and nothing is proposed
   lone.lead();
   const begun = lone.step({ kind: 'transfer', id: 5, to: 2 }, { kind: 'propose', id: 6, data: bytes('a') });
   assert.not(begun.messages.some(({ kind }) => kind === 'timeout-now'));
-  assert.equal(begun.results, [{ kind: 'rejected', id: 6, error: 'BUSY', leader: undefined }]);
+  assert.equal(begun.results, [{ kind: 'rejected', id: 6, error: 'BUSY' }]);
   assert.ok(lone.accept(2, 1).messages.some(({ kind, to }) => kind === 'timeout-now' && to.id === 2));
 });
 
@@ -71,7 +71,7 @@ test('a transfer without progress is cancelled after an election timeout', () =>
   const cluster = new RaftCluster().start(1, 2, 3).elect(1);
   cluster.step(1, { kind: 'transfer', id: 5, to: 2 });
   cluster.advance(210, cutOff(2));
-  assert.equal(cluster.takeReports(), ['1: 5 rejected TIMED_OUT leader=-']);
+  assert.equal(cluster.takeReports(), ['1: 5 rejected TIMED_OUT']);
   cluster.step(1, { kind: 'propose', id: 6, data: bytes('a') });
   assert.equal(cluster.takeReports(), ['1: 6 appended at 2/1']);
 });
@@ -99,12 +99,9 @@ test('a leader that loses its term responds to all waiting requests', () => {
   const lone = new LoneNode();
   lone.lead();
   lone.accept(2, 1);
-  lone.step({ kind: 'read', id: 1 }, { kind: 'remove-voter', id: 2, voter: member(3) });
+  lone.step({ kind: 'remove-voter', id: 2, voter: member(3) });
   const out = lone.append(2, 2, [1, 1], [2]);
-  assert.equal(out.results, [
-    { kind: 'rejected', id: 1, error: 'NOT_LEADER', leader: 2 },
-    { kind: 'rejected', id: 2, error: 'LEADERSHIP_LOST', leader: 2 },
-  ]);
+  assert.equal(out.results, [{ kind: 'rejected', id: 2, error: 'LEADERSHIP_LOST' }]);
   assert.is(lone.node.configuration.voters.length, 3);
 });
 

@@ -40,8 +40,15 @@ test('a voter that does not catch up is not added', () => {
   cluster.advance(999);
   assert.equal(cluster.takeReports(), []);
   cluster.advance(1);
-  assert.equal(cluster.takeReports(), ['1: 9 rejected TIMED_OUT leader=-']);
-  assert.equal(cluster.raft(1).progress().length, 2);
+  assert.equal(cluster.takeReports(), ['1: 9 rejected TIMED_OUT']);
+  cluster.network.length = 0;
+  cluster.nowMs = cluster.raft(1).dueMs;
+  cluster.step(1, { kind: 'tick' });
+  assert.equal(
+    cluster.network.map(({ to }) => to.id),
+    [2, 3],
+    'it gets no more heartbeats',
+  );
 });
 
 test('a voter that needs longer than an election timeout for a round has to do another', () => {
@@ -95,12 +102,12 @@ test('a known voter cannot be added, and an unknown one cannot be removed', () =
   cluster.settle();
   cluster.step(1, { kind: 'remove-voter', id: 6, voter: member(1) });
   assert.equal(cluster.takeReports(), [
-    '1: 1 rejected DUPLICATE_VOTER leader=-',
-    '1: 2 rejected DUPLICATE_VOTER leader=-',
-    '1: 3 rejected VOTER_NOT_FOUND leader=-',
-    '1: 4 rejected VOTER_NOT_FOUND leader=-',
+    '1: 1 rejected DUPLICATE_VOTER',
+    '1: 2 rejected DUPLICATE_VOTER',
+    '1: 3 rejected VOTER_NOT_FOUND',
+    '1: 4 rejected VOTER_NOT_FOUND',
     '1: 5 done',
-    '1: 6 rejected LAST_VOTER leader=-',
+    '1: 6 rejected LAST_VOTER',
   ]);
 });
 
@@ -158,7 +165,7 @@ test('the loss of the leader leaves a change open, unless the voter was still ca
   lone.accept(2, 1);
   lone.step({ kind: 'add-voter', id: 1, voter: member(4) });
   const out = lone.append(2, 2, [1, 1], [2]);
-  assert.equal(out.results, [{ kind: 'rejected', id: 1, error: 'NOT_LEADER', leader: 2 }]);
+  assert.equal(out.results, [{ kind: 'rejected', id: 1, error: 'NOT_LEADER' }]);
 });
 
 test('a new voter can learn everything from a snapshot', () => {

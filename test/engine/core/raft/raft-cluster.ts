@@ -135,7 +135,7 @@ export class RaftCluster {
   readonly #random: () => number;
   #bootstrap: Configuration = { voters: [] };
   readonly #out = newOutput();
-  /** The results and reads that hosts received, in order. */
+  /** The results that hosts received, in order. */
   readonly reports: string[] = [];
 
   constructor(options: ClusterOptions = {}) {
@@ -208,15 +208,11 @@ export class RaftCluster {
     this.network.push(...out.messages);
     if (out.snapshot !== undefined) host.machine.restore(out.snapshot);
     for (const entry of out.committed) host.machine.apply(entry);
-    for (const { id: read, index } of out.reads) {
-      assert.ok(host.machine.index >= index, 'a read completes before the state machine is far enough');
-      this.reports.push(`${id}: read ${read} at ${index}`);
-    }
     for (const result of out.results) {
       if (result.kind === 'appended')
         this.reports.push(`${id}: ${result.id} appended at ${result.index}/${result.term}`);
       else if (result.kind === 'done') this.reports.push(`${id}: ${result.id} done`);
-      else this.reports.push(`${id}: ${result.id} rejected ${result.error} leader=${result.leader ?? '-'}`);
+      else this.reports.push(`${id}: ${result.id} rejected ${result.error}`);
     }
   }
 

@@ -20,7 +20,6 @@ const TIGHT: Partial<RaftOptions> = {
   maxInFlightBytes: 80,
   maxUncommittedEntries: 12,
   maxUncommittedBytes: 200,
-  maxPendingReads: 8,
   tailEntries: 4,
   catchUpTimeoutMs: 2_000,
 };
@@ -34,23 +33,18 @@ class Truth {
   /** The committed entries, by index. */
   readonly committed: string[] = [];
   readonly leaders = new Map<number, number>();
-  /** Maps each read id to the highest index that was committed on any node when the read was requested. */
-  readonly reads = new Map<number, number>();
 
   get end(): number {
     return Math.max(0, this.committed.length - 1);
   }
 
   /** Runs before the host carries out the output. */
-  see(host: TestHost, { committed, reads, messages, persist }: RaftOutput): void {
+  see(host: TestHost, { committed, messages, persist }: RaftOutput): void {
     const { raft, self } = host;
     for (const entry of committed) {
       const known = this.committed[entry.index];
       if (known === undefined) this.committed[entry.index] = show(entry);
       else assert.is(show(entry), known, `node ${self.id} commits another entry`);
-    }
-    for (const { id, index } of reads) {
-      assert.ok(index >= (this.reads.get(id) ?? 0), `read ${id} misses earlier commits`);
     }
     if (raft.role === 'leader') this.#seeLeader(host);
     const hardState = persist.hardState ?? host.store.hardState;
@@ -163,12 +157,9 @@ class Schedule {
     const to = this.#pick(leaders.length > 0 && this.#random(5) > 0 ? leaders : up);
     const id = ++this.#id;
     const chance = this.#random(100);
-    if (chance < 60) {
+    if (chance < 75) {
       const data = bytes(`${id}`.padEnd(this.#random(30), '.'));
       cluster.step(to, { kind: 'propose', id, data });
-    } else if (chance < 75) {
-      this.truth.reads.set(id, this.truth.end);
-      cluster.step(to, { kind: 'read', id });
     } else if (chance < 85) this.#compact(to);
     else if (chance < 93) this.#changeVoters(to, id);
     else if (chance < 97) cluster.step(to, { kind: 'transfer', id, to: this.#pick(NODES) });

@@ -67,11 +67,16 @@ test('a log of a later term than the hard state is an error of the store', () =>
 
 test('a closing node rejects requests and does not campaign', () => {
   const cluster = new RaftCluster().start(1, 2, 3).elect(1);
-  cluster.step(1, { kind: 'close' }, { kind: 'propose', id: 1, data: bytes('a') }, { kind: 'read', id: 2 });
+  cluster.step(
+    1,
+    { kind: 'close' },
+    { kind: 'propose', id: 1, data: bytes('a') },
+    { kind: 'add-voter', id: 2, voter: member(4) },
+  );
   cluster.step(1, { kind: 'transfer', id: 3, to: 2 }, { kind: 'remove-voter', id: 4, voter: member(2) });
   assert.equal(
     cluster.takeReports(),
-    [1, 2, 3, 4].map((id) => `1: ${id} rejected SHUTTING_DOWN leader=-`),
+    [1, 2, 3, 4].map((id) => `1: ${id} rejected SHUTTING_DOWN`),
   );
   cluster.step(2, { kind: 'close' });
   assert.is(cluster.raft(2).dueMs, Number.POSITIVE_INFINITY);
@@ -79,13 +84,17 @@ test('a closing node rejects requests and does not campaign', () => {
   assert.is(cluster.raft(2).role, 'follower');
 });
 
-test('a follower rejects a request and names the leader', () => {
+test('a follower rejects all requests', () => {
   const cluster = new RaftCluster().start(1, 2, 3).elect(2);
-  cluster.step(1, { kind: 'propose', id: 1, data: bytes('a') }, { kind: 'read', id: 2 });
+  cluster.step(
+    1,
+    { kind: 'propose', id: 1, data: bytes('a') },
+    { kind: 'remove-voter', id: 2, voter: member(3) },
+  );
   cluster.step(1, { kind: 'transfer', id: 3, to: 1 }, { kind: 'add-voter', id: 4, voter: member(4) });
   assert.equal(
     cluster.takeReports(),
-    [1, 2, 3, 4].map((id) => `1: ${id} rejected NOT_LEADER leader=2`),
+    [1, 2, 3, 4].map((id) => `1: ${id} rejected NOT_LEADER`),
   );
 });
 
@@ -168,13 +177,9 @@ test('events that are stepped together give one append message for each follower
   assert.is(cluster.host(2).machine.applied.length, 5);
 });
 
-test('progress() shows a leader’s peers, and is empty on a follower', () => {
+test('a follower knows the voters and its leader', () => {
   const cluster = new RaftCluster().start(1, 2, 3).elect(1);
   cluster.advance(100);
-  const { heardMs, ...progress } = cluster.raft(1).progress()[0];
-  assert.equal(progress, { member: member(2), isVoter: true, state: 'replicate', match: 1, next: 2 });
-  assert.ok(heardMs > 0);
-  assert.equal(cluster.raft(2).progress(), []);
   assert.equal(cluster.raft(2).configuration, votersOf(1, 2, 3));
   assert.equal(cluster.raft(2).leader, member(1));
   assert.is(cluster.raft(2).isVoter, true);

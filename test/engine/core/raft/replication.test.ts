@@ -2,7 +2,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { RaftOutput } from '../../../../src/engine/core/raft/index.ts';
 import type { AppendRequest } from '../../../../src/engine/core/raft/messages.ts';
-import { bytes, cutOff, isInvariantError, LoneNode, member, RaftCluster } from './raft-cluster.ts';
+import { bytes, isInvariantError, LoneNode, member, RaftCluster } from './raft-cluster.ts';
 
 function appends(out: RaftOutput, to: number): AppendRequest[] {
   return out.messages.filter(
@@ -148,42 +148,6 @@ test('a follower within the tail below the snapshot gets entries', () => {
   cluster.restart(3);
   cluster.advance(1_000);
   assert.equal([cluster.raft(3).snapshotIndex, cluster.raft(3).commit], [0, 5]);
-});
-
-test('a read waits for an entry of the term, and for a round of heartbeats that began later', () => {
-  const lone = withOldEntries();
-  assert.equal(lone.step({ kind: 'read', id: 1 }).messages, []);
-  const committed = lone.accept(2, 3);
-  assert.equal(committed.reads, []);
-  const confirm = (round: number): RaftOutput =>
-    lone.receive(2, { kind: 'heartbeat-response', term: 5, round });
-  assert.equal(confirm(0).reads, []);
-  assert.equal(confirm(1).reads, [{ id: 1, index: 3 }]);
-  lone.step({ kind: 'read', id: 2 });
-  lone.step({ kind: 'read', id: 3 });
-  assert.equal(confirm(1).reads, [], 'the previous round proves nothing');
-  assert.equal(confirm(2).reads, [{ id: 2, index: 3 }], 'the third read came during the second round');
-  assert.equal(confirm(3).reads, [{ id: 3, index: 3 }]);
-});
-
-test('a leader that is cut off serves no reads', () => {
-  const cluster = new RaftCluster().start(1, 2, 3).elect(1);
-  cluster.step(1, { kind: 'read', id: 1 });
-  cluster.advance(1_000, cutOff(1));
-  assert.equal(cluster.takeReports(), ['1: 1 rejected NOT_LEADER leader=-']);
-});
-
-test('a leader rejects reads beyond the limit', () => {
-  const lone = new LoneNode({ options: { maxPendingReads: 2 } });
-  lone.lead();
-  const out = lone.step(...[1, 2, 3].map((id) => ({ kind: 'read', id }) as const));
-  assert.equal(out.results, [{ kind: 'rejected', id: 3, error: 'BUSY', leader: undefined }]);
-});
-
-test('a single voter responds to a read at once', () => {
-  const lone = new LoneNode({ voters: [1] });
-  lone.step({ kind: 'campaign' });
-  assert.equal(lone.step({ kind: 'read', id: 1 }).reads, [{ id: 1, index: 1 }]);
 });
 
 test('a confirmation of entries that the leader does not have is detected', () => {

@@ -6,10 +6,10 @@
 //    add 4  (add 4B)       a node without a log       deliver 1->2 3->2  the present messages of these links
 //    campaign 1            begins an election         drop 1->2          loses the messages of this link
 //    propose 1 x           a proposal to node 1       cut 3 / heal       loses messages from and to node 3
-//    read 1                a read from node 1         crash 2 / restart 2
-//    add-voter 1 4         a request to node 1        lost 1             the hosts report node 1 dead
-//    remove-voter 1 3                                 resume             the hosts were blocked
-//    transfer 1 2                                     stall 5000         moves the clock without a tick
+//    add-voter 1 4         a request to node 1        crash 2 / restart 2
+//    remove-voter 1 3                                 lost 1             the others learn that node 1 is dead
+//    transfer 1 2                                     resume             the thread was blocked
+//                                                     stall 5000         moves the clock without a tick
 //    compact 1 5           node 1 takes a snapshot    advance 300        ticks and deliveries, not printed
 //    status                the state of each node     applied 2          what node 2 has applied
 import type { Message, RaftOptions, RaftOutput } from '../../../../src/engine/core/raft/index.ts';
@@ -74,7 +74,6 @@ class Scenario {
     },
     campaign: ([id]) => this.#step(id, { kind: 'campaign' }),
     propose: ([id, data]) => this.#step(id, { kind: 'propose', id: ++this.#requests, data: bytes(data) }),
-    read: ([id]) => this.#step(id, { kind: 'read', id: ++this.#requests }),
     'add-voter': ([id, voter]) =>
       this.#step(id, { kind: 'add-voter', id: ++this.#requests, voter: memberNamed(voter) }),
     'remove-voter': ([id, voter]) =>
@@ -189,9 +188,9 @@ function describe(message: Message): string {
         ? `accepted to ${message.index}, ${term}`
         : `rejected at ${message.index}, conflict ${message.conflictIndex}/${message.conflictTerm}, ${term}`;
     case 'heartbeat':
-      return `heartbeat ${message.round}, commit ${message.commit}, ${term}`;
+      return `heartbeat, commit ${message.commit}, ${term}`;
     case 'heartbeat-response':
-      return `heartbeat response ${message.round}, ${term}`;
+      return `heartbeat response, ${term}`;
     case 'snapshot':
       return `snapshot ${message.snapshot.index}/${message.snapshot.term}, ${term}`;
     case 'timeout-now':

@@ -72,38 +72,4 @@ export class ProposalsOnce implements Observer {
         this.#world.violate(this.invariant, `${nameOf(member)} ends at ${index}, below ${this.#floor}`);
     }
   }
-
-  /** The last acknowledged entry. */
-  get floor(): number {
-    return this.#floor;
-  }
-}
-
-export class ReadsSeeAll implements Observer {
-  readonly invariant = 'A read sees every change that was acknowledged before it began';
-  readonly #world: WorldView;
-  readonly #proposals: ProposalsOnce;
-  readonly #floors = new Map<number, number>();
-  #readFloor = 0;
-
-  constructor(world: WorldView, proposals: ProposalsOnce) {
-    this.#world = world;
-    this.#proposals = proposals;
-  }
-
-  called({ id, kind }: Call): void {
-    if (kind === 'read') this.#floors.set(id, Math.max(this.#proposals.floor, this.#readFloor));
-  }
-
-  succeeded({ id, kind, node }: Call, { index }: LogPosition): void {
-    if (kind !== 'read') return;
-    const floor = this.#floors.get(id) ?? 0;
-    const shown = this.#world.nodes[node - 1]?.machine?.index ?? 0;
-    if (index < floor)
-      this.#world.violate(this.invariant, `read ${id} sees entry ${index}, but not ${floor}`);
-    if (shown < index)
-      this.#world.violate(this.invariant, `read ${id} got index ${index}, but the state is at ${shown}`);
-    // A later read must see what an earlier one has seen.
-    this.#readFloor = Math.max(this.#readFloor, index);
-  }
 }
