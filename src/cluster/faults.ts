@@ -58,7 +58,7 @@ export class Faults {
     if (!Array.isArray(brokers) || brokers.length === 0)
       throw argumentError('isolate takes an array of broker ids, such as [2, 3]', brokers);
     const ids = Array.from(brokers, (id) => checkBroker(id));
-    await this.#whileOpen(async () => this.#coordinator.brokers.isolate(ids));
+    await this.#whileOpen(async () => this.#coordinator.isolate(ids));
   }
 
   /** Reconnects all isolated brokers. Brokers that were fenced in the meantime return as followers. */

@@ -260,7 +260,7 @@ export class World implements WorldView {
         snapshotIntervalEntries: plan.snapshotIntervalEntries,
         bootstrap: this.bootstrap,
         send: (message) => this.#send(process, message),
-        onChange: () => this.#changed(process),
+        onStep: () => this.#changed(process),
         onFailure: ({ id }, cause) => {
           if (!process.isDead) this.#failed(this.node(id), cause);
         },

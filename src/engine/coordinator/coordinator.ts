@@ -1,9 +1,9 @@
-import { retry } from '../common/retry.ts';
 import { compileKernels } from '../../../native-free/kernels/index.ts';
 import { clusterConfig, type TopicCreation } from '../common/cluster-config.ts';
 import type { TopicConfig } from '../common/config.ts';
 import { TidemarkError } from '../common/errors.ts';
 import { BROKER_SESSION_MS } from '../common/limits.ts';
+import { retry } from '../common/retry.ts';
 import type { QuorumStatus, RecoveryProgress, RecoveryReport } from '../common/status-types.ts';
 import type {
   Durability,
@@ -341,10 +341,16 @@ export class Coordinator {
     return this.#metadata.submit(command, timeoutMs);
   }
 
+  /** Isolates these brokers, with their voters, from all others and from the coordinator. */
+  isolate(ids: readonly number[]): void {
+    this.brokers.isolate(ids);
+    this.#metadata.brokersIsolated();
+  }
+
   /** Reconnects all isolated brokers. */
   reconnect(): void {
     this.brokers.reconnect();
-    this.#metadata.elect();
+    this.#metadata.brokersReconnected();
   }
 
   newProducerId(): Promise<NewProducer> {

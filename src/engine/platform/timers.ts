@@ -2,7 +2,7 @@ import { clearInterval, queueMicrotask, setInterval } from './clock.ts';
 import type { Clock } from './ports.ts';
 
 /** The longest delay that setTimeout accepts. Longer ones fire immediately. */
-const MAX_TIMER_MS = 2 ** 31 - 1;
+export const MAX_TIMER_MS = 2 ** 31 - 1;
 
 /** Settles like the promise, or rejects with `timeoutError()` after the timeout. Leaves no timer running. */
 export function withTimeout<T>(

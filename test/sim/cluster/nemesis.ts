@@ -156,7 +156,7 @@ export class Nemesis {
       (id) => id > 0,
     );
     this.#note(`brokers ${ids.join(' ')} are isolated`);
-    coordinator.brokers.isolate(ids);
+    coordinator.isolate(ids);
     scheduler.schedule(
       this.#dice.between(20, 5_000),
       'fault',

@@ -17,7 +17,7 @@ const RETRY_MS = 5;
 /** How long close() waits for the entry in flight. With a quorum, that is enough. */
 const CLOSE_TIMEOUT_MS = 2_000;
 
-export interface ControllerOptions extends Omit<QuorumSetup, 'onChange'> {
+export interface ControllerOptions extends QuorumSetup {
   readonly context: DecisionContext;
   readonly onPublish: PublishListener;
 }
@@ -47,13 +47,11 @@ export class Controller {
   #queue: PendingCommand[] = [];
   #running: Promise<void> | undefined;
   #isClosed = false;
-  /** Callbacks that run once the voters or the queue may have changed. */
-  #waiting: (() => void)[] = [];
 
   constructor(options: ControllerOptions) {
     this.#options = options;
     this.#published = new PublishedImage(options.onPublish);
-    this.quorum = new Quorum<MetadataMachine>({ ...options, onChange: () => this.#wake() });
+    this.quorum = new Quorum<MetadataMachine>(options);
   }
 
   /** Everything that is known to be committed. */
@@ -81,7 +79,7 @@ export class Controller {
   stopDeciding(): void {
     this.#isClosed = true;
     for (const pending of this.#queue.splice(0)) settle(pending, () => pending.reject(closingError()));
-    this.#wake();
+    this.quorum.wake();
   }
 
   /** Stops deciding, and waits a few seconds for the entry in flight. */
@@ -103,7 +101,7 @@ export class Controller {
     const isWaiting = this.#queue.includes(pending);
     this.#queue = this.#queue.filter((other) => other !== pending);
     settle(pending, () => pending.reject(isWaiting ? this.#unavailableError() : unknownOutcome()));
-    this.#wake();
+    this.quorum.wake();
   }
 
   async #run(): Promise<void> {
@@ -113,7 +111,7 @@ export class Controller {
       const { leader } = this.quorum;
       // The next entry is applied to the current image only if that contains the whole log.
       if (leader !== undefined && isReady(leader.voter)) await this.#propose(leader);
-      else await this.#waitForChange();
+      else await this.quorum.nextChange();
     }
     this.#running = undefined;
   }
@@ -154,15 +152,8 @@ export class Controller {
     const retries = batch.filter(({ isSettled }) => !isSettled);
     if (!this.#isClosed) this.#queue.unshift(...retries);
     else for (const pending of retries) settle(pending, () => pending.reject(closingError()));
-    // This needs a real delay. #waitForChange() would return at once, because the rejection itself counts as
-    // a change.
+    // nextChange() would resolve at once, because the step that rejected the entry counts as a change.
     await pause(this.#options.clock, RETRY_MS);
-  }
-
-  #waitForChange(): Promise<void> {
-    return new Promise((resolve) => {
-      this.#waiting.push(resolve);
-    });
   }
 
   /** Resolves when `done` does, or after the timeout. */
@@ -173,12 +164,6 @@ export class Controller {
     });
     await Promise.race([done, timeout]);
     cancel();
-  }
-
-  #wake(): void {
-    const waiting = this.#waiting;
-    this.#waiting = [];
-    for (const wake of waiting) wake();
   }
 
   /** Explains why a command was never attempted. */

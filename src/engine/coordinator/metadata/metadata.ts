@@ -10,7 +10,7 @@ import type { OpenedVoter } from '../../data-directory/voter-files.ts';
 import { DiskError, diskErrorHint } from '../../log/files/disk.ts';
 import { QuorumStoreError } from '../../log/quorum-store.ts';
 import type { Clock } from '../../platform/ports.ts';
-import { pause, withTimeout } from '../../platform/timers.ts';
+import { MAX_TIMER_MS, pause, withTimeout } from '../../platform/timers.ts';
 import type { NetworkPartitions } from '../../shared/heartbeat.ts';
 import { Controller } from './controller.ts';
 
@@ -24,7 +24,6 @@ const VOTER_CHANGE_TIMEOUT_MS = 30_000;
 /** How long the Raft leader may outlive its broker, to commit the broker's exit. */
 const LAST_COMMIT_TIMEOUT_MS = 1_000;
 const RETIRE_AFTER_MS = 50;
-const QUORUM_POLL_MS = 50;
 const LEADER_TRANSFER_TIMEOUT_MS = 500;
 
 export interface MetadataOptions {
@@ -122,18 +121,19 @@ export class Metadata {
    * Waits for a change, but only while there is a quorum to commit it. Without one, the change continues in
    * the background.
    */
-  async whileQuorum(changed: Promise<void>): Promise<void> {
-    const timeoutError = new Error('timed out');
-    changed.catch(() => undefined);
-    for (let isDone = false; !isDone && this.hasQuorum; ) {
-      isDone = await withTimeout(this.#options.clock, changed, QUORUM_POLL_MS, () => timeoutError).then(
-        () => true,
-        (error) => {
-          if (error === timeoutError) return false;
-          throw error;
-        },
-      );
-    }
+  async whileQuorum(change: Promise<void>): Promise<void> {
+    const { quorum } = this.#controller;
+    let isSettled = false;
+    const settle = (): void => {
+      isSettled = true;
+      quorum.wake();
+    };
+    change.then(settle, settle);
+    // Neither the voters nor a broker's thread may keep the process alive for the caller.
+    const release = this.#options.clock.scheduleKeepAlive(MAX_TIMER_MS, () => undefined);
+    while (!isSettled && this.hasQuorum) await quorum.nextChange();
+    release();
+    if (isSettled) await change;
   }
 
   /** Starts the voters, and creates the cluster if it is new. Throws if too few voters can be used. */
@@ -208,12 +208,18 @@ export class Metadata {
     if (this.#voters.has(broker)) return;
     await this.#stopping.get(broker);
     await this.#open(broker);
-    this.elect();
+    this.#controller.quorum.elect();
   }
 
-  /** Elects a leader at once if there is none, rather than after a timeout. */
-  elect(): void {
+  /** Call this when brokers were isolated, because the quorum may be lost with their voters. */
+  brokersIsolated(): void {
+    this.#controller.quorum.wake();
+  }
+
+  /** Call this when isolated brokers are back. Their voters elect a leader at once if there is none. */
+  brokersReconnected(): void {
     this.#controller.quorum.elect();
+    this.#controller.quorum.wake();
   }
 
   /** Adds and removes voters in the background, one at a time, until they match this set of brokers. */

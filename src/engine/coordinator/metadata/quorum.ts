@@ -7,10 +7,7 @@ import {
   type RaftOptions,
 } from '../../core/raft/index.ts';
 import type { Clock } from '../../platform/ports.ts';
-import { pause } from '../../platform/timers.ts';
 import { type LogPosition, ProposalError, type StateMachine, Voter, type VoterStore } from './voter.ts';
-
-const LEADER_POLL_MS = 5;
 
 export type QuorumClock = Pick<Clock, 'nowMs' | 'schedule'>;
 
@@ -28,8 +25,8 @@ export interface QuorumSetup {
   readonly send?: (message: Message) => void;
   /** Entries that a voter applies between two snapshots. */
   readonly snapshotIntervalEntries?: number | undefined;
-  /** Called when the role, term or leader of some voter may have changed. */
-  readonly onChange: () => void;
+  /** Called after each step of a voter. */
+  readonly onStep?: () => void;
   /** Called when a voter has stopped because it could not persist its state. */
   readonly onFailure: (voter: Member, cause: unknown) => void;
 }
@@ -50,6 +47,8 @@ export class Quorum<M extends StateMachine = StateMachine> {
   /** When the timer should fire. If it fires much later, this thread was blocked. */
   #expectedMs = Number.POSITIVE_INFINITY;
   #isClosed = false;
+  /** The callers of nextChange(). */
+  readonly #waiting: (() => void)[] = [];
 
   constructor(setup: QuorumSetup) {
     this.#setup = setup;
@@ -71,6 +70,20 @@ export class Quorum<M extends StateMachine = StateMachine> {
       throw error;
     }
     this.#schedule();
+    this.wake();
+  }
+
+  /**
+   * Resolves when the leader, the logs or the reachable voters may have changed. Call it in a loop that checks the
+   * awaited condition again.
+   */
+  nextChange(): Promise<void> {
+    return new Promise((resolve) => this.#waiting.push(resolve));
+  }
+
+  /** Resolves nextChange(). Call it after a change that the voters do not see, such as that of a link. */
+  wake(): void {
+    for (const resolve of this.#waiting.splice(0)) resolve();
   }
 
   #createVoter({ member, store, machine }: VoterParts<M>): Voter {
@@ -178,10 +191,6 @@ export class Quorum<M extends StateMachine = StateMachine> {
     return this.#voters.get(id)?.voter;
   }
 
-  machine(id: number): M | undefined {
-    return this.#voters.get(id)?.machine;
-  }
-
   /** Waits for a leader, and sends it a request. Rejects with a ProposalError on timeout. */
   async request(timeoutMs: number, send: (leader: Voter) => Promise<LogPosition>): Promise<LogPosition> {
     const deadlineMs = this.#setup.clock.nowMs() + timeoutMs;
@@ -193,7 +202,6 @@ export class Quorum<M extends StateMachine = StateMachine> {
         const isRetried = error instanceof ProposalError && error.reason === 'NOT_LEADER' && !error.isUnknown;
         if (!isRetried) throw error;
       }
-      await pause(this.#setup.clock, LEADER_POLL_MS);
     }
   }
 
@@ -208,8 +216,10 @@ export class Quorum<M extends StateMachine = StateMachine> {
   async close(): Promise<void> {
     this.#isClosed = true;
     this.#cancelTimer?.();
+    this.wake();
     const results = await Promise.allSettled([...this.#voters.values()].map(({ voter }) => voter.close()));
     this.#voters.clear();
+    this.wake();
     for (const result of results) if (result.status === 'rejected') throw result.reason;
   }
 
@@ -219,22 +229,29 @@ export class Quorum<M extends StateMachine = StateMachine> {
   }
 
   async #waitForLeader(deadlineMs: number): Promise<Voter> {
-    for (;;) {
-      if (this.#isClosed) throw new ProposalError('SHUTTING_DOWN', false);
-      const found = this.leader;
-      if (found !== undefined) return found.voter;
-      if (this.#setup.clock.nowMs() >= deadlineMs) throw new ProposalError('TIMED_OUT', false);
-      await pause(this.#setup.clock, LEADER_POLL_MS);
-    }
+    let isLate = false;
+    const cancel = this.#scheduleAt(deadlineMs, () => {
+      isLate = true;
+      this.wake();
+    });
+    while (this.leader === undefined && !this.#isClosed && !isLate) await this.nextChange();
+    cancel();
+    if (this.#isClosed) throw new ProposalError('SHUTTING_DOWN', false);
+    if (this.leader === undefined) throw new ProposalError('TIMED_OUT', false);
+    return this.leader.voter;
   }
 
   /** Rejects on timeout with a ProposalError of unknown outcome. */
   #withDeadline(deadlineMs: number, result: Promise<LogPosition>): Promise<LogPosition> {
     return new Promise((resolve, reject) => {
-      const leftMs = Math.max(0, deadlineMs - this.#setup.clock.nowMs());
-      const cancel = this.#setup.clock.schedule(leftMs, () => reject(new ProposalError('TIMED_OUT', true)));
+      const cancel = this.#scheduleAt(deadlineMs, () => reject(new ProposalError('TIMED_OUT', true)));
       result.then(resolve, reject).finally(cancel);
     });
+  }
+
+  #scheduleAt(atMs: number, callback: () => void): () => void {
+    const { clock } = this.#setup;
+    return clock.schedule(Math.max(0, atMs - clock.nowMs()), callback);
   }
 
   #dropVoter(id: number): void {
@@ -242,11 +259,13 @@ export class Quorum<M extends StateMachine = StateMachine> {
     for (const { voter } of this.#voters.values()) voter.handle({ kind: 'peer-lost', peer: id });
     // If the voters campaigned by themselves, at the same time, none might win.
     this.elect();
+    this.wake();
   }
 
   #handleStep(): void {
     this.#schedule();
-    this.#setup.onChange();
+    this.wake();
+    this.#setup.onStep?.();
   }
 
   /**

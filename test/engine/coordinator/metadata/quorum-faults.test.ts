@@ -5,7 +5,7 @@ import type { Voter, VoterStore } from '../../../../src/engine/coordinator/metad
 import type { Message, Persist } from '../../../../src/engine/core/raft/index.ts';
 import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
 import { seededRandom } from '../../log/seeded-random.ts';
-import { openStore, TestMachine, TestQuorum } from './quorum-fixtures.ts';
+import { openStore, TestQuorum } from './quorum-fixtures.ts';
 
 test('a voter neither applies nor acknowledges an entry before most voters have persisted it', async () => {
   const quorum = new TestQuorum(3);
@@ -24,7 +24,7 @@ test('a voter neither applies nor acknowledges an entry before most voters have 
       close: () => store.close(),
       release: () => store.release(),
     };
-    quorum.quorum.start({ member, store: slow, machine: new TestMachine() });
+    quorum.startWith(member, slow);
   }
   quorum.quorum.elect();
   await quorum.clock.advance(5_000);

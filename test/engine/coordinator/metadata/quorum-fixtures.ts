@@ -6,7 +6,7 @@ import {
   type QuorumClock,
   type QuorumSetup,
 } from '../../../../src/engine/coordinator/metadata/quorum.ts';
-import type { StateMachine } from '../../../../src/engine/coordinator/metadata/voter.ts';
+import type { StateMachine, VoterStore } from '../../../../src/engine/coordinator/metadata/voter.ts';
 import type { Entry, Member, Snapshot } from '../../../../src/engine/core/raft/index.ts';
 import type { Disk } from '../../../../src/engine/log/files/disk.ts';
 import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
@@ -78,6 +78,7 @@ export class TestQuorum {
   readonly disks = new Map<number, Disk>();
   readonly failures: { id: number; cause: unknown }[] = [];
   readonly quorum: Quorum<TestMachine>;
+  readonly #machines = new Map<number, TestMachine>();
   readonly #voters: readonly Member[];
   isLinked = (_from: number, _to: number): boolean => true;
 
@@ -89,7 +90,6 @@ export class TestQuorum {
       random: () => draw(1 << 20) / (1 << 20),
       bootstrap: { voters: this.#voters },
       isLinked: (from, to) => this.isLinked(from, to),
-      onChange: () => undefined,
       onFailure: ({ id }, cause) => this.failures.push({ id, cause }),
       ...setup,
     });
@@ -109,8 +109,13 @@ export class TestQuorum {
   async start(member: Member): Promise<void> {
     const disk = this.disks.get(member.id) ?? new MemoryDisk();
     this.disks.set(member.id, disk);
-    const store = await openStore(disk, member);
-    this.quorum.start({ member, store, machine: new TestMachine() });
+    this.startWith(member, await openStore(disk, member));
+  }
+
+  startWith(member: Member, store: VoterStore): void {
+    const machine = new TestMachine();
+    this.quorum.start({ member, store, machine });
+    this.#machines.set(member.id, machine);
   }
 
   get leaderId(): number | undefined {
@@ -122,7 +127,7 @@ export class TestQuorum {
   }
 
   texts(id: number): string[] {
-    return this.quorum.machine(id)?.texts ?? [];
+    return this.quorum.voter(id) === undefined ? [] : (this.#machines.get(id)?.texts ?? []);
   }
 }
 

@@ -46,6 +46,27 @@ test('a single voter leads at once, without an election timeout', async () => {
   await test.quorum.close();
 });
 
+test('a request that waits for a leader is sent when one is elected, before any timer fires', async () => {
+  const test = new TestQuorum(1);
+  await test.start(test.member(1));
+  const proposed = test.propose('a');
+  await settled();
+  test.quorum.elect();
+  await proposed;
+  assert.equal(test.texts(1), ['a']);
+  await test.quorum.close();
+});
+
+test('a request that waits for a leader is rejected at its timeout, or when the quorum closes', async () => {
+  const test = new TestQuorum(3);
+  await test.start(test.member(1));
+  const [short, long] = [100, 60_000].map((timeoutMs) => rejectionOf(test.propose('a', timeoutMs)));
+  await test.clock.advance(100);
+  assert.is((await short).reason, 'TIMED_OUT');
+  await test.quorum.close();
+  assert.is((await long).reason, 'SHUTTING_DOWN');
+});
+
 test('when the leader dies another one leads within 100 ms, with everything committed', async () => {
   const test = await new TestQuorum(3).startAll();
   const proposed = test.propose('before');
@@ -153,7 +174,7 @@ async function withSlowDisks(delayMs: () => number): Promise<TestQuorum> {
       close: () => store.close(),
       release: () => store.release(),
     };
-    test.quorum.start({ member, store: slow, machine: new TestMachine() });
+    test.startWith(member, slow);
   }
   test.quorum.elect();
   await test.clock.advance(5_000);
