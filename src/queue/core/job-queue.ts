@@ -34,7 +34,7 @@ import {
 import { deadlineOf, type JobFilter, type JobIndex, matches } from './job-index.ts';
 import { backoffMs, jobOptions, type NewJob, parseJobOptions } from './job-options.ts';
 import { type ErrorData, expiredError, type Outcome, queueError, stalledError } from './outcomes.ts';
-import { Scheduler, type Start } from './scheduler.ts';
+import { nameOfStart, Scheduler, type Start, startOfName } from './scheduler.ts';
 import { type Schedule, Schedules, tickId } from './schedules.ts';
 import {
   DEFAULT_SETTINGS,
@@ -134,8 +134,9 @@ export class JobQueue {
       else if (kind === 'schedule') this.schedules.restore(value as Schedule);
       else if (kind === 'lease') leases.push(value as Lease);
       else if (kind === 'start') {
-        this.#restoreStart({ ...(value as Start), untilMs });
-        this.#sequence = Math.max(this.#sequence, (value as Start).sequence);
+        const start = startOfName(name, untilMs);
+        this.#restoreStart(start);
+        this.#sequence = Math.max(this.#sequence, start.sequence);
       }
       yield;
     }
@@ -677,7 +678,7 @@ export class JobQueue {
   #countStart(key: string | undefined, { perMs }: RateLimit): void {
     const start = { sequence: ++this.#sequence, key, untilMs: this.#after(perMs) };
     this.#scheduler.addStart(start);
-    this.#journal.put(`start ${start.sequence}`, { sequence: start.sequence, key }, start.untilMs);
+    this.#journal.put(nameOfStart(start), true, start.untilMs);
   }
 
   /** A start counts for at most one more period of the current limit, which may be shorter than its own. */

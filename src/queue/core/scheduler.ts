@@ -18,6 +18,19 @@ export interface Start {
   readonly key: string | undefined;
 }
 
+/**
+ * Returns the name of a start's record. The key is in the name, not in the JSON value, because `JSON.parse` interns
+ * short strings: with a million keys, V8 would pause a restore for 100 ms to rehash its string table.
+ */
+export function nameOfStart({ sequence, key }: Start): string {
+  return key === undefined ? `start ${sequence}` : `start ${sequence} ${key}`;
+}
+
+export function startOfName(name: string, untilMs: number): Start {
+  const [, sequence, key] = /^start (\d+)(?: (.*))?$/s.exec(name) as RegExpExecArray;
+  return { sequence: Number(sequence), key, untilMs };
+}
+
 interface Usage {
   running: number;
   /** The starts within the period of the rate limit. */
@@ -131,7 +144,7 @@ export class Scheduler {
     if (start === undefined || start.untilMs > nowMs) return false;
     this.starts.delete(start);
     this.#countStart(start, -1);
-    journal.expire(`start ${start.sequence}`);
+    journal.expire(nameOfStart(start));
     return true;
   }
 
