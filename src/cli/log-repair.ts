@@ -87,11 +87,11 @@ async function repairAll(
   for (const directory of partitionsAt(target, image)) {
     const gapsAllowed = options.compacted === true || isCompacted(image, defaults, directory);
     const leaderEpoch = leaderEpochOf(image, directory);
-    const keepsCorrupt = opensWithCorruptBatches(image, join(target.root, directory));
+    const keepsCorruptBatches = opensWithCorruptBatches(image, join(target.root, directory));
     const inspect = () =>
       inspectPartition(disk, directory, {
         gapsAllowed,
-        keepCorruptBelow: keepsCorrupt ? Number.POSITIVE_INFINITY : 0,
+        keepsCorruptBatches,
         leaderEpoch,
         onProgress: (bytes) => progress.add(bytes),
       });

@@ -8,7 +8,6 @@ import { type ClusterConfigDescription, parseDynamicProperties } from '../engine
 import {
   checkPropertyName,
   HALF_OF_REPLICAS,
-  isQueue,
   type PropertyName,
   type PropertyValues,
   parseProperties,
@@ -40,6 +39,7 @@ import type {
 import { dispatch } from '../engine/shared/calls.ts';
 import type { DeletedRecords } from '../engine/shared/control-messages.ts';
 import { Users } from '../kafka/main/users.ts';
+import { isQueue } from '../queue/core/settings.ts';
 
 /** Added to the leader's own timeout, because its response is more informative than a local timeout. */
 const RESPONSE_GRACE_MS = 1_000;

@@ -9,7 +9,6 @@ import {
 } from '../engine/common/cluster-config.ts';
 import {
   isCompacted,
-  isQueue,
   type PropertyValues,
   type TopicConfigInput,
   topicDefaults,
@@ -41,6 +40,7 @@ import {
 } from '../kafka/main/listen-options.ts';
 import { checkClusterRegistry } from '../monitor/exposition.ts';
 import type { MonitorOptions } from '../monitor/monitor.ts';
+import { isQueue } from '../queue/core/settings.ts';
 import { checkHttp, type HttpOptions, type HttpSettings } from './http-options.ts';
 
 export interface ClusterOptions {

@@ -1,9 +1,9 @@
 // A recreated topic has another id and starts at offset 0, which stalls or ends the consumers of many
 // clients. So reset() keeps the topics that consumers read, and only deletes their records.
 import type { Cluster } from '../cluster/cluster.ts';
-import { isQueue } from '../engine/common/config.ts';
 import { DEFAULT_ADMIN_TIMEOUT_MS } from '../engine/common/limits.ts';
 import type { BrokerMeasurements } from '../engine/shared/measurements.ts';
+import { isQueue } from '../queue/core/settings.ts';
 import { partitionsOf, waitUntil } from './waiting.ts';
 
 /** An election, or the markers of a transaction that has ended, may still be on their way for this long. */

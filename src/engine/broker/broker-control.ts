@@ -1,4 +1,4 @@
-import { isQueue } from '../common/config.ts';
+import { logPolicy } from '../common/config.ts';
 import type { ReplicaBytes } from '../common/types.ts';
 import { batchBytes, copyOf, nextOffset } from '../log/batch/record-batch.ts';
 import { CorruptSegmentError } from '../log/segments/segment.ts';
@@ -135,9 +135,11 @@ function codeOf(error: unknown): ControlReply['code'] {
 /** Collects the measurements that are not in shared memory. */
 export async function measure(broker: Broker, memory: NodeJS.MemoryUsage): Promise<BrokerMeasurements> {
   const { metrics, messages } = broker;
-  // Jobs have to be counted even if no worker has contacted this leader yet.
-  const leadsQueue = broker.replicas.some((replica) => replica?.isLeader === true && isQueue(replica.config));
-  const extension = leadsQueue ? await messages.loadExtension() : messages.extension;
+  // Managed logs are measured even if no client has contacted this leader yet.
+  const needsExtension = broker.replicas.some(
+    (replica) => replica?.isLeader === true && logPolicy(replica.config).isManaged,
+  );
+  const extension = needsExtension ? await messages.loadExtension() : messages.extension;
   return {
     replicas: measureReplicas(broker),
     requests: metrics.requests.read(),

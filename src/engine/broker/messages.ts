@@ -1,4 +1,4 @@
-import { isQueue } from '../common/config.ts';
+import { logPolicy } from '../common/config.ts';
 import type { BrokerEndpoint } from '../common/types.ts';
 import type { TlsKeys } from '../platform/tcp-server.ts';
 import type { ClusterHandle } from '../shared/attach-channel.ts';
@@ -113,8 +113,10 @@ export class Messages {
    */
   onRolesChanged(): void {
     if (this.#isClosed) return;
-    const leadsQueue = this.#broker.replicas.some((each) => each?.isLeader === true && isQueue(each.config));
-    void (leadsQueue ? this.loadExtension() : this.#loading)?.then(() => this.tick());
+    const needsExtension = this.#broker.replicas.some(
+      (each) => each?.isLeader === true && logPolicy(each.config).isManaged,
+    );
+    void (needsExtension ? this.loadExtension() : this.#loading)?.then(() => this.tick());
   }
 
   /** Removes the client's group members at once, so that the others need not wait for a session timeout. */

@@ -255,9 +255,24 @@ export function isCompacted(config: TopicConfig): boolean {
 /** The value of 'queue.format' for the queues of this version. */
 export const QUEUE_FORMAT = 1;
 
-/** The leader of a queue deletes finished jobs. */
-export function isQueue(config: TopicConfig): boolean {
-  return config['cleanup.policy'] === 'queue';
+/** How a broker treats a topic's logs, apart from retention and compaction. */
+export interface LogPolicy {
+  /** Whether new segments reuse the files of deleted ones. That is faster, but deleted records stay on the disk. */
+  readonly reusesFiles: boolean;
+  /** Whether recovery may keep a complete batch that does not match its CRC. Readers must then check each record. */
+  readonly mayKeepCorruptBatches: boolean;
+  /**
+   * Whether the broker's extension manages the log. It runs on the leader even without requests, and deletes records
+   * after it has copied those that it still needs to the end of the log.
+   */
+  readonly isManaged: boolean;
+}
+
+const ORDINARY_LOG: LogPolicy = { reusesFiles: true, mayKeepCorruptBatches: false, isManaged: false };
+const MANAGED_LOG: LogPolicy = { reusesFiles: false, mayKeepCorruptBatches: true, isManaged: true };
+
+export function logPolicy(config: TopicConfig): LogPolicy {
+  return config['cleanup.policy'] === 'queue' ? MANAGED_LOG : ORDINARY_LOG;
 }
 
 /** Retention is by size in memory, and by time on disk as in Kafka. */
@@ -279,8 +294,11 @@ export function withDefaults(values: PropertyValues, base: TopicConfig): TopicCo
   for (const [name, value] of Object.entries(values))
     if (Object.hasOwn(properties, name)) config[name] = bounded(properties[name], value);
   const accepted = config as TopicConfig;
-  // A queue sets only the maximum, and must work with any default for the minimum.
-  if (!isQueue(accepted) && accepted['min.compaction.lag.ms'] > accepted['max.compaction.lag.ms']) {
+  // A managed log uses only the maximum lag, and must work with any default for the minimum.
+  if (
+    !logPolicy(accepted).isManaged &&
+    accepted['min.compaction.lag.ms'] > accepted['max.compaction.lag.ms']
+  ) {
     throw new TidemarkError(
       'INVALID_CONFIG',
       `'min.compaction.lag.ms' must not be above 'max.compaction.lag.ms'; got ` +

@@ -1,5 +1,4 @@
 import type { BrokerServices } from '../../engine/broker/broker-services.ts';
-import { isQueue } from '../../engine/common/config.ts';
 import { type ErrorCode, show, TidemarkError } from '../../engine/common/errors.ts';
 import { MAX_IDEMPOTENT_DELIVERY_MS } from '../../engine/common/limits.ts';
 import type { Replica, WaitingRead } from '../../engine/core/replication/replica.ts';
@@ -13,6 +12,7 @@ import type { Fields, Message } from '../../rpc/protocol/schema/types.ts';
 import { Encoder } from '../core/codec.ts';
 import { requireName } from '../core/job-options.ts';
 import { JobQueue } from '../core/job-queue.ts';
+import { isQueue } from '../core/settings.ts';
 import { atomically, type Task } from '../core/task.ts';
 import {
   type alterQueue,

@@ -1,6 +1,6 @@
 import type { ClientConnection } from '../../engine/broker/api/log-services.ts';
 import { type BrokerServices, CONNECTION_NUMBERS } from '../../engine/broker/broker-services.ts';
-import { isQueue, QUEUE_FORMAT } from '../../engine/common/config.ts';
+import { QUEUE_FORMAT } from '../../engine/common/config.ts';
 import { errorNumber, TidemarkError } from '../../engine/common/errors.ts';
 import type { Replica } from '../../engine/core/replication/replica.ts';
 import type { MeasuredQueue } from '../../engine/shared/measurements.ts';
@@ -8,6 +8,7 @@ import { handler, type RequestClient, type RequestHandler } from '../../rpc/brok
 import type { Permissions } from '../../rpc/broker/permissions.ts';
 import type { Api } from '../../rpc/protocol/schema/message.ts';
 import type { Fields, Message, Partially } from '../../rpc/protocol/schema/types.ts';
+import { isQueue } from '../core/settings.ts';
 import { alterQueue, pollJobs, readQueue, sendJobs, settleJobs, watchJobs } from '../protocol/requests.ts';
 import { MAX_MESSAGE_LENGTH, PartitionQueue, type QueueHost, type Respond } from './partition-queue.ts';
 import { type Slice, startSlice } from './step-runner.ts';

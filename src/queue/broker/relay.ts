@@ -1,10 +1,10 @@
 import type { BrokerServices } from '../../engine/broker/broker-services.ts';
-import { isQueue } from '../../engine/common/config.ts';
 import { TidemarkError } from '../../engine/common/errors.ts';
 import type { PartitionInfo } from '../../engine/common/types.ts';
 import { pause } from '../../engine/platform/timers.ts';
 import type { Address, Delivery, Route } from '../core/children.ts';
 import type { JobQueue } from '../core/job-queue.ts';
+import { isQueue } from '../core/settings.ts';
 import type { Task } from '../core/task.ts';
 import { alterQueue, type Call, type Commands, encodeJson } from '../protocol/requests.ts';
 

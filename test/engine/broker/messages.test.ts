@@ -3,9 +3,10 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { BrokerExtension } from '../../../src/engine/broker/broker-services.ts';
 import { PeerMessages } from '../../../src/engine/broker/peer-messages.ts';
-import { isQueue, topicConfig } from '../../../src/engine/common/config.ts';
+import { topicConfig } from '../../../src/engine/common/config.ts';
 import { DiskError } from '../../../src/engine/log/files/disk.ts';
 import { apiVersions } from '../../../src/kafka/protocol/cluster.ts';
+import { isQueue } from '../../../src/queue/core/settings.ts';
 import { FakeClock } from '../coordinator/environment-fixtures.ts';
 import { Brokers } from './broker-fixtures.ts';
 

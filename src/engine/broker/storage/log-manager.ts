@@ -1,4 +1,4 @@
-import { isCompacted, isQueue } from '../../common/config.ts';
+import { isCompacted, logPolicy } from '../../common/config.ts';
 import {
   CHECKPOINT_INTERVAL_MS,
   INDEX_THRESHOLD_BYTES,
@@ -138,15 +138,14 @@ export class LogManager {
   }
 
   /**
-   * Whether a deletion has to wait for a sync, whatever the durability. The leader of a queue copies unfinished
-   * jobs to the end of the log before it deletes them, so a power loss could otherwise lose jobs that have long
-   * been on disk.
+   * Whether a deletion has to wait for a sync, whatever the durability. In a managed log, records that are still
+   * needed are copied to the end before they are deleted. Without the sync, a power loss could lose both.
    */
   #needsSync({ config }: Replica): boolean {
-    return isQueue(config) && this.#loader.disk.isPersistent;
+    return logPolicy(config).isManaged && this.#loader.disk.isPersistent;
   }
 
-  /** Syncs everything that was appended to a queue's log. */
+  /** Syncs everything that was appended to a managed log. */
   async #syncCopies(replica: Replica): Promise<void> {
     try {
       replica.log.flush();
@@ -339,8 +338,8 @@ export class LogManager {
     return log.logStart > logStart;
   }
 
-  /** Advances the log start of a queue's follower, once it has synced the copies of the deleted jobs. */
-  async #followQueueStart(replica: Replica): Promise<boolean> {
+  /** Advances the log start of a managed log's follower, once it has synced the copies of the deleted records. */
+  async #followManagedStart(replica: Replica): Promise<boolean> {
     const { id, info, log } = replica;
     const leaderStart = this.#leaderStartOf(replica);
     if (leaderStart <= log.logStart) return false;
@@ -375,7 +374,7 @@ export class LogManager {
     const online = this.#context.replicas.filter((replica) => replica?.state === 'online') as Replica[];
     const moved = await Promise.all(
       online.map((replica) =>
-        this.#needsSync(replica) ? this.#followQueueStart(replica) : this.#followLogStart(replica),
+        this.#needsSync(replica) ? this.#followManagedStart(replica) : this.#followLogStart(replica),
       ),
     );
     if (this.#state !== 'open') return;

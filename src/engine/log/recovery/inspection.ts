@@ -59,7 +59,6 @@ export interface InspectedPartition {
   readonly directory: string;
   readonly isMissing: boolean;
   readonly gapsAllowed: boolean;
-  readonly keepCorruptBelow?: number | undefined;
   /** In offset order. */
   readonly segments: readonly InspectedSegment[];
   /** Whether the epoch checkpoint exists, but cannot be read or does not match the batches. */
@@ -79,8 +78,8 @@ export interface InspectedPartition {
 export interface InspectionOptions {
   /** Whether the topic is, or was, compacted. */
   readonly gapsAllowed: boolean;
-  /** See ScanOptions. The batches that are kept do not count as problems. */
-  readonly keepCorruptBelow?: number | undefined;
+  /** Whether recovery keeps complete batches that do not match their CRC. Then they do not count as problems. */
+  readonly keepsCorruptBatches?: boolean | undefined;
   /** The partition's epoch in the metadata: no batch can have a later one. Default: no limit. */
   readonly leaderEpoch?: number | undefined;
   /** The base offset of the only segment to check. Default: all of them. */
@@ -140,12 +139,10 @@ export function inspectPartition(
   const orphans =
     options.segment === undefined ? [...orphansIn(disk, directory), ...badSnapshotsIn(disk, directory)] : [];
   problems.push(...orphans);
-  const { gapsAllowed, keepCorruptBelow } = options;
   return {
     directory,
     isMissing: false,
-    gapsAllowed,
-    keepCorruptBelow,
+    gapsAllowed: options.gapsAllowed,
     segments,
     areEpochsCorrupt: areEpochsUnreadable || mismatch !== undefined,
     orphans,
@@ -306,7 +303,7 @@ function inspectSegment(
       baseOffset,
       endOffset,
       gapsAllowed: options.gapsAllowed,
-      keepCorruptBelow: options.keepCorruptBelow,
+      keepsCorruptBatches: options.keepsCorruptBatches,
       onBatch: (bytes, at, position) => {
         indexCheck.add(bytes, at, position);
         wrongEpochs.push(...epochCheck.add(bytes, at, position));

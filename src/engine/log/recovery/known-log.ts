@@ -1,4 +1,4 @@
-import { isQueue, type TopicConfig } from '../../common/config.ts';
+import { logPolicy, type TopicConfig } from '../../common/config.ts';
 import type { PartitionInfo } from '../../common/types.ts';
 import type { ClosedLog } from '../files/closed-logs.ts';
 import { EpochList } from '../files/epoch-list.ts';
@@ -28,15 +28,15 @@ export function startOf(segments: readonly Segment[], leo: number, checkpoint: n
 }
 
 /**
- * Whether a broker's replica keeps batches that do not match their CRC. A queue finds the corrupt jobs in such a
- * batch itself, and fails only those. But if another replica is in sync, the batch is re-replicated instead.
+ * Whether a broker's replica keeps batches that do not match their CRC. If another replica is in sync, such a batch
+ * is re-replicated instead, whatever the policy.
  */
 export function keepsCorruptBatches(
   config: TopicConfig,
   { isr }: Pick<PartitionInfo, 'isr'>,
   broker: number,
 ): boolean {
-  return isQueue(config) && isr.length === 1 && isr[0] === broker;
+  return logPolicy(config).mayKeepCorruptBatches && isr.length === 1 && isr[0] === broker;
 }
 
 export function newLog(files: OpenFiles, directory: string, config: TopicConfig): SegmentLog {

@@ -369,8 +369,7 @@ class LogLoader {
       baseOffset,
       intervalBytes: config['index.interval.bytes'],
       gapsAllowed: this.#gapsAllowed,
-      keepCorruptBelow: keepsCorruptBatches ? Number.POSITIVE_INFINITY : 0,
-      unsyncedFrom: this.#syncedEnd,
+      keepCorrupt: keepsCorruptBatches ? { syncedEnd: this.#syncedEnd } : undefined,
     };
   }
 
@@ -482,7 +481,7 @@ class LogLoader {
   #report(segment: Segment, { fault, fileBytes, nextValidPosition, kept }: SegmentScan): void {
     if (kept !== undefined) {
       const { position, bytes, baseOffset: fromOffset } = kept;
-      const reason = `The batch at offset ${fromOffset} does not match its checksum, and no other replica is in sync. It was kept, and the queue fails the jobs that are corrupt. Check the disk.`;
+      const reason = `The batch at offset ${fromOffset} does not match its checksum, and no other replica is in sync. It was kept, so only its corrupt records are lost. Check the disk.`;
       this.#cuts.push({ file: segment.path, position, bytes, fromOffset, action: 'reported', reason });
     }
     if (fault === undefined || fault.kind === 'end-mark') return;

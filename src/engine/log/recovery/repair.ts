@@ -309,18 +309,14 @@ function fillers({ fromOffset, toOffset }: Corruption, epoch: number): Buffer[] 
   return batches;
 }
 
-function rescan(
-  disk: Disk,
-  { gapsAllowed, keepCorruptBelow }: InspectedPartition,
-  segment: InspectedSegment,
-): SegmentScan {
-  const { baseOffset } = segment;
+/** Scans a repaired segment. Any corrupt batch that is still in it was meant to be kept. */
+function rescan(disk: Disk, { gapsAllowed }: InspectedPartition, segment: InspectedSegment): SegmentScan {
   const file = disk.open(segment.file);
   const found = scanSegment(file, {
-    baseOffset,
+    baseOffset: segment.baseOffset,
     intervalBytes: INDEX_INTERVAL_BYTES,
     gapsAllowed,
-    keepCorruptBelow,
+    keepCorrupt: { syncedEnd: Number.POSITIVE_INFINITY },
   });
   file.close();
   return found;

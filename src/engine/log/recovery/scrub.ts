@@ -1,4 +1,3 @@
-import { readLeaderEpoch } from '../batch/record-batch.ts';
 import type { Disk } from '../files/disk.ts';
 import { scan } from '../segments/scan.ts';
 
@@ -32,16 +31,10 @@ export function* scrub(disk: Disk, segment: ScrubbedSegment): Generator<number, 
   try {
     let position = 0;
     let offset = segment.baseOffset;
-    let epoch = -1;
+    let lastEpoch = -1;
     while (position < bytes) {
       const maxBytes = Math.min(STEP_BYTES, bytes - position);
-      let firstEpoch = -1;
-      // The CRC does not cover epochs, and a scan does not know those of the previous step, so they are
-      // compared here.
-      const onBatch = (batches: Uint8Array, at: number): void => {
-        if (firstEpoch === -1) firstEpoch = readLeaderEpoch(batches, at);
-      };
-      const found = scan(file, { position, offset, gapsAllowed, maxBytes, onBatch });
+      const found = scan(file, { position, offset, lastEpoch, gapsAllowed, maxBytes });
       if (found.fault !== undefined)
         return {
           path,
@@ -53,12 +46,8 @@ export function* scrub(disk: Disk, segment: ScrubbedSegment): Generator<number, 
         const message = `${path} ends at byte ${position}, but had ${bytes} bytes.`;
         return { path, position, offset, message };
       }
-      if (firstEpoch < epoch) {
-        const message = `${path}, byte ${position}: The batch at offset ${offset} has leader epoch ${firstEpoch}, after one of ${epoch}.`;
-        return { path, position, offset, message };
-      }
       yield found.position - position;
-      ({ position, nextOffset: offset, lastEpoch: epoch } = found);
+      ({ position, nextOffset: offset, lastEpoch } = found);
     }
     // After compaction the next segment may start after a gap.
     const isEnd = gapsAllowed ? offset <= segment.nextOffset : offset === segment.nextOffset;

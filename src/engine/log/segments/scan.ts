@@ -1,6 +1,6 @@
 // Checks the batches of a segment file one by one: at recovery, in `tidemark log verify`, and when sealed
 // segments are checked in the background. A batch is valid if its header is plausible, its CRC matches, and
-// its offset and epoch continue those of the batch before.
+// its offset and epoch continue those of the batch before. A scan stops at the first fault and reports it.
 //
 // The file is read in windows into a memory on which the checksum kernel works in place. So a thousand small
 // batches cost one copy, and no allocation.
@@ -19,11 +19,7 @@ import {
   readBaseOffset,
   readCrc,
   readLeaderEpoch,
-  readMaxTimestamp,
-  readRecordCount,
-  writeBaseOffset,
 } from '../batch/record-batch.ts';
-import { isMarkerHeader } from '../batch/transaction-marker.ts';
 import type { DiskFile } from '../files/disk.ts';
 import { MAX_OFFSETS_PER_SEGMENT } from './segment-index.ts';
 
@@ -37,13 +33,8 @@ export interface ScanOptions {
    * ends.
    */
   readonly gapsAllowed: boolean;
-  /**
-   * Below this offset, a complete batch counts as valid even if it does not match its CRC. Only for readers that
-   * find the corrupt records themselves. Default: 0.
-   */
-  readonly keepCorruptBelow?: number | undefined;
-  /** From this offset on, a power loss may have taken parts of a batch. Such a batch is not kept. Default: none. */
-  readonly unsyncedFrom?: number | undefined;
+  /** The leader epoch of the batch before the first one. Default: unknown. */
+  readonly lastEpoch?: number;
   /** The scan stops after about this many bytes. */
   readonly maxBytes?: number;
   /** Called for every valid batch, in order. `bytes` may only be used during the call. */
@@ -55,21 +46,10 @@ export interface ScanResult {
   readonly position: number;
   readonly nextOffset: number;
   readonly batches: number;
-  readonly records: number;
-  /** The largest timestamp, or -1 if no batch was valid. */
-  readonly maxTimestamp: number;
-  /** The leader epoch of the last batch, or -1 if no batch was valid. */
+  /** The leader epoch of the last valid batch, or -1 if it is unknown. */
   readonly lastEpoch: number;
   /** Why the scan stopped early. Undefined if it reached the end of the file, or `maxBytes`. */
   readonly fault: ScanFault | undefined;
-  /** The first batch that was kept because of `keepCorruptBelow`. */
-  readonly kept: KeptBatch | undefined;
-}
-
-export interface KeptBatch {
-  readonly position: number;
-  readonly bytes: number;
-  readonly baseOffset: number;
 }
 
 export interface ScanFault {
@@ -88,12 +68,10 @@ export interface ScanFault {
  * Large enough for few reads, and small enough for the caches. Half of it took a fifth longer on a real file.
  */
 const WINDOW_BYTES = 1 << 20;
-const SECTOR_BYTES = 512;
 const PAGE_BYTES = 65_536;
 /** The position and value of a batch's magic byte, which findValidBatch() searches for. */
 const MAGIC_AT = 16;
 const MAGIC = 2;
-const BASE_OFFSET_BYTES = 8;
 /**
  * A search may check this many bytes per byte of the file. After that it trusts the next plausible header.
  */
@@ -144,11 +122,8 @@ class Scanner implements ScanResult {
   position: number;
   nextOffset: number;
   batches = 0;
-  records = 0;
-  maxTimestamp = -1;
-  lastEpoch = -1;
+  lastEpoch: number;
   fault: ScanFault | undefined = undefined;
-  kept: KeptBatch | undefined = undefined;
 
   constructor(file: DiskFile, options: ScanOptions, window: Window) {
     this.#file = file;
@@ -156,6 +131,7 @@ class Scanner implements ScanResult {
     this.#window = window;
     this.position = options.position;
     this.nextOffset = options.offset;
+    this.lastEpoch = options.lastEpoch ?? -1;
   }
 
   run(): ScanResult {
@@ -166,8 +142,8 @@ class Scanner implements ScanResult {
       if (windowBytes === 0) throw new Error(`${this.#file.path} has shrunk while it was scanned`);
       if (!this.#walk(windowBytes, end)) this.#checkLargeBatch();
     }
-    const { position, nextOffset, batches, records, maxTimestamp, lastEpoch, fault, kept } = this;
-    return { position, nextOffset, batches, records, maxTimestamp, lastEpoch, fault, kept };
+    const { position, nextOffset, batches, lastEpoch, fault } = this;
+    return { position, nextOffset, batches, lastEpoch, fault };
   }
 
   /** Checks the batches that are entirely in the window. Returns false if not even the first one is. */
@@ -186,7 +162,7 @@ class Scanner implements ScanResult {
       }
       if (!this.#continues(bytes, at)) return true;
       const size = batchBytes(bytes, at);
-      if (!this.#window.crcMatches(at, size) && !this.#keepCorrupt(bytes, at)) {
+      if (!this.#window.crcMatches(at, size)) {
         this.#stopAtCrc(bytes, at);
         return true;
       }
@@ -209,8 +185,7 @@ class Scanner implements ScanResult {
       return;
     }
     if (!this.#continues(bytes, 0)) return;
-    const isIntact = crcMatchesInPieces(file, this.position, batchBytes(bytes, 0), readCrc(bytes, 0));
-    if (!isIntact && !this.#keepCorrupt(bytes, 0)) {
+    if (!crcMatchesInPieces(file, this.position, batchBytes(bytes, 0), readCrc(bytes, 0))) {
       this.#stopAtCrc(bytes, 0);
     } else if (this.#options.onBatch === undefined) {
       this.#accept(bytes, 0);
@@ -219,24 +194,9 @@ class Scanner implements ScanResult {
     }
   }
 
-  /** Keeps a batch that does not match its CRC, if the options allow that. Returns whether it was kept. */
-  #keepCorrupt(bytes: Uint8Array, at: number): boolean {
-    const { keepCorruptBelow = 0, unsyncedFrom = Number.POSITIVE_INFINITY } = this.#options;
-    // The broker itself acts on a marker, and a flipped bit may have turned a commit into an abort.
-    if (nextOffset(bytes, at) > keepCorruptBelow || isMarkerHeader(bytes, at)) return false;
-    if (!isComplete(this.#file, this.position, bytes, at)) return false;
-    if (nextOffset(bytes, at) > unsyncedFrom && lacksSector(this.#file, this.position, batchBytes(bytes, at)))
-      return false;
-    const baseOffset = readBaseOffset(bytes, at);
-    this.kept ??= { position: this.position, bytes: batchBytes(bytes, at), baseOffset };
-    return true;
-  }
-
   #accept(bytes: Uint8Array, at: number): void {
     this.#options.onBatch?.(bytes, at, this.position);
     this.batches += 1;
-    this.records += readRecordCount(bytes, at);
-    this.maxTimestamp = Math.max(this.maxTimestamp, readMaxTimestamp(bytes, at));
     this.lastEpoch = readLeaderEpoch(bytes, at);
     this.nextOffset = nextOffset(bytes, at);
     this.position += batchBytes(bytes, at);
@@ -279,35 +239,6 @@ class Scanner implements ScanResult {
     const { position } = this;
     this.fault = { kind, position, message: `${this.#file.path}, byte ${position}: ${reason}`, reason };
   }
-}
-
-/**
- * Whether what follows a corrupt batch confirms its length and its last offset: either the next base offset, or
- * the end of the file. A write that was interrupted leaves the file shorter than the batch, or in a reused file
- * leaves older bytes after it.
- */
-function isComplete(file: DiskFile, position: number, bytes: Uint8Array, at: number): boolean {
-  const next = nextOffset(bytes, at);
-  const expected = Buffer.alloc(BASE_OFFSET_BYTES);
-  writeBaseOffset(expected, 0, next);
-  const following = file.read(position + batchBytes(bytes, at), BASE_OFFSET_BYTES);
-  if (!following.equals(expected.subarray(0, following.length))) return false;
-  if (following.length === BASE_OFFSET_BYTES) return true;
-  // No offset follows, so the record count must confirm the last one. A corrupt length may span valid batches.
-  const isLastOffsetRight = readBaseOffset(bytes, at) + readRecordCount(bytes, at) === next;
-  return isLastOffsetRight && findValidBatch(file, position + 1, next) === undefined;
-}
-
-/**
- * Tells a power loss from a flipped bit, in a file that was not reused: what has not reached the disk reads as zeros
- * up to the end of a sector. The bytes before the CRC were checked already, and a batch's last byte is usually zero.
- */
-function lacksSector(file: DiskFile, position: number, size: number): boolean {
-  const end = position + size;
-  const first = Math.ceil((position + CRC_FROM - 4) / SECTOR_BYTES) * SECTOR_BYTES;
-  for (let at = first; at < end - 1; at += SECTOR_BYTES)
-    if (file.read(at, Math.min(SECTOR_BYTES, end - at)).every((byte) => byte === 0)) return true;
-  return false;
 }
 
 function crcMatchesInPieces(file: DiskFile, position: number, size: number, expected: number): boolean {

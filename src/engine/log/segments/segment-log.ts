@@ -1,4 +1,4 @@
-import { isCompacted, isQueue, type TopicConfig } from '../../common/config.ts';
+import { isCompacted, logPolicy, type TopicConfig } from '../../common/config.ts';
 import { FLUSH_THRESHOLD_BYTES } from '../../common/limits.ts';
 import type {
   EpochEnd,
@@ -297,8 +297,8 @@ export class SegmentLog implements PartitionLog, ProducedLog {
   }
 
   /**
-   * Advances the log start to `offset`, and drops the segments below it. A queue also seals an active segment
-   * that it has partly deleted, so that a later deletion up to the current LEO drops that segment on every replica.
+   * Advances the log start to `offset`, and drops the segments below it. If deleted records must leave the disk,
+   * a partly deleted active segment is sealed, so that a later deletion up to the current LEO drops it on every replica.
    */
   deleteBefore(offset: number): void {
     if (offset <= this.#logStart) return;
@@ -307,7 +307,8 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     const active = this.#segments.at(-1);
     if (active !== undefined && active.bytes > 0) {
       const isPartlyDeleted = this.#logStart > active.baseOffset;
-      if (this.#logStart === this.#leo || (isPartlyDeleted && isQueue(this.config))) this.#roll(this.#leo);
+      if (this.#logStart === this.#leo || (isPartlyDeleted && !logPolicy(this.config).reusesFiles))
+        this.#roll(this.#leo);
     }
     this.#dropDeleted();
     if (this.#epochs.startAt(this.#logStart)) this.#writeEpochs();
@@ -332,8 +333,8 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     while (this.#mayDropOldest() && isExpired(this.#segments[0])) this.#dropOldest();
     while (this.#isTooLarge() && this.#mayDropOldest()) this.#dropOldest();
     this.#spares.trim();
-    if (isQueue(config)) {
-      // The topic may have reused files before it became a queue.
+    if (!logPolicy(config).reusesFiles) {
+      // The log may have reused files under an earlier policy.
       this.#spares.clear();
       this.#segments.at(-1)?.trim();
     }
@@ -570,16 +571,13 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     this.#spares.markDeleted();
   }
 
-  /**
-   * Drops the oldest segment. Its file becomes a spare file, except in a queue, whose removed jobs must leave the
-   * disk.
-   */
+  /** Drops the oldest segment, and keeps its file as a spare if that may be reused. */
   #recycleOldest(): void {
     this.producers.beforeDropBelow(this.#segments[1]?.baseOffset ?? this.#segments[0].nextOffset);
     const segment = this.#segments.shift() as Segment;
     this.#bytes -= segment.bytes;
     this.#unsynced.delete(segment);
-    if (this.#spares.isFull || isQueue(this.config) || segment.isShared) this.#remove(segment);
+    if (this.#spares.isFull || !logPolicy(this.config).reusesFiles || segment.isShared) this.#remove(segment);
     else this.#spares.add(segment.retire());
     this.#directory.markChanged();
     this.#logStart = Math.max(this.#logStart, this.#segments[0]?.baseOffset ?? segment.nextOffset);

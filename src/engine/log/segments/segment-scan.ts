@@ -3,9 +3,10 @@ import { ProducerStates } from '../../core/replication/producer-states.ts';
 import { nextOffset, readBaseOffset, readLeaderEpoch, readMaxTimestamp } from '../batch/record-batch.ts';
 import type { EpochStart } from '../files/checkpoint-files.ts';
 import type { DiskFile } from '../files/disk.ts';
+import { readKeepableBatch } from './corrupt-batch.ts';
 import { producedBatch } from './producer-log.ts';
 import { encodeProducers } from './producer-snapshot.ts';
-import { findValidBatch, type KeptBatch, type ScanFault, type ScanOptions, scan } from './scan.ts';
+import { findValidBatch, type ScanFault, type ScanOptions, scan } from './scan.ts';
 import { SegmentIndex } from './segment-index.ts';
 
 /**
@@ -27,6 +28,7 @@ export interface SegmentScan {
    * not just torn at its tail.
    */
   readonly nextValidPosition: number | undefined;
+  /** The first batch that was kept although it does not match its CRC. */
   readonly kept: KeptBatch | undefined;
   /** The indexes in their stored form. */
   readonly offsets: Uint8Array;
@@ -38,35 +40,45 @@ export interface SegmentScan {
   readonly hasTransactions: boolean;
 }
 
-export interface SegmentScanOptions
-  extends Pick<ScanOptions, 'gapsAllowed' | 'keepCorruptBelow' | 'unsyncedFrom'> {
+export interface KeptBatch {
+  readonly position: number;
+  readonly bytes: number;
+  readonly baseOffset: number;
+}
+
+export interface SegmentScanOptions extends Pick<ScanOptions, 'gapsAllowed'> {
   readonly baseOffset: number;
   readonly intervalBytes: number;
+  /** If set, a complete batch that does not match its CRC is kept. Batches beyond `syncedEnd` may be torn. */
+  readonly keepCorrupt?: { readonly syncedEnd: number } | undefined;
 }
 
 export function scanSegment(file: DiskFile, options: SegmentScanOptions): SegmentScan {
-  const { baseOffset, intervalBytes, gapsAllowed, keepCorruptBelow, unsyncedFrom } = options;
+  const { baseOffset, intervalBytes, gapsAllowed, keepCorrupt } = options;
   const index = new SegmentIndex(intervalBytes);
   const epochs: EpochStart[] = [];
   const producers = new ProducerStates();
   let hasTransactions = false;
-  const result = scan(file, {
-    position: 0,
-    offset: baseOffset,
-    gapsAllowed,
-    keepCorruptBelow,
-    unsyncedFrom,
-    onBatch: (bytes, at, position) => {
-      index.add(position, nextOffset(bytes, at) - 1, readMaxTimestamp(bytes, at));
-      const epoch = readLeaderEpoch(bytes, at);
-      if (epoch > (epochs.at(-1)?.epoch ?? -1))
-        epochs.push({ epoch, startOffset: readBaseOffset(bytes, at) });
-      const produced = producedBatch(bytes, at);
-      if (produced === undefined) return;
-      producers.apply(produced);
-      hasTransactions ||= produced.transaction !== undefined;
-    },
-  });
+  const onBatch = (bytes: Uint8Array, at: number, position: number): void => {
+    index.add(position, nextOffset(bytes, at) - 1, readMaxTimestamp(bytes, at));
+    const epoch = readLeaderEpoch(bytes, at);
+    if (epoch > (epochs.at(-1)?.epoch ?? -1)) epochs.push({ epoch, startOffset: readBaseOffset(bytes, at) });
+    const produced = producedBatch(bytes, at);
+    if (produced === undefined) return;
+    producers.apply(produced);
+    hasTransactions ||= produced.transaction !== undefined;
+  };
+  let result = scan(file, { position: 0, offset: baseOffset, gapsAllowed, onBatch });
+  let kept: KeptBatch | undefined;
+  while (keepCorrupt !== undefined && result.fault !== undefined) {
+    const batch = readKeepableBatch(file, result.fault, keepCorrupt.syncedEnd);
+    if (batch === undefined) break;
+    const { position } = result;
+    kept ??= { position, bytes: batch.length, baseOffset: readBaseOffset(batch, 0) };
+    onBatch(batch, 0, position);
+    const after = { position: position + batch.length, offset: nextOffset(batch, 0) };
+    result = scan(file, { ...after, lastEpoch: readLeaderEpoch(batch, 0), gapsAllowed, onBatch });
+  }
   index.seal();
   const { fault, position, nextOffset: end } = result;
   const isTorn = fault !== undefined && fault.kind !== 'end-mark';
@@ -78,7 +90,7 @@ export function scanSegment(file: DiskFile, options: SegmentScanOptions): Segmen
     fileBytes: file.size,
     fault,
     nextValidPosition: isTorn ? findValidBatch(file, position + 1, end) : undefined,
-    kept: result.kept,
+    kept,
     offsets: index.encodeOffsets(baseOffset),
     times: index.encodeTimes(baseOffset),
     producers:

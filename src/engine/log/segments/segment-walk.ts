@@ -14,6 +14,7 @@ import {
   readRecordCount,
 } from '../batch/record-batch.ts';
 import type { DiskFile } from '../files/disk.ts';
+import { readKeepableBatch } from './corrupt-batch.ts';
 import { findValidBatch, type ScanFault, type ScanOptions, scan } from './scan.ts';
 
 export interface Corruption {
@@ -35,13 +36,15 @@ export interface Corruption {
   readonly message: string;
 }
 
-export interface WalkOptions extends Pick<ScanOptions, 'gapsAllowed' | 'keepCorruptBelow'> {
+export interface WalkOptions extends Pick<ScanOptions, 'gapsAllowed'> {
   readonly baseOffset: number;
   /**
    * The base offset of the next segment. Undefined for the last one, whose file may hold older bytes after
    * its batches.
    */
   readonly endOffset: number | undefined;
+  /** Whether a complete batch counts as valid even if it does not match its CRC. */
+  readonly keepsCorruptBatches?: boolean | undefined;
   /** Called for every valid batch, as by scan(). */
   readonly onBatch?: (bytes: Uint8Array, at: number, position: number) => void;
   readonly onCorruption?: (corruption: Corruption) => void;
@@ -122,17 +125,17 @@ class Walk implements WalkResult {
       position: this.#position,
       offset: this.nextOffset,
       gapsAllowed: this.#options.gapsAllowed,
-      keepCorruptBelow: this.#options.keepCorruptBelow,
       maxBytes,
-      onBatch: (bytes, at, position) => {
-        const base = readBaseOffset(bytes, at);
-        this.#options.onBatch?.(bytes, at, position);
-        this.#accept(bytes, at, position, base);
-      },
+      onBatch: (bytes, at, position) => this.#visit(bytes, at, position),
     });
     this.#position = result.position;
     this.nextOffset = result.nextOffset;
     return result;
+  }
+
+  #visit(bytes: Uint8Array, at: number, position: number): void {
+    this.#options.onBatch?.(bytes, at, position);
+    this.#accept(bytes, at, position, readBaseOffset(bytes, at));
   }
 
   #accept(bytes: Uint8Array, at: number, position: number, base: number): void {
@@ -175,6 +178,13 @@ class Walk implements WalkResult {
     // The walk checks epochs itself. The next scan starts with this batch, and does not know the epoch before
     // it.
     if (fault.kind === 'epoch') return true;
+    const kept = this.#options.keepsCorruptBatches ? readKeepableBatch(this.#file, fault) : undefined;
+    if (kept !== undefined) {
+      this.nextOffset = nextOffset(kept, 0);
+      this.#position += kept.length;
+      this.#visit(kept, 0, fault.position);
+      return true;
+    }
     const isLast = this.#options.endOffset === undefined;
     if (fault.kind === 'end-mark' && isLast) return this.#stopUnused();
     if (fault.kind === 'offset' && this.#renumber()) return true;

@@ -9,6 +9,7 @@ import {
   writeLeaderEpoch,
 } from '../../../../src/engine/log/batch/record-batch.ts';
 import { findValidBatch, type ScanResult, scan } from '../../../../src/engine/log/segments/scan.ts';
+import { scanSegment } from '../../../../src/engine/log/segments/segment-scan.ts';
 import { cpuMs } from '../../../tools/cpu-time.ts';
 import { fileOf, fromStart, segmentOf } from './scan-fixtures.ts';
 
@@ -39,11 +40,8 @@ test('an intact file is scanned to its end, and every batch is visited in order'
     position: bytes.length,
     nextOffset: 21,
     batches: 7,
-    records: 21,
-    maxTimestamp: 1_700_000_000_020,
     lastEpoch: 3,
     fault: undefined,
-    kept: undefined,
   });
 });
 
@@ -51,13 +49,17 @@ test('an empty file has no fault', () => {
   const result = scan(fileOf(Buffer.alloc(0)), { ...fromStart, offset: 17 });
   assert.is(result.fault, undefined);
   assert.is(result.nextOffset, 17);
-  assert.is(result.maxTimestamp, -1);
 });
 
 test('a corrupt batch that is larger than a window is kept on request', () => {
   const { bytes } = segmentOf({ batches: 2, recordsPerBatch: 1, valueBytes: 1.5 * MIB });
   bytes[MIB] ^= 1;
-  const { nextOffset, kept } = scan(fileOf(bytes), { ...fromStart, keepCorruptBelow: 2 });
+  const { nextOffset, kept } = scanSegment(fileOf(bytes), {
+    baseOffset: 0,
+    intervalBytes: 4096,
+    gapsAllowed: false,
+    keepCorrupt: { syncedEnd: 2 },
+  });
   assert.equal([nextOffset, kept?.position], [2, 0]);
 });
 
