@@ -8,7 +8,8 @@ import { FaultyDisk } from '../../log/files/faulty-disk.ts';
 import { openTestLog } from '../../log/log-fixtures.ts';
 import { type Brokers, withBrokers } from '../broker-fixtures.ts';
 
-const config = { 'cleanup.policy': 'queue', 'segment.bytes': 16_384 } as const;
+/** No broker serves this format, so only the test writes to the log. */
+const config = { 'cleanup.policy': 'queue', 'queue.format': 99, 'segment.bytes': 16_384 } as const;
 /** The originals fill two segments, and the copies follow them. */
 const ORIGINALS = 8;
 const COPIES = 2;

@@ -17,7 +17,9 @@ import { fill, openTestLog } from '../../log/log-fixtures.ts';
 import { type Brokers, withBrokers } from '../broker-fixtures.ts';
 
 const info = { id: 0, topic: 't', partition: 0, replicas: [1, 2], isr: [1], leader: 1, epoch: 0 };
-const assignment = { topicId: 'A'.repeat(22), config: topicConfig({ 'cleanup.policy': 'queue' }) };
+/** No broker serves this format, so only the test writes to the log. */
+const QUEUE = { 'cleanup.policy': 'queue', 'queue.format': 99 } as const;
+const assignment = { topicId: 'A'.repeat(22), config: topicConfig(QUEUE) };
 
 /** Broker 1 opens a log of three batches with three records each. The second batch is corrupt. */
 async function withCorruptLog(
