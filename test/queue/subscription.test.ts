@@ -3,7 +3,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { TidemarkError } from '../../src/engine/common/errors.ts';
 import { yieldToEventLoop } from '../../src/engine/platform/clock.ts';
-import type { Leader } from '../../src/queue/backends/tidemark/leader.ts';
+import type { QueueLeader } from '../../src/queue/backends/tidemark/leader.ts';
 import { TidemarkSubscription } from '../../src/queue/backends/tidemark/subscription.ts';
 import { FakeClock } from '../engine/coordinator/environment-fixtures.ts';
 import { until } from '../threads/fixtures.ts';
@@ -23,7 +23,7 @@ function subscribe() {
     platform: { clock, newId: () => 'watcher' },
     session: { clock, isOpen: true, hold: ignore, release: ignore, topicId: () => 'id' },
     nowMs: () => 0,
-    mayPass: ({ retriable }: TidemarkError) => retriable,
+    isTransient: ({ retriable }: TidemarkError) => retriable,
     backoff: async () => seen.backoffs++,
     attempt: (_: unknown, { offset }: Request) =>
       new Promise((resolve, reject) => {
@@ -33,7 +33,7 @@ function subscribe() {
       }),
   };
   const subscription = new TidemarkSubscription(
-    leader as unknown as Leader,
+    leader as unknown as QueueLeader,
     { onEvent: ignore, onGap: () => seen.gaps++ },
     { ready: () => undefined, waitFor: (promise) => void promise.catch(ignore), onWarning: ignore },
   );

@@ -8,7 +8,7 @@ import type { ReadResult } from '../../engine/common/types.ts';
 import type { AdminRequest } from '../../engine/shared/admin-requests.ts';
 import type { Consumer } from '../../groups/client/consumer.ts';
 import type { ConsumerOptions } from '../../groups/client/consumer-options.ts';
-import type { Queue, QueueHost } from '../../queue/client/queue.ts';
+import type { Queue, QueueEnvironment } from '../../queue/client/queue.ts';
 import type { QueueOptions } from '../../queue/client/types.ts';
 import type { Producer } from '../../transactions/client/producer.ts';
 import { Admin } from './admin.ts';
@@ -27,7 +27,7 @@ export class Client {
   constructor(
     session: Session,
     sendAdminRequest: (request: AdminRequest) => Promise<unknown>,
-    backup?: QueueHost['backup'],
+    backup?: QueueEnvironment['backup'],
   ) {
     this.#session = session;
     this.#resources = new SessionResources(session, backup);

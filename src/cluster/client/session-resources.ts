@@ -6,7 +6,7 @@ import { FLUSH_TIMEOUT_MS } from '../../engine/common/limits.ts';
 import { Consumer } from '../../groups/client/consumer.ts';
 import type { ConsumerOptions } from '../../groups/client/consumer-options.ts';
 import { TidemarkBackend } from '../../queue/backends/tidemark/backend.ts';
-import { Queue, type QueueHost } from '../../queue/client/queue.ts';
+import { Queue, type QueueEnvironment } from '../../queue/client/queue.ts';
 import type { QueueOptions } from '../../queue/client/types.ts';
 import { Producer } from '../../transactions/client/producer.ts';
 import type { Admin } from './admin.ts';
@@ -14,12 +14,12 @@ import type { Admin } from './admin.ts';
 /** The producers, consumers and queues of a session. They are closed before the session. */
 export class SessionResources {
   readonly #session: Session;
-  readonly #backup: QueueHost['backup'];
+  readonly #backup: QueueEnvironment['backup'];
   readonly #producers = new Set<Pick<Producer, 'close'>>();
   readonly #consumers = new Set<Pick<Consumer, 'closeFully' | 'isWorking'>>();
   readonly #queues = new Set<Pick<Queue, 'close' | 'endWork' | 'isWorking'>>();
 
-  constructor(session: Session, backup: QueueHost['backup']) {
+  constructor(session: Session, backup: QueueEnvironment['backup']) {
     this.#session = session;
     this.#backup = backup;
   }
@@ -48,7 +48,7 @@ export class SessionResources {
   queue<V, R, I>(name: string, options: QueueOptions<V, I>, admin: Admin): Queue<V, R, I> {
     const session = this.#session;
     const { queues } = session;
-    const host: QueueHost = {
+    const host: QueueEnvironment = {
       platform: session.platform,
       openBackend: (backendOptions) => new TidemarkBackend(session, admin, name, backendOptions),
       named: session.named,

@@ -38,7 +38,6 @@ import {
   MAX_QUEUE_RESPONSE_BYTES,
 } from '../limits.ts';
 import {
-  type Call,
   type Commands,
   decodeChild,
   decodeJobs,
@@ -47,6 +46,7 @@ import {
   type Queries,
   type QueueCounts,
   requireEntry,
+  type Tagged,
   type WorkerInfo,
 } from '../protocol/requests.ts';
 import { parsed } from './dispatcher.ts';
@@ -62,7 +62,7 @@ const SUMMARY_BYTES = 1_000;
 type Result<Calls extends Record<keyof Calls, [unknown, unknown]>> = Calls[keyof Calls][1];
 
 /** The commands that only the leader of another queue may send. They can be repeated, so they need not be atomic. */
-export type PeerCommand = Call<Pick<Commands, 'deliver' | 'deliverLetters'>>;
+export type PeerCommand = Tagged<Pick<Commands, 'deliver' | 'deliverLetters'>>;
 
 export function runPeerCommand(queue: JobQueue, command: PeerCommand): Task {
   if (command.type === 'deliverLetters') return receiveLetters(queue, command);
@@ -73,7 +73,7 @@ export function runPeerCommand(queue: JobQueue, command: PeerCommand): Task {
 }
 
 /** A command is stored atomically with its result, so each is bounded instead of being a Task. */
-export function runCommand(queue: JobQueue, command: Call<Commands>): Result<Commands> {
+export function runCommand(queue: JobQueue, command: Tagged<Commands>): Result<Commands> {
   requireObject(command);
   switch (command.type) {
     case 'configure':
@@ -151,7 +151,7 @@ export function runCommand(queue: JobQueue, command: Call<Commands>): Result<Com
 export function* runQuery(
   queue: JobQueue,
   log: QueueLog,
-  query: Call<Queries>,
+  query: Tagged<Queries>,
   data: Encoder,
 ): Task<Result<Queries>> {
   requireObject(query);

@@ -16,7 +16,6 @@ import { isQueue } from '../core/settings.ts';
 import { atomically, type Task } from '../core/task.ts';
 import {
   type alterQueue,
-  type Call,
   type Commands,
   decodeJobs,
   decodeJson,
@@ -27,6 +26,7 @@ import {
   type readQueue,
   type sendJobs,
   type settleJobs,
+  type Tagged,
   type watchJobs,
 } from '../protocol/requests.ts';
 import { Dispatcher, type Leased, parsed } from './dispatcher.ts';
@@ -160,7 +160,7 @@ export class PartitionQueue {
     respond: Respond<{ result: Uint8Array }>,
     permissions?: Permissions,
   ): void {
-    const command = orError(() => parsed(() => decodeJson<Call<Commands>>(request.command)));
+    const command = orError(() => parsed(() => decodeJson<Tagged<Commands>>(request.command)));
     if (command instanceof TidemarkError) {
       respond(command);
       return;
@@ -201,7 +201,7 @@ export class PartitionQueue {
 
   *#query(jobs: JobQueue, encoded: Uint8Array): Task<{ result: Uint8Array; data: Uint8Array }> {
     const data = new Encoder();
-    const query = parsed(() => decodeJson<Call<Queries>>(encoded));
+    const query = parsed(() => decodeJson<Tagged<Queries>>(encoded));
     return { result: encodeJson(yield* runQuery(jobs, this.#log, query, data)), data: data.written };
   }
 

@@ -6,7 +6,7 @@ import type { Address, Delivery, Route } from '../core/children.ts';
 import type { JobQueue } from '../core/job-queue.ts';
 import { isQueue } from '../core/settings.ts';
 import type { Task } from '../core/task.ts';
-import { alterQueue, type Call, type Commands, encodeJson } from '../protocol/requests.ts';
+import { alterQueue, type Commands, encodeJson, type Tagged } from '../protocol/requests.ts';
 
 export const RETRY_MS = 50;
 const REQUEST_TIMEOUT_MS = 5_000;
@@ -113,7 +113,7 @@ export async function sendCommand(
   broker: RelayHost['broker'],
   leader: number,
   topic: string,
-  command: Call<Commands>,
+  command: Tagged<Commands>,
 ): Promise<boolean> {
   const request = { topic, command: encodeJson(command) };
   const options = { version: 0, timeoutMs: REQUEST_TIMEOUT_MS };

@@ -46,7 +46,11 @@ export async function handle({ module, job, progressPort }: ModuleTask): Promise
   let result: unknown;
   try {
     result = await handler(
-      addJobHints({ ...job, ...methods, ...Object.fromEntries(STEP_METHODS.map((name) => [name, refuse])) }),
+      addJobHints({
+        ...job,
+        ...methods,
+        ...Object.fromEntries(STEP_METHODS.map((name) => [name, rejectStep])),
+      }),
     );
   } catch (error) {
     return { error: errorData(error), retryAfterMs: retryAfterMs(error) };
@@ -58,7 +62,7 @@ export async function handle({ module, job, progressPort }: ModuleTask): Promise
   }
 }
 
-function refuse(): never {
+function rejectStep(): never {
   throw stepsUnsupported('worker threads');
 }
 

@@ -63,7 +63,7 @@ export const QUEUE_HINTS = {
   telemetry: 'No option is needed: a queue uses the tracer provider that is registered with OpenTelemetry.',
 };
 
-export interface CheckedOptions<Value> {
+export interface CheckedQueueOptions<Value> {
   readonly defaults: JobOptions;
   /** The defaults without `uniqueForMs`. No caller sends a generated id again, so reserving it would only cost memory. */
   readonly defaultsWithoutId: JobOptions;
@@ -75,7 +75,7 @@ export interface CheckedOptions<Value> {
   readonly registry: MetricRegistry | undefined;
 }
 
-export function checkQueueOptions<Value>(options: QueueOptions<Value, unknown>): CheckedOptions<Value> {
+export function checkQueueOptions<Value>(options: QueueOptions<Value, unknown>): CheckedQueueOptions<Value> {
   requireOptions('queue options', options, QUEUE_OPTIONS, QUEUE_HINTS);
   const {
     orderBy,

@@ -49,7 +49,7 @@ import { addCallHints, QUEUE_CALL_HINTS, requireEvent } from './hints.ts';
 import type { Job } from './job.ts';
 import { ModuleHandler } from './module-handler.ts';
 import {
-  type CheckedOptions,
+  type CheckedQueueOptions,
   checkFilter,
   checkQueueOptions,
   checkSettings,
@@ -63,7 +63,7 @@ import {
 import type { Postponed } from './postponed.ts';
 import { FINAL_EVENTS, Results } from './results.ts';
 import { describeSteps } from './step-entries.ts';
-import { type Store, Telemetry } from './telemetry.ts';
+import { type StoreJobs, Telemetry } from './telemetry.ts';
 import type {
   BatchOptions,
   CallOptions,
@@ -105,7 +105,7 @@ export type JobHandler<Value, Result> = (
 export type BatchHandler<Value> = (jobs: Job<Value>[]) => unknown;
 
 /** @internal */
-export interface QueueHost {
+export interface QueueEnvironment {
   readonly platform: Platform;
   openBackend(options: BackendOptions): QueueBackend;
   /** Maps the name of a worker to the function that closes it. */
@@ -125,9 +125,9 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
   QueueEvents<Result>
 > {
   readonly name: string;
-  readonly #host: QueueHost;
+  readonly #environment: QueueEnvironment;
   readonly #clock: Clock;
-  readonly #options: CheckedOptions<Value>;
+  readonly #options: CheckedQueueOptions<Value>;
   readonly #backend: QueueBackend;
   readonly #subscription: Subscription;
   readonly #results: Results;
@@ -143,15 +143,15 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
   #closing: Promise<void> | undefined;
 
   /** @internal */
-  constructor(host: QueueHost, name: string, options: QueueOptions<Value, Input>) {
+  constructor(environment: QueueEnvironment, name: string, options: QueueOptions<Value, Input>) {
     super();
     this.name = name;
-    this.#host = host;
-    this.#clock = host.platform.clock;
-    this.#idPrefix = newShortId(host.platform);
+    this.#environment = environment;
+    this.#clock = environment.platform.clock;
+    this.#idPrefix = newShortId(environment.platform);
     this.#options = checkQueueOptions(options);
-    this.#onClosed = [() => host.onClosed()];
-    this.#backend = host.openBackend({
+    this.#onClosed = [() => environment.onClosed()];
+    this.#backend = environment.openBackend({
       settings: this.#options.settings,
       hasJsonValues: this.#options.serializer === json,
       onSettingsChanged: (changes) => this.#onSettingsChanged(changes),
@@ -258,7 +258,12 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
   }
 
   /** Waits only for a schema that is asynchronous, so that calls without `await` keep their order. */
-  async #send(value: Input, options: SendOptions, known: readonly string[], store: Store): Promise<string> {
+  async #send(
+    value: Input,
+    options: SendOptions,
+    known: readonly string[],
+    store: StoreJobs,
+  ): Promise<string> {
     requireOptions('send(value, options)', options, known, SEND_HINTS);
     const signal = checkSignal(options.signal);
     const validated = this.#validate(value);
@@ -269,7 +274,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
     return job.id;
   }
 
-  readonly #store: Store = (jobs) => this.#open().send(jobs);
+  readonly #store: StoreJobs = (jobs) => this.#open().send(jobs);
 
   #validate(value: unknown): SchemaResult<Value> | Promise<SchemaResult<Value>> {
     const result = this.#options.schema?.['~standard'].validate(value) ?? { value: value as Value };
@@ -334,10 +339,10 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
     if (this.#state !== 'open') throw this.#closedError();
     const backend = this.#open();
     const module = handler instanceof URL ? new ModuleHandler(handler, settings.concurrency) : undefined;
-    const { named } = this.#host;
+    const { named } = this.#environment;
     const name = `${this.name} ${settings.name}`;
     const close = (): void => void worker.close();
-    const host = {
+    const context = {
       clock: this.#clock,
       queue: this.name,
       backend,
@@ -356,7 +361,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
       },
     };
     const handle = handler instanceof URL ? (job: Job) => module?.handle(job) : handler;
-    const worker = new QueueWorker<Value, Result>(host, handle, settings);
+    const worker = new QueueWorker<Value, Result>(context, handle, settings);
     this.#workers.add(worker);
     if (settings.name !== undefined) {
       named.get(name)?.();
@@ -579,7 +584,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
    */
   async backup(target: string | URL, options?: BackupOptions): Promise<BackupResult> {
     this.#open();
-    if (this.#host.backup !== undefined) return this.#host.backup(target, options);
+    if (this.#environment.backup !== undefined) return this.#environment.backup(target, options);
     throw new TidemarkError(
       'UNSUPPORTED',
       'A backup copies a data directory, so it needs a queue that was opened with dataDir, or by cluster.queue(). Back up Redis or PostgreSQL with their own tools.',
@@ -694,7 +699,9 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
   }
 
   readonly #closeInTime: CloseInTime = async (work, options) =>
-    this.#host.closeInTime === undefined ? void (await work) : this.#host.closeInTime(work, options);
+    this.#environment.closeInTime === undefined
+      ? void (await work)
+      : this.#environment.closeInTime(work, options);
 
   async #drain(options: CloseOptions): Promise<void> {
     await this.endWork(options);

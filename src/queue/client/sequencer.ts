@@ -1,17 +1,17 @@
-// Decides which changes of one queue object wait for which. There are two lanes, and each runs one batch at a time:
+// Decides which changes of one queue object wait for which. There are two pipelines, and each runs one batch at a time:
 //
 //   sends     in the order of their calls
 //   changes   of single jobs, in the order of their calls, and the later pages of changes by filter
 //
-// A call waits for the other lane only if that has an earlier call for the same id. So no number of changes holds up
-// a send. What concerns the whole queue, such as a pause, takes its turn in both lanes.
+// A call waits for the other pipeline only if that has an earlier call for the same id. So no number of changes holds up
+// a send. What concerns the whole queue, such as a pause, takes its turn in both pipelines.
 
 import type { EncodedJob } from './backend.ts';
 
 /** `calledMs` is when the call was made, or the first call of its batch. */
-type Run<Result> = (calledMs: number) => Promise<Result>;
+type Operation<Result> = (calledMs: number) => Promise<Result>;
 
-/** How a backend stores the items of a lane. Those that arrive during one batch share the next. */
+/** How a backend stores the items of a pipeline. Those that arrive during one batch share the next. */
 export interface Batching<Item, Result> {
   /** The share of a batch that an item takes. With 1 or more, it is alone in its batch. */
   shareOf(item: Item): number;
@@ -27,14 +27,14 @@ export interface SequencerOptions<Sent, Change> {
 }
 
 /** A batch's place in the order of all batches. It waits only for lower numbers, which rules out a deadlock. */
-interface Turn {
-  readonly lane: object;
+interface Ticket {
+  readonly pipeline: object;
   readonly number: number;
   readonly settled: Promise<void>;
 }
 
-interface Batch<Item, Result> extends Turn {
-  /** The batch starts after all batches of the other lane up to this number. */
+interface Batch<Item, Result> extends Ticket {
+  /** The batch starts after all batches of the other pipeline up to this number. */
   readonly follows: number;
   readonly items: Item[];
   readonly ids: string[];
@@ -42,9 +42,9 @@ interface Batch<Item, Result> extends Turn {
   share: number;
 }
 
-class Lane<Item, Result> {
+class Pipeline<Item, Result> {
   readonly batching: Batching<Item, Result>;
-  /** Resolves when everything in the lane has succeeded or failed. */
+  /** Resolves when everything in the pipeline has succeeded or failed. */
   settled: Promise<void> = Promise.resolve();
   /** The last batch, unless it has started or something else follows it. */
   open: Batch<Item, Result> | undefined;
@@ -65,10 +65,10 @@ export class Sequencer<
   Change extends { readonly id: string },
 > {
   readonly #nowMs: () => number;
-  readonly #sends: Lane<Sent, ReadonlySet<Sent>>;
-  readonly #changes: Lane<Change, readonly PromiseSettledResult<boolean>[]>;
+  readonly #sends: Pipeline<Sent, ReadonlySet<Sent>>;
+  readonly #changes: Pipeline<Change, readonly PromiseSettledResult<boolean>[]>;
   /** The last batch with a call for each id, until that batch has settled. */
-  readonly #lastTurns = new Map<string, Turn>();
+  readonly #lastTickets = new Map<string, Ticket>();
   readonly #walks = new Set<Promise<void>>();
   /** The last call that all later ones wait for. */
   #barrier: Promise<unknown> | undefined;
@@ -76,7 +76,7 @@ export class Sequencer<
 
   constructor({ nowMs, sends, changes }: SequencerOptions<Sent, Change>) {
     this.#nowMs = nowMs;
-    this.#sends = new Lane({
+    this.#sends = new Pipeline({
       shareOf: sends.shareOf,
       run: async (jobs, calledMs) => {
         const aborted = new Set(jobs.filter(({ signal }) => signal?.aborted));
@@ -84,7 +84,7 @@ export class Sequencer<
         return wanted.length === 0 ? aborted : new Set([...aborted, ...(await sends.run(wanted, calledMs))]);
       },
     });
-    this.#changes = new Lane(changes);
+    this.#changes = new Pipeline(changes);
   }
 
   /** Resolves to the indexes of the jobs that were rejected, or whose signal aborted before their turn. */
@@ -109,12 +109,12 @@ export class Sequencer<
   }
 
   /** Runs after all earlier calls, and before all later ones. */
-  exclusive<Result>(run: Run<Result>): Promise<Result> {
+  exclusive<Result>(run: Operation<Result>): Promise<Result> {
     return this.#runBarrier(Promise.all([this.#sends.settled, this.#changes.settled]), run);
   }
 
   /** Runs before all later calls. It overtakes earlier changes, because sends would wait for them too. */
-  first<Result>(run: Run<Result>): Promise<Result> {
+  first<Result>(run: Operation<Result>): Promise<Result> {
     return this.#runBarrier(this.#sends.settled, run);
   }
 
@@ -122,7 +122,7 @@ export class Sequencer<
    * Runs the pages of a change by filter, until one resolves to false. The first decides which jobs exist, so it
    * is exclusive. The others take turns with the changes of single jobs.
    */
-  walk(runPage: Run<boolean>): Promise<void> {
+  walk(runPage: Operation<boolean>): Promise<void> {
     const walk = this.#walk(runPage).finally(() => this.#walks.delete(walk));
     this.#walks.add(walk);
     return walk;
@@ -133,18 +133,18 @@ export class Sequencer<
     await Promise.allSettled(
       id === undefined
         ? [this.#sends.settled, this.#changes.settled, ...this.#walks]
-        : [this.#barrier, this.#lastTurns.get(id)?.settled],
+        : [this.#barrier, this.#lastTickets.get(id)?.settled],
     );
   }
 
-  async #walk(runPage: Run<boolean>): Promise<void> {
+  async #walk(runPage: Operation<boolean>): Promise<void> {
     for (let page = this.exclusive(runPage); await page; ) {
       page = this.#runAfter(this.#changes.settled, runPage);
       this.#changes.append(page);
     }
   }
 
-  #runBarrier<Result>(before: Promise<unknown>, run: Run<Result>): Promise<Result> {
+  #runBarrier<Result>(before: Promise<unknown>, run: Operation<Result>): Promise<Result> {
     const result = this.#runAfter(before, run);
     this.#sends.append(result);
     this.#changes.append(result);
@@ -152,38 +152,42 @@ export class Sequencer<
     return result;
   }
 
-  #runAfter<Result>(before: Promise<unknown>, run: Run<Result>): Promise<Result> {
+  #runAfter<Result>(before: Promise<unknown>, run: Operation<Result>): Promise<Result> {
     const calledMs = this.#nowMs();
     return before.then(() => run(calledMs));
   }
 
-  #add<Item, Result>(lane: Lane<Item, Result>, item: Item, id: string | undefined): Batch<Item, Result> {
-    const last = id === undefined ? undefined : this.#lastTurns.get(id);
-    const other = last?.lane === lane ? undefined : last;
-    const share = lane.batching.shareOf(item);
-    let batch = lane.open;
+  #add<Item, Result>(
+    pipeline: Pipeline<Item, Result>,
+    item: Item,
+    id: string | undefined,
+  ): Batch<Item, Result> {
+    const last = id === undefined ? undefined : this.#lastTickets.get(id);
+    const other = last?.pipeline === pipeline ? undefined : last;
+    const share = pipeline.batching.shareOf(item);
+    let batch = pipeline.open;
     if (batch === undefined || batch.share + share > 1 || batch.follows < (other?.number ?? 0))
-      batch = this.#openBatch(lane, other);
+      batch = this.#openBatch(pipeline, other);
     batch.items.push(item);
     batch.share += share;
     if (id !== undefined) {
       batch.ids.push(id);
-      this.#lastTurns.set(id, batch);
+      this.#lastTickets.set(id, batch);
     }
     return batch;
   }
 
-  #openBatch<Item, Result>(lane: Lane<Item, Result>, other: Turn | undefined): Batch<Item, Result> {
-    const before = other === undefined ? lane.settled : Promise.all([lane.settled, other.settled]);
+  #openBatch<Item, Result>(pipeline: Pipeline<Item, Result>, other: Ticket | undefined): Batch<Item, Result> {
+    const before = other === undefined ? pipeline.settled : Promise.all([pipeline.settled, other.settled]);
     const result = this.#runAfter(before, (calledMs) => {
-      if (lane.open === batch) lane.open = undefined;
-      return lane.batching.run(batch.items, calledMs);
+      if (pipeline.open === batch) pipeline.open = undefined;
+      return pipeline.batching.run(batch.items, calledMs);
     });
     const forget = (): void => {
-      for (const id of batch.ids) if (this.#lastTurns.get(id) === batch) this.#lastTurns.delete(id);
+      for (const id of batch.ids) if (this.#lastTickets.get(id) === batch) this.#lastTickets.delete(id);
     };
     const batch: Batch<Item, Result> = {
-      lane,
+      pipeline,
       number: ++this.#batches,
       follows: other?.number ?? 0,
       items: [],
@@ -192,8 +196,8 @@ export class Sequencer<
       result,
       settled: result.then(forget, forget),
     };
-    lane.open = batch;
-    lane.settled = batch.settled;
+    pipeline.open = batch;
+    pipeline.settled = batch.settled;
     return batch;
   }
 }

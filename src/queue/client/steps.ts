@@ -32,7 +32,7 @@ import type { StepContext } from './types.ts';
 const currentStep = new AsyncLocalStorage<Step>();
 let runningSteps = 0;
 
-export interface StepsHost {
+export interface RunContext {
   readonly clock: Clock;
   readonly queue: string;
   readonly lease: Lease;
@@ -82,7 +82,7 @@ class Step {
 }
 
 export class Steps {
-  readonly #host: StepsHost;
+  readonly #run: RunContext;
   #state: State;
   #reading: Promise<void> | undefined;
   #entries = NO_ENTRIES;
@@ -101,9 +101,9 @@ export class Steps {
   readonly #failures = new Map<unknown, { readonly step: Step; readonly calls: number }>();
   #retries: number | undefined;
 
-  constructor(host: StepsHost) {
-    this.#host = host;
-    this.#state = host.hasEnded ? 'returned' : 'running';
+  constructor(run: RunContext) {
+    this.#run = run;
+    this.#state = run.hasEnded ? 'returned' : 'running';
   }
 
   get isSuspended(): boolean {
@@ -125,11 +125,11 @@ export class Steps {
   }
 
   /** `check` checks the handler's arguments, and returns the number of attempts. */
-  step(name: string, run: (context: StepContext) => unknown, check: () => number): Promise<unknown> {
+  step(name: string, action: (context: StepContext) => unknown, check: () => number): Promise<unknown> {
     return this.#call(name, 'step', async (step) => {
       const [attempts, { finished, due }] = [check(), step.record];
       const isDue = due === undefined || endByTimer(this.#entries, step.record, this.#readAt) !== undefined;
-      if (finished === undefined && isDue) await this.#attempt(step, run, attempts);
+      if (finished === undefined && isDue) await this.#attempt(step, action, attempts);
     }).promise;
   }
 
@@ -137,7 +137,7 @@ export class Steps {
     const wait = this.#call(name, type, async (step, isNew) => {
       if (step.record.isClosed) this.#pending.delete(step);
       if (step.record.isClosed || step.record.finished !== undefined) return;
-      const { span } = this.#host;
+      const { span } = this.#run;
       const { due, child }: Awaited<ReturnType<Begin>> = isNew
         ? await begin(step.record.started, span?.inject())
         : {};
@@ -193,7 +193,7 @@ export class Steps {
     };
     this.#tasks++;
     task.then(onSettled, (error) => {
-      if (this.#state !== 'aborted') this.#host.onError(error);
+      if (this.#state !== 'aborted') this.#run.onError(error);
       onSettled();
     });
     return task;
@@ -226,7 +226,7 @@ export class Steps {
   }
 
   #call(name: string, type: StepType, perform: (step: Step, isNew: boolean) => Promise<void>): Step {
-    const step = new Step(name, { type, position: this.#names.size, started: epochMs(this.#host.clock) });
+    const step = new Step(name, { type, position: this.#names.size, started: epochMs(this.#run.clock) });
     if (this.#isOver() || this.#rejectIfNested(step)) return step;
     if (this.#state === 'returned')
       this.#warn(`has returned, so its step ${show(name)} does not run. Await all branches that have steps.`);
@@ -258,7 +258,7 @@ export class Steps {
     const error = invalidStep(
       `The step ${show(name)} was started inside the step ${show(outer.name)}. Move it out of that step's function.`,
     );
-    if (this.#state !== 'aborted') this.#host.onError(error);
+    if (this.#state !== 'aborted') this.#run.onError(error);
     reject(error);
     return true;
   }
@@ -276,18 +276,18 @@ export class Steps {
   }
 
   async #read(): Promise<void> {
-    this.#readAt = epochMs(this.#host.clock);
-    this.#entries = await this.#host.lease.readSteps();
+    this.#readAt = epochMs(this.#run.clock);
+    this.#entries = await this.#run.lease.readSteps();
     for (const content of this.#entries.values()) this.#bytes += content?.length ?? 0;
   }
 
-  async #attempt(step: Step, run: (context: StepContext) => unknown, maxAttempts: number): Promise<void> {
-    const { clock, queue, lease } = this.#host;
+  async #attempt(step: Step, action: (context: StepContext) => unknown, maxAttempts: number): Promise<void> {
+    const { clock, queue, lease } = this.#run;
     const { type, position, started, retries, attempts: before = 0 } = step.record;
     const attempts = before + 1;
-    const span = this.#host.span?.step(step.name, type);
-    const context = new Context([queue, lease.id, lease.sentAt, lease.nonce, step.name], attempts);
-    const call = (): unknown => currentStep.run(step, run, context);
+    const span = this.#run.span?.step(step.name, type);
+    const context = new LazyStepContext([queue, lease.id, lease.sentAt, lease.nonce, step.name], attempts);
+    const call = (): unknown => currentStep.run(step, action, context);
     let [result, failure]: [unknown, { readonly thrown: unknown }?] = [undefined];
     step.isRunning = true;
     runningSteps++;
@@ -309,7 +309,7 @@ export class Steps {
       return this.#write(step, { ...record, finished: now });
     const delayMs = retryAfterMs(failure.thrown) ?? backoffMs(lease.options, attempts, now + position);
     await this.#write(step, { ...record, due: now + delayMs });
-    if (this.#state !== 'aborted') this.#host.onRetrying(step.name, attempts, failure.thrown);
+    if (this.#state !== 'aborted') this.#run.onRetrying(step.name, attempts, failure.thrown);
   }
 
   #racersOf(name: string, waits: unknown): Map<string, Step> {
@@ -338,7 +338,7 @@ export class Steps {
   /** The child is cancelled first, so that a run which ends in between leaves that to the next. */
   async #close(wait: Step): Promise<void> {
     if (this.#state === 'aborted' || !this.#pending.delete(wait)) return;
-    if (wait.record.child) await this.#host.lease.cancelChild(wait.record.child);
+    if (wait.record.child) await this.#run.lease.cancelChild(wait.record.child);
     await this.#write(wait, { ...wait.record, isClosed: true });
   }
 
@@ -351,7 +351,7 @@ export class Steps {
     );
     this.#bytes += content.length;
     if (this.#bytes > MAX_JOB_STEP_BYTES) throw tooManyBytes();
-    await this.#host.lease.writeStep(Entry.STEP + step.name, content, child);
+    await this.#run.lease.writeStep(Entry.STEP + step.name, content, child);
     // The first run gets the decoded result too, so that all runs see the same.
     step.record = JSON.parse(content);
   }
@@ -380,12 +380,12 @@ export class Steps {
     if (this.#onIdle !== undefined) this.#onIdle();
     else if (this.#pending.size === 0) return;
     else if (this.#state === 'running') this.#suspend();
-    else if (this.#state === 'aborted' && !this.#host.hasEnded) this.#release();
+    else if (this.#state === 'aborted' && !this.#run.hasEnded) this.#release();
   };
 
   #release(): void {
     this.#state = 'released';
-    this.#host.onBlocked({ type: 'released' });
+    this.#run.onBlocked({ type: 'released' });
   }
 
   #countRetries(): number {
@@ -394,7 +394,7 @@ export class Steps {
   }
 
   #suspend(): void {
-    const now = epochMs(this.#host.clock);
+    const now = epochMs(this.#run.clock);
     let timer: { name: string; delayMs: number } | undefined;
     for (const { record } of this.#pending) {
       // The wall clock may have been set back.
@@ -403,7 +403,7 @@ export class Steps {
         timer = { name: timerName(record), delayMs: Math.max(0, leftMs) };
     }
     this.#state = 'suspended';
-    this.#host.onBlocked({
+    this.#run.onBlocked({
       type: 'suspended',
       events: [...this.#entries.keys()].filter(isEvent).length,
       timer,
@@ -422,12 +422,12 @@ export class Steps {
   }
 
   #warn(problem: string): void {
-    const { queue, lease, onWarning } = this.#host;
+    const { queue, lease, onWarning } = this.#run;
     onWarning(invalidStep(`The handler of the job ${show(lease.id)} in the queue '${queue}' ${problem}`));
   }
 }
 
-class Context implements StepContext {
+class LazyStepContext implements StepContext {
   readonly attempt: number;
   readonly #identity: readonly unknown[];
 

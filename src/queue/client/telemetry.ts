@@ -21,7 +21,7 @@ export interface Observation {
 }
 
 /** Resolves to the indexes of the jobs that it has not sent. */
-export type Store = (jobs: readonly EncodedJob[]) => Promise<readonly number[]>;
+export type StoreJobs = (jobs: readonly EncodedJob[]) => Promise<readonly number[]>;
 
 export class Telemetry {
   readonly #clock: Clock;
@@ -41,11 +41,11 @@ export class Telemetry {
   }
 
   /** Calls `store` at once, with the trace context added to the jobs. */
-  send(jobs: readonly EncodedJob[], isBatch: boolean, store: Store): Promise<readonly number[]> {
+  send(jobs: readonly EncodedJob[], isBatch: boolean, store: StoreJobs): Promise<readonly number[]> {
     return this.#metrics === undefined && !isTracing() ? store(jobs) : this.#send(jobs, isBatch, store);
   }
 
-  async #send(jobs: readonly EncodedJob[], isBatch: boolean, store: Store): Promise<readonly number[]> {
+  async #send(jobs: readonly EncodedJob[], isBatch: boolean, store: StoreJobs): Promise<readonly number[]> {
     const span = isTracing() ? JobSpan.send(this.#queue, jobs, isBatch) : undefined;
     try {
       const trace = span?.inject();

@@ -52,7 +52,7 @@ export type CloseInTime = (
 ) => Promise<TidemarkError | undefined>;
 
 /** @internal */
-export interface WorkerHost<Value> {
+export interface WorkerContext<Value> {
   readonly clock: Clock;
   readonly queue: string;
   readonly backend: Pick<QueueBackend, 'consume'>;
@@ -73,7 +73,7 @@ export interface WorkerHost<Value> {
 export type WorkerState = 'starting' | 'running' | 'paused' | 'closing' | 'closed';
 
 /** One call of the handler. */
-interface Call<Value> {
+interface HandlerCall<Value> {
   readonly runs: readonly JobRun<Value>[];
   readonly timeoutMs: number;
   /** Infinity once the call has timed out. */
@@ -86,12 +86,12 @@ interface Call<Value> {
 export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter<
   WorkerEvents<Value, Result>
 > {
-  readonly #host: WorkerHost<Value>;
+  readonly #context: WorkerContext<Value>;
   readonly #handler: (jobs: never) => unknown;
   readonly #settings: WorkerSettings;
   readonly #consumer: JobConsumer;
   /** Maps the first run of each call to that call. */
-  readonly #calls = new Map<JobRun<Value>, Call<Value>>();
+  readonly #calls = new Map<JobRun<Value>, HandlerCall<Value>>();
   /** One timer serves all calls, because a timer for each would cost more than a quick job. */
   readonly #timer: DeadlineTimer;
   #concurrency: number;
@@ -105,28 +105,28 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
   #closing: Promise<void> | undefined;
 
   /** @internal */
-  constructor(host: WorkerHost<Value>, handler: (jobs: never) => unknown, settings: WorkerSettings) {
+  constructor(context: WorkerContext<Value>, handler: (jobs: never) => unknown, settings: WorkerSettings) {
     super();
     (this as EventEmitter).on('newListener', (event, listener) => {
       requireEvent('worker', event, WORKER_EVENTS);
       requireOneParameter(event, listener);
     });
-    this.#host = host;
-    this.#timer = new DeadlineTimer(host.clock, () => this.#timeOut());
+    this.#context = context;
+    this.#timer = new DeadlineTimer(context.clock, () => this.#timeOut());
     this.#handler = handler;
     this.#settings = settings;
     this.#concurrency = settings.concurrency;
-    this.#consumer = host.backend.consume({
+    this.#consumer = context.backend.consume({
       name: settings.name,
       concurrency: settings.concurrency,
       batchSize: settings.size ?? 1,
-      leaseMs: host.leaseMs,
+      leaseMs: context.leaseMs,
       run: (leases, freeSlot) => this.#call(leases, freeSlot),
       onWarning: (error) => this.#warn(error),
     });
-    this.#lifecycle = host.loaded === undefined ? 'running' : 'starting';
+    this.#lifecycle = context.loaded === undefined ? 'running' : 'starting';
     this.#updateConsumer();
-    host.loaded?.then(
+    context.loaded?.then(
       () => {
         if (this.#lifecycle === 'starting') this.#lifecycle = 'running';
         this.#updateConsumer();
@@ -148,7 +148,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
 
   set concurrency(concurrency: number) {
     this.#concurrency = requireConcurrency(concurrency, this.#settings.size);
-    this.#host.onConcurrencyChanged?.(concurrency);
+    this.#context.onConcurrencyChanged?.(concurrency);
     this.#consumer.setConcurrency(concurrency);
   }
 
@@ -200,15 +200,15 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
 
   async #close(options: CloseOptions): Promise<void> {
     const drained = this.#drain(checkClose(options));
-    if ((await this.#host.closeInTime(drained, options)) !== undefined) this.abandon();
+    if ((await this.#context.closeInTime(drained, options)) !== undefined) this.abandon();
     await drained;
-    await this.#host.onClosed();
+    await this.#context.onClosed();
     this.#lifecycle = 'closed';
   }
 
   async #drain(timeoutMs: number): Promise<void> {
-    const { queue } = this.#host;
-    const cancelWarning = this.#host.clock.schedule(CLOSE_WARNING_MS, () => {
+    const { queue } = this.#context;
+    const cancelWarning = this.#context.clock.schedule(CLOSE_WARNING_MS, () => {
       const message = `The worker of the queue '${queue}' closes once ${this.running} handlers have settled. Do not await close() in a handler.`;
       this.#warn(new TidemarkError('REQUEST_TIMED_OUT', message));
     });
@@ -233,7 +233,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
   #whenIdle(timeoutMs: number): Promise<void> | undefined {
     if (this.#calls.size === 0) return undefined;
     return new Promise((resolve) => {
-      const cancel = this.#host.clock.scheduleKeepAlive(timeoutMs, resolve);
+      const cancel = this.#context.clock.scheduleKeepAlive(timeoutMs, resolve);
       this.#onIdle = () => {
         cancel();
         resolve();
@@ -253,8 +253,14 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
       freeSlot();
       return;
     }
-    const observation = this.#host.telemetry.observe(runs, this.#settings.size !== undefined);
-    const call = { runs, timeoutMs, deadlineMs: this.#host.clock.nowMs() + timeoutMs, freeSlot, observation };
+    const observation = this.#context.telemetry.observe(runs, this.#settings.size !== undefined);
+    const call = {
+      runs,
+      timeoutMs,
+      deadlineMs: this.#context.clock.nowMs() + timeoutMs,
+      freeSlot,
+      observation,
+    };
     this.#calls.set(runs[0], call);
     this.#timer.set(call.deadlineMs);
     const argument = this.#settings.size === undefined ? runs[0].job : runs.map(({ job }) => job);
@@ -272,13 +278,13 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
   }
 
   /** A job keeps its slot until its running steps have finished too. */
-  #onSettled(call: Call<Value>, result: unknown, thrown: Thrown): void {
+  #onSettled(call: HandlerCall<Value>, result: unknown, thrown: Thrown): void {
     const { steps } = call.runs[0];
     if (steps === undefined) this.#decide(call, result, thrown);
     else void steps.end(thrown).then(() => this.#decide(call, result, thrown));
   }
 
-  #decide(call: Call<Value>, result: unknown, thrown: Thrown): void {
+  #decide(call: HandlerCall<Value>, result: unknown, thrown: Thrown): void {
     // A step has used its own attempts, and its failure is stored.
     const step = thrown && call.runs[0].steps?.stepOf(thrown.error);
     if (thrown === undefined) this.#onReturned(call, result);
@@ -297,7 +303,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
 
   #newSteps(run: JobRun<Value>): Steps {
     if (this.#settings.size !== undefined) throw stepsUnsupported('processBatch()');
-    const { clock, queue, telemetry } = this.#host;
+    const { clock, queue, telemetry } = this.#context;
     const { lease, span } = run;
     return new Steps({
       clock,
@@ -316,7 +322,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
       },
       onBlocked: (outcome) => {
         lease.settle(outcome);
-        this.#end(this.#calls.get(run) as Call<Value>);
+        this.#end(this.#calls.get(run) as HandlerCall<Value>);
       },
       onRetrying: (step, attempt, error) => telemetry.onStepRetrying(run, step, attempt, error),
       onWarning: (error) => this.#warn(error),
@@ -326,7 +332,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
   /** A value that cannot be decoded fails its job, because every attempt would. */
   #open(lease: Lease): JobRun<Value> | undefined {
     try {
-      return new JobRun(lease, this.#host.serializer.decode(lease.value), this.#runListener);
+      return new JobRun(lease, this.#context.serializer.decode(lease.value), this.#runListener);
     } catch (cause) {
       const message = `The value of the job ${show(lease.id)} cannot be decoded: ${messageOfThrown(cause)}`;
       const error = new TidemarkError('INVALID_RECORD', message, { cause });
@@ -335,7 +341,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
     }
   }
 
-  #onReturned(call: Call<Value>, returned: unknown): void {
+  #onReturned(call: HandlerCall<Value>, returned: unknown): void {
     const { runs } = call;
     if (this.#settings.size === undefined) this.#complete(runs[0], returned);
     else {
@@ -377,7 +383,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
     const type = isFinal ? 'unrecoverable' : 'failed';
     run.thrown ??= { error };
     lease.settle({ type, error: errorData(error, step), delayMs: retryAfterMs(error) });
-    this.#host.telemetry.onFailed(run, error, willRetryAfter(type, job));
+    this.#context.telemetry.onFailed(run, error, willRetryAfter(type, job));
   }
 
   #onStored(run: JobRun<Value>, outcome: AttemptOutcome): void {
@@ -389,15 +395,16 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
     }
     const { error } = run.thrown ?? { error: toError(outcome.error) };
     const willRetry = willRetryAfter(outcome.type, job);
-    this.#host.telemetry.onFailureStored(run, error, willRetry);
+    this.#context.telemetry.onFailureStored(run, error, willRetry);
     if (this.#emit(() => this.emit('failed', { job, error, willRetry }))) return;
-    if (this.#hasWarnedOfFailure || this.#host.telemetry.isLogging || this.#host.reportsFailures()) return;
+    if (this.#hasWarnedOfFailure || this.#context.telemetry.isLogging || this.#context.reportsFailures())
+      return;
     this.#hasWarnedOfFailure = true;
-    const message = `Attempt ${job.attempt} of the job ${show(job.id)} in the queue '${this.#host.queue}' has failed: ${textOfThrown(error)}. To see further failures, pass a logger, or use worker.on('failed').`;
+    const message = `Attempt ${job.attempt} of the job ${show(job.id)} in the queue '${this.#context.queue}' has failed: ${textOfThrown(error)}. To see further failures, pass a logger, or use worker.on('failed').`;
     this.#warn(new TidemarkError('HANDLER_FAILED', message, { cause: error }));
   }
 
-  #end(call: Call<Value>): void {
+  #end(call: HandlerCall<Value>): void {
     call.observation?.end();
     this.#calls.delete(call.runs[0]);
     call.freeSlot();
@@ -406,7 +413,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
 
   /** Fails the attempts that have taken too long. Their slots and keys stay held until their handlers settle. */
   #timeOut(): void {
-    const now = this.#host.clock.nowMs();
+    const now = this.#context.clock.nowMs();
     for (const call of this.#calls.values()) {
       if (call.deadlineMs > now) {
         this.#timer.set(call.deadlineMs);
@@ -427,13 +434,13 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
     newSteps: (run) => this.#newSteps(run),
     onStored: (run, outcome) => this.#onStored(run, outcome),
     onLost: (run, reason) => {
-      this.#host.telemetry.onLost(run, reason);
+      this.#context.telemetry.onLost(run, reason);
       this.#emit(() => this.emit('stalled', { job: run.job }));
     },
   };
 
   #warn(error: TidemarkError): void {
-    if (!this.#emit(() => this.emit('warning', error))) this.#host.onWarning(error);
+    if (!this.#emit(() => this.emit('warning', error))) this.#context.onWarning(error);
   }
 
   /** A listener that throws must not stop the worker halfway through a response. */

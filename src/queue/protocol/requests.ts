@@ -101,10 +101,10 @@ export interface Commands {
 }
 
 /** A command that changes one job. */
-export type JobCommand = Call<Pick<Commands, 'change' | 'signal'>>;
+export type JobCommand = Tagged<Pick<Commands, 'change' | 'signal'>>;
 
 /** A command or a query, with its name in `type`. */
-export type Call<Calls> = {
+export type Tagged<Calls> = {
   [Type in keyof Calls]: { readonly type: Type } & (Calls[Type] extends [infer Arguments, unknown]
     ? Arguments
     : never);

@@ -15,7 +15,7 @@ async function closingWorker() {
   const leader = {
     session: { clock, platform: fakePlatform(clock), isOpen: true, hold: ignore, release: ignore },
     nowMs: () => clock.nowMs(),
-    mayPass: () => true,
+    isTransient: () => true,
     attempt: () => new Promise((resolve, reject) => requests.push({ resolve, reject })),
   };
   let isStopped = false;

@@ -9,7 +9,7 @@ import { TidemarkBackend } from '../../../src/queue/backends/tidemark/backend.ts
 import type { Lease } from '../../../src/queue/client/backend.ts';
 import type { Job } from '../../../src/queue/client/job.ts';
 import { Telemetry } from '../../../src/queue/client/telemetry.ts';
-import { QueueWorker, type WorkerHost } from '../../../src/queue/client/worker.ts';
+import { QueueWorker, type WorkerContext } from '../../../src/queue/client/worker.ts';
 import { EVENT_TYPES } from '../../../src/queue/core/job.ts';
 import type { RequestClient } from '../../../src/rpc/broker/context.ts';
 import type { Api } from '../../../src/rpc/protocol/schema/message.ts';
@@ -138,7 +138,11 @@ export class SimProcess {
       return results[0];
     };
     const settings = { concurrency: 1 + dice.below(4), size, timeoutMs, name: undefined };
-    const worker: QueueWorker<Lease, string> = new QueueWorker(this.#workerHost(leaseMs), handle, settings);
+    const worker: QueueWorker<Lease, string> = new QueueWorker(
+      this.#workerContext(leaseMs),
+      handle,
+      settings,
+    );
     const id = `${this.#name}.${this.#ids}`;
     worker.on('completed', ({ result }) => checker.onEmitted('completed', result));
     worker.on('failed', ({ job }) => checker.onEmitted('failed', nameOf(id, job.value)));
@@ -205,7 +209,7 @@ export class SimProcess {
   }
 
   /** The value of each job is its lease, which the checker needs to know. */
-  #workerHost(leaseMs: number): WorkerHost<Lease> {
+  #workerContext(leaseMs: number): WorkerContext<Lease> {
     const { backend } = this;
     const opening: Lease[] = [];
     return {

@@ -42,7 +42,15 @@ import {
 } from '../../core/settings.ts';
 import { MAX_JOB_TIMEOUT_MS } from '../../limits.ts';
 import { BullMQConsumer } from './consumer.ts';
-import { dueTimeOf, INDEXES, idsOf, type Position, parseCursor, positionOf, readPage } from './indexes.ts';
+import {
+  dueTimeOf,
+  INDEXES,
+  type IndexPosition,
+  idsOf,
+  parseCursor,
+  positionOf,
+  readPage,
+} from './indexes.ts';
 import {
   bodyOf,
   bullIdOf,
@@ -66,7 +74,7 @@ import {
 } from './jobs.ts';
 import { discardJobs, restoreJobs } from './restore.ts';
 import { addSignal, announce, endTimer, forgetFailure, readEntries } from './steps.ts';
-import { isPostgres, isRefusal, loadBullMQ, Store } from './store.ts';
+import { isPostgres, isRejection, loadBullMQ, Store } from './store.ts';
 import { BullMQSubscription, cancelActive, REPLACING, removeInactive } from './subscription.ts';
 
 const DEFAULT_TIMEOUT_MS = 30_000;
@@ -120,7 +128,7 @@ export function bullmq(options: BullMQOptions): ExternalBackend {
       'INVALID_ARGUMENT',
       `${rule}. A URL must start with redis://, rediss:// or postgres://, and its password must be encoded with encodeURIComponent.`,
     );
-  // BullMQ would refuse such a client only when a worker or a listener starts.
+  // BullMQ would reject such a client only when a worker or a listener starts.
   if ((connection as { options?: Bull.RedisOptions }).options?.maxRetriesPerRequest)
     throw new TidemarkError(
       'INVALID_ARGUMENT',
@@ -176,10 +184,10 @@ function isUrl(text: string): boolean {
 }
 
 function requireSupported({ orderBy, limit, keep, deadLetter }: SettingsInput): void {
-  const advice = 'Leave it out, or keep this queue in a data directory.';
-  if (orderBy === 'key') throw unsupported("orderBy: 'key'", advice);
-  if (limit?.perKey) throw unsupported('limit.perKey', advice);
-  if (deadLetter) throw unsupported('deadLetter', advice);
+  const hint = 'Leave it out, or keep this queue in a data directory.';
+  if (orderBy === 'key') throw unsupported("orderBy: 'key'", hint);
+  if (limit?.perKey) throw unsupported('limit.perKey', hint);
+  if (deadLetter) throw unsupported('deadLetter', hint);
   if (keep?.cancelled !== undefined && keep.cancelled?.count !== 0)
     throw unsupported('keep.cancelled', 'It deletes a job when it is cancelled.');
 }
@@ -300,7 +308,7 @@ class BullMQBackend implements QueueBackend {
     // The next move replaces an incomplete copy, and its signals with it.
     if (job === undefined || isIncomplete(job)) throw jobNotFound(id);
     const result = await addSignal(this.#store, job, name, content);
-    if (result !== 'refused') return result === 'done';
+    if (result !== 'rejected') return result === 'done';
     isNeeded('signal', id, (await this.#withState(job))?.[1].state);
     throw tooManySignals(id);
   }
@@ -324,7 +332,7 @@ class BullMQBackend implements QueueBackend {
   async #withState(found: Bull.Job | undefined): Promise<[Bull.Job, StoredJob] | undefined> {
     for (let job = found; job !== undefined; ) {
       const type = await job.getState();
-      const [again, position]: [Bull.Job | undefined, Position] = await Promise.all([
+      const [again, position]: [Bull.Job | undefined, IndexPosition] = await Promise.all([
         this.#queue.getJob(job.id as string),
         positionOf(this.#store, type, job.id as string),
       ]);
@@ -463,7 +471,7 @@ class BullMQBackend implements QueueBackend {
         }
         return true;
       } catch (error) {
-        if (!isRefusal(error)) throw error;
+        if (!isRejection(error)) throw error;
         if (error.code === this.#store.bull.ErrorCode.JobBelongsToJobScheduler)
           throw belongsToSchedule(action, id);
       }

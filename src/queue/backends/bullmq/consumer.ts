@@ -35,14 +35,14 @@ import {
   addStep,
   announce,
   cancelChild,
-  help,
   isLocked,
   prepareChild,
   readEntries,
+  runHelper,
   suspend,
   watch,
 } from './steps.ts';
-import { HELPER_QUEUE, isRefusal, STEPS_FIELD, type Store } from './store.ts';
+import { HELPER_QUEUE, isRejection, STEPS_FIELD, type Store } from './store.ts';
 import { cancelActive, RETRYING } from './subscription.ts';
 
 /** At this interval a worker renews its locks, looks for cancellations, and reads the retention. */
@@ -115,8 +115,8 @@ export class BullMQConsumer implements JobConsumer {
     const { store } = this;
     if (this.#helper !== undefined || this.#closing !== undefined) return;
     // A timer may be replaced while it runs, and a watcher's job may be retried.
-    const warn = (error: Error) => isRefusal(error) || store.warn(error);
-    this.#helper = store.newWorker(HELPER_QUEUE, (job) => help(store, job), {
+    const warn = (error: Error) => isRejection(error) || store.warn(error);
+    this.#helper = store.newWorker(HELPER_QUEUE, (job) => runHelper(store, job), {
       ...this.#workerOptions,
       concurrency: HELPER_CONCURRENCY,
       maxStalledCount: 2 ** 31 - 1,
@@ -476,7 +476,7 @@ class BullMQLease implements Lease {
     try {
       return await store.call(async () => (this.isLost ? undefined : write()));
     } catch (error) {
-      if (isRefusal(error)) await store.call(() => this.lose()).catch(store.warn);
+      if (isRejection(error)) await store.call(() => this.lose()).catch(store.warn);
       else store.warn(error);
       return undefined;
     } finally {

@@ -49,7 +49,7 @@ if isReversed then return call('ZREVRANGEBYSCORE', key, score, '-inf', 'WITHSCOR
 return call('ZRANGEBYSCORE', key, score, max, 'WITHSCORES', 'LIMIT', 0, count)`;
 
 /** Where a job is, or was, in the index of a state of BullMQ. */
-export interface Position {
+export interface IndexPosition {
   readonly type: string;
   /** A score in Redis, and two numbers with a slash between them in PostgreSQL. It is empty if there is none. */
   readonly score: string;
@@ -57,22 +57,22 @@ export interface Position {
 }
 
 interface PageOptions {
-  readonly after?: Position | undefined;
+  readonly after?: IndexPosition | undefined;
   readonly isReversed?: boolean;
   /** Leaves out the delayed jobs that are due after this time. */
   readonly dueBy?: number | undefined;
 }
 
-export const toCursor = ({ type, score, jobId }: Position): string => `${type} ${score} ${jobId}`;
+export const toCursor = ({ type, score, jobId }: IndexPosition): string => `${type} ${score} ${jobId}`;
 
-export function parseCursor(cursor: string): Position {
+export function parseCursor(cursor: string): IndexPosition {
   const [, type = '', score, jobId] = /^(\S+) ([-+./\de]*) (.*)$/s.exec(cursor) ?? [];
   if (!Object.hasOwn(INDEXES, type)) throw argumentError('The cursor is not that of a job', cursor);
   return { type, score, jobId };
 }
 
 /** Returns when a job is due, if it is delayed. */
-export function dueTimeOf({ type, score }: Position): number | undefined {
+export function dueTimeOf({ type, score }: IndexPosition): number | undefined {
   if (type !== 'delayed' || score === '') return undefined;
   return score.includes('/') ? Number.parseInt(score, 10) : Math.floor(Number(score) / SCORES_PER_MS);
 }
@@ -83,11 +83,11 @@ function selectPositions(type: string): string {
 }
 
 /** The score is empty if the job has left this state. */
-export async function positionOf(store: Store, type: string, jobId: string): Promise<Position> {
+export async function positionOf(store: Store, type: string, jobId: string): Promise<IndexPosition> {
   const unknown = { type, score: '', jobId };
   if (!(type in INDEXES) || (!store.isPostgres && type in REDIS_LISTS)) return unknown;
   if (store.isPostgres)
-    return (await store.query<Position>(`${selectPositions(type)} AND id = $2`, jobId))[0] ?? unknown;
+    return (await store.query<IndexPosition>(`${selectPositions(type)} AND id = $2`, jobId))[0] ?? unknown;
   const score = await (await store.queue.getBackend().client).zscore(store.queue.toKey(type), jobId);
   return { type, score: `${score ?? ''}`, jobId };
 }
@@ -98,7 +98,7 @@ export async function readPage(
   type: string,
   count: number,
   { after, isReversed = false, dueBy }: PageOptions = {},
-): Promise<Position[]> {
+): Promise<IndexPosition[]> {
   const { score = '', jobId = '' } = after ?? {};
   if (store.isPostgres) {
     const [column, beyond, order] = [COLUMNS[type] ?? 'seq', ...(isReversed ? ['<', 'DESC'] : ['>', 'ASC'])];

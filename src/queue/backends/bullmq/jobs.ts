@@ -18,7 +18,7 @@ import {
   MAX_JOB_PRIORITY,
   MAX_JOB_TIMEOUT_MS,
 } from '../../limits.ts';
-import { dueTimeOf, INDEXES, type Position, parseCursor, toCursor } from './indexes.ts';
+import { dueTimeOf, INDEXES, type IndexPosition, parseCursor, toCursor } from './indexes.ts';
 import { DUE_OPTION } from './scripts.ts';
 import { HELPER_QUEUE, type Store } from './store.ts';
 
@@ -30,7 +30,7 @@ const STALLED_REASON = 'job stalled more than allowable limit';
  * numbers below our range are left to plain BullMQ.
  */
 const BASE_PRIORITY = 2 ** 21 - 1 - MAX_JOB_PRIORITY;
-/** BullMQ refuses integers and colons in ids. In Redis, these words would collide with the keys of the queue. */
+/** BullMQ rejects integers and colons in ids. In Redis, these words would collide with the keys of the queue. */
 const UNSAFE_ID =
   /^~|[:\0]|^(-?\d+|NaN|active|completed|de|delayed|events|failed|id|limiter|marker|meta|metrics|paused|pc|prioritized|priority|repeat|stalled(-check)?|wait(ing-children)?)$/;
 /** The ids that plain BullMQ chooses or takes, and that ours would be escaped for. */
@@ -106,8 +106,8 @@ export async function findJob({ queue }: Store, id: string): Promise<Bull.Job | 
   );
 }
 
-export function unsupported(what: string, advice: string): TidemarkError {
-  return new TidemarkError('UNSUPPORTED', `A queue on BullMQ does not support ${what}. ${advice}`);
+export function unsupported(what: string, hint: string): TidemarkError {
+  return new TidemarkError('UNSUPPORTED', `A queue on BullMQ does not support ${what}. ${hint}`);
 }
 
 /** BullMQ's limit on stalls belongs to a worker, so all jobs have the same. */
@@ -308,7 +308,7 @@ export function errorsOf({
   );
 }
 
-export async function toStoredJob(job: Bull.Job, position: Position): Promise<StoredJob | undefined> {
+export async function toStoredJob(job: Bull.Job, position: IndexPosition): Promise<StoredJob | undefined> {
   const { id = '', attemptsMade, processedOn: started, finishedOn: finished } = job;
   const due = dueTimeOf(position);
   const state = due !== undefined && due > epochMs() ? 'delayed' : INDEXES[position.type]?.[0];

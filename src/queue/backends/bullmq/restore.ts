@@ -22,7 +22,7 @@ import {
   toBullPriority,
 } from './jobs.ts';
 import { addEvent, addStep, removeHelpers, seal } from './steps.ts';
-import { isRefusal, type Store } from './store.ts';
+import { isRejection, type Store } from './store.ts';
 import { removeInactive } from './subscription.ts';
 
 /** All moves share one token, so that each can unlock the jobs of an interrupted one. */
@@ -60,12 +60,12 @@ export async function restoreJobs(store: Store, all: readonly StoredJob[]): Prom
   await Promise.all([addFresh(), ...unordered.map((step) => step())]);
   // BullMQ does not report that it has ignored a job. Without uniqueForMs, a copy that is gone has run already.
   const storable = new Set(jobs);
-  const refused = all.map(async (job) => {
+  const rejected = all.map(async (job) => {
     const copy = await queue.getJob(toBullId(job.id));
     const hasRun = storable.has(job) && job.options.uniqueForMs === 0;
     return (copy ? copy.timestamp === job.times.sent && !isIncomplete(copy) : hasRun) ? [] : [job.id];
   });
-  return (await Promise.all(refused)).flat();
+  return (await Promise.all(rejected)).flat();
 }
 
 /** Adds copies, and gives them their attempts. Resolves to them by id. */
@@ -79,7 +79,7 @@ async function replayAll(store: Store, jobs: readonly StoredJob[]): Promise<Map<
     `Jobs with failed attempts, steps or signals can only move to BullMQ while the queue '${queue.name}' there has no workers, no pause and no rate limit. Stop its workers, resume it or remove its rate limit, and move the queue again.`,
   );
   if (paused || max !== undefined || (await store.countWorkers()) > 0) throw unavailable;
-  const isFree = await Promise.all(jobs.map((job) => makeRoom(store, job)));
+  const isFree = await Promise.all(jobs.map((job) => removeIncompleteCopy(store, job)));
   const originals = new Map(jobs.filter((_, index) => isFree[index]).map((job) => [toBullId(job.id), job]));
   // These options put the jobs in front of all others.
   const added = Array.from(originals.values(), (job) => convert(store, job)).reverse();
@@ -110,7 +110,7 @@ async function replayAll(store: Store, jobs: readonly StoredJob[]): Promise<Map<
 }
 
 /** Removes what an interrupted move has left of a job, at any step. Resolves to whether the id is free. */
-async function makeRoom({ queue }: Store, { id, options }: StoredJob): Promise<boolean> {
+async function removeIncompleteCopy({ queue }: Store, { id, options }: StoredJob): Promise<boolean> {
   const jobId = toBullId(id);
   const copy = await queue.getJob(jobId);
   if (copy === undefined) return options.uniqueForMs === 0 || !(await queue.getDeduplicationJobId(jobId));
@@ -172,7 +172,7 @@ export async function discardJobs(store: Store, jobs: readonly StoredJob[]): Pro
       await removeHelpers(store, job);
       return [];
     } catch (error) {
-      if (isRefusal(error)) return [id];
+      if (isRejection(error)) return [id];
       throw error;
     }
   });

@@ -6,10 +6,10 @@
 //   step      appends a `row` to the job's log, and resets its stalls. With a `child`, also adds that job and its
 //             watcher, once. With `finished`, it applies only to a job that has finished at that time.
 //   event     appends a `row` unless the job has one of this `name`, and resumes the job if it is suspended. It is
-//             refused beyond `maxEvents` or `maxBytes`.
+//             rejected beyond `maxEvents` or `maxBytes`.
 //   suspend   suspends the job, replaces its timer, and resumes it at once if it has more than `events`.
 //   watch     makes the job, unless it has completed, the pending dependency of its watcher.
-//   seal      makes the job refuse signals `until` a time, if it has no more than `events`.
+//   seal      makes the job reject signals `until` a time, if it has no more than `events`.
 //   progress  stores the job's `progress`, and publishes it.
 //   due       stores the time `at` which the job will next be waiting. Resuming a job stores that too.
 //   refund    gives back what the job's start has taken from the queue's rate limit.
@@ -85,8 +85,8 @@ elseif a.script == 'event' then
   bytes = (tonumber(bytes) or 0) + #a.row
   if known == '1' or (known and not isSuccess and a.name ~= '${TIMER}') then return 'known' end
   if a.maxEvents and (tonumber(sealed) or 0) > a.now then return end
-  if a.maxEvents and (finished or events >= a.maxEvents) then return 'refused' end
-  if a.maxBytes and bytes > a.maxBytes then return 'refused' end
+  if a.maxEvents and (finished or events >= a.maxEvents) then return 'rejected' end
+  if a.maxBytes and bytes > a.maxBytes then return 'rejected' end
   call('HSET', key, field, isSuccess and 1 or 0, 'tidemark events', known and events or events + 1, 'tidemark bytes', bytes)
   call('RPUSH', key .. ':logs', a.row)
   if call('SCARD', key .. ':dependencies') == 0 and call('ZREM', queue .. 'waiting-children', a.jobId) == 1 then
@@ -160,7 +160,7 @@ export const SQL: Record<ScriptName | 'sweep', string> = {
       FROM added WHERE ${JOB} RETURNING pending_deps)
     SELECT (SELECT ${RESUME} FROM counted WHERE pending_deps = 0), CASE WHEN EXISTS (SELECT FROM counted) THEN 'done'
       WHEN takes OR EXISTS (SELECT FROM job_log WHERE queue = $queue AND job_id = $jobId AND idx = ${INDEX}) THEN 'known'
-      ELSE 'refused' END AS result FROM target`,
+      ELSE 'rejected' END AS result FROM target`,
   suspend: `WITH target AS (UPDATE job SET state = 'waiting-children', lock_token = NULL, locked_until_ms = NULL,
       delay_ms = $resumeMs WHERE ${JOB} RETURNING ${EVENTS} > $events AS is_late),
     dropped AS (DELETE FROM job USING target WHERE queue = $helper AND id = $timerId AND $timer::text IS NULL),

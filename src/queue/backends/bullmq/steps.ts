@@ -29,7 +29,7 @@ import {
   toBullJob,
 } from './jobs.ts';
 import type { ScriptName } from './scripts.ts';
-import { HELPER_QUEUE, isRefusal, type Store } from './store.ts';
+import { HELPER_QUEUE, isRejection, type Store } from './store.ts';
 import { cancelActive, cancellationOf, removeInactive } from './subscription.ts';
 
 const HELPER_OPTS = { attempts: 2 ** 31 - 1, backoff: { type: 'fixed', delay: 1_000 }, stackTraceLimit: 1 };
@@ -98,7 +98,7 @@ export async function addEvent(store: Store, job: JobRef, name: string, content:
   return (await run(store, 'event', job, lineOf(name, content))) === 'done';
 }
 
-/** Resolves to 'refused' if the job is finished, or has too many events. */
+/** Resolves to 'rejected' if the job is finished, or has too many events. */
 export async function addSignal(store: Store, job: Bull.Job, name: string, content: string): Promise<string> {
   const limits = { maxEvents: MAX_JOB_SIGNALS + MAX_JOB_STEPS, maxBytes: MAX_JOB_STEP_BYTES };
   const result = await run(store, 'event', refOf(job), { ...lineOf(name, content), ...limits });
@@ -191,11 +191,11 @@ function onTimer(store: Store, { timer: content, ...job }: Helped): Promise<bool
 async function addOutcome(store: Store, parent: JobRef, child: JobRef, end: Omit<StoredEvent, 'time'>) {
   const [name, time] = [Entry.CHILD + fromBullId(child.jobId), epochMs()];
   const line = lineOf(name, JSON.stringify({ ...end, time }));
-  if ((await run(store, 'event', parent, { ...line, maxBytes: MAX_JOB_STEP_BYTES })) === 'refused')
+  if ((await run(store, 'event', parent, { ...line, maxBytes: MAX_JOB_STEP_BYTES })) === 'rejected')
     await addEvent(store, parent, name, JSON.stringify({ state: 'dropped', time } satisfies StoredEvent));
 }
 
-/** Makes a job refuse signals while a move removes it. Resolves to false if it has got another event. */
+/** Makes a job reject signals while a move removes it. Resolves to false if it has got another event. */
 export async function seal(store: Store, job: Bull.Job, events: number): Promise<boolean> {
   return (
     (await run(store, 'seal', refOf(job), { events, until: epochMs() + 2 * store.timeoutMs })) === 'done'
@@ -213,12 +213,12 @@ export async function announce(store: Store, job: Bull.Job, end: Omit<StoredEven
   if (parentOf(job) === undefined) return;
   const helper = store.queueOf(HELPER_QUEUE).getBackend();
   await helper.updateProgress(helperId('watcher', refOf(job)), JSON.stringify(end)).catch((error) => {
-    if (!isRefusal(error)) throw error;
+    if (!isRejection(error)) throw error;
   });
 }
 
 /** Runs a job of the helper queue. It may run more than once. */
-export async function help(store: Store, helper: Bull.Job<Helped>): Promise<void> {
+export async function runHelper(store: Store, helper: Bull.Job<Helped>): Promise<void> {
   if (helper.name === 'timer') return void (await onTimer(store, helper.data));
   const { parent, ...ref } = helper.data;
   const queue = store.queueOf(HELPER_QUEUE);

@@ -23,7 +23,7 @@ const NO_TRIMMING = 2 ** 31 - 1;
 /** The codes of sockets, those of PostgreSQL for lost connections and deadlocks, and the messages of clients. */
 const OUTAGE =
   /^(E(?!RR_)[A-Z_]{4,}|08...|57P0.|53300|40P01) |Connection (is closed|terminated)|LOADING|max retries/;
-const REFUSED_LOGIN = /^28... |WRONGPASS|NOAUTH|password/;
+const REJECTED_LOGIN = /^28... |WRONGPASS|NOAUTH|password/;
 
 export interface StoreOptions {
   readonly connection: string | object;
@@ -54,8 +54,8 @@ export function isPostgres(connection: string | object): boolean {
   return typeof (connectionString ?? database) === 'string' || typeof query === 'function';
 }
 
-/** Whether BullMQ has refused a change because the job is gone, in another state, or locked by another worker. */
-export function isRefusal(error: unknown): error is Error & { readonly code: number } {
+/** Whether BullMQ has rejected a change because the job is gone, in another state, or locked by another worker. */
+export function isRejection(error: unknown): error is Error & { readonly code: number } {
   return typeof (error as { code?: unknown })?.code === 'number';
 }
 
@@ -200,7 +200,7 @@ export class Store {
       try {
         return await withTimeout(systemClock, operation(), deadlineMs - nowMs(), () => this.#timeoutError());
       } catch (thrown) {
-        if (isRefusal(thrown)) throw thrown;
+        if (isRejection(thrown)) throw thrown;
         const error = this.#convert(thrown);
         const isLast = this.#isClosed || nowMs() + RETRY_DELAY_MS >= deadlineMs;
         if (isLast || error.code !== 'BROKER_FAILED') throw error;
@@ -213,7 +213,7 @@ export class Store {
     return new Promise((resolve) => systemClock.scheduleKeepAlive(RETRY_DELAY_MS, resolve));
   }
 
-  /** In PostgreSQL, BullMQ refuses to remove a scheduler's job even after the scheduler. It has no call for this. */
+  /** In PostgreSQL, BullMQ rejects to remove a scheduler's job even after the scheduler. It has no call for this. */
   async detachFromScheduler(jobId: string): Promise<void> {
     if (!this.isPostgres) return;
     const sql = `UPDATE job SET scheduler_id = NULL WHERE queue = $1 AND id = $2
@@ -255,8 +255,8 @@ export class Store {
     const { code = '' } = thrown as { code?: string };
     const text = messageOfThrown(thrown) || code;
     const reason = this.#secrets.reduce((rest, secret) => rest.replaceAll(secret, '***'), text);
-    const error = (errorCode: ErrorCode, what: string, advice = ''): TidemarkError =>
-      new TidemarkError(errorCode, `${what}: ${reason.replace(/\.?$/, '.')}${advice}`);
+    const error = (errorCode: ErrorCode, what: string, hint = ''): TidemarkError =>
+      new TidemarkError(errorCode, `${what}: ${reason.replace(/\.?$/, '.')}${hint}`);
     if (text.includes('could not load the optional')) return error('UNSUPPORTED', 'A package is missing');
     if (OUTAGE.test(`${code} ${text}`))
       return error(
@@ -264,10 +264,10 @@ export class Store {
         `${this.#subject} is unavailable`,
         ' Check its address, and that it is running.',
       );
-    if (REFUSED_LOGIN.test(`${code} ${text}`))
+    if (REJECTED_LOGIN.test(`${code} ${text}`))
       return error(
         'SASL_AUTHENTICATION_FAILED',
-        `${this.#subject} refuses the login`,
+        `${this.#subject} rejects the login`,
         ' Check the user and the password.',
       );
     return error('UNKNOWN_SERVER_ERROR', 'BullMQ reports an error');

@@ -51,7 +51,7 @@ import {
   type WorkerInfo,
 } from '../../protocol/requests.ts';
 import { ADDRESS_PREFIX, TidemarkConsumer } from './consumer.ts';
-import { Leader, type Response } from './leader.ts';
+import { QueueLeader, type QueueResponse } from './leader.ts';
 import { parseContent, TidemarkSubscription } from './subscription.ts';
 
 /** The log is freed by whole segments, so they are small. What is removed leaves it within an hour. */
@@ -78,7 +78,7 @@ export class TidemarkBackend implements QueueBackend {
   readonly #admin: TopicAdmin;
   readonly #topic: string;
   readonly #options: BackendOptions;
-  readonly #leader: Leader;
+  readonly #leader: QueueLeader;
   readonly #client: string;
   #sequence = 0;
   readonly #sequencer = new Sequencer<EncodedJob, JobCommand>({
@@ -109,7 +109,7 @@ export class TidemarkBackend implements QueueBackend {
     this.#admin = admin;
     this.#topic = topic;
     this.#options = options;
-    this.#leader = new Leader(session, topic);
+    this.#leader = new QueueLeader(session, topic);
     this.#client = newShortId(this.#session.platform);
   }
 
@@ -231,7 +231,7 @@ export class TidemarkBackend implements QueueBackend {
   }
 
   async restore(jobs: readonly StoredJob[]): Promise<string[]> {
-    const refused: string[] = [];
+    const rejected: string[] = [];
     for (let next = 0; next < jobs.length; ) {
       const first = next;
       const now = sinceEpochMs(this.#session.clock.wallClock());
@@ -245,9 +245,9 @@ export class TidemarkBackend implements QueueBackend {
         bytes += Buffer.byteLength(JSON.stringify(attempts.at(-1)));
       }
       const skipped = await this.#command('restore', { jobs: encoder.written.toString('base64'), attempts });
-      refused.push(...skipped.map((index) => jobs[first + index].id));
+      rejected.push(...skipped.map((index) => jobs[first + index].id));
     }
-    return refused;
+    return rejected;
   }
 
   async discard(jobs: readonly StoredJob[]): Promise<string[]> {
@@ -384,8 +384,8 @@ export class TidemarkBackend implements QueueBackend {
     return [decodeJson(result), new Decoder(data)];
   }
 
-  /** Makes a request with the next sequence number, after the one that the sequencer's other lane has in flight. */
-  #requestOnce<Q, A extends Response>(api: RequestType<Q, A>, fields: Q, calledMs: number): Promise<A> {
+  /** Makes a request with the next sequence number, after the one that the sequencer's other pipeline has in flight. */
+  #requestOnce<Q, A extends QueueResponse>(api: RequestType<Q, A>, fields: Q, calledMs: number): Promise<A> {
     const deadlineMs = this.#deadlineOf(calledMs);
     const response = this.#lastRequest.then(() => {
       // Each overdue request would otherwise wait for a timeout of its own.
@@ -394,7 +394,7 @@ export class TidemarkBackend implements QueueBackend {
       return this.#leader.request(api, request, deadlineMs, this.#ready);
     });
     const onSettled = (error?: unknown): void => {
-      this.#outage = this.#leader.mayPass(error) ? error : undefined;
+      this.#outage = this.#leader.isTransient(error) ? error : undefined;
     };
     this.#lastRequest = response.then(() => onSettled(), onSettled);
     return response;
@@ -415,7 +415,7 @@ export class TidemarkBackend implements QueueBackend {
     if (this.#opening === undefined) return this.#openOnce();
     // The attempt under way is older than this call, so the cause of its refusal may be gone.
     return this.#opening.catch((error) =>
-      this.#leader.mayPass(error) ? Promise.reject(error) : this.#openOnce(),
+      this.#leader.isTransient(error) ? Promise.reject(error) : this.#openOnce(),
     );
   };
 

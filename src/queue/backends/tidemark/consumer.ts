@@ -31,7 +31,7 @@ import {
   settleJobs,
   writeReport,
 } from '../../protocol/requests.ts';
-import { Failures, type Leader } from './leader.ts';
+import { Failures, type QueueLeader } from './leader.ts';
 
 /** How long close() tries to store the last outcomes. */
 const CLOSE_TIMEOUT_MS = 10_000;
@@ -44,7 +44,7 @@ const MIN_REPORTS = 32;
 export const ADDRESS_PREFIX = 'topic ';
 const NOTHING = new Uint8Array();
 
-type Response = Message<typeof pollJobs.response.fields>;
+type LeaseResponse = Message<typeof pollJobs.response.fields>;
 
 interface PendingReport {
   readonly lease: HeldLease;
@@ -55,14 +55,15 @@ interface PendingReport {
   onStored: ((isStored: boolean) => void) | undefined;
 }
 
-export interface ConsumerHost {
+export interface ConsumerCallbacks {
   /** Resolves when the worker may join a leader. */
   ready(isFirst: boolean): Promise<void>;
   readEntries(id: string, lease: { worker: string; number: number }): Promise<StepEntries>;
   onStopped(): void;
 }
 
-interface LeaseHost extends Pick<ConsumerHost, 'readEntries'> {
+/** What a lease needs of the consumer that holds it. */
+interface LeaseOwner extends Pick<ConsumerCallbacks, 'readEntries'> {
   readonly session: Session;
   readonly worker: string;
   report(pending: PendingReport): void;
@@ -93,9 +94,9 @@ class HeldLease implements Lease {
   /** The progress that has not been sent yet. Newer progress replaces it. */
   unsent: { readonly pending: PendingReport; readonly stored: Promise<void> } | undefined = undefined;
   readonly #hasEntries: boolean;
-  readonly #host: LeaseHost;
+  readonly #owner: LeaseOwner;
 
-  constructor(decoder: Decoder, slot: number, host: LeaseHost) {
+  constructor(decoder: Decoder, slot: number, owner: LeaseOwner) {
     this.slot = slot;
     this.number = decoder.number();
     this.attempt = decoder.number();
@@ -120,7 +121,7 @@ class HeldLease implements Lease {
     decoder.end = end;
     this.waitedMs = decoder.number();
     this.#hasEntries = decoder.number() > 0;
-    this.#host = host;
+    this.#owner = owner;
   }
 
   progress(progress: string): Promise<void> {
@@ -131,10 +132,13 @@ class HeldLease implements Lease {
       const stored = new Promise<void>((resolve) => {
         pending.onStored = () => resolve();
       });
-      const timeoutMs = Math.min(DEFAULT_REQUEST_TIMEOUT_MS, this.#host.session.deliveryTimeoutMs);
+      const timeoutMs = Math.min(DEFAULT_REQUEST_TIMEOUT_MS, this.#owner.session.deliveryTimeoutMs);
       // It never rejects, because handlers need not await it. The report is still sent after the timeout.
-      this.unsent = { pending, stored: inTime(this.#host.session, stored, timeoutMs).catch(() => undefined) };
-      this.#host.report(pending);
+      this.unsent = {
+        pending,
+        stored: inTime(this.#owner.session, stored, timeoutMs).catch(() => undefined),
+      };
+      this.#owner.report(pending);
     }
     this.unsent.pending.report = report;
     return this.unsent.stored;
@@ -142,8 +146,8 @@ class HeldLease implements Lease {
 
   async readSteps(): Promise<StepEntries> {
     if (!this.#hasEntries) return NO_ENTRIES;
-    const lease = { worker: this.#host.worker, number: this.number };
-    return this.#host.readEntries(this.id, lease).catch((error: TidemarkError) => {
+    const lease = { worker: this.#owner.worker, number: this.number };
+    return this.#owner.readEntries(this.id, lease).catch((error: TidemarkError) => {
       if (error.code !== 'JOB_STALLED' && error.code !== 'JOB_CANCELLED') throw error;
       // The worker's next request may get the lease back, if no other worker has had the job.
       this.settle({ type: 'released' });
@@ -167,21 +171,26 @@ class HeldLease implements Lease {
           ? resolve()
           : reject(new TidemarkError('JOB_STALLED', "The job is no longer this worker's."));
       if (this.outcome !== 'open') onStored(false);
-      else this.#host.report({ lease: this, report, isRunning: false, onStored });
+      else this.#owner.report({ lease: this, report, isRunning: false, onStored });
     });
   }
 
   settle(outcome: Outcome<string>): void {
     if (this.outcome !== 'open') return;
     this.outcome = 'decided';
-    this.#host.report({ lease: this, report: outcome, isRunning: false, onStored: undefined });
+    this.#owner.report({ lease: this, report: outcome, isRunning: false, onStored: undefined });
   }
 
   /** Call this when the handler has settled. */
   end(): void {
     this.isRunning = false;
     if (this.isOutlived)
-      this.#host.report({ lease: this, report: { type: 'released' }, isRunning: false, onStored: undefined });
+      this.#owner.report({
+        lease: this,
+        report: { type: 'released' },
+        isRunning: false,
+        onStored: undefined,
+      });
   }
 }
 
@@ -197,9 +206,10 @@ function encodeChild({ queue, address, job }: ChildJob): NewChild {
  * epoch, in which it first tells the leader what it holds. So nothing depends on a response that was lost.
  */
 export class TidemarkConsumer implements JobConsumer {
-  readonly #leader: Leader;
+  readonly #leader: QueueLeader;
   readonly #options: JobConsumerOptions;
-  readonly #host: ConsumerHost & LeaseHost;
+  readonly #backend: ConsumerCallbacks;
+  readonly #leaseOwner: LeaseOwner;
   readonly #failures: Failures;
   readonly #id: string;
   /** The leases that the leader may still have for this worker. */
@@ -227,12 +237,18 @@ export class TidemarkConsumer implements JobConsumer {
   #leaving: 'no' | 'idle' | 'now' = 'no';
   #onFlushed: (() => void)[] = [];
 
-  constructor(leader: Leader, options: JobConsumerOptions, host: ConsumerHost) {
+  constructor(leader: QueueLeader, options: JobConsumerOptions, backend: ConsumerCallbacks) {
     this.#leader = leader;
     this.#id = newShortId(leader.session.platform);
     this.#options = options;
     this.#concurrency = options.concurrency;
-    this.#host = { ...host, session: leader.session, worker: this.#id, report: this.#addReport };
+    this.#backend = backend;
+    this.#leaseOwner = {
+      readEntries: backend.readEntries,
+      session: leader.session,
+      worker: this.#id,
+      report: this.#addReport,
+    };
     this.#failures = new Failures(leader, 'process the jobs', options.onWarning);
     leader.session.hold();
     void this.#join();
@@ -265,7 +281,7 @@ export class TidemarkConsumer implements JobConsumer {
     const epoch = this.#epoch;
     try {
       if (this.#failures.count > 1) await this.#leader.backoff(this.#failures.count - 1);
-      if (epoch === this.#epoch) await this.#host.ready(this.#nextLease === 0 && this.#renewedAtMs === 0);
+      if (epoch === this.#epoch) await this.#backend.ready(this.#nextLease === 0 && this.#renewedAtMs === 0);
     } catch (error) {
       this.#onError(epoch, error as TidemarkError);
     }
@@ -352,7 +368,7 @@ export class TidemarkConsumer implements JobConsumer {
     } satisfies Join);
   }
 
-  #onSettled(response: Response, sentAtMs: number, hasLeft: boolean): void {
+  #onSettled(response: LeaseResponse, sentAtMs: number, hasLeft: boolean): void {
     const { reports, after } = this.#inFlight as { reports: PendingReport[]; after: (() => void)[] };
     const epoch = this.#epoch;
     this.#inFlight = undefined;
@@ -426,7 +442,7 @@ export class TidemarkConsumer implements JobConsumer {
       }
       const leases: HeldLease[] = [];
       for (let count = 0; count < batchSize && decoder.hasMore; count++) {
-        const lease = new HeldLease(decoder, this.#filledSlots, this.#host);
+        const lease = new HeldLease(decoder, this.#filledSlots, this.#leaseOwner);
         this.#held.set(lease.number, lease);
         this.#nextLease = Math.max(this.#nextLease, lease.number + 1);
         if (this.#isPaused || this.#busySlots >= this.#concurrency) lease.settle({ type: 'released' });
@@ -523,6 +539,6 @@ export class TidemarkConsumer implements JobConsumer {
     for (const { onStored } of this.#reports.splice(0)) onStored?.(false);
     for (const onFlushed of this.#onFlushed.splice(0)) onFlushed();
     this.#leader.session.release();
-    this.#host.onStopped();
+    this.#backend.onStopped();
   }
 }

@@ -16,13 +16,13 @@ import type { RequestType } from '../../../engine/shared/client-requests.ts';
 const QUIET_FAILURE_MS = 10_000;
 const MIN_ATTEMPT_MS = 1_000;
 
-export interface Response {
+export interface QueueResponse {
   readonly errorCode: number;
   readonly errorMessage: string | null;
 }
 
 /** Sends requests to the leader of a queue's partition, whichever broker that is. */
-export class Leader implements SessionListener {
+export class QueueLeader implements SessionListener {
   readonly session: Session;
   readonly topic: string;
   /** Rejects the attempts in flight. A leader that was replaced may never respond to them. */
@@ -46,7 +46,7 @@ export class Leader implements SessionListener {
   }
 
   /** Sends a request once. Rejects if the response has an error. */
-  attempt<Q, A extends Response>(
+  attempt<Q, A extends QueueResponse>(
     api: RequestType<Q, A>,
     request: Q,
     waitMs = 0,
@@ -80,7 +80,7 @@ export class Leader implements SessionListener {
    * Repeats a request until it succeeds or the deadline has passed. `prepare` runs before each attempt. Gives up
    * at once if a failed disk or a damaged log makes waiting pointless.
    */
-  async request<Q, A extends Response>(
+  async request<Q, A extends QueueResponse>(
     api: RequestType<Q, A>,
     request: Q,
     deadlineMs: number,
@@ -98,7 +98,7 @@ export class Leader implements SessionListener {
     try {
       return await retry(
         attempt,
-        (error) => this.#endedBy === undefined && this.mayPass(error) && this.nowMs() < deadlineMs,
+        (error) => this.#endedBy === undefined && this.isTransient(error) && this.nowMs() < deadlineMs,
         (failures) => this.backoff(failures),
       );
     } catch (error) {
@@ -109,7 +109,7 @@ export class Leader implements SessionListener {
   }
 
   /** Whether an error may go away without anyone's help. */
-  mayPass(error: unknown): boolean {
+  isTransient(error: unknown): boolean {
     const isRetriable = error instanceof TidemarkError && error.retriable && error.code !== 'CORRUPT_MESSAGE';
     // If the partition has failed since another error, the next attempt reports that failure.
     return isRetriable && error.code !== this.partition?.failure;
@@ -158,7 +158,7 @@ export class Leader implements SessionListener {
     this.session.unlisten(this);
   }
 
-  #errorOf(api: string, { errorCode, errorMessage }: Response): TidemarkError {
+  #errorOf(api: string, { errorCode, errorMessage }: QueueResponse): TidemarkError {
     const code = responseError(errorCode);
     if (code !== 'TOPIC_AUTHORIZATION_FAILED')
       return new TidemarkError(code, errorMessage ?? `The queue '${this.topic}' cannot be used: ${code}.`);
@@ -174,14 +174,14 @@ export class Leader implements SessionListener {
 /** Counts the failures of a loop that never gives up, and warns once of each kind that lasts. */
 export class Failures {
   count = 0;
-  readonly #leader: Leader;
+  readonly #leader: QueueLeader;
   readonly #what: string;
   readonly #warn: (error: TidemarkError) => void;
   readonly #warned = new Set<string>();
   #sinceMs = 0;
 
   /** `what` completes the sentence "This process cannot …". */
-  constructor(leader: Leader, what: string, warn: (error: TidemarkError) => void) {
+  constructor(leader: QueueLeader, what: string, warn: (error: TidemarkError) => void) {
     this.#leader = leader;
     this.#what = what;
     this.#warn = warn;
@@ -190,8 +190,8 @@ export class Failures {
   /** Returns whether the failure is a lasting one. */
   add(cause: TidemarkError): boolean {
     if (this.count++ === 0) this.#sinceMs = this.#leader.nowMs();
-    const mayPass = this.#leader.mayPass(cause) || cause.code === 'UNKNOWN_MEMBER_ID';
-    if (mayPass && this.#leader.nowMs() - this.#sinceMs < QUIET_FAILURE_MS) return false;
+    const isTransient = this.#leader.isTransient(cause) || cause.code === 'UNKNOWN_MEMBER_ID';
+    if (isTransient && this.#leader.nowMs() - this.#sinceMs < QUIET_FAILURE_MS) return false;
     if (this.#warned.has(cause.code) || !this.#leader.session.isOpen) return true;
     this.#warned.add(cause.code);
     const message = `This process cannot ${this.#what} of the queue '${this.#leader.topic}', and keeps trying. ${cause.message}`;

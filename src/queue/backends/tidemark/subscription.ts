@@ -5,14 +5,14 @@ import type { EventListener, Subscription } from '../../client/backend.ts';
 import { Decoder } from '../../core/codec.ts';
 import { EVENT_TYPES, type EventType } from '../../core/job.ts';
 import { watchJobs } from '../../protocol/requests.ts';
-import { Failures, type Leader } from './leader.ts';
+import { Failures, type QueueLeader } from './leader.ts';
 
 const POLL_MS = 30_000;
 /** Over TCP, a request may overtake the poll that it is to end, so it is repeated at this interval. */
 const INTERRUPT_INTERVAL_MS = 50;
 const UNKNOWN_OFFSET = -1;
 
-export interface SubscriptionHost {
+export interface SubscriptionCallbacks {
   /** Opens the queue. A missing one is created only with `mayCreate`. */
   ready(mayCreate: boolean): Promise<void> | undefined;
   /** Makes the backend's later calls wait for this promise. */
@@ -20,16 +20,16 @@ export interface SubscriptionHost {
   onWarning(error: TidemarkError): void;
 }
 
-interface Waiter {
+interface CatchUp {
   resolve(): void;
   reject(error: unknown): void;
 }
 
 /** Follows a queue's log for events, from its end at the time when the first type is chosen. */
 export class TidemarkSubscription implements Subscription {
-  readonly #leader: Leader;
+  readonly #leader: QueueLeader;
   readonly #listener: EventListener;
-  readonly #host: SubscriptionHost;
+  readonly #backend: SubscriptionCallbacks;
   readonly #failures: Failures;
   readonly #id: string;
   /** One bit for each of EVENT_TYPES. */
@@ -43,14 +43,14 @@ export class TidemarkSubscription implements Subscription {
   /** Resolves once the current types are in effect. */
   #inEffect: Promise<void> = Promise.resolve();
   /** The callers that wait for a request that has not been sent yet. That request does not wait for events. */
-  #waiters: Waiter[] = [];
+  #waiters: CatchUp[] = [];
 
-  constructor(leader: Leader, listener: EventListener, host: SubscriptionHost) {
+  constructor(leader: QueueLeader, listener: EventListener, backend: SubscriptionCallbacks) {
     this.#leader = leader;
     this.#id = newShortId(leader.session.platform);
     this.#listener = listener;
-    this.#host = host;
-    this.#failures = new Failures(leader, 'receive the events', host.onWarning);
+    this.#backend = backend;
+    this.#failures = new Failures(leader, 'receive the events', backend.onWarning);
   }
 
   setTypes(types: readonly EventType[]): Promise<void> {
@@ -60,7 +60,7 @@ export class TidemarkSubscription implements Subscription {
     if (this.#types === 0) this.#interrupt?.();
     else if ((this.#types & ~before) !== 0) {
       this.#inEffect = this.catchUp();
-      this.#host.waitFor(this.#inEffect);
+      this.#backend.waitFor(this.#inEffect);
     }
     return this.#inEffect;
   }
@@ -90,7 +90,7 @@ export class TidemarkSubscription implements Subscription {
       const waiters = this.#waiters.splice(0);
       try {
         // Only a call creates a deleted queue again. Later calls wait for this one, so it cannot leave that to them.
-        await this.#host.ready(this.#topicId === undefined || (waiters.length > 0 && !this.#isClosed));
+        await this.#backend.ready(this.#topicId === undefined || (waiters.length > 0 && !this.#isClosed));
         if (waiters.length > 0 || this.#offset === UNKNOWN_OFFSET) await this.#fetchAll();
         else await this.#fetch(this.#waiters.length > 0 || this.#types === 0 ? 0 : POLL_MS);
         this.#failures.reset();
@@ -106,10 +106,10 @@ export class TidemarkSubscription implements Subscription {
     session.release();
   }
 
-  async #onError(error: TidemarkError, waiters: readonly Waiter[]): Promise<void> {
+  async #onError(error: TidemarkError, waiters: readonly CatchUp[]): Promise<void> {
     if (error.code === 'OFFSET_OUT_OF_RANGE') {
       const message = `This process has missed events of the queue '${this.#leader.topic}', because it was blocked or disconnected for too long.`;
-      this.#host.onWarning(new TidemarkError(error.code, message));
+      this.#backend.onWarning(new TidemarkError(error.code, message));
       this.#offset = UNKNOWN_OFFSET;
       this.#waiters.push(...waiters);
       return;
