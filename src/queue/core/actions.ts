@@ -2,7 +2,7 @@
 
 import { show, TidemarkError } from '../../engine/common/errors.ts';
 import { MAX_JOB_SIGNALS, MAX_JOB_STEP_BYTES } from '../limits.ts';
-import { FINISHED_STATES, type StoredState, UNFINISHED_STATES } from './job.ts';
+import { FINISHED_STATES, type LeaseLoss, type StoredState, UNFINISHED_STATES } from './job.ts';
 
 export const JOB_ACTIONS = ['cancel', 'retry', 'remove', 'promote', 'reschedule'] as const;
 export type JobAction = (typeof JOB_ACTIONS)[number];
@@ -66,6 +66,13 @@ export function jobNotFound(id: string): TidemarkError {
     'JOB_NOT_FOUND',
     `There is no job ${show(id)}. It was never sent, was removed, has moved with its queue, or is no longer kept: see the queue option keep.`,
   );
+}
+
+/** The error for a handler whose lease no longer counts. */
+export function leaseError(loss: LeaseLoss): TidemarkError {
+  return loss === 'cancelled'
+    ? new TidemarkError('JOB_CANCELLED', 'The job was cancelled.')
+    : new TidemarkError('JOB_STALLED', 'The job no longer belongs to this worker.');
 }
 
 export function tooManySignals(id: string): TidemarkError {

@@ -162,6 +162,15 @@ export const NO_BODY = encodeBody({ sentAt: 0, trace: undefined, value: null });
 /** Only NO_BODY, and a dead letter that was made of it, have no time of sending. */
 export const hasValue = (body: Uint8Array): boolean => body[0] !== 0;
 
+/** Returns undefined if the body is missing or malformed. */
+export function decodeBody(bytes: Uint8Array | null | undefined): Body | undefined {
+  try {
+    return bytes ? readBody(new Decoder(bytes)) : undefined;
+  } catch {
+    return undefined;
+  }
+}
+
 export function readBody(decoder: Decoder): Body {
   const [sentAt, trace, value] = [decoder.number(), decoder.text(), decoder.data()];
   const nonce = decoder.hasMore ? decoder.text() : undefined;

@@ -15,10 +15,10 @@ import {
 import {
   type Body,
   Decoder,
+  decodeBody,
   Encoder,
   hasValue,
   NO_BODY,
-  readBody,
   readNewJob,
   writeNewJob,
 } from './codec.ts';
@@ -118,7 +118,8 @@ export class DeadLetters {
     const to = settings.deadLetter;
     if (to === null) return;
     const errors = this.#errorsOf(job);
-    const body = decodeBody(this.#journal.read(job));
+    // The letter of a job whose body is corrupt has its errors, but no value.
+    const body = decodeBody(this.#journal.read(job)) ?? (decodeBody(NO_BODY) as Body);
     const earlier = parseEntry<StoredOrigin>(body.origin)?.path;
     const path = [...(Array.isArray(earlier) ? earlier : []), queue];
     if (path.includes(to) || path.length > MAX_DEAD_LETTER_HOPS) return;
@@ -214,15 +215,6 @@ export class DeadLetters {
       if (job?.state === 'waiting') this.#jobs.rejectDamaged(job);
       yield;
     }
-  }
-}
-
-/** The letter of a job whose body is damaged has its errors, but no value. */
-function decodeBody(bytes: Uint8Array | undefined): Body {
-  try {
-    return readBody(new Decoder(bytes ?? NO_BODY));
-  } catch {
-    return readBody(new Decoder(NO_BODY));
   }
 }
 

@@ -1,19 +1,10 @@
-import { isDeepStrictEqual } from 'node:util';
 import type * as Bull from 'bullmq';
-import {
-  argumentError,
-  messageOfThrown,
-  requireInteger,
-  requireOptions,
-  show,
-  TidemarkError,
-} from '../../../engine/common/errors.ts';
+import { show, TidemarkError } from '../../../engine/common/errors.ts';
 import { epochMs, nowMs } from '../../../engine/platform/clock.ts';
 import type {
   BackendOptions,
   EncodedJob,
   EventListener,
-  ExternalBackend,
   JobConsumer,
   JobConsumerOptions,
   QueueBackend,
@@ -32,15 +23,8 @@ import {
 } from '../../core/actions.ts';
 import type { JobState } from '../../core/job.ts';
 import type { JobFilter } from '../../core/job-index.ts';
-import { parseJobOptions } from '../../core/job-options.ts';
 import type { NewSchedule, Schedule } from '../../core/schedules.ts';
-import {
-  DEFAULT_SETTINGS,
-  mergeSettings,
-  type QueueSettings,
-  type SettingsInput,
-} from '../../core/settings.ts';
-import { MAX_JOB_TIMEOUT_MS } from '../../limits.ts';
+import type { QueueSettings, SettingsInput } from '../../core/settings.ts';
 import { BullMQConsumer } from './consumer.ts';
 import {
   dueTimeOf,
@@ -52,16 +36,13 @@ import {
   readPage,
 } from './indexes.ts';
 import {
-  bodyOf,
   bullIdOf,
-  bullTickId,
   dueAt,
   findJob,
   fromBullId,
   isIncomplete,
   keyOf,
   optionsOf,
-  parseObject,
   requireStorable,
   sentAt,
   setDue,
@@ -69,23 +50,18 @@ import {
   toBullJob,
   toBullPriority,
   toStoredJob,
-  toTemplate,
   unsupported,
 } from './jobs.ts';
 import { discardJobs, restoreJobs } from './restore.ts';
+import { listSchedules, prepareSchedule, removeSchedule } from './schedules.ts';
+import { readSettings, requireSupported, writeSettings } from './settings.ts';
 import { addSignal, announce, endTimer, forgetFailure, readEntries } from './steps.ts';
-import { isPostgres, isRejection, loadBullMQ, Store } from './store.ts';
+import { isRejection, type Store } from './store.ts';
 import { BullMQSubscription, cancelActive, REPLACING, removeInactive } from './subscription.ts';
 
-const DEFAULT_TIMEOUT_MS = 30_000;
 const JOBS_PER_CALL = 1_000;
 /** BullMQ cannot remove a job on a condition, so few changes run at once, each right after its check. */
 const CONCURRENT_CHANGES = 16;
-/** The field of BullMQ's metadata that holds the retention. BullMQ itself has none for a whole queue. */
-const KEEP_FIELD = 'tidemark.keep';
-/** BullMQ has no state for cancelled jobs, so none is kept. */
-const DEFAULT_KEEP = { ...DEFAULT_SETTINGS.keep, cancelled: { count: 0, ageMs: null } };
-
 /** A change of one job. */
 interface Change {
   readonly id: string;
@@ -99,109 +75,12 @@ interface Listed {
   matches(job: StoredJob): boolean;
 }
 
-export interface BullMQOptions {
-  /**
-   * A URL that starts with redis://, rediss:// or postgres://, or whatever BullMQ takes as a connection. An object
-   * means PostgreSQL if it is a pool, or has `connectionString` or `database`. With a URL of PostgreSQL, BullMQ's
-   * tables are created and migrated as needed.
-   */
-  readonly connection: string | object;
-  /** The prefix of BullMQ's keys in Redis. Default: 'bull'. */
-  readonly prefix?: string;
-  /** How long a call waits for a server that is unavailable. Default: 30,000. */
-  readonly timeoutMs?: number;
-}
-
-/**
- * Keeps queues in Redis or PostgreSQL, as ordinary queues of BullMQ 6. Pass it to `openQueue` as `backend`.
- * Delivery is at least once.
- */
-export function bullmq(options: BullMQOptions): ExternalBackend {
-  // The errors do not show the arguments, which may contain a password.
-  const rule = "bullmq takes a connection, such as bullmq({ connection: 'redis://localhost:6379' })";
-  if (typeof options !== 'object') throw new TidemarkError('INVALID_ARGUMENT', `${rule}.`);
-  requireOptions('bullmq options', options, ['connection', 'prefix', 'timeoutMs']);
-  const { prefix, timeoutMs = DEFAULT_TIMEOUT_MS } = options;
-  const connection = options.connection instanceof URL ? options.connection.href : options.connection;
-  if (typeof connection === 'string' ? !isUrl(connection) : typeof connection !== 'object' || !connection)
-    throw new TidemarkError(
-      'INVALID_ARGUMENT',
-      `${rule}. A URL must start with redis://, rediss:// or postgres://, and its password must be encoded with encodeURIComponent.`,
-    );
-  // BullMQ would reject such a client only when a worker or a listener starts.
-  if ((connection as { options?: Bull.RedisOptions }).options?.maxRetriesPerRequest)
-    throw new TidemarkError(
-      'INVALID_ARGUMENT',
-      'BullMQ needs an ioredis client with maxRetriesPerRequest: null.',
-    );
-  if (prefix !== undefined && (typeof prefix !== 'string' || isPostgres(connection)))
-    throw argumentError(
-      "prefix must be a string, and is for Redis only. For PostgreSQL, use the connection's schema",
-      prefix,
-    );
-  const checked = {
-    connection,
-    prefix,
-    name: `BullMQ at ${addressOf(connection)} ${prefix ?? ''}`.trim(),
-    timeoutMs: requireInteger('timeoutMs', timeoutMs, 1, MAX_JOB_TIMEOUT_MS),
-  };
-  loadBullMQ();
-  return {
-    name: checked.name,
-    open: (name, backendOptions) => {
-      requireSupported(backendOptions.settings ?? {});
-      return new BullMQBackend(new Store(name, checked, backendOptions.onWarning), backendOptions);
-    },
-  };
-}
-
-/** Leaves out the user and the password. */
-function addressOf(connection: string | object): string {
-  const given = connection as Record<string, unknown>;
-  const {
-    url,
-    connectionString,
-    host = 'localhost',
-    port = '',
-    db,
-    database = db ?? '',
-  } = (given.options ?? given) as typeof given;
-  const address =
-    typeof connection === 'string' ? connection : (url ?? connectionString ?? `${host}:${port}/${database}`);
-  return String(address).replace(/^.*@|\?.*$/gs, '');
-}
-
-/** If a password has raw special characters, a client takes parts of it for the address, and shows them in errors. */
-function isUrl(text: string): boolean {
-  try {
-    // A URL of PostgreSQL may have a user and no host.
-    const { password, pathname, hash } = new URL(text.replace('@/', '@localhost/'));
-    decodeURIComponent(password);
-    return /^(rediss?|postgres(ql)?):\/\//.test(text) && !(pathname + hash).includes('@');
-  } catch {
-    return false;
-  }
-}
-
-function requireSupported({ orderBy, limit, keep, deadLetter }: SettingsInput): void {
-  const hint = 'Leave it out, or keep this queue in a data directory.';
-  if (orderBy === 'key') throw unsupported("orderBy: 'key'", hint);
-  if (limit?.perKey) throw unsupported('limit.perKey', hint);
-  if (deadLetter) throw unsupported('deadLetter', hint);
-  if (keep?.cancelled !== undefined && keep.cancelled?.count !== 0)
-    throw unsupported('keep.cancelled', 'It deletes a job when it is cancelled.');
-}
-
-function keepOf(meta: object): QueueSettings['keep'] {
-  return parseObject((meta as Record<string, string>)[KEEP_FIELD] ?? '') ?? DEFAULT_KEEP;
-}
-
 /** Actions that put jobs in line run one at a time, which keeps the order of those jobs. */
 function concurrencyOf(action: Change['action']): number {
   return action === 'retry' || action === 'promote' || action === 'reschedule' ? 1 : CONCURRENT_CHANGES;
 }
 
-class BullMQBackend implements QueueBackend {
+export class BullMQBackend implements QueueBackend {
   readonly #store: Store;
   readonly #queue: Bull.Queue;
   readonly #options: BackendOptions;
@@ -232,7 +111,8 @@ class BullMQBackend implements QueueBackend {
     const { settings, onSettingsChanged } = options;
     this.#opened = store.connected.then(async () => {
       await store.call(() => store.checkStepsFormat());
-      const changes = settings === undefined ? [] : await store.call(() => this.#configure(settings));
+      const changes =
+        settings === undefined ? [] : await store.call(() => writeSettings(this.#store, settings));
       if (changes.length > 0) onSettingsChanged(changes);
     });
     this.#sequencer.first(() => this.#opened).catch(() => undefined);
@@ -563,125 +443,34 @@ class BullMQBackend implements QueueBackend {
   }
 
   settings(): Promise<QueueSettings> {
-    return this.#read(() => this.#settings());
-  }
-
-  async #settings(): Promise<QueueSettings> {
-    const meta = await this.#queue.getMeta();
-    const { concurrency = null, max, duration = 0 } = meta;
-    const rate = max === undefined ? null : { jobs: max, perMs: duration };
-    return {
-      orderBy: 'none',
-      limit: { running: concurrency, rate, perKey: null },
-      keep: keepOf(meta),
-      deadLetter: null,
-    };
+    return this.#read(() => readSettings(this.#queue));
   }
 
   async configure(settings: SettingsInput): Promise<void> {
     requireSupported(settings);
-    await this.#change(() => this.#configure(settings));
-  }
-
-  async #configure(input: SettingsInput) {
-    const queue = this.#queue;
-    const before = await this.#settings();
-    const counts = input.keep === undefined ? {} : await queue.getJobCounts('completed', 'failed');
-    const { settings, changes } = mergeSettings(before, input, (state) => counts[state] > 0);
-    const { running, rate } = settings.limit;
-    const isGiven = (field: 'running' | 'rate'): boolean =>
-      input.limit === null || input.limit?.[field] !== undefined;
-    if (isGiven('running'))
-      await (running === null ? queue.removeGlobalConcurrency() : queue.setGlobalConcurrency(running));
-    if (isGiven('rate'))
-      await (rate === null ? queue.removeGlobalRateLimit() : queue.setGlobalRateLimit(rate.jobs, rate.perMs));
-    // The window of the old limit would count against the new one until it ends.
-    if (rate?.perMs !== before.limit.rate?.perMs) await queue.removeRateLimitKey();
-    if (input.keep !== undefined)
-      await this.#store.backend.setQueueMeta({ [KEEP_FIELD]: JSON.stringify(settings.keep) });
-    return changes;
+    await this.#change(() => writeSettings(this.#store, settings));
   }
 
   setPaused(isPaused: boolean): Promise<void> {
     return this.#change(() => (isPaused ? this.#queue.pause() : this.#queue.resume()));
   }
 
-  async schedule({ name, rule, key, options, value }: NewSchedule): Promise<void> {
-    const { everyMs: every, cron: pattern, timeZone: tz } = rule;
-    const body = { sentAt: 0, trace: undefined, value: value === null ? null : Buffer.from(value, 'base64') };
-    const job = { key, options: parseJobOptions(options), body };
-    requireStorable(this.#store, job);
-    const template = toTemplate(this.#store, job, this.#options.hasJsonValues);
-    return this.#change(async () => {
-      // BullMQ would start an interval now, where ours count from 1970.
-      const repeat =
-        every === undefined
-          ? { pattern, tz }
-          : { every, startDate: (Math.floor(epochMs() / every) + 1) * every };
-      try {
-        if (pattern !== undefined) this.#store.bull.defaultRepeatStrategy(epochMs(), repeat);
-      } catch (error) {
-        throw unsupported(`the cron expression ${show(pattern)}`, `${messageOfThrown(error)}.`);
-      }
-      // BullMQ deletes the job of a scheduler's next tick whenever the scheduler is set, even if that job is due.
-      const old = await this.#queue.getJobScheduler(name);
-      const tick = await this.#queue.getJob(bullTickId(name, old?.next ?? 0));
-      const { data = {}, opts } = old?.template ?? {};
-      const before = [old?.pattern, old?.tz, old?.every, data, (opts as typeof template.opts)?.tidemark];
-      const after = [pattern, tz, every, template.data ?? {}, template.opts.tidemark];
-      if (tick !== undefined && isDeepStrictEqual(before, after)) return;
-      // It adds the job again only if the interval stays the same.
-      if (tick !== undefined && (every === undefined || every !== old?.every))
-        await this.#keepIfDue(tick, opts);
-      await this.#queue.upsertJobScheduler(name, repeat, template);
-    });
+  async schedule(schedule: NewSchedule): Promise<void> {
+    return this.#change(prepareSchedule(this.#store, schedule, this.#options.hasJsonValues));
   }
 
   unschedule(name: string): Promise<boolean> {
-    return this.#change(async () => {
-      const old = await this.#queue.getJobScheduler(name);
-      const tickId = bullTickId(name, old?.next ?? 0);
-      const tick = await this.#queue.getJob(tickId);
-      // What this call of BullMQ returns differs between its stores.
-      await this.#queue.removeJobScheduler(name);
-      // BullMQ deletes the job of the next tick only while it is among the delayed ones.
-      if (tick !== undefined && (await this.#queue.getJob(tickId)) === undefined)
-        await this.#keepIfDue(tick, old?.template?.opts);
-      return old !== undefined;
-    });
+    return this.#change(() => removeSchedule(this.#queue, name));
   }
 
-  /** Adds the job of a tick that is due as an ordinary job, which outlives its scheduler. */
-  async #keepIfDue(tick: Bull.Job, opts: Bull.JobsOptions | undefined): Promise<void> {
-    if (tick.attemptsStarted > 0 || sentAt(tick) > epochMs()) return;
-    const jobId = toBullId(fromBullId(tick.id as string));
-    await this.#queue.add(tick.name, tick.data, { ...opts, jobId, timestamp: sentAt(tick) });
-  }
-
-  async schedules(): Promise<Schedule[]> {
-    const all = await this.#read(() => this.#queue.getJobSchedulers());
-    return all
-      .map(({ key, name, every, pattern = '', tz, next, template, limit, startDate = 0, endDate }) => {
-        const job = { name, data: template?.data ?? {}, opts: template?.opts ?? {} };
-        return {
-          name: key,
-          rule: every === undefined ? { cron: pattern, timeZone: tz } : { everyMs: every },
-          key: keyOf(job),
-          options: optionsOf(job).text,
-          value: bodyOf(job).value?.toString('base64') ?? null,
-          nextAt: next ?? null,
-          ...(((limit ?? endDate) !== undefined || startDate > epochMs() + (every ?? 0)) && {
-            isBounded: true,
-          }),
-        };
-      })
-      .sort((one, other) => (one.name < other.name ? -1 : 1));
+  schedules(): Promise<Schedule[]> {
+    return this.#read(() => listSchedules(this.#queue));
   }
 
   consume(options: JobConsumerOptions): JobConsumer {
     // Listeners that are added right after the worker is started must not miss its first jobs.
     const ready = Promise.resolve().then(() => this.flush());
-    const consumer = new BullMQConsumer(this.#store, options, ready, keepOf);
+    const consumer = new BullMQConsumer(this.#store, options, ready);
     this.#consumers.add(consumer);
     return {
       setPaused: (isPaused) => consumer.setPaused(isPaused),

@@ -13,6 +13,7 @@ import type {
 } from '../../client/backend.ts';
 import { openCalls, type StepEntries } from '../../client/step-entries.ts';
 import type { JobReference } from '../../client/types.ts';
+import { leaseError } from '../../core/actions.ts';
 import { backoffMs, DEFAULT_JOB_OPTIONS, type JobOptions } from '../../core/job-options.ts';
 import { type Outcome, queueError } from '../../core/outcomes.ts';
 import type { QueueSettings } from '../../core/settings.ts';
@@ -31,6 +32,7 @@ import {
   sentAt,
   setDue,
 } from './jobs.ts';
+import { keepOf } from './settings.ts';
 import {
   addStep,
   announce,
@@ -53,14 +55,11 @@ const CLOSE_TIMEOUT_MS = 5_000;
 const HELPER_CONCURRENCY = 8;
 const SWEEP_INTERVAL_MS = 60_000;
 
-type Keep = QueueSettings['keep'];
-
 /** Runs a BullMQ Worker. Each call of its processor occupies one slot. */
 export class BullMQConsumer implements JobConsumer {
   readonly store: Store;
   readonly options: JobConsumerOptions;
   readonly held = new Set<BullMQLease>();
-  readonly #keepOf: (meta: object) => Keep;
   readonly #workerOptions: Partial<Bull.WorkerOptions>;
   readonly #worker: Promise<Bull.Worker>;
   readonly #stopTicks: () => void;
@@ -68,23 +67,17 @@ export class BullMQConsumer implements JobConsumer {
   readonly #trimmedMs = { completed: Number.NEGATIVE_INFINITY, failed: Number.NEGATIVE_INFINITY };
   #helper: Bull.Worker | undefined;
   #sweptMs = Number.NEGATIVE_INFINITY;
-  #keep: Keep | undefined;
+  #keep: QueueSettings['keep'] | undefined;
   #concurrency: number;
   #isPaused = true;
   #isTicking = false;
   #closing: Promise<void> | undefined;
 
   /** The worker starts once `ready` has resolved. */
-  constructor(
-    store: Store,
-    options: JobConsumerOptions,
-    ready: Promise<unknown>,
-    keepOf: (meta: object) => Keep,
-  ) {
+  constructor(store: Store, options: JobConsumerOptions, ready: Promise<unknown>) {
     const { concurrency, leaseMs } = options;
     this.store = store;
     this.options = options;
-    this.#keepOf = keepOf;
     this.#concurrency = concurrency;
     this.#workerOptions = {
       lockDuration: leaseMs,
@@ -211,7 +204,7 @@ export class BullMQConsumer implements JobConsumer {
   async #readMeta(): Promise<void> {
     const { store } = this;
     const meta = await store.call(() => store.queue.getMeta(), CLOSE_TIMEOUT_MS);
-    this.#keep = this.#keepOf(meta);
+    this.#keep = keepOf(meta);
     if (!(STEPS_FIELD in meta)) return;
     this.startHelper();
     if (!store.isPostgres || nowMs() - this.#sweptMs < SWEEP_INTERVAL_MS) return;
@@ -371,7 +364,7 @@ class BullMQLease implements Lease {
         const result = !this.isLost && (await store.call(call).catch(store.warn));
         if (result) return resolve(result);
         await store.call(() => this.lose()).catch(store.warn);
-        reject(new TidemarkError('JOB_STALLED', 'The job no longer belongs to this worker.'));
+        reject(leaseError('lost'));
       }),
     );
   }
@@ -422,8 +415,7 @@ class BullMQLease implements Lease {
       this.#job.extendLock(this.token, 1),
     ]).catch(() => [this.#job]);
     const message = `The worker did not renew its lock within leaseMs (${options.leaseMs} ms), so another worker may run the job.`;
-    if (job?.timestamp !== this.#job.timestamp)
-      this.listener?.onAbort(new TidemarkError('JOB_CANCELLED', 'The job was cancelled.'));
+    if (job?.timestamp !== this.#job.timestamp) this.listener?.onAbort(leaseError('cancelled'));
     else {
       this.listener?.onLost(new TidemarkError('JOB_STALLED', message));
       this.listener?.onAbort(new TidemarkError('JOB_STALLED', message));

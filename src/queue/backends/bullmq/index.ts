@@ -1,3 +1,100 @@
 // The entry point 'tidemark/bullmq'.
 
-export { type BullMQOptions, bullmq } from './backend.ts';
+import type * as Bull from 'bullmq';
+import {
+  argumentError,
+  requireInteger,
+  requireOptions,
+  TidemarkError,
+} from '../../../engine/common/errors.ts';
+import type { ExternalBackend } from '../../client/backend.ts';
+import { MAX_JOB_TIMEOUT_MS } from '../../limits.ts';
+import { BullMQBackend } from './backend.ts';
+import { requireSupported } from './settings.ts';
+import { isPostgres, loadBullMQ, Store } from './store.ts';
+
+const DEFAULT_TIMEOUT_MS = 30_000;
+
+export interface BullMQOptions {
+  /**
+   * A URL that starts with redis://, rediss:// or postgres://, or whatever BullMQ takes as a connection. An object
+   * means PostgreSQL if it is a pool, or has `connectionString` or `database`. With a URL of PostgreSQL, BullMQ's
+   * tables are created and migrated as needed.
+   */
+  readonly connection: string | object;
+  /** The prefix of BullMQ's keys in Redis. Default: 'bull'. */
+  readonly prefix?: string;
+  /** How long a call waits for a server that is unavailable. Default: 30,000. */
+  readonly timeoutMs?: number;
+}
+
+/**
+ * Keeps queues in Redis or PostgreSQL, as ordinary queues of BullMQ 6. Pass it to `openQueue` as `backend`.
+ * Delivery is at least once.
+ */
+export function bullmq(options: BullMQOptions): ExternalBackend {
+  // The errors do not show the arguments, which may contain a password.
+  const rule = "bullmq takes a connection, such as bullmq({ connection: 'redis://localhost:6379' })";
+  if (typeof options !== 'object') throw new TidemarkError('INVALID_ARGUMENT', `${rule}.`);
+  requireOptions('bullmq options', options, ['connection', 'prefix', 'timeoutMs']);
+  const { prefix, timeoutMs = DEFAULT_TIMEOUT_MS } = options;
+  const connection = options.connection instanceof URL ? options.connection.href : options.connection;
+  if (typeof connection === 'string' ? !isUrl(connection) : typeof connection !== 'object' || !connection)
+    throw new TidemarkError(
+      'INVALID_ARGUMENT',
+      `${rule}. A URL must start with redis://, rediss:// or postgres://, and its password must be encoded with encodeURIComponent.`,
+    );
+  // BullMQ would reject such a client only when a worker or a listener starts.
+  if ((connection as { options?: Bull.RedisOptions }).options?.maxRetriesPerRequest)
+    throw new TidemarkError(
+      'INVALID_ARGUMENT',
+      'BullMQ needs an ioredis client with maxRetriesPerRequest: null.',
+    );
+  if (prefix !== undefined && (typeof prefix !== 'string' || isPostgres(connection)))
+    throw argumentError(
+      "prefix must be a string, and is for Redis only. For PostgreSQL, use the connection's schema",
+      prefix,
+    );
+  const checked = {
+    connection,
+    prefix,
+    name: `BullMQ at ${addressOf(connection)} ${prefix ?? ''}`.trim(),
+    timeoutMs: requireInteger('timeoutMs', timeoutMs, 1, MAX_JOB_TIMEOUT_MS),
+  };
+  loadBullMQ();
+  return {
+    name: checked.name,
+    open: (name, backendOptions) => {
+      requireSupported(backendOptions.settings ?? {});
+      return new BullMQBackend(new Store(name, checked, backendOptions.onWarning), backendOptions);
+    },
+  };
+}
+
+/** Leaves out the user and the password. */
+function addressOf(connection: string | object): string {
+  const given = connection as Record<string, unknown>;
+  const {
+    url,
+    connectionString,
+    host = 'localhost',
+    port = '',
+    db,
+    database = db ?? '',
+  } = (given.options ?? given) as typeof given;
+  const address =
+    typeof connection === 'string' ? connection : (url ?? connectionString ?? `${host}:${port}/${database}`);
+  return String(address).replace(/^.*@|\?.*$/gs, '');
+}
+
+/** If a password has raw special characters, a client takes parts of it for the address, and shows them in errors. */
+function isUrl(text: string): boolean {
+  try {
+    // A URL of PostgreSQL may have a user and no host.
+    const { password, pathname, hash } = new URL(text.replace('@/', '@localhost/'));
+    decodeURIComponent(password);
+    return /^(rediss?|postgres(ql)?):\/\//.test(text) && !(pathname + hash).includes('@');
+  } catch {
+    return false;
+  }
+}

@@ -14,7 +14,7 @@ import type { JobReference } from '../../client/types.ts';
 import { jobNotFound } from '../../core/actions.ts';
 import { Entry, isEntry } from '../../core/job.ts';
 import type { Outcome } from '../../core/outcomes.ts';
-import { entryAfterRetry, type StoredEvent } from '../../core/steps.ts';
+import { entryAfterRetry, parseEntry, type StoredEvent } from '../../core/steps.ts';
 import { MAX_JOB_SIGNALS, MAX_JOB_STEP_BYTES, MAX_JOB_STEPS } from '../../limits.ts';
 import {
   errorsOf,
@@ -22,7 +22,6 @@ import {
   isInPlainFlow,
   type JobRef,
   parentOf,
-  parseObject,
   refOf,
   requireStorable,
   toBullId,
@@ -63,7 +62,7 @@ export async function readEntries({ queue }: Store, jobId: string): Promise<Step
   const entries = new Map<string, string>();
   for (const line of logs) {
     const [quoted] = /^"(?:[^"\\]|\\.)*" /.exec(line) ?? [''];
-    const { name = '' } = parseObject<{ name: string }>(`{"name":${quoted}}`) ?? {};
+    const { name = '' } = parseEntry<{ name: string }>(`{"name":${quoted}}`) ?? {};
     if (isEntry(name)) entries.set(name, line.slice(quoted.length));
   }
   return entries;
@@ -230,7 +229,7 @@ export async function runHelper(store: Store, helper: Bull.Job<Helped>): Promise
     const isOver = job === undefined || results.length > 0;
     if (parent !== undefined && (isOver || reason !== undefined)) {
       const announced = results.length > 0 ? undefined : (await queue.getJob(helper.id as string))?.progress;
-      const end = outcomeOf(results, reason, parseObject(String(announced)), job ?? helper);
+      const end = outcomeOf(results, reason, parseEntry(String(announced)), job ?? helper);
       await addOutcome(store, parent, ref, end);
     }
     if (isOver) break;

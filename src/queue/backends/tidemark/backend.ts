@@ -10,23 +10,23 @@ import { checkNewTopicName } from '../../../engine/core/metadata/topic-name.ts';
 import { newShortId } from '../../../engine/platform/random.ts';
 import type { RequestType } from '../../../engine/shared/client-requests.ts';
 import type { JobWriter } from '../../../transactions/client/transaction.ts';
-import type {
-  BackendOptions,
-  EncodedJob,
-  EventListener,
-  JobConsumer,
-  JobConsumerOptions,
-  QueueBackend,
-  StoredJob,
-  Subscription,
+import {
+  type BackendOptions,
+  type EncodedJob,
+  type EventListener,
+  type JobConsumer,
+  type JobConsumerOptions,
+  type QueueBackend,
+  restoredJob,
+  type StoredJob,
+  type Subscription,
 } from '../../client/backend.ts';
-import { restoredJob } from '../../client/backend.ts';
 import { parseOrigin } from '../../client/job-errors.ts';
 import { Sequencer } from '../../client/sequencer.ts';
 import { NO_ENTRIES, type StepEntries } from '../../client/step-entries.ts';
 import type { JobError, JobReference, QueueStats } from '../../client/types.ts';
-import type { JobAction, JobChanges } from '../../core/actions.ts';
-import { type Body, Decoder, Encoder, estimateBody, readBody, writeNewJob } from '../../core/codec.ts';
+import { type JobAction, type JobChanges, leaseError } from '../../core/actions.ts';
+import { Decoder, decodeBody, Encoder, estimateBody, writeNewJob } from '../../core/codec.ts';
 import { isFinished, Part } from '../../core/job.ts';
 import type { JobFilter } from '../../core/job-index.ts';
 import { parseJobOptions } from '../../core/job-options.ts';
@@ -130,13 +130,7 @@ export class TidemarkBackend implements QueueBackend {
         `The queue '${this.#topic}' and the producer of the transaction have different clients. Open both with the same cluster or client.`,
       );
     const { text: _, backoffBaseMs: baseMs, backoffMaxMs: maxMs, ...others } = options;
-    const all = {
-      ...others,
-      id,
-      delayMs,
-      backoff: { baseMs, maxMs },
-      ifExists,
-    };
+    const all = { ...others, id, delayMs, backoff: { baseMs, maxMs }, ifExists };
     const headers = {
       [OPTIONS_HEADER]: JSON.stringify(all),
       ...(body.trace && { [TRACE_HEADER]: body.trace }),
@@ -174,8 +168,7 @@ export class TidemarkBackend implements QueueBackend {
         after,
         lease,
       });
-      if (page.loss === 'cancelled') throw new TidemarkError('JOB_CANCELLED', 'The job was cancelled.');
-      if (page.loss) throw new TidemarkError('JOB_STALLED', "The job is no longer this worker's.");
+      if (page.loss) throw leaseError(page.loss);
       for (const name of page.names) entries.set(name, data.text());
       after = page.last;
     }
@@ -192,14 +185,14 @@ export class TidemarkBackend implements QueueBackend {
     let after: number | undefined = Number(cursor ?? (isReversed ? Number.MAX_SAFE_INTEGER : 0));
     if (!Number.isSafeInteger(after)) throw argumentError('The cursor is not that of a job', cursor);
     while (after !== undefined && listed.length < limit) {
-      const page: [Queries['list'][1], Decoder] = await this.#query('list', {
+      const [page, data]: [Queries['list'][1], Decoder] = await this.#query('list', {
         filter,
         after,
         limit: limit - listed.length,
         isReversed,
       });
-      listed.push(...(await this.#decode(page[0].jobs, page[1], true)));
-      after = page[0].last;
+      listed.push(...(await this.#decode(page.jobs, data, true)));
+      after = page.last;
     }
     return listed;
   }
@@ -497,16 +490,18 @@ function decodeJob(summary: JobSummary, data: Decoder, entries: StepEntries): St
   const options = parseJobOptions(summary.options);
   const { name, priority, attempts: maxAttempts } = options;
   const stored = decodeBody(data.data());
+  // NO_BODY, which stands in for a lost body, has no time of sending.
   const body = stored?.sentAt === 0 ? undefined : stored;
   const origin = parseOrigin(stored?.origin);
   const parts = new Map(summary.parts.map((part) => [part, data.data()]));
+  const parsePart = (part: string): unknown => parseContent(parts.get(part) ?? null);
   const numberOf = (part: string): number => Number(part.slice(Part.ERROR.length));
   const errors = summary.parts
     .filter((part) => part.startsWith(Part.ERROR))
     .sort((one, other) => numberOf(one) - numberOf(other))
-    .map((part) => (parseContent(parts.get(part) ?? null) as JobError) ?? damaged('error', failures, time));
-  const parent = parseContent(parts.get(Part.PARENT) ?? null) as JobReference | undefined;
-  if (parts.get(Part.RESULT) === null) errors.push(damaged('result', failures + 1, time));
+    .map((part) => (parsePart(part) as JobError) ?? corruptPart('error', failures, time));
+  const parent = parsePart(Part.PARENT) as JobReference | undefined;
+  if (parts.get(Part.RESULT) === null) errors.push(corruptPart('result', failures + 1, time));
   return {
     id,
     name,
@@ -517,8 +512,8 @@ function decodeJob(summary: JobSummary, data: Decoder, entries: StepEntries): St
     attempts: failures + Number(state === 'running' || state === 'completed'),
     maxAttempts,
     stalls,
-    progress: parseContent(parts.get(Part.PROGRESS) ?? null),
-    result: parseContent(parts.get(Part.RESULT) ?? null),
+    progress: parsePart(Part.PROGRESS),
+    result: parsePart(Part.RESULT),
     errors,
     entries,
     ...(parent && { parent: { queue: parent.queue, id: parent.id } }),
@@ -537,16 +532,7 @@ function decodeJob(summary: JobSummary, data: Decoder, entries: StepEntries): St
   };
 }
 
-/** Returns undefined if the body is damaged. One that was lost has no time of sending. */
-function decodeBody(bytes: Buffer | null): Body | undefined {
-  try {
-    return bytes === null ? undefined : readBody(new Decoder(bytes));
-  } catch {
-    return undefined;
-  }
-}
-
-function damaged(what: string, attempt: number, time: number): JobError {
+function corruptPart(what: string, attempt: number, time: number): JobError {
   const message = `The stored ${what} is damaged: it does not match its checksum.`;
   return { name: 'TidemarkError', code: 'CORRUPT_MESSAGE', message, attempt, time };
 }

@@ -16,6 +16,7 @@ import {
 } from '../../client/backend.ts';
 import { NO_ENTRIES, type StepEntries } from '../../client/step-entries.ts';
 import type { JobReference } from '../../client/types.ts';
+import { leaseError } from '../../core/actions.ts';
 import { Decoder, Encoder, writeNewJob } from '../../core/codec.ts';
 import type { LeaseLoss } from '../../core/job.ts';
 import { type JobOptions, parseJobOptions } from '../../core/job-options.ts';
@@ -46,6 +47,12 @@ const NOTHING = new Uint8Array();
 
 type LeaseResponse = Message<typeof pollJobs.response.fields>;
 
+interface InFlight {
+  readonly reports: PendingReport[];
+  /** Callbacks that must run after the response. */
+  readonly after: (() => void)[];
+}
+
 interface PendingReport {
   readonly lease: HeldLease;
   report: Report<string>;
@@ -66,7 +73,7 @@ export interface ConsumerCallbacks {
 interface LeaseOwner extends Pick<ConsumerCallbacks, 'readEntries'> {
   readonly session: Session;
   readonly worker: string;
-  report(pending: PendingReport): void;
+  report(lease: HeldLease, report: Report<string>, onStored?: PendingReport['onStored']): PendingReport;
 }
 
 class HeldLease implements Lease {
@@ -128,17 +135,15 @@ class HeldLease implements Lease {
     if (this.outcome !== 'open' || this.loss !== undefined) return Promise.resolve();
     const report = { type: 'progress', progress } as const;
     if (this.unsent === undefined) {
-      const pending: PendingReport = { lease: this, report, isRunning: false, onStored: undefined };
+      const { session } = this.#owner;
+      let onStored!: () => void;
       const stored = new Promise<void>((resolve) => {
-        pending.onStored = () => resolve();
+        onStored = () => resolve();
       });
-      const timeoutMs = Math.min(DEFAULT_REQUEST_TIMEOUT_MS, this.#owner.session.deliveryTimeoutMs);
-      // It never rejects, because handlers need not await it. The report is still sent after the timeout.
-      this.unsent = {
-        pending,
-        stored: inTime(this.#owner.session, stored, timeoutMs).catch(() => undefined),
-      };
-      this.#owner.report(pending);
+      const timeoutMs = Math.min(DEFAULT_REQUEST_TIMEOUT_MS, session.deliveryTimeoutMs);
+      // The promise never rejects, because handlers need not await it. The report is still sent after the timeout.
+      const settled = inTime(session, stored, timeoutMs).catch(() => undefined);
+      this.unsent = { pending: this.#owner.report(this, report, onStored), stored: settled };
     }
     this.unsent.pending.report = report;
     return this.unsent.stored;
@@ -166,31 +171,22 @@ class HeldLease implements Lease {
 
   #store(report: Report<string>): Promise<void> {
     return new Promise((resolve, reject) => {
-      const onStored = (isStored: boolean): void =>
-        isStored
-          ? resolve()
-          : reject(new TidemarkError('JOB_STALLED', "The job is no longer this worker's."));
+      const onStored = (isStored: boolean): void => (isStored ? resolve() : reject(leaseError('lost')));
       if (this.outcome !== 'open') onStored(false);
-      else this.#owner.report({ lease: this, report, isRunning: false, onStored });
+      else this.#owner.report(this, report, onStored);
     });
   }
 
   settle(outcome: Outcome<string>): void {
     if (this.outcome !== 'open') return;
     this.outcome = 'decided';
-    this.#owner.report({ lease: this, report: outcome, isRunning: false, onStored: undefined });
+    this.#owner.report(this, outcome);
   }
 
   /** Call this when the handler has settled. */
   end(): void {
     this.isRunning = false;
-    if (this.isOutlived)
-      this.#owner.report({
-        lease: this,
-        report: { type: 'released' },
-        isRunning: false,
-        onStored: undefined,
-      });
+    if (this.isOutlived) this.#owner.report(this, { type: 'released' });
   }
 }
 
@@ -217,8 +213,8 @@ export class TidemarkConsumer implements JobConsumer {
   /** The leases that are lost, but whose handlers are still running. */
   readonly #lost = new Set<HeldLease>();
   #reports: PendingReport[] = [];
-  /** The reports of the SettleJobs in flight, and what waits for its response. */
-  #inFlight: { readonly reports: PendingReport[]; readonly after: (() => void)[] } | undefined;
+  /** The SettleJobs request that awaits its response. */
+  #inFlight: InFlight | undefined;
   #state: 'waiting' | 'joining' | 'joined' | 'stopped' = 'waiting';
   #epoch = 0;
   #isPaused = true;
@@ -311,7 +307,6 @@ export class TidemarkConsumer implements JobConsumer {
     }
     this.#joinedConcurrency = concurrency;
     const isJoining = this.#state === 'joining';
-    const { batchSize } = this.#options;
     const slots = this.#isPaused ? -1 : this.#filledSlots + Math.max(0, concurrency - this.#busySlots);
     const wantsToLeave = this.#leaving === 'now' || (this.#leaving === 'idle' && this.#busySlots === 0);
     if (!isJoining && !wantsToLeave && this.#reports.length === 0 && slots === this.#grantedSlots) {
@@ -319,19 +314,7 @@ export class TidemarkConsumer implements JobConsumer {
       return;
     }
     const join = isJoining ? this.#encodeJoin() : NOTHING;
-    const encoder = new Encoder();
-    let count = 0;
-    // With half of the slots in each request, the leader serves one half while the handlers run the other.
-    const maxReports = Math.max(MIN_REPORTS, Math.ceil(concurrency / 2) * batchSize);
-    while (count < Math.min(this.#reports.length, maxReports) && encoder.at < MAX_QUEUE_REQUEST_BYTES) {
-      const pending = this.#reports[count++];
-      const { lease, report } = pending;
-      pending.isRunning = lease.isRunning && pending.onStored === undefined;
-      lease.isOutlived ||= pending.isRunning;
-      if (lease.unsent?.pending === pending) lease.unsent = undefined;
-      writeReport(encoder, lease.number, report, pending.isRunning);
-    }
-    this.#inFlight = { reports: this.#reports.splice(0, count), after: [] };
+    const reports = this.#takeReports();
     // A slot counts as free only once its outcome is sent, or the leader would see too many jobs running.
     const unsentSlots = new Set(this.#reports.map(({ lease }) => lease.slot)).size;
     this.#grantedSlots = slots === -1 ? slots : Math.max(this.#grantedSlots, 0, slots - unsentSlots);
@@ -342,7 +325,7 @@ export class TidemarkConsumer implements JobConsumer {
       worker: this.#id,
       epoch,
       join,
-      reports: encoder.written,
+      reports,
       slots: this.#grantedSlots,
       isLeaving,
     };
@@ -353,6 +336,24 @@ export class TidemarkConsumer implements JobConsumer {
       (error) => this.#onError(epoch, error),
     );
   };
+
+  /** Encodes the reports for the next request, and marks them as in flight. */
+  #takeReports(): Uint8Array {
+    const encoder = new Encoder();
+    let count = 0;
+    // With half of the slots in each request, the leader serves one half while the handlers run the other.
+    const maxReports = Math.max(MIN_REPORTS, Math.ceil(this.#concurrency / 2) * this.#options.batchSize);
+    while (count < Math.min(this.#reports.length, maxReports) && encoder.at < MAX_QUEUE_REQUEST_BYTES) {
+      const pending = this.#reports[count++];
+      const { lease, report } = pending;
+      pending.isRunning = lease.isRunning && pending.onStored === undefined;
+      lease.isOutlived ||= pending.isRunning;
+      if (lease.unsent?.pending === pending) lease.unsent = undefined;
+      writeReport(encoder, lease.number, report, pending.isRunning);
+    }
+    this.#inFlight = { reports: this.#reports.splice(0, count), after: [] };
+    return encoder.written;
+  }
 
   #encodeJoin(): Uint8Array {
     const { name, leaseMs, batchSize } = this.#options;
@@ -369,7 +370,7 @@ export class TidemarkConsumer implements JobConsumer {
   }
 
   #onSettled(response: LeaseResponse, sentAtMs: number, hasLeft: boolean): void {
-    const { reports, after } = this.#inFlight as { reports: PendingReport[]; after: (() => void)[] };
+    const { reports, after } = this.#inFlight as InFlight;
     const epoch = this.#epoch;
     this.#inFlight = undefined;
     this.#applyLosses(response.losses);
@@ -434,10 +435,7 @@ export class TidemarkConsumer implements JobConsumer {
     while (decoder.hasMore) {
       // This thread may have been suspended or blocked for so long that other workers have these jobs by now.
       if (this.#leader.nowMs() - this.#renewedAtMs >= leaseMs) {
-        this.#onError(
-          this.#epoch,
-          new TidemarkError('REQUEST_TIMED_OUT', 'The jobs came after their lease.'),
-        );
+        this.#onError(this.#epoch, new TidemarkError('REQUEST_TIMED_OUT', 'The leases have expired.'));
         return;
       }
       const leases: HeldLease[] = [];
@@ -473,10 +471,12 @@ export class TidemarkConsumer implements JobConsumer {
     return [...this.#lost].some((lost) => lost.id === id || (key !== undefined && lost.key === key));
   }
 
-  readonly #addReport = (pending: PendingReport): void => {
-    if (this.#state === 'stopped') pending.onStored?.(false);
+  readonly #addReport: LeaseOwner['report'] = (lease, report, onStored) => {
+    const pending = { lease, report, isRunning: false, onStored };
+    if (this.#state === 'stopped') onStored?.(false);
     else this.#reports.push(pending);
     this.#flushSoon();
+    return pending;
   };
 
   #applyLosses(encoded: Uint8Array): void {
@@ -490,10 +490,7 @@ export class TidemarkConsumer implements JobConsumer {
       lease.loss = loss;
       if (loss === 'settled') continue;
       const message = `The worker was silent for longer than leaseMs (${this.#options.leaseMs} ms), so the job is no longer its own.`;
-      const reason =
-        loss === 'cancelled'
-          ? new TidemarkError('JOB_CANCELLED', 'The job was cancelled.')
-          : new TidemarkError('JOB_STALLED', message);
+      const reason = loss === 'cancelled' ? leaseError(loss) : new TidemarkError('JOB_STALLED', message);
       // The leader also forgets a worker that has left, whose last request may have stored the outcome.
       const isSilent = this.#leader.nowMs() - this.#renewedAtMs >= this.#options.leaseMs;
       const mayHaveLeft = isSent && this.#leaving !== 'no' && !isSilent;

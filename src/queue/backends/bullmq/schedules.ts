@@ -1,0 +1,97 @@
+// Schedules are BullMQ's job schedulers.
+
+import { isDeepStrictEqual } from 'node:util';
+import type * as Bull from 'bullmq';
+import { messageOfThrown, show } from '../../../engine/common/errors.ts';
+import { epochMs } from '../../../engine/platform/clock.ts';
+import { parseJobOptions } from '../../core/job-options.ts';
+import type { NewSchedule, Schedule } from '../../core/schedules.ts';
+import {
+  bodyOf,
+  bullTickId,
+  fromBullId,
+  keyOf,
+  optionsOf,
+  requireStorable,
+  sentAt,
+  toBullId,
+  toTemplate,
+  unsupported,
+} from './jobs.ts';
+import type { Store } from './store.ts';
+
+/** Checks a schedule at once, and returns the function that stores it. */
+export function prepareSchedule(store: Store, schedule: NewSchedule, isJson: boolean): () => Promise<void> {
+  const { queue } = store;
+  const { name, rule, key, options, value } = schedule;
+  const { everyMs: every, cron: pattern, timeZone: tz } = rule;
+  const body = { sentAt: 0, trace: undefined, value: value === null ? null : Buffer.from(value, 'base64') };
+  const job = { key, options: parseJobOptions(options), body };
+  requireStorable(store, job);
+  const template = toTemplate(store, job, isJson);
+  return async () => {
+    // BullMQ counts an interval from now, and Tidemark from 1970.
+    const repeat =
+      every === undefined
+        ? { pattern, tz }
+        : { every, startDate: (Math.floor(epochMs() / every) + 1) * every };
+    try {
+      if (pattern !== undefined) store.bull.defaultRepeatStrategy(epochMs(), repeat);
+    } catch (error) {
+      throw unsupported(`the cron expression ${show(pattern)}`, `${messageOfThrown(error)}.`);
+    }
+    // BullMQ deletes the job of a scheduler's next tick whenever the scheduler is set, even if that job is due.
+    const old = await queue.getJobScheduler(name);
+    const tick = await queue.getJob(bullTickId(name, old?.next ?? 0));
+    const { data = {}, opts } = old?.template ?? {};
+    const before = [old?.pattern, old?.tz, old?.every, data, (opts as typeof template.opts)?.tidemark];
+    const after = [pattern, tz, every, template.data ?? {}, template.opts.tidemark];
+    if (tick !== undefined && isDeepStrictEqual(before, after)) return;
+    // BullMQ adds that job again only if the interval stays the same.
+    if (tick !== undefined && (every === undefined || every !== old?.every))
+      await keepIfDue(queue, tick, opts);
+    await queue.upsertJobScheduler(name, repeat, template);
+  };
+}
+
+export async function removeSchedule(queue: Bull.Queue, name: string): Promise<boolean> {
+  const old = await queue.getJobScheduler(name);
+  const tickId = bullTickId(name, old?.next ?? 0);
+  const tick = await queue.getJob(tickId);
+  // The result of this call differs between Redis and PostgreSQL, so it is not used.
+  await queue.removeJobScheduler(name);
+  // BullMQ deletes the job of the next tick only while it is among the delayed ones.
+  if (tick !== undefined && (await queue.getJob(tickId)) === undefined)
+    await keepIfDue(queue, tick, old?.template?.opts);
+  return old !== undefined;
+}
+
+/** Adds the job of a tick that is due as an ordinary job, which outlives its scheduler. */
+async function keepIfDue(
+  queue: Bull.Queue,
+  tick: Bull.Job,
+  opts: Bull.JobsOptions | undefined,
+): Promise<void> {
+  if (tick.attemptsStarted > 0 || sentAt(tick) > epochMs()) return;
+  const jobId = toBullId(fromBullId(tick.id as string));
+  await queue.add(tick.name, tick.data, { ...opts, jobId, timestamp: sentAt(tick) });
+}
+
+export async function listSchedules(queue: Bull.Queue): Promise<Schedule[]> {
+  const all = await queue.getJobSchedulers();
+  return all
+    .map(({ key, name, every, pattern = '', tz, next, template, limit, startDate = 0, endDate }) => {
+      const job = { name, data: template?.data ?? {}, opts: template?.opts ?? {} };
+      const isBounded = (limit ?? endDate) !== undefined || startDate > epochMs() + (every ?? 0);
+      return {
+        name: key,
+        rule: every === undefined ? { cron: pattern, timeZone: tz } : { everyMs: every },
+        key: keyOf(job),
+        options: optionsOf(job).text,
+        value: bodyOf(job).value?.toString('base64') ?? null,
+        nextAt: next ?? null,
+        ...(isBounded && { isBounded }),
+      };
+    })
+    .sort((one, other) => (one.name < other.name ? -1 : 1));
+}

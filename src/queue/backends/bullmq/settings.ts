@@ -1,0 +1,61 @@
+// A queue's settings in BullMQ: its global concurrency and rate limit, and a field of its metadata.
+
+import type * as Bull from 'bullmq';
+import {
+  DEFAULT_SETTINGS,
+  mergeSettings,
+  type QueueSettings,
+  type SettingsInput,
+} from '../../core/settings.ts';
+import { parseEntry } from '../../core/steps.ts';
+import { unsupported } from './jobs.ts';
+import type { Store } from './store.ts';
+
+/** The field of BullMQ's metadata that holds the retention. BullMQ itself has none for a whole queue. */
+const KEEP_FIELD = 'tidemark.keep';
+/** BullMQ has no state for cancelled jobs, so none is kept. */
+const DEFAULT_KEEP = { ...DEFAULT_SETTINGS.keep, cancelled: { count: 0, ageMs: null } };
+
+export function requireSupported({ orderBy, limit, keep, deadLetter }: SettingsInput): void {
+  const hint = 'Leave it out, or keep this queue in a data directory.';
+  if (orderBy === 'key') throw unsupported("orderBy: 'key'", hint);
+  if (limit?.perKey) throw unsupported('limit.perKey', hint);
+  if (deadLetter) throw unsupported('deadLetter', hint);
+  if (keep?.cancelled !== undefined && keep.cancelled?.count !== 0)
+    throw unsupported('keep.cancelled', 'It deletes a job when it is cancelled.');
+}
+
+export function keepOf(meta: object): QueueSettings['keep'] {
+  return parseEntry((meta as Record<string, string>)[KEEP_FIELD]) ?? DEFAULT_KEEP;
+}
+
+export async function readSettings(queue: Bull.Queue): Promise<QueueSettings> {
+  const meta = await queue.getMeta();
+  const { concurrency = null, max, duration = 0 } = meta;
+  const rate = max === undefined ? null : { jobs: max, perMs: duration };
+  return {
+    orderBy: 'none',
+    limit: { running: concurrency, rate, perKey: null },
+    keep: keepOf(meta),
+    deadLetter: null,
+  };
+}
+
+export async function writeSettings(store: Store, input: SettingsInput) {
+  const { queue } = store;
+  const before = await readSettings(queue);
+  const counts = input.keep === undefined ? {} : await queue.getJobCounts('completed', 'failed');
+  const { settings, changes } = mergeSettings(before, input, (state) => counts[state] > 0);
+  const { running, rate } = settings.limit;
+  const isGiven = (field: 'running' | 'rate'): boolean =>
+    input.limit === null || input.limit?.[field] !== undefined;
+  if (isGiven('running'))
+    await (running === null ? queue.removeGlobalConcurrency() : queue.setGlobalConcurrency(running));
+  if (isGiven('rate'))
+    await (rate === null ? queue.removeGlobalRateLimit() : queue.setGlobalRateLimit(rate.jobs, rate.perMs));
+  // The window of the old limit would count against the new one until it ends.
+  if (rate?.perMs !== before.limit.rate?.perMs) await queue.removeRateLimitKey();
+  if (input.keep !== undefined)
+    await store.backend.setQueueMeta({ [KEEP_FIELD]: JSON.stringify(settings.keep) });
+  return changes;
+}
