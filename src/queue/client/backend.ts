@@ -1,5 +1,5 @@
-// The seam between a queue's API and the place where its jobs are kept. Above it are options, schemas,
-// serializers, handlers, timeouts and telemetry. Below it are storage, order, limits and leases.
+// The interface between a queue's API and the place where its jobs are kept. The API handles options, schemas,
+// serializers, handlers, timeouts and telemetry. A backend handles storage, order, limits and leases.
 
 import { TidemarkError } from '../../engine/common/errors.ts';
 import type { JobWriter } from '../../transactions/client/transaction.ts';
@@ -20,19 +20,19 @@ export interface EncodedJob extends NewJob {
   readonly body: NewBody;
   /** Whether the caller has chosen the id, which may then be that of an earlier job. */
   readonly hasOwnId: boolean;
-  /** If it aborts while the job waits for its turn, the job is not sent. */
+  /** If this aborts while earlier calls still delay the job, the job is not sent. */
   readonly signal?: AbortSignal | undefined;
 }
 
-/** The value is undefined if it is damaged. */
+/** A job as a backend returns it. Its value is undefined if it is corrupt. */
 export interface StoredJob extends Omit<JobInfo<Buffer | null | undefined>, 'steps' | 'signals'> {
   readonly entries: StepEntries;
   readonly options: JobOptions;
   readonly trace: string | undefined;
   readonly nonce: string | undefined;
   /**
-   * What ties the job to its queue: its parent or children in BullMQ, the schedule whose next tick it is, the
-   * job that will replace it, or the move that has not finished adding it.
+   * Why the job cannot move to another queue: it has a parent or children in BullMQ, is the next tick of a schedule,
+   * has a replacement waiting, or is an incomplete copy from an earlier move.
    */
   readonly tiedTo: 'flow' | 'schedule' | 'replacement' | 'move' | undefined;
 }
@@ -44,7 +44,7 @@ export interface ChildJob {
   readonly job: EncodedJob;
 }
 
-/** A job that one worker may run. */
+/** A worker's permission to run one job, with that job's content. */
 export interface Lease extends Body {
   readonly id: string;
   readonly key: string | undefined;
@@ -54,22 +54,24 @@ export interface Lease extends Body {
   readonly waitedMs: number;
   /** The worker sets this when it starts the job. */
   listener: LeaseListener | undefined;
-  /** Stores JSON. Resolves when it is stored, or no longer can be. */
+  /** Stores the job's progress, which is JSON. Resolves when it is stored, or no longer can be. */
   progress(progress: string): Promise<void>;
-  /** Resolves to the steps that earlier leases have stored, and the job's events. Rejects rather than read without the lease. */
+  /** Resolves to the steps that earlier runs have stored, and the job's events. Rejects if the lease is lost. */
   readSteps(): Promise<StepEntries>;
   /**
-   * Stores a step, and resolves once it is stored. Rejects if the lease no longer counts. Steps are stored in the
-   * order of these calls. A child is sent exactly once if its step is stored, and its outcome becomes the event
-   * `child ID`. It is cancelled if the job completes, is cancelled or is deleted before. The job's stalls start
-   * again at 0.
+   * Stores a step, and resets the job's count of stalls. Rejects if the lease is lost. Steps are stored in the order of
+   * these calls. If the step has a child, that is sent exactly once, and its outcome becomes the event `child ID`. An
+   * unfinished child is cancelled when its parent completes, is cancelled or is deleted.
    */
   writeStep(name: string, content: string, child?: ChildJob): Promise<void>;
-  /** Cancels a child of the job, unless it has finished. Call it only once the reason is stored. */
+  /**
+   * Cancels a child of the job, unless it has finished. Call it only after the step that gives the child up is stored.
+   */
   cancelChild(child: JobReference): Promise<void>;
   /**
-   * Reports the outcome. Only the first call counts. The job's key stays held until its slot is free. A suspended
-   * job resumes once it has more events than its run has seen, or its timer ends. That replaces the event `timer`.
+   * Reports the outcome of the run. Only the first call counts. The job's key stays held until its slot is free. A
+   * suspended job resumes when it has more events than this run has seen, or when its timer ends, which stores the
+   * event `timer`.
    */
   settle(outcome: Outcome<string>): void;
 }
@@ -82,7 +84,7 @@ export interface LeaseListener {
   onAbort(reason: TidemarkError): void;
   /** The lease has expired before an outcome was confirmed. The handler may have settled already. */
   onLost(reason: TidemarkError): void;
-  /** A result or a failure was accepted, and is stored. It is a failure if the backend cannot store the result. */
+  /** The outcome is stored. A result that the backend cannot store is reported as a failure. */
   onStored(outcome: AttemptOutcome): void;
 }
 
@@ -105,7 +107,7 @@ export interface JobConsumer {
   setConcurrency(concurrency: number): void;
   /** Resolves when all outcomes so far are stored, or cannot be. */
   close(): Promise<void>;
-  /** Ends close() at once. */
+  /** Makes a pending close() resolve at once, without the outcomes that are not stored yet. */
   stop?(): void;
 }
 
@@ -117,7 +119,7 @@ export interface EventListener {
 }
 
 export interface Subscription {
-  /** Chooses the events to deliver. That includes the events of all later calls of the backend. */
+  /** Chooses the types of events to deliver. No event of a later call of the backend is missed. */
   setTypes(types: readonly EventType[]): Promise<void>;
   /** Resolves when the events of everything that has happened so far are delivered. */
   catchUp(): Promise<void>;
@@ -126,20 +128,20 @@ export interface Subscription {
 export interface BackendOptions {
   /** The backend stores these before anything else, and again if the queue is created again. */
   readonly settings: SettingsInput | undefined;
-  /** Whether a value that is text is JSON. */
+  /** Whether the queue's serializer writes JSON. */
   readonly hasJsonValues: boolean;
   onSettingsChanged(changes: readonly SettingChange[]): void;
   onWarning(error: TidemarkError): void;
 }
 
-/** Calls that change something take effect once, and in the order that a Sequencer gives them. */
+/** Stores a queue. Each call that changes something takes effect once, in the order that sequencer.ts describes. */
 export interface QueueBackend {
   /** Creates the queue if it does not exist. All other calls do that too. */
   ready(): Promise<void>;
   /** Resolves to the indexes of the jobs that `ifExists: 'reject'` or their signal has kept out. */
   send(jobs: readonly EncodedJob[]): Promise<readonly number[]>;
   sendIn(transaction: JobWriter, job: EncodedJob): Promise<void>;
-  /** Resolves when the changes so far, or those of one job, have succeeded or failed. Reads do not wait for them otherwise. */
+  /** Resolves when all changes so far, or those of one job, have succeeded or failed. Reads do not wait for changes. */
   flush(id?: string): Promise<void>;
   /** Resolves to what a backend needs to send a child to this queue. Creates the queue if it does not exist. */
   address(): Promise<string>;
@@ -151,21 +153,25 @@ export interface QueueBackend {
     limit: number,
     isReversed?: boolean,
   ): Promise<StoredJob[]>;
-  /** A monitor passes `timeoutMs`. The call then does not create the queue. */
+  /** With `timeoutMs`, which metrics use, the call does not create a missing queue. */
   stats(timeoutMs?: number): Promise<QueueStats>;
   workers(): Promise<WorkerInfo[]>;
   /** A retry of a failed job also forgets the failure of the step that its last error names. */
   change(action: JobAction, id: string, changes?: JobChanges): Promise<boolean>;
-  /** Reaches each job that exists at the call and matches when it is visited. Resolves to how many it has changed. */
+  /** Changes each job that exists now and still matches when it is reached. Resolves to how many it has changed. */
   changeAll(action: JobAction, filter: JobFilter): Promise<number>;
   /** Stores an event for an unfinished job. Resolves to false if the job has one of this name already. */
   signal(id: string, name: string, content: string): Promise<boolean>;
   /**
-   * Adds unfinished and failed jobs of another queue, with their attempts, errors and entries. Resolves to the ids of
-   * those that it could not add, such as ids that are taken. It replaces only jobs that are tied to a move.
+   * For a move: adds unfinished and failed jobs of another queue, with their attempts, errors and steps. Resolves to
+   * the ids of those that it could not add, for example because the id is taken. It replaces incomplete copies from an
+   * earlier move.
    */
   restore(jobs: readonly StoredJob[]): Promise<string[]>;
-  /** Removes listed jobs that another queue has restored. Resolves to the ids of those that run or have changed. */
+  /**
+   * For a move: removes jobs that another queue has restored. Resolves to the ids of those that it has kept, because
+   * they are running or have changed since they were listed.
+   */
   discard(jobs: readonly StoredJob[]): Promise<string[]>;
   settings(): Promise<QueueSettings>;
   configure(settings: SettingsInput): Promise<void>;
@@ -190,11 +196,11 @@ export interface ExternalBackend {
 }
 
 export function foreignChild(queue: string): TidemarkError {
-  const message = `A job can only call queues that are kept in the same place as its own, and '${queue}' is not. Use job.step() to send a job there, and a signal for its answer.`;
+  const message = `A job can only call queues that are kept in the same place as its own, and '${queue}' is not. Use job.step() to send a job there, and a signal for its result.`;
   return new TidemarkError('UNSUPPORTED', message);
 }
 
-/** Returns a job as it is sent to restore it. A running or suspended job will wait again. */
+/** Converts a job of another queue to the input of a restore. A running or suspended job becomes a waiting one. */
 export function restoredJob(job: StoredJob, now: number): EncodedJob & PastAttempts {
   const { id, key, options, state, attempts, errors, entries, trace, nonce, value = null, times } = job;
   return {

@@ -10,13 +10,11 @@ import type { JobError, JobOrigin } from './types.ts';
 
 const MAX_CAUSES = 4;
 
-/**
- * Converts whatever a handler has thrown to what is stored. Long texts are cut until it fits.
- */
+/** Converts whatever a handler has thrown to what is stored. Long texts are cut until it fits. */
 export function errorData(thrown: unknown, step?: string): ErrorData {
   for (let maxLength = MAX_JOB_ERROR_BYTES / 2; ; maxLength /= 2) {
     const data = { ...describeThrown(thrown, maxLength, MAX_CAUSES), ...(step !== undefined && { step }) };
-    // The report and the stored error have a few more fields.
+    // The margin is for the fields that the report and the stored error add.
     if (Buffer.byteLength(JSON.stringify(data)) < MAX_JOB_ERROR_BYTES - 100) return data;
   }
 }
@@ -63,7 +61,7 @@ export function parseOrigin(text: string | undefined): JobOrigin | undefined {
   return origin && { queue: origin.queue, id: origin.id, errors: origin.errors as JobError[] };
 }
 
-/** Returns why a job has no result. `content` is then its last error, if it has one. */
+/** Returns the error for a job that has ended without a result. `content` is its last error, if it has one. */
 export function outcomeError(id: string, type: EventType, content: unknown): TidemarkError | undefined {
   const error = content as JobError | undefined;
   if (type === 'completed') return undefined;

@@ -169,7 +169,7 @@ export class Job<Value = unknown> {
   }
 }
 
-/** A delay that is computed from the clock may be negative, or have a fraction. */
+/** Rounds a delay up, and to at least 0, because handlers often compute it from the clock. */
 function waitMs(what: string, delayMs: number): number {
   if (typeof delayMs === 'number' && delayMs <= MAX_JOB_DELAY_MS) return Math.max(0, Math.ceil(delayMs));
   throw argumentError(`${what} must be a number of at most ${MAX_JOB_DELAY_MS} milliseconds`, delayMs);
@@ -199,7 +199,7 @@ export class JobRun<Value> implements LeaseListener {
   thrown: Thrown = undefined;
   /** Why the signal has aborted. */
   abortReason: Error | undefined = undefined;
-  /** Telemetry writes these two. */
+  /** Telemetry sets `span` and `hasFailed`. */
   span: JobSpan | undefined = undefined;
   hasFailed = false;
   /** Created by the first step. */
@@ -207,7 +207,7 @@ export class JobRun<Value> implements LeaseListener {
   readonly #listener: RunListener<Value>;
   /** Most handlers never use their signal, and creating one takes longer than the rest of a job. */
   #controller: AbortController | undefined;
-  /** The last progress before the first step. */
+  /** The last call of `progress`. If steps begin later, the job is not suspended before that is stored. */
   #progress: Promise<void> | undefined;
 
   constructor(lease: Lease, value: Value, listener: RunListener<Value>) {

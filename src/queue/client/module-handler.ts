@@ -6,7 +6,7 @@ import type { Job } from './job.ts';
 import { toError } from './job-errors.ts';
 import type { handle, ModuleOutcome } from './module-thread.ts';
 
-/** The pool calls the thread's function by its name. */
+/** A pool whose threads run `handle` of module-thread.ts. */
 type Pool = Piscina<Parameters<typeof handle>[0], ModuleOutcome>;
 
 /** Idle threads end after this time. */
@@ -32,7 +32,7 @@ export class ModuleHandler {
       maxThreads: concurrency,
       idleTimeout: IDLE_MS,
     });
-    // This needs no report: the task of the thread has failed too, and with it an attempt.
+    // A thread's crash also rejects its task, which fails the attempt, so this event needs no report.
     this.#pool.on('error', () => undefined);
   }
 

@@ -62,6 +62,12 @@ export const QUEUE_HINTS = {
   removeOnFail: SEND_HINTS.removeOnFail,
   telemetry: 'No option is needed: a queue uses the tracer provider that is registered with OpenTelemetry.',
 };
+const WORKER_HINTS = {
+  limiter: RATE_HINT,
+  lockDuration: 'Use the queue option leaseMs.',
+  maxStalledCount: 'Use maxStalls, an option of send() and of the queue that sends.',
+  size: 'Use processBatch().',
+};
 
 export interface CheckedQueueOptions<Value> {
   readonly defaults: JobOptions;
@@ -77,15 +83,8 @@ export interface CheckedQueueOptions<Value> {
 
 export function checkQueueOptions<Value>(options: QueueOptions<Value, unknown>): CheckedQueueOptions<Value> {
   requireOptions('queue options', options, QUEUE_OPTIONS, QUEUE_HINTS);
-  const {
-    orderBy,
-    limit,
-    keep,
-    deadLetter,
-    schema,
-    value: serializer = json,
-    leaseMs = DEFAULT_LEASE_MS,
-  } = options;
+  const { orderBy, limit, keep, deadLetter } = options;
+  const { schema, value: serializer = json, leaseMs = DEFAULT_LEASE_MS } = options;
   if (typeof serializer?.encode !== 'function' || typeof serializer.decode !== 'function')
     throw argumentError('The option value must be a serializer, such as json or text', serializer);
   if (schema !== undefined && typeof schema?.['~standard']?.validate !== 'function')
@@ -119,17 +118,8 @@ export interface WorkerSettings {
 }
 
 export function checkWorkerOptions(options: BatchOptions, isBatch: boolean): WorkerSettings {
-  requireOptions(
-    'process options',
-    options,
-    ['concurrency', 'timeoutMs', 'name', ...(isBatch ? ['size'] : [])],
-    {
-      limiter: RATE_HINT,
-      lockDuration: 'Use the queue option leaseMs.',
-      maxStalledCount: 'Use maxStalls, an option of send() and of the queue that sends.',
-      size: 'Use processBatch().',
-    },
-  );
+  const known = ['concurrency', 'timeoutMs', 'name', ...(isBatch ? ['size'] : [])];
+  requireOptions('process options', options, known, WORKER_HINTS);
   const { concurrency = 1, timeoutMs = MAX_JOB_TIMEOUT_MS, size = DEFAULT_BATCH_SIZE, name } = options;
   if (name !== undefined) requireName('The name of a worker', name);
   const jobsPerSlot = isBatch ? requireInteger('size', size, 1, MAX_JOBS_PER_WORKER) : 1;
@@ -189,12 +179,13 @@ export function encodeLimited<Encoded extends Uint8Array | string | null>(
   try {
     encoded = encode();
   } catch (cause) {
-    // Some errors of Node.js have several lines and no full stop.
+    // Some messages of Node.js have several lines, so only the first is used, without its full stop.
     const [reason] = messageOfThrown(cause).split(/\.?(?:\n|$)/, 1);
     throw new TidemarkError('INVALID_RECORD', `The ${what} of the job cannot be encoded: ${reason}.`, {
       cause,
     });
   }
+  // A character has at most three bytes, so most values need no exact count.
   if (encoded !== null && 3 * encoded.length > maxBytes && Buffer.byteLength(encoded) > maxBytes)
     throw new TidemarkError(
       'MESSAGE_TOO_LARGE',

@@ -88,9 +88,9 @@ const BATCH_JOB_FIELDS = ['value', ...SEND_OPTIONS];
 const BATCH_JOB_HINTS = { ...SEND_HINTS, signal: 'Pass it for all jobs, as in sendBatch(jobs, { signal }).' };
 const SCHEDULE_OPTIONS = ['name', 'key', ...JOB_OPTIONS.filter((option) => option !== 'uniqueForMs')];
 const CALL_OPTIONS = [...SCHEDULE_OPTIONS, 'delayMs'];
-/** The state of a filter that has none. */
+/** The state that an action applies to if its filter names none. */
 const DEFAULT_STATES: Partial<Record<JobAction, JobState>> = { retry: 'failed', promote: 'delayed' };
-/** The field in which each event has its content. */
+/** The field of an event that holds its content. For all other events, that field is `error`. */
 const EVENT_FIELDS: Partial<Record<EventType, string>> = { completed: 'result', progress: 'progress' };
 
 /** Returns the job's result, or throws to fail the attempt. It may be called more than once for a job. */
@@ -104,13 +104,13 @@ export type JobHandler<Value, Result> = (
  */
 export type BatchHandler<Value> = (jobs: Job<Value>[]) => unknown;
 
-/** @internal */
+/** What the code that opens a queue provides. @internal */
 export interface QueueEnvironment {
   readonly platform: Platform;
   openBackend(options: BackendOptions): QueueBackend;
   /** Maps the name of a worker to the function that closes it. */
   readonly named: Map<string, () => void>;
-  /** Default: a close waits until its work is done. */
+  /** Bounds the wait of a close(). Without it, a close waits until its work is done. */
   readonly closeInTime?: CloseInTime;
   /** Missing if the queue has no access to a data directory. */
   readonly backup?: Queue['backup'] | undefined;
@@ -257,7 +257,9 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
     };
   }
 
-  /** Waits only for a schema that is asynchronous, so that calls without `await` keep their order. */
+  /**
+   * Awaits nothing before it stores the job, unless the schema is asynchronous. So unawaited sends keep their order.
+   */
   async #send(
     value: Input,
     options: SendOptions,
@@ -278,7 +280,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
 
   #validate(value: unknown): SchemaResult<Value> | Promise<SchemaResult<Value>> {
     const result = this.#options.schema?.['~standard'].validate(value) ?? { value: value as Value };
-    // Test runners give their tests another Promise class.
+    // Under test runners such as Jest, a schema's promise may not be an instance of this Promise class.
     return 'then' in result ? Promise.resolve(result) : result;
   }
 
@@ -424,10 +426,8 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
 
   #decode(stored: StoredJob): JobInfo<Value, Result> {
     const { options: _options, trace: _trace, nonce: _nonce, tiedTo: _tiedTo, entries, ...job } = stored;
-    return { ...job, ...describeSteps(entries, job.state), value: this.#decodeValue(job.value) } as JobInfo<
-      Value,
-      Result
-    >;
+    const info = { ...job, ...describeSteps(entries, job.state), value: this.#decodeValue(job.value) };
+    return info as JobInfo<Value, Result>;
   }
 
   /** One value that cannot be decoded must not hide the other jobs of a list. */

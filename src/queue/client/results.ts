@@ -15,7 +15,7 @@ interface ResultEvents extends Pick<Subscription, 'catchUp'> {
 }
 
 interface Waiter {
-  /** The last event of the job. It decides if the job is no longer kept. */
+  /** The last final event of the job. If the job is no longer kept, the outcome comes from this event. */
   event: { readonly type: EventType; readonly content: unknown } | undefined;
   /** Rises with each event, and whenever some may have been missed. */
   changes: number;
@@ -23,8 +23,8 @@ interface Waiter {
 }
 
 /**
- * Waits for the outcomes of jobs. An event only makes it get the job again, because it may belong to an
- * earlier job with the same id, or to one that runs once more.
+ * Waits for the outcomes of jobs. After each event it reads the job again, because the event may belong to an earlier
+ * job with the same id, or the job may have been retried.
  */
 export class Results {
   readonly #backend: Pick<QueueBackend, 'flush' | 'get'>;

@@ -3,8 +3,8 @@
 //   sends     in the order of their calls
 //   changes   of single jobs, in the order of their calls, and the later pages of changes by filter
 //
-// A call waits for the other pipeline only if that has an earlier call for the same id. So no number of changes holds up
-// a send. What concerns the whole queue, such as a pause, takes its turn in both pipelines.
+// A call waits for the other pipeline only if that has an earlier call for the same id. So changes never delay
+// the sends of other jobs. A call for the whole queue, such as a pause, is ordered in both pipelines.
 
 import type { EncodedJob } from './backend.ts';
 
@@ -13,7 +13,7 @@ type Operation<Result> = (calledMs: number) => Promise<Result>;
 
 /** How a backend stores the items of a pipeline. Those that arrive during one batch share the next. */
 export interface Batching<Item, Result> {
-  /** The share of a batch that an item takes. With 1 or more, it is alone in its batch. */
+  /** The fraction of a batch's capacity that an item takes. With 1 or more, it is alone in its batch. */
   shareOf(item: Item): number;
   run(items: readonly Item[], calledMs: number): Promise<Result>;
 }
@@ -26,7 +26,7 @@ export interface SequencerOptions<Sent, Change> {
   readonly changes: Batching<Change, readonly PromiseSettledResult<boolean>[]>;
 }
 
-/** A batch's place in the order of all batches. It waits only for lower numbers, which rules out a deadlock. */
+/** A batch's place in the order of all batches. A batch waits only for lower numbers, which rules out a deadlock. */
 interface Ticket {
   readonly pipeline: object;
   readonly number: number;
@@ -46,7 +46,7 @@ class Pipeline<Item, Result> {
   readonly batching: Batching<Item, Result>;
   /** Resolves when everything in the pipeline has succeeded or failed. */
   settled: Promise<void> = Promise.resolve();
-  /** The last batch, unless it has started or something else follows it. */
+  /** The batch that still takes items: the last one, unless it has started or a barrier follows it. */
   open: Batch<Item, Result> | undefined;
 
   constructor(batching: Batching<Item, Result>) {
@@ -87,7 +87,7 @@ export class Sequencer<
     this.#changes = new Pipeline(changes);
   }
 
-  /** Resolves to the indexes of the jobs that were rejected, or whose signal aborted before their turn. */
+  /** Resolves to the indexes of the jobs that were rejected, or whose signal aborted before their batch started. */
   async send(jobs: readonly Sent[]): Promise<number[]> {
     const results: Promise<ReadonlySet<Sent>>[] = [];
     for (const job of jobs) {
@@ -113,14 +113,14 @@ export class Sequencer<
     return this.#runBarrier(Promise.all([this.#sends.settled, this.#changes.settled]), run);
   }
 
-  /** Runs before all later calls. It overtakes earlier changes, because sends would wait for them too. */
+  /** Runs before all later calls. It does not wait for earlier changes, because that would delay later sends. */
   first<Result>(run: Operation<Result>): Promise<Result> {
     return this.#runBarrier(this.#sends.settled, run);
   }
 
   /**
-   * Runs the pages of a change by filter, until one resolves to false. The first decides which jobs exist, so it
-   * is exclusive. The others take turns with the changes of single jobs.
+   * Runs the pages of a change by filter, until one resolves to false. The first page fixes the set of jobs, so it is
+   * exclusive. Later pages alternate with the changes of single jobs.
    */
   walk(runPage: Operation<boolean>): Promise<void> {
     const walk = this.#walk(runPage).finally(() => this.#walks.delete(walk));

@@ -27,7 +27,7 @@ export function readEntry<T extends StoredStep | StoredEvent>(
   throw new TidemarkError('CORRUPT_MESSAGE', message);
 }
 
-/** Returns how the signal or the child of a wait has ended it, if it has. */
+/** If the signal or the child's outcome that a wait expects has arrived, returns how the wait ends. */
 export function endByEvent(entries: StepEntries, name: string, { type, child }: StoredStep) {
   const event = child ? Entry.CHILD + child.id : Entry.SIGNAL + name;
   const found = type === 'waitFor' || child ? readEntry<StoredEvent>(entries, event) : undefined;
@@ -40,10 +40,13 @@ export function endByEvent(entries: StepEntries, name: string, { type, child }: 
   return { ...end, finished: found.time };
 }
 
-/** Tells the timer of a step from those of other steps, and of its other attempts. */
+/** A name that is unique to one step and attempt. */
 export const timerName = ({ position, due }: StoredStep): string => `${position} ${due}`;
 
-/** Returns how the timer of a step has ended its wait, if it has by `now`. The event does not depend on clocks. */
+/**
+ * If a step's timer has fired or is past due at `now`, returns how its wait ends. A fired timer counts whatever the
+ * clock says.
+ */
 export function endByTimer(entries: StepEntries, step: StoredStep, now: number): StepEnd | undefined {
   if (step.due === undefined) return undefined;
   const timer = parseEntry<StoredEvent>(entries.get(Entry.TIMER));
@@ -95,7 +98,7 @@ export function describeSteps(entries: StepEntries, state: JobState) {
   return { steps, signals };
 }
 
-/** Adds what the job's next run will find: the end of an open wait, its result, or why it cannot be read. */
+/** Adds to a step what its next run will find: the end of an open wait, its result, or why it cannot be read. */
 function withOutcome(entries: StepEntries, name: string, stored: StoredStep, isOpen: boolean): StoredStep {
   try {
     const step = { ...stored, ...(isOpen && endByEvent(entries, name, stored)) };
@@ -105,7 +108,7 @@ function withOutcome(entries: StepEntries, name: string, stored: StoredStep, isO
   }
 }
 
-/** Returns how many retries of a job have forgotten a failure. */
+/** Returns how often queue.retry() has reset a failed step of the job. */
 export function countRetries(entries: StepEntries): number {
   return entriesOf<StoredStep>(entries, Entry.STEP).reduce(
     (most, [, { retries = 0 }]) => Math.max(most, retries),
@@ -119,7 +122,7 @@ export function openCalls(entries: StepEntries): number {
   return steps.filter(([, { child }]) => child && !entries.has(Entry.CHILD + child.id)).length;
 }
 
-/** Leaves out those that are damaged. */
+/** Parses the entries whose names have this prefix, and skips corrupt ones. */
 function entriesOf<T>(entries: StepEntries, prefix: string): (readonly [name: string, entry: T])[] {
   return [...entries].flatMap(([name, content]) => {
     const entry = name.startsWith(prefix) ? parseEntry<T>(content) : undefined;

@@ -1,5 +1,6 @@
-// Runs the steps of one run of a job, by the six rules of docs/queue/steps.md. Each call of the handler starts a task,
-// which takes its step as far as this run can. A step that is still pending when no task is left is an open wait.
+// Runs and replays the steps of one run of a job, by the six rules of docs/queue/steps.md. Each call such as job.step()
+// starts a task, which takes its step as far as this run can. A step that is still pending when no task is left is an
+// open wait, and suspends the job.
 
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { isPlainObject, isUnrecoverable, show, type TidemarkError } from '../../engine/common/errors.ts';
@@ -28,10 +29,11 @@ import {
 import type { JobSpan } from './tracing.ts';
 import type { StepContext } from './types.ts';
 
-/** Before Node.js 24 this slows down all promises, so it is enabled only while the functions of steps run. */
+/** Detects nested steps. Before Node.js 24 it slows down all promises, so it is enabled only while a step runs. */
 const currentStep = new AsyncLocalStorage<Step>();
 let runningSteps = 0;
 
+/** The run that the steps belong to, and the callbacks of its worker. */
 export interface RunContext {
   readonly clock: Clock;
   readonly queue: string;
@@ -40,29 +42,30 @@ export interface RunContext {
   readonly span: JobSpan | undefined;
   /** Whether the handler has settled before its first step. */
   readonly hasEnded: boolean;
-  /** The handler waits for a promise that will never settle. */
+  /** The run ends with this outcome, although its handler has not settled and never will. */
   onBlocked(outcome: Outcome<string>): void;
-  /** The handler has made a mistake, or the steps cannot be reached. The host has to abort the run. */
+  /** The handler has misused a step, or the stored steps cannot be reached. The worker must abort the run. */
   onError(error: unknown): void;
   /** The function of a step has thrown, and will get another attempt. */
   onRetrying(step: string, attempt: number, error: unknown): void;
   onWarning(error: TidemarkError): void;
 }
 
-/** Returns what is stored when a wait begins. Replays do not call it, so their arguments do not matter. */
+/** Computes the end or the child of a new wait. A replay uses the stored wait instead, and ignores its arguments. */
 export type Begin = (now: number, trace: string | undefined) => Promise<{ due?: number; child?: ChildJob }>;
 
 /**
  * - running: the handler's calls take effect.
  * - returned, thrown: the handler has ended. The steps that it has called finish.
  * - aborted: the job was cancelled, has timed out or has failed. Nothing starts, is stored or settles.
- * - suspended, released: the slot is free, although the handler has not settled. Only the first warns of calls.
+ * - suspended: the job waits, and its slot is free. If the handler calls a step now, it gets a warning.
+ * - released: the slot is free too, and further calls are ignored silently.
  */
 type State = 'running' | 'returned' | 'thrown' | 'aborted' | 'suspended' | 'released';
 
 class Step {
   readonly name: string;
-  /** What is stored, or will be. */
+  /** The step as it is stored, or as it will be if it is new. */
   record: StoredStep;
   /** Resolves when the step has finished, or waits for a later run. */
   task: Promise<void> | undefined;
@@ -76,7 +79,7 @@ class Step {
   constructor(name: string, record: StoredStep) {
     this.name = name;
     this.record = record;
-    // A replay rejects at once, even if the handler awaits other steps first.
+    // On replay a failed step rejects at once, perhaps before the handler awaits it. That must not count as unhandled.
     this.promise.catch(() => undefined);
   }
 }
@@ -86,7 +89,7 @@ export class Steps {
   #state: State;
   #reading: Promise<void> | undefined;
   #entries = NO_ENTRIES;
-  /** Waits end only by what was known at this time, so a signal that came in time beats its timeout. */
+  /** When the entries were read. Timeouts are compared with this time, so a signal that arrived in time wins. */
   #readAt = 0;
   #bytes = 0;
   #tasks = 0;
@@ -97,7 +100,7 @@ export class Steps {
   readonly #pending = new Set<Step>();
   /** The waits by their promises, for races. */
   readonly #waits = new Map<unknown, Step>();
-  /** By the errors that the handler has got: the failed step, and how many steps had been called by then. */
+  /** Maps each error that a step has rejected with to that step, and to the number of steps called by then. */
   readonly #failures = new Map<unknown, { readonly step: Step; readonly calls: number }>();
   #retries: number | undefined;
 
@@ -110,10 +113,13 @@ export class Steps {
     return this.#state === 'suspended' || this.#state === 'released';
   }
 
-  /** Returns a sentence that says what the run was doing. Ends a handler that awaits a closed wait. */
+  /**
+   * Describes what the run was doing when it timed out. Rejects the losers of races, which the handler may be awaiting.
+   */
   onTimeout(): string {
     const pending = [...this.#pending];
-    const [running, open] = [pending.find((step) => step.isRunning), pending.find((step) => !step.isRunning)];
+    const running = pending.find((step) => step.isRunning);
+    const open = pending.find((step) => !step.isRunning);
     const hint = open ? ` It must not await ${show(open.name)}, which can end only in a later run.` : '';
     if (running) return ` The step ${show(running.name)} was still running.${hint}`;
     const closed =
@@ -127,7 +133,8 @@ export class Steps {
   /** `check` checks the handler's arguments, and returns the number of attempts. */
   step(name: string, action: (context: StepContext) => unknown, check: () => number): Promise<unknown> {
     return this.#call(name, 'step', async (step) => {
-      const [attempts, { finished, due }] = [check(), step.record];
+      const attempts = check();
+      const { finished, due } = step.record;
       const isDue = due === undefined || endByTimer(this.#entries, step.record, this.#readAt) !== undefined;
       if (finished === undefined && isDue) await this.#attempt(step, action, attempts);
     }).promise;
@@ -209,8 +216,9 @@ export class Steps {
     return new Promise((resolve) => {
       if (this.#isOver()) return;
       if (this.#state === 'running') this.#state = thrown ? 'thrown' : 'returned';
-      // Parallel branches fail together, and a retry has forgotten only one. It covers the others too, unless the
-      // handler has called a step after their errors, which may have been a compensation.
+      // Several parallel steps can fail, but queue.retry() forgets only the failure that ended the job. If the handler
+      // now throws another failure from before that retry, that one is forgotten too, and the job runs again. This is
+      // skipped if the handler has called a step since the failure, because that may have been a compensation.
       const { step, calls } = (thrown && this.#failures.get(thrown.error)) ?? {};
       const isRetried =
         step && calls === this.#names.size && (step.record.retries ?? 0) < this.#countRetries();
@@ -251,7 +259,9 @@ export class Steps {
     if (this.#state !== 'aborted' && step.record.finished !== undefined) this.#settle(step);
   }
 
-  /** Unlike other mistakes, this one rejects, because the outer function would otherwise hold its slot for ever. */
+  /**
+   * Rejects a step that was started inside another. Left pending, it would make the outer step hold its slot for ever.
+   */
   #rejectIfNested({ name, reject }: Step): boolean {
     const outer = currentStep.getStore();
     if (!outer?.isRunning || !this.#pending.has(outer)) return false;
@@ -288,7 +298,8 @@ export class Steps {
     const span = this.#run.span?.step(step.name, type);
     const context = new LazyStepContext([queue, lease.id, lease.sentAt, lease.nonce, step.name], attempts);
     const call = (): unknown => currentStep.run(step, action, context);
-    let [result, failure]: [unknown, { readonly thrown: unknown }?] = [undefined];
+    let result: unknown;
+    let failure: { readonly thrown: unknown } | undefined;
     step.isRunning = true;
     runningSteps++;
     try {
@@ -298,7 +309,8 @@ export class Steps {
     }
     step.isRunning = false;
     if (--runningSteps === 0) currentStep.disable();
-    const [now, error] = [epochMs(clock), failure && errorData(failure.thrown)];
+    const now = epochMs(clock);
+    const error = failure && errorData(failure.thrown);
     const record = { type, position, started, retries, attempts, result, error };
     span?.end(error);
     if (result === POSTPONED)
@@ -335,7 +347,10 @@ export class Steps {
     );
   }
 
-  /** The child is cancelled first, so that a run which ends in between leaves that to the next. */
+  /**
+   * Closes the loser of a race. Its child is cancelled first, so that the next run repeats this if this run ends
+   * halfway.
+   */
   async #close(wait: Step): Promise<void> {
     if (this.#state === 'aborted' || !this.#pending.delete(wait)) return;
     if (wait.record.child) await this.#run.lease.cancelChild(wait.record.child);
@@ -358,7 +373,8 @@ export class Steps {
 
   #settle(step: Step): void {
     const { record } = step;
-    const [result, error] = [resultOf(this.#entries, record), record.error && toError(record.error)];
+    const result = resultOf(this.#entries, record);
+    const error = record.error && toError(record.error);
     if (!this.#pending.delete(step)) return;
     if (error === undefined) step.resolve(result);
     else {
@@ -410,7 +426,10 @@ export class Steps {
     });
   }
 
-  /** Returns whether the slot is free, so that nothing that the handler does now has an effect. */
+  /**
+   * Whether the run has freed its slot, so that the handler's calls have no effect. Warns at the first call after a
+   * suspension.
+   */
   #isOver(): boolean {
     if (this.#state !== 'suspended') return this.#state === 'released';
     const [{ name }] = this.#pending;
@@ -436,7 +455,7 @@ class LazyStepContext implements StepContext {
     this.#identity = identity;
   }
 
-  /** Most steps never use it. */
+  /** Computed on demand, because most steps never use it. */
   get idempotencyKey(): string {
     const { createHash } = process.getBuiltinModule('node:crypto');
     return createHash('sha256').update(JSON.stringify(this.#identity)).digest('hex').slice(0, 32);

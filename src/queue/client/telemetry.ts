@@ -1,17 +1,13 @@
 // Reports what a queue does to the caller's logger, registry and tracer provider. It only observes.
 import { show, type TidemarkError, textOfThrown } from '../../engine/common/errors.ts';
-import type { Logger, MetricRegistry } from '../../engine/common/observers.ts';
+import type { Logger } from '../../engine/common/observers.ts';
 import type { Clock } from '../../engine/platform/ports.ts';
 import type { EncodedJob } from './backend.ts';
 import type { JobRun } from './job.ts';
 import { errorData } from './job-errors.ts';
 import { QueueMetrics, type ReadStats } from './metrics.ts';
+import type { CheckedQueueOptions } from './options.ts';
 import { isTracing, JobSpan } from './tracing.ts';
-
-export interface TelemetryOptions {
-  readonly logger: Logger | undefined;
-  readonly registry: MetricRegistry | undefined;
-}
 
 /** Measures one call of a handler. */
 export interface Observation {
@@ -29,7 +25,12 @@ export class Telemetry {
   readonly #logger: Logger | undefined;
   readonly #metrics: QueueMetrics | undefined;
 
-  constructor(clock: Clock, queue: string, { logger, registry }: TelemetryOptions, readStats: ReadStats) {
+  constructor(
+    clock: Clock,
+    queue: string,
+    { logger, registry }: Pick<CheckedQueueOptions<unknown>, 'logger' | 'registry'>,
+    readStats: ReadStats,
+  ) {
     this.#clock = clock;
     this.#queue = queue;
     this.#logger = logger;
@@ -62,7 +63,7 @@ export class Telemetry {
     }
   }
 
-  /** Returns undefined if there is nobody to report to. */
+  /** Starts to measure a call of a handler. Returns undefined without metrics and tracing. */
   observe<Value>(runs: readonly JobRun<Value>[], isBatch: boolean): Observation | undefined {
     const counters = this.#metrics?.counters;
     if (counters === undefined && !isTracing()) return undefined;

@@ -79,7 +79,9 @@ export class JobSpan {
     );
   }
 
-  /** The parent is never the active context, which belongs to whatever has started or woken the worker. */
+  /**
+   * The parent is the sender's span. The active context belongs to whatever has woken the worker, so it is not used.
+   */
   static process(queue: string, leases: readonly Lease[], isBatch: boolean): JobSpan {
     const senders = Array.from(new Set(leases.map(({ trace }) => trace)), extract);
     const links = senders.flatMap((sender) => {
@@ -91,7 +93,7 @@ export class JobSpan {
     return JobSpan.#messaging('process', queue, senders[0], attributes, links);
   }
 
-  /** A wait has started in an earlier call of the handler, so it passes its own time. */
+  /** Starts the span of a step. A wait passes `startTime`, because it began in an earlier run. */
   step(name: string, type: string, startTime?: number): JobSpan | undefined {
     const options = {
       attributes: { 'messaging.tidemark.step.name': name },
@@ -100,7 +102,7 @@ export class JobSpan {
     return isTracing() ? new JobSpan(`${type} ${name}`, options, this.#context) : undefined;
   }
 
-  /** Returns what travels with a job. */
+  /** Returns the trace context that is stored with a job. */
   inject(): string | undefined {
     const fields: TraceFields = {};
     const set = (_: unknown, name: string, value: string): void => {

@@ -25,8 +25,9 @@ const CLOSE_WARNING_MS = 5_000;
 const ABORT_GRACE_MS = 100;
 /** How long a job waits if its steps could not be read or written. */
 const OUTAGE_DELAY_MS = 1_000;
-/** If steps end a run with one of these errors, another attempt would end with it too. */
+/** If the steps of a run fail with one of these codes, the job fails at once, because another attempt would too. */
 const FINAL_CODES = /^(INVALID_|UNSUPPORTED$|MESSAGE_TOO_LARGE$|CORRUPT_MESSAGE$)/;
+const COMPLETED = { type: 'completed', result: '' } as const;
 const WORKER_EVENTS: readonly (keyof WorkerEvents)[] = ['completed', 'failed', 'stalled', 'warning'];
 
 /** A worker emits the events of the jobs that it runs itself, once the queue has stored what they report. */
@@ -51,7 +52,7 @@ export type CloseInTime = (
   options: CloseOptions,
 ) => Promise<TidemarkError | undefined>;
 
-/** @internal */
+/** What a queue provides to its workers. @internal */
 export interface WorkerContext<Value> {
   readonly clock: Clock;
   readonly queue: string;
@@ -95,7 +96,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
   /** One timer serves all calls, because a timer for each would cost more than a quick job. */
   readonly #timer: DeadlineTimer;
   #concurrency: number;
-  /** The state, apart from a pause, which may begin before the worker has started. */
+  /** The state without 'paused', which is separate because pause() may be called while the worker is starting. */
   #lifecycle: Exclude<WorkerState, 'paused'>;
   #isPaused = false;
   #hasWarnedOfFailure = false;
@@ -285,7 +286,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
   }
 
   #decide(call: HandlerCall<Value>, result: unknown, thrown: Thrown): void {
-    // A step has used its own attempts, and its failure is stored.
+    // If the handler has rethrown the final failure of a step, the job fails without another attempt.
     const step = thrown && call.runs[0].steps?.stepOf(thrown.error);
     if (thrown === undefined) this.#onReturned(call, result);
     else if (step !== undefined) this.#fail(call.runs[0], thrown.error, true, step);
@@ -293,7 +294,9 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
     this.#end(call);
   }
 
-  /** It costs no attempt if a job's steps cannot be reached, or if a shutdown closes the queue of a child first. */
+  /**
+   * Whether a job's steps could not be reached, or a shutdown has closed the queue of its child. That costs no attempt.
+   */
   #isOutage(error: unknown): error is TidemarkError {
     return (
       error instanceof TidemarkError &&
@@ -329,7 +332,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
     });
   }
 
-  /** A value that cannot be decoded fails its job, because every attempt would. */
+  /** Prepares the run of a job. If its value cannot be decoded, fails the job for good and returns undefined. */
   #open(lease: Lease): JobRun<Value> | undefined {
     try {
       return new JobRun(lease, this.#context.serializer.decode(lease.value), this.#runListener);
@@ -460,5 +463,3 @@ function willRetryAfter(
 ): boolean {
   return failure === 'failed' && job.attempt < job.maxAttempts;
 }
-
-const COMPLETED = { type: 'completed', result: '' } as const;

@@ -48,9 +48,9 @@ const FIELDS_FROM = 11;
 const MAX_HEAD_BYTES = 4_096;
 /** The record's attributes, timestamp delta, offset delta and key. */
 const RECORD_FIELDS = Uint8Array.of(0, 0, 0, 8, 0, 0, ENTRIES_TYPE >> 8, ENTRIES_TYPE & 0xff);
-/** The record's two lengths are padded, so that an entry's position is known before they are. */
+/** Where the first entry starts. The record's two lengths are padded to a fixed size, so this is a constant. */
 export const FIRST_ENTRY = BATCH_HEADER_BYTES + 2 * LENGTH_BYTES + RECORD_FIELDS.length;
-/** Writing times are stored relative to this one, which is in 2026. */
+/** Entries store their time of writing relative to this instant in 2026, which keeps it short. */
 const EPOCH_MS = 1_790_000_000_000;
 
 const KINDS = ['add', 'update', 'remove', 'put', 'bytes'] as const;
@@ -108,7 +108,10 @@ export class EntryWriter {
     this.#out.at = FIRST_ENTRY;
   }
 
-  /** Without a part, the content is the job's body. `contentCrc` keeps damaged content damaged in a copy. */
+  /**
+   * Writes a job's state with one part, or else with its body. A copy passes the old `crc`, so corrupt content stays
+   * detectable.
+   */
   job(job: Job, event: EventType | undefined, part: string | undefined, content: Uint8Array, crc?: number) {
     const out = this.#begin(part === undefined ? 'add' : 'update', event, job.id, content);
     const { history } = job;
@@ -128,6 +131,7 @@ export class EntryWriter {
     if (part === undefined) out.data(job.key).data(job.options.text);
     else out.data(part);
     const entries = history?.entries;
+    // The count includes the change that this entry makes.
     let count = entries === undefined ? 0 : entries.size + entries.lost;
     if (part && isEntry(part)) count += Number(content.length > 0) - Number(entries?.has(part) === true);
     if (count > 0) out.number(count);
@@ -193,7 +197,10 @@ export class EntryWriter {
 
 export const NO_CONTENT = Buffer.alloc(0);
 
-/** An entry is valid only at its own place, so a job's value cannot pass for one after damage. */
+/**
+ * Seeds the head CRC with the entry's place, so that the search after corruption cannot take a job's value for an
+ * entry.
+ */
 function seedOf(offset: number, position: number): number {
   return (offset + position) | 0;
 }

@@ -1,6 +1,6 @@
-// The requests of a queue's clients, which are the same over shared memory and TCP. Kafka has no such
-// requests, so their keys lie far outside of its range. What exists once per job is encoded with codec.ts, and
-// everything else as JSON.
+// The requests of a queue's clients, which are the same over shared memory and TCP. Kafka has no such requests, so
+// their keys lie far outside of its range. Data that is sent for every job is encoded with codec.ts, and everything
+// else as JSON.
 
 import {
   argumentError,
@@ -81,7 +81,7 @@ export interface Commands {
   ];
   /** `jobs` is written by writeNewJob(), in base64. */
   restore: [fields: { readonly jobs: string; readonly attempts: readonly PastAttempts[] }, skipped: number[]];
-  /** Removes the jobs that still have these sequence numbers, and this many entries. */
+  /** Removes each job whose sequence number and number of step entries are still as given. */
   discard: [
     fields: { readonly jobs: readonly (readonly [id: string, sequence: number, entries: number])[] },
     skipped: number[],
@@ -174,7 +174,10 @@ export interface Queries {
     },
     { readonly jobs: readonly JobSummary[]; readonly last?: number | undefined },
   ];
-  /** Lists a job's steps and events by name. Their contents are in the response's `data`. A run names its lease, and may learn of its loss. */
+  /**
+   * Lists the names of a job's steps and events, whose contents are in the response's `data`. A worker passes its
+   * lease, and gets `loss` instead if that no longer counts.
+   */
   entries: [
     {
       readonly id: string;
@@ -233,8 +236,8 @@ export const settleJobs = api({
     /** Written by writeReport(). */
     reports: bytes(),
     /**
-     * How many slots the leader may fill in this epoch, counting those that it has filled. Like the window of
-     * TCP, this is right even while responses are on their way. -1 pauses the worker.
+     * How many slots the leader may fill in this epoch, including those that it has filled already. The total is
+     * cumulative, like a window of TCP, so it stays right while responses are in flight. -1 pauses the worker.
      */
     slots: int64(),
     isLeaving: bool(),
@@ -348,9 +351,8 @@ export function readReports(encoded: Uint8Array): ReadReport[] {
         throw argumentError('error must be an object', error);
       report = { type, error, delayMs };
     }
-    if (
-      reports.push({ lease, report, isRunning: (flags & 1) === 1, bytes: data.length }) > MAX_JOBS_PER_WORKER
-    )
+    reports.push({ lease, report, isRunning: (flags & 1) === 1, bytes: data.length });
+    if (reports.length > MAX_JOBS_PER_WORKER)
       throw argumentError('The request has too many reports', reports.length);
   }
   return reports;

@@ -69,13 +69,13 @@ interface Change {
   apply(): Promise<boolean>;
 }
 
-/** Whether a job is the one that a change by filter has listed, and still matches. */
+/** A job that a change by filter has listed. `matches` tells whether it is still the same job, in a matching state. */
 interface Listed {
   readonly jobId: string;
   matches(job: StoredJob): boolean;
 }
 
-/** Actions that put jobs in line run one at a time, which keeps the order of those jobs. */
+/** Actions that enqueue jobs run one at a time, which keeps the order of those jobs. */
 function concurrencyOf(action: Change['action']): number {
   return action === 'retry' || action === 'promote' || action === 'reschedule' ? 1 : CONCURRENT_CHANGES;
 }
@@ -96,7 +96,7 @@ export class BullMQBackend implements QueueBackend {
       run: (changes, calledMs) => this.#changeJobs(changes, calledMs),
     },
   });
-  /** The error of the last change, if it may go away without anyone's help. */
+  /** The error of the last change, if it is transient. */
   #outage: TidemarkError | undefined;
   /** For each change by filter that is under way, the ids of BullMQ that it has listed. */
   readonly #listings = new Set<Set<string>>();
@@ -164,7 +164,7 @@ export class BullMQBackend implements QueueBackend {
     if (job.finishedOn === undefined) return false;
     const { uniqueForMs } = optionsOf(job);
     if (uniqueForMs > 0 && job.finishedOn + uniqueForMs > epochMs()) return false;
-    // Only Redis has an event for this removal.
+    // In Redis the removal emits an event, which subscribers must not report. PostgreSQL emits none.
     if (!this.#store.isPostgres) await this.#store.publish(REPLACING, { jobId });
     await this.#queue.remove(jobId, { removeChildren: false });
     return true;
@@ -401,7 +401,8 @@ export class BullMQBackend implements QueueBackend {
     for (const jobId of jobIds) listing.add(jobId);
     this.#listings.add(listing);
     yield 0;
-    // All jobs are read before the slow part begins, because only its time tells a job from a later one with its id.
+    // All jobs are read before any is changed, because only the time of sending tells a job from a later one with its
+    // id.
     const found: Listed[] = [];
     for (let at = 0; at < jobIds.length; at += JOBS_PER_CALL) {
       const read = () =>
@@ -429,7 +430,8 @@ export class BullMQBackend implements QueueBackend {
   }
 
   restore(jobs: readonly StoredJob[]): Promise<string[]> {
-    // Each attempt of each job takes two calls. If they timed out together, no run of a move would get further.
+    // Restoring takes two calls for each past attempt of each job. With the usual timeout, a move might never get
+    // further.
     const store = this.#store;
     return this.#sequencer.exclusive(() => store.call(() => restoreJobs(store, jobs), 10 * store.timeoutMs));
   }

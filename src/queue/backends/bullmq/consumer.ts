@@ -47,9 +47,11 @@ import {
 import { HELPER_QUEUE, isRejection, STEPS_FIELD, type Store } from './store.ts';
 import { cancelActive, RETRYING } from './subscription.ts';
 
-/** At this interval a worker renews its locks, looks for cancellations, and reads the retention. */
+/** At this interval a worker renews its locks, checks for cancellations, and reads the retention. */
 const MAX_TICK_MS = 1_000;
-/** PostgreSQL reads all jobs that it keeps whenever it applies a retention, so a large one applies once a tick. */
+/**
+ * PostgreSQL reads all kept jobs to apply a retention. So one above this count is applied once per tick, not per job.
+ */
 const SMALL_RETENTION = 100;
 const CLOSE_TIMEOUT_MS = 5_000;
 const HELPER_CONCURRENCY = 8;
@@ -189,7 +191,8 @@ export class BullMQConsumer implements JobConsumer {
         this.options.run(runnable, freeSlot);
       });
     for (const { writes } of leases) if (writes !== undefined) await writes;
-    // BullMQ completes a job and fetches the next in one round trip. This error tells it that the job has moved.
+    // Returning lets BullMQ complete the job and fetch the next in one round trip. For any other outcome the job has
+    // moved already, and this error tells BullMQ to leave it alone.
     if (!leases[0].completesByReturn) throw new this.store.bull.WaitingError();
     return leases[0].result;
   }
@@ -217,7 +220,8 @@ export class BullMQConsumer implements JobConsumer {
     const leases = [...this.held].filter(({ isLost }) => !isLost);
     if (leases.length === 0) return;
     const { backend, queue } = this.store;
-    // BullMQ answers by id, and an id can come back while its earlier lease is still held.
+    // BullMQ reports by id, and a new job can have the id of one whose lease is still held. Only the latest lease
+    // counts.
     const latest = new Map(leases.map(({ jobId, token }) => [jobId, token]));
     const [unlocked, active] = await this.store.call(() =>
       Promise.all([
@@ -249,7 +253,7 @@ class BullMQLease implements Lease {
   isLost = false;
   completesByReturn = false;
   result: unknown;
-  /** Resolves when what was reported so far is stored. PostgreSQL's pool would not keep the order. */
+  /** The lease's writes run one after the other, because PostgreSQL's pool would reorder them. This is the last one. */
   writes: Promise<unknown> | undefined;
   #progress: string | undefined;
   #openCalls = 0;

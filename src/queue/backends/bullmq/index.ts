@@ -71,7 +71,7 @@ export function bullmq(options: BullMQOptions): ExternalBackend {
   };
 }
 
-/** Leaves out the user and the password. */
+/** Returns the server's address, without the user and the password. */
 function addressOf(connection: string | object): string {
   const given = connection as Record<string, unknown>;
   const {
@@ -87,7 +87,10 @@ function addressOf(connection: string | object): string {
   return String(address).replace(/^.*@|\?.*$/gs, '');
 }
 
-/** If a password has raw special characters, a client takes parts of it for the address, and shows them in errors. */
+/**
+ * Also rejects a password with unescaped characters: a client would take part of it for the address, and show it in
+ * errors.
+ */
 function isUrl(text: string): boolean {
   try {
     // A URL of PostgreSQL may have a user and no host.

@@ -34,7 +34,10 @@ const CONDITIONS: Partial<Record<string, string>> = {
   prioritized: "state = 'waiting' AND priority > 0",
 };
 
-/** A list has its newest job first, and starts over if `id` has left it. A sorted set also returns all ties of `score`. */
+/**
+ * Reads a page after `id` or `score`. A list starts over if `id` has left it. A sorted set also returns all ties of
+ * `score`.
+ */
 const PAGE_LUA = `
 local call, key, id, score, max, count = redis.call, KEYS[1], ARGV[1], ARGV[2], ARGV[3], tonumber(ARGV[4])
 local isReversed = ARGV[5] == 'true'

@@ -27,19 +27,19 @@ import { HELPER_QUEUE, type Store } from './store.ts';
 const NO_NAME = '__default__';
 const STALLED_REASON = 'job stalled more than allowable limit';
 /**
- * BullMQ's number for our priority 0. Its own default beats all priorities, so our jobs cannot have that. The
- * numbers below our range are left to plain BullMQ.
+ * BullMQ's priority for our priority 0. A job without a priority runs before all others in BullMQ, so ours always have
+ * one. The more urgent numbers below our range are left to plain BullMQ.
  */
 const BASE_PRIORITY = 2 ** 21 - 1 - MAX_JOB_PRIORITY;
 /** BullMQ rejects integers and colons in ids. In Redis, these words would collide with the keys of the queue. */
 const UNSAFE_ID =
   /^~|[:\0]|^(-?\d+|NaN|active|completed|de|delayed|events|failed|id|limiter|marker|meta|metrics|paused|pc|prioritized|priority|repeat|stalled(-check)?|wait(ing-children)?)$/;
-/** The ids that plain BullMQ chooses or takes, and that ours would be escaped for. */
+/** Ids that plain BullMQ accepts as they are, but that `toBullId` escapes. */
 const PLAIN_ID = /^(\d+|[^:]+:[^:]+:[^:]+)$/;
 /** BullMQ's id for the job of a tick has the schedule's name and the time. */
 const TICK_ID = /^repeat:(.+):(\d{13})$/s;
 
-/** A line in the log of a job that can expire. */
+/** A line in a job's log. It marks a start that does not count, so that the job can still expire. */
 export const NOT_RUN = 'A paused worker has given the job back without running it.';
 
 /** Tells a job from earlier and later ones with its id. */
@@ -266,7 +266,7 @@ export async function failAttempt(
   const { stack = '', ...fields } = error;
   const storable = (text: string): string => Buffer.from(text.replaceAll('\0', '')).toString();
   const thrown = { message: storable(error.message), stack: `${storable(stack)}\n${JSON.stringify(fields)}` };
-  // These options only change this object, and BullMQ decides by them.
+  // BullMQ decides about a retry by these options. Setting them changes only this object, and not the stored job.
   job.opts.attempts = retryInMs === undefined ? 0 : Number.POSITIVE_INFINITY;
   job.opts.backoff = { type: 'fixed', delay: retryInMs ?? 0 };
   job.opts.stackTraceLimit ??= MAX_JOB_ERRORS;
@@ -331,7 +331,7 @@ export async function toStoredJob(job: Bull.Job, position: IndexPosition): Promi
     attempts: attemptsMade + Number(state === 'running'),
     maxAttempts: options.attempts,
     stalls: job.stalledCounter,
-    // BullMQ does not tell these values from none.
+    // BullMQ cannot tell a progress of 0, or a result of null, from none.
     progress: job.progress === 0 ? undefined : job.progress,
     result: job.returnvalue ?? undefined,
     errors: errorsOf(job),

@@ -1,7 +1,7 @@
-// Adds and removes the jobs of a move. BullMQ can neither add a failed job nor set a job's attempts, so those jobs
-// are taken as by a worker, and their attempts fail once more with the errors that they had. A job with steps or
-// signals gets them while it is taken. Until its last step
-// such a copy has no priority. That keeps our workers from running it, and makes the next move replace it.
+// Adds and removes the jobs of a move. BullMQ can neither add a failed job nor set a job's attempts. So the move takes
+// such a job as a worker would, stores its steps and signals, and fails its attempts again with their old errors. Until
+// that is finished the copy has no priority, which marks it as incomplete: our workers do not run it, and the next move
+// replaces it.
 
 import type * as Bull from 'bullmq';
 import { TidemarkError } from '../../../engine/common/errors.ts';
@@ -28,7 +28,7 @@ import { removeInactive } from './subscription.ts';
 /** All moves share one token, so that each can unlock the jobs of an interrupted one. */
 const TOKEN = 'tidemark-move';
 const CONCURRENCY = 8;
-/** A copy waits for its last step as a job with this delay. */
+/** An incomplete copy is parked with this delay until `finish` is called. */
 const PARKED_MS = 365 * 24 * 3_600_000;
 
 const isFresh = ({ state, attempts, entries }: StoredJob): boolean =>
@@ -166,7 +166,8 @@ export async function discardJobs(store: Store, jobs: readonly StoredJob[]): Pro
     if (!(await seal(store, job, [...entries.keys()].filter(isEvent).length))) return [id];
     try {
       if (job.repeatJobKey !== undefined) await store.detachFromScheduler(jobId);
-      // A removal scans Redis's list from its newest job. This call scans from the oldest, and moves the job there.
+      // A removal scans Redis's list from its newest job, which is slow for old ones. This call finds the job from the
+      // oldest end, and moves it to the newest.
       else if (type === 'waiting' && !store.isPostgres) await job.changePriority({ priority: 0 });
       if (!(await removeInactive(store, job, 'moved'))) return [id];
       await removeHelpers(store, job);

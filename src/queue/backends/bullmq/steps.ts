@@ -57,7 +57,7 @@ function run(store: Store, script: ScriptName, job: JobRef, args: object): Promi
 }
 
 export async function readEntries({ queue }: Store, jobId: string): Promise<StepEntries> {
-  // With -1, PostgreSQL would count the lines first, and leave out another line if one is added meanwhile.
+  // With an end of -1, PostgreSQL would count the lines first, and miss one if another is added meanwhile.
   const { logs } = await queue.getJobLogs(jobId, 0, ALL_LINES);
   const entries = new Map<string, string>();
   for (const line of logs) {
@@ -201,13 +201,19 @@ export async function seal(store: Store, job: Bull.Job, events: number): Promise
   );
 }
 
-/** No worker would run the helpers of a job that has moved. A child's watcher may still have to report. */
+/**
+ * Removes the timer and the watcher of a job that has moved. Those of a child stay, because they still report to its
+ * parent.
+ */
 export async function removeHelpers(store: Store, job: Bull.Job): Promise<void> {
   for (const kind of job.parentKey && !parentOf(job) ? (['timer', 'watcher'] as const) : [])
     await store.queueOf(HELPER_QUEUE).remove(helperId(kind, refOf(job)), { removeChildren: false });
 }
 
-/** BullMQ tells a watcher only the message of a failure, and nothing of a removal. Call this before either. */
+/**
+ * Tells a child's watcher how the child will end. Call this before a failure or a removal: BullMQ passes on only a
+ * failure's message, and nothing of a removal.
+ */
 export async function announce(store: Store, job: Bull.Job, end: Omit<StoredEvent, 'time'>): Promise<void> {
   if (parentOf(job) === undefined) return;
   const helper = store.queueOf(HELPER_QUEUE).getBackend();
@@ -239,7 +245,8 @@ export async function runHelper(store: Store, helper: Bull.Job<Helped>): Promise
     if (await helper.moveToWaitingChildren(helper.token as string))
       throw new store.bull.WaitingChildrenError();
   }
-  // The children may take seconds, in which the job could be retried and get a new timer.
+  // The timer goes first. Cancelling the children may take seconds, in which the job could be retried and get a new
+  // timer.
   await queue.remove(helperId('timer', ref), { removeChildren: false });
   for (const child of (await queue.getJobLogs(helper.id as string, 0, ALL_LINES)).logs)
     await cancel(store, JSON.parse(child));
@@ -255,7 +262,8 @@ function outcomeOf(
   if (failedReason === undefined) return announced?.state === 'cancelled' ? announced : { state: 'removed' };
   const cancellation = cancellationOf(failedReason);
   if (cancellation !== undefined) return { state: 'cancelled', content: cancellation.error };
-  // Plain workers announce nothing. An error of this list has a code only if the job has stalled too often.
+  // Workers of plain BullMQ announce nothing. `error` has a code only if the job has stalled too often, which overrides
+  // an announcement.
   const [error] = errorsOf({ ...job, failedReason, stacktrace: [] } as unknown as Bull.Job);
   return announced?.state === 'failed' && error?.code === undefined
     ? announced

@@ -18,9 +18,11 @@ const STEPS_FORMAT = '1';
 const RETRY_DELAY_MS = 250;
 /** During an outage each connection reports each attempt, so a warning is not repeated for this long. */
 const WARNING_INTERVAL_MS = 30_000;
-/** BullMQ trims a queue's events to the queue's own limit whenever a job is added or finishes. */
+/** Our own events need no trimming, because BullMQ trims the stream whenever a job is added or finishes. */
 const NO_TRIMMING = 2 ** 31 - 1;
-/** The codes of sockets, those of PostgreSQL for lost connections and deadlocks, and the messages of clients. */
+/**
+ * Matches the errors of sockets, PostgreSQL's codes for lost connections and deadlocks, and the clients' own messages.
+ */
 const OUTAGE =
   /^(E(?!RR_)[A-Z_]{4,}|08...|57P0.|53300|40P01) |Connection (is closed|terminated)|LOADING|max retries/;
 const REJECTED_LOGIN = /^28... |WRONGPASS|NOAUTH|password/;
@@ -183,7 +185,7 @@ export class Store {
     return this.#factory(this.queue.name, this.#options, { blocking: true }).on('error', this.warn);
   }
 
-  /** Where Redis does not list its clients, BullMQ reports one worker that has no `rawname`. */
+  /** If Redis does not allow listing its clients, BullMQ returns a placeholder without `rawname`. */
   async countWorkers(): Promise<number> {
     return (await this.queue.getWorkers()).filter((worker) => 'rawname' in worker).length;
   }
@@ -249,7 +251,10 @@ export class Store {
     return new TidemarkError('REQUEST_TIMED_OUT', message);
   }
 
-  /** The result has no cause, because the errors of clients contain their commands, and so the password. */
+  /**
+   * Converts a client's error. It is not kept as the cause, because it contains its command, and so perhaps the
+   * password.
+   */
   #convert(thrown: unknown): TidemarkError {
     if (thrown instanceof TidemarkError) return thrown;
     const { code = '' } = thrown as { code?: string };

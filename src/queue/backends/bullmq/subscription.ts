@@ -10,11 +10,9 @@ import { errorsOf, fromBullId } from './jobs.ts';
 import type { Store } from './store.ts';
 
 export const RETRYING = 'tidemark:retrying';
-/** The removal of the job that follows this event is a cancellation. */
+/** Each of these three events says why the next removal of its job happens. A replacement only frees the job's id. */
 const CANCELLING = 'tidemark:cancelling';
-/** The removal of the job that follows this event completes its move to another place. */
 const MOVING = 'tidemark:moving';
-/** The removal of the job that follows this event only frees its id for a new job. */
 export const REPLACING = 'tidemark:replacing';
 /** A reader that gets its own marker has read all earlier events. */
 const MARKER = 'tidemark:marker';
@@ -151,10 +149,13 @@ export class BullMQSubscription implements Subscription {
         const isNew = !seen.has(id);
         cursor = id;
         if (isPostgres) seen.add(id);
-        if (this.#markers.has(fields.marker)) {
-          if (isPostgres && isNew) rewindMs = 0;
-          else this.#markers.get(fields.marker)?.();
-          if (!isPostgres || !isNew) this.#markers.delete(fields.marker);
+        const onArrived = this.#markers.get(fields.marker);
+        if (onArrived !== undefined && isPostgres && isNew) {
+          // An earlier event may have been skipped, so the marker counts only when it is read again after a rewind.
+          rewindMs = 0;
+        } else if (onArrived !== undefined) {
+          onArrived();
+          this.#markers.delete(fields.marker);
         } else if (isNew) await this.#onEvent(fields).catch(this.#store.warn);
       }
       if (!isPostgres || nowMs() < rewindMs || (page && Number(cursor) < Number(positions[1]))) continue;

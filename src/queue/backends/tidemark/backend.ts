@@ -54,7 +54,7 @@ import { ADDRESS_PREFIX, TidemarkConsumer } from './consumer.ts';
 import { QueueLeader, type QueueResponse } from './leader.ts';
 import { parseContent, TidemarkSubscription } from './subscription.ts';
 
-/** The log is freed by whole segments, so they are small. What is removed leaves it within an hour. */
+/** Disk space is freed by whole segments, so they are small. A removed job leaves the disk within an hour. */
 const TOPIC_CONFIG = {
   'cleanup.policy': 'queue',
   'segment.bytes': 16 << 20,
@@ -88,7 +88,7 @@ export class TidemarkBackend implements QueueBackend {
   });
   /** Resolves when the last request with changes has succeeded or failed. */
   #lastRequest: Promise<void> = Promise.resolve();
-  /** The error of that request, if it may go away without anyone's help. */
+  /** The error of the last request, if it is transient. */
   #outage: unknown;
   /** The id of the topic that was last checked and configured. */
   #openedId: string | undefined;
@@ -377,7 +377,7 @@ export class TidemarkBackend implements QueueBackend {
     return [decodeJson(result), new Decoder(data)];
   }
 
-  /** Makes a request with the next sequence number, after the one that the sequencer's other pipeline has in flight. */
+  /** Sends a change with the next sequence number. It first waits for the request of the sequencer's other pipeline. */
   #requestOnce<Q, A extends QueueResponse>(api: RequestType<Q, A>, fields: Q, calledMs: number): Promise<A> {
     const deadlineMs = this.#deadlineOf(calledMs);
     const response = this.#lastRequest.then(() => {
@@ -399,14 +399,17 @@ export class TidemarkBackend implements QueueBackend {
 
   // Opening
 
-  /** Returns undefined if the topic exists, and was checked and configured. It may have been created again. */
+  /**
+   * Opens the queue. Returns undefined if that is done already, unless the topic has been deleted and created again.
+   */
   readonly #ready = (mayCreate = true): Promise<void> | undefined => {
     const topic = this.#session.metadata.known(this.#topic);
     if (topic !== undefined && topic.topicId === this.#openedId) return undefined;
     if (topic === undefined && !mayCreate)
       return this.#session.metadata.find(this.#topic).then((found) => found && this.#ready());
     if (this.#opening === undefined) return this.#openOnce();
-    // The attempt under way is older than this call, so the cause of its refusal may be gone.
+    // The attempt under way began before this call. If it is rejected, the cause may be gone by now, so this call tries
+    // again.
     return this.#opening.catch((error) =>
       this.#leader.isTransient(error) ? Promise.reject(error) : this.#openOnce(),
     );
@@ -422,14 +425,15 @@ export class TidemarkBackend implements QueueBackend {
   async #open(): Promise<void> {
     const { topicId, config, partitions } = await this.#findOrCreate();
     const topic = this.#topic;
-    // The leader says what is wrong with the topic. Clients over TCP do not know its configuration.
+    // If the topic may not be a usable queue, a query gets the reason from its leader. Clients over TCP do not know a
+    // topic's configuration, so they always ask.
     if (!isQueue(config) || config['queue.format'] !== QUEUE_FORMAT || partitions.length > 1)
       await this.#query('stats', {}, () => undefined).catch((error) => {
         if (error.code !== 'TOPIC_AUTHORIZATION_FAILED') throw error;
       });
     const { settings, onSettingsChanged } = this.#options;
     if (settings !== undefined) {
-      // This request does not take its turn with the others, so it has its own sequence.
+      // This request bypasses the sequencer, so it uses a client id and a sequence of its own.
       const request = {
         topic,
         client: newShortId(this.#session.platform),
@@ -462,7 +466,7 @@ export class TidemarkBackend implements QueueBackend {
   }
 }
 
-/** A job is encoded when its turn comes. By then, the caller may have reused the bytes of its value. */
+/** Copies a binary value, because the caller may reuse its bytes before the job's batch is encoded. */
 function withOwnValue(job: EncodedJob): EncodedJob {
   const { value } = job.body;
   return value === null || typeof value === 'string'
@@ -470,7 +474,7 @@ function withOwnValue(job: EncodedJob): EncodedJob {
     : { ...job, body: { ...job.body, value: Buffer.from(value) } };
 }
 
-/** Text that is not ASCII takes up to three times as much, which a request has room for. */
+/** Counts a byte for each character. Text can take three times as much, which the leader's limit allows for. */
 function estimateJob({ id, key = '', options, body }: EncodedJob): number {
   return JOB_FIELD_BYTES + id.length + key.length + options.text.length + estimateBody(body);
 }

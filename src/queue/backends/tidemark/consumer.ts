@@ -58,7 +58,7 @@ interface PendingReport {
   report: Report<string>;
   /** Whether it was last sent while the handler was still running. */
   isRunning: boolean;
-  /** Outcomes do not have this. It is also called if they can no longer be stored. */
+  /** Called when the report is stored, or no longer can be. Undefined for outcomes. */
   onStored: ((isStored: boolean) => void) | undefined;
 }
 
@@ -95,7 +95,10 @@ class HeldLease implements Lease {
   isRunning = false;
   /** 'unconfirmed' means that the request with the outcome has failed, so the leader may have stored it or not. */
   outcome: 'open' | 'decided' | 'unconfirmed' | 'stored' = 'open';
-  /** Whether the leader was told to hold the job's key, and so waits to hear that the handler has settled. */
+  /**
+   * Whether the outcome was sent while the handler was still running. The leader then holds the key until it is
+   * released.
+   */
   isOutlived = false;
   loss: LeaseLoss | undefined = undefined;
   /** The progress that has not been sent yet. Newer progress replaces it. */
@@ -227,7 +230,7 @@ export class TidemarkConsumer implements JobConsumer {
   #filledSlots = 0;
   #grantedSlots = 0;
   #nextLease = 0;
-  /** When the latest request that has got a response was sent. The leases last at least from then. */
+  /** When the latest successful request was sent. The leases last for at least `leaseMs` from then. */
   #renewedAtMs = 0;
   /** 'idle' leaves once no handler is running, and 'now' even if one is. */
   #leaving: 'no' | 'idle' | 'now' = 'no';
@@ -260,7 +263,9 @@ export class TidemarkConsumer implements JobConsumer {
     this.#flushSoon();
   }
 
-  /** Handlers that are still running keep their keys, so the consumer goes on until they settle or `isFinal`. */
+  /**
+   * Running handlers keep their keys, so the consumer stays joined until they settle. With `isFinal` it leaves at once.
+   */
   close(isFinal = false): Promise<void> {
     this.#isPaused = true;
     if (this.#leaving !== 'now') this.#leaving = isFinal ? 'now' : 'idle';
@@ -400,7 +405,7 @@ export class TidemarkConsumer implements JobConsumer {
     };
     if (this.#reports.length < MIN_REPORTS) start();
     else {
-      // The request leaves in a microtask, which must come before the handlers.
+      // The next request is sent in a microtask. Starting the handlers after it lets the leader work while they run.
       this.#flush();
       queueMicrotask(start);
     }
@@ -465,7 +470,7 @@ export class TidemarkConsumer implements JobConsumer {
     });
   }
 
-  /** The leader does not know of handlers whose leases are lost, so it cannot hold their keys. */
+  /** Whether a handler with a lost lease still runs for this job or key. The leader cannot know that. */
   #conflicts({ id, key }: HeldLease): boolean {
     if (this.#lost.size === 0) return false;
     return [...this.#lost].some((lost) => lost.id === id || (key !== undefined && lost.key === key));
@@ -484,14 +489,16 @@ export class TidemarkConsumer implements JobConsumer {
     for (const [number, reported] of decodeJson<[number, LeaseLoss][]>(encoded)) {
       const lease = this.#held.get(number);
       if (lease === undefined || lease.loss !== undefined) continue;
-      // A log that has lost its tail also lacks leases that this worker has not settled.
+      // 'settled' only means that the leader lacks the lease. If no outcome was sent, its log has lost the lease
+      // instead.
       const isSent = lease.outcome === 'unconfirmed' || lease.outcome === 'stored';
       const loss = reported === 'settled' && !isSent ? 'lost' : reported;
       lease.loss = loss;
       if (loss === 'settled') continue;
       const message = `The worker was silent for longer than leaseMs (${this.#options.leaseMs} ms), so the job is no longer its own.`;
       const reason = loss === 'cancelled' ? leaseError(loss) : new TidemarkError('JOB_STALLED', message);
-      // The leader also forgets a worker that has left, whose last request may have stored the outcome.
+      // The leader also reports 'lost' to a worker that has left. That is no stall: its last request may have stored
+      // the outcome.
       const isSilent = this.#leader.nowMs() - this.#renewedAtMs >= this.#options.leaseMs;
       const mayHaveLeft = isSent && this.#leaving !== 'no' && !isSilent;
       if (loss === 'lost' && lease.outcome !== 'stored' && !mayHaveLeft) lease.listener?.onLost(reason);

@@ -25,7 +25,7 @@ export interface QueueResponse {
 export class QueueLeader implements SessionListener {
   readonly session: Session;
   readonly topic: string;
-  /** Rejects the attempts in flight. A leader that was replaced may never respond to them. */
+  /** The `reject` of each attempt in flight, with its broker. A leader that was replaced may never respond. */
   readonly #attempts = new Map<(error: TidemarkError) => void, number>();
   readonly #backoffs = new Set<{ resume(): void }>();
   /** Why the session has closed, or the queue has stopped waiting for its host. */
@@ -108,10 +108,10 @@ export class QueueLeader implements SessionListener {
     }
   }
 
-  /** Whether an error may go away without anyone's help. */
+  /** Whether an error may go away by itself. */
   isTransient(error: unknown): boolean {
     const isRetriable = error instanceof TidemarkError && error.retriable && error.code !== 'CORRUPT_MESSAGE';
-    // If the partition has failed since another error, the next attempt reports that failure.
+    // An error is not transient if the metadata reports it as the partition's failure.
     return isRetriable && error.code !== this.partition?.failure;
   }
 

@@ -8,7 +8,7 @@ import { watchJobs } from '../../protocol/requests.ts';
 import { Failures, type QueueLeader } from './leader.ts';
 
 const POLL_MS = 30_000;
-/** Over TCP, a request may overtake the poll that it is to end, so it is repeated at this interval. */
+/** Over TCP, the request that interrupts a poll can overtake it, so it is repeated at this interval. */
 const INTERRUPT_INTERVAL_MS = 50;
 const UNKNOWN_OFFSET = -1;
 
@@ -42,7 +42,7 @@ export class TidemarkSubscription implements Subscription {
   #interrupt: (() => void) | undefined;
   /** Resolves once the current types are in effect. */
   #inEffect: Promise<void> = Promise.resolve();
-  /** The callers that wait for a request that has not been sent yet. That request does not wait for events. */
+  /** The calls of `catchUp` that the next request serves. That request returns without waiting for events. */
   #waiters: CatchUp[] = [];
 
   constructor(leader: QueueLeader, listener: EventListener, backend: SubscriptionCallbacks) {
@@ -84,12 +84,12 @@ export class TidemarkSubscription implements Subscription {
   async #follow(): Promise<void> {
     const { session } = this.#leader;
     session.hold();
-    // The caller stores this function's promise first.
+    // Lets the caller assign `#loop` before this function can clear it.
     await null;
     while (this.#waiters.length > 0 || (this.#types !== 0 && !this.#isClosed && session.isOpen)) {
       const waiters = this.#waiters.splice(0);
       try {
-        // Only a call creates a deleted queue again. Later calls wait for this one, so it cannot leave that to them.
+        // A deleted queue is created again only for a waiting call, and never by the background poll.
         await this.#backend.ready(this.#topicId === undefined || (waiters.length > 0 && !this.#isClosed));
         if (waiters.length > 0 || this.#offset === UNKNOWN_OFFSET) await this.#fetchAll();
         else await this.#fetch(this.#waiters.length > 0 || this.#types === 0 ? 0 : POLL_MS);
@@ -117,7 +117,7 @@ export class TidemarkSubscription implements Subscription {
     if (this.#isClosed || this.#failures.add(error)) {
       for (const { reject } of waiters) reject(error);
       this.#inEffect = Promise.resolve();
-      // The queue may be gone for good, which only a call that waits for a result can tell its caller.
+      // The queue may be deleted. A gap makes result() read its job again, and report that error.
       this.#listener.onGap();
     } else this.#waiters.push(...waiters);
     if (!this.#isClosed) await this.#leader.backoff(this.#failures.count);
