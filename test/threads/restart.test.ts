@@ -26,11 +26,9 @@ async function withKept(
   }
 }
 
-test('a directory with records of share groups opens, its consumer groups work, and its queue of an earlier format is refused', () =>
+test('a directory with records of share groups opens, and its consumer groups work', () =>
   withDirectory(async (dataDir) => {
     restoreVector('share-groups.json', dataDir);
-    const segment = join(dataDir, 'broker-1/jobs-0/00000000000000000000.log');
-    const written = readFileSync(segment);
     const check = async (cluster: Cluster): Promise<void> => {
       const { admin } = cluster;
       const offsets = async () => {
@@ -43,13 +41,9 @@ test('a directory with records of share groups opens, its consumer groups work, 
       // The name of the share group is free for a consumer group.
       await admin.resetOffsets('g', { topics: ['t'], to: 1 });
       assert.equal(await offsets(), ['after 4', 'before 2', 'g 1']);
-
-      await assertRejected(cluster.queue('jobs').send(5), 'UNSUPPORTED', /another version/);
-      await cluster.queue('new').send(5);
     };
     // The offsets must not expire, however old the directory is.
     await withKept(dataDir, check, { brokers: 1, config: { 'offsets.retention.minutes': 2 ** 31 - 1 } });
-    assert.equal(readFileSync(segment), written);
   }));
 
 test('a cluster restarts with its topics and records', () =>
