@@ -221,8 +221,8 @@ export const queueFaults: readonly PlantedFault[] = [
     name: 'a new leader forgets the starts within a rate limit',
     seed: 6,
     module: 'queue/core/job-queue',
-    find: 'this.#restoreStart({ ...value, untilMs });',
-    replace: '',
+    find: 'const start = startOfName(name, untilMs);',
+    replace: 'const start = startOfName(name, 0);',
   },
   {
     name: 'a timeout frees the key of a handler that still runs',
