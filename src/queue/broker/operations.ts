@@ -359,6 +359,8 @@ function checked(queue: JobQueue, log: QueueLog, job: Job): Job | undefined {
 function describe(log: QueueLog, job: Job, data: Encoder): JobSummary {
   const { id, key, options, sequence, history } = job;
   const parts = history?.parts.filter(({ name }) => name !== Part.SUCCESSOR) ?? [];
+  // Cleaning reorders the parts, which must not change the response.
+  parts.sort((one, other) => compareText(one.name, other.name));
   for (const location of [job, ...parts]) data.data(log.read(location));
   return {
     id,
