@@ -32,7 +32,7 @@ export class MessageServer implements BrokerExtension, Services {
   readonly groups: GroupCoordinator;
   readonly queues: QueueCoordinator;
   readonly transactions: TransactionCoordinator;
-  readonly host: BrokerServices;
+  readonly broker: BrokerServices;
   readonly handlers: RequestHandlers;
   readonly scheduler: SliceScheduler;
   /** Schedules an iteration of the broker loop. */
@@ -41,7 +41,7 @@ export class MessageServer implements BrokerExtension, Services {
   #listener: Listener | undefined;
 
   constructor(broker: BrokerServices, settings: MessageSettings, newUuid: () => string, wake: () => void) {
-    this.host = broker;
+    this.broker = broker;
     this.scheduler = new SliceScheduler(broker.clock);
     this.#wake = wake;
     this.#newUuid = newUuid;
@@ -55,7 +55,7 @@ export class MessageServer implements BrokerExtension, Services {
   /** Serves a request from a local client or from another broker. */
   serve(message: InboundMessage, clientHost: string, respond: (response: Buffer) => void): void {
     const { client, bytes, coordinatorPartition, waits } = message;
-    const end = (): void => this.host.disconnect(client, 'Its request could not be served.');
+    const end = (): void => this.broker.disconnect(client, 'Its request could not be served.');
     try {
       serveRequest(bytes, this, { clientHost, coordinatorPartition, waits, end }, (pieces) => {
         respond((pieces.length === 1 ? pieces[0] : Buffer.concat(pieces)).subarray(LENGTH_BYTES));
@@ -64,20 +64,20 @@ export class MessageServer implements BrokerExtension, Services {
       });
     } catch (error) {
       if (!(error instanceof MalformedMessageError)) throw error;
-      this.host.metrics.count('corruptRequests');
-      this.host.disconnect(client, error.message);
+      this.broker.metrics.count('corruptRequests');
+      this.broker.disconnect(client, error.message);
     }
   }
 
   async listen(address: ListenAddress): Promise<ListenResult> {
     // Loaded lazily, because most brokers never open a port.
     const { Listener } = await import('../../kafka/broker/listener.ts');
-    const listener = new Listener(this, await this.host.metadata(), this.#newUuid, this.#wake);
+    const listener = new Listener(this, await this.broker.metadata(), this.#newUuid, this.#wake);
     const result = await listener.listen(address);
     if ('failure' in result) listener.close();
     else {
       this.#listener = listener;
-      this.host.attach(listener);
+      this.broker.attach(listener);
     }
     return result;
   }

@@ -411,7 +411,7 @@ function describeConsumer(group: ConsumerGroup, nameOf: (topicId: string) => str
 async function clusterOf(context: RequestContext): Promise<MetadataCache | undefined> {
   if (context.cluster !== undefined) return context.cluster;
   try {
-    return await context.host.metadata();
+    return await context.broker.metadata();
   } catch (error) {
     if (!(error instanceof TidemarkError)) throw error;
     return undefined;

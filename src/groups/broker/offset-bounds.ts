@@ -130,18 +130,19 @@ function uncheckedByLeader(
 /** Returns where leader epochs ended, to consumers and to group coordinators. */
 export const offsetForLeaderEpochHandler = handler(
   offsetForLeaderEpoch,
-  ({ host, cluster }, { topics }, respond) => {
+  ({ broker, cluster }, { topics }, respond) => {
     respond({
       topics: topics.map(({ topic, partitions }) => ({
         topic,
         partitions: partitions.map(({ partition, currentLeaderEpoch: epoch, leaderEpoch }) => {
-          const info = cluster?.topics.get(topic)?.partitions[partition] ?? host.replicaOf(topic, partition);
+          const info =
+            cluster?.topics.get(topic)?.partitions[partition] ?? broker.replicaOf(topic, partition);
           const partitionId = info?.id ?? -1;
-          let error = validateReader(host, { partitionId, epoch, fromAnyReplica: false });
-          const replica = host.replicas[partitionId];
+          let error = validateReader(broker, { partitionId, epoch, fromAnyReplica: false });
+          const replica = broker.replicas[partitionId];
           let end: EpochEnd | undefined;
           if (replica !== undefined && error === 'NONE') {
-            error = readLog(host, replica, (log) => {
+            error = readLog(broker, replica, (log) => {
               end = epochEndOf(log, leaderEpoch);
             });
           }

@@ -55,12 +55,12 @@ export class Listener implements ClientConnection, ConnectionOwner {
     newNonce: () => string,
     wake: () => void,
   ) {
-    this.#broker = shared.host;
+    this.#broker = shared.broker;
     this.#newNonce = newNonce;
     this.#checks = new BatchChecks(shared.scheduler);
     this.#services = {
       handlers: remoteHandlers(shared, this.#checks),
-      host: shared.host,
+      broker: shared.broker,
       scheduler: shared.scheduler,
     };
     this.cluster = cluster;
@@ -68,7 +68,7 @@ export class Listener implements ClientConnection, ConnectionOwner {
     const budgetBytes = Number(cluster.config['queued.max.request.bytes']?.value);
     this.budget = new RequestBudget(
       budgetBytes > 0 ? budgetBytes : Number.POSITIVE_INFINITY,
-      shared.host.clock,
+      shared.broker.clock,
     );
   }
 

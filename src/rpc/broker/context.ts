@@ -48,7 +48,7 @@ export interface RequestContext {
   readonly client: RequestClient;
   /** Undefined if the client may do everything. */
   permissions: Permissions | undefined;
-  readonly host: BrokerServices;
+  readonly broker: BrokerServices;
   /** Returns the broker's monotonic time. */
   nowMs(): number;
   /** Undefined for clients in this process. They store the topic's id with their offsets themselves. */

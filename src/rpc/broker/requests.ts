@@ -21,7 +21,7 @@ import { type SliceScheduler, serveSlices, slicesOf, withoutDuplicates } from '.
 
 export interface Services {
   readonly handlers: RequestHandlers;
-  readonly host: BrokerServices;
+  readonly broker: BrokerServices;
   readonly scheduler: SliceScheduler;
 }
 
@@ -42,7 +42,7 @@ export function serveRequest(
   const key = start.int16();
   const version = start.int16();
   const correlationId = start.int32();
-  const { host } = services;
+  const { broker } = services;
   const handler = services.handlers.get(key);
   if (handler === undefined)
     throw new MalformedMessageError(`It sent a request with the API key ${key}, which is not served.`);
@@ -50,7 +50,7 @@ export function serveRequest(
   const limits = remote?.admit(api);
   const reader = new Reader(request, 0, request.length, limits?.maxElements);
 
-  const stopTiming = host.metrics.requests.startTimer(api.name);
+  const stopTiming = broker.metrics.requests.startTimer(api.name);
   let state: 'open' | 'failed' | 'responded' = 'open';
   const sendResponse = (response: Partially<Message<Fields>>, responseVersion = version): void => {
     if (state === 'responded') return;
@@ -71,7 +71,7 @@ export function serveRequest(
   // An exception fails only this request: the client gets an error or loses its connection, and the broker
   // continues.
   const onError = (error: unknown): void => {
-    host.handleRequestError(api.name, error);
+    broker.handleRequestError(api.name, error);
     if (state !== 'open') return;
     state = 'failed';
     try {
@@ -111,8 +111,8 @@ export function serveRequest(
     clientId,
     client,
     permissions: undefined,
-    host,
-    nowMs: () => host.steadyClock.nowMs(),
+    broker,
+    nowMs: () => broker.steadyClock.nowMs(),
     cluster: remote?.cluster,
     partitionFor: (topic, name) =>
       client.coordinatorPartition ?? partitionOf(name, remote?.cluster.topics.get(topic)),

@@ -59,7 +59,7 @@ const initProducerIdHandler = (coordinator: TransactionCoordinator) =>
       const reject = (error: ErrorCode): void =>
         respond({ errorCode: errorNumber(error), producerId: -1, producerEpoch: -1 });
       if (transactionalId === null) {
-        const allocated = context.host.metadata().then(async (metadata) => {
+        const allocated = context.broker.metadata().then(async (metadata) => {
           const producer = await metadata.newProducer();
           recordPrincipal(coordinator, context, producer.producerId);
           return producer;
@@ -202,10 +202,10 @@ async function findUnknownPartitions(
   const unknown = new Set<string>();
   // Most partitions have a local replica, and a request to the main thread would dominate the latency.
   const isLocal = (topic: string, partition: number): boolean =>
-    context.host.replicaOf(topic, partition) !== undefined;
+    context.broker.replicaOf(topic, partition) !== undefined;
   if (topics.every(({ name, partitions }) => partitions.every((each) => isLocal(name, each)))) return unknown;
   try {
-    const metadata = await context.host.metadata();
+    const metadata = await context.broker.metadata();
     for (const { name, partitions } of topics) {
       const known = (await metadata.find(name, Math.max(...partitions)))?.partitions ?? [];
       for (const partition of partitions)
@@ -241,7 +241,7 @@ export async function offsetsPartitionOf(
   group: string,
 ): Promise<PartitionsOfTopic | undefined> {
   try {
-    const partitions = (await (await context.host.metadata()).findOrCreate(OFFSETS_TOPIC))?.partitions;
+    const partitions = (await (await context.broker.metadata()).findOrCreate(OFFSETS_TOPIC))?.partitions;
     if (partitions === undefined) return undefined;
     return { topic: OFFSETS_TOPIC, partitions: [coordinatorPartition(group, partitions.length)] };
   } catch (error) {
@@ -289,7 +289,7 @@ export const writeTxnMarkersHandler = (onOffsetsMarker: MarkerCallback) =>
         const partitions = partitionIndexes.map((partitionIndex) => {
           const result = { partitionIndex, errorCode: 0 };
           pending++;
-          const replica = context.host.replicaOf(name, partitionIndex);
+          const replica = context.broker.replicaOf(name, partitionIndex);
           endTransaction(context, onOffsetsMarker, replica, producerId, { ...rest, isCommit }, (error) => {
             result.errorCode = errorNumber(error);
             finish();
@@ -303,7 +303,7 @@ export const writeTxnMarkersHandler = (onOffsetsMarker: MarkerCallback) =>
   });
 
 function endTransaction(
-  { host }: RequestContext,
+  { broker }: RequestContext,
   onOffsetsMarker: MarkerCallback,
   replica: Replica | undefined,
   producerId: number,
@@ -320,7 +320,7 @@ function endTransaction(
   }
   let result = 'next' as ReturnType<typeof checkMarker>;
   let { isCommit } = end;
-  const failure = readLog(host, replica, ({ producers }) => {
+  const failure = readLog(broker, replica, ({ producers }) => {
     result = checkMarker(producers.get(producerId), end);
     // A power loss may have left an earlier transaction open here, which this marker must not commit.
     if (end.transactionVersion >= 2 && producers.transactionStart(producerId) !== -1)
@@ -333,9 +333,9 @@ function endTransaction(
     const onCommitted = (): void => {
       if (replica.info.topic === OFFSETS_TOPIC) onOffsetsMarker(replica.id, producerId, isCommit);
     };
-    host.appendOwn(
+    broker.appendOwn(
       replica,
-      encodeMarker(producerId, end.producerEpoch, { ...end, isCommit }, host.clock.wallClock()),
+      encodeMarker(producerId, end.producerEpoch, { ...end, isCommit }, broker.clock.wallClock()),
       (error) => {
         if (error === 'NONE') onCommitted();
         // The coordinator will retry, and learn that the log already has the marker.
@@ -360,7 +360,7 @@ const describeTransactionsHandler = (coordinator: TransactionCoordinator) =>
         transactionalId,
         transactionState: state,
         transactionTimeoutMs: timeoutMs,
-        transactionStartTimeMs: context.host.steadyClock.toWall(startedAtMs),
+        transactionStartTimeMs: context.broker.steadyClock.toWall(startedAtMs),
         producerId,
         producerEpoch,
         topics: topics.map(({ topic, partitions }) => ({ topic, partitions: [...partitions] })),

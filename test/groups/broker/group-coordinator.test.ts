@@ -284,10 +284,10 @@ test('a heartbeat is rejected if it is invalid, or if its host has no room for t
 });
 
 test('a consumer group is not described while the metadata is unavailable', async () => {
-  const host = { metadata: () => Promise.reject(new TidemarkError('REQUEST_TIMED_OUT', 'No response.')) };
+  const broker = { metadata: () => Promise.reject(new TidemarkError('REQUEST_TIMED_OUT', 'No response.')) };
   const handler = groupHandlers({} as never).find(({ api }) => api.key === consumerGroupDescribe.key);
   const response = await new Promise((resolve) =>
-    handler?.handle({ host } as never, { groupIds: ['g'] }, resolve),
+    handler?.handle({ broker } as never, { groupIds: ['g'] }, resolve),
   );
   assert.equal(response, { groups: [{ groupId: 'g', errorCode: errorNumber('COORDINATOR_NOT_AVAILABLE') }] });
 });

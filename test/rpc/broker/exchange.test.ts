@@ -16,11 +16,11 @@ function open(api: Api) {
   const served = handler(api, ({ onError }, _request, respond) => {
     exchange = { respond, onError };
   });
-  const host = {
+  const broker = {
     metrics: { requests: { startTimer: () => () => undefined } },
     handleRequestError: (name: string, error: Error) => events.push(`${name}: ${error.message}`),
   };
-  const services = { handlers: new Map([[api.key, served]]), host } as unknown as Services;
+  const services = { handlers: new Map([[api.key, served]]), broker } as unknown as Services;
   const client = { clientHost: '', waits: new Set<() => void>(), end: () => events.push('disconnected') };
   serveRequest(api.encodeRequest({}, version), services, client, (pieces) => {
     const { errorCode } = api.decodeResponse(Buffer.concat(pieces).subarray(4), version);

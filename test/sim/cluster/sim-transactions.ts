@@ -190,7 +190,7 @@ export class TransactionalProducer {
         this.#fromLeaders.send('a response', () => strand.run(() => resolve(errorCode(number))));
       };
       const serve = (broker: Broker | undefined): void => {
-        const context = { host: broker, nowMs: () => 0 } as unknown as RequestContext;
+        const context = { broker, nowMs: () => 0 } as unknown as RequestContext;
         if (broker !== undefined)
           writeTxnMarkersHandler(() => undefined).handle(context, { markers }, respond);
       };

@@ -31,7 +31,7 @@ const end = {
 class Scenario {
   readonly log = newTestLog();
   readonly replica: Replica;
-  readonly host: TestHost;
+  readonly broker: TestHost;
   readonly ended: unknown[] = [];
 
   constructor(topic = 't') {
@@ -45,13 +45,13 @@ class Scenario {
     const { info, config } = replicaOf();
     this.replica = new Replica({ ...info, topic }, config, this.log, 1);
     this.replica.hwm = 2;
-    this.host = new TestHost(this.replica);
+    this.broker = new TestHost(this.replica);
   }
 
   /** Returns the error of each partition, once all have responded. */
   write(marker: Partial<typeof end> = {}, partitionIndexes = [0]): { errors: number[] } {
     const outcome: { errors: number[] } = { errors: [] };
-    const context = { host: this.host, nowMs: () => 0 } as unknown as RequestContext;
+    const context = { broker: this.broker, nowMs: () => 0 } as unknown as RequestContext;
     const topics = [{ name: this.replica.info.topic, partitionIndexes }];
     const handler = writeTxnMarkersHandler((...told) => this.ended.push(told));
     handler.handle(context, { markers: [{ ...end, ...marker, topics }] }, ({ markers }) => {
@@ -63,7 +63,7 @@ class Scenario {
 
   /** The broker appends the marker that it was given last. */
   append(): void {
-    const { batch } = this.host.own[this.host.own.length - 1];
+    const { batch } = this.broker.own[this.broker.own.length - 1];
     writeBaseOffset(batch, 0, this.log.leo);
     this.log.append(batch, 0, batch.length);
     this.log.flush();
@@ -78,7 +78,7 @@ class Scenario {
 test('the coordinator gets a response when the marker is committed', () => {
   const scenario = new Scenario();
   const outcome = scenario.write();
-  const [{ batch, done }] = scenario.host.own;
+  const [{ batch, done }] = scenario.broker.own;
   assert.equal(readMarker(batch, 0), { isCommit: true, coordinatorEpoch: 3 });
   assert.is(readProducerEpoch(batch, 0), 1);
   assert.equal(outcome.errors, []);
@@ -91,7 +91,7 @@ test('a repeated marker is not written again, and gets its response once the fir
   scenario.write();
   scenario.append();
   const outcome = scenario.write();
-  assert.equal([scenario.host.own.length, outcome.errors], [1, []]);
+  assert.equal([scenario.broker.own.length, outcome.errors], [1, []]);
   scenario.commit();
   assert.equal(outcome.errors, [NONE]);
 });
@@ -100,13 +100,13 @@ test('the group coordinator hears of the end when it is committed, even if the r
   const scenario = new Scenario(OFFSETS_TOPIC);
   const outcome = scenario.write({ transactionResult: false });
   scenario.append();
-  scenario.host.own[0].done('REQUEST_TIMED_OUT');
+  scenario.broker.own[0].done('REQUEST_TIMED_OUT');
   assert.equal([outcome.errors, scenario.ended], [[errorNumber('REQUEST_TIMED_OUT')], []]);
   scenario.commit();
   assert.equal(scenario.ended, [[0, 7, false]]);
   const another = new Scenario(OFFSETS_TOPIC);
   another.write();
-  another.host.own[0].done('NONE');
+  another.broker.own[0].done('NONE');
   assert.equal(another.ended, [[0, 7, true]]);
 });
 
@@ -133,21 +133,21 @@ test('a marker of an older epoch is rejected, unless it is a repetition', () => 
 test('the commit of a later transaction aborts one whose own marker a power loss has taken', () => {
   const scenario = new Scenario();
   scenario.write({ producerEpoch: 2 });
-  assert.is(readMarker(scenario.host.own[0].batch, 0)?.isCommit, false);
+  assert.is(readMarker(scenario.broker.own[0].batch, 0)?.isCommit, false);
 });
 
 /** Sends a request to a coordinator that knows no transactional id. */
-function ask({ key }: { key: number }, request: Record<string, unknown>, host = {}): Promise<unknown> {
+function ask({ key }: { key: number }, request: Record<string, unknown>, broker = {}): Promise<unknown> {
   const handlers = transactionHandlers({ shardOf: () => new Map() } as never, () => undefined);
   const handler = handlers.find(({ api }) => api.key === key);
-  return new Promise((resolve) => handler?.handle({ host, version: 3 } as never, request, resolve));
+  return new Promise((resolve) => handler?.handle({ broker, version: 3 } as never, request, resolve));
 }
 
 test('no partition is added to a transaction if one of the topics does not exist', async () => {
   const find = async (name: string) => (name === 't' ? { partitions: [{}] } : undefined);
-  const host = { replicaOf: () => undefined, metadata: async () => ({ find }) };
+  const broker = { replicaOf: () => undefined, metadata: async () => ({ find }) };
   const request = { v3AndBelowTopics: ['t', 'missing'].map((name) => ({ name, partitions: [0] })) };
-  const response = await ask(addPartitionsToTxn, request, host);
+  const response = await ask(addPartitionsToTxn, request, broker);
   const result = (name: string, error: ErrorCode) => ({
     name,
     resultsByPartition: [{ partitionIndex: 0, partitionErrorCode: errorNumber(error) }],
@@ -157,8 +157,8 @@ test('no partition is added to a transaction if one of the topics does not exist
 });
 
 test('offsets are not added to a transaction while their topic cannot be created', async () => {
-  const host = { metadata: async () => ({ findOrCreate: async () => undefined }) };
-  const response = await ask(addOffsetsToTxn, { transactionalId: 'a', groupId: 'g' }, host);
+  const broker = { metadata: async () => ({ findOrCreate: async () => undefined }) };
+  const response = await ask(addOffsetsToTxn, { transactionalId: 'a', groupId: 'g' }, broker);
   assert.equal(response, { errorCode: errorNumber('COORDINATOR_NOT_AVAILABLE') });
 });
 
@@ -169,9 +169,9 @@ test('an unknown transactional id is described as not found', async () => {
 });
 
 test('identical concurrent requests to join a transaction share one response', async () => {
-  const host = Object.assign(new TestHost(), { metadata: async () => ({ find: async () => undefined }) });
+  const broker = Object.assign(new TestHost(), { metadata: async () => ({ find: async () => undefined }) });
   const coordinator = new TransactionCoordinator(
-    host as never,
+    broker as never,
     clusterConfig(undefined) as never,
     () => undefined,
   );

@@ -127,10 +127,10 @@ export class BatchChecks {
     return result?.withoutKey;
   }
 
-  #runInPool({ host }: ConnectionContext, batch: Uint8Array, check: 'first' | 'full') {
+  #runInPool({ broker }: ConnectionContext, batch: Uint8Array, check: 'first' | 'full') {
     const limitBytes = check === 'first' ? FIRST_CHECK_BYTES : undefined;
     const checked = this.#last[check]
-      .then(() => (this.#isClosed ? undefined : host.background?.run({ kind: 'check', batch, limitBytes })))
+      .then(() => (this.#isClosed ? undefined : broker.background?.run({ kind: 'check', batch, limitBytes })))
       .catch(() => undefined);
     this.#last[check] = checked;
     return checked;
@@ -177,7 +177,7 @@ function needsCheck(
 ): boolean {
   const codec = codecOf(readAttributes(records, 0));
   if (codec === CODECS.none || context.decompressed.bytes >= MAX_DECOMPRESSED_BYTES) return false;
-  const replica = context.host.replicas[partitionIdOf(context, topic, index) ?? -1];
+  const replica = context.broker.replicas[partitionIdOf(context, topic, index) ?? -1];
   if (replica?.isLeader !== true) return false;
   const fault = checkProducedBatch(records, 0, records.length, replica.config['max.message.bytes']);
   return fault === 0 && isCodecAvailable(codec);

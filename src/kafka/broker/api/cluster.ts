@@ -182,9 +182,9 @@ const MEMORY = 'memory';
 /** Describes this broker's replicas only. Clients query every broker. */
 const describeLogDirsHandler = handler(
   describeLogDirs,
-  ({ host }: RemoteContext, { topics }, respond) => {
+  ({ broker }: RemoteContext, { topics }, respond) => {
     const requested = topics && new Map(topics.map(({ topic, partitions }) => [topic, new Set(partitions)]));
-    const hosted = host.replicas.flatMap((replica) => {
+    const hosted = broker.replicas.flatMap((replica) => {
       if (replica === undefined) return [];
       const { topic, partition } = replica.info;
       return requested === null || requested.get(topic)?.has(partition) === true
@@ -201,7 +201,7 @@ const describeLogDirsHandler = handler(
       })),
     }));
     const errorCode = errorNumber(hasFailed ? 'KAFKA_STORAGE_ERROR' : 'NONE');
-    respond({ results: [{ errorCode, logDir: host.logDir ?? MEMORY, topics: described }] });
+    respond({ results: [{ errorCode, logDir: broker.logDir ?? MEMORY, topics: described }] });
   },
   MAX_DESCRIBE_LOG_DIRS_VERSION,
 );

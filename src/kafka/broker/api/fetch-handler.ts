@@ -57,7 +57,7 @@ interface FetchTarget {
 export const fetchHandler = handler(
   fetchApi,
   (context: ConnectionContext, request, sendResponse) => {
-    const { client, cluster, host, version } = context;
+    const { client, cluster, broker, version } = context;
     const { session } = client;
     const { minBytes, rackId } = request;
     const maxWaitMs = Math.min(request.maxWaitMs, Number(cluster.config['fetch.max.wait.ms'].value));
@@ -67,7 +67,7 @@ export const fetchHandler = handler(
       sendResponse({ errorCode: errorNumber(wanted) });
       return;
     }
-    const deadlineMs = host.clock.nowMs() + maxWaitMs;
+    const deadlineMs = broker.clock.nowMs() + maxWaitMs;
     let graceEndMs: number | undefined;
     const serve = (): void => {
       const targets = wanted.map((from): FetchTarget => {
@@ -92,7 +92,7 @@ export const fetchHandler = handler(
         session.endWait();
         const missing = targets.filter((each, n) => isAwaitingRecreation(context, each, partitions[n].error));
         if (missing.length > 0) {
-          const nowMs = host.clock.nowMs();
+          const nowMs = broker.clock.nowMs();
           graceEndMs ??= nowMs + RECREATE_GRACE_MS;
           if (nowMs < graceEndMs) {
             serveLater(context, serve);
@@ -125,7 +125,7 @@ export const fetchHandler = handler(
       const requests = targets.map((each) => each.fetch);
       /** Waits for more records until there are `minBytes` or the deadline passes. */
       const attempt = (partitions: readonly FetchedPartition[]): void => {
-        const remainingMs = deadlineMs - host.clock.nowMs();
+        const remainingMs = deadlineMs - broker.clock.nowMs();
         if (
           minBytes <= 1 ||
           remainingMs <= 0 ||
@@ -136,10 +136,10 @@ export const fetchHandler = handler(
         }
         const beyond = partitions.map((each) => ({
           ...each.request,
-          offset: Math.max(each.request.offset, endOfRecords(host, each)),
+          offset: Math.max(each.request.offset, endOfRecords(broker, each)),
         }));
-        fetch(host, client, beyond, remainingMs, (waited) => {
-          if (waited.every(({ error }) => error === 'NONE')) fetch(host, client, requests, 0, attempt);
+        fetch(broker, client, beyond, remainingMs, (waited) => {
+          if (waited.every(({ error }) => error === 'NONE')) fetch(broker, client, requests, 0, attempt);
           else respond(partitions.map((each, n) => ({ ...each, error: waited[n].error })));
         });
       };
@@ -149,7 +149,7 @@ export const fetchHandler = handler(
           ({ preferredReplica, divergence, isOutdated }) =>
             isOutdated || preferredReplica !== undefined || divergence !== undefined,
         );
-      const waitMs = Math.max(0, deadlineMs - host.clock.nowMs());
+      const waitMs = Math.max(0, deadlineMs - broker.clock.nowMs());
       const mayWait = !isUrgent && waitMs > 0 && session.startWait(requests.length);
       const respondImmediately = (partitions: readonly FetchedPartition[]): void => {
         // Without a delay, the client would poll in a tight loop.
@@ -157,7 +157,7 @@ export const fetchHandler = handler(
           client.mute(Math.min(waitMs, BACKOFF_MS));
         respond(partitions);
       };
-      fetch(host, client, requests, mayWait ? waitMs : 0, mayWait ? attempt : respondImmediately);
+      fetch(broker, client, requests, mayWait ? waitMs : 0, mayWait ? attempt : respondImmediately);
     };
     serve();
   },
@@ -167,7 +167,7 @@ export const fetchHandler = handler(
 
 /** Whether the client has read a deleted topic of this name, and the new topic is not known yet. */
 function isAwaitingRecreation(
-  { client, cluster, host }: ConnectionContext,
+  { client, cluster, broker }: ConnectionContext,
   { topic, partition, fetch }: FetchTarget,
   error: ErrorCode,
 ): boolean {
@@ -175,18 +175,18 @@ function isAwaitingRecreation(
   const known = cluster.topics.get(topic)?.partitions[partition];
   // Brokers drop a deleted partition before clients learn of it. A partition that has moved has another
   // leader by then.
-  const isDropped = known?.leader === host.id && host.replicas[known.id] === undefined;
+  const isDropped = known?.leader === broker.id && broker.replicas[known.id] === undefined;
   const isDeleted = known?.id === fetch.partitionId && error === 'UNKNOWN_TOPIC_OR_PARTITION';
   return known === undefined || isDropped || isDeleted;
 }
 
 /** Calls `serve` again after a short delay, unless the connection closes first. */
-function serveLater({ host, client }: ConnectionContext, serve: () => void): void {
+function serveLater({ broker, client }: ConnectionContext, serve: () => void): void {
   const cancel = (): void => {
     stop();
     client.waits.delete(cancel);
   };
-  const stop = host.clock.schedule(RETRY_MS, () => {
+  const stop = broker.clock.schedule(RETRY_MS, () => {
     cancel();
     serve();
     // The broker flushes at the end of each loop iteration, but timers run between iterations.
@@ -222,22 +222,22 @@ function byTopic(targets: readonly FetchTarget[], isIncluded: (n: number) => boo
 
 /** Returns an in-sync follower in the client's rack, if the leader is in another rack (KIP-392). */
 function preferredReplicaOf(
-  { host, cluster }: ConnectionContext,
+  { broker, cluster }: ConnectionContext,
   { partitionId }: PartitionFetch,
   rackId: string,
 ): number | undefined {
-  const replica = host.replicas[partitionId];
+  const replica = broker.replicas[partitionId];
   if (replica?.isLeader !== true) return undefined;
   const isInRack = (id: number): boolean => cluster.brokers.get(id)?.rack === rackId;
   return isInRack(replica.info.leader) ? undefined : replica.info.isr.find(isInRack);
 }
 
 function divergenceOf(
-  { host }: ConnectionContext,
+  { broker }: ConnectionContext,
   { partitionId, offset }: PartitionFetch,
   lastFetchedEpoch: number,
 ): EpochEnd | undefined {
-  const replica = host.replicas[partitionId];
+  const replica = broker.replicas[partitionId];
   const isComparable = replica?.isLeader === true && replica.state === 'online';
   if (lastFetchedEpoch === ANY_EPOCH || !isComparable) return undefined;
   const end = epochEndOf(replica.log, lastFetchedEpoch);
@@ -247,13 +247,13 @@ function divergenceOf(
 
 /** Whether the response would have this many bytes, or an error to report. */
 function hasEnough(
-  { host }: ConnectionContext,
+  { broker }: ConnectionContext,
   partitions: readonly FetchedPartition[],
   bytes: number,
 ): boolean {
   let found = 0;
   for (const partition of partitions) {
-    const { error, from, to } = readRecords(host, partition);
+    const { error, from, to } = readRecords(broker, partition);
     found += to - from;
     if (error !== 'NONE' || found >= bytes) return true;
   }
@@ -278,7 +278,7 @@ function limitedReader(
     const { request, replica } = partitions[n];
     const limit = Math.min(request.maxBytes, remainingBytes);
     const wasServed = session.positions.wasServed(request.partitionId, request.offset);
-    const found = readRecords(context.host, partitions[n], limit, wasServed);
+    const found = readRecords(context.broker, partitions[n], limit, wasServed);
     const { error, logStart: logStartOffset, bytes, from, to } = found;
     const hwm = replica?.hwm ?? -1;
     const isIsolated = request.isolation === 'read_committed';

@@ -141,11 +141,11 @@ function describePartition({ brokers }: MetadataCache, info: PartitionInfo) {
  * new partition before its metadata cache has it.
  */
 export function partitionIdOf(
-  { cluster, host }: Pick<RemoteContext, 'cluster' | 'host'>,
+  { cluster, broker }: Pick<RemoteContext, 'cluster' | 'broker'>,
   topic: string,
   partition: number,
 ): number | undefined {
-  return cluster.topics.get(topic)?.partitions[partition]?.id ?? host.replicaOf(topic, partition)?.id;
+  return cluster.topics.get(topic)?.partitions[partition]?.id ?? broker.replicaOf(topic, partition)?.id;
 }
 
 /**

@@ -27,14 +27,14 @@ const listOffsetsHandler = handler(
             context.client.session.positions.isResetting(name, partitionIndex);
           const timestamp = isResetting ? TIMESTAMP.earliest : requested;
           const request = { partitionId, timestamp, epoch, fromAnyReplica: false, isolation };
-          const found = listOffsets(context.host, request);
+          const found = listOffsets(context.broker, request);
           const { error, offset } = found;
           return {
             partitionIndex,
             errorCode: errorNumber(error),
             timestamp: found.timestamp,
             offset,
-            leaderEpoch: offset < 0 ? -1 : (context.host.replicas[partitionId]?.log.epochAt(offset) ?? -1),
+            leaderEpoch: offset < 0 ? -1 : (context.broker.replicas[partitionId]?.log.epochAt(offset) ?? -1),
             oldStyleOffsets: offset < 0 ? [] : [offset],
           };
         }),
@@ -71,17 +71,17 @@ const deleteRecordsHandler = asyncHandler(
 
 /** Returns the idempotent producers that a replica knows, with their last batches and open transactions. */
 const describeProducersHandler = handler(describeProducers, (context: RemoteContext, { topics }, respond) => {
-  const { host } = context;
+  const { broker } = context;
   respond({
     topics: topics.map(({ name, partitionIndexes }) => ({
       name,
       partitions: partitionIndexes.map((partitionIndex) => {
         const partitionId = partitionIdOf(context, name, partitionIndex) ?? -1;
-        const replica = host.replicas[partitionId];
-        let error = validateReader(host, { partitionId, epoch: ANY_EPOCH, fromAnyReplica: true });
+        const replica = broker.replicas[partitionId];
+        let error = validateReader(broker, { partitionId, epoch: ANY_EPOCH, fromAnyReplica: true });
         let activeProducers: (ReturnType<typeof describe> & { currentTxnStartOffset: number })[] = [];
         if (replica !== undefined && error === 'NONE') {
-          error = readLog(host, replica, ({ producers }) => {
+          error = readLog(broker, replica, ({ producers }) => {
             activeProducers = Array.from(producers.entries(), ([id, state]) => ({
               ...describe(id, state),
               currentTxnStartOffset: producers.transactionStart(id),

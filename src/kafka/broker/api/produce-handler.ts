@@ -62,7 +62,7 @@ interface TopicResponse {
 /** Appends one batch to each partition. Partitions succeed or fail independently. */
 export const produceHandler = (transactions: TransactionCoordinator, checks: BatchChecks) =>
   handler(produce, (context: ConnectionContext, { acks, timeoutMs, transactionalId, topicData }, respond) => {
-    const { host, version } = context;
+    const { broker, version } = context;
     let pending = 1;
     let responses: readonly TopicResponse[] = [];
     const leaders: number[] = [];
@@ -87,24 +87,24 @@ export const produceHandler = (transactions: TransactionCoordinator, checks: Bat
         const done = (error: ErrorCode, baseOffset = -1, id = -1): void => {
           response.errorCode = errorNumber(error);
           response.baseOffset = baseOffset;
-          response.logAppendTimeMs = appendTimeOf(host, id, baseOffset);
+          response.logAppendTimeMs = appendTimeOf(broker, id, baseOffset);
           if (error !== 'NONE') response.currentLeader = currentLeaderOf(context, topic, index, error);
           if (response.currentLeader !== undefined) leaders.push(response.currentLeader.leaderId);
-          response.logStartOffset = host.replicas[id]?.log.logStart ?? -1;
+          response.logStartOffset = broker.replicas[id]?.log.logStart ?? -1;
           finish();
         };
         const serve = (records: Uint8Array | null, withoutKey?: number): void => {
           const id = partitionIdOf(context, topic, index) ?? -1;
           const rejection = validate(transactions, context, topic, records);
           // With acks 0, only a disconnect makes the client refresh its metadata.
-          const isLost = acks === 0 && (rejection !== 'NONE' || host.replicas[id]?.isLeader !== true);
+          const isLost = acks === 0 && (rejection !== 'NONE' || broker.replicas[id]?.isLeader !== true);
           if (isLost) context.client.end();
           else if (rejection !== 'NONE') done(rejection, -1, id);
           else if (records !== null) {
             const { length } = records;
             const { decompressed } = context;
             const append = (bytes: Uint8Array): void =>
-              host.produce(
+              broker.produce(
                 {
                   partitionId: id,
                   epoch: ANY_EPOCH,
@@ -139,13 +139,13 @@ export const produceHandler = (transactions: TransactionCoordinator, checks: Bat
 
 /** Names the records for which a batch was rejected. That error is raised at once, so `batch` is still valid. */
 function explain(
-  { host, version, decompressed }: RemoteContext,
+  { broker, version, decompressed }: RemoteContext,
   response: PartitionResponse,
   error: ErrorCode,
   partitionId: number,
   batch: Uint8Array,
 ): void {
-  const config = host.replicas[partitionId]?.config;
+  const config = broker.replicas[partitionId]?.config;
   if (version < RECORD_ERRORS_FROM || config === undefined) return;
   if (error !== 'INVALID_RECORD' || !isCompacted(config)) return;
   const indexes = recordsWithoutKey(batch, decompressed);
@@ -222,17 +222,17 @@ function appendAfterVerification(
  */
 function needsVerification(
   transactions: TransactionCoordinator,
-  { host }: RemoteContext,
+  { broker }: RemoteContext,
   { transactionalId, id, records }: TransactionalBatch,
 ): boolean {
-  const replica = host.replicas[id];
+  const replica = broker.replicas[id];
   // The append will reject the batch.
   if (replica?.isLeader !== true) return false;
   const producerId = readProducerId(records, 0);
   if (transactionalId === null || transactions.ownerOf(producerId) !== transactionalId) return true;
   let startsTransaction = false;
   const epoch = readProducerEpoch(records, 0);
-  readLog(host, replica, ({ producers }) => {
+  readLog(broker, replica, ({ producers }) => {
     startsTransaction = !producers.hasOpenTransaction(producerId, epoch);
   });
   return startsTransaction;
@@ -275,11 +275,11 @@ async function joinTransaction(
 }
 
 /** Returns when the broker appended the batch if the topic uses LogAppendTime, otherwise -1. */
-function appendTimeOf(host: LogServices, partitionId: number, baseOffset: number): number {
-  const replica = host.replicas[partitionId];
+function appendTimeOf(broker: LogServices, partitionId: number, baseOffset: number): number {
+  const replica = broker.replicas[partitionId];
   let time = -1;
   if (baseOffset < 0 || replica?.config['message.timestamp.type'] !== 'LogAppendTime') return time;
-  readLog(host, replica, (log) => {
+  readLog(broker, replica, (log) => {
     const batch = baseOffset < log.logStart ? undefined : log.read(baseOffset, 1, log.written);
     if (batch !== undefined) time = readMaxTimestamp(batch.bytes, batch.from);
   });

@@ -143,7 +143,7 @@ export function serveWith(
   { nowMs = () => 0, ...client }: Partial<RemoteClient> & { readonly nowMs?: () => number } = {},
 ): void {
   const clock = { nowMs };
-  const host = {
+  const broker = {
     ...{ clock, steadyClock: clock, metrics: { requests: new RequestTimes(clock) } },
     handleRequestError: (_api: string, error: unknown) => {
       throw error;
@@ -154,7 +154,7 @@ export function serveWith(
     request,
     {
       handlers: commonHandlers({ queues: { handlers: () => [] }, ...coordinators } as MessageServer),
-      host,
+      broker,
     } as unknown as Services,
     { coordinatorPartition: 0, ...from },
     (pieces) => respond(Buffer.concat(pieces).subarray(4)),

@@ -93,7 +93,7 @@ test('a producer of which the log has only a marker is described without a seque
   const log = newTestLog();
   new TransactionModel().append(log, { producerId: 7, kind: 'abort', records: 0, raisesEpoch: true });
   const context = {
-    host: new TestHost(replicaOf({ log: { producers: log.producers } })),
+    broker: new TestHost(replicaOf({ log: { producers: log.producers } })),
     cluster: { topics: new Map() },
   };
   const handler = partitionHandlers.find(({ api }) => api.key === describeProducers.key);

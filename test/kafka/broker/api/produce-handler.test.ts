@@ -30,10 +30,10 @@ class Leader {
       this.appended.push(Buffer.from(bytes).toString('latin1').slice(-2, -1));
       done('NONE', -1);
     };
-    const host = Object.assign(new TestHost(replicaOf({ log })), { produce });
+    const broker = Object.assign(new TestHost(replicaOf({ log })), { produce });
     this.#context = {
       version: 11,
-      host,
+      broker,
       decompressed: { bytes: 0 },
       cluster: { topics: new Map(), brokers: new Map() },
     } as unknown as RemoteContext;

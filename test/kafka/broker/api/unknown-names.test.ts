@@ -47,7 +47,7 @@ test('a broker does not look through its replicas for each unknown name', () =>
     }
     // The broker looks through its replicas after each assignment, which must not count.
     await yieldToEventLoop();
-    const host = brokers.get(1);
+    const broker = brokers.get(1);
     const open = { authorizer: { isOpen: true }, partitionCount: PARTITIONS };
     const config = { 'fetch.max.wait.ms': { value: '500' } };
     const cluster = { topics: new Map(), brokers: new Map(), config, ...open };
@@ -58,13 +58,13 @@ test('a broker does not look through its replicas for each unknown name', () =>
         { handlers: new Map([[offsetForLeaderEpoch.key, offsetForLeaderEpochHandler]]) } as never,
         new BatchChecks(scheduler),
       ),
-      host,
+      broker,
       scheduler,
     };
     const admit = () => ({ maxBytes: Number.POSITIVE_INFINITY, maxElements: Number.POSITIVE_INFINITY });
     const client = { cluster, session, admit, waits: new Set() } as unknown as RemoteClient;
     // A broker may hold a partition before it hears that clients know it.
-    assert.is(host.replicaOf('t', 1), brokers.replica(1, 1));
+    assert.is(broker.replicaOf('t', 1), brokers.replica(1, 1));
     for (const [api, version, request] of requests) {
       lookups = 0;
       let hasResponse = false;
