@@ -65,8 +65,7 @@ export function encodeShardRecord(
 
 /**
  * Returns undefined for an unknown or malformed record: any client can write to the topic, and that must not
- * prevent groups from loading. The key versions 10000 and 10001 must stay unused: older data directories hold
- * the states and properties of share groups under them.
+ * prevent groups from loading.
  */
 export function decodeShardRecord(
   key: Uint8Array,

@@ -60,6 +60,7 @@ export interface ConnectionOwner {
   readonly cluster: MetadataCache;
   readonly buffers: BufferPool;
   readonly budget: RequestBudget;
+  readonly sessions: SessionUsage;
   onRequests(connection: Connection): void;
   /** The connection has responses to send with the next flush(). */
   onResponses(connection: Connection): void;
@@ -126,14 +127,10 @@ export class Connection implements RemoteClient, BudgetClient {
   /** How much of large requests has arrived since the socket last gave way to others. */
   #unyieldedBytes = 0;
 
-  constructor(
-    socket: Socket,
-    owner: ConnectionOwner,
-    sessions: SessionUsage = { created: 0, partitions: 0, positions: 0, waiting: 0 },
-  ) {
+  constructor(socket: Socket, owner: ConnectionOwner) {
     this.socket = socket;
     this.#owner = owner;
-    this.session = new FetchSession(sessions);
+    this.session = new FetchSession(owner.sessions);
     this.clientHost = `/${socket.remoteAddress ?? ''}`;
     const { buffers } = owner;
     this.#frames = new FrameReader(MAX_REQUEST_BYTES, (frame) => this.#enqueue(frame), MIN_REQUEST_BYTES, {

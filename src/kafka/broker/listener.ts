@@ -29,6 +29,7 @@ export class Listener implements ClientConnection, ConnectionOwner {
   readonly client = CONNECTION_NUMBERS.listener;
   readonly buffers = new BufferPool();
   readonly budget: RequestBudget;
+  readonly sessions = { created: 0, partitions: 0, positions: 0, waiting: 0 };
   readonly #broker: BrokerServices;
   readonly #services: Services;
   readonly #checks: BatchChecks;
@@ -39,7 +40,6 @@ export class Listener implements ClientConnection, ConnectionOwner {
   #server: TcpServer | undefined;
   #quotas: ConnectionQuotas | undefined;
   readonly #connections = new Map<Socket, Connection>();
-  readonly #sessions = { created: 0, partitions: 0, positions: 0, waiting: 0 };
   /** All connections together. */
   #bufferedBytes = 0;
   /** Connections that may have requests to serve. */
@@ -124,7 +124,7 @@ export class Listener implements ClientConnection, ConnectionOwner {
   }
 
   get limits(): Omit<ClientLimits, 'groups'> {
-    const { partitions, waiting } = this.#sessions;
+    const { partitions, waiting } = this.sessions;
     return {
       connections: this.#quotas?.utilization ?? 0,
       buffers: this.#bufferedBytes / LISTENER_BUFFER_BYTES,
@@ -245,7 +245,7 @@ export class Listener implements ClientConnection, ConnectionOwner {
   }
 
   #accept(socket: Socket, tracked: TrackedSocket | undefined, subject: string | undefined): void {
-    const connection = new Connection(socket, this, this.#sessions);
+    const connection = new Connection(socket, this);
     connection.tracked = tracked;
     connection.subject = subject;
     if (this.#logins !== undefined)

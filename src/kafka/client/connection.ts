@@ -8,7 +8,7 @@ import { MAX_TCP_RESPONSE_BYTES } from '../../rpc/limits.ts';
 import { MalformedMessageError } from '../../rpc/protocol/schema/reader.ts';
 import { MAX_UNSENT_BYTES } from '../limits.ts';
 import { apiVersions } from '../protocol/cluster.ts';
-import { type BufferSource, FrameError, FrameReader } from '../protocol/frames.ts';
+import { FrameError, FrameReader } from '../protocol/frames.ts';
 import { type BrokerAddress, NO_TLS, reasonOf } from './address.ts';
 import type { LinkContext } from './link-context.ts';
 import { logIn } from './security.ts';
@@ -24,9 +24,6 @@ const REAUTH_FRACTION = 0.8;
 
 /** For a broker that has answered ApiVersions and then closed the connection, as it does if it requires a login. */
 export const LOGIN_HINT = 'It may ask for a user and a password: then set the option sasl.';
-
-/** Decoded responses keep views of their frames, so these are copied out of the socket's buffer. */
-const OWN_BUFFERS: BufferSource = { acquire: Buffer.allocUnsafe, release: () => undefined };
 
 interface PendingRequest {
   readonly correlationId: number;
@@ -73,7 +70,6 @@ export class BrokerConnection {
       MAX_TCP_RESPONSE_BYTES,
       (frame) => this.#onFrame(frame),
       MIN_RESPONSE_BYTES,
-      OWN_BUFFERS,
     );
     this.#socket.on('data', (bytes: Buffer) => {
       if (!this.isOpen) return;

@@ -31,15 +31,17 @@ export interface BufferSource {
   reserve?(length: number): boolean;
 }
 
+const UNPOOLED: BufferSource = { acquire: Buffer.allocUnsafe, release: () => undefined };
+
 /**
- * Splits the bytes of a connection into frames. With `buffers`, each frame is copied into one of them. Otherwise a
- * frame that arrives in one piece is a view of these bytes. A claimed length alone allocates nothing.
+ * Splits the bytes of a connection into frames. It copies each frame, because a socket reuses its memory while
+ * decoded messages keep views of their frames. A claimed length alone allocates nothing.
  */
 export class FrameReader {
   readonly #minBytes: number;
   maxBytes: number;
   readonly #onFrame: (frame: Buffer) => void;
-  readonly #buffers: BufferSource | undefined;
+  readonly #buffers: BufferSource;
   #partial: Buffer = NO_BYTES;
   /** How many bytes of `#partial` have arrived, including the length. */
   #received = 0;
@@ -50,7 +52,7 @@ export class FrameReader {
     maxBytes: number,
     onFrame: (frame: Buffer) => void,
     minBytes = MIN_REQUEST_BYTES,
-    buffers?: BufferSource,
+    buffers = UNPOOLED,
   ) {
     this.#minBytes = minBytes;
     this.maxBytes = maxBytes;
@@ -73,20 +75,15 @@ export class FrameReader {
       if (this.#received === 0 && bytes.length - at >= LENGTH_BYTES) {
         const end = at + LENGTH_BYTES + this.#lengthAt(bytes, at);
         if (end <= bytes.length) {
-          this.#onFrame(this.#retain(bytes.subarray(at + LENGTH_BYTES, end)));
+          const frame = this.#buffers.acquire(end - at - LENGTH_BYTES);
+          bytes.copy(frame, 0, at + LENGTH_BYTES, end);
+          this.#onFrame(frame);
           at = end;
           continue;
         }
       }
       at += this.#appendPartial(bytes, at);
     }
-  }
-
-  #retain(frame: Buffer): Buffer {
-    if (this.#buffers === undefined) return frame;
-    const copy = this.#buffers.acquire(frame.length);
-    frame.copy(copy);
-    return copy;
   }
 
   /**
@@ -98,11 +95,11 @@ export class FrameReader {
     const count = Math.min(needed - this.#received, bytes.length - at);
     const received = this.#received + count;
     if (received > this.#partial.length) {
-      const growth = this.#buffers?.reserve?.(needed - LENGTH_BYTES) === false ? 1 : GROWTH;
+      const growth = this.#buffers.reserve?.(needed - LENGTH_BYTES) === false ? 1 : GROWTH;
       const size = Math.max(LENGTH_BYTES, Math.min(needed, growth * received));
-      const larger = this.#buffers?.acquire(size) ?? Buffer.allocUnsafe(size);
+      const larger = this.#buffers.acquire(size);
       this.#partial.copy(larger, 0, 0, this.#received);
-      this.#buffers?.release(this.#partial);
+      this.#buffers.release(this.#partial);
       this.#partial = larger;
     }
     bytes.copy(this.#partial, this.#received, at, at + count);

@@ -48,7 +48,7 @@ export function serveRequest(
     throw new MalformedMessageError(`It sent a request with the API key ${key}, which is not served.`);
   const { api, minVersion, maxVersion } = handler;
   const limits = remote?.admit(api);
-  const reader = new Reader(request, 0, request.length, limits?.maxElements);
+  const reader = new Reader(request, limits?.maxElements);
 
   const stopTiming = broker.metrics.requests.startTimer(api.name);
   let state: 'open' | 'failed' | 'responded' = 'open';

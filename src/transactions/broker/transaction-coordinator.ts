@@ -54,7 +54,7 @@ export class TransactionCoordinator {
             };
             this.#newProducerId().then(onAllocated, () => onAllocated());
           },
-          writeMarkers: (_id, marker, done) => {
+          writeMarkers: (marker, done) => {
             void writeMarkers(broker, marker, epoch, isCurrent).then(() => {
               if (isCurrent()) done(steadyClock.nowMs());
               wake();

@@ -42,7 +42,7 @@ export interface TransactionShardServices {
   /** Calls `done` with an unused producer id, or with undefined if none is available. */
   newProducerId(done: (producerId: number | undefined, nowMs: number) => void): void;
   /** Calls `done` once each partition has the marker, or was deleted. */
-  writeMarkers(id: string, marker: Marker, done: (nowMs: number) => void): void;
+  writeMarkers(marker: Marker, done: (nowMs: number) => void): void;
 }
 
 /** Carries the identity that the producer uses from now on. */
@@ -300,11 +300,11 @@ export class TransactionShard {
 
   /** Does nothing unless the transaction is prepared to commit or abort. */
   #writeMarkers(entry: Entry): void {
-    const { id, transaction } = entry;
+    const { transaction } = entry;
     if (transaction === undefined || !isEnding(transaction)) return;
     const { producerId, producerEpoch, state, version, topics } = transaction;
     const marker = { producerId, producerEpoch, isCommit: state === 'PrepareCommit', version, topics };
-    this.#services.writeMarkers(id, marker, (nowMs) => {
+    this.#services.writeMarkers(marker, (nowMs) => {
       if (!this.#isCurrent(entry)) return;
       entry.hasMarkers = true;
       this.#complete(entry, nowMs);

@@ -64,13 +64,6 @@ test('with buffers, the frames stay when the memory of the stream is used again'
   assert.ok(given.size > 0, 'a buffer that has become too small is given back');
 });
 
-test('a frame that arrives whole is not copied', () => {
-  const piece = framed(Buffer.alloc(20, 1));
-  const [frame] = framesOf([piece]);
-  assert.is(frame.buffer, piece.buffer);
-  assert.is(frame.length, 20);
-});
-
 test('a claimed length allocates nothing', () => {
   const largest = 100_000_000;
   const reader = new FrameReader(largest, () => undefined);

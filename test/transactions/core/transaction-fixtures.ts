@@ -126,7 +126,7 @@ export class TestTransactions {
         if (this.commitsAtOnce) this.settle();
       },
       newProducerId: (done) => done(this.hasIds ? ++this.#producerIds : undefined, this.nowMs),
-      writeMarkers: (_id, marker, done) => {
+      writeMarkers: (marker, done) => {
         this.markers.push(marker);
         this.#unmarked.push(() => done(this.nowMs));
         if (this.marksAtOnce) this.mark();

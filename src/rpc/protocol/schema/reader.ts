@@ -29,8 +29,7 @@ const MAX_UTF8_GROWTH = 3;
  */
 export class Reader {
   readonly bytes: Buffer;
-  at: number;
-  readonly end: number;
+  at = 0;
   readonly #maxElements: number;
   #elements = 0;
 
@@ -38,10 +37,8 @@ export class Reader {
    * `maxElements` limits the elements of all arrays together, because a decoded element may take a hundred
    * times the memory of its bytes.
    */
-  constructor(bytes: Buffer, at = 0, end = bytes.length, maxElements = Number.POSITIVE_INFINITY) {
+  constructor(bytes: Buffer, maxElements = Number.POSITIVE_INFINITY) {
     this.bytes = bytes;
-    this.at = at;
-    this.end = end;
     this.#maxElements = maxElements;
   }
 
@@ -55,13 +52,13 @@ export class Reader {
   }
 
   get remaining(): number {
-    return this.end - this.at;
+    return this.bytes.length - this.at;
   }
 
   /** Skips `length` bytes, and returns where they start. */
   advance(length: number): number {
     const { at } = this;
-    if (length > this.end - at) this.#failAtEnd(length);
+    if (length > this.bytes.length - at) this.#failAtEnd(length);
     this.at = at + length;
     return at;
   }

@@ -1,6 +1,6 @@
 import { MalformedMessageError, type Reader } from './reader.ts';
 import type { Codec, Field, Fields, Message } from './types.ts';
-import type { Writer } from './writer.ts';
+import { Writer } from './writer.ts';
 
 interface BoundField {
   readonly name: string;
@@ -68,7 +68,7 @@ export function structCodec<F extends Fields>(
     },
     write(writer, message) {
       if (message instanceof SharedStruct) {
-        const bytes = shared.get(message.key) ?? encode(writer, message.make() as Message<F>);
+        const bytes = shared.get(message.key) ?? encode(message.make() as Message<F>);
         shared.set(message.key, bytes);
         writer.raw(bytes);
         return;
@@ -81,8 +81,8 @@ export function structCodec<F extends Fields>(
       if (isFlexible) writeTagged(writer, tagged, value);
     },
   };
-  const encode = (writer: Writer, message: Message<F>): Buffer => {
-    const content = writer.child();
+  const encode = (message: Message<F>): Buffer => {
+    const content = new Writer();
     codec.write(content, message);
     return content.written;
   };
@@ -120,7 +120,7 @@ function writeTagged(
   if (count === 0) return;
   for (const { name, field, codec } of tagged) {
     if (isDefault(value[name], field)) continue;
-    const content = writer.child();
+    const content = new Writer();
     codec.write(content, value[name]);
     writer.varint(Number(field.tag));
     writer.varint(content.length);

@@ -53,11 +53,6 @@ export class Writer {
     this.#bytes = larger;
   }
 
-  /** Returns a writer for a part that is preceded by its length. */
-  child(): Writer {
-    return new Writer(INITIAL_BYTES);
-  }
-
   bool(value: boolean): void {
     this.int8(value ? 1 : 0);
   }

@@ -43,7 +43,7 @@ const messages: readonly Message[] = JAVA_CLIENTS.flatMap((file) => readVectors<
 function decode(reader: Reader, { schema, version }: Pick<Message, 'schema' | 'version'>): unknown {
   try {
     const message = schema.read(reader, version);
-    assert.ok(reader.at <= reader.end, 'the reader stays within the frame');
+    assert.ok(reader.at <= reader.bytes.length, 'the reader stays within the frame');
     return message;
   } catch (error) {
     if (error instanceof MalformedMessageError) return undefined;
@@ -56,7 +56,7 @@ function decodeWithin(bytes: Uint8Array, message: Pick<Message, 'schema' | 'vers
   const [one, other] = [0x00, 0x81].map((surrounding) => {
     const memory = Buffer.alloc(bytes.length + 2 * SURROUNDING_BYTES, surrounding);
     memory.set(bytes, SURROUNDING_BYTES);
-    return decode(new Reader(memory, SURROUNDING_BYTES, SURROUNDING_BYTES + bytes.length), message);
+    return decode(new Reader(memory.subarray(SURROUNDING_BYTES, SURROUNDING_BYTES + bytes.length)), message);
   });
   assert.equal(one, other, 'what lies beyond the frame makes no difference');
   return one;
