@@ -23,8 +23,6 @@ const MAX_CACHED_OWNERS = 10_000;
 /** Coordinates the transactions whose partition of __transaction_state this broker leads. */
 export class TransactionCoordinator {
   readonly #broker: BrokerServices;
-  /** The result of the last batch that waits for join(), by partition and producer. NONE if it was appended. */
-  readonly waitingBatches = new Map<string, Promise<ErrorCode>>();
   readonly #shards: LedShards<TransactionShard>;
   readonly #hanging: HangingTransactions;
   /** Maps a serialized request to its pending response. */

@@ -41,7 +41,7 @@ export interface RequestBatch {
   readonly index: number;
   records: Uint8Array | null;
   /** Appends or rejects the batch. `withoutKey` is the result of checkRecords(), if that has run. */
-  serve(records: Uint8Array | null, withoutKey?: number): void;
+  serve(withoutKey?: number): void;
   /** Rejects the batch with a retriable error. */
   postpone(): void;
 }
@@ -113,7 +113,7 @@ export class BatchChecks {
         : undefined;
       await this.#scheduler.next();
       if (this.#isClosed) return;
-      if (next.isLarge) batch.serve(batch.records, withoutKey);
+      if (next.isLarge) batch.serve(withoutKey);
       next = serveSlice(context, batches, next.served + Number(next.isLarge));
     }
   }
@@ -154,7 +154,7 @@ function serveSlice(
     const batch = batches[served];
     const { records } = batch;
     if (records === null || !needsCheck(context, batch, records)) {
-      batch.serve(records);
+      batch.serve();
       continue;
     }
     const inputCost = inputCostOf(codecOf(readAttributes(records, 0)), records.length);
@@ -164,7 +164,7 @@ function serveSlice(
     decompressed.bytes += Math.max(output.bytes, inputCost, MIN_BATCH_COST_BYTES);
     // The batch may only have exceeded the limit.
     if (withoutKey === -1 && output.bytes >= limitBytes) return { served, isLarge: true };
-    batch.serve(records, withoutKey);
+    batch.serve(withoutKey);
   }
   return { served, isLarge: false };
 }

@@ -13,10 +13,12 @@ import type { PartitionFetch } from '../../../engine/shared/client-requests.ts';
 import { epochEndOf } from '../../../groups/broker/offset-bounds.ts';
 import { handler } from '../../../rpc/broker/context.ts';
 import { isolationOf } from '../../../rpc/protocol/numbers.ts';
+import type { Decoded } from '../../../rpc/protocol/schema/message.ts';
+import type { Partially } from '../../../rpc/protocol/schema/types.ts';
 import { FETCH_RESPONSE_BYTES } from '../../limits.ts';
 import { fetch as fetchApi } from '../../protocol/records.ts';
 import type { ConnectionContext } from '../connection.ts';
-import type { CachedPartition, FetchSession } from './fetch-session.ts';
+import type { CachedPartition, FetchMessage, FetchSession } from './fetch-session.ts';
 import { currentLeaderOf, endpointsOf, partitionIdOf } from './metadata.ts';
 
 /** Earlier versions have message sets instead of record batches. */
@@ -35,6 +37,9 @@ const RETRY_MS = 10;
 /** How long a client is muted when too many fetches are already waiting. */
 const BACKOFF_MS = 500;
 
+type SendResponse = (response: Partially<Decoded<typeof fetchApi.response>>) => void;
+
+/** A requested partition, resolved against the current metadata. */
 interface FetchTarget {
   readonly from: CachedPartition;
   /** Empty if the request has an unknown topic id. */
@@ -56,114 +61,151 @@ interface FetchTarget {
  */
 export const fetchHandler = handler(
   fetchApi,
-  (context: ConnectionContext, request, sendResponse) => {
-    const { client, cluster, broker, version } = context;
-    const { session } = client;
-    const { minBytes, rackId } = request;
-    const maxWaitMs = Math.min(request.maxWaitMs, Number(cluster.config['fetch.max.wait.ms'].value));
-    const isolation = isolationOf(request.isolationLevel);
-    const wanted = session.update(request);
-    if (typeof wanted === 'string') {
-      sendResponse({ errorCode: errorNumber(wanted) });
-      return;
-    }
-    const deadlineMs = broker.clock.nowMs() + maxWaitMs;
-    let graceEndMs: number | undefined;
-    const serve = (): void => {
-      const targets = wanted.map((from): FetchTarget => {
-        const { partition, currentLeaderEpoch, lastFetchedEpoch, fetchOffset, partitionMaxBytes } =
-          from.wanted;
-        const topic = version < TOPIC_IDS_FROM ? from.topic : (cluster.topicById(from.topicId)?.name ?? '');
-        const fetch = {
-          partitionId: partitionIdOf(context, topic, partition) ?? -1,
-          offset: fetchOffset,
-          maxBytes: partitionMaxBytes,
-          fromAnyReplica: version >= ANY_REPLICA_FROM,
-          epoch: currentLeaderEpoch,
-          isolation,
-        };
-        const preferredReplica = rackId === '' ? undefined : preferredReplicaOf(context, fetch, rackId);
-        const divergence = divergenceOf(context, fetch, lastFetchedEpoch);
-        const isOutdated = session.positions.isOutdated(topic, partition, fetch.partitionId, fetchOffset);
-        return { from, topic, partition, fetch, preferredReplica, divergence, isOutdated };
-      });
-      const maxBytes = Math.min(request.maxBytes, FETCH_RESPONSE_BYTES);
-      const respond = (partitions: readonly FetchedPartition[]): void => {
-        session.endWait();
-        const missing = targets.filter((each, n) => isAwaitingRecreation(context, each, partitions[n].error));
-        if (missing.length > 0) {
-          const nowMs = broker.clock.nowMs();
-          graceEndMs ??= nowMs + RECREATE_GRACE_MS;
-          if (nowMs < graceEndMs) {
-            serveLater(context, serve);
-            return;
-          }
-          for (const { topic, partition } of missing) session.positions.delete(topic, partition);
-        }
-        for (const [n, partition] of partitions.entries()) {
-          if (!targets[n].isOutdated) continue;
-          session.positions.countRejection(targets[n].topic, targets[n].partition);
-          partition.error = 'OFFSET_OUT_OF_RANGE';
-        }
-        const read = limitedReader(context, targets, partitions, maxBytes);
-        const leaders = partitions.flatMap(
-          ({ error }, n) =>
-            currentLeaderOf(context, targets[n].topic, targets[n].partition, error)?.leaderId ?? [],
-        );
-        sendResponse({
-          sessionId: session.id,
-          responses: byTopic(targets, (n) => mustInclude(session, targets[n], partitions[n])).map(
-            ({ from, indexes }) => ({
-              topic: from.topic,
-              topicId: from.topicId,
-              partitions: indexes.map(read),
-            }),
-          ),
-          nodeEndpoints: endpointsOf(context, leaders),
-        });
-      };
-      const requests = targets.map((each) => each.fetch);
-      /** Waits for more records until there are `minBytes` or the deadline passes. */
-      const attempt = (partitions: readonly FetchedPartition[]): void => {
-        const remainingMs = deadlineMs - broker.clock.nowMs();
-        if (
-          minBytes <= 1 ||
-          remainingMs <= 0 ||
-          hasEnough(context, partitions, Math.min(minBytes, maxBytes))
-        ) {
-          respond(partitions);
-          return;
-        }
-        const beyond = partitions.map((each) => ({
-          ...each.request,
-          offset: Math.max(each.request.offset, endOfRecords(broker, each)),
-        }));
-        fetch(broker, client, beyond, remainingMs, (waited) => {
-          if (waited.every(({ error }) => error === 'NONE')) fetch(broker, client, requests, 0, attempt);
-          else respond(partitions.map((each, n) => ({ ...each, error: waited[n].error })));
-        });
-      };
-      const isUrgent =
-        targets.length === 0 ||
-        targets.some(
-          ({ preferredReplica, divergence, isOutdated }) =>
-            isOutdated || preferredReplica !== undefined || divergence !== undefined,
-        );
-      const waitMs = Math.max(0, deadlineMs - broker.clock.nowMs());
-      const mayWait = !isUrgent && waitMs > 0 && session.startWait(requests.length);
-      const respondImmediately = (partitions: readonly FetchedPartition[]): void => {
-        // Without a delay, the client would poll in a tight loop.
-        if (!isUrgent && waitMs > 0 && !hasEnough(context, partitions, 1))
-          client.mute(Math.min(waitMs, BACKOFF_MS));
-        respond(partitions);
-      };
-      fetch(broker, client, requests, mayWait ? waitMs : 0, mayWait ? attempt : respondImmediately);
-    };
-    serve();
+  (context: ConnectionContext, request, send) => {
+    const wanted = context.client.session.update(request);
+    if (typeof wanted === 'string') send({ errorCode: errorNumber(wanted) });
+    else new PendingFetch(context, request, wanted, send).start();
   },
   fetchApi.maxVersion,
   MIN_VERSION,
 );
+
+class PendingFetch {
+  readonly #context: ConnectionContext;
+  readonly #request: FetchMessage;
+  readonly #wanted: readonly CachedPartition[];
+  readonly #send: SendResponse;
+  readonly #maxBytes: number;
+  readonly #deadlineMs: number;
+  #targets: readonly FetchTarget[] = [];
+  /** When the wait for a deleted topic to be recreated ends. */
+  #graceEndMs: number | undefined;
+
+  constructor(
+    context: ConnectionContext,
+    request: FetchMessage,
+    wanted: readonly CachedPartition[],
+    send: SendResponse,
+  ) {
+    this.#context = context;
+    this.#request = request;
+    this.#wanted = wanted;
+    this.#send = send;
+    this.#maxBytes = Math.min(request.maxBytes, FETCH_RESPONSE_BYTES);
+    const maxWaitMs = Math.min(request.maxWaitMs, Number(context.cluster.config['fetch.max.wait.ms'].value));
+    this.#deadlineMs = context.broker.clock.nowMs() + maxWaitMs;
+  }
+
+  start(): void {
+    const context = this.#context;
+    const targets = this.#wanted.map((from) => targetOf(context, this.#request, from));
+    this.#targets = targets;
+    const waitMs = this.#deadlineMs - context.broker.clock.nowMs();
+    if (waitMs <= 0 || targets.length === 0 || targets.some(mustRedirect))
+      this.#fetch(0, (partitions) => this.#respond(partitions));
+    else if (context.client.session.startWait(targets.length))
+      this.#fetch(waitMs, (partitions) => this.#waitForMinBytes(partitions));
+    else
+      this.#fetch(0, (partitions) => {
+        // Too many fetches are waiting already. Without a delay, the client would poll in a tight loop.
+        if (!hasEnough(context, partitions, 1)) context.client.mute(Math.min(waitMs, BACKOFF_MS));
+        this.#respond(partitions);
+      });
+  }
+
+  #fetch(waitMs: number, done: (partitions: readonly FetchedPartition[]) => void): void {
+    const requests = this.#targets.map((each) => each.fetch);
+    fetch(this.#context.broker, this.#context.client, requests, waitMs, done);
+  }
+
+  /** Waits for more records until there are `minBytes` or the deadline passes. */
+  #waitForMinBytes(partitions: readonly FetchedPartition[]): void {
+    const { broker, client } = this.#context;
+    const { minBytes } = this.#request;
+    const remainingMs = this.#deadlineMs - broker.clock.nowMs();
+    if (
+      minBytes <= 1 ||
+      remainingMs <= 0 ||
+      hasEnough(this.#context, partitions, Math.min(minBytes, this.#maxBytes))
+    ) {
+      this.#respond(partitions);
+      return;
+    }
+    const beyond = partitions.map((each) => ({
+      ...each.request,
+      offset: Math.max(each.request.offset, endOfRecords(broker, each)),
+    }));
+    fetch(broker, client, beyond, remainingMs, (waited) => {
+      if (waited.every(({ error }) => error === 'NONE'))
+        this.#fetch(0, (found) => this.#waitForMinBytes(found));
+      else this.#respond(partitions.map((each, n) => ({ ...each, error: waited[n].error })));
+    });
+  }
+
+  #respond(partitions: readonly FetchedPartition[]): void {
+    const context = this.#context;
+    const targets = this.#targets;
+    const { session } = context.client;
+    session.endWait();
+    const missing = targets.filter((each, n) => isAwaitingRecreation(context, each, partitions[n].error));
+    if (missing.length > 0) {
+      const nowMs = context.broker.clock.nowMs();
+      this.#graceEndMs ??= nowMs + RECREATE_GRACE_MS;
+      if (nowMs < this.#graceEndMs) {
+        serveLater(context, () => this.start());
+        return;
+      }
+      for (const { topic, partition } of missing) session.positions.delete(topic, partition);
+    }
+    for (const [n, { topic, partition, isOutdated }] of targets.entries()) {
+      if (!isOutdated) continue;
+      session.positions.countRejection(topic, partition);
+      partitions[n].error = 'OFFSET_OUT_OF_RANGE';
+    }
+    const leaders = targets.flatMap(
+      ({ topic, partition }, n) =>
+        currentLeaderOf(context, topic, partition, partitions[n].error)?.leaderId ?? [],
+    );
+    const read = limitedReader(context, targets, partitions, this.#maxBytes);
+    const included = byTopic(targets, (n) => mustInclude(session, targets[n], partitions[n]));
+    this.#send({
+      sessionId: session.id,
+      responses: included.map(({ from: { topic, topicId }, indexes }) => ({
+        topic,
+        topicId,
+        partitions: indexes.map(read),
+      })),
+      nodeEndpoints: endpointsOf(context, leaders),
+    });
+  }
+}
+
+function targetOf(
+  context: ConnectionContext,
+  { isolationLevel, rackId }: FetchMessage,
+  from: CachedPartition,
+): FetchTarget {
+  const { client, cluster, version } = context;
+  const { partition, currentLeaderEpoch, lastFetchedEpoch, fetchOffset, partitionMaxBytes } = from.wanted;
+  const topic = version < TOPIC_IDS_FROM ? from.topic : (cluster.topicById(from.topicId)?.name ?? '');
+  const fetch = {
+    partitionId: partitionIdOf(context, topic, partition) ?? -1,
+    offset: fetchOffset,
+    maxBytes: partitionMaxBytes,
+    fromAnyReplica: version >= ANY_REPLICA_FROM,
+    epoch: currentLeaderEpoch,
+    isolation: isolationOf(isolationLevel),
+  };
+  const preferredReplica = rackId === '' ? undefined : preferredReplicaOf(context, fetch, rackId);
+  const divergence = divergenceOf(context, fetch, lastFetchedEpoch);
+  const isOutdated = client.session.positions.isOutdated(topic, partition, fetch.partitionId, fetchOffset);
+  return { from, topic, partition, fetch, preferredReplica, divergence, isOutdated };
+}
+
+/** Whether the client has to read from another replica or offset, so that waiting for records is pointless. */
+function mustRedirect({ preferredReplica, divergence, isOutdated }: FetchTarget): boolean {
+  return isOutdated || preferredReplica !== undefined || divergence !== undefined;
+}
 
 /** Whether the client has read a deleted topic of this name, and the new topic is not known yet. */
 function isAwaitingRecreation(

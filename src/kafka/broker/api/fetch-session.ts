@@ -3,7 +3,7 @@ import type { Decoded } from '../../../rpc/protocol/schema/message.ts';
 import { MAX_FETCH_SESSION_PARTITIONS, MAX_WAITING_PARTITIONS } from '../../limits.ts';
 import type { fetch } from '../../protocol/records.ts';
 
-type FetchMessage = Decoded<typeof fetch.request>;
+export type FetchMessage = Decoded<typeof fetch.request>;
 
 /** A partition that a client fetches, and the bounds last sent to that client. */
 export interface CachedPartition {
@@ -28,7 +28,7 @@ export interface SessionUsage {
 }
 
 /** A client's position in a partition: it has fetched from `from`, and got the records up to `to`. */
-interface Position {
+interface ReadPosition {
   from: number;
   to: number;
   /** How many fetches were rejected because a new topic has replaced this one. */
@@ -42,7 +42,7 @@ interface Position {
 class ReadPositions {
   readonly #usage: SessionUsage;
   /** Keyed by partition id. Ids are never reused. */
-  readonly #positions = new Map<number, Position>();
+  readonly #positions = new Map<number, ReadPosition>();
   /** The id of the partition that the client has read, by topic name and partition number. */
   readonly #ids = new Map<string, number>();
   readonly topics = new Set<string>();
@@ -80,7 +80,7 @@ class ReadPositions {
 
   /** Counts a fetch that was rejected for its outdated offset. */
   countRejection(topic: string, partition: number): void {
-    const before = this.#positions.get(this.#ids.get(`${topic} ${partition}`) ?? -1);
+    const before = this.#positionIn(topic, partition);
     if (before !== undefined) before.rejections++;
   }
 
@@ -89,7 +89,7 @@ class ReadPositions {
    * are new to it, even if it normally starts at the latest offset.
    */
   isResetting(topic: string, partition: number): boolean {
-    return (this.#positions.get(this.#ids.get(`${topic} ${partition}`) ?? -1)?.rejections ?? 0) > 0;
+    return (this.#positionIn(topic, partition)?.rejections ?? 0) > 0;
   }
 
   delete(topic: string, partition: number): void {
@@ -116,6 +116,10 @@ class ReadPositions {
     this.#ids.clear();
     this.topics.clear();
   }
+
+  #positionIn(topic: string, partition: number): ReadPosition | undefined {
+    return this.#positions.get(this.#ids.get(`${topic} ${partition}`) ?? -1);
+  }
 }
 
 /** The session epochs of full fetch requests: -1 requests no session, and 0 a new one. */
@@ -123,7 +127,7 @@ const WITHOUT_SESSION = -1;
 const FIRST_EPOCH = 0;
 const LAST_EPOCH = 0x7fff_ffff;
 const UNKNOWN = -1;
-const FEW_PARTITIONS = 100;
+const MAX_ALWAYS_ADMITTED_PARTITIONS = 100;
 /**
  * A client may fetch a few more times before it has reset its offset. If it persists, the offset is meant for
  * the new topic, which may have as many records as the old one.
@@ -222,8 +226,8 @@ export class FetchSession {
    */
   startWait(partitions: number): boolean {
     this.endWait();
-    const isFew = partitions <= FEW_PARTITIONS;
-    if (!isFew && this.#usage.waiting + partitions > MAX_WAITING_PARTITIONS) return false;
+    const isSmall = partitions <= MAX_ALWAYS_ADMITTED_PARTITIONS;
+    if (!isSmall && this.#usage.waiting + partitions > MAX_WAITING_PARTITIONS) return false;
     this.#waiting = partitions;
     this.#usage.waiting += partitions;
     return true;

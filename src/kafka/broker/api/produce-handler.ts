@@ -14,7 +14,8 @@ import {
   readProducerEpoch,
   readProducerId,
 } from '../../../engine/log/batch/record-batch.ts';
-import { handler, type RemoteContext } from '../../../rpc/broker/context.ts';
+import { handler, type RemoteContext, type RequestHandler } from '../../../rpc/broker/context.ts';
+import type { Decoded } from '../../../rpc/protocol/schema/message.ts';
 import type { TransactionCoordinator } from '../../../transactions/broker/transaction-coordinator.ts';
 import { produce } from '../../protocol/records.ts';
 import type { ConnectionContext } from '../connection.ts';
@@ -30,7 +31,7 @@ const RECORD_ERRORS_FROM = 8;
 const ABORTABLE_FROM = 11;
 /** From this version on, the leader adds partitions to transactions for the producer (KIP-890). */
 const ADDS_PARTITIONS_FROM = 12;
-/** Since this version requests name topics by their ids. */
+/** From this version on, requests name topics by their ids. */
 const TOPIC_IDS_FROM = 13;
 
 interface PartitionResponse {
@@ -53,91 +54,138 @@ interface TransactionalBatch {
   readonly records: Uint8Array;
 }
 
-interface TopicResponse {
-  readonly name: string;
-  readonly topicId: string;
-  readonly partitionResponses: readonly PartitionResponse[];
+/** What the batches of one request share. */
+interface ProduceCall {
+  readonly context: ConnectionContext;
+  readonly request: Decoded<typeof produce.request>;
+  readonly transactions: TransactionCoordinator;
+  readonly unverified: UnverifiedBatches;
+  onResult(response: PartitionResponse): void;
 }
 
+/**
+ * The result of the last batch that waits for its transaction coordinator, by partition and producer. It is NONE if
+ * the batch was appended.
+ */
+type UnverifiedBatches = Map<string, Promise<ErrorCode>>;
+
 /** Appends one batch to each partition. Partitions succeed or fail independently. */
-export const produceHandler = (transactions: TransactionCoordinator, checks: BatchChecks) =>
-  handler(produce, (context: ConnectionContext, { acks, timeoutMs, transactionalId, topicData }, respond) => {
-    const { broker, version } = context;
-    let pending = 1;
-    let responses: readonly TopicResponse[] = [];
+export function produceHandler(transactions: TransactionCoordinator, checks: BatchChecks): RequestHandler {
+  const unverified: UnverifiedBatches = new Map();
+  return handler(produce, (context: ConnectionContext, request, respond) => {
+    const { acks, topicData } = request;
+    if (acks === 0) context.skipResponse();
     const leaders: number[] = [];
+    const onResult = ({ currentLeader }: PartitionResponse): void => {
+      if (currentLeader !== undefined) leaders.push(currentLeader.leaderId);
+      finish();
+    };
+    const call: ProduceCall = { context, request, transactions, unverified, onResult };
+    const batches: ProducedBatch[] = [];
+    const responses = topicData.map(({ name, topicId, partitionData }) => {
+      const topic =
+        context.version < TOPIC_IDS_FROM ? name : (context.cluster.topicById(topicId)?.name ?? '');
+      const partitionResponses = partitionData.map(({ index, records }) => {
+        const batch = new ProducedBatch(call, topic, index, records);
+        batches.push(batch);
+        return batch.response;
+      });
+      return { name, topicId, partitionResponses };
+    });
+    let pending = batches.length + 1;
     const finish = (): void => {
       if (--pending > 0 || acks === 0) return;
       respond({ responses, nodeEndpoints: leaders.length === 0 ? [] : endpointsOf(context, leaders) });
     };
-    if (acks === 0) context.skipResponse();
-    const batches: RequestBatch[] = [];
-    responses = topicData.map(({ name, topicId, partitionData }) => {
-      const topic = version < TOPIC_IDS_FROM ? name : (context.cluster.topicById(topicId)?.name ?? '');
-      const partitionResponses = partitionData.map(({ index, records }): PartitionResponse => {
-        const response: PartitionResponse = {
-          index,
-          errorCode: 0,
-          baseOffset: -1,
-          logAppendTimeMs: -1,
-          logStartOffset: -1,
-          errorMessage: null,
-        };
-        pending++;
-        const done = (error: ErrorCode, baseOffset = -1, id = -1): void => {
-          response.errorCode = errorNumber(error);
-          response.baseOffset = baseOffset;
-          response.logAppendTimeMs = appendTimeOf(broker, id, baseOffset);
-          if (error !== 'NONE') response.currentLeader = currentLeaderOf(context, topic, index, error);
-          if (response.currentLeader !== undefined) leaders.push(response.currentLeader.leaderId);
-          response.logStartOffset = broker.replicas[id]?.log.logStart ?? -1;
-          finish();
-        };
-        const serve = (records: Uint8Array | null, withoutKey?: number): void => {
-          const id = partitionIdOf(context, topic, index) ?? -1;
-          const rejection = validate(transactions, context, topic, records);
-          // With acks 0, only a disconnect makes the client refresh its metadata.
-          const isLost = acks === 0 && (rejection !== 'NONE' || broker.replicas[id]?.isLeader !== true);
-          if (isLost) context.client.end();
-          else if (rejection !== 'NONE') done(rejection, -1, id);
-          else if (records !== null) {
-            const { length } = records;
-            const { decompressed } = context;
-            const append = (bytes: Uint8Array): void =>
-              broker.produce(
-                {
-                  partitionId: id,
-                  epoch: ANY_EPOCH,
-                  acks,
-                  timeoutMs,
-                  bytes,
-                  at: 0,
-                  length,
-                  decompressed,
-                  withoutKey,
-                },
-                (error, baseOffset) => {
-                  if (error !== 'NONE') explain(context, response, error, id, bytes);
-                  done(error, baseOffset, id);
-                },
-              );
-            const batch: TransactionalBatch = { transactionalId, id, topic, index, records };
-            if (!isTransactional(readAttributes(records, 0))) append(records);
-            else
-              appendAfterVerification(transactions, context, batch, append, (error) => done(error, -1, id));
-          }
-        };
-        const postpone = (): void => (acks === 0 ? context.client.end() : done('REQUEST_TIMED_OUT'));
-        batches.push({ topic, index, records, serve, postpone });
-        return response;
-      });
-      return { name, topicId, partitionResponses };
-    });
     checks.serve(context, batches);
     finish();
   });
+}
 
-/** Names the records for which a batch was rejected. That error is raised at once, so `batch` is still valid. */
+class ProducedBatch implements RequestBatch {
+  readonly topic: string;
+  readonly index: number;
+  records: Uint8Array | null;
+  readonly response: PartitionResponse;
+  readonly #call: ProduceCall;
+  /** The partition id, or -1 if it is unknown or has not been looked up yet. */
+  #id = -1;
+
+  constructor(call: ProduceCall, topic: string, index: number, records: Uint8Array | null) {
+    this.#call = call;
+    this.topic = topic;
+    this.index = index;
+    this.records = records;
+    this.response = {
+      index,
+      errorCode: 0,
+      baseOffset: -1,
+      logAppendTimeMs: -1,
+      logStartOffset: -1,
+      errorMessage: null,
+    };
+  }
+
+  serve(withoutKey?: number): void {
+    const { context, request, transactions } = this.#call;
+    const { topic, index, records } = this;
+    const id = partitionIdOf(context, topic, index) ?? -1;
+    this.#id = id;
+    const error = validate(transactions, context, topic, records);
+    // With acks 0, only a disconnect makes the client refresh its metadata.
+    const isLost = request.acks === 0 && (error !== 'NONE' || context.broker.replicas[id]?.isLeader !== true);
+    if (isLost) context.client.end();
+    else if (error !== 'NONE' || records === null) this.#finish(error);
+    else if (!isTransactional(readAttributes(records, 0))) this.#append(records, withoutKey);
+    else
+      appendAfterVerification(
+        this.#call,
+        { transactionalId: request.transactionalId, id, topic, index, records },
+        (bytes) => this.#append(bytes, withoutKey),
+        (rejection) => this.#finish(rejection),
+      );
+  }
+
+  postpone(): void {
+    if (this.#call.request.acks === 0) this.#call.context.client.end();
+    else this.#finish('REQUEST_TIMED_OUT');
+  }
+
+  #append(bytes: Uint8Array, withoutKey: number | undefined): void {
+    const { context, request } = this.#call;
+    const append = {
+      partitionId: this.#id,
+      epoch: ANY_EPOCH,
+      acks: request.acks,
+      timeoutMs: request.timeoutMs,
+      bytes,
+      at: 0,
+      length: bytes.length,
+      decompressed: context.decompressed,
+      withoutKey,
+    };
+    context.broker.produce(append, (error, baseOffset) => {
+      if (error !== 'NONE') explain(context, this.response, error, this.#id, bytes);
+      this.#finish(error, baseOffset);
+    });
+  }
+
+  #finish(error: ErrorCode, baseOffset = -1): void {
+    const { context, onResult } = this.#call;
+    const { response } = this;
+    response.errorCode = errorNumber(error);
+    response.baseOffset = baseOffset;
+    response.logAppendTimeMs = appendTimeOf(context.broker, this.#id, baseOffset);
+    response.logStartOffset = context.broker.replicas[this.#id]?.log.logStart ?? -1;
+    if (error !== 'NONE') response.currentLeader = currentLeaderOf(context, this.topic, this.index, error);
+    onResult(response);
+  }
+}
+
+/**
+ * Adds to the response which records lack the key that a compacted topic needs. The append reports that error
+ * synchronously, so the request's memory still holds `batch`.
+ */
 function explain(
   { broker, version, decompressed }: RemoteContext,
   response: PartitionResponse,
@@ -183,16 +231,14 @@ function validate(
  * batches of the same producer queue behind it and get the same result, so that none overtakes it.
  */
 function appendAfterVerification(
-  transactions: TransactionCoordinator,
-  context: RemoteContext,
+  { context, transactions, unverified }: ProduceCall,
   batch: TransactionalBatch,
   append: (records: Uint8Array) => void,
   reject: (error: ErrorCode) => void,
 ): void {
-  const { waitingBatches } = transactions;
   const { id, transactionalId, records } = batch;
   const key = `${id} ${readProducerId(records, 0)} ${readProducerEpoch(records, 0)} ${transactionalId}`;
-  const before = waitingBatches.get(key);
+  const before = unverified.get(key);
   if (before === undefined && !needsVerification(transactions, context, batch)) {
     append(records);
     return;
@@ -206,11 +252,11 @@ function appendAfterVerification(
       else reject(error);
       return error;
     } finally {
-      if (waitingBatches.get(key) === admitted) waitingBatches.delete(key);
+      if (unverified.get(key) === admitted) unverified.delete(key);
     }
   };
   const admitted = admit();
-  waitingBatches.set(key, admitted);
+  unverified.set(key, admitted);
   admitted.catch(context.onError);
 }
 

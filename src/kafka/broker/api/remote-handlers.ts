@@ -6,13 +6,14 @@ import type { Services } from '../../../rpc/broker/requests.ts';
 import type { Fields, Message, Partially } from '../../../rpc/protocol/schema/types.ts';
 import type { TransactionCoordinator } from '../../../transactions/broker/transaction-coordinator.ts';
 import { accessHandlers } from './access.ts';
+import { type Body, listIn } from './authorization.ts';
 import type { BatchChecks } from './batch-checks.ts';
 import { apiVersionsHandler, clusterHandlers } from './cluster.ts';
 import { fetchHandler } from './fetch-handler.ts';
 import { metadataHandler } from './metadata.ts';
 import { partitionHandlers } from './offsets.ts';
 import { produceHandler } from './produce-handler.ts';
-import { authorize } from './required-permissions.ts';
+import { type AuthorizationResult, authorize } from './required-permissions.ts';
 import { topicHandlers } from './topics.ts';
 
 /** The APIs whose responses contain records. */
@@ -59,10 +60,8 @@ function withAuthorization(handler: RequestHandler): RequestHandler {
     // The client may have lost a permission while its request waited for records.
     const respondIfAllowed = (response: Partially<Message<Fields>>): void => {
       const hasChanged = cluster.authorizer !== authorizer && !cluster.authorizer.isOpen;
-      const now = hasChanged && SENDS_RECORDS.has(name) ? runChecks() : undefined;
-      const rejection = now?.isRestricted === true ? (now.response ?? now.amend({ responses: [] })) : {};
-      const isRejected = now?.response !== undefined || ((rejection.responses as unknown[]) ?? []).length > 0;
-      respond(isRejected ? rejection : response);
+      const rejection = hasChanged && SENDS_RECORDS.has(name) ? rejectionOf(runChecks()) : undefined;
+      respond(rejection ?? response);
     };
     if (authorizer.isOpen) {
       handler.handle(context, body, respondIfAllowed);
@@ -80,4 +79,11 @@ function withAuthorization(handler: RequestHandler): RequestHandler {
     }
   };
   return { ...handler, handle };
+}
+
+/** Returns a response with only the errors of the rejected parts, or undefined if the whole request is allowed. */
+function rejectionOf({ response, amend }: AuthorizationResult): Body | undefined {
+  if (response !== undefined) return response;
+  const rejected = amend({ responses: [] });
+  return listIn(rejected, 'responses').length > 0 ? rejected : undefined;
 }

@@ -328,7 +328,7 @@ export const requiredPermissions: { readonly [api: string]: readonly Check[] } =
 };
 
 /** The authorized parts of a request, or the response if there are none. */
-interface AuthorizationResult {
+export interface AuthorizationResult {
   readonly request: Body;
   /** Undefined if the handler has to respond. */
   readonly response: Body | undefined;

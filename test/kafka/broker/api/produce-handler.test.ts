@@ -39,7 +39,6 @@ class Leader {
     } as unknown as RemoteContext;
     this.#handler = produceHandler(
       {
-        waitingBatches: new Map(),
         principals: new Map(),
         ownerOf: () => this.owner,
         join: () => new Promise<ErrorCode>((resolve) => this.joins.push(resolve)),
