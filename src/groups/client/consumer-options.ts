@@ -11,6 +11,7 @@ import {
 import { MAX_READ_BYTES } from '../../engine/common/limits.ts';
 import type { Isolation } from '../../engine/common/types.ts';
 import { checkTopicName } from '../../engine/core/metadata/topic-name.ts';
+import type { Assignor } from '../core/assignors/assignor.ts';
 import { assignorsByName } from '../core/assignors/built-in.ts';
 import type { StartPosition } from './types.ts';
 
@@ -60,7 +61,7 @@ export interface CheckedConsumerOptions<V> {
   readonly value: ValueDecoder<V> | undefined;
   readonly instanceId: string | null;
   readonly clientId: string;
-  readonly assignors: readonly string[];
+  readonly assignors: readonly Assignor[];
   readonly sessionTimeoutMs: number;
   readonly heartbeatIntervalMs: number;
   readonly rebalanceTimeoutMs: number;
@@ -150,7 +151,7 @@ export function checkOptions<V>(options: ConsumerOptions<V>): CheckedConsumerOpt
     value,
     instanceId: instanceId ?? null,
     clientId,
-    assignors,
+    assignors: assignors.map((name) => assignorsByName.get(name) as Assignor),
     sessionTimeoutMs,
     heartbeatIntervalMs: Math.min(
       MAX_HEARTBEAT_INTERVAL_MS,

@@ -8,7 +8,6 @@ import { CoordinatorClient } from '../../rpc/client/coordinator-client.ts';
 import type { RecordPosition } from '../../transactions/client/transaction.ts';
 import type { TransactionalId } from '../../transactions/client/transactional-id.ts';
 import type { TopicPartitions } from '../core/assignors/assignor.ts';
-import { assignorsByName } from '../core/assignors/built-in.ts';
 import { Assignment } from './assignment.ts';
 import {
   type CheckedConsumerOptions,
@@ -18,7 +17,7 @@ import {
 } from './consumer-options.ts';
 import { type ConsumerView, RecordDelivery, type RunHandler } from './delivery.ts';
 import type { RunOptions } from './failure-policy.ts';
-import { type MemberGeneration, Membership } from './membership.ts';
+import { Membership } from './membership.ts';
 import { OffsetStore, REBALANCE_ERRORS, retryDuringRebalance } from './offsets.ts';
 import type { PartitionFetcher } from './partition-fetcher.ts';
 import type { PartitionProgress } from './progress.ts';
@@ -72,7 +71,7 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
     this.#session = session;
     this.#options = checkOptions(options);
     this.#onClosed = onClosed;
-    const { group, instanceId, clientId, maxBytes, isolation, skipUnreadable, from, signal } = this.#options;
+    const { group, clientId, maxBytes, isolation, skipUnreadable, from, signal } = this.#options;
     this.#assignment = new Assignment({
       session,
       maxBytes,
@@ -95,16 +94,13 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
       topicsChanged: () => void this.#topics.refresh(),
       ended: (error) => this.#fail(error),
     };
-    this.#delivery = new RecordDelivery(this.#view(), this.#options);
     session.listen(this.#listener);
     session.hold();
     if (group !== undefined) {
       const client = new CoordinatorClient(session, group, clientId);
-      this.#offsets = new OffsetStore(client, instanceId);
-      const assignors = this.#options.assignors.map((name) => assignorsByName.get(name) as never);
-      this.#membership = new Membership(
+      const membership = new Membership(
         client,
-        { ...this.#options, assignors, rack: session.rack ?? null },
+        { ...this.#options, rack: session.rack ?? null },
         {
           topics: () => this.#topics.topics(),
           partitionCounts: (topics) => this.#topics.partitionCounts(topics),
@@ -114,8 +110,11 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
           onError: (error) => this.#fail(error),
         },
       );
+      this.#membership = membership;
+      this.#offsets = new OffsetStore(client, () => membership.committer);
       void this.#autoCommit();
     }
+    this.#delivery = new RecordDelivery(this.#view(), this.#options);
     signal?.addEventListener('abort', this.#onAbort, { once: true });
     if (signal?.aborted === true) void this.closeFully();
   }
@@ -170,14 +169,10 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
    * @internal
    */
   async commitIn(id: TransactionalId, records: readonly RecordPosition[]): Promise<TransactionPart> {
-    const { offsets, membership } = this.#requireGroup('commitOffsets');
+    const offsets = this.#requireGroup('commitOffsets');
     const fetchers = [...this.#assignment.fetchers, ...this.#revoking];
     const part = new TransactionPart(offsets, records, fetchers);
-    await retryDuringRebalance(
-      this.#session.clock,
-      () => part.commit(id, () => membership.identity),
-      COMMIT_TIMEOUT_MS,
-    );
+    await retryDuringRebalance(this.#session.clock, () => part.commit(id), COMMIT_TIMEOUT_MS);
     return part;
   }
 
@@ -268,6 +263,7 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
     return {
       session: this.#session,
       assignment: this.#assignment,
+      offsets: this.#offsets,
       get state() {
         return consumer.#state;
       },
@@ -276,11 +272,6 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
       },
       get closing() {
         return consumer.#closing;
-      },
-      get group() {
-        const offsets = consumer.#offsets;
-        const membership = consumer.#membership;
-        return offsets && membership && { offsets, member: () => membership.identity };
       },
       onAttemptFailed: (attempt) => this.emit('failed', attempt),
       warn: (error) => this.#warn(error),
@@ -301,17 +292,12 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
    * commits only the partitions that this consumer still owns.
    */
   async #commit(fetchers: () => readonly PartitionFetcher[], timeoutMs: number): Promise<void> {
-    const { offsets, membership } = this.#requireGroup('commit');
-    await retryDuringRebalance(
-      this.#session.clock,
-      () => offsets.commit(fetchers, () => membership.identity),
-      timeoutMs,
-    );
+    const offsets = this.#requireGroup('commit');
+    await retryDuringRebalance(this.#session.clock, () => offsets.commit(fetchers), timeoutMs);
   }
 
-  #requireGroup(call: string): { offsets: OffsetStore; membership: Membership } {
-    if (this.#offsets !== undefined && this.#membership !== undefined)
-      return { offsets: this.#offsets, membership: this.#membership };
+  #requireGroup(call: string): OffsetStore {
+    if (this.#offsets !== undefined) return this.#offsets;
     throw new TidemarkError(
       'INVALID_ARGUMENT',
       `${call} needs a group: a consumer without one commits nothing.`,
@@ -349,11 +335,8 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
 
   /** In a group, the leader reassigns the partitions. A consumer without a group assigns them to itself. */
   #onTopicsChanged(): void {
-    if (this.#membership !== undefined) {
-      this.#membership.rejoin();
-      return;
-    }
-    void this.#assignAll().catch(() => undefined);
+    if (this.#membership !== undefined) this.#membership.rejoin();
+    else void this.#assignAll().catch(ignore);
   }
 
   async #assignAll(): Promise<void> {
@@ -490,7 +473,7 @@ export class RecordLoop<T> implements AsyncIterableIterator<T, void, undefined> 
   }
 
   async return(): Promise<IteratorResult<T, void>> {
-    await this.#waiting?.catch(() => undefined);
+    await this.#waiting?.catch(ignore);
     this.#records?.return();
     await this.#batches.return();
     return { done: true, value: undefined };
@@ -553,18 +536,17 @@ class TransactionPart {
    * Commits the offsets in the transaction. Until one succeeds, only transactions may commit these
    * partitions: a lower offset that arrived later would cause the records to be delivered again.
    */
-  async commit(id: TransactionalId, member: () => MemberGeneration): Promise<void> {
+  async commit(id: TransactionalId): Promise<void> {
     const ends = [...this.#ends.values()];
     if (ends.length === 0) return;
     for (const { fetcher } of ends) fetcher.isInTransaction = true;
     const offsets = () =>
-      ends.map(
-        ({ fetcher: { topic, partition, topicId, leaderEpoch, progress }, offset, progress: before }) => {
-          if (progress === undefined || progress !== before) throw partitionLost(topic, partition);
-          return { topic, partition, topicId, offset, leaderEpoch };
-        },
-      );
-    await this.#offsets.commitIn(id, offsets, member);
+      ends.map(({ fetcher, offset, progress }) => {
+        const { topic, partition, topicId, leaderEpoch } = fetcher;
+        if (progress === undefined || progress !== fetcher.progress) throw partitionLost(topic, partition);
+        return { topic, partition, topicId, offset, leaderEpoch };
+      });
+    await this.#offsets.commitIn(id, offsets);
   }
 
   committed(): void {

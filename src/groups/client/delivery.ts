@@ -13,7 +13,6 @@ import {
   RecordProcessor,
   type RunOptions,
 } from './failure-policy.ts';
-import type { MemberGeneration } from './membership.ts';
 import type { OffsetStore } from './offsets.ts';
 import type { FetchedBatch } from './partition-fetcher.ts';
 import { RecordRunner } from './record-runner.ts';
@@ -37,7 +36,8 @@ export interface ConsumerView {
   readonly error: TidemarkError | undefined;
   /** Resolves once the consumer has left its group. Undefined while the consumer is open. */
   readonly closing: Promise<void> | undefined;
-  readonly group: { readonly offsets: OffsetStore; member(): MemberGeneration } | undefined;
+  /** Undefined without a group. */
+  readonly offsets: OffsetStore | undefined;
   /** Reports a handler failure. Returns whether the event had a listener. */
   onAttemptFailed(attempt: FailedAttempt): boolean;
   warn(error: TidemarkError): void;
@@ -158,18 +158,11 @@ export class RecordDelivery<V> {
   }
 
   #createRounds(producer: Producer, { concurrency }: CheckedRunOptions): ExactlyOnce {
-    const { assignment, group } = this.#consumer;
-    if (group === undefined) throw new Error('checked before: there is a group');
+    const { session, assignment, offsets } = this.#consumer;
+    if (offsets === undefined) throw new Error('exactlyOnce requires a group');
     const isCancelled = (): boolean =>
       this.#consumer.state === 'closed' || this.#consumer.error !== undefined;
-    return new ExactlyOnce({
-      ...group,
-      clock: this.#consumer.session.clock,
-      assignment,
-      producer,
-      concurrency,
-      isCancelled,
-    });
+    return new ExactlyOnce({ clock: session.clock, assignment, offsets, producer, concurrency, isCancelled });
   }
 
   #activate(): void {

@@ -13,7 +13,6 @@ import { pause } from '../../engine/platform/timers.ts';
 import type { Producer } from '../../transactions/client/producer.ts';
 import type { Assignment } from './assignment.ts';
 import { isPromise } from './failure-policy.ts';
-import type { MemberGeneration } from './membership.ts';
 import type { OffsetStore, OffsetToCommit } from './offsets.ts';
 import type { FetchedBatch, PartitionFetcher } from './partition-fetcher.ts';
 import { PartitionProgress } from './progress.ts';
@@ -36,7 +35,6 @@ export interface ExactlyOnceOptions {
   readonly clock: Clock;
   readonly assignment: Assignment;
   readonly offsets: OffsetStore;
-  member(): MemberGeneration;
   readonly producer: Producer;
   readonly concurrency: number;
   isCancelled(): boolean;
@@ -108,7 +106,7 @@ export class ExactlyOnce {
   }
 
   async #commit(): Promise<void> {
-    const { producer, offsets, member, isCancelled } = this.#options;
+    const { producer, offsets, isCancelled } = this.#options;
     for (;;) {
       const parts = [...this.#parts.values()].filter((part) => part.isCurrent && part.hasDone);
       if (parts.length === 0) return;
@@ -119,7 +117,7 @@ export class ExactlyOnce {
       try {
         await producer.transaction(async (transaction) => {
           for (const [topic, records] of this.#outputOf(parts)) void transaction.sendBatch(topic, records);
-          await transaction.addOffsets((id) => offsets.commitIn(id, currentOffsets, member));
+          await transaction.addOffsets((id) => offsets.commitIn(id, currentOffsets));
         });
         for (const part of parts) part.committed();
         return;

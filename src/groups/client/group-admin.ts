@@ -14,10 +14,7 @@ import {
   show,
   TidemarkError,
 } from '../../engine/common/errors.ts';
-import {
-  DEFAULT_ADMIN_TIMEOUT_MS,
-  DEFAULT_ADMIN_TIMEOUT_MS as timeoutMs,
-} from '../../engine/common/limits.ts';
+import { DEFAULT_ADMIN_TIMEOUT_MS } from '../../engine/common/limits.ts';
 import type { ReadResult } from '../../engine/common/types.ts';
 import { CoordinatorClient, retryTransient } from '../../rpc/client/coordinator-client.ts';
 import { CONSUMER_PROTOCOL, decodeAssignment } from '../protocol/consumer-protocol.ts';
@@ -349,13 +346,15 @@ function nothingToReset(group: string): TidemarkError {
 
 type FoundGroup = Pick<GroupDescription, 'state' | 'members'>;
 
+const DESCRIBE_OPTIONS = {
+  timeoutMs: TIMEOUT_MS,
+  errorOf: ({ groups }: { readonly groups: readonly { readonly errorCode: number }[] }) =>
+    groups[0].errorCode,
+};
+
 /** Describes the client's group. Resolves to undefined if it does not exist. */
 async function findGroup(client: CoordinatorClient): Promise<FoundGroup | undefined> {
-  const { response, error } = await client.send(
-    describeGroups,
-    { groups: [client.key] },
-    { timeoutMs, errorOf: ({ groups }) => groups[0].errorCode },
-  );
+  const { response, error } = await client.send(describeGroups, { groups: [client.key] }, DESCRIBE_OPTIONS);
   if (error !== 'NONE' && error !== 'GROUP_ID_NOT_FOUND')
     throw new TidemarkError(error, `Group '${client.key}' could not be described: ${error}.`);
   const [{ groupState, protocolType, members }] = response.groups;
@@ -381,11 +380,7 @@ async function findGroup(client: CoordinatorClient): Promise<FoundGroup | undefi
 /** Describes a group in the consumer protocol (KIP-848), which older versions of Apache Kafka lack. */
 async function findConsumerGroup(client: CoordinatorClient): Promise<FoundGroup | undefined> {
   const found = await client
-    .send(
-      consumerGroupDescribe,
-      { groupIds: [client.key] },
-      { timeoutMs, errorOf: ({ groups }) => groups[0].errorCode },
-    )
+    .send(consumerGroupDescribe, { groupIds: [client.key] }, DESCRIBE_OPTIONS)
     .catch((error) => {
       if (error instanceof TidemarkError && error.code === 'UNSUPPORTED') return undefined;
       throw error;

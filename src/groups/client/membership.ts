@@ -5,6 +5,7 @@ import type { Decoded } from '../../rpc/protocol/schema/message.ts';
 import type { Assignor, TopicPartitions } from '../core/assignors/assignor.ts';
 import { CONSUMER_PROTOCOL } from '../protocol/consumer-protocol.ts';
 import { heartbeat, joinGroup, leaveGroup, syncGroup } from '../protocol/groups.ts';
+import type { Committer } from './offsets.ts';
 import { decodeAssignment, decodeSubscription, encodeAssignment, encodeSubscription } from './protocol.ts';
 
 export interface MembershipOptions {
@@ -30,11 +31,6 @@ export interface RebalanceListener {
   assign(partitions: TopicPartitions): Promise<void>;
   /** Called when a non-retriable error has ended the membership. */
   onError(error: TidemarkError): void;
-}
-
-export interface MemberGeneration {
-  readonly memberId: string;
-  readonly generation: number;
 }
 
 const NO_PARTITIONS: TopicPartitions = new Map();
@@ -70,8 +66,9 @@ export class Membership {
     void this.#sendHeartbeats();
   }
 
-  get identity(): MemberGeneration {
-    return { memberId: this.#memberId, generation: this.#generation };
+  get committer(): Committer {
+    const { instanceId: groupInstanceId } = this.#options;
+    return { memberId: this.#memberId, groupInstanceId, generationIdOrMemberEpoch: this.#generation };
   }
 
   /** Triggers a rebalance after topics or their partition counts have changed. */
@@ -170,13 +167,13 @@ export class Membership {
     for (;;) {
       await pause(this.#client.clock, heartbeatIntervalMs);
       if (this.#state === 'left') return;
-      const { memberId, generation } = this.identity;
+      const generation = this.#generation;
       // Heartbeats continue during a rebalance, because draining may take longer than the session timeout.
       if (generation < 0) continue;
       const request = {
         groupId: this.#client.key,
         generationId: generation,
-        memberId,
+        memberId: this.#memberId,
         groupInstanceId: instanceId,
       };
       try {

@@ -7,7 +7,6 @@ import type { TransactionalId } from '../../transactions/client/transactional-id
 import type { TopicPartitions } from '../core/assignors/assignor.ts';
 import { metadataForTopic, topicIdIn } from '../core/offset-metadata.ts';
 import { offsetCommit, offsetDelete, offsetFetch } from '../protocol/groups.ts';
-import type { MemberGeneration } from './membership.ts';
 import type { PartitionFetcher } from './partition-fetcher.ts';
 
 const TIMEOUT_MS = 10_000;
@@ -92,7 +91,8 @@ export function retryDuringRebalance(
   );
 }
 
-interface Committer {
+/** The fields of a commit request that identify the member. */
+export interface Committer {
   readonly memberId: string;
   readonly groupInstanceId: string | null;
   readonly generationIdOrMemberEpoch: number;
@@ -134,11 +134,7 @@ export async function commitOffsets(
   const { response } = await client.send(
     offsetCommit,
     { groupId: client.key, ...member, topics: topicsOf(client, offsets) },
-    {
-      timeoutMs: TIMEOUT_MS,
-      version: COMMIT_VERSION,
-      errorOf: commitErrorOf,
-    },
+    { timeoutMs: TIMEOUT_MS, version: COMMIT_VERSION, errorOf: commitErrorOf },
   );
   return client.commitResult(response);
 }
@@ -164,12 +160,13 @@ export async function deleteCommitted(
 /** Fetches and commits the offsets of a group. Commits run one at a time, so that they stay in order. */
 export class OffsetStore {
   readonly #client: CoordinatorClient;
-  readonly #instanceId: string | null;
+  /** Called only when a commit starts, because the group may rebalance while it is queued. */
+  readonly #committer: () => Committer;
   #committing: Promise<void> = Promise.resolve();
 
-  constructor(client: CoordinatorClient, instanceId: string | null) {
+  constructor(client: CoordinatorClient, committer: () => Committer) {
     this.#client = client;
-    this.#instanceId = instanceId;
+    this.#committer = committer;
   }
 
   fetch(partitions: TopicPartitions): Promise<OffsetsByTopic> {
@@ -177,23 +174,19 @@ export class OffsetStore {
   }
 
   /**
-   * Commits the progress of these partitions, where it has changed. The arguments are evaluated only when the
+   * Commits the progress of these partitions, where it has changed. `fetchers` is called only when the
    * commit starts: a member of a new generation must not commit partitions that it has lost.
    */
-  commit(fetchers: () => readonly PartitionFetcher[], member: () => MemberGeneration): Promise<void> {
-    return this.#enqueue(() => this.#commit(fetchers(), this.#committerOf(member())));
+  commit(fetchers: () => readonly PartitionFetcher[]): Promise<void> {
+    return this.#enqueue(() => this.#commit(fetchers(), this.#committer()));
   }
 
   /** Commits offsets as part of a transaction. */
-  commitIn(
-    id: TransactionalId,
-    offsets: () => readonly OffsetToCommit[],
-    member: () => MemberGeneration,
-  ): Promise<void> {
+  commitIn(id: TransactionalId, offsets: () => readonly OffsetToCommit[]): Promise<void> {
     const client = this.#client;
     return this.#enqueue(() =>
       id.commitOffsets(client, () => ({
-        ...this.#committerOf(member()),
+        ...this.#committer(),
         topics: topicsOf(client, offsets()),
       })),
     );
@@ -203,10 +196,6 @@ export class OffsetStore {
     const committed = this.#committing.then(commit);
     this.#committing = committed.catch(() => undefined);
     return committed;
-  }
-
-  #committerOf({ memberId, generation }: MemberGeneration): Committer {
-    return { memberId, groupInstanceId: this.#instanceId, generationIdOrMemberEpoch: generation };
   }
 
   async #commit(fetchers: readonly PartitionFetcher[], member: Committer): Promise<void> {

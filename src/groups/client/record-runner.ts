@@ -107,15 +107,14 @@ export class RecordRunner {
 
   #enqueue(task: Task): void {
     const lane = task.lane === undefined ? undefined : this.#lanes.get(task.lane);
+    this.#waiting++;
     if (lane !== undefined) {
       lane.push(task);
-      this.#waiting++;
-    } else {
-      if (task.lane !== undefined) this.#lanes.set(task.lane, []);
-      this.#ready.push(task);
-      this.#waiting++;
-      this.#runReady();
+      return;
     }
+    if (task.lane !== undefined) this.#lanes.set(task.lane, []);
+    this.#ready.push(task);
+    this.#runReady();
   }
 
   #runReady(): void {

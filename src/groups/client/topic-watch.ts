@@ -25,7 +25,7 @@ export class TopicWatch {
    */
   readonly #counts = new Map<string, number>();
   readonly #sinceMs: number;
-  readonly #stop: () => void;
+  readonly close: () => void;
   /** The topics that existed when the consumer started. */
   readonly #initial = new Map<string, { readonly id: string; readonly partitions: number }>();
   #hasStarted = false;
@@ -48,7 +48,7 @@ export class TopicWatch {
     this.#listener = listener;
     this.#sinceMs = session.clock.nowMs();
     for (const name of names) this.#counts.set(name, 0);
-    this.#stop = session.clock.every(POLL_INTERVAL_MS, () => {
+    this.close = session.clock.every(POLL_INTERVAL_MS, () => {
       if (this.#patterns.length > 0 || [...this.#counts.values()].includes(0)) void this.refresh();
     });
     this.#firstRefresh = this.refresh();
@@ -100,10 +100,6 @@ export class TopicWatch {
     }
   }
 
-  close(): void {
-    this.#stop();
-  }
-
   async #detectChanges(): Promise<void> {
     const before = new Map(this.#counts);
     // Cached metadata may be 30 seconds old, and a new consumer should see the current partitions.
@@ -114,13 +110,17 @@ export class TopicWatch {
       this.#matched = all.filter((name) => !isInternalTopic(name) && isMatched(name));
     }
     await this.partitionCounts([...new Set([...this.#counts.keys(), ...this.#subscribed])]);
-    for (const [name, partitions] of this.#hasStarted ? [] : this.#counts) {
+    if (!this.#hasStarted) this.#start();
+    const isChanged = [...this.#counts].some(([name, count]) => (before.get(name) ?? 0) !== count);
+    if (isChanged) this.#listener.onChange();
+  }
+
+  #start(): void {
+    this.#hasStarted = true;
+    for (const [name, partitions] of this.#counts) {
       const id = this.#session.topicId(name);
       if (id !== undefined) this.#initial.set(name, { id, partitions });
     }
-    this.#hasStarted = true;
-    const isChanged = [...this.#counts].some(([name, count]) => (before.get(name) ?? 0) !== count);
-    if (isChanged) this.#listener.onChange();
   }
 
   async #warnIfMissing(): Promise<void> {
