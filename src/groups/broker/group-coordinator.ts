@@ -26,15 +26,21 @@ const COUNT_INTERVAL_MS = 2_000;
 const MAX_LOAD_WAIT_MS = 3_000;
 const LOAD_POLL_MS = 10;
 
+/** A count that falls by NEW_OFFSETS_BYTES_PER_SECOND. It was `bytes` at `atMs`. */
+interface DecayingBytes {
+  readonly atMs: number;
+  readonly bytes: number;
+}
+
 /** Coordinates the groups whose partition of __consumer_offsets this broker leads. */
 export class GroupCoordinator {
   readonly settings: MessageSettings['groups'];
   readonly bounds: OffsetBounds;
   readonly #shards: LedShards<GroupShard>;
   readonly #broker: BrokerServices;
-  #memberBytesByHost = new Map<string, number>();
-  /** The bytes of new offsets that each client host has committed. The count decays over time. */
-  readonly #offsetBytesByHost = new Map<string, { readonly atMs: number; readonly bytes: number }>();
+  readonly #memberBytesByHost = new Map<string, number>();
+  /** The bytes of new offsets that each client host has committed. */
+  readonly #offsetBytesByHost = new Map<string, DecayingBytes>();
   #countedAtMs = 0;
 
   constructor(broker: BrokerServices, settings: MessageSettings, newMemberName: () => string) {
@@ -85,11 +91,7 @@ export class GroupCoordinator {
 
   /** Resolves when the group's shard is no longer loading, or after MAX_LOAD_WAIT_MS. */
   async whenLoaded(context: Pick<RequestContext, 'partitionFor'>, group: string): Promise<void> {
-    for (
-      let waitedMs = 0;
-      waitedMs < MAX_LOAD_WAIT_MS && this.isLoading(context, group);
-      waitedMs += LOAD_POLL_MS
-    )
+    for (let ms = 0; ms < MAX_LOAD_WAIT_MS && this.isLoading(context, group); ms += LOAD_POLL_MS)
       await pause(this.#broker.clock, LOAD_POLL_MS);
   }
 
@@ -108,9 +110,8 @@ export class GroupCoordinator {
   /** Counts newly committed offsets, and returns how many milliseconds the client should be muted. */
   throttleMs(clientHost: string, newBytes: number): number {
     const nowMs = this.#broker.clock.nowMs();
-    const { atMs, bytes } = this.#offsetBytesByHost.get(clientHost) ?? { atMs: nowMs, bytes: 0 };
-    const outstanding =
-      Math.max(0, bytes - ((nowMs - atMs) * NEW_OFFSETS_BYTES_PER_SECOND) / 1_000) + newBytes;
+    const before = this.#offsetBytesByHost.get(clientHost);
+    const outstanding = (before === undefined ? 0 : decayed(before, nowMs)) + newBytes;
     this.#offsetBytesByHost.set(clientHost, { atMs: nowMs, bytes: outstanding });
     const excess = outstanding - MAX_GROUP_BYTES_PER_HOST;
     return excess <= 0 ? 0 : Math.min((1_000 * excess) / NEW_OFFSETS_BYTES_PER_SECOND, MAX_THROTTLE_MS);
@@ -128,16 +129,7 @@ export class GroupCoordinator {
   /** Expires sessions and rebalances. Returns true if the broker loop has to run, to write new records. */
   tick(): boolean {
     const nowMs = this.#broker.clock.nowMs();
-    if (nowMs >= this.#countedAtMs + COUNT_INTERVAL_MS) {
-      this.#countedAtMs = nowMs;
-      this.#memberBytesByHost = new Map();
-      for (const [host, { atMs, bytes }] of this.#offsetBytesByHost)
-        if (((nowMs - atMs) * NEW_OFFSETS_BYTES_PER_SECOND) / 1_000 > bytes)
-          this.#offsetBytesByHost.delete(host);
-      for (const shard of this.#shards.active())
-        for (const [host, bytes] of shard.memberBytes())
-          this.#memberBytesByHost.set(host, (this.#memberBytesByHost.get(host) ?? 0) + bytes + MEMBER_BYTES);
-    }
+    if (nowMs >= this.#countedAtMs + COUNT_INTERVAL_MS) this.#recount(nowMs);
     return this.#shards.tick();
   }
 
@@ -159,10 +151,25 @@ export class GroupCoordinator {
   close(): void {
     this.#shards.close();
   }
+
+  /** Frees the reservations of members that have left, and forgets client hosts that commit no new offsets. */
+  #recount(nowMs: number): void {
+    this.#countedAtMs = nowMs;
+    this.#memberBytesByHost.clear();
+    for (const shard of this.#shards.active())
+      for (const [host, bytes] of shard.memberBytes())
+        this.#memberBytesByHost.set(host, (this.#memberBytesByHost.get(host) ?? 0) + bytes + MEMBER_BYTES);
+    for (const [host, count] of this.#offsetBytesByHost)
+      if (decayed(count, nowMs) === 0) this.#offsetBytesByHost.delete(host);
+  }
+}
+
+function decayed({ atMs, bytes }: DecayingBytes, nowMs: number): number {
+  return Math.max(0, bytes - ((nowMs - atMs) * NEW_OFFSETS_BYTES_PER_SECOND) / 1_000);
 }
 
 function measureGroup(shard: GroupShard, id: string, nowMs: number): MeasuredGroup {
-  const group = shard.classicGroups.get(id) ?? shard.consumerGroups.get(id);
+  const group = shard.get(id);
   const numbers = new Map<string, number[]>();
   const sinceMs = group?.sinceMs ?? 0;
   const add = (topic: string, partition: number, offset: number, committedAtMs = sinceMs): void => {

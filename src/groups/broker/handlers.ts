@@ -1,8 +1,13 @@
 import type { MetadataCache } from '../../engine/broker/api/log-services.ts';
 import { type ErrorCode, errorNumber, TidemarkError } from '../../engine/common/errors.ts';
 import { newUuid } from '../../engine/platform/random.ts';
-import type { RemoteContext } from '../../rpc/broker/context.ts';
-import { asyncHandler, handler, type RequestContext, type RequestHandler } from '../../rpc/broker/context.ts';
+import {
+  asyncHandler,
+  handler,
+  type RemoteContext,
+  type RequestContext,
+  type RequestHandler,
+} from '../../rpc/broker/context.ts';
 import { operationsOn } from '../../rpc/broker/permissions.ts';
 import type { Decoded } from '../../rpc/protocol/schema/message.ts';
 import type { ConsumerGroup, ConsumerGroupState, HeartbeatRequest } from '../core/consumer/consumer-group.ts';
@@ -45,26 +50,16 @@ const joinGroupHandler = (coordinator: GroupCoordinator) =>
     const { groupId, memberId, protocolType, protocols, sessionTimeoutMs } = request;
     const shard = shardForMember(coordinator, context, groupId);
     const reject = (error: ErrorCode): void => respond({ errorCode: errorNumber(error), memberId });
-    if (shard === 'INVALID_GROUP_ID') {
-      reject(shard);
-      return;
-    }
+    if (shard === 'INVALID_GROUP_ID') return reject(shard);
     const { minSessionMs, maxSessionMs } = coordinator.settings;
-    if (sessionTimeoutMs < minSessionMs || sessionTimeoutMs > maxSessionMs) {
-      reject('INVALID_SESSION_TIMEOUT');
-      return;
-    }
-    if (typeof shard === 'string') {
-      reject(shard);
-      return;
-    }
+    if (sessionTimeoutMs < minSessionMs || sessionTimeoutMs > maxSessionMs)
+      return reject('INVALID_SESSION_TIMEOUT');
+    if (typeof shard === 'string') return reject(shard);
     const rebalanceTimeoutMs = version === 0 ? sessionTimeoutMs : request.rebalanceTimeoutMs;
     // Copy the metadata: a view would keep the whole request in memory for the member's lifetime.
     const copies = protocols.map(({ name, metadata }) => ({ name, metadata: new Uint8Array(metadata) }));
-    if (!coordinator.tryReserve(clientHost, lengthOf(copies.map(({ metadata }) => metadata)))) {
-      reject('GROUP_MAX_SIZE_REACHED');
-      return;
-    }
+    if (!coordinator.tryReserve(clientHost, lengthOf(copies.map(({ metadata }) => metadata))))
+      return reject('GROUP_MAX_SIZE_REACHED');
     const identity = { memberId, instanceId: request.groupInstanceId, clientId, clientHost };
     const timeouts = { sessionTimeoutMs, rebalanceTimeoutMs };
     const join = { ...identity, ...timeouts, protocolType, protocols: copies, needsKnownId: version >= 4 };
@@ -103,11 +98,9 @@ const heartbeatHandler = (coordinator: GroupCoordinator) =>
   handler(heartbeat, (context, request, respond) => {
     const { groupId, generationId, memberId, groupInstanceId: instanceId } = request;
     const shard = shardForMember(coordinator, context, groupId);
-    if (typeof shard === 'string') {
-      // Clients do not expect COORDINATOR_LOAD_IN_PROGRESS here. Session timeouts restart after loading.
-      respond({ errorCode: errorNumber(shard === 'COORDINATOR_LOAD_IN_PROGRESS' ? 'NONE' : shard) });
-      return;
-    }
+    // Clients do not expect this error here. Session timeouts restart after loading.
+    if (shard === 'COORDINATOR_LOAD_IN_PROGRESS') return respond({ errorCode: errorNumber('NONE') });
+    if (typeof shard === 'string') return respond({ errorCode: errorNumber(shard) });
     const error = shard.heartbeat(groupId, { memberId, instanceId }, generationId, context.nowMs());
     respond({ errorCode: errorNumber(error) });
   });
@@ -117,10 +110,7 @@ const leaveGroupHandler = (coordinator: GroupCoordinator) =>
   handler(leaveGroup, (context, request, respond) => {
     const { groupId } = request;
     const shard = shardForMember(coordinator, context, groupId);
-    if (typeof shard === 'string') {
-      respond({ errorCode: errorNumber(shard) });
-      return;
-    }
+    if (typeof shard === 'string') return respond({ errorCode: errorNumber(shard) });
     const nowMs = context.nowMs();
     if (context.version < 3) {
       const leaving = [{ memberId: request.memberId, instanceId: null }];
@@ -150,19 +140,13 @@ const syncGroupHandler = (coordinator: GroupCoordinator) =>
     // Since version 5, members have to name their protocol.
     const isComplete = context.version < 5 || (protocolType !== null && protocol !== null);
     const shard = isComplete ? shardForMember(coordinator, context, groupId) : 'INCONSISTENT_GROUP_PROTOCOL';
-    if (typeof shard === 'string') {
-      // Clients do not expect COORDINATOR_LOAD_IN_PROGRESS here. The rebalance was lost with the old
-      // coordinator, so the member has to rejoin.
-      respond({
-        errorCode: errorNumber(shard === 'COORDINATOR_LOAD_IN_PROGRESS' ? 'REBALANCE_IN_PROGRESS' : shard),
-      });
-      return;
-    }
+    const reject = (error: ErrorCode): void => respond({ errorCode: errorNumber(error) });
+    // Clients do not expect this error here. The rebalance was lost with the old coordinator, so the member rejoins.
+    if (shard === 'COORDINATOR_LOAD_IN_PROGRESS') return reject('REBALANCE_IN_PROGRESS');
+    if (typeof shard === 'string') return reject(shard);
     const assigned = lengthOf(assignments.map(({ assignment }) => assignment));
-    if (assigned > 0 && !coordinator.tryReserve(context.client.clientHost, assigned)) {
-      respond({ errorCode: errorNumber('GROUP_MAX_SIZE_REACHED') });
-      return;
-    }
+    if (assigned > 0 && !coordinator.tryReserve(context.client.clientHost, assigned))
+      return reject('GROUP_MAX_SIZE_REACHED');
     const sync = { memberId, instanceId, generation, protocolType, protocol, assignments };
     shard.sync(
       groupId,
@@ -227,10 +211,7 @@ function describeClassic(group: Group) {
 const listGroupsHandler = (coordinator: GroupCoordinator) =>
   handler(listGroups, (_context, { statesFilter, typesFilter }, respond) => {
     const shards = coordinator.allShards();
-    if (typeof shards === 'string') {
-      respond({ errorCode: errorNumber(shards) });
-      return;
-    }
+    if (typeof shards === 'string') return respond({ errorCode: errorNumber(shards) });
     const groups = shards.flatMap((shard) =>
       shard.ids().map((groupId) => {
         const group = shard.classicGroups.get(groupId);
@@ -285,10 +266,8 @@ export const consumerGroupHeartbeatHandler = (coordinator: GroupCoordinator) =>
     const shard = shardForMember(coordinator, context, groupId);
     if (typeof shard === 'string') return reject(shard);
     const heartbeat = toHeartbeatRequest(context, request);
-    if (
-      heartbeat.topics !== undefined &&
-      !coordinator.tryReserve(heartbeat.clientHost, lengthOf(heartbeat.topics ?? []))
-    )
+    const { topics, clientHost } = heartbeat;
+    if (topics !== undefined && !coordinator.tryReserve(clientHost, lengthOf(topics)))
       return reject('GROUP_MAX_SIZE_REACHED');
     shard.consumerHeartbeat(groupId, heartbeat, context.cluster.topics, context.nowMs(), (result) => {
       const { error, epoch: memberEpoch, assigned } = result;

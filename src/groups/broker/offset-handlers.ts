@@ -1,6 +1,11 @@
 import { type ErrorCode, errorNumber } from '../../engine/common/errors.ts';
-import type { RemoteClient, RequestClient } from '../../rpc/broker/context.ts';
-import { handler, type RequestContext, type RequestHandler } from '../../rpc/broker/context.ts';
+import {
+  handler,
+  type RemoteClient,
+  type RequestClient,
+  type RequestContext,
+  type RequestHandler,
+} from '../../rpc/broker/context.ts';
 import type { Decoded } from '../../rpc/protocol/schema/message.ts';
 import { unlessMalformed } from '../../rpc/protocol/schema/reader.ts';
 import { offsetsPartitionOf } from '../../transactions/broker/handlers.ts';
@@ -43,31 +48,21 @@ const offsetCommitHandler = (coordinator: GroupCoordinator) =>
   handler(
     offsetCommit,
     afterTopicLookup((context, request, respond) => {
-      const { groupId, memberId, groupInstanceId, generationIdOrMemberEpoch } = request;
+      const { groupId, memberId } = request;
       const topics = checkCommit(coordinator, context, request.topics, context.version >= TOPIC_IDS_VERSION);
       const respondAll = (error: ErrorCode): void => respond({ topics: commitResults(topics, error) });
       const shard = coordinator.shardOf(context, groupId);
-      if (typeof shard === 'string') {
-        respondAll(shard);
-        return;
-      }
+      if (typeof shard === 'string') return respondAll(shard);
       const profile = shard.consumerGroups.get(groupId)?.members.get(memberId)?.profile;
       // Members in the consumer protocol (KIP-848) must send their epoch, which older versions do not carry.
-      if (profile?.classic === null && context.version < 9) {
-        respondAll('UNSUPPORTED');
-        return;
-      }
+      if (profile?.classic === null && context.version < 9) return respondAll('UNSUPPORTED');
       if (lacksEpoch(topics) && !coordinator.bounds.isOpenFor(context)) {
         // The client retries, which keeps its commits in order.
         const retry = (): void => respondAll('COORDINATOR_LOAD_IN_PROGRESS');
         coordinator.bounds.open().then(retry).catch(context.onError);
         return;
       }
-      const nowMs = context.nowMs();
-      const member = { memberId, instanceId: groupInstanceId, generation: generationIdOrMemberEpoch };
-      const offsets = committedOffsets(coordinator, context, topics, nowMs, shard, request);
-      throttle(coordinator, context, shard, groupId, offsets);
-      shard.commit({ group: groupId, ...member, offsets }, nowMs, (error) => {
+      store(coordinator, context, shard, request, topics, (error) => {
         // Clients know GROUP_ID_NOT_FOUND only since version 9.
         respondAll(error === 'GROUP_ID_NOT_FOUND' && context.version < 9 ? 'ILLEGAL_GENERATION' : error);
       });
@@ -85,47 +80,50 @@ const txnOffsetCommitHandler = (coordinator: GroupCoordinator, transactions: Tra
     txnOffsetCommit,
     afterTopicLookup((context, request, respond) => {
       const { transactionalId, groupId, producerId, producerEpoch } = request;
-      const { memberId, groupInstanceId: instanceId, generationIdOrMemberEpoch: generation } = request;
-      const topics = checkCommit(
-        coordinator,
-        context,
-        request.topics,
-        context.version >= TXN_TOPIC_IDS_VERSION,
-      );
+      const isById = context.version >= TXN_TOPIC_IDS_VERSION;
+      const topics = checkCommit(coordinator, context, request.topics, isById);
       const producer = { producerId, producerEpoch };
       const respondAll = (error: ErrorCode): void => respond({ topics: commitResults(topics, error) });
-      const commit = async (): Promise<void> => {
+      const joinAndStore = async (): Promise<void> => {
         const topic = await offsetsPartitionOf(context, groupId);
-        if (topic === undefined) {
-          respondAll('COORDINATOR_NOT_AVAILABLE');
-          return;
-        }
+        if (topic === undefined) return respondAll('COORDINATOR_NOT_AVAILABLE');
         if (lacksEpoch(topics) && !coordinator.bounds.isOpenFor(context)) await coordinator.bounds.open();
         const shouldAdd = context.version >= TXN_IMPLICIT_ADD_VERSION;
         const error = await transactions.join(transactionalId, producer, [topic], shouldAdd);
-        if (error !== 'NONE') {
-          respondAll(error);
-          return;
-        }
+        if (error !== 'NONE') return respondAll(error);
+        // The shard may have moved meanwhile.
         const shard = coordinator.shardOf(context, groupId);
-        if (typeof shard === 'string') {
-          respondAll(shard);
-          return;
-        }
-        const nowMs = context.nowMs();
-        const offsets = committedOffsets(coordinator, context, topics, nowMs, shard, request);
-        throttle(coordinator, context, shard, groupId, offsets);
-        shard.commit(
-          { group: groupId, memberId, instanceId, generation, offsets, producer },
-          nowMs,
-          (outcome) => respondAll(outcome === 'GROUP_ID_NOT_FOUND' ? 'ILLEGAL_GENERATION' : outcome),
+        if (typeof shard === 'string') return respondAll(shard);
+        store(coordinator, context, shard, { ...request, producer }, topics, (result) =>
+          respondAll(result === 'GROUP_ID_NOT_FOUND' ? 'ILLEGAL_GENERATION' : result),
         );
       };
       const shard = coordinator.shardOf(context, groupId);
       if (typeof shard === 'string') respondAll(shard);
-      else commit().catch(context.onError);
+      else joinAndStore().catch(context.onError);
     }),
   );
+
+/** The fields of OffsetCommit and TxnOffsetCommit that identify the sender. */
+type CommitSender = Omit<Decoded<typeof offsetCommit.request>, 'topics' | 'retentionTimeMs'> &
+  Pick<OffsetCommit, 'producer'>;
+
+/** Commits the accepted offsets of a request. */
+function store(
+  coordinator: GroupCoordinator,
+  context: RequestContext,
+  shard: GroupShard,
+  sender: CommitSender,
+  topics: readonly CheckedTopic[],
+  done: (error: ErrorCode) => void,
+): void {
+  const { groupId: group, memberId, groupInstanceId: instanceId, producer } = sender;
+  const generation = sender.generationIdOrMemberEpoch;
+  const nowMs = context.nowMs();
+  const offsets = committedOffsets(coordinator, context, topics, nowMs, shard, sender);
+  throttle(coordinator, context, shard, group, offsets);
+  shard.commit({ group, memberId, instanceId, generation, offsets, producer }, nowMs, done);
+}
 
 /** The memory usage of an offset, excluding its metadata. */
 const OFFSET_BYTES = 250;
@@ -214,7 +212,8 @@ function checkCommit(
   const errorOf = (name: string | undefined, partition: number, metadata: string | null): ErrorCode => {
     if (name === undefined) return 'UNKNOWN_TOPIC_ID';
     if (isUnknown(context, name, partition)) return 'UNKNOWN_TOPIC_OR_PARTITION';
-    return isTooLong(coordinator, metadata) ? 'OFFSET_METADATA_TOO_LARGE' : 'NONE';
+    const isTooLong = metadata !== null && metadata.length > coordinator.settings.maxMetadataLength;
+    return isTooLong ? 'OFFSET_METADATA_TOO_LARGE' : 'NONE';
   };
   return resolveTopicNames(context, topics, isById).map(({ name, topicId, partitions }) => ({
     name,
@@ -260,7 +259,7 @@ function committedOffsets(
   topics: readonly CheckedTopic[],
   committedAtMs: number,
   shard: GroupShard,
-  { groupId, memberId }: { readonly groupId: string; readonly memberId: string },
+  { groupId, memberId }: CommitSender,
 ): OffsetCommit['offsets'] {
   const readId = (topic: string, partition: number): string | undefined =>
     cluster === undefined || memberId === '' ? undefined : shard.topicReadBy(groupId, topic, partition);
@@ -268,30 +267,25 @@ function committedOffsets(
     if (topic === undefined) return [];
     return partitions
       .filter(({ error }) => error === 'NONE')
-      .map(({ partitionIndex, committedOffset, committedLeaderEpoch, committedMetadata }) => ({
-        topic,
-        partition: partitionIndex,
-        value: {
-          offset: committedOffset,
-          leaderEpoch: committedLeaderEpoch,
-          metadata: withNotedEpoch(
-            withTopicId(
-              committedMetadata ?? '',
-              readId(topic, partitionIndex) ?? currentId,
-              cluster?.clusterId,
-            ),
+      .map(
+        ({ partitionIndex: partition, committedOffset: offset, committedLeaderEpoch, committedMetadata }) => {
+          const topicId = readId(topic, partition) ?? currentId;
+          const notedEpoch =
             committedLeaderEpoch < 0
-              ? coordinator.bounds.epochOf({ cluster }, topic, partitionIndex, committedOffset)
-              : undefined,
-          ),
-          committedAtMs,
+              ? coordinator.bounds.epochOf({ cluster }, topic, partition, offset)
+              : undefined;
+          const metadata = withNotedEpoch(
+            withTopicId(committedMetadata ?? '', topicId, cluster?.clusterId),
+            notedEpoch,
+          );
+          return {
+            topic,
+            partition,
+            value: { offset, leaderEpoch: committedLeaderEpoch, metadata, committedAtMs },
+          };
         },
-      }));
+      );
   });
-}
-
-function isTooLong({ settings }: GroupCoordinator, metadata: string | null): boolean {
-  return metadata !== null && metadata.length > settings.maxMetadataLength;
 }
 
 const NO_ID = '';

@@ -2,7 +2,7 @@ import { type ErrorCode, TidemarkError } from '../../engine/common/errors.ts';
 import { pause } from '../../engine/platform/timers.ts';
 import type { CoordinatorClient } from '../../rpc/client/coordinator-client.ts';
 import type { Decoded } from '../../rpc/protocol/schema/message.ts';
-import type { Assignor, TopicPartitions } from '../core/assignors/assignor.ts';
+import { type Assignor, NO_PARTITIONS, type TopicPartitions } from '../core/assignors/assignor.ts';
 import { CONSUMER_PROTOCOL } from '../protocol/consumer-protocol.ts';
 import { heartbeat, joinGroup, leaveGroup, syncGroup } from '../protocol/groups.ts';
 import type { Committer } from './offsets.ts';
@@ -33,7 +33,6 @@ export interface RebalanceListener {
   onError(error: TidemarkError): void;
 }
 
-const NO_PARTITIONS: TopicPartitions = new Map();
 /** Added to the rebalance timeout, within which the coordinator responds, for the network and a failover. */
 const RESPONSE_MARGIN_MS = 10_000;
 const RETRY_MS = 100;

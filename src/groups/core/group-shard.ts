@@ -9,7 +9,12 @@ import {
   toClassic,
   toConsumer,
 } from './consumer/classic-members.ts';
-import { ConsumerGroup, type HeartbeatRequest, type HeartbeatResult } from './consumer/consumer-group.ts';
+import {
+  ConsumerGroup,
+  failedHeartbeat,
+  type HeartbeatRequest,
+  type HeartbeatResult,
+} from './consumer/consumer-group.ts';
 import type { ConsumerRecord } from './consumer/records.ts';
 import type { GroupTopics, TopicMatcher } from './consumer/target.ts';
 import { Group, type GroupServices } from './group.ts';
@@ -180,6 +185,11 @@ export class GroupShard {
     return this.#consumerGroups;
   }
 
+  /** Returns the group in whichever protocol it uses. */
+  get(id: string): Group | ConsumerGroup | undefined {
+    return this.#classicGroups.get(id) ?? this.#consumerGroups.get(id);
+  }
+
   ids(): string[] {
     return [
       ...new Set([...this.#classicGroups.keys(), ...this.#consumerGroups.keys(), ...this.offsets.groups()]),
@@ -217,22 +227,9 @@ export class GroupShard {
     nowMs: number,
     respond: (result: HeartbeatResult) => void,
   ): void {
-    const classic = this.#classicGroups.get(id);
-    const isNew = request.epoch === 0;
-    if (classic !== undefined && isNew) {
-      // A rejected member must not upgrade the group.
-      const error = new ConsumerGroup(id, this.#services).validate(request);
-      if (error !== 'NONE') {
-        respond({ error, epoch: 0, assigned: undefined });
-        return;
-      }
-    }
-    const isPossible =
-      classic === undefined
-        ? isNew || this.#consumerGroups.has(id)
-        : isNew && this.#upgrade(classic, topics, nowMs);
-    if (isPossible) this.#ensureConsumerGroup(id).heartbeat(request, topics, nowMs, respond);
-    else respond({ error: 'GROUP_ID_NOT_FOUND', epoch: 0, assigned: undefined });
+    const error = this.#prepareConsumerGroup(id, request, topics, nowMs);
+    if (error === 'NONE') this.#ensureConsumerGroup(id).heartbeat(request, topics, nowMs, respond);
+    else respond(failedHeartbeat(error));
     if (request.epoch < 0) this.#downgrade(id, nowMs);
   }
 
@@ -288,7 +285,7 @@ export class GroupShard {
    * has previously read a deleted topic of the same name, in which case all records of this one are new.
    */
   startReading(id: string, topic: string, partition: number, topicId: string): boolean {
-    const group = this.#classicGroups.get(id) ?? this.#consumerGroups.get(id);
+    const group = this.get(id);
     if (group === undefined || group.members.size === 0) return false;
     const topics = this.#reading.get(group) ?? new Map<string, ReadTopic>();
     this.#reading.set(group, topics);
@@ -304,7 +301,7 @@ export class GroupShard {
    * deleted and recreated.
    */
   topicReadBy(id: string, topic: string, partition: number): string | undefined {
-    const group = this.#classicGroups.get(id) ?? this.#consumerGroups.get(id);
+    const group = this.get(id);
     return group && this.#reading.get(group)?.get(`${topic} ${partition}`)?.topicId;
   }
 
@@ -326,7 +323,7 @@ export class GroupShard {
   }
 
   has(id: string): boolean {
-    return this.#classicGroups.has(id) || this.#consumerGroups.has(id) || this.offsets.has(id);
+    return this.get(id) !== undefined || this.offsets.has(id);
   }
 
   /** Deletes the offsets of these partitions, whether or not the group has members. */
@@ -345,10 +342,9 @@ export class GroupShard {
 
   /** Deletes an empty group and its offsets. */
   delete(id: string, respond: (error: GroupError) => void): void {
-    const group = this.#classicGroups.get(id);
+    const state = this.get(id)?.state ?? 'empty';
     if (!this.has(id)) respond('GROUP_ID_NOT_FOUND');
-    else if ((group ?? this.#consumerGroups.get(id) ?? { state: 'empty' }).state !== 'empty')
-      respond('NON_EMPTY_GROUP');
+    else if (state !== 'empty') respond('NON_EMPTY_GROUP');
     else this.#deleteGroup(id, respond);
   }
 
@@ -358,14 +354,13 @@ export class GroupShard {
    */
   expire(nowMs: number): void {
     const beforeMs = nowMs - this.#services.offsetsRetentionMs;
-    const busy = new Set(this.offsets.uncommitted().map(({ group }) => group));
+    // A tombstone would follow an offset that is being written, and delete that too.
+    const writing = new Set(this.offsets.uncommitted().map(({ group }) => group));
     for (const id of this.ids()) {
-      const group = this.#classicGroups.get(id);
-      // A tombstone would follow an offset that is being written, and delete that too.
-      const hasMembers = group?.isUnused === false || (this.#consumerGroups.get(id)?.members.size ?? 0) > 0;
-      if (busy.has(id) || hasMembers) continue;
+      const group = this.get(id);
+      if (writing.has(id) || group?.isUnused === false) continue;
       const offsets = this.offsets.recordsOf(id);
-      const isRecent = ((group ?? this.#consumerGroups.get(id))?.sinceMs ?? 0) > beforeMs;
+      const isRecent = (group?.sinceMs ?? 0) > beforeMs;
       const expired = offsets.filter(({ value }) => !isRecent && (value?.committedAtMs ?? 0) <= beforeMs);
       if (expired.length === offsets.length) this.#deleteGroup(id, () => undefined);
       else if (expired.length > 0) this.offsets.write(expired.map(tombstoneOf), () => undefined);
@@ -378,6 +373,22 @@ export class GroupShard {
     const group = new Group(id, this.#groupServices, nowMs);
     this.#classicGroups.set(id, group);
     return group;
+  }
+
+  /** Only a joining member may create a group in the consumer protocol, or upgrade a classic one. */
+  #prepareConsumerGroup(
+    id: string,
+    request: HeartbeatRequest,
+    topics: GroupTopics,
+    nowMs: number,
+  ): GroupError {
+    if (request.epoch !== 0) return this.#consumerGroups.has(id) ? 'NONE' : 'GROUP_ID_NOT_FOUND';
+    const classic = this.#classicGroups.get(id);
+    if (classic === undefined) return 'NONE';
+    // A rejected member must not upgrade the group.
+    const error = new ConsumerGroup(id, this.#services).validate(request);
+    if (error !== 'NONE') return error;
+    return this.#upgrade(classic, topics, nowMs) ? 'NONE' : 'GROUP_ID_NOT_FOUND';
   }
 
   /**

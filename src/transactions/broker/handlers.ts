@@ -10,6 +10,8 @@ import {
   type RequestContext,
   type RequestHandler,
 } from '../../rpc/broker/context.ts';
+import type { Decoded } from '../../rpc/protocol/schema/message.ts';
+import type { Partially } from '../../rpc/protocol/schema/types.ts';
 import {
   type PartitionsOfTopic,
   type ProducerIdentity,
@@ -72,10 +74,7 @@ const initProducerIdHandler = (coordinator: TransactionCoordinator) =>
         return;
       }
       const shard = coordinator.shardOf(context, transactionalId);
-      if (typeof shard === 'string') {
-        reject(shard);
-        return;
-      }
+      if (typeof shard === 'string') return reject(shard);
       const expected = producerId < 0 ? undefined : { producerId, producerEpoch };
       shard.initialize(
         transactionalId,
@@ -98,9 +97,9 @@ function recordPrincipal(
 ): void {
   const { principal } = client as Partial<RemoteClient>;
   if (principal === undefined) return;
-  // A Map iterates in insertion order, so this evicts the oldest entry.
-  for (const oldest of principals.keys())
-    if (principals.size >= MAX_CACHED_PRINCIPALS) principals.delete(oldest);
+  // A Map iterates in insertion order.
+  const [oldest] = principals.keys();
+  if (principals.size >= MAX_CACHED_PRINCIPALS) principals.delete(oldest);
   principals.set(producerId, principal);
 }
 
@@ -108,6 +107,8 @@ function recordPrincipal(
 function fencingError(error: ErrorCode, version: number, since: number): ErrorCode {
   return error === 'PRODUCER_FENCED' && version < since ? 'INVALID_PRODUCER_EPOCH' : error;
 }
+
+type ErrorOfPartition = (topic: string, partition: number) => ErrorCode;
 
 interface NamedPartitions {
   readonly name: string;
@@ -119,48 +120,65 @@ interface NamedPartitions {
  * on behalf of producers (KIP-890).
  */
 const addPartitionsToTxnHandler = (coordinator: TransactionCoordinator) =>
-  handler(addPartitionsToTxn, (context, request, respond) => {
-    if (context.version < 4) {
-      const { v3AndBelowTopics: topics, v3AndBelowTransactionalId: transactionalId } = request;
-      const { v3AndBelowProducerId: producerId, v3AndBelowProducerEpoch: producerEpoch } = request;
-      const proceed = (unknown: ReadonlySet<string>): void => {
-        const complete = (error: ErrorCode): void => {
-          const errorOf = (topic: string, partition: number): ErrorCode => {
-            if (unknown.size === 0) return fencingError(error, context.version, 2);
-            const isUnknown = unknown.has(`${partition} ${topic}`);
-            return isUnknown ? 'UNKNOWN_TOPIC_OR_PARTITION' : 'OPERATION_NOT_ATTEMPTED';
-          };
-          respond({ resultsByTopicV3AndBelow: resultsOf(topics, errorOf) });
-        };
-        if (unknown.size > 0) complete('NONE');
-        else add(coordinator, context, transactionalId, { producerId, producerEpoch }, topics, complete);
-      };
-      findUnknownPartitions(context, topics).then(proceed).catch(context.onError);
-      return;
-    }
-    const { transactions } = request;
-    const results = transactions.map(({ transactionalId }) => ({
-      transactionalId,
-      topicResults: [] as ReturnType<typeof resultsOf>,
-    }));
-    let pending = transactions.length + 1;
-    const finish = (): void => {
-      if (--pending === 0) respond({ resultsByTransaction: results });
+  handler(addPartitionsToTxn, (context, request, respond) =>
+    (context.version < 4 ? addForProducer : addForBroker)(coordinator, context, request, respond),
+  );
+
+type AddPartitionsRequest = Decoded<typeof addPartitionsToTxn.request>;
+type AddPartitionsResponse = Partially<Decoded<typeof addPartitionsToTxn.response>>;
+
+/** Adds no partition if one of them does not exist. */
+function addForProducer(
+  coordinator: TransactionCoordinator,
+  context: RequestContext,
+  request: AddPartitionsRequest,
+  respond: (response: AddPartitionsResponse) => void,
+): void {
+  const { v3AndBelowTopics: topics, v3AndBelowTransactionalId: transactionalId } = request;
+  const producer = {
+    producerId: request.v3AndBelowProducerId,
+    producerEpoch: request.v3AndBelowProducerEpoch,
+  };
+  const complete = (errorOf: ErrorOfPartition): void =>
+    respond({ resultsByTopicV3AndBelow: resultsOf(topics, errorOf) });
+  const proceed = (unknown: ReadonlySet<string>): void => {
+    if (unknown.size > 0)
+      complete((topic, partition) =>
+        unknown.has(`${partition} ${topic}`) ? 'UNKNOWN_TOPIC_OR_PARTITION' : 'OPERATION_NOT_ATTEMPTED',
+      );
+    else
+      add(coordinator, context, transactionalId, producer, topics, (error) =>
+        complete(() => fencingError(error, context.version, 2)),
+      );
+  };
+  findUnknownPartitions(context, topics).then(proceed).catch(context.onError);
+}
+
+function addForBroker(
+  coordinator: TransactionCoordinator,
+  context: RequestContext,
+  { transactions }: AddPartitionsRequest,
+  respond: (response: AddPartitionsResponse) => void,
+): void {
+  const results: { transactionalId: string; topicResults: ReturnType<typeof resultsOf> }[] = [];
+  let pending = transactions.length + 1;
+  const finish = (): void => {
+    if (--pending === 0) respond({ resultsByTransaction: results });
+  };
+  for (const [index, { transactionalId, verifyOnly, topics, ...producer }] of transactions.entries()) {
+    const complete = (errorOf: ErrorOfPartition): void => {
+      results[index] = { transactionalId, topicResults: resultsOf(topics, errorOf) };
+      finish();
     };
-    for (const [index, { transactionalId, verifyOnly, topics, ...producer }] of transactions.entries()) {
-      const complete = (errorOf: (topic: string, partition: number) => ErrorCode): void => {
-        results[index].topicResults = resultsOf(topics, errorOf);
-        finish();
-      };
-      const shard = coordinator.shardOf(context, transactionalId);
-      if (verifyOnly && typeof shard !== 'string')
-        complete((topic, partition) =>
-          shard.verify(transactionalId, producer, { topic, partitions: [partition] }),
-        );
-      else add(coordinator, context, transactionalId, producer, topics, (error) => complete(() => error));
-    }
-    finish();
-  });
+    const shard = coordinator.shardOf(context, transactionalId);
+    if (verifyOnly && typeof shard !== 'string')
+      complete((topic, partition) =>
+        shard.verify(transactionalId, producer, { topic, partitions: [partition] }),
+      );
+    else add(coordinator, context, transactionalId, producer, topics, (error) => complete(() => error));
+  }
+  finish();
+}
 
 function add(
   coordinator: TransactionCoordinator,
@@ -171,17 +189,12 @@ function add(
   complete: (error: ErrorCode) => void,
 ): void {
   const shard = coordinator.shardOf(context, transactionalId);
+  const added = topics.map(({ name: topic, partitions }) => ({ topic, partitions }));
   if (typeof shard === 'string') complete(shard);
-  else {
-    const added: PartitionsOfTopic[] = topics.map(({ name: topic, partitions }) => ({ topic, partitions }));
-    shard.add(transactionalId, producer, added, context.nowMs(), complete);
-  }
+  else shard.add(transactionalId, producer, added, context.nowMs(), complete);
 }
 
-function resultsOf(
-  topics: readonly NamedPartitions[],
-  errorOf: (topic: string, partition: number) => ErrorCode,
-) {
+function resultsOf(topics: readonly NamedPartitions[], errorOf: ErrorOfPartition) {
   return topics.map(({ name, partitions }) => ({
     name,
     resultsByPartition: partitions.map((partitionIndex) => ({
@@ -257,10 +270,7 @@ const endTxnHandler = (coordinator: TransactionCoordinator) =>
   handler(endTxn, (context, request, respond) => {
     const { transactionalId, producerId, producerEpoch, committed } = request;
     const shard = coordinator.shardOf(context, transactionalId);
-    if (typeof shard === 'string') {
-      respond({ errorCode: errorNumber(shard) });
-      return;
-    }
+    if (typeof shard === 'string') return respond({ errorCode: errorNumber(shard) });
     const transactionVersion = context.version >= EPOCH_BUMP_VERSION ? 2 : 0;
     shard.finish(
       transactionalId,
@@ -378,10 +388,7 @@ const listTransactionsHandler = (coordinator: TransactionCoordinator) =>
     listTransactions,
     (context, { stateFilters, producerIdFilters, durationFilter }, respond) => {
       const shards = coordinator.allShards(context.client.coordinatorPartition);
-      if (typeof shards === 'string') {
-        respond({ errorCode: errorNumber(shards) });
-        return;
-      }
+      if (typeof shards === 'string') return respond({ errorCode: errorNumber(shards) });
       const nowMs = context.nowMs();
       const matchesFilters = ({ state, producerId, startedAtMs }: TransactionMetadata): boolean =>
         (stateFilters.length === 0 || stateFilters.includes(state)) &&

@@ -38,7 +38,7 @@ export class Producer<V = Uint8Array | string> extends BaseProducer<V> {
     const runner = this.#newRunner(transactionalId);
     this.#idle.push(runner);
     // Fence the previous producer of this id now, because a transaction that it left open blocks readers.
-    runner.begin().catch(() => undefined);
+    runner.id.begin().catch(() => undefined);
   }
 
   /**
@@ -97,35 +97,31 @@ export class Producer<V = Uint8Array | string> extends BaseProducer<V> {
 
 /** Runs the transactions of one id in sequence, on a producer whose batches carry that id. */
 class TransactionRunner<V> {
-  readonly #id: TransactionalId;
+  readonly id: TransactionalId;
   readonly #open: () => BaseProducer<V>;
   /** Replaced after an abort, so that nothing of the aborted transaction carries over to the next one. */
   #producer: BaseProducer<V> | undefined;
 
   constructor(id: TransactionalId, open: () => BaseProducer<V>) {
-    this.#id = id;
+    this.id = id;
     this.#open = open;
   }
 
-  begin(): Promise<void> {
-    return this.#id.begin();
-  }
-
   async run<T>(work: (transaction: Transaction<V>) => T | Promise<T>): Promise<T> {
-    const { session, timeoutMs } = this.#id;
-    await inTime(session, this.#id.begin(), timeoutMs);
+    const { session, timeoutMs } = this.id;
+    await inTime(session, this.id.begin(), timeoutMs);
     const deadlineMs = session.clock.nowMs() + timeoutMs;
     this.#producer ??= this.#open();
-    const transaction = new Transaction(this.#producer, this.#id);
+    const transaction = new Transaction(this.#producer, this.id);
     try {
       const result = await work(transaction);
       await transaction.finish();
-      await this.#id.commit();
+      await this.id.commit();
       transaction.committed();
       return result;
     } catch (error) {
       transaction.end();
-      const reason = await this.#id.diagnose(error);
+      const reason = await this.id.diagnose(error);
       await this.#abort(deadlineMs);
       throw reason;
     }
@@ -141,7 +137,7 @@ class TransactionRunner<V> {
     const message = 'The transaction was aborted: readers of committed records do not see this record.';
     this.#producer?.abandon(new TidemarkError('INVALID_TXN_STATE', message));
     this.#producer = undefined;
-    await inTime(this.#id.session, this.#id.abort(), deadlineMs - this.#id.session.clock.nowMs()).catch(
+    await inTime(this.id.session, this.id.abort(), deadlineMs - this.id.session.clock.nowMs()).catch(
       () => undefined,
     );
   }

@@ -117,11 +117,7 @@ export class TransactionalId implements TransactionContext {
       const { response } = await group.send(
         txnOffsetCommit,
         { ...common, ...offsets() },
-        {
-          ...this.#timeouts,
-          version: VERSIONS.commitOffsets,
-          errorOf: commitErrorOf,
-        },
+        { ...this.#timeouts, version: VERSIONS.commitOffsets, errorOf: commitErrorOf },
       );
       const commitError = await group.commitResult(response);
       if (commitError !== 'NONE')

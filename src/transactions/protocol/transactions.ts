@@ -74,9 +74,7 @@ export const addPartitionsToTxn = api({
     errorCode: int16({ from: 4 }),
     resultsByTransaction: structArray(
       { transactionalId: string(), topicResults: array(topicResults) },
-      {
-        from: 4,
-      },
+      { from: 4 },
     ),
     resultsByTopicV3AndBelow: array(topicResults, { to: 3 }),
   },

@@ -1,5 +1,7 @@
 export type TopicPartitions = ReadonlyMap<string, readonly number[]>;
 
+export const NO_PARTITIONS: TopicPartitions = new Map();
+
 /** Maps a member id to its partitions. */
 export type Assignments = ReadonlyMap<string, TopicPartitions>;
 

@@ -20,7 +20,7 @@ import {
   type SyncRequest,
   type SyncResult,
 } from '../membership.ts';
-import type { ConsumerGroup } from './consumer-group.ts';
+import type { AdoptedMember, ConsumerGroup } from './consumer-group.ts';
 import type { ConsumerMember } from './consumer-members.ts';
 import type { HeldPartitions, MemberProfile } from './records.ts';
 import type { GroupTopics } from './target.ts';
@@ -124,7 +124,7 @@ export function leaveClassic(
 export function toConsumer(
   { id, assignment, sessionTimeoutMs, protocols, ...member }: ClassicMember,
   topics: GroupTopics,
-): { readonly id: string; readonly profile: MemberProfile; readonly assigned: TopicPartitions } | undefined {
+): AdoptedMember | undefined {
   const subscription = readSubscription(protocols[0].metadata);
   if (subscription === undefined) return undefined;
   const { instanceId, clientId, clientHost, rebalanceTimeoutMs } = member;

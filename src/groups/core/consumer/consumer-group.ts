@@ -1,4 +1,4 @@
-import type { TopicPartitions } from '../assignors/assignor.ts';
+import { NO_PARTITIONS, type TopicPartitions } from '../assignors/assignor.ts';
 import type { GroupError } from '../membership.ts';
 import { RecordWriter } from '../record-writer.ts';
 import { type ConsumerMember, ConsumerMembers, JUST_JOINED, NEW_PROFILE } from './consumer-members.ts';
@@ -58,6 +58,13 @@ export interface HeartbeatRequest
   readonly classic?: ClassicProfile;
 }
 
+/** A member of a classic group that changes to this protocol, with the partitions that it has. */
+export interface AdoptedMember {
+  readonly id: string;
+  readonly profile: MemberProfile;
+  readonly assigned: TopicPartitions;
+}
+
 export interface HeartbeatResult {
   readonly error: GroupError;
   readonly epoch: number;
@@ -65,9 +72,12 @@ export interface HeartbeatResult {
   readonly assigned: HeldPartitions | undefined;
 }
 
+export function failedHeartbeat(error: GroupError): HeartbeatResult {
+  return { error, epoch: 0, assigned: undefined };
+}
+
 export type ConsumerGroupState = 'empty' | 'assigning' | 'reconciling' | 'stable';
 
-const NO_PARTITIONS: TopicPartitions = new Map();
 /**
  * A group in the consumer protocol (KIP-848). The coordinator computes a target assignment for each member.
  * Every change of members or topics starts a new group epoch with a new target. Each member converges on its
@@ -138,6 +148,10 @@ export class ConsumerGroup {
     return 'stable';
   }
 
+  get isUnused(): boolean {
+    return this.members.size === 0;
+  }
+
   /** The topic metadata as of the last heartbeat. */
   get topics(): GroupTopics {
     return this.#topics;
@@ -180,7 +194,7 @@ export class ConsumerGroup {
   ): void {
     const error = this.validate(request);
     if (error !== 'NONE') {
-      respond({ error, epoch: 0, assigned: undefined });
+      respond(failedHeartbeat(error));
       return;
     }
     if (request.epoch < 0) {
@@ -273,15 +287,7 @@ export class ConsumerGroup {
   }
 
   /** Takes over the members of a classic group, with their current partitions. */
-  adopt(
-    members: readonly {
-      readonly id: string;
-      readonly profile: MemberProfile;
-      readonly assigned: TopicPartitions;
-    }[],
-    generation: number,
-    nowMs: number,
-  ): void {
+  adopt(members: readonly AdoptedMember[], generation: number, nowMs: number): void {
     this.#epoch = generation;
     this.#putTargetEpoch(generation, nowMs);
     for (const { id, profile, assigned } of members) {

@@ -1,4 +1,10 @@
-import type { Assignments, Assignor, Subscriber, TopicPartitions } from '../assignors/assignor.ts';
+import {
+  type Assignments,
+  type Assignor,
+  NO_PARTITIONS,
+  type Subscriber,
+  type TopicPartitions,
+} from '../assignors/assignor.ts';
 import { range } from '../assignors/built-in.ts';
 import { sticky } from '../assignors/sticky.ts';
 import type { ConsumerMember } from './consumer-members.ts';
@@ -21,8 +27,6 @@ export const serverAssignors: ReadonlyMap<string, Assignor> = new Map([
   ['uniform', sticky],
   ['range', range],
 ]);
-
-const NO_PARTITIONS: TopicPartitions = new Map();
 
 /** The members' subscriptions, resolved against the topics that currently exist. */
 export interface Subscriptions {
