@@ -12,7 +12,10 @@ import { offsetForLeaderEpoch } from '../protocol/groups.ts';
 
 const LOOKUP = { version: 4, timeoutMs: 1_000 };
 const RETRY_MS = 50;
-/** This outlasts a failover. After it an offset is returned as it is, so that one partition cannot stop a group. */
+/**
+ * How long a fetch of offsets waits for the partitions' leaders: longer than a failover. The offsets are then
+ * returned unchecked, so that one leaderless partition cannot stop a group.
+ */
 const MAX_WAIT_MS = 3_000;
 
 /** An offset in a response. */
@@ -51,8 +54,8 @@ export class OffsetBounds {
   }
 
   /**
-   * Returns a leader epoch in which the partition has reached this offset. Undefined if it has not: a client may commit
-   * any number, and gets that back.
+   * Returns the epoch to note with a committed offset: the partition's current one. Returns undefined if the
+   * offset lies outside the log, because a client may commit any number and must get it back unchanged.
    */
   epochOf(
     context: Pick<RequestContext, 'cluster'>,
@@ -109,7 +112,10 @@ export class OffsetBounds {
   }
 }
 
-/** Returns the offsets that were noted in an earlier epoch than their partition's, also those without a leader (-1). */
+/**
+ * Returns the offsets whose partition has a newer epoch than the noted one, by its leader, or by -1 without
+ * one.
+ */
 function uncheckedByLeader(
   cluster: MetadataCache,
   topics: readonly FetchedOffsets[],

@@ -57,7 +57,7 @@ const offsetCommitHandler = (coordinator: GroupCoordinator) =>
       // Members in the consumer protocol (KIP-848) must send their epoch, which older versions do not carry.
       if (profile?.classic === null && context.version < 9) return respondAll('UNSUPPORTED');
       if (lacksEpoch(topics) && !coordinator.bounds.isOpenFor(context)) {
-        // The client retries, which keeps its commits in order.
+        // Let the client retry. If the commit waited here, a later one could overtake it.
         const retry = (): void => respondAll('COORDINATOR_LOAD_IN_PROGRESS');
         coordinator.bounds.open().then(retry).catch(context.onError);
         return;
@@ -165,13 +165,13 @@ function resolveTopicNames<Topic extends RequestedTopic>(
     : topics;
 }
 
-/** OffsetCommit has these fields too. */
+/** A topic in an OffsetCommit or TxnOffsetCommit request. */
 type CommittedTopic = Decoded<typeof txnOffsetCommit.request>['topics'][number];
 
 /**
- * Calls `handle` at once if this broker knows all partitions of a commit. Otherwise it first asks the main thread for
- * one that it does not know: the response arrives after the notifications of all earlier changes, so a partition
- * that is still unknown then does not exist.
+ * Wraps the handler of a commit, so that it does not reject a partition that was only just created. If the
+ * metadata cache lacks a partition, the wrapper first looks it up on the main thread. That response follows the
+ * notifications of all earlier changes, so any partition that is still unknown then does not exist.
  */
 function afterTopicLookup<Request extends { readonly topics: readonly CommittedTopic[] }, Respond>(
   handle: (context: RequestContext, request: Request, respond: Respond) => void,
@@ -180,7 +180,7 @@ function afterTopicLookup<Request extends { readonly topics: readonly CommittedT
     const { cluster } = context;
     for (const { name, partitions } of request.topics) {
       const unknown = partitions.find(({ partitionIndex }) => isUnknown(context, name, partitionIndex));
-      // A request that has topic ids has no names.
+      // Topics that the request identifies by id have an empty name, and are not looked up.
       if (cluster === undefined || unknown === undefined || name === '') continue;
       const proceed = (): void => handle(context, request, respond);
       cluster.find(name, unknown.partitionIndex).then(proceed, proceed).catch(context.onError);
@@ -190,7 +190,7 @@ function afterTopicLookup<Request extends { readonly topics: readonly CommittedT
   };
 }
 
-/** Clients in this process commit only for partitions that they have found. */
+/** Always false for clients in this process, which commit only for partitions that they have looked up. */
 function isUnknown({ cluster }: RequestContext, topic: string, partition: number): boolean {
   if (cluster === undefined) return false;
   return partition < 0 || partition >= (cluster.topics.get(topic)?.partitions.length ?? 0);
@@ -323,7 +323,7 @@ const offsetFetchHandler = (coordinator: GroupCoordinator) =>
       const group = fetchCommitted(coordinator, context, request.groupId, topics, requireStable);
       respondBounded([group], group);
     };
-    // The first request starts the loading of its group, and KafkaJS's admin client would not retry.
+    // The first request finds its shard still loading, and KafkaJS's admin client does not retry that error.
     if (context.cluster === undefined || !coordinator.isLoading(context, request.groupId)) fetch();
     else coordinator.whenLoaded(context, request.groupId).then(fetch).catch(context.onError);
   });
@@ -383,7 +383,7 @@ function topicsWithOffsets(
   return version >= TOPIC_IDS_VERSION ? all.filter(({ topicId }) => topicId !== NO_ID) : all;
 }
 
-/** Returns the offset without its topic id, or undefined if the topic was deleted. */
+/** Strips what the coordinator has added to the metadata. Returns undefined for the offset of a deleted topic. */
 function toClientOffset({ cluster }: RequestContext, topic: string, stored?: CommittedOffset) {
   const committed = stored && { ...stored, ...splitNotedEpoch(stored.metadata) };
   if (committed === undefined || cluster === undefined) return committed;

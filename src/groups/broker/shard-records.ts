@@ -112,7 +112,7 @@ function decode(key: Uint8Array, value: Uint8Array | null, clock: SteadyClock): 
   };
 }
 
-/** Decoded bytes are a view of a buffer that many other records share. */
+/** Decoded bytes are a view of a buffer that many other records share, so members keep a copy. */
 function copyOf(bytes: Uint8Array): Uint8Array {
   return new Uint8Array(bytes);
 }

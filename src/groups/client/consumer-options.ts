@@ -99,7 +99,7 @@ const OPTION_HINTS = {
   onFailure: 'It is an option of run(handler, { onFailure }).',
 };
 
-/** Kafka's defaults are 45 s and 5 min, but a thread of this process that is silent for 10 s is hung. */
+/** The default timeouts. Kafka's are 45 s and 5 min, but a thread that is silent for 10 s has hung. */
 const SESSION_TIMEOUT_MS = 10_000;
 const REBALANCE_TIMEOUT_MS = 60_000;
 const COMMIT_INTERVAL_MS = 1_000;

@@ -18,7 +18,7 @@ import type { FetchedBatch, PartitionFetcher } from './partition-fetcher.ts';
 import { PartitionProgress } from './progress.ts';
 import type { RecordRunner, WorkBatch } from './record-runner.ts';
 
-/** Limits a round, so that output becomes visible soon. The commit takes a few milliseconds more. */
+/** A round ends after this time, so that its output becomes visible soon. */
 const ROUND_MS = 100;
 /** A round also ends at this many output records, because they are buffered in memory. */
 const MAX_OUTPUT_RECORDS = 20_000;
@@ -237,7 +237,7 @@ class RoundPartition {
     if (this.isCurrent) this.#fetcher.committed = offset;
   }
 
-  /** Uncommitted records are delivered again. */
+  /** Ends the round, and seeks back to the first record that it has taken but not committed. */
   end(): void {
     const fetcher = this.#fetcher;
     fetcher.inFlight--;

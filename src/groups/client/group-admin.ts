@@ -127,7 +127,7 @@ export class GroupAdmin {
     });
   }
 
-  /** Keeps the event loop alive during a call, and bounds its steps together. */
+  /** Keeps the event loop alive during a call, and applies one timeout to all of its requests together. */
   async #keepAliveDuring<T>(operation: () => Promise<T>): Promise<T> {
     this.#session.requireOpen();
     this.#session.hold();
@@ -149,7 +149,7 @@ export class GroupAdmin {
 
   /** Whether any group can exist. The first group creates the offsets topic; this check does not. */
   async #hasGroups(): Promise<boolean> {
-    // This fails if a coordinator is unreachable, in which case there is at least one.
+    // The lookup rejects only if a coordinator exists and is unreachable.
     const coordinators = await this.#session.coordinators().catch(() => undefined);
     return coordinators?.length !== 0;
   }

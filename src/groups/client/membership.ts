@@ -19,6 +19,7 @@ export interface MembershipOptions {
   readonly rack: string | null;
 }
 
+/** The consumer's part in a rebalance. */
 export interface RebalanceListener {
   /** Resolves to the subscribed topics, after the first metadata lookup. */
   topics(): Promise<readonly string[]>;
@@ -26,7 +27,7 @@ export interface RebalanceListener {
   partitionCounts(topics: readonly string[]): Promise<ReadonlyMap<string, number>>;
   /** Resolves once these partitions are drained and committed, so that another member can take them over. */
   revoke(partitions: TopicPartitions): Promise<void>;
-  /** The partitions already belong to other members, so nothing more can be committed. */
+  /** Called when the partitions already belong to other members, so that nothing more can be committed. */
   lose(): void;
   assign(partitions: TopicPartitions): Promise<void>;
   /** Called when a non-retriable error has ended the membership. */
@@ -89,7 +90,7 @@ export class Membership {
     await this.#sendLeaveGroup();
   }
 
-  /** A static member does not send it: it keeps its partitions until it returns or its session expires. */
+  /** A static member sends no LeaveGroup: it keeps its partitions until it returns or its session expires. */
   async #sendLeaveGroup(): Promise<void> {
     if (this.#memberId === '' || this.#options.instanceId !== null) return;
     const members = [{ memberId: this.#memberId, groupInstanceId: null }];

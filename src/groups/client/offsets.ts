@@ -65,7 +65,7 @@ export async function fetchOffsets(
   return offsets;
 }
 
-/** A partition has its own error while a pending transaction commits its offset. */
+/** Returns the error of the response, or else the first error of a partition. */
 function errorOf({
   errorCode,
   topics,

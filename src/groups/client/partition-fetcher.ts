@@ -69,7 +69,7 @@ export class PartitionFetcher {
   isInTransaction = false;
   /** The topic that the offsets belong to. A recreated topic has a different id. */
   topicId: string | undefined;
-  /** A leader epoch in which the offsets are valid, or -1. It reveals later whether the log has lost them. */
+  /** A leader epoch in which the offsets are valid, or -1. A new leader uses it to detect a truncated log. */
   leaderEpoch: number;
   /** The high watermark as of the last fetch. */
   hwm = -1;

@@ -459,7 +459,7 @@ export class GroupShard {
   }
 }
 
-/** If the record has no leader, the next coordinator starts with a rebalance. */
+/** The record names no leader while partitions are unassigned, so that the next coordinator starts a rebalance. */
 function recordOf(group: Group): GroupRecord {
   const { generation, protocolType, protocol, sinceMs, members } = group;
   const leader = group.isAssigned ? group.leader : null;

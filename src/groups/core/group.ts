@@ -17,7 +17,7 @@ import {
   respondToSync,
   type SyncRequest,
   type SyncResult,
-  update,
+  updateMember,
 } from './membership.ts';
 
 /**
@@ -256,9 +256,9 @@ export class Group {
   /** Call after restore(). Gives members a full session timeout to find this coordinator. */
   finishLoading(nowMs: number): void {
     for (const member of this.#members) keepAlive(member, nowMs);
-    // The partitions of a member that has just left have no owner yet.
+    // A record without a leader was written during a rebalance, when some partitions had no owner.
     const isUnassigned = this.#members.size > 0 && this.#leader === null;
-    // The limit may have been lowered. The rebalance rejects the last members to join.
+    // group.max.size may have been lowered. The rebalance then rejects the last members to join.
     if (isUnassigned || this.#members.size > this.#services.groupMaxSize) this.rebalance(nowMs);
   }
 
@@ -375,7 +375,7 @@ export class Group {
     const member: ClassicMember = { ...before, id: this.#newId(request), clientId, clientHost };
     this.#members.add(member);
     if (this.#leader === before.id) this.#leader = member.id;
-    update(member, request, nowMs);
+    updateMember(member, request, nowMs);
     member.joining = respond;
     if (this.#state !== 'stable' || electProtocol(this.#members) !== this.#protocol) {
       this.rebalance(nowMs);
@@ -402,7 +402,7 @@ export class Group {
   ): void {
     const hasChanged = !haveSameProtocols(member.protocols, request.protocols);
     const isLeaderOfStable = this.#state === 'stable' && member.id === this.#leader;
-    update(member, request, nowMs);
+    updateMember(member, request, nowMs);
     if (this.#state !== 'joining' && !hasChanged && !isLeaderOfStable) {
       respond(this.#joinResult(member));
       return;
@@ -420,8 +420,8 @@ export class Group {
   }
 
   /**
-   * Members that leave during a write share the next record. An empty group does not wait for that write,
-   * because no record may follow its tombstone in the log.
+   * Stores the group after members were removed. Members that leave during a write share the next record. A
+   * group that has become empty writes at once: it may be deleted next, and no record may follow its tombstone.
    */
   #storeRemovals(): void {
     if (this.#removals.length === 0 || (this.#isStoringRemoval && this.#members.size > 0)) return;

@@ -1,6 +1,7 @@
-// A protocol that a member supports. For consumers this is an assignor: its name, and metadata for the
-// leader. The coordinator does not read the metadata.
-
+/**
+ * A protocol that a member supports. For consumers this is an assignor: its name, and metadata for the leader.
+ * The coordinator does not read the metadata.
+ */
 export interface GroupProtocol {
   readonly name: string;
   readonly metadata: Uint8Array;
@@ -232,14 +233,14 @@ export function keepAlive(member: ClassicMember, nowMs: number): void {
   member.sessionEndsMs = nowMs + member.sessionTimeoutMs;
 }
 
-export function update(member: ClassicMember, request: JoinRequest, nowMs: number): void {
+export function updateMember(member: ClassicMember, request: JoinRequest, nowMs: number): void {
   member.sessionTimeoutMs = request.sessionTimeoutMs;
   member.rebalanceTimeoutMs = request.rebalanceTimeoutMs;
   member.protocols = request.protocols;
   keepAlive(member, nowMs);
 }
 
-/** Restarts the session, because the wait may have been longer than its timeout. */
+/** Also restarts the member's session, because its request may have waited for longer than the timeout. */
 export function respondToJoin(member: ClassicMember, result: JoinResult, nowMs: number): void {
   const { joining } = member;
   member.joining = undefined;

@@ -8,8 +8,9 @@
 const TOPIC_ID = /(?:^|\n)topic ([\w-]{22})(?: of cluster (.+))?$/;
 
 /**
- * Returns the topic id in the metadata, unless it is that of another cluster. A client in the brokers' process
- * has no `clusterId`. It needs none, because our brokers add their own id after one of another cluster.
+ * Returns the topic id in the metadata, unless it belongs to another cluster. Clients in the brokers' process
+ * pass no `clusterId`. They need none: a broker that stores metadata from another cluster appends its own topic
+ * id.
  */
 export function topicIdIn(metadata: string, clusterId: string | undefined): string | undefined {
   const [, topicId, origin = clusterId] = TOPIC_ID.exec(metadata) ?? [];
@@ -37,7 +38,10 @@ export function withoutTopicId(metadata: string): string {
   return metadata.replace(TOPIC_ID, '');
 }
 
-/** The leader epoch that a coordinator notes follows the topic id. No client sees it. */
+/**
+ * The leader epoch that the coordinator has noted (see offset-bounds.ts). It follows the topic id, and no
+ * client sees it.
+ */
 const NOTED_EPOCH = /\nepoch (\d+)$/;
 
 export function withNotedEpoch(metadata: string, epoch: number | undefined): string {

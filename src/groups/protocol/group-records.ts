@@ -74,7 +74,7 @@ export type GroupRecordKey =
   | { readonly kind: 'offset'; readonly group: string; readonly topic: string; readonly partition: number }
   | { readonly kind: 'group'; readonly group: string };
 
-/** Returns undefined for records of other types of groups, which only newer versions of Kafka have. */
+/** Returns undefined unless the record holds an offset or a classic group. */
 export function decodeGroupRecordKey(key: Uint8Array): GroupRecordKey | undefined {
   const version = Reader.of(key).int16();
   if (version <= OFFSET_KEY_VERSION) return { kind: 'offset', ...offsetKey.decode(key) };

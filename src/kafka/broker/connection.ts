@@ -23,7 +23,7 @@ import type { BufferPool } from './buffer-pool.ts';
 import type { TrackedSocket } from './connection-quotas.ts';
 import type { BudgetClient, RequestBudget, Reservation } from './request-budget.ts';
 
-/** Larger requests are read in slices. Clients send half as much at most by default. */
+/** Larger requests are read in slices. This is twice the largest request that clients send by default. */
 const LARGE_REQUEST_BYTES = 2 << 20;
 
 /**
@@ -67,7 +67,7 @@ export interface ConnectionOwner {
   onBufferChange(deltaBytes: number): void;
   /** The client has sent something that is not a request. The connection closes itself. */
   onFrameError(connection: Connection, error: FrameError): void;
-  /** The connection has held up the requests of others. It closes itself. */
+  /** The connection has reserved memory that others wait for, and makes no progress. It closes itself. */
   onStalled(connection: Connection): void;
   onClose(connection: Connection): void;
   schedule(delayMs: number, callback: () => void): () => void;
@@ -96,7 +96,7 @@ export class Connection implements RemoteClient, BudgetClient {
   /** Functions that cancel this client's long polls when the connection closes. */
   readonly waits = new Set<() => void>();
   readonly session: FetchSession;
-  /** In Kafka's format. */
+  /** The client's address after a slash, as Kafka writes it. */
   readonly clientHost: string;
   /** Undefined if the client does not have to log in. */
   login: Login | undefined;
@@ -104,7 +104,7 @@ export class Connection implements RemoteClient, BudgetClient {
   tracked: TrackedSocket | undefined;
   /** The subject of the client's certificate. */
   subject: string | undefined;
-  /** Both directions together, without the requests that have a reservation. */
+  /** The bytes buffered in both directions, without the requests that have a reservation. */
   bufferedBytes = 0;
   progressBytes = 0;
   readonly socket: Socket;
@@ -123,7 +123,7 @@ export class Connection implements RemoteClient, BudgetClient {
   #responseBytes = 0;
   #state: 'open' | 'closing' | 'closed' = 'open';
   /** The number of hold() calls that have not been released. */
-  #mutes = 0;
+  #holds = 0;
   /** How much of large requests has arrived since the socket last gave way to others. */
   #unyieldedBytes = 0;
 
@@ -156,12 +156,12 @@ export class Connection implements RemoteClient, BudgetClient {
     return `User:${this.login?.user ?? this.subject ?? 'ANONYMOUS'}`;
   }
 
-  /** How much of the incomplete request has memory, and has yet to arrive. */
+  /** The bytes of the incomplete request that are reserved and have yet to arrive. */
   get reservedBytes(): number {
     return this.#reservation?.isGranted === true ? this.#frames.missingBytes : 0;
   }
 
-  /** A long poll or unread responses hold up requests too, but those are the client's choice. */
+  /** False while a long poll or unread responses delay the next request, because the client causes those. */
   get isWaitingForBroker(): boolean {
     return (
       this.#requests.length > 0 && !this.#hasUnreadResponses && (this.#inFlight === 0 || this.#isProducing)
@@ -190,7 +190,7 @@ export class Connection implements RemoteClient, BudgetClient {
   /** Returns the next request, or undefined if there is none or it has to wait. */
   nextRequest(): Buffer | undefined {
     const next = this.#requests[0];
-    if (next === undefined || this.#state === 'closing' || this.#isOutputFull || this.#mutes > 0)
+    if (next === undefined || this.#state === 'closing' || this.#isOutputFull || this.#holds > 0)
       return undefined;
     const isProduce = isProduceRequest(next.bytes);
     if (this.#inFlight > 0 && !(isProduce && this.#isProducing)) return undefined;
@@ -229,9 +229,9 @@ export class Connection implements RemoteClient, BudgetClient {
 
   /** Stops reading requests from this connection until the returned function is called. */
   hold(): () => void {
-    this.#mutes++;
+    this.#holds++;
     return () => {
-      if (--this.#mutes === 0) this.#owner.onRequests(this);
+      if (--this.#holds === 0) this.#owner.onRequests(this);
     };
   }
 
@@ -295,7 +295,10 @@ export class Connection implements RemoteClient, BudgetClient {
     if (!this.#isInputFull && this.socket.isPaused()) this.socket.resume();
   }
 
-  /** Node.js reads up to 8 MiB from each socket in a row, and other clients would wait for all of that. */
+  /**
+   * Pauses a large request now and then. Node.js reads up to 8 MiB from a socket in a row, while other clients
+   * wait.
+   */
   #yieldAfter(bytes: number): void {
     this.#unyieldedBytes += bytes;
     if (this.#unyieldedBytes < ITERATION_BYTES) return;

@@ -23,6 +23,7 @@ import { ConnectionQuotas, type TrackedSocket } from './connection-quotas.ts';
 import { RequestBudget } from './request-budget.ts';
 
 const LOGIN_TIMEOUT_MS = 30_000;
+
 /** Serves remote clients. It handles their requests in the broker loop, as ClientLink does for threads. */
 export class Listener implements ClientConnection, ConnectionOwner {
   /** The broker counts all sockets together as one client. */
@@ -40,7 +41,7 @@ export class Listener implements ClientConnection, ConnectionOwner {
   #server: TcpServer | undefined;
   #quotas: ConnectionQuotas | undefined;
   readonly #connections = new Map<Socket, Connection>();
-  /** All connections together. */
+  /** The sum over all connections. */
   #bufferedBytes = 0;
   /** Connections that may have requests to serve. */
   readonly #ready = new Set<Connection>();

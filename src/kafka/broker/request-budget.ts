@@ -2,7 +2,10 @@ import type { Clock } from '../../engine/platform/ports.ts';
 import { MAX_PLAIN_REQUEST_BYTES } from '../limits.ts';
 
 export const STALL_CHECK_INTERVAL_MS = 3_000;
-/** The part of a request that must arrive between two checks. A slower one takes longer than clients wait. */
+/**
+ * The fraction of a request that must arrive between two checks. At a lower rate, its client would time out
+ * anyway.
+ */
 const MIN_PROGRESS = 0.1;
 /**
  * If connections are stalling, requests that have waited for this many checks are given up too. Otherwise each
@@ -68,7 +71,7 @@ export class RequestBudget {
     this.#clock = clock;
   }
 
-  /** From 0 to 1, which means that requests wait. */
+  /** The granted fraction of the capacity, or 1 while requests wait. */
   get utilization(): number {
     return this.#waiting.size > 0 ? 1 : Math.min(1, this.#grantedBytes / this.#capacityBytes);
   }

@@ -15,7 +15,7 @@ import type { TcpSession } from './tcp-session.ts';
 const RESPONSE_GRACE_MS = 1_000;
 const RETRY_MS = 50;
 /**
- * A cluster has replaced a dead controller by then. One that is still unreachable has an address that is
+ * How long to try to reach the controller. A dead one is replaced sooner, so after this its address must be
  * wrong for this client.
  */
 const FAILOVER_TIMEOUT_MS = 5_000;
@@ -41,9 +41,9 @@ export class ClusterChanges {
   }
 
   /**
-   * Resolves to the controller, with an open connection. Another broker takes over from one that has died.
-   * This connects first, because resending a request might apply a change twice. Any broker of Tidemark can
-   * stand in for the controller, so `except` can name one that the request may end.
+   * Resolves to the controller, with an open connection: connecting can be retried, whereas resending a request
+   * might apply a change twice. Any broker of Tidemark can stand in for the controller, so `except` can exclude
+   * one that the request may stop.
    */
   connectToController(except?: number): Promise<RequestLink> {
     const deadlineMs = nowMs() + FAILOVER_TIMEOUT_MS;

@@ -99,7 +99,10 @@ async function describe(session: TcpSession, names: readonly string[] | null): P
   };
 }
 
-/** Apache Kafka's default is 1, which never asks for more than half of the replicas. */
+/**
+ * Returns the topic's min.insync.replicas. Without one, it assumes Tidemark's default, which is at least
+ * Kafka's default of 1.
+ */
 export async function describeMinIsr(session: TcpSession, topic: string): Promise<MinIsrSetting> {
   const resource = { resourceType: RESOURCE.topic, resourceName: topic };
   const resources = [{ ...resource, configurationKeys: ['min.insync.replicas'] }];

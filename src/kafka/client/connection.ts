@@ -22,7 +22,7 @@ const LINGER_MS = 500;
 /** The client logs in again after this fraction of the SASL session's lifetime. */
 const REAUTH_FRACTION = 0.8;
 
-/** For a broker that has answered ApiVersions and then closed the connection, as it does if it requires a login. */
+/** The hint for a broker that closes the connection after ApiVersions, as one does that requires a login. */
 export const LOGIN_HINT = 'It may ask for a user and a password: then set the option sasl.';
 
 interface PendingRequest {
@@ -53,7 +53,7 @@ export class BrokerConnection {
   readonly #socket: Socket;
   #versions: SupportedVersions = new Map();
   readonly #pending: PendingRequest[] = [];
-  /** The first response is that to ApiVersions. */
+  /** Tells how far a connection got: its first response is that to ApiVersions. */
   #responseCount = 0;
   #reauthAtMs = Number.POSITIVE_INFINITY;
   #correlationId = 0;

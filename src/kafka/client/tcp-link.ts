@@ -31,7 +31,7 @@ import type { LinkContext } from './link-context.ts';
 
 /** Batches are combined up to this size: Kafka's max.request.size. One larger batch is sent alone. */
 const MAX_REQUEST_BYTES = 1 << 20;
-/** A request has few enough batches that searching it is cheaper than indexing it. */
+/** Keeps a request short enough that a linear search of its response is cheaper than an index. */
 const MAX_REQUEST_BATCHES = 256;
 /** Allowance for the numbers and lengths of a request, and of each batch in it. */
 const OVERHEAD_BYTES = 32;

@@ -23,7 +23,7 @@ const OPTIONS = { timeoutMs: 10_000 };
 /** How long a cluster may take to auto-create a topic. */
 const CREATION_TIMEOUT_MS = 5_000;
 const CREATION_POLL_MS = 50;
-/** A broker that has just started may not know all topics. */
+/** A topic counts as deleted once it is missing for this long, because a new broker may not know all topics yet. */
 const DELETED_AFTER_MS = 1_000;
 const MAX_NAMES_AGE_MS = 2_000;
 const NOT_READY: ReadonlySet<string> = new Set(['UNKNOWN_TOPIC_OR_PARTITION', 'LEADER_NOT_AVAILABLE']);
@@ -57,7 +57,7 @@ export class TcpMetadata implements ClientMetadata {
     return this.#partitions[id];
   }
 
-  /** Whether the next refresh may bring what is missing now. */
+  /** Whether a cached topic is missing or has a partition without a leader, so that another refresh is due. */
   get isIncomplete(): boolean {
     if (this.#missingSinceMs.size > 0) return true;
     for (const { partitions } of this.#topics.values())

@@ -182,7 +182,7 @@ export class TcpSession extends Session {
     return outstanding;
   }
 
-  /** Asks for every tick, because a remote broker that hangs or moves does not announce it. */
+  /** Returns `now` to be called on every tick, because a remote broker that hangs or moves does not announce it. */
   protected expire(now: number): number {
     for (const link of this.#links.values()) link.expire(now);
     for (const connections of this.#seedConnections) connections.expire(now);

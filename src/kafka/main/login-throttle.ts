@@ -3,9 +3,15 @@ import type { Clock } from '../../engine/platform/ports.ts';
 import type { LoginId } from '../../engine/shared/control-messages.ts';
 import { GUESS_INTERVAL_MS } from '../limits.ts';
 
-/** Longer than any check, whose duration would reveal whether the user exists. */
+/**
+ * A failed login takes this long. No password check takes longer, so its duration cannot reveal whether the
+ * user exists.
+ */
 export const RESULT_DELAY_MS = 200;
-/** Per name. Forgetting a source only changes the order of waiting logins. */
+/**
+ * The failed sources that are remembered per user name. Forgetting one only changes the order of waiting
+ * logins.
+ */
 const MAX_FAILED_SOURCES = 100;
 
 /** Checks a password. Resolves to undefined if it is wrong. */

@@ -36,7 +36,7 @@ export const describeBrokers = api({
   },
 });
 
-/** Has the fields of a BrokerChangeRequest. A broker cannot respond to a request that ends it. */
+/** Carries a BrokerChangeRequest. Send it to another broker than the one that it stops, which could not respond. */
 export const alterBroker = api({
   key: 10_102,
   name: 'AlterBroker',

@@ -51,7 +51,7 @@ export interface RequestContext {
   readonly broker: BrokerServices;
   /** Returns the broker's monotonic time. */
   nowMs(): number;
-  /** Undefined for clients in this process. They store the topic's id with their offsets themselves. */
+  /** The cluster metadata. Undefined for clients in this process, whose requests seldom need it. */
   readonly cluster: MetadataCache | undefined;
   /** Returns the id of the partition of an internal topic that stores `key`, or -1 if there is none. */
   partitionFor(topic: string, key: string): number;

@@ -47,6 +47,7 @@ export type AppendRecords = (
 
 /** A coordinator's state for one partition. All of it can be rebuilt from the partition's records. */
 interface Shard {
+  /** Called when this broker no longer leads the partition. */
   end(nowMs: number): void;
   /** Returns whether the shard had anything that can time out. */
   tick(nowMs: number): boolean;
@@ -141,7 +142,7 @@ export class LedShards<S extends Shard> {
   transactionEnded(partitionId: number, producerId: number, isCommit: boolean): void {
     const led = this.#led.get(partitionId);
     if (led?.state === 'active') this.#kind.transactionEnded?.(led.shard, producerId, isCommit);
-    // The shard is still loading, and may have read the log only up to an earlier end.
+    // A shard that is still loading may never read this marker, so it has to start again.
     else if (led !== undefined) this.#discard(led);
   }
 
@@ -215,7 +216,7 @@ export class LedShards<S extends Shard> {
     this.#kind.begin(led.shard, this.#broker.steadyClock.nowMs());
   }
 
-  /** The next request loads the partition again. */
+  /** Drops a shard that could not be loaded. The next request loads it again. */
   #discard(led: LedShard<S>): void {
     if (this.#led.get(led.replica.id) === led) this.#led.delete(led.replica.id);
   }

@@ -15,10 +15,7 @@ const NAMES = [
   ...['resourceType', 'resourceName'],
 ] as const;
 
-/**
- * If such a request names a part twice, the first one counts. Other APIs may reject duplicates, or give them
- * a meaning.
- */
+/** APIs whose duplicate parts are merged. The others may reject duplicates, or give them a meaning. */
 const REPEATABLE: ReadonlySet<string> = new Set([
   ...['Fetch', 'ListOffsets', 'OffsetForLeaderEpoch', 'OffsetFetch', 'Metadata', 'FindCoordinator'],
   ...['DescribeGroups', 'ConsumerGroupDescribe'],
@@ -28,11 +25,11 @@ const REPEATABLE: ReadonlySet<string> = new Set([
 ]);
 
 /**
- * APIs that serve the elements of a list independently, with the names of the request's and the response's
- * list.
+ * APIs whose parts are independent and can be served in slices: the name of the list in the request and in the
+ * response, and the elements per slice if that is not SLICE_ELEMENTS.
  */
 const SLICED: ReadonlyMap<string, readonly [request: string, response: string, elements?: number]> = new Map([
-  // Each may decompress a batch.
+  // A lookup by timestamp may decompress a batch, so these slices are short.
   ['ListOffsets', ['topics', 'topics', 20]],
   ['OffsetFetch', ['groups', 'groups']],
   ['OffsetForLeaderEpoch', ['topics', 'topics']],
@@ -65,7 +62,7 @@ export function withoutDuplicates<Q extends Fields>(api: string, body: Message<Q
   return body;
 }
 
-/** Most requests have no duplicates, and take a fraction of a microsecond per part here. */
+/** Merges the duplicates in `owner[field]`, if that is a list, and in the lists of its parts. */
 function mergeList(owner: Body, field: string, list: unknown): void {
   if (!Array.isArray(list) || list.length === 0) return;
   const [first] = list;

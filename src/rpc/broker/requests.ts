@@ -158,10 +158,9 @@ function errorResponse(
   error: ErrorCode,
   message: string,
 ): Partially<Message<Fields>> {
-  const { from = 0, to = api.maxVersion } = api.response.fields.errorCode ?? {
-    from: Number.POSITIVE_INFINITY,
-  };
-  const isDeclared = version >= api.minVersion && version <= api.maxVersion;
-  if (isDeclared && version >= from && version <= to) return { errorCode: errorNumber(error) };
+  const field = api.response.fields.errorCode;
+  const from = Math.max(api.minVersion, field?.from ?? 0);
+  const to = Math.min(api.maxVersion, field?.to ?? api.maxVersion);
+  if (field !== undefined && version >= from && version <= to) return { errorCode: errorNumber(error) };
   throw new MalformedMessageError(message);
 }

@@ -104,8 +104,8 @@ export class CoordinatorClient {
   }
 
   /**
-   * Resolves to the error of a commit. The offsets of a deleted topic no longer matter, so their rejection is none.
-   * But a coordinator of Apache Kafka also rejects those of a topic that it has not heard of yet.
+   * Resolves to the error of a commit. Rejected offsets of a deleted topic are no error. Those of an existing
+   * topic are: a coordinator of Apache Kafka rejects them until it has heard of the topic.
    */
   async commitResult(response: CommitResponse): Promise<ErrorCode> {
     const error = responseError(commitErrorOf(response));

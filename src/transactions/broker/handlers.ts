@@ -47,7 +47,7 @@ export function transactionHandlers(
   ];
 }
 
-/** Version 6 can keep a transaction open when its producer restarts (KIP-939), which is not supported. */
+/** Version 6 is not served: it can keep a transaction open when its producer restarts (KIP-939). */
 const MAX_INIT_PRODUCER_ID_VERSION = 5;
 
 /**
@@ -379,7 +379,7 @@ const describeTransactionsHandler = (coordinator: TransactionCoordinator) =>
     respond({ transactionStates });
   });
 
-/** Version 2 can filter ids by a pattern, whose syntax JavaScript does not have. */
+/** Version 2 is not served: it filters ids by a pattern whose syntax JavaScript does not have. */
 const MAX_LIST_TRANSACTIONS_VERSION = 1;
 
 /** Lists the transactional ids that this broker coordinates. */

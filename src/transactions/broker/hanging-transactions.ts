@@ -6,7 +6,7 @@ import { writeMarkers } from './marker-writer.ts';
 
 const CHECK_INTERVAL_MS = 500;
 const REQUEST_TIMEOUT_MS = 1_000;
-/** A request with more ids could exceed the broker's limits. The other transactions wait for a later check. */
+/** Producer ids per check. More could exceed the limits of a request, so the others wait for a later check. */
 const MAX_PRODUCER_IDS = 1_000;
 const UNFINISHED_STATES = ['Ongoing', 'PrepareCommit', 'PrepareAbort'];
 
@@ -51,8 +51,9 @@ export class HangingTransactions {
   }
 
   /**
-   * A coordinator stores a transaction before its first record is written, and completes it only after its markers.
-   * So one that is open both before and after the coordinators deny it is hanging.
+   * Aborts the transactions that no coordinator lists, and that are still open afterwards. This is safe because
+   * a coordinator stores a transaction before its first record is written, and completes it only after its
+   * markers.
    */
   async #check(inherited: readonly Inherited[]): Promise<void> {
     const unfinished = await this.#unfinishedOf(inherited.map(({ producerId }) => producerId));

@@ -8,8 +8,8 @@ import { writeTxnMarkers } from '../protocol/transactions.ts';
 
 const RETRY_MS = 20;
 /**
- * A failover takes no longer than this. A partition that is still leaderless may stay so for hours, and is
- * retried less often.
+ * Retries slow down after this time: a partition that is leaderless for longer than a failover may stay so for
+ * hours.
  */
 const FAILOVER_MS = 5_000;
 const SLOW_RETRY_MS = 500;

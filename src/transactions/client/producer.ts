@@ -8,7 +8,7 @@ import { pause } from '../../engine/platform/timers.ts';
 import { Transaction } from './transaction.ts';
 import { TransactionalId } from './transactional-id.ts';
 
-/** Kafka's default is a minute, which is how long readers would be blocked after a crash. */
+/** After a producer crashes, readers are blocked for this long. Kafka's default is a minute. */
 const DEFAULT_TRANSACTION_TIMEOUT_MS = 10_000;
 
 /**
@@ -132,7 +132,7 @@ class TransactionRunner<V> {
     this.#producer = undefined;
   }
 
-  /** If the request does not reach the coordinator, it aborts the transaction itself on timeout. */
+  /** Never rejects: a coordinator that does not get the request aborts the transaction on timeout. */
   async #abort(deadlineMs: number): Promise<void> {
     const message = 'The transaction was aborted: readers of committed records do not see this record.';
     this.#producer?.abandon(new TidemarkError('INVALID_TXN_STATE', message));

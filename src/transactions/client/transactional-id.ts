@@ -25,7 +25,7 @@ export type TransactionOffsets = Omit<
 
 type IdState = Decoded<typeof describeTransactions.response>['transactionStates'][number];
 
-/** After this time another broker may coordinate the id. All requests are safe to repeat. */
+/** A request is resent after this time, because the coordinator may have changed. All are safe to repeat. */
 const ATTEMPT_TIMEOUT_MS = 3_000;
 const CLIENT_ID = 'tidemark';
 /** The latest versions that are meant for clients and identify topics by name. */

@@ -58,8 +58,8 @@ interface Entry {
   /** The last committed state. Undefined while a new id is being stored. */
   transaction: TransactionMetadata | undefined;
   /**
-   * The producer id that was loaded from the log. A power loss may have taken its latest epochs from there and left
-   * them in partitions, so the next producer gets another id.
+   * The producer id that was loaded from the log. After a power loss, partitions may know later epochs of it
+   * than this log does, so the next producer to start gets another id.
    */
   loadedProducerId?: number;
   /** Whether a state transition is in progress. Requests have to be retried meanwhile. */

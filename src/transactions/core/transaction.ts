@@ -13,7 +13,7 @@ export const TRANSACTION_STATES = [
 ] as const;
 export type TransactionState = (typeof TRANSACTION_STATES)[number];
 
-/** Never given to a producer: it is reserved for fencing the last epoch. */
+/** No producer gets this epoch. It is reserved for fencing a producer that has the one before. */
 const MAX_EPOCH = 32_767;
 export const NO_ID = -1;
 
@@ -46,7 +46,8 @@ export interface TransactionMetadata extends ProducerIdentity {
   readonly startedAtMs: number;
   readonly updatedAtMs: number;
   /**
-   * With version 2, markers have a newer epoch than the records, so that no partition accepts a late record.
+   * The version of the transaction protocol that ended the transaction: 0, or 2 for KIP-890. With 2, markers
+   * have a newer epoch than the records, so that no partition accepts a late record.
    */
   readonly version: number;
 }

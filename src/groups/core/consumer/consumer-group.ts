@@ -319,7 +319,7 @@ export class ConsumerGroup {
     this.remove(expired, nowMs);
   }
 
-  /** If the removal cannot be written now, it is written with the next change. */
+  /** Removes members. If that cannot be written now, it is written with the next change. */
   remove(
     members: readonly ConsumerMember[],
     nowMs: number,
@@ -372,7 +372,7 @@ export class ConsumerGroup {
     return Array.from(this.members.values(), ({ profile }) => profile);
   }
 
-  /** Each pattern costs a few milliseconds whenever topics change. Members usually share one. */
+  /** Limits the different patterns of a group, because matching each takes milliseconds whenever topics change. */
   #acceptsPattern(pattern: string): boolean {
     const known = new Set(this.#profiles.map((profile) => profile.pattern));
     return known.has(pattern) || known.size < MAX_PATTERNS_PER_GROUP;
@@ -400,7 +400,7 @@ export class ConsumerGroup {
     return isBehind ? 'NONE' : 'FENCED_MEMBER_EPOCH';
   }
 
-  /** A member that rejoins has released all its partitions. */
+  /** Adds a member. One that is already known has released all its partitions, and starts again without any. */
   #join(request: HeartbeatRequest, nowMs: number): ConsumerMember {
     const { memberId, instanceId, clientId, clientHost } = request;
     const before = this.#members.get(memberId);
@@ -425,7 +425,7 @@ export class ConsumerGroup {
     return member;
   }
 
-  /** Fields that the request omits are unchanged. */
+  /** Updates the member's metadata. Fields that the request omits stay unchanged. */
   #updateProfile(member: ConsumerMember, request: HeartbeatRequest): void {
     const { profile: before } = member;
     const profile: MemberProfile = {

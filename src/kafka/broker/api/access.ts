@@ -1,8 +1,5 @@
 import { type ErrorCode, errorNumber, TidemarkError } from '../../../engine/common/errors.ts';
-import {
-  DEFAULT_ADMIN_TIMEOUT_MS,
-  DEFAULT_ADMIN_TIMEOUT_MS as timeoutMs,
-} from '../../../engine/common/limits.ts';
+import { DEFAULT_ADMIN_TIMEOUT_MS as timeoutMs } from '../../../engine/common/limits.ts';
 import type { ScramMechanism } from '../../../engine/common/types.ts';
 import { checkAcl, checkAclFilter, matchesFilter } from '../../../engine/core/access/acl.ts';
 import { USER_NAME } from '../../../engine/core/metadata/records.ts';
@@ -151,7 +148,6 @@ const alterUserScramCredentialsHandler = asyncHandler(
           throw new TidemarkError('DUPLICATE_RESOURCE', 'The request changes a password of this user twice.');
         if (!USER_NAME.test(user))
           throw new TidemarkError('UNACCEPTABLE_CREDENTIAL', 'A user needs a name of 1 to 255 characters.');
-        const timeoutMs = DEFAULT_ADMIN_TIMEOUT_MS;
         await cluster.administer({ type: 'alter-user', name: user, set, remove, timeoutMs });
         return { errorCode: errorNumber('NONE') };
       })),

@@ -14,7 +14,7 @@ export type RequiredPermission = readonly [operation: Operation, type: ResourceT
 type NameOf<From> = (from: From, auth: AuthorizedRequest) => string | undefined;
 
 export interface Check {
-  /** Any one of these permissions passes the check. */
+  /** The permissions that the check asks for. A test compares them with Kafka's documentation. */
   readonly required: readonly RequiredPermission[];
   /** Returns a response if the request must not reach its handler. */
   check(auth: AuthorizedRequest): Body | undefined;

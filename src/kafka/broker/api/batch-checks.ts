@@ -23,16 +23,16 @@ import {
 import type { ConnectionContext } from '../connection.ts';
 import { partitionIdOf } from './metadata.ts';
 
-/** The least that a waiting request counts toward LISTENER_BUFFER_BYTES. It bounds their number. */
+/** Each waiting request counts this much more toward LISTENER_BUFFER_BYTES, which bounds their number. */
 const MIN_WAITING_BYTES = 1 << 20;
 
 /**
- * While requests wait, a new one gets only this much at once, and then takes turns with them. Otherwise the
- * first slices of many connections would add up.
+ * The first slice of a request is this short while other requests wait. Otherwise the first slices of many
+ * connections would add up.
  */
 const BUSY_SLICE_BYTES = 128 << 10;
 
-/** The pool first decompresses at most this much of a batch. Hardly any but a bomb has more. */
+/** The pool's first check of a batch decompresses at most this much. That suffices for nearly all but zip bombs. */
 const FIRST_CHECK_BYTES = 4 << 20;
 
 /** A partition's part of a produce request. */
@@ -56,8 +56,8 @@ export class BatchChecks {
   /** The size of all requests that are not done. */
   #waitingBytes = 0;
   /**
-   * A broker has one first check in the pool at a time, so that scans and compaction do not queue behind many. Full
-   * checks take turns too, on other threads.
+   * The latest check of each kind. A broker runs one of each in the pool at a time, so that scans and
+   * compaction do not queue behind many.
    */
   readonly #last: Record<'first' | 'full', Promise<unknown>> = {
     first: Promise.resolve(),
@@ -162,7 +162,7 @@ function serveSlice(
     const output = { bytes: 0 };
     const withoutKey = checkRecords(records, 0, output, limitBytes);
     decompressed.bytes += Math.max(output.bytes, inputCost, MIN_BATCH_COST_BYTES);
-    // The batch may only have exceeded the limit.
+    // The check has stopped at the limit, so the batch may still be valid.
     if (withoutKey === -1 && output.bytes >= limitBytes) return { served, isLarge: true };
     batch.serve(withoutKey);
   }

@@ -23,7 +23,10 @@ import { apiVersions, describeCluster, describeLogDirs, describeQuorum } from '.
 import { adminTimeout, failure, resultOf } from './admin-results.ts';
 import { controllerOf } from './metadata.ts';
 
-/** In version 5, clients name the broker that they mean to reach, and expect an error from any other. */
+/**
+ * Version 5 is not served: its clients name the broker that they mean to reach, and expect an error from any
+ * other.
+ */
 const MAX_API_VERSIONS_VERSION = 4;
 
 /**
@@ -108,7 +111,7 @@ function coordinatorOf(
   return { ...noBroker, errorCode: errorNumber('COORDINATOR_NOT_AVAILABLE'), errorMessage };
 }
 
-/** Version 2 can ask for brokers that are down, whose addresses the other brokers do not know. */
+/** Version 2 is not served: it can ask for brokers that are down, whose addresses the others do not know. */
 const MAX_DESCRIBE_CLUSTER_VERSION = 1;
 /** The only supported endpoint type. In Kafka, clients can also connect to controllers. */
 const BROKERS = 1;
@@ -174,7 +177,7 @@ function nodeOf({ brokers }: MetadataCache, nodeId: number) {
   return { nodeId, listeners };
 }
 
-/** Version 4 adds the size of the disk, and version 5 the directories that get no new replicas. */
+/** Later versions are not served: they add the size of the disk, and the directories that get no new replicas. */
 const MAX_DESCRIBE_LOG_DIRS_VERSION = 3;
 /** The log directory that a broker without files reports. */
 const MEMORY = 'memory';

@@ -45,7 +45,8 @@ export function brokerEntries({ own, shared, start }: ConfigOverrides, config: C
   const cluster = { ...config, ...start };
   const given = Object.keys({ ...cluster, ...shared, ...own }).map(brokerNameOf);
   return Array.from(new Set([...kafkaSettings().broker.keys(), ...given]), (name) => {
-    // A default for topics is kept under the topic's name for it, and in its unit.
+    // A broker setting that is a default for topics, such as log.retention.ms, is stored under the name of
+    // the topic setting.
     const key = brokerNameOf(topicNameOf(name)) === name ? topicNameOf(name) : name;
     const synonyms = [
       ...ifSet(own, key, name, CONFIG_SOURCE.broker),

@@ -21,7 +21,7 @@ import type { ConnectionContext } from '../connection.ts';
 import type { CachedPartition, FetchMessage, FetchSession } from './fetch-session.ts';
 import { currentLeaderOf, endpointsOf, partitionIdOf } from './metadata.ts';
 
-/** Earlier versions have message sets instead of record batches. */
+/** Earlier versions are not served: they have message sets instead of record batches. */
 const MIN_VERSION = 4;
 /** Since this version, clients accept records from followers (KIP-392). */
 const ANY_REPLICA_FROM = 11;

@@ -129,8 +129,8 @@ const LAST_EPOCH = 0x7fff_ffff;
 const UNKNOWN = -1;
 const MAX_ALWAYS_ADMITTED_PARTITIONS = 100;
 /**
- * A client may fetch a few more times before it has reset its offset. If it persists, the offset is meant for
- * the new topic, which may have as many records as the old one.
+ * How often an offset from a deleted topic is rejected. A client may repeat it a few times before it resets.
+ * One that persists means that offset in the new topic, which may have as many records as the old one.
  */
 const MAX_REJECTIONS = 100;
 

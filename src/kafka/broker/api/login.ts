@@ -18,8 +18,8 @@ const UNAUTHENTICATED_APIS: ReadonlySet<number> = new Set([
 ]);
 const MAX_NAME_LENGTH = 255;
 /**
- * The source of logins on connections that have logged in before. An attacker who shares their address cannot
- * queue guesses in front of them.
+ * The throttle counts the logins of authenticated connections under this source instead of their address, so
+ * that an attacker at the same address cannot queue guesses in front of them.
  */
 const REAUTHENTICATION = 'reauthentication';
 
@@ -29,7 +29,7 @@ export interface LoginOptions {
   newNonce(): string;
   /** The time after which a client must reauthenticate, or 0 for never. */
   readonly sessionMs: number;
-  /** The message does not name the user, because people type passwords there by mistake. */
+  /** Reports a failed login. The message does not name the user, because people type passwords there by mistake. */
   onRejected(clientHost: string, message: string): void;
 }
 

@@ -13,7 +13,7 @@ import type { Partially } from '../../../rpc/protocol/schema/types.ts';
 import { metadata } from '../../protocol/topics.ts';
 import { mapInBatches } from './admin-results.ts';
 
-/** Clients retry for the remaining topics. */
+/** The other missing topics of a request are reported as unknown, and clients request them again. */
 const MAX_CREATED_TOPICS_PER_REQUEST = 100;
 
 /**

@@ -322,10 +322,10 @@ async function editedList(
   return (isSubtraction ? rest : [...rest, ...given]).join(',');
 }
 
-/** The type of an election that may lose records. Version 0 has only the other type. */
+/** The type of an election that may lose records. Version 0 has only preferred elections. */
 const UNCLEAN = 1;
 
-/** Null instead of partitions means all that need an election. */
+/** Elects the leaders of the named partitions, or with null, of all that need an election. */
 const electLeadersHandler = asyncHandler(
   electLeaders,
   async ({ cluster }: RemoteContext, { electionType, topicPartitions, timeoutMs }) => {
@@ -365,7 +365,7 @@ function keyOf({ topic, partition }: PartitionName): string {
   return `${topic} ${partition}`;
 }
 
-/** Version 1 can forbid changes of the replication factor, which is not supported. */
+/** Version 1 is not served: it can forbid changes of the replication factor. */
 const MAX_ALTER_REASSIGNMENTS_VERSION = 0;
 
 /** Starts reassignments. Null instead of brokers cancels one. */

@@ -14,7 +14,7 @@ export function unlessMalformed<T>(read: () => T): T | undefined {
   }
 }
 
-/** The highest length in the 16 bits of older versions. Flexible versions have the same limit. */
+/** Older versions encode the length of a string in 16 bits. Flexible versions keep that limit. */
 export const MAX_STRING_BYTES = 0x7fff;
 
 const MAX_VARINT_BYTES = 5;
