@@ -21,6 +21,7 @@ import type { BrokerMeasurements } from '../shared/measurements.ts';
 import type { ReadonlyPartitionTable } from '../shared/partition-table.ts';
 import type { ClientConnection, LogServices, MetadataCache } from './api/log-services.ts';
 import type { Meters } from './meters.ts';
+import type { DurableLogs } from './storage/durable-logs.ts';
 
 /**
  * Negative numbers identify connections other than client links. Client threads have positive numbers, and
@@ -133,8 +134,9 @@ export interface BrokerServices extends LogServices {
 
 /** What all parts of a broker share. A part that calls other parts gets those in its constructor. */
 export interface BrokerContext
-  extends Pick<BrokerServices, 'id' | 'clock' | 'steadyClock' | 'arena' | 'metrics'> {
+  extends Pick<BrokerServices, 'id' | 'clock' | 'steadyClock' | 'arena' | 'metrics' | 'handleReadError'> {
   readonly kernels: Kernels;
+  readonly logs: DurableLogs;
   /** The replicas, indexed by partition id. Only ReplicaRoles adds and removes them. */
   readonly replicas: readonly (Replica | undefined)[];
   /** The offsets that this broker publishes. Only the owner of a field gets the methods that write it. */
@@ -143,6 +145,8 @@ export interface BrokerContext
   notify(notification: BrokerNotification): void;
   /** Schedules an iteration of the broker loop. */
   wake(): void;
+  /** Writes the staged batches. Returns false if a leader's ring had already overwritten some of them. */
+  flush(): boolean;
 }
 
 /** What a broker's thread provides to the broker. The simulator provides its own. */

@@ -34,6 +34,7 @@ import { Commits } from './commits.ts';
 import { Messages } from './messages.ts';
 import { Meters } from './meters.ts';
 import { CatchUp } from './replication/catch-up.ts';
+import { FetchServer } from './replication/fetch-server.ts';
 import { Peers } from './replication/peers.ts';
 import { ReplicaRoles } from './replication/replica-roles.ts';
 import { TailRing } from './replication/tail-ring.ts';
@@ -58,7 +59,7 @@ const MAX_WARNINGS_PER_INTERVAL = 10;
  * one owner:
  *
  *   ReplicaRoles   the list of replicas, and their leader epochs
- *   DurableLogs    the published LEOs and log starts, and when logs are synced
+ *   DurableLogs    the published LEOs and log starts, whether they count, and when logs are synced
  *   Commits        a leader's HWM, and the produce requests that wait for it
  *   Peers          the progress of followers, and which of them lag and have to leave an ISR
  *   TailRing       the batches for followers, and when they are woken
@@ -119,24 +120,38 @@ export class Broker implements BrokerServices {
     const arena = new ArenaView(data.memory);
     const replicas: (Replica | undefined)[] = [];
     const table = new PartitionTable(arena, own.chunks);
+    const metrics = new Meters(arena, own.metrics, clock);
+    const logs = new DurableLogs(
+      data.durability,
+      table,
+      { onDurable: this.#onDurable, onSynced: this.#onSynced, onDiskFailed: this.#onDiskFailed },
+      {
+        clock,
+        brokers: () => this.peers.all.length + 1,
+        onUnsyncedSince: (sinceMs) => metrics.storeUnsyncedSince(sinceMs),
+      },
+    );
     const context: BrokerContext = {
       id,
       clock,
       steadyClock: new SteadyClock(clock),
       arena,
       kernels: createKernels(arena, data.workspace, data.module),
-      metrics: new Meters(arena, own.metrics, clock),
+      metrics,
       replicas,
       table,
+      logs,
       notify,
       wake: () => this.wake(),
+      flush: () => this.flush(),
+      handleReadError: (replica, error) => this.handleReadError(replica, error),
     };
     this.id = id;
     this.logDir = logDir?.path;
     this.clock = clock;
     this.steadyClock = context.steadyClock;
     this.arena = arena;
-    this.metrics = context.metrics;
+    this.metrics = metrics;
     this.replicas = replicas;
     this.table = table;
     this.notify = notify;
@@ -145,26 +160,10 @@ export class Broker implements BrokerServices {
 
     // Each part gets the earlier parts that it uses, and callbacks for its calls to later ones.
     const loader = new ReplicaLoader(data, environment, notify, background);
-    const logs = new DurableLogs(
-      data.durability,
-      table,
-      {
-        onDurable: this.#onDurable,
-        onSynced: this.#onSynced,
-        onDiskFailed: this.#onDiskFailed,
-      },
-      {
-        clock,
-        brokers: () => this.peers.all.length + 1,
-        onUnsyncedSince: (sinceMs) => context.metrics.storeUnsyncedSince(sinceMs),
-      },
-    );
     const peers = new Peers(
       context,
       {
-        logs,
-        flush: () => this.flush(),
-        switchToLog: (replica) => this.catchUp.switchToLog(replica),
+        onGap: (replica) => this.catchUp.switchToLog(replica),
         onReconnected: (peer) => this.catchUp.onReconnected(peer),
       },
       new ProgressRow(arena, own.progress),
@@ -173,30 +172,20 @@ export class Broker implements BrokerServices {
     for (const addresses of data.brokers) if (addresses.id !== id) peers.add(addresses);
     const ring = new TailRing(context, own, () => peers.ringFollowers());
     const appends = new CallbackAppends(this, context.wake);
-    const commits = new Commits(context, table, logs, peers, (client) =>
+    const commits = new Commits(context, table, peers, (client) =>
       client === appends.client ? appends : this.#connections.get(client),
     );
     const saveLowered = (): Promise<boolean> => this.logManager.saveLowered();
-    const catchUp = new CatchUp(
-      context,
-      {
-        logs,
-        peers,
-        ring,
-        fetchSettings: data.replicaFetch,
-        hasWork: this.hasWork,
-        serveMessage: this.serveMessage,
-        flush: () => this.flush(),
-        handleReadError: (replica, error) => this.handleReadError(replica, error),
-        validateLeo: (replica) => this.#roles.validateLeo(replica),
-        invalidateLeo: (replica) => this.#roles.invalidateLeo(replica),
-        saveLowered,
-        saveGaps: (replica) => this.logManager.saveGaps(replica),
-        followLogStarts: () => this.logManager.followLogStarts(),
-      },
-      new Map(data.peers),
-    );
-    const corruptSegments = new CorruptSegments(context, logs, catchUp, saveLowered);
+    const catchUp = new CatchUp(context, {
+      peers,
+      server: new FetchServer(context, { peers, ring, settings: data.replicaFetch, hasWork: this.hasWork }),
+      serveMessage: this.serveMessage,
+      saveLowered,
+      saveGaps: (replica) => this.logManager.saveGaps(replica),
+      onLogStartMoved: () => this.logManager.followLogStarts(),
+    });
+    for (const [peer, port] of data.peers) catchUp.connect(peer, port);
+    const corruptSegments = new CorruptSegments(context, catchUp, saveLowered);
     this.logs = logs;
     this.peers = peers;
     this.ring = ring;
@@ -207,7 +196,6 @@ export class Broker implements BrokerServices {
       replicas,
       table,
       loader,
-      logs,
       peers,
       commits,
       catchUp,
@@ -215,7 +203,6 @@ export class Broker implements BrokerServices {
     });
     this.logManager = new LogManager(context, {
       loader,
-      logs,
       peers,
       catchUp,
       corruptSegments,

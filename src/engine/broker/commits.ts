@@ -7,7 +7,6 @@ import type { PartitionTable } from '../shared/partition-table.ts';
 import type { AppendClient } from './api/log-services.ts';
 import type { BrokerContext } from './broker-services.ts';
 import type { Peers } from './replication/peers.ts';
-import type { DurableLogs } from './storage/durable-logs.ts';
 
 interface LeadershipTransfer {
   readonly replicas: readonly Replica[];
@@ -24,7 +23,6 @@ type ClientOf = (client: number) => Partial<AppendClient> | undefined;
 export class Commits {
   readonly #context: BrokerContext;
   readonly #table: Pick<PartitionTable, 'storeHwm'>;
-  readonly #logs: DurableLogs;
   readonly #peers: Peers;
   readonly #clientOf: ClientOf;
   /** The partitions led here that have records above the HWM. */
@@ -36,13 +34,11 @@ export class Commits {
   constructor(
     context: BrokerContext,
     table: Pick<PartitionTable, 'storeHwm'>,
-    logs: DurableLogs,
     peers: Peers,
     clientOf: ClientOf,
   ) {
     this.#context = context;
     this.#table = table;
-    this.#logs = logs;
     this.#peers = peers;
     this.#clientOf = clientOf;
   }
@@ -149,7 +145,7 @@ export class Commits {
     replica.log.committed = hwm;
     // Publishes the HWM: every in-sync replica has published an LEO at or above it.
     this.#table.storeHwm(replica.id, hwm);
-    this.#logs.publishLogStart(replica, replica.log.logStart);
+    this.#context.logs.publishLogStart(replica, replica.log.logStart);
     const committedAtMs = clock.nowMs();
     for (
       let batch = replica.pending.takeCommitted(hwm);

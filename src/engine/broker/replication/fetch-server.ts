@@ -8,7 +8,7 @@ import {
 } from '../../core/replication/partition-leader.ts';
 import { batchBytes, nextOffset, readBaseOffset } from '../../log/batch/record-batch.ts';
 import type { Port } from '../../platform/ports.ts';
-import type { BrokerContext, BrokerServices } from '../broker-services.ts';
+import type { BrokerContext } from '../broker-services.ts';
 import type { PeerRequest, PeerResponse } from '../peer-messages.ts';
 import type { Peers } from './peers.ts';
 import type { TailRing } from './tail-ring.ts';
@@ -52,7 +52,13 @@ export interface LogStartMoved {
   readonly type: 'log-start-moved';
 }
 
-export type Message = CatchUpRequest | CatchUpResponse | Joined | LogStartMoved | PeerRequest | PeerResponse;
+export type PortMessage =
+  | CatchUpRequest
+  | CatchUpResponse
+  | Joined
+  | LogStartMoved
+  | PeerRequest
+  | PeerResponse;
 
 /**
  * How long a busy leader pauses between two responses to a follower that is in no ISR, to leave CPU time to
@@ -63,16 +69,15 @@ const PAUSE_MS = 1;
 
 interface LastResponse {
   /** The end of this broker's ring at the time of the response. */
-  readonly position: number;
+  position: number;
   /** The next response may be delayed until this time, unless it is urgent. */
-  readonly untilMs: number;
+  untilMs: number;
 }
 
-/** The calls that a FetchServer makes to its broker. */
-export interface FetchServerHost extends Pick<BrokerServices, 'handleReadError'> {
+interface FetchServerOptions {
   readonly peers: Peers;
-  readonly ring: Pick<TailRing, 'position'>;
-  readonly fetchSettings: ReplicaFetchSettings;
+  readonly ring: TailRing;
+  readonly settings: ReplicaFetchSettings;
   /** Whether the broker loop has work to do. */
   hasWork(): boolean;
 }
@@ -80,43 +85,40 @@ export interface FetchServerHost extends Pick<BrokerServices, 'handleReadError'>
 /** Serves the followers that fetch from this leader's logs. */
 export class FetchServer {
   readonly #context: BrokerContext;
-  readonly #host: FetchServerHost;
-  /** Maps a follower to its port. The caller replaces the port of a follower that restarts. */
-  readonly #ports: ReadonlyMap<number, Port>;
+  readonly #options: FetchServerOptions;
   /** Keyed by follower id. */
   readonly #lastResponses = new Map<number, LastResponse>();
   /** A buffer for followers that sent none back. */
   #spare: ArrayBuffer | undefined;
 
-  constructor(context: BrokerContext, host: FetchServerHost, ports: ReadonlyMap<number, Port>) {
+  constructor(context: BrokerContext, options: FetchServerOptions) {
     this.#context = context;
-    this.#host = host;
-    this.#ports = ports;
+    this.#options = options;
   }
 
+  /** Forgets a follower whose port was closed, and drops its delayed requests. */
   remove(follower: number): void {
     this.#lastResponses.delete(follower);
   }
 
   /** Responds at once if a commit waits for this follower. Otherwise busy producers go first for a moment. */
   serve(peer: number, port: Port, request: CatchUpRequest): void {
-    const { clock } = this.#context;
-    const startedMs = clock.nowMs();
-    const isUrgent = request.partitions.some(
-      ({ id }) => this.#context.replicas[id]?.isAwaited(peer) === true,
-    );
-    const pauseMs = (this.#lastResponses.get(peer)?.untilMs ?? 0) - startedMs;
-    if (!isUrgent && pauseMs > 0 && this.#host.hasWork()) {
+    const { clock, replicas } = this.#context;
+    const { position } = this.#options.ring;
+    const last = this.#lastResponses.get(peer) ?? { position, untilMs: 0 };
+    this.#lastResponses.set(peer, last);
+    const isUrgent = request.partitions.some(({ id }) => replicas[id]?.isAwaited(peer) === true);
+    const pauseMs = last.untilMs - clock.nowMs();
+    if (!isUrgent && pauseMs > 0 && this.#options.hasWork()) {
       clock.schedule(pauseMs, () => {
-        if (this.#ports.get(peer) === port) this.serve(peer, port, request);
+        if (this.#lastResponses.get(peer) === last) this.serve(peer, port, request);
       });
       return;
     }
-    const position = this.#host.ring.position;
-    const last = this.#lastResponses.get(peer);
-    const isLoaded = last !== undefined && position !== last.position;
     this.#respond(peer, port, request);
-    this.#lastResponses.set(peer, { position, untilMs: isLoaded ? clock.nowMs() + PAUSE_MS : 0 });
+    const hasProducers = position !== last.position;
+    last.untilMs = hasProducers ? clock.nowMs() + PAUSE_MS : 0;
+    last.position = position;
   }
 
   #respond(peer: number, port: Port, request: CatchUpRequest): void {
@@ -124,12 +126,12 @@ export class FetchServer {
     if (memory === this.#spare) this.#spare = undefined;
     const target = new Uint8Array(memory);
     const results: CatchUpResult[] = [];
-    const { maxBytes, responseMaxBytes } = this.#host.fetchSettings;
+    const { maxBytes, responseMaxBytes } = this.#options.settings;
     let used = 0;
     for (const fetch of request.partitions) {
       const limit = Math.min(fetch.maxBytes ?? maxBytes, maxBytes, responseMaxBytes - used);
       const result = this.#read(peer, fetch, target.subarray(used), limit, request.mayRejoin);
-      if (result.ringPosition !== undefined) this.#host.peers.expectRejoin(peer, result.ringPosition);
+      if (result.ringPosition !== undefined) this.#options.peers.expectRejoin(peer, result.ringPosition);
       results.push(result);
       this.#countRejection(result.error);
       used += result.bytes?.length ?? 0;
@@ -170,14 +172,14 @@ export class FetchServer {
         };
       copy = copyFrom(log, leo, target, maxBytes, fetch.wasCorrupt);
     } catch (error) {
-      this.#host.handleReadError(replica, error);
+      this.#context.handleReadError(replica, error);
       return { ...response, error: 'NOT_READABLE' };
     }
     const { bytes, end } = copy;
     // Producers depend on a replica if nothing can be committed without it.
     const isNeeded = replica.isAwaited(peer) || !replica.hasMinIsr;
     // If the response reaches the log end, all later batches are in the ring from this position on.
-    const ringPosition = end === log.leo && (mayRejoin || isNeeded) ? this.#host.ring.position : undefined;
+    const ringPosition = end === log.leo && (mayRejoin || isNeeded) ? this.#options.ring.position : undefined;
     return { ...response, error: 'NONE', bytes, end, ringPosition };
   }
 

@@ -8,7 +8,7 @@ import { NetworkPartitions } from '../../shared/heartbeat.ts';
 import { PartitionTable, type ReadonlyPartitionTable } from '../../shared/partition-table.ts';
 import { ProgressRow } from '../../shared/progress.ts';
 import type { BrokerContext } from '../broker-services.ts';
-import { LeaderTail, type TailHost } from './tail-ring.ts';
+import { LeaderTail, type TailListener } from './tail-ring.ts';
 
 /** Another broker, with the shared memory to read and the bell to ring. */
 interface Peer {
@@ -44,8 +44,7 @@ interface Peer {
   isLinked: boolean;
 }
 
-/** The calls that Peers makes to its broker, mostly for the readers of the peers' rings. */
-interface PeersHost extends Omit<TailHost, 'reportProgress'> {
+interface PeersListener extends Pick<TailListener, 'onGap'> {
   /**
    * Called for each reachable peer after network partitions have changed. Requests to it may have been
    * dropped.
@@ -58,8 +57,7 @@ export class Peers {
   /** The peers as an array, because the broker loop iterates over them. */
   readonly #all: Peer[] = [];
   readonly #context: BrokerContext;
-  readonly #host: PeersHost;
-  readonly #tailHost: TailHost;
+  readonly #listener: PeersListener;
   readonly #byId = new Map<number, Peer>();
   /** This broker's own progress as a follower. */
   readonly #progress: ProgressRow;
@@ -70,10 +68,9 @@ export class Peers {
   /** The change count of the network partitions that each `isLinked` reflects. */
   #networkChanges: number;
 
-  constructor(context: BrokerContext, host: PeersHost, progress: ProgressRow, network: number) {
+  constructor(context: BrokerContext, listener: PeersListener, progress: ProgressRow, network: number) {
     this.#context = context;
-    this.#host = host;
-    this.#tailHost = { ...host, reportProgress: (leader) => this.reportProgress(leader) };
+    this.#listener = listener;
     this.#progress = progress;
     this.#network = new NetworkPartitions(context.arena, network);
     this.#networkChanges = this.#network.changes;
@@ -106,10 +103,11 @@ export class Peers {
     const hasRestarted = this.#byId.has(addresses.id);
     this.remove(addresses.id);
     const table = new PartitionTable(arena, addresses.chunks);
+    const listener = { onGap: this.#listener.onGap, onProgress: () => this.reportProgress(addresses.id) };
     const peer: Peer = {
       addresses,
       table,
-      tail: new LeaderTail(this.#context, this.#tailHost, addresses, table),
+      tail: new LeaderTail(this.#context, listener, addresses, table),
       progress: new ProgressRow(arena, addresses.progress),
       isFollower: replicas.some(
         (replica) => replica?.info.leader === id && replica.info.replicas.includes(addresses.id),
@@ -368,7 +366,7 @@ export class Peers {
     this.#networkChanges = this.#network.changes;
     for (const peer of this.#all) {
       peer.isLinked = this.isLinked(peer.addresses.id);
-      if (peer.isLinked) this.#host.onReconnected(peer.addresses.id);
+      if (peer.isLinked) this.#listener.onReconnected(peer.addresses.id);
     }
   }
 }

@@ -9,7 +9,6 @@ import type { LeaderAssignment, OpenedReplica, PartitionAssignment } from '../..
 import type { PartitionTable } from '../../shared/partition-table.ts';
 import type { BrokerContext } from '../broker-services.ts';
 import type { Commits } from '../commits.ts';
-import type { DurableLogs } from '../storage/durable-logs.ts';
 import {
   type OpenResult,
   offlineResult,
@@ -22,9 +21,8 @@ import type { Peers } from './peers.ts';
 interface ReplicaRolesOptions {
   /** The same array as in the context, where it is read-only. */
   readonly replicas: (Replica | undefined)[];
-  readonly table: Pick<PartitionTable, 'storeLeaderEpoch' | 'beginLeading'>;
+  readonly table: Pick<PartitionTable, 'beginLeading'>;
   readonly loader: ReplicaLoader;
-  readonly logs: DurableLogs;
   readonly peers: Peers;
   readonly commits: Commits;
   readonly catchUp: CatchUp;
@@ -34,14 +32,13 @@ interface ReplicaRolesOptions {
 
 /**
  * Opens this broker's replicas, and makes them leaders or followers as the main thread announces. Only this class
- * changes the list of replicas, and writes leader epochs to the partition table.
+ * changes the list of replicas.
  */
 export class ReplicaRoles {
   readonly #context: BrokerContext;
   readonly #replicas: (Replica | undefined)[];
   readonly #table: ReplicaRolesOptions['table'];
   readonly #loader: ReplicaLoader;
-  readonly #logs: DurableLogs;
   readonly #peers: Peers;
   readonly #commits: Commits;
   readonly #catchUp: CatchUp;
@@ -57,13 +54,12 @@ export class ReplicaRoles {
 
   constructor(
     context: BrokerContext,
-    { replicas, table, loader, logs, peers, commits, catchUp, onChange }: ReplicaRolesOptions,
+    { replicas, table, loader, peers, commits, catchUp, onChange }: ReplicaRolesOptions,
   ) {
     this.#context = context;
     this.#replicas = replicas;
     this.#table = table;
     this.#loader = loader;
-    this.#logs = logs;
     this.#peers = peers;
     this.#commits = commits;
     this.#catchUp = catchUp;
@@ -100,7 +96,7 @@ export class ReplicaRoles {
     const own = partitions.filter(({ info }) => info.replicas.includes(id));
     this.#loader.expect(own.length);
     if (isComplete && !this.#loader.disk.isVolatile)
-      await this.#loader.retainOnly(own).catch((error) => this.#logs.handleError(error));
+      await this.#loader.retainOnly(own).catch((error) => this.#context.logs.handleError(error));
     for (const { info } of own) this.#pending.set(info.id, info);
     this.#removeLeftovers(partitions.filter(({ isKept }) => !isKept));
     const results: OpenResult[] = [];
@@ -161,7 +157,7 @@ export class ReplicaRoles {
     try {
       return this.#loader.openInMemory(assignment);
     } catch (error) {
-      this.#logs.handleError(error);
+      this.#context.logs.handleError(error);
       return offlineResult(assignment.info.id, error);
     }
   }
@@ -175,7 +171,7 @@ export class ReplicaRoles {
     try {
       return await open();
     } catch (error) {
-      this.#logs.handleError(error);
+      this.#context.logs.handleError(error);
       return offlineResult(id, error);
     }
   }
@@ -190,7 +186,7 @@ export class ReplicaRoles {
       await this.#loader.settle(results.filter(({ opened }) => opened.state !== 'offline').length);
       return results;
     } catch (error) {
-      this.#logs.handleError(error);
+      this.#context.logs.handleError(error);
       return results.map(({ opened }) => offlineResult(opened.id, error));
     }
   }
@@ -275,17 +271,6 @@ export class ReplicaRoles {
     return true;
   }
 
-  /** Publishes a follower's LEO under the current leader epoch, so that it counts for the leader's HWM. */
-  validateLeo(replica: Replica): void {
-    this.#logs.republish(replica);
-    this.#table.storeLeaderEpoch(replica.id, replica.info.epoch);
-  }
-
-  /** Stops the replica's published LEO from counting for any leader. Call this before its log is truncated. */
-  invalidateLeo(replica: Replica): void {
-    this.#table.storeLeaderEpoch(replica.id, -1);
-  }
-
   /**
    * Removes replicas left over from a topic whose creation failed on another broker, if new partitions use
    * the same directories. Two replicas in one directory would write, truncate and recycle each other's files.
@@ -318,7 +303,7 @@ export class ReplicaRoles {
         this.#commits.failRequests(replica, reason);
         this.#uninstall(replica);
         // Its LEO must not count for a later replica of the same partition.
-        this.invalidateLeo(replica);
+        this.#context.logs.invalidateLeo(replica);
         uninstalled.push(replica);
       }
       await removeFiles(uninstalled, faulty);
@@ -364,16 +349,16 @@ export class ReplicaRoles {
 
   #install(replica: Replica): void {
     const { info } = replica;
-    if (this.#logs.isDiskFailed) replica.becomeOffline();
+    if (this.#context.logs.isDiskFailed) replica.becomeOffline();
     this.#replicas[info.id] = replica;
     this.#byDirectory.set(partitionDirectory(info.topic, info.partition), replica);
     this.#peers.connectReplicas(info);
     // This LEO does not count for commits yet, but an unclean election uses it to find the replica with the
     // most records.
-    this.#logs.republish(replica);
+    this.#context.logs.republish(replica);
     if (replica.isLeader) this.#becomeLeader(replica, replica.hwm);
     // A new log is empty, so it cannot differ from its leader's.
-    else if (info.leader !== -1) this.#table.storeLeaderEpoch(info.id, info.epoch);
+    else if (info.leader !== -1) this.#context.logs.validateLeo(replica);
   }
 
   /** Other lists, such as that of staged logs, may still contain the replica. They skip offline replicas. */
@@ -395,7 +380,7 @@ export class ReplicaRoles {
       // Everything below the old leader's HWM is committed.
       this.#peers.refreshHwm(replica);
       // From here on the old leader must not count this replica's LEO, whatever the log holds or receives.
-      this.invalidateLeo(replica);
+      this.#context.logs.invalidateLeo(replica);
     }
     replica.update(info);
     if (replica.isLeader) this.#countIsrChanges(before.isr, info.isr);
@@ -435,10 +420,10 @@ export class ReplicaRoles {
     try {
       beginLeaderEpoch(replica, hwm);
     } catch (error) {
-      this.#logs.handleError(error);
+      this.#context.logs.handleError(error);
       return;
     }
-    this.#logs.republish(replica);
+    this.#context.logs.republish(replica);
     this.#table.beginLeading(id, info.epoch, hwm);
     if (hwm < log.leo) this.#commits.watch(replica);
   }

@@ -28,7 +28,6 @@ import type { ArenaView } from '../../shared/arena.ts';
 import type { BrokerAddresses } from '../../shared/control-messages.ts';
 import type { ReadonlyPartitionTable } from '../../shared/partition-table.ts';
 import type { BrokerContext } from '../broker-services.ts';
-import type { DurableLogs } from '../storage/durable-logs.ts';
 
 // Both ends of a tail ring: TailRing publishes a leader's batches, LeaderTail reads them as a follower.
 
@@ -211,15 +210,11 @@ export class TailRing {
   }
 }
 
-/** The calls that a reader of a tail ring makes to its own broker. */
-export interface TailHost {
-  readonly logs: DurableLogs;
-  /** Writes the staged batches. Returns false if the ring had already overwritten some of them. */
-  flush(): boolean;
-  /** Makes the replica fetch from its leader's log, because the ring lacks batches that it needs. */
-  switchToLog(replica: Replica): void;
-  /** Tells a leader how far its ring has been read, and that LEOs may have risen. */
-  reportProgress(leader: number): void;
+export interface TailListener {
+  /** The ring lacks batches that this replica needs, so it has to fetch them from its leader's log. */
+  onGap(replica: Replica): void;
+  /** The cursor has moved, and LEOs may have risen. */
+  onProgress(): void;
 }
 
 /**
@@ -227,9 +222,9 @@ export interface TailHost {
  * broker follows. The logs write batches straight from the leader's ring.
  */
 export class LeaderTail {
-  readonly leader: number;
+  readonly #leader: number;
   readonly #context: BrokerContext;
-  readonly #host: TailHost;
+  readonly #listener: TailListener;
   readonly #leaderTable: ReadonlyPartitionTable;
   readonly #reader: RingReader;
   /** The ring is read only if this broker follows a partition of that leader. */
@@ -239,14 +234,14 @@ export class LeaderTail {
 
   constructor(
     context: BrokerContext,
-    host: TailHost,
+    listener: TailListener,
     leader: BrokerAddresses,
     leaderTable: ReadonlyPartitionTable,
   ) {
     this.#context = context;
-    this.#host = host;
+    this.#listener = listener;
     this.#leaderTable = leaderTable;
-    this.leader = leader.id;
+    this.#leader = leader.id;
     this.#reader = new RingReader(context.arena.buffer, leader.ring, leader.ringCapacity, 0);
   }
 
@@ -283,11 +278,11 @@ export class LeaderTail {
       if (!this.#stageFrame() && !reader.intact()) break;
     }
     // Write before the cursor is moved or reported: the staged batches are still in the ring.
-    const isIntact = this.#host.flush();
+    const isIntact = this.#context.flush();
     const isCorrupt = this.#isCorrupt;
     if (isCorrupt) this.#recover('corruptFrames');
     else if (!isIntact || reader.lapped || (readBytes > 0 && !reader.intact())) this.#recover('ringOverruns');
-    if (readBytes > 0) this.#host.reportProgress(this.leader);
+    if (readBytes > 0) this.#listener.onProgress();
     return readBytes > 0 || isCorrupt;
   }
 
@@ -323,7 +318,7 @@ export class LeaderTail {
     const { bytes } = arena;
     const frame = this.#reader.offset;
     const replica = replicas[arena.int32[frame / 4 + RING_PARTITION_WORD]];
-    if (replica === undefined || replica.info.leader !== this.leader || replica.source !== 'ring')
+    if (replica === undefined || replica.info.leader !== this.#leader || replica.source !== 'ring')
       return false;
     if (replica.state !== 'online') return false;
     const at = frame + RING_HEADER_BYTES;
@@ -332,7 +327,7 @@ export class LeaderTail {
     const status = checkFrame(replica, readBaseOffset(bytes, at), readLeaderEpoch(bytes, at));
     if (status === 'known') return false;
     if (length === BATCH_HEADER_BYTES && batchBytes(bytes, at) > length) {
-      if (this.#reader.intact()) this.#host.switchToLog(replica);
+      if (this.#reader.intact()) this.#listener.onGap(replica);
       return false;
     }
     const isValid =
@@ -343,7 +338,7 @@ export class LeaderTail {
     if (!isValid) {
       if (!this.#reader.intact()) return false;
       metrics.count(status === 'next' ? 'corruptFrames' : 'outOfOrderFrames');
-      this.#host.switchToLog(replica);
+      this.#listener.onGap(replica);
       return false;
     }
     const appendedAtMs = arena.float64[frame / 8 + RING_TIME_WORD];
@@ -358,11 +353,11 @@ export class LeaderTail {
   }
 
   #append(replica: Replica, at: number, length: number): boolean {
-    this.#host.logs.add(replica);
+    this.#context.logs.add(replica);
     try {
       return replica.log.append(this.#context.arena.bytes, at, length, this.#reader);
     } catch (error) {
-      this.#host.logs.handleError(error);
+      this.#context.logs.handleError(error);
       return false;
     }
   }
@@ -376,7 +371,7 @@ export class LeaderTail {
     this.#isCorrupt = false;
     this.#reader.seekToEnd();
     for (const replica of this.#context.replicas) {
-      if (replica?.info.leader === this.leader && replica.source === 'ring') this.#host.switchToLog(replica);
+      if (replica?.info.leader === this.#leader && replica.source === 'ring') this.#listener.onGap(replica);
     }
   }
 }

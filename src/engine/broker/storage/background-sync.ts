@@ -2,7 +2,7 @@ import { MAX_CONCURRENT_SYNCS, SYNC_INTERVAL_MS } from '../../common/limits.ts';
 import type { Replica } from '../../core/replication/replica.ts';
 import type { Clock } from '../../platform/ports.ts';
 
-export interface BackgroundSyncHost {
+export interface BackgroundSyncOptions {
   readonly clock: Clock;
   /** The number of brokers in this process, which share Node's thread pool. */
   brokers(): number;
@@ -15,7 +15,7 @@ export interface BackgroundSyncHost {
  * covers, so an idle broker has no timer. The syncs run in Node's thread pool, and no producer waits for them.
  */
 export class BackgroundSync {
-  readonly #host: BackgroundSyncHost;
+  readonly #options: BackgroundSyncOptions;
   readonly #onError: (error: unknown) => void;
   /** The logs that wait for the timer. */
   readonly #dirty = new Set<Replica>();
@@ -30,8 +30,8 @@ export class BackgroundSync {
   #last: Promise<void> = Promise.resolve();
   #isClosed = false;
 
-  constructor(host: BackgroundSyncHost, onError: (error: unknown) => void) {
-    this.#host = host;
+  constructor(options: BackgroundSyncOptions, onError: (error: unknown) => void) {
+    this.#options = options;
     this.#onError = onError;
   }
 
@@ -44,9 +44,9 @@ export class BackgroundSync {
   add(replica: Replica): void {
     if (this.#isClosed) return;
     if (this.#dirty.size === 0) {
-      const { clock } = this.#host;
+      const { clock } = this.#options;
       this.#sinceMs.push(clock.nowMs());
-      this.#host.onUnsyncedSince(this.#sinceMs[0]);
+      this.#options.onUnsyncedSince(this.#sinceMs[0]);
       this.#cancelTimer = clock.schedule(SYNC_INTERVAL_MS, () => void this.#syncDirty());
     }
     this.#dirty.add(replica);
@@ -74,7 +74,7 @@ export class BackgroundSync {
     this.#cancelTimer?.();
     this.#waiting = [];
     this.#sinceMs.length = 0;
-    this.#host.onUnsyncedSince(undefined);
+    this.#options.onUnsyncedSince(undefined);
   }
 
   async #syncDirty(): Promise<void> {
@@ -82,14 +82,14 @@ export class BackgroundSync {
     this.#dirty.clear();
     await round;
     this.#sinceMs.shift();
-    this.#host.onUnsyncedSince(this.#sinceMs[0]);
+    this.#options.onUnsyncedSince(this.#sinceMs[0]);
   }
 
   async #round(): Promise<void> {
     if (!this.#isClosed) this.#waiting = [...(this.#next ?? [])].reverse();
     this.#next = undefined;
     // One thread of the pool stays free for compression, the metadata log and the application.
-    const share = Math.max(1, Math.floor((MAX_CONCURRENT_SYNCS - 1) / this.#host.brokers()));
+    const share = Math.max(1, Math.floor((MAX_CONCURRENT_SYNCS - 1) / this.#options.brokers()));
     await Promise.all(Array.from({ length: share }, () => this.#work()));
   }
 

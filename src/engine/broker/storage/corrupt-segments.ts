@@ -6,7 +6,6 @@ import type { SetAsideSegment } from '../../shared/control-messages.ts';
 import type { LogServices } from '../api/log-services.ts';
 import type { BrokerContext } from '../broker-services.ts';
 import type { CatchUp } from '../replication/catch-up.ts';
-import type { DurableLogs } from './durable-logs.ts';
 import { segmentLogOf } from './replica-loader.ts';
 
 /**
@@ -45,21 +44,14 @@ interface Corruption {
  */
 export class CorruptSegments {
   readonly #context: BrokerContext;
-  readonly #logs: Pick<DurableLogs, 'handleError' | 'republish'>;
   readonly #catchUp: Pick<CatchUp, 'follow'>;
   readonly #saveLowered: () => Promise<boolean>;
   readonly #known = new WeakSet<Segment>();
   /** Maps a partition id to its corrupt segment with the lowest offsets, until that is re-replicated. */
   readonly #first = new Map<number, Segment>();
 
-  constructor(
-    context: BrokerContext,
-    logs: Pick<DurableLogs, 'handleError' | 'republish'>,
-    catchUp: Pick<CatchUp, 'follow'>,
-    saveLowered: () => Promise<boolean>,
-  ) {
+  constructor(context: BrokerContext, catchUp: Pick<CatchUp, 'follow'>, saveLowered: () => Promise<boolean>) {
     this.#context = context;
-    this.#logs = logs;
     this.#catchUp = catchUp;
     this.#saveLowered = saveLowered;
   }
@@ -73,7 +65,7 @@ export class CorruptSegments {
       this.reportError(replica, error);
       return replica.isLeader && replica.info.isr.length > 1 ? 'NOT_LEADER_OR_FOLLOWER' : 'CORRUPT_MESSAGE';
     }
-    this.#logs.handleError(error);
+    this.#context.logs.handleError(error);
     return 'KAFKA_STORAGE_ERROR';
   }
 
@@ -155,7 +147,7 @@ export class CorruptSegments {
     try {
       setAside = this.#setAside(replica);
     } catch (error) {
-      this.#logs.handleError(error);
+      this.#context.logs.handleError(error);
       return undefined;
     }
     if (setAside === 'deferred') return (await this.#saveLowered()) ? this.reReplicate(replica) : undefined;
@@ -172,7 +164,7 @@ export class CorruptSegments {
     if (file === undefined) return 'deferred';
     this.#first.delete(replica.id);
     replica.hwm = Math.min(replica.hwm, log.leo);
-    this.#logs.republish(replica);
+    this.#context.logs.republish(replica);
     return { file, bytes, fromOffset };
   }
 

@@ -3,9 +3,9 @@ import type { Durability } from '../../common/types.ts';
 import type { Replica } from '../../core/replication/replica.ts';
 import { DiskError } from '../../log/files/disk.ts';
 import type { PartitionTable } from '../../shared/partition-table.ts';
-import { BackgroundSync, type BackgroundSyncHost } from './background-sync.ts';
+import { BackgroundSync, type BackgroundSyncOptions } from './background-sync.ts';
 
-type LogOffsets = Pick<PartitionTable, 'storeEnd' | 'storeLogStart'>;
+type LogOffsets = Pick<PartitionTable, 'storeEnd' | 'storeLogStart' | 'storeLeaderEpoch'>;
 
 interface LogsListener {
   /** Called when the replica's durable end has moved and its LEO is published. */
@@ -30,8 +30,13 @@ export class DurableLogs {
   readonly #staged: Replica[] = [];
   #isDiskFailed = false;
 
-  constructor(durability: Durability, table: LogOffsets, listener: LogsListener, host: BackgroundSyncHost) {
-    this.#background = new BackgroundSync(host, (error) => this.handleError(error));
+  constructor(
+    durability: Durability,
+    table: LogOffsets,
+    listener: LogsListener,
+    options: BackgroundSyncOptions,
+  ) {
+    this.#background = new BackgroundSync(options, (error) => this.handleError(error));
     this.#table = table;
     this.#listener = listener;
     if (durability !== 'fsync') return;
@@ -85,6 +90,16 @@ export class DurableLogs {
     // A follower publishes its log start only after LogManager has checkpointed it.
     this.publishLogStart(replica, replica.isLeader ? replica.log.logStart : 0);
     this.#table.storeEnd(replica.id, replica.durableEnd, replica.log.lastEpoch);
+  }
+
+  /** Lets a follower's published LEO count for its leader's HWM. The leader must have everything below it. */
+  validateLeo(replica: Replica): void {
+    this.#table.storeLeaderEpoch(replica.id, replica.info.epoch);
+  }
+
+  /** Stops the replica's published LEO from counting for any leader. Call this before its log is truncated. */
+  invalidateLeo(replica: Replica): void {
+    this.#table.storeLeaderEpoch(replica.id, -1);
   }
 
   /** Syncs these logs now. If that fails, their replicas are offline by the time the promise resolves. */

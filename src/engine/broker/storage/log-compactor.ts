@@ -20,14 +20,12 @@ import type { MaintenanceSettings, SegmentFault } from '../../shared/control-mes
 import type { BrokerContext } from '../broker-services.ts';
 import type { Peers } from '../replication/peers.ts';
 import type { CorruptSegments } from './corrupt-segments.ts';
-import type { DurableLogs } from './durable-logs.ts';
 import { segmentLogOf } from './replica-loader.ts';
 
 /** Shorter pauses cost more than they save. */
 const MIN_PAUSE_MS = 5;
 
 export interface CompactorDeps {
-  readonly logs: Pick<DurableLogs, 'handleError' | 'sync'>;
   readonly peers: Pick<Peers, 'refreshHwm'>;
   readonly corruptSegments: CorruptSegments;
   /** Where the pool finds the files. Without it, or without a pool, compaction runs on this thread. */
@@ -82,7 +80,7 @@ export class LogCompactor {
    */
   start(onStart: (log: SegmentLog) => void): void {
     this.#running ??= this.#run(onStart)
-      .catch((error) => this.#deps.logs.handleError(error))
+      .catch((error) => this.#context.logs.handleError(error))
       .finally(() => {
         this.#running = undefined;
       });
@@ -167,7 +165,7 @@ export class LogCompactor {
       const result = await this.#runJob(candidate, held);
       if (result === undefined) return;
       // The records and markers that make older ones obsolete must be durable before those are removed.
-      await this.#deps.logs.sync([replica]);
+      await this.#context.logs.sync([replica]);
       if (log.synced.end < end) {
         for (const { baseOffset } of result.groups) dropCleaned(files, log.directory, baseOffset);
         this.#giveUp(log);

@@ -20,7 +20,6 @@ import type { BrokerContext } from '../broker-services.ts';
 import type { CatchUp } from '../replication/catch-up.ts';
 import type { Peers } from '../replication/peers.ts';
 import type { CorruptSegments } from './corrupt-segments.ts';
-import type { DurableLogs } from './durable-logs.ts';
 import { LogMaintenance } from './log-maintenance.ts';
 import { type ReplicaLoader, segmentLogOf } from './replica-loader.ts';
 
@@ -36,7 +35,6 @@ const LOG_START_POLL_MS = 10;
 
 interface LogManagerOptions extends Pick<BrokerThreadData, 'logDir' | 'maintenance'> {
   readonly loader: ReplicaLoader;
-  readonly logs: DurableLogs;
   readonly peers: Peers;
   readonly catchUp: Pick<CatchUp, 'announceLogStart'>;
   readonly corruptSegments: CorruptSegments;
@@ -50,7 +48,6 @@ interface LogManagerOptions extends Pick<BrokerThreadData, 'logDir' | 'maintenan
 export class LogManager {
   readonly maintenance: LogMaintenance;
   readonly #context: BrokerContext;
-  readonly #logs: DurableLogs;
   readonly #peers: Peers;
   readonly #catchUp: LogManagerOptions['catchUp'];
   readonly #corruptSegments: CorruptSegments;
@@ -65,10 +62,9 @@ export class LogManager {
 
   constructor(
     context: BrokerContext,
-    { loader, logs, peers, catchUp, corruptSegments, background, logDir, maintenance }: LogManagerOptions,
+    { loader, peers, catchUp, corruptSegments, background, logDir, maintenance }: LogManagerOptions,
   ) {
     this.#context = context;
-    this.#logs = logs;
     this.#peers = peers;
     this.#catchUp = catchUp;
     this.#corruptSegments = corruptSegments;
@@ -76,7 +72,6 @@ export class LogManager {
     this.#logDir = logDir;
     this.#lostFiles = new LostFiles(loader.disk);
     this.maintenance = new LogMaintenance(context, {
-      logs,
       peers,
       corruptSegments,
       root: logDir?.root ?? logDir?.path,
@@ -164,7 +159,7 @@ export class LogManager {
     replica.log.deleteBefore(offset);
     const { logStart } = replica.log;
     replica.deletedTo = logStart;
-    this.#logs.publishLogStart(replica, logStart);
+    this.#context.logs.publishLogStart(replica, logStart);
     await this.#storeProducers([replica]);
     await this.#saveLogStarts([replica]);
     return logStart;
@@ -239,7 +234,7 @@ export class LogManager {
     this.#stopMaintenance();
     await this.maintenance.close();
     await this.#maintaining;
-    await this.#logs.whenIdle();
+    await this.#context.logs.whenIdle();
     const isOpen = this.#state === 'open';
     // A deletion that still waits for its sync must not change a log that is being closed.
     this.#state = 'closed';
@@ -293,11 +288,11 @@ export class LogManager {
       if (!this.#needsSync(replica)) this.#followLogStart(replica);
       else if (this.#leaderStartOf(replica) > replica.log.logStart) this.followLogStarts();
       await this.#corruptSegments.guard(replica, () => segmentLogOf(replica)?.applyRetention(nowMs, ageOf));
-      if (replica.isLeader) this.#logs.publishLogStart(replica, replica.log.logStart);
+      if (replica.isLeader) this.#context.logs.publishLogStart(replica, replica.log.logStart);
     }
     for (const { log, replica } of this.#persistentLogs())
       await this.#corruptSegments.guard(replica, () => this.#storeSealed(replica, log));
-    await this.#logs.sync(this.#persistentLogs().map(({ replica }) => replica));
+    await this.#context.logs.sync(this.#persistentLogs().map(({ replica }) => replica));
     await this.#checkpoint();
   }
 
@@ -388,14 +383,14 @@ export class LogManager {
    */
   async #saveLogStarts(changed: readonly Replica[]): Promise<void> {
     const { replicas } = this.#context;
-    await this.#logs.sync(changed.filter((replica) => syncedStartOf(replica) < replica.log.logStart));
+    await this.#context.logs.sync(changed.filter((replica) => syncedStartOf(replica) < replica.log.logStart));
     const starts = replicas.map((replica) => ({ replica, logStart: replica ? syncedStartOf(replica) : 0 }));
     this.#updateCheckpoints();
     await this.#loader.checkpoints.write('logStarts');
     for (const [id, { replica, logStart }] of starts.entries()) {
       if (replica === undefined || replica !== replicas[id] || replica.isLeader) continue;
       // The log may have been restarted at a lower offset meanwhile.
-      this.#logs.publishLogStart(replica, Math.min(logStart, replica.log.logStart));
+      this.#context.logs.publishLogStart(replica, Math.min(logStart, replica.log.logStart));
     }
   }
 
@@ -439,7 +434,7 @@ export class LogManager {
 
   #handleError(error: unknown): void {
     if (this.#state === 'open') this.#state = 'failed';
-    this.#logs.handleError(error);
+    this.#context.logs.handleError(error);
   }
 }
 

@@ -8,14 +8,12 @@ import { AbortError, type BackgroundClient } from '../../pool/background-client.
 import type { MaintenanceSettings } from '../../shared/control-messages.ts';
 import type { BrokerContext } from '../broker-services.ts';
 import type { CorruptSegments } from './corrupt-segments.ts';
-import type { DurableLogs } from './durable-logs.ts';
 import { segmentLogOf } from './replica-loader.ts';
 
 /** The pause between two segments, so that many small ones do not keep a broker busy. */
 const PAUSE_MS = 50;
 
 export interface ScrubberDeps {
-  readonly logs: Pick<DurableLogs, 'handleError'>;
   readonly corruptSegments: CorruptSegments;
   /** Where the pool finds the files. Without it, or without a pool, nothing is checked. */
   readonly root: string | undefined;
@@ -55,7 +53,7 @@ export class LogScrubber {
     if (this.#running !== undefined || this.#cancelPause !== undefined || this.#isClosed) return;
     this.#running = this.#checkNext(isBusy)
       .catch((error) => {
-        this.#deps.logs.handleError(error);
+        this.#context.logs.handleError(error);
         return false;
       })
       .then((hasMore) => {

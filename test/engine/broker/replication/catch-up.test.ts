@@ -323,4 +323,27 @@ test('a follower whose leader cannot respond yet pauses before it asks again', (
     }
   }));
 
+test('a leader that was removed leaves no pause behind for a new broker with its id', () =>
+  withBrokers({}, async (brokers) => {
+    // Broker 1 leads, but does not know it yet.
+    const partition = brokers.addPartition({}, { 1: { leader: -1 } });
+    const { catchUp } = brokers.get(2);
+    readLeaderLog(brokers, partition);
+    await brokers.pass(5_000, 1_000);
+    catchUp.disconnect(1);
+    let requests = 0;
+    let respond = (_message: unknown): void => undefined;
+    catchUp.connect(1, {
+      postMessage: () => requests++,
+      on: (_event, listener) => (respond = listener),
+      close: () => undefined,
+    });
+    readLeaderLog(brokers, partition);
+    const result = { id: partition, epoch: 3, leo: 0, error: 'UNKNOWN_LEADER_EPOCH', logStart: 0, logEnd: 0 };
+    respond({ type: 'response', results: [result] });
+    assert.is(requests, 1);
+    await brokers.pass(50);
+    assert.is(requests, 2);
+  }));
+
 test.run();

@@ -83,28 +83,28 @@ async function benchOn(
   log.committed = log.leo;
   const failures: unknown[] = [];
   const notifications: BrokerNotification[] = [];
-  const host = {
-    id: 1,
-    clock: systemClock,
-    steadyClock,
-    replicas: [replica],
-    metrics: { count: () => {} },
-    notify: (notification: BrokerNotification) => notifications.push(notification),
-  } as unknown as BrokerContext;
   const logs = {
     sync: async (replicas: readonly Replica[]) =>
       void (await Promise.all(replicas.map(({ log }) => log.sync()))),
     republish: () => replica.onTruncated(),
     handleError: (error: unknown) => failures.push(error),
   };
+  const context = {
+    id: 1,
+    logs,
+    clock: systemClock,
+    steadyClock,
+    replicas: [replica],
+    metrics: { count: () => {} },
+    notify: (notification: BrokerNotification) => notifications.push(notification),
+  } as unknown as BrokerContext;
   let saves = 0;
-  const compactor = new LogCompactor(host, {
+  const compactor = new LogCompactor(context, {
     root: more.background === undefined ? undefined : '/nowhere',
     background: more.background,
-    logs,
     peers: { refreshHwm: () => {} },
     settings,
-    corruptSegments: new CorruptSegments(host, logs, { follow: () => {} }, async () => true),
+    corruptSegments: new CorruptSegments(context, { follow: () => {} }, async () => true),
     saveCleaned: async () => {
       saves += 1;
     },

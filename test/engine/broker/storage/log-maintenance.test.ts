@@ -14,18 +14,18 @@ interface Bench {
 
 function maintenanceOf(intervalMs: number, clock: FakeClock): Bench {
   let checks = 0;
-  const host = {
+  const context = {
     id: 1,
+    logs: { handleError: assert.unreachable, sync: async () => undefined },
     clock,
     get replicas() {
       checks += 1;
       return [];
     },
   };
-  const maintenance = new LogMaintenance(host as unknown as BrokerContext, {
+  const maintenance = new LogMaintenance(context as unknown as BrokerContext, {
     root: undefined,
     background: undefined,
-    logs: { handleError: assert.unreachable, sync: async () => undefined },
     peers: { refreshHwm: () => {} },
     corruptSegments: {} as CorruptSegments,
     settings: { intervalMs },

@@ -46,10 +46,11 @@ async function withScrubber(run: (scene: Scene) => Promise<void>): Promise<void>
           return Promise.resolve(undefined);
         },
       } as unknown as BackgroundClient;
-      const host = {
+      const context = {
         id: 1,
         clock,
         replicas: [replica],
+        logs: { handleError: assert.unreachable },
       } as unknown as BrokerContext;
       const settings = {
         intervalMs: 1,
@@ -59,13 +60,12 @@ async function withScrubber(run: (scene: Scene) => Promise<void>): Promise<void>
       };
       const corruptSegments = { isKnown: () => false } as unknown as CorruptSegments;
       const tools = {
-        logs: { handleError: assert.unreachable },
         root: path,
         background,
         settings,
         corruptSegments,
       };
-      const scrubber = new LogScrubber(host, tools);
+      const scrubber = new LogScrubber(context, tools);
       const scene: Scene = {
         clock,
         log,
