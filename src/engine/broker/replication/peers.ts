@@ -10,6 +10,18 @@ import { ProgressRow } from '../../shared/progress.ts';
 import type { BrokerContext } from '../broker-services.ts';
 import { LeaderTail, type TailListener } from './tail-ring.ts';
 
+/**
+ * A follower's return from fetching this broker's logs to reading its ring. Producers wait for the follower as if it
+ * were in sync already. Otherwise it would fall behind again and again under load.
+ */
+interface Rejoin {
+  /** The number of partitions that the follower was sent back to the ring for, and has not confirmed yet. */
+  readonly unconfirmed: number;
+  /** The lowest ring position that the follower needs for those partitions. */
+  readonly position: number;
+  readonly deadlineMs: number;
+}
+
 /** Another broker, with the shared memory to read and the bell to ring. */
 interface Peer {
   readonly addresses: BrokerAddresses;
@@ -24,16 +36,9 @@ interface Peer {
   /** The peer's progress counter as a follower of this broker, as last read, and when it last changed. */
   seenChanges: number;
   seenAtMs: number;
-  /**
-   * The number of partitions for which the peer was sent back to the ring, and has not confirmed that yet.
-   */
-  rejoining: number;
-  /** The lowest ring position that the peer needs for them. */
-  rejoinsAt: number;
+  rejoin: Rejoin | undefined;
   /** Whether durable ends of partitions that the peer leads have moved since the last report to it. */
   hasUnreportedProgress: boolean;
-  /** Until this time, requests wait for the peer as if it were in sync, because it is about to be. */
-  guardedUntilMs: number;
   /** The peer's lag as a follower, in the partition where it lags most. Set by `maybeShrinkIsrs`. */
   behindMs: number;
   behindRecords: number;
@@ -115,10 +120,8 @@ export class Peers {
       isAwaited: false,
       seenChanges: 0,
       seenAtMs: 0,
-      rejoining: 0,
-      rejoinsAt: 0,
+      rejoin: undefined,
       hasUnreportedProgress: false,
-      guardedUntilMs: 0,
       behindMs: 0,
       behindRecords: 0,
       isLinked: this.isLinked(addresses.id),
@@ -217,7 +220,7 @@ export class Peers {
   maybeShrinkIsrs(nowMs: number, led: Iterable<Replica>): void {
     for (const peer of this.#all) {
       peer.behindMs = peer.behindRecords = 0;
-      this.#expireGuard(peer, nowMs);
+      peer.rejoin = this.#rejoinOf(peer);
     }
     this.#isrTracker.startRound(nowMs);
     for (const replica of led) {
@@ -264,23 +267,24 @@ export class Peers {
     return hasProgress;
   }
 
-  /**
-   * Whether this broker's ring, ending at `ringEnd`, is far ahead of an awaited follower that has not
-   * stalled.
-   */
+  /** Whether producers have to wait, because a follower is too far behind `ringEnd`, the end of this broker's ring. */
   areFollowersBehind(ringEnd: number): boolean {
-    for (const peer of this.#all) {
-      if (!peer.isLinked || !(peer.isAwaited || peer.guardedUntilMs > 0)) continue;
-      const cursor = peer.progress.loadCursor(this.#context.id);
-      const needed = peer.rejoining > 0 ? Math.min(cursor, peer.rejoinsAt) : cursor;
-      if (ringEnd - needed <= MAX_AHEAD_BYTES) continue;
-      const nowMs = this.#context.clock.nowMs();
-      const isGuarded = nowMs < peer.guardedUntilMs;
-      if (isGuarded && peer.rejoining > 0) return true;
-      if (!(peer.isAwaited || isGuarded) || ringEnd - cursor <= MAX_AHEAD_BYTES) continue;
-      if (nowMs - peer.seenAtMs < MAX_THROTTLE_MS) return true;
-    }
+    const limit = ringEnd - MAX_AHEAD_BYTES;
+    for (const peer of this.#all) if (peer.isLinked && this.#waitsToReach(peer, limit)) return true;
     return false;
+  }
+
+  /** Whether this broker waits for a follower to reach a position in its ring. */
+  #waitsToReach(peer: Peer, position: number): boolean {
+    const { id, clock } = this.#context;
+    const rejoin = this.#rejoinOf(peer);
+    if (!peer.isAwaited && rejoin === undefined) return false;
+    const cursor = peer.progress.loadCursor(id);
+    // The follower is about to rewind its cursor.
+    if (rejoin !== undefined && rejoin.unconfirmed > 0) return Math.min(cursor, rejoin.position) < position;
+    if (cursor >= position) return false;
+    const hasStalled = clock.nowMs() - peer.seenAtMs >= MAX_THROTTLE_MS;
+    return !hasStalled;
   }
 
   /**
@@ -292,38 +296,32 @@ export class Peers {
     this.#context.wake();
   }
 
-  /**
-   * As a leader: expects a follower that has reached the log end to continue in the ring at `position`. That
-   * position is not overwritten until the follower is in the ISR. Otherwise it would fall behind again and
-   * again under load.
-   */
+  /** As a leader: expects a follower that has reached the end of one log to continue in the ring at `position`. */
   expectRejoin(id: number, position: number): void {
     const peer = this.#byId.get(id);
     if (peer === undefined) return;
-    const nowMs = this.#context.clock.nowMs();
-    this.#expireGuard(peer, nowMs);
-    peer.rejoinsAt = peer.rejoining === 0 ? position : Math.min(peer.rejoinsAt, position);
-    peer.rejoining++;
-    peer.guardedUntilMs = nowMs + MAX_THROTTLE_MS;
+    const earlier = this.#rejoinOf(peer) ?? { unconfirmed: 0, position };
+    peer.rejoin = {
+      unconfirmed: earlier.unconfirmed + 1,
+      position: earlier.unconfirmed > 0 ? Math.min(earlier.position, position) : position,
+      deadlineMs: this.#context.clock.nowMs() + MAX_THROTTLE_MS,
+    };
   }
 
-  /**
-   * As a leader: the follower now reads the ring, for `count` of the partitions announced by `expectRejoin`.
-   */
+  /** As a leader: the follower now reads the ring, for `count` of the partitions announced by `expectRejoin`. */
   onRejoined(id: number, count: number): void {
     const peer = this.#byId.get(id);
     if (peer === undefined) return;
-    const nowMs = this.#context.clock.nowMs();
-    this.#expireGuard(peer, nowMs);
-    peer.rejoining = Math.max(0, peer.rejoining - count);
-    peer.guardedUntilMs = nowMs + MAX_THROTTLE_MS;
+    const { unconfirmed = 0, position = 0 } = this.#rejoinOf(peer) ?? {};
+    const deadlineMs = this.#context.clock.nowMs() + MAX_THROTTLE_MS;
+    peer.rejoin = { unconfirmed: Math.max(0, unconfirmed - count), position, deadlineMs };
     // Requests may have been throttled until now.
     this.#context.wake();
   }
 
-  /** Stops expecting a follower that has not rejoined the ring in time. */
-  #expireGuard(peer: Peer, nowMs: number): void {
-    if (nowMs >= peer.guardedUntilMs) peer.rejoining = peer.guardedUntilMs = 0;
+  /** Returns the peer's rejoin, unless its deadline has passed. */
+  #rejoinOf({ rejoin }: Peer): Rejoin | undefined {
+    return rejoin !== undefined && this.#context.clock.nowMs() < rejoin.deadlineMs ? rejoin : undefined;
   }
 
   /** Rings the brokers that follow partitions led here. For a broker that is awake this costs one load. */
