@@ -37,7 +37,7 @@ export const plantedFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a candidate gets votes although its log is too short',
-    seed: 1,
+    seed: 2,
     module: 'engine/core/raft/raft-log',
     find: 'lastTerm > this.lastTerm || (lastTerm === this.lastTerm && lastIndex >= this.lastIndex)',
     replace: 'true',
@@ -52,21 +52,21 @@ export const plantedFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a leader commits an entry of an earlier term directly',
-    seed: 1,
+    seed: 2,
     module: 'engine/core/raft/replication',
     find: 'if (state.log.termAt(index) !== state.term)',
     replace: 'if (state.log.termAt(index) === undefined)',
   },
   {
     name: 'an append is accepted although the entry before it differs',
-    seed: 4,
+    seed: 2,
     module: 'engine/core/raft/follower',
     find: 'isBelowCommit || log.termAt(message.prevIndex) === message.prevTerm',
     replace: 'isBelowCommit || log.termAt(message.prevIndex) !== undefined',
   },
   {
     name: 'an append of an earlier term is accepted',
-    seed: 2,
+    seed: 13,
     module: 'engine/core/raft/raft-node',
     find: 'if (message.term < state.term) {',
     replace: "if (message.term < state.term && message.kind !== 'append') {",
@@ -80,7 +80,7 @@ export const plantedFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a majority is one too few',
-    seed: 1,
+    seed: 2,
     module: 'engine/core/raft/configuration',
     find: 'Math.floor(count / 2) + 1',
     replace: 'Math.ceil(count / 2)',
@@ -94,7 +94,7 @@ export const plantedFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a broker without a vote counts for a commit',
-    seed: 1,
+    seed: 7,
     module: 'engine/core/raft/replication',
     find: 'reachedByMajority(state.valuesOfVoters(state.log.lastIndex, ({ match }) => match))',
     replace:
@@ -109,7 +109,7 @@ export const plantedFaults: readonly PlantedFault[] = [
   },
   {
     name: 'the voters change again before the last change is committed',
-    seed: 7,
+    seed: 5,
     module: 'engine/core/raft/membership',
     find: 'commit < leadership.termStart || configurations.latestIndex > commit',
     replace: 'false',
@@ -131,14 +131,14 @@ export const plantedFaults: readonly PlantedFault[] = [
   },
   {
     name: 'the log of a voter is not synced',
-    seed: 1,
+    seed: 3,
     module: 'engine/log/quorum-store',
     find: 'if (isDurable && !isUrgent)',
     replace: 'if (false)',
   },
   {
     name: 'a conflicting entry is not truncated from the files',
-    seed: 3,
+    seed: 2,
     module: 'engine/log/quorum-store',
     find: 'this.#truncate(truncateFrom);',
     replace: 'this.#truncate(truncateFrom + 1);',
