@@ -61,6 +61,7 @@ import { statusOf, storageOf } from '../monitor/status.ts';
 import type { TrafficMeter } from '../monitor/traffic-meter.ts';
 import type { Queue } from '../queue/client/queue.ts';
 import type { QueueOptions } from '../queue/client/types.ts';
+import { queueTopicPolicy } from '../queue/core/topic-policy.ts';
 import type { Producer } from '../transactions/client/producer.ts';
 import { AdminRequests } from './admin-requests.ts';
 import { backUpTo } from './backup.ts';
@@ -246,6 +247,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
       directory,
       environment,
       tracksLoad: true,
+      topicPolicy: queueTopicPolicy,
     }).finally(endUnusedThreads);
     let cluster: Cluster;
     try {

@@ -47,7 +47,7 @@ export class SessionResources {
 
   queue<V, R, I>(name: string, options: QueueOptions<V, I>, admin: Admin): Queue<V, R, I> {
     const session = this.#session;
-    const { queues } = session;
+    const { topicOwners } = session;
     const host: QueueEnvironment = {
       platform: session.platform,
       openBackend: (backendOptions) => new TidemarkBackend(session, admin, name, backendOptions),
@@ -56,12 +56,12 @@ export class SessionResources {
       closeInTime: (work, closeOptions) => closeInTime(session, work, closeOptions),
       onClosed: () => {
         this.#queues.delete(queue);
-        if (queues.get(name) === queue) queues.delete(name);
+        if (topicOwners.get(name) === queue) topicOwners.delete(name);
       },
     };
     const queue = new Queue<V, R, I>(host, name, options);
     this.#queues.add(queue);
-    queues.set(name, queue);
+    topicOwners.set(name, queue);
     return queue;
   }
 

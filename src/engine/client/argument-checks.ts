@@ -38,7 +38,7 @@ export interface RemoveBrokerOptions {
 
 export interface CloseOptions {
   /**
-   * How long to wait for records and jobs that are being processed. Default: 30 seconds. If set, the cluster
+   * How long to wait for running handlers. Default: 30 seconds. If set, the cluster
    * takes at most 5 more seconds to close its files, even if a disk is unresponsive.
    */
   readonly timeoutMs?: number;

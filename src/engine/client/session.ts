@@ -60,9 +60,9 @@ export abstract class Session {
   /** Reads prefer a replica in this rack, unless they specify another. */
   readonly rack: string | undefined;
   readonly retries: Retries;
-  /** The queues that this client has opened, by name. A send to one of them first creates it as a queue. */
-  readonly queues = new Map<string, { ready(): Promise<void> }>();
-  /** Maps a name to the function that closes the worker which has it. */
+  /** Maps a topic to the resource that creates it with its own configuration. A send leaves the creation to that. */
+  readonly topicOwners = new Map<string, { ready(): Promise<void> }>();
+  /** Maps the name of a resource to the function that closes it, so that a new one can replace it. */
   named = new Map<string, () => void>();
   /** Bounds the waits for brokers that are silent, or cannot write. */
   watch: HostWatch | undefined;
@@ -166,9 +166,9 @@ export abstract class Session {
     if (known !== undefined) return known;
     this.hold();
     try {
-      // If this fails, the topic may be an ordinary one, which still accepts records.
+      // The owner fails if the topic exists with another configuration. That topic still accepts records.
       if (mayCreate)
-        await this.queues
+        await this.topicOwners
           .get(name)
           ?.ready()
           .catch(() => undefined);

@@ -20,6 +20,7 @@ import type {
   CreateAcls,
   DeleteAcls,
   ResultOf,
+  TopicPolicy,
 } from '../core/metadata/commands.ts';
 import { isReassigning } from '../core/metadata/decide-reassignment.ts';
 import {
@@ -84,6 +85,7 @@ export interface CoordinatorOptions {
   readonly topicCreation?: TopicCreation | undefined;
   /** The default topic configuration. */
   readonly config: TopicConfig;
+  readonly topicPolicy?: TopicPolicy | undefined;
   readonly onRecovery?: ((progress: RecoveryProgress) => void) | undefined;
   readonly maintenance?: Partial<MaintenanceSettings> | undefined;
   /** A broker without a heartbeat for this long is fenced. */
@@ -202,6 +204,7 @@ export class Coordinator {
       changes,
       lifecycle,
       loads,
+      topicPolicy: options.topicPolicy,
     });
     const { topicCreation = clusterConfig(undefined).topicCreation } = options;
     this.provisioner = new TopicProvisioner(topicCreation, topics, this.topicChanges, brokers);
@@ -456,7 +459,7 @@ export class Coordinator {
   }
 
   #newMetadata(brokers: BrokerRegistry, availability: BrokerAvailability, loads: LoadTracker): Metadata {
-    const { directory, controllers, config } = this.#options;
+    const { directory, controllers, config, topicPolicy } = this.#options;
     const { clock, random, newUuid } = this.platform;
     const metadata = new Metadata({
       clock,
@@ -473,6 +476,7 @@ export class Coordinator {
         loadOf: (id) => loads.ofBroker(id),
         newUuid,
         defaults: config,
+        topicPolicy,
       },
       network: brokers.network,
     });

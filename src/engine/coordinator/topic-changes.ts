@@ -5,11 +5,11 @@ import { CONTROL_TIMEOUT_MS, DEFAULT_ADMIN_TIMEOUT_MS } from '../common/limits.t
 import type { BrokerState } from '../common/status-types.ts';
 import type { PartitionInfo } from '../common/types.ts';
 import { isInternalTopic, OFFSETS_TOPIC } from '../core/coordinator-partition.ts';
-import type { Command, CreatedTopic, CreateTopic } from '../core/metadata/commands.ts';
+import type { Command, CreatedTopic, CreateTopic, TopicPolicy } from '../core/metadata/commands.ts';
 import { topicExistsError } from '../core/metadata/decide-topics.ts';
 import { requireBrokers } from '../core/metadata/placement.ts';
 import { ALL_BROKERS, type ConfigValues } from '../core/metadata/records.ts';
-import { clusterDefaults, isSame, parseConfig, withQueueFormat } from '../core/metadata/topic-config.ts';
+import { applyPolicy, clusterDefaults, isSame, parseConfig } from '../core/metadata/topic-config.ts';
 import { minIsrOf } from '../core/replication/min-isr.ts';
 import type { Clock } from '../platform/ports.ts';
 import { pause, withTimeout } from '../platform/timers.ts';
@@ -44,6 +44,7 @@ interface Deps {
   readonly availability: BrokerAvailability;
   readonly changes: PartitionChanges;
   readonly lifecycle: BrokerLifecycle;
+  readonly topicPolicy: TopicPolicy | undefined;
   readonly loads: LoadTracker;
   readonly listeners: ReadonlySet<ClusterListener>;
 }
@@ -246,7 +247,12 @@ export class TopicChanges {
       const topic = this.#requireTopic(name);
       const kept = Object.entries(topic.given).filter(([key]) => !remove.includes(key as PropertyName));
       const given = { ...Object.fromEntries(kept), ...set } as ConfigValues;
-      const stored = withQueueFormat(topic.given as ConfigValues, given, topic.partitions.length);
+      const stored = applyPolicy(
+        this.#deps.topicPolicy,
+        topic.given as ConfigValues,
+        given,
+        topic.partitions.length,
+      );
       const defaults = clusterDefaults(this.#deps.metadata.image, this.#deps.topics.base);
       const config = topicConfig(stored, defaults);
       if (isCompacted(config) !== isCompacted(topic.config)) {

@@ -7,6 +7,13 @@ import type { MetadataPartition } from './image.ts';
 import type { ConfigValues, MetadataRecord, RegistrationState } from './records.ts';
 import type { LogEnd, RecoveredReplica } from './startup-election.ts';
 
+/**
+ * The rules that a feature above the engine has for its topics. It is called when a topic is created, reconfigured or
+ * given more partitions, with the topic's own properties before and after that. Returns the properties to store, or
+ * throws to reject the change.
+ */
+export type TopicPolicy = (before: ConfigValues, after: ConfigValues, partitions: number) => ConfigValues;
+
 /** What a decision needs besides the image. */
 export interface DecisionContext {
   /** Whether the broker runs with this registration. The host may know of a death before the log does. */
@@ -25,6 +32,7 @@ export interface DecisionContext {
   newUuid(): string;
   /** The topic configuration where neither the topic nor the cluster sets anything. */
   readonly defaults: TopicConfig;
+  readonly topicPolicy?: TopicPolicy | undefined;
 }
 
 /** The first command of every cluster. */

@@ -7,7 +7,7 @@ import type { AlterBrokerConfig, AlterTopicConfig, DecisionContext, Outcome, Res
 import { Eligibility } from './election.ts';
 import { existingTopic, type MetadataImage, type MetadataPartition, registeredBroker } from './image.ts';
 import { ALL_BROKERS, type ConfigValues, type MetadataRecord } from './records.ts';
-import { alterConfig, clusterDefaults, isSame, parseConfig, withQueueFormat } from './topic-config.ts';
+import { alterConfig, applyPolicy, clusterDefaults, isSame, parseConfig } from './topic-config.ts';
 
 export function alterTopicConfig(
   image: MetadataImage,
@@ -16,7 +16,7 @@ export function alterTopicConfig(
 ): Outcome<ResultOf<AlterTopicConfig>> {
   const { topicId, config: before, partitions } = existingTopic(image, topic);
   const altered = alterConfig(before, set, remove, clusterDefaults(image, context.defaults));
-  const config = withQueueFormat(before, altered, partitions.length);
+  const config = applyPolicy(context.topicPolicy, before, altered, partitions.length);
   if (validateOnly === true || isSame(before, config)) return { records: [], result: { config } };
   const isInTopic = ({ topicId: id }: MetadataPartition): boolean => id === topicId;
   return {

@@ -16,7 +16,7 @@ import { Eligibility } from './election.ts';
 import { existingTopic, type MetadataImage, type MetadataPartition } from './image.ts';
 import { spreadByLoad, spreadReplicas, withFreeSpace } from './placement.ts';
 import type { PartitionRecord } from './records.ts';
-import { clusterDefaults, parseConfig, requireOnePartition, withQueueFormat } from './topic-config.ts';
+import { applyPolicy, clusterDefaults, parseConfig } from './topic-config.ts';
 import { caseCollisionError, checkNewTopicName } from './topic-name.ts';
 
 type Assignments = readonly (readonly number[])[];
@@ -50,7 +50,7 @@ export function createTopic(
   const eligibility = new Eligibility(image, context);
   const placement = placementOf(image, command, eligibility);
   const { assignments, missing } = placement;
-  const config = withQueueFormat({}, given, assignments.length);
+  const config = applyPolicy(context.topicPolicy, {}, given, assignments.length);
   checkPartitionIds(image, assignments.length);
   const topicId = context.newUuid();
   const partitions = partitionRecords(image, topicId, 0, placement, eligibility);
@@ -73,7 +73,7 @@ export function createPartitions(
   const { topicId, partitions, config } = existingTopic(image, name);
   const before = partitions.length;
   checkPartitions(count);
-  if (config['cleanup.policy'] === 'queue') requireOnePartition(count);
+  context.topicPolicy?.(config, config, count);
   if (count <= before) {
     throw new TidemarkError(
       'INVALID_PARTITIONS',

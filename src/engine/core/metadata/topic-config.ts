@@ -4,7 +4,6 @@ import {
   type Properties,
   type PropertyName,
   parseProperties,
-  QUEUE_FORMAT,
   type TopicConfig,
   type TopicConfigInput,
   topicConfig,
@@ -12,6 +11,7 @@ import {
 } from '../../common/config.ts';
 import { show, TidemarkError } from '../../common/errors.ts';
 import type { MinIsrSetting } from '../replication/min-isr.ts';
+import type { TopicPolicy } from './commands.ts';
 import { existingTopic, type MetadataImage, sortedConfig } from './image.ts';
 import { ALL_BROKERS, type ConfigValues } from './records.ts';
 
@@ -65,30 +65,13 @@ export function parseConfig(
   return sortedConfig(values);
 }
 
-/**
- * Returns the overrides of a topic with the format of its queue. A queue keeps its format, whatever a change
- * says, and a new one gets this version's. Throws if a queue would have several partitions, or cease to be one.
- */
-export function withQueueFormat(before: ConfigValues, after: ConfigValues, partitions: number): ConfigValues {
-  const { 'queue.format': _, ...others } = after;
-  const isNew = before['cleanup.policy'] !== 'queue';
-  if (after['cleanup.policy'] !== 'queue') {
-    if (isNew) return others;
-    throw new TidemarkError(
-      'INVALID_CONFIG',
-      "The cleanup.policy of a queue must stay 'queue', because any other would delete its jobs. Keep the property, or delete the topic.",
-    );
-  }
-  if (isNew) requireOnePartition(partitions);
-  return sortedConfig({ ...others, 'queue.format': isNew ? QUEUE_FORMAT : before['queue.format'] });
-}
-
-export function requireOnePartition(partitions: number): void {
-  if (partitions === 1) return;
-  throw new TidemarkError(
-    'INVALID_PARTITIONS',
-    `A queue has one partition, because its order, ids and limits hold for all its jobs; got ${partitions}. For more throughput, use several queues.`,
-  );
+export function applyPolicy(
+  policy: TopicPolicy | undefined,
+  before: ConfigValues,
+  after: ConfigValues,
+  partitions: number,
+): ConfigValues {
+  return policy === undefined ? after : sortedConfig(policy(before, after, partitions));
 }
 
 /** Returns the overrides after a change. Removing a property that is not set is allowed. */

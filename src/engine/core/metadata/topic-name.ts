@@ -33,6 +33,6 @@ export function checkNewTopicName(name: unknown, what = 'topic'): asserts name i
 export function caseCollisionError(name: string, existing: string): TidemarkError {
   return new TidemarkError(
     'INVALID_TOPIC_EXCEPTION',
-    `The name '${name}' differs only in case from the topic or queue '${existing}', and the two would share their files on macOS and Windows. Use '${existing}', or choose another name.`,
+    `The name '${name}' differs only in case from the topic '${existing}', and the two would share their files on macOS and Windows. Use '${existing}', or choose another name.`,
   );
 }

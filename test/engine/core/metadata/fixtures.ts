@@ -5,7 +5,12 @@ import { topicDefaults } from '../../../../src/engine/common/config.ts';
 import type { ErrorCode } from '../../../../src/engine/common/errors.ts';
 import type { MeasuredLoad } from '../../../../src/engine/core/balance/broker-loads.ts';
 import { apply } from '../../../../src/engine/core/metadata/apply.ts';
-import type { Command, DecisionContext, ResultOf } from '../../../../src/engine/core/metadata/commands.ts';
+import type {
+  Command,
+  DecisionContext,
+  ResultOf,
+  TopicPolicy,
+} from '../../../../src/engine/core/metadata/commands.ts';
 import { decide } from '../../../../src/engine/core/metadata/controller.ts';
 import {
   emptyImage,
@@ -37,6 +42,7 @@ export class TestWorld implements DecisionContext {
   /** By `broker partition`. */
   readonly logEnds = new Map<string, LogEnd>();
   readonly defaults = topicDefaults('os');
+  topicPolicy: TopicPolicy | undefined;
   #uuids = 0;
 
   isAlive(broker: number): boolean {

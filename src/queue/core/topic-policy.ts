@@ -1,0 +1,26 @@
+import { QUEUE_FORMAT } from '../../engine/common/config.ts';
+import { TidemarkError } from '../../engine/common/errors.ts';
+import type { TopicPolicy } from '../../engine/core/metadata/commands.ts';
+
+/**
+ * The rules for a topic that holds a queue: it has one partition, and stays a queue. It gets this version's
+ * `queue.format` when it becomes one, and no configuration change can set or remove that.
+ */
+export const queueTopicPolicy: TopicPolicy = (before, after, partitions) => {
+  const { 'queue.format': _, ...others } = after;
+  const wasQueue = before['cleanup.policy'] === 'queue';
+  if (after['cleanup.policy'] !== 'queue') {
+    if (!wasQueue) return others;
+    throw new TidemarkError(
+      'INVALID_CONFIG',
+      "The cleanup.policy of a queue must stay 'queue', because any other would delete its jobs. Keep the property, or delete the topic.",
+    );
+  }
+  if (partitions !== 1) {
+    throw new TidemarkError(
+      'INVALID_PARTITIONS',
+      `A queue has one partition, because its order, ids and limits hold for all its jobs; got ${partitions}. For more throughput, use several queues.`,
+    );
+  }
+  return { ...others, 'queue.format': wasQueue ? before['queue.format'] : QUEUE_FORMAT };
+};
