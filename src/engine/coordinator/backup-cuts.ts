@@ -3,36 +3,29 @@ import { BACKUP_CUT_TIMEOUT_MS } from '../common/limits.ts';
 import { type MetadataImage, type MetadataPartition, recordsOf } from '../core/metadata/image.ts';
 import { encodeRecords } from '../core/metadata/records.ts';
 import type { Member } from '../core/raft/index.ts';
-import type { DataDirectory } from '../data-directory/data-directory.ts';
 import { BACKUP_LINKS_SUFFIX } from '../log/files/file-names.ts';
 import type { Platform } from '../platform/ports.ts';
 import { pause } from '../platform/timers.ts';
 import { type ClusterCut, type CutRequest, type LogCut, logKey } from '../shared/backup-cut.ts';
 import type { ControlRequest } from '../shared/control-messages.ts';
 import type { BrokerHandle } from './broker-handle.ts';
-import type { BrokerRegistry } from './broker-registry.ts';
-import type { Metadata } from './metadata/metadata.ts';
-import type { TopicRegistry } from './topic-registry.ts';
+import type { CoordinatorContext } from './context.ts';
 
 const RETRY_MS = 50;
 
-interface Deps {
+interface BackupCutsDeps extends Pick<CoordinatorContext, 'directory' | 'metadata' | 'topics' | 'brokers'> {
   readonly platform: Platform;
-  readonly metadata: Metadata;
-  readonly topics: TopicRegistry;
-  readonly brokers: BrokerRegistry;
-  readonly directory: DataDirectory;
 }
 
 /** Takes the cuts that backups copy, and owns the directories with their hard links. */
 export class BackupCuts {
-  readonly #deps: Deps;
+  readonly #deps: BackupCutsDeps;
   /** Maps each running backup to the name that its directory has on the brokers, once it has one. */
   readonly #backups = new Map<string, string | undefined>();
   /** Cuts and removals run one at a time, because a broker prepares only one cut. */
   #last: Promise<unknown> = Promise.resolve();
 
-  constructor(deps: Deps) {
+  constructor(deps: BackupCutsDeps) {
     this.#deps = deps;
   }
 

@@ -25,7 +25,7 @@ const MAX_RESTART_BACKOFF_MS = 60_000;
 /** The backoff is reset after this long without an attempt. */
 const RESTART_BACKOFF_RESET_MS = 600_000;
 
-interface Deps extends BrokerStarterDeps {
+interface LifecycleDeps extends BrokerStarterDeps {
   /** A broker without a heartbeat for this long is fenced. */
   readonly sessionMs: number;
 }
@@ -53,7 +53,7 @@ interface LifecycleState {
  * call that stops a broker cancels its start instead of waiting for it, so it completes in bounded time.
  */
 export class BrokerLifecycle {
-  readonly #deps: Deps;
+  readonly #deps: LifecycleDeps;
   readonly #directory: DataDirectory;
   readonly #metadata: Metadata;
   readonly #brokers: BrokerRegistry;
@@ -65,7 +65,7 @@ export class BrokerLifecycle {
   #autoRestarts = false;
   #stopPolling: (() => void) | undefined;
 
-  constructor(deps: Deps) {
+  constructor(deps: LifecycleDeps) {
     this.#deps = deps;
     this.#directory = deps.directory;
     this.#metadata = deps.metadata;

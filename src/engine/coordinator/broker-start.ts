@@ -1,31 +1,16 @@
 import { isUndecided } from '../common/errors.ts';
 import { CONTROL_TIMEOUT_MS } from '../common/limits.ts';
 import type { BrokerIdentity } from '../core/metadata/commands.ts';
-import type { DataDirectory } from '../data-directory/data-directory.ts';
-import type { Clock } from '../platform/ports.ts';
 import type { OpenedReplica, PartitionAssignment } from '../shared/control-messages.ts';
-import type { BrokerAvailability } from './broker-availability.ts';
 import type { BrokerHandle } from './broker-handle.ts';
-import type { BrokerRegistry } from './broker-registry.ts';
-import type { ClusterListener } from './cluster-listener.ts';
 import { discardObsolete, leaderlessReason } from './cluster-start.ts';
-import type { Metadata } from './metadata/metadata.ts';
+import type { CoordinatorContext } from './context.ts';
 import type { PartitionChanges } from './partition-changes.ts';
-import type { TopicRegistry } from './topic-registry.ts';
 
 const REGISTER_ATTEMPT_TIMEOUT_MS = 1_000;
 
-export interface BrokerStarterDeps {
-  readonly clock: Clock;
-  readonly directory: DataDirectory;
-  readonly metadata: Metadata;
-  readonly topics: TopicRegistry;
-  readonly brokers: BrokerRegistry;
-  readonly availability: BrokerAvailability;
+export interface BrokerStarterDeps extends Omit<CoordinatorContext, 'loads'> {
   readonly changes: PartitionChanges;
-  readonly listeners: ReadonlySet<ClusterListener>;
-  /** Called when a broker has opened these logs and repaired them to match the other replicas. */
-  onLogsOpened(broker: number, replicas: readonly OpenedReplica[]): void;
   /** Called when a broker joins or rejoins. */
   onJoin(): void;
 }
@@ -163,9 +148,8 @@ export class BrokerStarter {
 
   /** Records why partitions have no leader, if this broker was in sync but could not open their logs. */
   #explainLeaderless(id: number, opened: readonly OpenedReplica[]): void {
-    const { directory, metadata, availability, topics } = this.#deps;
+    const { metadata, availability, topics, logDirOf } = this.#deps;
     const openedByBroker = new Map([[id, new Map(opened.map((each) => [each.id, each]))]]);
-    const logDirOf = (broker: number): string => directory.logDir(broker)?.path ?? '';
     for (const info of metadata.image.partitionsOn(id)) {
       if (info.leader !== -1 || !info.isr.includes(id) || availability.hasLog(id, info.id)) continue;
       topics.setLeaderlessReason(info.id, leaderlessReason({ ...info, isr: [id] }, openedByBroker, logDirOf));

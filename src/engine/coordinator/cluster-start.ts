@@ -7,10 +7,8 @@ import type { BrokerIdentity } from '../core/metadata/commands.ts';
 import type { LogEnd, RecoveredReplica } from '../core/metadata/startup-election.ts';
 import { partitionDirectory } from '../log/files/file-names.ts';
 import type { LeaderAssignment, OpenedReplica, PartitionAssignment } from '../shared/control-messages.ts';
-import type { BrokerAvailability } from './broker-availability.ts';
 import type { BrokerHandle } from './broker-handle.ts';
-import type { BrokerRegistry } from './broker-registry.ts';
-import type { Metadata } from './metadata/metadata.ts';
+import type { CoordinatorContext } from './context.ts';
 import type { TopicRegistry } from './topic-registry.ts';
 
 /** How long it may take to commit the start of many thousands of partitions. */
@@ -19,15 +17,11 @@ const START_TIMEOUT_MS = 600_000;
 /** The opened replicas, by broker id and then by partition id. */
 type OpenedByBroker = ReadonlyMap<number, ReadonlyMap<number, OpenedReplica>>;
 
-interface Deps {
-  readonly metadata: Metadata;
-  readonly topics: TopicRegistry;
-  readonly brokers: BrokerRegistry;
-  readonly availability: BrokerAvailability;
-  /** Returns a broker's directory, or '' if it keeps no files. */
-  logDirOf(broker: number): string;
-  /** Called when a broker has opened these logs and repaired them to match the other replicas. */
-  onLogsOpened(broker: number, replicas: readonly OpenedReplica[]): void;
+interface ClusterStartDeps
+  extends Pick<
+    CoordinatorContext,
+    'metadata' | 'topics' | 'brokers' | 'availability' | 'logDirOf' | 'onLogsOpened'
+  > {
   /** Receives reports of what brokers truncated from their logs. */
   readonly recovery: RecoveryReport[];
   readonly identities: readonly BrokerIdentity[];
@@ -36,7 +30,7 @@ interface Deps {
 }
 
 /** Opens all logs, elects leaders, commits the result, and announces it to the brokers. */
-export async function reopenTopics(deps: Deps): Promise<void> {
+export async function reopenTopics(deps: ClusterStartDeps): Promise<void> {
   const { metadata, topics, brokers, availability, identities, recovery, logDirOf } = deps;
   const before = new Map<number, PartitionInfo>();
   const assignments: PartitionAssignment[] = [];
@@ -97,7 +91,7 @@ function onlineReplicas(openedByBroker: OpenedByBroker): Map<number, RecoveredRe
 
 /** Announces the partitions to leaders first, so that followers find them ready. */
 async function announce(
-  { brokers, onLogsOpened }: Deps,
+  { brokers, onLogsOpened }: ClusterStartDeps,
   infos: readonly PartitionInfo[],
   openedByBroker: OpenedByBroker,
 ): Promise<void> {

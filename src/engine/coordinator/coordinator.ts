@@ -48,6 +48,7 @@ import { BrokerLifecycle } from './broker-lifecycle.ts';
 import { BrokerRegistry } from './broker-registry.ts';
 import type { ClusterListener } from './cluster-listener.ts';
 import { recoveryReportsOf, reopenTopics } from './cluster-start.ts';
+import type { CoordinatorContext } from './context.ts';
 import { CorruptionReports } from './corruption-reports.ts';
 import type { ClusterEnvironment } from './environment.ts';
 import { IsrChanges } from './isr-changes.ts';
@@ -120,12 +121,11 @@ export class Coordinator {
   readonly #directory: DataDirectory;
   readonly #background = new Background();
   readonly #listeners = new Set<ClusterListener>();
-  readonly #availability: BrokerAvailability;
+  readonly #context: CoordinatorContext;
   readonly #metadata: Metadata;
   readonly #topics: TopicRegistry;
   readonly #changes: PartitionChanges;
   readonly #isr: IsrChanges;
-  readonly #loads: LoadTracker;
   readonly #corruptionReports: CorruptionReports;
   readonly #producerIds: ProducerIds;
   #stopBalancing: (() => void) | undefined;
@@ -141,9 +141,6 @@ export class Coordinator {
     this.clusterId = directory.clusterId;
     this.handle = newClusterHandle(directory.clusterId);
     this.arena = environment.newArena();
-    const { logDirOf } = this;
-    const onLogsOpened = (broker: number, replicas: readonly OpenedReplica[]): void =>
-      this.#handleLogsOpened(broker, replicas);
 
     const brokers = this.#newBrokers();
     const availability = new BrokerAvailability(brokers);
@@ -153,87 +150,43 @@ export class Coordinator {
       const handle = brokers.find(id)?.handle;
       return handle?.state === 'offline' ? handle.error : undefined;
     };
-    const topics = new TopicRegistry(
-      metadata,
-      config,
-      durability === 'memory',
-      diskErrorOf,
-      (id, partition) => availability.hasLog(id, partition),
-    );
-    const listeners = this.#listeners;
-
-    const moves = new ReplicaMoves({ clock, topics, brokers, availability });
-    const changes = new PartitionChanges({
+    const hasLog = (id: number, partition: number): boolean => availability.hasLog(id, partition);
+    const topics = new TopicRegistry(metadata, config, durability === 'memory', diskErrorOf, hasLog);
+    const context: CoordinatorContext = {
       clock,
-      metadata,
-      topics,
-      brokers,
-      listeners,
-      moves,
-      onLogsOpened,
-    });
-    const isr = new IsrChanges({ clock, topics, brokers, availability, changes });
-    const { sessionMs = BROKER_SESSION_MS } = options;
-    const onJoin = (): void => {
-      this.#reportDirectoryLoss(undefined);
-      this.#completeReplicas();
-    };
-    const lifecycle = new BrokerLifecycle({
-      clock,
-      metadata,
-      topics,
-      brokers,
-      availability,
-      listeners,
       directory,
-      changes,
-      sessionMs,
-      onLogsOpened,
-      onJoin,
-    });
-
-    this.brokers = brokers;
-    this.lifecycle = lifecycle;
-    this.topicChanges = new TopicChanges({
-      clock,
       metadata,
       topics,
       brokers,
       availability,
-      listeners,
-      changes,
-      lifecycle,
       loads,
-      topicPolicy: options.topicPolicy,
-    });
-    const { topicCreation = clusterConfig(undefined).topicCreation } = options;
-    this.provisioner = new TopicProvisioner(topicCreation, topics, this.topicChanges, brokers);
-    this.reassignments = new Reassignments({ clock, metadata, brokers, availability, changes, loads });
-    this.rebalancer = new Rebalancer({
-      metadata,
-      brokers,
-      availability,
-      changes,
-      reassignments: this.reassignments,
-      loads,
-    });
-    this.backupCuts = new BackupCuts({ platform: environment, metadata, topics, brokers, directory });
-    this.attachments = new Attachments(this.arena, brokers, environment.sizes, (id) => this.rackOf(id));
-    this.#availability = availability;
+      listeners: this.#listeners,
+      logDirOf: this.logDirOf,
+      onLogsOpened: (broker, replicas) => this.#handleLogsOpened(broker, replicas),
+    };
+    this.brokers = brokers;
     this.#metadata = metadata;
     this.#topics = topics;
+    this.#context = context;
+
+    const { sessionMs = BROKER_SESSION_MS, topicPolicy } = options;
+    const { topicCreation = clusterConfig(undefined).topicCreation } = options;
+    const changes = new PartitionChanges({ ...context, moves: new ReplicaMoves(context) });
+    const onJoin = (): void => {
+      this.#reportDirectoryLoss(undefined);
+      this.#addMissingReplicas();
+    };
+    const report = (found: RecoveryReport): void => this.#report(found);
     this.#changes = changes;
-    this.#isr = isr;
-    this.#loads = loads;
-    this.#corruptionReports = new CorruptionReports({
-      clock,
-      topics,
-      brokers,
-      changes,
-      isr,
-      logDirOf,
-      report: (report) => this.#report(report),
-    });
+    this.#isr = new IsrChanges({ ...context, changes });
+    this.lifecycle = new BrokerLifecycle({ ...context, changes, sessionMs, onJoin });
+    this.topicChanges = new TopicChanges({ ...context, changes, lifecycle: this.lifecycle, topicPolicy });
+    this.provisioner = new TopicProvisioner(topicCreation, topics, this.topicChanges, brokers);
+    this.reassignments = new Reassignments({ ...context, changes });
+    this.rebalancer = new Rebalancer({ ...context, changes, reassignments: this.reassignments });
+    this.backupCuts = new BackupCuts({ ...context, platform: environment });
+    this.attachments = new Attachments(this.arena, brokers, environment.sizes, (id) => this.rackOf(id));
+    this.#corruptionReports = new CorruptionReports({ ...context, changes, isr: this.#isr, report });
     this.#producerIds = new ProducerIds(() => {
       // The block of ids needs a broker to be allocated to, and any broker will do.
       const [{ id: broker, epoch }] = metadata.image.brokers();
@@ -372,7 +325,7 @@ export class Coordinator {
   async #close(): Promise<void> {
     this.lifecycle.stopWatching();
     this.#stopBalancing?.();
-    this.#loads.stop();
+    this.#context.loads.stop();
     this.#changes.close();
     // A command that was decided while the brokers stop would be rejected for lack of brokers.
     this.#metadata.stopDeciding();
@@ -405,27 +358,18 @@ export class Coordinator {
     }
     await brokers.startAll(ids);
     for (const { handle } of brokers.all) handle.markReady();
-    await reopenTopics({
-      metadata: this.#metadata,
-      topics: this.#topics,
-      brokers,
-      availability: this.#availability,
-      recovery: this.recovery,
-      identities,
-      hasRunBefore: this.#directory.isKept && !this.#directory.isNew,
-      logDirOf: this.logDirOf,
-      onLogsOpened: (broker, replicas) => this.#handleLogsOpened(broker, replicas),
-    });
+    const hasRunBefore = this.#directory.isKept && !this.#directory.isNew;
+    await reopenTopics({ ...this.#context, recovery: this.recovery, identities, hasRunBefore });
     const failed = brokers.all.filter(({ handle }) => handle.state !== 'running');
     if (failed.length === 0) this.#directory.markRecovered();
     for (const { handle } of failed) void this.lifecycle.fence(handle.id);
     this.#metadata.reconcileVoters(() => brokers.ids);
     // This also sends the brokers the current metadata offset, whether or not a reassignment ends.
     this.#endReassignments();
-    this.#completeReplicas();
+    this.#addMissingReplicas();
     const { rebalanceIntervalMs, restartsBrokers } = this.#options;
     this.lifecycle.watch(restartsBrokers);
-    if (this.#options.tracksLoad === true) this.#loads.start();
+    if (this.#options.tracksLoad === true) this.#context.loads.start();
     if (rebalanceIntervalMs !== undefined)
       this.#stopBalancing = this.platform.clock.every(rebalanceIntervalMs, () => this.#balanceLeaders());
   }
@@ -526,7 +470,7 @@ export class Coordinator {
   }
 
   /** If this fails, it is retried when the next broker starts. */
-  #completeReplicas(): void {
+  #addMissingReplicas(): void {
     this.reassignments.addMissingReplicas().catch(() => undefined);
   }
 
@@ -545,7 +489,7 @@ export class Coordinator {
       if (partition !== undefined) infos.set(id, partition);
     }
     const known = replicas.filter(({ id }) => infos.has(id));
-    this.#availability.opened(broker, known);
+    this.#context.availability.opened(broker, known);
     for (const report of recoveryReportsOf(broker, known, infos, this.logDirOf(broker))) this.#report(report);
     if (known.some(({ state }) => state === 'online')) this.#endReassignments();
   }

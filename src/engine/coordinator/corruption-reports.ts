@@ -2,13 +2,11 @@ import { join } from 'node:path';
 import type { RecoveryReport } from '../common/status-types.ts';
 import type { PartitionInfo } from '../common/types.ts';
 import { partitionDirectory } from '../log/files/file-names.ts';
-import type { Clock } from '../platform/ports.ts';
 import { pause } from '../platform/timers.ts';
 import type { BrokerNotification, SetAsideSegment } from '../shared/control-messages.ts';
-import type { BrokerRegistry } from './broker-registry.ts';
+import type { CoordinatorContext } from './context.ts';
 import type { IsrChanges } from './isr-changes.ts';
 import type { PartitionChanges } from './partition-changes.ts';
-import type { TopicRegistry } from './topic-registry.ts';
 
 type Corruption = Extract<BrokerNotification, { type: 'corrupt-segment' }>;
 type Uncompacted = Extract<BrokerNotification, { type: 'compaction-failed' }>;
@@ -16,14 +14,10 @@ type Uncompacted = Extract<BrokerNotification, { type: 'compaction-failed' }>;
 const ELECTION_TIMEOUT_MS = 5_000;
 const RETRY_MS = 500;
 
-interface Deps {
-  readonly clock: Clock;
+interface CorruptionReportsDeps
+  extends Pick<CoordinatorContext, 'clock' | 'topics' | 'brokers' | 'logDirOf'> {
   readonly changes: PartitionChanges;
   readonly isr: IsrChanges;
-  readonly topics: TopicRegistry;
-  readonly brokers: BrokerRegistry;
-  /** Returns a broker's directory, or '' if it keeps no files. */
-  logDirOf(broker: number): string;
   report(report: RecoveryReport): void;
 }
 
@@ -33,11 +27,11 @@ interface Deps {
  * over first. If no other replica is in sync, the corruption is only reported.
  */
 export class CorruptionReports {
-  readonly #deps: Deps;
+  readonly #deps: CorruptionReportsDeps;
   /** Reports are handled serially, because repairing one may set aside files that the next one names. */
   #handling: Promise<void> = Promise.resolve();
 
-  constructor(deps: Deps) {
+  constructor(deps: CorruptionReportsDeps) {
     this.#deps = deps;
   }
 

@@ -1,28 +1,22 @@
 import { closingError } from '../common/errors.ts';
 import type { AlterIsr } from '../core/metadata/commands.ts';
 import type { MetadataPartition } from '../core/metadata/image.ts';
-import type { Clock } from '../platform/ports.ts';
 import { pause } from '../platform/timers.ts';
-import type { BrokerAvailability } from './broker-availability.ts';
 import type { BrokerHandle } from './broker-handle.ts';
-import type { BrokerRegistry } from './broker-registry.ts';
+import type { CoordinatorContext } from './context.ts';
 import type { PartitionChanges } from './partition-changes.ts';
 import type { TopicRegistry } from './topic-registry.ts';
 
 /** The delay before asking a leader again whether a follower may join the ISR. */
 const ADMIT_RETRY_MS = 20;
 
-interface Deps {
-  readonly clock: Clock;
-  readonly topics: TopicRegistry;
-  readonly brokers: BrokerRegistry;
-  readonly availability: BrokerAvailability;
+interface IsrChangesDeps extends Pick<CoordinatorContext, 'clock' | 'topics' | 'brokers' | 'availability'> {
   readonly changes: PartitionChanges;
 }
 
 /** Shrinks and expands ISRs at the request of their leaders. */
 export class IsrChanges {
-  readonly #deps: Deps;
+  readonly #deps: IsrChangesDeps;
   readonly #topics: TopicRegistry;
   readonly #changes: PartitionChanges;
   /** Replicas that are being repaired. They must not join the ISR meanwhile. */
@@ -32,7 +26,7 @@ export class IsrChanges {
   /** Counts completed repairs. A leader's approval from before the end of a repair is void. */
   #repairs = 0;
 
-  constructor(deps: Deps) {
+  constructor(deps: IsrChangesDeps) {
     this.#deps = deps;
     this.#topics = deps.topics;
     this.#changes = deps.changes;

@@ -1,4 +1,4 @@
-import { loadsOf, type MeasuredLoad, type PartitionLoad } from '../core/balance/broker-loads.ts';
+import { loadsOf, type MeasuredLoad, NO_LOAD, type PartitionLoad } from '../core/balance/broker-loads.ts';
 import type { MetadataImage } from '../core/metadata/image.ts';
 import type { Clock } from '../platform/ports.ts';
 import { type MeasuredReplica, unpackReplicas } from '../shared/measurements.ts';
@@ -50,7 +50,7 @@ export class LoadTracker {
   }
 
   ofBroker(id: number): MeasuredLoad {
-    return this.#byBroker.get(id) ?? { bytes: 0, bytesPerSecond: 0 };
+    return this.#byBroker.get(id) ?? NO_LOAD;
   }
 
   /** Measures if the tracker is started, the last result is old, and there are brokers to choose from. */

@@ -3,15 +3,10 @@ import type { PartitionInfo } from '../common/types.ts';
 import type { Command, ResultOf } from '../core/metadata/commands.ts';
 import type { MetadataImage, MetadataPartition } from '../core/metadata/image.ts';
 import type { MetadataRecord, PartitionChangeRecord } from '../core/metadata/records.ts';
-import type { Clock } from '../platform/ports.ts';
 import { pause, withTimeout } from '../platform/timers.ts';
 import type { OpenedReplica, PartitionAssignment } from '../shared/control-messages.ts';
-import type { BrokerAvailability } from './broker-availability.ts';
 import type { BrokerHandle } from './broker-handle.ts';
-import type { BrokerRegistry } from './broker-registry.ts';
-import type { ClusterListener } from './cluster-listener.ts';
-import type { Metadata } from './metadata/metadata.ts';
-import type { TopicRegistry } from './topic-registry.ts';
+import type { CoordinatorContext } from './context.ts';
 
 /** The timeout of one attempt to commit a change. */
 const ATTEMPT_TIMEOUT_MS = 1_000;
@@ -26,15 +21,12 @@ const LEADER_READY_TIMEOUT_MS = 1_000;
 /** How long a broker keeps a replica that has moved away, to redirect clients that do not know yet. */
 const REMOVE_AFTER_MS = 500;
 
-interface Deps {
-  readonly clock: Clock;
-  readonly metadata: Metadata;
-  readonly topics: TopicRegistry;
-  readonly brokers: BrokerRegistry;
+interface PartitionChangesDeps
+  extends Pick<
+    CoordinatorContext,
+    'clock' | 'metadata' | 'topics' | 'brokers' | 'listeners' | 'onLogsOpened'
+  > {
   readonly moves: ReplicaMoves;
-  readonly listeners: ReadonlySet<ClusterListener>;
-  /** Called when a broker has opened these logs and repaired them to match the other replicas. */
-  onLogsOpened(broker: number, replicas: readonly OpenedReplica[]): void;
 }
 
 /** The outcome of a command. Empty until it is known. */
@@ -73,7 +65,7 @@ interface Transfer {
  * for that: batches go on changing the partition, and hold back only its announcement.
  */
 export class PartitionChanges {
-  readonly #deps: Deps;
+  readonly #deps: PartitionChangesDeps;
   readonly #queue: Change[] = [];
   /**
    * Partitions to announce: those that have changed, and those of announceAgain(). Maps each to the leader
@@ -88,7 +80,7 @@ export class PartitionChanges {
   readonly #announcements = new Map<number, number>();
   #state: 'idle' | 'busy' | 'closing' = 'idle';
 
-  constructor(deps: Deps) {
+  constructor(deps: PartitionChangesDeps) {
     this.#deps = deps;
     deps.metadata.subscribe((records, before) => this.#handleCommit(records, before));
   }
@@ -363,12 +355,7 @@ function timeoutError(isCommitted = false): TidemarkError {
       );
 }
 
-interface ReplicaMovesDeps {
-  readonly clock: Clock;
-  readonly topics: TopicRegistry;
-  readonly brokers: BrokerRegistry;
-  readonly availability: BrokerAvailability;
-}
+type ReplicaMovesDeps = Pick<CoordinatorContext, 'clock' | 'topics' | 'brokers' | 'availability'>;
 
 /** Maps a broker to the partitions that have moved away from it. */
 type MovedAway = ReadonlyMap<number, readonly number[]>;

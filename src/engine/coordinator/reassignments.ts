@@ -8,33 +8,25 @@ import { noCandidateError } from '../core/metadata/decide-partitions.ts';
 import { isReassigning } from '../core/metadata/decide-reassignment.ts';
 import type { MetadataImage, MetadataPartition } from '../core/metadata/image.ts';
 import { Replacement } from '../core/metadata/replacement.ts';
-import type { Clock } from '../platform/ports.ts';
 import type { ElectionRequest } from '../shared/admin-requests.ts';
-import type { BrokerAvailability } from './broker-availability.ts';
-import type { BrokerRegistry } from './broker-registry.ts';
-import type { LoadTracker } from './load-tracker.ts';
-import type { Metadata } from './metadata/metadata.ts';
+import type { CoordinatorContext } from './context.ts';
 import type { PartitionChanges } from './partition-changes.ts';
 
 /** The controller rejects a command with these codes if its move has ended or its topic is deleted. */
 const ENDED_CODES: readonly ErrorCode[] = ['NO_REASSIGNMENT_IN_PROGRESS', 'UNKNOWN_TOPIC_OR_PARTITION'];
 const DRAIN_POLL_MS = 50;
 
-interface Deps {
-  readonly clock: Clock;
-  readonly metadata: Metadata;
-  readonly brokers: BrokerRegistry;
-  readonly availability: BrokerAvailability;
+interface ReassignmentsDeps
+  extends Pick<CoordinatorContext, 'clock' | 'metadata' | 'brokers' | 'availability' | 'loads'> {
   readonly changes: PartitionChanges;
-  readonly loads: LoadTracker;
 }
 
 /** Handles admin requests about replicas and leaders: reassignments, elections, and draining a broker. */
 export class Reassignments {
-  readonly #deps: Deps;
+  readonly #deps: ReassignmentsDeps;
   readonly #drains = new Set<Promise<void>>();
 
-  constructor(deps: Deps) {
+  constructor(deps: ReassignmentsDeps) {
     this.#deps = deps;
   }
 

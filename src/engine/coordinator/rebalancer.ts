@@ -4,10 +4,8 @@ import type { BalancedBroker } from '../core/balance/broker-loads.ts';
 import { describeRebalance, rebalanceInProgress } from '../core/balance/plan.ts';
 import { isReassigning } from '../core/metadata/decide-reassignment.ts';
 import type { RebalanceRequest } from '../shared/admin-requests.ts';
-import type { BrokerAvailability } from './broker-availability.ts';
-import type { BrokerRegistry, HostedBroker } from './broker-registry.ts';
-import type { LoadTracker } from './load-tracker.ts';
-import type { Metadata } from './metadata/metadata.ts';
+import type { HostedBroker } from './broker-registry.ts';
+import type { CoordinatorContext } from './context.ts';
 import type { PartitionChanges } from './partition-changes.ts';
 import type { Reassignments } from './reassignments.ts';
 
@@ -16,21 +14,17 @@ import type { Reassignments } from './reassignments.ts';
  */
 const SIZES_TIMEOUT_MS = 2_000;
 
-interface Deps {
-  readonly metadata: Metadata;
-  readonly brokers: BrokerRegistry;
-  readonly availability: BrokerAvailability;
+interface RebalancerDeps extends Pick<CoordinatorContext, 'metadata' | 'brokers' | 'availability' | 'loads'> {
   readonly changes: PartitionChanges;
   readonly reassignments: Reassignments;
-  readonly loads: LoadTracker;
 }
 
 /** Spreads partitions evenly over the brokers. */
 export class Rebalancer {
-  readonly #deps: Deps;
+  readonly #deps: RebalancerDeps;
   #isPlanning = false;
 
-  constructor(deps: Deps) {
+  constructor(deps: RebalancerDeps) {
     this.#deps = deps;
   }
 

@@ -11,16 +11,12 @@ import { requireBrokers } from '../core/metadata/placement.ts';
 import { ALL_BROKERS, type ConfigValues } from '../core/metadata/records.ts';
 import { applyPolicy, clusterDefaults, isSame, parseConfig } from '../core/metadata/topic-config.ts';
 import { minIsrOf } from '../core/replication/min-isr.ts';
-import type { Clock } from '../platform/ports.ts';
 import { pause, withTimeout } from '../platform/timers.ts';
 import type { TopicInfo } from '../shared/client-messages.ts';
 import type { ControlRequest } from '../shared/control-messages.ts';
-import type { BrokerAvailability } from './broker-availability.ts';
 import type { BrokerLifecycle } from './broker-lifecycle.ts';
 import type { BrokerRegistry } from './broker-registry.ts';
-import type { ClusterListener } from './cluster-listener.ts';
-import type { LoadTracker } from './load-tracker.ts';
-import type { Metadata } from './metadata/metadata.ts';
+import type { CoordinatorContext } from './context.ts';
 import type { PartitionChanges } from './partition-changes.ts';
 import type { KnownTopic, TopicRegistry } from './topic-registry.ts';
 
@@ -36,17 +32,14 @@ const INTERNAL_CONFIG: TopicConfigInput = { 'cleanup.policy': 'compact', 'segmen
  */
 const MIN_INTERNAL_REPLICAS = 2;
 
-interface Deps {
-  readonly clock: Clock;
-  readonly metadata: Metadata;
-  readonly topics: TopicRegistry;
-  readonly brokers: BrokerRegistry;
-  readonly availability: BrokerAvailability;
+interface TopicChangesDeps
+  extends Pick<
+    CoordinatorContext,
+    'clock' | 'metadata' | 'topics' | 'brokers' | 'availability' | 'loads' | 'listeners'
+  > {
   readonly changes: PartitionChanges;
   readonly lifecycle: BrokerLifecycle;
   readonly topicPolicy: TopicPolicy | undefined;
-  readonly loads: LoadTracker;
-  readonly listeners: ReadonlySet<ClusterListener>;
 }
 
 export interface NewTopic {
@@ -82,11 +75,11 @@ interface CreatePartitionsOptions extends ChangeOptions {
  * started always completes, so that brokers and clients match the log.
  */
 export class TopicChanges {
-  readonly #deps: Deps;
+  readonly #deps: TopicChangesDeps;
   /** The tail of the queue. Changes run serially, so that each is decided on the result of the previous one. */
   #tail: Promise<void> = Promise.resolve();
 
-  constructor(deps: Deps) {
+  constructor(deps: TopicChangesDeps) {
     this.#deps = deps;
   }
 

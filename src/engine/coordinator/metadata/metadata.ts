@@ -14,7 +14,6 @@ import { MAX_TIMER_MS, pause, withTimeout } from '../../platform/timers.ts';
 import type { NetworkPartitions } from '../../shared/heartbeat.ts';
 import { Controller } from './controller.ts';
 
-/** How long a start waits for the voters to elect a leader. */
 /** A start waits this long for a slow disk, and checks after each attempt whether a disk has failed. */
 const START_TIMEOUT_MS = 120_000;
 const START_ATTEMPT_MS = 10_000;
@@ -47,6 +46,7 @@ type Subscriber = (records: readonly MetadataRecord[], before: MetadataImage) =>
 export class Metadata {
   readonly #options: MetadataOptions;
   readonly #controller: Controller;
+  readonly #quorum: Controller['quorum'];
   readonly #subscribers: Subscriber[] = [];
   /** Maps a broker to its running voter. */
   readonly #voters = new Map<number, OpenedVoter>();
@@ -75,6 +75,7 @@ export class Metadata {
       },
       onFailure: ({ id }, cause) => this.#voterFailed(id, cause),
     });
+    this.#quorum = this.#controller.quorum;
   }
 
   /** Calls back after each committed entry, with `image` up to date. */
@@ -88,7 +89,7 @@ export class Metadata {
   }
 
   get status(): QuorumStatus {
-    const { quorum } = this.#controller;
+    const quorum = this.#quorum;
     const leader = quorum.leader?.voter;
     const { voters } = quorum.configuration;
     const term =
@@ -103,17 +104,17 @@ export class Metadata {
   }
 
   get voters(): readonly Member[] {
-    return this.#controller.quorum.configuration.voters;
+    return this.#quorum.configuration.voters;
   }
 
   /** Maps a broker to the last log index of its voter, if that is running. */
   get logEnds(): ReadonlyMap<number, number> {
-    const { quorum } = this.#controller;
+    const quorum = this.#quorum;
     return new Map(quorum.members.map(({ id }) => [id, quorum.voter(id)?.node.lastIndex ?? 0]));
   }
 
   get hasQuorum(): boolean {
-    const { running, voters } = this.#controller.quorum.countVoters();
+    const { running, voters } = this.#quorum.countVoters();
     return running > voters / 2;
   }
 
@@ -122,7 +123,7 @@ export class Metadata {
    * the background.
    */
   async whileQuorum(change: Promise<void>): Promise<void> {
-    const { quorum } = this.#controller;
+    const quorum = this.#quorum;
     let isSettled = false;
     const settle = (): void => {
       isSettled = true;
@@ -162,7 +163,7 @@ export class Metadata {
       );
     }
     for (const broker of [...corruptVoters, ...lostVoters]) await this.#open(broker);
-    this.#controller.quorum.elect();
+    this.#quorum.elect();
     await this.#create(directory.clusterId);
   }
 
@@ -208,18 +209,18 @@ export class Metadata {
     if (this.#voters.has(broker)) return;
     await this.#stopping.get(broker);
     await this.#open(broker);
-    this.#controller.quorum.elect();
+    this.#quorum.elect();
   }
 
   /** Call this when brokers were isolated, because the quorum may be lost with their voters. */
   brokersIsolated(): void {
-    this.#controller.quorum.wake();
+    this.#quorum.wake();
   }
 
   /** Call this when isolated brokers are back. Their voters elect a leader at once if there is none. */
   brokersReconnected(): void {
-    this.#controller.quorum.elect();
-    this.#controller.quorum.wake();
+    this.#quorum.elect();
+    this.#quorum.wake();
   }
 
   /** Adds and removes voters in the background, one at a time, until they match this set of brokers. */
@@ -248,7 +249,7 @@ export class Metadata {
   }
 
   #isVoter(broker: number): boolean {
-    return this.#controller.quorum.configuration.voters.some(({ id }) => id === broker);
+    return this.voters.some(({ id }) => id === broker);
   }
 
   /** Describes the missing files, if this broker or the cluster cannot restart without them. */
@@ -278,27 +279,31 @@ export class Metadata {
   }
 
   isOnlyVoter(broker: number): boolean {
-    const { voters = [] } = this.#controller.quorum.leader?.voter.node.configuration ?? {};
+    const voters = this.#leadersVoters;
     return voters.length === 1 && voters[0].id === broker;
+  }
+
+  /** The voters according to the leader. Empty while there is none. */
+  get #leadersVoters(): readonly Member[] {
+    return this.#quorum.leader?.voter.node.configuration.voters ?? [];
   }
 
   /** Whether the broker's voter is the leader, and the others form a majority without it. */
   #isReplaceable(broker: number): boolean {
-    const { quorum } = this.#controller;
+    const quorum = this.#quorum;
     const { running, voters } = quorum.countVoters();
     return quorum.leader?.voter.self.id === broker && running - 1 > voters / 2;
   }
 
   /** Stops the voter of an exited broker after transferring the Raft leadership. */
   async #transferAndRetire(broker: number): Promise<void> {
-    if (this.#retiring.has(broker))
-      await this.#controller.quorum.transferLeadership(broker, LEADER_TRANSFER_TIMEOUT_MS);
+    if (this.#retiring.has(broker)) await this.#quorum.transferLeadership(broker, LEADER_TRANSFER_TIMEOUT_MS);
     if (this.#retiring.has(broker)) this.#retire(broker);
   }
 
   #retire(broker: number): void {
     this.#retiring.delete(broker);
-    if (this.#voters.delete(broker)) this.#stopping.set(broker, this.#controller.quorum.kill(broker));
+    if (this.#voters.delete(broker)) this.#stopping.set(broker, this.#quorum.kill(broker));
   }
 
   async #open(broker: number): Promise<void> {
@@ -324,7 +329,7 @@ export class Metadata {
   }
 
   #noMajorityMessage(): string {
-    const { voters, absent } = this.#controller.quorum.countVoters();
+    const { voters, absent } = this.#quorum.countVoters();
     return `More than half of its ${voters} voters are needed, and those of brokers ${absent.join(', ')} cannot be used, because their directories are missing, replaced or corrupt.`;
   }
 
@@ -338,12 +343,12 @@ export class Metadata {
           isUp: voter !== undefined,
         };
       });
-      const leader = this.#controller.quorum.leader?.voter;
+      const leader = this.#quorum.leader?.voter;
       if (leader !== undefined) {
         const change = nextQuorumChange(leader.node.configuration.voters, candidates, this.#options.voters);
         if (change === undefined) return;
         try {
-          await this.#controller.quorum.request(VOTER_CHANGE_TIMEOUT_MS, (voter) =>
+          await this.#quorum.request(VOTER_CHANGE_TIMEOUT_MS, (voter) =>
             'add' in change ? voter.addVoter(change.add) : voter.removeVoter(change.remove),
           );
           continue;
@@ -360,8 +365,7 @@ export class Metadata {
    * so that it is not replaced.
    */
   #voterIdOf(broker: number): string {
-    const { voters } = this.#controller.quorum.leader?.voter.node.configuration ?? { voters: [] };
-    return voters.find(({ id }) => id === broker)?.directoryId ?? '';
+    return this.#leadersVoters.find(({ id }) => id === broker)?.directoryId ?? '';
   }
 
   #voterFailed(broker: number, cause: unknown): void {

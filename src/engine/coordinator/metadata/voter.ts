@@ -245,7 +245,7 @@ export class Voter {
     // them.
     const nowMs = this.#setup.nowMs();
     for (const event of this.#drainQueue()) this.#stepNode(event, nowMs);
-    if (hasToPersist(out) || out.persist.firstIndex !== undefined) {
+    if (hasToPersist(out)) {
       await this.#setup.store.persist(out.persist);
       if (this.#state === 'ended') return;
       this.node.onPersisted(this.#setup.nowMs() - nowMs);

@@ -3,6 +3,8 @@ import type { MetadataImage } from '../metadata/image.ts';
 
 export type MeasuredLoad = Pick<BrokerLoad, 'bytes' | 'bytesPerSecond'>;
 
+export const NO_LOAD: MeasuredLoad = { bytes: 0, bytesPerSecond: 0 };
+
 export interface BalancedBroker {
   readonly id: number;
   readonly rack: string | null;

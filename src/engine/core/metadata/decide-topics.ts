@@ -1,6 +1,6 @@
 import { requireInteger, show, TidemarkError } from '../../common/errors.ts';
 import { MAX_PARTITIONS, MAX_PARTITIONS_PER_TOPIC } from '../../common/limits.ts';
-import { weighLoads } from '../balance/broker-loads.ts';
+import { currentLoad, NO_LOAD, weighLoads } from '../balance/broker-loads.ts';
 import { replicationFactorOf } from '../replication/min-isr.ts';
 import type {
   CompleteCreation,
@@ -47,13 +47,12 @@ export function createTopic(
   const similar = image.fields.namesByLowerCase.get(name.toLowerCase());
   if (similar !== undefined) throw caseCollisionError(name, similar);
   const given = parseConfig(command.config, clusterDefaults(image, context.defaults));
-  const eligibility = new Eligibility(image, context);
-  const placement = placementOf(image, command, eligibility);
+  const placement = placementOf(image, command, context);
   const { assignments, missing } = placement;
   const config = applyPolicy(context.topicPolicy, {}, given, assignments.length);
   checkPartitionIds(image, assignments.length);
   const topicId = context.newUuid();
-  const partitions = partitionRecords(image, topicId, 0, placement, eligibility);
+  const partitions = partitionRecords(image, topicId, 0, placement, context);
   return {
     records: validateOnly === true ? [] : [{ type: 'topic', name, topicId, config }, ...partitions],
     result: { name, topicId, config, assignments, missing },
@@ -80,7 +79,6 @@ export function createPartitions(
       `Topic '${name}' has ${before} partitions, and the number can only grow; got ${count}.`,
     );
   }
-  const eligibility = new Eligibility(image, context);
   // A reassignment temporarily adds replicas.
   const first = image.partitionOf(name, 0) as MetadataPartition;
   const replicationFactor = first.replicas.length - first.removing.length;
@@ -96,10 +94,10 @@ export function createPartitions(
   }
   const placement =
     given === undefined
-      ? place(image, count - before, [1, wanted], eligibility, partitions)
+      ? place(image, count - before, [1, wanted], context, partitions)
       : { assignments: given, missing: 0 };
   checkPartitionIds(image, placement.assignments.length);
-  const records = partitionRecords(image, topicId, before, placement, eligibility);
+  const records = partitionRecords(image, topicId, before, placement, context);
   return { records: validateOnly === true ? [] : records, result: { assignments: placement.assignments } };
 }
 
@@ -123,18 +121,18 @@ export function removePartitions(
   return { records: isLess ? [{ type: 'partitions-removed', topicId, count }] : [], result: undefined };
 }
 
-function placementOf(image: MetadataImage, command: CreateTopic, eligibility: Eligibility): Placement {
+function placementOf(image: MetadataImage, command: CreateTopic, context: DecisionContext): Placement {
   const { assignments, partitions, replicationFactor } = command;
   if (assignments === undefined) {
     const { minReplicas = 1, maxReplicas = DEFAULT_MAX_REPLICAS } = command;
     for (const number of [replicationFactor ?? 1, minReplicas, maxReplicas]) checkFactor(number);
     const brokers = image.brokers();
-    const available = brokers.filter(({ id }) => !eligibility.isDraining(id)).length;
+    const available = brokers.filter(({ id }) => !context.isDraining(id)).length;
     // A smaller cluster lowers the default, so no replicas count as missing.
     const wanted = replicationFactor ?? Math.max(minReplicas, Math.min(maxReplicas, available));
     if (wanted > available) throw tooFewBrokers(wanted, available, brokers.length - available);
     checkPartitions(partitions ?? 1);
-    return place(image, partitions ?? 1, [minReplicas, wanted], eligibility);
+    return place(image, partitions ?? 1, [minReplicas, wanted], context);
   }
   if (partitions !== undefined || replicationFactor !== undefined) {
     throw new TidemarkError(
@@ -164,10 +162,11 @@ function place(
   image: MetadataImage,
   partitions: number,
   [min, wanted]: readonly [number, number],
-  eligibility: Eligibility,
+  context: DecisionContext,
   existing: readonly number[] = [],
 ): Placement {
-  const active = image.brokers().filter(({ id }) => eligibility.isActive(id) && !eligibility.isDraining(id));
+  const eligibility = new Eligibility(image, context);
+  const active = image.brokers().filter(({ id }) => eligibility.isActive(id) && !context.isDraining(id));
   const replicationFactor = Math.min(wanted, active.length);
   if (replicationFactor < min) {
     throw new TidemarkError(
@@ -177,10 +176,12 @@ function place(
   }
   const available = active.map(({ id, rack }) => {
     const held = image.fields.held.get(id)?.size ?? 0;
-    return { id, rack, held, freeBytes: eligibility.freeBytes(id) };
+    return { id, rack, held, freeBytes: context.freeBytes(id) };
   });
   const candidates = withFreeSpace(available, replicationFactor);
-  const loads = weighLoads(candidates.map(({ id }) => eligibility.loadOf(id)));
+  const loads = weighLoads(
+    candidates.map(({ id }) => currentLoad(image, id, context.loadOf?.(id) ?? NO_LOAD)),
+  );
   const leaders = existing.map((id) => (image.partition(id) as MetadataPartition).replicas[0]);
   const assignments =
     loads === undefined
@@ -248,8 +249,9 @@ function partitionRecords(
   topicId: string,
   first: number,
   { assignments, missing }: Placement,
-  eligibility: Eligibility,
+  context: DecisionContext,
 ): PartitionRecord[] {
+  const eligibility = new Eligibility(image, context);
   return assignments.map((replicas, n): PartitionRecord => {
     const partition = first + n;
     const isr = replicas.filter((id) => eligibility.isActive(id));

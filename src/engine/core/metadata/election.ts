@@ -1,5 +1,3 @@
-import type { BrokerLoad } from '../../common/status-types.ts';
-import { currentLoad } from '../balance/broker-loads.ts';
 import { isUnderMinIsr, type MinIsrSetting } from '../replication/min-isr.ts';
 import type { DecisionContext } from './commands.ts';
 import type { BrokerRegistration, MetadataImage, MetadataPartition } from './image.ts';
@@ -37,18 +35,6 @@ export class Eligibility {
 
   #broker(id: number): BrokerRegistration | undefined {
     return this.#changed?.id === id ? this.#changed : this.#image.broker(id);
-  }
-
-  isDraining(id: number): boolean {
-    return this.#context.isDraining(id);
-  }
-
-  freeBytes(id: number): number {
-    return this.#context.freeBytes(id);
-  }
-
-  loadOf(id: number): BrokerLoad {
-    return currentLoad(this.#image, id, this.#context.loadOf?.(id) ?? { bytes: 0, bytesPerSecond: 0 });
   }
 
   /** Whether the broker can get new replicas, and join an ISR. */

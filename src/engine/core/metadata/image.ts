@@ -139,11 +139,6 @@ export class MetadataImage {
     return this.fields.topics.get(name);
   }
 
-  topicById(topicId: string): MetadataTopic | undefined {
-    const name = this.fields.namesById.get(topicId);
-    return name === undefined ? undefined : this.fields.topics.get(name);
-  }
-
   /** Sorted by name. */
   topics(): MetadataTopic[] {
     return [...this.fields.topics.values()].sort((one, other) => (one.name < other.name ? -1 : 1));

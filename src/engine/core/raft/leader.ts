@@ -1,8 +1,7 @@
 // The leader's handling of requests, ticks and the end of each step.
-import { assert } from './assert.ts';
 import { type RaftEvent, type RaftOutput, reject, requestError } from './events.ts';
-import { advanceChange, expireChange } from './membership.ts';
-import type { RaftState } from './raft-state.ts';
+import { advanceChange, expireChange, isChanging } from './membership.ts';
+import type { Leadership, RaftState } from './raft-state.ts';
 import { advanceCommit, hasQuorum, quorumLostMs, replicateToAll, sendHeartbeats } from './replication.ts';
 import { becomeFollower, campaignSoon } from './roles.ts';
 import { appendAsLeader } from './storage.ts';
@@ -24,36 +23,29 @@ export function propose(state: RaftState, { id, data, as: kind = 'data' }: Propo
  * Proposals are rejected during a transfer and while too much is uncommitted. An oversized one is accepted
  * only alone.
  */
-function isFull({ leadership, log, commit, options }: RaftState, bytes: number): boolean {
-  assert(leadership !== undefined, 'a node that does not lead accepts a proposal');
-  if (leadership.transfer !== undefined || log.lastIndex - commit >= options.maxUncommittedEntries)
-    return true;
-  return leadership.uncommittedBytes > 0 && leadership.uncommittedBytes + bytes > options.maxUncommittedBytes;
+function isFull(state: RaftState, bytes: number): boolean {
+  const { log, commit, options } = state;
+  const { transfer, uncommittedBytes } = state.requireLeadership();
+  if (transfer !== undefined || log.lastIndex - commit >= options.maxUncommittedEntries) return true;
+  return uncommittedBytes > 0 && uncommittedBytes + bytes > options.maxUncommittedBytes;
 }
 
 /** Transfers leadership to another voter, once that has the whole log and all of it is committed. */
 export function transfer(state: RaftState, id: number, to: number, out: RaftOutput): void {
-  const { leadership, configuration, nowMs, options, self } = state;
+  const { configuration, nowMs, options, self } = state;
   const target = configuration.voters.find((voter) => voter.id === to && voter.id !== self.id);
-  const isBusy =
-    leadership !== undefined && (leadership.transfer !== undefined || leadership.change !== undefined);
-  const error =
-    requestError(state) ??
-    (isBusy ? 'BUSY' : undefined) ??
-    (target === undefined ? 'VOTER_NOT_FOUND' : undefined);
-  if (error !== undefined || leadership === undefined || target === undefined) {
-    reject(out, id, error ?? 'NOT_LEADER');
+  const error = requestError(state) ?? (isChanging(state.requireLeadership()) ? 'BUSY' : undefined);
+  if (error !== undefined || target === undefined) {
+    reject(out, id, error ?? 'VOTER_NOT_FOUND');
     return;
   }
-  leadership.transfer = { id, to: target, deadlineMs: nowMs + options.electionTimeoutMs, isSent: false };
+  const deadlineMs = nowMs + options.electionTimeoutMs;
+  state.requireLeadership().transfer = { id, to: target, deadlineMs, isSent: false };
 }
 
-function cancelTransfer(state: RaftState, out: RaftOutput): void {
-  const { leadership } = state;
-  if (leadership?.transfer === undefined) return;
-  const { id } = leadership.transfer;
+function cancelTransfer(leadership: Leadership, out: RaftOutput): void {
+  if (leadership.transfer !== undefined) reject(out, leadership.transfer.id, 'TIMED_OUT');
   leadership.transfer = undefined;
-  reject(out, id, 'TIMED_OUT');
 }
 
 function advanceTransfer({ leadership, log, commit, self, term }: RaftState, out: RaftOutput): void {
@@ -80,8 +72,8 @@ export function advanceLeader(state: RaftState, out: RaftOutput): void {
 
 /** Called once this leader's removal is committed. The voter with the longest log takes over. */
 function stepDown(state: RaftState, out: RaftOutput): void {
-  const { leadership, self, term } = state;
-  assert(leadership !== undefined, 'a node that does not lead steps down');
+  const { self, term } = state;
+  const leadership = state.requireLeadership();
   replicateToAll(state, out);
   const [best] = [...leadership.peers.values()].sort((one, other) => other.match - one.match);
   if (best !== undefined) out.messages.push({ kind: 'timeout-now', from: self, to: best.member, term });
@@ -89,22 +81,21 @@ function stepDown(state: RaftState, out: RaftOutput): void {
 }
 
 export function tickLeader(state: RaftState, out: RaftOutput): void {
-  const { leadership, nowMs } = state;
-  assert(leadership !== undefined, 'a node that does not lead runs the leader’s timers');
+  const { nowMs } = state;
+  const leadership = state.requireLeadership();
   if (!hasQuorum(state)) {
     becomeFollower(state, state.term, undefined, out);
     return;
   }
   if (leadership.transfer !== undefined && nowMs >= leadership.transfer.deadlineMs)
-    cancelTransfer(state, out);
+    cancelTransfer(leadership, out);
   expireChange(state, out);
   if (nowMs >= leadership.heartbeatDueMs) sendHeartbeats(state, out);
 }
 
 /** When this leader needs the next tick. One without peers sends no heartbeats. */
 export function leaderDueMs(state: RaftState): number {
-  const { leadership } = state;
-  assert(leadership !== undefined, 'a node that does not lead runs the leader’s timers');
+  const leadership = state.requireLeadership();
   const { change, transfer: pending, peers } = leadership;
   const heartbeatDueMs = peers.size > 0 ? leadership.heartbeatDueMs : Number.POSITIVE_INFINITY;
   const changeDueMs = change?.phase === 'catching-up' ? change.deadlineMs : Number.POSITIVE_INFINITY;
@@ -114,13 +105,12 @@ export function leaderDueMs(state: RaftState): number {
 
 /** Stops waiting for a dead voter. It still counts toward the size of a majority. */
 export function onPeerLost(state: RaftState, id: number, out: RaftOutput): void {
-  const { leadership } = state;
-  assert(leadership !== undefined, 'a node that does not lead loses a peer');
+  const leadership = state.requireLeadership();
   const peer = leadership.peers.get(id);
   if (peer === undefined) return;
   peer.onLost();
   if (leadership.transfer !== undefined && isSameMember(leadership.transfer.to, peer.member)) {
-    cancelTransfer(state, out);
+    cancelTransfer(leadership, out);
   }
   if (hasQuorum(state)) return;
   becomeFollower(state, state.term, undefined, out);
@@ -130,8 +120,8 @@ export function onPeerLost(state: RaftState, id: number, out: RaftOutput): void 
 
 /** Extends all deadlines after the host was blocked, since it could not hear its peers meanwhile. */
 export function resumeLeader(state: RaftState, out: RaftOutput): void {
-  const { leadership, nowMs, options } = state;
-  assert(leadership !== undefined, 'a node that does not lead runs the leader’s timers');
+  const { nowMs, options } = state;
+  const leadership = state.requireLeadership();
   for (const peer of leadership.peers.values()) {
     if (peer.heardMs !== Number.NEGATIVE_INFINITY) peer.heardMs = nowMs;
   }

@@ -3,19 +3,20 @@ import { assert } from './assert.ts';
 import { encodeConfiguration, isVoter, votersWith, votersWithout } from './configuration.ts';
 import { type RaftError, type RaftOutput, reject, requestError } from './events.ts';
 import { Progress } from './progress.ts';
-import type { RaftState, VoterChange } from './raft-state.ts';
+import type { Leadership, RaftState, VoterChange } from './raft-state.ts';
 import { replicateTo } from './replication.ts';
 import { appendAsLeader } from './storage.ts';
 import type { Configuration, Member } from './types.ts';
 
 export function addVoter(state: RaftState, id: number, voter: Member, out: RaftOutput): void {
-  const { configuration, log, nowMs, options, leadership } = state;
+  const { configuration, log, nowMs, options } = state;
   const isKnown = configuration.voters.some((other) => other.id === voter.id);
   const error = changeError(state) ?? (isKnown ? 'DUPLICATE_VOTER' : undefined);
-  if (error !== undefined || leadership === undefined) {
-    reject(out, id, error ?? 'NOT_LEADER');
+  if (error !== undefined) {
+    reject(out, id, error);
     return;
   }
+  const leadership = state.requireLeadership();
   leadership.peers.set(voter.id, new Progress(voter, options, log.lastIndex, nowMs));
   leadership.change = {
     phase: 'catching-up',
@@ -42,13 +43,17 @@ export function removeVoter(state: RaftState, id: number, voter: Member, out: Ra
 
 /** Returns why the voters cannot be changed now, or undefined if they can. */
 function changeError(state: RaftState): RaftError | undefined {
-  const { leadership, commit, configurations } = state;
   const error = requestError(state);
-  if (error !== undefined || leadership === undefined) return error ?? 'NOT_LEADER';
+  if (error !== undefined) return error;
+  const { commit, configurations } = state;
+  const leadership = state.requireLeadership();
   const hasUncommittedChange = commit < leadership.termStart || configurations.latestIndex > commit;
-  if (hasUncommittedChange || leadership.change !== undefined || leadership.transfer !== undefined)
-    return 'BUSY';
-  return undefined;
+  return hasUncommittedChange || isChanging(leadership) ? 'BUSY' : undefined;
+}
+
+/** Whether a change of the voters or a leadership transfer is in progress. Only one of them may be at a time. */
+export function isChanging({ change, transfer }: Leadership): boolean {
+  return change !== undefined || transfer !== undefined;
 }
 
 function changeVoters(
@@ -58,9 +63,8 @@ function changeVoters(
   leaving: Member | undefined,
   out: RaftOutput,
 ): void {
-  assert(state.leadership !== undefined, 'a node that does not lead changes the voters');
   const { index } = appendAsLeader(state, 'config', encodeConfiguration(configuration), out);
-  state.leadership.change = { phase: 'committing', id, index, leaving };
+  state.requireLeadership().change = { phase: 'committing', id, index, leaving };
 }
 
 /** Returns true if the configuration has changed, which may allow more to be committed. */
@@ -94,8 +98,7 @@ function finishChange(
   { id, leaving }: VoterChange & { phase: 'committing' },
   out: RaftOutput,
 ): void {
-  const { leadership } = state;
-  assert(leadership !== undefined, 'a node that does not lead changes the voters');
+  const leadership = state.requireLeadership();
   leadership.change = undefined;
   out.results.push({ kind: 'done', id });
   const peer = leaving === undefined ? undefined : leadership.peers.get(leaving.id);

@@ -137,6 +137,12 @@ export class RaftState {
     return this.role === 'leader' || this.nowMs - this.leaderHeardMs < this.electionTimeoutMs;
   }
 
+  /** For code that only a leader runs. */
+  requireLeadership(): Leadership {
+    assert(this.leadership !== undefined, `a ${this.role} acts as the leader`);
+    return this.leadership;
+  }
+
   /** Returns one value per voter: `own` for this node, and `of(progress)` for the others. */
   valuesOfVoters(own: number, of: (peer: Progress) => number): number[] {
     const counted = this.configuration.voters;

@@ -58,8 +58,8 @@ export function quorumLostMs(state: RaftState): number {
 }
 
 export function sendHeartbeats(state: RaftState, out: RaftOutput): void {
-  const { leadership, self, term, commit } = state;
-  assert(leadership !== undefined, 'a node that does not lead sends heartbeats');
+  const { self, term, commit } = state;
+  const leadership = state.requireLeadership();
   leadership.heartbeatDueMs = state.nowMs + state.options.heartbeatMs;
   for (const { member, match } of leadership.peers.values()) {
     out.messages.push({ kind: 'heartbeat', from: self, to: member, term, commit: Math.min(commit, match) });

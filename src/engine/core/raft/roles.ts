@@ -120,8 +120,7 @@ export function becomeLeader(state: RaftState): void {
 
 /** Rejects all requests that depend on the leadership. */
 function endLeadership(state: RaftState, out: RaftOutput): void {
-  const { leadership } = state;
-  assert(leadership !== undefined, 'a node that does not lead ends its leadership');
+  const leadership = state.requireLeadership();
   state.leadership = undefined;
   if (leadership.transfer !== undefined) reject(out, leadership.transfer.id, 'NOT_LEADER');
   const { change } = leadership;

@@ -6,10 +6,10 @@ import type { Entry, EntryKind, Snapshot } from './types.ts';
 
 /** Appends an entry as the leader. It is replicated and committed at the end of the step. */
 export function appendAsLeader(state: RaftState, kind: EntryKind, data: Uint8Array, out: RaftOutput): Entry {
-  assert(state.leadership !== undefined, 'a node that does not lead appends an entry');
+  const leadership = state.requireLeadership();
   const entry: Entry = { index: state.log.lastIndex + 1, term: state.term, kind, data };
   append(state, entry, out);
-  state.leadership.uncommittedBytes += data.length;
+  leadership.uncommittedBytes += data.length;
   return entry;
 }
 

@@ -33,7 +33,7 @@ test('a topic has one partition and three replicas by default', () => {
     lostDirectory: null,
     isNew: true,
   });
-  assert.is(cluster.image.topicById(result.topicId)?.name, 't');
+  assert.is(cluster.image.fields.namesById.get(result.topicId), 't');
 });
 
 test('a topic on a single broker has one replica by default', () => {
@@ -222,7 +222,7 @@ test('deleting a topic deletes its partitions, and their ids are not reused', ()
   assert.equal(result, { topicId, partitions: [0, 1, 2] });
   const { image } = cluster;
   assert.is(image.topic('t'), undefined);
-  assert.is(image.topicById(topicId), undefined);
+  assert.is(image.fields.namesById.get(topicId), undefined);
   assert.is(image.partition(0), undefined);
   assert.equal(image.partitionsOn(1), []);
   cluster.rejects({ type: 'delete-topic', name: 't' }, 'UNKNOWN_TOPIC_OR_PARTITION', /no topic 't'/);

@@ -35,7 +35,7 @@ test('lookups find existing entries only', () => {
     image.partitionOf('c', 0),
     image.partition(3),
     image.topic('c'),
-    image.topicById('c'),
+    image.fields.namesById.get('c'),
     image.broker(4),
   ]) {
     assert.is(nothing, undefined);

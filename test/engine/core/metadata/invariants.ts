@@ -161,7 +161,7 @@ function checkIndexes(image: MetadataImage): void {
   }
   let count = 0;
   for (const { name, topicId, partitions } of image.topics()) {
-    assert.is(image.topicById(topicId)?.name, name);
+    assert.is(image.fields.namesById.get(topicId), name);
     for (const [index, id] of partitions.entries()) {
       const partition = image.partition(id);
       assert.equal([partition?.topic, partition?.topicId, partition?.partition], [name, topicId, index]);
