@@ -1,10 +1,10 @@
-import type { Message } from '../../src/engine/core/raft/index.ts';
+import type { RaftMessage } from '../../src/engine/core/raft/index.ts';
 import type { Dice } from './dice.ts';
 import { nameOf } from './observer.ts';
 import { healedNetwork, type Plan } from './plan.ts';
 import type { Scheduler } from './scheduler.ts';
 
-const KINDS: readonly Message['kind'][] = [
+const KINDS: readonly RaftMessage['kind'][] = [
   'vote-request',
   'vote-response',
   'append',
@@ -19,7 +19,7 @@ const KINDS: readonly Message['kind'][] = [
 export class Network {
   readonly #scheduler: Scheduler;
   readonly #dice: Dice;
-  readonly #arrive: (message: Message) => void;
+  readonly #arrive: (message: RaftMessage) => void;
   #settings: Plan['network'];
   /** The disconnected links as `from * 100 + to`. */
   readonly #disconnected = new Set<number>();
@@ -28,7 +28,7 @@ export class Network {
     scheduler: Scheduler,
     dice: Dice,
     settings: Plan['network'],
-    arrive: (message: Message) => void,
+    arrive: (message: RaftMessage) => void,
   ) {
     this.#scheduler = scheduler;
     this.#dice = dice;
@@ -36,7 +36,7 @@ export class Network {
     this.#arrive = arrive;
   }
 
-  send(message: Message): void {
+  send(message: RaftMessage): void {
     const dice = this.#dice;
     const { lossPercent, doublePercent } = this.#settings;
     const isLost = this.#disconnected.has(message.from.id * 100 + message.to.id) || dice.percent(lossPercent);
@@ -63,7 +63,7 @@ export class Network {
     this.#settings = healedNetwork;
   }
 
-  #carry(message: Message): void {
+  #carry(message: RaftMessage): void {
     const dice = this.#dice;
     const { delayMs, latePercent, lateMs } = this.#settings;
     const late = dice.percent(latePercent) ? dice.between(0, lateMs) : 0;
@@ -77,12 +77,12 @@ export class Network {
   }
 }
 
-function describeMessage(message: Message): string {
+function describeMessage(message: RaftMessage): string {
   const { kind, from, to, term } = message;
   return `${nameOf(from)} -> ${nameOf(to)} ${kind} term ${term}${contentOf(message)}`;
 }
 
-function contentOf(message: Message): string {
+function contentOf(message: RaftMessage): string {
   switch (message.kind) {
     case 'vote-request': {
       const flags = `${message.isPreVote ? ' (pre-vote)' : ''}${message.isTransfer ? ' (transfer)' : ''}`;

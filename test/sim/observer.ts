@@ -1,7 +1,7 @@
 // What the simulator shows to its checkers. Each checker tests one invariant.
 
 import type { LogPosition, Voter } from '../../src/engine/coordinator/metadata/voter.ts';
-import type { Entry, Member, Message, Persist, Snapshot } from '../../src/engine/core/raft/index.ts';
+import type { Entry, Member, Persist, RaftMessage, Snapshot } from '../../src/engine/core/raft/index.ts';
 import type { QuorumState } from '../../src/engine/log/quorum-store.ts';
 import type { Call } from './call.ts';
 import type { DurableModel } from './durable-model.ts';
@@ -34,7 +34,7 @@ export interface Observer {
   /** A voter has read its files, and is about to run. */
   opened?(node: NodeView, state: QuorumState): void;
   persisted?(node: NodeView, persist: Persist): void;
-  sent?(node: NodeView, message: Message): void;
+  sent?(node: NodeView, message: RaftMessage): void;
   /** `voter` is undefined for a snapshot with which a voter begins. */
   applied?(node: NodeView, entry: Entry): void;
   installed?(node: NodeView, snapshot: Snapshot): void;

@@ -2,7 +2,7 @@
 
 import { Quorum } from '../../src/engine/coordinator/metadata/quorum.ts';
 import { type LogPosition, ProposalError, type Voter } from '../../src/engine/coordinator/metadata/voter.ts';
-import type { Configuration, Member, Message } from '../../src/engine/core/raft/index.ts';
+import type { Configuration, Member, RaftMessage } from '../../src/engine/core/raft/index.ts';
 import { DiskError } from '../../src/engine/log/files/disk.ts';
 import { QuorumStore } from '../../src/engine/log/quorum-store.ts';
 import type { Fault } from '../engine/log/files/faulty-disk.ts';
@@ -268,14 +268,14 @@ export class World implements WorldView {
     });
   }
 
-  #send(process: SimProcess, message: Message): void {
+  #send(process: SimProcess, message: RaftMessage): void {
     if (process.isDead) return;
     const node = this.node(message.from.id);
     for (const checker of this.#checkers) checker.sent?.(node, message);
     this.network.send(message);
   }
 
-  #arrive(message: Message): void {
+  #arrive(message: RaftMessage): void {
     const { process, state } = this.node(message.to.id);
     if (state !== 'up' || process === undefined) return;
     process.whenRunning(() => process.quorum.receive(message));

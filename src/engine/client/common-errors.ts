@@ -27,7 +27,7 @@ export function requireTopicName(name: unknown, what = 'topic'): asserts name is
 }
 
 /** The result of one part of a request, as it appears in the response. */
-export interface Outcome {
+export interface PartResult {
   readonly errorCode: number;
   readonly errorMessage?: string | null;
 }
@@ -38,7 +38,7 @@ const DEFAULT_MESSAGES: Partial<Record<ErrorCode, string>> = {
     "This client's user lacks the cluster permission that this operation requires.",
 };
 
-export function requireSuccess({ errorCode, errorMessage }: Outcome): void {
+export function requireSuccess({ errorCode, errorMessage }: PartResult): void {
   const error = responseError(errorCode);
   if (error !== 'NONE')
     throw new TidemarkError(

@@ -68,7 +68,7 @@ export class BatchCall {
 }
 
 /** Consecutive records of one call in a batch. */
-interface Run {
+interface RecordRun {
   readonly call: BatchCall;
   readonly first: number;
   readonly count: number;
@@ -97,7 +97,7 @@ export class ProducerBatch implements OutboundBatch {
   #writer: BatchWriter | undefined;
   #size = 0;
   /** In record order: a function stands for one record, a run for several. */
-  readonly #waiting: (Resolve | Run)[] = [];
+  readonly #waiting: (Resolve | RecordRun)[] = [];
   /** The partition metadata and the link of the last attempt. */
   #sentTo: PartitionInfo | undefined;
   #link: BatchLink | undefined;

@@ -39,7 +39,7 @@ interface Sender {
 export class SendBuffer {
   readonly settings: SendSettings;
   readonly session: Session;
-  readonly identity: ProducerIdentity;
+  readonly identity: ProducerIdSource;
   /** Set if the records belong to transactions, which then provide the producer id and epoch. */
   readonly transaction: TransactionContext | undefined;
   readonly writers: WriterPool;
@@ -67,7 +67,7 @@ export class SendBuffer {
     this.#onFreed = onFreed;
     this.#lingerTimer = new DeadlineTimer(session.clock, () => this.#endLinger());
     this.writers = new WriterPool(settings.batchBytes, settings.bufferBytes);
-    this.identity = new ProducerIdentity(session, (error) => this.#identityChanged(error));
+    this.identity = new ProducerIdSource(session, (error) => this.#identityChanged(error));
     this.transaction = transaction;
     if (transaction !== undefined)
       transaction.listener = {
@@ -196,7 +196,7 @@ export class SendBuffer {
 }
 
 /** The id and epoch of an idempotent producer, which the coordinator assigns. */
-class ProducerIdentity {
+class ProducerIdSource {
   readonly #session: Session;
   /** Called when the id has arrived or its request has failed. Returns whether batches are waiting for it. */
   readonly #onChange: (error: TidemarkError | undefined) => boolean;

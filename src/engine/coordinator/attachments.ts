@@ -3,7 +3,7 @@ import { TidemarkError } from '../common/errors.ts';
 import type { Arena } from '../shared/arena.ts';
 import { channelsOf, type LinkAddresses } from '../shared/client-frames.ts';
 import type { Attachment, ClientEndpoint } from '../shared/client-messages.ts';
-import type { BrokerRegistry, HostedBroker } from './broker-registry.ts';
+import type { BrokerIncarnation, BrokerRegistry } from './broker-registry.ts';
 import type { ClusterEnvironment } from './environment.ts';
 
 const BELL_BYTES = 128;
@@ -117,7 +117,7 @@ export class Attachments {
   async #link(
     client: number,
     attached: AttachedClient,
-    { handle, addresses }: HostedBroker,
+    { handle, addresses }: BrokerIncarnation,
   ): Promise<ClientEndpoint> {
     const endpoint = {
       broker: handle.id,

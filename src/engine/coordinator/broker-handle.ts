@@ -36,7 +36,7 @@ const ISOLATION_EXEMPT = new Set<ControlRequest['type']>([
   'close',
 ]);
 
-type BrokerEvent =
+type HandleEvent =
   | 'joined'
   | 'missed heartbeats'
   | 'heartbeat'
@@ -48,7 +48,7 @@ type BrokerEvent =
   | 'keep down';
 
 /** The state machine of an incarnation. An event that is not listed for a state is ignored. */
-const TRANSITIONS: { readonly [state in BrokerState]: { readonly [event in BrokerEvent]?: BrokerState } } = {
+const TRANSITIONS: { readonly [state in BrokerState]: { readonly [event in HandleEvent]?: BrokerState } } = {
   starting: { joined: 'running', 'disk failed': 'offline', close: 'closing', exit: 'failed' },
   running: {
     'missed heartbeats': 'fenced',
@@ -71,7 +71,7 @@ const TRANSITIONS: { readonly [state in BrokerState]: { readonly [event in Broke
   failed: { 'keep down': 'closed' },
 };
 
-interface RequestContext {
+interface RequestState {
   /** Whether the response arrives even while the broker is isolated from the coordinator. */
   readonly isExempt: boolean;
   /** Fencing the broker rejects only requests with a timeout. */
@@ -102,7 +102,7 @@ export class BrokerHandle {
   readonly #thread: BrokerThread;
   readonly #threadExit: Promise<void>;
   readonly #clock: Clock;
-  readonly #pending = new PendingCalls<RequestContext>();
+  readonly #pending = new PendingCalls<RequestState>();
   readonly #owner: HandleOwner;
   readonly #background: Background;
   /** The broker's tasks in the pool, by task number. */
@@ -279,7 +279,7 @@ export class BrokerHandle {
    * The only place that changes the state. Returns whether it changed. `error` is the reason for the new
    * state.
    */
-  #transition(event: BrokerEvent, error: string | undefined): boolean {
+  #transition(event: HandleEvent, error: string | undefined): boolean {
     const previous = this.#state;
     const state = TRANSITIONS[previous][event];
     if (state === undefined) return false;

@@ -42,7 +42,7 @@ const NO_LOG: LogEnd = { leo: 0, lastEpoch: -1 };
 const MAX_RETIRING_INCARNATIONS = 4;
 
 /** One incarnation of a broker: its thread, and the shared memory that only this thread writes. */
-export interface HostedBroker {
+export interface BrokerIncarnation {
   readonly handle: BrokerHandle;
   readonly addresses: BrokerAddresses & { readonly chunks: number[] };
   readonly workspace: number;
@@ -80,7 +80,7 @@ export class BrokerRegistry {
   readonly network: NetworkPartitions;
   /** The capacity that the brokers' partition tables need. */
   partitionCount = 0;
-  readonly #byId = new Map<number, HostedBroker>();
+  readonly #byId = new Map<number, BrokerIncarnation>();
   /** Maps a broker to its exited incarnations whose memory is not released yet. */
   readonly #retiring = new Map<number, Set<Promise<void>>>();
   /** Bells by broker id. All incarnations share one, so a late ring is only a spurious wakeup. */
@@ -103,20 +103,20 @@ export class BrokerRegistry {
     return [...this.#byId.keys()];
   }
 
-  get all(): HostedBroker[] {
+  get all(): BrokerIncarnation[] {
     return [...this.#byId.values()];
   }
 
   /** Brokers whose threads accept requests, including those whose disk has failed. */
-  get alive(): HostedBroker[] {
+  get alive(): BrokerIncarnation[] {
     return this.all.filter(({ handle }) => handle.isAlive);
   }
 
-  find(id: number): HostedBroker | undefined {
+  find(id: number): BrokerIncarnation | undefined {
     return this.#byId.get(id);
   }
 
-  get(id: number): HostedBroker {
+  get(id: number): BrokerIncarnation {
     const broker = this.#byId.get(id);
     if (broker === undefined) throw new TidemarkError('INVALID_ARGUMENT', `There is no broker ${id}.`);
     return broker;
@@ -202,7 +202,7 @@ export class BrokerRegistry {
   }
 
   /** Starts a broker's thread. If it had one before, await waitUntilStartable() first. */
-  start(id: number, logDir: BrokerLogDir | undefined): HostedBroker {
+  start(id: number, logDir: BrokerLogDir | undefined): BrokerIncarnation {
     const { connect } = this.#options.environment;
     const previous = this.#byId.get(id);
     const others = this.all.filter(({ handle }) => handle.id !== id && !handle.hasEnded);
@@ -359,7 +359,7 @@ export class BrokerRegistry {
     brokers: readonly BrokerAddresses[],
     peers: Map<number, Port>,
     logDir = this.#options.logDirOf(addresses.id),
-  ): HostedBroker {
+  ): BrokerIncarnation {
     const { arena, module, durability, background, owner, maintenance, environment } = this.#options;
     const { groups, transactions, replicaFetch, cluster } = this.#options;
     const workspace = arena.allocateWorkspace();
@@ -379,7 +379,7 @@ export class BrokerRegistry {
     const { clock } = environment;
     const thread = environment.startThread(data);
     const handle = new BrokerHandle(thread, data, ++this.#incarnations, { clock, owner, background });
-    const broker: HostedBroker = {
+    const broker: BrokerIncarnation = {
       handle,
       addresses,
       workspace,
@@ -396,7 +396,10 @@ export class BrokerRegistry {
    * Releases the memory of an exited incarnation once every other broker has confirmed the exit or has exited
    * itself.
    */
-  #retire({ addresses, workspace, heartbeatAt }: HostedBroker, notified: readonly Promise<unknown>[]): void {
+  #retire(
+    { addresses, workspace, heartbeatAt }: BrokerIncarnation,
+    notified: readonly Promise<unknown>[],
+  ): void {
     const { arena } = this.#options;
     const retiring = this.#retiring.get(addresses.id) ?? new Set();
     this.#retiring.set(addresses.id, retiring);

@@ -15,7 +15,7 @@ export interface BrokerStarterDeps extends Omit<CoordinatorContext, 'loads'> {
   onJoin(): void;
 }
 
-export interface StartOptions {
+export interface BrokerStartOptions {
   /** Default: the rack that the broker had. */
   readonly rack?: string | undefined;
   /** Returns false once another call has stopped the broker. No thread is started after that. */
@@ -36,7 +36,7 @@ export class BrokerStarter {
     this.#deps = deps;
   }
 
-  async run(id: number, { rack, isWanted, onSpawn }: StartOptions): Promise<void> {
+  async run(id: number, { rack, isWanted, onSpawn }: BrokerStartOptions): Promise<void> {
     const { directory, metadata, brokers, availability, topics } = this.#deps;
     if (!isWanted()) return;
     const directoryId = await directory.prepare(id);

@@ -17,9 +17,9 @@ import { isInternalTopic } from '../core/coordinator-partition.ts';
 import type {
   AlterUser,
   BrokerIdentity,
+  CommandResult,
   CreateAcls,
   DeleteAcls,
-  ResultOf,
   TopicPolicy,
 } from '../core/metadata/commands.ts';
 import { isReassigning } from '../core/metadata/decide-reassignment.ts';
@@ -293,7 +293,7 @@ export class Coordinator {
   changeAccess<C extends AlterUser | CreateAcls | DeleteAcls>(
     command: C,
     timeoutMs: number,
-  ): Promise<ResultOf<C>> {
+  ): Promise<CommandResult<C>> {
     return this.#metadata.submit(command, timeoutMs);
   }
 

@@ -8,8 +8,8 @@ import type { CoordinatorContext } from './context.ts';
 import type { IsrChanges } from './isr-changes.ts';
 import type { PartitionChanges } from './partition-changes.ts';
 
-type Corruption = Extract<BrokerNotification, { type: 'corrupt-segment' }>;
-type Uncompacted = Extract<BrokerNotification, { type: 'compaction-failed' }>;
+type CorruptSegment = Extract<BrokerNotification, { type: 'corrupt-segment' }>;
+type FailedCompaction = Extract<BrokerNotification, { type: 'compaction-failed' }>;
 
 const ELECTION_TIMEOUT_MS = 5_000;
 const RETRY_MS = 500;
@@ -35,12 +35,12 @@ export class CorruptionReports {
     this.#deps = deps;
   }
 
-  add(broker: number, notification: Corruption | Uncompacted): void {
+  add(broker: number, notification: CorruptSegment | FailedCompaction): void {
     if (notification.type === 'compaction-failed') this.#reportUncompacted(broker, notification);
     else this.#handling = this.#handling.then(() => this.#handleCorruption(broker, notification));
   }
 
-  #reportUncompacted(broker: number, { type: _, message, file, ...fault }: Uncompacted): void {
+  #reportUncompacted(broker: number, { type: _, message, file, ...fault }: FailedCompaction): void {
     this.#deps.report({
       ...fault,
       broker,
@@ -51,7 +51,7 @@ export class CorruptionReports {
     });
   }
 
-  async #handleCorruption(broker: number, corruption: Corruption): Promise<void> {
+  async #handleCorruption(broker: number, corruption: CorruptSegment): Promise<void> {
     const replaced = await this.#rereplicate(broker, corruption);
     if (replaced === 'gone') return;
     const { topic, partition, position, fromOffset, bytes, message } = corruption;
@@ -71,7 +71,7 @@ export class CorruptionReports {
    * Returns undefined if no other replica has the segment, and 'gone' if the corrupt segment was deleted
    * meanwhile.
    */
-  async #rereplicate(broker: number, { id }: Corruption): Promise<SetAsideSegment | 'gone' | undefined> {
+  async #rereplicate(broker: number, { id }: CorruptSegment): Promise<SetAsideSegment | 'gone' | undefined> {
     const { clock, changes, isr, topics, brokers } = this.#deps;
     for (;;) {
       const info = topics.find(id);
@@ -102,7 +102,7 @@ export class CorruptionReports {
     await this.#deps.changes.submit(command, ELECTION_TIMEOUT_MS);
   }
 
-  #hintFor(broker: number, { topic, partition }: Corruption): string {
+  #hintFor(broker: number, { topic, partition }: CorruptSegment): string {
     const directory = join(this.#deps.logDirOf(broker), partitionDirectory(topic, partition));
     return `No other replica is in sync. With the cluster stopped, \`npx tidemark log repair ${directory}\` shows what a repair would drop.`;
   }

@@ -1,6 +1,6 @@
 import { closingError, isUndecided, TidemarkError } from '../common/errors.ts';
 import type { PartitionInfo } from '../common/types.ts';
-import type { Command, ResultOf } from '../core/metadata/commands.ts';
+import type { Command, CommandResult } from '../core/metadata/commands.ts';
 import type { MetadataImage, MetadataPartition } from '../core/metadata/image.ts';
 import type { MetadataRecord, PartitionChangeRecord } from '../core/metadata/records.ts';
 import { pause, withTimeout } from '../platform/timers.ts';
@@ -30,7 +30,7 @@ interface PartitionChangesDeps
 }
 
 /** The outcome of a command. Empty until it is known. */
-interface Outcome {
+interface CommandOutcome {
   isCommitted?: true;
   result?: unknown;
   rejection?: unknown;
@@ -38,10 +38,10 @@ interface Outcome {
   transferring?: readonly number[];
 }
 
-interface Change {
+interface QueuedChange {
   readonly commandOf: () => Command | undefined;
   readonly prepare: (() => void) | undefined;
-  readonly outcome: Outcome;
+  readonly outcome: CommandOutcome;
   readonly done: () => void;
 }
 
@@ -66,7 +66,7 @@ interface Transfer {
  */
 export class PartitionChanges {
   readonly #deps: PartitionChangesDeps;
-  readonly #queue: Change[] = [];
+  readonly #queue: QueuedChange[] = [];
   /**
    * Partitions to announce: those that have changed, and those of announceAgain(). Maps each to the leader
    * that was announced before.
@@ -108,9 +108,9 @@ export class PartitionChanges {
    * Commits a command and announces the change, including its leadership transfers. Resolves to the result, and
    * rejects if the command is rejected.
    */
-  async submit<Each extends Command>(command: Each, timeoutMs: number): Promise<ResultOf<Each>> {
+  async submit<Each extends Command>(command: Each, timeoutMs: number): Promise<CommandResult<Each>> {
     let isSettled = false;
-    const outcome: Outcome = {};
+    const outcome: CommandOutcome = {};
     const announced = this.#enqueue(() => (isSettled ? undefined : command), undefined, outcome).then(() =>
       this.announced(outcome.transferring ?? []),
     );
@@ -121,7 +121,7 @@ export class PartitionChanges {
     }
     if (outcome.rejection !== undefined) throw outcome.rejection;
     if (!outcome.isCommitted) throw closingError();
-    return outcome.result as ResultOf<Each>;
+    return outcome.result as CommandResult<Each>;
   }
 
   /** Resolves when the brokers have been notified of all that is committed about these partitions. */
@@ -174,7 +174,11 @@ export class PartitionChanges {
       this.#changed.set(partition, before.partition(partition)?.leader ?? -1);
   }
 
-  #enqueue(commandOf: Change['commandOf'], prepare: Change['prepare'], outcome: Outcome): Promise<void> {
+  #enqueue(
+    commandOf: QueuedChange['commandOf'],
+    prepare: QueuedChange['prepare'],
+    outcome: CommandOutcome,
+  ): Promise<void> {
     if (this.isClosing) return Promise.resolve();
     return new Promise((done) => {
       this.#queue.push({ commandOf, prepare, outcome, done });
@@ -193,7 +197,7 @@ export class PartitionChanges {
     if (!this.isClosing) this.#state = 'idle';
   }
 
-  async #runBatch(changes: readonly Change[]): Promise<void> {
+  async #runBatch(changes: readonly QueuedChange[]): Promise<void> {
     const { metadata, topics, brokers } = this.#deps;
     const before = metadata.image;
     for (const { prepare } of changes) prepare?.();
@@ -218,7 +222,7 @@ export class PartitionChanges {
    * Commits the command, and retries until there is a quorum: leaders must not act on anything that a restart
    * would not find in the log.
    */
-  async #commit({ commandOf, outcome }: Change): Promise<void> {
+  async #commit({ commandOf, outcome }: QueuedChange): Promise<void> {
     while (!this.isClosing) {
       const command = commandOf();
       if (command === undefined) return;

@@ -4,7 +4,7 @@ import type { BalancedBroker } from '../core/balance/broker-loads.ts';
 import { describeRebalance, rebalanceInProgress } from '../core/balance/plan.ts';
 import { isReassigning } from '../core/metadata/decide-reassignment.ts';
 import type { RebalanceRequest } from '../shared/admin-requests.ts';
-import type { HostedBroker } from './broker-registry.ts';
+import type { BrokerIncarnation } from './broker-registry.ts';
 import type { CoordinatorContext } from './context.ts';
 import type { PartitionChanges } from './partition-changes.ts';
 import type { Reassignments } from './reassignments.ts';
@@ -69,7 +69,10 @@ export class Rebalancer {
     return describeRebalance(brokers, partitions);
   }
 
-  #describe({ handle: { id, state } }: HostedBroker, chosen: readonly number[] | undefined): BalancedBroker {
+  #describe(
+    { handle: { id, state } }: BrokerIncarnation,
+    chosen: readonly number[] | undefined,
+  ): BalancedBroker {
     const { metadata, brokers, availability } = this.#deps;
     const isExcluded = chosen?.includes(id) === false || availability.isDraining(id);
     const role = isExcluded || state === 'offline' ? 'draining' : availability.isLive(id) ? 'active' : 'down';

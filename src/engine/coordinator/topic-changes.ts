@@ -58,13 +58,13 @@ export interface NewTopic {
   readonly config?: TopicConfigInput | undefined;
 }
 
-interface ChangeOptions {
+interface TopicChangeOptions {
   /** Only checks whether the change is possible. */
   readonly validateOnly?: boolean | undefined;
   readonly timeoutMs?: number | undefined;
 }
 
-interface CreatePartitionsOptions extends ChangeOptions {
+interface CreatePartitionsOptions extends TopicChangeOptions {
   /** The replicas of each new partition, the preferred leader first. */
   readonly assignments?: readonly (readonly number[])[] | undefined;
 }
@@ -234,7 +234,7 @@ export class TopicChanges {
     name: string,
     set: TopicConfigInput,
     remove: readonly PropertyName[],
-    { validateOnly, timeoutMs }: ChangeOptions = {},
+    { validateOnly, timeoutMs }: TopicChangeOptions = {},
   ): Promise<void> {
     return this.#enqueue(timeoutMs, async (deadlineMs) => {
       const topic = this.#requireTopic(name);
@@ -270,7 +270,7 @@ export class TopicChanges {
     broker: number,
     set: ConfigValues,
     remove: readonly string[] | 'others',
-    { validateOnly, timeoutMs }: ChangeOptions = {},
+    { validateOnly, timeoutMs }: TopicChangeOptions = {},
   ): Promise<void> {
     return this.#enqueue(timeoutMs, async (deadlineMs) => {
       const { metadata, topics } = this.#deps;

@@ -1,4 +1,4 @@
-import { type Outcome, requireSuccess } from '../../engine/client/common-errors.ts';
+import { type PartResult, requireSuccess } from '../../engine/client/common-errors.ts';
 import type { RequestLink } from '../../engine/client/link.ts';
 import { TidemarkError } from '../../engine/common/errors.ts';
 import { isRetried, retry } from '../../engine/common/retry.ts';
@@ -33,7 +33,7 @@ export class ClusterChanges {
     api: Api<Q, A>,
     request: Partially<Message<Q>>,
     timeoutMs: number,
-    outcomesOf: (response: Message<A>) => readonly Outcome[],
+    outcomesOf: (response: Message<A>) => readonly PartResult[],
     isIdempotent = false,
   ): Promise<Message<A>> {
     const controller = () => this.connectToController();
@@ -73,7 +73,7 @@ export class ClusterChanges {
     api: Api<Q, A>,
     request: Partially<Message<Q>>,
     timeoutMs: number,
-    outcomesOf: (response: Message<A>) => readonly Outcome[],
+    outcomesOf: (response: Message<A>) => readonly PartResult[],
     isIdempotent = false,
   ): Promise<Message<A>> {
     const deadlineMs = nowMs() + timeoutMs;

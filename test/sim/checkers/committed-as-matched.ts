@@ -1,5 +1,5 @@
 import type { Voter } from '../../../src/engine/coordinator/metadata/voter.ts';
-import type { Message } from '../../../src/engine/core/raft/index.ts';
+import type { RaftMessage } from '../../../src/engine/core/raft/index.ts';
 import { type NodeView, nameOf, type Observer, type WorldView } from '../observer.ts';
 
 /** Later entries in its log may come from another leader, which the index alone does not show. */
@@ -17,7 +17,7 @@ export class CommittedAsMatched implements Observer {
     this.#world = world;
   }
 
-  sent({ voter }: NodeView, message: Message): void {
+  sent({ voter }: NodeView, message: RaftMessage): void {
     if (voter === undefined) return;
     const { kind } = message;
     if (kind === 'append' || kind === 'heartbeat' || kind === 'snapshot') this.#led.add(voter);

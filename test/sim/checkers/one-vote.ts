@@ -1,4 +1,4 @@
-import type { Member, Message } from '../../../src/engine/core/raft/index.ts';
+import type { Member, RaftMessage } from '../../../src/engine/core/raft/index.ts';
 import { type NodeView, nameOf, type Observer, type WorldView } from '../observer.ts';
 
 export class OneVote implements Observer {
@@ -11,7 +11,7 @@ export class OneVote implements Observer {
     this.#world = world;
   }
 
-  sent(_node: NodeView, message: Message): void {
+  sent(_node: NodeView, message: RaftMessage): void {
     const { kind, from, to, term } = message;
     if (kind === 'vote-request' && !message.isPreVote) this.#vote(from, from, term);
     if (kind === 'vote-response' && !message.isPreVote && message.isGranted) this.#vote(from, to, term);

@@ -1,4 +1,4 @@
-import { isSameMember, type Message } from '../../../src/engine/core/raft/index.ts';
+import { isSameMember, type RaftMessage } from '../../../src/engine/core/raft/index.ts';
 import { type NodeView, nameOf, type Observer, type WorldView } from '../observer.ts';
 
 export class PersistedFirst implements Observer {
@@ -9,7 +9,7 @@ export class PersistedFirst implements Observer {
     this.#world = world;
   }
 
-  sent({ member, durable }: NodeView, message: Message): void {
+  sent({ member, durable }: NodeView, message: RaftMessage): void {
     const term = durable.hardState?.term ?? 0;
     const isPreVote =
       (message.kind === 'vote-request' || message.kind === 'vote-response') && message.isPreVote;
@@ -31,7 +31,7 @@ export class PersistedFirst implements Observer {
     }
   }
 
-  #fail({ from, kind, term }: Message, why: string): void {
+  #fail({ from, kind, term }: RaftMessage, why: string): void {
     this.#world.violate(this.invariant, `${nameOf(from)} sends ${kind} of term ${term}: ${why}`);
   }
 }

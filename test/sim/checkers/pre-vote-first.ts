@@ -1,4 +1,4 @@
-import type { Message } from '../../../src/engine/core/raft/index.ts';
+import type { RaftMessage } from '../../../src/engine/core/raft/index.ts';
 import { type NodeView, nameOf, type Observer, type WorldView } from '../observer.ts';
 
 /**
@@ -16,7 +16,7 @@ export class PreVoteFirst implements Observer {
     this.#world = world;
   }
 
-  sent({ voter }: NodeView, message: Message): void {
+  sent({ voter }: NodeView, message: RaftMessage): void {
     const { kind, from, to, term } = message;
     if (kind === 'vote-response' && message.isPreVote && message.isGranted) {
       const key = `${to.directoryId} ${term}`;

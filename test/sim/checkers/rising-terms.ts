@@ -1,4 +1,4 @@
-import type { Message } from '../../../src/engine/core/raft/index.ts';
+import type { RaftMessage } from '../../../src/engine/core/raft/index.ts';
 import type { QuorumState } from '../../../src/engine/log/quorum-store.ts';
 import { type NodeView, nameOf, type Observer, type WorldView } from '../observer.ts';
 
@@ -12,7 +12,7 @@ export class RisingTerms implements Observer {
     this.#world = world;
   }
 
-  sent(_node: NodeView, message: Message): void {
+  sent(_node: NodeView, message: RaftMessage): void {
     const { from, term } = message;
     // A pre-vote has a term that has not begun.
     if ((message.kind === 'vote-request' || message.kind === 'vote-response') && message.isPreVote) return;

@@ -1,7 +1,7 @@
 import { closingError, TidemarkError } from '../../common/errors.ts';
 import { CONTROL_TIMEOUT_MS } from '../../common/limits.ts';
 import { apply } from '../../core/metadata/apply.ts';
-import type { Command, Decided, DecisionContext, ResultOf } from '../../core/metadata/commands.ts';
+import type { Command, CommandResult, Decided, DecisionContext } from '../../core/metadata/commands.ts';
 import { decideAll } from '../../core/metadata/controller.ts';
 import { decodeRecords } from '../../core/metadata/decode-records.ts';
 import { emptyImage, type MetadataImage, recordsOf } from '../../core/metadata/image.ts';
@@ -31,7 +31,7 @@ interface PendingCommand {
   cancel: () => void;
 }
 
-type Leader = NonNullable<Quorum<MetadataMachine>['leader']>;
+type QuorumLeader = NonNullable<Quorum<MetadataMachine>['leader']>;
 
 /**
  * Changes the metadata. Decides each command against the Raft leader's image, and resolves when the resulting
@@ -64,9 +64,9 @@ export class Controller {
   }
 
   /** Resolves when the change is committed and published. A rejected command changes nothing. */
-  submit<Each extends Command>(command: Each, timeoutMs = CONTROL_TIMEOUT_MS): Promise<ResultOf<Each>> {
+  submit<Each extends Command>(command: Each, timeoutMs = CONTROL_TIMEOUT_MS): Promise<CommandResult<Each>> {
     if (this.#isClosed) return Promise.reject(closingError());
-    const result = new Promise<ResultOf<Each>>((resolve, reject) => {
+    const result = new Promise<CommandResult<Each>>((resolve, reject) => {
       const pending: PendingCommand = { command, resolve, reject, isSettled: false, cancel: () => undefined };
       pending.cancel = this.#options.clock.schedule(timeoutMs, () => this.#expire(pending));
       this.#queue.push(pending);
@@ -116,7 +116,7 @@ export class Controller {
     this.#running = undefined;
   }
 
-  async #propose({ voter, machine }: Leader): Promise<void> {
+  async #propose({ voter, machine }: QuorumLeader): Promise<void> {
     const batch = this.#queue.splice(0, MAX_COMMANDS_PER_ENTRY);
     const commands = batch.map(({ command }) => command);
     // A command that fences a broker is urgent, because producers wait for the new leaders.

@@ -1,6 +1,6 @@
 import { isUndecided, TidemarkError } from '../../common/errors.ts';
 import type { QuorumStatus } from '../../common/status-types.ts';
-import type { Command, DecisionContext, ResultOf } from '../../core/metadata/commands.ts';
+import type { Command, CommandResult, DecisionContext } from '../../core/metadata/commands.ts';
 import type { MetadataImage } from '../../core/metadata/image.ts';
 import type { MetadataRecord } from '../../core/metadata/records.ts';
 import { nextQuorumChange, type VoterCandidate } from '../../core/metadata/voter-set.ts';
@@ -37,7 +37,7 @@ export interface MetadataOptions {
 }
 
 /** Receives the records of each committed entry, and the image to which they were applied. */
-type Subscriber = (records: readonly MetadataRecord[], before: MetadataImage) => void;
+type CommitListener = (records: readonly MetadataRecord[], before: MetadataImage) => void;
 
 /**
  * The metadata of a cluster: a replicated log with up to one voter per broker. A voter keeps its files in the
@@ -47,7 +47,7 @@ export class Metadata {
   readonly #options: MetadataOptions;
   readonly #controller: Controller;
   readonly #quorum: Controller['quorum'];
-  readonly #subscribers: Subscriber[] = [];
+  readonly #subscribers: CommitListener[] = [];
   /** Maps a broker to its running voter. */
   readonly #voters = new Map<number, OpenedVoter>();
   /** Maps a broker to a promise that resolves when the files of its last voter are closed. */
@@ -79,7 +79,7 @@ export class Metadata {
   }
 
   /** Calls back after each committed entry, with `image` up to date. */
-  subscribe(subscriber: Subscriber): void {
+  subscribe(subscriber: CommitListener): void {
     this.#subscribers.push(subscriber);
   }
 
@@ -168,7 +168,7 @@ export class Metadata {
   }
 
   /** Resolves when the change is committed. A rejected command changes nothing. */
-  submit<Each extends Command>(command: Each, timeoutMs?: number): Promise<ResultOf<Each>> {
+  submit<Each extends Command>(command: Each, timeoutMs?: number): Promise<CommandResult<Each>> {
     return this.#controller.submit(command, timeoutMs);
   }
 

@@ -3,7 +3,7 @@ import {
   defaultRaftOptions,
   isSameMember,
   type Member,
-  type Message,
+  type RaftMessage,
   type RaftOptions,
 } from '../../core/raft/index.ts';
 import type { Clock } from '../../platform/ports.ts';
@@ -22,7 +22,7 @@ export interface QuorumSetup {
   /** Whether requests to the quorum can reach this voter. */
   readonly isReachable?: (voter: number) => boolean;
   /** Sends a message, which then arrives through receive(). Default: it arrives at once. */
-  readonly send?: (message: Message) => void;
+  readonly send?: (message: RaftMessage) => void;
   /** Entries that a voter applies between two snapshots. */
   readonly snapshotIntervalEntries?: number | undefined;
   /** Called after each step of a voter. */
@@ -206,7 +206,7 @@ export class Quorum<M extends StateMachine = StateMachine> {
   }
 
   /** Delivers a message, or drops it if its voter is not running. */
-  receive(message: Message): void {
+  receive(message: RaftMessage): void {
     const { from, to } = message;
     if (this.#setup.isLinked?.(from.id, to.id) === false) return;
     this.#voters.get(to.id)?.voter.handle({ kind: 'message', message });

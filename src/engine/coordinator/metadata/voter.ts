@@ -4,12 +4,12 @@ import {
   type Entry,
   hasToPersist,
   type Member,
-  type Message,
   newOutput,
   type Persist,
   type ProposalKind,
   type RaftError,
   type RaftEvent,
+  type RaftMessage,
   RaftNode,
   type RaftOptions,
   type RaftOutput,
@@ -48,7 +48,7 @@ export interface VoterSetup {
   readonly snapshotIntervalEntries?: number | undefined;
   readonly random: () => number;
   readonly nowMs: () => number;
-  readonly send: (message: Message) => void;
+  readonly send: (message: RaftMessage) => void;
   /** Called when the role, term or leader may have changed, and with them the time of the next tick. */
   readonly onStep: (voter: Voter) => void;
   /** Called when an error has stopped the voter: its persisted state can no longer be relied on. */

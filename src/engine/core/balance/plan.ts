@@ -23,7 +23,7 @@ const MAX_SWAP_REPLICAS = 200;
 /** Smaller gains are rounding errors. */
 const MIN_GAIN = 1e-6;
 
-interface Placement {
+interface PlannedPartition {
   readonly source: BalancedPartition;
   /** The preferred leader comes first. */
   replicas: readonly number[];
@@ -36,7 +36,7 @@ interface Placement {
 /** A broker's load in the plan so far. */
 interface PlannedBroker {
   readonly broker: BalancedBroker;
-  readonly placed: Set<Placement>;
+  readonly placed: Set<PlannedPartition>;
   bytes: number;
   /**
    * The number of partitions that it would lead if each replica led for an equal share of the time. If this
@@ -48,8 +48,8 @@ interface PlannedBroker {
 }
 
 /** The move of one replica. */
-interface Step {
-  readonly placed: Placement;
+interface ReplicaMove {
+  readonly placed: PlannedPartition;
   readonly from: PlannedBroker;
   readonly to: PlannedBroker;
 }
@@ -144,11 +144,11 @@ class Plan {
   /** A partition whose useful move failed for lack of disk space. */
   #unplaced: BalancedPartition | undefined;
 
-  constructor(brokers: readonly BalancedBroker[], partitions: readonly Placement[]) {
+  constructor(brokers: readonly BalancedBroker[], partitions: readonly PlannedPartition[]) {
     this.#brokers = new Map(
       brokers.map((broker) => [
         broker.id,
-        { broker, placed: new Set<Placement>(), bytes: 0, leads: 0, traffic: 0 },
+        { broker, placed: new Set<PlannedPartition>(), bytes: 0, leads: 0, traffic: 0 },
       ]),
     );
     for (const { disk, freeBytes } of brokers) this.#freeBytes.set(disk, freeBytes * USABLE_SPACE_SHARE);
@@ -169,7 +169,7 @@ class Plan {
   }
 
   /** Moves the partition off draining brokers, as far as others can take it. */
-  drain(placed: Placement): void {
+  drain(placed: PlannedPartition): void {
     for (const id of placed.replicas) {
       const from = this.#brokers.get(id);
       if (from?.broker.role !== 'draining') continue;
@@ -181,7 +181,7 @@ class Plan {
   }
 
   /** Spreads the partition over as many racks as possible. */
-  spreadOverRacks(placed: Placement): void {
+  spreadOverRacks(placed: PlannedPartition): void {
     for (;;) {
       const holders = this.#active.filter(({ broker }) => placed.replicas.includes(broker.id));
       const step = this.#bestRackMove(placed, holders);
@@ -212,8 +212,8 @@ class Plan {
   }
 
   /** Returns the move from one of `sources` that spreads the partition best over racks. Load breaks ties. */
-  #bestRackMove(placed: Placement, sources: readonly PlannedBroker[]): Step | undefined {
-    let best: Step | undefined;
+  #bestRackMove(placed: PlannedPartition, sources: readonly PlannedBroker[]): ReplicaMove | undefined {
+    let best: ReplicaMove | undefined;
     let minCrowding = Number.POSITIVE_INFINITY;
     let bestGain = 0;
     for (const from of sources) {
@@ -232,7 +232,7 @@ class Plan {
   /**
    * How many more replicas of the partition the new rack has than the old one, without the one that moves.
    */
-  #crowding({ placed, from, to }: Step): number {
+  #crowding({ placed, from, to }: ReplicaMove): number {
     const inRackOf = ({ broker: { rack } }: PlannedBroker): number =>
       rack === null
         ? 0
@@ -242,12 +242,12 @@ class Plan {
   }
 
   /** Disk space is checked separately. */
-  #isAllowed(step: Step): boolean {
+  #isAllowed(step: ReplicaMove): boolean {
     const { placed, to } = step;
     return placed.source.leader !== -1 && !to.placed.has(placed) && this.#crowding(step) <= 0;
   }
 
-  #hasSpace({ placed: { source }, to: { broker } }: Step): boolean {
+  #hasSpace({ placed: { source }, to: { broker } }: ReplicaMove): boolean {
     if (source.replicas.includes(broker.id)) return true;
     if (source.bytes <= (this.#freeBytes.get(broker.disk) ?? 0)) return true;
     this.#unplaced = source;
@@ -257,7 +257,7 @@ class Plan {
   /** Moves the replicas with the highest gain per copied byte, between one pair of brokers. */
   #moveSome(limit: number): boolean {
     for (const [from, to] of this.#pairs(limit)) {
-      const score = new Map<Step, number>();
+      const score = new Map<ReplicaMove, number>();
       for (const placed of from.placed) {
         const step = { placed, from, to };
         const each = this.#scoreOf([step]);
@@ -278,7 +278,7 @@ class Plan {
     let pairs = 0;
     for (const [from, to] of this.#pairs(MAX_IMBALANCE)) {
       if (++pairs > MAX_SWAP_PAIRS) return false;
-      let best: readonly Step[] = [];
+      let best: readonly ReplicaMove[] = [];
       let bestScore = 0;
       const back = sample(to.placed).map((placed) => ({ placed, from: to, to: from }));
       for (const placed of sample(from.placed)) {
@@ -309,7 +309,7 @@ class Plan {
   }
 
   /** The gain per copied byte. A replica that returns to its original broker copies nothing. */
-  #scoreOf(steps: readonly Step[]): number {
+  #scoreOf(steps: readonly ReplicaMove[]): number {
     const gain = this.#gainOf(steps);
     if (gain < MIN_GAIN) return 0;
     let copied = 0;
@@ -325,7 +325,7 @@ class Plan {
   }
 
   /** How much these steps reduce the imbalance. All of them must be between the same two brokers. */
-  #gainOf(steps: readonly Step[]): number {
+  #gainOf(steps: readonly ReplicaMove[]): number {
     const [{ from, to }] = steps;
     let bytes = 0;
     let leads = 0;
@@ -352,7 +352,7 @@ class Plan {
     );
   }
 
-  #apply({ placed, from, to }: Step): void {
+  #apply({ placed, from, to }: ReplicaMove): void {
     const { replicas, bytes } = placed.source;
     placed.replicas = placed.replicas.map((id) => (id === from.broker.id ? to.broker.id : id));
     from.placed.delete(placed);
@@ -377,7 +377,7 @@ class Plan {
   }
 }
 
-function addReplica(holder: PlannedBroker | undefined, placed: Placement): void {
+function addReplica(holder: PlannedBroker | undefined, placed: PlannedPartition): void {
   if (holder === undefined) return;
   holder.placed.add(placed);
   holder.bytes += placed.source.bytes;
@@ -390,7 +390,7 @@ function ratio(value: number, mean: number): number {
 }
 
 /** Samples replicas of all sizes. */
-function sample(placed: ReadonlySet<Placement>): Placement[] {
+function sample(placed: ReadonlySet<PlannedPartition>): PlannedPartition[] {
   const sorted = [...placed].sort((one, other) => other.source.bytes - one.source.bytes);
   const stride = Math.ceil(sorted.length / MAX_SWAP_REPLICAS);
   return sorted.filter((_, n) => n % stride === 0);
@@ -400,8 +400,8 @@ function sample(placed: ReadonlySet<Placement>): Placement[] {
  * Spreads preferred leaders evenly by reordering replicas, which copies nothing. If an overloaded broker
  * shares no partition with an underloaded one, leaderships shift along a chain of brokers.
  */
-function spreadLeaders(partitions: readonly Placement[], brokers: readonly number[]): void {
-  const led = new Map(brokers.map((id) => [id, new Set<Placement>()]));
+function spreadLeaders(partitions: readonly PlannedPartition[], brokers: readonly number[]): void {
+  const led = new Map(brokers.map((id) => [id, new Set<PlannedPartition>()]));
   for (const partition of partitions) {
     const leader = partition.replicas.find((id) => led.has(id));
     if (leader !== undefined) lead(partition, leader, led);
@@ -419,22 +419,26 @@ function spreadLeaders(partitions: readonly Placement[], brokers: readonly numbe
 }
 
 interface LeaderStep {
-  readonly partition: Placement;
+  readonly partition: PlannedPartition;
   readonly from: number;
   readonly to: number;
 }
 
-function lead(partition: Placement, leader: number, led: ReadonlyMap<number, Set<Placement>>): void {
+function lead(
+  partition: PlannedPartition,
+  leader: number,
+  led: ReadonlyMap<number, Set<PlannedPartition>>,
+): void {
   led.get(leader)?.add(partition);
   prefer(partition, leader);
 }
 
-function prefer(partition: Placement, leader: number): void {
+function prefer(partition: PlannedPartition, leader: number): void {
   partition.replicas = [leader, ...partition.replicas.filter((id) => id !== leader)];
 }
 
 /** Finds the shortest path from a broker with many leaders to one that has at least two fewer. */
-function shortestPath(led: ReadonlyMap<number, ReadonlySet<Placement>>): LeaderStep[] | undefined {
+function shortestPath(led: ReadonlyMap<number, ReadonlySet<PlannedPartition>>): LeaderStep[] | undefined {
   const size = (id: number): number => led.get(id)?.size ?? 0;
   const sources = [...led.keys()].sort((one, other) => size(other) - size(one));
   for (const source of sources) {
@@ -460,11 +464,14 @@ function stepsTo(end: number, reached: ReadonlyMap<number, LeaderStep | undefine
  * Evens out the traffic by exchanging the leaders of a busy and a quiet partition. That copies nothing, and
  * each broker leads as many partitions as before.
  */
-function spreadBusyLeaders(partitions: readonly Placement[], brokers: readonly BalancedBroker[]): void {
+function spreadBusyLeaders(
+  partitions: readonly PlannedPartition[],
+  brokers: readonly BalancedBroker[],
+): void {
   const planned = partitions.map(({ source, replicas }) => ({ ...source, replicas, leader: replicas[0] }));
   const traffic = new Map(loadsOf(brokers, planned).map((load) => [load.broker, load.bytesPerSecond]));
   const of = (id: number): number => traffic.get(id) ?? 0;
-  const sent = ({ source }: Placement): number => leaderTraffic(source);
+  const sent = ({ source }: PlannedPartition): number => leaderTraffic(source);
   const quietFirst = partitions.toSorted((one, other) => sent(one) - sent(other));
   const tolerance = quietFirst.reduce((max, each) => Math.max(max, sent(each)), TRAFFIC_TOLERANCE);
   const isEven = (limit: number): boolean => isBalanced([...traffic.values()], limit, tolerance);
@@ -474,7 +481,7 @@ function spreadBusyLeaders(partitions: readonly Placement[], brokers: readonly B
     const [from, ...followers] = busy.replicas;
     const [to] = followers.filter((id) => traffic.has(id)).sort((one, other) => of(one) - of(other));
     if (to === undefined || of(to) >= of(from)) continue;
-    const shiftWith = (other: Placement): number => sent(busy) - sent(other);
+    const shiftWith = (other: PlannedPartition): number => sent(busy) - sent(other);
     const helping = quietFirst.filter(
       (other) =>
         other.replicas[0] === to &&

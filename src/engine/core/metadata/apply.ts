@@ -38,7 +38,7 @@ export function apply(
 ): MetadataImage {
   if (offset < image.offset) invalidRecord(`offset ${offset} comes after offset ${image.offset}`);
   if (term < image.term) invalidRecord(`term ${term} comes after term ${image.term}`);
-  const draft = new Draft(image.fields);
+  const draft = new ImageDraft(image.fields);
   for (const record of records) draft.apply(record);
   return draft.build(offset, term);
 }
@@ -50,7 +50,7 @@ function invalidRecord(what: string): never {
 type IndexName = 'held' | 'led';
 
 /** A mutable image. */
-class Draft {
+class ImageDraft {
   readonly fields: { -readonly [name in keyof ImageFields]: ImageFields[name] };
   readonly #owner: Owner = {};
   /**

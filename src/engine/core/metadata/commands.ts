@@ -143,20 +143,20 @@ export interface RemovePartitions {
   readonly count: number;
 }
 
-interface ConfigChange {
+interface ConfigCommand {
   readonly set?: { readonly [name: string]: unknown } | undefined;
   /** Properties to reset to their defaults. */
   readonly remove?: readonly string[] | undefined;
   readonly validateOnly?: boolean | undefined;
 }
 
-export interface AlterTopicConfig extends ConfigChange {
+export interface AlterTopicConfig extends ConfigCommand {
   readonly type: 'alter-topic-config';
   readonly topic: string;
 }
 
 /** Changes the defaults of all topics, with ALL_BROKERS, or the properties of one broker. */
-export interface AlterBrokerConfig extends ConfigChange {
+export interface AlterBrokerConfig extends ConfigCommand {
   readonly type: 'alter-broker-config';
   readonly broker: number;
 }
@@ -281,7 +281,7 @@ export interface CreatedTopic {
 }
 
 /** The result of each command, returned once its records are committed. */
-export interface Results {
+export interface CommandResults {
   'create-cluster': undefined;
   'register-broker': { readonly epoch: number };
   /** The epochs of the brokers, and the partitions without a leader. */
@@ -317,7 +317,7 @@ export interface Results {
 }
 
 /** An accepted command: the records to commit atomically, and the result to return then. */
-export interface Outcome<Result> {
+export interface Accepted<Result> {
   /** Empty if nothing changes. */
   readonly records: readonly MetadataRecord[];
   readonly result: Result;
@@ -337,7 +337,7 @@ export interface Failed {
   readonly rejection: unknown;
 }
 
-export type Decision<Result> = Outcome<Result> | Rejected;
+export type Decision<Result> = Accepted<Result> | Rejected;
 /** The decision on one command of a batch. */
 export type Decided = Decision<unknown> | Failed;
-export type ResultOf<Each extends Command> = Results[Each['type']];
+export type CommandResult<Each extends Command> = CommandResults[Each['type']];

@@ -3,14 +3,14 @@
 import { show, TidemarkError } from '../../common/errors.ts';
 import { apply } from './apply.ts';
 import type {
+  Accepted,
   Command,
+  CommandResult,
+  CommandResults,
   CreateCluster,
   Decided,
   Decision,
   DecisionContext,
-  Outcome,
-  ResultOf,
-  Results,
 } from './commands.ts';
 import { alterUser, createAcls, deleteAcls } from './decide-access.ts';
 import {
@@ -41,7 +41,7 @@ type Deciders = {
     image: MetadataImage,
     command: Extract<Command, { readonly type: Type }>,
     context: DecisionContext,
-  ) => Outcome<Results[Type]>;
+  ) => Accepted<CommandResults[Type]>;
 };
 
 const deciders: Deciders = {
@@ -78,13 +78,13 @@ export function decide<Each extends Command>(
   image: MetadataImage,
   command: Each,
   context: DecisionContext,
-): Decision<ResultOf<Each>> {
+): Decision<CommandResult<Each>> {
   try {
     if (!Object.hasOwn(deciders, (command as Command | null)?.type ?? '')) throw unknownCommand(command);
     if (image.clusterId === undefined && command.type !== 'create-cluster')
       throw new TidemarkError('INVALID_ARGUMENT', 'There is no cluster yet. Create it first.');
     // The table's type guarantees that each function matches its command.
-    const decider = deciders[command.type] as (...args: unknown[]) => Outcome<ResultOf<Each>>;
+    const decider = deciders[command.type] as (...args: unknown[]) => Accepted<CommandResult<Each>>;
     return decider(image, command, context);
   } catch (error) {
     if (error instanceof TidemarkError) return { records: [], rejection: error };
@@ -133,7 +133,7 @@ function requireReadable({ type }: Command, records: readonly MetadataRecord[]):
   }
 }
 
-function createCluster(image: MetadataImage, { clusterId }: CreateCluster): Outcome<undefined> {
+function createCluster(image: MetadataImage, { clusterId }: CreateCluster): Accepted<undefined> {
   if (typeof clusterId !== 'string' || !CLUSTER_ID.test(clusterId)) {
     throw new TidemarkError(
       'INVALID_ARGUMENT',

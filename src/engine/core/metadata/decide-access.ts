@@ -1,12 +1,12 @@
 import { show, TidemarkError } from '../../common/errors.ts';
 import { MAX_ACLS, MAX_STORED_USERS } from '../../common/limits.ts';
 import { type Acl, checkAcl, checkAclFilter, keyOfAcl, matchesFilter } from '../access/acl.ts';
-import type { AlterUser, CreateAcls, DeleteAcls, Outcome, ResultOf } from './commands.ts';
+import type { Accepted, AlterUser, CommandResult, CreateAcls, DeleteAcls } from './commands.ts';
 import type { MetadataImage } from './image.ts';
 import { USER_NAME } from './records.ts';
 
 /** Existing rules are skipped. */
-export function createAcls(image: MetadataImage, { acls }: CreateAcls): Outcome<undefined> {
+export function createAcls(image: MetadataImage, { acls }: CreateAcls): Accepted<undefined> {
   const added = new Map(acls.map((acl) => [keyOfAcl(acl), checkAcl(acl)]));
   const isNew = ([key]: readonly [string, Acl]): boolean => !image.fields.acls.has(key);
   const records = [...added].filter(isNew).map(([, acl]) => ({ type: 'acl' as const, ...acl }));
@@ -18,7 +18,10 @@ export function createAcls(image: MetadataImage, { acls }: CreateAcls): Outcome<
   return { records, result: undefined };
 }
 
-export function deleteAcls(image: MetadataImage, { filters }: DeleteAcls): Outcome<ResultOf<DeleteAcls>> {
+export function deleteAcls(
+  image: MetadataImage,
+  { filters }: DeleteAcls,
+): Accepted<CommandResult<DeleteAcls>> {
   const acls = image.acls();
   const deleted = filters.map((filter) => {
     checkAclFilter(filter);
@@ -32,7 +35,7 @@ export function deleteAcls(image: MetadataImage, { filters }: DeleteAcls): Outco
 const SALT = /^.{1,1000}$/;
 
 /** Removing a user's last credential deletes the user. */
-export function alterUser(image: MetadataImage, { name, set, remove }: AlterUser): Outcome<undefined> {
+export function alterUser(image: MetadataImage, { name, set, remove }: AlterUser): Accepted<undefined> {
   if (!USER_NAME.test(name) || !set.every(({ salt }) => SALT.test(salt))) {
     const message = `A user needs a name of 1 to 255 characters, and each password a salt; got the name ${show(name)}.`;
     throw new TidemarkError('UNACCEPTABLE_CREDENTIAL', message);

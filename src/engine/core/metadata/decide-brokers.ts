@@ -9,14 +9,14 @@ import {
 } from '../../common/limits.ts';
 import { replicationFactorOf } from '../replication/min-isr.ts';
 import type {
+  Accepted,
   AllocateProducerIds,
   BrokerIdentity,
+  CommandResult,
   DecisionContext,
   FenceBroker,
-  Outcome,
   RegisterBroker,
   RemoveBroker,
-  ResultOf,
   ShutDownBroker,
   StartCluster,
   UnfenceBroker,
@@ -45,7 +45,7 @@ export function registerBroker(
   image: MetadataImage,
   command: RegisterBroker,
   context: DecisionContext,
-): Outcome<ResultOf<RegisterBroker>> {
+): Accepted<CommandResult<RegisterBroker>> {
   checkIdentity(command);
   const { broker: id, directoryId, rack } = command;
   const before = image.broker(id);
@@ -75,7 +75,7 @@ export function startCluster(
   image: MetadataImage,
   command: StartCluster,
   { defaults }: DecisionContext,
-): Outcome<ResultOf<StartCluster>> {
+): Accepted<CommandResult<StartCluster>> {
   checkStart(command);
   for (const identity of command.brokers) checkIdentity(identity);
   const starting = [...command.brokers].sort((one, other) => one.broker - other.broker);
@@ -129,7 +129,7 @@ export function fenceBroker(
   image: MetadataImage,
   { broker, epoch }: FenceBroker,
   context: DecisionContext,
-): Outcome<undefined> {
+): Accepted<undefined> {
   const before = registrationOf(image, broker, epoch);
   const after = { ...before, state: 'fenced' } as const;
   return {
@@ -145,7 +145,7 @@ export function unfenceBroker(
   image: MetadataImage,
   { broker, epoch }: UnfenceBroker,
   context: DecisionContext,
-): Outcome<ResultOf<UnfenceBroker>> {
+): Accepted<CommandResult<UnfenceBroker>> {
   const before = registrationOf(image, broker, epoch);
   if (before.state === 'shutting-down') return { records: [], result: { state: before.state } };
   const after = { ...before, state: 'active' } as const;
@@ -165,7 +165,7 @@ export function shutDownBroker(
   image: MetadataImage,
   { broker, epoch }: ShutDownBroker,
   context: DecisionContext,
-): Outcome<ResultOf<ShutDownBroker>> {
+): Accepted<CommandResult<ShutDownBroker>> {
   const before = registrationOf(image, broker, epoch);
   if (before.state === 'fenced') return { records: [], result: { isDone: true, waitsFor: [] } };
   const after = { ...before, state: 'shutting-down' } as const;
@@ -189,7 +189,7 @@ export function removeBroker(
   image: MetadataImage,
   { broker }: RemoveBroker,
   context: DecisionContext,
-): Outcome<undefined> {
+): Accepted<undefined> {
   const { epoch } = registeredBroker(image, broker);
   const { size = 0 } = image.fields.held.get(broker) ?? {};
   if (size > 0) {
@@ -214,7 +214,7 @@ export function removeBroker(
 export function allocateProducerIds(
   image: MetadataImage,
   { broker, epoch }: AllocateProducerIds,
-): Outcome<ResultOf<AllocateProducerIds>> {
+): Accepted<CommandResult<AllocateProducerIds>> {
   registrationOf(image, broker, epoch);
   const { nextProducerId } = image.fields;
   const first = nextProducerId === 0 ? firstProducerId(image.clusterId ?? '') : nextProducerId;

@@ -3,7 +3,13 @@ import { isCompacted, type TopicConfig, withDefaults } from '../../common/config
 import { TidemarkError } from '../../common/errors.ts';
 import { MAX_BROKER_CONFIG_BYTES } from '../../common/limits.ts';
 import { apply } from './apply.ts';
-import type { AlterBrokerConfig, AlterTopicConfig, DecisionContext, Outcome, ResultOf } from './commands.ts';
+import type {
+  Accepted,
+  AlterBrokerConfig,
+  AlterTopicConfig,
+  CommandResult,
+  DecisionContext,
+} from './commands.ts';
 import { Eligibility } from './election.ts';
 import { existingTopic, type MetadataImage, type MetadataPartition, registeredBroker } from './image.ts';
 import { ALL_BROKERS, type ConfigValues, type MetadataRecord } from './records.ts';
@@ -13,7 +19,7 @@ export function alterTopicConfig(
   image: MetadataImage,
   { topic, set, remove, validateOnly }: AlterTopicConfig,
   context: DecisionContext,
-): Outcome<ResultOf<AlterTopicConfig>> {
+): Accepted<CommandResult<AlterTopicConfig>> {
   const { topicId, config: before, partitions } = existingTopic(image, topic);
   const altered = alterConfig(before, set, remove, clusterDefaults(image, context.defaults));
   const config = applyPolicy(context.topicPolicy, before, altered, partitions.length);
@@ -29,7 +35,7 @@ export function alterBrokerConfig(
   image: MetadataImage,
   { broker, set, remove, validateOnly }: AlterBrokerConfig,
   context: DecisionContext,
-): Outcome<ResultOf<AlterBrokerConfig>> {
+): Accepted<CommandResult<AlterBrokerConfig>> {
   const { defaults } = context;
   const isForAll = broker === ALL_BROKERS;
   if (!isForAll) registeredBroker(image, broker);

@@ -1,12 +1,12 @@
 import { requireInteger, show, TidemarkError } from '../../common/errors.ts';
 import { apply } from './apply.ts';
 import type {
+  Accepted,
   AlterIsr,
   BalanceLeaders,
+  CommandResult,
   DecisionContext,
   ElectLeader,
-  Outcome,
-  ResultOf,
 } from './commands.ts';
 import { Eligibility } from './election.ts';
 import { existingPartition, type MetadataImage, type MetadataPartition, registrationOf } from './image.ts';
@@ -16,7 +16,7 @@ export function alterIsr(
   image: MetadataImage,
   command: AlterIsr,
   context: DecisionContext,
-): Outcome<ResultOf<AlterIsr>> {
+): Accepted<CommandResult<AlterIsr>> {
   registrationOf(image, command.broker, command.epoch);
   const partition = typeof command.partition === 'number' ? image.partition(command.partition) : undefined;
   if (partition === undefined) {
@@ -103,7 +103,7 @@ export function electLeader(
   image: MetadataImage,
   { topic, partition: index, election = 'preferred', insteadOf }: ElectLeader,
   context: DecisionContext,
-): Outcome<ResultOf<ElectLeader>> {
+): Accepted<CommandResult<ElectLeader>> {
   const partition = existingPartition(image, topic, index);
   const eligibility = new Eligibility(image, context);
   if (election === 'unclean') return electUncleanly(partition, eligibility);
@@ -146,7 +146,7 @@ export function noCandidateError(
 function electUncleanly(
   partition: MetadataPartition,
   eligibility: Eligibility,
-): Outcome<ResultOf<ElectLeader>> {
+): Accepted<CommandResult<ElectLeader>> {
   const { leader: before, topic, partition: index } = partition;
   const label = `partition ${index} of '${topic}'`;
   if (before !== -1) {
@@ -166,7 +166,7 @@ export function balanceLeaders(
   image: MetadataImage,
   _: BalanceLeaders,
   context: DecisionContext,
-): Outcome<ResultOf<BalanceLeaders>> {
+): Accepted<CommandResult<BalanceLeaders>> {
   const eligibility = new Eligibility(image, context);
   const records: MetadataRecord[] = [];
   const moved: number[] = [];

@@ -1,11 +1,11 @@
 import { requireInteger, show, TidemarkError } from '../../common/errors.ts';
 import type {
+  Accepted,
+  CommandResult,
   DecisionContext,
   EndReassignments,
-  Outcome,
   Reassign,
   ReassignTarget,
-  ResultOf,
 } from './commands.ts';
 import { Eligibility, type PartitionUpdate } from './election.ts';
 import { existingPartition, type MetadataImage, type MetadataPartition } from './image.ts';
@@ -15,7 +15,7 @@ export function reassign(
   image: MetadataImage,
   { targets, throttle }: Reassign,
   context: DecisionContext,
-): Outcome<ResultOf<Reassign>> {
+): Accepted<CommandResult<Reassign>> {
   if (!Array.isArray(targets)) {
     throw new TidemarkError(
       'INVALID_ARGUMENT',
@@ -45,7 +45,7 @@ export function endReassignments(
   image: MetadataImage,
   _: EndReassignments,
   context: DecisionContext,
-): Outcome<ResultOf<EndReassignments>> {
+): Accepted<CommandResult<EndReassignments>> {
   const eligibility = new Eligibility(image, context);
   const records = image
     .partitions()

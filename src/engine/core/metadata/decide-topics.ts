@@ -3,14 +3,14 @@ import { MAX_PARTITIONS, MAX_PARTITIONS_PER_TOPIC } from '../../common/limits.ts
 import { currentLoad, NO_LOAD, weighLoads } from '../balance/broker-loads.ts';
 import { replicationFactorOf } from '../replication/min-isr.ts';
 import type {
+  Accepted,
+  CommandResult,
   CompleteCreation,
   CreatePartitions,
   CreateTopic,
   DecisionContext,
   DeleteTopic,
-  Outcome,
   RemovePartitions,
-  ResultOf,
 } from './commands.ts';
 import { Eligibility } from './election.ts';
 import { existingTopic, type MetadataImage, type MetadataPartition } from './image.ts';
@@ -19,11 +19,11 @@ import type { PartitionRecord } from './records.ts';
 import { applyPolicy, clusterDefaults, parseConfig } from './topic-config.ts';
 import { caseCollisionError, checkNewTopicName } from './topic-name.ts';
 
-type Assignments = readonly (readonly number[])[];
+type ReplicaLists = readonly (readonly number[])[];
 
 /** The replicas of new partitions, and how many more each is to get later. */
 interface Placement {
-  readonly assignments: Assignments;
+  readonly assignments: ReplicaLists;
   readonly missing: number;
 }
 
@@ -40,7 +40,7 @@ export function createTopic(
   image: MetadataImage,
   command: CreateTopic,
   context: DecisionContext,
-): Outcome<ResultOf<CreateTopic>> {
+): Accepted<CommandResult<CreateTopic>> {
   const { name, validateOnly } = command;
   checkNewTopicName(name);
   if (image.topic(name) !== undefined) throw topicExistsError(name);
@@ -59,7 +59,10 @@ export function createTopic(
   };
 }
 
-export function deleteTopic(image: MetadataImage, { name }: DeleteTopic): Outcome<ResultOf<DeleteTopic>> {
+export function deleteTopic(
+  image: MetadataImage,
+  { name }: DeleteTopic,
+): Accepted<CommandResult<DeleteTopic>> {
   const { topicId, partitions } = existingTopic(image, name);
   return { records: [{ type: 'topic-removed', topicId }], result: { topicId, partitions } };
 }
@@ -68,7 +71,7 @@ export function createPartitions(
   image: MetadataImage,
   { topic: name, count, assignments: given, validateOnly }: CreatePartitions,
   context: DecisionContext,
-): Outcome<ResultOf<CreatePartitions>> {
+): Accepted<CommandResult<CreatePartitions>> {
   const { topicId, partitions, config } = existingTopic(image, name);
   const before = partitions.length;
   checkPartitions(count);
@@ -104,7 +107,7 @@ export function createPartitions(
 export function completeCreation(
   image: MetadataImage,
   command: Pick<CompleteCreation, 'partitions'>,
-): Outcome<undefined> {
+): Accepted<undefined> {
   const partitions = command.partitions.filter((id) => image.partition(id)?.isNew === true);
   return {
     records: partitions.length === 0 ? [] : [{ type: 'logs-created', partitions }],
@@ -115,7 +118,7 @@ export function completeCreation(
 export function removePartitions(
   image: MetadataImage,
   { topic: name, count }: RemovePartitions,
-): Outcome<undefined> {
+): Accepted<undefined> {
   const { topicId, partitions } = existingTopic(image, name);
   const isLess = requireInteger('a number of partitions', count, 1) < partitions.length;
   return { records: isLess ? [{ type: 'partitions-removed', topicId, count }] : [], result: undefined };
@@ -218,7 +221,7 @@ function checkPartitionIds(image: MetadataImage, partitions: number): void {
   );
 }
 
-function checkAssignments(image: MetadataImage, assignments: Assignments): void {
+function checkAssignments(image: MetadataImage, assignments: ReplicaLists): void {
   const reject = (what: string): never => {
     throw new TidemarkError('INVALID_REPLICA_ASSIGNMENT', what);
   };

@@ -15,8 +15,8 @@ import {
 } from './records.ts';
 
 /** Returns a description of the expected value, or undefined if the value is valid. */
-type Check = (value: unknown) => string | undefined;
-type Fields = { readonly [name: string]: Check };
+type FieldCheck = (value: unknown) => string | undefined;
+type FieldChecks = { readonly [name: string]: FieldCheck };
 
 const MAX_EPOCH = 2 ** 31 - 1;
 const PROPERTY = /^[a-z0-9._-]{1,200}$/;
@@ -26,11 +26,11 @@ const uuid = text(UUID);
 const counter = integer(0);
 const epoch = integer(0, MAX_EPOCH);
 const partitionId = integer(0, MAX_PARTITIONS - 1);
-const leader: Check = (value) => (value === -1 ? undefined : brokerId(value));
+const leader: FieldCheck = (value) => (value === -1 ? undefined : brokerId(value));
 const state = oneOf(['fenced', 'active', 'shutting-down']);
 
 const name = text(/^.{1,1000}$/su);
-const acl: Fields = {
+const acl: FieldChecks = {
   resourceType: oneOf(Object.keys(resourceTypes)),
   resourceName: name,
   patternType: oneOf(Object.keys(patternTypes)),
@@ -40,7 +40,7 @@ const acl: Fields = {
   permission: oneOf(Object.keys(permissions)),
 };
 const base64 = text(/^[A-Za-z0-9+/]+=*$/);
-const credentialFields: Fields = {
+const credentialFields: FieldChecks = {
   mechanism: oneOf(['SCRAM-SHA-256', 'SCRAM-SHA-512']),
   salt: base64,
   iterations: integer(1),
@@ -49,7 +49,7 @@ const credentialFields: Fields = {
 };
 
 /** The fields of every record, in the order in which they are written. */
-const fieldsByType: { readonly [type in MetadataRecord['type']]: Fields } = {
+const fieldsByType: { readonly [type in MetadataRecord['type']]: FieldChecks } = {
   cluster: { clusterId: text(CLUSTER_ID), version: integer(1) },
   broker: { id: brokerId, epoch: counter, directoryId: uuid, rack: orNull(text(RACK)), state },
   'broker-state': { id: brokerId, epoch: counter, state },
@@ -178,23 +178,23 @@ function credentials(value: unknown): string | undefined {
   return isValid ? undefined : 'a list of SCRAM credentials';
 }
 
-function integer(min: number, max = Number.MAX_SAFE_INTEGER): Check {
+function integer(min: number, max = Number.MAX_SAFE_INTEGER): FieldCheck {
   return (value) =>
     typeof value === 'number' && Number.isInteger(value) && value >= min && value <= max
       ? undefined
       : `a whole number from ${min} to ${max}`;
 }
 
-function text(pattern: RegExp): Check {
+function text(pattern: RegExp): FieldCheck {
   return (value) =>
     typeof value === 'string' && pattern.test(value) ? undefined : `a string that matches ${pattern}`;
 }
 
-function oneOf(choices: readonly string[]): Check {
+function oneOf(choices: readonly string[]): FieldCheck {
   return (value) => (choices.includes(value as string) ? undefined : `one of ${choices.join(', ')}`);
 }
 
-function brokers(atLeast: number): Check {
+function brokers(atLeast: number): FieldCheck {
   return (value) =>
     Array.isArray(value) &&
     value.length >= atLeast &&
@@ -217,14 +217,14 @@ function config(value: unknown): string | undefined {
   return isValid ? undefined : 'an object of property names with strings or numbers';
 }
 
-function orNull(check: Check): Check {
+function orNull(check: FieldCheck): FieldCheck {
   return (value) => {
     const expected = value === null ? undefined : check(value);
     return expected === undefined ? undefined : `${expected}, or null`;
   };
 }
 
-function orAbsent(check: Check): Check {
+function orAbsent(check: FieldCheck): FieldCheck {
   return (value) => (value === undefined ? undefined : check(value));
 }
 

@@ -156,7 +156,7 @@ export function changeOf(
 ): PartitionChangeRecord | undefined {
   const { leader = before.leader } = next;
   const eligible = eligibleAfter(before, next, minIsr, hasLog);
-  const record: Draft = {
+  const record: ChangeDraft = {
     type: 'partition-change',
     id: before.id,
     partitionEpoch: before.partitionEpoch + 1,
@@ -207,7 +207,7 @@ export function completeReassignment(
   };
 }
 
-type Draft = { -readonly [name in keyof PartitionChangeRecord]: PartitionChangeRecord[name] };
+type ChangeDraft = { -readonly [name in keyof PartitionChangeRecord]: PartitionChangeRecord[name] };
 
 /** The number of fields in a record without changes. */
 const KEY_FIELDS = 3;

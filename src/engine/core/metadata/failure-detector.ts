@@ -5,7 +5,7 @@ export interface CheckResult {
   readonly nextCheckMs: number;
 }
 
-interface Session {
+interface HeartbeatSession {
   /** The sender's timestamp of its last heartbeat. Undefined before the first. */
   heartbeatMs: number | undefined;
   /** The time of the latest heartbeat, or of the session's restart. It never decreases. */
@@ -26,7 +26,7 @@ const CHECKS_PER_SESSION = 4;
 export class FailureDetector {
   readonly #intervalMs: number;
   readonly #sessionMs: number;
-  readonly #sessions = new Map<number, Session>();
+  readonly #sessions = new Map<number, HeartbeatSession>();
   #expectedMs = Number.POSITIVE_INFINITY;
 
   /** A heartbeat is expected every `intervalMs`. A sender without one for `sessionMs` is suspected. */

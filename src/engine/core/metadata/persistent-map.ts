@@ -25,17 +25,17 @@ class Leaf<K, V> {
  */
 class Branch<K, V> {
   bitmap: number;
-  readonly nodes: Node<K, V>[];
+  readonly nodes: TrieNode<K, V>[];
   readonly owner: Owner | undefined;
 
-  constructor(bitmap: number, nodes: Node<K, V>[], owner: Owner | undefined) {
+  constructor(bitmap: number, nodes: TrieNode<K, V>[], owner: Owner | undefined) {
     this.bitmap = bitmap;
     this.nodes = nodes;
     this.owner = owner;
   }
 }
 
-type Node<K, V> = Leaf<K, V> | Branch<K, V>;
+type TrieNode<K, V> = Leaf<K, V> | Branch<K, V>;
 
 /**
  * An immutable hash array mapped trie: set() and delete() return a new map that shares all nodes but one
@@ -44,9 +44,9 @@ type Node<K, V> = Leaf<K, V> | Branch<K, V>;
  */
 export class PersistentMap<K extends string | number, V> {
   readonly size: number;
-  readonly #root: Node<K, V> | undefined;
+  readonly #root: TrieNode<K, V> | undefined;
 
-  private constructor(size: number, root: Node<K, V> | undefined) {
+  private constructor(size: number, root: TrieNode<K, V> | undefined) {
     this.size = size;
     this.#root = root;
   }
@@ -111,7 +111,10 @@ function popCount(bits: number): number {
   return Math.imul((count + (count >>> 4)) & 0x0f0f0f0f, 0x01010101) >>> 24;
 }
 
-function find<K extends string | number, V>(root: Node<K, V> | undefined, key: K): Leaf<K, V> | undefined {
+function find<K extends string | number, V>(
+  root: TrieNode<K, V> | undefined,
+  key: K,
+): Leaf<K, V> | undefined {
   const hash = hashOf(key);
   let node = root;
   for (let shift = 0; node instanceof Branch; shift += BITS) {
@@ -123,7 +126,12 @@ function find<K extends string | number, V>(root: Node<K, V> | undefined, key: K
   return leaf;
 }
 
-function put<K, V>(node: Node<K, V>, shift: number, leaf: Leaf<K, V>, owner: Owner | undefined): Node<K, V> {
+function put<K, V>(
+  node: TrieNode<K, V>,
+  shift: number,
+  leaf: Leaf<K, V>,
+  owner: Owner | undefined,
+): TrieNode<K, V> {
   if (node instanceof Leaf) {
     if (node.hash !== leaf.hash) return fork(node, leaf, shift, owner);
     return new Leaf(leaf.hash, leaf.key, leaf.value, without(node, leaf.key));
@@ -159,12 +167,12 @@ function fork<K, V>(
  * Removes a key, which must exist, and returns the remaining node. A branch with one leaf collapses into it.
  */
 function remove<K, V>(
-  node: Node<K, V>,
+  node: TrieNode<K, V>,
   shift: number,
   hash: number,
   key: K,
   owner: Owner | undefined,
-): Node<K, V> | undefined {
+): TrieNode<K, V> | undefined {
   if (node instanceof Leaf) return without(node, key);
   const bit = bitOf(hash, shift);
   const index = indexOf(node.bitmap, bit);
@@ -191,7 +199,7 @@ function editable<K, V>(branch: Branch<K, V>, owner: Owner | undefined): Branch<
   return new Branch(branch.bitmap, [...branch.nodes], owner);
 }
 
-function* leavesOf<K, V>(node: Node<K, V> | undefined): Generator<Leaf<K, V>, void> {
+function* leavesOf<K, V>(node: TrieNode<K, V> | undefined): Generator<Leaf<K, V>, void> {
   if (node instanceof Branch) {
     for (const each of node.nodes) yield* leavesOf(each);
     return;

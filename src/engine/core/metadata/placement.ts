@@ -1,6 +1,6 @@
 import { TidemarkError } from '../../common/errors.ts';
 
-interface Candidate {
+interface BrokerCondition {
   readonly id: number;
   readonly state: string;
   /** Why it is not running. */
@@ -8,7 +8,7 @@ interface Candidate {
 }
 
 /** Rejects a new topic if too few brokers are running, with the reason for each one that is not. */
-export function requireBrokers(replicas: number, candidates: readonly Candidate[]): void {
+export function requireBrokers(replicas: number, candidates: readonly BrokerCondition[]): void {
   const running = candidates.filter(({ state }) => state === 'running').length;
   if (replicas <= running) return;
   const others = candidates.filter(({ state }) => state !== 'running');

@@ -1,5 +1,5 @@
 // The input and output of a step.
-import type { Message } from './messages.ts';
+import type { RaftMessage } from './messages.ts';
 import type { RaftState } from './raft-state.ts';
 import type { Entry, HardState, Member, ProposalKind, Snapshot } from './types.ts';
 
@@ -8,7 +8,7 @@ import type { Entry, HardState, Member, ProposalKind, Snapshot } from './types.t
  */
 export type RaftEvent = { readonly nowMs: number } & (
   | { readonly kind: 'tick' }
-  | { readonly kind: 'message'; readonly message: Message }
+  | { readonly kind: 'message'; readonly message: RaftMessage }
   | {
       readonly kind: 'propose';
       readonly id: number;
@@ -93,7 +93,7 @@ export interface Persist {
  */
 export interface RaftOutput {
   readonly persist: Persist;
-  readonly messages: Message[];
+  readonly messages: RaftMessage[];
   snapshot: Snapshot | undefined;
   readonly committed: Entry[];
   readonly results: RaftResult[];

@@ -1,7 +1,7 @@
 // Handles messages from the leader of the current term.
 import { assert } from './assert.ts';
 import type { RaftOutput } from './events.ts';
-import type { AppendRequest, Heartbeat, SnapshotRequest } from './messages.ts';
+import type { AppendRequest, HeartbeatRequest, SnapshotRequest } from './messages.ts';
 import type { RaftState } from './raft-state.ts';
 import { becomeFollower, restartElectionTimer } from './roles.ts';
 import { appendAsFollower, commitTo, installSnapshot } from './storage.ts';
@@ -67,7 +67,7 @@ function respond({ self, term }: RaftState, leader: Member, index: number, out: 
   });
 }
 
-export function onHeartbeat(state: RaftState, message: Heartbeat, out: RaftOutput): void {
+export function onHeartbeat(state: RaftState, message: HeartbeatRequest, out: RaftOutput): void {
   const { self, term } = state;
   acceptLeader(state, message.from, out);
   if (message.commit > state.commit) commitTo(state, message.commit, out);

@@ -8,7 +8,7 @@ export {
   type RaftEvent,
   type RaftOutput,
 } from './events.ts';
-export type { Message } from './messages.ts';
+export type { RaftMessage } from './messages.ts';
 export { defaultRaftOptions, type RaftOptions } from './options.ts';
 export { RaftNode } from './raft-node.ts';
 export {

@@ -49,7 +49,7 @@ export interface AppendResponse extends Envelope {
 }
 
 /** Keeps followers from campaigning. The responses tell the leader that it still has a majority. */
-export interface Heartbeat extends Envelope {
+export interface HeartbeatRequest extends Envelope {
   readonly kind: 'heartbeat';
   /** Never above the receiver's match index. */
   readonly commit: number;
@@ -70,12 +70,12 @@ export interface TimeoutNow extends Envelope {
   readonly kind: 'timeout-now';
 }
 
-export type Message =
+export type RaftMessage =
   | VoteRequest
   | VoteResponse
   | AppendRequest
   | AppendResponse
-  | Heartbeat
+  | HeartbeatRequest
   | HeartbeatResponse
   | SnapshotRequest
   | TimeoutNow;

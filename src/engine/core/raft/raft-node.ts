@@ -21,12 +21,12 @@ import {
   transfer,
 } from './leader.ts';
 import { addVoter, removeVoter } from './membership.ts';
-import type { Message } from './messages.ts';
+import type { RaftMessage } from './messages.ts';
 import { assertInvariants, type RaftSetup, RaftState } from './raft-state.ts';
 import { onAppendResponse, onHeartbeatResponse } from './replication.ts';
 import { applyConfiguration, becomeFollower, restartElectionTimer } from './roles.ts';
 import { compact } from './storage.ts';
-import { type Configuration, type Entry, isSameMember, type Member, type Role } from './types.ts';
+import { type Configuration, type Entry, isSameMember, type Member, type RaftRole } from './types.ts';
 
 /** Two votes have to fit into an election timeout, and each takes up to three times as long as an entry. */
 const WRITES_PER_TIMEOUT = 8;
@@ -72,7 +72,7 @@ export class RaftNode {
     return mayCampaign(state) ? state.electionDueMs : Number.POSITIVE_INFINITY;
   }
 
-  get role(): Role {
+  get role(): RaftRole {
     return this.#state.role;
   }
 
@@ -174,7 +174,7 @@ function resume(state: RaftState, out: RaftOutput): void {
   restartElectionTimer(state);
 }
 
-function receive(state: RaftState, message: Message, out: RaftOutput): void {
+function receive(state: RaftState, message: RaftMessage, out: RaftOutput): void {
   if (!isSameMember(message.to, state.self)) return;
   state.lostPeers.delete(message.from.id);
   if (message.kind === 'vote-request') {
@@ -193,18 +193,18 @@ function receive(state: RaftState, message: Message, out: RaftOutput): void {
   deliver(state, message, out);
 }
 
-function isFromLeader({ kind }: Message): boolean {
+function isFromLeader({ kind }: RaftMessage): boolean {
   return kind === 'append' || kind === 'heartbeat' || kind === 'snapshot';
 }
 
 /** Notifies a stale leader of the current term. Other stale messages are ignored. */
-function onStaleMessage(state: RaftState, message: Message, out: RaftOutput): void {
+function onStaleMessage(state: RaftState, message: RaftMessage, out: RaftOutput): void {
   if (!isFromLeader(message)) return;
   const { self, term } = state;
   out.messages.push({ kind: 'heartbeat-response', from: self, to: message.from, term });
 }
 
-function deliver(state: RaftState, message: Message, out: RaftOutput): void {
+function deliver(state: RaftState, message: RaftMessage, out: RaftOutput): void {
   switch (message.kind) {
     case 'vote-response':
       onVoteResponse(state, message, out);

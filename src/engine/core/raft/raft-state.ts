@@ -4,7 +4,7 @@ import { ConfigurationHistory, emptyConfiguration, isVoter } from './configurati
 import { checkedOptions, type RaftOptions } from './options.ts';
 import type { Progress } from './progress.ts';
 import { RaftLog } from './raft-log.ts';
-import type { Configuration, Entry, HardState, Member, Role, Snapshot } from './types.ts';
+import type { Configuration, Entry, HardState, Member, RaftRole, Snapshot } from './types.ts';
 
 /** The membership change in progress. There is at most one. */
 export type VoterChange =
@@ -72,7 +72,7 @@ export class RaftState {
   readonly random: () => number;
   readonly log: RaftLog;
   readonly configurations: ConfigurationHistory;
-  role: Role = 'observer';
+  role: RaftRole = 'observer';
   /** Never decreases. */
   term: number;
   vote: Member | undefined;

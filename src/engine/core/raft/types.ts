@@ -56,7 +56,7 @@ export interface HardState {
  * - `observer`: not a voter according to its own log. It follows a leader, and never campaigns.
  * - `pre-candidate`: asks whether it would win an election, without beginning a term.
  */
-export type Role = 'observer' | 'follower' | 'pre-candidate' | 'candidate' | 'leader';
+export type RaftRole = 'observer' | 'follower' | 'pre-candidate' | 'candidate' | 'leader';
 
 export function isSameMember(one: Member | undefined, other: Member | undefined): boolean {
   return one?.id === other?.id && one?.directoryId === other?.directoryId;

@@ -2,7 +2,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Voter, VoterStore } from '../../../../src/engine/coordinator/metadata/voter.ts';
-import type { Message, Persist } from '../../../../src/engine/core/raft/index.ts';
+import type { Persist, RaftMessage } from '../../../../src/engine/core/raft/index.ts';
 import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
 import { seededRandom } from '../../log/seeded-random.ts';
 import { openStore, TestQuorum } from './quorum-fixtures.ts';
@@ -72,7 +72,7 @@ test('after a network partition the majority decides, and entries of the minorit
 
 test('late, duplicate and reordered messages do not raise the term', async () => {
   const draw = seededRandom(17);
-  let receive = (_message: Message): void => undefined;
+  let receive = (_message: RaftMessage): void => undefined;
   let deliver = (_delayMs: number, _act: () => void): void => undefined;
   const quorum = new TestQuorum(3, {
     send: (message) => {

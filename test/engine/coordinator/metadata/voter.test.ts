@@ -6,7 +6,7 @@ import {
   type VoterSetup,
   type VoterStore,
 } from '../../../../src/engine/coordinator/metadata/voter.ts';
-import type { Configuration, Member, Message } from '../../../../src/engine/core/raft/index.ts';
+import type { Configuration, Member, RaftMessage } from '../../../../src/engine/core/raft/index.ts';
 import { settled, TestMachine } from './quorum-fixtures.ts';
 
 function member(id: number): Member {
@@ -47,7 +47,7 @@ class HeldStore implements VoterStore {
 class TestVoter {
   readonly store = new HeldStore();
   readonly machine = new TestMachine();
-  readonly sent: Message[] = [];
+  readonly sent: RaftMessage[] = [];
   readonly failures: unknown[] = [];
   readonly voter: Voter;
   nowMs = 0;
@@ -174,7 +174,7 @@ test('a change of voters completes after everything before it was applied', asyn
 
 test('a proposal that arrives with the winning vote, and loses the leadership in the same step, completes', async () => {
   const { voter, propose } = bound(new TestVoter([1, 2, 3]));
-  const vote = (isPreVote: boolean): Message => ({
+  const vote = (isPreVote: boolean): RaftMessage => ({
     kind: 'vote-response',
     from: member(2),
     to: member(1),

@@ -7,8 +7,8 @@ import type { MeasuredLoad } from '../../../../src/engine/core/balance/broker-lo
 import { apply } from '../../../../src/engine/core/metadata/apply.ts';
 import type {
   Command,
+  CommandResult,
   DecisionContext,
-  ResultOf,
   TopicPolicy,
 } from '../../../../src/engine/core/metadata/commands.ts';
 import { decide } from '../../../../src/engine/core/metadata/controller.ts';
@@ -95,7 +95,7 @@ export class TestCluster {
   }
 
   /** Decides on a command and applies its records. */
-  run<Each extends Command>(command: Each): ResultOf<Each> {
+  run<Each extends Command>(command: Each): CommandResult<Each> {
     const decision = decide(this.image, command, this.world);
     if (decision.rejection !== undefined) throw decision.rejection;
     this.commit(decision.records);

@@ -1,9 +1,9 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { Message, RaftOutput } from '../../../../src/engine/core/raft/index.ts';
+import type { RaftMessage, RaftOutput } from '../../../../src/engine/core/raft/index.ts';
 import { cutOff, LoneNode, member, RaftCluster } from './raft-cluster.ts';
 
-function only(out: RaftOutput): Message {
+function only(out: RaftOutput): RaftMessage {
   assert.is(out.messages.length, 1);
   return out.messages[0];
 }

@@ -8,10 +8,10 @@ import {
   type HardState,
   isSameMember,
   type Member,
-  type Message,
   newOutput,
   type Persist,
   type RaftEvent,
+  type RaftMessage,
   RaftNode,
   type RaftOptions,
   type RaftOutput,
@@ -129,7 +129,7 @@ export interface ClusterOptions {
 
 export class RaftCluster {
   readonly hosts = new Map<number, TestHost>();
-  network: Message[] = [];
+  network: RaftMessage[] = [];
   nowMs = 0;
   readonly #options: ClusterOptions;
   readonly #random: () => number;
@@ -221,22 +221,22 @@ export class RaftCluster {
     return this.reports.splice(0);
   }
 
-  deliver(message: Message): void {
+  deliver(message: RaftMessage): void {
     if (this.hosts.get(message.to.id)?.node !== undefined)
       this.step(message.to.id, { kind: 'message', message });
   }
 
   /** Delivers all messages and the responses to them, in order, except those for which `isLost` is true. */
-  settle(isLost: (message: Message) => boolean = () => false): void {
+  settle(isLost: (message: RaftMessage) => boolean = () => false): void {
     for (let left = 100_000; this.network.length > 0; left--) {
       assert.ok(left > 0, 'the nodes never stop sending');
-      const message = this.network.shift() as Message;
+      const message = this.network.shift() as RaftMessage;
       if (!isLost(message)) this.deliver(message);
     }
   }
 
   /** Lets time pass, with every tick that is due and all messages delivered. */
-  advance(ms: number, isLost?: (message: Message) => boolean): void {
+  advance(ms: number, isLost?: (message: RaftMessage) => boolean): void {
     const endMs = this.nowMs + ms;
     for (;;) {
       this.settle(isLost);
@@ -259,7 +259,7 @@ export class RaftCluster {
 }
 
 /** Loses the messages between these nodes and the others. */
-export function cutOff(...ids: number[]): (message: Message) => boolean {
+export function cutOff(...ids: number[]): (message: RaftMessage) => boolean {
   return ({ from, to }) => ids.includes(from.id) !== ids.includes(to.id);
 }
 
@@ -298,7 +298,7 @@ export class LoneNode {
   /** Receives a message from another node. */
   receive(from: number, message: WithoutTime<MessageBody>): RaftOutput {
     const envelope = { from: member(from), to: this.node.self };
-    return this.step({ kind: 'message', message: { ...envelope, ...message } as Message });
+    return this.step({ kind: 'message', message: { ...envelope, ...message } as RaftMessage });
   }
 
   append(
@@ -347,7 +347,7 @@ export class LoneNode {
   }
 }
 
-type MessageBody = Message extends infer Each
+type MessageBody = RaftMessage extends infer Each
   ? Each extends unknown
     ? Omit<Each, 'from' | 'to'>
     : never

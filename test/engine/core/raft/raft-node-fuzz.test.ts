@@ -3,7 +3,7 @@
 // only in test:all: it takes seconds of CPU time
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { Entry, Message, RaftOptions, RaftOutput } from '../../../../src/engine/core/raft/index.ts';
+import type { Entry, RaftMessage, RaftOptions, RaftOutput } from '../../../../src/engine/core/raft/index.ts';
 import { SEED } from '../../../tools/seed.ts';
 import { seededRandom } from '../../log/seeded-random.ts';
 import { bytes, cutOff, member, RaftCluster, type TestHost, text } from './raft-cluster.ts';
@@ -83,7 +83,7 @@ class Schedule {
   readonly #random: (below: number) => number;
   readonly #generation = new Map<number, number>();
   readonly #mayWipe: boolean;
-  #isCut: (message: Message) => boolean = () => false;
+  #isCut: (message: RaftMessage) => boolean = () => false;
   #id = 0;
 
   constructor(seed: number) {

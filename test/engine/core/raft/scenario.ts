@@ -12,7 +12,7 @@
 //                                                     stall 5000         moves the clock without a tick
 //    compact 1 5           node 1 takes a snapshot    advance 300        ticks and deliveries, not printed
 //    status                the state of each node     applied 2          what node 2 has applied
-import type { Message, RaftOptions, RaftOutput } from '../../../../src/engine/core/raft/index.ts';
+import type { RaftMessage, RaftOptions, RaftOutput } from '../../../../src/engine/core/raft/index.ts';
 import { bytes, member, RaftCluster, type TestEvent, type TestHost } from './raft-cluster.ts';
 
 const DASHES = '----';
@@ -118,11 +118,11 @@ class Scenario {
     for (const [id, { node }] of this.#cluster.hosts) if (node !== undefined) this.#cluster.step(id, event);
   }
 
-  #isCut({ from, to }: Message): boolean {
+  #isCut({ from, to }: RaftMessage): boolean {
     return this.#cut.includes(from.id) || this.#cut.includes(to.id);
   }
 
-  #deliver(message: Message): void {
+  #deliver(message: RaftMessage): void {
     const isLost = this.#isCut(message) || this.#cluster.hosts.get(message.to.id)?.node === undefined;
     this.#printed.push(`${linkOf(message)} ${describe(message)}${isLost ? ' (lost)' : ''}`);
     if (!isLost) this.#cluster.deliver(message);
@@ -163,11 +163,11 @@ function memberNamed(name: string): ReturnType<typeof member> {
   return member(Number(id), Math.max(0, 'ABC'.indexOf(letter || 'A')));
 }
 
-function linkOf({ from, to }: Message): string {
+function linkOf({ from, to }: RaftMessage): string {
   return `${from.id}->${to.id}`;
 }
 
-function describe(message: Message): string {
+function describe(message: RaftMessage): string {
   const term = `term ${message.term}`;
   switch (message.kind) {
     case 'vote-request': {
