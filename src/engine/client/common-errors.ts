@@ -63,7 +63,10 @@ export function requireLeader(info: PartitionInfo): void {
   if (info.unavailable !== undefined) throw noLeader(info);
 }
 
-/** Throws instead if the name is invalid, because creating the topic would not help. */
+/**
+ * Returns the error for a missing topic. Throws for an invalid name, because creating that topic would not
+ * help.
+ */
 export function unknownTopic(name: string): TidemarkError {
   checkTopicName(name);
   return new TidemarkError(

@@ -1,6 +1,6 @@
-// Bounds the waits for brokers in another process, which may be paused, blocked or missing: the host of a data
-// directory, or a server behind TCP. A call ends by its own timeout. Opening and closing may take long for good
-// reasons, so they end when the host stays silent. A host counts as silent if none of its brokers has a working disk.
+// Bounds the waits for brokers in another process, which may be paused, blocked or gone: the host of a data directory,
+// or a server behind TCP. An ordinary call has its own timeout. Opening and closing have none, because they may take
+// long, so they give up when the host stays silent: when it does not respond, or none of its disks works.
 import { TidemarkError } from '../common/errors.ts';
 import { FLUSH_TIMEOUT_MS, REQUEST_GRACE_MS } from '../common/limits.ts';
 import type { Clock } from '../platform/ports.ts';
@@ -17,8 +17,8 @@ export interface WatchedHost {
   /** Whether the host runs in this process. */
   isLocal(): boolean;
   /**
-   * Resolves when the host's main thread has responded: to an error if its disk stores nothing, which counts as
-   * silence. Rejects if there is no host.
+   * Resolves when the host's main thread has responded: to undefined, or to an error if none of its disks
+   * works. Rejects if there is no host.
    */
   ping(): Promise<TidemarkError | undefined>;
   /** Whether other threads of the host have shown since the last call that they run. */
@@ -42,10 +42,10 @@ export class HostWatch {
   #stop: (() => void) | undefined;
   #checkedAtMs = 0;
   #silentMs = 0;
-  /** When the first ping that has got no response was sent. */
+  /** When the oldest ping without a response was sent. */
   #pingedAtMs: number | undefined;
   #isPinging = false;
-  /** The response to the last ping. */
+  /** The error with which the host responded to the last ping, if any. */
   #diskError: TidemarkError | undefined;
 
   /** A running host whose main thread is busy counts as silent only after `maxBusyMs`. */
@@ -95,7 +95,7 @@ export class HostWatch {
       else if (isLate && !this.host.isLocal())
         giveUp(new TidemarkError('CLOSED', 'The timeout of close() passed before the host had responded.'));
     }
-    // This comes last, so that an unread response can still reset it.
+    // The silence grows only after the checks above, so that a response that is waiting to be read can still end it.
     if (this.#pingedAtMs !== undefined) this.#silentMs += gapMs;
     if (!this.#isPinging) void this.#ping();
   }
@@ -130,15 +130,15 @@ export function watchDisk(clock: Clock, ping: () => unknown): HostWatch {
   return new HostWatch(clock, host, MAX_SILENCE_MS, Number.POSITIVE_INFINITY);
 }
 
-/** A session. */
+/** The parts of a Session that the functions below need. */
 interface Watched {
   readonly clock: Clock;
   readonly watch?: HostWatch | undefined;
 }
 
 /**
- * Bounds a step of a call by the time that the call has left. The step goes on, so it must be harmless when it
- * is late. The grace period lets its own error come first, which says more.
+ * Rejects if a step of a call takes longer than the call has left. The step itself continues, so it must be
+ * harmless when it completes late. A grace period lets the step's own, more specific error arrive first.
  */
 export function inTime<T>({ clock, watch }: Watched, step: Promise<T>, leftMs: number): Promise<T> {
   const error = watch?.host.error;

@@ -35,7 +35,7 @@ export interface SendLimits {
  * the whole transaction must be aborted.
  */
 export class PartitionSender implements BatchOwner {
-  /** Whether the buffer is about to check this sender. */
+  /** Whether SendBuffer.mark() has scheduled a call of sealIfIdle(). */
   isMarked = false;
   readonly #buffer: SendBuffer;
   readonly #clock: Clock;
@@ -44,7 +44,7 @@ export class PartitionSender implements BatchOwner {
   #open: ProducerBatch | undefined;
   /** Sealed batches that are not in flight. */
   readonly #queue: ProducerBatch[] = [];
-  /** These are older than all queued batches, unless one of them has failed. */
+  /** Batches that await a response. They are older than all queued ones, unless a failed batch was requeued. */
   readonly #inFlight: ProducerBatch[] = [];
   #state: 'sending' | 'draining' | 'waiting' | 'ended' = 'sending';
   /** The error that stopped this sender. */
@@ -305,8 +305,8 @@ export class PartitionSender implements BatchOwner {
   }
 
   /**
-   * Caches the error, because creating one dominates the cost of an attempt, and thousands of partitions may
-   * be waiting.
+   * Returns why the leader cannot be reached. The error is cached, because creating one dominates the cost of
+   * an attempt, and thousands of partitions may be waiting.
    */
   #noLinkError(): TidemarkError {
     const info = this.#info;

@@ -198,7 +198,10 @@ export class BaseProducer<V = Uint8Array | string> {
     return !this.#waiting.isEmpty || !this.#buffer.hasCapacity;
   }
 
-  /** Copies the record, because the caller may reuse its memory. */
+  /**
+   * Queues a send until its topic is known and the buffer has space. Copies the record, whose memory the
+   * caller may reuse.
+   */
   #sendLater(topic: string, record: RecordInput): Promise<RecordPlace> {
     this.#waiting.requireCapacity(1);
     const copy = snapshotOf(record);
@@ -337,7 +340,7 @@ class WaitingSends {
     return this.#queue.length === 0;
   }
 
-  /** Waiting calls hold copies of their records, so this queue must be bounded too. */
+  /** Throws if too many records are waiting. The calls hold copies of them, so their number must be bounded. */
   requireCapacity(records: number): void {
     if (this.#records === 0 || this.#records + records <= MAX_WAITING_RECORDS) return;
     throw new TidemarkError(

@@ -42,7 +42,10 @@ export interface PartialReadResult extends ReadResult {
   readonly rest?: RecordDecoder;
 }
 
-/** A power failure or an unclean election has taken the records from `endOffset` on. Others may have their offsets now. */
+/**
+ * The log has lost its records from `endOffset` on, in a power failure or an unclean election. New records
+ * may have the same offsets.
+ */
 export class LogTruncatedError extends TidemarkError {
   readonly endOffset: number;
 
@@ -114,7 +117,10 @@ export class ReadOperation implements SessionListener {
     else this.#session.tickSoon();
   }
 
-  /** A fetch that waits at a former leader, or at a replica that left the ISR, would miss new records. */
+  /**
+   * Sends the request again if its broker should change. A fetch that waits at a former leader, or at a
+   * replica that left the ISR, would miss new records.
+   */
   topicsChanged(): void {
     if (this.#state === 'done' || this.#request.broker !== undefined) return;
     const topic = this.#session.metadata.known(this.#request.topic);

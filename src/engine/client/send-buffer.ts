@@ -47,7 +47,7 @@ export class SendBuffer {
   readonly #sent = new Map<ProducerBatch, Sender>();
   readonly #onFreed: () => void;
   #bytes = 0;
-  /** Senders to check when the session next sends. */
+  /** The senders of mark(), whose sealIfIdle() is scheduled. */
   #marked: Sender[] = [];
   /** Senders whose open batch is waiting for `lingerMs`. */
   readonly #lingering = new Set<Sender>();
@@ -101,14 +101,14 @@ export class SendBuffer {
     this.#onFreed();
   }
 
-  /** Checks the sender a little later, because callers may still add records to its batch. */
+  /** Calls the sender's sealIfIdle() a little later, because callers may still add records to its batch. */
   mark(sender: Sender): void {
     if (sender.isMarked) return;
     sender.isMarked = true;
     if (this.#marked.push(sender) === 1) this.session.scheduleSend(this.#sealMarked);
   }
 
-  /** Checks the sender again at `untilMs`. */
+  /** Marks the sender again at `untilMs`. */
   linger(sender: Sender, untilMs: number): void {
     if (this.#lingering.size === 0) this.session.hold();
     this.#lingering.add(sender);

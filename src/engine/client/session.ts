@@ -17,7 +17,7 @@ const MAX_BACKOFF_MS = 1_000;
 const BACKOFF_JITTER = 0.2;
 
 export interface SessionListener {
-  /** Checks the listener's timeouts. A listener that has some calls tickSoon() for each next tick. */
+  /** Checks the listener's timeouts. While it has any left, it must call tickSoon() to get another tick. */
   tick(): void;
   /** Called when topics, their leaders or their configurations have changed. */
   topicsChanged(): void;
@@ -54,7 +54,7 @@ export abstract class Session {
   readonly platform: Platform;
   readonly clock: Clock;
   abstract readonly metadata: ClientMetadata;
-  /** The limit per partition: as many batches as brokers can deduplicate on a retry. */
+  /** The in-flight limit per partition: as many batches as brokers can deduplicate on a retry. */
   abstract readonly maxBatchesInFlight: number;
   readonly deliveryTimeoutMs: number;
   /** Reads prefer a replica in this rack, unless they specify another. */
@@ -92,8 +92,8 @@ export abstract class Session {
   }
 
   /**
-   * Calls `send` when batches that are not full should leave. A new microtask runs after the continuations of the
-   * callers that were just acknowledged, which may add to the same batches.
+   * Schedules the sending of batches that are not full. The microtask runs after the continuations of callers
+   * that were just acknowledged, so their next records still join these batches.
    */
   scheduleSend(send: () => void): void {
     queueMicrotask(send);
@@ -239,7 +239,7 @@ export abstract class Session {
     for (const listener of this.#listeners) listener.tick();
     const dueMs = this.expire(this.clock.nowMs());
     this.unrefIfIdle();
-    // Without a holder, only requests keep the process alive, and they can be cancelled unnoticed.
+    // Requests can be cancelled without notice. If only they keep the process alive, poll to see when they are gone.
     if (this.#holders === 0) this.tickSoon();
     else this.#tickTimer.set(Math.max(dueMs, this.clock.nowMs() + TICK_INTERVAL_MS));
   }

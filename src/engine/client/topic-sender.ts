@@ -10,8 +10,9 @@ import type { BatchCall, Resolve } from './producer-batch.ts';
 import type { SendBuffer } from './send-buffer.ts';
 
 /**
- * The default of Kafka's producer (KIP-794). Changing the partition after each small batch would make a caller use all
- * its connections in turn.
+ * Records without a key go to one partition until it has got this many bytes, as in Kafka's producer
+ * (KIP-794). Changing the partition after each small batch would make a producer use all its connections in
+ * turn.
  */
 const STICKY_BYTES = 16 << 10;
 

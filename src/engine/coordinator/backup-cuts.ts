@@ -29,7 +29,7 @@ export class BackupCuts {
     this.#deps = deps;
   }
 
-  /** Waits until every partition has a leader. Appends go on meanwhile. */
+  /** Takes a cut as soon as every partition has a leader. Appends go on meanwhile. */
   take(request: CutRequest): Promise<ClusterCut> {
     const { clock } = this.#deps.platform;
     const deadlineMs = clock.nowMs() + BACKUP_CUT_TIMEOUT_MS;

@@ -263,7 +263,7 @@ export class BrokerHandle {
     }
   }
 
-  /** Counts a crashed broker as stopped, because it is not meant to run. */
+  /** Marks a crashed broker as closed, because a caller has asked to stop it. */
   markStopped(): void {
     this.#transition('keep down', undefined);
   }

@@ -32,7 +32,7 @@ interface LifecycleDeps extends BrokerStarterDeps {
 
 /** The desired state of one broker, and the operations in progress for it. */
 interface LifecycleState {
-  /** Set by the latest call. */
+  /** What the latest call of start(), stop(), kill() or remove() has asked for. */
   desired: 'up' | 'down' | 'removed';
   /** Counts the calls that stopped the broker. A start that began before the latest of them is cancelled. */
   stops: number;
@@ -41,7 +41,7 @@ interface LifecycleState {
   /** The tail of the broker's queue of operations. */
   tail: Promise<unknown>;
   pendingOperations: number;
-  /** Automatic restart attempts. */
+  /** How often the broker was restarted automatically, and when last. Decides the backoff. */
   restarts: { readonly count: number; readonly atMs: number };
 }
 
@@ -98,7 +98,7 @@ export class BrokerLifecycle {
     const killed = handle.kill();
     return async () => {
       await killed;
-      // This empty change is announced after the one that the broker's exit caused.
+      // The broker's exit has queued its fencing. An empty change behind that resolves once it is announced.
       const fenced = this.#changes.change(() => undefined);
       await this.#metadata.whileQuorum(fenced.then(() => this.#changes.transferredFrom(id)));
     };
@@ -326,8 +326,8 @@ export class BrokerLifecycle {
   }
 
   /**
-   * Skips brokers that were stopped or killed on purpose, and those with an injected disk fault or a broken
-   * device.
+   * Restarts failed brokers whose backoff has passed. Skips those that were stopped or killed on purpose, and
+   * those with an injected disk fault or a broken device.
    */
   #restartFailed(): void {
     const nowMs = this.#deps.clock.nowMs();

@@ -78,7 +78,7 @@ export class BrokerRegistry {
   readonly #networkAt: number;
   /** Which brokers are isolated from each other and from the coordinator. */
   readonly network: NetworkPartitions;
-  /** The capacity that the brokers' partition tables need. */
+  /** How many partition ids the brokers' partition tables must hold. */
   partitionCount = 0;
   readonly #byId = new Map<number, BrokerIncarnation>();
   /** Maps a broker to its exited incarnations whose memory is not released yet. */

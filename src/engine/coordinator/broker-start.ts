@@ -69,8 +69,7 @@ export class BrokerStarter {
         handle.markReady();
         this.#openLate(handle, known);
       });
-      // The next operation must not wait for a commit that may need the vote of a broker which only that
-      // operation starts.
+      // Without a quorum this does not wait: the missing vote may be that of a broker which a queued operation starts.
       await Promise.race([metadata.whileQuorum(joined), handle.exited]);
     } catch (error) {
       // A broker that has not joined must not keep running.
@@ -113,7 +112,7 @@ export class BrokerStarter {
     );
   }
 
-  /** Retries for as long as there is no quorum. With a quorum, the usual timeout applies. */
+  /** Commits the broker's registration. The timeout runs only while there is a quorum. */
   async #register(handle: BrokerHandle, identity: BrokerIdentity): Promise<void> {
     const { clock, metadata, availability, changes } = this.#deps;
     const command = { type: 'register-broker', ...identity } as const;

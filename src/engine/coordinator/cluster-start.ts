@@ -67,7 +67,10 @@ export async function reopenTopics(deps: ClusterStartDeps): Promise<void> {
   await announce(deps, infos, openedByBroker);
 }
 
-/** Call it before a starting broker opens its logs. */
+/**
+ * Makes a starting broker delete the logs of deleted topics and of moved replicas. Call it before it opens
+ * its logs.
+ */
 export function discardObsolete(handle: BrokerHandle, topics: TopicRegistry): void {
   const logs = topics.obsoleteOn(handle.id);
   if (logs.directories.size + logs.topics.length > 0)

@@ -91,7 +91,7 @@ export interface CoordinatorOptions {
   readonly maintenance?: Partial<MaintenanceSettings> | undefined;
   /** A broker without a heartbeat for this long is fenced. */
   readonly sessionMs?: number | undefined;
-  /** Whether to restart brokers that have crashed, or whose disk was full or unreachable. Only tests do not. */
+  /** Whether to restart brokers that have crashed, or whose disk was full or unreachable. Default: false. */
   readonly restartsBrokers?: boolean | undefined;
   readonly environment: ClusterEnvironment;
 }
@@ -102,7 +102,7 @@ export interface CoordinatorOptions {
  */
 export class Coordinator {
   readonly clusterId: string;
-  /** Other threads find the cluster by this. */
+  /** What other threads pass to connect() to reach this cluster. */
   readonly handle: ClusterHandle;
   readonly platform: Platform;
   readonly arena: Arena;
@@ -228,7 +228,10 @@ export class Coordinator {
     return this.#metadata.status;
   }
 
-  /** Maps a broker to its last entry of the metadata log. Brokers that are not voters may lag a little. */
+  /**
+   * Maps each broker to the last index in its voter's log. A broker without a voter has the last offset
+   * announced to it.
+   */
   get metadataLogEnds(): ReadonlyMap<number, number> {
     const applied = this.brokers.all.map(
       ({ handle, heartbeat }) => [handle.id, heartbeat.loadMetadata()] as const,
@@ -469,7 +472,7 @@ export class Coordinator {
     if (isMoved && hasQuorum) void this.#changes.change(() => ({ type: 'balance-leaders' }));
   }
 
-  /** If this fails, it is retried when the next broker starts. */
+  /** Adds the replicas that partitions lack. If this fails, it is retried when the next broker starts. */
   #addMissingReplicas(): void {
     this.reassignments.addMissingReplicas().catch(() => undefined);
   }

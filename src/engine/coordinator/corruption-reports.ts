@@ -68,8 +68,8 @@ export class CorruptionReports {
   }
 
   /**
-   * Returns undefined if no other replica has the segment, and 'gone' if the corrupt segment was deleted
-   * meanwhile.
+   * Makes the broker set the corrupt segment aside and fetch its records again. Returns undefined if no other
+   * replica has them, and 'gone' if the segment was deleted meanwhile.
    */
   async #rereplicate(broker: number, { id }: CorruptSegment): Promise<SetAsideSegment | 'gone' | undefined> {
     const { clock, changes, isr, topics, brokers } = this.#deps;

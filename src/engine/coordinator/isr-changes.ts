@@ -23,7 +23,10 @@ export class IsrChanges {
   readonly #repairing = new Set<string>();
   /** Replicas that are about to join. A second notification about one of them is ignored. */
   readonly #joining = new Set<string>();
-  /** Counts completed repairs. A leader's approval from before the end of a repair is void. */
+  /**
+   * Counts completed repairs. A repair removes records, so a leader's approval from before its end no longer
+   * holds.
+   */
   #repairs = 0;
 
   constructor(deps: IsrChangesDeps) {

@@ -8,9 +8,12 @@ import type { BrokerRegistry } from './broker-registry.ts';
 const INTERVAL_MS = 10_000;
 /** The time constant of the moving average of the traffic. */
 const TRAFFIC_WINDOW_MS = 60_000;
-/** A new topic waits no longer for a broker that hangs. */
+/** How long the creation of a topic waits for a broker's measurements. */
 const REFRESH_TIMEOUT_MS = 200;
-/** A measurement is reused for this many times as long as it took, so that it hardly delays many new topics. */
+/**
+ * A measurement is reused for this many times its duration, so that creating many topics spends little time
+ * measuring.
+ */
 const REUSE_FACTOR = 10;
 const IDLE = { bytes: 0, traffic: { written: 0, read: 0 } };
 
@@ -61,7 +64,7 @@ export class LoadTracker {
     this.#reuseUntilMs = startMs + (this.#clock.nowMs() - startMs) * REUSE_FACTOR;
   }
 
-  /** Skips the brokers that do not respond in time. */
+  /** Asks the brokers for their replicas' sizes and counters. Skips those that do not respond in time. */
   async measure(timeoutMs: number): Promise<void> {
     const responses = await Promise.allSettled(
       this.#brokers.alive.map(async ({ handle }) => {

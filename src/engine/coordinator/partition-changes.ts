@@ -52,7 +52,10 @@ interface Transfer {
   readonly epochs: ReadonlyMap<number, number>;
   /** Resolves when the transfer has ended. */
   readonly done: Promise<void>;
-  /** Set once the new leader has caught up, or has had its time. A later election no longer replaces the transfer. */
+  /**
+   * Set once the new leader has caught up, or the timeout has passed. A later election then no longer
+   * replaces the transfer.
+   */
   isAnnouncing: boolean;
 }
 

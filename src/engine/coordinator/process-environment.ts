@@ -62,8 +62,8 @@ class BrokerWorker extends Worker {
       typeof script === 'string' ? keptThread(script, options) : [script, options];
     super(source, workerOptions);
     this.#liveness = port1;
-    // The process terminates its threads when it exits. So does a worker thread, but then the process
-    // continues, and `afterThreadExit` would never be called.
+    // An exiting process terminates its threads, which needs the protection of thread-end.ts. A cluster in a worker
+    // thread goes without: the process outlives that thread, and nothing would call afterThreadExit().
     if (running++ === 0 && isMainThread) process.on('exit', beforeThreadExit);
     starting.add(this.once('online', () => starting.delete(this)));
     this.once('exit', () => {
@@ -94,7 +94,7 @@ class BrokerWorker extends Worker {
     this.#bell = [new Int32Array(data.memory.buffer), bell / 4];
     const ports = data.peers.map(([, port]) => port) as unknown as MessagePort[];
     this.postMessage({ ...data, maxOpenFiles: openFilesPerBroker(data.brokers.length) }, ports);
-    // The caller has missed the event if the thread was prepared.
+    // A prepared thread may have emitted 'online' before the caller listened, so the event is repeated.
     if (!starting.has(this)) process.nextTick(() => this.emit('online'));
   }
 
@@ -115,8 +115,9 @@ class BrokerWorker extends Worker {
 }
 
 /**
- * The real environment: a worker thread for each broker, and the clock of the process. `script` is the name of
- * a script of the package, or a file, and has to call runBrokerThread(). Unless `isRef`, the threads do not keep the process alive.
+ * The real environment: a worker thread for each broker, and the clock of the process. `script` is a file, or
+ * the name of one of the package's scripts, and must call runBrokerThread(). With `isRef`, the threads keep
+ * the process alive.
  */
 export function processEnvironment(script: string | URL, isRef = true): ClusterEnvironment {
   findKernels();
@@ -150,7 +151,7 @@ export function processEnvironment(script: string | URL, isRef = true): ClusterE
       };
     },
     startThread: (data) => {
-      // One thread is for the pool, which starts later.
+      // Address space is needed for the threads that are starting, this one, and one of the pool, which starts later.
       requireAddressSpace(starting.size + 2);
       const thread = prepared.get(data.id) ?? new BrokerWorker(script, data.id);
       prepared.delete(data.id);

@@ -21,15 +21,10 @@ import type { PartitionChanges } from './partition-changes.ts';
 import type { KnownTopic, TopicRegistry } from './topic-registry.ts';
 
 const POLL_MS = 50;
-/**
- * The controller times out this much earlier than the caller, because its error says more than a plain
- * timeout.
- */
+/** The controller's timeout is this much shorter than the caller's, because its error explains the cause. */
 const CONTROLLER_TIMEOUT_MARGIN_MS = 100;
 const INTERNAL_CONFIG: TopicConfigInput = { 'cleanup.policy': 'compact', 'segment.bytes': 16 << 20 };
-/**
- * Offsets must not depend on a single broker only because the others are down when the first group starts.
- */
+/** An internal topic is created only when this many brokers run, so that it does not depend on a single one. */
 const MIN_INTERNAL_REPLICAS = 2;
 
 interface TopicChangesDeps
@@ -163,8 +158,8 @@ export class TopicChanges {
   }
 
   /**
-   * On a busy machine, all brokers may miss their heartbeats at once. They are back soon, and can take the
-   * topic then.
+   * Waits while all brokers are fenced. On a busy machine they may all miss their heartbeats at once, and are
+   * back soon.
    */
   async #waitForRunningBroker(deadlineMs: number): Promise<void> {
     const { clock, brokers } = this.#deps;

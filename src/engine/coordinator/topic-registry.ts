@@ -25,7 +25,7 @@ export class TopicRegistry {
   readonly #isVolatile: boolean;
   readonly #diskErrorOf: (broker: number) => string | undefined;
   readonly #hasLog: (broker: number, partition: number) => boolean;
-  /** Maps a partition id to the reason why it has no leader, if more is known than which brokers are down. */
+  /** Maps a partition id to the reason why it has no leader, if that is more specific than brokers being down. */
   readonly #reasons = new Map<number, string>();
   /** Partitions whose reason is not visible yet. */
   readonly #unpublishedReasons = new Set<number>();
@@ -119,7 +119,7 @@ export class TopicRegistry {
     return { info: this.#infoOf(partition), config: this.#configOf(topic), topicId, isKept };
   }
 
-  /** Returns what a starting broker must delete if it has it: it may have been down when that became obsolete. */
+  /** Returns the logs that a starting broker must delete. It may have been down when they were moved or deleted. */
   obsoleteOn(broker: number): ObsoleteLogs {
     const directories = new Map<string, string>();
     for (const { topic, topicId, partition, replicas } of this.#image.partitions())

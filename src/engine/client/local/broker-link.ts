@@ -187,7 +187,7 @@ export class BrokerLink implements Link {
       const correlation = correlationOf(this.#pipe.incoming, responses.offset);
       const pending = this.#pending.get(correlation);
       bytes += responses.length + (pending?.batchBytes ?? 0);
-      // Otherwise the request was cancelled or has timed out.
+      // A request that was cancelled or has timed out is no longer pending.
       if (pending !== undefined) this.#handleResponse(responses, correlation, pending);
     }
     if (bytes > 0) this.#pipe.release();

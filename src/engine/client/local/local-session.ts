@@ -14,8 +14,8 @@ import { type ClientMetadata, type CoordinatedKind, Session } from '../session.t
 import { BrokerLink } from './broker-link.ts';
 
 /**
- * How much a link acknowledges or delivers before the loop checks the time. Callers respond with new records, and the
- * event loop waits until they are encoded.
+ * A link handles responses for this many bytes before the loop checks whether to yield. Acknowledged callers
+ * send new records at once, and encoding those blocks the event loop.
  */
 const PUMP_BYTES = 64 << 10;
 

@@ -14,7 +14,7 @@ import { MAX_TIMER_MS, pause, withTimeout } from '../../platform/timers.ts';
 import type { NetworkPartitions } from '../../shared/heartbeat.ts';
 import { Controller } from './controller.ts';
 
-/** A start waits this long for a slow disk, and checks after each attempt whether a disk has failed. */
+/** How long a start waits for its first commit. After each attempt it checks whether a disk has failed. */
 const START_TIMEOUT_MS = 120_000;
 const START_ATTEMPT_MS = 10_000;
 /** The delay between two changes to the voter set. */
@@ -22,6 +22,7 @@ const VOTER_CHANGE_DELAY_MS = 200;
 const VOTER_CHANGE_TIMEOUT_MS = 30_000;
 /** How long the Raft leader may outlive its broker, to commit the broker's exit. */
 const LAST_COMMIT_TIMEOUT_MS = 1_000;
+/** After that commit, clients get this long to find the new partition leaders before the voters elect theirs. */
 const RETIRE_AFTER_MS = 50;
 const LEADER_TRANSFER_TIMEOUT_MS = 500;
 
@@ -54,6 +55,7 @@ export class Metadata {
   readonly #stopping = new Map<number, Promise<void>>();
   /** Brokers that have exited, but whose voter stays the leader in order to commit that. */
   readonly #retiring = new Set<number>();
+  /** What has happened to voters that an operator should know. status() shows it. */
   readonly #notes: string[] = [];
   /** The first error of a voter that could not write its files. */
   #firstError: unknown;
@@ -152,10 +154,10 @@ export class Metadata {
         corruptVoters.push(broker);
       }
     }
-    // No other voters will come. Nothing was changed yet, so the corrupt files can still be restored.
+    // All voters that exist are running now. Without a majority, the start fails before it changes any file.
     if (!this.hasQuorum)
       throw unusableError(new Error([...corruptionMessages, this.#noMajorityMessage()].join(' ')));
-    // The other voters have a full copy. The broker gets a new voter, with a new identity.
+    // A majority has the whole log, so a broker with corrupt files can get a new, empty voter.
     for (const [n, broker] of corruptVoters.entries()) {
       const aside = await directory.setVoterFilesAside(broker);
       this.#notes.push(

@@ -223,7 +223,10 @@ export class Quorum<M extends StateMachine = StateMachine> {
     for (const result of results) if (result.status === 'rejected') throw result.reason;
   }
 
-  /** A voter without peers is always reachable: it serves the coordinator, whatever happens to its broker. */
+  /**
+   * Whether the coordinator can use this voter. The only voter of a quorum is reachable even if its broker is
+   * isolated.
+   */
   #isReachable({ self, node }: Voter): boolean {
     return node.configuration.voters.length === 1 || this.#setup.isReachable?.(self.id) !== false;
   }

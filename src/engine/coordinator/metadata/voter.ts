@@ -144,7 +144,7 @@ export class Voter {
   handle(event: QueuedEvent): void {
     if (this.#state === 'ended') return;
     if (event.kind === 'tick') this.#isTickDue = true;
-    // This event goes ahead of all queued ones, which the node would otherwise consider late.
+    // 'resumed' goes first, so that the node extends its deadlines before any queued event finds them expired.
     else if (event.kind === 'resumed') this.#queue.unshift(event);
     else this.#queue.push(event);
     // The step must not run at once: the caller may be another voter in the middle of its own.
@@ -200,6 +200,7 @@ export class Voter {
     await this.#setup.store.close();
   }
 
+  /** A getter, because TypeScript would assume that the state is unchanged after an await. */
   get #isClosing(): boolean {
     return this.#state === 'closing';
   }

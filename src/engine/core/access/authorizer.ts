@@ -8,7 +8,7 @@ export interface AuthorizerSettings {
   readonly isOpenWithoutRules: boolean;
 }
 
-/** Until the cluster's configuration is known, only the broker's own threads are authorized. */
+/** Reads the settings from the cluster's configuration. With an empty configuration, everything needs a rule. */
 export function authorizerSettings(config: ClusterConfigDescription): AuthorizerSettings {
   const superUsers = String(config['super.users']?.value ?? '').split(';');
   return {

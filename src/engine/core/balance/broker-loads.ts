@@ -52,7 +52,10 @@ export function isBalanced(numbers: readonly number[], limit: number, tolerance:
 
 type LoadedPartition = Omit<BalancedPartition, 'topic' | 'partition'>;
 
-/** What the leader sends to followers and consumers. What is written, all replicas receive alike. */
+/**
+ * The bytes per second that a leader sends to followers and consumers. Incoming bytes are the same for all
+ * replicas.
+ */
 export function leaderTraffic({ traffic, replicas }: LoadedPartition): number {
   return traffic === undefined ? 0 : traffic.written * (replicas.length - 1) + traffic.read;
 }

@@ -1,3 +1,5 @@
+// Plans which replicas to move so that all brokers hold about as many bytes, lead about as many partitions
+// and have about as much traffic, while copying as few bytes as possible.
 import { TidemarkError } from '../../common/errors.ts';
 import type { PlannedMove, Rebalance } from '../../common/status-types.ts';
 import {
@@ -11,8 +13,6 @@ import {
   TRAFFIC_TOLERANCE,
 } from './broker-loads.ts';
 
-// Plans which replicas to move so that all brokers hold about as many bytes, lead about as many partitions
-// and have about as much traffic, while copying as few bytes as possible.
 /** The share of a disk's free space that a plan may use. The logs keep growing meanwhile. */
 const USABLE_SPACE_SHARE = 0.9;
 /** The share of a broker's replicas that move before the candidates are ranked again. */
@@ -27,9 +27,9 @@ interface PlannedPartition {
   readonly source: BalancedPartition;
   /** The preferred leader comes first. */
   replicas: readonly number[];
-  /** How much the partition adds to `leads` of each broker that holds it. */
+  /** What each replica adds to its broker's `leads`. */
   readonly leads: number;
-  /** The same for `traffic`. */
+  /** What each replica adds to its broker's `traffic`. */
   readonly traffic: number;
 }
 
@@ -112,7 +112,7 @@ export function planRebalance(
   for (const placed of movable) plan.drain(placed);
   for (const placed of movable) plan.spreadOverRacks(placed);
   plan.balance();
-  // A broker that is down leads again when it comes back.
+  // Partitions whose preferred leader is down keep it, because it leads again when it comes back.
   const down = brokers.filter(({ role }) => role === 'down').map(({ id }) => id);
   const led = movable.filter(({ replicas }) => !down.includes(replicas[0]));
   spreadLeaders(
@@ -137,7 +137,7 @@ class Plan {
   readonly #meanBytes: number;
   readonly #meanLeads: number;
   readonly #meanTraffic: number;
-  /** The traffic of one replica cannot be divided. */
+  /** A difference in traffic that counts as balanced: that of the busiest replica, which cannot be divided. */
   readonly #trafficTolerance: number;
   /** Maps a disk to the bytes that the plan may still copy there. */
   readonly #freeBytes = new Map<string, number>();
@@ -241,7 +241,7 @@ class Plan {
     return inRackOf(to) - inRackOf(from);
   }
 
-  /** Disk space is checked separately. */
+  /** Whether the replica can be copied, and the move keeps the racks spread. #hasSpace() checks the disk. */
   #isAllowed(step: ReplicaMove): boolean {
     const { placed, to } = step;
     return placed.source.leader !== -1 && !to.placed.has(placed) && this.#crowding(step) <= 0;
@@ -389,7 +389,7 @@ function ratio(value: number, mean: number): number {
   return mean === 0 ? 1 : value / mean;
 }
 
-/** Samples replicas of all sizes. */
+/** Returns at most MAX_SWAP_REPLICAS replicas, evenly spread from the largest to the smallest. */
 function sample(placed: ReadonlySet<PlannedPartition>): PlannedPartition[] {
   const sorted = [...placed].sort((one, other) => other.source.bytes - one.source.bytes);
   const stride = Math.ceil(sorted.length / MAX_SWAP_REPLICAS);

@@ -49,7 +49,7 @@ function invalidRecord(what: string): never {
 
 type IndexName = 'held' | 'led';
 
-/** A mutable image. */
+/** A mutable copy of an image, to which the records of one entry are applied. */
 class ImageDraft {
   readonly fields: { -readonly [name in keyof ImageFields]: ImageFields[name] };
   readonly #owner: Owner = {};
@@ -260,7 +260,8 @@ class ImageDraft {
       invalidRecord(`partition ${id} goes from epoch ${before.partitionEpoch} to ${partitionEpoch}`);
     const { leaderEpoch = before.epoch + (record.leader === undefined ? 0 : 1) } = record;
     if (leaderEpoch < before.epoch) invalidRecord(`partition ${id} had leader epoch ${before.epoch}`);
-    // A start cannot complete the creation of a partition without a leader. Its next leader has the log.
+    // A new partition that found no leader at startup is still marked as new. Its creation is complete once it gets
+    // a leader, because that broker has the log.
     const regainsLeader = before.leader === -1 && (record.leader ?? -1) !== -1;
     const after: MetadataPartition = {
       id,

@@ -16,7 +16,7 @@ export type TopicPolicy = (before: ConfigValues, after: ConfigValues, partitions
 
 /** What a decision needs besides the image. */
 export interface DecisionContext {
-  /** Whether the broker runs with this registration. The host may know of a death before the log does. */
+  /** Whether the broker runs with this registration. The coordinator may know of a death before it is committed. */
   isAlive(broker: number, epoch: number): boolean;
   /** Whether the broker is in a controlled shutdown. It no longer counts as alive, but still serves its partitions. */
   isStopping?(broker: number): boolean;
@@ -24,10 +24,13 @@ export interface DecisionContext {
   isDraining(broker: number): boolean;
   /** Whether the broker could open its log of this partition, and so could lead it. */
   hasLog(broker: number, partition: number): boolean;
-  /** The end of that log, as last published. Used only where records will be lost anyway. */
+  /**
+   * The end of the broker's log, as it last published it. Only unclean elections use it, because it may be
+   * stale.
+   */
   logEnd(broker: number, partition: number): LogEnd;
   freeBytes(broker: number): number;
-  /** Without it, all brokers count as idle. */
+  /** The broker's measured bytes and traffic. Default: all brokers are idle. */
   loadOf?(broker: number): MeasuredLoad;
   newUuid(): string;
   /** The topic configuration where neither the topic nor the cluster sets anything. */
@@ -107,7 +110,7 @@ export interface CreateTopic {
   readonly maxReplicas?: number | undefined;
   /** The replicas that the running brokers must be able to take at once. Default: 1. */
   readonly minReplicas?: number | undefined;
-  /** The replicas of each partition, the preferred leader first. Replaces all these numbers. */
+  /** The replicas of each partition, the preferred leader first. If set, the numbers above do not apply. */
   readonly assignments?: readonly (readonly number[])[] | undefined;
   readonly config?: { readonly [name: string]: unknown } | undefined;
   readonly validateOnly?: boolean | undefined;
@@ -276,7 +279,7 @@ export interface CreatedTopic {
   readonly config: ConfigValues;
   /** The replicas of each partition. */
   readonly assignments: readonly (readonly number[])[];
-  /** How many more each partition gets when their brokers run. */
+  /** How many more replicas each partition gets once enough brokers run. */
   readonly missing: number;
 }
 

@@ -120,7 +120,10 @@ export function decideAll(
   return { records, decisions };
 }
 
-/** One undecodable record in the log would stop all brokers at the next start. */
+/**
+ * Rejects a command whose records could not be decoded again. One such record would make every later start
+ * fail.
+ */
 function requireReadable({ type }: Command, records: readonly MetadataRecord[]): void {
   try {
     decodeRecords(encodeRecords(records), `the records of '${type}'`);

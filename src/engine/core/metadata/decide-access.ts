@@ -31,7 +31,7 @@ export function deleteAcls(
   return { records, result: { deleted } };
 }
 
-/** A record without a salt could not be decoded. */
+/** An empty salt is rejected here, because decodeRecords() would not accept it later. */
 const SALT = /^.{1,1000}$/;
 
 /** Removing a user's last credential deletes the user. */

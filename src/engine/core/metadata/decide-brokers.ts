@@ -113,14 +113,15 @@ export function startCluster(
 }
 
 /**
- * Returns a leader epoch that no replica has. A power loss may have taken the last elections from the metadata, and
- * left their batches in the logs. The epochs of a replica that could not be opened are unknown.
+ * Returns a leader epoch above all that the partition's logs contain. After a power loss, the logs may have
+ * batches of elections that the metadata has lost. If a log could not be opened, its epochs are unknown, and
+ * the result skips MAX_LOST_EPOCHS.
  */
 function unusedEpoch(
   { epoch, leader, replicas }: MetadataPartition,
   found: readonly RecoveredReplica[],
 ): number {
-  // Only the fencing of a leader is not synced at once.
+  // Only an election after a fenced leader is committed before it is synced. Without a leader, none was lost.
   const areAllKnown = leader === -1 || replicas.every((id) => found.some(({ broker }) => broker === id));
   return Math.max(epoch, ...found.map(({ lastEpoch }) => lastEpoch)) + (areAllKnown ? 1 : MAX_LOST_EPOCHS);
 }
@@ -200,7 +201,7 @@ export function removeBroker(
   }
   const eligibility = new Eligibility(image, context);
   const remaining = image.brokers().length - 1;
-  // A missing replica counts for min.insync.replicas, so none stays that no broker is left to take.
+  // Missing replicas count toward min.insync.replicas. Partitions stop waiting for those that no broker is left for.
   const changes = image.partitions().map((partition) => {
     const excess = replicationFactorOf(partition) - remaining;
     return excess > 0 ? eligibility.change(partition, { missing: partition.missing - excess }) : undefined;
@@ -238,8 +239,9 @@ interface DirectoryChange {
 }
 
 /**
- * A broker that returns with another directory has lost its records. The last ISR member still stays in the
- * ISR: the acknowledged records are in its old directory, and perhaps nowhere else.
+ * Updates a partition for a broker that had the directory `before`, and has `now`. With another directory it
+ * has lost its records, and leaves the ISR. The last member of the ISR stays, and the partition waits for its
+ * old directory: the acknowledged records may exist nowhere else.
  */
 function withDirectory(
   { isr, lostDirectory }: MetadataPartition,

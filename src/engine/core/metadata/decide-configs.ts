@@ -56,8 +56,9 @@ export function alterBrokerConfig(
 }
 
 /**
- * Adds the partition changes that a new configuration causes. A lower min.insync.replicas resumes commits,
- * which eligible replicas then lack. Allowing unclean elections may give leaderless partitions a leader.
+ * Returns the record with the partition changes that the new configuration causes. With a lower
+ * min.insync.replicas the leader commits again, so replicas outside the ISR are no longer eligible. Allowing
+ * unclean elections may give leaderless partitions a leader.
  */
 function withPartitionChanges(
   image: MetadataImage,

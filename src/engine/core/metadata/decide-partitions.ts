@@ -38,7 +38,7 @@ export function alterIsr(
   return { records: [record], result: changed as MetadataPartition };
 }
 
-/** A leader with older epochs must catch up with the metadata. Newer epochs come from a newer controller. */
+/** Throws unless the proposal is based on the partition's current epochs, and comes from its leader. */
 function checkEpochs(partition: MetadataPartition, command: AlterIsr): void {
   const { broker } = command;
   const leaderEpoch = requireInteger('a leader epoch', command.leaderEpoch, 0);

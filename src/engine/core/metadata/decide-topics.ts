@@ -82,7 +82,7 @@ export function createPartitions(
       `Topic '${name}' has ${before} partitions, and the number can only grow; got ${count}.`,
     );
   }
-  // A reassignment temporarily adds replicas.
+  // New partitions get as many replicas as partition 0, without those that a reassignment is about to remove.
   const first = image.partitionOf(name, 0) as MetadataPartition;
   const replicationFactor = first.replicas.length - first.removing.length;
   const wanted = first.missing > 0 ? replicationFactorOf(first) : replicationFactor;
@@ -131,7 +131,7 @@ function placementOf(image: MetadataImage, command: CreateTopic, context: Decisi
     for (const number of [replicationFactor ?? 1, minReplicas, maxReplicas]) checkFactor(number);
     const brokers = image.brokers();
     const available = brokers.filter(({ id }) => !context.isDraining(id)).length;
-    // A smaller cluster lowers the default, so no replicas count as missing.
+    // The default is at most the number of brokers, so that a small cluster's partitions do not lack replicas forever.
     const wanted = replicationFactor ?? Math.max(minReplicas, Math.min(maxReplicas, available));
     if (wanted > available) throw tooFewBrokers(wanted, available, brokers.length - available);
     checkPartitions(partitions ?? 1);
@@ -210,8 +210,8 @@ function checkPartitions(count: number): void {
 }
 
 /**
- * Partition ids are never reused, so that leftovers of a deleted partition cannot be mistaken for another
- * one.
+ * Throws if too few partition ids are left. Ids are never reused, so that leftovers of a deleted partition
+ * cannot be mistaken for another one.
  */
 function checkPartitionIds(image: MetadataImage, partitions: number): void {
   if (image.fields.nextPartition + partitions <= MAX_PARTITIONS) return;

@@ -165,7 +165,7 @@ function checkPartition(record: PartitionRecord): string | undefined {
   return undefined;
 }
 
-/** Gives no details, because an error must not reveal credentials. */
+/** Does not say which field is wrong, because an error must not reveal credentials. */
 function credentials(value: unknown): string | undefined {
   const isValid =
     Array.isArray(value) &&

@@ -13,9 +13,9 @@ import { mayElectUnclean, minIsrSettingOf } from './topic-config.ts';
 //    join the ISR    yes       no                          no
 //    stay in it      yes       as leader, or without one   while there is no leader
 //
-// All of this holds only while the broker runs, as far as the host knows. A leader needs an open log, and a
+// All of this holds only while the broker runs, as far as the coordinator knows. A leader needs an open log, and a
 // partition that waits for a lost directory gets no leader. If no member of the ISR can lead, an eligible
-// replica can: one that left the ISR when nothing was committed any more. An unclean election accepts any
+// replica can: one that left the ISR after the leader had stopped committing. An unclean election accepts any
 // replica with a log.
 
 /**
@@ -78,12 +78,12 @@ export class Eligibility {
     return replicas.find((id) => eligible.includes(id) && this.#isActiveWithLog(id, partition)) ?? -1;
   }
 
-  /** The ISR keeps its active members. */
+  /** Makes this replica the leader. Inactive brokers leave the ISR. */
   withLeader(leader: number, partition: MetadataPartition): PartitionUpdate {
     const { isr, lostDirectory } = partition;
     if (isr.includes(leader)) return { leader, isr: isr.filter((id) => id === leader || this.isActive(id)) };
-    // The whole ISR is down. If its last member has lost its directory, that member's current log does not
-    // count.
+    // The whole ISR is down, and an eligible replica takes over. An ISR member whose directory was replaced has lost
+    // its records.
     const lost = lostDirectory === null ? [] : isr;
     return { leader, isr: [leader], lostDirectory: null, lost };
   }
@@ -209,7 +209,7 @@ export function completeReassignment(
 
 type ChangeDraft = { -readonly [name in keyof PartitionChangeRecord]: PartitionChangeRecord[name] };
 
-/** The number of fields in a record without changes. */
+/** The fields that every change record has: type, id and partitionEpoch. */
 const KEY_FIELDS = 3;
 
 /**

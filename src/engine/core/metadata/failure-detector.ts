@@ -21,12 +21,13 @@ const CHECKS_PER_SESSION = 4;
  * no sender is suspected for that pause, and all sessions restart. If all senders fall silent together, the
  * machine is probably overloaded and none could take over, so they get a second session.
  *
- * An idle sender dates its heartbeat ahead. It is not expected, nor checked for, before that time.
+ * An idle sender may give a time in the future, and sleep until then. Its session starts only at that time.
  */
 export class FailureDetector {
   readonly #intervalMs: number;
   readonly #sessionMs: number;
   readonly #sessions = new Map<number, HeartbeatSession>();
+  /** When the next check is due. If it comes much later, the observer was blocked. */
   #expectedMs = Number.POSITIVE_INFINITY;
 
   /** A heartbeat is expected every `intervalMs`. A sender without one for `sessionMs` is suspected. */

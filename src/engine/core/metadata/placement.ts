@@ -88,8 +88,9 @@ export function spreadReplicas(
 }
 
 /**
- * Like spreadReplicas(), but the round robin begins with the least loaded brokers, so that they get what does
- * not divide evenly. The topic's own spread matters more: `leaders` are those of its earlier partitions.
+ * Like spreadReplicas(), but the round robin begins with the brokers that lead the fewest of the topic's
+ * earlier partitions (`leaders`), and among those with the least loaded. So they get the partitions that do
+ * not divide evenly.
  */
 export function spreadByLoad(
   brokers: readonly { readonly id: number; readonly rack: string | null }[],

@@ -40,7 +40,7 @@ export function mayElectUnclean(image: MetadataImage, { topic }: HasTopic, defau
   return propertyOf(image, topic, 'unclean.leader.election.enable', defaults) === 'true';
 }
 
-/** Skips validation, because some commands call this for thousands of partitions. */
+/** Looks up one property without validating it, because some commands call this for thousands of partitions. */
 function propertyOf(
   image: MetadataImage,
   topic: string,

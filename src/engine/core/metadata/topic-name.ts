@@ -6,7 +6,7 @@ const MAX_TOPIC_NAME_LENGTH = 249;
 /** The name of the metadata log's directory, next to the partitions of a broker. */
 export const METADATA_TOPIC = '__cluster_metadata';
 
-/** Kafka's rules. Topic names are used in file and metric names. */
+/** Applies Kafka's rules for topic names, which are used in file and metric names. */
 export function checkTopicName(name: unknown, what = 'topic'): asserts name is string {
   const legal = typeof name === 'string' && /^[a-zA-Z0-9._-]+$/.test(name) && name !== '.' && name !== '..';
   if (legal && name.length <= MAX_TOPIC_NAME_LENGTH) return;
@@ -16,7 +16,7 @@ export function checkTopicName(name: unknown, what = 'topic'): asserts name is s
   );
 }
 
-/** Also rejects the reserved names. */
+/** Like checkTopicName(), but also rejects the reserved names. */
 export function checkNewTopicName(name: unknown, what = 'topic'): asserts name is string {
   checkTopicName(name, what);
   const lowerCase = name.toLowerCase();
@@ -29,7 +29,7 @@ export function checkNewTopicName(name: unknown, what = 'topic'): asserts name i
   );
 }
 
-/** Such a name is refused on every disk, so that a program and its data work the same on all systems. */
+/** Names that differ only in case are rejected on every file system, so that data can move between systems. */
 export function caseCollisionError(name: string, existing: string): TidemarkError {
   return new TidemarkError(
     'INVALID_TOPIC_EXCEPTION',

@@ -10,7 +10,10 @@ export interface VoterCandidate extends Member {
 
 export type QuorumChange = { readonly add: Member } | { readonly remove: Member };
 
-/** The count is odd, because one more voter would not tolerate more failures. */
+/**
+ * Returns the number of voters for a cluster. It is odd, because one more voter would not tolerate more
+ * failures.
+ */
 export function votersFor(brokers: number, wanted = MAX_VOTERS): number {
   const max = Math.min(brokers, wanted, MAX_VOTERS);
   return max % 2 === 1 ? max : Math.max(1, max - 1);

@@ -64,7 +64,7 @@ function tally(state: RaftState, out: RaftOutput): void {
   }
 }
 
-/** No more votes will come: all others have voted or are dead. */
+/** Whether the vote is split: no more votes will come, because all other voters have voted or are dead. */
 function isSplit({ configuration, votes, lostPeers }: RaftState): boolean {
   return configuration.voters.every(({ id }) => votes.has(id) || lostPeers.has(id));
 }
@@ -89,8 +89,8 @@ function winElection(state: RaftState, out: RaftOutput): void {
 }
 
 /**
- * Responds even to a candidate that is not a voter according to this node's log, which may be behind the
- * candidate's.
+ * Grants or denies a vote, even to a candidate that is not a voter according to this node's log. That log may
+ * be behind the candidate's.
  */
 export function onVoteRequest(state: RaftState, message: VoteRequest, out: RaftOutput): void {
   if (message.isPreVote) {

@@ -4,7 +4,7 @@ import type { RaftState } from './raft-state.ts';
 import type { Entry, HardState, Member, ProposalKind, Snapshot } from './types.ts';
 
 /**
- * `nowMs`: the node's monotonic clock. `id`: chosen by the host, and returned with the result of the request.
+ * `nowMs`: the node's monotonic clock. `id`: chosen by the driver, and returned with the result of the request.
  */
 export type RaftEvent = { readonly nowMs: number } & (
   | { readonly kind: 'tick' }
@@ -19,11 +19,11 @@ export type RaftEvent = { readonly nowMs: number } & (
   | { readonly kind: 'add-voter'; readonly id: number; readonly voter: Member }
   | { readonly kind: 'remove-voter'; readonly id: number; readonly voter: Member }
   | { readonly kind: 'transfer'; readonly id: number; readonly to: number }
-  /** The host's snapshot of its state machine after the entry `index`. */
+  /** The driver's snapshot of its state machine after the entry `index`. */
   | { readonly kind: 'compact'; readonly index: number; readonly data: Uint8Array }
-  /** The host reports a voter dead. A later message from the voter shows that it is alive again. */
+  /** The driver reports a voter dead. A later message from the voter shows that it is alive again. */
   | { readonly kind: 'peer-lost'; readonly peer: number }
-  /** The host itself was blocked, so missing messages from that time are not a sign of failure. */
+  /** The driver's thread was blocked, so missing messages from that time are not a sign of failure. */
   | { readonly kind: 'resumed' }
   /** Starts an election without waiting for a timeout, for example at the first start. */
   | { readonly kind: 'campaign' }
@@ -76,7 +76,7 @@ export interface Persist {
 }
 
 /**
- * The effects of one step, or of several consecutive steps with the same object. The host carries them out in
+ * The effects of one step, or of several consecutive steps with the same object. The driver carries them out in
  * this order:
  *
  * 1. Persist `persist`, in the order of its fields, and wait until it is durable. If that fails, the node
@@ -85,11 +85,11 @@ export interface Persist {
  * 3. Replace the state machine by `snapshot`, if there is one, and then apply `committed`, in order.
  * 4. Settle the requests in `results`.
  *
- * Then the host calls `clearOutput`, and only then steps the node again. Events that arrive in the meantime
+ * Then the driver calls `clearOutput`, and only then steps the node again. Events that arrive in the meantime
  * wait, and are stepped together. The node counts its own entries and votes as persisted as soon as they are
- * in `persist`. That is safe because nothing that relies on them leaves the host earlier.
+ * in `persist`. That is safe because nothing that relies on them leaves the driver earlier.
  *
- * The host reads from the node after each step whether it leads, and in which term.
+ * The driver reads from the node after each step whether it leads, and in which term.
  */
 export interface RaftOutput {
   readonly persist: Persist;
@@ -130,7 +130,7 @@ export function clearOutput(out: RaftOutput): void {
   out.results.length = 0;
 }
 
-/** Whether the host has to wait for the disk before it sends messages. */
+/** Whether the driver has to wait for the disk before it sends messages. */
 export function hasToPersist({ persist }: RaftOutput): boolean {
   return (
     persist.hardState !== undefined ||

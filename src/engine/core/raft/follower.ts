@@ -7,7 +7,7 @@ import { becomeFollower, restartElectionTimer } from './roles.ts';
 import { appendAsFollower, commitTo, installSnapshot } from './storage.ts';
 import { isSameMember, type Member } from './types.ts';
 
-/** The sender won this term, so no other node can have. */
+/** Follows the sender of an append, heartbeat or snapshot. Only the winner of the term's election sends these. */
 function acceptLeader(state: RaftState, leader: Member, out: RaftOutput): void {
   assert(state.role !== 'leader', `${leader.id} and this node both lead in term ${state.term}`);
   assert(

@@ -20,8 +20,8 @@ export function propose(state: RaftState, { id, data, as: kind = 'data' }: Propo
 }
 
 /**
- * Proposals are rejected during a transfer and while too much is uncommitted. An oversized one is accepted
- * only alone.
+ * Whether a proposal must be rejected: during a transfer, or while too much is uncommitted. An oversized
+ * proposal is accepted if nothing else is uncommitted.
  */
 function isFull(state: RaftState, bytes: number): boolean {
   const { log, commit, options } = state;
@@ -51,7 +51,7 @@ function cancelTransfer(leadership: Leadership, out: RaftOutput): void {
 function advanceTransfer({ leadership, log, commit, self, term }: RaftState, out: RaftOutput): void {
   const pending = leadership?.transfer;
   if (leadership === undefined || pending === undefined || pending.isSent) return;
-  // Otherwise the proposers of the last entries would not learn whether they were committed.
+  // The transfer waits for all commits, so that the proposers of the last entries learn their outcome.
   if (commit !== log.lastIndex) return;
   if (leadership.peers.get(pending.to.id)?.match !== log.lastIndex) return;
   out.messages.push({ kind: 'timeout-now', from: self, to: pending.to, term });
@@ -118,7 +118,7 @@ export function onPeerLost(state: RaftState, id: number, out: RaftOutput): void 
   campaignSoon(state);
 }
 
-/** Extends all deadlines after the host was blocked, since it could not hear its peers meanwhile. */
+/** Extends all deadlines after the driver was blocked, since it could not hear its peers meanwhile. */
 export function resumeLeader(state: RaftState, out: RaftOutput): void {
   const { nowMs, options } = state;
   const leadership = state.requireLeadership();

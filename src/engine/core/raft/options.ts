@@ -28,7 +28,7 @@ const KIB = 1024;
 const MIB = 1024 * KIB;
 
 export const defaultRaftOptions: RaftOptions = {
-  // A voter responds only after a sync, which can take hundreds of milliseconds. The host reports deaths at
+  // A voter responds only after a sync, which can take hundreds of milliseconds. The driver reports deaths at
   // once, so the timeout matters only for hung voters and disconnected links.
   electionTimeoutMs: 2_000,
   heartbeatMs: 200,

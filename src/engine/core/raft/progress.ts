@@ -27,7 +27,7 @@ export class Progress {
   /** When the snapshot was sent, or the peer last acknowledged entries. Decides when to resend. */
   #progressMs: number;
   #snapshotIndex = 0;
-  /** When the peer last responded in this term. -Infinity if the host has reported it dead. */
+  /** When the peer last responded in this term. -Infinity if the driver has reported it dead. */
   heardMs: number;
   /** The commit index that the peer will know once it has everything that was sent. */
   sentCommit = 0;
@@ -140,7 +140,7 @@ export class Progress {
   }
 
   /**
-   * The host has reported the peer dead: messages in flight are lost, and earlier responses no longer count.
+   * The driver has reported the peer dead: messages in flight are lost, and earlier responses no longer count.
    */
   onLost(): void {
     this.heardMs = Number.NEGATIVE_INFINITY;

@@ -1,5 +1,5 @@
-// One Raft node without clock, timers, randomness or I/O: it takes events and returns effects. RaftOutput in
-// events.ts says what the host must do with them.
+// One Raft node without clock, timers, randomness or I/O: it takes events and returns effects. Its driver, the Voter
+// in coordinator/metadata, carries them out. RaftOutput in events.ts says how.
 import { assert } from './assert.ts';
 import {
   campaign,
@@ -28,7 +28,7 @@ import { applyConfiguration, becomeFollower, restartElectionTimer } from './role
 import { compact } from './storage.ts';
 import { type Configuration, type Entry, isSameMember, type Member, type RaftRole } from './types.ts';
 
-/** Two votes have to fit into an election timeout, and each takes up to three times as long as an entry. */
+/** An election timeout lasts at least this many writes. It must cover two votes, each as slow as three writes. */
 const WRITES_PER_TIMEOUT = 8;
 const MAX_TIMEOUT_FACTOR = 10;
 
@@ -44,8 +44,8 @@ export class RaftNode {
   }
 
   /**
-   * Stretches the election timeout to fit the duration of the last write. An election takes several writes, so with
-   * a fixed timeout, voters on a slow disk would start one election after the other.
+   * Stretches the election timeout to fit the duration of the last write. An election takes several writes,
+   * so with a fixed timeout, voters on a slow disk would start one election after the other.
    */
   onPersisted(durationMs: number): void {
     const state = this.#state;

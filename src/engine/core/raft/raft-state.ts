@@ -15,8 +15,8 @@ export type VoterChange =
       readonly voter: Member;
       readonly deadlineMs: number;
       /**
-       * A round ends when the voter has the entries that existed at its start. A short round means that it
-       * keeps up.
+       * Catching up goes in rounds. Each ends when the voter has `roundTarget`, the last index at its start.
+       * The voter is added after a round that was shorter than an election timeout.
        */
       readonly roundTarget: number;
       readonly roundStartMs: number;
@@ -82,7 +82,7 @@ export class RaftState {
   leaderHeardMs = Number.NEGATIVE_INFINITY;
   /** When the election timeout expires. */
   electionDueMs = Number.POSITIVE_INFINITY;
-  /** Everything up to here is committed and has been passed to the host. Never decreases. */
+  /** Everything up to here is committed and has been passed to the driver. Never decreases. */
   commit: number;
   /** The votes received in the current campaign. */
   readonly votes = new Map<number, boolean>();
@@ -90,9 +90,9 @@ export class RaftState {
   isTransfer = false;
   /** Set exactly while the role is `leader`. */
   leadership: Leadership | undefined;
-  /** Voters that the host has reported dead and that have sent nothing since. */
+  /** Voters that the driver has reported dead and that have sent nothing since. */
   readonly lostPeers = new Set<number>();
-  /** The host is closing: the node accepts no requests and does not campaign. */
+  /** The driver is closing: the node accepts no requests and does not campaign. */
   isClosing = false;
   nowMs: number;
 
@@ -155,7 +155,7 @@ export class RaftState {
   }
 }
 
-/** Cheap enough to run after every step. */
+/** Runs after every step, so it must stay cheap. */
 export function assertInvariants(state: RaftState): void {
   const { log, commit, role, leadership } = state;
   assert(log.snapshotIndex <= commit && commit <= log.lastIndex, 'the commit index is outside the log');

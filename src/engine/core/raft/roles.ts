@@ -5,7 +5,7 @@ import { Progress } from './progress.ts';
 import type { RaftState } from './raft-state.ts';
 import { isSameMember, type Member } from './types.ts';
 
-/** The host persists them before it sends any message that relies on them. */
+/** The driver persists term and vote before it sends any message that relies on them. */
 function saveHardState({ term, vote }: RaftState, out: RaftOutput): void {
   out.persist.hardState = { term, vote };
 }

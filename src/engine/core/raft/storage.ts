@@ -1,4 +1,4 @@
-// Every change to a node's log and commit index, with the effects that the host has to carry out.
+// Every change to a node's log and commit index, with the effects that the driver has to carry out.
 import { assert } from './assert.ts';
 import type { RaftOutput } from './events.ts';
 import type { RaftState } from './raft-state.ts';
@@ -77,7 +77,7 @@ export function installSnapshot(state: RaftState, snapshot: Snapshot, out: RaftO
   out.snapshot = snapshot;
 }
 
-/** Stores the host's snapshot, and drops old entries. */
+/** Stores the driver's snapshot, and drops old entries. */
 export function compact(state: RaftState, index: number, data: Uint8Array, out: RaftOutput): void {
   const { log, configurations } = state;
   if (index <= log.snapshotIndex) return;

@@ -13,7 +13,7 @@ export interface Configuration {
 
 /**
  * - `data`: a proposal, opaque to Raft.
- * - `urgent`: a proposal that a host may persist without waiting for the device, if a power cut may undo it.
+ * - `urgent`: a proposal that is committed without waiting for a sync, unless durability is 'fsync'.
  * - `noop`: the first entry of a leader's term, without data.
  * - `config`: a new Configuration, encoded as in configuration.ts.
  */
