@@ -1,5 +1,6 @@
 // A recreated topic has another id and starts at offset 0, which stalls or ends the consumers of many
 // clients. So reset() keeps the topics that consumers read, and only deletes their records.
+import type { SkipRequest } from '../cluster/broker/message-server.ts';
 import type { Cluster } from '../cluster/cluster.ts';
 import { DEFAULT_ADMIN_TIMEOUT_MS } from '../engine/common/limits.ts';
 import type { BrokerMeasurements } from '../engine/shared/measurements.ts';
@@ -52,8 +53,9 @@ export async function emptyTopic(
       if (stable.hwm < hwm) return obstacle('A transaction is open.');
     }
     const offsets = new Map(partitions.map(({ id, hwm }) => [info.partitions[id].id, hwm]));
+    const request: SkipRequest = { skipTo: offsets };
     await Promise.all(
-      coordinator.brokers.alive.map(({ handle }) => handle.request({ type: 'skip-records', offsets })),
+      coordinator.brokers.alive.map(({ handle }) => handle.request({ type: 'extension', request })),
     );
     await admin.deleteRecords(topic, Object.fromEntries(partitions.map(({ id, hwm }) => [id, hwm])));
     for (const [id, offset] of offsets) resetAt.set(id, offset);

@@ -111,6 +111,8 @@ test('a consumer that is behind during reset() skips the old records, and none o
     release();
     await kafka.waitForGroup('behind', PATIENT);
     assert.equal(found, ['first', 'new']);
+    const { records } = await kafka.cluster.read('paused', { partition: 0, offset: 0 });
+    assert.equal(String(records[0].value), 'new', 'readers in this process skip them too');
   } finally {
     release();
     await consumer.disconnect();

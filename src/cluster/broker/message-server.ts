@@ -5,6 +5,7 @@ import type {
   MessageSettings,
 } from '../../engine/broker/broker-services.ts';
 import { isStaleHost } from '../../engine/broker/messages.ts';
+import type { Replica } from '../../engine/core/replication/replica.ts';
 import type { TlsKeys } from '../../engine/platform/tcp-server.ts';
 import type { ListenAddress, ListenResult } from '../../engine/shared/control-messages.ts';
 import { UNUSED_LIMITS } from '../../engine/shared/measurements.ts';
@@ -24,6 +25,15 @@ import { TransactionCoordinator } from '../../transactions/broker/transaction-co
 const LENGTH_BYTES = 4;
 
 /**
+ * Lets consumers skip records that are about to be deleted. Some clients do not survive OFFSET_OUT_OF_RANGE, and
+ * others then skip the next records too.
+ */
+export interface SkipRequest {
+  /** Maps a partition id to the offset at which fetches of the deleted records continue. */
+  readonly skipTo: ReadonlyMap<number, number>;
+}
+
+/**
  * Owns a broker's group, queue and transaction coordinators, and serves Kafka requests from local clients and
  * from other brokers. The listener serves TCP clients with the same coordinators. Local clients produce and
  * fetch records through shared memory instead.
@@ -38,6 +48,8 @@ export class MessageServer implements BrokerExtension, Services {
   /** Schedules an iteration of the broker loop. */
   readonly #wake: () => void;
   readonly #newUuid: () => string;
+  /** See SkipRequest. */
+  readonly #skipTo = new WeakMap<Replica, number>();
   #listener: Listener | undefined;
 
   constructor(broker: BrokerServices, settings: MessageSettings, newUuid: () => string, wake: () => void) {
@@ -88,6 +100,18 @@ export class MessageServer implements BrokerExtension, Services {
 
   get hasSockets(): boolean {
     return this.#listener?.hasConnections === true;
+  }
+
+  control({ skipTo }: SkipRequest): void {
+    for (const [id, offset] of skipTo) {
+      const replica = this.broker.replicas[id];
+      if (replica !== undefined) this.#skipTo.set(replica, offset);
+    }
+  }
+
+  onDeletedOffset(replica: Replica, offset: number): number | undefined {
+    const skipTo = this.#skipTo.get(replica) ?? 0;
+    return offset >= 0 && offset < skipTo ? skipTo : undefined;
   }
 
   clientClosed(clientHost: string): void {

@@ -81,12 +81,8 @@ export class BrokerControl {
         return broker.prepareCut(request.directory, request.marker, request.partitions);
       case 'take-cut':
         return broker.takeCut();
-      case 'skip-records':
-        for (const [id, offset] of request.offsets) {
-          const replica = broker.replicas[id];
-          if (replica !== undefined) replica.skipTo = offset;
-        }
-        return undefined;
+      case 'extension':
+        return broker.messages.loadExtension().then((extension) => extension?.control(request.request));
       case 'remove':
         return broker.remove(request.partitions, request.haveMoved === true);
       case 'add':

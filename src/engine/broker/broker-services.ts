@@ -65,6 +65,13 @@ export interface BrokerExtension {
    * broker loop has to run, which also keeps the broker from ticking at its idle interval.
    */
   tick(): boolean;
+  /** Handles a control request of the type 'extension'. */
+  control(request: unknown): void;
+  /**
+   * Decides about a fetch below the log start. Returns a later offset to fetch instead, or undefined for
+   * OFFSET_OUT_OF_RANGE.
+   */
+  onDeletedOffset(replica: Replica, offset: number): number | undefined;
   clientClosed(clientHost: string): void;
   listen(address: ListenAddress): Promise<ListenResult>;
   renewKeys(keys: TlsKeys): void;

@@ -349,6 +349,10 @@ export class Broker implements BrokerServices {
     return code;
   }
 
+  onDeletedOffset(replica: Replica, offset: number): number | undefined {
+    return this.messages.extension?.onDeletedOffset(replica, offset);
+  }
+
   handleRequestError(api: string, error: unknown): void {
     if (this.#inCriticalSection) throw error;
     const detail = error instanceof Error ? error.stack : error;

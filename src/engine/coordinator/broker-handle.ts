@@ -32,7 +32,7 @@ const ISOLATION_EXEMPT = new Set<ControlRequest['type']>([
   'inject-disk-fault',
   'measure',
   'measure-replicas',
-  'skip-records',
+  'extension',
   'close',
 ]);
 

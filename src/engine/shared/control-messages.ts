@@ -226,8 +226,8 @@ export type ControlRequest =
     }
   /** Sent once the marker is set. The response is a list of LogCuts, or undefined if a leader has changed. */
   | { readonly type: 'take-cut' }
-  /** Sets `skipTo` of replicas. Maps partition ids to offsets. */
-  | { readonly type: 'skip-records'; readonly offsets: ReadonlyMap<number, number> }
+  /** A request that only the broker's extension understands. */
+  | { readonly type: 'extension'; readonly request: unknown }
   /**
    * Creates the logs of new replicas, and fills them from their leaders. Existing replicas stay as they are.
    */

@@ -164,14 +164,14 @@ function transactionsIn({ bytes, from, to }: Extent): { producers: Set<number>; 
   return { producers, to: next };
 }
 
-function validateFetch(broker: LogServices, given: PartitionFetch): FetchedPartition {
-  const replica = broker.replicas[given.partitionId];
-  const skipTo = replica?.skipTo ?? 0;
-  const request = given.offset >= 0 && given.offset < skipTo ? { ...given, offset: skipTo } : given;
+function validateFetch(broker: LogServices, request: PartitionFetch): FetchedPartition {
+  const replica = broker.replicas[request.partitionId];
   const { offset } = request;
   let error = validateReader(broker, request);
-  if (error === 'NONE') {
-    const { log, hwm } = replica as Replica;
+  if (error === 'NONE' && replica !== undefined) {
+    const { log, hwm } = replica;
+    const later = offset < log.logStart ? broker.onDeletedOffset(replica, offset) : undefined;
+    if (later !== undefined) return validateFetch(broker, { ...request, offset: later });
     // A client may be ahead of this replica's HWM if it has seen a higher one at another replica.
     if (offset < log.logStart || offset > Math.max(hwm, log.leo)) error = 'OFFSET_OUT_OF_RANGE';
   }

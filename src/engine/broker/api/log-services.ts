@@ -57,6 +57,8 @@ export interface LogServices {
    * rises.
    */
   watchHwm(replica: Replica): void;
+  /** See `BrokerExtension.onDeletedOffset`. */
+  onDeletedOffset(replica: Replica, offset: number): number | undefined;
   /** Handles an error thrown by a read of the replica's log. Returns the error code for the client. */
   handleReadError(replica: Replica, error: unknown): ErrorCode;
   /**

@@ -53,11 +53,6 @@ export class Replica {
    */
   deletedTo = 0;
   /**
-   * A fetch of an earlier offset starts here. The test kit sets this before it empties a topic, because some
-   * clients do not survive OFFSET_OUT_OF_RANGE, and others then skip the next records.
-   */
-  skipTo = 0;
-  /**
    * During a leadership transfer: the broker that leads once it has everything below `end`. Appends are
    * stopped.
    */

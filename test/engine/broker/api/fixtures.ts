@@ -94,6 +94,10 @@ export class TestHost implements LogServices {
     return this.replicas.find((each) => each?.info.topic === topic && each.info.partition === partition);
   }
 
+  onDeletedOffset(): undefined {
+    return undefined;
+  }
+
   stage(bytes: Uint8Array, at: number, length: number): number {
     return crc32cByTable(bytes.subarray(at + CRC_FROM, at + length));
   }
