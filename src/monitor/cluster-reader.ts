@@ -6,12 +6,10 @@ import type { Coordinator } from '../engine/coordinator/coordinator.ts';
 import { coordinatorPartition, OFFSETS_TOPIC } from '../engine/core/coordinator-partition.ts';
 import { isUnderMinIsr } from '../engine/core/replication/min-isr.ts';
 import {
-  type BrokerMeasurements,
-  type MeasuredGroup,
-  type MeasuredQueue,
   type MeasuredReplica,
   unpackReplicas,
 } from '../engine/shared/measurements.ts';
+import type { MeasuredGroup, MeasuredQueue, Measurements } from './extension-measurements.ts';
 import { usableTopics } from './status.ts';
 
 /** A broker that does not respond in time is left out. */
@@ -60,7 +58,7 @@ export interface BrokerReading {
   readonly commitTimes: Uint32Array;
   readonly replicationTimes: Uint32Array;
   /** Undefined if the broker is down or hangs. */
-  readonly measured: Omit<BrokerMeasurements, 'replicas'> | undefined;
+  readonly measured: Omit<Measurements, 'replicas'> | undefined;
   /** Empty if the broker is down or hangs. */
   readonly replicas: readonly MeasuredReplica[];
 }
@@ -144,7 +142,7 @@ export class ClusterReader {
         // A fenced broker is hung, unless it is only isolated.
         const isReached = handle.isAlive || (state === 'fenced' && handle.messages.areHeld);
         const response = isReached ? handle.request({ type: 'measure' }, MEASURE_TIMEOUT_MS) : undefined;
-        const measured = (await response?.catch(() => undefined)) as BrokerMeasurements | undefined;
+        const measured = (await response?.catch(() => undefined)) as Measurements | undefined;
         return {
           id,
           incarnation,

@@ -1,4 +1,4 @@
-import type { MeasuredQueue } from '../engine/shared/measurements.ts';
+import type { MeasuredQueue } from './extension-measurements.ts';
 import { type Percentiles, percentiles } from '../engine/shared/metrics.ts';
 import {
   type BrokerReading,

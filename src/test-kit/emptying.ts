@@ -3,7 +3,7 @@
 import type { SkipRequest } from '../cluster/broker/message-server.ts';
 import type { Cluster } from '../cluster/cluster.ts';
 import { DEFAULT_ADMIN_TIMEOUT_MS } from '../engine/common/limits.ts';
-import type { BrokerMeasurements } from '../engine/shared/measurements.ts';
+import type { Measurements } from '../monitor/extension-measurements.ts';
 import { isQueue } from '../queue/core/settings.ts';
 import { partitionsOf, waitUntil } from './waiting.ts';
 
@@ -13,9 +13,9 @@ const GRACE_MS = 1_000;
 /** The topics that are read by a group with members, or over an open TCP connection. */
 export async function consumedTopics({ coordinator }: Cluster): Promise<Set<string>> {
   const responses = coordinator.brokers.alive.map(({ handle }) => handle.request({ type: 'measure' }));
-  const measured = (await Promise.all(responses)) as BrokerMeasurements[];
+  const measured = (await Promise.all(responses)) as Measurements[];
   return new Set(
-    measured.flatMap(({ groups, fetchedTopics }) => [
+    measured.flatMap(({ groups = [], fetchedTopics = [] }) => [
       ...fetchedTopics,
       ...groups.flatMap(({ members, offsets }) => (members > 0 ? [...offsets.keys()] : [])),
     ]),

@@ -8,7 +8,7 @@ import { isStaleHost } from '../../engine/broker/messages.ts';
 import type { Replica } from '../../engine/core/replication/replica.ts';
 import type { TlsKeys } from '../../engine/platform/tcp-server.ts';
 import type { ListenAddress, ListenResult } from '../../engine/shared/control-messages.ts';
-import { UNUSED_LIMITS } from '../../engine/shared/measurements.ts';
+import type { ExtensionMeasurements } from '../../monitor/extension-measurements.ts';
 import { GroupCoordinator } from '../../groups/broker/group-coordinator.ts';
 import { groupHandlers } from '../../groups/broker/handlers.ts';
 import { offsetHandlers } from '../../groups/broker/offset-handlers.ts';
@@ -119,12 +119,12 @@ export class MessageServer implements BrokerExtension, Services {
     this.queues.onClientClosed(clientHost);
   }
 
-  async measure(): ReturnType<BrokerExtension['measure']> {
+  async measure(): Promise<ExtensionMeasurements> {
     return {
       groups: this.groups.measure(),
       queues: await this.queues.measure(),
       fetchedTopics: this.#listener?.fetchedTopics ?? [],
-      limits: { ...UNUSED_LIMITS, ...this.#listener?.limits, groups: this.groups.utilization },
+      limits: { ...this.#listener?.limits, groups: this.groups.utilization },
     };
   }
 

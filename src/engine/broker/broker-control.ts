@@ -1,4 +1,3 @@
-import { logPolicy } from '../common/config.ts';
 import type { ReplicaBytes } from '../common/types.ts';
 import { batchBytes, copyOf, nextOffset } from '../log/batch/record-batch.ts';
 import { CorruptSegmentError } from '../log/segments/segment.ts';
@@ -6,7 +5,7 @@ import type { BackgroundClient, TaskReply } from '../pool/background-client.ts';
 import type { ControlReply, ControlRequest } from '../shared/control-messages.ts';
 import { MemoryPipe } from '../shared/frame-pipe.ts';
 import type { Heartbeat } from '../shared/heartbeat.ts';
-import { type BrokerMeasurements, packReplicas, UNUSED_LIMITS } from '../shared/measurements.ts';
+import { type BrokerMeasurements, packReplicas } from '../shared/measurements.ts';
 import type { Broker } from './broker.ts';
 import { ClientLink } from './client-link.ts';
 import { BackupLinkError } from './storage/backup-links.ts';
@@ -131,18 +130,14 @@ function codeOf(error: unknown): ControlReply['code'] {
 /** Collects the measurements that are not in shared memory. */
 export async function measure(broker: Broker, memory: NodeJS.MemoryUsage): Promise<BrokerMeasurements> {
   const { metrics, messages } = broker;
-  // Managed logs are measured even if no client has contacted this leader yet.
-  const needsExtension = broker.replicas.some(
-    (replica) => replica?.isLeader === true && logPolicy(replica.config).isManaged,
-  );
-  const extension = needsExtension ? await messages.loadExtension() : messages.extension;
+  const extension = messages.leadsManagedLog ? await messages.loadExtension() : messages.extension;
   return {
     replicas: measureReplicas(broker),
     requests: metrics.requests.read(),
     loopDelays: metrics.loopDelays.snapshot(),
     heapBytes: memory.heapUsed,
     bufferBytes: memory.external,
-    ...((await extension?.measure()) ?? { groups: [], queues: [], fetchedTopics: [], limits: UNUSED_LIMITS }),
+    ...(await extension?.measure()),
   };
 }
 

@@ -17,7 +17,6 @@ import type {
   ListenAddress,
   ListenResult,
 } from '../shared/control-messages.ts';
-import type { BrokerMeasurements } from '../shared/measurements.ts';
 import type { ReadonlyPartitionTable } from '../shared/partition-table.ts';
 import type { ClientConnection, LogServices, MetadataCache } from './api/log-services.ts';
 import type { Meters } from './meters.ts';
@@ -28,10 +27,10 @@ import type { DurableLogs } from './storage/durable-logs.ts';
  * processes that share the data directory start at `firstProcess`.
  */
 export const CONNECTION_NUMBERS = {
-  listener: -1,
-  queues: -2,
-  ownAppends: -3,
-  peers: -4,
+  ownAppends: -1,
+  peers: -2,
+  /** The extension counts down from here. */
+  firstOfExtension: -3,
   firstProcess: 2 ** 29,
 } as const;
 
@@ -53,10 +52,7 @@ export interface InboundMessage {
 
 export type MessageSettings = Pick<BrokerThreadData, 'groups' | 'transactions' | 'startId'>;
 
-/**
- * Everything that a broker serves on top of the log: consumer groups, transactions, queues and clients over TCP.
- * It joins the broker loop with `attach()`.
- */
+/** Everything that a broker serves on top of the log. It joins the broker loop with `BrokerServices.attach`. */
 export interface BrokerExtension {
   /** Serves a request of a client with a link, or of another broker. */
   serve(message: InboundMessage, clientHost: string, respond: (response: Buffer) => void): void;
@@ -75,7 +71,8 @@ export interface BrokerExtension {
   clientClosed(clientHost: string): void;
   listen(address: ListenAddress): Promise<ListenResult>;
   renewKeys(keys: TlsKeys): void;
-  measure(): Promise<Pick<BrokerMeasurements, 'groups' | 'queues' | 'fetchedTopics' | 'limits'>>;
+  /** Returns the fields to add to the broker's measurements. */
+  measure(): Promise<object>;
   /** Whether clients wait for this thread's event loop. */
   readonly hasSockets: boolean;
   close(): void;
@@ -106,7 +103,7 @@ export interface PeerLink {
   ): Promise<A | undefined>;
 }
 
-/** The broker as its extension sees it, such as the coordinators of groups and queues. */
+/** What a broker provides to its extension. */
 export interface BrokerServices extends LogServices {
   readonly clock: Clock;
   readonly arena: ArenaView;
@@ -131,7 +128,7 @@ export interface BrokerServices extends LogServices {
    */
   serveMessage(message: InboundMessage, respond: (response: Buffer) => void): void;
   attach(connection: ClientConnection): void;
-  /** Drops a client that has closed, with its workers and group members. */
+  /** Drops a client that has closed, and tells the extension. */
   detach(client: number): void;
   /** Warns the user, at most once a minute for each `kind`, because clients can cause very many warnings. */
   warn(kind: string, message: string): void;

@@ -113,13 +113,15 @@ export class Messages {
    */
   onRolesChanged(): void {
     if (this.#isClosed) return;
-    const needsExtension = this.#broker.replicas.some(
-      (each) => each?.isLeader === true && logPolicy(each.config).isManaged,
-    );
-    void (needsExtension ? this.loadExtension() : this.#loading)?.then(() => this.tick());
+    void (this.leadsManagedLog ? this.loadExtension() : this.#loading)?.then(() => this.tick());
   }
 
-  /** Removes the client's group members at once, so that the others need not wait for a session timeout. */
+  /** Whether the extension has to run even if no client has sent it a request. */
+  get leadsManagedLog(): boolean {
+    return this.#broker.replicas.some((each) => each?.isLeader === true && logPolicy(each.config).isManaged);
+  }
+
+  /** Tells the extension at once, so that it need not wait for the client's sessions to time out. */
   onClientClosed(client: number): void {
     if (this.#extension === undefined) return;
     this.#extension.clientClosed(this.#hostOf(client));

@@ -7,7 +7,7 @@ import { ClientLink } from './client-link.ts';
 /**
  * Serves the processes that share the data directory. Each has one socket to this broker, which carries the
  * same frames as a thread's channels. The socket stays open as long as both sides run, so its closing means
- * that the process's workers and consumers are gone.
+ * that the process is gone.
  */
 export class ProcessLinks {
   readonly #broker: BrokerServices;
@@ -42,7 +42,7 @@ export class ProcessLinks {
     return this.#names.get(client);
   }
 
-  /** Disconnects the processes. They keep their jobs under the next leader. */
+  /** Closes the sockets without detaching their clients, which keep their sessions with the next leader. */
   close(): void {
     this.#isClosed = true;
     this.#server?.close();

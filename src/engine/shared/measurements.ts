@@ -36,64 +36,14 @@ export function unpackReplicas(numbers: Float64Array): MeasuredReplica[] {
   });
 }
 
-export interface MeasuredGroup {
-  readonly group: string;
-  readonly state: 'empty' | 'rebalancing' | 'stable';
-  readonly members: number;
-  /**
-   * Maps a topic to three numbers for each partition that the group reads or has read: the partition, its
-   * committed offset or -1, and for how many milliseconds the group has committed nothing there since it
-   * began.
-   */
-  readonly offsets: ReadonlyMap<string, Float64Array>;
-}
-
-/** The number of a queue's jobs in each state. */
-export interface MeasuredQueue {
-  readonly topic: string;
-  readonly waiting: number;
-  readonly delayed: number;
-  readonly running: number;
-  readonly suspended: number;
-  readonly completed: number;
-  readonly failed: number;
-  readonly cancelled: number;
-  readonly workers: number;
-  readonly oldestWaitingMs: number;
-  readonly isPaused: boolean;
-}
-
+/** The broker's extension adds fields of its own, once it is loaded. */
 export interface BrokerMeasurements {
   /** Encoded by packReplicas(). */
   readonly replicas: Float64Array;
   readonly requests: readonly MeasuredRequests[];
-  /** The groups that the broker coordinates. */
-  readonly groups: readonly MeasuredGroup[];
-  /** The queues whose partitions the broker leads. */
-  readonly queues: readonly MeasuredQueue[];
-  /** The topics that clients have fetched over TCP connections that are still open. */
-  readonly fetchedTopics: readonly string[];
   /** How late the heartbeats were, as the counts of a Histogram. */
   readonly loopDelays: Uint32Array;
   /** The size of the thread's heap, and of its buffers outside of the heap. */
   readonly heapBytes: number;
   readonly bufferBytes: number;
-  /** How much of each limit for clients in other processes is used, from 0 to 1. */
-  readonly limits: ClientLimits;
 }
-
-export type ClientLimits = Readonly<
-  Record<
-    'connections' | 'buffers' | 'request memory' | 'fetch sessions' | 'waiting fetches' | 'groups',
-    number
-  >
->;
-
-export const UNUSED_LIMITS: ClientLimits = {
-  connections: 0,
-  buffers: 0,
-  'request memory': 0,
-  'fetch sessions': 0,
-  'waiting fetches': 0,
-  groups: 0,
-};

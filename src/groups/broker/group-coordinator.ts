@@ -2,7 +2,6 @@ import type { BrokerServices, MessageSettings } from '../../engine/broker/broker
 import { isStaleHost } from '../../engine/broker/messages.ts';
 import { OFFSETS_TOPIC } from '../../engine/core/coordinator-partition.ts';
 import { pause } from '../../engine/platform/timers.ts';
-import type { MeasuredGroup } from '../../engine/shared/measurements.ts';
 import type { RequestContext } from '../../rpc/broker/context.ts';
 import { LedShards } from '../../rpc/broker/led-shards.ts';
 import { byTopicName, readAssignment } from '../core/consumer/classic-members.ts';
@@ -139,7 +138,7 @@ export class GroupCoordinator {
   }
 
   /** Omits groups that a new leader has not loaded yet. The next call includes them. */
-  measure(): MeasuredGroup[] {
+  measure() {
     const nowMs = this.#broker.steadyClock.nowMs();
     return this.#broker.replicas.flatMap((replica) => {
       if (replica?.isLeader !== true || replica.info.topic !== OFFSETS_TOPIC) return [];
@@ -168,7 +167,7 @@ function decayed({ atMs, bytes }: DecayingBytes, nowMs: number): number {
   return Math.max(0, bytes - ((nowMs - atMs) * NEW_OFFSETS_BYTES_PER_SECOND) / 1_000);
 }
 
-function measureGroup(shard: GroupShard, id: string, nowMs: number): MeasuredGroup {
+function measureGroup(shard: GroupShard, id: string, nowMs: number) {
   const group = shard.get(id);
   const numbers = new Map<string, number[]>();
   const sinceMs = group?.sinceMs ?? 0;
@@ -200,7 +199,7 @@ function assignedTo(group: Group | ConsumerGroup | undefined): (readonly [string
   );
 }
 
-function stateOf(group: Group | ConsumerGroup | undefined): MeasuredGroup['state'] {
+function stateOf(group: Group | ConsumerGroup | undefined): 'empty' | 'rebalancing' | 'stable' {
   if (group === undefined || group.state === 'empty' || group.state === 'dead') return 'empty';
   return group.state === 'stable' ? 'stable' : 'rebalancing';
 }

@@ -9,7 +9,6 @@ import { ITERATION_BYTES, MAX_CONNECTIONS, MIN_BATCH_COST_BYTES } from '../../en
 import { queueMicrotask } from '../../engine/platform/clock.ts';
 import { listenOnTcp, type TcpServer, type TlsKeys } from '../../engine/platform/tcp-server.ts';
 import type { ListenAddress, ListenResult } from '../../engine/shared/control-messages.ts';
-import type { ClientLimits } from '../../engine/shared/measurements.ts';
 import { type Services, serveRequest } from '../../rpc/broker/requests.ts';
 import { MalformedMessageError } from '../../rpc/protocol/schema/reader.ts';
 import { LISTENER_BUFFER_BYTES, MAX_FETCH_SESSION_PARTITIONS, MAX_WAITING_PARTITIONS } from '../limits.ts';
@@ -27,7 +26,7 @@ const LOGIN_TIMEOUT_MS = 30_000;
 /** Serves remote clients. It handles their requests in the broker loop, as ClientLink does for threads. */
 export class Listener implements ClientConnection, ConnectionOwner {
   /** The broker counts all sockets together as one client. */
-  readonly client = CONNECTION_NUMBERS.listener;
+  readonly client = CONNECTION_NUMBERS.firstOfExtension;
   readonly buffers = new BufferPool();
   readonly budget: RequestBudget;
   readonly sessions = { created: 0, partitions: 0, positions: 0, waiting: 0 };
@@ -124,7 +123,8 @@ export class Listener implements ClientConnection, ConnectionOwner {
     ];
   }
 
-  get limits(): Omit<ClientLimits, 'groups'> {
+  /** How much of each limit is used, from 0 to 1. */
+  get limits() {
     const { partitions, waiting } = this.sessions;
     return {
       connections: this.#quotas?.utilization ?? 0,

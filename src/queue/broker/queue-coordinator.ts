@@ -3,7 +3,6 @@ import { type BrokerServices, CONNECTION_NUMBERS } from '../../engine/broker/bro
 import { QUEUE_FORMAT } from '../../engine/common/config.ts';
 import { errorNumber, TidemarkError } from '../../engine/common/errors.ts';
 import type { Replica } from '../../engine/core/replication/replica.ts';
-import type { MeasuredQueue } from '../../engine/shared/measurements.ts';
 import { handler, type RequestClient, type RequestHandler } from '../../rpc/broker/context.ts';
 import type { Permissions } from '../../rpc/broker/permissions.ts';
 import type { Api } from '../../rpc/protocol/schema/message.ts';
@@ -18,7 +17,8 @@ import { type Slice, startSlice } from './step-runner.ts';
  * leads it, because schedules, delays and retention need no request.
  */
 export class QueueCoordinator implements ClientConnection, QueueHost {
-  readonly client = CONNECTION_NUMBERS.queues;
+  /** The TCP listener has the first number. */
+  readonly client = CONNECTION_NUMBERS.firstOfExtension - 1;
   readonly broker: BrokerServices;
   readonly isStale: QueueHost['isStale'];
   readonly #startSlice: () => Slice;
@@ -69,7 +69,7 @@ export class QueueCoordinator implements ClientConnection, QueueHost {
     return this.hasWork();
   }
 
-  async measure(): Promise<MeasuredQueue[]> {
+  async measure() {
     this.tick();
     const measured = Array.from(this.#queues, async ([{ info }, queue]) => {
       const counts = await queue.measure();

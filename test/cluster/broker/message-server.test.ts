@@ -1,4 +1,5 @@
 // Requests about groups from a client in the same process, over its link to a real broker.
+import type { Measurements } from '../../../src/monitor/extension-measurements.ts';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { MessageServer } from '../../../src/cluster/broker/message-server.ts';
@@ -83,7 +84,7 @@ test('a group whose assignments only its members can read is measured like other
     const assignments = [{ memberId, assignment: new Uint8Array([9]) }];
     const syncing = { ...group, protocolName: 'own', memberId, generationId, assignments };
     assert.is((await ask(brokers, link, syncGroup, partition, syncing)).errorCode, 0);
-    const { groups } = await measure(brokers.get(1), process.memoryUsage());
+    const { groups }: Measurements = await measure(brokers.get(1), process.memoryUsage());
     assert.equal(groups, [{ group: 'g', state: 'stable', members: 1, offsets: new Map() }]);
   }));
 

@@ -1,0 +1,52 @@
+import type { BrokerMeasurements } from '../engine/shared/measurements.ts';
+
+export interface MeasuredGroup {
+  readonly group: string;
+  readonly state: 'empty' | 'rebalancing' | 'stable';
+  readonly members: number;
+  /**
+   * Maps a topic to three numbers for each partition that the group reads or has read: the partition, its
+   * committed offset or -1, and for how many milliseconds the group has committed nothing there since it
+   * began.
+   */
+  readonly offsets: ReadonlyMap<string, Float64Array>;
+}
+
+/** The number of a queue's jobs in each state. */
+export interface MeasuredQueue {
+  readonly topic: string;
+  readonly waiting: number;
+  readonly delayed: number;
+  readonly running: number;
+  readonly suspended: number;
+  readonly completed: number;
+  readonly failed: number;
+  readonly cancelled: number;
+  readonly workers: number;
+  readonly oldestWaitingMs: number;
+  readonly isPaused: boolean;
+}
+
+/** What a broker's extension adds to the measurements of the engine. */
+export interface ExtensionMeasurements {
+  /** The groups that the broker coordinates. */
+  readonly groups: readonly MeasuredGroup[];
+  /** The queues whose partitions the broker leads. */
+  readonly queues: readonly MeasuredQueue[];
+  /** The topics that clients have fetched over TCP connections that are still open. */
+  readonly fetchedTopics: readonly string[];
+  /** How much of each limit for clients in other processes is used, from 0 to 1. */
+  readonly limits: Partial<typeof UNUSED_LIMITS>;
+}
+
+/** A broker's response to 'measure'. */
+export type Measurements = BrokerMeasurements & Partial<ExtensionMeasurements>;
+
+export const UNUSED_LIMITS = {
+  connections: 0,
+  buffers: 0,
+  'request memory': 0,
+  'fetch sessions': 0,
+  'waiting fetches': 0,
+  groups: 0,
+};
