@@ -7,15 +7,10 @@ import { PendingCalls } from '../shared/calls.ts';
 /** The name under which piscina requires the function that runs a task. It is no file. */
 export const TASKS_MODULE = 'tidemark:tasks';
 
-interface TaskContext {
-  readonly kind: BackgroundRequest['kind'];
-  readonly onProgress: BackgroundProgress | undefined;
-}
-
 /** Lets a broker thread run tasks in the pool, which belongs to the main thread. */
 export class BackgroundClient {
   readonly #post: (message: TaskMessage) => void;
-  readonly #pending = new PendingCalls<TaskContext>();
+  readonly #pending = new PendingCalls<BackgroundRequest['kind']>();
 
   constructor(post: (message: TaskMessage) => void) {
     this.#post = post;
@@ -24,7 +19,7 @@ export class BackgroundClient {
   /** Rejects with a DiskError if the disk fails, and with an AbortError if the task was aborted. */
   run<Request extends BackgroundRequest>(
     request: Request,
-    { signal, onProgress }: { signal?: AbortSignal; onProgress?: BackgroundProgress } = {},
+    { signal }: BackgroundOptions = {},
   ): Promise<BackgroundResult<Request>> {
     let abort: () => void;
     const send = (task: number): void => {
@@ -34,14 +29,13 @@ export class BackgroundClient {
       else signal?.addEventListener('abort', abort, { once: true });
     };
     return this.#pending
-      .call<BackgroundResult<Request>>({ kind: request.kind, onProgress }, send)
+      .call<BackgroundResult<Request>>(request.kind, send)
       .finally(() => signal?.removeEventListener('abort', abort));
   }
 
   handleReply(reply: TaskReply): void {
     const call = this.#pending.get(reply.task);
-    if ('doneBytes' in reply) call?.context.onProgress?.(reply.doneBytes);
-    else if ('failure' in reply) call?.reject(errorOf(call.context.kind, reply.failure));
+    if ('failure' in reply) call?.reject(errorOf(call.context, reply.failure));
     else call?.resolve(reply.result);
   }
 }
@@ -113,8 +107,9 @@ interface Results {
 
 export type BackgroundResult<Request extends BackgroundRequest> = Results[Request['kind']];
 
-/** Bytes processed so far. A compaction reads some parts twice, so this may exceed the size of the log. */
-export type BackgroundProgress = (doneBytes: number) => void;
+export interface BackgroundOptions {
+  readonly signal?: AbortSignal;
+}
 
 /** Why a task has failed. If there is a code, the disk has failed. */
 interface BackgroundFailure {
@@ -133,5 +128,4 @@ export type TaskMessage =
   | { readonly task: number; readonly request: BackgroundRequest }
   | { readonly task: number; readonly abort: true };
 
-/** Back to the broker thread: any number of progress reports, and one response. */
-export type TaskReply = { readonly task: number } & (BackgroundResponse | { readonly doneBytes: number });
+export type TaskReply = { readonly task: number } & BackgroundResponse;

@@ -19,14 +19,13 @@ import {
 
 /** Shorter sleeps would cost more than they save. */
 const MIN_SLEEP_MS = 10;
-const REPORT_INTERVAL_MS = 100;
 
 // An uncaught exception terminates the thread.
 process.once('uncaughtExceptionMonitor', beforeThreadExit);
 findKernels();
 runKept('./piscina-thread.cjs', { [TASKS_MODULE]: { run } });
 
-/** Runs one task. The port sends progress, and any message from the other side aborts the task. */
+/** Runs one task. Any message on the port aborts it. */
 export async function run(task: {
   readonly request: BackgroundRequest;
   readonly port: MessagePort;
@@ -75,19 +74,13 @@ async function throttled<T>(
   port: MessagePort,
 ): Promise<T> {
   const startMs = nowMs();
-  let reportedMs = startMs;
   let doneBytes = 0;
   try {
     for (;;) {
       const step = steps.next();
       if (step.done) return step.value;
       doneBytes += step.value;
-      const spentMs = nowMs() - startMs;
-      const aheadMs = (doneBytes / bytesPerSecond) * 1000 - spentMs;
-      if (startMs + spentMs - reportedMs >= REPORT_INTERVAL_MS || aheadMs >= REPORT_INTERVAL_MS) {
-        reportedMs = startMs + spentMs;
-        port.postMessage(doneBytes);
-      }
+      const aheadMs = (doneBytes / bytesPerSecond) * 1000 - (nowMs() - startMs);
       if (aheadMs >= MIN_SLEEP_MS) await sleep(port, aheadMs);
       else throwIfAborted(port);
     }

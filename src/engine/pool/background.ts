@@ -8,7 +8,7 @@ import { profileFlags } from '../platform/profile-flags.ts';
 import { terminateSafely } from '../platform/thread-end.ts';
 import { withTimeout } from '../platform/timers.ts';
 import {
-  type BackgroundProgress,
+  type BackgroundOptions,
   type BackgroundRequest,
   type BackgroundResponse,
   type BackgroundResult,
@@ -35,11 +35,6 @@ const TASKS_PER_THREAD = 8;
  * segment half a second.
  */
 const CLOSE_TIMEOUT_MS = 2000;
-
-export interface BackgroundOptions {
-  readonly signal?: AbortSignal | undefined;
-  readonly onProgress?: BackgroundProgress | undefined;
-}
 
 interface RunningTask {
   /** Asks the thread to abort the task. */
@@ -84,15 +79,15 @@ export class Background {
    */
   async run<Request extends BackgroundRequest>(
     request: Request,
-    { signal, onProgress }: BackgroundOptions = {},
+    { signal }: BackgroundOptions = {},
   ): Promise<BackgroundResult<Request>> {
     this.#requireOpen();
     this.#pool ??= this.#openPool();
     const pool = await this.#pool;
     this.#requireOpen();
     const { port1: port, port2 } = new MessageChannel();
-    // This port keeps the process alive during the task. The threads of the pool do not.
-    port.on('message', (doneBytes: number) => onProgress?.(doneBytes));
+    // A port with a listener keeps the process alive during the task. The threads of the pool do not.
+    port.on('message', () => undefined);
     const abort = (): void => port.postMessage('abort');
     let fail: (error: Error) => void = () => {};
     const finished = new Promise<BackgroundResponse>((resolve, reject) => {
@@ -134,9 +129,8 @@ export class Background {
     const abort = new AbortController();
     aborts.set(task, abort);
     try {
-      const onProgress = (doneBytes: number): void => post({ task, doneBytes });
       const pool = this.#poolFor(message.request);
-      post({ task, result: await pool.run(message.request, { signal: abort.signal, onProgress }) });
+      post({ task, result: await pool.run(message.request, { signal: abort.signal }) });
     } catch (error) {
       post({ task, failure: failureOf(error) });
     } finally {

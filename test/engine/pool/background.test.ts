@@ -3,6 +3,7 @@ import { mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
+import { yieldToEventLoop } from '../../../src/engine/platform/clock.ts';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { swapIn } from '../../../src/engine/log/compaction/compaction-swap.ts';
@@ -88,20 +89,14 @@ test('a scan in the pool has the same result as one in this thread', () =>
     );
   }));
 
-test('a scrub keeps to its rate, and reports its progress', () =>
+test('a scrub keeps to its rate', () =>
   withLog(async (setup) => {
     const request = scrubbing(setup, 10 << 20);
-    const progress: number[] = [];
     const startMs = performance.now();
-    const fault = await setup.background.run(request, { onProgress: (bytes) => progress.push(bytes) });
+    const fault = await setup.background.run(request);
     const tookMs = performance.now() - startMs;
     assert.is(fault, undefined);
     assert.ok(tookMs > (1000 * request.segment.bytes) / (10 << 20) - 1, `${tookMs} ms`);
-    assert.ok(progress.length >= 1);
-    assert.equal(
-      progress,
-      [...progress].sort((a, b) => a - b),
-    );
   }));
 
 test('a scrub in the pool finds a flipped bit', () =>
@@ -140,16 +135,18 @@ async function rejection(promise: Promise<unknown>): Promise<Error & { code?: st
   );
 }
 
+/** Tasks start in order, so the earlier ones are under way once a quick one has ended. */
+async function untilUnderWay(setup: Parameters<typeof scrubbing>[0]): Promise<void> {
+  await setup.background.run(scrubbing(setup, 1 << 30));
+}
+
 test('an aborted task rejects, and the pool goes on with the next', () =>
   withLog(async (setup) => {
     const abort = new AbortController();
-    const slow = rejection(
-      setup.background.run(scrubbing(setup, 1 << 10), {
-        signal: abort.signal,
-        onProgress: () => abort.abort(),
-      }),
-    );
+    const slow = rejection(setup.background.run(scrubbing(setup, 1 << 10), { signal: abort.signal }));
+    await untilUnderWay(setup);
     const waiting = rejection(setup.background.run(scrubbing(setup, 1 << 10), { signal: abort.signal }));
+    abort.abort();
     assert.is((await slow).name, 'AbortError');
     assert.is((await waiting).name, 'AbortError');
     const late = setup.background.run(scrubbing(setup, 1 << 10), { signal: abort.signal });
@@ -159,15 +156,12 @@ test('an aborted task rejects, and the pool goes on with the next', () =>
 
 test('closing the pool rejects all tasks', () =>
   withLog(async (setup) => {
-    let isUnderWay = (): void => {};
-    const underWay = new Promise<void>((resolve) => {
-      isUnderWay = resolve;
-    });
     const request = scrubbing(setup, 1 << 10);
-    const tasks = [setup.background.run(request, { onProgress: () => isUnderWay() })];
+    const tasks = [setup.background.run(request)];
+    await untilUnderWay(setup);
     for (let count = 0; count < 8; count++) tasks.push(setup.background.run(request));
     const rejections = tasks.map(rejection);
-    await underWay;
+    await yieldToEventLoop();
     await setup.background.close();
     for (const { code } of await Promise.all(rejections)) assert.is(code, 'CLOSED');
     assert.is((await rejection(setup.background.run(request))).code, 'CLOSED');
@@ -202,19 +196,11 @@ test('a broker thread can run tasks in the pool', () =>
       );
     });
     const abort = new AbortController();
-    const progress: number[] = [];
-    const aborted = rejection(
-      client.run(scrubbing(setup, 1 << 10), {
-        signal: abort.signal,
-        onProgress: (bytes) => {
-          progress.push(bytes);
-          abort.abort();
-        },
-      }),
-    );
+    const aborted = rejection(client.run(scrubbing(setup, 1 << 10), { signal: abort.signal }));
+    await untilUnderWay(setup);
+    abort.abort();
     const result = client.run(compaction(setup));
     assert.is((await aborted).name, 'AbortError');
-    assert.ok(progress.length > 0);
     assert.is((await result).recordsDropped, 59);
     const failed = await rejection(client.run(missing(setup.root)));
     assert.ok(failed instanceof DiskError);
