@@ -45,21 +45,18 @@ export class MessageServer implements BrokerExtension, Services {
   readonly broker: BrokerServices;
   readonly handlers: RequestHandlers;
   readonly scheduler: SliceScheduler;
-  /** Schedules an iteration of the broker loop. */
-  readonly #wake: () => void;
   readonly #newUuid: () => string;
   /** See SkipRequest. */
   readonly #skipTo = new WeakMap<Replica, number>();
   #listener: Listener | undefined;
 
-  constructor(broker: BrokerServices, settings: MessageSettings, newUuid: () => string, wake: () => void) {
+  constructor(broker: BrokerServices, settings: MessageSettings, newUuid: () => string) {
     this.broker = broker;
     this.scheduler = new SliceScheduler(broker.clock);
-    this.#wake = wake;
     this.#newUuid = newUuid;
     this.groups = new GroupCoordinator(broker, settings, newUuid);
-    this.queues = new QueueCoordinator(broker, (client) => isStaleHost(client, settings.startId), wake);
-    this.transactions = new TransactionCoordinator(broker, settings, wake);
+    this.queues = new QueueCoordinator(broker, (client) => isStaleHost(client, settings.startId), broker.wake);
+    this.transactions = new TransactionCoordinator(broker, settings, broker.wake);
     this.handlers = commonHandlers(this);
     broker.attach(this.queues);
   }
@@ -72,7 +69,7 @@ export class MessageServer implements BrokerExtension, Services {
       serveRequest(bytes, this, { clientHost, coordinatorPartition, waits, end }, (pieces) => {
         respond((pieces.length === 1 ? pieces[0] : Buffer.concat(pieces)).subarray(LENGTH_BYTES));
         // The broker loop sends the responses, and this one may complete between two iterations.
-        this.#wake();
+        this.broker.wake();
       });
     } catch (error) {
       if (!(error instanceof MalformedMessageError)) throw error;
@@ -84,7 +81,7 @@ export class MessageServer implements BrokerExtension, Services {
   async listen(address: ListenAddress): Promise<ListenResult> {
     // Loaded lazily, because most brokers never open a port.
     const { Listener } = await import('../../kafka/broker/listener.ts');
-    const listener = new Listener(this, await this.broker.metadata(), this.#newUuid, this.#wake);
+    const listener = new Listener(this, await this.broker.metadata(), this.#newUuid, this.broker.wake);
     const result = await listener.listen(address);
     if ('failure' in result) listener.close();
     else {

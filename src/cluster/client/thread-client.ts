@@ -90,7 +90,7 @@ export async function attach(
   });
   const brokerChanged = (event: BrokerEvent): void => {
     const { broker, incarnation, what, message } = event;
-    const isDisconnected = what === 'cut' && event.client === clientId;
+    const isDisconnected = what === 'disconnected' && event.client === clientId;
     if (what === 'ended' || isDisconnected) session?.brokerEnded(broker, incarnation, new Error(message));
     if (what === 'hangs') session?.brokerHangs(broker, incarnation, new Error(message));
     if (what !== 'started' || client === undefined) return;

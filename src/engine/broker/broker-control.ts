@@ -1,7 +1,7 @@
 import type { ReplicaBytes } from '../common/types.ts';
 import { batchBytes, copyOf, nextOffset } from '../log/batch/record-batch.ts';
 import { CorruptSegmentError } from '../log/segments/segment.ts';
-import type { BackgroundClient, TaskReply } from '../pool/background-client.ts';
+import type { TaskReply } from '../pool/background-client.ts';
 import type { ControlReply, ControlRequest } from '../shared/control-messages.ts';
 import { MemoryPipe } from '../shared/frame-pipe.ts';
 import type { Heartbeat } from '../shared/heartbeat.ts';
@@ -19,7 +19,6 @@ interface ControlMessage {
 export interface ControlledThread {
   readonly broker: Broker;
   readonly heartbeat: Heartbeat;
-  readonly background: BackgroundClient | undefined;
   reply(reply: ControlReply): void;
   /** Wakes the broker loop. */
   ring(): void;
@@ -29,34 +28,25 @@ export interface ControlledThread {
   onClosed(): void;
 }
 
-/** Handles the main thread's control requests, and replies to each. */
-export class BrokerControl {
-  readonly #thread: ControlledThread;
+/** Handles a message from the main thread: a control request, or the result of a task in the pool. */
+export function onControlMessage(thread: ControlledThread, message: ControlMessage | TaskReply): void {
+  if ('task' in message) thread.broker.background?.handleReply(message);
+  else void respond(thread, message);
+}
 
-  constructor(thread: ControlledThread) {
-    this.#thread = thread;
+async function respond(thread: ControlledThread, { sequence, request }: ControlMessage): Promise<void> {
+  let reply: ControlReply;
+  try {
+    reply = { sequence, value: await handle(thread, request) };
+  } catch (error) {
+    reply = { sequence, error: (error as Error).message, code: codeOf(error) };
   }
+  thread.reply(reply);
+  thread.ring();
+  if (request.type === 'close') thread.onClosed();
+}
 
-  onMessage(message: ControlMessage | TaskReply): void {
-    if ('task' in message) this.#thread.background?.handleReply(message);
-    else void this.#respond(message);
-  }
-
-  async #respond({ sequence, request }: ControlMessage): Promise<void> {
-    const { reply, ring, onClosed } = this.#thread;
-    let response: ControlReply;
-    try {
-      response = { sequence, value: await this.#handle(request) };
-    } catch (error) {
-      response = { sequence, error: (error as Error).message, code: codeOf(error) };
-    }
-    reply(response);
-    ring();
-    if (request.type === 'close') onClosed();
-  }
-
-  #handle(request: ControlRequest): unknown {
-    const { broker, heartbeat, onClosing, ring } = this.#thread;
+function handle({ broker, heartbeat, onClosing, ring }: ControlledThread, request: ControlRequest): unknown {
     switch (request.type) {
       case 'partitions':
         return broker.assign(request.partitions, request.chunks, request.isComplete);
@@ -120,7 +110,6 @@ export class BrokerControl {
         return broker.close();
     }
   }
-}
 
 function codeOf(error: unknown): ControlReply['code'] {
   if (error instanceof CorruptSegmentError) return 'CORRUPT_MESSAGE';

@@ -78,12 +78,10 @@ export interface BrokerExtension {
   close(): void;
 }
 
-/** Loads the extension of a broker. `wake` schedules an iteration of the broker loop. */
 export type ExtensionLoader = (
-  host: BrokerServices,
+  broker: BrokerServices,
   settings: MessageSettings,
   newUuid: () => string,
-  wake: () => void,
 ) => Promise<BrokerExtension>;
 
 export interface PeerRequestOptions {
@@ -123,6 +121,8 @@ export interface BrokerServices extends LogServices {
   /** Resolves to the cache of the main thread's topics and brokers. */
   metadata(): Promise<BrokerMetadataCache>;
   readonly peerMessages: PeerLink;
+  /** Schedules an iteration of the broker loop. */
+  readonly wake: () => void;
   /**
    * Serves a Kafka protocol request. `respond` is called at once or later, possibly between two iterations.
    */
@@ -138,7 +138,7 @@ export interface BrokerServices extends LogServices {
 
 /** What all parts of a broker share. A part that calls other parts gets those in its constructor. */
 export interface BrokerContext
-  extends Pick<BrokerServices, 'id' | 'clock' | 'steadyClock' | 'arena' | 'metrics' | 'handleReadError'> {
+  extends Pick<BrokerServices, 'id' | 'clock' | 'steadyClock' | 'arena' | 'metrics' | 'wake' | 'handleReadError'> {
   readonly kernels: Kernels;
   readonly logs: DurableLogs;
   /** The replicas, indexed by partition id. Only ReplicaRoles adds and removes them. */
@@ -147,8 +147,6 @@ export interface BrokerContext
   readonly table: ReadonlyPartitionTable;
   /** Posts a notification to the main thread. */
   notify(notification: BrokerNotification): void;
-  /** Schedules an iteration of the broker loop. */
-  wake(): void;
   /** Writes the staged batches. Returns false if a leader's ring had already overwritten some of them. */
   flush(): boolean;
 }

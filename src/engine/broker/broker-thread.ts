@@ -15,7 +15,7 @@ import { ArenaView } from '../shared/arena.ts';
 import type { BrokerThreadData } from '../shared/control-messages.ts';
 import { Heartbeat } from '../shared/heartbeat.ts';
 import { Broker } from './broker.ts';
-import { BrokerControl } from './broker-control.ts';
+import { type ControlledThread, onControlMessage } from './broker-control.ts';
 import type { BrokerEnvironment, ExtensionLoader } from './broker-services.ts';
 import { Ticker } from './ticker.ts';
 
@@ -79,7 +79,7 @@ export async function runBrokerThread(loadExtension?: ExtensionLoader): Promise<
     background,
   );
   const heartbeat = new Heartbeat(broker.arena, data.heartbeat);
-  let closing = false;
+  let isClosing = false;
   let isLogDirLost = false;
 
   /** Open files stay writable after their directory was deleted, so nothing else would detect that soon. */
@@ -87,30 +87,29 @@ export async function runBrokerThread(loadExtension?: ExtensionLoader): Promise<
     if (isLogDirLost || logDir === undefined) return;
     if (leadsTo(logDir.path, logDir.root ?? logDir.path) && lock?.renew() !== false) return;
     isLogDirLost = true;
-    if (!closing) broker.logs.handleError(new DiskError('find', logDir.path, 'ENOENT'));
+    if (!isClosing) broker.logs.handleError(new DiskError('find', logDir.path, 'ENOENT'));
   }
 
   const ticker = new Ticker(systemClock, heartbeat, broker.metrics.loopDelays, () => {
     checkLogDir();
-    return closing || broker.tick();
+    return isClosing || broker.tick();
   });
 
-  const control = new BrokerControl({
+  const thread: ControlledThread = {
     broker,
     heartbeat,
-    background,
     reply: (reply) => parent.postMessage(reply),
     ring: () => sleeper.ring(),
     onClosing: () => {
-      closing = true;
+      isClosing = true;
     },
     // In Deno, this port has no close().
     onClosed: () => (parent.close ?? parent.unref).call(parent),
-  });
+  };
   if (data.disk !== undefined) await broker.injectDiskFault(data.disk);
-  parent.on('message', (message) => control.onMessage(message));
+  parent.on('message', (message) => onControlMessage(thread, message));
 
-  const hasWork = (): boolean => closing || heartbeat.isPaused || broker.hasWork();
+  const hasWork = (): boolean => isClosing || heartbeat.isPaused || broker.hasWork();
 
   /** Followers wake a throttled broker. If they do not, it continues without them after a while. */
   async function sleep(): Promise<void> {
@@ -124,7 +123,7 @@ export async function runBrokerThread(loadExtension?: ExtensionLoader): Promise<
     broker.isSyncing || broker.messages.hasSockets ? SYNC_YIELD_INTERVAL_MS : YIELD_INTERVAL_MS;
 
   let yieldedMs = nowMs();
-  while (!closing) {
+  while (!isClosing) {
     ticker.markActive();
     if (heartbeat.isPaused) heartbeat.blockWhilePaused();
     while (broker.runOnce() && !heartbeat.isPaused && nowMs() - yieldedMs < sliceMs());

@@ -142,7 +142,7 @@ export class Broker implements BrokerServices {
       table,
       logs,
       notify,
-      wake: () => this.wake(),
+      wake: this.wake,
       flush: () => this.flush(),
       handleReadError: (replica, error) => this.handleReadError(replica, error),
     };
@@ -171,7 +171,7 @@ export class Broker implements BrokerServices {
     );
     for (const addresses of data.brokers) if (addresses.id !== id) peers.add(addresses);
     const ring = new TailRing(context, own, () => peers.ringFollowers());
-    const appends = new CallbackAppends(this, context.wake);
+    const appends = new CallbackAppends(this);
     const commits = new Commits(context, table, peers, (client) =>
       client === appends.client ? appends : this.#connections.get(client),
     );
@@ -218,7 +218,7 @@ export class Broker implements BrokerServices {
     this.appendOwn = appends.appendOwn;
     this.produce = appends.produce;
     this.peerMessages = catchUp.messages;
-    this.messages = new Messages(this, data, environment, context.wake);
+    this.messages = new Messages(this, data, environment);
   }
 
   /** Whether anything waits for a sync, which can only complete on the event loop. */
@@ -230,7 +230,7 @@ export class Broker implements BrokerServices {
 
   readonly hwmOf = (partition: PartitionInfo): number => this.peers.hwmOf(partition);
 
-  readonly mayHaveBeenReplaced = (replica: Replica): boolean => this.peers.mayHaveNewLeader(replica);
+  readonly mayHaveBeenReplaced = (replica: Replica): boolean => this.peers.mayHaveBeenReplaced(replica);
 
   /** Adds a broker that has started or restarted, with new memory. Its logs are fetched through the port. */
   addPeer(addresses: BrokerAddresses, port: Port | undefined): void {
@@ -510,11 +510,10 @@ export class Broker implements BrokerServices {
     this.peers.markProgress(replica.info.leader);
   };
 
-  /** Schedules an iteration of the broker loop. */
-  wake(): void {
+  readonly wake = (): void => {
     this.#isIterationDue = true;
     this.#wakeThread();
-  }
+  };
 
   readonly #recordLag = (appendedAtMs: number): void => {
     this.metrics.lagFollower.record(this.#durableAtMs - appendedAtMs);

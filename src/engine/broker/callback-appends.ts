@@ -17,20 +17,18 @@ type Done = (error: ErrorCode, baseOffset: number) => void;
 export class CallbackAppends implements AppendClient, Pick<LogServices, 'appendOwn' | 'produce'> {
   readonly client = CONNECTION_NUMBERS.ownAppends;
   readonly #broker: BrokerServices;
-  readonly #wake: () => void;
   /** Keyed by correlation id. */
   readonly #callbacks = new Map<number, Done>();
   #correlation = 0;
 
-  constructor(broker: BrokerServices, wake: () => void) {
+  constructor(broker: BrokerServices) {
     this.#broker = broker;
-    this.#wake = wake;
   }
 
   readonly produce: LogServices['produce'] = (batch, done) => {
     produce(this.#broker, this, batch.acks === 0 ? 0 : this.#register(done), batch);
     // A batch that had to wait arrives between two iterations.
-    this.#wake();
+    this.#broker.wake();
   };
 
   readonly appendOwn: LogServices['appendOwn'] = (replica, batch, done, isForced = false) => {
@@ -48,7 +46,7 @@ export class CallbackAppends implements AppendClient, Pick<LogServices, 'appendO
     const correlation = this.#register(done);
     const timeoutMs = DEFAULT_REQUEST_TIMEOUT_MS;
     this.#broker.append(replica, batch.length, this.client, correlation, 'committed', timeoutMs);
-    this.#wake();
+    this.#broker.wake();
   };
 
   respondProduced(correlation: number, error: ErrorCode, baseOffset: number): void {

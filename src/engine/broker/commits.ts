@@ -89,7 +89,10 @@ export class Commits {
         continue;
       }
       const hwm = replica.committable(this.#peers.leoOf);
-      if (hwm > replica.hwm) hasRisen = this.#raiseHwm(replica, hwm);
+      if (hwm > replica.hwm) {
+        this.#raiseHwm(replica, hwm);
+        hasRisen = true;
+      }
       if (hwm < replica.log.leo) remaining.push(replica);
       else replica.uncommitted = false;
     }
@@ -139,7 +142,7 @@ export class Commits {
     for (const read of [...replica.reads]) if (replica.reads.has(read)) read.respond(error);
   }
 
-  #raiseHwm(replica: Replica, hwm: number): true {
+  #raiseHwm(replica: Replica, hwm: number): void {
     const { clock, metrics } = this.#context;
     replica.hwm = hwm;
     replica.log.committed = hwm;
@@ -158,7 +161,6 @@ export class Commits {
       this.#respond(batch, batch.client, 'NONE');
     }
     for (const read of replica.reads) if (read.offset < hwm) read.respond('NONE');
-    return true;
   }
 
   readonly #respondDurable = (client: number, batch: PendingBatch): void => {
@@ -166,10 +168,7 @@ export class Commits {
     this.#respond(batch, client, 'NONE');
   };
 
-  /**
-   * Records the latency of an append. Listeners and coordinators, which have negative numbers, time whole
-   * requests instead.
-   */
+  /** Records the latency of an append. Connections with negative numbers time their whole requests themselves. */
   #recordLatency({ appendedAtMs }: PendingBatch, client: number, nowMs: number): void {
     if (client > 0) this.#context.metrics.requests.recordLatency('Produce', nowMs - appendedAtMs);
   }

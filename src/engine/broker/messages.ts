@@ -28,18 +28,16 @@ export class Messages {
   readonly #broker: BrokerServices;
   readonly #settings: Settings;
   readonly #environment: BrokerEnvironment;
-  readonly #wake: () => void;
   #extension: BrokerExtension | undefined;
   #loading: Promise<BrokerExtension | undefined> | undefined;
   #metadata: Promise<BrokerMetadataCache> | undefined;
   #processes: ProcessLinks | undefined;
   #isClosed = false;
 
-  constructor(broker: BrokerServices, settings: Settings, environment: BrokerEnvironment, wake: () => void) {
+  constructor(broker: BrokerServices, settings: Settings, environment: BrokerEnvironment) {
     this.#broker = broker;
     this.#settings = settings;
     this.#environment = environment;
-    this.#wake = wake;
   }
 
   serve(message: InboundMessage, respond: (response: Buffer) => void): void {
@@ -50,7 +48,7 @@ export class Messages {
     void this.loadExtension().then((extension) => {
       if (extension === undefined) this.#broker.disconnect(message.client, NO_EXTENSION);
       else this.serve(message, respond);
-      this.#wake();
+      this.#broker.wake();
     });
   }
 
@@ -68,7 +66,7 @@ export class Messages {
   /** Serves the processes that share the data directory. */
   async listenForProcesses(path: string, secret: string): Promise<void> {
     const [{ ProcessLinks }] = await Promise.all([import('./process-links.ts'), this.loadExtension()]);
-    this.#processes ??= new ProcessLinks(this.#broker, this.#wake);
+    this.#processes ??= new ProcessLinks(this.#broker);
     await this.#processes.listen(path, secret);
   }
 
@@ -104,7 +102,7 @@ export class Messages {
   }
 
   tick(): void {
-    if (!this.#isClosed && this.#extension?.tick() === true) this.#wake();
+    if (!this.#isClosed && this.#extension?.tick() === true) this.#broker.wake();
   }
 
   /**
@@ -125,7 +123,7 @@ export class Messages {
   onClientClosed(client: number): void {
     if (this.#extension === undefined) return;
     this.#extension.clientClosed(this.#hostOf(client));
-    this.#wake();
+    this.#broker.wake();
   }
 
   /** Returns the name under which the extension knows a thread, or a process that shares the directory. */
@@ -135,7 +133,7 @@ export class Messages {
 
   async #load(): Promise<BrokerExtension | undefined> {
     const { loadExtension, newUuid } = this.#environment;
-    this.#extension = await loadExtension?.(this.#broker, this.#settings, newUuid, this.#wake);
+    this.#extension = await loadExtension?.(this.#broker, this.#settings, newUuid);
     return this.#extension;
   }
 

@@ -22,20 +22,20 @@ export interface PeerResponse {
   readonly bytes: Uint8Array<ArrayBuffer>;
 }
 
-export type PeerMessageHost = Pick<BrokerServices, 'id' | 'clock' | 'serveMessage'>;
+type LocalBroker = Pick<BrokerServices, 'id' | 'clock' | 'serveMessage'>;
 
 /**
  * Sends Kafka protocol requests between brokers, over the ports that followers use to fetch. The handlers are
  * the same as for clients. Responses to requests that have timed out are ignored.
  */
 export class PeerMessages implements PeerLink {
-  readonly #broker: PeerMessageHost;
+  readonly #broker: LocalBroker;
   /** Returns false if that broker cannot be reached now. */
   readonly #post: (peer: number, message: PeerRequest | PeerResponse) => boolean;
   /** The context of a call is its peer. */
   readonly #pending = new PendingCalls<number>();
 
-  constructor(broker: PeerMessageHost, post: (peer: number, message: PeerRequest | PeerResponse) => boolean) {
+  constructor(broker: LocalBroker, post: (peer: number, message: PeerRequest | PeerResponse) => boolean) {
     this.#broker = broker;
     this.#post = post;
   }

@@ -11,7 +11,6 @@ import { ClientLink } from './client-link.ts';
  */
 export class ProcessLinks {
   readonly #broker: BrokerServices;
-  readonly #wake: () => void;
   readonly #sockets = new Set<Socket>();
   /** Maps a client to the name of its process, which stays the same when another process becomes the host. */
   readonly #names = new Map<number, string>();
@@ -19,9 +18,8 @@ export class ProcessLinks {
   #nextClient: number = CONNECTION_NUMBERS.firstProcess;
   #isClosed = false;
 
-  constructor(broker: BrokerServices, wake: () => void) {
+  constructor(broker: BrokerServices) {
     this.#broker = broker;
-    this.#wake = wake;
   }
 
   /** A process first sends the secret of the directory's lock, and its name. */
@@ -54,13 +52,13 @@ export class ProcessLinks {
     let link: ClientLink | undefined;
     const onChange = (): void => {
       link ??= this.#authenticate(client, socket, pipe, secret);
-      this.#wake();
+      this.#broker.wake();
     };
     // A producer with acks 0 may close right after its last batch, so serve the remaining requests first.
     const onClose = (): void => {
       if (this.#isClosed) return;
       if (link?.hasWork() === true) {
-        this.#wake();
+        this.#broker.wake();
         this.#broker.clock.schedule(1, onClose);
         return;
       }

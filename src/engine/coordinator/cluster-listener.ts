@@ -50,7 +50,7 @@ export function clusterNotifications(
       announce({ what: 'started', broker, incarnation: 0, message: '' });
     },
     clientDisconnected(client, broker, incarnation, cause) {
-      announce({ what: 'cut', broker, incarnation, message: cause.message, client });
+      announce({ what: 'disconnected', broker, incarnation, message: cause.message, client });
     },
     accessChanged(rules) {
       notify('access', rules);

@@ -131,7 +131,7 @@ export function leaderlessReason(
   for (const broker of info.isr) {
     const opened = openedByBroker.get(broker)?.get(info.id);
     reasons.push(`broker ${broker}: ${openFailureReason(opened)}`);
-    if (opened?.state !== 'damaged') continue;
+    if (opened?.state !== 'corrupt') continue;
     const path = join(logDirOf(broker), partitionDirectory(info.topic, info.partition));
     repair ||= ` Restore the files from a copy, or run \`npx tidemark log repair ${path}\` to see what a repair would drop. Then start again.`;
   }

@@ -17,8 +17,8 @@ import type {
  * low).
  *
  *   PRODUCE request       | correlation | partition id | epoch | acks | timeout ms | unused (3) | batch ...
- *   FETCH request         | correlation | partition id | max bytes | wait ms | offset (2) | role | epoch |
- *   LIST_OFFSETS request  | correlation | partition id | timestamp (2) | role | epoch | end of epoch | unused |
+ *   FETCH request         | correlation | partition id | max bytes | wait ms | offset (2) | flags | epoch |
+ *   LIST_OFFSETS request  | correlation | partition id | timestamp (2) | flags | epoch | end of epoch | unused |
  *   PRODUCE response      | correlation | error | base offset (2) |
  *   FETCH response        | correlation | error | HWM (2) | log start (2) | bytes to follow | aborted count |
  *                           for each aborted transaction | producer id (2) | first offset (2) |
@@ -48,7 +48,7 @@ const ABORTED_BYTES = 16;
 export const LIST_OFFSETS_RESPONSE_BYTES = 32;
 export const MESSAGE_HEADER_BYTES = 16;
 
-/** Bits of the role field: whether followers may serve the request, and the isolation level. */
+/** Bits of the flags field: whether followers may serve the request, and the isolation level. */
 const ANY_REPLICA = 1;
 const READ_COMMITTED = 2;
 
@@ -65,14 +65,14 @@ function putInt64(words: Int32Array, index: number, value: number): void {
   words[index + 1] = (value % TWO_32) | 0;
 }
 
-function roleOf({ fromAnyReplica, isolation }: Pick<FetchRequest, 'fromAnyReplica' | 'isolation'>): number {
+function encodeFlags({ fromAnyReplica, isolation }: Pick<FetchRequest, 'fromAnyReplica' | 'isolation'>): number {
   return (fromAnyReplica ? ANY_REPLICA : 0) | (isolation === 'read_committed' ? READ_COMMITTED : 0);
 }
 
-function fromRole(role: number): Pick<FetchRequest, 'fromAnyReplica' | 'isolation'> {
+function decodeFlags(flags: number): Pick<FetchRequest, 'fromAnyReplica' | 'isolation'> {
   return {
-    fromAnyReplica: (role & ANY_REPLICA) !== 0,
-    isolation: (role & READ_COMMITTED) === 0 ? 'read_uncommitted' : 'read_committed',
+    fromAnyReplica: (flags & ANY_REPLICA) !== 0,
+    isolation: (flags & READ_COMMITTED) === 0 ? 'read_uncommitted' : 'read_committed',
   };
 }
 
@@ -132,7 +132,7 @@ export function encodeFetch(
   int32[word + 2] = request.maxBytes;
   int32[word + 3] = request.waitMs;
   putInt64(int32, word + 4, request.offset);
-  int32[word + 6] = roleOf(request);
+  int32[word + 6] = encodeFlags(request);
   int32[word + 7] = request.epoch;
 }
 
@@ -143,7 +143,7 @@ export function decodeFetch({ int32 }: FrameMemory, at: number): FetchRequest {
     maxBytes: int32[word + 2],
     waitMs: int32[word + 3],
     offset: getInt64(int32, word + 4),
-    ...fromRole(int32[word + 6]),
+    ...decodeFlags(int32[word + 6]),
     epoch: int32[word + 7],
   };
 }
@@ -158,7 +158,7 @@ export function encodeListOffsets(
   int32[word] = correlation;
   int32[word + 1] = request.partitionId;
   putInt64(int32, word + 2, request.timestamp);
-  int32[word + 4] = roleOf(request);
+  int32[word + 4] = encodeFlags(request);
   int32[word + 5] = request.epoch;
   int32[word + 6] = request.endOfEpoch ?? -1;
 }
@@ -168,7 +168,7 @@ export function decodeListOffsets({ int32 }: FrameMemory, at: number): ListOffse
   return {
     partitionId: int32[word + 1],
     timestamp: getInt64(int32, word + 2),
-    ...fromRole(int32[word + 4]),
+    ...decodeFlags(int32[word + 4]),
     epoch: int32[word + 5],
     ...(int32[word + 6] >= 0 && { endOfEpoch: int32[word + 6] }),
   };

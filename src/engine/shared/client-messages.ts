@@ -89,11 +89,11 @@ export interface TopicResponse {
 
 /** A change in the state of a broker, or of a client's link to it. */
 export interface BrokerEvent {
-  readonly what: 'ended' | 'hangs' | 'started' | 'cut';
+  readonly what: 'ended' | 'hangs' | 'started' | 'disconnected';
   readonly broker: number;
   /** 0 for 'started': the incarnation is in the endpoint of the new link. */
   readonly incarnation: number;
   readonly message: string;
-  /** The client that lost its link. Only set for 'cut'. */
+  /** The client that lost its link. Only set for 'disconnected'. */
   readonly client?: number;
 }

@@ -124,8 +124,8 @@ export interface BrokerLogDir {
 /** The result of opening a replica's log. */
 export interface OpenedReplica {
   readonly id: number;
-  /** 'damaged': the log is corrupt before its end, and was not changed. 'offline': the disk has failed. */
-  readonly state: 'online' | 'damaged' | 'offline';
+  /** 'corrupt': the log is corrupt before its end, and was not changed. 'offline': the disk has failed. */
+  readonly state: 'online' | 'corrupt' | 'offline';
   readonly leo: number;
   /** -1 if the partition has never had a leader. */
   readonly lastEpoch: number;

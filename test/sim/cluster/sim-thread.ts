@@ -1,7 +1,7 @@
 import { EventEmitter } from 'node:events';
 import { ASLEEP, AWAKE } from '../../../native-free/sharedarraybuffer-utils/index.ts';
 import { Broker } from '../../../src/engine/broker/broker.ts';
-import { BrokerControl } from '../../../src/engine/broker/broker-control.ts';
+import { type ControlledThread, onControlMessage } from '../../../src/engine/broker/broker-control.ts';
 import type { BrokerEnvironment } from '../../../src/engine/broker/broker-services.ts';
 import { Ticker } from '../../../src/engine/broker/ticker.ts';
 import { MAX_THROTTLE_MS } from '../../../src/engine/common/limits.ts';
@@ -47,7 +47,7 @@ export class SimThread extends EventEmitter implements BrokerThread {
   readonly #ports: SimPort[] = [];
   #heartbeat: Heartbeat | undefined;
   #ticker: Ticker | undefined;
-  #control: BrokerControl | undefined;
+  #control: ControlledThread | undefined;
   #int32: Int32Array | undefined;
   /** waiting: the next iteration is scheduled. */
   #state: 'starting' | 'waiting' | 'asleep' | 'closing' | 'ended' = 'starting';
@@ -79,7 +79,7 @@ export class SimThread extends EventEmitter implements BrokerThread {
     if (request?.type === 'peer-joined' && request.port !== undefined) this.#take(request.port as SimPort);
     const copy = cloned(message);
     this.#toThread.send(request?.type ?? 'a message', () =>
-      this.strand.run(() => this.#control?.onMessage(copy as Control)),
+      this.strand.run(() => this.#control && onControlMessage(this.#control, copy as Control)),
     );
   }
 
@@ -138,17 +138,16 @@ export class SimThread extends EventEmitter implements BrokerThread {
     const onTick = (): boolean => this.#state === 'closing' || broker.tick();
     this.#ticker = new Ticker(this.strand.clock, heartbeat, broker.metrics.loopDelays, onTick);
     if (this.#data.disk !== undefined) void broker.injectDiskFault(this.#data.disk);
-    this.#control = new BrokerControl({
+    this.#control = {
       broker: this.broker,
       heartbeat,
-      background: undefined,
       reply: (reply: ControlReply) => this.#post(reply, 'reply'),
       ring: () => this.#scheduleIteration(0.001, true),
       onClosing: () => {
         this.#state = 'closing';
       },
       onClosed: () => this.die('it was closed'),
-    });
+    };
     this.#toMain.send('online', () => this.#deliver('online', undefined));
     this.#scheduleIteration(0, true);
   }

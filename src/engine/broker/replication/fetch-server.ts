@@ -5,6 +5,7 @@ import {
   handleReplicaFetch,
   isEpochMismatch,
   type ReplicaFetch,
+  type ReplicaFetchResponse,
 } from '../../core/replication/partition-leader.ts';
 import { batchBytes, nextOffset, readBaseOffset } from '../../log/batch/record-batch.ts';
 import type { Port } from '../../platform/ports.ts';
@@ -150,13 +151,8 @@ export class FetchServer {
     const { id, epoch, leo } = fetch;
     const replica = this.#context.replicas[id];
     const response = { id, epoch, leo, ...handleReplicaFetch(replica, fetch) };
-    const isOutOfRange = response.error === 'OFFSET_OUT_OF_RANGE';
     const hasNoCommonEpoch = response.epochEnd?.epoch === -1;
-    // An empty log starts over too, because its end may lie in the middle of this log's first batch.
-    const startsOver =
-      hasNoCommonEpoch ||
-      (isOutOfRange && leo < response.logStart) ||
-      ((isOutOfRange || response.error === 'NONE') && fetch.lastEpoch === -1);
+    const startsOver = hasNoCommonEpoch || cannotContinue(fetch, response);
     if (replica === undefined || (response.error !== 'NONE' && !startsOver)) return response;
     const { log } = replica;
     let copy: LogCopy;
@@ -190,6 +186,14 @@ export class FetchServer {
     metrics.count('replicaFetchesRejected');
     if (isEpochMismatch(error)) metrics.count('replicaFetchesFenced');
   }
+}
+
+/** Whether a follower whose log has not diverged still has to restart it at the leader's first batch. */
+function cannotContinue({ leo, lastEpoch }: ReplicaFetch, { error, logStart }: ReplicaFetchResponse): boolean {
+  if (error !== 'NONE' && error !== 'OFFSET_OUT_OF_RANGE') return false;
+  // The end of an empty log may lie in the middle of the leader's first batch.
+  const isEmpty = lastEpoch === -1;
+  return isEmpty || leo < logStart;
 }
 
 /**

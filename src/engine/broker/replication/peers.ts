@@ -207,7 +207,7 @@ export class Peers {
    * Whether an in-sync replica may already follow another leader. A leader that was blocked learns of that
    * late.
    */
-  readonly mayHaveNewLeader = ({ id, info }: Replica): boolean =>
+  readonly mayHaveBeenReplaced = ({ id, info }: Replica): boolean =>
     this.#all.some(
       ({ addresses, isLinked, table }) =>
         info.isr.includes(addresses.id) && !(isLinked && table.loadLeoIn(info.epoch, id) !== -1),

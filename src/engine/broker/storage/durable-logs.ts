@@ -218,7 +218,7 @@ export class GroupCommit {
     const online = [...this.#waiting].filter(({ state }) => state === 'online');
     const group = online.map((replica) => ({ replica, truncations: replica.truncations, end: 0 }));
     this.#waiting.clear();
-    const synced = syncAll(group);
+    const synced = syncEach(group, syncMember);
     this.#group = synced.catch(() => undefined);
     synced.then(
       () => this.#complete(group),
@@ -254,19 +254,20 @@ export class GroupCommit {
   }
 }
 
-/** The syncs of a group run in parallel, as many at a time as Node's thread pool has threads. */
-async function syncAll(group: GroupMember[]): Promise<void> {
+async function syncMember(member: GroupMember): Promise<void> {
+  try {
+    member.end = await member.replica.log.sync();
+  } catch (error) {
+    // The files of an offline replica may have been removed, so this error says nothing about the disk.
+    if (member.replica.state === 'online') throw error;
+  }
+}
+
+/** Calls `sync` for each item, as many at a time as Node's thread pool has threads. */
+export async function syncEach<T>(items: readonly T[], sync: (item: T) => Promise<void>): Promise<void> {
   let next = 0;
   const work = async (): Promise<void> => {
-    while (next < group.length) {
-      const member = group[next++];
-      try {
-        member.end = await member.replica.log.sync();
-      } catch (error) {
-        // The files of an offline replica may have been removed, so this error says nothing about the disk.
-        if (member.replica.state === 'online') throw error;
-      }
-    }
+    while (next < items.length) await sync(items[next++]);
   };
-  await Promise.all(Array.from({ length: Math.min(MAX_CONCURRENT_SYNCS, group.length) }, work));
+  await Promise.all(Array.from({ length: Math.min(MAX_CONCURRENT_SYNCS, items.length) }, work));
 }

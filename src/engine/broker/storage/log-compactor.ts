@@ -25,7 +25,7 @@ import { segmentLogOf } from './replica-loader.ts';
 /** Shorter pauses cost more than they save. */
 const MIN_PAUSE_MS = 5;
 
-export interface CompactorDeps {
+export interface CompactorOptions {
   readonly peers: Pick<Peers, 'refreshHwm'>;
   readonly corruptSegments: CorruptSegments;
   /** Where the pool finds the files. Without it, or without a pool, compaction runs on this thread. */
@@ -49,7 +49,7 @@ interface Candidate {
  */
 export class LogCompactor {
   readonly #context: BrokerContext;
-  readonly #deps: CompactorDeps;
+  readonly #options: CompactorOptions;
   readonly #closing = new AbortController();
   /**
    * Maps a log whose compaction made no progress to its fingerprint at that time. It is retried once that has
@@ -64,9 +64,9 @@ export class LogCompactor {
   #compacting: Promise<void> = Promise.resolve();
   #releasing = new AbortController();
 
-  constructor(context: BrokerContext, deps: CompactorDeps) {
+  constructor(context: BrokerContext, options: CompactorOptions) {
     this.#context = context;
-    this.#deps = deps;
+    this.#options = options;
   }
 
   /** The log that is being compacted. */
@@ -129,7 +129,7 @@ export class LogCompactor {
   }
 
   #plan(replica: Replica, log: SegmentLog): CompactionPlan | undefined {
-    this.#deps.peers.refreshHwm(replica);
+    this.#options.peers.refreshHwm(replica);
     const { cleanedTo } = log;
     const { steadyClock } = this.#context;
     const ageOf = (timestamp: number): number =>
@@ -150,7 +150,7 @@ export class LogCompactor {
       return read();
     } catch (error) {
       if (!(error instanceof CorruptSegmentError)) throw error;
-      this.#deps.corruptSegments.reportError(replica, error);
+      this.#options.corruptSegments.reportError(replica, error);
       this.#giveUp(log);
       return undefined;
     }
@@ -176,7 +176,7 @@ export class LogCompactor {
       // `cleanedTo`.
       if (isSwapped && replica.truncations === truncations && result.cleanedTo > log.cleanedTo) {
         log.cleanedTo = result.cleanedTo;
-        await this.#deps.saveCleaned();
+        await this.#options.saveCleaned();
       }
       if (result.fault !== undefined) this.#reportFault(candidate, result.fault);
       if (result.fault !== undefined || result.cleanedTo <= plan.firstDirtyOffset) this.#giveUp(log);
@@ -191,7 +191,7 @@ export class LogCompactor {
    */
   async #runJob(candidate: Candidate, held: HeldSegments): Promise<CompactionResult | undefined> {
     const { log, replica } = candidate;
-    const { root, background, settings } = this.#deps;
+    const { root, background, settings } = this.#options;
     const signal = AbortSignal.any([this.#closing.signal, this.#releasing.signal]);
     const bytesPerSecond = settings.compactionBytesPerSecond;
     const { segments, uncleanableFrom } = candidate.plan;
@@ -231,7 +231,7 @@ export class LogCompactor {
     const fault = { position, fromOffset: offset, message };
     // The offset identifies the batch. Its position changes whenever something before it is compacted.
     if (!isCorruption) this.#report(candidate, `${offset}`, { ...fault, file: path });
-    else if (segment !== undefined) this.#deps.corruptSegments.report(replica, segment, fault);
+    else if (segment !== undefined) this.#options.corruptSegments.report(replica, segment, fault);
   }
 
   /**

@@ -7,8 +7,8 @@ import {
 import type { SegmentLog } from '../../log/segments/segment-log.ts';
 import type { MaintenanceSettings } from '../../shared/control-messages.ts';
 import type { BrokerContext } from '../broker-services.ts';
-import type { CompactorDeps, LogCompactor } from './log-compactor.ts';
-import type { LogScrubber, ScrubberDeps } from './log-scrubber.ts';
+import type { CompactorOptions, LogCompactor } from './log-compactor.ts';
+import type { LogScrubber, ScrubberOptions } from './log-scrubber.ts';
 
 const defaults: MaintenanceSettings = {
   intervalMs: MAINTENANCE_INTERVAL_MS,
@@ -18,11 +18,11 @@ const defaults: MaintenanceSettings = {
 };
 
 /** Settings that are left out get their defaults. */
-type MaintenanceDeps = Omit<CompactorDeps & ScrubberDeps, 'settings'> & {
+type MaintenanceOptions = Omit<CompactorOptions & ScrubberOptions, 'settings'> & {
   readonly settings: Partial<MaintenanceSettings> | undefined;
 };
 
-interface Workers {
+interface Tasks {
   readonly compactor: LogCompactor;
   readonly scrubber: LogScrubber;
 }
@@ -33,16 +33,16 @@ interface Workers {
  */
 export class LogMaintenance {
   readonly #context: BrokerContext;
-  readonly #deps: MaintenanceDeps;
+  readonly #options: MaintenanceOptions;
   readonly #settings: MaintenanceSettings;
   readonly #stopTicking: () => void;
-  #workers: Promise<Workers> | undefined;
+  #tasks: Promise<Tasks> | undefined;
   #isClosing = false;
 
-  constructor(context: BrokerContext, deps: MaintenanceDeps) {
+  constructor(context: BrokerContext, options: MaintenanceOptions) {
     this.#context = context;
-    this.#deps = deps;
-    this.#settings = { ...defaults, ...deps.settings };
+    this.#options = options;
+    this.#settings = { ...defaults, ...options.settings };
     this.#stopTicking = context.clock.every(this.#settings.intervalMs, () => void this.#tick());
   }
 
@@ -50,36 +50,36 @@ export class LogMaintenance {
    * Resolves when no maintenance works on this log. None starts afterwards, because its replica is offline.
    */
   async release(log: SegmentLog): Promise<void> {
-    const workers = await this.#workers;
-    workers?.scrubber.release(log);
-    await workers?.compactor.release(log);
+    const tasks = await this.#tasks;
+    tasks?.scrubber.release(log);
+    await tasks?.compactor.release(log);
   }
 
   /** Aborts the maintenance in progress. Call this before the logs are closed. */
   async close(): Promise<void> {
     this.#stopTicking();
     this.#isClosing = true;
-    const workers = await this.#workers;
-    await Promise.all([workers?.compactor.close(), workers?.scrubber.close()]);
+    const tasks = await this.#tasks;
+    await Promise.all([tasks?.compactor.close(), tasks?.scrubber.close()]);
   }
 
   async #tick(): Promise<void> {
-    this.#workers ??= this.#load();
-    const { compactor, scrubber } = await this.#workers;
+    this.#tasks ??= this.#load();
+    const { compactor, scrubber } = await this.#tasks;
     if (this.#isClosing) return;
     compactor.start((log) => scrubber.release(log));
     scrubber.start((log) => compactor.current === log);
   }
 
-  async #load(): Promise<Workers> {
+  async #load(): Promise<Tasks> {
     const [{ LogCompactor }, { LogScrubber }] = await Promise.all([
       import('./log-compactor.ts'),
       import('./log-scrubber.ts'),
     ]);
-    const deps = { ...this.#deps, settings: this.#settings };
+    const options = { ...this.#options, settings: this.#settings };
     return {
-      compactor: new LogCompactor(this.#context, deps),
-      scrubber: new LogScrubber(this.#context, deps),
+      compactor: new LogCompactor(this.#context, options),
+      scrubber: new LogScrubber(this.#context, options),
     };
   }
 }

@@ -4,14 +4,12 @@ import {
   INDEX_THRESHOLD_BYTES,
   INDEX_THRESHOLD_FULL_SEGMENTS,
   INDEX_THRESHOLD_SEGMENTS,
-  MAX_CONCURRENT_SYNCS,
 } from '../../common/limits.ts';
 import { wallTime } from '../../common/wall-time.ts';
 import type { Replica } from '../../core/replication/replica.ts';
 import { META_PROPERTIES_FILE, readWhole } from '../../log/files/checkpoint-files.ts';
 import type { ClosedLog } from '../../log/files/closed-logs.ts';
 import { type Disk, DiskError } from '../../log/files/disk.ts';
-import { partitionDirectory } from '../../log/files/file-names.ts';
 import type { SegmentLog } from '../../log/segments/segment-log.ts';
 import { pause } from '../../platform/timers.ts';
 import type { BackgroundClient } from '../../pool/background-client.ts';
@@ -20,6 +18,7 @@ import type { BrokerContext } from '../broker-services.ts';
 import type { CatchUp } from '../replication/catch-up.ts';
 import type { Peers } from '../replication/peers.ts';
 import type { CorruptSegments } from './corrupt-segments.ts';
+import { syncEach } from './durable-logs.ts';
 import { LogMaintenance } from './log-maintenance.ts';
 import { type ReplicaLoader, segmentLogOf } from './replica-loader.ts';
 
@@ -181,7 +180,7 @@ export class LogManager {
       !this.#peers.isLinked(id) || this.#peers.tableOf(id).loadLogStartIn(epoch, replica.id) < logStart;
     for (;;) {
       if (replica.state !== 'online') return 'KAFKA_STORAGE_ERROR';
-      if (!replica.isLeader || replica.info.epoch !== epoch) return 'NOT_LEADER_OR_FOLLOWER';
+      if (!replica.leadsIn(epoch)) return 'NOT_LEADER_OR_FOLLOWER';
       const late = replica.info.replicas.filter((id) => replica.isAwaited(id) && startsEarlier(id));
       if (late.length === 0 && replica.hasMinIsr) return 'NONE';
       if (clock.nowMs() >= deadlineMs) return 'REQUEST_TIMED_OUT';
@@ -248,31 +247,18 @@ export class LogManager {
     const persistent = this.#persistentLogs();
     this.#lostFiles.check(persistent.map(({ log }) => log));
     const closed = new Map<string, ClosedLog>();
-    let next = 0;
     let areIntact = true;
-    const work = async (): Promise<void> => {
-      while (next < persistent.length) {
-        const { replica, log } = persistent[next++];
-        const close = async (): Promise<void> => {
-          closed.set(log.directory, await log.close());
-        };
-        if (!(await this.#corruptSegments.guard(replica, close))) areIntact = false;
-        if (this.#recoveryPointOf(replica, log) < log.recoveryPoint) areIntact = false;
-      }
-    };
-    await Promise.all(Array.from({ length: Math.min(MAX_CONCURRENT_SYNCS, persistent.length) }, work));
+    await syncEach(persistent, async ({ replica, log }) => {
+      const close = async (): Promise<void> => void closed.set(log.directory, await log.close());
+      if (!(await this.#corruptSegments.guard(replica, close))) areIntact = false;
+      if (this.#recoveryPointOf(replica, log) < log.recoveryPoint) areIntact = false;
+    });
     for (const { replica } of persistent) this.#peers.refreshHwm(replica);
     await this.#checkpoint();
     // A log that could not be opened, or is corrupt, must be checked by the next start.
     const { isSettled, hasFaults } = this.#loader;
-    if (
-      !areIntact ||
-      !isSettled ||
-      hasFaults ||
-      persistent.length < this.#context.replicas.filter(Boolean).length
-    )
-      return;
-    await this.#loader.checkpoints.writeCleanShutdown(closed);
+    const areOnline = persistent.length === this.#context.replicas.filter(Boolean).length;
+    if (areIntact && areOnline && isSettled && !hasFaults) await this.#loader.checkpoints.writeCleanShutdown(closed);
   }
 
   async #maintain(): Promise<void> {
@@ -421,8 +407,7 @@ export class LogManager {
   #updateCheckpoints(): void {
     const { recoveryPoints, logStarts, highWatermarks, cleanedOffsets } = this.#loader.checkpoints;
     for (const { replica, log } of this.#persistentLogs()) {
-      const { topic, partition } = replica.info;
-      const directory = partitionDirectory(topic, partition);
+      const { directory } = log;
       recoveryPoints.set(directory, this.#recoveryPointOf(replica, log));
       const { start, end } = log.synced;
       highWatermarks.set(directory, Math.min(replica.hwm, end));

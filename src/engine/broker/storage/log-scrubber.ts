@@ -13,7 +13,7 @@ import { segmentLogOf } from './replica-loader.ts';
 /** The pause between two segments, so that many small ones do not keep a broker busy. */
 const PAUSE_MS = 50;
 
-export interface ScrubberDeps {
+export interface ScrubberOptions {
   readonly corruptSegments: CorruptSegments;
   /** Where the pool finds the files. Without it, or without a pool, nothing is checked. */
   readonly root: string | undefined;
@@ -33,7 +33,7 @@ interface Candidate {
  */
 export class LogScrubber {
   readonly #context: BrokerContext;
-  readonly #deps: ScrubberDeps;
+  readonly #options: ScrubberOptions;
   readonly #schedule: ScrubSchedule<Segment>;
   /** The segments that were due when the schedule was last read. The most overdue one is last. */
   #due: Candidate[] = [];
@@ -42,10 +42,10 @@ export class LogScrubber {
   #cancelPause: (() => void) | undefined;
   #isClosed = false;
 
-  constructor(context: BrokerContext, deps: ScrubberDeps) {
+  constructor(context: BrokerContext, options: ScrubberOptions) {
     this.#context = context;
-    this.#deps = deps;
-    this.#schedule = new ScrubSchedule(deps.settings.scrubIntervalMs);
+    this.#options = options;
+    this.#schedule = new ScrubSchedule(options.settings.scrubIntervalMs);
   }
 
   /** Checks the segments that are due, unless a check is in progress. Busy logs are checked later. */
@@ -83,7 +83,7 @@ export class LogScrubber {
 
   /** Resolves to false if nothing is due. */
   async #checkNext(isBusy: (log: SegmentLog) => boolean): Promise<boolean> {
-    const { root, background, settings, corruptSegments } = this.#deps;
+    const { root, background, settings, corruptSegments } = this.#options;
     if (root === undefined || background === undefined) return false;
     const candidate = this.#next(isBusy);
     if (candidate === undefined) return false;
@@ -129,7 +129,7 @@ export class LogScrubber {
 
   #needsCheck({ replica, log, segment }: Candidate): boolean {
     const exists = replica.state === 'online' && log.segmentAt(segment.path) === segment;
-    return exists && segment !== log.segments.at(-1) && !this.#deps.corruptSegments.isKnown(segment);
+    return exists && segment !== log.segments.at(-1) && !this.#options.corruptSegments.isKnown(segment);
   }
 
   #findDue(): Candidate[] {

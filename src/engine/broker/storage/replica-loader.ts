@@ -342,7 +342,7 @@ export class ReplicaLoader {
   #reject(fault: Fault): OpenResult {
     const { id } = fault.assignment.info;
     this.#faults.set(id, fault);
-    return { replica: undefined, opened: unopened(id, 'damaged', fault.message) };
+    return { replica: undefined, opened: unopened(id, 'corrupt', fault.message) };
   }
 }
 
@@ -351,7 +351,7 @@ export function offlineResult(id: number, error: unknown): OpenResult {
   return { replica: undefined, opened: unopened(id, 'offline', (error as Error).message) };
 }
 
-function unopened(id: number, state: 'damaged' | 'offline', error: string): OpenedReplica {
+function unopened(id: number, state: 'corrupt' | 'offline', error: string): OpenedReplica {
   return { id, state, error, leo: 0, lastEpoch: -1, logStart: 0, hwm: 0, cuts: [] };
 }
 

@@ -114,7 +114,7 @@ test('a replica whose log is being repaired takes the role that was announced la
       const beginLeading = (epoch: number) => ({ ...info, replicas: [1, 2], isr: [1], epoch });
       // The partition was written, but its directory is missing: all its records are lost.
       const [opened] = await broker.assign([{ info: beginLeading(1), ...rest }], new Map());
-      assert.is(opened.state, 'damaged');
+      assert.is(opened.state, 'corrupt');
       const responses = await Promise.all([
         broker.applyLeaderAndIsr([beginLeading(2)]),
         broker.applyLeaderAndIsr([beginLeading(3)]),

@@ -108,7 +108,7 @@ test('a log whose corrupt segment was set aside at a start does not look corrupt
   restarted.remove('t-0/00000000000000000016.log');
   restarted.remove('t-0/00000000000000000012.log');
   const loader = loaderOf(restarted);
-  assert.is((await loader.open(kept)).opened.state, 'damaged');
+  assert.is((await loader.open(kept)).opened.state, 'corrupt');
   assert.is((await loader.repair(0)).opened.leo, 8);
   assert.is((await loaderOf(restarted.kill()).open(kept)).opened.error, undefined);
 });

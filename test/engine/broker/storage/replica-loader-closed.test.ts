@@ -209,7 +209,7 @@ test('a missing log is reported as corrupt', () =>
     await runBroker(path);
     rmSync(join(path, 't-0'), { recursive: true });
     const { found } = await open(path);
-    assert.is(found.opened.state, 'damaged');
+    assert.is(found.opened.state, 'corrupt');
     assert.match(found.opened.error ?? '', /t-0 is missing/);
   }));
 
@@ -217,7 +217,7 @@ test('a directory with the id of another topic is rejected', () =>
   withDirectory(async (path) => {
     await runBroker(path);
     const { found } = await open(path, 0, OTHER_ID);
-    assert.is(found.opened.state, 'damaged');
+    assert.is(found.opened.state, 'corrupt');
     assert.match(found.opened.error ?? '', /belongs to another topic 't'/);
   }));
 
@@ -225,8 +225,8 @@ test('a missing first segment is reported as corruption if the start of the log 
   withDirectory(async (path) => {
     const table = join(path, 'log-start-offset-checkpoint');
     const unsettling: readonly [state: string, change: () => void][] = [
-      ['damaged', () => {}],
-      ['damaged', () => rmSync(table)],
+      ['corrupt', () => {}],
+      ['corrupt', () => rmSync(table)],
       ['online', () => rmSync(join(path, CLOSED))],
       ['online', () => rmSync(join(path, MARKER))],
     ];
@@ -236,9 +236,9 @@ test('a missing first segment is reported as corruption if the start of the log 
       change();
       const { found } = await open(path);
       assert.is(found.opened.state, state);
-      if (state === 'damaged') {
+      if (state === 'corrupt') {
         assert.match(found.opened.error ?? '', /from offset 0 on: .* its first segment begins at \d+/);
-        assert.is((await open(path)).found.opened.state, 'damaged');
+        assert.is((await open(path)).found.opened.state, 'corrupt');
       } else assert.ok(found.opened.logStart > 0 && found.opened.leo === RECORDS);
       rmSync(path, { recursive: true });
       mkdirSync(path);

@@ -53,7 +53,7 @@ test("a queue's only in-sync replica opens its log, and reads report the corrupt
 
 test('the log is not opened if another replica is in sync, or if the topic is not a queue', async () => {
   for (const options of [{ isr: [1, 2] }, { isr: [2] }, { config: topicConfig({}) }])
-    await withCorruptLog(options, ({ state }) => assert.is(state, 'damaged'));
+    await withCorruptLog(options, ({ state }) => assert.is(state, 'corrupt'));
 });
 
 test('a new follower stops at the corrupt batch, and catches up once the leader has deleted it', () =>

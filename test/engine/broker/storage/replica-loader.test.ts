@@ -28,7 +28,7 @@ async function openMissing(epoch: number, others: Partial<PartitionInfo>): Promi
 
 test('a missing directory is a loss unless the partition is new, whatever its leader epoch', async () => {
   for (const epoch of [0, 3]) {
-    assert.is(await openMissing(epoch, {}), 'damaged');
+    assert.is(await openMissing(epoch, {}), 'corrupt');
     assert.is(await openMissing(epoch, { isNew: true }), 'online');
   }
 });
@@ -49,7 +49,7 @@ test('the directory of another topic is moved aside for a new partition', () =>
       states.push((await opening.open({ info: { ...info, ...others }, ...topic })).opened.state);
       opening.disk.closeAll();
     }
-    assert.equal(states, ['online', 'damaged', 'online', 'online']);
+    assert.equal(states, ['online', 'corrupt', 'online', 'online']);
   }));
 
 test.run();
