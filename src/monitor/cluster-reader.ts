@@ -5,10 +5,7 @@ import { sinceEpochMs } from '../engine/common/wall-time.ts';
 import type { Coordinator } from '../engine/coordinator/coordinator.ts';
 import { coordinatorPartition, OFFSETS_TOPIC } from '../engine/core/coordinator-partition.ts';
 import { isUnderMinIsr } from '../engine/core/replication/min-isr.ts';
-import {
-  type MeasuredReplica,
-  unpackReplicas,
-} from '../engine/shared/measurements.ts';
+import { type MeasuredReplica, unpackReplicas } from '../engine/shared/measurements.ts';
 import type { MeasuredGroup, MeasuredQueue, Measurements } from './extension-measurements.ts';
 import { usableTopics } from './status.ts';
 

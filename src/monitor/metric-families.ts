@@ -1,7 +1,6 @@
 // All Prometheus metrics. Those that Kafka also has use the names that dashboards know: the JMX exporter's
 // for brokers, and kafka_exporter's for partitions and groups.
 
-import { UNUSED_LIMITS } from './extension-measurements.ts';
 import { QUEUE_JOBS, QUEUE_OLDEST_WAITING } from '../engine/common/observers.ts';
 import {
   type BrokerReading,
@@ -10,6 +9,7 @@ import {
   largestLag,
   type PartitionReading,
 } from './cluster-reader.ts';
+import { UNUSED_LIMITS } from './extension-measurements.ts';
 import type { MetricFamily } from './metric-family.ts';
 import {
   brokerMetric,
@@ -237,7 +237,8 @@ export const metricFamilies: readonly MetricFamily[] = [
     'tidemark_client_limit_used',
     'limit',
     'How much of a limit clients in other processes use: at 1, the one that uses most has to wait or is rejected.',
-    ({ measured }) => (measured === undefined ? [] : Object.entries({ ...UNUSED_LIMITS, ...measured.limits })),
+    ({ measured }) =>
+      measured === undefined ? [] : Object.entries({ ...UNUSED_LIMITS, ...measured.limits }),
   ),
   labelledBrokerMetric(
     'tidemark_broker_events_total',

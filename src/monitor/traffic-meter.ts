@@ -1,4 +1,3 @@
-import type { MeasuredQueue } from './extension-measurements.ts';
 import { type Percentiles, percentiles } from '../engine/shared/metrics.ts';
 import {
   type BrokerReading,
@@ -7,6 +6,7 @@ import {
   type GroupReading,
   largestLag,
 } from './cluster-reader.ts';
+import type { MeasuredQueue } from './extension-measurements.ts';
 import { RecentCounts } from './recent-counts.ts';
 
 /** Rates per second, since the meter was last read. */

@@ -7,7 +7,7 @@ import type { Measurements } from '../monitor/extension-measurements.ts';
 import { isQueue } from '../queue/core/settings.ts';
 import { partitionsOf, waitUntil } from './waiting.ts';
 
-/** An election, or the markers of a transaction that has ended, may still be on their way for this long. */
+/** How long to wait for a missing leader or an open transaction, before the topic is recreated instead. */
 const GRACE_MS = 1_000;
 
 /** The topics that are read by a group with members, or over an open TCP connection. */
@@ -42,7 +42,7 @@ export async function emptyTopic(
   await waitUntil(cluster, `'${topic}' to be emptied`, DEFAULT_ADMIN_TIMEOUT_MS, async (timeoutMs) => {
     const partitions = partitionsOf(cluster, topic);
     if (partitions.some(({ leader }) => leader === -1)) return obstacle('A partition has no leader.');
-    // The next test may kill any broker.
+    // Wait for all replicas, because the next test may kill any broker.
     const behind = partitions.find(({ isr, replicas }) => isr.length < replicas.length);
     if (behind !== undefined)
       return `Only brokers ${behind.isr.join(', ')} are in sync with partition ${behind.id}.`;

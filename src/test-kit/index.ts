@@ -40,12 +40,12 @@ const DEFAULT_CONFIG = {
   // A kafkajs consumer disconnects only after its last fetch, which waits 5 seconds by default: the whole
   // test timeout of Vitest and Jest.
   'fetch.max.wait.ms': 100,
-  // With the broker's name, either name in the options overrides it.
+  // Under the broker's name for it, so that both `log.retention.bytes` and `retention.bytes` override it.
   'log.retention.bytes': -1,
   // Kafka's default, so that the code under test meets the same behaviour as there.
   'min.insync.replicas': 1,
 } as const;
-/** Shorter than that test timeout, whose error would not say what has happened. */
+/** Shorter than the 5 second test timeout of Vitest and Jest, whose error would not say what was missing. */
 const DEFAULT_WAIT_MS = 4_000;
 const MAX_WAIT_MS = 24 * 60 * 60 * 1000;
 
@@ -101,7 +101,7 @@ export class TestKafka {
   readonly cluster: Cluster;
   /** The topics that the cluster was started with. */
   readonly #topics: Topics;
-  /** Their partition counts and properties at the start. */
+  /** Maps each initial topic to its partition count and properties at the start, as JSON. */
   readonly #definitions: ReadonlyMap<string, string>;
   /** Maps a partition id to the offset at which reset() has last emptied it. */
   readonly #resetAt = new Map<number, number>();

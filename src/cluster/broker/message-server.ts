@@ -8,11 +8,11 @@ import { isStaleHost } from '../../engine/broker/messages.ts';
 import type { Replica } from '../../engine/core/replication/replica.ts';
 import type { TlsKeys } from '../../engine/platform/tcp-server.ts';
 import type { ListenAddress, ListenResult } from '../../engine/shared/control-messages.ts';
-import type { ExtensionMeasurements } from '../../monitor/extension-measurements.ts';
 import { GroupCoordinator } from '../../groups/broker/group-coordinator.ts';
 import { groupHandlers } from '../../groups/broker/handlers.ts';
 import { offsetHandlers } from '../../groups/broker/offset-handlers.ts';
 import type { Listener } from '../../kafka/broker/listener.ts';
+import type { ExtensionMeasurements } from '../../monitor/extension-measurements.ts';
 import { QueueCoordinator } from '../../queue/broker/queue-coordinator.ts';
 import type { RequestHandlers } from '../../rpc/broker/context.ts';
 import { SliceScheduler } from '../../rpc/broker/request-parts.ts';
@@ -55,7 +55,11 @@ export class MessageServer implements BrokerExtension, Services {
     this.scheduler = new SliceScheduler(broker.clock);
     this.#newUuid = newUuid;
     this.groups = new GroupCoordinator(broker, settings, newUuid);
-    this.queues = new QueueCoordinator(broker, (client) => isStaleHost(client, settings.startId), broker.wake);
+    this.queues = new QueueCoordinator(
+      broker,
+      (client) => isStaleHost(client, settings.startId),
+      broker.wake,
+    );
     this.transactions = new TransactionCoordinator(broker, settings, broker.wake);
     this.handlers = commonHandlers(this);
     broker.attach(this.queues);

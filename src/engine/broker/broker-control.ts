@@ -47,69 +47,69 @@ async function respond(thread: ControlledThread, { sequence, request }: ControlM
 }
 
 function handle({ broker, heartbeat, onClosing, ring }: ControlledThread, request: ControlRequest): unknown {
-    switch (request.type) {
-      case 'partitions':
-        return broker.assign(request.partitions, request.chunks, request.isComplete);
-      case 'transfer-leadership':
-        return broker.transferLeadership(request.partitions);
-      case 'leader-and-isr':
-        return broker.applyLeaderAndIsr(request.partitions);
-      case 'lead':
-        return broker.lead(request.assignments);
-      case 'admit':
-        return broker.admit(request.partition, request.epoch, request.follower);
-      case 'peer-joined':
-        return broker.addPeer(request.addresses, request.port);
-      case 'peer-left':
-        return broker.removePeer(request.broker);
-      case 're-replicate':
-        return broker.reReplicate(request.partition);
-      case 'delete-records':
-        return broker.deleteRecords(request.partition, request.offset, request.timeoutMs);
-      case 'prepare-cut':
-        return broker.prepareCut(request.directory, request.marker, request.partitions);
-      case 'take-cut':
-        return broker.takeCut();
-      case 'extension':
-        return broker.messages.loadExtension().then((extension) => extension?.control(request.request));
-      case 'remove':
-        return broker.remove(request.partitions, request.haveMoved === true);
-      case 'add':
-        return broker.add(request.partitions);
-      case 'discard':
-        return broker.discard(request.logs);
-      case 'configure':
-        return broker.configure(request.partitions, request.config);
-      case 'listen':
-        return broker.messages.listen(request.address);
-      case 'listen-for-processes':
-        return broker.messages.listenForProcesses(request.path, request.secret);
-      case 'renew-keys':
-        return broker.messages.renewKeys(request.tls);
-      case 'endpoints':
-        return broker.messages.advertise(request.endpoints);
-      case 'attach':
-        return broker.attach(
-          new ClientLink(broker, request.client, new MemoryPipe(broker.arena, request.addresses, 'broker')),
-        );
-      case 'detach':
-        return broker.detach(request.client);
-      case 'inspect':
-        return inspectReplica(broker, request.partition, request.offset, request.maxBytes);
-      case 'measure':
-        return measure(broker, process.memoryUsage());
-      case 'measure-replicas':
-        return measureReplicas(broker);
-      case 'metadata':
-        return heartbeat.storeMetadata(request.offset);
-      case 'inject-disk-fault':
-        return broker.injectDiskFault(request.condition);
-      case 'close':
-        onClosing();
-        ring();
-        return broker.close();
-    }
+  switch (request.type) {
+    case 'partitions':
+      return broker.assign(request.partitions, request.chunks, request.isComplete);
+    case 'transfer-leadership':
+      return broker.transferLeadership(request.partitions);
+    case 'leader-and-isr':
+      return broker.applyLeaderAndIsr(request.partitions);
+    case 'lead':
+      return broker.lead(request.assignments);
+    case 'admit':
+      return broker.admit(request.partition, request.epoch, request.follower);
+    case 'peer-joined':
+      return broker.addPeer(request.addresses, request.port);
+    case 'peer-left':
+      return broker.removePeer(request.broker);
+    case 're-replicate':
+      return broker.reReplicate(request.partition);
+    case 'delete-records':
+      return broker.deleteRecords(request.partition, request.offset, request.timeoutMs);
+    case 'prepare-cut':
+      return broker.prepareCut(request.directory, request.marker, request.partitions);
+    case 'take-cut':
+      return broker.takeCut();
+    case 'extension':
+      return broker.messages.loadExtension().then((extension) => extension?.control(request.request));
+    case 'remove':
+      return broker.remove(request.partitions, request.haveMoved === true);
+    case 'add':
+      return broker.add(request.partitions);
+    case 'discard':
+      return broker.discard(request.logs);
+    case 'configure':
+      return broker.configure(request.partitions, request.config);
+    case 'listen':
+      return broker.messages.listen(request.address);
+    case 'listen-for-processes':
+      return broker.messages.listenForProcesses(request.path, request.secret);
+    case 'renew-keys':
+      return broker.messages.renewKeys(request.tls);
+    case 'endpoints':
+      return broker.messages.advertise(request.endpoints);
+    case 'attach':
+      return broker.attach(
+        new ClientLink(broker, request.client, new MemoryPipe(broker.arena, request.addresses, 'broker')),
+      );
+    case 'detach':
+      return broker.detach(request.client);
+    case 'inspect':
+      return inspectReplica(broker, request.partition, request.offset, request.maxBytes);
+    case 'measure':
+      return measure(broker, process.memoryUsage());
+    case 'measure-replicas':
+      return measureReplicas(broker);
+    case 'metadata':
+      return heartbeat.storeMetadata(request.offset);
+    case 'inject-disk-fault':
+      return broker.injectDiskFault(request.condition);
+    case 'close':
+      onClosing();
+      ring();
+      return broker.close();
   }
+}
 
 function codeOf(error: unknown): ControlReply['code'] {
   if (error instanceof CorruptSegmentError) return 'CORRUPT_MESSAGE';

@@ -138,7 +138,10 @@ export interface BrokerServices extends LogServices {
 
 /** What all parts of a broker share. A part that calls other parts gets those in its constructor. */
 export interface BrokerContext
-  extends Pick<BrokerServices, 'id' | 'clock' | 'steadyClock' | 'arena' | 'metrics' | 'wake' | 'handleReadError'> {
+  extends Pick<
+    BrokerServices,
+    'id' | 'clock' | 'steadyClock' | 'arena' | 'metrics' | 'wake' | 'handleReadError'
+  > {
   readonly kernels: Kernels;
   readonly logs: DurableLogs;
   /** The replicas, indexed by partition id. Only ReplicaRoles adds and removes them. */

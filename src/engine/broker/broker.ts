@@ -91,7 +91,6 @@ export class Broker implements BrokerServices {
   readonly #connections = new Map<number, ClientConnection>();
   readonly #commits: Commits;
   readonly #corruptSegments: CorruptSegments;
-  /** Public so that tests can wait for its maintenance. */
   readonly logManager: LogManager;
   readonly #roles: ReplicaRoles;
   readonly #removal: ReplicaRemoval;
@@ -100,7 +99,10 @@ export class Broker implements BrokerServices {
   #backup: BackupLinks | undefined;
   /** Set by work on the event loop whose results the next iteration has to write or send. */
   #isIterationDue = false;
-  /** True while replication or a log is being changed. It stays true if that change throws. */
+  /**
+   * True while a ring or a log is being changed. It stays true after an exception, so that handleRequestError knows
+   * that the state may be inconsistent.
+   */
   #inCriticalSection = false;
   /** The time of the last warning of each kind. */
   readonly #warnedAtMs = new Map<string, number>();
@@ -307,7 +309,7 @@ export class Broker implements BrokerServices {
     const bytes = large ?? this.arena.bytes;
     const batch = large === undefined ? this.ring.publish(replica, length, appendedAtMs) : 0;
 
-    // Queue the request before the append: if that fails, this client gets the error along with all others.
+    // Register the client first: if the append fails, it then gets the error along with all others that wait.
     replica.pending.push({
       nextOffset: nextOffset(bytes, batch),
       baseOffset,
@@ -488,7 +490,7 @@ export class Broker implements BrokerServices {
 
   /**
    * Fails requests that have timed out, and reports followers that lag. Call it every TICK_INTERVAL_MS, until
-   * close(). Returns false if longer intervals will do until the next iteration.
+   * close(). Returns false if the broker is idle, so that the next tick may come later.
    */
   tick(): boolean {
     this.steadyClock.tick();

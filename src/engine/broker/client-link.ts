@@ -52,7 +52,7 @@ export class ClientLink implements ClientConnection, FetchClient {
   readonly #backlog: (() => boolean)[] = [];
   /** Once the link is closed, the memory of its channels may belong to another one. */
   #isClosed = false;
-  /** Maps a partition id to the offset of the last fetch that returned records. */
+  /** Maps a partition id to the offset of the last fetch with records. Fetching it again suggests corruption. */
   readonly #lastFetchOffsets = new Map<number, number>();
   #needsFlush = false;
 

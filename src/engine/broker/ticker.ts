@@ -13,7 +13,10 @@ export class Ticker {
   readonly #heartbeat: Pick<Heartbeat, 'beat'>;
   readonly #delays: Pick<Histogram, 'record'>;
   readonly #onTick: () => boolean;
-  /** 'active' if the broker loop has run since the last tick, and 'idle' during a long interval. */
+  /**
+   * 'active': the broker loop has run since the last tick. 'quiet': it has not. 'idle': the long interval is
+   * running.
+   */
   #state: 'active' | 'quiet' | 'idle' = 'active';
   #cancel: () => void;
 

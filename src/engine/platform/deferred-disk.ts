@@ -88,7 +88,7 @@ export class DeferredDisk implements Disk {
     return this.#disk.locate(path);
   }
 
-  /** A sync in progress still ends, because the close waits for it. */
+  /** Closes the files that would block a rename or removal on Windows. Each close waits for the file's sync. */
   #closeInTheWay(isInTheWay: (path: string) => boolean): void {
     if (mustCloseFirst()) for (const file of this.#open) if (isInTheWay(file.path)) file.close();
   }

@@ -384,6 +384,7 @@ export class FileDisk implements Disk {
     return this.#attempt('stat', path, (location) => statSync(location).nlink > 1);
   }
 
+  /** Opens a segment that is about to be removed, so that its blocks are freed only when the caller closes it. */
   #holdSegment(path: string): number | undefined {
     if (!path.endsWith(LOG_SUFFIX) || this.#backgroundRemovals >= MAX_BACKGROUND_REMOVALS) return undefined;
     try {

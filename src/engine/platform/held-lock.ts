@@ -7,7 +7,7 @@ import type { Clock } from './ports.ts';
 
 export interface LockFile {
   readonly path: string;
-  /** A part of the lock's text that no other holder has. */
+  /** A text in the lock file that identifies this holder. */
   readonly mark: string;
   /** One word in shared memory. Brokers set it when they touch the file, and the main thread clears it. */
   readonly touched: Int32Array;

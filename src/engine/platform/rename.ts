@@ -7,7 +7,7 @@ import { systemClock } from './clock.ts';
 /** The pauses between attempts, about two seconds in total. */
 const PAUSES_MS = [1, 2, 5, 10, 20, 50, 100, 200, 500, 1_000];
 
-/** Whether open files are in the way of such renames. They may also keep their names after they are removed. */
+/** Whether files must be closed before they are replaced or removed, or their directory is renamed. */
 export function mustCloseFirst(): boolean {
   return process.platform === 'win32';
 }

@@ -20,7 +20,6 @@ import {
 } from './background-client.ts';
 import type { run } from './background-worker.ts';
 
-/** The pool calls the worker's function by its name. */
 type Pool = Piscina<Parameters<typeof run>[0], BackgroundResponse>;
 
 /**
@@ -65,7 +64,10 @@ export class Background {
   #current: Pool | undefined;
   #isClosed = false;
   readonly #running = new Set<RunningTask>();
-  /** Runs the checks without a limit. A decompression bomb blocks its thread for a third of a second. */
+  /**
+   * A separate pool for checks without a size limit, so that they delay no other task: a decompression bomb blocks
+   * its thread for a third of a second.
+   */
   #unlimited: Background | undefined;
 
   /** `worker` is the module that exports `run`. */

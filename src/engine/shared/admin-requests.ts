@@ -37,11 +37,11 @@ export interface TopicCreated {
   readonly config: ConfigOverrides;
 }
 
-/** What was set while the cluster ran. Defaults for topics have the names that topics use. */
+/** Settings that were changed while the cluster ran. Defaults for topics are named like topic properties. */
 export interface ConfigOverrides {
-  /** For the topic or the broker. */
+  /** The values that were set for this topic or broker. */
   readonly own: PropertyValues;
-  /** For all brokers. */
+  /** The values that were set for all brokers. */
   readonly shared: PropertyValues;
   /** Values of this topic or broker that take the place of those with which the cluster started. */
   readonly start: ClusterConfigDescription;

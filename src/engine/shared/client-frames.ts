@@ -65,7 +65,10 @@ function putInt64(words: Int32Array, index: number, value: number): void {
   words[index + 1] = (value % TWO_32) | 0;
 }
 
-function encodeFlags({ fromAnyReplica, isolation }: Pick<FetchRequest, 'fromAnyReplica' | 'isolation'>): number {
+function encodeFlags({
+  fromAnyReplica,
+  isolation,
+}: Pick<FetchRequest, 'fromAnyReplica' | 'isolation'>): number {
   return (fromAnyReplica ? ANY_REPLICA : 0) | (isolation === 'read_committed' ? READ_COMMITTED : 0);
 }
 

@@ -256,7 +256,7 @@ export type ControlRequest =
     }
   /** The response is BrokerMeasurements. */
   | { readonly type: 'measure' }
-  /** The response is only their `replicas`. */
+  /** Like 'measure', but the response is only the field `replicas`. */
   | { readonly type: 'measure-replicas' }
   /** All requests that result from the metadata log up to this offset have been sent. */
   | { readonly type: 'metadata'; readonly offset: number }

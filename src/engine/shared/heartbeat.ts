@@ -3,8 +3,8 @@ import { MAX_BROKERS } from '../common/limits.ts';
 import type { ArenaView } from './arena.ts';
 
 /**
- * One broker's heartbeat. The coordinator fences a broker whose heartbeats stop. A test can pause the broker
- * here, to see how the others do without it.
+ * One broker's heartbeat. The coordinator fences a broker whose heartbeats stop. `paused` and `bell` let the main
+ * thread simulate a hang.
  */
 const layout = defineLayout('heartbeat', [
   { field: 'beat', type: 'int32', writer: 'broker' },

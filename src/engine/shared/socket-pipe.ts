@@ -78,7 +78,7 @@ export class SocketPipe implements FramePipe, FrameReader, FrameWriter {
   }
 
   release(): void {
-    // Only the beginning of one frame is ever moved.
+    // Wait until all complete frames are read, so that at most one incomplete frame has to be moved.
     if (this.#read === 0 || this.hasWork()) return;
     this.incoming.bytes.copyWithin(0, this.#read, this.#arrived);
     this.#arrived -= this.#read;
@@ -166,7 +166,7 @@ export class SocketPipe implements FramePipe, FrameReader, FrameWriter {
   }
 }
 
-/** The system provides pages when they are first used. */
+/** The unused part of the buffer costs no memory, because the system provides pages when they are first touched. */
 function newMemory(): FrameMemory {
   const buffer = new ArrayBuffer(CAPACITY);
   return { int32: new Int32Array(buffer), bytes: Buffer.from(buffer) };

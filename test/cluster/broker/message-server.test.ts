@@ -1,5 +1,5 @@
 // Requests about groups from a client in the same process, over its link to a real broker.
-import type { Measurements } from '../../../src/monitor/extension-measurements.ts';
+
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { MessageServer } from '../../../src/cluster/broker/message-server.ts';
@@ -16,6 +16,7 @@ import {
   offsetFetch,
   syncGroup,
 } from '../../../src/groups/protocol/groups.ts';
+import type { Measurements } from '../../../src/monitor/extension-measurements.ts';
 import type { Api } from '../../../src/rpc/protocol/schema/message.ts';
 import type { Fields, Message, Partially } from '../../../src/rpc/protocol/schema/types.ts';
 import { type Brokers, withBrokers } from '../../engine/broker/broker-fixtures.ts';

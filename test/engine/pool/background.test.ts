@@ -3,13 +3,13 @@ import { mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
-import { yieldToEventLoop } from '../../../src/engine/platform/clock.ts';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { swapIn } from '../../../src/engine/log/compaction/compaction-swap.ts';
 import { DiskError } from '../../../src/engine/log/files/disk.ts';
 import { LOG_SUFFIX, segmentFile } from '../../../src/engine/log/files/file-names.ts';
 import { scanSegment } from '../../../src/engine/log/segments/segment-scan.ts';
+import { yieldToEventLoop } from '../../../src/engine/platform/clock.ts';
 import { FileDisk } from '../../../src/engine/platform/file-disk.ts';
 import { Background } from '../../../src/engine/pool/background.ts';
 import {

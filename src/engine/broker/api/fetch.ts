@@ -72,7 +72,7 @@ export function readRecords(
     const { offset, isolation } = request;
     errorCode = readLog(broker, replica, (log) => {
       end = readableEnd(replica, isolation);
-      // The log start offset may have advanced since the request was admitted.
+      // The log start offset may have advanced since the request was validated.
       if (offset < log.logStart) return;
       if (isolation === 'read_uncommitted') extent = log.read(offset, maxBytes, end, verifyCrc);
       else ({ extent, aborted } = readCommitted(log, offset, maxBytes, end, verifyCrc));
@@ -300,6 +300,7 @@ function findOffset(log: PartitionLog, hwm: number, timestamp: number): Timestam
   }
 }
 
+/** The budget of decoded batches for one search of the largest timestamp. */
 const MAX_SEARCHED_BATCHES = 20;
 
 /**

@@ -12,7 +12,7 @@ import type { InboundBatch } from '../../shared/client-requests.ts';
 import type { Metrics } from '../../shared/metrics.ts';
 import type { RequestTimes } from '../meters.ts';
 
-/** The parts of a broker that request handlers use. */
+/** What the handlers of produce and fetch requests need from their broker. */
 export interface LogServices {
   readonly id: number;
   readonly clock: Pick<Clock, 'nowMs' | 'schedule' | 'wallClock'>;

@@ -189,7 +189,10 @@ export class FetchServer {
 }
 
 /** Whether a follower whose log has not diverged still has to restart it at the leader's first batch. */
-function cannotContinue({ leo, lastEpoch }: ReplicaFetch, { error, logStart }: ReplicaFetchResponse): boolean {
+function cannotContinue(
+  { leo, lastEpoch }: ReplicaFetch,
+  { error, logStart }: ReplicaFetchResponse,
+): boolean {
   if (error !== 'NONE' && error !== 'OFFSET_OUT_OF_RANGE') return false;
   // The end of an empty log may lie in the middle of the leader's first batch.
   const isEmpty = lastEpoch === -1;

@@ -96,7 +96,7 @@ export class Peers {
     return table;
   }
 
-  /** See BrokerServices. The partition or its leader may be so new that this broker has not heard of them. */
+  /** Returns the leader's published HWM, or -1. This broker may not have heard of a new partition or leader yet. */
   hwmOf({ id, leader, epoch }: PartitionInfo): number {
     const table = leader === this.#context.id ? this.#context.table : this.#byId.get(leader)?.table;
     return table?.has(id) === true && this.isLinked(leader) ? table.loadHwmIn(epoch, id) : -1;
@@ -162,8 +162,7 @@ export class Peers {
   }
 
   /**
-   * Prepares for a partition's replicas: rings its followers from now on if this broker leads it, and
-   * otherwise reads its leader's ring.
+   * If this broker leads the partition, wakes its followers from now on. Otherwise starts reading its leader's ring.
    */
   connectReplicas({ leader, replicas }: PartitionInfo): void {
     if (leader !== this.#context.id) {
@@ -204,8 +203,8 @@ export class Peers {
   };
 
   /**
-   * Whether an in-sync replica may already follow another leader. A leader that was blocked learns of that
-   * late.
+   * Whether an in-sync follower may already follow another leader. A leader that was blocked hears of its
+   * replacement late.
    */
   readonly mayHaveBeenReplaced = ({ id, info }: Replica): boolean =>
     this.#all.some(
@@ -292,7 +291,7 @@ export class Peers {
    */
   rejoinRing(leader: number, position: number): void {
     this.#byId.get(leader)?.tail.rejoinAt(position);
-    // The frames from there on have to be read again, but their leader has already rung for them.
+    // The frames from there on have to be read again, and the leader will not ring the bell for them a second time.
     this.#context.wake();
   }
 
@@ -324,7 +323,7 @@ export class Peers {
     return rejoin !== undefined && this.#context.clock.nowMs() < rejoin.deadlineMs ? rejoin : undefined;
   }
 
-  /** Rings the brokers that follow partitions led here. For a broker that is awake this costs one load. */
+  /** Wakes the brokers that follow partitions led here. For a broker that is awake this costs one atomic load. */
   ringFollowers(): void {
     for (const { isFollower, isLinked, addresses } of this.#all)
       if (isFollower && isLinked) ringBell(this.#context.arena.int32, addresses.bell / 4);

@@ -75,8 +75,8 @@ export class ReplicaRoles {
    * `isComplete` means that this broker holds no other replicas.
    */
   assign(partitions: readonly PartitionAssignment[], isComplete = false): Promise<OpenedReplica[]> {
-    // The main thread may have given up on an earlier call whose partitions use the same directories. In
-    // memory, every call has finished by now.
+    // The main thread may have given up on an earlier call whose partitions use the same directories, so wait for
+    // that call. Logs in memory open synchronously, and need no waiting.
     const before = this.#loader.disk.isVolatile ? [] : [...this.#inProgress];
     return this.#track(
       before.length === 0
@@ -361,7 +361,7 @@ export class ReplicaRoles {
     else if (info.leader !== -1) this.#context.logs.validateLeo(replica);
   }
 
-  /** Other lists, such as that of staged logs, may still contain the replica. They skip offline replicas. */
+  /** Takes the replica offline too, because other lists, such as that of staged logs, may still contain it. */
   #uninstall(replica: Replica): void {
     const { id, topic, partition } = replica.info;
     replica.becomeOffline();
@@ -413,7 +413,7 @@ export class ReplicaRoles {
     if (after.some((id) => !before.includes(id))) this.#context.metrics.count('isrExpansions');
   }
 
-  /** The log must have the new epoch before anything is published under it. */
+  /** Stores the new epoch in the log first, and only then publishes offsets under it. */
   #becomeLeader(replica: Replica, hwm: number): void {
     const { log, id, info } = replica;
     this.#peers.connectReplicas(info);

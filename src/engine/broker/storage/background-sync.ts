@@ -20,7 +20,7 @@ export class BackgroundSync {
   /** The logs that wait for the timer. */
   readonly #dirty = new Set<Replica>();
   #cancelTimer: (() => void) | undefined;
-  /** When each timer was started whose round has not ended, the oldest first. */
+  /** The time of the first write of each timed round that has not ended, the oldest first. */
   readonly #sinceMs: number[] = [];
   /** The logs of the next round. Undefined if none is requested. */
   #next: Set<Replica> | undefined;

@@ -127,7 +127,10 @@ export class BackupLinks {
     };
   }
 
-  /** Replicas with the same batch at an offset have the same batches before it, unless they are compacted. */
+  /**
+   * Finds where this log continues the earlier backup. It is enough that the last batch matches: two replicas with
+   * the same batch at an offset have the same batches before it, unless they are compacted.
+   */
   #continuation(replica: Replica, log: SegmentLog, earlier: LastBatch | undefined): PreparedLog['from'] {
     if (earlier === undefined || isCompacted(log.config)) return undefined;
     const { nextOffset: offset, epoch, crc } = earlier;

@@ -35,10 +35,10 @@ const FILES = {
 type TableName = keyof typeof FILES;
 const TABLE_NAMES = Object.keys(FILES) as TableName[];
 
-/** The contents of a table's file. */
+/** One version of a table's file. */
 interface Version {
   readonly table: ReadonlyMap<string, number>;
-  /** Undefined if an earlier run has written it. */
+  /** The encoded table. Undefined for the version that was read at the start. */
   readonly text?: string;
   readonly written?: Promise<void> | undefined;
 }
@@ -74,8 +74,9 @@ export class BrokerCheckpoints {
     recoveryPoints: [],
     cleanedOffsets: [],
   };
+  /** The last write that writeLowered() has requested. */
   #lastLowering: Promise<void> = Promise.resolve();
-  /** Undefined once it has started. */
+  /** The same write while it has not started, so that further calls can share it. */
   #nextLowering: Promise<void> | undefined;
   #isRead = false;
   #reading: Promise<void> | undefined;

@@ -56,7 +56,7 @@ export class LogCompactor {
    * changed.
    */
   readonly #givenUp = new WeakMap<SegmentLog, string>();
-  /** Maps a log to the reason that was reported last. */
+  /** Maps a log to the last reported reason why it is not compacted. */
   readonly #reported = new WeakMap<SegmentLog, string>();
   #running: Promise<void> | undefined;
   #current: SegmentLog | undefined;

@@ -258,7 +258,8 @@ export class LogManager {
     // A log that could not be opened, or is corrupt, must be checked by the next start.
     const { isSettled, hasFaults } = this.#loader;
     const areOnline = persistent.length === this.#context.replicas.filter(Boolean).length;
-    if (areIntact && areOnline && isSettled && !hasFaults) await this.#loader.checkpoints.writeCleanShutdown(closed);
+    if (areIntact && areOnline && isSettled && !hasFaults)
+      await this.#loader.checkpoints.writeCleanShutdown(closed);
   }
 
   async #maintain(): Promise<void> {
@@ -294,7 +295,7 @@ export class LogManager {
     } while (left > 0);
   }
 
-  /** Call this before doing `steps` steps. */
+  /** Yields to the event loop if `steps` more steps would exceed STEPS_PER_YIELD. */
   async #maybeYield(steps: number): Promise<void> {
     this.#stepsSinceYield += steps;
     if (this.#stepsSinceYield <= STEPS_PER_YIELD) return;

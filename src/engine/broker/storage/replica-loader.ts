@@ -218,7 +218,10 @@ export class ReplicaLoader {
     }
   }
 
-  /** The file is synced with the first records. Recovery may have created the directory too. */
+  /**
+   * Writes the topic id, which the log's next sync covers. The directory may be new too, so settle() syncs its
+   * parent.
+   */
   #writeTopicId(replica: Replica, topicId: string): void {
     const log = segmentLogOf(replica) as SegmentLog;
     replaceFileNow(
@@ -243,8 +246,8 @@ export class ReplicaLoader {
   }
 
   /**
-   * Whether a log has segments, and no sync of them is known. If its topic id is lost too, a power cut has left
-   * them, and they may be those of a deleted topic with the same name.
+   * Whether a log has segments but no recovery point. If it has no topic id either, a power loss may have brought
+   * back the segments of a deleted topic with the same name.
    */
   #isUnsynced(directory: string): boolean {
     const hasSegments = baseOffsetsIn(this.disk.list(directory), LOG_SUFFIX).length > 0;
@@ -259,12 +262,12 @@ export class ReplicaLoader {
     await this.#lowerCheckpoints(directory, 0, 0);
   }
 
-  /** Does for the files of a log that is not open what an open log does before it is truncated. */
+  /** Durably lowers the checkpoints of a closed log. Call this before its files lose batches. */
   async #lowerCheckpoints(directory: string, end: number, start = Number.POSITIVE_INFINITY): Promise<void> {
     if (!this.checkpoints.lower(directory, { start, end })) await this.checkpoints.writeLowered();
   }
 
-  /** Loads the recovery code lazily: a start after a clean shutdown does not need it. */
+  /** Recovers a log. The code for that is loaded lazily: a start after a clean shutdown does not need it. */
   async #openLog(
     assignment: PartitionAssignment,
     directory: string,

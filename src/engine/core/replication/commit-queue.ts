@@ -20,9 +20,10 @@ export interface PendingBatch {
 
 export type WaitingClient = Pick<PendingBatch, 'client' | 'correlation' | 'baseOffset'>;
 
+/** Committed batches are removed this many at a time, because each removal moves the rest of the array. */
 const DROP_BLOCK_SIZE = 256;
 
-/** The batches of one partition above the HWM, in offset order. Committed ones are removed in blocks. */
+/** The batches of one partition above the HWM, in offset order. */
 export class CommitQueue {
   readonly #batches: PendingBatch[] = [];
   #head = 0;

@@ -102,8 +102,7 @@ function truncateToEpoch(replica: Replica, theirs: EpochEnd, leaderStart: number
     return 'deferred';
   replica.onTruncated();
   replica.hwm = Math.min(replica.hwm, log.leo);
-  // Nothing was truncated: the latest epoch here has no batch, and both logs know the epochs of all other
-  // batches.
+  // If nothing was truncated, the logs differ only in a last epoch without batches, so this log is verified.
   if (log.leo === leo && log.lastEpoch === lastEpoch) replica.source = 'log';
   return 'refetch';
 }

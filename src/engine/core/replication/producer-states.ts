@@ -5,7 +5,9 @@ import type { AbortedTransaction, ProducedBatch, ProducerState, SequenceResult }
 const SEQUENCE_MODULUS = 2 ** 31;
 /** Finding eviction candidates scans all producers, so this many are collected at once. */
 const EVICTION_BATCH_SIZE = 500;
-/** The producer has written since the last call of expire(), which supplies the time. */
+/**
+ * A `lastWriteMs` that the next call of expire() replaces with its time, so that an append need not read the clock.
+ */
 const JUST_NOW = -1;
 
 interface Producer extends ProducerState {
@@ -62,7 +64,7 @@ export class ProducerStates {
     return false;
   }
 
-  /** Cheap, because a producer's batches are copied only when it writes again. */
+  /** Copying is cheap, because a producer's batches are shared until it writes again. */
   copy(): ProducerStates {
     const copy = new ProducerStates();
     for (const [producerId, producer] of this.#producers) {
@@ -262,7 +264,7 @@ export class Transactions {
     return copy;
   }
 
-  /** Only a transaction's first batch changes anything. */
+  /** Opens a transaction at this batch, unless the producer has an open one. */
   addBatch(producerId: number, offset: number): void {
     if (this.#open.has(producerId)) return;
     this.#open.set(producerId, offset);

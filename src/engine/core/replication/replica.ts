@@ -228,6 +228,7 @@ export interface Mark {
 
 /** What a leader keeps from one check to the next. */
 export interface LagState {
+  /** The number of the last round that has checked this partition. */
   check: number;
   last: Mark;
   /** Earlier marks, oldest first, at intervals. */
