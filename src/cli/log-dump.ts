@@ -387,7 +387,7 @@ function dumpQueueEntries(bytes: Uint8Array, at: number, output: Output): boolea
   let isValid = true;
   for (const reader = new EntryReader(bytes, at); reader.next(); ) {
     const { offset, kind, position, event } = reader;
-    if (kind === 'damaged') {
+    if (kind === 'corrupt') {
       const message = `  The ${reader.bytes} bytes at position ${position} of the batch are not a valid entry.`;
       isValid = output.corrupt(message, { offset, position, bytes: reader.bytes });
       continue;

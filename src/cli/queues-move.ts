@@ -13,10 +13,10 @@ import { bullmq } from '../queue/backends/bullmq/index.ts';
 import type { QueueBackend, StoredJob } from '../queue/client/backend.ts';
 import { openCalls, type StepEntries } from '../queue/client/step-entries.ts';
 import type { JobError, QueueStats } from '../queue/client/types.ts';
-import { Entry, isFinished } from '../queue/core/job.ts';
+import { isFinished, StepEntry } from '../queue/core/job.ts';
 import { parseJobOptions } from '../queue/core/job-options.ts';
 import { checkRule, parseTickId, type Schedule } from '../queue/core/schedules.ts';
-import { parseEntry, type StoredEvent, type StoredStep } from '../queue/core/steps.ts';
+import { parseObject, type StoredEvent, type StoredStep } from '../queue/core/steps.ts';
 import {
   MAX_JOB_ERROR_BYTES,
   MAX_JOB_ERRORS,
@@ -433,7 +433,7 @@ function problemOfSteps(
     return undefined;
   // Only events can be added to a copy, and none to one that has failed.
   const isBehind = [...entries].some(([name, content]) =>
-    name.startsWith(Entry.STEP)
+    name.startsWith(StepEntry.STEP)
       ? progressOf(copy.entries.get(name)) < progressOf(content)
       : !copy.entries.has(name) && copy.state === 'failed',
   );
@@ -445,16 +445,16 @@ function problemOfSteps(
 /** Whether a job has failed through a child that has not completed since, or has yet to see such a failure. */
 function needsFailedChild(entries: StepEntries, error: JobError | undefined): boolean {
   return [...entries].some(([name, content]) => {
-    const step = name.startsWith(Entry.STEP) ? parseEntry<StoredStep>(content) : undefined;
-    const outcome = step?.child && parseEntry<StoredEvent>(entries.get(Entry.CHILD + step.child.id));
+    const step = name.startsWith(StepEntry.STEP) ? parseObject<StoredStep>(content) : undefined;
+    const outcome = step?.child && parseObject<StoredEvent>(entries.get(StepEntry.CHILD + step.child.id));
     const isOpen = step?.finished === undefined && !step?.isClosed;
-    return outcome?.state === 'failed' && (isOpen || name === Entry.STEP + error?.step);
+    return outcome?.state === 'failed' && (isOpen || name === StepEntry.STEP + error?.step);
   });
 }
 
 /** A step is missing, waiting or finished. */
 function progressOf(content: string | undefined): number {
-  const step = parseEntry<StoredStep>(content);
+  const step = parseObject<StoredStep>(content);
   return step === undefined ? 0 : step.finished === undefined ? 1 : 2;
 }
 

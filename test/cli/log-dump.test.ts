@@ -16,7 +16,7 @@ import {
 import { encodeProducers } from '../../src/engine/log/segments/producer-snapshot.ts';
 import { FileDisk } from '../../src/engine/platform/file-disk.ts';
 import { encodeBody } from '../../src/queue/core/codec.ts';
-import { Job } from '../../src/queue/core/job.ts';
+import { IndexedJob } from '../../src/queue/core/job.ts';
 import { parseJobOptions } from '../../src/queue/core/job-options.ts';
 import { EntryWriter } from '../../src/queue/protocol/entries.ts';
 import {
@@ -308,7 +308,7 @@ test("Kafka's metadata log, which has the same name, is printed like any other l
 /** Returns a batch with one entry of each kind, and their positions. */
 function queueBatch(): { batch: Buffer; positions: number[] } {
   const writer = new EntryWriter();
-  const job = new Job('a', 'k\x1b', parseJobOptions('{"priority":4}'));
+  const job = new IndexedJob('a', 'k\x1b', parseJobOptions('{"priority":4}'));
   writer.open(0, 0, 1_700_000_000_000);
   const positions = [
     () => writer.job(job, undefined, undefined, encodeBody({ sentAt: 1, trace: undefined, value: 'tea' })),

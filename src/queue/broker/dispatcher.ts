@@ -3,10 +3,10 @@ import type { RequestClient } from '../../rpc/broker/context.ts';
 import type { Permissions } from '../../rpc/broker/permissions.ts';
 import type { Message } from '../../rpc/protocol/schema/types.ts';
 import { Encoder } from '../core/codec.ts';
-import type { Job, LeaseLoss } from '../core/job.ts';
+import type { IndexedJob, LeaseLoss } from '../core/job.ts';
 import { requireName } from '../core/job-options.ts';
-import type { JobQueue, NewChild } from '../core/job-queue.ts';
 import { type ErrorData, queueError } from '../core/outcomes.ts';
+import type { NewChild, QueueStateMachine } from '../core/state-machine.ts';
 import type { Task } from '../core/task.ts';
 import type { Worker } from '../core/workers.ts';
 import {
@@ -51,7 +51,7 @@ type SettleRequest = Message<typeof settleJobs.request.fields>;
 type PollRequest = Message<typeof pollJobs.request.fields>;
 
 /** What a leader knows of one epoch of a worker. It is not stored: a worker joins each new leader. */
-interface Connection {
+interface WorkerSession {
   readonly worker: Worker;
   readonly batchSize: number;
   /** How many slots may be filled, and how many were. */
@@ -68,15 +68,15 @@ const NOTHING: Leased = { jobs: NO_CONTENT, losses: NO_CONTENT };
 
 /** Serves the workers of a queue: applies their reports, and fills their free slots. */
 export class Dispatcher {
-  readonly #queue: JobQueue;
+  readonly #queue: QueueStateMachine;
   readonly #log: QueueLog;
-  readonly #connections = new WeakMap<Worker, Connection>();
+  readonly #sessions = new WeakMap<Worker, WorkerSession>();
   /** The polls that wait, the oldest first, so that idle workers take turns. */
-  readonly #polls = new Map<Connection, Poll>();
+  readonly #polls = new Map<WorkerSession, Poll>();
   readonly #onDisconnect: () => void;
 
   /** `onDisconnect` is called when a lease has become shorter without any request. */
-  constructor(queue: JobQueue, log: QueueLog, onDisconnect: () => void) {
+  constructor(queue: QueueStateMachine, log: QueueLog, onDisconnect: () => void) {
     this.#onDisconnect = onDisconnect;
     this.#queue = queue;
     this.#log = log;
@@ -99,8 +99,8 @@ export class Dispatcher {
     const reports = parsed(() => checkReports(request.reports));
     let losses = new Map<number, LeaseLoss>();
     if (request.join.length > 0) losses = yield* this.#join(request, client);
-    const connection = this.#connectionOf(request, nowMs);
-    const { worker } = connection;
+    const session = this.#sessionOf(request, nowMs);
+    const { worker } = session;
     // Losses are stored before their leases end, because a failover may keep only the start of this step.
     const joinLosses = losses.size;
     for (const { lease } of reports)
@@ -114,7 +114,7 @@ export class Dispatcher {
       else if (report.type !== 'step') isAccepted = queue.settle(worker, lease, report, isRunning);
       else {
         const { name, content, child } = report;
-        const send = child && ((parent: Job) => this.#call(parent, child, request.topic, permissions));
+        const send = child && ((parent: IndexedJob) => this.#call(parent, child, request.topic, permissions));
         isAccepted = queue.step(worker, lease, name, content, send);
       }
       if (!isAccepted && !losses.has(lease)) losses.set(lease, 'cancelled');
@@ -122,23 +122,23 @@ export class Dispatcher {
     }
     if (losses.size > storedLosses) queue.workers.setLosses(worker, [...losses]);
     worker.isActive = request.slots >= 0 && !request.isLeaving;
-    connection.slots = request.slots;
+    session.slots = request.slots;
     if (request.isLeaving) {
-      this.#polls.get(connection)?.end(NOTHING);
+      this.#polls.get(session)?.end(NOTHING);
       yield* queue.leave(worker);
     }
     return {
-      jobs: yield* this.#take(connection),
+      jobs: yield* this.#take(session),
       losses: losses.size === 0 ? NO_CONTENT : encodeJson(worker.losses),
     };
   }
 
   /** Makes a poll wait, and `dispatch` ends it. Without a client, its connection has closed while it waited for its turn. */
   poll(request: PollRequest, client: RequestClient | undefined, nowMs: number, respond: Poll['end']): void {
-    const connection = this.#connectionOf(request, nowMs);
-    const { worker } = connection;
+    const session = this.#sessionOf(request, nowMs);
+    const { worker } = session;
     const forget = (): void => {
-      this.#polls.delete(connection);
+      this.#polls.delete(session);
       client?.waits.delete(onDisconnect);
     };
     const onDisconnect = (): void => {
@@ -146,13 +146,13 @@ export class Dispatcher {
       this.#queue.workers.expireAt(worker, Math.min(worker.untilMs, this.#log.nowMs() + RECONNECT_MS));
       this.#onDisconnect();
     };
-    this.#polls.get(connection)?.end(NOTHING);
+    this.#polls.get(session)?.end(NOTHING);
     if (client === undefined) {
       onDisconnect();
       return;
     }
     client.waits.add(onDisconnect);
-    this.#polls.set(connection, {
+    this.#polls.set(session, {
       deadlineMs: nowMs + request.maxWaitMs,
       end: (leased) => {
         forget();
@@ -164,13 +164,13 @@ export class Dispatcher {
   /** Ends the polls that have jobs, cancellations or a timeout to report. */
   *dispatch(nowMs: number): Task {
     const queue = this.#queue;
-    for (const [connection, { deadlineMs, end }] of this.#polls) {
-      const { worker } = connection;
+    for (const [session, { deadlineMs, end }] of this.#polls) {
+      const { worker } = session;
       if (queue.workers.get(worker.identity.id) !== worker) {
         end(unknownWorker());
         continue;
       }
-      const jobs = yield* this.#take(connection);
+      const jobs = yield* this.#take(session);
       if (jobs.length === 0 && worker.cancelled.length === 0 && deadlineMs > nowMs) continue;
       const losses = worker.cancelled.splice(0).map((lease) => [lease, 'cancelled']);
       end({ jobs, losses: losses.length === 0 ? NO_CONTENT : encodeJson(losses) });
@@ -182,13 +182,13 @@ export class Dispatcher {
   }
 
   /** Sends the child of a job in this topic, or fails its call. */
-  #call(parent: Job, child: NewChild, topic: string, permissions?: Permissions): void {
+  #call(parent: IndexedJob, child: NewChild, topic: string, permissions?: Permissions): void {
     const { children, settings } = this.#queue;
     const holdsKey = settings.orderBy === 'key' && parent.key !== undefined;
     const keys = [...children.keysAbove(parent), ...(holdsKey ? [`${topic} ${parent.key}`] : [])];
-    const refusal = refusalOf(child, keys, permissions);
+    const rejection = rejectionOf(child, keys, permissions);
     children.call(parent, child.to, child.job.id, child.encoded, keys);
-    if (refusal !== undefined) children.fail(parent.id, child.job.id, refusal);
+    if (rejection !== undefined) children.fail(parent.id, child.job.id, rejection);
   }
 
   *#join(request: SettleRequest, { clientHost }: RequestClient): Task<Map<number, LeaseLoss>> {
@@ -196,7 +196,7 @@ export class Dispatcher {
     const { batchSize, nextLease, held, ...identity } = parsed(() => checkJoin(request.join));
     const id = requireName('The id of a worker', request.worker);
     const known = this.#queue.workers.get(id);
-    const before = known && this.#connections.get(known);
+    const before = known && this.#sessions.get(known);
     if (known !== undefined && known.identity.epoch >= epoch) throw unknownWorker();
     if (before !== undefined) this.#polls.get(before)?.end(NOTHING);
     const { worker, losses } = yield* this.#queue.join(
@@ -204,24 +204,24 @@ export class Dispatcher {
       nextLease,
       held,
     );
-    this.#connections.set(worker, { worker, batchSize, slots: 0, filled: 0 });
+    this.#sessions.set(worker, { worker, batchSize, slots: 0, filled: 0 });
     return losses;
   }
 
   /** Finds the connection of a request, and renews its leases. */
-  #connectionOf({ worker: id, epoch }: SettleRequest | PollRequest, nowMs: number): Connection {
+  #sessionOf({ worker: id, epoch }: SettleRequest | PollRequest, nowMs: number): WorkerSession {
     const worker = this.#queue.workers.get(id);
-    const connection = worker && this.#connections.get(worker);
-    if (connection === undefined || worker?.identity.epoch !== epoch) throw unknownWorker();
+    const session = worker && this.#sessions.get(worker);
+    if (session === undefined || worker?.identity.epoch !== epoch) throw unknownWorker();
     worker.untilMs = nowMs + worker.identity.leaseMs;
-    return connection;
+    return session;
   }
 
   /** Leases jobs for the free slots of a worker, and returns them encoded. */
-  *#take(connection: Connection): Task<Uint8Array> {
+  *#take(session: WorkerSession): Task<Uint8Array> {
     const queue = this.#queue;
-    const { worker, batchSize } = connection;
-    const free = (connection.slots - connection.filled) * batchSize;
+    const { worker, batchSize } = session;
+    const free = (session.slots - session.filled) * batchSize;
     const max = Math.min(free, MAX_JOBS_PER_WORKER - worker.leases.size);
     if (max <= 0 || !queue.hasNext) return NO_CONTENT;
     const out = new Encoder(
@@ -235,7 +235,7 @@ export class Dispatcher {
     ) {
       if (taken > 0 && out.at + job.bytes + JOB_FIELD_BYTES > MAX_QUEUE_RESPONSE_BYTES) break;
       const body = this.#log.read(job);
-      if (body === undefined) queue.rejectDamaged(job);
+      if (body === undefined) queue.rejectCorrupt(job);
       else {
         out.number(worker.nextLease).number((job.history?.failures ?? 0) + 1);
         out.data(job.id).data(job.key).data(job.options.text).data(body).number(queue.waitedMs(job));
@@ -245,13 +245,13 @@ export class Dispatcher {
       }
       yield;
     }
-    connection.filled += Math.ceil(taken / batchSize);
+    session.filled += Math.ceil(taken / batchSize);
     return out.written;
   }
 }
 
 /** Returns why a child cannot be sent. Its ancestors hold these keys. */
-function refusalOf(
+function rejectionOf(
   { to: { queue }, job: { key } }: NewChild,
   keys: readonly string[],
   permissions?: Permissions,

@@ -14,8 +14,8 @@ import { type RecordVisitor, readRecords } from '../../engine/log/batch/record-b
 import { readMarker } from '../../engine/log/batch/transaction-marker.ts';
 import { decodeTrace, encodeBody, encodeTrace } from '../core/codec.ts';
 import { DEFAULT_JOB_OPTIONS, type NewJob, newJob, SEND_OPTIONS } from '../core/job-options.ts';
-import type { JobQueue } from '../core/job-queue.ts';
 import { SortedSet } from '../core/sorted-set.ts';
+import type { QueueStateMachine } from '../core/state-machine.ts';
 import type { Task } from '../core/task.ts';
 import { MAX_JOB_TRACE_BYTES, MAX_JOB_VALUE_BYTES } from '../limits.ts';
 import { OPTIONS_HEADER, TRACE_HEADER } from '../protocol/requests.ts';
@@ -25,7 +25,7 @@ const MAX_RECORDS_PER_CALL = 10_000;
 const W3C_TRACE_HEADERS = ['traceparent', 'tracestate', 'baggage'];
 
 /** Orders records: by the offset at which they became visible, and then by their own. */
-type Position = readonly [visibleAt: number, offset: number];
+type InboxPosition = readonly [visibleAt: number, offset: number];
 
 /** One batch of a producer, or all batches of a committed transaction. */
 interface Visible {
@@ -82,10 +82,10 @@ export class Inbox {
   };
 
   /** Adds some of the records that are not jobs yet. */
-  *drain(queue: JobQueue): Task {
+  *drain(queue: QueueStateMachine): Task {
     let left = MAX_RECORDS_PER_CALL;
     for (let next = this.#pending.first; next !== undefined && left > 0; next = this.#pending.first) {
-      const [visibleAt, offset] = (this.#log.get('inbox')?.value as Position) ?? [-1, 0];
+      const [visibleAt, offset] = (this.#log.get('inbox')?.value as InboxPosition) ?? [-1, 0];
       const base = next.offsets[next.done];
       const from = next.visibleAt === visibleAt ? Math.max(offset, base) : base;
       if (next.visibleAt >= visibleAt) {
@@ -94,7 +94,7 @@ export class Inbox {
           const id = `record-${from + index}`;
           if (record instanceof TidemarkError) queue.addFailed(plainJob(id), record);
           else addRecord(queue, id, record);
-          this.#log.put('inbox', [next.visibleAt, from + index + 1] satisfies Position);
+          this.#log.put('inbox', [next.visibleAt, from + index + 1] satisfies InboxPosition);
           yield;
         }
         left -= records.length;
@@ -113,7 +113,7 @@ export class Inbox {
     const records: (Parameters<RecordVisitor> | TidemarkError)[] = [];
     const add: RecordVisitor = (...record) => void (records.length < max && records.push(record));
     try {
-      if (!matchesCrc(batch, 0)) this.#log.reportDamage(base);
+      if (!matchesCrc(batch, 0)) this.#log.reportCorruption(base);
       if (!matchesCrc(batch, 0)) throw new CorruptBatchError('Its batch does not match its checksum.');
       readRecords(batch, 0, batch.length, add, { decompress: decompressAny, fromOffset: from });
     } catch (cause) {
@@ -130,7 +130,7 @@ function plainJob(id: string): NewJob {
 }
 
 function addRecord(
-  queue: JobQueue,
+  queue: QueueStateMachine,
   id: string,
   [, sentAt, key, value, headers]: Parameters<RecordVisitor>,
 ): void {

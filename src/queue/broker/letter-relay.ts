@@ -2,15 +2,15 @@ import { TidemarkError } from '../../engine/common/errors.ts';
 import { pause } from '../../engine/platform/timers.ts';
 import type { DeadLetters } from '../core/dead-letters.ts';
 import { atomically } from '../core/task.ts';
-import { CHECK_MS, findQueue, MISSING_MS, RETRY_MS, type RelayHost, sendCommand } from './relay.ts';
+import { CHECK_MS, findQueue, MISSING_MS, RETRY_MS, type RelaySource, sendCommand } from './relay.ts';
 
 /** Delivers a queue's dead letters to the leader of its `deadLetter` queue, with one request in flight. */
 export class LetterRelay {
-  readonly #host: RelayHost;
+  readonly #source: RelaySource;
   #isRunning = false;
 
-  constructor(host: RelayHost) {
-    this.#host = host;
+  constructor(source: RelaySource) {
+    this.#source = source;
   }
 
   /** Call this whenever the queue has letters. */
@@ -19,7 +19,7 @@ export class LetterRelay {
   }
 
   async #run(letters: DeadLetters): Promise<void> {
-    const { broker, topic, step, isOpen } = this.#host;
+    const { broker, topic, run, isOpen } = this.#source;
     let foundMs = broker.clock.nowMs();
     this.#isRunning = true;
     while (isOpen() && letters.destination !== undefined) {
@@ -29,7 +29,7 @@ export class LetterRelay {
       if (broker.clock.nowMs() - foundMs > MISSING_MS) {
         const message = `The queue '${topic}' holds ${letters.size} dead letters, because there is no queue '${to}'. Open that queue, or set deadLetter to another.`;
         broker.warn(`dead letters ${topic}`, message);
-        await step(() => atomically(() => letters.onMissing(to)));
+        await run(() => atomically(() => letters.onMissing(to)));
         await pause(broker.clock, CHECK_MS);
       } else if (typeof partition !== 'object' || !(await this.#deliver(letters, to, partition.leader)))
         await pause(broker.clock, RETRY_MS);
@@ -39,12 +39,12 @@ export class LetterRelay {
 
   /** Resolves to whether some letters have arrived. */
   async #deliver(letters: DeadLetters, to: string, leader: number): Promise<boolean> {
-    const { broker, topic: from, step, sync } = this.#host;
-    const taken = await step(() => letters.take(to));
+    const { broker, topic: from, run, sync } = this.#source;
+    const taken = await run(() => letters.take(to));
     // If a power failure undid a job's failure after its letter has left, the job could fail again and send a second.
     if (taken instanceof TidemarkError || taken.letters.length === 0 || (await sync()) !== undefined)
       return false;
     if (!(await sendCommand(broker, leader, to, { type: 'deliverLetters', from, ...taken }))) return false;
-    return !((await step(() => letters.confirm(taken))) instanceof TidemarkError);
+    return !((await run(() => letters.confirm(taken))) instanceof TidemarkError);
   }
 }

@@ -52,7 +52,7 @@ export class LogUsage {
 
   #count(offset: number, bytes: number, liveBytes: number): void {
     const regions = this.#regions;
-    // A damaged entry cannot be copied, so its job may outlive its region.
+    // A corrupt entry cannot be copied, so its job may outlive its region.
     if (offset < regions[0].from) return;
     let high = regions.length - 1;
     for (let low = regions[high].from <= offset ? high : 0; low < high; ) {

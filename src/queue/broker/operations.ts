@@ -12,20 +12,20 @@ import { isAllowed, JOB_ACTIONS } from '../core/actions.ts';
 import type { Encoder } from '../core/codec.ts';
 import type { Letters } from '../core/dead-letters.ts';
 import {
-  Entry,
-  isEntry,
+  type IndexedJob,
   isEvent,
   isFinished,
+  isStepEntry,
   JOB_STATES,
-  type Job,
   type JobState,
   Part,
+  StepEntry,
   type StoredPart,
 } from '../core/job.ts';
 import type { JobFilter } from '../core/job-index.ts';
 import { requireDelay, requireName } from '../core/job-options.ts';
-import { type JobQueue, MAX_PAGE_BYTES, type PastAttempts } from '../core/job-queue.ts';
 import type { Schedule } from '../core/schedules.ts';
+import { MAX_PAGE_BYTES, type PastAttempts, type QueueStateMachine } from '../core/state-machine.ts';
 import { compareText, sorted, type Task } from '../core/task.ts';
 import type { Worker } from '../core/workers.ts';
 import {
@@ -64,7 +64,7 @@ type Result<Calls extends Record<keyof Calls, [unknown, unknown]>> = Calls[keyof
 /** The commands that only the leader of another queue may send. They can be repeated, so they need not be atomic. */
 export type PeerCommand = Tagged<Pick<Commands, 'deliver' | 'deliverLetters'>>;
 
-export function runPeerCommand(queue: JobQueue, command: PeerCommand): Task {
+export function runPeerCommand(queue: QueueStateMachine, command: PeerCommand): Task {
   if (command.type === 'deliverLetters') return receiveLetters(queue, command);
   return queue.children.receive(
     requireName('from', command.from),
@@ -73,7 +73,7 @@ export function runPeerCommand(queue: JobQueue, command: PeerCommand): Task {
 }
 
 /** A command is stored atomically with its result, so each is bounded instead of being a Task. */
-export function runCommand(queue: JobQueue, command: Tagged<Commands>): Result<Commands> {
+export function runCommand(queue: QueueStateMachine, command: Tagged<Commands>): Result<Commands> {
   requireObject(command);
   switch (command.type) {
     case 'configure':
@@ -149,7 +149,7 @@ export function runCommand(queue: JobQueue, command: Tagged<Commands>): Result<C
 
 /** Writes the bodies and parts of the returned jobs to `data`. */
 export function* runQuery(
-  queue: JobQueue,
+  queue: QueueStateMachine,
   log: QueueLog,
   query: Tagged<Queries>,
   data: Encoder,
@@ -190,7 +190,7 @@ export function* runQuery(
       if (query.lease && lease?.job === undefined) return { names: [], loss: lease ? 'cancelled' : 'lost' };
       const entries = (lease?.job ?? queue.get(query.id))?.history?.entries;
       const names = [...(entries?.keys() ?? [])].filter(
-        (name) => name > after && !name.startsWith(Entry.CALL),
+        (name) => name > after && !name.startsWith(StepEntry.CALL),
       );
       const all = yield* sorted(names, compareText);
       const page: StoredPart[] = [];
@@ -237,7 +237,7 @@ export function* runQuery(
 const byLocation = (one: StoredPart, other: StoredPart): number =>
   one.offset - other.offset || one.position - other.position;
 
-export function countJobs(queue: JobQueue): QueueCounts {
+export function countJobs(queue: QueueStateMachine): QueueCounts {
   const counts = Object.fromEntries(JOB_STATES.map((state) => [state, queue.count(state)]));
   const { workers, oldestWaitingMs, isPaused } = queue;
   const reservedIds = queue.count('reserved');
@@ -309,13 +309,13 @@ function checkDelivery({ calls, outcomes }: Commands['deliver'][0]) {
       job: call.job === undefined ? undefined : decodeChild(fromBase64(call.job)),
     })),
     outcomes: outcomes.map((outcome) => {
-      requireEntry(Entry.CHILD + outcome.child, sizeOf(outcome.event), isEvent);
+      requireEntry(StepEntry.CHILD + outcome.child, sizeOf(outcome.event), isEvent);
       return { ...ids(outcome), event: outcome.event };
     }),
   };
 }
 
-function receiveLetters(queue: JobQueue, command: Commands['deliverLetters'][0]): Task {
+function receiveLetters(queue: QueueStateMachine, command: Commands['deliverLetters'][0]): Task {
   const check = (): Letters => {
     requireInteger('The number of letters', command.letters.length, 0, 2 * MAX_JOBS_PER_REQUEST);
     return {
@@ -332,7 +332,7 @@ function receiveLetters(queue: JobQueue, command: Commands['deliverLetters'][0])
 
 function checkAttempts({ failures, isFailed, errors, entries = [] }: PastAttempts): PastAttempts {
   requireInteger('The number of entries', entries.length, 0, MAX_JOB_STEPS);
-  const isAllowed = (name: string): boolean => isEntry(name) && !name.startsWith(Entry.CALL);
+  const isAllowed = (name: string): boolean => isStepEntry(name) && !name.startsWith(StepEntry.CALL);
   requireInteger('The number of errors', errors.length, 0, MAX_JOB_ERRORS);
   for (const error of errors)
     requireInteger(
@@ -349,14 +349,14 @@ function checkAttempts({ failures, isFailed, errors, entries = [] }: PastAttempt
   };
 }
 
-/** Fails a job that could not run because it is damaged. Returns the job that has its id afterwards. */
-function checked(queue: JobQueue, log: QueueLog, job: Job): Job | undefined {
+/** Fails a job that could not run because it is corrupt. Returns the job that has its id afterwards. */
+function checked(queue: QueueStateMachine, log: QueueLog, job: IndexedJob): IndexedJob | undefined {
   const canRun = !isFinished(job.state) && job.state !== 'running';
-  if (canRun && log.read(job) === undefined) queue.rejectDamaged(job);
+  if (canRun && log.read(job) === undefined) queue.rejectCorrupt(job);
   return queue.get(job.id);
 }
 
-function describe(log: QueueLog, job: Job, data: Encoder): JobSummary {
+function describe(log: QueueLog, job: IndexedJob, data: Encoder): JobSummary {
   const { id, key, options, sequence, history } = job;
   const parts = history?.parts.filter(({ name }) => name !== Part.SUCCESSOR) ?? [];
   // Cleaning reorders the parts, which must not change the response.

@@ -11,8 +11,8 @@ import type { Api } from '../../rpc/protocol/schema/message.ts';
 import type { Fields, Message } from '../../rpc/protocol/schema/types.ts';
 import { Encoder } from '../core/codec.ts';
 import { requireName } from '../core/job-options.ts';
-import { JobQueue } from '../core/job-queue.ts';
 import { isQueue } from '../core/settings.ts';
+import { QueueStateMachine } from '../core/state-machine.ts';
 import { atomically, type Task } from '../core/task.ts';
 import {
   type alterQueue,
@@ -33,9 +33,9 @@ import { Dispatcher, type Leased, parsed } from './dispatcher.ts';
 import { Inbox } from './inbox.ts';
 import { LetterRelay } from './letter-relay.ts';
 import { countJobs, orError, type PeerCommand, runCommand, runPeerCommand, runQuery } from './operations.ts';
-import { type LogHost, QueueLog } from './queue-log.ts';
-import { Relay, type RelayHost } from './relay.ts';
-import { type Slice, StepRunner } from './step-runner.ts';
+import { type LogServices, QueueLog } from './queue-log.ts';
+import { Relay, type RelaySource } from './relay.ts';
+import { type Slice, TaskRunner } from './task-runner.ts';
 import { type Events, Watchers } from './watchers.ts';
 
 /** A timer that fires this late shows that the broker was not running. */
@@ -51,7 +51,7 @@ export type RequestOf<A> = A extends Api<infer Q, Fields> ? Message<Q> : never;
 /** The last request of a client. With a code it was rejected, and the result is the error's message. */
 type Applied = readonly [sequence: number, result: unknown, code?: ErrorCode];
 
-/** The result of a step that sends its response itself, later. */
+/** The result of a task that sends its response itself, later. */
 const WAITING = Symbol('waiting');
 
 type Work<T> = (loaded: Loaded, nowMs: number) => Task<T | typeof WAITING>;
@@ -60,12 +60,12 @@ type Work<T> = (loaded: Loaded, nowMs: number) => Task<T | typeof WAITING>;
 type StartPoll = (loaded: Loaded, client: RequestClient | undefined, nowMs: number) => void;
 
 interface Loaded {
-  readonly jobs: JobQueue;
+  readonly jobs: QueueStateMachine;
   readonly dispatcher: Dispatcher;
 }
 
-export interface QueueHost {
-  readonly broker: LogHost &
+export interface QueueLoop {
+  readonly broker: LogServices &
     Pick<
       BrokerServices,
       'clock' | 'mayHaveBeenReplaced' | 'handleRequestError' | 'metadata' | 'peerMessages' | 'sync' | 'warn'
@@ -79,12 +79,12 @@ export interface QueueHost {
 }
 
 /**
- * A queue while this broker leads its partition in one epoch. Each request is a step: the state machine
+ * A queue while this broker leads its partition in one epoch. Each request is a task: the state machine
  * decides, its changes are appended, and the response waits until they are committed. So no client sees anything
- * that a failover could undo. A long step runs in slices.
+ * that a failover could undo. A long task runs in slices.
  */
 export class PartitionQueue {
-  readonly #host: QueueHost;
+  readonly #loop: QueueLoop;
   readonly #replica: Replica;
   readonly #log: QueueLog;
   readonly #inbox: Inbox;
@@ -94,40 +94,40 @@ export class PartitionQueue {
   readonly #timer: DeadlineTimer;
   /** Wakes the queue when a producer has written to its topic. */
   readonly #nextRecord: WaitingRead;
-  /** Its first step loads the queue. */
-  readonly #steps: StepRunner;
+  /** Its first task loads the queue. */
+  readonly #tasks: TaskRunner;
   #loaded: Loaded | undefined;
-  /** Whether a step of `wake` is waiting. */
+  /** Whether a task of `wake` is waiting. */
   #isWoken = false;
-  /** The responses of the current step. */
+  /** The responses of the current task. */
   #responses: ((error: TidemarkError | undefined) => void)[] = [];
   /** When the queue expected to run next. */
   #dueMs = Number.POSITIVE_INFINITY;
   #cleanAfterMs = 0;
   #error: TidemarkError | undefined;
 
-  constructor(host: QueueHost, replica: Replica) {
+  constructor(loop: QueueLoop, replica: Replica) {
     const { wake } = this;
-    this.#host = host;
+    this.#loop = loop;
     this.#replica = replica;
-    this.#log = new QueueLog(host.broker, replica);
-    this.#steps = new StepRunner(this.#log, this.#load());
+    this.#log = new QueueLog(loop.broker, replica);
+    this.#tasks = new TaskRunner(this.#log, this.#load());
     this.#inbox = new Inbox(this.#log);
     this.#watchers = new Watchers(this.#log, replica, wake);
-    const relayHost: RelayHost = {
+    const source: RelaySource = {
       sync: () => this.#sync(),
-      broker: host.broker,
+      broker: loop.broker,
       topic: replica.info.topic,
       isOpen: () => this.error === undefined,
-      step: (work) =>
+      run: (work) =>
         new Promise((resolve) => {
-          this.#addStep(resolve, ({ jobs }) => work(jobs));
-          host.schedule(this);
+          this.#addTask(resolve, ({ jobs }) => work(jobs));
+          loop.schedule(this);
         }),
     };
-    this.#relay = new Relay(relayHost);
-    this.#letterRelay = new LetterRelay(relayHost);
-    this.#timer = new DeadlineTimer(host.broker.clock, wake);
+    this.#relay = new Relay(source);
+    this.#letterRelay = new LetterRelay(source);
+    this.#timer = new DeadlineTimer(loop.broker.clock, wake);
     this.#nextRecord = {
       offset: 0,
       respond: () => {
@@ -146,13 +146,15 @@ export class PartitionQueue {
   }
 
   send(request: RequestOf<typeof sendJobs>, respond: Respond<{ rejected: number[] }>): void {
-    const add = (jobs: JobQueue): number[] => {
+    const add = (jobs: QueueStateMachine): number[] => {
       const rejected: number[] = [];
       for (const [index, job] of parsed(() => decodeJobs(request.jobs)).entries())
         if (!jobs.send(job, job.body) && job.ifExists === 'reject') rejected.push(index);
       return rejected;
     };
-    this.#step(respond, ({ jobs }) => atomically(() => ({ rejected: this.#once(request, () => add(jobs)) })));
+    this.#request(respond, ({ jobs }) =>
+      atomically(() => ({ rejected: this.#once(request, () => add(jobs)) })),
+    );
   }
 
   alter(
@@ -168,18 +170,18 @@ export class PartitionQueue {
     if (command?.type === 'deliver' || command?.type === 'deliverLetters') {
       // The sender of dead letters deletes them next, so a power failure must not take them from this queue.
       const end = command.type === 'deliverLetters' ? this.#afterSync(respond) : respond;
-      this.#step(end, ({ jobs }) => this.#receive(jobs, command, permissions));
+      this.#request(end, ({ jobs }) => this.#receive(jobs, command, permissions));
       return;
     }
-    const run = (jobs: JobQueue) => {
+    const run = (jobs: QueueStateMachine) => {
       if (command?.type === 'configure') requireWritable(command.settings?.deadLetter, permissions);
       return { result: encodeJson(this.#once(request, () => runCommand(jobs, command))) };
     };
-    this.#step(respond, ({ jobs }) => atomically(() => run(jobs)));
+    this.#request(respond, ({ jobs }) => atomically(() => run(jobs)));
   }
 
   *#receive(
-    jobs: JobQueue,
+    jobs: QueueStateMachine,
     command: PeerCommand,
     permissions: Permissions | undefined,
   ): Task<{ result: Uint8Array }> {
@@ -196,10 +198,10 @@ export class PartitionQueue {
     request: RequestOf<typeof readQueue>,
     respond: Respond<{ result: Uint8Array; data: Uint8Array }>,
   ): void {
-    this.#step(respond, ({ jobs }) => this.#query(jobs, request.query), true);
+    this.#request(respond, ({ jobs }) => this.#query(jobs, request.query), true);
   }
 
-  *#query(jobs: JobQueue, encoded: Uint8Array): Task<{ result: Uint8Array; data: Uint8Array }> {
+  *#query(jobs: QueueStateMachine, encoded: Uint8Array): Task<{ result: Uint8Array; data: Uint8Array }> {
     const data = new Encoder();
     const query = parsed(() => decodeJson<Tagged<Queries>>(encoded));
     return { result: encodeJson(yield* runQuery(jobs, this.#log, query, data)), data: data.written };
@@ -211,7 +213,7 @@ export class PartitionQueue {
     respond: Respond<Leased>,
     permissions?: Permissions,
   ): void {
-    this.#step(respond, ({ dispatcher }, nowMs) => dispatcher.settle(request, client, nowMs, permissions));
+    this.#request(respond, ({ dispatcher }, nowMs) => dispatcher.settle(request, client, nowMs, permissions));
   }
 
   poll(request: RequestOf<typeof pollJobs>, client: RequestClient, respond: Respond<Leased>): void {
@@ -235,7 +237,7 @@ export class PartitionQueue {
   measure(): Promise<QueueCounts | undefined> {
     return new Promise((resolve) => {
       const count = ({ jobs }: Loaded) => waiting(() => resolve(countJobs(jobs)));
-      this.#step(() => resolve(undefined), count, true);
+      this.#request(() => resolve(undefined), count, true);
     });
   }
 
@@ -246,26 +248,26 @@ export class PartitionQueue {
       this.wake();
     };
     if (this.#error !== undefined) return;
-    this.#steps.add({ task: atomically(expire), reject: ignore });
-    this.#host.schedule(this);
+    this.#tasks.add({ task: atomically(expire), reject: ignore });
+    this.#loop.schedule(this);
   }
 
-  /** Adds a step for the work that no request has asked for: what is due, and cleaning. */
+  /** Adds a task for the work that no request has asked for: what is due, and cleaning. */
   readonly wake = (): void => {
     if (this.#error !== undefined) return;
-    if (!this.#isWoken) this.#steps.add({ task: this.#maintain(), reject: ignore });
+    if (!this.#isWoken) this.#tasks.add({ task: this.#maintain(), reject: ignore });
     this.#isWoken = true;
-    this.#host.schedule(this);
+    this.#loop.schedule(this);
   };
 
-  /** Runs steps until none is left, or the slice is over. */
+  /** Runs tasks until none is left, or the slice is over. */
   run(isOver: Slice): void {
     if (this.error !== undefined) return;
     try {
-      // A paused step goes on at the present time, or the jobs that it starts would escape a rate limit.
-      if (this.#steps.isBusy && this.#writeError === undefined) this.#setTime();
-      this.#steps.run(isOver);
-      if (this.#steps.hasWork) this.#host.schedule(this);
+      // A paused task goes on at the present time, or the jobs that it starts would escape a rate limit.
+      if (this.#tasks.isBusy && this.#writeError === undefined) this.#setTime();
+      this.#tasks.run(isOver);
+      if (this.#tasks.hasWork) this.#loop.schedule(this);
     } catch (error) {
       this.#fail(error);
     }
@@ -280,7 +282,7 @@ export class PartitionQueue {
     this.#watchers.close(error);
     this.#loaded?.dispatcher.close(error);
     for (const respond of this.#responses.splice(0)) respond(error);
-    this.#steps.close(error);
+    this.#tasks.close(error);
   }
 
   *#load(): Task {
@@ -293,17 +295,17 @@ export class PartitionQueue {
     const { topic } = this.#replica.info;
     const warn = (text: string): void => {
       const message = `Queue '${topic}': ${text}`;
-      this.#host.broker.warn(message, message);
+      this.#loop.broker.warn(message, message);
     };
-    const jobs = new JobQueue(topic, log, log.jobs, nowMs, log.toWall(nowMs), warn);
+    const jobs = new QueueStateMachine(topic, log, log.jobs, nowMs, log.toWall(nowMs), warn);
     yield* jobs.restore(log.records, this.#replica.info.epoch);
     log.append();
     this.#dueMs = nowMs;
-    this.#expireClients(jobs, (client) => this.#host.isStale(client));
+    this.#expireClients(jobs, (client) => this.#loop.isStale(client));
     this.#loaded = { jobs, dispatcher: new Dispatcher(jobs, log, this.wake) };
   }
 
-  #expireClients({ workers }: JobQueue, hasEnded: (client: string) => boolean): void {
+  #expireClients({ workers }: QueueStateMachine, hasEnded: (client: string) => boolean): void {
     for (const worker of workers.values())
       if (hasEnded(worker.identity.client)) workers.expireAt(worker, Number.NEGATIVE_INFINITY);
   }
@@ -324,15 +326,15 @@ export class PartitionQueue {
     return this.#replica.hasMinIsr ? undefined : 'NOT_ENOUGH_REPLICAS';
   }
 
-  /** Serves a request at once, unless the queue is in the middle of another step, or earlier requests have used the slice. */
-  #step<T>(respond: Respond<T>, work: Work<T>, isRead = false): void {
-    this.#addStep(respond, work, isRead);
-    const isOver = this.#host.requestSlice();
-    if (this.#steps.isBusy || isOver()) this.#host.schedule(this);
+  /** Serves a request at once, unless the queue is in the middle of another task, or earlier requests have used the slice. */
+  #request<T>(respond: Respond<T>, work: Work<T>, isRead = false): void {
+    this.#addTask(respond, work, isRead);
+    const isOver = this.#loop.requestSlice();
+    if (this.#tasks.isBusy || isOver()) this.#loop.schedule(this);
     else this.run(isOver);
   }
 
-  /** Serves a request that responds later by itself. Its client may disconnect before its step starts. */
+  /** Serves a request that responds later by itself. Its client may disconnect before its task starts. */
   #longPoll(client: RequestClient, respond: Respond<never>, start: StartPoll, isRead = false): void {
     let connected: RequestClient | undefined = client;
     const onDisconnect = (): void => {
@@ -348,12 +350,12 @@ export class PartitionQueue {
         start(loaded, connected, nowMs);
       });
     client.waits.add(onDisconnect);
-    this.#step(reject, work, isRead);
+    this.#request(reject, work, isRead);
   }
 
-  #addStep<T>(respond: Respond<T>, work: Work<T>, isRead = false): void {
+  #addTask<T>(respond: Respond<T>, work: Work<T>, isRead = false): void {
     if (this.error !== undefined) respond(this.error);
-    else this.#steps.add({ task: this.#serve(respond, work, isRead), reject: respond });
+    else this.#tasks.add({ task: this.#serve(respond, work, isRead), reject: respond });
   }
 
   /** Runs `work`, and responds with what it returns or throws. */
@@ -373,7 +375,7 @@ export class PartitionQueue {
       if (!(error instanceof TidemarkError)) throw error;
       response = error;
     }
-    // The first response is this step's own.
+    // The first response is this task's own.
     if (response === WAITING) this.#responses.shift();
     if (writeError === undefined) yield* dispatcher.dispatch(nowMs);
     this.#log.append();
@@ -386,14 +388,14 @@ export class PartitionQueue {
   }
 
   #setTime(): number {
-    this.#host.broker.steadyClock.tick();
+    this.#loop.broker.steadyClock.tick();
     const nowMs = this.#log.nowMs();
     this.#loaded?.jobs.setTime(nowMs, this.#log.toWall(nowMs));
     return nowMs;
   }
 
-  *#advance(jobs: JobQueue, nowMs: number): Task {
-    // Workers could not renew their leases while this broker was stalled, busy with a long step, or could not write.
+  *#advance(jobs: QueueStateMachine, nowMs: number): Task {
+    // Workers could not renew their leases while this broker was stalled, busy with a long task, or could not write.
     if (nowMs - this.#dueMs > STALL_MS)
       for (const worker of jobs.workers.values())
         if (worker.untilMs >= this.#dueMs) worker.untilMs = nowMs + worker.identity.leaseMs;
@@ -425,7 +427,7 @@ export class PartitionQueue {
   }
 
   async #sync(): Promise<TidemarkError | undefined> {
-    await this.#host.broker.sync(this.#replica);
+    await this.#loop.broker.sync(this.#replica);
     return this.error;
   }
 
@@ -440,7 +442,7 @@ export class PartitionQueue {
     this.#responses = [];
     this.#replica.whenCommitted((code) => {
       // A leader that has been replaced could answer a query from old state, without writing anything.
-      const isCurrent = this.#log.isCurrent && !this.#host.broker.mayHaveBeenReplaced(this.#replica);
+      const isCurrent = this.#log.isCurrent && !this.#loop.broker.mayHaveBeenReplaced(this.#replica);
       const failure = code === 'NONE' && !isCurrent ? 'NOT_LEADER_OR_FOLLOWER' : code;
       const error =
         failure === 'NONE' ? undefined : new TidemarkError(failure, `The queue's leader failed: ${failure}.`);
@@ -448,7 +450,7 @@ export class PartitionQueue {
     });
   }
 
-  /** `nowMs` is when the step has started, so that the next one notices if this one took long. */
+  /** `nowMs` is when the task has started, so that the next one notices if this one took long. */
   #setTimer({ jobs, dispatcher }: Loaded, nowMs: number): void {
     const log = this.#log;
     const replica = this.#replica;
@@ -465,12 +467,12 @@ export class PartitionQueue {
     } else dueMs = Math.min(dueMs, nowMs + RETRY_MS);
     const delayMs = dueMs - log.nowMs();
     if (delayMs <= 0) this.wake();
-    else if (delayMs !== Number.POSITIVE_INFINITY) this.#timer.set(this.#host.broker.clock.nowMs() + delayMs);
+    else if (delayMs !== Number.POSITIVE_INFINITY) this.#timer.set(this.#loop.broker.clock.nowMs() + delayMs);
   }
 
   /** The state in memory may now differ from the log, so it is dropped. The next request loads it again. */
   #fail(error: unknown): void {
-    const { broker } = this.#host;
+    const { broker } = this.#loop;
     if (error instanceof CorruptSegmentError || error instanceof DiskError)
       this.close(broker.handleReadError(this.#replica, error), `The queue cannot be read. ${error.message}`);
     else if (this.error === undefined) {
@@ -482,7 +484,7 @@ export class PartitionQueue {
 
 /**
  * Makes the task of a request that waits, or has no response. It does not yield: in a pause, a close would answer
- * both the step and the wait.
+ * both the task and the wait.
  */
 // biome-ignore lint/correctness/useYield: see above
 function* waiting(start: () => void): Task<typeof WAITING> {

@@ -9,18 +9,18 @@ import type { Api } from '../../rpc/protocol/schema/message.ts';
 import type { Fields, Message, Partially } from '../../rpc/protocol/schema/types.ts';
 import { isQueue } from '../core/settings.ts';
 import { alterQueue, pollJobs, readQueue, sendJobs, settleJobs, watchJobs } from '../protocol/requests.ts';
-import { MAX_MESSAGE_LENGTH, PartitionQueue, type QueueHost, type Respond } from './partition-queue.ts';
-import { type Slice, startSlice } from './step-runner.ts';
+import { MAX_MESSAGE_LENGTH, PartitionQueue, type QueueLoop, type Respond } from './partition-queue.ts';
+import { type Slice, startSlice } from './task-runner.ts';
 
 /**
  * Serves the queues that this broker leads, as a part of the broker loop. It loads each one as soon as it
  * leads it, because schedules, delays and retention need no request.
  */
-export class QueueCoordinator implements ClientConnection, QueueHost {
+export class QueueCoordinator implements ClientConnection, QueueLoop {
   /** The TCP listener has the first number. */
   readonly client = CONNECTION_NUMBERS.firstOfExtension - 1;
   readonly broker: BrokerServices;
-  readonly isStale: QueueHost['isStale'];
+  readonly isStale: QueueLoop['isStale'];
   readonly #startSlice: () => Slice;
   #requestSlice: Slice | undefined;
   readonly #wakeBroker: () => void;
@@ -32,7 +32,7 @@ export class QueueCoordinator implements ClientConnection, QueueHost {
   /** `wakeBroker` schedules an iteration of the broker loop. On simulated time, slices must end by another rule. */
   constructor(
     broker: BrokerServices,
-    isStale: QueueHost['isStale'],
+    isStale: QueueLoop['isStale'],
     wakeBroker: () => void,
     slices = () => startSlice(broker.clock),
   ) {

@@ -11,11 +11,11 @@ import {
   readBaseOffset,
 } from '../../engine/log/batch/record-batch.ts';
 import {
-  type Entries,
   type EventType,
-  Job,
+  IndexedJob,
   type Journal,
   type Location,
+  type StepEntryIndex,
   type StoredRecord,
 } from '../core/job.ts';
 import { JobIndex } from '../core/job-index.ts';
@@ -30,7 +30,7 @@ const SPLIT_BYTES = 64 << 10;
 /** How much of the log is read at a time. */
 export const READ_BYTES = 1 << 20;
 
-export type LogHost = Pick<
+export type LogServices = Pick<
   BrokerServices,
   'steadyClock' | 'appendOwn' | 'flush' | 'handleReadError' | 'deleteRecords'
 >;
@@ -46,12 +46,12 @@ const IN_LOG: StoredRecord = { value: null, untilMs: Number.POSITIVE_INFINITY };
  * again.
  */
 export class QueueLog implements Journal {
-  /** The replay fills this index, and then JobQueue owns it. */
+  /** The replay fills this index, and then QueueStateMachine owns it. */
   readonly jobs = new JobIndex();
   readonly records = new LargeMap<LocatedRecord>();
   /** The offset after the batches that were written or scanned. Those of producers follow. */
   scannedTo: number;
-  readonly #host: LogHost;
+  readonly #broker: LogServices;
   readonly #replica: Replica;
   readonly #epoch: number;
   /** The queue's clock starts at this time of the broker's, because small integers need no allocation. */
@@ -63,7 +63,7 @@ export class QueueLog implements Journal {
   /** Nothing before its first region is needed any more. */
   readonly #usage: LogUsage;
   /** The steps and events of removed jobs, which `#usage` still counts. A job may have tens of thousands. */
-  readonly #released: Entries[] = [];
+  readonly #released: StepEntryIndex[] = [];
   /** Cleaning goes on up to this offset, unless it has freed enough before. */
   #reclaimTo = 0;
   /** When the oldest removal that is still in the log took place. */
@@ -76,11 +76,11 @@ export class QueueLog implements Journal {
   /** The last conversion of a time of writing. */
   #written = { at: -1, ms: 0 };
 
-  constructor(host: LogHost, replica: Replica) {
-    this.#host = host;
+  constructor(broker: LogServices, replica: Replica) {
+    this.#broker = broker;
     this.#replica = replica;
     this.#epoch = replica.info.epoch;
-    this.#originMs = host.steadyClock.nowMs();
+    this.#originMs = broker.steadyClock.nowMs();
     this.scannedTo = replica.log.logStart;
     this.#usage = new LogUsage(replica.log.logStart);
     // The previous leader may have left removed jobs in the part of a segment that lies before the log's start.
@@ -93,23 +93,29 @@ export class QueueLog implements Journal {
   }
 
   nowMs(): number {
-    return this.#host.steadyClock.nowMs() - this.#originMs;
+    return this.#broker.steadyClock.nowMs() - this.#originMs;
   }
 
   /** Converts a time on the queue's clock to milliseconds since 1970. */
   toWall(ms: number): number {
-    return sinceEpochMs(this.#host.steadyClock.toWall(ms + this.#originMs));
+    return sinceEpochMs(this.#broker.steadyClock.toWall(ms + this.#originMs));
   }
 
   // The journal
 
-  add(job: Job, body: Uint8Array, crc?: number): void {
+  add(job: IndexedJob, body: Uint8Array, crc?: number): void {
     const writer = this.#open();
     writer.job(job, undefined, undefined, body, crc);
     this.#locate(job, writer.offset, writer.position, writer.size - writer.position);
   }
 
-  update(job: Job, event?: EventType, part = '', content: Uint8Array | string = NO_CONTENT, crc?: number) {
+  update(
+    job: IndexedJob,
+    event?: EventType,
+    part = '',
+    content: Uint8Array | string = NO_CONTENT,
+    crc?: number,
+  ) {
     const writer = this.#open();
     const bytes = typeof content === 'string' ? Buffer.from(content) : content;
     writer.job(job, event, part, bytes, crc);
@@ -117,7 +123,7 @@ export class QueueLog implements Journal {
     if (part !== '') this.#setPart(job, part, writer.offset, writer.position, size);
   }
 
-  remove(job: Job, event?: EventType): void {
+  remove(job: IndexedJob, event?: EventType): void {
     this.#open().remove(job.id, event);
     this.#release(job);
     if (this.#removedAtMs === Number.POSITIVE_INFINITY) this.#removedAtMs = this.nowMs();
@@ -149,7 +155,7 @@ export class QueueLog implements Journal {
   read({ offset, position }: Location): Buffer | undefined {
     const reader = this.#readerOf(offset);
     const content = reader?.seek(position) === true ? reader.content() : undefined;
-    if (content === undefined) this.reportDamage(offset);
+    if (content === undefined) this.reportCorruption(offset);
     return content;
   }
 
@@ -164,7 +170,7 @@ export class QueueLog implements Journal {
     if (isEmpty) return;
     const batch = this.#writer.close();
     // The append is forced, because the log must get what the queue has already decided.
-    if (this.isCurrent) this.#host.appendOwn(this.#replica, batch, () => undefined, true);
+    if (this.isCurrent) this.#broker.appendOwn(this.#replica, batch, () => undefined, true);
     if (this.#replica.log.leo !== offset + 1)
       throw new Error('The log has not accepted a batch of the queue.');
     this.#usage.addBatch(offset, batch.length);
@@ -185,7 +191,7 @@ export class QueueLog implements Journal {
   /** Returns copies of some of the batches from `offset` on, at least one. */
   batches(offset: number, end: number, maxBytes: number): Buffer[] {
     const { log } = this.#replica;
-    if (end > log.written) this.#host.flush();
+    if (end > log.written) this.#broker.flush();
     const extent = log.read(offset, maxBytes, end);
     if (extent === undefined) throw new Error(`The log of the queue has no batch at offset ${offset}.`);
     // The next read from any log may overwrite the bytes of this one.
@@ -223,7 +229,7 @@ export class QueueLog implements Journal {
     if (offset === writer.offset) return new EntryReader(writer.bytes, 0, offset, writer.size);
     if (offset === this.#cached?.offset) return this.#cached;
     const { log } = this.#replica;
-    if (offset >= log.written) this.#host.flush();
+    if (offset >= log.written) this.#broker.flush();
     const extent = offset < log.logStart ? undefined : log.read(offset, 1, log.written);
     if (extent === undefined) return undefined;
     const size = extent.to - extent.from;
@@ -234,10 +240,10 @@ export class QueueLog implements Journal {
   }
 
   /** Throws if another replica can take over, so that no job fails while it has an intact copy. */
-  reportDamage(offset: number): void {
+  reportCorruption(offset: number): void {
     const { log } = this.#replica;
     const batch =
-      offset < log.logStart ? undefined : readVerified(this.#host, this.#replica, offset, 1, log.written);
+      offset < log.logStart ? undefined : readVerified(this.#broker, this.#replica, offset, 1, log.written);
     // A new follower cannot copy a batch whose checksum is wrong, so the batch has to go soon.
     if (batch !== undefined && !matchesCrc(batch.bytes, batch.from) && offset >= this.#purgeTo)
       this.#removedAtMs = Number.NEGATIVE_INFINITY;
@@ -245,9 +251,9 @@ export class QueueLog implements Journal {
 
   #replay(reader: EntryReader): void {
     const { kind, offset, position, bytes, contentBytes } = reader;
-    if (kind === 'damaged') {
+    if (kind === 'corrupt') {
       // The entry's job is unknown. A job without a body stands in for it, and fails.
-      this.reportDamage(offset);
+      this.reportCorruption(offset);
       this.#jobOf(`damaged-${offset}-${position}`, 0);
       return;
     }
@@ -255,7 +261,7 @@ export class QueueLog implements Journal {
     const writtenMs = this.#timeOf(reader);
     if (kind === 'put') {
       const content = reader.content();
-      if (content === undefined) this.reportDamage(offset);
+      if (content === undefined) this.reportCorruption(offset);
       const value = content?.length ? JSON.parse(content.toString()) : undefined;
       const untilMs = writtenMs + reader.lifetimeMs();
       if (content !== undefined) this.#setRecord(name, { value, untilMs, offset, position, bytes });
@@ -294,12 +300,12 @@ export class QueueLog implements Journal {
     history.lease = worker === undefined ? undefined : { worker, number: lease, key: job.key, job };
   }
 
-  #jobOf(id: string, firstSequence: number): Job {
+  #jobOf(id: string, firstSequence: number): IndexedJob {
     const known = this.jobs.get(id);
     if (known?.firstSequence === firstSequence) return known;
-    // A known job has another number only if damage has cost its removal.
+    // A known job has another number only if corruption has cost its removal.
     if (known !== undefined) this.jobs.delete(known);
-    const job = known ?? new Job(id, undefined, DEFAULT_JOB_OPTIONS);
+    const job = known ?? new IndexedJob(id, undefined, DEFAULT_JOB_OPTIONS);
     job.firstSequence = firstSequence;
     this.jobs.add(job);
     return job;
@@ -310,14 +316,14 @@ export class QueueLog implements Journal {
     if (writtenAt !== this.#written.at)
       this.#written = {
         at: writtenAt,
-        ms: this.#host.steadyClock.fromWall(wallTime(writtenAt)) - this.#originMs,
+        ms: this.#broker.steadyClock.fromWall(wallTime(writtenAt)) - this.#originMs,
       };
     return this.#written.ms;
   }
 
   // Which entries are needed
 
-  #locate(job: Job, offset: number, position: number, bytes: number): void {
+  #locate(job: IndexedJob, offset: number, position: number, bytes: number): void {
     this.#free(job);
     this.#usage.addEntry(offset, bytes);
     job.offset = offset;
@@ -326,7 +332,7 @@ export class QueueLog implements Journal {
   }
 
   /** A size of 0 deletes the part. */
-  #setPart(job: Job, name: string, offset: number, position: number, bytes: number): void {
+  #setPart(job: IndexedJob, name: string, offset: number, position: number, bytes: number): void {
     const before = job.part(name);
     if (before === undefined && bytes === 0) return;
     job.track().setPart(name, bytes === 0 ? undefined : { name, offset, position, bytes });
@@ -334,7 +340,7 @@ export class QueueLog implements Journal {
     this.#usage.addEntry(offset, bytes);
   }
 
-  #release(job: Job): void {
+  #release(job: IndexedJob): void {
     this.#free(job);
     if (job.history === undefined) return;
     for (const part of job.history.parts) this.#free(part);
@@ -427,7 +433,7 @@ export class QueueLog implements Journal {
     const offset = readBaseOffset(batch, 0);
     for (const reader = new EntryReader(batch, 0); reader.next(); yield) {
       const { kind, position, contentBytes } = reader;
-      if (kind === 'damaged') this.reportDamage(offset);
+      if (kind === 'corrupt') this.reportCorruption(offset);
       if (contentBytes === 0) continue;
       const name = reader.name();
       const isHere = (location: Location | undefined) =>
@@ -436,7 +442,7 @@ export class QueueLog implements Journal {
         const record = this.records.get(name);
         if (record === undefined || !isHere(record)) continue;
         if (kind === 'bytes') {
-          if (reader.content() === undefined) this.reportDamage(offset);
+          if (reader.content() === undefined) this.reportCorruption(offset);
           this.putBytes(name, reader.rawContent, reader.contentCrc);
         } else if (record.untilMs > this.nowMs()) this.put(name, record.value, record.untilMs);
         else this.expire(name);
@@ -445,7 +451,7 @@ export class QueueLog implements Journal {
       const job = this.jobs.get(name);
       const part = kind === 'update' ? job?.part(reader.job().part as string) : undefined;
       if (job === undefined || !isHere(part ?? job)) continue;
-      if (reader.content() === undefined) this.reportDamage(offset);
+      if (reader.content() === undefined) this.reportCorruption(offset);
       if (part === undefined) this.add(job, reader.rawContent, reader.contentCrc);
       else this.update(job, undefined, part.name, reader.rawContent, reader.contentCrc);
     }
@@ -461,7 +467,7 @@ export class QueueLog implements Journal {
       // This runs in the middle of a commit, which must finish first.
       await null;
       if (error !== 'NONE' || !this.isCurrent) return;
-      const deleted = await this.#host.deleteRecords(replica.id, offset, DEFAULT_REQUEST_TIMEOUT_MS);
+      const deleted = await this.#broker.deleteRecords(replica.id, offset, DEFAULT_REQUEST_TIMEOUT_MS);
       this.#isDeleting = false;
       if (deleted.error === 'NONE') this.#deleteCleaned();
     });

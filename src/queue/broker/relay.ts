@@ -2,9 +2,9 @@ import type { BrokerServices } from '../../engine/broker/broker-services.ts';
 import { TidemarkError } from '../../engine/common/errors.ts';
 import type { PartitionInfo } from '../../engine/common/types.ts';
 import { pause } from '../../engine/platform/timers.ts';
-import type { Address, Delivery, Route } from '../core/children.ts';
-import type { JobQueue } from '../core/job-queue.ts';
+import type { ChildDelivery, QueueAddress, Route } from '../core/children.ts';
 import { isQueue } from '../core/settings.ts';
+import type { QueueStateMachine } from '../core/state-machine.ts';
 import type { Task } from '../core/task.ts';
 import { alterQueue, type Commands, encodeJson, type Tagged } from '../protocol/requests.ts';
 
@@ -15,24 +15,24 @@ export const CHECK_MS = 1_000;
 /** A queue counts as deleted after this time. Until then, this broker may not have heard that it was created. */
 export const MISSING_MS = 2_000;
 
-export interface RelayHost {
+export interface RelaySource {
   readonly broker: Pick<BrokerServices, 'clock' | 'metadata' | 'peerMessages' | 'warn'>;
   readonly topic: string;
   isOpen(): boolean;
   /** Syncs what the queue has committed. Resolves to an error if that may have failed. */
   sync(): Promise<TidemarkError | undefined>;
   /** Does work on the queue as a request would. Resolves once that is committed. */
-  step<T>(work: (jobs: JobQueue) => Task<T>): Promise<T | TidemarkError>;
+  run<T>(work: (jobs: QueueStateMachine) => Task<T>): Promise<T | TidemarkError>;
 }
 
 /** Delivers a queue's messages to the leaders of other queues, with one request in flight for each. */
 export class Relay {
-  readonly #host: RelayHost;
+  readonly #source: RelaySource;
   /** Ends the wait of a route's loop. */
   readonly #wakers = new WeakMap<Route, () => void>();
 
-  constructor(host: RelayHost) {
-    this.#host = host;
+  constructor(source: RelaySource) {
+    this.#source = source;
   }
 
   /** Call this whenever the queue may have new messages. */
@@ -45,16 +45,15 @@ export class Relay {
   }
 
   async #follow(route: Route): Promise<void> {
-    const { broker, topic: from, step, isOpen } = this.#host;
+    const { broker, topic: from, run, isOpen } = this.#source;
     let epoch: number | undefined;
     let foundMs = broker.clock.nowMs();
-    let delivery: Delivery | undefined;
+    let delivery: ChildDelivery | undefined;
     this.#wakers.set(route, () => undefined);
     while (isOpen() && route.first !== undefined) {
       const partition = await findQueue(broker, route.to);
       if (partition !== 'missing') foundMs = broker.clock.nowMs();
-      else if (broker.clock.nowMs() - foundMs > MISSING_MS)
-        await step((jobs) => jobs.children.abandon(route));
+      else if (broker.clock.nowMs() - foundMs > MISSING_MS) await run((jobs) => jobs.children.abandon(route));
       if (typeof partition !== 'object') {
         await pause(broker.clock, RETRY_MS);
         continue;
@@ -76,18 +75,18 @@ export class Relay {
   }
 
   /** Only committed messages may leave, because a new leader might not know the others. */
-  async #take(route: Route, delivered?: Delivery): Promise<Delivery | undefined> {
-    const taken = await this.#host.step((jobs) => jobs.children.take(route, delivered));
+  async #take(route: Route, delivered?: ChildDelivery): Promise<ChildDelivery | undefined> {
+    const taken = await this.#source.run((jobs) => jobs.children.take(route, delivered));
     if (!(taken instanceof TidemarkError))
       return taken.calls.length + taken.outcomes.length > 0 ? taken : undefined;
     route.repeat();
-    await pause(this.#host.broker.clock, RETRY_MS);
+    await pause(this.#source.broker.clock, RETRY_MS);
     return undefined;
   }
 
   #wait(route: Route): Promise<void> {
     return new Promise((resolve) => {
-      const cancel = this.#host.broker.clock.schedule(CHECK_MS, resolve);
+      const cancel = this.#source.broker.clock.schedule(CHECK_MS, resolve);
       this.#wakers.set(route, () => resolve(cancel()));
     });
   }
@@ -95,8 +94,8 @@ export class Relay {
 
 /** Resolves to the partition of a queue. It is unavailable without a leader, or if the main thread has not responded. */
 export async function findQueue(
-  broker: RelayHost['broker'],
-  { queue, topicId }: Address,
+  broker: RelaySource['broker'],
+  { queue, topicId }: QueueAddress,
 ): Promise<PartitionInfo | 'missing' | 'unavailable'> {
   const topic = await broker
     .metadata()
@@ -110,7 +109,7 @@ export async function findQueue(
 
 /** Resolves to whether the leader of another queue has confirmed a command. If not, it may still apply it. */
 export async function sendCommand(
-  broker: RelayHost['broker'],
+  broker: RelaySource['broker'],
   leader: number,
   topic: string,
   command: Tagged<Commands>,

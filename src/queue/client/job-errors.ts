@@ -4,7 +4,7 @@ import { jobNotFound } from '../core/actions.ts';
 import type { StoredOrigin } from '../core/dead-letters.ts';
 import type { EventType } from '../core/job.ts';
 import type { ErrorData } from '../core/outcomes.ts';
-import { parseEntry } from '../core/steps.ts';
+import { parseObject } from '../core/steps.ts';
 import { MAX_JOB_DELAY_MS, MAX_JOB_ERROR_BYTES } from '../limits.ts';
 import type { JobError, JobOrigin } from './types.ts';
 
@@ -57,7 +57,7 @@ export function toError({ cause, ...fields }: ErrorData): Error {
 
 /** Returns undefined unless the text is the origin of a dead letter. */
 export function parseOrigin(text: string | undefined): JobOrigin | undefined {
-  const origin = parseEntry<StoredOrigin>(text);
+  const origin = parseObject<StoredOrigin>(text);
   return origin && { queue: origin.queue, id: origin.id, errors: origin.errors as JobError[] };
 }
 

@@ -21,7 +21,7 @@ import { newShortId } from '../../engine/platform/random.ts';
 import { abortable, throwLater } from '../../engine/platform/timers.ts';
 import type { JobWriter } from '../../transactions/client/transaction.ts';
 import { type JobAction, type JobChanges, jobNotFound } from '../core/actions.ts';
-import { Entry, EVENT_TYPES, type EventType, type JobState } from '../core/job.ts';
+import { EVENT_TYPES, type EventType, type JobState, StepEntry } from '../core/job.ts';
 import type { JobFilter } from '../core/job-index.ts';
 import {
   JOB_OPTIONS,
@@ -492,7 +492,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
     const content = encodeLimited('signal', MAX_JOB_SIGNAL_BYTES, () => JSON.stringify(event));
     return this.#open().signal(
       requireId(id),
-      Entry.SIGNAL + requireName('The name of a signal', name),
+      StepEntry.SIGNAL + requireName('The name of a signal', name),
       content,
     );
   }

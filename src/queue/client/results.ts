@@ -107,5 +107,5 @@ function outcome(id: string, type: EventType, content: unknown, errors: readonly
   const error = outcomeError(id, type, content);
   if (error !== undefined) throw error;
   if (content !== undefined || errors.at(-1)?.code !== 'CORRUPT_MESSAGE') return content;
-  throw new TidemarkError('CORRUPT_MESSAGE', `The stored result of the job ${show(id)} is damaged.`);
+  throw new TidemarkError('CORRUPT_MESSAGE', `The stored result of the job ${show(id)} is corrupt.`);
 }

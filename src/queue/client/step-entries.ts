@@ -1,14 +1,14 @@
 // Interprets the entries of a job: for its runs, for `get`, and for moves. See core/steps.ts for their format.
 
 import { show, TidemarkError } from '../../engine/common/errors.ts';
-import { Entry, type JobState } from '../core/job.ts';
+import { type JobState, StepEntry } from '../core/job.ts';
 import type { ErrorData } from '../core/outcomes.ts';
-import { parseEntry, type StoredEvent, type StoredStep } from '../core/steps.ts';
+import { parseObject, type StoredEvent, type StoredStep } from '../core/steps.ts';
 import { MAX_JOB_STEP_BYTES } from '../limits.ts';
 import { errorData, outcomeError } from './job-errors.ts';
 import type { SignalInfo, StepInfo } from './types.ts';
 
-/** Maps the name of an entry to its content, which is undefined if it is damaged. */
+/** Maps the name of an entry to its content, which is undefined if it is corrupt. */
 export type StepEntries = ReadonlyMap<string, string | undefined>;
 
 export const NO_ENTRIES: StepEntries = new Map();
@@ -16,20 +16,20 @@ export const NO_ENTRIES: StepEntries = new Map();
 /** The fields that a step gets when it ends. */
 export type StepEnd = Pick<StoredStep, 'finished' | 'result' | 'event' | 'error'>;
 
-/** Returns undefined if there is no such entry, and throws if it is damaged. */
+/** Returns undefined if there is no such entry, and throws if it is corrupt. */
 export function readEntry<T extends StoredStep | StoredEvent>(
   entries: StepEntries,
   name: string,
 ): T | undefined {
-  const entry = parseEntry<T>(entries.get(name));
+  const entry = parseObject<T>(entries.get(name));
   if (entry !== undefined || !entries.has(name)) return entry;
-  const message = `The stored ${show(name)} of the job is damaged. Send the job again.`;
+  const message = `The stored ${show(name)} of the job is corrupt. Send the job again.`;
   throw new TidemarkError('CORRUPT_MESSAGE', message);
 }
 
 /** If the signal or the child's outcome that a wait expects has arrived, returns how the wait ends. */
 export function endByEvent(entries: StepEntries, name: string, { type, child }: StoredStep) {
-  const event = child ? Entry.CHILD + child.id : Entry.SIGNAL + name;
+  const event = child ? StepEntry.CHILD + child.id : StepEntry.SIGNAL + name;
   const found = type === 'waitFor' || child ? readEntry<StoredEvent>(entries, event) : undefined;
   if (found === undefined) return undefined;
   if (found.state === 'dropped') throw tooManyBytes();
@@ -49,7 +49,7 @@ export const timerName = ({ position, due }: StoredStep): string => `${position}
  */
 export function endByTimer(entries: StepEntries, step: StoredStep, now: number): StepEnd | undefined {
   if (step.due === undefined) return undefined;
-  const timer = parseEntry<StoredEvent>(entries.get(Entry.TIMER));
+  const timer = parseObject<StoredEvent>(entries.get(StepEntry.TIMER));
   if (timer?.content === timerName(step)) return { finished: Math.min(step.due, timer.time) };
   return step.due < now ? { finished: step.due } : undefined;
 }
@@ -71,7 +71,7 @@ export function tooManyBytes(): TidemarkError {
 /** Returns a job's steps and signals as `get` shows them. */
 export function describeSteps(entries: StepEntries, state: JobState) {
   const isOver = state === 'completed' || state === 'cancelled';
-  const steps = entriesOf<StoredStep>(entries, Entry.STEP)
+  const steps = entriesOf<StoredStep>(entries, StepEntry.STEP)
     .sort(([, one], [, other]) => one.started - other.started || one.position - other.position)
     .map(([name, stored]): StepInfo => {
       const isOpen = stored.finished === undefined && !stored.isClosed && !isOver;
@@ -92,7 +92,7 @@ export function describeSteps(entries: StepEntries, state: JobState) {
         },
       };
     });
-  const signals = entriesOf<StoredEvent>(entries, Entry.SIGNAL)
+  const signals = entriesOf<StoredEvent>(entries, StepEntry.SIGNAL)
     .map(([name, { time, content }]): SignalInfo => ({ name, body: content, time }))
     .sort((one, other) => one.time - other.time);
   return { steps, signals };
@@ -110,7 +110,7 @@ function withOutcome(entries: StepEntries, name: string, stored: StoredStep, isO
 
 /** Returns how often queue.retry() has reset a failed step of the job. */
 export function countRetries(entries: StepEntries): number {
-  return entriesOf<StoredStep>(entries, Entry.STEP).reduce(
+  return entriesOf<StoredStep>(entries, StepEntry.STEP).reduce(
     (most, [, { retries = 0 }]) => Math.max(most, retries),
     0,
   );
@@ -118,14 +118,14 @@ export function countRetries(entries: StepEntries): number {
 
 /** Returns the number of a job's children whose outcome has not arrived. */
 export function openCalls(entries: StepEntries): number {
-  const steps = entriesOf<StoredStep>(entries, Entry.STEP);
-  return steps.filter(([, { child }]) => child && !entries.has(Entry.CHILD + child.id)).length;
+  const steps = entriesOf<StoredStep>(entries, StepEntry.STEP);
+  return steps.filter(([, { child }]) => child && !entries.has(StepEntry.CHILD + child.id)).length;
 }
 
 /** Parses the entries whose names have this prefix, and skips corrupt ones. */
 function entriesOf<T>(entries: StepEntries, prefix: string): (readonly [name: string, entry: T])[] {
   return [...entries].flatMap(([name, content]) => {
-    const entry = name.startsWith(prefix) ? parseEntry<T>(content) : undefined;
+    const entry = name.startsWith(prefix) ? parseObject<T>(content) : undefined;
     return entry === undefined ? [] : [[name.slice(prefix.length), entry] as const];
   });
 }

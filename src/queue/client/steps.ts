@@ -6,7 +6,7 @@ import { AsyncLocalStorage } from 'node:async_hooks';
 import { isPlainObject, isUnrecoverable, show, type TidemarkError } from '../../engine/common/errors.ts';
 import { afterMicrotasks, epochMs } from '../../engine/platform/clock.ts';
 import type { Clock } from '../../engine/platform/ports.ts';
-import { Entry, isEvent } from '../core/job.ts';
+import { isEvent, StepEntry } from '../core/job.ts';
 import { backoffMs, requireName } from '../core/job-options.ts';
 import type { Outcome } from '../core/outcomes.ts';
 import { type StepType, type StoredStep, withoutFailure } from '../core/steps.ts';
@@ -249,7 +249,7 @@ export class Steps {
     this.#claim(name);
     this.#reading ??= this.#read();
     await this.#reading;
-    const stored = readEntry<StoredStep>(this.#entries, Entry.STEP + name);
+    const stored = readEntry<StoredStep>(this.#entries, StepEntry.STEP + name);
     if (stored !== undefined && stored.type !== record.type)
       throw invalidStep(
         `The step ${show(name)} was stored by job.${stored.type}(), and is now job.${record.type}(). Give it a new name.`,
@@ -366,7 +366,7 @@ export class Steps {
     );
     this.#bytes += content.length;
     if (this.#bytes > MAX_JOB_STEP_BYTES) throw tooManyBytes();
-    await this.#run.lease.writeStep(Entry.STEP + step.name, content, child);
+    await this.#run.lease.writeStep(StepEntry.STEP + step.name, content, child);
     // The first run gets the decoded result too, so that all runs see the same.
     step.record = JSON.parse(content);
   }

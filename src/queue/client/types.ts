@@ -157,7 +157,7 @@ export interface JobInfo<Value = unknown, Result = unknown> {
   readonly name: string | undefined;
   readonly key: string | undefined;
   readonly state: JobState;
-  /** Undefined if the stored value is damaged, or cannot be decoded. */
+  /** Undefined if the stored value is corrupt, or cannot be decoded. */
   readonly value: Value;
   readonly priority: number;
   /** How many attempts have failed, plus one if the job is running or has completed. */

@@ -8,20 +8,20 @@
 
 import { MAX_JOB_RESULT_BYTES, MAX_QUEUE_REQUEST_BYTES } from '../limits.ts';
 import {
-  type Entries,
-  Entry,
   type FinishedState,
+  type IndexedJob,
   isFinished,
-  type Job,
   type Journal,
   Part,
+  StepEntry,
+  type StepEntryIndex,
   type StoredPart,
   type StoredRecord,
 } from './job.ts';
 import type { NewJob } from './job-options.ts';
 import { LargeMap } from './large-map.ts';
 import { SortedSet } from './sorted-set.ts';
-import { parseEntry, type StoredEvent } from './steps.ts';
+import { parseObject, type StoredEvent } from './steps.ts';
 import { compareText, type Task } from './task.ts';
 
 /** An allowance for the fields of a message, which also bounds the number of messages in a request. */
@@ -32,7 +32,7 @@ const MAX_ABANDONED = 1_000;
 const CALLS_PER_EPOCH = 2 ** 32;
 
 /** A call has the id of the queue's topic, because its child is gone if the queue is created again. */
-export interface Address {
+export interface QueueAddress {
   readonly queue: string;
   readonly topicId?: string;
 }
@@ -44,7 +44,7 @@ interface CallNumber {
   readonly sequence: number;
 }
 
-interface Call extends CallNumber {
+interface ChildCall extends CallNumber {
   readonly parent: string;
   readonly child: string;
   /** See `keysAbove`. */
@@ -60,11 +60,11 @@ interface ChildOutcome {
   readonly event: string;
 }
 
-type Message = (Call | ChildOutcome) & { readonly to: Address };
+type RoutedMessage = (ChildCall | ChildOutcome) & { readonly to: QueueAddress };
 
 /** A call has its job in base64. Without one, it cancels the child. */
-export interface Delivery<CallJob = string> {
-  readonly calls: readonly (Call & { readonly job?: CallJob | undefined })[];
+export interface ChildDelivery<CallJob = string> {
+  readonly calls: readonly (ChildCall & { readonly job?: CallJob | undefined })[];
   readonly outcomes: readonly ChildOutcome[];
 }
 
@@ -72,7 +72,7 @@ export interface Delivery<CallJob = string> {
 interface Pending {
   /** The name of its record. */
   readonly name: string;
-  readonly message: Message;
+  readonly message: RoutedMessage;
   readonly route: Route;
   /** Its place in the route. */
   readonly position: number;
@@ -82,14 +82,14 @@ const byPosition = (one: Pending, other: Pending): number => one.position - othe
 
 /** The messages for one queue, in the order in which they are sent. */
 export class Route {
-  readonly to: Address;
+  readonly to: QueueAddress;
   readonly #all = new SortedSet(byPosition);
   /** The messages up to this position have been sent. `#again` has those of them that are due once more. */
   #sentUpTo = 0;
   #again = new SortedSet(byPosition);
   #lastPosition = 0;
 
-  constructor(to: Address) {
+  constructor(to: QueueAddress) {
     this.to = to;
   }
 
@@ -101,7 +101,7 @@ export class Route {
     return this.#again.first ?? this.#all.values(({ position }) => position <= this.#sentUpTo).next().value;
   }
 
-  add(name: string, message: Message): Pending {
+  add(name: string, message: RoutedMessage): Pending {
     const pending = { name, message, route: this, position: ++this.#lastPosition };
     this.#all.add(pending);
     return pending;
@@ -130,40 +130,40 @@ export class Route {
 }
 
 /** What Children needs of its queue. */
-export interface Jobs {
-  get(id: string): Job | undefined;
+export interface FamilyJobs {
+  get(id: string): IndexedJob | undefined;
   send(job: NewJob, body: Uint8Array): void;
   change(action: 'cancel', id: string): unknown;
-  resume(job: Job): void;
+  resume(job: IndexedJob): void;
   readonly wallMs: number;
 }
 
 export class Children {
   readonly #journal: Journal;
-  readonly #jobs: Jobs;
+  readonly #jobs: FamilyJobs;
   /** A route without messages is deleted. */
   readonly routes = new Map<string, Route>();
   readonly #pending = new LargeMap<Pending>();
   /** The entries of parents that have ended, until `cancelOrphans` has gone through their calls. */
-  readonly #ended: Entries[] = [];
+  readonly #ended: StepEntryIndex[] = [];
   /** The number of the last call of each queue and series, by the name of its record. */
   readonly #received = new Map<string, number>();
   #series: number | undefined;
   #sequence = 0;
 
-  constructor(journal: Journal, jobs: Jobs) {
+  constructor(journal: Journal, jobs: FamilyJobs) {
     this.#journal = journal;
     this.#jobs = jobs;
   }
 
   *restore(records: Iterable<readonly [string, StoredRecord]>, epoch: number): Task {
-    const calls = new SortedSet<Call & Message>(
+    const calls = new SortedSet<ChildCall & RoutedMessage>(
       (one, other) => one.sequence - other.sequence || compareText(one.child, other.child),
     );
     for (const [name, { value }] of records) {
       const [kind] = name.split(' ', 1);
-      if (kind === 'call') calls.add(value as Call & Message);
-      else if (kind === 'outcome') this.#add(name, value as Message);
+      if (kind === 'call') calls.add(value as ChildCall & RoutedMessage);
+      else if (kind === 'outcome') this.#add(name, value as RoutedMessage);
       else if (kind === 'received') this.#received.set(name, value as number);
       yield;
     }
@@ -171,7 +171,7 @@ export class Children {
     this.#series = last?.series;
     this.#sequence = Math.max(last?.sequence ?? 0, epoch * CALLS_PER_EPOCH);
     for (const call of calls.values()) {
-      this.#add(Entry.CALL + call.child, call);
+      this.#add(StepEntry.CALL + call.child, call);
       yield;
     }
   }
@@ -179,12 +179,18 @@ export class Children {
   // The parent's side
 
   /** `encoded` is written by writeNewJob(). */
-  call(parent: Job, to: Address, child: string, encoded: Uint8Array, keys: readonly string[]): void {
+  call(
+    parent: IndexedJob,
+    to: QueueAddress,
+    child: string,
+    encoded: Uint8Array,
+    keys: readonly string[],
+  ): void {
     this.#series ??= this.#jobs.wallMs;
     const number: CallNumber = { series: this.#series, sequence: ++this.#sequence };
     this.#journal.put('calls', number);
-    this.#journal.update(parent, undefined, Entry.CALL + child, encoded);
-    this.#post(Entry.CALL + child, {
+    this.#journal.update(parent, undefined, StepEntry.CALL + child, encoded);
+    this.#post(StepEntry.CALL + child, {
       to,
       parent: parent.id,
       child,
@@ -194,14 +200,14 @@ export class Children {
   }
 
   /** Returns the keys that the ancestors of a job hold in queues with key order, each as `QUEUE KEY`. */
-  keysAbove(job: Job): readonly string[] {
+  keysAbove(job: IndexedJob): readonly string[] {
     const part = job.part(Part.PARENT);
-    return parseEntry<Call>(part && this.#text(part))?.keys ?? [];
+    return parseObject<ChildCall>(part && this.#text(part))?.keys ?? [];
   }
 
   /** Cancels a child whose outcome has not arrived. */
-  cancel(parent: Job, child: string): void {
-    const name = Entry.CALL + child;
+  cancel(parent: IndexedJob, child: string): void {
+    const name = StepEntry.CALL + child;
     const call = this.#pending.get(name)?.message;
     if (call?.parent === parent.id) this.#post(name, { ...call, isCancelled: true });
   }
@@ -211,11 +217,11 @@ export class Children {
     this.#onOutcome({ parent, child, event: this.#event('failed', JSON.stringify(error)) });
   }
 
-  /** Ends the calls of a restored job whose messages are damaged. */
-  *failLostCalls(job: Job): Task {
+  /** Ends the calls of a restored job whose messages are corrupt. */
+  *failLostCalls(job: IndexedJob): Task {
     for (const name of job.history?.entries?.keys() ?? []) {
-      if (name.startsWith(Entry.CALL) && this.#pending.get(name) === undefined)
-        this.fail(job.id, name.slice(Entry.CALL.length), damaged('call'));
+      if (name.startsWith(StepEntry.CALL) && this.#pending.get(name) === undefined)
+        this.fail(job.id, name.slice(StepEntry.CALL.length), corrupt('call'));
       yield;
     }
   }
@@ -236,23 +242,23 @@ export class Children {
 
   #onOutcome({ parent, child, event: whole }: ChildOutcome): void {
     const job = this.#jobs.get(parent);
-    this.#delete(Entry.CALL + child);
+    this.#delete(StepEntry.CALL + child);
     if (job === undefined) return;
     const event = job.hasRoomFor(whole) ? whole : this.#event('dropped', undefined);
-    const earlier = job.part(Entry.CHILD + child);
-    const isPending = job.part(Entry.CALL + child) !== undefined;
+    const earlier = job.part(StepEntry.CHILD + child);
+    const isPending = job.part(StepEntry.CALL + child) !== undefined;
     // The first outcome counts, unless the child has been retried with success.
     const counts = earlier === undefined ? isPending : isSuccess(event) && !isSuccess(this.#text(earlier));
-    if (counts) this.#journal.update(job, undefined, Entry.CHILD + child, event);
-    // This entry comes second, so that a replay notices if damage has cost the outcome.
-    if (isPending) this.#journal.update(job, undefined, Entry.CALL + child, '');
+    if (counts) this.#journal.update(job, undefined, StepEntry.CHILD + child, event);
+    // This entry comes second, so that a replay notices if corruption has cost the outcome.
+    if (isPending) this.#journal.update(job, undefined, StepEntry.CALL + child, '');
     if (counts || isPending) this.#jobs.resume(job);
   }
 
   // Both sides
 
   /** Call this when a job has finished, and before it is deleted. */
-  onEnded(job: Job, isDeleted: boolean): void {
+  onEnded(job: IndexedJob, isDeleted: boolean): void {
     const { entries } = job.history ?? {};
     if (entries?.calls && (isDeleted || !waitsForChildren(job))) this.#ended.push(entries);
     const part = isDeleted && isFinished(job.state) ? undefined : job.part(Part.PARENT);
@@ -263,13 +269,13 @@ export class Children {
   }
 
   /** Deletes the outcomes that were delivered, and returns the next messages of a route. */
-  *take(route: Route, delivered: Delivery | undefined): Task<Delivery> {
+  *take(route: Route, delivered: ChildDelivery | undefined): Task<ChildDelivery> {
     for (const outcome of delivered?.outcomes ?? []) {
       const name = `outcome ${outcome.child}`;
       if (this.#pending.get(name)?.message === outcome) this.#delete(name);
       yield;
     }
-    const [calls, outcomes]: [Delivery['calls'][number][], ChildOutcome[]] = [[], []];
+    const [calls, outcomes]: [ChildDelivery['calls'][number][], ChildOutcome[]] = [[], []];
     let bytes = 0;
     for (let next = route.nextUnsent; next && bytes < MAX_QUEUE_REQUEST_BYTES; next = route.nextUnsent) {
       const { name, message } = next;
@@ -281,7 +287,7 @@ export class Children {
           parent && waitsForChildren(parent) && !message.isCancelled ? parent.part(name) : undefined;
         const job = part && this.#text(part, 'base64');
         if (part !== undefined && job === undefined)
-          this.fail(message.parent, message.child, damaged('call'));
+          this.fail(message.parent, message.child, corrupt('call'));
         else calls.push({ ...message, job });
       }
       bytes += ('keys' in message && message.keys?.join().length) || 0;
@@ -299,7 +305,7 @@ export class Children {
         name,
         message: { parent, child },
       } = route.first;
-      if (name.startsWith(Entry.CALL))
+      if (name.startsWith(StepEntry.CALL))
         this.fail(parent, child, { name: 'TidemarkError', code: 'UNKNOWN_TOPIC_OR_PARTITION', message });
       else this.#delete(name);
       yield;
@@ -307,7 +313,7 @@ export class Children {
   }
 
   /** Applies the messages of another queue. They may arrive more than once. */
-  *receive(from: string, { calls, outcomes }: Delivery<NewJob & { readonly body: Uint8Array }>): Task {
+  *receive(from: string, { calls, outcomes }: ChildDelivery<NewJob & { readonly body: Uint8Array }>): Task {
     const jobs = this.#jobs;
     for (const { parent, child, series, sequence, keys, job: sent } of calls) {
       const record = `received ${from} ${series}`;
@@ -321,7 +327,7 @@ export class Children {
       const found = jobs.get(child);
       const part = found?.part(Part.PARENT);
       const job = isAdded || part !== undefined ? found : undefined;
-      // A call that is repeated also repairs a part that is damaged.
+      // A call that is repeated also repairs a part that is corrupt.
       if (job !== undefined && (part === undefined || this.#text(part) === undefined))
         this.#journal.update(job, undefined, Part.PARENT, JSON.stringify({ queue: from, id: parent, keys }));
       if (job !== undefined && !isFinished(job.state)) {
@@ -336,19 +342,19 @@ export class Children {
   }
 
   /** Posts the outcome of a child that has finished, or is gone. */
-  #report(queue: string, parent: string, child: string, job: Job | undefined): void {
+  #report(queue: string, parent: string, child: string, job: IndexedJob | undefined): void {
     const state = (job?.state as FinishedState) ?? 'removed';
     const part = state === 'completed' ? job?.part(Part.RESULT) : job?.lastError;
     const content = part && this.#text(part);
-    // Bytes that are not UTF-8 grow when they are decoded, and the parent's queue would refuse their message.
-    const isDamaged =
+    // Bytes that are not UTF-8 grow when they are decoded, and the parent's queue would reject their message.
+    const isCorrupt =
       part !== undefined && (content === undefined || Buffer.byteLength(content) > MAX_JOB_RESULT_BYTES);
     this.#post(`outcome ${child}`, {
       to: { queue },
       parent,
       child,
-      event: isDamaged
-        ? this.#event('failed', JSON.stringify(damaged('outcome')))
+      event: isCorrupt
+        ? this.#event('failed', JSON.stringify(corrupt('outcome')))
         : this.#event(state, content),
     });
   }
@@ -357,19 +363,19 @@ export class Children {
     return `{"state":"${state}","time":${this.#jobs.wallMs}${content ? `,"content":${content}` : ''}}`;
   }
 
-  /** Returns undefined if the part is damaged. */
+  /** Returns undefined if the part is corrupt. */
   #text(part: StoredPart, encoding: BufferEncoding = 'utf8'): string | undefined {
     const bytes = this.#journal.read(part);
     return bytes && Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString(encoding);
   }
 
-  #post(name: string, message: Message): void {
+  #post(name: string, message: RoutedMessage): void {
     this.#delete(name);
     this.#journal.put(name, message);
     this.#add(name, message);
   }
 
-  #add(name: string, message: Message): void {
+  #add(name: string, message: RoutedMessage): void {
     const key = keyOf(message.to);
     const route = this.routes.get(key) ?? new Route(message.to);
     this.routes.set(key, route);
@@ -387,13 +393,13 @@ export class Children {
   }
 }
 
-function damaged(what: string): object {
-  return { name: 'TidemarkError', code: 'CORRUPT_MESSAGE', message: `The stored ${what} is damaged.` };
+function corrupt(what: string): object {
+  return { name: 'TidemarkError', code: 'CORRUPT_MESSAGE', message: `The stored ${what} is corrupt.` };
 }
 
-const keyOf = ({ queue, topicId = '' }: Address): string => `${queue} ${topicId}`;
+const keyOf = ({ queue, topicId = '' }: QueueAddress): string => `${queue} ${topicId}`;
 
 const isSuccess = (event: string | undefined): boolean => event?.startsWith('{"state":"completed"') === true;
 
 /** The children of a failed job go on, because it may be retried. */
-const waitsForChildren = ({ state }: Job): boolean => state !== 'completed' && state !== 'cancelled';
+const waitsForChildren = ({ state }: IndexedJob): boolean => state !== 'completed' && state !== 'cancelled';

@@ -156,7 +156,7 @@ export function writePaddedLength(bytes: Uint8Array, at: number, length: number)
       (((2 * length) >>> (7 * index)) & 0x7f) | (index < PADDED_LENGTH_BYTES - 1 ? 0x80 : 0);
 }
 
-/** Stands in for a body that is damaged, or was never stored. */
+/** Stands in for a body that is corrupt, or was never stored. */
 export const NO_BODY = encodeBody({ sentAt: 0, trace: undefined, value: null });
 
 /** Only NO_BODY, and a dead letter that was made of it, have no time of sending. */

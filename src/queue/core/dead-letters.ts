@@ -22,11 +22,11 @@ import {
   readNewJob,
   writeNewJob,
 } from './codec.ts';
-import { type Job, type Journal, Part } from './job.ts';
+import { type IndexedJob, type Journal, Part } from './job.ts';
 import { DEFAULT_JOB_OPTIONS, type NewJob, newJob } from './job-options.ts';
 import type { QueueSettings } from './settings.ts';
 import { SortedSet } from './sorted-set.ts';
-import { parseEntry } from './steps.ts';
+import { parseObject } from './steps.ts';
 import type { Task } from './task.ts';
 
 /** The name of a letter's record is this prefix and its number. */
@@ -47,7 +47,7 @@ export interface StoredOrigin {
   readonly path: readonly string[];
 }
 
-/** The letters of one request. Each is written by writeNewJob(), in base64, and is empty if it is damaged. */
+/** The letters of one request. Each is written by writeNewJob(), in base64, and is empty if it is corrupt. */
 export interface Letters {
   /** The time of the queue's first letter. If the queue is created again, its numbers start over in a new series. */
   readonly series: number;
@@ -64,24 +64,24 @@ interface SenderState {
 }
 
 /** What DeadLetters needs of its queue. */
-interface Jobs {
+interface LetterJobs {
   readonly name: string;
   readonly settings: QueueSettings;
   readonly wallMs: number;
-  get(id: string): Job | undefined;
+  get(id: string): IndexedJob | undefined;
   send(job: NewJob, body: Uint8Array): unknown;
-  rejectDamaged(job: Job): void;
+  rejectCorrupt(job: IndexedJob): void;
 }
 
 export class DeadLetters {
   readonly #journal: Journal;
-  readonly #jobs: Jobs;
+  readonly #jobs: LetterJobs;
   /** The numbers of the letters that are not delivered yet. Their contents stay in the journal. */
   readonly #held = new SortedSet<number>((one, other) => one - other);
   /** Every new letter gets a higher number. */
   #floor = 0;
 
-  constructor(journal: Journal, jobs: Jobs) {
+  constructor(journal: Journal, jobs: LetterJobs) {
     this.#journal = journal;
     this.#jobs = jobs;
   }
@@ -113,14 +113,14 @@ export class DeadLetters {
   }
 
   /** Call this when a job has failed for good, and its last error is stored. */
-  post(job: Job): void {
+  post(job: IndexedJob): void {
     const { name: queue, settings } = this.#jobs;
     const to = settings.deadLetter;
     if (to === null) return;
     const errors = this.#errorsOf(job);
     // The letter of a job whose body is corrupt has its errors, but no value.
     const body = decodeBody(this.#journal.read(job)) ?? (decodeBody(NO_BODY) as Body);
-    const earlier = parseEntry<StoredOrigin>(body.origin)?.path;
+    const earlier = parseObject<StoredOrigin>(body.origin)?.path;
     const path = [...(Array.isArray(earlier) ? earlier : []), queue];
     if (path.includes(to) || path.length > MAX_DEAD_LETTER_HOPS) return;
     const origin = JSON.stringify({ queue, id: job.id, errors, path } satisfies StoredOrigin);
@@ -169,7 +169,7 @@ export class DeadLetters {
     return this.#journal.get('letters')?.value as SenderState | undefined;
   }
 
-  /** The first letter creates the state. So does the next delivery, if damage has cost it. */
+  /** The first letter creates the state. So does the next delivery, if corruption has cost it. */
   #update(to: string, changes: Partial<SenderState>): SenderState {
     const state = { series: this.#jobs.wallMs, last: this.#floor, to, ...this.#state, ...changes };
     this.#journal.put('letters', state);
@@ -177,7 +177,7 @@ export class DeadLetters {
   }
 
   /** Returns the newest errors that fit into a letter, the oldest first. */
-  #errorsOf(job: Job): object[] {
+  #errorsOf(job: IndexedJob): object[] {
     const errors: object[] = [];
     let bytes = 0;
     for (const number of job.errorNumbers.reverse()) {
@@ -185,13 +185,13 @@ export class DeadLetters {
       const content = part && this.#journal.read(part);
       bytes += content?.length ?? 0;
       if (bytes > MAX_DEAD_LETTER_ERROR_BYTES) break;
-      const error = parseEntry<object>(content && Buffer.from(content).toString());
+      const error = parseObject<object>(content && Buffer.from(content).toString());
       if (error !== undefined) errors.unshift(error);
     }
     return errors;
   }
 
-  /** Only a malformed job makes a letter too large. It counts as damaged, or it would hold up all others. */
+  /** Only a malformed job makes a letter too large. It counts as corrupt, or it would hold up all others. */
   #read(number: number): string {
     const record = this.#journal.get(LETTER + number);
     const content = record && this.#journal.read(record);
@@ -212,7 +212,7 @@ export class DeadLetters {
       this.#journal.put(record, number);
       this.#jobs.send({ ...letter, id }, body);
       const job = hasValue(body) ? undefined : this.#jobs.get(id);
-      if (job?.state === 'waiting') this.#jobs.rejectDamaged(job);
+      if (job?.state === 'waiting') this.#jobs.rejectCorrupt(job);
       yield;
     }
   }

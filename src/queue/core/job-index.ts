@@ -1,4 +1,4 @@
-import { bySequence, JOB_STATES, type Job, type JobState, type StoredState } from './job.ts';
+import { bySequence, type IndexedJob, JOB_STATES, type JobState, type StoredState } from './job.ts';
 import { LargeMap } from './large-map.ts';
 import { SortedSet } from './sorted-set.ts';
 import { compareText, type Task } from './task.ts';
@@ -9,69 +9,69 @@ export interface JobFilter {
   readonly name?: string;
 }
 
-/** Finds the jobs of a queue by id, arrival, state and deadline. A replay adds the jobs, and JobQueue links them. */
+/** Finds the jobs of a queue by id, arrival, state and deadline. A replay adds the jobs, and QueueStateMachine links them. */
 export class JobIndex {
-  readonly #byId = new LargeMap<Job>();
-  /** All jobs, in an order that no change of state disturbs. Two share a number only if damage has undone a removal. */
-  readonly #byArrival = new SortedSet<Job>(
+  readonly #byId = new LargeMap<IndexedJob>();
+  /** All jobs, in an order that no change of state disturbs. Two share a number only if corruption has undone a removal. */
+  readonly #byArrival = new SortedSet<IndexedJob>(
     (one, other) => one.firstSequence - other.firstSequence || compareText(one.id, other.id),
   );
   readonly #byState = Object.fromEntries(
     [...JOB_STATES, 'reserved'].map((state) => [state, new SortedSet(bySequence)]),
-  ) as Record<StoredState, SortedSet<Job>>;
+  ) as Record<StoredState, SortedSet<IndexedJob>>;
   /** The waiting jobs by time. One that resumes or is put back keeps its old place in line, but waits anew. */
-  readonly #waitingByTime = new SortedSet<Job>(
+  readonly #waitingByTime = new SortedSet<IndexedJob>(
     (one, other) => one.timeMs - other.timeMs || bySequence(one, other),
   );
   /** The jobs that have a deadline. */
-  readonly #timers = new SortedSet<Job>(
+  readonly #timers = new SortedSet<IndexedJob>(
     (one, other) => deadlineOf(one) - deadlineOf(other) || bySequence(one, other),
   );
 
-  get(id: string): Job | undefined {
+  get(id: string): IndexedJob | undefined {
     return this.#byId.get(id);
   }
 
   /** The job's first sequence number must not change until it is deleted. */
-  add(job: Job): void {
+  add(job: IndexedJob): void {
     this.#byId.set(job.id, job);
     this.#byArrival.add(job);
   }
 
-  delete(job: Job): void {
+  delete(job: IndexedJob): void {
     this.#byId.delete(job.id);
     this.#byArrival.delete(job);
   }
 
   /** Indexes a job by its state, sequence number, time and options. Those may change only after `unlink`. */
-  link(job: Job): void {
+  link(job: IndexedJob): void {
     this.#byState[job.state].add(job);
     if (job.state === 'waiting') this.#waitingByTime.add(job);
     if (deadlineOf(job) !== Number.POSITIVE_INFINITY) this.#timers.add(job);
   }
 
-  unlink(job: Job): void {
+  unlink(job: IndexedJob): void {
     this.#byState[job.state].delete(job);
     if (job.state === 'waiting') this.#waitingByTime.delete(job);
     if (deadlineOf(job) !== Number.POSITIVE_INFINITY) this.#timers.delete(job);
   }
 
   /** The jobs in a state, by sequence number. */
-  inState(state: StoredState): Pick<SortedSet<Job>, 'first' | 'size' | 'values'> {
+  inState(state: StoredState): Pick<SortedSet<IndexedJob>, 'first' | 'size' | 'values'> {
     return this.#byState[state];
   }
 
-  get longestWaiting(): Job | undefined {
+  get longestWaiting(): IndexedJob | undefined {
     return this.#waitingByTime.first;
   }
 
   /** The job with the earliest deadline. */
-  get nextDue(): Job | undefined {
+  get nextDue(): IndexedJob | undefined {
     return this.#timers.first;
   }
 
   /** Iterates over the jobs whose first sequence numbers are above `after`. */
-  arrivals(after = -1): Iterable<Job> {
+  arrivals(after = -1): Iterable<IndexedJob> {
     return this.#byArrival.values(({ firstSequence }) => firstSequence <= after);
   }
 
@@ -86,7 +86,7 @@ export class JobIndex {
     limit: number,
     maxScanned: number,
     isReversed = false,
-  ): Task<{ jobs: Job[]; last: number | undefined }> {
+  ): Task<{ jobs: IndexedJob[]; last: number | undefined }> {
     const direction = isReversed ? -1 : 1;
     const cursors = (filter.state === undefined ? JOB_STATES : [filter.state]).map((each) => {
       const rest = isReversed
@@ -94,7 +94,7 @@ export class JobIndex {
         : this.#byState[each].values((job) => job.sequence <= after);
       return { rest, job: rest.next().value };
     });
-    const jobs: Job[] = [];
+    const jobs: IndexedJob[] = [];
     let last = after;
     for (let scanned = 0; scanned < maxScanned && jobs.length < limit; scanned++) {
       const cursor = cursors.reduce((one, other) =>
@@ -111,7 +111,7 @@ export class JobIndex {
   }
 }
 
-export function matches({ state, key, name }: JobFilter, job: Job): boolean {
+export function matches({ state, key, name }: JobFilter, job: IndexedJob): boolean {
   const { options } = job;
   return (
     (state ?? job.state) === job.state &&
@@ -121,7 +121,7 @@ export function matches({ state, key, name }: JobFilter, job: Job): boolean {
 }
 
 /** When a delay, a suspension, a reservation or the wait of a job with `expiresInMs` ends. */
-export function deadlineOf(job: Job): number {
+export function deadlineOf(job: IndexedJob): number {
   if (job.state === 'delayed' || job.state === 'suspended' || job.state === 'reserved') return job.timeMs;
   const { expiresInMs } = job.options;
   const expires = expiresInMs > 0 && job.state === 'waiting' && !job.hasStarted;

@@ -135,7 +135,7 @@ export function parseJobOptions(text: string): JobOptions {
   if (text === '' || text === '{}') return DEFAULT_JOB_OPTIONS;
   let options = cache.get(text);
   if (options === undefined) {
-    const values = parseObject(text);
+    const values = parseJson(text);
     check(values);
     // The text is encoded again, so that a client cannot pad it.
     options = { ...DEFAULTS, ...values, text: JSON.stringify(values) } as JobOptions;
@@ -145,7 +145,7 @@ export function parseJobOptions(text: string): JobOptions {
   return options;
 }
 
-function parseObject(text: string): Record<string, unknown> {
+function parseJson(text: string): Record<string, unknown> {
   try {
     return JSON.parse(text);
   } catch {

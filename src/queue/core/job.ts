@@ -59,7 +59,7 @@ export const Part = {
  * The prefixes of the parts that belong to steps. The job's worker writes its steps. A call is a child whose
  * outcome has not arrived. All others are events, which resume the job.
  */
-export const Entry = {
+export const StepEntry = {
   STEP: 'step ',
   CALL: 'call ',
   SIGNAL: 'signal ',
@@ -67,35 +67,35 @@ export const Entry = {
   TIMER: 'timer',
   CHILD: 'child ',
 };
-const ENTRY_NAME = new RegExp(`^(?:${Object.values(Entry).join('|')})`);
+const ENTRY_NAME = new RegExp(`^(?:${Object.values(StepEntry).join('|')})`);
 
 /** Most calls are for a result, which is quicker to compare than to match. */
-export const isEntry = (name: string): boolean => name !== Part.RESULT && ENTRY_NAME.test(name);
+export const isStepEntry = (name: string): boolean => name !== Part.RESULT && ENTRY_NAME.test(name);
 export const isEvent = (name: string): boolean =>
-  isEntry(name) && !name.startsWith(Entry.STEP) && !name.startsWith(Entry.CALL);
+  isStepEntry(name) && !name.startsWith(StepEntry.STEP) && !name.startsWith(StepEntry.CALL);
 
 export interface StoredPart extends Location {
   readonly name: string;
 }
 
 /** A job may have thousands of these parts, so they are not in its list. */
-export class Entries extends Map<string, StoredPart> {
+export class StepEntryIndex extends Map<string, StoredPart> {
   calls = 0;
   events = 0;
   signals = 0;
   /** The size of the events. */
   eventBytes = 0;
-  /** How many more the job should have. Damage has made them unreadable, including their names. */
+  /** How many more the job should have. Corruption has made them unreadable, including their names. */
   lost = 0;
 
   put(name: string, part: StoredPart | undefined): void {
     const change = Number(part !== undefined) - Number(this.has(name));
-    if (name.startsWith(Entry.CALL)) this.calls += change;
-    else if (!name.startsWith(Entry.STEP)) {
+    if (name.startsWith(StepEntry.CALL)) this.calls += change;
+    else if (!name.startsWith(StepEntry.STEP)) {
       this.events += change;
       this.eventBytes += (part?.bytes ?? 0) - (this.get(name)?.bytes ?? 0);
     }
-    if (name.startsWith(Entry.SIGNAL)) this.signals += change;
+    if (name.startsWith(StepEntry.SIGNAL)) this.signals += change;
     if (part === undefined) this.delete(name);
     else this.set(name, part);
   }
@@ -110,20 +110,20 @@ export class History {
   /** When the last run started. Undefined if the job has not started since it was sent or retried by hand. */
   startedMs: number | undefined = undefined;
   /** The lease of a running job. After a stall it is the expired one, which its worker may take up again. */
-  lease: Lease | undefined = undefined;
+  lease: GrantedLease | undefined = undefined;
   parts: readonly StoredPart[] = NO_PARTS;
-  entries: Entries | undefined = undefined;
+  entries: StepEntryIndex | undefined = undefined;
 
   /** A replay calls this with the number that was stored with the job's state. */
   expectEntries(count: number): void {
-    this.entries ??= new Entries();
+    this.entries ??= new StepEntryIndex();
     this.entries.lost = Math.max(0, count - this.entries.size);
   }
 
   /** Only the journal calls this. Undefined deletes the part. */
   setPart(name: string, part: StoredPart | undefined): void {
-    if (isEntry(name)) {
-      this.entries ??= new Entries();
+    if (isStepEntry(name)) {
+      this.entries ??= new StepEntryIndex();
       this.entries.put(name, part);
       return;
     }
@@ -135,7 +135,7 @@ export class History {
 const NO_PARTS: readonly StoredPart[] = [];
 
 /** The job's own location is that of its body, which contains its value. */
-export class Job implements Location {
+export class IndexedJob implements Location {
   readonly id: string;
   key: string | undefined;
   options: JobOptions;
@@ -204,19 +204,19 @@ export class Job implements Location {
   }
 }
 
-export const bySequence = (one: Job, other: Job): number => one.sequence - other.sequence;
+export const bySequence = (one: IndexedJob, other: IndexedJob): number => one.sequence - other.sequence;
 
 /**
  * Stands for a handler that was called and has not settled. It holds a slot and a key, even after its job has
  * timed out or was cancelled.
  */
-export interface Lease {
+export interface GrantedLease {
   readonly worker: string;
   /** Unique for its worker. */
   readonly number: number;
   readonly key: string | undefined;
   /** Undefined once the job no longer depends on the handler. */
-  job: Job | undefined;
+  job: IndexedJob | undefined;
   /** Set if the lease has outlived an outcome of its own, such as a timeout. */
   hasOutcome?: true;
 }
@@ -233,11 +233,11 @@ export type LeaseLoss = 'cancelled' | 'lost' | 'settled';
  */
 export interface Journal {
   /** Stores a job's state together with its key, its options and its body. */
-  add(job: Job, body: Uint8Array): void;
+  add(job: IndexedJob, body: Uint8Array): void;
   /** Stores a job's state, and possibly a part. Empty content deletes the part. */
-  update(job: Job, event?: EventType, part?: string, content?: Uint8Array | string): void;
-  remove(job: Job, event?: EventType): void;
-  /** Returns a body or a part, or undefined if it is damaged. The bytes are valid until the next read. */
+  update(job: IndexedJob, event?: EventType, part?: string, content?: Uint8Array | string): void;
+  remove(job: IndexedJob, event?: EventType): void;
+  /** Returns a body or a part, or undefined if it is corrupt. The bytes are valid until the next read. */
   read(location: Location): Uint8Array | undefined;
   /** Stores something that is not a job as JSON, at least until `untilMs`. Undefined deletes it. */
   put(name: string, value: unknown, untilMs?: number): void;

@@ -1,4 +1,4 @@
-import { bySequence, isFinished, type Job, type Journal } from './job.ts';
+import { bySequence, type IndexedJob, isFinished, type Journal } from './job.ts';
 import { LargeMap } from './large-map.ts';
 import type { Limits, QueueSettings } from './settings.ts';
 import { SortedSet } from './sorted-set.ts';
@@ -6,7 +6,7 @@ import { SortedSet } from './sorted-set.ts';
 /** After this many stalls a job runs alone, so that it takes no other jobs down with its process. */
 const STALLS_TO_RUN_ALONE = 2;
 
-export function mustRunAlone(job: Job): boolean {
+export function mustRunAlone(job: IndexedJob): boolean {
   return (job.history?.stalls ?? 0) >= STALLS_TO_RUN_ALONE;
 }
 
@@ -40,7 +40,7 @@ interface Usage {
 /** Jobs of which only the first can be next: those of one key, or those that no rule for keys applies to. */
 class Lane implements Usage {
   readonly key: string | undefined;
-  readonly jobs: SortedSet<Job>;
+  readonly jobs: SortedSet<IndexedJob>;
   running = 0;
   starts = 0;
   /** Rises whenever the lane is served, which sends it to the back if keys take turns. */
@@ -58,7 +58,7 @@ class Lane implements Usage {
   }
 }
 
-const byPriority = (one: Job, other: Job): number =>
+const byPriority = (one: IndexedJob, other: IndexedJob): number =>
   other.options.priority - one.options.priority || one.sequence - other.sequence;
 const byRank = (one: Lane, other: Lane): number => other.priority - one.priority || one.rank - other.rank;
 
@@ -90,7 +90,7 @@ export class Scheduler {
   }
 
   /** The next job among those that may run together with others. */
-  get next(): Job | undefined {
+  get next(): IndexedJob | undefined {
     if (!allows(this.#limit, this.#total)) return undefined;
     const lane = this.#ready.first;
     const common = this.#common;
@@ -99,24 +99,24 @@ export class Scheduler {
   }
 
   /** The next job among those that must run alone. */
-  get nextAlone(): Job | undefined {
+  get nextAlone(): IndexedJob | undefined {
     return allows(this.#limit, this.#total) ? this.#readyAlone.first?.jobs.first : undefined;
   }
 
   /** Whether the job keeps its place until it has finished, so that later jobs of its key wait for it. */
-  keepsPlace(job: Job): boolean {
+  keepsPlace(job: IndexedJob): boolean {
     return this.#isOrdered && job.key !== undefined && job.hasStarted;
   }
 
   /** Call this after each change of a job's state, and `delete` before it. */
-  add(job: Job): void {
+  add(job: IndexedJob): void {
     const lane = this.#laneOf(job);
     if (lane === undefined) return;
     lane.jobs.add(job);
     this.#update(lane);
   }
 
-  delete(job: Job): void {
+  delete(job: IndexedJob): void {
     const lane = this.#laneOf(job);
     if (lane === undefined) return;
     lane.jobs.delete(job);
@@ -157,7 +157,7 @@ export class Scheduler {
   }
 
   /** Returns undefined if the job is in no lane. */
-  #laneOf(job: Job): Lane | undefined {
+  #laneOf(job: IndexedJob): Lane | undefined {
     const { state } = job;
     if (state !== 'waiting' && (isFinished(state) || !this.keepsPlace(job))) return undefined;
     return this.#laneOfKey(job.key) ?? (mustRunAlone(job) ? this.#alone : this.#common);

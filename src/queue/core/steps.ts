@@ -1,7 +1,7 @@
 // What is stored of a job's steps, as entries of JSON by name. Only the job's worker writes steps. Everything else
 // is an event, which comes from outside and resumes the job. Times are milliseconds since 1970.
 
-import { Entry } from './job.ts';
+import { StepEntry } from './job.ts';
 import type { ErrorData } from './outcomes.ts';
 
 export type StepType = 'step' | 'sleep' | 'waitFor' | 'call' | 'race';
@@ -40,7 +40,7 @@ export interface StoredEvent {
 }
 
 /** Returns undefined if the entry is missing or corrupt. */
-export function parseEntry<T>(content: string | undefined): T | undefined {
+export function parseObject<T>(content: string | undefined): T | undefined {
   try {
     return content?.startsWith('{') ? JSON.parse(content) : undefined;
   } catch {
@@ -56,10 +56,10 @@ export function withoutFailure({ type, position, started, child }: StoredStep, r
 /** Returns the entry that a retry of a failed job replaces, if its last error is that of a step. */
 export function entryAfterRetry(error: unknown, read: (name: string) => string | undefined) {
   const name = (error as { step?: unknown } | undefined)?.step;
-  const step = typeof name === 'string' ? parseEntry<StoredStep>(read(Entry.STEP + name)) : undefined;
+  const step = typeof name === 'string' ? parseObject<StoredStep>(read(StepEntry.STEP + name)) : undefined;
   if (step?.error === undefined) return undefined;
   const retries = Number.isInteger(step.retries) ? (step.retries as number) : 0;
-  return { name: Entry.STEP + name, content: JSON.stringify(withoutFailure(step, retries + 1)) };
+  return { name: StepEntry.STEP + name, content: JSON.stringify(withoutFailure(step, retries + 1)) };
 }
 
 /**

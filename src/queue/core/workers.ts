@@ -1,4 +1,4 @@
-import type { Job, Journal, Lease, LeaseLoss } from './job.ts';
+import type { GrantedLease, IndexedJob, Journal, LeaseLoss } from './job.ts';
 import { mustRunAlone } from './scheduler.ts';
 
 export interface WorkerIdentity {
@@ -26,7 +26,7 @@ export interface Worker {
   untilMs: number;
   /** False while the worker is paused or closing. */
   isActive: boolean;
-  readonly leases: Map<number, Lease>;
+  readonly leases: Map<number, GrantedLease>;
   nextLease: number;
   /** The leases whose jobs were cancelled, until the worker is told. */
   cancelled: number[];
@@ -39,7 +39,7 @@ export class Workers {
   readonly #journal: Journal;
   readonly #byId = new Map<string, Worker>();
   /** Maps the leases of jobs that run alone to their processes. */
-  readonly #alone = new Map<Lease, string>();
+  readonly #alone = new Map<GrantedLease, string>();
   /** No lease expires before this time. It may be too early, because renewals do not update it. */
   #expiryMs = Number.POSITIVE_INFINITY;
 
@@ -110,13 +110,13 @@ export class Workers {
     return expired;
   }
 
-  addLease(worker: Worker, lease: Lease): void {
+  addLease(worker: Worker, lease: GrantedLease): void {
     worker.leases.set(lease.number, lease);
     worker.nextLease = Math.max(worker.nextLease, lease.number + 1);
     if (lease.job !== undefined && mustRunAlone(lease.job)) this.#alone.set(lease, worker.identity.process);
   }
 
-  deleteLease(worker: Worker, lease: Lease): void {
+  deleteLease(worker: Worker, lease: GrantedLease): void {
     worker.leases.delete(lease.number);
     if (this.#alone.size > 0) this.#alone.delete(lease);
   }
@@ -125,7 +125,11 @@ export class Workers {
    * Chooses a worker's next job. A job that must run alone starts only in an idle process, which gets nothing
    * else meanwhile. So that one becomes idle, the least busy process gets no other jobs while such a job waits.
    */
-  choose(worker: Worker, next: Job | undefined, nextAlone: Job | undefined): Job | undefined {
+  choose(
+    worker: Worker,
+    next: IndexedJob | undefined,
+    nextAlone: IndexedJob | undefined,
+  ): IndexedJob | undefined {
     const { process } = worker.identity;
     // A handler that has outlived its timeout may never settle, so only leases with a job count here.
     if (this.#alone.size > 0)
@@ -145,7 +149,7 @@ export class Workers {
   }
 }
 
-function hasJob(leases: ReadonlyMap<number, Lease>): boolean {
+function hasJob(leases: ReadonlyMap<number, GrantedLease>): boolean {
   for (const { job } of leases.values()) if (job !== undefined) return true;
   return false;
 }

@@ -15,7 +15,7 @@
 //   bytes:    nothing more. It is a put whose content is not JSON
 //
 // Every entry of a job has its whole state, and its own checksums. So no entry depends on another, any of them
-// can be copied to the end of the log, and damage costs no more than the entry that it hits.
+// can be copied to the end of the log, and corruption costs no more than the entry that it hits.
 
 import { crc32c, crc32cByTable } from '../../../native-free/crc32c/index.ts';
 import {
@@ -36,12 +36,19 @@ import {
 } from '../../engine/log/batch/record-batch.ts';
 import { writeVarlong } from '../../engine/log/batch/varint.ts';
 import { Decoder, Encoder, PADDED_LENGTH_BYTES as LENGTH_BYTES, writePaddedLength } from '../core/codec.ts';
-import { EVENT_TYPES, type EventType, isEntry, JOB_STATES, type Job, type StoredState } from '../core/job.ts';
+import {
+  EVENT_TYPES,
+  type EventType,
+  type IndexedJob,
+  isStepEntry,
+  JOB_STATES,
+  type StoredState,
+} from '../core/job.ts';
 
 /** The type in the key of the control record. Kafka's own control records have low types. */
 const ENTRIES_TYPE = 10_001;
 
-/** UTF-8 never contains this byte, which makes the next entry quick to find after damage. */
+/** UTF-8 never contains this byte, which makes the next entry quick to find after corruption. */
 const MAGIC = 0xff;
 const HEAD_FROM = 7;
 const FIELDS_FROM = 11;
@@ -112,7 +119,13 @@ export class EntryWriter {
    * Writes a job's state with one part, or else with its body. A copy passes the old `crc`, so corrupt content stays
    * detectable.
    */
-  job(job: Job, event: EventType | undefined, part: string | undefined, content: Uint8Array, crc?: number) {
+  job(
+    job: IndexedJob,
+    event: EventType | undefined,
+    part: string | undefined,
+    content: Uint8Array,
+    crc?: number,
+  ) {
     const out = this.#begin(part === undefined ? 'add' : 'update', event, job.id, content);
     const { history } = job;
     const { bytes } = out;
@@ -133,7 +146,7 @@ export class EntryWriter {
     const entries = history?.entries;
     // The count includes the change that this entry makes.
     let count = entries === undefined ? 0 : entries.size + entries.lost;
-    if (part && isEntry(part)) count += Number(content.length > 0) - Number(entries?.has(part) === true);
+    if (part && isStepEntry(part)) count += Number(content.length > 0) - Number(entries?.has(part) === true);
     if (count > 0) out.number(count);
     this.#end(crc);
   }
@@ -215,8 +228,8 @@ export class EntryReader {
   /** The entry's position in the batch, and its size. */
   position = FIRST_ENTRY;
   bytes = 0;
-  /** 'damaged' stands for bytes that are not a valid entry. They have no other fields. */
-  kind: EntryKind | 'damaged' = 'damaged';
+  /** 'corrupt' stands for bytes that are not a valid entry. They have no other fields. */
+  kind: EntryKind | 'corrupt' = 'corrupt';
   event: EventType | undefined = undefined;
   contentBytes = 0;
   /** Milliseconds since 1970. */
@@ -242,7 +255,7 @@ export class EntryReader {
     if (this.seek(position)) return true;
     let next = position + 1;
     while (this.#from + next < this.#end && !this.seek(next)) next++;
-    this.kind = 'damaged';
+    this.kind = 'corrupt';
     this.event = undefined;
     this.contentBytes = 0;
     this.position = position;
@@ -250,7 +263,7 @@ export class EntryReader {
     return true;
   }
 
-  /** Moves to the entry at a position. Returns false if its head is damaged. */
+  /** Moves to the entry at a position. Returns false if its head is corrupt. */
   seek(position: number): boolean {
     const decoder = this.#in;
     const { bytes } = decoder;
@@ -308,7 +321,7 @@ export class EntryReader {
     return lifetimeMs === -1 ? Number.POSITIVE_INFINITY : lifetimeMs;
   }
 
-  /** A view of the content, which may be damaged. */
+  /** A view of the content, which may be corrupt. */
   get rawContent(): Buffer {
     return this.#in.view(this.#contentFrom, this.contentBytes);
   }
@@ -317,7 +330,7 @@ export class EntryReader {
     return readInt32(this.#in.bytes, this.#from + this.position + HEAD_FROM);
   }
 
-  /** Returns a view of the content, or undefined if it is damaged. */
+  /** Returns a view of the content, or undefined if it is corrupt. */
   content(): Buffer | undefined {
     const content = this.rawContent;
     return (crc32c(content) | 0) === this.contentCrc ? content : undefined;

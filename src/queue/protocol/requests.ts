@@ -21,16 +21,16 @@ import {
 } from '../../rpc/protocol/schema/fields.ts';
 import { api } from '../../rpc/protocol/schema/message.ts';
 import type { JobAction, JobChanges } from '../core/actions.ts';
-import type { Delivery } from '../core/children.ts';
+import type { ChildDelivery } from '../core/children.ts';
 import { Decoder, type Encoder, readNewJob } from '../core/codec.ts';
 import type { Letters } from '../core/dead-letters.ts';
-import { Entry, type JobState, type Lease, type LeaseLoss } from '../core/job.ts';
+import { type GrantedLease, type JobState, type LeaseLoss, StepEntry } from '../core/job.ts';
 import type { JobFilter } from '../core/job-index.ts';
 import { requireDelay, requireName } from '../core/job-options.ts';
-import type { NewChild, PastAttempts, SequenceRange } from '../core/job-queue.ts';
 import type { Outcome } from '../core/outcomes.ts';
 import type { NewSchedule, Schedule } from '../core/schedules.ts';
 import type { QueueSettings, SettingChange, SettingsInput } from '../core/settings.ts';
+import type { NewChild, PastAttempts, SequenceRange } from '../core/state-machine.ts';
 import {
   MAX_JOB_NAME_BYTES,
   MAX_JOB_RESULT_BYTES,
@@ -93,7 +93,7 @@ export interface Commands {
     readonly (boolean | { readonly code: ErrorCode; readonly message: string })[],
   ];
   /** Comes from the leader of another queue, for the leader in `epoch`. It needs no sequence number. */
-  deliver: [Delivery & { readonly from: string; readonly epoch: number }, null];
+  deliver: [ChildDelivery & { readonly from: string; readonly epoch: number }, null];
   /** Comes from the leader of another queue, and needs no sequence number either. */
   deliverLetters: [Letters & { readonly from: string }, null];
   schedule: [{ readonly schedule: NewSchedule }, null];
@@ -182,7 +182,7 @@ export interface Queries {
     {
       readonly id: string;
       readonly after: string;
-      readonly lease?: Pick<Lease, 'worker' | 'number'> | undefined;
+      readonly lease?: Pick<GrantedLease, 'worker' | 'number'> | undefined;
     },
     { readonly names: readonly string[]; readonly last?: string | undefined; readonly loss?: LeaseLoss },
   ];
@@ -197,7 +197,7 @@ export const readQueue = api({
   name: 'ReadQueue',
   ...VERSIONS,
   request: { topic: string(), query: bytes() },
-  response: { ...ERROR, result: bytes(), /** Damaged content is null. */ data: bytes() },
+  response: { ...ERROR, result: bytes(), /** Corrupt content is null. */ data: bytes() },
 });
 
 /** The first request of each of a worker's epochs says who it is, and what it holds. */
@@ -335,7 +335,7 @@ export function readReports(encoded: Uint8Array): ReadReport[] {
     else if (type === 'progress') report = { type, progress: data };
     else if (type === 'cancel') report = { type, child: data.toString() };
     else if (type === 'step') {
-      const name = requireEntry(decoder.text(), data.length, (each) => each.startsWith(Entry.STEP));
+      const name = requireEntry(decoder.text(), data.length, (each) => each.startsWith(StepEntry.STEP));
       report = { type, content: data, name, child: readChild(decoder) };
     } else if (type === 'suspended') {
       const { events, timer } = JSON.parse(data.toString());

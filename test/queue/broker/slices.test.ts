@@ -6,7 +6,7 @@ import { GCProfiler } from 'node:v8';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { SendOptions } from '../../../src/engine/common/types.ts';
-import { startSlice } from '../../../src/queue/broker/step-runner.ts';
+import { startSlice } from '../../../src/queue/broker/task-runner.ts';
 import type { JobAction } from '../../../src/queue/core/actions.ts';
 import { Decoder, Encoder } from '../../../src/queue/core/codec.ts';
 import { MAX_JOB_STEPS, MAX_JOBS_PER_WORKER } from '../../../src/queue/limits.ts';

@@ -19,7 +19,7 @@ import { BatchWriter } from '../../../src/engine/log/batch/record-batch-writer.t
 import type { SegmentLog } from '../../../src/engine/log/segments/segment-log.ts';
 import type { Clock } from '../../../src/engine/platform/ports.ts';
 import { QueueCoordinator } from '../../../src/queue/broker/queue-coordinator.ts';
-import type { Slice } from '../../../src/queue/broker/step-runner.ts';
+import type { Slice } from '../../../src/queue/broker/task-runner.ts';
 import { OPTIONS_HEADER } from '../../../src/queue/protocol/requests.ts';
 import type { RequestClient, RequestContext, RequestHandler } from '../../../src/rpc/broker/context.ts';
 import type { Api } from '../../../src/rpc/protocol/schema/message.ts';

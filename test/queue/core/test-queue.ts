@@ -2,12 +2,12 @@
 
 import type { SendOptions } from '../../../src/engine/common/types.ts';
 import { Decoder, encodeBody, readBody } from '../../../src/queue/core/codec.ts';
-import type { EventType, Job, Journal, Location } from '../../../src/queue/core/job.ts';
+import type { EventType, IndexedJob, Journal, Location } from '../../../src/queue/core/job.ts';
 import { JobIndex } from '../../../src/queue/core/job-index.ts';
 import { DEFAULT_JOB_OPTIONS, newJob } from '../../../src/queue/core/job-options.ts';
-import { JobQueue } from '../../../src/queue/core/job-queue.ts';
 import type { Outcome } from '../../../src/queue/core/outcomes.ts';
 import type { SettingsInput } from '../../../src/queue/core/settings.ts';
+import { QueueStateMachine } from '../../../src/queue/core/state-machine.ts';
 import type { Task } from '../../../src/queue/core/task.ts';
 import type { Worker } from '../../../src/queue/core/workers.ts';
 
@@ -26,18 +26,18 @@ class MemoryJournal implements Journal {
   readonly events: string[] = [];
   readonly #contents: Uint8Array[] = [];
 
-  add(job: Job, body: Uint8Array): void {
+  add(job: IndexedJob, body: Uint8Array): void {
     job.offset = this.#contents.push(body) - 1;
   }
 
-  update(job: Job, event?: EventType, name?: string, content: Uint8Array | string = ''): void {
+  update(job: IndexedJob, event?: EventType, name?: string, content: Uint8Array | string = ''): void {
     if (event !== undefined) this.events.push(`${event} ${job.id}`);
     if (name === undefined) return;
     const part = { name, offset: this.#contents.push(Buffer.from(content)) - 1, position: 0, bytes: 0 };
     job.track().setPart(name, content.length === 0 ? undefined : part);
   }
 
-  remove(job: Job, event?: EventType): void {
+  remove(job: IndexedJob, event?: EventType): void {
     if (event !== undefined) this.events.push(`${event} ${job.id}`);
   }
 
@@ -56,7 +56,7 @@ class MemoryJournal implements Journal {
 
 export class TestQueue {
   readonly journal = new MemoryJournal();
-  readonly jobs: JobQueue;
+  readonly jobs: QueueStateMachine;
   readonly warnings: string[] = [];
   wallMs = Date.UTC(2027, 0, 1);
   #nowMs = 0;
@@ -64,8 +64,13 @@ export class TestQueue {
   readonly #leases = new Map<string, readonly [Worker, number]>();
 
   constructor(settings: SettingsInput = {}) {
-    this.jobs = new JobQueue('q', this.journal, new JobIndex(), this.#nowMs, this.wallMs, (message) =>
-      this.warnings.push(message),
+    this.jobs = new QueueStateMachine(
+      'q',
+      this.journal,
+      new JobIndex(),
+      this.#nowMs,
+      this.wallMs,
+      (message) => this.warnings.push(message),
     );
     this.configure(settings);
   }
@@ -144,7 +149,7 @@ export class TestQueue {
   }
 
   value(id: string): string {
-    return String(readBody(new Decoder(this.journal.read(this.jobs.get(id) as Job))).value);
+    return String(readBody(new Decoder(this.journal.read(this.jobs.get(id) as IndexedJob))).value);
   }
 
   errors(id: string): { readonly code?: string; readonly attempt: number }[] {

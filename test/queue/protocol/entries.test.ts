@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { matchesCrc, writeBaseOffset } from '../../../src/engine/log/batch/record-batch.ts';
-import { Job } from '../../../src/queue/core/job.ts';
+import { IndexedJob } from '../../../src/queue/core/job.ts';
 import { parseJobOptions } from '../../../src/queue/core/job-options.ts';
 import { EntryWriter, hasEntries } from '../../../src/queue/protocol/entries.ts';
 import { readEntries } from './read-entries.ts';
@@ -29,7 +29,7 @@ function batchOf(write: (writer: EntryWriter) => void, offset = OFFSET): Buffer 
 
 function sample(value: Uint8Array = Buffer.from('value')): Buffer {
   return batchOf((writer) => {
-    const job = new Job('é', 'k', parseJobOptions('{"priority":2}'));
+    const job = new IndexedJob('é', 'k', parseJobOptions('{"priority":2}'));
     Object.assign(job, { state: 'delayed', sequence: 3, firstSequence: 1, timeMs: NOW_MS + 500 });
     writer.job(job, undefined, undefined, value);
     const lease = { worker: 'w', number: 4, key: 'k', job };
@@ -109,7 +109,7 @@ function assertDamageIsContained(batch: Buffer): void {
       const isInContent = bit >> 3 >= hit.position + hit.bytes - (hit.content as Buffer).length;
       assert.equal(
         [kind, position, bytes, content],
-        [isInContent ? hit.kind : 'damaged', hit.position, hit.bytes, undefined],
+        [isInContent ? hit.kind : 'corrupt', hit.position, hit.bytes, undefined],
       );
       assert.is(JSON.stringify(entries), JSON.stringify(intact.filter((entry) => entry !== hit)));
     }

@@ -23,7 +23,7 @@ export function readEntries(batch: Uint8Array): Entry[] {
   const entries: Entry[] = [];
   for (const reader = new EntryReader(batch, 0); reader.next(); ) {
     const { kind, position, bytes, event } = reader;
-    const isValid = kind !== 'damaged';
+    const isValid = kind !== 'corrupt';
     entries.push({
       kind,
       position,

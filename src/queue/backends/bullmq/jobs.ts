@@ -11,7 +11,7 @@ import { type Body, decodeTrace, encodeTrace } from '../../core/codec.ts';
 import { DEFAULT_JOB_OPTIONS, type JobOptions, jobOptions, parseJobOptions } from '../../core/job-options.ts';
 import { stalledError } from '../../core/outcomes.ts';
 import { parseTickId, tickId } from '../../core/schedules.ts';
-import { parseEntry } from '../../core/steps.ts';
+import { parseObject } from '../../core/steps.ts';
 import {
   MAX_JOB_ATTEMPTS,
   MAX_JOB_DELAY_MS,
@@ -195,7 +195,7 @@ export function bodyOf({ data, opts }: JobData): Omit<Body, 'sentAt'> {
   const metadata = opts.telemetry?.metadata;
   const text = encoding === undefined ? JSON.stringify(data) : (data as string);
   return {
-    trace: metadata === undefined ? undefined : encodeTrace(parseEntry(metadata) ?? {}),
+    trace: metadata === undefined ? undefined : encodeTrace(parseObject(metadata) ?? {}),
     value: encoding === 'null' ? null : Buffer.from(text, encoding),
     nonce: opts.tidemark?.nonce,
   };
@@ -289,7 +289,7 @@ export function errorsOf({
   const stacks = stacktrace?.length || !failedReason ? (stacktrace ?? []) : [''];
   const errors = stacks.map((text, index): JobError => {
     const end = text.lastIndexOf('\n');
-    const ours = parseEntry<JobError>(text.slice(end + 1));
+    const ours = parseObject<JobError>(text.slice(end + 1));
     if (ours?.attempt !== undefined) return end > 0 ? { ...ours, stack: text.slice(0, end) } : ours;
     const [, name = 'Error', message = ''] = /^(\w+): (.*)/.exec(text) ?? [];
     const isLast = index === stacks.length - 1;

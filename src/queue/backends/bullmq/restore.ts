@@ -7,7 +7,7 @@ import type * as Bull from 'bullmq';
 import { TidemarkError } from '../../../engine/common/errors.ts';
 import { epochMs } from '../../../engine/platform/clock.ts';
 import { restoredJob, type StoredJob } from '../../client/backend.ts';
-import { Entry, isEvent } from '../../core/job.ts';
+import { isEvent, StepEntry } from '../../core/job.ts';
 import { queueError } from '../../core/outcomes.ts';
 import { parseCursor } from './indexes.ts';
 import {
@@ -135,7 +135,7 @@ async function replay(store: Store, job: Bull.Job, original: StoredJob): Promise
       );
   }
   if (failures === 0 && !isFailed) {
-    if (!entries.some(([name]) => name.startsWith(Entry.STEP))) await job.log(NOT_RUN);
+    if (!entries.some(([name]) => name.startsWith(StepEntry.STEP))) await job.log(NOT_RUN);
     await job.moveToDelayed(epochMs() + PARKED_MS, TOKEN);
     return true;
   }

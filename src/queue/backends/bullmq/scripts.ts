@@ -14,7 +14,7 @@
 //   due       stores the time `at` which the job will next be waiting. Resuming a job stores that too.
 //   refund    gives back what the job's start has taken from the queue's rate limit.
 
-import { Entry } from '../../core/job.ts';
+import { StepEntry } from '../../core/job.ts';
 
 export type ScriptName =
   | 'check'
@@ -33,7 +33,7 @@ export const DUE_OPTION = 'tidemarkDueAt';
 /** The first outcome of a child counts, unless the child has been retried with success. */
 const SUCCESS = '{"state":"completed"';
 /** Of timers, the last counts. */
-const TIMER = JSON.stringify(Entry.TIMER);
+const TIMER = JSON.stringify(StepEntry.TIMER);
 
 export const LUA = `
 local a, call, key = cjson.decode(ARGV[1]), redis.call, KEYS[1]

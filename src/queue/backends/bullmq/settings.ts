@@ -7,7 +7,7 @@ import {
   type QueueSettings,
   type SettingsInput,
 } from '../../core/settings.ts';
-import { parseEntry } from '../../core/steps.ts';
+import { parseObject } from '../../core/steps.ts';
 import { unsupported } from './jobs.ts';
 import type { Store } from './store.ts';
 
@@ -26,7 +26,7 @@ export function requireSupported({ orderBy, limit, keep, deadLetter }: SettingsI
 }
 
 export function keepOf(meta: object): QueueSettings['keep'] {
-  return parseEntry((meta as Record<string, string>)[KEEP_FIELD]) ?? DEFAULT_KEEP;
+  return parseObject((meta as Record<string, string>)[KEEP_FIELD]) ?? DEFAULT_KEEP;
 }
 
 export async function readSettings(queue: Bull.Queue): Promise<QueueSettings> {

@@ -12,9 +12,9 @@ import { type ChildJob, foreignChild } from '../../client/backend.ts';
 import type { StepEntries } from '../../client/step-entries.ts';
 import type { JobReference } from '../../client/types.ts';
 import { jobNotFound } from '../../core/actions.ts';
-import { Entry, isEntry } from '../../core/job.ts';
+import { isStepEntry, StepEntry } from '../../core/job.ts';
 import type { Outcome } from '../../core/outcomes.ts';
-import { entryAfterRetry, parseEntry, type StoredEvent } from '../../core/steps.ts';
+import { entryAfterRetry, parseObject, type StoredEvent } from '../../core/steps.ts';
 import { MAX_JOB_SIGNALS, MAX_JOB_STEP_BYTES, MAX_JOB_STEPS } from '../../limits.ts';
 import {
   errorsOf,
@@ -62,8 +62,8 @@ export async function readEntries({ queue }: Store, jobId: string): Promise<Step
   const entries = new Map<string, string>();
   for (const line of logs) {
     const [quoted] = /^"(?:[^"\\]|\\.)*" /.exec(line) ?? [''];
-    const { name = '' } = parseEntry<{ name: string }>(`{"name":${quoted}}`) ?? {};
-    if (isEntry(name)) entries.set(name, line.slice(quoted.length));
+    const { name = '' } = parseObject<{ name: string }>(`{"name":${quoted}}`) ?? {};
+    if (isStepEntry(name)) entries.set(name, line.slice(quoted.length));
   }
   return entries;
 }
@@ -184,11 +184,11 @@ export async function endTimer(store: Store, job: Bull.Job): Promise<boolean> {
 }
 
 function onTimer(store: Store, { timer: content, ...job }: Helped): Promise<boolean> {
-  return addEvent(store, job, Entry.TIMER, JSON.stringify({ time: epochMs(), content }));
+  return addEvent(store, job, StepEntry.TIMER, JSON.stringify({ time: epochMs(), content }));
 }
 
 async function addOutcome(store: Store, parent: JobRef, child: JobRef, end: Omit<StoredEvent, 'time'>) {
-  const [name, time] = [Entry.CHILD + fromBullId(child.jobId), epochMs()];
+  const [name, time] = [StepEntry.CHILD + fromBullId(child.jobId), epochMs()];
   const line = lineOf(name, JSON.stringify({ ...end, time }));
   if ((await run(store, 'event', parent, { ...line, maxBytes: MAX_JOB_STEP_BYTES })) === 'rejected')
     await addEvent(store, parent, name, JSON.stringify({ state: 'dropped', time } satisfies StoredEvent));
@@ -235,7 +235,7 @@ export async function runHelper(store: Store, helper: Bull.Job<Helped>): Promise
     const isOver = job === undefined || results.length > 0;
     if (parent !== undefined && (isOver || reason !== undefined)) {
       const announced = results.length > 0 ? undefined : (await queue.getJob(helper.id as string))?.progress;
-      const end = outcomeOf(results, reason, parseEntry(String(announced)), job ?? helper);
+      const end = outcomeOf(results, reason, parseObject(String(announced)), job ?? helper);
       await addOutcome(store, parent, ref, end);
     }
     if (isOver) break;

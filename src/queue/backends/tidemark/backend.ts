@@ -30,9 +30,9 @@ import { Decoder, decodeBody, Encoder, estimateBody, writeNewJob } from '../../c
 import { isFinished, Part } from '../../core/job.ts';
 import type { JobFilter } from '../../core/job-index.ts';
 import { parseJobOptions } from '../../core/job-options.ts';
-import type { PastAttempts, SequenceRange } from '../../core/job-queue.ts';
 import type { NewSchedule, Schedule } from '../../core/schedules.ts';
 import { isQueue, type QueueSettings, type SettingsInput } from '../../core/settings.ts';
+import type { PastAttempts, SequenceRange } from '../../core/state-machine.ts';
 import { MAX_QUEUE_REQUEST_BYTES } from '../../limits.ts';
 import {
   alterQueue,
@@ -537,6 +537,6 @@ function decodeJob(summary: JobSummary, data: Decoder, entries: StepEntries): St
 }
 
 function corruptPart(what: string, attempt: number, time: number): JobError {
-  const message = `The stored ${what} is damaged: it does not match its checksum.`;
+  const message = `The stored ${what} is corrupt: it does not match its checksum.`;
   return { name: 'TidemarkError', code: 'CORRUPT_MESSAGE', message, attempt, time };
 }

@@ -20,8 +20,8 @@ import { leaseError } from '../../core/actions.ts';
 import { Decoder, Encoder, writeNewJob } from '../../core/codec.ts';
 import type { LeaseLoss } from '../../core/job.ts';
 import { type JobOptions, parseJobOptions } from '../../core/job-options.ts';
-import type { NewChild } from '../../core/job-queue.ts';
 import type { Outcome } from '../../core/outcomes.ts';
+import type { NewChild } from '../../core/state-machine.ts';
 import { MAX_QUEUE_REQUEST_BYTES } from '../../limits.ts';
 import {
   decodeJson,

@@ -78,7 +78,7 @@ export class QueueLeader implements SessionListener {
 
   /**
    * Repeats a request until it succeeds or the deadline has passed. `prepare` runs before each attempt. Gives up
-   * at once if a failed disk or a damaged log makes waiting pointless.
+   * at once if a failed disk or a corrupt log makes waiting pointless.
    */
   async request<Q, A extends QueueResponse>(
     api: RequestType<Q, A>,

@@ -11,22 +11,22 @@
 import { argumentError, type ErrorCode, type TidemarkError } from '../../engine/common/errors.ts';
 import { MAX_JOB_DELAY_MS, MAX_JOB_ERRORS, MAX_JOB_SIGNALS, MAX_JOB_STEPS } from '../limits.ts';
 import { isAllowed, isNeeded, type JobAction, type JobChanges, tooManySignals } from './actions.ts';
-import { type Address, Children } from './children.ts';
+import { Children, type QueueAddress } from './children.ts';
 import { Decoder, Encoder, encodeBody, hasValue, NO_BODY, readNewJob, writeNewJob } from './codec.ts';
 import { DeadLetters } from './dead-letters.ts';
 import {
   bySequence,
-  Entry,
   type EventType,
   FINISHED_STATES,
   type FinishedState,
+  type GrantedLease,
+  IndexedJob,
   isFinished,
-  Job,
   type JobState,
   type Journal,
-  type Lease,
   type LeaseLoss,
   Part,
+  StepEntry,
   type StoredPart,
   type StoredRecord,
   type StoredState,
@@ -44,7 +44,7 @@ import {
   type SettingChange,
   type SettingsInput,
 } from './settings.ts';
-import { entryAfterRetry, parseEntry, resumeDelayMs } from './steps.ts';
+import { entryAfterRetry, parseObject, resumeDelayMs } from './steps.ts';
 import type { Task } from './task.ts';
 import { type StoredWorker, type Worker, type WorkerIdentity, Workers } from './workers.ts';
 
@@ -59,7 +59,7 @@ const MAX_ENTRIES = 5 * MAX_JOB_STEPS + MAX_JOB_SIGNALS;
 
 /** A child, which is sent together with the step that calls it. */
 export interface NewChild {
-  readonly to: Address;
+  readonly to: QueueAddress;
   readonly job: NewJob;
   /** The job and its body, written by writeNewJob(). */
   readonly encoded: Uint8Array;
@@ -81,7 +81,7 @@ export type SequenceRange = readonly [after: number, last: number];
  * has no clock, no randomness and no I/O: call `setTime` and `advance` before anything else. A method that
  * throws a TidemarkError has changed nothing.
  */
-export class JobQueue {
+export class QueueStateMachine {
   readonly name: string;
   readonly workers: Workers;
   readonly schedules: Schedules;
@@ -127,12 +127,12 @@ export class JobQueue {
     this.#isPaused = journal.get('paused') !== undefined;
     this.#sequence = (journal.get('sequence')?.value as number) ?? 0;
     this.#scheduler = new Scheduler(this.#settings);
-    const leases: Lease[] = [];
+    const leases: GrantedLease[] = [];
     for (const [name, { value, untilMs }] of records) {
       const [kind] = name.split(' ', 1);
       if (kind === 'worker') this.workers.restore(value as StoredWorker, this.#nowMs);
       else if (kind === 'schedule') this.schedules.restore(value as Schedule);
-      else if (kind === 'lease') leases.push(value as Lease);
+      else if (kind === 'lease') leases.push(value as GrantedLease);
       else if (kind === 'start') {
         const start = startOfName(name, untilMs);
         this.#restoreStart(start);
@@ -163,11 +163,11 @@ export class JobQueue {
   }
 
   /** Returns for how long a waiting job has been waiting, in whole milliseconds. */
-  waitedMs(job: Job): number {
+  waitedMs(job: IndexedJob): number {
     return Math.max(0, Math.round(this.#nowMs - job.timeMs));
   }
 
-  get(id: string): Job | undefined {
+  get(id: string): IndexedJob | undefined {
     const job = this.#jobs.get(id);
     return job?.state === 'reserved' ? undefined : job;
   }
@@ -250,11 +250,11 @@ export class JobQueue {
   /** Removes the oldest job in this state if it exceeds the retention. Its id may stay reserved. */
   #evict(state: FinishedState): boolean {
     if (this.#retentionDueMs(state) > this.#nowMs) return false;
-    const job = this.#jobs.inState(state).first as Job;
+    const job = this.#jobs.inState(state).first as IndexedJob;
     this.#delete(job);
     const untilMs = this.#takenUntilMs(job);
     if (untilMs > this.#nowMs)
-      this.#add(new Job(job.id, undefined, job.options), 'reserved', untilMs, NO_BODY);
+      this.#add(new IndexedJob(job.id, undefined, job.options), 'reserved', untilMs, NO_BODY);
     return true;
   }
 
@@ -273,7 +273,7 @@ export class JobQueue {
       }
       this.#delete(before);
     }
-    const job = new Job(id, key, options);
+    const job = new IndexedJob(id, key, options);
     this.#add(job, delayMs > 0 ? 'delayed' : 'waiting', this.#after(delayMs), body, firstSequence);
     return true;
   }
@@ -282,10 +282,10 @@ export class JobQueue {
   adopt(input: NewJob, body: Uint8Array, { failures, isFailed, errors, entries }: PastAttempts): boolean {
     if (this.#jobs.get(input.id) !== undefined) return false;
     this.send(input, body);
-    const job = this.#jobs.get(input.id) as Job;
+    const job = this.#jobs.get(input.id) as IndexedJob;
     // A job that has started no longer expires.
     this.#unlink(job);
-    if (failures > 0 || entries.some(([name]) => name.startsWith(Entry.STEP)))
+    if (failures > 0 || entries.some(([name]) => name.startsWith(StepEntry.STEP)))
       Object.assign(job.track(), { failures, startedMs: this.#nowMs });
     this.#link(job);
     for (const [name, content] of entries) this.#journal.update(job, undefined, name, content);
@@ -297,7 +297,7 @@ export class JobQueue {
   }
 
   /** Deletes a job that another queue has adopted. It must not be running. */
-  discard(job: Job): void {
+  discard(job: IndexedJob): void {
     this.#delete(job, 'moved');
   }
 
@@ -305,17 +305,17 @@ export class JobQueue {
   addFailed(input: NewJob, error: TidemarkError): void {
     if (this.#jobs.get(input.id) !== undefined) return;
     this.send(input, NO_BODY);
-    this.reject(this.#jobs.get(input.id) as Job, error.code, error.message);
+    this.reject(this.#jobs.get(input.id) as IndexedJob, error.code, error.message);
   }
 
   /** Fails an unfinished job without another attempt. */
-  reject(job: Job, code: ErrorCode, message: string): void {
+  reject(job: IndexedJob, code: ErrorCode, message: string): void {
     this.#interrupt(job);
     this.#finish(job, 'failed', ...this.#errorPart(job, queueError(code, message)));
   }
 
-  rejectDamaged(job: Job): void {
-    const message = 'The stored job is damaged: it does not match its checksum. Send it again.';
+  rejectCorrupt(job: IndexedJob): void {
+    const message = 'The stored job is corrupt: it does not match its checksum. Send it again.';
     this.reject(job, 'CORRUPT_MESSAGE', message);
   }
 
@@ -342,7 +342,7 @@ export class JobQueue {
     range?: SequenceRange,
   ): { count: number; next?: SequenceRange } {
     const [after, last] = range ?? [0, this.#sequence];
-    const found: Job[] = [];
+    const found: IndexedJob[] = [];
     let next: SequenceRange | undefined;
     let [scanned, bytes] = [0, 0];
     for (const job of this.#jobs.arrivals(after)) {
@@ -379,7 +379,7 @@ export class JobQueue {
   }
 
   /** Call this when a job has a new event. */
-  resume(job: Job): void {
+  resume(job: IndexedJob): void {
     if (job.state !== 'suspended') return;
     const delayMs = resumeDelayMs(job.history?.entries?.calls ?? 0);
     const timeMs = this.#after(delayMs);
@@ -389,29 +389,29 @@ export class JobQueue {
   }
 
   /** The end of a timer is an event, so that it does not depend on the wall clock. */
-  #endTimer(job: Job): true {
+  #endTimer(job: IndexedJob): true {
     const content = this.#text(job.part(Part.NEXT_TIMER));
     this.#move(job, 'waiting', this.#nowMs);
     this.#journal.update(job, undefined, Part.NEXT_TIMER, '');
     if (content !== undefined)
-      this.#journal.update(job, undefined, Entry.TIMER, JSON.stringify({ time: this.#wallMs, content }));
+      this.#journal.update(job, undefined, StepEntry.TIMER, JSON.stringify({ time: this.#wallMs, content }));
     return true;
   }
 
-  /** Returns undefined if the part is missing or damaged. */
+  /** Returns undefined if the part is missing or corrupt. */
   #text(part: StoredPart | undefined): string | undefined {
     const bytes = part && this.#journal.read(part);
     return bytes && Buffer.from(bytes).toString();
   }
 
-  #cancel(job: Job): void {
+  #cancel(job: IndexedJob): void {
     if (job.part(Part.SUCCESSOR)) this.#journal.update(job, undefined, Part.SUCCESSOR, '');
     this.#interrupt(job);
     this.#finish(job, 'cancelled');
   }
 
-  #retry(job: Job): void {
-    const error = job.state === 'failed' ? parseEntry(this.#text(job.lastError)) : undefined;
+  #retry(job: IndexedJob): void {
+    const error = job.state === 'failed' ? parseObject(this.#text(job.lastError)) : undefined;
     const step = entryAfterRetry(error, (name) => this.#text(job.part(name)));
     if (step !== undefined) this.#journal.update(job, undefined, step.name, step.content);
     Object.assign(job.track(), { failures: 0, stalls: 0, startedMs: undefined });
@@ -424,12 +424,12 @@ export class JobQueue {
         'INVALID_RECORD',
         'The job cannot run, because its value was not stored. Send it again.',
       );
-    else if (job.history?.entries?.lost) this.rejectDamaged(job);
+    else if (job.history?.entries?.lost) this.rejectCorrupt(job);
   }
 
-  #reschedule(job: Job, { delayMs, priority }: JobChanges): void {
+  #reschedule(job: IndexedJob, { delayMs, priority }: JobChanges): void {
     const options = jobOptions({ priority }, job.options);
-    // The options are stored with the body. A damaged body fails its job later.
+    // The options are stored with the body. A corrupt body fails its job later.
     const body = options === job.options ? undefined : this.#journal.read(job);
     if (body !== undefined) {
       this.#unlink(job);
@@ -545,7 +545,7 @@ export class JobQueue {
   }
 
   /** Returns the job that this worker may start now. */
-  next(worker: Worker): Job | undefined {
+  next(worker: Worker): IndexedJob | undefined {
     if (!this.#mayStart || !worker.isActive) return undefined;
     const job = this.workers.choose(worker, this.#scheduler.next, this.#scheduler.nextAlone);
     // An expired job must not start while `advance` works through a long list of timers.
@@ -553,7 +553,7 @@ export class JobQueue {
   }
 
   /** Leases the job that `next` has returned. Returns the number of the lease. */
-  start(job: Job, worker: Worker): number {
+  start(job: IndexedJob, worker: Worker): number {
     const { rate, perKey } = this.#settings.limit;
     const number = worker.nextLease;
     this.#lease(job, worker, number);
@@ -575,7 +575,7 @@ export class JobQueue {
     number: number,
     name: string,
     content: Uint8Array,
-    sendChild?: (parent: Job) => void,
+    sendChild?: (parent: IndexedJob) => void,
   ): boolean {
     const job = worker.leases.get(number)?.job;
     if (job === undefined) return false;
@@ -637,7 +637,7 @@ export class JobQueue {
     return true;
   }
 
-  #lease(job: Job, worker: Worker, number: number): void {
+  #lease(job: IndexedJob, worker: Worker, number: number): void {
     const lease = { worker: worker.identity.id, number, key: job.key, job };
     this.#addLease(worker, lease);
     this.#unlink(job);
@@ -650,25 +650,25 @@ export class JobQueue {
     this.#journal.update(job);
   }
 
-  #addLease(worker: Worker, lease: Lease): void {
+  #addLease(worker: Worker, lease: GrantedLease): void {
     this.workers.addLease(worker, lease);
     this.#scheduler.countRunning(lease.key, 1);
   }
 
-  #endLease(worker: Worker, lease: Lease): void {
+  #endLease(worker: Worker, lease: GrantedLease): void {
     this.workers.deleteLease(worker, lease);
     this.#scheduler.countRunning(lease.key, -1);
     if (lease.job === undefined) this.#journal.put(`lease ${lease.worker} ${lease.number}`, undefined);
   }
 
   /** Lets a lease outlive its job's run. The job no longer stores the lease, so it gets its own record. */
-  #detach(lease: Lease): void {
+  #detach(lease: GrantedLease): void {
     lease.job = undefined;
     this.#journal.put(`lease ${lease.worker} ${lease.number}`, lease);
   }
 
   /** Tells the worker of a running job to abort its handler. */
-  #interrupt(job: Job): void {
+  #interrupt(job: IndexedJob): void {
     const lease = job.state === 'running' ? job.history?.lease : undefined;
     if (lease === undefined) return;
     this.#detach(lease);
@@ -698,7 +698,7 @@ export class JobQueue {
     }
   }
 
-  #stall(job: Job): void {
+  #stall(job: IndexedJob): void {
     const stalls = ++job.track().stalls;
     if (stalls <= job.options.maxStalls) {
       this.#putBack(job, 'stalled');
@@ -710,7 +710,7 @@ export class JobQueue {
   // Changes of state
 
   /** Makes a running job wait again, at its old place in line. */
-  #putBack(job: Job, event?: EventType): void {
+  #putBack(job: IndexedJob, event?: EventType): void {
     this.#unlink(job);
     job.state = 'waiting';
     job.timeMs = this.#nowMs;
@@ -719,7 +719,7 @@ export class JobQueue {
   }
 
   /** Sends a job to the back of the line of a state, unless key order needs it to keep its place. */
-  #move(job: Job, state: JobState, timeMs: number): void {
+  #move(job: IndexedJob, state: JobState, timeMs: number): void {
     const keepsPlace = !isFinished(state) && this.#scheduler.keepsPlace(job);
     this.#unlink(job);
     job.state = state;
@@ -729,7 +729,7 @@ export class JobQueue {
     this.#link(job);
   }
 
-  #finish(job: Job, state: FinishedState, part?: string, content?: Uint8Array | string): void {
+  #finish(job: IndexedJob, state: FinishedState, part?: string, content?: Uint8Array | string): void {
     this.#move(job, state, this.#nowMs);
     this.#journal.update(job, state, part, content);
     this.children.onEnded(job, false);
@@ -742,8 +742,8 @@ export class JobQueue {
     const bytes = this.#journal.read(successor);
     this.#delete(job);
     if (bytes === undefined) {
-      this.#add(new Job(job.id, job.key, job.options), 'waiting', this.#nowMs, NO_BODY);
-      this.rejectDamaged(this.#jobs.get(job.id) as Job);
+      this.#add(new IndexedJob(job.id, job.key, job.options), 'waiting', this.#nowMs, NO_BODY);
+      this.rejectCorrupt(this.#jobs.get(job.id) as IndexedJob);
       return;
     }
     const decoder = new Decoder(bytes);
@@ -753,14 +753,14 @@ export class JobQueue {
   }
 
   /** Returns the name and the content of the part for a new error, and drops the oldest of too many. */
-  #errorPart(job: Job, error: ErrorData): [name: string, content: string] {
+  #errorPart(job: IndexedJob, error: ErrorData): [name: string, content: string] {
     const numbers = job.errorNumbers;
     if (numbers.length >= MAX_JOB_ERRORS) this.#journal.update(job, undefined, Part.ERROR + numbers[0], '');
     const content = JSON.stringify({ ...error, attempt: job.track().failures + 1, time: this.#wallMs });
     return [Part.ERROR + ((numbers.at(-1) ?? 0) + 1), content];
   }
 
-  #add(job: Job, state: StoredState, timeMs: number, body: Uint8Array, firstSequence?: number): void {
+  #add(job: IndexedJob, state: StoredState, timeMs: number, body: Uint8Array, firstSequence?: number): void {
     job.state = state;
     job.timeMs = timeMs;
     job.sequence = ++this.#sequence;
@@ -770,7 +770,7 @@ export class JobQueue {
     this.#journal.add(job, body);
   }
 
-  #delete(job: Job, event?: EventType): void {
+  #delete(job: IndexedJob, event?: EventType): void {
     this.children.onEnded(job, true);
     this.#unlink(job);
     this.#jobs.delete(job);
@@ -778,12 +778,12 @@ export class JobQueue {
   }
 
   /** Adds a job to the indexes. Whatever orders them may change only between `#unlink` and `#link`. */
-  #link(job: Job): void {
+  #link(job: IndexedJob): void {
     this.#jobs.link(job);
     this.#scheduler.add(job);
   }
 
-  #unlink(job: Job): void {
+  #unlink(job: IndexedJob): void {
     this.#jobs.unlink(job);
     this.#scheduler.delete(job);
   }
@@ -793,25 +793,25 @@ export class JobQueue {
     return delayMs === 0 ? this.#nowMs : this.#nowMs + delayMs + 1;
   }
 
-  #takenUntilMs({ state, timeMs, options }: Job): number {
+  #takenUntilMs({ state, timeMs, options }: IndexedJob): number {
     if (state === 'reserved') return timeMs;
     return isFinished(state) ? timeMs + options.uniqueForMs : Number.POSITIVE_INFINITY;
   }
 
-  /** Indexes the restored jobs. Damage to the journal may have cost a job its body, a step or its worker. */
-  *#restoreJobs(leases: Lease[]): Task {
-    const damaged: Job[] = [];
-    const parents: Job[] = [];
+  /** Indexes the restored jobs. Corruption to the journal may have cost a job its body, a step or its worker. */
+  *#restoreJobs(leases: GrantedLease[]): Task {
+    const corrupt: IndexedJob[] = [];
+    const parents: IndexedJob[] = [];
     for (const job of this.#jobs.arrivals()) {
       this.#sequence = Math.max(this.#sequence, job.sequence);
       if (job.sequence > 0) this.#link(job);
-      if (job.state === 'running') leases.push(job.track().lease as Lease);
-      if (job.offset === -1 || job.history?.entries?.lost) damaged.push(job);
+      if (job.state === 'running') leases.push(job.track().lease as GrantedLease);
+      if (job.offset === -1 || job.history?.entries?.lost) corrupt.push(job);
       if (job.history?.entries?.calls) parents.push(job);
       yield;
     }
-    // The stand-in for a damaged entry has no number yet.
-    for (const job of damaged.filter(({ sequence }) => sequence === 0)) {
+    // The stand-in for a corrupt entry has no number yet.
+    for (const job of corrupt.filter(({ sequence }) => sequence === 0)) {
       this.#jobs.delete(job);
       job.sequence = ++this.#sequence;
       job.firstSequence = job.sequence;
@@ -822,7 +822,7 @@ export class JobQueue {
     for (const lease of leases) {
       const identity = { id: lease.worker, concurrency: 0, process: '', client: '', leaseMs: 0, epoch: -1 };
       const worker = this.workers.get(lease.worker) ?? this.workers.restore(identity, this.#nowMs);
-      // A lease occurs twice if the entry that has ended a run is damaged. Such a job runs again.
+      // A lease occurs twice if the entry that has ended a run is corrupt. Such a job runs again.
       if (!worker.leases.has(lease.number)) this.#addLease(worker, lease);
       else {
         this.settle(worker, lease.number, { type: 'released' }, true);
@@ -831,9 +831,9 @@ export class JobQueue {
       yield;
     }
     for (const job of parents) yield* this.children.failLostCalls(job);
-    for (const job of damaged) {
+    for (const job of corrupt) {
       if (job.offset === -1) this.#journal.add(job, NO_BODY);
-      if (job.state !== 'reserved' && !isFinished(job.state)) this.rejectDamaged(job);
+      if (job.state !== 'reserved' && !isFinished(job.state)) this.rejectCorrupt(job);
       yield;
     }
   }

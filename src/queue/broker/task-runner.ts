@@ -14,18 +14,18 @@ export function startSlice(clock: Pick<Clock, 'nowMs'>): Slice {
   return () => clock.nowMs() >= endMs;
 }
 
-export interface Step {
+export interface QueuedTask {
   readonly task: Task;
-  /** Called instead if the queue closes before the step has started. */
+  /** Called instead if the queue closes before the task has started. */
   readonly reject: (error: TidemarkError) => void;
 }
 
-/** Runs the steps of one queue in order. A step that outlasts its slice goes on in the next, and the others wait. */
-export class StepRunner {
+/** Runs the tasks of one queue in order. A task that outlasts its slice goes on in the next, and the others wait. */
+export class TaskRunner {
   readonly #log: QueueLog;
-  readonly #waiting: Step[] = [];
+  readonly #waiting: QueuedTask[] = [];
   #current: Task | undefined;
-  /** True unless the last call of `run` has finished all its steps. */
+  /** True unless the last call of `run` has finished all its tasks. */
   isBusy = true;
 
   constructor(log: QueueLog, first: Task) {
@@ -33,15 +33,15 @@ export class StepRunner {
     this.#current = first;
   }
 
-  add(step: Step): void {
-    this.#waiting.push(step);
+  add(queued: QueuedTask): void {
+    this.#waiting.push(queued);
   }
 
   get hasWork(): boolean {
     return this.#current !== undefined || this.#waiting.length > 0;
   }
 
-  /** Makes some progress even if the slice is over. Steps that are added meanwhile wait for the next call. */
+  /** Makes some progress even if the slice is over. Tasks that are added meanwhile wait for the next call. */
   run(isOver: Slice): void {
     this.isBusy = true;
     for (let left = this.#waiting.length; this.#current !== undefined || left > 0; ) {
