@@ -213,7 +213,7 @@ export const queueFaults: readonly PlantedFault[] = [
   {
     name: 'a stale worker stores its step',
     seed: 3,
-    module: 'queue/core/state-machine',
+    module: 'queue/core/workers',
     find: 'expired?.worker === identity.id && expired.number === number',
     replace: '(job.history?.entries || (expired?.worker === identity.id && expired.number === number))',
   },

@@ -2,11 +2,12 @@ import { argumentError, requireInteger, show, TidemarkError } from '../../engine
 import type { RequestClient } from '../../rpc/broker/context.ts';
 import type { Permissions } from '../../rpc/broker/permissions.ts';
 import type { Message } from '../../rpc/protocol/schema/types.ts';
+import type { NewChild } from '../core/children.ts';
 import { Encoder } from '../core/codec.ts';
 import type { IndexedJob, LeaseLoss } from '../core/job.ts';
 import { requireName } from '../core/job-options.ts';
 import { type ErrorData, queueError } from '../core/outcomes.ts';
-import type { NewChild, QueueStateMachine } from '../core/state-machine.ts';
+import type { QueueStateMachine } from '../core/state-machine.ts';
 import type { Task } from '../core/task.ts';
 import type { Worker } from '../core/workers.ts';
 import {
@@ -48,6 +49,7 @@ export interface Leased {
 }
 
 type SettleRequest = Message<typeof settleJobs.request.fields>;
+type StepReport = Extract<ReadReport['report'], { type: 'step' }>;
 type PollRequest = Message<typeof pollJobs.request.fields>;
 
 /** What a leader knows of one epoch of a worker. It is not stored: a worker joins each new leader. */
@@ -107,17 +109,9 @@ export class Dispatcher {
       if (worker.leases.get(lease)?.job === undefined && !losses.has(lease)) losses.set(lease, 'cancelled');
     const storedLosses = losses.size;
     if (storedLosses > joinLosses) queue.workers.setLosses(worker, [...losses]);
-    for (const { lease, report, isRunning } of reports) {
-      let isAccepted: boolean;
-      if (report.type === 'progress') isAccepted = queue.progress(worker, lease, report.progress);
-      else if (report.type === 'cancel') isAccepted = queue.cancelChild(worker, lease, report.child);
-      else if (report.type !== 'step') isAccepted = queue.settle(worker, lease, report, isRunning);
-      else {
-        const { name, content, child } = report;
-        const send = child && ((parent: IndexedJob) => this.#call(parent, child, request.topic, permissions));
-        isAccepted = queue.step(worker, lease, name, content, send);
-      }
-      if (!isAccepted && !losses.has(lease)) losses.set(lease, 'cancelled');
+    for (const each of reports) {
+      const isAccepted = this.#apply(worker, each, request.topic, permissions);
+      if (!isAccepted && !losses.has(each.lease)) losses.set(each.lease, 'cancelled');
       yield;
     }
     if (losses.size > storedLosses) queue.workers.setLosses(worker, [...losses]);
@@ -125,7 +119,7 @@ export class Dispatcher {
     session.slots = request.slots;
     if (request.isLeaving) {
       this.#polls.get(session)?.end(NOTHING);
-      yield* queue.leave(worker);
+      yield* queue.workers.leave(worker);
     }
     return {
       jobs: yield* this.#take(session),
@@ -181,6 +175,25 @@ export class Dispatcher {
     for (const { end } of this.#polls.values()) end(error);
   }
 
+  /** Applies a worker's report. Returns false if its lease no longer counts. */
+  #apply(worker: Worker, read: ReadReport, topic: string, permissions?: Permissions): boolean {
+    const queue = this.#queue;
+    const { lease, report, isRunning } = read;
+    if (report.type !== 'progress' && report.type !== 'cancel' && report.type !== 'step')
+      return queue.workers.settle(worker, lease, report, isRunning);
+    const job = worker.leases.get(lease)?.job;
+    if (job === undefined) return false;
+    if (report.type === 'step') return this.#storeStep(job, report, topic, permissions);
+    if (report.type === 'progress') queue.progress(job, report.progress);
+    else queue.children.cancel(job, report.child);
+    return true;
+  }
+
+  #storeStep(job: IndexedJob, step: StepReport, topic: string, permissions?: Permissions): boolean {
+    const { name, content, child } = step;
+    return this.#queue.step(job, name, content, child && (() => this.#call(job, child, topic, permissions)));
+  }
+
   /** Sends the child of a job in this topic, or fails its call. */
   #call(parent: IndexedJob, child: NewChild, topic: string, permissions?: Permissions): void {
     const { children, settings } = this.#queue;
@@ -199,10 +212,11 @@ export class Dispatcher {
     const before = known && this.#sessions.get(known);
     if (known !== undefined && known.identity.epoch >= epoch) throw unknownWorker();
     if (before !== undefined) this.#polls.get(before)?.end(NOTHING);
-    const { worker, losses } = yield* this.#queue.join(
+    const { worker, losses } = yield* this.#queue.workers.join(
       { ...identity, id, client: clientHost, epoch },
       nextLease,
       held,
+      this.#queue.nowMs,
     );
     this.#sessions.set(worker, { worker, batchSize, slots: 0, filled: 0 });
     return losses;
@@ -228,11 +242,9 @@ export class Dispatcher {
       Math.min(max * ((queue.next(worker)?.bytes ?? 0) + JOB_FIELD_BYTES), MAX_QUEUE_REQUEST_BYTES),
     );
     let taken = 0;
-    for (
-      let job = queue.next(worker);
-      job !== undefined;
-      job = taken < max ? queue.next(worker) : undefined
-    ) {
+    while (taken < max) {
+      const job = queue.next(worker);
+      if (job === undefined) break;
       if (taken > 0 && out.at + job.bytes + JOB_FIELD_BYTES > MAX_QUEUE_RESPONSE_BYTES) break;
       const body = this.#log.read(job);
       if (body === undefined) queue.rejectCorrupt(job);

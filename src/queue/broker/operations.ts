@@ -23,9 +23,11 @@ import {
   type StoredPart,
 } from '../core/job.ts';
 import type { JobFilter } from '../core/job-index.ts';
+import { MAX_PAGE_BYTES } from '../core/job-index.ts';
 import { requireDelay, requireName } from '../core/job-options.ts';
+import type { PastAttempts } from '../core/outcomes.ts';
 import type { Schedule } from '../core/schedules.ts';
-import { MAX_PAGE_BYTES, type PastAttempts, type QueueStateMachine } from '../core/state-machine.ts';
+import type { QueueStateMachine } from '../core/state-machine.ts';
 import { compareText, sorted, type Task } from '../core/task.ts';
 import type { Worker } from '../core/workers.ts';
 import {

@@ -31,10 +31,9 @@ import {
 } from '../protocol/requests.ts';
 import { Dispatcher, type Leased, parsed } from './dispatcher.ts';
 import { Inbox } from './inbox.ts';
-import { LetterRelay } from './letter-relay.ts';
 import { countJobs, orError, type PeerCommand, runCommand, runPeerCommand, runQuery } from './operations.ts';
 import { type LogServices, QueueLog } from './queue-log.ts';
-import { Relay, type RelaySource } from './relay.ts';
+import { ChildRelay, LetterRelay, type RelaySource } from './relay.ts';
 import { type Slice, TaskRunner } from './task-runner.ts';
 import { type Events, Watchers } from './watchers.ts';
 
@@ -89,7 +88,7 @@ export class PartitionQueue {
   readonly #log: QueueLog;
   readonly #inbox: Inbox;
   readonly #watchers: Watchers;
-  readonly #relay: Relay;
+  readonly #childRelay: ChildRelay;
   readonly #letterRelay: LetterRelay;
   readonly #timer: DeadlineTimer;
   /** Wakes the queue when a producer has written to its topic. */
@@ -125,7 +124,7 @@ export class PartitionQueue {
           loop.schedule(this);
         }),
     };
-    this.#relay = new Relay(source);
+    this.#childRelay = new ChildRelay(source);
     this.#letterRelay = new LetterRelay(source);
     this.#timer = new DeadlineTimer(loop.broker.clock, wake);
     this.#nextRecord = {
@@ -383,7 +382,7 @@ export class PartitionQueue {
     this.#respondOnCommit();
     yield* this.#log.countReleased();
     this.#setTimer(loaded, nowMs);
-    if (jobs.children.routes.size > 0) this.#relay.wake(jobs.children.routes.values());
+    if (jobs.children.routes.size > 0) this.#childRelay.wake(jobs.children.routes.values());
     if (jobs.deadLetters.size > 0) this.#letterRelay.wake(jobs.deadLetters);
   }
 

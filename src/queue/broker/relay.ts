@@ -1,20 +1,24 @@
+// Sends a queue's messages to the leaders of other queues: calls and outcomes of children, and dead letters.
+
 import type { BrokerServices } from '../../engine/broker/broker-services.ts';
 import { TidemarkError } from '../../engine/common/errors.ts';
 import type { PartitionInfo } from '../../engine/common/types.ts';
 import { pause } from '../../engine/platform/timers.ts';
 import type { ChildDelivery, QueueAddress, Route } from '../core/children.ts';
+import type { DeadLetters } from '../core/dead-letters.ts';
 import { isQueue } from '../core/settings.ts';
 import type { QueueStateMachine } from '../core/state-machine.ts';
-import type { Task } from '../core/task.ts';
+import { atomically, type Task } from '../core/task.ts';
 import { alterQueue, type Commands, encodeJson, type Tagged } from '../protocol/requests.ts';
 
-export const RETRY_MS = 50;
+const RETRY_MS = 50;
 const REQUEST_TIMEOUT_MS = 5_000;
 /** At this interval a queue checks the leaders of the queues for which it has messages. */
-export const CHECK_MS = 1_000;
+const CHECK_MS = 1_000;
 /** A queue counts as deleted after this time. Until then, this broker may not have heard that it was created. */
-export const MISSING_MS = 2_000;
+const MISSING_MS = 2_000;
 
+/** The queue whose messages a relay delivers. */
 export interface RelaySource {
   readonly broker: Pick<BrokerServices, 'clock' | 'metadata' | 'peerMessages' | 'warn'>;
   readonly topic: string;
@@ -25,8 +29,8 @@ export interface RelaySource {
   run<T>(work: (jobs: QueueStateMachine) => Task<T>): Promise<T | TidemarkError>;
 }
 
-/** Delivers a queue's messages to the leaders of other queues, with one request in flight for each. */
-export class Relay {
+/** Delivers calls and the outcomes of children, with one request in flight for each other queue. */
+export class ChildRelay {
   readonly #source: RelaySource;
   /** Ends the wait of a route's loop. */
   readonly #wakers = new WeakMap<Route, () => void>();
@@ -92,8 +96,53 @@ export class Relay {
   }
 }
 
+/** Delivers a queue's dead letters to the leader of its `deadLetter` queue, with one request in flight. */
+export class LetterRelay {
+  readonly #source: RelaySource;
+  #isRunning = false;
+
+  constructor(source: RelaySource) {
+    this.#source = source;
+  }
+
+  /** Call this whenever the queue has letters. */
+  wake(letters: DeadLetters): void {
+    if (!this.#isRunning) void this.#run(letters);
+  }
+
+  async #run(letters: DeadLetters): Promise<void> {
+    const { broker, topic, run, isOpen } = this.#source;
+    let foundMs = broker.clock.nowMs();
+    this.#isRunning = true;
+    while (isOpen() && letters.destination !== undefined) {
+      const to = letters.destination;
+      const partition = await findQueue(broker, { queue: to });
+      if (partition !== 'missing') foundMs = broker.clock.nowMs();
+      if (broker.clock.nowMs() - foundMs > MISSING_MS) {
+        const message = `The queue '${topic}' holds ${letters.size} dead letters, because there is no queue '${to}'. Open that queue, or set deadLetter to another.`;
+        broker.warn(`dead letters ${topic}`, message);
+        await run(() => atomically(() => letters.onMissing(to)));
+        await pause(broker.clock, CHECK_MS);
+      } else if (typeof partition !== 'object' || !(await this.#deliver(letters, to, partition.leader)))
+        await pause(broker.clock, RETRY_MS);
+    }
+    this.#isRunning = false;
+  }
+
+  /** Resolves to whether some letters have arrived. */
+  async #deliver(letters: DeadLetters, to: string, leader: number): Promise<boolean> {
+    const { broker, topic: from, run, sync } = this.#source;
+    const taken = await run(() => letters.take(to));
+    // If a power failure undid a job's failure after its letter has left, the job could fail again and send a second.
+    if (taken instanceof TidemarkError || taken.letters.length === 0 || (await sync()) !== undefined)
+      return false;
+    if (!(await sendCommand(broker, leader, to, { type: 'deliverLetters', from, ...taken }))) return false;
+    return !((await run(() => letters.confirm(taken))) instanceof TidemarkError);
+  }
+}
+
 /** Resolves to the partition of a queue. It is unavailable without a leader, or if the main thread has not responded. */
-export async function findQueue(
+async function findQueue(
   broker: RelaySource['broker'],
   { queue, topicId }: QueueAddress,
 ): Promise<PartitionInfo | 'missing' | 'unavailable'> {
@@ -108,7 +157,7 @@ export async function findQueue(
 }
 
 /** Resolves to whether the leader of another queue has confirmed a command. If not, it may still apply it. */
-export async function sendCommand(
+async function sendCommand(
   broker: RelaySource['broker'],
   leader: number,
   topic: string,

@@ -13,9 +13,9 @@ import {
   isFinished,
   type Journal,
   Part,
+  readText,
   StepEntry,
   type StepEntryIndex,
-  type StoredPart,
   type StoredRecord,
 } from './job.ts';
 import type { NewJob } from './job-options.ts';
@@ -35,6 +35,14 @@ const CALLS_PER_EPOCH = 2 ** 32;
 export interface QueueAddress {
   readonly queue: string;
   readonly topicId?: string;
+}
+
+/** A child, which is sent together with the step that calls it. */
+export interface NewChild {
+  readonly to: QueueAddress;
+  readonly job: NewJob;
+  /** The job and its body, written by writeNewJob(). */
+  readonly encoded: Uint8Array;
 }
 
 /** Calls are delivered in the order of their numbers, so their receiver only has to remember the highest. */
@@ -202,7 +210,7 @@ export class Children {
   /** Returns the keys that the ancestors of a job hold in queues with key order, each as `QUEUE KEY`. */
   keysAbove(job: IndexedJob): readonly string[] {
     const part = job.part(Part.PARENT);
-    return parseObject<ChildCall>(part && this.#text(part))?.keys ?? [];
+    return parseObject<ChildCall>(readText(this.#journal, part))?.keys ?? [];
   }
 
   /** Cancels a child whose outcome has not arrived. */
@@ -248,7 +256,8 @@ export class Children {
     const earlier = job.part(StepEntry.CHILD + child);
     const isPending = job.part(StepEntry.CALL + child) !== undefined;
     // The first outcome counts, unless the child has been retried with success.
-    const counts = earlier === undefined ? isPending : isSuccess(event) && !isSuccess(this.#text(earlier));
+    const counts =
+      earlier === undefined ? isPending : isSuccess(event) && !isSuccess(readText(this.#journal, earlier));
     if (counts) this.#journal.update(job, undefined, StepEntry.CHILD + child, event);
     // This entry comes second, so that a replay notices if corruption has cost the outcome.
     if (isPending) this.#journal.update(job, undefined, StepEntry.CALL + child, '');
@@ -262,7 +271,7 @@ export class Children {
     const { entries } = job.history ?? {};
     if (entries?.calls && (isDeleted || !waitsForChildren(job))) this.#ended.push(entries);
     const part = isDeleted && isFinished(job.state) ? undefined : job.part(Part.PARENT);
-    const parent = part && this.#text(part);
+    const parent = readText(this.#journal, part);
     if (!parent) return;
     const { queue, id } = JSON.parse(parent);
     this.#report(queue, id, job.id, isDeleted ? undefined : job);
@@ -285,7 +294,7 @@ export class Children {
         const parent = this.#jobs.get(message.parent);
         const part =
           parent && waitsForChildren(parent) && !message.isCancelled ? parent.part(name) : undefined;
-        const job = part && this.#text(part, 'base64');
+        const job = readText(this.#journal, part, 'base64');
         if (part !== undefined && job === undefined)
           this.fail(message.parent, message.child, corrupt('call'));
         else calls.push({ ...message, job });
@@ -328,7 +337,7 @@ export class Children {
       const part = found?.part(Part.PARENT);
       const job = isAdded || part !== undefined ? found : undefined;
       // A call that is repeated also repairs a part that is corrupt.
-      if (job !== undefined && (part === undefined || this.#text(part) === undefined))
+      if (job !== undefined && (part === undefined || readText(this.#journal, part) === undefined))
         this.#journal.update(job, undefined, Part.PARENT, JSON.stringify({ queue: from, id: parent, keys }));
       if (job !== undefined && !isFinished(job.state)) {
         if (sent === undefined) jobs.change('cancel', child);
@@ -345,7 +354,7 @@ export class Children {
   #report(queue: string, parent: string, child: string, job: IndexedJob | undefined): void {
     const state = (job?.state as FinishedState) ?? 'removed';
     const part = state === 'completed' ? job?.part(Part.RESULT) : job?.lastError;
-    const content = part && this.#text(part);
+    const content = readText(this.#journal, part);
     // Bytes that are not UTF-8 grow when they are decoded, and the parent's queue would reject their message.
     const isCorrupt =
       part !== undefined && (content === undefined || Buffer.byteLength(content) > MAX_JOB_RESULT_BYTES);
@@ -361,12 +370,6 @@ export class Children {
 
   #event(state: StoredEvent['state'], content: string | undefined): string {
     return `{"state":"${state}","time":${this.#jobs.wallMs}${content ? `,"content":${content}` : ''}}`;
-  }
-
-  /** Returns undefined if the part is corrupt. */
-  #text(part: StoredPart, encoding: BufferEncoding = 'utf8'): string | undefined {
-    const bytes = this.#journal.read(part);
-    return bytes && Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString(encoding);
   }
 
   #post(name: string, message: RoutedMessage): void {

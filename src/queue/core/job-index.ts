@@ -3,6 +3,14 @@ import { LargeMap } from './large-map.ts';
 import { SortedSet } from './sorted-set.ts';
 import { compareText, type Task } from './task.ts';
 
+/** A page of changes is atomic, so it cannot be paused. These bounds keep it to a few milliseconds. */
+export const MAX_CHANGED_PER_PAGE = 250;
+const MAX_SCANNED_PER_PAGE = 10_000;
+export const MAX_PAGE_BYTES = 1 << 20;
+
+/** The jobs whose first sequence numbers are above `after`, and at most `last`. */
+export type SequenceRange = readonly [after: number, last: number];
+
 export interface JobFilter {
   readonly state?: JobState;
   readonly key?: string;
@@ -75,8 +83,32 @@ export class JobIndex {
     return this.#byArrival.values(({ firstSequence }) => firstSequence <= after);
   }
 
+  /** Returns the first wanted jobs of a range, as many as one atomic change may touch, and the rest of the range. */
+  page(
+    [after, last]: SequenceRange,
+    isWanted: (job: IndexedJob) => boolean,
+  ): { found: IndexedJob[]; next?: SequenceRange } {
+    const found: IndexedJob[] = [];
+    let scanned = 0;
+    let bytes = 0;
+    for (const job of this.arrivals(after)) {
+      if (job.firstSequence > last) break;
+      if (isWanted(job)) {
+        found.push(job);
+        bytes += job.storedBytes;
+      }
+      if (
+        ++scanned >= MAX_SCANNED_PER_PAGE ||
+        found.length >= MAX_CHANGED_PER_PAGE ||
+        bytes >= MAX_PAGE_BYTES
+      )
+        return { found, next: [job.firstSequence, last] };
+    }
+    return { found };
+  }
+
   /**
-   * Looks at up to `maxScanned` jobs with sequence numbers above `after`, in that order, and returns up to
+   * Scans up to `maxScanned` jobs with sequence numbers above `after`, in that order, and returns up to
    * `limit` that match. The search continues after `last`, which is undefined if no job is left. With
    * `isReversed`, it goes down from `after` instead.
    */

@@ -248,6 +248,16 @@ export interface Journal {
   expire(name: string): void;
 }
 
+/** Returns a part as text, or undefined if it is missing or corrupt. */
+export function readText(
+  journal: Journal,
+  part: Location | undefined,
+  encoding?: BufferEncoding,
+): string | undefined {
+  const bytes = part && journal.read(part);
+  return bytes && Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString(encoding);
+}
+
 /** What a journal returns for a call of `put`. */
 export interface StoredRecord {
   readonly value: unknown;

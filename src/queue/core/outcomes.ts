@@ -23,6 +23,14 @@ export type Outcome<Data = Uint8Array | string> =
     }
   | { readonly type: 'released' };
 
+/** The attempts and steps that a job has had in the queue from which it is moved. */
+export interface PastAttempts {
+  readonly entries: readonly (readonly [name: string, content: string])[];
+  readonly failures: number;
+  readonly isFailed: boolean;
+  readonly errors: readonly (ErrorData & { readonly attempt: number; readonly time: number })[];
+}
+
 export function queueError(code: ErrorCode, message: string): ErrorData {
   return { name: 'TidemarkError', code, message };
 }

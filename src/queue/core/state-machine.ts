@@ -11,7 +11,7 @@
 import { argumentError, type ErrorCode, type TidemarkError } from '../../engine/common/errors.ts';
 import { MAX_JOB_DELAY_MS, MAX_JOB_ERRORS, MAX_JOB_SIGNALS, MAX_JOB_STEPS } from '../limits.ts';
 import { isAllowed, isNeeded, type JobAction, type JobChanges, tooManySignals } from './actions.ts';
-import { Children, type QueueAddress } from './children.ts';
+import { Children } from './children.ts';
 import { Decoder, Encoder, encodeBody, hasValue, NO_BODY, readNewJob, writeNewJob } from './codec.ts';
 import { DeadLetters } from './dead-letters.ts';
 import {
@@ -24,16 +24,23 @@ import {
   isFinished,
   type JobState,
   type Journal,
-  type LeaseLoss,
   Part,
+  readText,
   StepEntry,
-  type StoredPart,
   type StoredRecord,
   type StoredState,
+  UNFINISHED_STATES,
 } from './job.ts';
-import { deadlineOf, type JobFilter, type JobIndex, matches } from './job-index.ts';
+import { deadlineOf, type JobFilter, type JobIndex, matches, type SequenceRange } from './job-index.ts';
 import { backoffMs, jobOptions, type NewJob, parseJobOptions } from './job-options.ts';
-import { type ErrorData, expiredError, type Outcome, queueError, stalledError } from './outcomes.ts';
+import {
+  type ErrorData,
+  expiredError,
+  type Outcome,
+  type PastAttempts,
+  queueError,
+  stalledError,
+} from './outcomes.ts';
 import { nameOfStart, Scheduler, type Start, startOfName } from './scheduler.ts';
 import { type Schedule, Schedules, tickId } from './schedules.ts';
 import {
@@ -46,35 +53,12 @@ import {
 } from './settings.ts';
 import { entryAfterRetry, parseObject, resumeDelayMs } from './steps.ts';
 import type { Task } from './task.ts';
-import { type StoredWorker, type Worker, type WorkerIdentity, Workers } from './workers.ts';
+import { type StoredWorker, type Worker, Workers } from './workers.ts';
 
 /** Bounds one call of `advance`, for each kind of thing that can be due, so that requests get their turn. */
 const MAX_DUE_PER_CALL = 2_000;
-/** A page of changes is atomic, so it cannot be paused. These bounds keep it to a few milliseconds. */
-export const MAX_CHANGED_PER_PAGE = 250;
-const MAX_SCANNED_PER_PAGE = 10_000;
-export const MAX_PAGE_BYTES = 1 << 20;
 /** Each step has at most one event of its own, and new code may rename steps. */
 const MAX_ENTRIES = 5 * MAX_JOB_STEPS + MAX_JOB_SIGNALS;
-
-/** A child, which is sent together with the step that calls it. */
-export interface NewChild {
-  readonly to: QueueAddress;
-  readonly job: NewJob;
-  /** The job and its body, written by writeNewJob(). */
-  readonly encoded: Uint8Array;
-}
-
-/** The attempts and steps that a job has had in the queue from which it is moved. */
-export interface PastAttempts {
-  readonly entries: readonly (readonly [name: string, content: string])[];
-  readonly failures: number;
-  readonly isFailed: boolean;
-  readonly errors: readonly (ErrorData & { readonly attempt: number; readonly time: number })[];
-}
-
-/** The jobs whose first sequence numbers are above `after`, and at most `last`. */
-export type SequenceRange = readonly [after: number, last: number];
 
 /**
  * The state machine of a queue. It decides everything about its jobs, and writes each change to the journal. It
@@ -114,7 +98,13 @@ export class QueueStateMachine {
     this.#jobs = jobs;
     this.#nowMs = nowMs;
     this.#wallMs = wallMs;
-    this.workers = new Workers(journal);
+    this.workers = new Workers(journal, {
+      get: (id) => this.get(id),
+      countRunning: (key, change) => this.#scheduler.countRunning(key, change),
+      startRun: (job, lease) => this.#startRun(job, lease),
+      endRun: (job, outcome) => this.#endRun(job, outcome),
+      stall: (job) => this.#stall(job),
+    });
     this.schedules = new Schedules(journal, warn);
     this.children = new Children(journal, this);
     this.deadLetters = new DeadLetters(journal, this);
@@ -178,6 +168,10 @@ export class QueueStateMachine {
 
   // Time
 
+  get nowMs(): number {
+    return this.#nowMs;
+  }
+
   get wallMs(): number {
     return this.#wallMs;
   }
@@ -201,7 +195,7 @@ export class QueueStateMachine {
 
   /** Does some of what is due. `dueMs` tells if more is left. */
   *advance(): Task {
-    for (const worker of this.workers.expired(this.#nowMs)) yield* this.#dismiss(worker);
+    for (const worker of this.workers.expired(this.#nowMs)) yield* this.workers.dismiss(worker);
     if (this.#wasClockSetBack) {
       this.#wasClockSetBack = false;
       yield* this.schedules.realign(this.#wallMs);
@@ -310,7 +304,7 @@ export class QueueStateMachine {
 
   /** Fails an unfinished job without another attempt. */
   reject(job: IndexedJob, code: ErrorCode, message: string): void {
-    this.#interrupt(job);
+    this.workers.interrupt(job);
     this.#finish(job, 'failed', ...this.#errorPart(job, queueError(code, message)));
   }
 
@@ -341,25 +335,17 @@ export class QueueStateMachine {
     filter: JobFilter,
     range?: SequenceRange,
   ): { count: number; next?: SequenceRange } {
-    const [after, last] = range ?? [0, this.#sequence];
-    const found: IndexedJob[] = [];
-    let next: SequenceRange | undefined;
-    let [scanned, bytes] = [0, 0];
-    for (const job of this.#jobs.arrivals(after)) {
-      if (job.firstSequence > last) break;
-      if (matches(filter, job) && isAllowed(action, job.state)) {
-        found.push(job);
-        bytes += job.storedBytes;
-      }
-      if (++scanned < MAX_SCANNED_PER_PAGE && found.length < MAX_CHANGED_PER_PAGE && bytes < MAX_PAGE_BYTES)
-        continue;
-      next = [job.firstSequence, last];
-      break;
-    }
-    // If the newest jobs are gone by then, a new leader would give numbers within the range to later jobs.
-    if (range === undefined && next !== undefined) this.#journal.put('sequence', last);
+    const whole = range ?? [0, this.#sequence];
+    const { found, next } = this.#jobs.page(
+      whole,
+      (job) => matches(filter, job) && isAllowed(action, job.state),
+    );
+    // The end of the range is stored. If the newest jobs were removed, a new leader would otherwise reuse their
+    // numbers.
+    if (range === undefined && next !== undefined) this.#journal.put('sequence', whole[1]);
     let count = 0;
-    // Jobs that wait again keep the order of their list. A change may make retention remove another job.
+    // Sorting makes retried jobs keep their order. A job may be gone, because an earlier change has triggered
+    // retention.
     for (const job of found.sort(bySequence))
       if (this.get(job.id) === job && this.change(action, job.id)) count++;
     return { count, next };
@@ -390,7 +376,7 @@ export class QueueStateMachine {
 
   /** The end of a timer is an event, so that it does not depend on the wall clock. */
   #endTimer(job: IndexedJob): true {
-    const content = this.#text(job.part(Part.NEXT_TIMER));
+    const content = readText(this.#journal, job.part(Part.NEXT_TIMER));
     this.#move(job, 'waiting', this.#nowMs);
     this.#journal.update(job, undefined, Part.NEXT_TIMER, '');
     if (content !== undefined)
@@ -398,21 +384,15 @@ export class QueueStateMachine {
     return true;
   }
 
-  /** Returns undefined if the part is missing or corrupt. */
-  #text(part: StoredPart | undefined): string | undefined {
-    const bytes = part && this.#journal.read(part);
-    return bytes && Buffer.from(bytes).toString();
-  }
-
   #cancel(job: IndexedJob): void {
     if (job.part(Part.SUCCESSOR)) this.#journal.update(job, undefined, Part.SUCCESSOR, '');
-    this.#interrupt(job);
+    this.workers.interrupt(job);
     this.#finish(job, 'cancelled');
   }
 
   #retry(job: IndexedJob): void {
-    const error = job.state === 'failed' ? parseObject(this.#text(job.lastError)) : undefined;
-    const step = entryAfterRetry(error, (name) => this.#text(job.part(name)));
+    const error = job.state === 'failed' ? parseObject(readText(this.#journal, job.lastError)) : undefined;
+    const step = entryAfterRetry(error, (name) => readText(this.#journal, job.part(name)));
     if (step !== undefined) this.#journal.update(job, undefined, step.name, step.content);
     Object.assign(job.track(), { failures: 0, stalls: 0, startedMs: undefined });
     this.#move(job, 'waiting', this.#nowMs);
@@ -438,7 +418,7 @@ export class QueueStateMachine {
       this.#journal.add(job, body);
     }
     if (delayMs === undefined) return;
-    this.#move(job, delayMs > 0 ? 'delayed' : 'waiting', this.#after(delayMs));
+    this.#enqueue(job, delayMs);
     this.#journal.update(job);
   }
 
@@ -471,7 +451,7 @@ export class QueueStateMachine {
         this.#scheduler.countRunning(key, 1);
         yield;
       }
-    for (const state of ['waiting', 'delayed', 'running', 'suspended'] as const)
+    for (const state of UNFINISHED_STATES)
       for (const job of this.#jobs.inState(state).values()) {
         this.#scheduler.add(job);
         yield;
@@ -483,57 +463,7 @@ export class QueueStateMachine {
     this.#journal.put('paused', isPaused || undefined);
   }
 
-  // Workers
-
-  /**
-   * Registers a worker, and compares the leases that it knows, by number and job id, with those that it has
-   * here. They differ if a response was lost, or if the worker was silent for too long.
-   */
-  *join(
-    identity: WorkerIdentity,
-    nextLease: number,
-    held: ReadonlyMap<number, string>,
-  ): Task<{ worker: Worker; losses: Map<number, LeaseLoss> }> {
-    // A worker is forgotten when its leases expire. So if it is known, it has ended the missing leases itself.
-    const missing = this.workers.get(identity.id) === undefined ? 'lost' : 'settled';
-    const worker = this.workers.restore(identity, this.#nowMs);
-    const earlier = new Map(worker.losses);
-    worker.nextLease = Math.max(worker.nextLease, nextLease);
-    worker.cancelled = [];
-    for (const number of [...worker.leases.keys()]) {
-      if (!held.has(number)) this.settle(worker, number, { type: 'released' });
-      yield;
-    }
-    const losses = new Map<number, LeaseLoss>();
-    for (const [number, id] of held) {
-      const job = this.get(id);
-      const expired = job?.state === 'waiting' ? job.history?.lease : undefined;
-      const lease = worker.leases.get(number);
-      if (lease !== undefined) {
-        if (lease.job === undefined) losses.set(number, lease.hasOutcome ? 'settled' : 'cancelled');
-      } else if (job !== undefined && expired?.worker === identity.id && expired.number === number) {
-        // No other worker has started the job since it stalled, so its handler may go on.
-        this.#lease(job, worker, number);
-      } else losses.set(number, earlier.get(number) ?? missing);
-      yield;
-    }
-    // A leader that found the worker stored without its losses would take them for stored outcomes.
-    this.workers.setLosses(worker, [...losses]);
-    return { worker, losses };
-  }
-
-  /**
-   * Removes a worker that has closed. Its jobs go back without a stall. If it still has handlers running, their
-   * keys stay held until its leases expire.
-   */
-  *leave(worker: Worker): Task {
-    worker.isActive = false;
-    for (const { number, job } of [...worker.leases.values()]) {
-      if (job !== undefined) this.settle(worker, number, { type: 'released' });
-      yield;
-    }
-    if (worker.leases.size === 0) this.workers.delete(worker);
-  }
+  // Runs. Workers keeps the leases, and calls these methods when a lease changes its job.
 
   get #mayStart(): boolean {
     return !this.#isPaused && this.#isSchedulerCurrent;
@@ -556,29 +486,18 @@ export class QueueStateMachine {
   start(job: IndexedJob, worker: Worker): number {
     const { rate, perKey } = this.#settings.limit;
     const number = worker.nextLease;
-    this.#lease(job, worker, number);
+    this.workers.grant(worker, number, job);
     if (rate !== null) this.#countStart(undefined, rate);
     if (perKey?.rate && job.key !== undefined) this.#countStart(job.key, perKey.rate);
     return number;
   }
 
-  /** Returns false if the lease no longer counts. */
-  progress(worker: Worker, number: number, progress: Uint8Array | string): boolean {
-    const job = worker.leases.get(number)?.job;
-    if (job !== undefined) this.#journal.update(job, 'progress', Part.PROGRESS, progress);
-    return job !== undefined;
+  progress(job: IndexedJob, progress: Uint8Array | string): void {
+    this.#journal.update(job, 'progress', Part.PROGRESS, progress);
   }
 
-  /** Stores a step, and calls `sendChild` the first time. Returns false if the lease no longer counts. */
-  step(
-    worker: Worker,
-    number: number,
-    name: string,
-    content: Uint8Array,
-    sendChild?: (parent: IndexedJob) => void,
-  ): boolean {
-    const job = worker.leases.get(number)?.job;
-    if (job === undefined) return false;
+  /** Stores a step of a running job, and calls `sendChild` the first time. Returns false if the job has failed instead. */
+  step(job: IndexedJob, name: string, content: Uint8Array, sendChild?: () => void): boolean {
     if ((job.history?.entries?.size ?? 0) >= MAX_ENTRIES) {
       this.reject(job, 'INVALID_STEP', 'The job has too many steps.');
       return false;
@@ -587,31 +506,11 @@ export class QueueStateMachine {
     const isNew = job.part(name) === undefined;
     job.track().stalls = 0;
     this.#journal.update(job, undefined, name, content);
-    if (isNew) sendChild?.(job);
+    if (isNew) sendChild?.();
     return true;
   }
 
-  /** Returns false if the lease no longer counts. */
-  cancelChild(worker: Worker, number: number, child: string): boolean {
-    const job = worker.leases.get(number)?.job;
-    if (job !== undefined) this.children.cancel(job, child);
-    return job !== undefined;
-  }
-
-  /**
-   * Applies the outcome of a run. Returns false if the lease no longer counts. If the handler is still running,
-   * the lease stays until it is settled once more.
-   */
-  settle(worker: Worker, number: number, outcome: Outcome, isRunning = false): boolean {
-    const lease = worker.leases.get(number);
-    if (lease === undefined) return false;
-    const { job } = lease;
-    if (!isRunning) this.#endLease(worker, lease);
-    if (job === undefined) return false;
-    if (isRunning) {
-      lease.hasOutcome = true;
-      this.#detach(lease);
-    }
+  #endRun(job: IndexedJob, outcome: Outcome): void {
     job.track().lease = undefined;
     if (outcome.type === 'completed') this.#finish(job, 'completed', Part.RESULT, outcome.result);
     else if (outcome.type === 'released') this.#putBack(job);
@@ -621,7 +520,7 @@ export class QueueStateMachine {
       this.#journal.update(job, undefined, Part.NEXT_TIMER, timer?.name ?? '');
       if ((job.history?.entries?.events ?? 0) > events) this.resume(job);
     } else if (outcome.type === 'postponed') {
-      this.#move(job, outcome.delayMs > 0 ? 'delayed' : 'waiting', this.#after(outcome.delayMs));
+      this.#enqueue(job, outcome.delayMs);
       this.#journal.update(job);
     } else {
       const part = this.#errorPart(job, outcome.error);
@@ -630,16 +529,13 @@ export class QueueStateMachine {
         this.#finish(job, 'failed', ...part);
       else {
         const delayMs = outcome.delayMs ?? backoffMs(job.options, failures, job.sequence);
-        this.#move(job, delayMs > 0 ? 'delayed' : 'waiting', this.#after(delayMs));
+        this.#enqueue(job, delayMs);
         this.#journal.update(job, 'retrying', ...part);
       }
     }
-    return true;
   }
 
-  #lease(job: IndexedJob, worker: Worker, number: number): void {
-    const lease = { worker: worker.identity.id, number, key: job.key, job };
-    this.#addLease(worker, lease);
+  #startRun(job: IndexedJob, lease: GrantedLease): void {
     this.#unlink(job);
     const history = job.track();
     history.lease = lease;
@@ -648,31 +544,6 @@ export class QueueStateMachine {
     job.timeMs = this.#nowMs;
     this.#link(job);
     this.#journal.update(job);
-  }
-
-  #addLease(worker: Worker, lease: GrantedLease): void {
-    this.workers.addLease(worker, lease);
-    this.#scheduler.countRunning(lease.key, 1);
-  }
-
-  #endLease(worker: Worker, lease: GrantedLease): void {
-    this.workers.deleteLease(worker, lease);
-    this.#scheduler.countRunning(lease.key, -1);
-    if (lease.job === undefined) this.#journal.put(`lease ${lease.worker} ${lease.number}`, undefined);
-  }
-
-  /** Lets a lease outlive its job's run. The job no longer stores the lease, so it gets its own record. */
-  #detach(lease: GrantedLease): void {
-    lease.job = undefined;
-    this.#journal.put(`lease ${lease.worker} ${lease.number}`, lease);
-  }
-
-  /** Tells the worker of a running job to abort its handler. */
-  #interrupt(job: IndexedJob): void {
-    const lease = job.state === 'running' ? job.history?.lease : undefined;
-    if (lease === undefined) return;
-    this.#detach(lease);
-    this.workers.get(lease.worker)?.cancelled.push(lease.number);
   }
 
   #countStart(key: string | undefined, { perMs }: RateLimit): void {
@@ -686,16 +557,6 @@ export class QueueStateMachine {
     const { limit } = this.#settings;
     const perMs = (start.key === undefined ? limit : limit.perKey)?.rate?.perMs ?? Number.POSITIVE_INFINITY;
     this.#scheduler.addStart({ ...start, untilMs: Math.min(start.untilMs, this.#after(perMs)) });
-  }
-
-  *#dismiss(worker: Worker): Task {
-    // The worker goes first. After a failover halfway, its ended leases would otherwise count as settled.
-    this.workers.delete(worker);
-    for (const lease of [...worker.leases.values()]) {
-      this.#endLease(worker, lease);
-      if (lease.job !== undefined) this.#stall(lease.job);
-      yield;
-    }
   }
 
   #stall(job: IndexedJob): void {
@@ -727,6 +588,10 @@ export class QueueStateMachine {
     if (!keepsPlace) job.sequence = ++this.#sequence;
     if (job.history !== undefined) job.history.lease = undefined;
     this.#link(job);
+  }
+
+  #enqueue(job: IndexedJob, delayMs: number): void {
+    this.#move(job, delayMs > 0 ? 'delayed' : 'waiting', this.#after(delayMs));
   }
 
   #finish(job: IndexedJob, state: FinishedState, part?: string, content?: Uint8Array | string): void {
@@ -823,9 +688,9 @@ export class QueueStateMachine {
       const identity = { id: lease.worker, concurrency: 0, process: '', client: '', leaseMs: 0, epoch: -1 };
       const worker = this.workers.get(lease.worker) ?? this.workers.restore(identity, this.#nowMs);
       // A lease occurs twice if the entry that has ended a run is corrupt. Such a job runs again.
-      if (!worker.leases.has(lease.number)) this.#addLease(worker, lease);
+      if (!worker.leases.has(lease.number)) this.workers.addLease(worker, lease);
       else {
-        this.settle(worker, lease.number, { type: 'released' }, true);
+        this.workers.settle(worker, lease.number, { type: 'released' }, true);
         if (lease.job !== undefined) this.#putBack(lease.job);
       }
       yield;

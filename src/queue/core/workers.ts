@@ -1,9 +1,11 @@
 import type { GrantedLease, IndexedJob, Journal, LeaseLoss } from './job.ts';
+import type { Outcome } from './outcomes.ts';
 import { mustRunAlone } from './scheduler.ts';
+import type { Task } from './task.ts';
 
 export interface WorkerIdentity {
   readonly id: string;
-  /** These two are only shown to users. */
+  /** `name` and `concurrency` are only shown to users. */
   readonly name?: string | undefined;
   readonly concurrency: number;
   /** Workers of one process die together. */
@@ -12,7 +14,7 @@ export interface WorkerIdentity {
   readonly client: string;
   /** How long the worker may be silent before its jobs count as stalled. */
   readonly leaseMs: number;
-  /** The epoch in which it last joined. A late request of an earlier one knows too few of its leases. */
+  /** The epoch in which it last joined. A late join of an earlier epoch would list too few leases, and is rejected. */
   readonly epoch: number;
 }
 
@@ -30,21 +32,36 @@ export interface Worker {
   nextLease: number;
   /** The leases whose jobs were cancelled, until the worker is told. */
   cancelled: number[];
-  /** The last losses that the worker was told of. If that response is lost, they must not pass for stored outcomes. */
+  /**
+   * The losses in the last response to the worker. If that is lost, the next join repeats them instead of reporting
+   * 'settled'.
+   */
   losses: readonly (readonly [lease: number, loss: LeaseLoss])[];
 }
 
-/** The workers of a queue, and which of them may get a job that must run alone. */
+/** The changes of jobs that leases cause. */
+interface JobRuns {
+  get(id: string): IndexedJob | undefined;
+  /** Counts a lease that begins or ends against the limits of the queue. */
+  countRunning(key: string | undefined, change: 1 | -1): void;
+  startRun(job: IndexedJob, lease: GrantedLease): void;
+  endRun(job: IndexedJob, outcome: Outcome): void;
+  stall(job: IndexedJob): void;
+}
+
+/** The workers of a queue and their leases. It also decides which worker may get a job that must run alone. */
 export class Workers {
   readonly #journal: Journal;
+  readonly #jobs: JobRuns;
   readonly #byId = new Map<string, Worker>();
   /** Maps the leases of jobs that run alone to their processes. */
   readonly #alone = new Map<GrantedLease, string>();
   /** No lease expires before this time. It may be too early, because renewals do not update it. */
   #expiryMs = Number.POSITIVE_INFINITY;
 
-  constructor(journal: Journal) {
+  constructor(journal: Journal, jobs: JobRuns) {
     this.#journal = journal;
+    this.#jobs = jobs;
   }
 
   get size(): number {
@@ -63,7 +80,7 @@ export class Workers {
     return this.#byId.values();
   }
 
-  /** Stores the worker. */
+  /** Stores the worker, with the losses that it is about to be told of. */
   setLosses(worker: Worker, losses: Worker['losses']): void {
     const { identity } = worker;
     worker.losses = losses;
@@ -87,18 +104,12 @@ export class Workers {
     return worker;
   }
 
-  /** The caller ends the worker's leases. */
-  delete({ identity: { id } }: Worker): void {
-    this.#byId.delete(id);
-    this.#journal.put(`worker ${id}`, undefined);
-  }
-
   expireAt(worker: Worker, untilMs: number): void {
     worker.untilMs = untilMs;
     this.#expiryMs = Math.min(this.#expiryMs, untilMs);
   }
 
-  /** Returns the workers that have been silent for too long. The caller deletes them. */
+  /** Returns the workers that have been silent for too long. The caller must dismiss them. */
   expired(nowMs: number): Worker[] {
     if (nowMs < this.#expiryMs) return [];
     const expired: Worker[] = [];
@@ -110,20 +121,132 @@ export class Workers {
     return expired;
   }
 
+  /**
+   * Registers a worker, and compares the leases that it knows, by number and job id, with those that it has
+   * here. They differ if a response was lost, or if the worker was silent for too long.
+   */
+  *join(
+    identity: WorkerIdentity,
+    nextLease: number,
+    held: ReadonlyMap<number, string>,
+    nowMs: number,
+  ): Task<{ worker: Worker; losses: Map<number, LeaseLoss> }> {
+    // A worker is forgotten when its leases expire. So if it is known, it has ended the missing leases itself.
+    const missing = this.get(identity.id) === undefined ? 'lost' : 'settled';
+    const worker = this.restore(identity, nowMs);
+    const earlier = new Map(worker.losses);
+    worker.nextLease = Math.max(worker.nextLease, nextLease);
+    worker.cancelled = [];
+    for (const number of [...worker.leases.keys()]) {
+      if (!held.has(number)) this.settle(worker, number, { type: 'released' });
+      yield;
+    }
+    const losses = new Map<number, LeaseLoss>();
+    for (const [number, id] of held) {
+      const job = this.#jobs.get(id);
+      const expired = job?.state === 'waiting' ? job.history?.lease : undefined;
+      const lease = worker.leases.get(number);
+      if (lease !== undefined) {
+        if (lease.job === undefined) losses.set(number, lease.hasOutcome ? 'settled' : 'cancelled');
+      } else if (job !== undefined && expired?.worker === identity.id && expired.number === number) {
+        // No other worker has started the job since it stalled, so its handler may go on.
+        this.grant(worker, number, job);
+      } else losses.set(number, earlier.get(number) ?? missing);
+      yield;
+    }
+    // The worker is stored only now. A new leader that found it without its losses would report them as 'settled'.
+    this.setLosses(worker, [...losses]);
+    return { worker, losses };
+  }
+
+  /**
+   * Removes a worker that has closed. Its jobs go back without a stall. If it still has handlers running, their
+   * keys stay held until its leases expire.
+   */
+  *leave(worker: Worker): Task {
+    worker.isActive = false;
+    for (const { number, job } of [...worker.leases.values()]) {
+      if (job !== undefined) this.settle(worker, number, { type: 'released' });
+      yield;
+    }
+    if (worker.leases.size === 0) this.#delete(worker);
+  }
+
+  /** Removes a worker whose leases have expired. Its jobs stall. */
+  *dismiss(worker: Worker): Task {
+    // The worker is deleted first. After a failover halfway through, its ended leases would otherwise count as settled.
+    this.#delete(worker);
+    for (const lease of [...worker.leases.values()]) {
+      this.#endLease(worker, lease);
+      if (lease.job !== undefined) this.#jobs.stall(lease.job);
+      yield;
+    }
+  }
+
+  #delete({ identity: { id } }: Worker): void {
+    this.#byId.delete(id);
+    this.#journal.put(`worker ${id}`, undefined);
+  }
+
+  // Leases
+
+  /** Leases a waiting job to a worker. */
+  grant(worker: Worker, number: number, job: IndexedJob): void {
+    const lease = { worker: worker.identity.id, number, key: job.key, job };
+    this.addLease(worker, lease);
+    this.#jobs.startRun(job, lease);
+  }
+
+  /** Adds a new or a restored lease, without changing its job. */
   addLease(worker: Worker, lease: GrantedLease): void {
     worker.leases.set(lease.number, lease);
     worker.nextLease = Math.max(worker.nextLease, lease.number + 1);
     if (lease.job !== undefined && mustRunAlone(lease.job)) this.#alone.set(lease, worker.identity.process);
-  }
-
-  deleteLease(worker: Worker, lease: GrantedLease): void {
-    worker.leases.delete(lease.number);
-    if (this.#alone.size > 0) this.#alone.delete(lease);
+    this.#jobs.countRunning(lease.key, 1);
   }
 
   /**
-   * Chooses a worker's next job. A job that must run alone starts only in an idle process, which gets nothing
-   * else meanwhile. So that one becomes idle, the least busy process gets no other jobs while such a job waits.
+   * Applies the outcome of a run. Returns false if the lease no longer counts. If the handler is still running,
+   * the lease stays until it is settled once more.
+   */
+  settle(worker: Worker, number: number, outcome: Outcome, isRunning = false): boolean {
+    const lease = worker.leases.get(number);
+    if (lease === undefined) return false;
+    const { job } = lease;
+    if (!isRunning) this.#endLease(worker, lease);
+    if (job === undefined) return false;
+    if (isRunning) {
+      lease.hasOutcome = true;
+      this.#detach(lease);
+    }
+    this.#jobs.endRun(job, outcome);
+    return true;
+  }
+
+  /** If the job is running, tells its worker to abort the handler. */
+  interrupt(job: IndexedJob): void {
+    const lease = job.state === 'running' ? job.history?.lease : undefined;
+    if (lease === undefined) return;
+    this.#detach(lease);
+    this.get(lease.worker)?.cancelled.push(lease.number);
+  }
+
+  /** Lets a lease outlive its job's run. The job no longer stores the lease, so it gets its own record. */
+  #detach(lease: GrantedLease): void {
+    lease.job = undefined;
+    this.#journal.put(`lease ${lease.worker} ${lease.number}`, lease);
+  }
+
+  #endLease(worker: Worker, lease: GrantedLease): void {
+    worker.leases.delete(lease.number);
+    if (this.#alone.size > 0) this.#alone.delete(lease);
+    this.#jobs.countRunning(lease.key, -1);
+    if (lease.job === undefined) this.#journal.put(`lease ${lease.worker} ${lease.number}`, undefined);
+  }
+
+  /**
+   * Chooses a worker's next job. A job that must run alone starts only in an idle process, which gets nothing else
+   * meanwhile. While such a job waits, the least busy process gets no other jobs, so that it becomes idle.
    */
   choose(
     worker: Worker,

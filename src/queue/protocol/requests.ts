@@ -21,16 +21,15 @@ import {
 } from '../../rpc/protocol/schema/fields.ts';
 import { api } from '../../rpc/protocol/schema/message.ts';
 import type { JobAction, JobChanges } from '../core/actions.ts';
-import type { ChildDelivery } from '../core/children.ts';
+import type { ChildDelivery, NewChild } from '../core/children.ts';
 import { Decoder, type Encoder, readNewJob } from '../core/codec.ts';
 import type { Letters } from '../core/dead-letters.ts';
 import { type GrantedLease, type JobState, type LeaseLoss, StepEntry } from '../core/job.ts';
-import type { JobFilter } from '../core/job-index.ts';
+import type { JobFilter, SequenceRange } from '../core/job-index.ts';
 import { requireDelay, requireName } from '../core/job-options.ts';
-import type { Outcome } from '../core/outcomes.ts';
+import type { Outcome, PastAttempts } from '../core/outcomes.ts';
 import type { NewSchedule, Schedule } from '../core/schedules.ts';
 import type { QueueSettings, SettingChange, SettingsInput } from '../core/settings.ts';
-import type { NewChild, PastAttempts, SequenceRange } from '../core/state-machine.ts';
 import {
   MAX_JOB_NAME_BYTES,
   MAX_JOB_RESULT_BYTES,

@@ -11,7 +11,7 @@ export const plantedFaults: readonly PlantedFault[] = [
   {
     name: '2 a cancelled job still gets the outcome of its handler',
     module: 'queue/core/state-machine',
-    find: "this.#interrupt(job);\n        this.#finish(job, 'cancelled');",
+    find: "this.workers.interrupt(job);\n        this.#finish(job, 'cancelled');",
     replace: "this.#finish(job, 'cancelled');",
   },
   {

@@ -2,7 +2,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { SendOptions } from '../../../src/engine/common/types.ts';
-import { MAX_CHANGED_PER_PAGE } from '../../../src/queue/core/state-machine.ts';
+import { MAX_CHANGED_PER_PAGE } from '../../../src/queue/core/job-index.ts';
 import {
   alterQueue,
   type Commands,

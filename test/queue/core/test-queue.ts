@@ -116,7 +116,7 @@ export class TestQueue {
       epoch: 0,
     };
     const leases = new Map(held.map((id) => [this.#leaseOf(id)[1], id]));
-    const { worker, losses } = finish(this.jobs.join(identity, 0, leases));
+    const { worker, losses } = finish(this.jobs.workers.join(identity, 0, leases, this.#nowMs));
     worker.isActive = true;
     for (const [number, id] of leases) this.#leases.set(id, [worker, number]);
     return Object.fromEntries([...losses].map(([number, loss]) => [leases.get(number), loss]));
@@ -135,7 +135,7 @@ export class TestQueue {
   }
 
   settle(id: string, outcome: Outcome = COMPLETED, isRunning = false): boolean {
-    return this.jobs.settle(...this.#leaseOf(id), outcome, isRunning);
+    return this.jobs.workers.settle(...this.#leaseOf(id), outcome, isRunning);
   }
 
   /** Lets the leases of a worker expire. */

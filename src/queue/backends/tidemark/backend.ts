@@ -28,11 +28,11 @@ import type { JobError, JobReference, QueueStats } from '../../client/types.ts';
 import { type JobAction, type JobChanges, leaseError } from '../../core/actions.ts';
 import { Decoder, decodeBody, Encoder, estimateBody, writeNewJob } from '../../core/codec.ts';
 import { isFinished, Part } from '../../core/job.ts';
-import type { JobFilter } from '../../core/job-index.ts';
+import type { JobFilter, SequenceRange } from '../../core/job-index.ts';
 import { parseJobOptions } from '../../core/job-options.ts';
+import type { PastAttempts } from '../../core/outcomes.ts';
 import type { NewSchedule, Schedule } from '../../core/schedules.ts';
 import { isQueue, type QueueSettings, type SettingsInput } from '../../core/settings.ts';
-import type { PastAttempts, SequenceRange } from '../../core/state-machine.ts';
 import { MAX_QUEUE_REQUEST_BYTES } from '../../limits.ts';
 import {
   alterQueue,

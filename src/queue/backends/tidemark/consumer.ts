@@ -17,11 +17,11 @@ import {
 import { NO_ENTRIES, type StepEntries } from '../../client/step-entries.ts';
 import type { JobReference } from '../../client/types.ts';
 import { leaseError } from '../../core/actions.ts';
+import type { NewChild } from '../../core/children.ts';
 import { Decoder, Encoder, writeNewJob } from '../../core/codec.ts';
 import type { LeaseLoss } from '../../core/job.ts';
 import { type JobOptions, parseJobOptions } from '../../core/job-options.ts';
 import type { Outcome } from '../../core/outcomes.ts';
-import type { NewChild } from '../../core/state-machine.ts';
 import { MAX_QUEUE_REQUEST_BYTES } from '../../limits.ts';
 import {
   decodeJson,
