@@ -103,7 +103,7 @@ export class Dispatcher {
     if (request.join.length > 0) losses = yield* this.#join(request, client);
     const session = this.#sessionOf(request, nowMs);
     const { worker } = session;
-    // Losses are stored before their leases end, because a failover may keep only the start of this step.
+    // Losses are stored before their leases end, because a failover may keep only the start of this task.
     const joinLosses = losses.size;
     for (const { lease } of reports)
       if (worker.leases.get(lease)?.job === undefined && !losses.has(lease)) losses.set(lease, 'cancelled');
@@ -127,7 +127,7 @@ export class Dispatcher {
     };
   }
 
-  /** Makes a poll wait, and `dispatch` ends it. Without a client, its connection has closed while it waited for its turn. */
+  /** Makes a poll wait until `dispatch` ends it. `client` is undefined if it has already disconnected. */
   poll(request: PollRequest, client: RequestClient | undefined, nowMs: number, respond: Poll['end']): void {
     const session = this.#sessionOf(request, nowMs);
     const { worker } = session;
@@ -222,7 +222,7 @@ export class Dispatcher {
     return losses;
   }
 
-  /** Finds the connection of a request, and renews its leases. */
+  /** Finds the session of a request, and renews its worker's leases. */
   #sessionOf({ worker: id, epoch }: SettleRequest | PollRequest, nowMs: number): WorkerSession {
     const worker = this.#queue.workers.get(id);
     const session = worker && this.#sessions.get(worker);
@@ -262,7 +262,7 @@ export class Dispatcher {
   }
 }
 
-/** Returns why a child cannot be sent. Its ancestors hold these keys. */
+/** Returns why a child cannot be sent, if it cannot. `keys` are those that its ancestors hold. */
 function rejectionOf(
   { to: { queue }, job: { key } }: NewChild,
   keys: readonly string[],
@@ -310,7 +310,7 @@ function checkReports(encoded: Uint8Array): ReadReport[] {
 
 function checkJoin(encoded: Uint8Array) {
   const { name, concurrency, process, leaseMs, batchSize, nextLease, held } = decodeJson<Join>(encoded);
-  // A poll can fill the slots again while the response to their outcomes is lost.
+  // A worker can hold twice its slots: a poll may refill them while the response to their outcomes is lost.
   requireInteger('The number of leases', held.length, 0, 2 * MAX_JOBS_PER_WORKER);
   return {
     name: name === undefined ? undefined : requireName('name', name),

@@ -54,7 +54,7 @@ import {
 import { parsed } from './dispatcher.ts';
 import type { QueueLog } from './queue-log.ts';
 
-/** These bounds keep a request short, so that others of the same queue get their turn. */
+/** These bounds keep a request short, because other requests of its queue wait for it. */
 const MAX_JOBS_PER_REQUEST = 1_000;
 const MAX_SCANNED_JOBS = 50_000;
 const MAX_LISTED_WORKERS = 1_000;
@@ -160,7 +160,7 @@ export function* runQuery(
   switch (query.type) {
     case 'get': {
       const found = queue.get(query.id);
-      const job = found && checked(queue, log, found);
+      const job = found && failIfCorrupt(queue, log, found);
       return { jobs: job === undefined ? [] : [describe(log, job, data)] };
     }
     case 'list': {
@@ -180,7 +180,7 @@ export function* runQuery(
         const isFull = data.at + job.storedBytes + jsonBytes > MAX_QUEUE_RESPONSE_BYTES;
         if (isFull && jobs.length > 0) return { jobs, last: jobs[jobs.length - 1].sequence };
         const { sequence } = job;
-        if (checked(queue, log, job)?.sequence === sequence) jobs.push(describe(log, job, data));
+        if (failIfCorrupt(queue, log, job)?.sequence === sequence) jobs.push(describe(log, job, data));
         yield;
       }
       return { jobs, last: found.last };
@@ -351,8 +351,8 @@ function checkAttempts({ failures, isFailed, errors, entries = [] }: PastAttempt
   };
 }
 
-/** Fails a job that could not run because it is corrupt. Returns the job that has its id afterwards. */
-function checked(queue: QueueStateMachine, log: QueueLog, job: IndexedJob): IndexedJob | undefined {
+/** Fails a job that is not running or finished if its body is corrupt. Returns the job that has its id afterwards. */
+function failIfCorrupt(queue: QueueStateMachine, log: QueueLog, job: IndexedJob): IndexedJob | undefined {
   const canRun = !isFinished(job.state) && job.state !== 'running';
   if (canRun && log.read(job) === undefined) queue.rejectCorrupt(job);
   return queue.get(job.id);

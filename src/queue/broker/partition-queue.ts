@@ -63,6 +63,7 @@ interface Loaded {
   readonly dispatcher: Dispatcher;
 }
 
+/** What the queues of one broker share: that broker, and the time of its loop. */
 export interface QueueLoop {
   readonly broker: LogServices &
     Pick<
@@ -96,7 +97,7 @@ export class PartitionQueue {
   /** Its first task loads the queue. */
   readonly #tasks: TaskRunner;
   #loaded: Loaded | undefined;
-  /** Whether a task of `wake` is waiting. */
+  /** Whether the task that `wake` adds is already queued. */
   #isWoken = false;
   /** The responses of the current task. */
   #responses: ((error: TidemarkError | undefined) => void)[] = [];
@@ -411,7 +412,7 @@ export class PartitionQueue {
     const name = `client ${requireName('The id of a client', client)}`;
     let last = this.#log.get(name)?.value as Applied | undefined;
     if (last !== undefined && last[0] > sequence)
-      throw new TidemarkError('OUT_OF_ORDER_SEQUENCE_NUMBER', 'The client has given this request up.');
+      throw new TidemarkError('OUT_OF_ORDER_SEQUENCE_NUMBER', 'The client has abandoned this request.');
     if (last?.[0] !== sequence) {
       const result = orError(apply);
       last =
@@ -440,7 +441,7 @@ export class PartitionQueue {
     if (responses.length === 0) return;
     this.#responses = [];
     this.#replica.whenCommitted((code) => {
-      // A leader that has been replaced could answer a query from old state, without writing anything.
+      // A leader that has been replaced could serve a query from stale state, because a query writes nothing.
       const isCurrent = this.#log.isCurrent && !this.#loop.broker.mayHaveBeenReplaced(this.#replica);
       const failure = code === 'NONE' && !isCurrent ? 'NOT_LEADER_OR_FOLLOWER' : code;
       const error =
@@ -456,7 +457,7 @@ export class PartitionQueue {
     let dueMs = this.#watchers.dueMs;
     if (this.#writeError === undefined) {
       const hasRecords = !this.#inbox.isEmpty || log.hasUnscanned;
-      // A run shortly before a lease expires makes every stall that lasts until then long enough to be noticed.
+      // The queue also runs shortly before a lease expires. So a stall of the broker that lasts until then is noticed.
       const checkMs = jobs.workers.expiryMs - STALL_MS - 1;
       const stallCheckMs = checkMs > nowMs ? checkMs : Number.POSITIVE_INFINITY;
       this.#dueMs = Math.max(nowMs, Math.min(jobs.dueMs, dispatcher.dueMs, stallCheckMs));
@@ -482,8 +483,8 @@ export class PartitionQueue {
 }
 
 /**
- * Makes the task of a request that waits, or has no response. It does not yield: in a pause, a close would answer
- * both the task and the wait.
+ * Makes the task of a request that responds later, or never. It must not yield: if the queue closed during that pause,
+ * the request would get two responses.
  */
 // biome-ignore lint/correctness/useYield: see above
 function* waiting(start: () => void): Task<typeof WAITING> {

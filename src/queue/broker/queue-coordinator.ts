@@ -29,7 +29,10 @@ export class QueueCoordinator implements ClientConnection, QueueLoop {
   /** The steady clock's `aheadMs` at the last tick. */
   #aheadMs = 0;
 
-  /** `wakeBroker` schedules an iteration of the broker loop. On simulated time, slices must end by another rule. */
+  /**
+   * `wakeBroker` schedules an iteration of the broker loop. Simulations pass `slices`, because their clock stands still
+   * in a task.
+   */
   constructor(
     broker: BrokerServices,
     isStale: QueueLoop['isStale'],

@@ -37,7 +37,7 @@ export type LogServices = Pick<
 
 interface LocatedRecord extends StoredRecord, Location {}
 
-/** What stands in memory for the content of `putBytes`. */
+/** The record for `putBytes`, whose content stays in the log. */
 const IN_LOG: StoredRecord = { value: null, untilMs: Number.POSITIVE_INFINITY };
 
 /**
@@ -54,13 +54,13 @@ export class QueueLog implements Journal {
   readonly #broker: LogServices;
   readonly #replica: Replica;
   readonly #epoch: number;
-  /** The queue's clock starts at this time of the broker's, because small integers need no allocation. */
+  /** The broker's time at which the queue's clock is 0. That keeps times small integers, which need no allocation. */
   readonly #originMs: number;
   readonly #writer = new EntryWriter();
   /** The last batch that was read, because the next job is usually in it too. */
   #cached: EntryReader | undefined;
   #cache = NO_CONTENT;
-  /** Nothing before its first region is needed any more. */
+  /** Counts the live bytes by region. The log before the first region is no longer needed. */
   readonly #usage: LogUsage;
   /** The steps and events of removed jobs, which `#usage` still counts. A job may have tens of thousands. */
   readonly #released: StepEntryIndex[] = [];
@@ -70,10 +70,13 @@ export class QueueLog implements Journal {
   #removedAtMs = Number.POSITIVE_INFINITY;
   /** Everything before this offset has to go, because a removal there is overdue. */
   #purgeTo = 0;
-  /** The purge that is under way, if any. The segment in which the first one ends needs a second. */
+  /**
+   * A purge erases removed jobs from the disk. It takes two passes, because the segment in which the first ends is only
+   * deleted by the second.
+   */
   #purge: 'none' | 'first' | 'second' = 'none';
   #isDeleting = false;
-  /** The last conversion of a time of writing. */
+  /** Caches the last result of `#timeOf`, because the entries of a batch share their time. */
   #written = { at: -1, ms: 0 };
 
   constructor(broker: LogServices, replica: Replica) {
@@ -239,7 +242,9 @@ export class QueueLog implements Journal {
     return this.#cached;
   }
 
-  /** Throws if another replica can take over, so that no job fails while it has an intact copy. */
+  /**
+   * Reports a corrupt batch. Throws if another replica can take over, so that no job fails while an intact copy exists.
+   */
   reportCorruption(offset: number): void {
     const { log } = this.#replica;
     const batch =

@@ -78,7 +78,7 @@ export class ChildRelay {
     }
   }
 
-  /** Only committed messages may leave, because a new leader might not know the others. */
+  /** Takes a route's next messages. Only committed ones may be sent, because a new leader might not know the others. */
   async #take(route: Route, delivered?: ChildDelivery): Promise<ChildDelivery | undefined> {
     const taken = await this.#source.run((jobs) => jobs.children.take(route, delivered));
     if (!(taken instanceof TidemarkError))

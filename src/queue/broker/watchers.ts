@@ -12,7 +12,7 @@ import { type QueueLog, READ_BYTES } from './queue-log.ts';
 
 /** How long the log is kept for a watcher that has no request waiting. */
 const WATCHER_TIMEOUT_MS = 10_000;
-/** A watcher without events learns its new offset after this time, so that the log before it can go. */
+/** An idle watcher gets its new offset at this interval, so that it does not block the cleaning of the log. */
 const REPORT_OFFSET_MS = 1_000;
 
 export interface Events {
@@ -106,7 +106,7 @@ export class Watchers {
         if (deadlineMs <= nowMs) this.#watchers.delete(id);
         continue;
       }
-      // A deletion may have been under way when the watcher came.
+      // The start of the log may have been deleted since the request was checked.
       if (watcher.offset < this.#replica.log.logStart) {
         request.end(eventsMissed());
         this.#watchers.delete(id);

@@ -31,7 +31,9 @@ const MAX_ABANDONED = 1_000;
 /** Each leader has its own range of numbers, because the log may have lost the last calls of the one before. */
 const CALLS_PER_EPOCH = 2 ** 32;
 
-/** A call has the id of the queue's topic, because its child is gone if the queue is created again. */
+/**
+ * Where a message goes. A call also names the topic's id, so that it fails if that queue is deleted and created again.
+ */
 export interface QueueAddress {
   readonly queue: string;
   readonly topicId?: string;
@@ -70,7 +72,7 @@ interface ChildOutcome {
 
 type RoutedMessage = (ChildCall | ChildOutcome) & { readonly to: QueueAddress };
 
-/** A call has its job in base64. Without one, it cancels the child. */
+/** The messages of one request. A call has its job in base64. A call without a job cancels its child. */
 export interface ChildDelivery<CallJob = string> {
   readonly calls: readonly (ChildCall & { readonly job?: CallJob | undefined })[];
   readonly outcomes: readonly ChildOutcome[];
@@ -92,7 +94,7 @@ const byPosition = (one: Pending, other: Pending): number => one.position - othe
 export class Route {
   readonly to: QueueAddress;
   readonly #all = new SortedSet(byPosition);
-  /** The messages up to this position have been sent. `#again` has those of them that are due once more. */
+  /** The messages up to this position have been sent. `#again` has those of them that must be sent again. */
   #sentUpTo = 0;
   #again = new SortedSet(byPosition);
   #lastPosition = 0;
@@ -152,7 +154,7 @@ export class Children {
   /** A route without messages is deleted. */
   readonly routes = new Map<string, Route>();
   readonly #pending = new LargeMap<Pending>();
-  /** The entries of parents that have ended, until `cancelOrphans` has gone through their calls. */
+  /** The step entries of parents that have ended, until `cancelOrphans` has cancelled their children. */
   readonly #ended: StepEntryIndex[] = [];
   /** The number of the last call of each queue and series, by the name of its record. */
   readonly #received = new Map<string, number>();
@@ -238,7 +240,7 @@ export class Children {
     return this.#ended.length > 0;
   }
 
-  /** Repeats the calls of parents that no longer wait. They then go without their jobs, which cancels the children. */
+  /** Cancels the children of parents that no longer wait, by sending their calls again without a job. */
   *cancelOrphans(): Task {
     for (const entries of this.#ended.splice(0))
       for (const name of entries.keys()) {
@@ -259,7 +261,7 @@ export class Children {
     const counts =
       earlier === undefined ? isPending : isSuccess(event) && !isSuccess(readText(this.#journal, earlier));
     if (counts) this.#journal.update(job, undefined, StepEntry.CHILD + child, event);
-    // This entry comes second, so that a replay notices if corruption has cost the outcome.
+    // The call is deleted after the outcome is stored, so that a replay notices if corruption has cost the outcome.
     if (isPending) this.#journal.update(job, undefined, StepEntry.CALL + child, '');
     if (counts || isPending) this.#jobs.resume(job);
   }
@@ -284,7 +286,8 @@ export class Children {
       if (this.#pending.get(name)?.message === outcome) this.#delete(name);
       yield;
     }
-    const [calls, outcomes]: [ChildDelivery['calls'][number][], ChildOutcome[]] = [[], []];
+    const calls: ChildDelivery['calls'][number][] = [];
+    const outcomes: ChildOutcome[] = [];
     let bytes = 0;
     for (let next = route.nextUnsent; next && bytes < MAX_QUEUE_REQUEST_BYTES; next = route.nextUnsent) {
       const { name, message } = next;
@@ -310,10 +313,8 @@ export class Children {
   *abandon(route: Route): Task {
     const message = `The child's queue '${route.to.queue}' was deleted, or is in another cluster than that of its parent.`;
     for (let count = 0; count < MAX_ABANDONED && route.first !== undefined; count++) {
-      const {
-        name,
-        message: { parent, child },
-      } = route.first;
+      const { name } = route.first;
+      const { parent, child } = route.first.message;
       if (name.startsWith(StepEntry.CALL))
         this.fail(parent, child, { name: 'TidemarkError', code: 'UNKNOWN_TOPIC_OR_PARTITION', message });
       else this.#delete(name);

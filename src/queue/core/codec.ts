@@ -1,5 +1,5 @@
-// The compact encoding of everything that exists once per job, in requests and in the log. Numbers are
-// zigzag varints. Text and data have their length in front, and -1 stands for none.
+// The compact encoding of the data that every job has, in requests and in the log. Numbers are zigzag varints. Text and
+// data have their length in front, and -1 stands for none.
 
 import { requireOneOf } from '../../engine/common/errors.ts';
 import { CorruptBatchError } from '../../engine/log/batch/record-batch.ts';
@@ -74,7 +74,7 @@ export class Encoder {
 /** Throws a CorruptBatchError if the bytes end too early. */
 export class Decoder extends VarintReader {
   declare bytes: Buffer;
-  /** The getters of `bytes` for these two are slow. */
+  /** Cached, because the getters `buffer` and `byteOffset` are slow. */
   readonly #memory: ArrayBufferLike;
   readonly #byteOffset: number;
 
@@ -159,7 +159,7 @@ export function writePaddedLength(bytes: Uint8Array, at: number, length: number)
 /** Stands in for a body that is corrupt, or was never stored. */
 export const NO_BODY = encodeBody({ sentAt: 0, trace: undefined, value: null });
 
-/** Only NO_BODY, and a dead letter that was made of it, have no time of sending. */
+/** False for NO_BODY and for dead letters made from it: their first field, the time of sending, is 0. */
 export const hasValue = (body: Uint8Array): boolean => body[0] !== 0;
 
 /** Returns undefined if the body is missing or malformed. */

@@ -59,7 +59,7 @@ interface SenderState {
   /** The number of the last letter, and the `deadLetter` at its time. */
   readonly last: number;
   readonly to: string;
-  /** The letters up to `last` may have arrived in this queue, so a new setting must not send them to another. */
+  /** The last delivery. Its letters may have arrived, so they must not go to another queue if `deadLetter` changes. */
   readonly sent?: { readonly to: string; readonly last: number } | undefined;
 }
 
@@ -124,7 +124,8 @@ export class DeadLetters {
     const path = [...(Array.isArray(earlier) ? earlier : []), queue];
     if (path.includes(to) || path.length > MAX_DEAD_LETTER_HOPS) return;
     const origin = JSON.stringify({ queue, id: job.id, errors, path } satisfies StoredOrigin);
-    // The other options were chosen for another handler. With `expiresInMs`, nobody might ever see the letter.
+    // A letter keeps only the key and the name. The other options were meant for another handler, and could make it
+    // expire.
     const letter = newJob({ key: job.key, name: job.options.name }, DEFAULT_JOB_OPTIONS, () => job.id);
     const number = Math.max(this.#state?.last ?? 0, this.#floor) + 1;
     const encoded = writeNewJob(new Encoder(), letter, { ...body, origin }).written;
@@ -169,7 +170,7 @@ export class DeadLetters {
     return this.#journal.get('letters')?.value as SenderState | undefined;
   }
 
-  /** The first letter creates the state. So does the next delivery, if corruption has cost it. */
+  /** Stores changes of the sender's state, and creates that state if it is missing or corrupt. */
   #update(to: string, changes: Partial<SenderState>): SenderState {
     const state = { series: this.#jobs.wallMs, last: this.#floor, to, ...this.#state, ...changes };
     this.#journal.put('letters', state);
@@ -224,7 +225,7 @@ function decodeLetter(content: string): NewJob & { readonly body: Uint8Array } {
     const letter = readNewJob(new Decoder(Buffer.from(content, 'base64')));
     if (letter.body.length > 0 && letter.body.length <= MAX_DEAD_LETTER_BYTES) return letter;
   } catch {
-    // The stand-in follows.
+    // A placeholder is returned below.
   }
   return { ...newJob({}, DEFAULT_JOB_OPTIONS, String), body: NO_BODY };
 }

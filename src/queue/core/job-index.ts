@@ -27,7 +27,9 @@ export class JobIndex {
   readonly #byState = Object.fromEntries(
     [...JOB_STATES, 'reserved'].map((state) => [state, new SortedSet(bySequence)]),
   ) as Record<StoredState, SortedSet<IndexedJob>>;
-  /** The waiting jobs by time. One that resumes or is put back keeps its old place in line, but waits anew. */
+  /**
+   * The waiting jobs, by when they began to wait. A job that is put back keeps its sequence number, but not its time.
+   */
   readonly #waitingByTime = new SortedSet<IndexedJob>(
     (one, other) => one.timeMs - other.timeMs || bySequence(one, other),
   );

@@ -66,7 +66,7 @@ export const SEND_HINTS = {
   removeOnFail: 'Use the queue option keep, such as { failed: { count: 1000 } }.',
 };
 
-/** What can happen if the id of a new job is taken. Requests and the log have the index. */
+/** What can happen if the id of a new job is taken. Requests and the log store the index in this list. */
 export const IF_EXISTS = ['ignore', 'replace', 'reject'] as const;
 
 /** A job as it is sent. */

@@ -56,8 +56,8 @@ export const Part = {
 };
 
 /**
- * The prefixes of the parts that belong to steps. The job's worker writes its steps. A call is a child whose
- * outcome has not arrived. All others are events, which resume the job.
+ * The prefixes of the step entries, which are the parts that belong to a job's steps. The job's worker writes steps. A
+ * call is a child whose outcome has not arrived. All others are events, which resume the job.
  */
 export const StepEntry = {
   STEP: 'step ',
@@ -69,7 +69,7 @@ export const StepEntry = {
 };
 const ENTRY_NAME = new RegExp(`^(?:${Object.values(StepEntry).join('|')})`);
 
-/** Most calls are for a result, which is quicker to compare than to match. */
+/** The result is the most common part, so it is ruled out before the slower regular expression. */
 export const isStepEntry = (name: string): boolean => name !== Part.RESULT && ENTRY_NAME.test(name);
 export const isEvent = (name: string): boolean =>
   isStepEntry(name) && !name.startsWith(StepEntry.STEP) && !name.startsWith(StepEntry.CALL);
@@ -78,14 +78,14 @@ export interface StoredPart extends Location {
   readonly name: string;
 }
 
-/** A job may have thousands of these parts, so they are not in its list. */
+/** The locations of a job's step entries. There may be thousands, so they are in a map, unlike its other parts. */
 export class StepEntryIndex extends Map<string, StoredPart> {
   calls = 0;
   events = 0;
   signals = 0;
   /** The size of the events. */
   eventBytes = 0;
-  /** How many more the job should have. Corruption has made them unreadable, including their names. */
+  /** How many entries corruption has cost the job. Their names are unknown. */
   lost = 0;
 
   put(name: string, part: StoredPart | undefined): void {
@@ -114,7 +114,7 @@ export class History {
   parts: readonly StoredPart[] = NO_PARTS;
   entries: StepEntryIndex | undefined = undefined;
 
-  /** A replay calls this with the number that was stored with the job's state. */
+  /** A replay calls this with the number of step entries that the job should have. */
   expectEntries(count: number): void {
     this.entries ??= new StepEntryIndex();
     this.entries.lost = Math.max(0, count - this.entries.size);
@@ -134,13 +134,13 @@ export class History {
 
 const NO_PARTS: readonly StoredPart[] = [];
 
-/** The job's own location is that of its body, which contains its value. */
+/** What the leader keeps in memory of a job. Its location is that of its body, which contains its value. */
 export class IndexedJob implements Location {
   readonly id: string;
   key: string | undefined;
   options: JobOptions;
   state: StoredState = 'waiting';
-  /** Orders the jobs of a queue. A job gets a new number whenever it goes to the back of a line. */
+  /** Orders the jobs of a queue. Most changes of state give a job a new number, which puts it last. */
   sequence: number;
   /** The number that the job got when it arrived. It never changes, and a job that replaces a started one inherits it. */
   firstSequence: number;
@@ -155,7 +155,7 @@ export class IndexedJob implements Location {
     this.id = id;
     this.key = key;
     this.options = options;
-    // If these fields had initializers, one large number would make V8 allocate all of them for every job.
+    // With initializers, one number beyond the small integers would make V8 box that field in every job.
     this.sequence = 0;
     this.firstSequence = 0;
     this.timeMs = 0;
@@ -217,7 +217,7 @@ export interface GrantedLease {
   readonly key: string | undefined;
   /** Undefined once the job no longer depends on the handler. */
   job: IndexedJob | undefined;
-  /** Set if the lease has outlived an outcome of its own, such as a timeout. */
+  /** Set if its handler still runs although its outcome, such as a timeout, is stored. */
   hasOutcome?: true;
 }
 
@@ -244,7 +244,7 @@ export interface Journal {
   /** Like `put`, but the content does not stay in memory. `read` returns it. */
   putBytes(name: string, content: Uint8Array): void;
   get(name: string): (StoredRecord & Location) | undefined;
-  /** Drops what was put and has passed its `untilMs`. That needs no entry, because a replay sees the time. */
+  /** Forgets a record whose `untilMs` has passed. It writes nothing, because a replay sees that time too. */
   expire(name: string): void;
 }
 

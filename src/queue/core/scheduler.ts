@@ -37,7 +37,9 @@ interface Usage {
   starts: number;
 }
 
-/** Jobs of which only the first can be next: those of one key, or those that no rule for keys applies to. */
+/**
+ * An ordered set of jobs, of which only the first can start: those of one key, or all that no per-key rule applies to.
+ */
 class Lane implements Usage {
   readonly key: string | undefined;
   readonly jobs: SortedSet<IndexedJob>;
@@ -72,7 +74,7 @@ export class Scheduler {
   readonly #takesTurns: boolean;
   readonly #total: Usage = { running: 0, starts: 0 };
   readonly #lanes = new LargeMap<Lane>();
-  /** Most jobs are in this lane, so it is never in `#ready`, which each of them would have to update. */
+  /** The lane of most jobs. It is kept out of `#ready`, so that those jobs need not update that set. */
   readonly #common = new Lane(undefined, byPriority, 0);
   /** Jobs that must run alone have their own lane, because other jobs need not wait for them. */
   readonly #alone = new Lane(undefined, byPriority, -1);

@@ -99,8 +99,8 @@ const RULES: Rules = {
 };
 
 /**
- * Checks the input, and returns the settings with it. `changes` leaves out a setting that had its default, unless
- * it lowers the retention of a state in which the queue has jobs.
+ * Checks the input, and merges it into the settings. `changes` lists what may be unintended: a change of a setting that
+ * was not at its default, or a lower retention for a state in which the queue has jobs.
  */
 export function mergeSettings(
   before: QueueSettings,

@@ -55,9 +55,10 @@ import { entryAfterRetry, parseObject, resumeDelayMs } from './steps.ts';
 import type { Task } from './task.ts';
 import { type StoredWorker, type Worker, Workers } from './workers.ts';
 
-/** Bounds one call of `advance`, for each kind of thing that can be due, so that requests get their turn. */
+/** Bounds the timers and the evictions of one call of `advance`, so that requests are served in between. */
 const MAX_DUE_PER_CALL = 2_000;
-/** Each step has at most one event of its own, and new code may rename steps. */
+const MAX_TICKS_PER_CALL = 100;
+/** Bounds a job's step entries. A step can have a call and an event too, and renamed steps leave old entries behind. */
 const MAX_ENTRIES = 5 * MAX_JOB_STEPS + MAX_JOB_SIGNALS;
 
 /**
@@ -203,7 +204,7 @@ export class QueueStateMachine {
     while (this.#scheduler.expireStart(this.#nowMs, this.#journal)) yield;
     if (!this.#isSchedulerCurrent) yield* this.#rebuildScheduler();
     for (let done = 0; done < MAX_DUE_PER_CALL && this.#fireTimer(); done++) yield;
-    for (let done = 0; done < MAX_DUE_PER_CALL / 20 && this.#fireSchedule(); done++) yield;
+    for (let done = 0; done < MAX_TICKS_PER_CALL && this.#fireSchedule(); done++) yield;
     for (const state of FINISHED_STATES)
       for (let done = 0; done < MAX_DUE_PER_CALL && this.#evict(state); done++) yield;
     if (this.children.hasOrphans) yield* this.children.cancelOrphans();
@@ -340,12 +341,10 @@ export class QueueStateMachine {
       whole,
       (job) => matches(filter, job) && isAllowed(action, job.state),
     );
-    // The end of the range is stored. If the newest jobs were removed, a new leader would otherwise reuse their
-    // numbers.
+    // Without this, a new leader would reuse numbers of the range if its newest jobs have been removed.
     if (range === undefined && next !== undefined) this.#journal.put('sequence', whole[1]);
     let count = 0;
-    // Sorting makes retried jobs keep their order. A job may be gone, because an earlier change has triggered
-    // retention.
+    // Sorting keeps the order of retried jobs. Retention may remove a job during an earlier change.
     for (const job of found.sort(bySequence))
       if (this.get(job.id) === job && this.change(action, job.id)) count++;
     return { count, next };
@@ -374,7 +373,9 @@ export class QueueStateMachine {
     this.#journal.update(job, undefined, Part.NEXT_TIMER, '');
   }
 
-  /** The end of a timer is an event, so that it does not depend on the wall clock. */
+  /**
+   * Resumes a suspended job, and stores its timer as an event. So the next run does not depend on its own wall clock.
+   */
   #endTimer(job: IndexedJob): true {
     const content = readText(this.#journal, job.part(Part.NEXT_TIMER));
     this.#move(job, 'waiting', this.#nowMs);
@@ -409,7 +410,7 @@ export class QueueStateMachine {
 
   #reschedule(job: IndexedJob, { delayMs, priority }: JobChanges): void {
     const options = jobOptions({ priority }, job.options);
-    // The options are stored with the body. A corrupt body fails its job later.
+    // The options are stored with the body, so that is written again. A corrupt one fails its job later.
     const body = options === job.options ? undefined : this.#journal.read(job);
     if (body !== undefined) {
       this.#unlink(job);
@@ -478,7 +479,7 @@ export class QueueStateMachine {
   next(worker: Worker): IndexedJob | undefined {
     if (!this.#mayStart || !worker.isActive) return undefined;
     const job = this.workers.choose(worker, this.#scheduler.next, this.#scheduler.nextAlone);
-    // An expired job must not start while `advance` works through a long list of timers.
+    // A job may have expired although `advance` has not reached its timer yet.
     return job !== undefined && deadlineOf(job) > this.#nowMs ? job : undefined;
   }
 
@@ -552,7 +553,7 @@ export class QueueStateMachine {
     this.#journal.put(nameOfStart(start), true, start.untilMs);
   }
 
-  /** A start counts for at most one more period of the current limit, which may be shorter than its own. */
+  /** Counts an earlier start against the rate limit, for at most one period of the current limit. */
   #restoreStart(start: Start): void {
     const { limit } = this.#settings;
     const perMs = (start.key === undefined ? limit : limit.perKey)?.rate?.perMs ?? Number.POSITIVE_INFINITY;
@@ -570,7 +571,7 @@ export class QueueStateMachine {
 
   // Changes of state
 
-  /** Makes a running job wait again, at its old place in line. */
+  /** Makes a running job wait again, at its old position. */
   #putBack(job: IndexedJob, event?: EventType): void {
     this.#unlink(job);
     job.state = 'waiting';
@@ -579,7 +580,9 @@ export class QueueStateMachine {
     this.#journal.update(job, event);
   }
 
-  /** Sends a job to the back of the line of a state, unless key order needs it to keep its place. */
+  /**
+   * Changes a job's state, and moves it behind all other jobs. With key order, a job that has started keeps its place.
+   */
   #move(job: IndexedJob, state: JobState, timeMs: number): void {
     const keepsPlace = !isFinished(state) && this.#scheduler.keepsPlace(job);
     this.#unlink(job);
@@ -663,7 +666,7 @@ export class QueueStateMachine {
     return isFinished(state) ? timeMs + options.uniqueForMs : Number.POSITIVE_INFINITY;
   }
 
-  /** Indexes the restored jobs. Corruption to the journal may have cost a job its body, a step or its worker. */
+  /** Indexes the restored jobs. Corruption of the journal may have cost a job its body, a step or its worker. */
   *#restoreJobs(leases: GrantedLease[]): Task {
     const corrupt: IndexedJob[] = [];
     const parents: IndexedJob[] = [];
@@ -675,7 +678,7 @@ export class QueueStateMachine {
       if (job.history?.entries?.calls) parents.push(job);
       yield;
     }
-    // The stand-in for a corrupt entry has no number yet.
+    // The placeholder job for a corrupt entry has no sequence number yet.
     for (const job of corrupt.filter(({ sequence }) => sequence === 0)) {
       this.#jobs.delete(job);
       job.sequence = ++this.#sequence;

@@ -8,7 +8,7 @@ export type StepType = 'step' | 'sleep' | 'waitFor' | 'call' | 'race';
 
 export interface StoredStep {
   readonly type: StepType;
-  /** How many steps the run that has begun this one had asked for before. */
+  /** How many steps the handler had called before it first called this one. */
   readonly position: number;
   readonly started: number;
   /** When a sleep or a timeout ends, or the next attempt may start. */
@@ -24,7 +24,7 @@ export interface StoredStep {
   readonly event?: string;
   /** Without `finished`, the error of the last attempt. */
   readonly error?: ErrorData | undefined;
-  /** How many retries of the job had forgotten a failure when this step failed, or its failure was forgotten. */
+  /** How often queue.retry() had reset a failed step of the job when this step failed, or was reset itself. */
   readonly retries?: number | undefined;
   /** Whether it is a wait that has lost a race. */
   readonly isClosed?: true;
@@ -39,7 +39,7 @@ export interface StoredEvent {
   readonly content?: unknown;
 }
 
-/** Returns undefined if the entry is missing or corrupt. */
+/** Parses a JSON object. Returns undefined if the text is missing, or is anything else. */
 export function parseObject<T>(content: string | undefined): T | undefined {
   try {
     return content?.startsWith('{') ? JSON.parse(content) : undefined;
@@ -53,7 +53,7 @@ export function withoutFailure({ type, position, started, child }: StoredStep, r
   return { type, position, started, child, retries };
 }
 
-/** Returns the entry that a retry of a failed job replaces, if its last error is that of a step. */
+/** If a job's last error is a step's failure, returns that step's entry as queue.retry() resets it. */
 export function entryAfterRetry(error: unknown, read: (name: string) => string | undefined) {
   const name = (error as { step?: unknown } | undefined)?.step;
   const step = typeof name === 'string' ? parseObject<StoredStep>(read(StepEntry.STEP + name)) : undefined;

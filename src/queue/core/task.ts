@@ -2,7 +2,7 @@ import { SortedSet } from './sorted-set.ts';
 
 /**
  * Work whose length depends on what a queue holds. It yields after each item, and the broker may then pause it to
- * serve other partitions. No other step of the same queue runs meanwhile. What it writes between two yields is
+ * serve other partitions. No other task of the same queue runs meanwhile. What it writes between two yields is
  * stored atomically.
  */
 export type Task<Result = void> = Generator<void, Result, void>;

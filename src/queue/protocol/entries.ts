@@ -116,8 +116,7 @@ export class EntryWriter {
   }
 
   /**
-   * Writes a job's state with one part, or else with its body. A copy passes the old `crc`, so corrupt content stays
-   * detectable.
+   * Writes a job's state with a part, or else its body. A copy passes the old `crc`, so corruption stays detectable.
    */
   job(
     job: IndexedJob,
@@ -210,10 +209,7 @@ export class EntryWriter {
 
 export const NO_CONTENT = Buffer.alloc(0);
 
-/**
- * Seeds the head CRC with the entry's place, so that the search after corruption cannot take a job's value for an
- * entry.
- */
+/** The head CRC depends on the entry's place, so the search after corruption cannot take a job's value for an entry. */
 function seedOf(offset: number, position: number): number {
   return (offset + position) | 0;
 }
