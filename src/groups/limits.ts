@@ -1,11 +1,11 @@
 // The limits of consumer groups, each with its reason.
 import { KIB, MIB } from '../engine/common/limits.ts';
 
-/** Memory for the subscriptions and assignments of one host's group members, per broker. */
+/** Memory for the subscriptions and assignments of one client host's group members, per broker. */
 export const MAX_GROUP_BYTES_PER_HOST = 64 * MIB;
 
 /**
- * Beyond MAX_GROUP_BYTES_PER_HOST, a host's clients may add committed offsets only at this rate. Brokers
+ * Beyond MAX_GROUP_BYTES_PER_HOST, a client host may add committed offsets only at this rate. Brokers
  * keep offsets for a week, and a consumer needs a few hundred bytes per partition, once.
  */
 export const NEW_OFFSETS_BYTES_PER_SECOND = 100 * KIB;

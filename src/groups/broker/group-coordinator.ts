@@ -64,7 +64,7 @@ export class GroupCoordinator {
       begin: (shard, nowMs) => {
         shard.finishLoading(nowMs);
         // Members from an earlier start were threads of a process that has exited.
-        shard.dropMembers((host) => isStaleHost(host, settings.startId), nowMs);
+        shard.dropMembers((clientHost) => isStaleHost(clientHost, settings.startId), nowMs);
       },
       replay: (shard, key, value, producerId) => {
         const record = decodeShardRecord(key, value, steadyClock);

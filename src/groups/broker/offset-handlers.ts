@@ -254,7 +254,7 @@ function commitResults(topics: readonly CheckedTopic[], groupError: ErrorCode) {
  * the id of the topic that the member reads.
  */
 function committedOffsets(
-  coordinator: GroupCoordinator,
+  { bounds }: GroupCoordinator,
   { cluster }: RequestContext,
   topics: readonly CheckedTopic[],
   committedAtMs: number,
@@ -267,24 +267,18 @@ function committedOffsets(
     if (topic === undefined) return [];
     return partitions
       .filter(({ error }) => error === 'NONE')
-      .map(
-        ({ partitionIndex: partition, committedOffset: offset, committedLeaderEpoch, committedMetadata }) => {
-          const topicId = readId(topic, partition) ?? currentId;
-          const notedEpoch =
-            committedLeaderEpoch < 0
-              ? coordinator.bounds.epochOf({ cluster }, topic, partition, offset)
-              : undefined;
-          const metadata = withNotedEpoch(
-            withTopicId(committedMetadata ?? '', topicId, cluster?.clusterId),
-            notedEpoch,
-          );
-          return {
-            topic,
-            partition,
-            value: { offset, leaderEpoch: committedLeaderEpoch, metadata, committedAtMs },
-          };
-        },
-      );
+      .map((each) => {
+        const {
+          partitionIndex: partition,
+          committedOffset: offset,
+          committedLeaderEpoch: leaderEpoch,
+        } = each;
+        const topicId = readId(topic, partition) ?? currentId;
+        const withId = withTopicId(each.committedMetadata ?? '', topicId, cluster?.clusterId);
+        const noted = leaderEpoch < 0 ? bounds.epochOf({ cluster }, topic, partition, offset) : undefined;
+        const metadata = withNotedEpoch(withId, noted);
+        return { topic, partition, value: { offset, leaderEpoch, metadata, committedAtMs } };
+      });
   });
 }
 

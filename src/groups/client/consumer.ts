@@ -217,7 +217,7 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
     const closed = this.closeFully(options);
     if (!this.#delivery.isInLoopBody) return closed;
     const committed = this.#commit(() => this.#revoking, REVOKE_COMMIT_TIMEOUT_MS);
-    // If this commit fails, the final one in closeFully() fails too, and warns.
+    // A failure is ignored here, because the final commit of closeFully() tries again and warns.
     return closeInTime(this.#session, committed, options).then(ignore, ignore);
   }
 
