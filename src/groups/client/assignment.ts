@@ -45,10 +45,8 @@ export class Assignment {
     return this.#fetchers.find((fetcher) => fetcher.topic === topic && fetcher.partition === partition);
   }
 
-  /** Stops delivering these partitions, and returns their closed fetchers. */
-  remove(partitions: TopicPartitions): PartitionFetcher[] {
-    const isRemoved = ({ topic, partition }: PartitionFetcher): boolean =>
-      partitions.get(topic)?.includes(partition) === true;
+  /** Stops delivering the matching partitions, and returns their closed fetchers. */
+  remove(isRemoved: (fetcher: PartitionFetcher) => boolean): PartitionFetcher[] {
     const removed = this.#fetchers.filter(isRemoved);
     this.#fetchers = this.#fetchers.filter((fetcher) => !isRemoved(fetcher));
     for (const fetcher of removed) fetcher.close();
@@ -56,11 +54,8 @@ export class Assignment {
   }
 
   clear(): PartitionFetcher[] {
-    const all = this.#fetchers;
-    this.#fetchers = [];
-    for (const fetcher of all) fetcher.close();
     this.wake();
-    return all;
+    return this.remove(() => true);
   }
 
   /** Pauses all partitions until resume(), including those that are added later. */

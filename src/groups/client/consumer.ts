@@ -347,8 +347,7 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
       const isNew = (partition: number): boolean => this.#assignment.find(topic, partition) === undefined;
       added.set(topic, numbers.filter(isNew));
     }
-    const deleted = this.#assignment.fetchers.filter(({ topic }) => !counts.has(topic));
-    this.#assignment.remove(new Map(deleted.map(({ topic }) => [topic, numbersOf(deleted, topic)])));
+    this.#assignment.remove(({ topic }) => !counts.has(topic));
     await this.#assign(added);
   }
 
@@ -377,7 +376,9 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
   }
 
   async #revoke(partitions: TopicPartitions): Promise<void> {
-    const removed = this.#assignment.remove(partitions);
+    const removed = this.#assignment.remove(
+      ({ topic, partition }) => partitions.get(topic)?.includes(partition) === true,
+    );
     this.#assignment.wake();
     this.#revoking.push(...removed);
     // A consumer that closes during a rebalance also waits for partitions that are already being revoked.
@@ -432,10 +433,6 @@ function checkPartitions(call: string, partitions: unknown): readonly NamedParti
 
 function namesOf(fetchers: readonly PartitionFetcher[]): NamedPartition[] {
   return fetchers.map(({ topic, partition }) => ({ topic, partition }));
-}
-
-function numbersOf(fetchers: readonly PartitionFetcher[], ofTopic: string): number[] {
-  return fetchers.filter(({ topic }) => topic === ofTopic).map(({ partition }) => partition);
 }
 
 function listOf(partitions: TopicPartitions): NamedPartition[] {

@@ -10,6 +10,7 @@ import { retry } from '../../engine/common/retry.ts';
 import type { ReadRecord, RecordInput } from '../../engine/common/types.ts';
 import type { Clock } from '../../engine/platform/ports.ts';
 import { pause } from '../../engine/platform/timers.ts';
+import { byTopic } from '../../rpc/protocol/by-topic.ts';
 import type { Producer } from '../../transactions/client/producer.ts';
 import type { Assignment } from './assignment.ts';
 import { isPromise } from './failure-policy.ts';
@@ -160,16 +161,10 @@ export class ExactlyOnce {
    * Groups the output of done records by topic. Records after an unfinished one are redelivered, so their
    * output is dropped.
    */
-  #outputOf(parts: readonly RoundPartition[]): ReadonlyMap<string, readonly RecordInput[]> {
+  #outputOf(parts: readonly RoundPartition[]): [topic: string, records: RecordInput[]][] {
     const ends = new Map(parts.map(({ offset }) => [keyOf(offset), offset.offset]));
-    const byTopic = new Map<string, RecordInput[]>();
-    for (const { from, topic, record } of this.#output) {
-      if (from.offset >= (ends.get(keyOf(from)) ?? 0)) continue;
-      const records = byTopic.get(topic);
-      if (records === undefined) byTopic.set(topic, [record]);
-      else records.push(record);
-    }
-    return byTopic;
+    const done = this.#output.filter(({ from }) => from.offset < (ends.get(keyOf(from)) ?? 0));
+    return Array.from(byTopic(done), ([topic, output]) => [topic, output.map(({ record }) => record)]);
   }
 }
 

@@ -52,6 +52,14 @@ export const offsetCommit = api({
   },
 });
 
+const fetchedOffsets = structArray({
+  partitionIndex: int32(),
+  committedOffset: int64(),
+  committedLeaderEpoch: int32({ from: 5, default: -1 }),
+  metadata: nullableString(),
+  errorCode: int16(),
+});
+
 export const offsetFetch = api({
   key: 9,
   name: 'OffsetFetch',
@@ -60,10 +68,7 @@ export const offsetFetch = api({
   request: {
     groupId: string({ to: 7 }),
     topics: nullableStructArray(
-      {
-        name: string({ to: 7 }),
-        partitionIndexes: array(int32(), { to: 7 }),
-      },
+      { name: string(), partitionIndexes: array(int32()) },
       { to: 7, nullableFrom: 2, default: [] },
     ),
     groups: structArray(
@@ -83,22 +88,7 @@ export const offsetFetch = api({
   },
   response: {
     throttleTimeMs: int32({ from: 3 }),
-    topics: structArray(
-      {
-        name: string({ to: 7 }),
-        partitions: structArray(
-          {
-            partitionIndex: int32({ to: 7 }),
-            committedOffset: int64({ to: 7 }),
-            committedLeaderEpoch: int32({ from: 5, to: 7, default: -1 }),
-            metadata: nullableString({ to: 7 }),
-            errorCode: int16({ to: 7 }),
-          },
-          { to: 7 },
-        ),
-      },
-      { to: 7 },
-    ),
+    topics: structArray({ name: string(), partitions: fetchedOffsets }, { to: 7 }),
     errorCode: int16({ from: 2, to: 7 }),
     groups: structArray(
       {
@@ -106,13 +96,7 @@ export const offsetFetch = api({
         topics: structArray({
           name: string({ to: 9 }),
           topicId: uuid({ from: 10 }),
-          partitions: structArray({
-            partitionIndex: int32(),
-            committedOffset: int64(),
-            committedLeaderEpoch: int32({ default: -1 }),
-            metadata: nullableString(),
-            errorCode: int16(),
-          }),
+          partitions: fetchedOffsets,
         }),
         errorCode: int16(),
       },

@@ -451,18 +451,13 @@ export class ConsumerGroup {
   }
 
   #leave(member: ConsumerMember, epoch: number, nowMs: number): void {
-    if (epoch === STATIC_LEAVE_EPOCH) {
-      const progress: MemberProgress = {
-        ...member.progress,
-        epoch,
-        phase: 'waiting',
-        revoking: NOTHING_HELD,
-      };
-      this.#members.setProgress(member, progress, nowMs);
-      this.#put('progress', member.id, progress);
-      return;
-    }
-    this.#removeAll([member], nowMs);
+    if (epoch !== STATIC_LEAVE_EPOCH) this.#removeAll([member], nowMs);
+    else
+      this.#putProgress(
+        member,
+        { ...member.progress, epoch, phase: 'waiting', revoking: NOTHING_HELD },
+        nowMs,
+      );
   }
 
   #removeAll(members: readonly ConsumerMember[], nowMs: number): void {
@@ -481,10 +476,7 @@ export class ConsumerGroup {
 
   #advance(member: ConsumerMember, owned: TopicPartitions | undefined, nowMs: number): void {
     const progress = this.#nextOf(member, owned);
-    if (progress !== member.progress) {
-      this.#members.setProgress(member, progress, nowMs);
-      this.#put('progress', member.id, progress);
-    }
+    if (progress !== member.progress) this.#putProgress(member, progress, nowMs);
     if (progress.phase !== 'revoking') member.stepEndsMs = Number.POSITIVE_INFINITY;
   }
 
@@ -502,6 +494,11 @@ export class ConsumerGroup {
     if (this.#epoch > this.#targetEpoch) return;
     this.#epoch++;
     this.#putGroup();
+  }
+
+  #putProgress(member: ConsumerMember, progress: MemberProgress, nowMs: number): void {
+    this.#members.setProgress(member, progress, nowMs);
+    this.#put('progress', member.id, progress);
   }
 
   #putTargetEpoch(epoch: number, atMs: number): void {
