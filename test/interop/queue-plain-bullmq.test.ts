@@ -404,6 +404,20 @@ testWith('Redis')("the user's ioredis client stays open, and a prefix separates 
   );
 });
 
+testWith('PostgreSQL')(
+  'a listener learns of a cancellation from one event, so their order cannot matter',
+  async () => {
+    const { ours, plain } = await openBoth('PostgreSQL');
+    const events = await eventsOf(ours);
+    await ours.send('a', { id: 'a' });
+    const before = await plain.getBackend().publishEvent({ event: 'before' }, 100);
+    await ours.cancel('a');
+    await until('the event has come', () => events.includes('cancelled a'));
+    const page = await plain.getBackend().readEvents(before, 1);
+    assert.is(page?.[0][1].filter(([, fields]) => fields.includes('jobId')).length, 1);
+  },
+);
+
 testWith('PostgreSQL')("the user's pool stays open, and a schema separates queues", async () => {
   const connectionString = await urlOf('PostgreSQL');
   const { Pool } = packageModule('pg') as {

@@ -103,7 +103,8 @@ async function compare(
   await until('the events agree', () => differenceOfEvents() === undefined, HANG_MS / 3).catch(
     () => undefined,
   );
-  return differenceOfEvents();
+  const difference = differenceOfEvents();
+  return difference && [...events.map((each) => each.join(', ')), difference].join('\n');
 }
 
 /** Compares what each backend shows with what the data directory shows, after hiding its declared differences in both. */

@@ -57,7 +57,7 @@ import { listSchedules, prepareSchedule, removeSchedule } from './schedules.ts';
 import { readSettings, requireSupported, writeSettings } from './settings.ts';
 import { addSignal, announce, endTimer, forgetFailure, readEntries } from './steps.ts';
 import { isRejection, type Store } from './store.ts';
-import { BullMQSubscription, cancelActive, REPLACING, removeInactive } from './subscription.ts';
+import { BullMQSubscription, cancelActive, removeInactive } from './subscription.ts';
 
 const JOBS_PER_CALL = 1_000;
 /** BullMQ cannot remove a job on a condition, so few changes run at once, each right after its check. */
@@ -164,9 +164,7 @@ export class BullMQBackend implements QueueBackend {
     if (job.finishedOn === undefined) return false;
     const { uniqueForMs } = optionsOf(job);
     if (uniqueForMs > 0 && job.finishedOn + uniqueForMs > epochMs()) return false;
-    // In Redis the removal emits an event, which subscribers must not report. PostgreSQL emits none.
-    if (!this.#store.isPostgres) await this.#store.publish(REPLACING, { jobId });
-    await this.#queue.remove(jobId, { removeChildren: false });
+    await removeInactive(this.#store, job, 'replaced');
     return true;
   }
 

@@ -10,10 +10,8 @@ import { errorsOf, fromBullId } from './jobs.ts';
 import type { Store } from './store.ts';
 
 export const RETRYING = 'tidemark:retrying';
-/** Each of these three events says why the next removal of its job happens. A replacement only frees the job's id. */
-const CANCELLING = 'tidemark:cancelling';
-const MOVING = 'tidemark:moving';
-export const REPLACING = 'tidemark:replacing';
+/** Says why the next removal of a job happens. Only Redis needs it, where BullMQ publishes the removal itself. */
+const REMOVING = 'tidemark:removing';
 /** A reader that gets its own marker has read all earlier events. */
 const MARKER = 'tidemark:marker';
 const UNLOCK_LUA = "if redis.call('EXISTS', KEYS[1]) == 0 then redis.call('DEL', KEYS[1] .. ':lock') end";
@@ -42,18 +40,22 @@ export async function cancelActive(
   await job.removeDeduplicationKey();
 }
 
+/** The event that listeners get for a removal. They get none for a finished job that is replaced to free its id. */
+type RemovalReason = 'removed' | 'cancelled' | 'moved' | 'replaced';
+
 /** Resolves to false if the job is locked. */
 export async function removeInactive(
   store: Store,
   job: Bull.Job,
-  outcome: 'removed' | 'cancelled' | 'moved',
+  reason: RemovalReason,
   prev = 'unknown',
 ): Promise<boolean> {
   const [queue, jobId] = [store.queueOf(job.queueName), job.id as string];
-  if (outcome !== 'removed') await store.publish(outcome === 'moved' ? MOVING : CANCELLING, { jobId }, queue);
+  if (!store.isPostgres && reason !== 'removed') await store.publish(REMOVING, { jobId, reason }, queue);
   if (!(await queue.remove(jobId, { removeChildren: false }))) return false;
-  // BullMQ publishes this event only in Redis.
-  if (store.isPostgres) await store.publish('removed', { jobId, prev }, queue);
+  // On PostgreSQL, a reader may get two events in either order, so one event carries both the removal and its reason.
+  if (store.isPostgres && reason !== 'replaced')
+    await store.publish('removed', { jobId, prev, reason }, queue);
   return true;
 }
 
@@ -70,7 +72,7 @@ export class BullMQSubscription implements Subscription {
   /** Runs an operation before all later changes of the queue. */
   readonly #enqueue: (operation: () => Promise<void>) => Promise<void>;
   readonly #markers = new Map<string, () => void>();
-  /** The event that has announced the removal of a job, by its id. */
+  /** The announced reasons of removals, by job id. */
   readonly #announced = new Map<string, string>();
   #types: readonly EventType[] = [];
   #started: Promise<void> | undefined;
@@ -166,20 +168,20 @@ export class BullMQSubscription implements Subscription {
     }
   }
 
-  async #onEvent({ event, jobId, failedReason = '', returnvalue, data, error }: Record<string, string>) {
+  async #onEvent(fields: Record<string, string>): Promise<void> {
+    const { event, jobId, failedReason = '', returnvalue, data, error } = fields;
     const emit = (type: EventType, content?: unknown): void => {
       if (this.#types.includes(type)) this.#listener.onEvent(type, fromBullId(jobId), content);
     };
-    const announced = this.#announced.get(jobId);
+    const reason = (fields.reason ?? this.#announced.get(jobId) ?? 'removed') as RemovalReason;
     if (['completed', 'failed', 'removed'].includes(event)) this.#announced.delete(jobId);
     const cancellation = cancellationOf(failedReason);
-    if (event === CANCELLING || event === REPLACING || event === MOVING) this.#announced.set(jobId, event);
+    if (event === REMOVING) this.#announced.set(jobId, reason);
     else if (event === RETRYING) emit('retrying', JSON.parse(error));
     else if (event === 'completed') emit(event, JSON.parse(returnvalue || 'null') ?? undefined);
     else if (event === 'progress') emit(event, JSON.parse(data || 'null'));
     else if (event === 'stalled') emit(event);
-    else if (event === 'removed' && announced === MOVING) emit('moved');
-    else if (event === 'removed' && announced !== REPLACING) emit(announced ? 'cancelled' : event);
+    else if (event === 'removed' && reason !== 'replaced') emit(reason);
     else if (cancellation) emit('cancelled', cancellation.error);
     else if (event === 'failed' && this.#types.includes(event)) {
       const job = await this.#store.call(() => this.#store.queue.getJob(jobId)).catch(() => undefined);
