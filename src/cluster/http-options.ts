@@ -43,7 +43,7 @@ export type HttpSettings = Required<Omit<HttpOptions, 'role' | 'redact'>> & {
 const PORT_DEFAULT = 8080;
 const HOST_DEFAULT = '127.0.0.1';
 const MAX_PORT = 65_535;
-const DNS_NAME = /^[\w.-]+$/;
+const DNS_NAME = /^[\w-]+(\.[\w-]+)*\.?$/;
 
 export function checkHttp(http: unknown = false): HttpSettings | undefined {
   if (http === false) return undefined;
@@ -68,5 +68,8 @@ export function checkRedact(option: string, redact: unknown): Redact | undefined
 
 export function requireHostNames(option: string, names: unknown): void {
   if (!Array.isArray(names) || !names.every((name) => typeof name === 'string' && DNS_NAME.test(name)))
-    throw argumentError(`${option} must be a list of DNS names without ports`, names);
+    throw argumentError(
+      `${option} must be a list of whole DNS names, such as 'app.example.com', without ports or wildcards`,
+      names,
+    );
 }

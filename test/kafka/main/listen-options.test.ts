@@ -51,11 +51,13 @@ test('a port alone is rejected with what to write instead', () => {
 });
 
 test('allowed hosts are a list of names', () => {
-  for (const allowedHosts of ['app', ['app:8080'], [''], [7]])
+  for (const allowedHosts of ['app', ['app:8080'], [''], [7], ['.example.com'], ['*.example.com'], ['a..b']])
     assert.throws(
       () => checkHttp({ allowedHosts }),
       ({ code }: TidemarkError) => code === 'INVALID_ARGUMENT',
     );
+  const allowedHosts = ['app', 'my_app-1.example.com', 'example.com.'];
+  assert.equal(checkHttp({ allowedHosts })?.allowedHosts, allowedHosts);
 });
 
 test('a listener that lets everybody in from elsewhere causes a warning', async () => {
