@@ -1,11 +1,19 @@
 import { type Command, Option } from 'commander';
 import type { Isolation, ReadRecord } from '../engine/common/types.ts';
+import { OFFSETS_TOPIC } from '../engine/core/coordinator-partition.ts';
 import type { Consumer } from '../groups/client/consumer.ts';
 import { POSITIONS_HELP, type Position, positionOrOffset, wholeNumber } from './arguments.ts';
 import { type CommandContext, CommandError, ExitCode, examples, printError } from './command-line.ts';
 import { printResults } from './output.ts';
 import { encodeRecord } from './records.ts';
-import { JSON_LINES, type RemoteCluster, type RemoteOptions, remoteCommand, withCluster } from './remote.ts';
+import {
+  changeCluster,
+  JSON_LINES,
+  type RemoteCluster,
+  type RemoteOptions,
+  remoteCommand,
+  withCluster,
+} from './remote.ts';
 import { StopSignals } from './stop-signals.ts';
 
 /** How often the command checks for Ctrl-C and for the end of the topic. */
@@ -77,11 +85,15 @@ async function consume(topic: string, options: ConsumeOptions, context: CommandC
       return taken.length;
     },
   };
-  await withCluster(options, async (cluster) => {
-    await refuseQueue(cluster, topic);
+  const run = async (cluster: RemoteCluster): Promise<void> => {
+    await rejectQueue(cluster, topic);
     if (partition === undefined) await printTopic(cluster, topic, options, printer, context);
     else await printPartition(cluster, topic, partition, options, printer);
-  }).finally(() => signals.dispose());
+  };
+  // A group commits its offsets, which is a change.
+  const finished =
+    group === undefined ? withCluster(options, run) : changeCluster(options, run, OFFSETS_TOPIC);
+  await finished.finally(() => signals.dispose());
   const isEndless = follow && count === undefined;
   if (signals.isRequested && left > 0 && !isEndless)
     throw new CommandError('Interrupted, so there may be more records.', ExitCode.FAILED);
@@ -154,7 +166,7 @@ async function printPartition(
 }
 
 /** Consumers skip the entries of a queue, so it would look empty. */
-async function refuseQueue({ client }: RemoteCluster, topic: string): Promise<void> {
+async function rejectQueue({ client }: RemoteCluster, topic: string): Promise<void> {
   // Reading needs neither the permission to describe properties, nor with --follow an existing topic.
   const config = await client.admin.describeTopicConfig(topic).catch(() => undefined);
   if (config?.['cleanup.policy'].value === 'queue')

@@ -27,7 +27,7 @@ import {
 import { type CommandContext, CommandError, ExitCode, examples } from './command-line.ts';
 import { printResults } from './output.ts';
 import { ProgressLine } from './progress.ts';
-import { DRY_RUN, withCluster } from './remote.ts';
+import { changeCluster, DRY_RUN, type RemoteCluster } from './remote.ts';
 
 const JOBS_PER_PAGE = 500;
 /** A job and its entries must fit into one request. */
@@ -131,12 +131,14 @@ async function withPlace(
   use: (queue: QueueBackend | undefined) => Promise<void>,
 ): Promise<void> {
   const place = options[side];
-  if (!isUrl(place) && (side === 'from' || holdsCluster(place)))
-    return withCluster({ data: place, bootstrap: '' }, async ({ client, describe }) => {
+  if (!isUrl(place) && (side === 'from' || holdsCluster(place))) {
+    const useQueue = async ({ client, describe }: RemoteCluster): Promise<void> => {
       if (side === 'from') await describe([name]);
       const exists = mayCreate || (await client.admin.listTopics()).includes(name);
       await use(exists ? client.queue(name).backend : undefined);
-    });
+    };
+    return changeCluster({ data: place, bootstrap: '', dryRun: options.dryRun }, useQueue, name);
+  }
   if (!isUrl(place) && !mayCreate) return use(undefined);
   const where = isUrl(place)
     ? { backend: bullmq({ connection: withPassword(place), prefix: options.prefix }) }

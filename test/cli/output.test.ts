@@ -77,7 +77,7 @@ const COMMANDS: readonly (readonly [command: string, args: string, ...flags: str
   ['configs', 'new'],
   ['produce', 'new', 'quiet', 'changes'],
   ['consume', 'new'],
-  ['consume', 'new --group g'],
+  ['consume', 'new --group g', 'changes'],
   ['consume', 't --partition 0 --follow'],
   ['topics verify', 'new'],
   ['groups reset', 'g --to latest --topic new', 'changes'],
@@ -186,6 +186,18 @@ test('without a quorum, each change fails at once and names a broker to start', 
     ])
       assert.equal(await run(line), { exitCode: 0, err: '' }, line);
   }));
+
+test('without a quorum, a move of a queue fails at once too', () =>
+  withDirectory((dataDir) =>
+    withCluster({ durability: 'os', dataDir }, async (cluster) => {
+      await cluster.queue('q').send(1);
+      await cluster.faults.kill(2);
+      await cluster.faults.kill(3);
+      const { exitCode, err } = await runWith({}, `${MOVE} q --from ${dataDir} --to redis://127.0.0.1:1`);
+      assert.is(exitCode, 1, err);
+      assert.match(err, 'tidemark brokers start 2');
+    }),
+  ));
 
 test('help and the version do not exit with 0 either if their output is lost', async () => {
   for (const line of ['--help', '--version'])
