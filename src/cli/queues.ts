@@ -35,8 +35,6 @@ const UNKNOWN_POLICY_CODES: ReadonlySet<string> = new Set([
 const JOBS_PER_PAGE = 200;
 const MAX_CELL_LENGTH = 60;
 
-const REMOVED_COMMANDS = { peek: 'jobs QUEUE', find: 'get QUEUE ID', purge: 'remove QUEUE --all' };
-
 /** The description of each action, and the states of the jobs that it can change. */
 const ACTIONS = {
   retry: ['run finished jobs again; a filter without --state selects failed ones', FINISHED_STATES],
@@ -100,13 +98,6 @@ export function queuesCommand(context: CommandContext): Command {
     moveCommand(context),
   ])
     queues.addCommand(command.option(...JSON_LINES));
-  for (const [name, replacement] of Object.entries(REMOVED_COMMANDS)) {
-    const refuse = (): never => {
-      throw new CommandError(`\`queues ${name}\` no longer exists. Use \`tidemark queues ${replacement}\`.`);
-    };
-    const removed = new Command(name).argument('[any...]').helpOption(false).allowUnknownOption();
-    queues.addCommand(removed.action(refuse), { hidden: true });
-  }
   return queues;
 }
 

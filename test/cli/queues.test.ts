@@ -291,10 +291,7 @@ test('schedules are set, listed and removed', async () => {
   );
 });
 
-test('removed subcommands, and consume on a queue, name the command to use', async () => {
-  await assertRefused('peek q --state dead', /queues jobs/);
-  await assertRefused('find q 1', /queues get/);
-  await assertRefused('purge q', /queues remove QUEUE --all/);
+test('consume on a queue names the command to use', async () => {
   await cluster.queue('consumed').send(1);
   for (const more of [[], ['--partition', '0']]) {
     const { exitCode, err } = await tidemark(

@@ -293,10 +293,6 @@ export class HostFinder implements ClientMetadata {
     this.#joining = host;
     try {
       this.session.requireOpen();
-      if (connection.holder.secret === '') {
-        const message = `The data directory ${path} is in use by ${name}, which runs an older Tidemark that does not share it. Stop that process first.`;
-        throw new TidemarkError('DATA_DIRECTORY_LOCKED', message);
-      }
       const hello = { protocol: PROTOCOL, process: describeThisProcess(), durability };
       const timeoutError = (forMs: number) => unavailable(unresponsiveMessage(path, name, forMs));
       const error = await this.#watch(hostTimeoutMs, timeoutError).wait(host.join(hello));

@@ -276,13 +276,11 @@ asRoot("root uses the owner's host, and does not take over from it", () =>
   }),
 );
 
-test('a holder that serves no other process is named: an older version, or a repair', () =>
+test('a holder that serves no other process, such as a repair, is named', () =>
   withSharing(async ({ dataDir, open }) => {
     mkdirSync(dataDir);
     const lock = await DirectoryLock.acquire(dataDir);
     await assertRejected(open({ hostTimeoutMs: 20 }), 'DATA_DIRECTORY_LOCKED', /repairing/);
-    changeLock(dataDir, { secret: undefined });
-    await assertRejected(open(), 'DATA_DIRECTORY_LOCKED', /older Tidemark/);
     await lock.release();
   }));
 
