@@ -154,7 +154,7 @@ const start: Change = async (admin, id, { timeout }, terminal) => {
 
 type Remaining = Pick<BrokerDescription, 'replicas' | 'lag'>;
 
-/** Polls until nothing remains. Resolves to false if no less remains after a period of `timeoutMs` than before. */
+/** Polls until nothing remains. Resolves to false if there was no progress for `timeoutMs`. */
 async function waitWhileProgressing(
   terminal: Terminal,
   timeoutMs: number,

@@ -3,7 +3,7 @@ import type { ReadStream } from 'node:tty';
 import type { TidemarkError } from '../engine/common/errors.ts';
 
 export interface Terminal {
-  /** `out` and `err` throw if they cannot write, but not those that a command gets: see CommandContext. */
+  /** `out` and `err` throw if they cannot write. Those of a CommandContext never throw. */
   out(text: string): void;
   err(text: string): void;
   /** Resolves when the text so far is written, or rejects. Missing if `out` and `err` write it at once. */
@@ -22,7 +22,7 @@ export interface Terminal {
 export interface CommandContext extends Terminal {
   /** Throws if a write to stdout has failed. A command that only prints calls it, to stop early. */
   requireOutput(): void;
-  /** Waits until the text so far is written, and then does the same. */
+  /** Waits until the text so far is written. Rejects if a write to stdout has failed. */
   drained(): Promise<void>;
   setExitCode(code: ExitCode): void;
 }
@@ -57,7 +57,7 @@ export function exitCodeOf({ code, retriable }: TidemarkError): ExitCode {
   return retriable || isForbidden ? ExitCode.FAILED : ExitCode.USAGE;
 }
 
-/** The library's messages advise calls and options. These are the commands and flags that do the same. */
+/** Maps the calls and options that the library's messages suggest to the equivalent commands and flags. */
 const COMMAND_LINE_TERMS: readonly (readonly [RegExp, string])[] = [
   [/\bcluster\.(start|remove)Broker\(([^,)]+)[^)]*\)/g, '`tidemark brokers $1 $2`'],
   [/\bcluster\.admin\.createTopic\('?([^')]+)'?\)/g, '`tidemark topics create $1`'],

@@ -114,19 +114,14 @@ async function printTopic(
   context: CommandContext,
 ): Promise<void> {
   const ends = follow ? undefined : await endOffsets(topic, cluster, isolation);
-  const consumer = cluster.client.consumer({
-    topics: topic,
-    from: from as Position,
-    isolation,
-    ...(group !== undefined && { group }),
-  });
+  const consumer = cluster.client.consumer({ topics: topic, from: from as Position, isolation, group });
   let state: 'waiting' | 'printing' | 'closing' = 'waiting';
   consumer.on('warning', ({ message }) => {
     printError(context, message);
-    // The last commit has failed.
+    // A warning during the close means that the final commit has failed.
     if (state === 'closing' && group !== undefined) context.setExitCode(ExitCode.FAILED);
   });
-  // A close during a write would not wait long for a slow reader, and leave printed records uncommitted.
+  // Never close while printing: with a slow reader the close would time out, and leave printed records uncommitted.
   const closeIfDone = (): void => {
     if (state !== 'waiting' || !(isDone() || (ends !== undefined && isAtEnd(consumer, ends)))) return;
     state = 'closing';
@@ -167,7 +162,7 @@ async function printPartition(
 
 /** Consumers skip the entries of a queue, so it would look empty. */
 async function rejectQueue({ client }: RemoteCluster, topic: string): Promise<void> {
-  // Reading needs neither the permission to describe properties, nor with --follow an existing topic.
+  // Errors are ignored: the user may lack the permission to describe, and with --follow the topic need not exist yet.
   const config = await client.admin.describeTopicConfig(topic).catch(() => undefined);
   if (config?.['cleanup.policy'].value === 'queue')
     throw new CommandError(

@@ -25,7 +25,7 @@ export function electCommand(context: CommandContext): Command {
         const described = await describe(topics);
         return options.dryRun
           ? described.topics.flatMap((topic) => predictElection(topic, type))
-          : client.admin.electLeaders({ type, ...(topics !== undefined && { topics }) });
+          : client.admin.electLeaders({ type, topics });
       });
       const rows = results.map(({ topic, partition, leader, error = '' }) => [
         topic,

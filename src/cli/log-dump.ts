@@ -152,19 +152,13 @@ function dumpFile({ directory, name, segment }: FilePath, options: DumpOptions, 
   }
   const bytes = readWhole(disk, name) ?? Buffer.alloc(0);
   const isOffsets = segment.suffix === INDEX_SUFFIX;
-  if (isOffsets) {
-    const entries = offsetEntries(bytes, segment.baseOffset).filter(({ offset }) => offset >= options.from);
-    for (const entry of entries.slice(0, options.limit)) {
-      output.line(`offset ${entry.offset}  position ${entry.position}`, entry);
-    }
-  } else {
-    const entries = timeEntries(bytes, segment.baseOffset).filter(({ offset }) => offset >= options.from);
-    for (const entry of entries.slice(0, options.limit)) {
-      output.line(
-        `timestamp ${entry.timestamp} (${formatTime(entry.timestamp)})  offset ${entry.offset}`,
-        entry,
-      );
-    }
+  const entries = (isOffsets ? offsetEntries : timeEntries)(bytes, segment.baseOffset);
+  for (const entry of entries.filter(({ offset }) => offset >= options.from).slice(0, options.limit)) {
+    const text =
+      'timestamp' in entry
+        ? `timestamp ${entry.timestamp} (${formatTime(entry.timestamp)})  offset ${entry.offset}`
+        : `offset ${entry.offset}  position ${entry.position}`;
+    output.line(text, entry);
   }
   const trailingBytes = bytes.length % (isOffsets ? 8 : 12);
   if (trailingBytes === 0) return true;
@@ -307,7 +301,7 @@ function dumpCorruption(
 
 type Decode = (path: string, bytes: Uint8Array) => unknown;
 
-const smallFiles: ReadonlyMap<string, Decode> = new Map<string, Decode>([
+const SMALL_FILES = new Map<string, Decode>([
   [EPOCHS_FILE, decodeEpochs],
   [RECOVERY_POINTS_FILE, decodeOffsets],
   [LOG_STARTS_FILE, decodeOffsets],
@@ -321,13 +315,15 @@ const smallFiles: ReadonlyMap<string, Decode> = new Map<string, Decode>([
 function dumpSmallFile(disk: Disk, name: string, output: Output): boolean {
   const bytes = readWhole(disk, name) ?? Buffer.alloc(0);
   if (isSnapshotFile(name)) return dumpSnapshot(name, bytes, output);
-  if (isProducerSnapshot(name)) return dumpProducers(disk.locate(name), bytes, output);
-  if (isTransactionIndex(name)) return dumpAborted(disk.locate(name), bytes, output);
+  if (baseOffsetOf(name, SNAPSHOT_SUFFIX) !== undefined)
+    return dumpProducers(disk.locate(name), bytes, output);
+  if (baseOffsetOf(name, TRANSACTION_INDEX_SUFFIX) !== undefined)
+    return dumpAborted(disk.locate(name), bytes, output);
   if (isChecksummedFile(name)) return dumpChecksummed(disk.locate(name), bytes, output);
-  const decode = smallFiles.get(name);
+  const decode = SMALL_FILES.get(name);
   if (decode === undefined) {
     throw new CommandError(
-      `${disk.locate(name)} is not a file of a log: expected one such as ${'0'.repeat(20)}${LOG_SUFFIX}, .index, .timeindex, .txnindex or .snapshot, or one of ${[...smallFiles.keys()].join(', ')}.`,
+      `${disk.locate(name)} is not a file of a log: expected one such as ${'0'.repeat(20)}${LOG_SUFFIX}, .index, .timeindex, .txnindex or .snapshot, or one of ${[...SMALL_FILES.keys()].join(', ')}.`,
     );
   }
   try {
@@ -413,10 +409,6 @@ function dumpQueueEntries(bytes: Uint8Array, at: number, output: Output): boolea
   return isValid;
 }
 
-function isProducerSnapshot(name: string): boolean {
-  return baseOffsetOf(name, SNAPSHOT_SUFFIX) !== undefined;
-}
-
 /** Prints a line for each producer, with the batches that the partition would detect as duplicates. */
 function dumpProducers(path: string, bytes: Buffer, output: Output): boolean {
   const found = decodeProducers(bytes);
@@ -449,10 +441,6 @@ function dumpProducers(path: string, bytes: Buffer, output: Output): boolean {
 
 function describeMarker({ isCommit, coordinatorEpoch }: TransactionMarker): string {
   return `${isCommit ? 'commits' : 'aborts'} the transaction, coordinator epoch ${coordinatorEpoch}`;
-}
-
-function isTransactionIndex(name: string): boolean {
-  return baseOffsetOf(name, TRANSACTION_INDEX_SUFFIX) !== undefined;
 }
 
 /** Prints a line for each aborted transaction whose marker is in the segment. */

@@ -79,7 +79,7 @@ async function verify(path: string, options: VerifyOptions, terminal: Terminal):
       gapsAllowed,
       leaderEpoch: leaderEpochOf(image, directory),
       onProgress: (bytes) => progress.add(bytes),
-      ...(segment !== undefined && { segment }),
+      segment,
     });
     progress.clear();
     const line = { partition: directory, ...summary(inspected), problems: inspected.problems.length };

@@ -5,8 +5,9 @@ import { logRepairCommand } from './log-repair.ts';
 import { logVerifyCommand } from './log-verify.ts';
 
 export function logCommand(context: CommandContext): Command {
-  const log = new Command('log').description('print, check and repair the files of a log');
-  for (const command of [logDumpCommand, logVerifyCommand, logRepairCommand])
-    log.addCommand(command(context));
-  return log;
+  return new Command('log')
+    .description('print, check and repair the files of a log')
+    .addCommand(logDumpCommand(context))
+    .addCommand(logVerifyCommand(context))
+    .addCommand(logRepairCommand(context));
 }

@@ -1,7 +1,7 @@
 import { printable } from '../engine/common/errors.ts';
 import type { CommandContext, Terminal } from './command-line.ts';
 
-/** Each write to a pipe wakes its reader, so writes should be few. */
+/** Output is written in pieces of this size, because each write to a pipe wakes its reader. */
 const MAX_BUFFERED_CHARACTERS = 64 * 1024;
 
 /** Buffers long output, as text or as JSON. It ends the command once a write has failed. */
@@ -57,17 +57,16 @@ export function printResults(
 export function table(given: readonly (readonly (string | number)[])[], ifEmpty?: string): string[] {
   if (given.length === 1 && ifEmpty !== undefined) return [ifEmpty];
   const rows = given.map((row) => row.map((cell) => (typeof cell === 'string' ? printable(cell) : cell)));
-  const widths = rows[0].map((_, column) => Math.max(...rows.map((row) => String(row[column]).length)));
+  const pads = rows[0].map((_, column) => {
+    const cells = rows.map((row) => row[column]);
+    const width = cells.reduce<number>((most, cell) => Math.max(most, String(cell).length), 0);
+    const isNumeric = cells.length > 1 && cells.slice(1).every((cell) => typeof cell === 'number');
+    return (text: string): string => (isNumeric ? text.padStart(width) : text.padEnd(width));
+  });
   return rows.map((row) =>
     row
-      .map((cell, column) =>
-        isNumeric(rows, column) ? String(cell).padStart(widths[column]) : String(cell).padEnd(widths[column]),
-      )
+      .map((cell, column) => pads[column](String(cell)))
       .join('  ')
       .trimEnd(),
   );
-}
-
-function isNumeric(rows: readonly (readonly (string | number)[])[], column: number): boolean {
-  return rows.length > 1 && rows.slice(1).every((row) => typeof row[column] === 'number');
 }

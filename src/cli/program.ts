@@ -48,7 +48,7 @@ export async function runCommandLine(args: readonly string[], terminal: Terminal
     if (error === failure) return;
     failure = error;
     const code = report(error, context);
-    // The command's own result says more than that its output was closed.
+    // Keep an exit code that the command has set, such as for corruption, if its output was closed afterwards.
     if (exitCode === ExitCode.OK || code === ExitCode.USAGE) exitCode = code;
   };
   await root.parseAsync(args, { from: 'user' }).catch(fail);
@@ -91,7 +91,7 @@ function contextOf(terminal: Terminal, setExitCode: CommandContext['setExitCode'
       try {
         terminal.err(text);
       } catch {
-        // There is nowhere to report this, and no result depends on diagnostics.
+        // A failed write to stderr cannot be reported anywhere.
       }
     },
   };

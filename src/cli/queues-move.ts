@@ -36,13 +36,14 @@ const BAR_WIDTH = 30;
 const MAX_SHOWN_PROBLEMS = 20;
 /** Without workers, a job can only go from one of these states to a later one. So one pass finds all jobs. */
 const STATES = ['failed', 'running', 'suspended', 'delayed', 'waiting'] as const;
+/** Why a job that is tied to something else cannot move, by its `tiedTo`. */
 const TIES = {
   flow: 'it is part of a flow of BullMQ. Let the flow finish',
   replacement: 'another job will replace it. Let it finish',
   move: 'an interrupted move has left it incomplete. Finish that move, or remove the job',
 };
 const TAKEN = 'the target has another job with its id. Remove one of them';
-const REFUSED =
+const REJECTED =
   'the target has refused it. Its id may be reserved there (uniqueForMs) until you remove it, BullMQ does not support its maxStalls, or PostgreSQL cannot store its name or key';
 
 interface Options {
@@ -72,7 +73,7 @@ export function moveCommand(context: CommandContext): Command {
     .option('--prefix <prefix>', "the prefix of BullMQ's keys in Redis (default: bull)")
     .option(...DRY_RUN)
     .action((name: string, options: Options) => {
-      // If both were one queue under two names, each job would be mistaken for its copy, and be removed.
+      // Two URLs or two paths could name the same queue. Each job would then be mistaken for its copy, and be removed.
       if (isUrl(options.from) === isUrl(options.to))
         throw new CommandError(
           'One of --from and --to must be a data directory, and the other a URL that starts with redis://, rediss:// or postgres://. Between two servers, move through an empty directory.',
@@ -122,7 +123,7 @@ async function exclusively(name: string, { from, to }: Options, move: () => Prom
   }
 }
 
-/** `use` gets no queue if it is missing from a data directory, and may not be created. */
+/** Opens the queue on one side. `use` gets undefined if a data directory lacks the queue and `mayCreate` is false. */
 async function withPlace(
   name: string,
   options: Options,
@@ -166,7 +167,7 @@ class Move {
   readonly #moved = { waiting: 0, delayed: 0, failed: 0, schedules: 0 };
   /** Why each job or schedule stays in the source. */
   readonly #problems = new Map<string, string>();
-  /** The jobs that the target has got, and the source could not remove yet. Their copies may be gone by now. */
+  /** Jobs that were copied, but that the source could not remove yet. They must not be copied again, even if the copy is gone. */
   readonly #kept = new Set<string>();
   #total = 0;
   #seen = 0;
@@ -285,7 +286,7 @@ class Move {
         doubtful.push(...ticks.filter(({ id }, at) => inSource[at] === undefined && hasPassed(id)));
       } while (page.length === JOBS_PER_PAGE);
       await target.schedule(schedule);
-      // An interrupted move leaves the same picture, with ticks that have never run. So they cannot be removed here.
+      // These ticks may have run in the source, or an interrupted move may have brought them here. Only the user knows.
       if (doubtful.length > 0)
         this.#context.err(
           `The source has no job for ${doubtful.length} of the ticks that wait in the target, from ${show(doubtful[0].id)} on. If it has run them, remove them there before you start the workers.\n`,
@@ -317,7 +318,7 @@ class Move {
     );
     const ids = new Set<string>();
     const movable = page.filter((job) => {
-      // In BullMQ, an id that it has chosen can equal one of ours.
+      // An id that BullMQ has generated can equal one that a user has chosen.
       const problem = ids.has(job.id) ? TAKEN : problemOf(job, copies.get(job));
       ids.add(job.id);
       return this.#accept(`job ${show(job.id)}`, problem);
@@ -331,14 +332,14 @@ class Move {
       const copy = copies.get(job);
       return copy === undefined ? !this.#kept.has(identityOf(job)) : copy.tiedTo === 'move';
     });
-    const refused = new Set(
+    const rejected = new Set(
       await target.restore(
         missing.map((job) => ({ ...job, errors: job.errors.slice(-MAX_JOB_ERRORS).map(shortened) })),
       ),
     );
     for (const job of movable) if (!missing.includes(job)) await forwardEvents(job, copies.get(job), target);
     const copied = movable.filter(({ id }) =>
-      this.#accept(`job ${show(id)}`, refused.has(id) ? REFUSED : undefined),
+      this.#accept(`job ${show(id)}`, rejected.has(id) ? REJECTED : undefined),
     );
     this.#count(copied.filter((job) => !this.#kept.has(identityOf(job))));
     const kept = new Set(await this.#source.discard(copied));
@@ -373,6 +374,7 @@ class Move {
     }
   }
 
+  /** Records why a job or schedule stays in the source. Returns true if there is no problem. */
   #accept(what: string, problem: string | undefined): boolean {
     if (problem === undefined) this.#problems.delete(what);
     else this.#problems.set(what, problem);
@@ -454,7 +456,7 @@ function needsFailedChild(entries: StepEntries, error: JobError | undefined): bo
   });
 }
 
-/** A step is missing, waiting or finished. */
+/** Returns 0 for a missing step, 1 for one that waits, and 2 for a finished one. */
 function progressOf(content: string | undefined): number {
   const step = parseObject<StoredStep>(content);
   return step === undefined ? 0 : step.finished === undefined ? 1 : 2;
@@ -483,7 +485,7 @@ function isSameSchedule(one: Schedule, other: Schedule): boolean {
   );
 }
 
-/** PostgreSQL changes the order of the fields in JSON. */
+/** Also compares the values as JSON, because PostgreSQL reorders its fields. */
 function isSameValue(one: StoredJob['value'], other: StoredJob['value']): boolean {
   try {
     return (
@@ -494,7 +496,7 @@ function isSameValue(one: StoredJob['value'], other: StoredJob['value']): boolea
   }
 }
 
-/** BullMQ has no limit for the size of an error. */
+/** Shortens an error to Tidemark's limit. BullMQ has none. */
 function shortened(error: JobError): JobError {
   if (Buffer.byteLength(JSON.stringify(error)) <= MAX_JOB_ERROR_BYTES) return error;
   const { name, message, stack, attempt, time } = error;

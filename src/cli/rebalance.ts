@@ -14,7 +14,7 @@ import {
   remoteCommand,
 } from './remote.ts';
 
-/** A broker learns of a move after the controller has ended it, so its description is read up to this often. */
+/** How often to read the topics' replicas after the moves have ended. Brokers learn of the end with a delay. */
 const MAX_DESCRIPTIONS = 20;
 
 interface RebalanceOptions extends ChangeOptions {
@@ -44,8 +44,8 @@ export function rebalanceCommand(terminal: Terminal): Command {
       await changeCluster(options, async (cluster) => {
         const plan = await cluster.client.admin.rebalance({
           dryRun,
-          ...(brokers !== undefined && { brokers }),
-          ...(throttle !== undefined && { throttleBytesPerSecond: throttle }),
+          brokers,
+          throttleBytesPerSecond: throttle,
         });
         printResults(terminal, options, [plan], planText(plan));
         if (!dryRun) await waitForMoves(cluster, plan.moves, new ProgressLine(terminal));

@@ -11,15 +11,8 @@ const FIELDS = ['topic', 'partition', 'offset', 'timestamp', 'key', 'value', 'he
 
 type Encoded = string | null | { readonly base64: string };
 
-export function encodeRecord({
-  topic,
-  partition,
-  offset,
-  timestamp,
-  key,
-  value,
-  headers,
-}: ReadRecord): object {
+export function encodeRecord(record: ReadRecord): object {
+  const { topic, partition, offset, timestamp, key, value, headers } = record;
   return {
     topic,
     partition,
@@ -47,7 +40,7 @@ export function decodeRecord(line: string, keepsPartition = false): RecordInput 
     );
   const { key, value, headers, timestamp, partition, offset } = parsed;
   if (key === undefined && value === undefined) throw new Error("it has neither 'key' nor 'value'");
-  // `consume` prints no such line, so its author expects the partition to be used.
+  // A line with a partition but no offset is not from `consume`, so its author expects the partition to be used.
   if (partition !== undefined && offset === undefined && !keepsPartition)
     throw new Error("it has a 'partition'. Pass --keep-partitions to write it there");
   return {

@@ -41,7 +41,7 @@ export interface RemoteCluster {
   /** Describes all topics by default. */
   describe(topics?: readonly string[]): Promise<ClusterDescription & { readonly processes?: Processes }>;
   describeStorage(): Promise<Pick<StorageDescription, 'failed' | 'sizes'>>;
-  /** Unlike the topic's description, this tells a number that was set from the default, which follows the replicas. */
+  /** Resolves to min.insync.replicas as it was set. A topic's description would turn the default into a number. */
   minIsrOf(topic: string): Promise<MinIsrSetting>;
 }
 
@@ -63,7 +63,7 @@ export async function withCluster<T>(
   options: RemoteOptions,
   use: (cluster: RemoteCluster) => Promise<T>,
 ): Promise<T> {
-  // Other errors would print the address, and its password.
+  // Checked first, because later errors would print the URL with its password.
   if (/^(rediss?|postgres(ql)?):\/\//.test(options.data ?? options.bootstrap))
     throw new CommandError(
       'Only `tidemark queues move` works with Redis and PostgreSQL. To manage a queue there, use its API or createConsole().',
@@ -80,7 +80,8 @@ export async function withCluster<T>(
 
 /**
  * Like withCluster, for a command that changes something. It fails at once if the metadata quorum has no majority,
- * where the change would wait for its whole timeout. A write to `topic` needs none while its in-sync replicas run.
+ * where the change would wait for its whole timeout. If it only writes to `topic`, it needs no quorum as
+ * long as that topic's in-sync replicas run.
  */
 export function changeCluster<T>(
   options: ChangeOptions,
@@ -95,7 +96,7 @@ export function changeCluster<T>(
     const down = brokers.filter(({ state }) => state === 'stopped' || state === 'failed').map(({ id }) => id);
     const voters = brokers.filter(({ isVoter }) => isVoter).map(({ id }) => id);
     const absent = voters.filter((id) => down.includes(id));
-    // A voter outlives its broker while it is the only one.
+    // A sole voter keeps running when its broker stops, so it always has a majority.
     if (voters.length <= 1 || absent.length < voters.length / 2) return use(cluster);
     const written = topic === undefined ? undefined : await session.metadata.find(topic);
     if (written?.partitions.every(({ leader, isr }) => leader !== -1 && !isr.some((id) => down.includes(id))))

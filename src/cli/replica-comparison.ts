@@ -52,7 +52,7 @@ interface Replica {
   readonly end: number;
 }
 
-/** Maps a key to a record that only `holders` have. That is right only if a later record has replaced it. */
+/** By key, the records that only some replicas (`holders`) have. Compaction explains that if the key has a later record. */
 type Unexplained = Map<string, Difference & { readonly holders: readonly number[] }>;
 
 /** Compares up to the high watermark at the start. `onBytes` reports the progress. */
@@ -92,7 +92,7 @@ export async function compareReplicas(
     onBytes(chunks[0].bytes?.length ?? 0);
     offset = to;
   }
-  // The holders may have been read just before they compacted a record too.
+  // Read these records again: their holders may have compacted them too in the meantime.
   for (const { offset, brokers, holders } of [...unexplained.values()].sort(
     (one, other) => one.offset - other.offset,
   )) {
@@ -144,7 +144,7 @@ function compareRange(
     batches.length === expected.length && batches.every((batch, n) => batch.equals(expected[n]));
   if (isIntact[reference] && replicas.every(isSame) && !unexplained?.size) return undefined;
 
-  // Each replica compacts by itself, so only the records of such batches can be compared.
+  // Each replica compacts by itself, so the batches of a compacted topic may differ. Its records are compared below.
   const wrong = replicas.map(({ batches }) =>
     batches.find(
       (batch, n) =>

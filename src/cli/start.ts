@@ -6,12 +6,7 @@ import { Command, Option } from 'commander';
 import { TidemarkError } from '../engine/common/errors.ts';
 import type { Logger } from '../engine/common/observers.ts';
 import { packageVersion } from '../engine/common/package-files.ts';
-import type {
-  ClusterStatus,
-  RecoveryProgress,
-  RecoveryReport,
-  TopicStatus,
-} from '../engine/common/status-types.ts';
+import type { RecoveryProgress, RecoveryReport, TopicStatus } from '../engine/common/status-types.ts';
 import type { Durability } from '../engine/common/types.ts';
 import { CLUSTER_FILE } from '../engine/data-directory/cluster-file.ts';
 import { Cluster } from '../index.ts';
@@ -98,7 +93,7 @@ export function startCommand(terminal: Terminal): Command {
     .option('--client-ca <file>', 'require client certificates signed by this CA')
     .addOption(
       new Option('--log-level <level>', 'log broker and partition events to stderr as JSON lines').choices(
-        logLevels,
+        LOG_LEVELS,
       ),
     )
     .option(
@@ -134,25 +129,7 @@ async function start(options: StartOptions, terminal: Terminal): Promise<void> {
     for (const report of logger === undefined ? cluster.recovery : [])
       terminal.err(`${recoveryText(report)}\n`);
     await createTopics(cluster, topics);
-    const { addresses, httpAddress, certificate, certificatePath } = cluster;
-    if (options.json) {
-      terminal.out(
-        `${JSON.stringify({ bootstrap: addresses.join(','), brokers: addresses, http: httpAddress, certificate: certificatePath })}\n`,
-      );
-    } else {
-      const { durability, config } = cluster;
-      const { brokers } = cluster.status();
-      const hasUsers = options.users !== undefined;
-      const hasSuperUsers = config['super.users'].value !== '';
-      const security = { hasTls: certificate !== undefined, certificatePath, hasUsers, hasSuperUsers };
-      const data = options.data === undefined ? undefined : resolve(options.data);
-      terminal.out(
-        startText(
-          { brokers, httpAddress, security, data, durability, topics: topics.map(({ name }) => name) },
-          terminal,
-        ),
-      );
-    }
+    terminal.out(options.json ? addressesJson(cluster) : banner(cluster, options, terminal));
     if (logger === undefined) await runUntil(signals, cluster, terminal);
     else {
       log('start', 'The brokers are ready.');
@@ -184,14 +161,14 @@ async function startCluster(
       durability,
       // Only called after an unclean shutdown.
       onRecovery: checkedBytes((bytes) => progress.add(bytes)),
-      listen: { port, host, ...(advertise !== undefined && { advertise }), ...security },
+      listen: { port, host, advertise, ...security },
       http: http && { ...(http !== true && http), faults: true },
-      ...(isNew && { brokers }),
+      brokers: isNew ? brokers : undefined,
       brokerIds,
       racks,
-      ...(data !== undefined && { dataDir: data }),
-      ...(config !== undefined && { config }),
-      ...(logger !== undefined && { logger }),
+      dataDir: data,
+      config,
+      logger,
     });
     if (!isNew && options.brokers !== undefined) await resize(cluster, options.brokers, racks, terminal);
     return cluster;
@@ -208,10 +185,9 @@ function listenSecurity({ users, tls, cert, key, clientCa }: StartOptions) {
     throw new CommandError('--cert and --key must be used together.');
   if (clientCa !== undefined && cert === undefined)
     throw new CommandError('--client-ca requires --cert and --key.');
-  const files = cert !== undefined && key !== undefined && { cert, key, ...(clientCa && { clientCa }) };
   return {
-    ...(users !== undefined && { users: readUsers(users) }),
-    ...((files || tls) && { tls: files || true }),
+    users: users === undefined ? undefined : readUsers(users),
+    tls: cert !== undefined && key !== undefined ? { cert, key, clientCa: clientCa || undefined } : tls,
   };
 }
 
@@ -303,8 +279,8 @@ function withOptionNames(message: string): string {
 /** The level numbers of pino. */
 const LEVELS = { info: 30, warn: 40, error: 50 } as const;
 
-export type LogLevel = keyof typeof LEVELS;
-const logLevels = Object.keys(LEVELS) as LogLevel[];
+type LogLevel = keyof typeof LEVELS;
+const LOG_LEVELS = Object.keys(LEVELS) as LogLevel[];
 
 /** Creates a logger that writes JSON lines in pino's format. */
 function jsonLogger(minLevel: LogLevel, write: (line: string) => void): Logger {
@@ -356,39 +332,26 @@ function readKeys(input: ReadStream, onKey: (key: string) => void): () => void {
   };
 }
 
-interface StartedSecurity {
-  readonly hasTls: boolean;
-  /** Undefined unless the certificate was generated. */
-  readonly certificatePath: string | undefined;
-  readonly hasUsers: boolean;
-  /** Whether only some users may grant permissions. */
-  readonly hasSuperUsers: boolean;
+function addressesJson({ addresses, httpAddress: http, certificatePath: certificate }: Cluster): string {
+  return `${JSON.stringify({ bootstrap: addresses.join(','), brokers: addresses, http, certificate })}\n`;
 }
 
-interface StartedServer {
-  readonly brokers: ClusterStatus['brokers'];
-  /** Undefined without --http. */
-  readonly httpAddress: string | undefined;
-  readonly security: StartedSecurity;
-  /** Undefined for a temporary directory. */
-  readonly data: string | undefined;
-  readonly durability: Durability;
-  readonly topics: readonly string[];
-}
-
-/** Returns the startup banner, with client commands to paste. */
-function startText(
-  { brokers, httpAddress, security, data, durability, topics }: StartedServer,
-  { hasColors }: Pick<Terminal, 'hasColors'>,
-): string {
+/** Returns the text for a started cluster, with client commands to paste. */
+function banner(cluster: Cluster, options: StartOptions, { hasColors }: Terminal): string {
+  const { httpAddress, durability } = cluster;
+  const { brokers } = cluster.status();
   const bold = (text: string): string => (hasColors ? `\u001b[1m${text}\u001b[22m` : text);
   // Clients discover the other brokers through the first one.
   const [{ endpoint: first }] = brokers;
-  const topic = topics[0] ?? 'orders';
-  const isSecure = security.hasTls || security.hasUsers;
-  const consoleAddress = httpAddress && `${httpAddress}${security.hasUsers ? ' (log in as a user)' : ''}`;
+  const topic = options.topic?.[0].name ?? 'orders';
+  const hasUsers = options.users !== undefined;
+  const isSecure = cluster.certificate !== undefined || hasUsers;
+  const consoleAddress = httpAddress && `${httpAddress}${hasUsers ? ' (log in as a user)' : ''}`;
   const secure = (option: string): string => (isSecure ? ` ${option}` : '');
-  const location = data ?? 'in a temporary directory; --data DIRECTORY keeps it';
+  const location =
+    options.data === undefined
+      ? 'in a temporary directory; --data DIRECTORY keeps it'
+      : resolve(options.data);
   return [
     bold(`Tidemark ${packageVersion()} is ready for Kafka clients`),
     '',
@@ -398,7 +361,7 @@ function startText(
     `durability  ${durability}: ${DURABILITY_TEXT[durability]}`,
     `web console ${consoleAddress ?? 'none; --http shows the cluster in the browser'}`,
     '',
-    ...(isSecure ? securityLines(security, bold) : []),
+    ...(isSecure ? securityLines(cluster, hasUsers, bold) : []),
     bold('Write and read'),
     `  kcat        kcat -b ${first} -t ${topic} -P${secure('-F client.properties')}`,
     `              kcat -b ${first} -t ${topic} -C${secure('-F client.properties')}`,
@@ -411,10 +374,9 @@ function startText(
 }
 
 /** Returns the contents of the `client.properties` that the banner's commands refer to. */
-function securityLines(
-  { hasTls, certificatePath = 'CERTIFICATE', hasUsers, hasSuperUsers }: StartedSecurity,
-  bold: (text: string) => string,
-): string[] {
+function securityLines(cluster: Cluster, hasUsers: boolean, bold: (text: string) => string): string[] {
+  const { certificate, certificatePath = 'CERTIFICATE', config } = cluster;
+  const hasTls = certificate !== undefined;
   const protocol = `security.protocol=${hasUsers ? 'SASL_' : ''}${hasTls ? 'SSL' : 'PLAINTEXT'}`;
   const mechanism = 'sasl.mechanism=SCRAM-SHA-256';
   const jaas =
@@ -430,7 +392,7 @@ function securityLines(
     ...(hasUsers ? [mechanism, jaas] : []),
   ];
   return [
-    ...(hasUsers && !hasSuperUsers
+    ...(hasUsers && config['super.users'].value === ''
       ? ['Every user can change all ACLs. To restrict that, use --config super.users=User:NAME.', '']
       : []),
     bold('client.properties for kcat, and other librdkafka clients'),

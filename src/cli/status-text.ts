@@ -1,12 +1,7 @@
+import type { PartitionStatus } from '../engine/common/status-types.ts';
 import { table } from './output.ts';
 
-interface ShownPartition {
-  readonly leader: number;
-  readonly replicas: readonly number[];
-  readonly isr: readonly number[];
-  readonly logStart: number;
-  readonly hwm: number;
-}
+type ShownPartition = Pick<PartitionStatus, 'leader' | 'replicas' | 'isr' | 'logStart' | 'hwm'>;
 
 export interface ShownTopic {
   readonly name: string;

@@ -6,14 +6,14 @@ import type { Terminal } from './command-line.ts';
 
 const STDOUT = 1;
 const STDERR = 2;
-/** A server logs for as long as it runs, so its lines are dropped while this much of them is unread. */
+/** Lines for stderr are dropped while this much is unread, so that a server's log cannot fill the memory. */
 const MAX_UNREAD_LOG_BYTES = 16 << 20;
 /** The pause after a write to a full pipe doubles up to this. */
 const MAX_RETRY_MS = 50;
 
 type Streams = Pick<Terminal, 'out' | 'err' | 'drained'>;
 
-/** Blocks the thread until the text is written. The commands for files print too much to queue it. */
+/** Blocks the thread until the text is written. For the `log` commands, which print too much to queue it. */
 export function blockingStreams(): Streams {
   const writeAll = (fd: number, text: string): void => {
     const bytes = Buffer.from(text);

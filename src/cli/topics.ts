@@ -1,5 +1,4 @@
 import { Command } from 'commander';
-import type { Client } from '../cluster/client/client.ts';
 import type { PropertyName, TopicConfigInput } from '../engine/common/config.ts';
 import { didYouMean } from '../engine/common/did-you-mean.ts';
 import type { DescribedTopic } from '../kafka/client/cluster-description.ts';
@@ -68,17 +67,11 @@ function createCommand(context: CommandContext): Command {
     .action(async (topics: TopicArgument[], options: CreateOptions) => {
       const { config = {}, replicas: replicationFactor } = options;
       const partitionsOf = new Map(topics.map(({ name, partitions }) => [name, partitions]));
-      const create = ({ admin }: Client, name: string): Promise<void> => {
-        const partitions = partitionsOf.get(name);
-        return admin.createTopic(name, {
-          config,
-          ...(partitions !== undefined && { partitions }),
-          ...(replicationFactor !== undefined && { replicationFactor }),
-        });
-      };
-      await changeCluster(options, ({ client }) =>
-        forEachName([...partitionsOf.keys()], (name) => create(client, name), context),
-      );
+      await changeCluster(options, ({ client: { admin } }) => {
+        const create = (name: string) =>
+          admin.createTopic(name, { config, partitions: partitionsOf.get(name), replicationFactor });
+        return forEachName([...partitionsOf.keys()], create, context);
+      });
     });
 }
 

@@ -173,7 +173,7 @@ export class AdminRequests {
     return this.#overrides(topic.given as PropertyValues, lowestReplicationFactor(topic));
   }
 
-  /** A broker shows the defaults of a new topic, and the cluster's options under Kafka's names for them. */
+  /** Describes a broker: the defaults for new topics, and the cluster's options under their Kafka names. */
   #brokerOverrides(id: number): ConfigOverrides {
     const coordinator = this.#coordinator;
     const { image, brokers } = coordinator;
@@ -217,7 +217,8 @@ export class AdminRequests {
       // For brokers, Kafka answers with INVALID_REQUEST where it has INVALID_CONFIG for topics.
       throw cause instanceof TidemarkError ? new TidemarkError('INVALID_ARGUMENT', cause.message) : cause;
     }
-    // Only the strongest name of a default for topics can be set here, so only that one removes it.
+    // Kafka has synonyms for some topic defaults, such as log.retention.hours. Only the name with the highest
+    // precedence can be changed at runtime, so removing a synonym does nothing.
     const removed =
       remove === 'others'
         ? remove

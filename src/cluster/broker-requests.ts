@@ -15,6 +15,7 @@ import {
   type BrokerDescription,
 } from '../engine/shared/admin-requests.ts';
 
+/** The methods of Cluster that are needed here. Importing it would be a cycle. */
 interface ManagedCluster {
   addBroker(options: AddBrokerOptions): Promise<number>;
   removeBroker(id: number, options: RemoveBrokerOptions): Promise<unknown>;
@@ -57,7 +58,7 @@ export async function alterBroker(
   const id = checkBroker(request.id);
   if (!brokers.ids.includes(id))
     throw new TidemarkError('INVALID_ARGUMENT', `There is no broker ${id}. \`tidemark brokers\` lists them.`);
-  // A broker counts as down as soon as its stop is requested, so that two requests cannot rely on each other.
+  // A broker counts as down as soon as its stop is requested, so that concurrent requests cannot stop all.
   const up = brokers.ids.filter((each) => brokers.running(each) !== undefined && lifecycle.isWanted(each));
   const others = up.filter((each) => each !== id);
   if (action !== 'start' && others.length === 0)
@@ -104,7 +105,7 @@ function requireMajority(
   hint = '',
 ): void {
   const down = voters.filter((each) => each !== id && !others.includes(each));
-  // A voter outlives its broker while it is the only one.
+  // With no other voter down, a majority remains. That includes a sole voter, which keeps running without its broker.
   if (!voters.includes(id) || down.length === 0 || down.length + 1 < voters.length / 2) return;
   throw new TidemarkError(
     'NOT_ENOUGH_REPLICAS',

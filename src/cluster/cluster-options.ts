@@ -217,8 +217,11 @@ function checkConfig(given: object | undefined, durability: Durability) {
   return { ...settings, config };
 }
 
+/** @internal */
+export type ClusterSettings = Awaited<ReturnType<typeof settingsIn>>;
+
 /**
- * Completes the options with the settings in a locked directory: what they omit stays as it is.
+ * Merges the options into the settings that a locked directory has stored.
  *
  * @internal
  */
@@ -239,7 +242,10 @@ export async function settingsIn(directory: DataDirectory, options: CheckedOptio
   };
 }
 
-/** With another default, a topic that inherits it would be compacted, or its gaps would count as corruption. */
+/**
+ * Rejects a new default cleanup.policy if a topic inherits it. That topic would suddenly be compacted, or the offset
+ * gaps from earlier compactions would count as corruption.
+ */
 async function requireOwnPolicies(path: string): Promise<void> {
   const image = await readMetadata(path, () => undefined);
   if (image === undefined || 'cleanup.policy' in image.brokerConfig(ALL_BROKERS)) return;

@@ -69,7 +69,13 @@ import { alterBroker, describeBrokers } from './broker-requests.ts';
 import type { ClientCalls, ThreadCalls } from './calls.ts';
 import { Admin } from './client/admin.ts';
 import { SessionResources } from './client/session-resources.ts';
-import { type CheckedOptions, type ClusterOptions, checkedOptions, settingsIn } from './cluster-options.ts';
+import {
+  type CheckedOptions,
+  type ClusterOptions,
+  type ClusterSettings,
+  checkedOptions,
+  settingsIn,
+} from './cluster-options.ts';
 import { Faults } from './faults.ts';
 import { keepThreadCode } from './host-code.ts';
 import type { HttpSettings } from './http-options.ts';
@@ -105,7 +111,7 @@ const INSPECT_BYTES = 1 << 20;
 const STUCK_CHECK_INTERVAL_MS = 100;
 /** How long the brokers may take to close their files if close() has a timeout. */
 const FILE_CLOSE_TIMEOUT_MS = 3_000;
-/** The same if close() has no timeout. Slow brokers have been terminated by then. */
+/** How long they may take if close() has no timeout. Slow brokers have been terminated by then. */
 const DEFAULT_FILE_CLOSE_TIMEOUT_MS = BROKER_STORE_TIMEOUT_MS + BROKER_STOP_TIMEOUT_MS;
 
 /** Brokers that run in this process, and a client connected to them. */
@@ -142,7 +148,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
     coordinator: Coordinator,
     session: LocalSession,
     processes: ProcessServer,
-    settings: Awaited<ReturnType<typeof settingsIn>>,
+    settings: ClusterSettings,
     monitoring: MonitorOptions,
   ) {
     super();
@@ -233,14 +239,11 @@ export class Cluster extends EventEmitter<ClusterEvents> {
   ): Promise<Cluster> {
     const { deliveryTimeoutMs, listen, monitoring, isRef } = options;
     const directory = await openDirectory();
-    let settings: Awaited<ReturnType<typeof settingsIn>>;
-    try {
-      settings = await settingsIn(directory, options);
-    } catch (error) {
+    const settings = await settingsIn(directory, options).catch(async (error) => {
       await directory.close().catch(() => undefined);
       throw error;
-    }
-    const processes = new ProcessServer(directory, directory.durability);
+    });
+    const processes = new ProcessServer(directory);
     const endUnusedThreads = environment.prepareThreads?.(directory.initialVoters.map(({ id }) => id));
     const coordinator = await Coordinator.start({
       ...settings.coordinator,
@@ -567,11 +570,11 @@ export class Cluster extends EventEmitter<ClusterEvents> {
    */
   #abortIfStuck(): () => void {
     const { clock } = this.#session;
-    let storedAtMs = clock.nowMs();
+    let progressAtMs = clock.nowMs();
     return clock.every(STUCK_CHECK_INTERVAL_MS, () => {
       if (this.#resources.hasRunningHandlers || healthOf(this.#coordinator, true).ready.ok)
-        storedAtMs = clock.nowMs();
-      else if (clock.nowMs() - storedAtMs >= FLUSH_TIMEOUT_MS) void this.#session.close('cluster');
+        progressAtMs = clock.nowMs();
+      else if (clock.nowMs() - progressAtMs >= FLUSH_TIMEOUT_MS) void this.#session.close('cluster');
     });
   }
 
@@ -661,7 +664,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
   }
 }
 
-/** Whether an operation has ended without a decision. Any other error is a rejection, which a close does not cause. */
+/** Whether a close may have caused this error. Other errors reject the operation for a reason of their own. */
 function isInterruption(error: unknown): boolean {
   const { code } = error as Partial<TidemarkError>;
   return code === 'CLOSED' || code === 'BROKER_FAILED' || isUndecided(error);

@@ -1,5 +1,5 @@
-// A host needs no file of the installation once it has started, nor does a process that waits to take over. So all code that
-// they may run is imported statically, listed here, or loaded by Cluster.loadHttpServer() before the start.
+// The installation may be deleted or replaced under a running host, or under a process that waits to take over. So all
+// code that they may need is imported statically, or loaded before the start: here, or by Cluster.loadHttpServer().
 // test/threads/bundled.test.ts checks that.
 import { findKernels, keepFile } from '../engine/platform/kept-files.ts';
 

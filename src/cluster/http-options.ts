@@ -40,8 +40,8 @@ export type HttpSettings = Required<Omit<HttpOptions, 'role' | 'redact'>> & {
   readonly redact?: Redact | undefined;
 };
 
-const PORT_DEFAULT = 8080;
-const HOST_DEFAULT = '127.0.0.1';
+const DEFAULT_PORT = 8080;
+const DEFAULT_HOST = '127.0.0.1';
 const MAX_PORT = 65_535;
 const DNS_NAME = /^[\w-]+(\.[\w-]+)*\.?$/;
 
@@ -49,7 +49,7 @@ export function checkHttp(http: unknown = false): HttpSettings | undefined {
   if (http === false) return undefined;
   const options: HttpOptions = serverOptions('http', http);
   requireOptions('http', options, ['port', 'host', 'allowedHosts', 'role', 'redact', 'faults']);
-  const { port = PORT_DEFAULT, host = HOST_DEFAULT, allowedHosts = [], role, faults = false } = options;
+  const { port = DEFAULT_PORT, host = DEFAULT_HOST, allowedHosts = [], role, faults = false } = options;
   if (role !== undefined) requireOneOf('http.role', role, ROLES);
   requireInteger('http.port', port, 0, MAX_PORT);
   if (typeof host !== 'string' || host === '')

@@ -161,14 +161,9 @@ function resolveStorage(
     );
   }
   // The registry is not passed on, because it can hold the brokers of only one directory.
-  const hostOptions = { listen, http, ...(logger !== undefined && { logger }) };
+  const hostOptions = { listen, http, logger };
   if (dataDir !== undefined) {
-    const options = {
-      dataDir,
-      durability: durability as 'os',
-      hostTimeoutMs,
-      host: host && hostOptions,
-    };
+    const options = { dataDir, durability: durability as 'os', hostTimeoutMs, host: host && hostOptions };
     const settings = checkDirectoryOptions(options);
     return { directory: settings.path, open: () => DirectoryClient.open(settings) };
   }
@@ -182,14 +177,15 @@ function resolveStorage(
   return { directory: IN_MEMORY, open };
 }
 
-const DEFAULTS: SharedOptions = { durability: 'os', host: true };
+const SHARED_DEFAULTS: SharedOptions = { durability: 'os', host: true };
 
+/** Returns the directory's client, and counts one more queue for it. Rejects options that differ from the client's. */
 function share(directory: string, options: SharedOptions, open: () => SharedClient['opened']): SharedClient {
   const shared = clients.get(directory) ?? { opened: open(), options, queues: 0 };
   for (const name of SHARED) {
     const requested = options[name];
-    const isAny = requested === undefined || (requested === false && name !== 'host');
-    if (isAny || isDeepStrictEqual(shared.options[name] ?? DEFAULTS[name], requested)) continue;
+    const acceptsAny = requested === undefined || (requested === false && name !== 'host');
+    if (acceptsAny || isDeepStrictEqual(shared.options[name] ?? SHARED_DEFAULTS[name], requested)) continue;
     throw new TidemarkError(
       'INVALID_ARGUMENT',
       `A queue in ${directory || 'memory'} is open already, with a different value for the option ${name}. Use the same value for all queues there.`,

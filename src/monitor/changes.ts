@@ -1,8 +1,6 @@
 import { channel } from 'node:diagnostics_channel';
 import type { BrokerChange, RecoveryReport } from '../engine/common/status-types.ts';
 import type { PartitionInfo } from '../engine/common/types.ts';
-import type { ClusterListener } from '../engine/coordinator/cluster-listener.ts';
-import { queueMicrotask } from '../engine/platform/clock.ts';
 import type { TopicInfo } from '../engine/shared/client-messages.ts';
 
 /** A partition has a new leader, or none. */
@@ -44,38 +42,20 @@ const channels = {
   damage: channel('tidemark:damage'),
 };
 
-export interface ChangeListener {
-  changed(changes: Changes): void;
-  warned(message: string): void;
-}
-
 /**
- * Derives change events by comparing each announcement of the coordinator with the previous one.
+ * Finds the changes of leaders and ISRs by comparing each announced topic with its previous version.
  *
  * @internal
  */
-export class ChangeTracker implements ClusterListener {
+export class PartitionTracker {
   readonly #known = new Map<string, readonly PartitionInfo[]>();
-  readonly #listener: ChangeListener;
 
-  constructor(topics: ReadonlyMap<string, TopicInfo>, listener: ChangeListener) {
+  constructor(topics: ReadonlyMap<string, TopicInfo>) {
     for (const { name, partitions } of topics.values()) this.#known.set(name, partitions);
-    this.#listener = listener;
   }
 
-  brokerChanged(change: BrokerChange): void {
-    this.#notify({ broker: [change] });
-  }
-
-  corruptionFound(report: RecoveryReport): void {
-    this.#notify({ damage: [report] });
-  }
-
-  warned(message: string): void {
-    this.#listener.warned(message);
-  }
-
-  topicsChanged(changed: readonly TopicInfo[], removed: readonly string[]): void {
+  /** Returns undefined if no leader and no ISR has changed. */
+  update(changed: readonly TopicInfo[], removed: readonly string[]): Changes | undefined {
     const leaders: LeaderChange[] = [];
     const isrs: IsrChange[] = [];
     for (const name of removed) this.#known.delete(name);
@@ -100,17 +80,8 @@ export class ChangeTracker implements ClusterListener {
           isrs.push({ topic, partition, isr, previous: previous.isr, replicas });
       }
     }
-    if (leaders.length + isrs.length > 0) this.#notify({ leader: leaders, isr: isrs });
+    return leaders.length + isrs.length > 0 ? { leader: leaders, isr: isrs } : undefined;
   }
-
-  /** Deferred, because an error in a user's listener must not interrupt the coordinator. */
-  #notify(changes: Changes): void {
-    queueMicrotask(() => this.#listener.changed(changes));
-  }
-
-  // brokerChanged() reports these starts too.
-  brokerStarted(): void {}
-  brokerEnded(): void {}
 }
 
 /** Passes each change to the user, and to tools that watch the process through diagnostics_channel. */

@@ -106,7 +106,7 @@ export function largestLag({ partitions }: ClusterReading, broker: number): numb
 export class ClusterReader {
   readonly #coordinator: Coordinator;
   readonly #status: () => ClusterStatus;
-  /** The labels of each partition. A partition that changes gets another info, and so new labels. */
+  /** The labels of each partition. An entry lasts until a change replaces the partition's info. */
   readonly #labels = new WeakMap<PartitionInfo, PartitionLabels>();
   #reading: Promise<ClusterReading> | undefined;
   #isClosed = false;
@@ -164,9 +164,9 @@ export class ClusterReader {
       for (const info of infos) {
         const partition = known.get(name)?.[info.partition];
         if (partition === undefined) continue;
-        const { id, leader, replicas, isr, logStart, hwm, leo, adding = [] } = partition;
+        const { id, replicas, isr, adding = [] } = partition;
         const read = {
-          ...{ id, leader, replicas, isr, logStart, hwm, leo },
+          ...partition,
           topic: name,
           labels: this.#labelsOf(info),
           isUnderReplicated: replicas.some((broker) => !isr.includes(broker) && !adding.includes(broker)),

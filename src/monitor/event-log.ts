@@ -27,21 +27,17 @@ export function logChanges(
   for (const report of damage) logger.warn({ event: 'damage', ...report }, report.reason);
 }
 
+export function logWarning(logger: Logger | undefined, message: string): void {
+  if (logger === undefined) process.emitWarning(message);
+  else logger.warn({ event: 'warning' }, message);
+}
+
 function logBroker(logger: Logger, { broker, state, previous, reason }: BrokerChange): void {
   const fields = { event: 'broker', broker, state, previous };
-  switch (state) {
-    case 'failed':
-    case 'fenced':
-    case 'offline':
-      logger.error(fields, reason ?? `Broker ${broker} is ${state}.`);
-      break;
-    case 'running':
-      logger.info(fields, `Broker ${broker} is running.`);
-      break;
-    case 'closed':
-      logger.info(fields, `Broker ${broker} was stopped.`);
-      break;
-  }
+  if (state === 'failed' || state === 'fenced' || state === 'offline')
+    logger.error(fields, reason ?? `Broker ${broker} is ${state}.`);
+  else if (state === 'running') logger.info(fields, `Broker ${broker} is running.`);
+  else if (state === 'closed') logger.info(fields, `Broker ${broker} was stopped.`);
 }
 
 /** Returns a count with its verb: '1 partition has', '12 partitions have'. */

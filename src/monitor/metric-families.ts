@@ -10,17 +10,27 @@ import {
   type PartitionReading,
 } from './cluster-reader.ts';
 import { UNUSED_LIMITS } from './extension-measurements.ts';
-import type { MetricFamily } from './metric-family.ts';
 import {
   brokerMetric,
   clusterMetric,
   groupMetric,
   labelledBrokerMetric,
   latencyMetric,
+  type MetricFamily,
   partitionMetric,
   replicaMetric,
   topicMetric,
 } from './metric-family.ts';
+
+const JOB_COUNTS = [
+  'waiting',
+  'delayed',
+  'running',
+  'suspended',
+  'completed',
+  'failed',
+  'cancelled',
+] as const;
 
 export const metricFamilies: readonly MetricFamily[] = [
   clusterMetric(
@@ -190,13 +200,8 @@ export const metricFamilies: readonly MetricFamily[] = [
   {
     ...QUEUE_JOBS,
     samples: ({ queues }) =>
-      queues.flatMap(({ topic: queue, waiting, delayed, running, suspended, completed, failed, cancelled }) =>
-        Object.entries({ waiting, delayed, running, suspended, completed, failed, cancelled }).map(
-          ([state, value]) => ({
-            labels: { queue, state },
-            value,
-          }),
-        ),
+      queues.flatMap((counts) =>
+        JOB_COUNTS.map((state) => ({ labels: { queue: counts.topic, state }, value: counts[state] })),
       ),
   },
   {

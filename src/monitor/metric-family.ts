@@ -17,6 +17,9 @@ const QUANTILES = [
   ['p999', '0.999'],
 ] as const;
 
+/** By Prometheus' convention, a name that ends in _total is a counter. */
+const typeOf = (name: string): Metric['type'] => (name.endsWith('_total') ? 'counter' : 'gauge');
+
 export function clusterMetric(
   name: string,
   help: string,
@@ -29,14 +32,13 @@ export function clusterMetric(
   return { name, type: 'gauge', labels: [], help, samples };
 }
 
-/** A metric whose name ends in _total is a counter. */
 export function brokerMetric(name: string, help: string, measure: Measure<BrokerReading>): MetricFamily {
   const samples = (reading: ClusterReading): Sample[] =>
     reading.brokers.flatMap((broker) => {
       const value = measure(broker, reading);
       return value === undefined ? [] : [{ labels: { broker: String(broker.id) }, value }];
     });
-  return { name, type: name.endsWith('_total') ? 'counter' : 'gauge', labels: ['broker'], help, samples };
+  return { name, type: typeOf(name), labels: ['broker'], help, samples };
 }
 
 /** Like brokerMetric(), with one sample for each value of a second label. */
@@ -53,13 +55,7 @@ export function labelledBrokerMetric(
         value,
       })),
     );
-  return {
-    name,
-    type: name.endsWith('_total') ? 'counter' : 'gauge',
-    labels: ['broker', label],
-    help,
-    samples,
-  };
+  return { name, type: typeOf(name), labels: ['broker', label], help, samples };
 }
 
 export function partitionMetric(

@@ -1,11 +1,13 @@
 // The observability of a cluster: metrics, events, log lines and health checks.
+
 import type { EventEmitter } from 'node:events';
 import type { Logger, MetricRegistry } from '../engine/common/observers.ts';
 import type { ClusterStatus } from '../engine/common/status-types.ts';
 import type { Coordinator } from '../engine/coordinator/coordinator.ts';
-import { type ChangeListener, type Changes, ChangeTracker, type ClusterEvents, publish } from './changes.ts';
+import { queueMicrotask } from '../engine/platform/clock.ts';
+import { type Changes, type ClusterEvents, PartitionTracker, publish } from './changes.ts';
 import { ClusterReader } from './cluster-reader.ts';
-import { logChanges } from './event-log.ts';
+import { logChanges, logWarning } from './event-log.ts';
 import { Exposition } from './exposition.ts';
 import { type Health, type HealthOptions, healthOf, type ProblemsOptions, problemsOf } from './health.ts';
 import { TrafficMeter } from './traffic-meter.ts';
@@ -15,7 +17,7 @@ export interface MonitorOptions {
   readonly registry: MetricRegistry | undefined;
 }
 
-export class Monitor implements ChangeListener {
+export class Monitor {
   readonly #coordinator: Coordinator;
   readonly #events: EventEmitter<ClusterEvents>;
   readonly #logger: Logger | undefined;
@@ -35,10 +37,19 @@ export class Monitor implements ChangeListener {
     this.#logger = logger;
     this.#reader = new ClusterReader(coordinator, status);
     this.#exposition = new Exposition(this.#reader, registry);
-    // These reports are from startup.
+    // Recovery has run before there was a listener for its reports.
     if (logger !== undefined && coordinator.recovery.length > 0)
       logChanges(logger, { damage: coordinator.recovery });
-    coordinator.addListener(new ChangeTracker(coordinator.topics, this));
+    const partitions = new PartitionTracker(coordinator.topics);
+    coordinator.addListener({
+      brokerChanged: (change) => this.#report({ broker: [change] }),
+      corruptionFound: (report) => this.#report({ damage: [report] }),
+      topicsChanged: (changed, removed) => this.#report(partitions.update(changed, removed)),
+      warned: (message) => logWarning(logger, message),
+      // brokerChanged() reports starts and exits too.
+      brokerStarted: () => undefined,
+      brokerEnded: () => undefined,
+    });
   }
 
   metricsText(): Promise<string> {
@@ -64,14 +75,13 @@ export class Monitor implements ChangeListener {
     this.#exposition.close();
   }
 
-  changed(changes: Changes): void {
-    if (!this.#isOpen) return;
-    if (this.#logger !== undefined) logChanges(this.#logger, changes);
-    publish(this.#coordinator.clusterId, changes, this.#events);
-  }
-
-  warned(message: string): void {
-    if (this.#logger === undefined) process.emitWarning(message);
-    else this.#logger.warn({ event: 'warning' }, message);
+  /** Defers the report, because an error in a user's listener must not interrupt the coordinator. */
+  #report(changes: Changes | undefined): void {
+    if (changes === undefined) return;
+    queueMicrotask(() => {
+      if (!this.#isOpen) return;
+      if (this.#logger !== undefined) logChanges(this.#logger, changes);
+      publish(this.#coordinator.clusterId, changes, this.#events);
+    });
   }
 }

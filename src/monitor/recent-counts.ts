@@ -1,5 +1,7 @@
 interface Entry {
+  /** The snapshot that is subtracted from the current counts. */
   before: Uint32Array | undefined;
+  /** The snapshot that replaces `before`, one period after `latestMs`. */
   latest: Uint32Array;
   latestMs: number;
 }

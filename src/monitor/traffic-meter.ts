@@ -49,6 +49,7 @@ export interface Traffic extends Rates {
 const COUNTERS = ['recordsIn', 'bytesIn', 'recordsOut', 'bytesOut'] as const;
 
 type Sums = Record<(typeof COUNTERS)[number], number>;
+/** Returns by how much a counter has grown per second, given its current value. */
 type Growth = (counter: string, value: number) => number;
 
 /** Measures what has happened in a cluster since the last read. */
@@ -114,13 +115,13 @@ export class TrafficMeter {
    */
   #growthOf({ incarnation, measured }: BrokerReading, perSecond: number): Growth {
     const before = this.#counters.get(incarnation);
-    // Its counters cover more than the time since the last read.
-    const isOld = before === undefined && this.#counters.has(incarnation);
+    // A broker that was unreachable at all earlier reads has no baseline: its counters cover an unknown time.
+    const lacksBaseline = before === undefined && this.#counters.has(incarnation);
     const now = new Map<string, number>();
     this.#counters.set(incarnation, measured === undefined ? before : now);
     return (counter, value) => {
       now.set(counter, value);
-      if (isOld) return 0;
+      if (lacksBaseline) return 0;
       return (value - (before?.get(counter) ?? 0)) * perSecond;
     };
   }

@@ -18,6 +18,7 @@ import {
 import type { ThreadCalls } from '../calls.ts';
 import { Client } from './client.ts';
 
+/** How often a topic is requested if newer notifications keep overtaking the response. */
 const MAX_ATTEMPTS = 5;
 
 /** A client of a cluster that was started by another thread of this process. */

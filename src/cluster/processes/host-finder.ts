@@ -37,6 +37,7 @@ import { findKernels } from '../../engine/platform/kept-files.ts';
 import { newUuid } from '../../engine/platform/random.ts';
 import { pause, withTimeout } from '../../engine/platform/timers.ts';
 import type { NewProducer, TopicInfo } from '../../engine/shared/client-messages.ts';
+import { logWarning } from '../../monitor/event-log.ts';
 import { Cluster } from '../cluster.ts';
 import { type ClusterOptions, checkedOptions } from '../cluster-options.ts';
 import { keepThreadCode } from '../host-code.ts';
@@ -79,6 +80,7 @@ export interface FinderSettings {
 export class HostFinder implements ClientMetadata {
   readonly session: LocalSession;
   readonly #settings: FinderSettings;
+  /** Identifies this client's workers and consumers to the brokers, across hosts. */
   readonly #name = `${process.pid} ${newUuid()}`;
   #host: Host | undefined;
   /** The host's topics. While there is no host, the last known topics, marked as unavailable. */
@@ -190,7 +192,7 @@ export class HostFinder implements ClientMetadata {
 
   #watch(maxSilenceMs: number, error: (forMs: number) => TidemarkError): HostWatch {
     const ping = async (): Promise<TidemarkError | undefined> => {
-      // A host whose disk is full still lets processes in.
+      // While joining, a full disk is not an error: such a host still accepts processes.
       if (this.#joining !== undefined) return void (await this.#joining.ping());
       if (this.#host === undefined) throw new HostEnded();
       return diskErrorOf(await this.#host.request('ping'));
@@ -208,7 +210,7 @@ export class HostFinder implements ClientMetadata {
 
   async #requestTopic(method: 'topic' | 'provide', name: string): Promise<TopicInfo | undefined> {
     const { topic } = await this.request((host) => host.request(method, name));
-    // Notifications that arrive together with the response may be newer.
+    // Prefer the cached topic: a notification that arrived together with the response may be newer.
     return topic && (this.known(name) ?? topic);
   }
 
@@ -250,7 +252,7 @@ export class HostFinder implements ClientMetadata {
       this.#markUnavailable(message);
       if (waitedMs >= WARN_AFTER_MS && message !== warned) {
         warned = message;
-        this.#warn(`${message} Calls are waiting for a host.`);
+        logWarning(this.#settings.cluster.logger, `${message} Calls are waiting for a host.`);
       }
       await pause(systemClock, pauseMs);
       waitedMs += pauseMs;
@@ -317,9 +319,12 @@ export class HostFinder implements ClientMetadata {
     try {
       await this.#startCluster(options, isFirst).catch(async (error) => {
         if (isFirst || error.code !== 'ADDRESS_UNAVAILABLE') throw error;
-        // The processes that share the directory need no port.
+        // Hosting without ports is better than no host: connected processes use local sockets.
         await this.#startCluster({ ...options, listen: false, http: false }, isFirst);
-        this.#warn(`${error.message} This process hosts ${this.#settings.path} without its ports.`);
+        logWarning(
+          this.#settings.cluster.logger,
+          `${error.message} This process hosts ${this.#settings.path} without its ports.`,
+        );
       });
       return undefined;
     } catch (error) {
@@ -336,7 +341,7 @@ export class HostFinder implements ClientMetadata {
     return {
       ...cluster,
       dataDir: path,
-      // Connected processes may rely on the durability of the last host.
+      // A takeover never lowers the durability, because connected processes may rely on it.
       durability: isFirst || durability === 'fsync' ? durability : undefined,
       deliveryTimeoutMs,
       ref: false,
@@ -366,7 +371,7 @@ export class HostFinder implements ClientMetadata {
     this.#noHostReason = message;
     const topics = new Map<string, TopicInfo>();
     for (const [name, topic] of this.#topics) {
-      // Without `failure`, calls wait for the next host, which may find free disk space, for example.
+      // A `failure`, such as a full disk, would make calls fail at once. They should wait: the next host may not have it.
       const partitions = topic.partitions.map(({ failure: _, ...info }) => ({
         ...info,
         unavailable: message,
@@ -380,12 +385,6 @@ export class HostFinder implements ClientMetadata {
   #wake(): void {
     for (const wake of this.#waiting) wake();
     this.#waiting.clear();
-  }
-
-  #warn(message: string): void {
-    const { logger } = this.#settings.cluster;
-    if (logger === undefined) process.emitWarning(message);
-    else logger.warn({ event: 'warning' }, message);
   }
 }
 

@@ -26,7 +26,7 @@ import {
   type Welcome,
 } from './host-protocol.ts';
 
-/** How long the first process waits for a hung broker. It learns of that broker's socket later. */
+/** How long the first Welcome waits for the brokers' sockets. That of a hung broker is announced later. */
 const LISTEN_TIMEOUT_MS = 2_000;
 const LISTEN_RETRY_MS = 1_000;
 
@@ -52,7 +52,7 @@ export class ProcessServer implements ClusterListener {
   readonly #connected = new Map<Socket, ProcessInfo>();
   readonly #writers = new Map<Socket, UnrefWriter>();
   readonly #brokers = new Map<number, ListeningBroker>();
-  /** Maps each running backup to its process. The cut of a process that dies is released. */
+  /** Maps the cut of each running backup to its process, so that it is released if that process dies. */
   readonly #backups = new Map<string, Socket>();
   #served: Served | undefined;
   /** Set when the first process connects. The brokers open no sockets until then. */
@@ -60,10 +60,10 @@ export class ProcessServer implements ClusterListener {
   #isClosed = false;
 
   /** The host socket is missing if the cluster has no directory to share. */
-  constructor(directory: Pick<DataDirectory, 'hostSocket' | 'path'>, durability: Durability) {
+  constructor(directory: DataDirectory) {
     this.#hostSocket = directory.hostSocket;
     this.#path = directory.path;
-    this.#durability = durability;
+    this.#durability = directory.durability;
     this.#hostSocket?.serve((socket) => this.#accept(socket));
   }
 
@@ -120,7 +120,7 @@ export class ProcessServer implements ClusterListener {
   }
 
   async #respond(socket: Socket, { sequence, name }: HostRequest, handler: () => unknown): Promise<void> {
-    // A host that is slow to close its files still shows that it is alive.
+    // A closing host still responds to these two, so that a slow close is not taken for a paused process.
     const isServed = (): boolean => !this.#isClosed || name === 'hello' || name === 'ping';
     if (!isServed()) return;
     let line: string;
@@ -214,7 +214,7 @@ export class ProcessServer implements ClusterListener {
 
   #send(socket: Socket, line: string): void {
     const writer = this.#writers.get(socket);
-    // A paused process reads nothing. It reconnects when it resumes.
+    // Disconnect a process that has stopped reading, such as a paused one. It reconnects when it resumes.
     if (writer !== undefined && writer.length > MAX_HOST_MESSAGE_BYTES) socket.destroy();
     else writer?.write(line);
   }
