@@ -1,4 +1,4 @@
-// What the page asks of the server, as JSON. The page runs in a browser and shares this file, so it imports nothing
+// What the page asks of the server, as JSON. The page runs in a browser and shares this file, so it imports no code
 // of the server. Times are milliseconds since 1970.
 
 import type { Role } from '../cluster/http-roles.ts';

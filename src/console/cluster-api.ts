@@ -45,6 +45,7 @@ export class ClusterApi {
     () => inTime(this.#client.admin.listGroups()),
     (group) => this.#describe(group),
   );
+  /** The cache of #describe(). */
   readonly #groups = new Map<
     string,
     { described: Promise<GroupDescription & { time: number }>; keptUntil: number }
@@ -77,7 +78,7 @@ export class ClusterApi {
         if (error.code !== 'OFFSET_OUT_OF_RANGE') throw error;
       });
       const record = result?.records[0];
-      if (record?.offset !== offset || record === undefined) return null;
+      if (record === undefined || record.offset !== offset) return null;
       const headers = record.headers
         .slice(0, MAX_LISTED)
         .map(
@@ -96,7 +97,7 @@ export class ClusterApi {
         if (config === undefined || config['cleanup.policy'].value === 'queue')
           throw new TidemarkError('INVALID_ARGUMENT', `'${topic}' is a queue or an internal topic.`);
         const producer = this.#client.producer({ deliveryTimeoutMs: DELIVERY_TIMEOUT_MS });
-        const record = { key, value, headers, ...(partition !== undefined && { partition }) };
+        const record = { key, value, headers, partition };
         try {
           return await this.#changed(producer.send(topic, record));
         } finally {
@@ -178,7 +179,7 @@ export class ClusterApi {
       role: 'administer',
       run: async ({ id, action }) => {
         requireOneOf('action', action, ['start', 'stop']);
-        // The page has said what becomes unavailable. From outside its thread, the last broker cannot be stopped.
+        // The stop is forced, because the user has confirmed a warning. Only the Cluster itself can stop its last broker.
         const stopped = action === 'stop' ? this.#cluster?.stopBroker(id) : undefined;
         await this.#changed<unknown>(stopped ?? this.#client.admin.alterBroker({ action, id, force: true }));
         return null;
@@ -246,11 +247,12 @@ export class ClusterApi {
     return { name, kind, records, perSecond: this.#history.perSecond(name), ...countsOf(partitions) };
   }
 
+  /** Awaits a change, after which the cached status is out of date. */
   #changed<T>(change: Promise<T>): Promise<T> {
     return change.finally(() => this.#history.expire());
   }
 
-  /** `among` is the number of groups that the page shows. */
+  /** Describes a group, through a cache. The more groups the page shows (`among`), the longer an entry is kept. */
   #describe(group: string, among = 1): Promise<GroupDescription & { time: number }> {
     for (const [name, { keptUntil }] of this.#groups) if (keptUntil <= epochMs()) this.#groups.delete(name);
     const known = this.#groups.get(group);
@@ -312,26 +314,26 @@ function groupRow(described: GroupDescription): GroupRow {
 }
 
 function problemsOf({ brokers, partitions, counts, quorum }: Status): Problem[] {
+  const { leaderless, underReplicated } = counts;
   const down = brokers.filter(({ state }) => state !== 'running').map(({ id }) => id);
-  const those = (from: number, count: number, what: string): string | false => {
-    if (count === 0) return false;
-    const first = `${partitions[from].topic}-${partitions[from].id}`;
-    return count === 1
-      ? `${first} has ${what}.`
-      : `${count.toLocaleString('en')} partitions have ${what}, among them ${first}.`;
-  };
   const problems: Problem[] = [];
-  const add = (severity: Problem['severity'], section: string, text: string | false) =>
-    text && problems.push({ severity, text, path: [section] });
+  const add = (severity: Problem['severity'], view: string, text: string) =>
+    problems.push({ severity, text, path: [view] });
   if (quorum && quorum.leaderId === undefined)
     add('critical', 'brokers', 'The metadata quorum has no leader, so partitions cannot fail over.');
-  add('critical', 'replication', those(0, counts.leaderless, 'no leader'));
-  if (down.length > 0)
+  if (leaderless > 0) add('critical', 'replication', partitionsHave(leaderless, 'no leader', partitions[0]));
+  if (down.length === 1) add('critical', 'brokers', `Broker ${down[0]} is not running.`);
+  if (down.length > 1) add('critical', 'brokers', `Brokers ${down.join(', ')} are not running.`);
+  if (underReplicated > 0)
     add(
-      'critical',
-      'brokers',
-      `${down.length === 1 ? `Broker ${down[0]} is` : `Brokers ${down.join(', ')} are`} not running.`,
+      'major',
+      'replication',
+      partitionsHave(underReplicated, 'too few in-sync replicas', partitions[leaderless]),
     );
-  add('major', 'replication', those(counts.leaderless, counts.underReplicated, 'too few in-sync replicas'));
   return problems;
+}
+
+function partitionsHave(count: number, what: string, { topic, id }: PartitionRow): string {
+  if (count === 1) return `${topic}-${id} has ${what}.`;
+  return `${count.toLocaleString('en')} partitions have ${what}, among them ${topic}-${id}.`;
 }

@@ -9,8 +9,8 @@ import { UNWATCHED_MS, withSample } from './samples.ts';
 const MIN_INTERVAL_MS = 2_000;
 const MAX_INTERVAL_MS = 20_000;
 const EVENTS_KEPT = 200;
-/** The failure of a broker may concern thousands of partitions, which make one event up to a pause this long. */
-const MERGED_MS = 1_500;
+/** Similar changes of partitions at most this far apart are merged into one event: a failover may cause thousands. */
+const MERGE_WINDOW_MS = 1_500;
 
 type PartitionEvent = Exclude<TimelineEvent, { type: 'broker' }>;
 type Entry =
@@ -18,7 +18,7 @@ type Entry =
   | { readonly event: PartitionEvent; readonly partitions: Set<string>; lastTime: number };
 type Change<T> = { readonly topic: string; readonly partition: number; readonly previous: T };
 
-/** Only rates and lags above 0 are kept: by topic, and by broker and partition. */
+/** `rates` is by topic, and `lags` by broker and then by partition. Topics and partitions with 0 are left out. */
 type Sample = Omit<ShownHistory['samples'][number], 'perSecond' | 'lags'> & {
   readonly rates: ReadonlyMap<string, number>;
   readonly lags: ReadonlyMap<number, { total: number; readonly of: Map<string, number> }>;
@@ -33,11 +33,14 @@ export class ClusterHistory {
   readonly #cluster: Cluster | undefined;
   readonly #events: Entry[] = [];
   #samples: Sample[] = [];
-  /** With the time at which the request for it was made. */
+  /** The latest status, and when it was requested. */
   #latest: { readonly status: Status; readonly atMs: number } | undefined;
   #reading: Promise<void> | undefined;
+  /** When the console last changed something. A status from before is out of date. */
   #changedMs = Number.NEGATIVE_INFINITY;
+  /** When the last event was recorded. */
   #eventMs = Number.NEGATIVE_INFINITY;
+  /** When a page last requested the status. */
   #watchedMs = 0;
   #startedAt = epochMs();
   /** Undefined while no page is open. */
@@ -58,7 +61,7 @@ export class ClusterHistory {
     );
   }
 
-  /** How old a status may be for a search or after an event. That of a small cluster is read again. */
+  /** How old a status may be for a search, or after an event. It is 0 for a small cluster, whose status is cheap. */
   get freshMs(): number {
     return (this.intervalMs - MIN_INTERVAL_MS) / 10;
   }
@@ -68,7 +71,7 @@ export class ClusterHistory {
     this.#watchedMs = nowMs();
     if (!this.#isClosed) this.#stopTimer ??= systemClock.schedule(0, () => void this.#sample());
     const afterEventMs = Math.min(this.#eventMs, nowMs() - this.freshMs);
-    return this.#since(Math.max(nowMs() - maxAgeMs, this.#changedMs, afterEventMs));
+    return this.#statusSince(Math.max(nowMs() - maxAgeMs, this.#changedMs, afterEventMs));
   }
 
   /** Makes the next call read the status again. */
@@ -122,7 +125,8 @@ export class ClusterHistory {
     this.#cluster?.[method]('isr', this.#onIsr);
   }
 
-  async #since(sinceMs: number): Promise<Status> {
+  /** Resolves to a status that was requested at this time or later. Concurrent callers share a request. */
+  async #statusSince(sinceMs: number): Promise<Status> {
     while (this.#latest === undefined || this.#latest.atMs < sinceMs) {
       const atMs = nowMs();
       this.#reading ??= this.#read()
@@ -140,12 +144,12 @@ export class ClusterHistory {
 
   async #sample(before?: { readonly status: Status; readonly atMs: number }): Promise<void> {
     if (nowMs() - this.#watchedMs > UNWATCHED_MS) {
-      // Changes that are found after a pause would get the wrong time.
+      // Forget the last status too: changes since then would be found only after the pause, and get the wrong time.
       this.#stopTimer = this.#latest = this.#traffic = undefined;
       this.#samples = [];
       return;
     }
-    await Promise.allSettled([this.#since(nowMs() - MIN_INTERVAL_MS / 2), this.#measure()]);
+    await Promise.allSettled([this.#statusSince(nowMs() - MIN_INTERVAL_MS / 2), this.#measure()]);
     const latest = this.#latest;
     if (before && latest && latest !== before) {
       const sample = sampleOf(before.status, latest.status, (latest.atMs - before.atMs) / 1_000);
@@ -164,6 +168,7 @@ export class ClusterHistory {
     if (elapsedMs > 0) traffic.samples = withSample(traffic.samples, { time, bytesIn, bytesOut, p50, p99 });
   }
 
+  /** Derives events from two statuses, for a client, which gets none from its cluster. */
   #compare(before: Status | undefined, { brokers, partitions }: Status): void {
     if (before === undefined) {
       this.#startedAt = epochMs();
@@ -186,18 +191,24 @@ export class ClusterHistory {
 
   readonly #onLeader = (change: Change<number> & { leader: number }): void =>
     change.leader === -1
-      ? this.#note('leaderless', change.previous, change)
-      : this.#note('elected', change.leader, change);
+      ? this.#addPartitionEvent('leaderless', change.previous, change)
+      : this.#addPartitionEvent('elected', change.leader, change);
 
   readonly #onIsr = (change: Change<readonly number[]> & { isr: readonly number[] }): void => {
-    for (const id of change.previous) if (!change.isr.includes(id)) this.#note('left', id, change);
-    for (const id of change.isr) if (!change.previous.includes(id)) this.#note('joined', id, change);
+    for (const id of change.previous)
+      if (!change.isr.includes(id)) this.#addPartitionEvent('left', id, change);
+    for (const id of change.isr)
+      if (!change.previous.includes(id)) this.#addPartitionEvent('joined', id, change);
   };
 
-  #note(type: PartitionEvent['type'], broker: number, { topic, partition }: Change<unknown>): void {
+  #addPartitionEvent(
+    type: PartitionEvent['type'],
+    broker: number,
+    { topic, partition }: Change<unknown>,
+  ): void {
     const [time, first] = [epochMs(), `${topic}-${partition}`];
     const same = this.#events.find(({ event }) => event.type === type && event.broker === broker);
-    if (same?.partitions && time - same.lastTime <= MERGED_MS && !same.partitions.has(first)) {
+    if (same?.partitions && time - same.lastTime <= MERGE_WINDOW_MS && !same.partitions.has(first)) {
       same.event.count = same.partitions.add(first).size;
       same.lastTime = time;
       this.#eventMs = nowMs();

@@ -84,23 +84,27 @@ export class ConsoleApp {
     const { method, query } = request;
     const isReading = method === 'GET' || method === 'HEAD';
     const crossSite = crossSiteMessage(request);
-    if (crossSite !== undefined) return refusal(403, 'FORBIDDEN', crossSite);
+    if (crossSite !== undefined) return errorResponse(403, 'FORBIDDEN', crossSite);
     if (role === undefined) return text(403, 'You have no access to this console.');
     if (!isReading && method !== 'POST')
-      return refusal(405, 'INVALID_ARGUMENT', 'The console takes only GET, HEAD and POST.');
+      return errorResponse(405, 'INVALID_ARGUMENT', 'The console takes only GET, HEAD and POST.');
     const name = query.get('call');
     if (name === null)
       return isReading ? this.#page.response : text(405, 'A request that changes something needs ?call=.');
     if (name === 'overview') return json(200, await this.#overview(role));
     const handler = this.handlers.get(name);
-    if (handler === undefined) return refusal(404, 'UNSUPPORTED', 'This console has no such call.');
+    if (handler === undefined) return errorResponse(404, 'UNSUPPORTED', 'This console has no such call.');
     if (!hasRole(role, handler.role))
-      return refusal(403, 'FORBIDDEN', `This needs the role '${handler.role}', and yours is '${role}'.`);
+      return errorResponse(
+        403,
+        'FORBIDDEN',
+        `This needs the role '${handler.role}', and yours is '${role}'.`,
+      );
     if (handler.role !== 'view' && method !== 'POST')
-      return refusal(405, 'INVALID_ARGUMENT', 'A change needs a POST request.');
+      return errorResponse(405, 'INVALID_ARGUMENT', 'A change needs a POST request.');
     const given = parseJson(isReading ? (query.get('with') ?? '{}') : await request.body());
     if (!isPlainObject(given))
-      return refusal(400, 'INVALID_ARGUMENT', 'The arguments of a call must be an object.');
+      return errorResponse(400, 'INVALID_ARGUMENT', 'The arguments of a call must be an object.');
     if (handler.role === 'view') return json(200, await handler.run(given));
     const logged = Object.entries(given).filter(([field]) => !UNLOGGED_ARGUMENTS.includes(field));
     const change = { user, address: request.address, call: name, arguments: Object.fromEntries(logged) };
@@ -146,12 +150,13 @@ export class ConsoleApp {
   }
 }
 
-export function refusal(status: number, code: string, message: string): ConsoleResponse {
+export function errorResponse(status: number, code: string, message: string): ConsoleResponse {
   return json(status, { code, message } satisfies CallError);
 }
 
 export function failed(error: unknown): ConsoleResponse {
-  if (!(error instanceof TidemarkError)) return refusal(500, 'UNKNOWN_SERVER_ERROR', messageOfThrown(error));
+  if (!(error instanceof TidemarkError))
+    return errorResponse(500, 'UNKNOWN_SERVER_ERROR', messageOfThrown(error));
   const { code, message, retriable } = error;
-  return refusal(STATUS_OF_CODE[code] ?? (retriable ? 503 : 409), code, message);
+  return errorResponse(STATUS_OF_CODE[code] ?? (retriable ? 503 : 409), code, message);
 }

@@ -5,7 +5,7 @@ import { ROLES, type Role } from '../cluster/http-roles.ts';
 import { argumentError, messageOfThrown, requireOneOf, requireOptions } from '../engine/common/errors.ts';
 import { checkLogger, type Logger } from '../engine/common/observers.ts';
 import type { Queue } from '../queue/client/queue.ts';
-import { ConsoleApp, refusal } from './console-app.ts';
+import { ConsoleApp, errorResponse } from './console-app.ts';
 import { foreignHostMessage, namesThisServer } from './guard.ts';
 import {
   type ConsoleRequest,
@@ -24,7 +24,7 @@ type AnyRequest = any;
 export interface ConsoleOptions<AppRequest = AnyRequest> {
   /**
    * What users may do. A function gets the request as your framework has passed it, or the context of Hono, and
-   * refuses it by returning undefined. The console has no login of its own. Default: 'view'.
+   * rejects it by returning undefined. The console has no login of its own. Default: 'view'.
    */
   readonly role?: Role | ((request: AppRequest) => Role | undefined | Promise<Role | undefined>);
   /** Hides secrets in values, results, errors and headers before they leave the server. */
@@ -76,16 +76,13 @@ export function createConsole<AppRequest = AnyRequest>(
     try {
       const granted = typeof role === 'function' ? await role(original) : role;
       const known = ROLES.find((each) => each === granted);
-      return app.handle(
-        request,
-        known,
-        known && request.method === 'POST' ? await user?.(original) : undefined,
-      );
+      const name = known && request.method === 'POST' ? await user?.(original) : undefined;
+      return app.handle(request, known, name);
     } catch (error) {
-      // The error is the application's, and not for a user who may not be logged in.
+      // The application's error is not sent, because the user may not be logged in.
       const message = "The console's function for roles or users has failed.";
       process.emitWarning(message, { detail: messageOfThrown(error) });
-      return refusal(500, 'UNKNOWN_SERVER_ERROR', message);
+      return errorResponse(500, 'UNKNOWN_SERVER_ERROR', message);
     }
   };
   const handler = async (request: AnyRequest, response: AnyRequest): Promise<void> =>

@@ -1,6 +1,5 @@
-// Keeps foreign pages out. A browser sends requests to this machine for any page that asks it to. So each
-// request has to show that it comes from the web console, from a person's own navigation, or from a program
-// that is not a browser.
+// Protects against cross-site requests and DNS rebinding. Any website can make a browser send requests to this machine.
+// So a request must come from the console's own page, from a user's navigation, or from a program that is no browser.
 import type { IncomingHttpHeaders } from 'node:http';
 import { isIP } from 'node:net';
 import { parseAddress } from '../engine/common/address.ts';
@@ -10,12 +9,12 @@ import type { ConsoleRequest } from './transport.ts';
 const SERVER_NAME_OPTIONS =
   'http.allowedHosts or listen.advertise (--advertise of `tidemark start`, --allowed-hosts of `tidemark console`)';
 
-/** These names always mean this machine. Docker gives the second one to it. */
+/** Names that always mean this machine: localhost, and the name by which Docker containers reach their host. */
 const OWN_NAMES = /^(([\w-]+\.)*localhost|host\.docker\.internal)$/;
 
 /**
- * The paths for monitoring tools, which may call a machine by any of its DNS names. So may a foreign page: the
- * server asks `namesThisServer` before it reveals anything there.
+ * Monitoring tools may request these paths under any DNS name of the machine. That also lets DNS rebinding through, so
+ * the server checks `namesThisServer` before it responds with more than a status.
  */
 const MONITORING_PATHS: ReadonlySet<string> = new Set([
   '/metrics',
@@ -53,8 +52,8 @@ export function crossSiteMessage({
 }: Pick<ConsoleRequest, 'method' | 'header'>): string | undefined {
   const [site, origin] = [header('sec-fetch-site'), header('origin')];
   const isReading = method === 'GET' || method === 'HEAD';
-  // A proxy may change the host, so the origin is compared only if the browser has not done that itself, as it does
-  // over HTTPS. X-Forwarded-Host proves nothing: where the application allows CORS, a foreign page can set it.
+  // A proxy may rewrite Host, so Origin is compared with it only if the browser has not vouched for the request with
+  // Sec-Fetch-Site, which it sends over HTTPS. X-Forwarded-Host is ignored: with CORS enabled, another site can set it.
   if (site !== 'same-origin' && origin !== undefined && !isOriginOf(origin, header('host')))
     return `Requests of pages from ${origin} are rejected. If that is this console, use HTTPS, or let your proxy pass on the Host header.`;
   const isNavigation =
@@ -67,12 +66,12 @@ export function crossSiteMessage({
 }
 
 /**
- * Whether the request names this machine. The owner of a DNS name can point it to this machine, and browsers
- * then take their page for ours. In a local network any device can claim names such as `nas` or `nas.local`.
- * So only addresses and the configured names count.
+ * Whether the Host header is an IP address, localhost or a configured name. Any other name may be DNS rebinding: its
+ * owner can point it to this machine, and browsers then let their page read our responses. Local names such as
+ * `nas.local` are no exception, because any device in the network can claim them.
  */
 export function namesThisServer({ host }: IncomingHttpHeaders, configured: readonly string[]): boolean {
-  // Every browser names the host. Simple health checks do not.
+  // Browsers always send the header. Simple health checks may not.
   if (host === undefined) return true;
   const name = parseAddress(host)?.host.toLowerCase();
   if (name === undefined) return false;

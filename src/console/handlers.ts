@@ -12,11 +12,12 @@ export type Handlers<Calls> = {
     : never;
 };
 
-/** How much of a value a row of a table has, and how much its own view has. */
+/** How many characters of a value are shown in a table, and in the view of one job or record. */
 export const PREVIEW_LENGTH = 200;
 export const DETAIL_LENGTH = 100_000;
 const MAX_INDENTED_LENGTH = 20_000;
 
+/** Prepares a value for display, shortened to `maxLength` characters. */
 export function shown(value: unknown, maxLength: number): Shown {
   if (isUint8Array(value)) {
     const bytes = Buffer.from(value.buffer, value.byteOffset, value.length);

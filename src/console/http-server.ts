@@ -70,8 +70,8 @@ export class HttpServer {
   readonly #settings: HttpSettings;
   /** The configured names of this server, besides its host. */
   readonly #names: readonly string[];
-  /** Maps a connection to the end of its last request. */
-  readonly #last = new WeakMap<Socket, Promise<void>>();
+  /** For each connection, resolves when the response to its latest request has been sent. */
+  readonly #lastResponse = new WeakMap<Socket, Promise<void>>();
   #cluster: Cluster | undefined;
   #app: ConsoleApp | undefined;
   /** Undefined until the cluster is ready. */
@@ -111,7 +111,7 @@ export class HttpServer {
     return new HttpServer(server, settings, [...allowedHosts, advertised ?? host]);
   }
 
-  /** Serves the page, once the cluster is ready. */
+  /** Serves the console, health and metrics of a cluster that is ready. */
   serve(cluster: Cluster, login: HttpLogin, logger?: Logger): void {
     this.#login = login;
     this.#cluster = cluster;
@@ -122,7 +122,7 @@ export class HttpServer {
     this.serveConsole(cluster, logger);
   }
 
-  /** Serves only the page, without a login. Health and metrics are for the process that runs the brokers. */
+  /** Serves only the console, without a login. Health and metrics need the Cluster itself. */
   serveConsole(client: Cluster | Client, logger?: Logger): void {
     this.#app = new ConsoleApp(client, { ...this.#settings, logger });
   }
@@ -146,8 +146,8 @@ export class HttpServer {
    */
   async #serve(request: IncomingMessage, response: ServerResponse): Promise<void> {
     const { socket } = request;
-    const before = this.#last.get(socket);
-    this.#last.set(socket, new Promise((resolve) => response.once('close', resolve)));
+    const before = this.#lastResponse.get(socket);
+    this.#lastResponse.set(socket, new Promise((resolve) => response.once('close', resolve)));
     await before;
     if (socket.destroyed) return;
     await toNode(response, await this.#route(request).catch(failed));
@@ -161,7 +161,7 @@ export class HttpServer {
     const login = this.#login;
     const principal = await login?.principalOf(request);
     const isUnauthenticated = login !== undefined && principal === undefined;
-    // Monitoring tools have no password. They learn only yes or no.
+    // Health checks work without a login, but then the response has only `ok`.
     if (isUnauthenticated && !path.startsWith('/health/'))
       return login.asksForLogin ? LOGIN_NEEDED : CERTIFICATE_NEEDED;
     const allows = (operation: 'describe' | 'alter'): boolean =>
@@ -173,7 +173,7 @@ export class HttpServer {
     }
     const cluster = this.#cluster;
     if (cluster === undefined && this.#app !== undefined) return text(404, 'There is nothing here. Try /.');
-    // A page that has pointed its own name to this machine has no password.
+    // An unknown Host may be DNS rebinding. A login rules that out, because the attacker's page has no password.
     const mayBeForeign =
       login?.asksForLogin !== true && !namesThisServer(headers, [this.#settings.host, ...this.#names]);
     const health = ({ ok, problems }: HealthCheck): ConsoleResponse =>
@@ -202,7 +202,7 @@ export class HttpServer {
 const STARTING: HealthCheck = { ok: false, problems: ['The cluster is starting.'] };
 
 /**
- * Returns the TLS context. The handshake needs no certificate, so that readers without one get an error
+ * Returns the TLS context. The handshake needs no certificate, so that clients without one get an error
  * message, and health checks work.
  */
 function contextFor(keys: TlsKeys): ReturnType<typeof contextOf> {
@@ -212,7 +212,7 @@ function contextFor(keys: TlsKeys): ReturnType<typeof contextOf> {
 function unavailable(host: string, port: number, { code, message }: NodeJS.ErrnoException): TidemarkError {
   const text =
     code === 'EADDRINUSE'
-      ? `Port ${port} on ${host} is in use, and the page was to be there. Set http.port to another port, or to 0 for a free one.`
-      : `The page cannot listen on ${host}, port ${port}: ${code ?? message}. Check http.host.`;
+      ? `Port ${port} on ${host} is in use, so the web console cannot listen there. Set http.port to another port, or to 0 for a free one.`
+      : `The web console cannot listen on ${host}, port ${port}: ${code ?? message}. Check http.host.`;
   return new TidemarkError('ADDRESS_UNAVAILABLE', text);
 }

@@ -13,7 +13,7 @@ const JOBS_PER_READ = 100;
 const VIEW_BOUND = { jobs: 10_000, ms: 2_000 };
 export const UNBOUNDED = { jobs: Number.POSITIVE_INFINITY, ms: Number.POSITIVE_INFINITY };
 const MAX_CAUSES = 10;
-/** A word, an id or an address. The first group is an HTTP or SMTP status, which tells causes apart. */
+/** Matches a word, an id or an address. Group 1 matches an HTTP or SMTP status, which is the only number kept in a pattern. */
 const WORD = /((?:^|\b(?:status|code|http|smtp)\W{1,2})[45]\d\d\b(?![.:]\d))|[\w@]+(?:[.+:-][\w@]+)*/gi;
 
 /** Calls `visit` for each job that matches, until it returns false. Resolves to a cursor unless it has reached the end. */
@@ -67,6 +67,6 @@ function causeOf({ errors }: JobInfo): Pick<Cause, 'pattern' | 'text'> {
 
 const rootOf = (error: ErrorData): ErrorData => (error.cause ? rootOf(error.cause) : error);
 
-/** The AggregateError of a failed connection has only a code. */
+/** Falls back on the code, because the AggregateError of a failed connection has no message. */
 const firstLine = ({ message, code, name }: ErrorData): string =>
   message.trim().split('\n', 1)[0] || code || name || 'Error';

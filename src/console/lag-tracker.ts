@@ -23,7 +23,7 @@ export class LagTracker {
     this.#clock = clock;
   }
 
-  /** Returns what the last measurement has found, because the next one may take long. */
+  /** Returns the result of the last measurement at once, and starts the next one if it is due. */
   problems(): Problem[] {
     if (this.#clock.nowMs() >= this.#dueMs) void this.#measure();
     return [...this.#groups]
@@ -51,7 +51,10 @@ export class LagTracker {
   }
 }
 
-/** The lag of a healthy group varies too, but it commits all that was there before, except perhaps a transaction's marker. */
+/**
+ * Whether the lag of a partition has grown, and the group has not even reached the end that the log had last time. A
+ * healthy group's lag varies too, but it reaches that end, except for one offset, which may be a transaction marker.
+ */
 function fallsBehind(earlier: readonly PartitionLag[], latest: readonly PartitionLag[]): boolean {
   const byName = new Map(earlier.map((each) => [`${each.topic}-${each.partition}`, each]));
   return latest.some(({ topic, partition, offset, lag }) => {

@@ -32,6 +32,9 @@ const COUNTS_TIMEOUT_MS = 3_000;
 /** A backlog counts as growing if it is longer than it was this long ago, and its first job has waited as long. */
 const BACKLOG_MS = 10_000;
 
+const JOB_ACTIONS = ['retry', 'cancel', 'remove', 'promote'] as const;
+
+/** Completes "Waits for … NAME", by the type of the step. */
 const WAITS = {
   step: 'the next attempt of',
   sleep: 'the end of',
@@ -114,12 +117,7 @@ export class QueueApi {
     changeJobs: {
       role: 'operate',
       run: async (choice) => {
-        const action = requireOneOf('action', choice.action, [
-          'retry',
-          'cancel',
-          'remove',
-          'promote',
-        ] as const);
+        const action = requireOneOf('action', choice.action, JOB_ACTIONS);
         const queue = await this.#queue(choice.queue);
         if ('id' in choice) return Number(await queue.direct[action](requireId(choice.id)));
         if ('filter' in choice && filterOf(choice.filter).cause === undefined)
@@ -180,7 +178,7 @@ export class QueueApi {
   }
 
   async overview(): Promise<{ queues: QueueRow[]; problems: Problem[] }> {
-    // While a cluster has no host, the overview must still say so.
+    // If the queues cannot be listed, for example without a host, the last list is used to report each as unreadable.
     this.#listed = await withTimeout(systemClock, this.#source.list(), COUNTS_TIMEOUT_MS, Error).catch(
       () => this.#listed,
     );
@@ -211,7 +209,7 @@ export class QueueApi {
     const queue = (await this.#source.list()).get(name);
     if (queue === undefined)
       throw new TidemarkError('UNKNOWN_TOPIC_OR_PARTITION', `This console has no queue ${show(name)}.`);
-    // Any other call would create a deleted queue again.
+    // Reading the counts fails if the queue was deleted. It comes first, because any other call would recreate the queue.
     return { queue, counts: await countsOf(queue) };
   }
 
@@ -330,7 +328,10 @@ function shownJob(job: JobInfo & Pick<ShownJob, 'isRedacted'>): ShownJob {
     value === undefined ? undefined : shown(value, maxLength);
   return {
     ...jobRow(job),
-    ...{ priority, stalls, parent, isRedacted },
+    priority,
+    stalls,
+    parent,
+    isRedacted,
     errors: job.errors.map((error) => ({ ...error, summary: errorText(error).slice(0, 2 * PREVIEW_LENGTH) })),
     value: shown(job.value, DETAIL_LENGTH),
     progress: optional(job.progress, DETAIL_LENGTH),

@@ -8,8 +8,8 @@ export const SAMPLE_MS = 2_000;
 const EVENTS = ['completed', 'failed', 'retrying'] as const;
 
 /**
- * Counts the events of a queue while a page shows it, because finished jobs need not be kept. The rates of the time
- * before come from those that are.
+ * Measures how many jobs of a queue complete, fail and are retried per second. While a page shows the queue, this counts
+ * its events, because finished jobs may not be kept. Earlier rates are estimated from the jobs that were kept.
  */
 export class QueueRates {
   readonly #queue: ConsoleQueue;
@@ -32,7 +32,7 @@ export class QueueRates {
     this.#earlier = this.#readEarlier().catch(() => undefined);
   }
 
-  /** Keeps the counting going. */
+  /** Counting stops if this is not called for UNWATCHED_MS. */
   async samples(): Promise<readonly RateSample[]> {
     this.#watchedMs = nowMs();
     await this.#earlier;

@@ -15,10 +15,10 @@ import { PREVIEW_LENGTH, shown } from './handlers.ts';
 import type { RecordReader } from './redaction.ts';
 
 const RECORDS_PER_CALL = 50;
-/** A call starts no further read after this many records, or after this time once it can have read each partition. */
+/** A call stops after this many records. It also stops after this time, but not before one read for each partition. */
 const MAX_READ_RECORDS = 50_000;
 const MAX_SEARCH_MS = 1_000;
-/** A user would rather see that there is no leader than wait. */
+/** Short, so that the page reports a missing leader instead of waiting for one. */
 export const READ_TIMEOUT_MS = 5_000;
 
 /** The offsets from `low` to before `high` are still to be read. Without a leader, a range is empty. */
@@ -26,7 +26,7 @@ interface Range {
   readonly partition: number;
   readonly low: number;
   high: number;
-  /** Where the records start that are too new for this search. */
+  /** The end of the range when the search began. Following the topic continues from here. */
   end: number;
   /** How many offsets the next read covers. */
   step: number;
@@ -93,20 +93,20 @@ export async function searchRecords(
 
   const records: RecordRow[] = [];
   let [searched, reads] = [0, 0];
-  const isSpent = (): boolean =>
+  const isOverBudget = (): boolean =>
     searched >= MAX_READ_RECORDS || (reads > MERGED_PARTITIONS && nowMs() > deadlineMs);
   while (records.length < RECORDS_PER_CALL) {
     let newest: Range | undefined;
     for (const range of ranges) {
       while (range.read.length === 0 && range.high > range.low) {
-        if (reads++ > 0 && isSpent()) break;
+        if (reads++ > 0 && isOverBudget()) break;
         await readBack(range);
       }
       if (range.read.length > 0 && (!newest || timeOf(range) > timeOf(newest))) newest = range;
     }
     const next = newest?.read.pop();
     if (next !== undefined) searched++;
-    else if (later.length === 0 || isSpent()) break;
+    else if (later.length === 0 || isOverBudget()) break;
     else ({ ranges, later } = await rangesOf(client, chosen, { ...query, older: String(later[0].id) }));
     if (next?.row) records.push(next.row);
   }
@@ -129,6 +129,10 @@ export async function searchRecords(
 
 const timeOf = ({ read }: Range): number => read[read.length - 1].timestamp;
 
+/**
+ * A cursor is a list of rows of numbers. `newer` has [partition, offset] for each partition. `older` has [the first
+ * partition that is not being merged yet], followed by [partition, low, high] for each unfinished range.
+ */
 const encode = (rows: readonly number[][]): string => rows.map((row) => row.join('.')).join('_');
 
 function decode(cursor: string): number[][] {

@@ -75,7 +75,7 @@ export class Redactor {
     };
   }
 
-  /** Content that has come from another queue passes the rules of both. */
+  /** Redacts a job. Content from another queue, such as a child's result, is redacted for both queues. */
   #job(queue: string, job: JobInfo): JobInfo & { isRedacted: boolean } {
     const hide = (name: string, content: unknown, others: readonly (string | undefined)[] = []) =>
       [...new Set([queue, ...others])].reduce(

@@ -11,11 +11,11 @@ import { decodeAny } from './handlers.ts';
 import type { QueueSource } from './queue-api.ts';
 import type { ConsoleQueue, Redactor } from './redaction.ts';
 
-/** A client retries for much longer than the page waits. */
+/** Limits listing the topics, which a client would retry for much longer than the page waits. */
 const LIST_TIMEOUT_MS = 5_000;
-/** A topic may be created again, or become a queue, so its kind is checked again after this time. */
-const KIND_MS = 30_000;
-const KIND_MS_PER_TOPIC = 50;
+/** How long to remember whether a topic is a queue. That can change, but asking takes one request for each topic. */
+const KIND_CACHE_MS = 30_000;
+const KIND_CACHE_MS_PER_TOPIC = 50;
 
 const ANY_VALUE: Serializer<unknown> = { encode: (value) => JSON.stringify(value), decode: decodeAny };
 
@@ -32,16 +32,18 @@ export function queuesOf(client: Cluster | Client, redactor: Redactor): QueueSou
     if (kind === undefined || kind.untilMs <= nowMs()) {
       const described = client.admin.describeTopicConfig(name).then(
         (config) => config['cleanup.policy'].value === 'queue',
+        // After an error, a queue that is open stays listed, and the next call asks again.
         () => kinds.delete(name) && queues.has(name),
       );
-      kind = { isQueue: described, untilMs: nowMs() + KIND_MS + topics * KIND_MS_PER_TOPIC };
+      kind = { isQueue: described, untilMs: nowMs() + KIND_CACHE_MS + topics * KIND_CACHE_MS_PER_TOPIC };
       kinds.set(name, kind);
     }
     return kind.isQueue;
   };
-  const keepOnly = (names: readonly string[]): Promise<unknown> => {
+  const closeAllBut = (names: readonly string[]): Promise<unknown> => {
     const kept = new Set(names);
-    const dropped = [...queues].filter(([name]) => !kept.has(name) && queues.delete(name));
+    const dropped = [...queues].filter(([name]) => !kept.has(name));
+    for (const [name] of dropped) queues.delete(name);
     return Promise.allSettled(dropped.map(([, { queue }]) => queue.close()));
   };
   const open = (name: string) => {
@@ -56,12 +58,12 @@ export function queuesOf(client: Cluster | Client, redactor: Redactor): QueueSou
     for (const name of kinds.keys()) if (!topics.has(name)) kinds.delete(name);
     const found = await Promise.all(Array.from(topics, (name) => isQueue(name, topics.size)));
     const names = [...topics].filter((_, index) => found[index]).sort();
-    void keepOnly(names);
+    void closeAllBut(names);
     return new Map(names.map((name) => [name, (queues.get(name) ?? open(name)).redacted]));
   };
   const timedOut = () => new TidemarkError('REQUEST_TIMED_OUT', 'The cluster is not responding.');
   return {
     list: () => withTimeout(systemClock, list(), LIST_TIMEOUT_MS, timedOut),
-    close: async () => void (await keepOnly([])),
+    close: async () => void (await closeAllBut([])),
   };
 }

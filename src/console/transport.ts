@@ -1,9 +1,9 @@
-// Requests and responses, apart from the API of Node.js or of fetch() through which they come.
+// The console's requests and responses, and their adapters for node:http, Fastify, Hono and the fetch API.
 
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import { TidemarkError } from '../engine/common/errors.ts';
 
-/** The largest value of a job fits, as JSON in JSON. */
+/** Enough for the largest value of a job, escaped as a JSON string. */
 const MAX_BODY_BYTES = 4 << 20;
 const COMMON_HEADERS = {
   'cache-control': 'no-store',

@@ -5,8 +5,8 @@ import { Action, Badge, Facts, Show, Table, Title } from './parts.tsx';
 import { change, useCall } from './server.ts';
 import { stateName, stateTone, Timeline } from './timeline.tsx';
 
-/** For each fault: its label, what it has done, and for those that ask first, what it does. */
-const FAULTS: Readonly<Record<Fault, readonly [string, string, string?]>> = {
+/** A fault with an `effect` is confirmed in a dialog first. */
+const FAULTS: Readonly<Record<Fault, readonly [label: string, done: string, effect?: string]>> = {
   kill: ['Kill', 'Killed', 'Its thread ends at once, as in a crash. It stays down until you start it.'],
   pause: ['Pause', 'Paused', 'Its thread hangs until you resume it.'],
   isolate: ['Isolate', 'Isolated', 'It cannot reach the other brokers until you reconnect it.'],
@@ -65,20 +65,25 @@ export function BrokersView() {
   );
 }
 
-function Broker({ of: broker, cluster }: { of: ShownBrokers['brokers'][number]; cluster: ShownBrokers }) {
-  const { id, state, endpoint, error, isPaused, isIsolated, leaders, replicas, inSync, alone } = broker;
+type BrokerRow = ShownBrokers['brokers'][number];
+
+/** Says what becomes unavailable without this broker. */
+function outageWarning({ id, alone }: BrokerRow, { brokers, quorum }: ShownBrokers): string | undefined {
+  const others = brokers.filter((each) => each.id !== id && each.state === 'running');
+  if (others.length === 0)
+    return 'This is the only broker that runs. Without it, no queue or topic can be read or written.';
+  if (alone > 0)
+    return `It has the only in-sync replica of ${plural(alone, 'partition')}, which will be unavailable.`;
+  if (!quorum?.voters.includes(id)) return undefined;
+  const voters = others.filter((each) => quorum.voters.includes(each.id)).length;
+  const losesMajority = voters > 0 && 2 * voters <= quorum.voters.length;
+  return losesMajority ? 'Without it, the metadata quorum has no majority.' : undefined;
+}
+
+function Broker({ of: broker, cluster }: { of: BrokerRow; cluster: ShownBrokers }) {
+  const { id, state, endpoint, error, isPaused, isIsolated, leaders, replicas, inSync } = broker;
   const { quorum, hasFaults } = cluster;
-  const others = cluster.brokers.filter((each) => each.id !== id && each.state === 'running');
-  const voters = others.filter((each) => quorum?.voters.includes(each.id)).length;
-  const warning =
-    others.length === 0
-      ? 'This is the only broker that runs. Without it, no queue or topic can be read or written.'
-      : alone > 0
-        ? `It has the only in-sync replica of ${plural(alone, 'partition')}, which will be unavailable.`
-        : quorum?.voters.includes(id) &&
-          voters > 0 &&
-          2 * voters <= quorum.voters.length &&
-          'Without it, the metadata quorum has no majority.';
+  const warning = outageWarning(broker, cluster);
   const action = (label: string, done: string, effect: string | undefined, run: () => Promise<unknown>) => (
     <Action
       key={label}

@@ -14,24 +14,31 @@ const TONES = {
 } as const;
 export const STATES = Object.keys(TONES) as JobState[];
 
-/** The label of each action, what it has done, the states that allow it, and what the user must know before. */
-const ACTIONS: Readonly<
-  Record<JobAction, readonly [label: string, done: string, states: readonly JobState[], warning?: string]>
-> = {
-  retry: ['Retry', 'Retried', ['failed', 'cancelled', 'completed']],
-  promote: ['Run now', 'Ended the wait of', ['delayed', 'suspended']],
-  cancel: [
-    'Cancel',
-    'Cancelled',
-    ['waiting', 'delayed', 'running', 'suspended'],
-    'Running handlers are aborted, and children are cancelled too.',
-  ],
-  remove: [
-    'Remove',
-    'Removed',
-    STATES.filter((state) => state !== 'running'),
-    'This deletes values, results and errors, and cannot be undone.',
-  ],
+interface ActionText {
+  readonly label: string;
+  /** Starts the message after the action, which ends with the number of jobs. */
+  readonly done: string;
+  /** The states of the jobs that allow the action. */
+  readonly states: readonly JobState[];
+  /** Only destructive actions have one. */
+  readonly warning?: string;
+}
+
+const ACTIONS: Readonly<Record<JobAction, ActionText>> = {
+  retry: { label: 'Retry', done: 'Retried', states: ['failed', 'cancelled', 'completed'] },
+  promote: { label: 'Run now', done: 'Ended the wait of', states: ['delayed', 'suspended'] },
+  cancel: {
+    label: 'Cancel',
+    done: 'Cancelled',
+    states: ['waiting', 'delayed', 'running', 'suspended'],
+    warning: 'Running handlers are aborted, and children are cancelled too.',
+  },
+  remove: {
+    label: 'Remove',
+    done: 'Removed',
+    states: STATES.filter((state) => state !== 'running'),
+    warning: 'This deletes values, results and errors, and cannot be undone.',
+  },
 };
 
 export function StateBadge({ of }: { of: JobState }) {
@@ -52,7 +59,7 @@ export function JobActions(props: {
   const signal = steps?.find((step) => step.type === 'waitFor' && step.state === 'waiting')?.name;
   return (
     <>
-      {(isMany ? state === 'suspended' : ACTIONS.cancel[2].includes(state)) && (
+      {(isMany ? state === 'suspended' : ACTIONS.cancel.states.includes(state)) && (
         <Action
           label={isMany ? `Signal ${which}` : 'Signal'}
           needs="operate"
@@ -74,8 +81,8 @@ export function JobActions(props: {
         </Action>
       )}
       {(Object.keys(ACTIONS) as JobAction[]).map((action) => {
-        const [label, done, states, always] = ACTIONS[action];
-        const warning = always ?? warningOf(action, state, steps);
+        const { label, done, states } = ACTIONS[action];
+        const warning = ACTIONS[action].warning ?? warningOf(action, state, steps);
         const [verb, ...rest] = label.split(' ');
         return (
           states.includes(state) && (
@@ -84,7 +91,7 @@ export function JobActions(props: {
               label={isMany ? [verb, which, ...rest].join(' ') : action === 'cancel' ? 'Cancel job' : label}
               needs="operate"
               question={isMany || warning ? `${[verb, what, ...rest].join(' ')}?` : undefined}
-              isDestructive={always !== undefined}
+              isDestructive={'warning' in ACTIONS[action]}
               run={async () => {
                 const changed = await change('changeJobs', { ...choice, action });
                 onDone?.();

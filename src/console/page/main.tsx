@@ -30,7 +30,7 @@ function App() {
     return () => clearTimeout(timer);
   }, [notice]);
   useEffect(() => {
-    // The link that had the focus is gone.
+    // After a navigation, the link that had the focus is gone, so keyboard users continue in the new view.
     if (view !== firstView.current) main.current?.focus({ preventScroll: true });
     firstView.current = '';
     scrollTo(0, 0);

@@ -119,7 +119,14 @@ export function Partitions({ of, path, query }: Route & { of: { topic?: string; 
   );
 }
 
-function Replicas({ of: { replicas, leader, isr, adding, leo, hwm } }: { of: PartitionRow }) {
+function roleOf(broker: number, { leader, isr, adding }: PartitionRow): [role: string, color: string] {
+  if (broker === leader) return ['leader', 'accent'];
+  if (leader !== -1 && isr.includes(broker)) return ['in sync', 'soft'];
+  return adding?.includes(broker) ? ['joining', 'busy'] : ['out of sync', 'bad'];
+}
+
+function Replicas({ of: row }: { of: PartitionRow }) {
+  const { replicas, leo, hwm } = row;
   const ends = replicas.map((id) => Math.max(leo[id] ?? hwm, 0));
   const top = Math.max(...ends, hwm);
   const span = Math.max(MIN_BAR_OFFSETS, 1.5 * (top - Math.min(...ends)));
@@ -128,15 +135,7 @@ function Replicas({ of: { replicas, leader, isr, adding, leo, hwm } }: { of: Par
     .sort((one, other) => one - other)
     .map((id) => {
       const end = Math.max(leo[id], 0);
-      const isInSync = leader !== -1 && isr.includes(id);
-      const [role, color] =
-        id === leader
-          ? ['leader', 'accent']
-          : isInSync
-            ? ['in sync', 'soft']
-            : adding?.includes(id)
-              ? ['joining', 'busy']
-              : ['out of sync', 'bad'];
+      const [role, color] = roleOf(id, row);
       return (
         <div key={id} class={color}>
           <span>Broker {id}</span>

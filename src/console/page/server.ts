@@ -17,7 +17,7 @@ export const CONNECTION_ERRORS: Readonly<Record<string, string>> = {
   LOGGED_OUT: 'Your login has expired, or you have no access. Reload the page to log in again.',
 };
 
-/** The views that are shown. Each loads its data again after a change. */
+/** The poll function of each view that is shown. All are called after a change. */
 const polls = new Set<() => void>();
 const refresh = (): void => {
   for (const poll of polls) poll();
@@ -42,7 +42,7 @@ async function request(query: Record<string, string>, init: RequestInit): Promis
   if (response.ok && body !== undefined) return body;
   if (response.status !== 401 && typeof body?.code === 'string' && typeof body.message === 'string')
     throw body;
-  // The application's login answers with a redirect, an error or its own page, and a proxy with its own error.
+  // The response is not the console's. The application's login sends a redirect, 401, 403 or its page; a proxy 404 or 5xx.
   return fail(response.status < 404 ? 'LOGGED_OUT' : 'OFFLINE');
 }
 

@@ -4,13 +4,18 @@ import { Table, Time } from './parts.tsx';
 
 const [MIN_WINDOW_MS, MAX_WINDOW_MS] = [60_000, 300_000];
 const LISTED_EVENTS = 50;
-/** For each type of event: its mark, its color, its name, and what it says of a broker. */
+/** How each type of event is shown: `name` in the legend, and `phrase` between a broker and its partitions. */
 const MARKS = {
-  elected: ['◆', 'busy', 'elected', 'was elected leader of'],
-  leaderless: ['✕', 'bad', 'no leader', 'left no leader for'],
-  left: ['▼', 'warn', 'left the ISR', 'left the ISR of'],
-  joined: ['▲', 'good', 'joined the ISR', 'joined the ISR of'],
-} as const;
+  elected: { mark: '◆', tone: 'busy', name: 'elected', phrase: 'was elected leader of' },
+  leaderless: { mark: '✕', tone: 'bad', name: 'no leader', phrase: 'left no leader for' },
+  left: { mark: '▼', tone: 'warn', name: 'left the ISR', phrase: 'left the ISR of' },
+  joined: { mark: '▲', tone: 'good', name: 'joined the ISR', phrase: 'joined the ISR of' },
+};
+const LEGEND = [
+  { mark: '▬', tone: 'good', name: 'running' },
+  { mark: '▬', tone: 'bad', name: 'down' },
+  ...Object.values(MARKS),
+];
 
 export const stateName = (state: string): string => (state === 'closed' ? 'stopped' : state);
 
@@ -23,7 +28,7 @@ const bandTone = (state: string) => (state === 'starting' ? 'bad' : stateTone(st
 function textOf(event: TimelineEvent): string {
   if (event.type === 'broker')
     return `Broker ${event.broker} ${event.state === 'failed' ? 'has' : 'is'} ${stateName(event.state)}`;
-  return `Broker ${event.broker} ${MARKS[event.type][3]} ${event.count === 1 ? event.first : plural(event.count, 'partition')}`;
+  return `Broker ${event.broker} ${MARKS[event.type].phrase} ${event.count === 1 ? event.first : plural(event.count, 'partition')}`;
 }
 
 /** A lane for each broker: its states as a band, and marks for its partitions. The table says the same in words. */
@@ -54,10 +59,10 @@ export function Timeline({ of: { now, since, events, brokers, comparedEveryMs } 
                   event.type !== 'broker' && (
                     <span
                       key={index}
-                      class={`${event.type} ${MARKS[event.type][1]}`}
+                      class={`${event.type} ${MARKS[event.type].tone}`}
                       style={{ right: ago(event.time) }}
                       title={textOf(event)}
-                      data-mark={MARKS[event.type][0]}
+                      data-mark={MARKS[event.type].mark}
                     />
                   ),
               )}
@@ -70,13 +75,11 @@ export function Timeline({ of: { now, since, events, brokers, comparedEveryMs } 
           ))}
         </div>
         <div class="marks">
-          {[['▬', 'good', 'running'], ['▬', 'bad', 'down'], ...Object.values(MARKS)].map(
-            ([mark, color, name]) => (
-              <span key={name} class={color} data-mark={mark}>
-                {name}
-              </span>
-            ),
-          )}
+          {LEGEND.map(({ mark, tone, name }) => (
+            <span key={name} class={tone} data-mark={mark}>
+              {name}
+            </span>
+          ))}
         </div>
       </div>
       {events.length > 0 && (
@@ -92,8 +95,8 @@ export function Timeline({ of: { now, since, events, brokers, comparedEveryMs } 
                 </td>
                 <td class="text">
                   <span
-                    class={event.type === 'broker' ? stateTone(event.state) : MARKS[event.type][1]}
-                    data-mark={event.type === 'broker' ? '▬' : MARKS[event.type][0]}
+                    class={event.type === 'broker' ? stateTone(event.state) : MARKS[event.type].tone}
+                    data-mark={event.type === 'broker' ? '▬' : MARKS[event.type].mark}
                   />
                   {textOf(event)}
                 </td>

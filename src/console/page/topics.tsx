@@ -66,8 +66,10 @@ export function TopicTable({ of }: { of: readonly TopicRow[] }) {
 
 function TopicView({ topic, query }: { topic: string; query: Query }) {
   const loaded = useCall('topic', { topic });
-  const [produced, setProduced] = useState(0);
-  const [path, { key, text, partition, since, until, follow }] = [['topics', topic], query];
+  // Incrementing this starts the search again.
+  const [searches, setSearches] = useState(0);
+  const path = ['topics', topic];
+  const { key, text, partition, since, until, follow } = query;
   const fields = { key, text, partition, since, until };
   const search = {
     topic,
@@ -88,7 +90,7 @@ function TopicView({ topic, query }: { topic: string; query: Query }) {
         value,
       ]),
     });
-    if (!follow) setProduced(produced + 1);
+    if (!follow) setSearches(searches + 1);
     return `Wrote offset ${offset} of partition ${partition}.`;
   };
   // The last result stays after an error, but the records of a deleted topic must not.
@@ -123,7 +125,7 @@ function TopicView({ topic, query }: { topic: string; query: Query }) {
                   key={JSON.stringify(fields)}
                   aria-label="Search records"
                   onSubmit={onFields((given) => {
-                    setProduced(produced + 1);
+                    setSearches(searches + 1);
                     go(path, given);
                   })}
                 >
@@ -147,7 +149,7 @@ function TopicView({ topic, query }: { topic: string; query: Query }) {
                   another.
                 </p>
               )}
-              <Records key={produced + JSON.stringify(search)} search={search} isFollowing={!!follow} />
+              <Records key={searches + JSON.stringify(search)} search={search} isFollowing={!!follow} />
               <h2>Partitions</h2>
               <Partitions of={{ topic }} path={path} query={query} />
             </>
