@@ -1,7 +1,7 @@
 // The other end of the scenarios over TCP. Its argument is a ClusterSetting as JSON; with no brokers, it is a bare server.
 import { once } from 'node:events';
 import { type AddressInfo, createServer } from 'node:net';
-import { FrameReader } from '../src/kafka/protocol/frames.ts';
+import { FrameSplitter } from '../src/kafka/protocol/frames.ts';
 import { BenchCluster, type ClusterSetting, PARTITIONS } from './bench-cluster.ts';
 import type { Server, ServerRequest } from './tcp-scenario.ts';
 
@@ -16,7 +16,7 @@ async function bareServer(): Promise<Served> {
   response.writeInt32BE(response.length - 4);
   let frames = 0;
   const server = createServer({ noDelay: true }, (socket) => {
-    const reader = new FrameReader(1 << 20, () => {
+    const reader = new FrameSplitter(1 << 20, () => {
       frames++;
       socket.write(response);
     });

@@ -5,7 +5,7 @@ import { connect as connectSocket } from 'node:net';
 import { crc32c } from '../native-free/crc32c/index.ts';
 import { BatchWriter } from '../src/engine/log/batch/record-batch-writer.ts';
 import { type Acks, connect } from '../src/index.ts';
-import { FrameReader } from '../src/kafka/protocol/frames.ts';
+import { FrameSplitter } from '../src/kafka/protocol/frames.ts';
 import { produce } from '../src/kafka/protocol/records.ts';
 import type { ClusterSetting, Counts } from './bench-cluster.ts';
 import { callInLoops, type Load, sampleRecords } from './load.ts';
@@ -179,7 +179,7 @@ function produceFrame(topic: string, partition: number, value: Uint8Array): Buff
 async function thinClient(leaders: readonly string[], partition: number, value: Uint8Array): Promise<Caller> {
   let built: { topic: string; frame: Buffer } = { topic: '', frame: Buffer.alloc(0) };
   let settle: (isAcknowledged: boolean) => void = () => undefined;
-  const reader = new FrameReader(1 << 20, (response) =>
+  const reader = new FrameSplitter(1 << 20, (response) =>
     settle(response.readInt16BE(BYTES_BEFORE_ERROR_CODE + built.topic.length) === 0),
   );
   const [host, port] = leaders[partition].split(':');

@@ -1,4 +1,4 @@
-import type { Entry, HardState, Persist, Snapshot } from '../../src/engine/core/raft/index.ts';
+import type { HardState, Persist, RaftEntry, Snapshot } from '../../src/engine/core/raft/index.ts';
 
 /** What the files of a voter must hold, according to what was persisted. */
 export class DurableModel {
@@ -6,7 +6,7 @@ export class DurableModel {
   snapshot: Snapshot | undefined;
   /** Entries below it may be deleted. */
   firstIndex = 1;
-  entries: Entry[] = [];
+  entries: RaftEntry[] = [];
   /** The write that is under way. After a crash it may be there or not. */
   inFlight: Persist | undefined;
 
@@ -14,7 +14,7 @@ export class DurableModel {
     return this.firstIndex + this.entries.length;
   }
 
-  entryAt(index: number): Entry | undefined {
+  entryAt(index: number): RaftEntry | undefined {
     return this.entries[index - this.firstIndex];
   }
 
@@ -47,7 +47,11 @@ export class DurableModel {
   }
 
   /** After a crash: takes over what was found in the files. */
-  adopt(hardState: HardState | undefined, snapshot: Snapshot | undefined, entries: readonly Entry[]): void {
+  adopt(
+    hardState: HardState | undefined,
+    snapshot: Snapshot | undefined,
+    entries: readonly RaftEntry[],
+  ): void {
     this.inFlight = undefined;
     this.hardState = hardState;
     this.snapshot = snapshot;

@@ -1,7 +1,7 @@
 // What the simulator shows to its checkers. Each checker tests one invariant.
 
 import type { LogPosition, Voter } from '../../src/engine/coordinator/metadata/voter.ts';
-import type { Entry, Member, Persist, RaftMessage, Snapshot } from '../../src/engine/core/raft/index.ts';
+import type { Member, Persist, RaftEntry, RaftMessage, Snapshot } from '../../src/engine/core/raft/index.ts';
 import type { QuorumState } from '../../src/engine/log/quorum-store.ts';
 import type { Call } from './call.ts';
 import type { DurableModel } from './durable-model.ts';
@@ -36,7 +36,7 @@ export interface Observer {
   persisted?(node: NodeView, persist: Persist): void;
   sent?(node: NodeView, message: RaftMessage): void;
   /** `voter` is undefined for a snapshot with which a voter begins. */
-  applied?(node: NodeView, entry: Entry): void;
+  applied?(node: NodeView, entry: RaftEntry): void;
   installed?(node: NodeView, snapshot: Snapshot): void;
   compacted?(node: NodeView, index: number, data: Uint8Array): void;
   stepped?(node: NodeView, voter: Voter): void;

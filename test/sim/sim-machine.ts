@@ -1,10 +1,10 @@
 import { MetadataMachine, type PublishedImage } from '../../src/engine/coordinator/metadata/controller.ts';
 import type { StateMachine } from '../../src/engine/coordinator/metadata/voter.ts';
 import type { MetadataImage } from '../../src/engine/core/metadata/image.ts';
-import type { Entry, Snapshot } from '../../src/engine/core/raft/index.ts';
+import type { RaftEntry, Snapshot } from '../../src/engine/core/raft/index.ts';
 
 export interface MachineEvents {
-  readonly applied: (entry: Entry) => void;
+  readonly applied: (entry: RaftEntry) => void;
   readonly installed: (snapshot: Snapshot) => void;
   readonly compacted: (index: number, data: Uint8Array) => void;
 }
@@ -25,7 +25,7 @@ export class SimMachine implements StateMachine {
     return this.#machine.image;
   }
 
-  apply(entry: Entry): void {
+  apply(entry: RaftEntry): void {
     this.#events.applied(entry);
     this.#machine.apply(entry);
     this.index = entry.index;

@@ -11,12 +11,12 @@ import {
   metadata,
 } from '../../src/kafka/protocol/topics.ts';
 import { CONFIG_OPERATION, RESOURCE } from '../../src/rpc/protocol/numbers.ts';
-import type { Decoded } from '../../src/rpc/protocol/schema/message.ts';
+import type { MessageOf } from '../../src/rpc/protocol/schema/message.ts';
 import { partitionOf } from '../cluster/helpers.ts';
 import { withCluster } from './fixtures.ts';
 import { ask } from './wire-client.ts';
 
-type Page = Decoded<typeof describeTopicPartitions.response>;
+type Page = MessageOf<typeof describeTopicPartitions.response>;
 
 test('the cluster is described with the addresses of its brokers', () =>
   withCluster({ listen: { port: 0 }, racks: ['a', 'b', 'a'] }, async (cluster) => {

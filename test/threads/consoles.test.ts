@@ -6,7 +6,11 @@ import { describeGroups, listGroups, offsetFetch } from '../../src/groups/protoc
 import type { Cluster } from '../../src/index.ts';
 import { listOffsets } from '../../src/kafka/protocol/records.ts';
 import { metadata } from '../../src/kafka/protocol/topics.ts';
-import { type Decoded, requestHeader, requestHeaderVersion } from '../../src/rpc/protocol/schema/message.ts';
+import {
+  type MessageOf,
+  requestHeader,
+  requestHeaderVersion,
+} from '../../src/rpc/protocol/schema/message.ts';
 import { Reader } from '../../src/rpc/protocol/schema/reader.ts';
 import { numbered } from '../cluster/helpers.ts';
 import { apis, readVectors } from '../rpc/protocol/wire-fixtures.ts';
@@ -38,27 +42,27 @@ class Findings {
 
   take(key: number, request: unknown, response: unknown): void {
     if (key === metadata.key) {
-      for (const { name, partitions } of (response as Decoded<typeof metadata.response>).topics)
+      for (const { name, partitions } of (response as MessageOf<typeof metadata.response>).topics)
         this.topics[name as string] = partitions.length;
     } else if (key === listGroups.key) {
-      for (const { groupId } of (response as Decoded<typeof listGroups.response>).groups)
+      for (const { groupId } of (response as MessageOf<typeof listGroups.response>).groups)
         this.groups[groupId] ??= 'listed';
     } else if (key === describeGroups.key) {
-      for (const { groupId, groupState, errorCode } of (response as Decoded<typeof describeGroups.response>)
+      for (const { groupId, groupState, errorCode } of (response as MessageOf<typeof describeGroups.response>)
         .groups)
         if (errorCode === 0) this.groups[groupId] = groupState;
     } else if (key === listOffsets.key) {
-      const { topics } = request as Decoded<typeof listOffsets.request>;
+      const { topics } = request as MessageOf<typeof listOffsets.request>;
       if (topics[0]?.partitions[0].timestamp !== TIMESTAMP.latest) return;
-      for (const { name, partitions } of (response as Decoded<typeof listOffsets.response>).topics)
+      for (const { name, partitions } of (response as MessageOf<typeof listOffsets.response>).topics)
         for (const { partitionIndex, errorCode, offset, oldStyleOffsets } of partitions)
           if (errorCode === 0) this.#ends.set(`${name}-${partitionIndex}`, oldStyleOffsets[0] ?? offset);
     } else if (key === offsetFetch.key) this.#takeOffsets(request, response);
   }
 
   #takeOffsets(request: unknown, response: unknown): void {
-    const { groupId } = request as Decoded<typeof offsetFetch.request>;
-    const { errorCode, topics, groups } = response as Decoded<typeof offsetFetch.response>;
+    const { groupId } = request as MessageOf<typeof offsetFetch.request>;
+    const { errorCode, topics, groups } = response as MessageOf<typeof offsetFetch.response>;
     for (const group of groups.length > 0 ? groups : [{ groupId, errorCode, topics }]) {
       const offsets = group.topics.flatMap(({ name, partitions }) =>
         partitions

@@ -5,7 +5,7 @@ import { apply } from '../core/metadata/apply.ts';
 import { decodeRecords } from '../core/metadata/decode-records.ts';
 import { emptyImage, type MetadataImage } from '../core/metadata/image.ts';
 import type { MetadataRecord } from '../core/metadata/records.ts';
-import { type Entry, isProposal } from '../core/raft/index.ts';
+import { isProposal, type RaftEntry } from '../core/raft/index.ts';
 import { MemoryDisk } from '../log/files/memory-disk.ts';
 import { QUORUM_DIRECTORY, type QuorumState, QuorumStoreError } from '../log/quorum-store.ts';
 import { CLUSTER_FILE, decodeClusterFile } from './cluster-file.ts';
@@ -116,7 +116,7 @@ function endOf({ entries, snapshot }: QuorumState): { readonly index: number; re
 }
 
 function imageOf({ snapshot, entries }: QuorumState, directory: string): MetadataImage | undefined {
-  const recordsIn = ({ index, kind, data }: Entry): MetadataRecord[] =>
+  const recordsIn = ({ index, kind, data }: RaftEntry): MetadataRecord[] =>
     isProposal(kind) ? decodeRecords(data, `entry ${index} of ${directory}`) : [];
   let image = emptyImage;
   try {

@@ -12,11 +12,11 @@ import { topicConfig, topicDefaults } from '../common/config.ts';
 import { METADATA_TOPIC } from '../core/metadata/topic-name.ts';
 import {
   type Configuration,
-  type Entry,
   type HardState,
   isEntryKind,
   type Member,
   type Persist,
+  type RaftEntry,
   type Snapshot,
 } from '../core/raft/index.ts';
 import {
@@ -68,7 +68,7 @@ export interface QuorumStoreSettings {
 export interface QuorumState {
   readonly hardState: HardState | undefined;
   readonly snapshot: Snapshot | undefined;
-  readonly entries: readonly Entry[];
+  readonly entries: readonly RaftEntry[];
   /** Incomplete entries that were truncated after a crash. The voter had not acknowledged them. */
   readonly cuts: readonly RecoveryCut[];
 }
@@ -397,8 +397,8 @@ function restartIfObsolete(log: SegmentLog, { index, term }: Snapshot): void {
 }
 
 /** Returns all entries in the log: those after the snapshot, and older ones that were not dropped yet. */
-function entriesOf(disk: Disk, log: SegmentLog, snapshot: Snapshot | undefined): Entry[] {
-  const entries: Entry[] = [];
+function entriesOf(disk: Disk, log: SegmentLog, snapshot: Snapshot | undefined): RaftEntry[] {
+  const entries: RaftEntry[] = [];
   let next = log.logStart;
   const first = snapshot === undefined ? FIRST_INDEX : snapshot.index + 1;
   if (next > first) throw gapError(disk, first, next);
@@ -414,10 +414,10 @@ function entriesOf(disk: Disk, log: SegmentLog, snapshot: Snapshot | undefined):
 }
 
 /** Decodes an entry and checks it: opening the log has not scanned the batches below its recovery point. */
-function entryAt(disk: Disk, bytes: Uint8Array, at: number, index: number): Entry {
+function entryAt(disk: Disk, bytes: Uint8Array, at: number, index: number): RaftEntry {
   const end = at + batchBytes(bytes, at);
   const term = readLeaderEpoch(bytes, at);
-  const found: Entry[] = [];
+  const found: RaftEntry[] = [];
   if (readBaseOffset(bytes, at) === index && matchesCrc(bytes, at)) {
     readRecords(bytes, at, end, (_offset, _timestamp, key, value) => {
       const [kind, written] = fieldsOf(key);
@@ -428,7 +428,7 @@ function entryAt(disk: Disk, bytes: Uint8Array, at: number, index: number): Entr
   if (found.length === 1) return found[0];
   throw new QuorumStoreError(
     'corrupt',
-    `Entry ${index} of the metadata log ${disk.locate(QUORUM_DIRECTORY)} is corrupt.`,
+    `RaftEntry ${index} of the metadata log ${disk.locate(QUORUM_DIRECTORY)} is corrupt.`,
   );
 }
 
@@ -448,10 +448,10 @@ function requireConsistent(
   let term = 0;
   for (const { index, term: next } of entries) {
     const isOther = index === snapshot?.index && next !== snapshot.term;
-    if (next < term || next > known || isOther) throw wrongTermError(disk, `Entry ${index}`, next);
+    if (next < term || next > known || isOther) throw wrongTermError(disk, `RaftEntry ${index}`, next);
     term = next;
     if (index > (snapshot?.index ?? 0) && next < (snapshot?.term ?? 0))
-      throw wrongTermError(disk, `Entry ${index}`, next);
+      throw wrongTermError(disk, `RaftEntry ${index}`, next);
   }
   if (snapshot !== undefined && snapshot.term > known)
     throw wrongTermError(disk, `The snapshot of entry ${snapshot.index}`, snapshot.term);
@@ -481,7 +481,7 @@ function gapError(disk: Disk, from: number, to: number): QuorumStoreError {
 function unknownEntryError(disk: Disk, index: number, kind: string): QuorumStoreError {
   return new QuorumStoreError(
     'foreign',
-    `Entry ${index} of the metadata log ${disk.locate(QUORUM_DIRECTORY)} has the kind '${kind}', which this version of Tidemark does not know. Use the newer version that wrote it.`,
+    `RaftEntry ${index} of the metadata log ${disk.locate(QUORUM_DIRECTORY)} has the kind '${kind}', which this version of Tidemark does not know. Use the newer version that wrote it.`,
   );
 }
 

@@ -9,8 +9,8 @@ import {
   type RequestHandler,
 } from '../../rpc/broker/context.ts';
 import { operationsOn } from '../../rpc/broker/permissions.ts';
-import type { Decoded } from '../../rpc/protocol/schema/message.ts';
-import type { ConsumerGroup, ConsumerGroupState, HeartbeatRequest } from '../core/consumer/consumer-group.ts';
+import type { MessageOf } from '../../rpc/protocol/schema/message.ts';
+import type { ConsumerGroup, ConsumerGroupState, MemberHeartbeat } from '../core/consumer/consumer-group.ts';
 import type { ClassicGroupState, Group } from '../core/group.ts';
 import type { GroupShard } from '../core/group-shard.ts';
 import { type GroupError, type JoinResult, lengthOf, metadataOf } from '../core/membership.ts';
@@ -253,7 +253,7 @@ const deleteGroupsHandler = (coordinator: GroupCoordinator) =>
     }
   });
 
-type HeartbeatMessage = Decoded<typeof consumerGroupHeartbeat.request>;
+type HeartbeatMessage = MessageOf<typeof consumerGroupHeartbeat.request>;
 
 /** In the consumer protocol (KIP-848), members join, leave and get their partitions through heartbeats. */
 export const consumerGroupHeartbeatHandler = (coordinator: GroupCoordinator) =>
@@ -265,7 +265,7 @@ export const consumerGroupHeartbeatHandler = (coordinator: GroupCoordinator) =>
     const { groupId } = request;
     const shard = shardForMember(coordinator, context, groupId);
     if (typeof shard === 'string') return reject(shard);
-    const heartbeat = toHeartbeatRequest(context, request);
+    const heartbeat = toMemberHeartbeat(context, request);
     const { topics, clientHost } = heartbeat;
     if (topics !== undefined && !coordinator.tryReserve(clientHost, lengthOf(topics)))
       return reject('GROUP_MAX_SIZE_REACHED');
@@ -284,10 +284,10 @@ export const consumerGroupHeartbeatHandler = (coordinator: GroupCoordinator) =>
     });
   });
 
-function toHeartbeatRequest(
+function toMemberHeartbeat(
   { clientId, client, permissions }: RemoteContext,
   request: HeartbeatMessage,
-): HeartbeatRequest {
+): MemberHeartbeat {
   const { memberEpoch: epoch, instanceId, rackId, rebalanceTimeoutMs, topicPartitions } = request;
   return {
     // Before version 1, the coordinator chooses the id of a new member.

@@ -6,7 +6,7 @@ import {
   type RequestContext,
   type RequestHandler,
 } from '../../rpc/broker/context.ts';
-import type { Decoded } from '../../rpc/protocol/schema/message.ts';
+import type { MessageOf } from '../../rpc/protocol/schema/message.ts';
 import { unlessMalformed } from '../../rpc/protocol/schema/reader.ts';
 import { offsetsPartitionOf } from '../../transactions/broker/handlers.ts';
 import type { TransactionCoordinator } from '../../transactions/broker/transaction-coordinator.ts';
@@ -105,7 +105,7 @@ const txnOffsetCommitHandler = (coordinator: GroupCoordinator, transactions: Tra
   );
 
 /** The fields of OffsetCommit and TxnOffsetCommit that identify the sender. */
-type CommitSender = Omit<Decoded<typeof offsetCommit.request>, 'topics' | 'retentionTimeMs'> &
+type CommitSender = Omit<MessageOf<typeof offsetCommit.request>, 'topics' | 'retentionTimeMs'> &
   Pick<OffsetCommit, 'producer'>;
 
 /** Commits the accepted offsets of a request. */
@@ -166,7 +166,7 @@ function resolveTopicNames<Topic extends RequestedTopic>(
 }
 
 /** A topic in an OffsetCommit or TxnOffsetCommit request. */
-type CommittedTopic = Decoded<typeof txnOffsetCommit.request>['topics'][number];
+type CommittedTopic = MessageOf<typeof txnOffsetCommit.request>['topics'][number];
 
 /**
  * Wraps the handler of a commit, so that it does not reject a partition that was only just created. If the

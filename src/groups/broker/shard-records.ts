@@ -1,5 +1,5 @@
 import type { SteadyClock } from '../../engine/common/wall-time.ts';
-import type { Decoded, VersionedSchema } from '../../rpc/protocol/schema/message.ts';
+import type { MessageOf, VersionedSchema } from '../../rpc/protocol/schema/message.ts';
 import { Reader, unlessMalformed } from '../../rpc/protocol/schema/reader.ts';
 import type {
   ConsumerRecord,
@@ -177,7 +177,7 @@ function decodeConsumerRecord(
   const found = Object.entries(codecs).find(([, codec]) => codec.key.maxVersion === version);
   if (found === undefined) return undefined;
   const [part, codec] = found;
-  const { groupId: group, memberId: member = '' } = codec.key.decode(key) as Decoded<
+  const { groupId: group, memberId: member = '' } = codec.key.decode(key) as MessageOf<
     typeof consumerMemberKey
   >;
   const decoded = value === null ? null : codec.decode(value, clock);
@@ -257,7 +257,7 @@ function heldMessage(held: HeldPartitions) {
 
 /** Kafka before 4.4 does not store an epoch for each partition. */
 function heldPartitions(
-  message: Decoded<typeof memberStateValue>['assignedPartitions'],
+  message: MessageOf<typeof memberStateValue>['assignedPartitions'],
   memberEpoch: number,
 ): HeldPartitions {
   return new Map(

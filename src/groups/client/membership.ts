@@ -1,7 +1,7 @@
 import { type ErrorCode, TidemarkError } from '../../engine/common/errors.ts';
 import { pause } from '../../engine/platform/timers.ts';
 import type { CoordinatorClient } from '../../rpc/client/coordinator-client.ts';
-import type { Decoded } from '../../rpc/protocol/schema/message.ts';
+import type { MessageOf } from '../../rpc/protocol/schema/message.ts';
 import { type Assignor, NO_PARTITIONS, type TopicPartitions } from '../core/assignors/assignor.ts';
 import { CONSUMER_PROTOCOL } from '../protocol/consumer-protocol.ts';
 import { heartbeat, joinGroup, leaveGroup, syncGroup } from '../protocol/groups.ts';
@@ -229,7 +229,7 @@ export class Membership {
     return this.#sync(response);
   }
 
-  async #sync(joined: Decoded<typeof joinGroup.response>): Promise<TopicPartitions | undefined> {
+  async #sync(joined: MessageOf<typeof joinGroup.response>): Promise<TopicPartitions | undefined> {
     const isLeader = joined.leader === joined.memberId && !joined.skipAssignment;
     const request = {
       groupId: this.#client.key,
@@ -249,7 +249,7 @@ export class Membership {
   }
 
   /** Runs on the group's leader only. */
-  async #computeAssignments({ protocolName, members }: Decoded<typeof joinGroup.response>) {
+  async #computeAssignments({ protocolName, members }: MessageOf<typeof joinGroup.response>) {
     const assignor = this.#options.assignors.find(({ name }) => name === protocolName) as Assignor;
     const subscribers = members.map(({ memberId: id, groupInstanceId: instanceId, metadata }) =>
       decodeSubscription(assignor.name, { id, instanceId, metadata }),
@@ -282,7 +282,7 @@ export class Membership {
  * Returns the error of the response or of its only member. If the coordinator could not store the change, the
  * request has to be repeated at the next one.
  */
-function leaveError({ errorCode, members }: Decoded<typeof leaveGroup.response>): number {
+function leaveError({ errorCode, members }: MessageOf<typeof leaveGroup.response>): number {
   return errorCode || (members[0]?.errorCode ?? 0);
 }
 

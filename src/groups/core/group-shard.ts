@@ -12,8 +12,8 @@ import {
 import {
   ConsumerGroup,
   failedHeartbeat,
-  type HeartbeatRequest,
   type HeartbeatResult,
+  type MemberHeartbeat,
 } from './consumer/consumer-group.ts';
 import type { ConsumerRecord } from './consumer/records.ts';
 import type { GroupTopics, TopicMatcher } from './consumer/target.ts';
@@ -222,7 +222,7 @@ export class GroupShard {
 
   consumerHeartbeat(
     id: string,
-    request: HeartbeatRequest,
+    request: MemberHeartbeat,
     topics: GroupTopics,
     nowMs: number,
     respond: (result: HeartbeatResult) => void,
@@ -378,7 +378,7 @@ export class GroupShard {
   /** Only a joining member may create a group in the consumer protocol, or upgrade a classic one. */
   #prepareConsumerGroup(
     id: string,
-    request: HeartbeatRequest,
+    request: MemberHeartbeat,
     topics: GroupTopics,
     nowMs: number,
   ): GroupError {

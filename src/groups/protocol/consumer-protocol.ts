@@ -7,7 +7,7 @@ import {
   string,
   struct,
 } from '../../rpc/protocol/schema/fields.ts';
-import { type Decoded, Schema, VersionedSchema } from '../../rpc/protocol/schema/message.ts';
+import { type MessageOf, Schema, VersionedSchema } from '../../rpc/protocol/schema/message.ts';
 import { Reader } from '../../rpc/protocol/schema/reader.ts';
 import { Writer } from '../../rpc/protocol/schema/writer.ts';
 
@@ -33,8 +33,8 @@ export const consumerAssignment = new VersionedSchema(
   { versions: [0, 3] },
 );
 
-export type ConsumerSubscription = Decoded<typeof consumerSubscription>;
-export type ConsumerAssignment = Decoded<typeof consumerAssignment>;
+export type ConsumerSubscription = MessageOf<typeof consumerSubscription>;
+export type ConsumerAssignment = MessageOf<typeof consumerAssignment>;
 
 /** kafka-go and old versions of kafkajs claim version 1, but end the subscription where version 0 does. */
 export function decodeSubscription(bytes: Uint8Array): ConsumerSubscription {
@@ -55,7 +55,7 @@ const lastAssignment = new Schema(
 );
 
 /** The user data of a subscription with the `sticky` assignor. */
-export type LastAssignment = Decoded<typeof lastAssignment>;
+export type LastAssignment = MessageOf<typeof lastAssignment>;
 
 export function encodeLastAssignment(value: LastAssignment): Buffer {
   const writer = new Writer();

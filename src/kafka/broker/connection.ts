@@ -14,7 +14,7 @@ import {
   MAX_REQUEST_ELEMENTS,
   PLAIN_BYTES_PER_PARTITION,
 } from '../limits.ts';
-import { FrameError, FrameReader, MIN_REQUEST_BYTES } from '../protocol/frames.ts';
+import { FrameError, FrameSplitter, MIN_REQUEST_BYTES } from '../protocol/frames.ts';
 import { fetch, produce } from '../protocol/records.ts';
 import { createPartitions, createTopics } from '../protocol/topics.ts';
 import { FetchSession, type SessionUsage } from './api/fetch-session.ts';
@@ -109,7 +109,7 @@ export class Connection implements RemoteClient, BudgetClient {
   progressBytes = 0;
   readonly socket: Socket;
   readonly #owner: ConnectionOwner;
-  readonly #frames: FrameReader;
+  readonly #frames: FrameSplitter;
   #requests: QueuedRequest[] = [];
   #requestBytes = 0;
   /** The part of `#requestBytes` that has no reservation. */
@@ -133,7 +133,7 @@ export class Connection implements RemoteClient, BudgetClient {
     this.session = new FetchSession(owner.sessions);
     this.clientHost = `/${socket.remoteAddress ?? ''}`;
     const { buffers } = owner;
-    this.#frames = new FrameReader(MAX_REQUEST_BYTES, (frame) => this.#enqueue(frame), MIN_REQUEST_BYTES, {
+    this.#frames = new FrameSplitter(MAX_REQUEST_BYTES, (frame) => this.#enqueue(frame), MIN_REQUEST_BYTES, {
       acquire: (bytes) => buffers.acquire(bytes),
       release: (buffer) => buffers.release(buffer),
       reserve: (length) => this.#reserve(length),

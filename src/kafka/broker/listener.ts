@@ -14,7 +14,7 @@ import { MalformedMessageError } from '../../rpc/protocol/schema/reader.ts';
 import { LISTENER_BUFFER_BYTES, MAX_FETCH_SESSION_PARTITIONS, MAX_WAITING_PARTITIONS } from '../limits.ts';
 import type { FrameError } from '../protocol/frames.ts';
 import { BatchChecks } from './api/batch-checks.ts';
-import { Login, type LoginOptions } from './api/login.ts';
+import { Login, type LoginServices } from './api/login.ts';
 import { remoteHandlers, type SharedServices } from './api/remote-handlers.ts';
 import { BufferPool } from './buffer-pool.ts';
 import { Connection, type ConnectionOwner, isProduceRequest } from './connection.ts';
@@ -47,7 +47,7 @@ export class Listener implements ClientConnection, ConnectionOwner {
   #toFlush = new Set<Connection>();
   #isFlushScheduled = false;
   /** Undefined if clients do not have to log in. */
-  #logins: LoginOptions | undefined;
+  #logins: LoginServices | undefined;
 
   constructor(
     shared: SharedServices,

@@ -8,7 +8,7 @@ import { MAX_TCP_RESPONSE_BYTES } from '../../rpc/limits.ts';
 import { MalformedMessageError } from '../../rpc/protocol/schema/reader.ts';
 import { MAX_UNSENT_BYTES } from '../limits.ts';
 import { apiVersions } from '../protocol/cluster.ts';
-import { FrameError, FrameReader } from '../protocol/frames.ts';
+import { FrameError, FrameSplitter } from '../protocol/frames.ts';
 import { type BrokerAddress, NO_TLS, reasonOf } from './address.ts';
 import type { LinkContext } from './link-context.ts';
 import { logIn } from './security.ts';
@@ -66,7 +66,7 @@ export class BrokerConnection {
     this.#context = context;
     this.#onClosed = onClosed;
     this.#socket = connectToTcp(address.host, address.port, context.security.tls);
-    const frames = new FrameReader(
+    const frames = new FrameSplitter(
       MAX_TCP_RESPONSE_BYTES,
       (frame) => this.#onFrame(frame),
       MIN_RESPONSE_BYTES,

@@ -7,7 +7,7 @@ import type { FetchRequest, FetchResponse } from '../../engine/shared/client-req
 import { byTopic } from '../../rpc/protocol/by-topic.ts';
 import { isolationLevelOf } from '../../rpc/protocol/numbers.ts';
 import { ZERO_UUID } from '../../rpc/protocol/schema/fields.ts';
-import type { Decoded } from '../../rpc/protocol/schema/message.ts';
+import type { MessageOf } from '../../rpc/protocol/schema/message.ts';
 import { FETCH_RESPONSE_BYTES } from '../limits.ts';
 import { fetch } from '../protocol/records.ts';
 import type { Connections } from './connections.ts';
@@ -26,7 +26,7 @@ const NO_BYTES = Buffer.alloc(0);
 /** A batch starts with its offset and its length, which take this many bytes. */
 const LENGTH_END_BYTES = 12;
 
-type PartitionData = Decoded<typeof fetch.response>['responses'][number]['partitions'][number];
+type PartitionData = MessageOf<typeof fetch.response>['responses'][number]['partitions'][number];
 
 /** A read that waits for records of one partition. */
 interface PendingRead {
@@ -162,7 +162,10 @@ export class FetchRequests {
     };
   }
 
-  #onResponse(reads: readonly PendingRead[], { errorCode, responses }: Decoded<typeof fetch.response>): void {
+  #onResponse(
+    reads: readonly PendingRead[],
+    { errorCode, responses }: MessageOf<typeof fetch.response>,
+  ): void {
     const error = responseError(errorCode);
     if (error !== 'NONE') throw new TidemarkError(error, `A fetch was rejected: ${error}.`);
     const now = nowMs();

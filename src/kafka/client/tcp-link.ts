@@ -21,7 +21,7 @@ import {
 } from '../../engine/shared/client-requests.ts';
 import { offsetForLeaderEpoch } from '../../groups/protocol/groups.ts';
 import { isolationLevelOf } from '../../rpc/protocol/numbers.ts';
-import type { Decoded } from '../../rpc/protocol/schema/message.ts';
+import type { MessageOf } from '../../rpc/protocol/schema/message.ts';
 import { listOffsets, produce } from '../protocol/records.ts';
 import type { BrokerAddress } from './address.ts';
 import type { BrokerConnection } from './connection.ts';
@@ -287,7 +287,7 @@ class ProduceRequests implements BatchLink {
       for (const batch of batches) this.#fail(batch, number, error);
     };
     const options = { timeoutMs: timeoutMs + REQUEST_GRACE_MS };
-    const onResponse = (response: Decoded<typeof produce.response>): void =>
+    const onResponse = (response: MessageOf<typeof produce.response>): void =>
       this.#onResponse(batches, number, response);
     try {
       connection.send(
@@ -313,7 +313,7 @@ class ProduceRequests implements BatchLink {
   #onResponse(
     batches: readonly OutboundBatch[],
     number: number,
-    { responses }: Decoded<typeof produce.response>,
+    { responses }: MessageOf<typeof produce.response>,
   ): void {
     for (const batch of batches) {
       const { topic, partition } = this.#context.partition(batch.partitionId);

@@ -10,12 +10,12 @@ import type { Clock } from '../../engine/platform/ports.ts';
 import { pause } from '../../engine/platform/timers.ts';
 import type { NewProducer, TopicInfo } from '../../engine/shared/client-messages.ts';
 import { RESOURCE } from '../../rpc/protocol/numbers.ts';
-import type { Decoded } from '../../rpc/protocol/schema/message.ts';
+import type { MessageOf } from '../../rpc/protocol/schema/message.ts';
 import { initProducerId } from '../../transactions/protocol/transactions.ts';
 import { describeConfigs, metadata } from '../protocol/topics.ts';
 import type { IdentifiedPartition } from './link-context.ts';
 
-export type MetadataResponse = Decoded<typeof metadata.response>;
+export type MetadataResponse = MessageOf<typeof metadata.response>;
 type KafkaTopic = MetadataResponse['topics'][number];
 type KafkaPartition = KafkaTopic['partitions'][number];
 

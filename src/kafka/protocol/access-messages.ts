@@ -13,7 +13,7 @@ import {
   type ResourceType,
   resourceTypes,
 } from '../../engine/core/access/acl.ts';
-import type { Decoded } from '../../rpc/protocol/schema/message.ts';
+import type { MessageOf } from '../../rpc/protocol/schema/message.ts';
 import type { createAcls, describeAcls } from './access.ts';
 
 /** Matches any value in a filter. */
@@ -22,8 +22,8 @@ const ANY = 1;
 const MATCH = 2;
 
 /** The fields that have the same names in all ACL messages. */
-type AclFields = Omit<Decoded<typeof createAcls.request>['creations'][number], 'resourcePatternType'>;
-type FilterFields = Decoded<typeof describeAcls.request>;
+type AclFields = Omit<MessageOf<typeof createAcls.request>['creations'][number], 'resourcePatternType'>;
+type FilterFields = MessageOf<typeof describeAcls.request>;
 
 /**
  * Returns the name for a number. Throws if the number is invalid, or stands for something that Tidemark does

@@ -37,7 +37,7 @@ const UNPOOLED: BufferSource = { acquire: Buffer.allocUnsafe, release: () => und
  * Splits the bytes of a connection into frames. It copies each frame, because a socket reuses its memory while
  * decoded messages keep views of their frames. A claimed length alone allocates nothing.
  */
-export class FrameReader {
+export class FrameSplitter {
   readonly #minBytes: number;
   maxBytes: number;
   readonly #onFrame: (frame: Buffer) => void;

@@ -7,7 +7,7 @@ import type { Clock } from '../../engine/platform/ports.ts';
 import type { Fields, Message, Partially } from '../protocol/schema/types.ts';
 import type { RequestContext, RequestHandler } from './context.ts';
 
-type Body = Record<string, unknown>;
+type EditableBody = Record<string, unknown>;
 
 /** The fields that identify a part of a request. */
 const NAMES = [
@@ -63,7 +63,7 @@ export function withoutDuplicates<Q extends Fields>(api: string, body: Message<Q
 }
 
 /** Merges the duplicates in `owner[field]`, if that is a list, and in the lists of its parts. */
-function mergeList(owner: Body, field: string, list: unknown): void {
+function mergeList(owner: EditableBody, field: string, list: unknown): void {
   if (!Array.isArray(list) || list.length === 0) return;
   const [first] = list;
   if (typeof first !== 'object' || first === null) {
@@ -72,7 +72,7 @@ function mergeList(owner: Body, field: string, list: unknown): void {
     return;
   }
   const names = NAMES.filter((name) => first[name] !== undefined);
-  let parts: readonly Body[] = list;
+  let parts: readonly EditableBody[] = list;
   if (names.length > 0 && new Set(parts.map((part) => nameOf(part, names))).size < parts.length) {
     parts = merged(parts, names);
     owner[field] = parts;
@@ -82,8 +82,8 @@ function mergeList(owner: Body, field: string, list: unknown): void {
 }
 
 /** Merges parts with the same name: the lists of the later ones are appended to the first. */
-function merged(parts: readonly Body[], names: readonly string[]): readonly Body[] {
-  const byName = new Map<unknown, Body>();
+function merged(parts: readonly EditableBody[], names: readonly string[]): readonly EditableBody[] {
+  const byName = new Map<unknown, EditableBody>();
   for (const part of parts) {
     const name = nameOf(part, names);
     const first = byName.get(name);
@@ -105,7 +105,7 @@ function merged(parts: readonly Body[], names: readonly string[]): readonly Body
   return [...byName.values()];
 }
 
-function nameOf(part: Body, names: readonly string[]): unknown {
+function nameOf(part: EditableBody, names: readonly string[]): unknown {
   return names.length === 1 ? part[names[0]] : names.map((name) => part[name]).join('\n');
 }
 
@@ -120,9 +120,9 @@ export function slicesOf(api: string, body: Message<Fields>, elements: number): 
   const [requestField, responseField, sliceElements = SLICE_ELEMENTS] = SLICED.get(api) ?? [];
   if (elements <= sliceElements || requestField === undefined || responseField === undefined)
     return undefined;
-  const parts = (body as Body)[requestField];
+  const parts = (body as EditableBody)[requestField];
   if (!Array.isArray(parts)) return undefined;
-  const requests: Body[] = [];
+  const requests: EditableBody[] = [];
   const pieces = SPLIT.has(api) ? parts.flatMap((part) => inPieces(part, sliceElements)) : parts;
   const isSplit = pieces.length > parts.length;
   let slice: unknown[] = [];
@@ -136,8 +136,10 @@ export function slicesOf(api: string, body: Message<Fields>, elements: number): 
     size = 0;
   }
   if (requests.length < 2) return undefined;
-  const join = (responses: readonly Body[]): Body => {
-    const results = responses.flatMap((response) => (response[responseField] as Body[] | undefined) ?? []);
+  const join = (responses: readonly EditableBody[]): EditableBody => {
+    const results = responses.flatMap(
+      (response) => (response[responseField] as EditableBody[] | undefined) ?? [],
+    );
     if (!isSplit || results.length === 0) return { ...responses[0], [responseField]: results };
     const names = NAMES.filter((name) => results[0][name] !== undefined);
     return { ...responses[0], [responseField]: names.length === 0 ? results : merged(results, names) };
@@ -153,14 +155,14 @@ function sizeOf(part: unknown): number {
 /** Splits a topic with very many partitions. */
 function inPieces(part: unknown, elements: number): readonly unknown[] {
   if (sizeOf(part) <= elements) return [part];
-  const long = Object.entries(part as Body).filter(([, value]) => Array.isArray(value)) as [
+  const long = Object.entries(part as EditableBody).filter(([, value]) => Array.isArray(value)) as [
     string,
     unknown[],
   ][];
   const [field, list] = long.reduce((one, other) => (other[1].length > one[1].length ? other : one));
-  const pieces: Body[] = [];
+  const pieces: EditableBody[] = [];
   for (let at = 0; at < list.length; at += elements)
-    pieces.push({ ...(part as Body), [field]: list.slice(at, at + elements) });
+    pieces.push({ ...(part as EditableBody), [field]: list.slice(at, at + elements) });
   return pieces;
 }
 

@@ -7,7 +7,7 @@ import type { TopicInfo } from '../../engine/shared/client-messages.ts';
 import { MAX_NAME_LENGTH } from '../limits.ts';
 import {
   type Api,
-  type Decoded,
+  type MessageOf,
   requestHeader,
   requestHeaderVersion,
   responseHeader,
@@ -86,7 +86,7 @@ export function serveRequest(
     else sendResponse(errorResponse(api, version, 'UNSUPPORTED', message));
     return 0;
   }
-  let head: Decoded<typeof requestHeader>;
+  let head: MessageOf<typeof requestHeader>;
   let body: Message<Fields>;
   try {
     if (limits !== undefined && request.length > limits.maxBytes)

@@ -10,7 +10,7 @@ import {
   type RequestContext,
   type RequestHandler,
 } from '../../rpc/broker/context.ts';
-import type { Decoded } from '../../rpc/protocol/schema/message.ts';
+import type { MessageOf } from '../../rpc/protocol/schema/message.ts';
 import type { Partially } from '../../rpc/protocol/schema/types.ts';
 import {
   type PartitionsOfTopic,
@@ -124,8 +124,8 @@ const addPartitionsToTxnHandler = (coordinator: TransactionCoordinator) =>
     (context.version < 4 ? addForProducer : addForBroker)(coordinator, context, request, respond),
   );
 
-type AddPartitionsRequest = Decoded<typeof addPartitionsToTxn.request>;
-type AddPartitionsResponse = Partially<Decoded<typeof addPartitionsToTxn.response>>;
+type AddPartitionsRequest = MessageOf<typeof addPartitionsToTxn.request>;
+type AddPartitionsResponse = Partially<MessageOf<typeof addPartitionsToTxn.response>>;
 
 /** Adds no partition if one of them does not exist. */
 function addForProducer(

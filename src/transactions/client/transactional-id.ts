@@ -6,7 +6,7 @@ import type { PartitionInfo } from '../../engine/common/types.ts';
 import type { NewProducer } from '../../engine/shared/client-messages.ts';
 import { CoordinatorClient, commitErrorOf } from '../../rpc/client/coordinator-client.ts';
 import { byTopic } from '../../rpc/protocol/by-topic.ts';
-import type { Decoded } from '../../rpc/protocol/schema/message.ts';
+import type { MessageOf } from '../../rpc/protocol/schema/message.ts';
 import type { Partially } from '../../rpc/protocol/schema/types.ts';
 import {
   addOffsetsToTxn,
@@ -19,11 +19,11 @@ import {
 
 /** The request fields that hold a group's offsets and the committing member. */
 export type TransactionOffsets = Omit<
-  Partially<Decoded<typeof txnOffsetCommit.request>>,
+  Partially<MessageOf<typeof txnOffsetCommit.request>>,
   'transactionalId' | 'groupId' | 'producerId' | 'producerEpoch'
 >;
 
-type IdState = Decoded<typeof describeTransactions.response>['transactionStates'][number];
+type IdState = MessageOf<typeof describeTransactions.response>['transactionStates'][number];
 
 /** A request is resent after this time, because the coordinator may have changed. All are safe to repeat. */
 const ATTEMPT_TIMEOUT_MS = 3_000;
@@ -304,7 +304,7 @@ export class TransactionalId implements TransactionContext {
 /** If one partition is rejected, none is added, and the others have OPERATION_NOT_ATTEMPTED. */
 function errorOfPartitions({
   resultsByTopicV3AndBelow,
-}: Decoded<typeof addPartitionsToTxn.response>): number {
+}: MessageOf<typeof addPartitionsToTxn.response>): number {
   const errors = resultsByTopicV3AndBelow.flatMap(({ resultsByPartition }) =>
     resultsByPartition.map(({ partitionErrorCode }) => partitionErrorCode),
   );

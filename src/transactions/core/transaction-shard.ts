@@ -53,7 +53,7 @@ export interface ProducerResult extends ProducerIdentity {
 /** How long a producer waits for its transaction's markers. The outcome is already certain by then. */
 const MARKERS_WAIT_MS = 1_000;
 
-interface Entry {
+interface IdEntry {
   readonly id: string;
   /** The last committed state. Undefined while a new id is being stored. */
   transaction: TransactionMetadata | undefined;
@@ -76,7 +76,7 @@ interface Entry {
  */
 export class TransactionShard {
   readonly #services: TransactionShardServices;
-  readonly #entries = new Map<string, Entry>();
+  readonly #entries = new Map<string, IdEntry>();
 
   constructor(services: TransactionShardServices) {
     this.#services = services;
@@ -241,7 +241,7 @@ export class TransactionShard {
     }
   }
 
-  #entryOf(id: string): Entry {
+  #entryOf(id: string): IdEntry {
     const known = this.#entries.get(id);
     if (known !== undefined) return known;
     const entry = { id, transaction: undefined, isChanging: false, hasMarkers: false, waiting: undefined };
@@ -253,7 +253,7 @@ export class TransactionShard {
    * Decides on a request, and responds once the next state is committed. An id has one transition at a time.
    */
   #transition(
-    entry: Entry,
+    entry: IdEntry,
     needsId: boolean,
     nowMs: number,
     request: {
@@ -286,7 +286,7 @@ export class TransactionShard {
     });
   }
 
-  #store(entry: Entry, next: TransactionMetadata, done: (error: ErrorCode, nowMs: number) => void): void {
+  #store(entry: IdEntry, next: TransactionMetadata, done: (error: ErrorCode, nowMs: number) => void): void {
     entry.isChanging = true;
     this.#services.append(entry.id, next, (error, nowMs) => {
       entry.isChanging = false;
@@ -299,7 +299,7 @@ export class TransactionShard {
   }
 
   /** Does nothing unless the transaction is prepared to commit or abort. */
-  #writeMarkers(entry: Entry): void {
+  #writeMarkers(entry: IdEntry): void {
     const { transaction } = entry;
     if (transaction === undefined || !isEnding(transaction)) return;
     const { producerId, producerEpoch, state, version, topics } = transaction;
@@ -312,7 +312,7 @@ export class TransactionShard {
   }
 
   /** If the completion cannot be stored now, tick() retries. */
-  #complete(entry: Entry, nowMs: number): void {
+  #complete(entry: IdEntry, nowMs: number): void {
     const next = completeEnd(entry.transaction as TransactionMetadata, nowMs);
     this.#store(entry, next, (error) => {
       if (error !== 'NONE') return;
@@ -321,18 +321,18 @@ export class TransactionShard {
     });
   }
 
-  #respondToWaiting(entry: Entry): void {
+  #respondToWaiting(entry: IdEntry): void {
     const { waiting } = entry;
     entry.waiting = undefined;
     waiting?.respond('NONE');
   }
 
-  #isCurrent(entry: Entry): boolean {
+  #isCurrent(entry: IdEntry): boolean {
     return this.#entries.get(entry.id) === entry;
   }
 
   /** Removes an id whose first state was never stored. */
-  #removeIfNew(entry: Entry): void {
+  #removeIfNew(entry: IdEntry): void {
     if (entry.transaction === undefined && this.#isCurrent(entry)) this.#entries.delete(entry.id);
   }
 }

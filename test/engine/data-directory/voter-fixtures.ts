@@ -1,6 +1,6 @@
 import { encodeRecords, type MetadataRecord } from '../../../src/engine/core/metadata/records.ts';
 import { encodeConfiguration } from '../../../src/engine/core/raft/configuration.ts';
-import type { Entry, Persist } from '../../../src/engine/core/raft/index.ts';
+import type { Persist, RaftEntry } from '../../../src/engine/core/raft/index.ts';
 import type { QuorumStore } from '../../../src/engine/log/quorum-store.ts';
 
 /** A step with these fields, and defaults for the rest. */
@@ -16,7 +16,7 @@ export function persistOf(given: Partial<Persist>): Persist {
   };
 }
 
-export function dataEntry(index: number, term: number, records: readonly MetadataRecord[]): Entry {
+export function dataEntry(index: number, term: number, records: readonly MetadataRecord[]): RaftEntry {
   return { index, term, kind: 'data', data: encodeRecords(records) };
 }
 
@@ -30,12 +30,12 @@ export async function writeEntries(
   firstIndex: number,
   ...data: (readonly MetadataRecord[])[]
 ): Promise<void> {
-  const noop: Entry = { index: firstIndex, term, kind: 'noop', data: new Uint8Array(0) };
+  const noop: RaftEntry = { index: firstIndex, term, kind: 'noop', data: new Uint8Array(0) };
   const entries = [noop, ...data.map((records, n) => dataEntry(firstIndex + 1 + n, term, records))];
   await store.persist(persistOf({ hardState: { term, vote: undefined }, entries }));
 }
 
-export function configEntry(index: number, term: number, voters: readonly number[]): Entry {
+export function configEntry(index: number, term: number, voters: readonly number[]): RaftEntry {
   const members = voters.map((id) => ({ id, directoryId: 'A'.repeat(22) }));
   return { index, term, kind: 'config', data: encodeConfiguration({ voters: members }) };
 }

@@ -1,6 +1,6 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { type Entry, newOutput, type Persist } from '../../../src/engine/core/raft/index.ts';
+import { newOutput, type Persist, type RaftEntry } from '../../../src/engine/core/raft/index.ts';
 import { type QuorumState, QuorumStore } from '../../../src/engine/log/quorum-store.ts';
 import { yieldToEventLoop } from '../../../src/engine/platform/clock.ts';
 import { FaultyDisk } from './files/faulty-disk.ts';
@@ -18,7 +18,7 @@ function persistOf(some: Partial<Persist>): Persist {
   return { ...newOutput().persist, hardState: { term: 2, vote: self }, ...some };
 }
 
-function entriesOf(term: number, from: number, to: number): Entry[] {
+function entriesOf(term: number, from: number, to: number): RaftEntry[] {
   return Array.from({ length: to - from + 1 }, (_, n) => {
     const index = from + n;
     return { index, term, kind: 'data', data: Buffer.from(`entry ${index} of term ${term}`) } as const;

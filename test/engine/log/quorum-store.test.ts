@@ -1,7 +1,7 @@
 // only in test:all: it sweeps over crashes
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { Entry, Persist } from '../../../src/engine/core/raft/index.ts';
+import type { Persist, RaftEntry } from '../../../src/engine/core/raft/index.ts';
 import {
   QUORUM_DIRECTORY,
   QuorumStore,
@@ -39,7 +39,7 @@ function persist(store: QuorumStore, given: Partial<Persist>): Promise<void> {
   });
 }
 
-function entries(from: number, to: number, term: number, bytes = 0): Entry[] {
+function entries(from: number, to: number, term: number, bytes = 0): RaftEntry[] {
   return Array.from({ length: to - from + 1 }, (_, n) => {
     const data = Buffer.from(`entry ${from + n} of term ${term}`.padEnd(bytes, '.'));
     return { index: from + n, term, kind: 'data', data };

@@ -8,7 +8,7 @@ import { FetchSession } from '../../../src/kafka/broker/api/fetch-session.ts';
 import { MAX_FETCH_SESSION_PARTITIONS, MAX_WAITING_PARTITIONS } from '../../../src/kafka/limits.ts';
 import { fetch } from '../../../src/kafka/protocol/records.ts';
 import { metadata } from '../../../src/kafka/protocol/topics.ts';
-import type { Decoded } from '../../../src/rpc/protocol/schema/message.ts';
+import type { MessageOf } from '../../../src/rpc/protocol/schema/message.ts';
 import { withCluster } from '../../threads/fixtures.ts';
 import { WireClient } from '../../threads/wire-client.ts';
 import { ENDLESS_MS, untilServed } from './long-polls.ts';
@@ -129,7 +129,7 @@ test('all sessions together have a limited number of partitions', () => {
   const request = (sessionId: number, sessionEpoch: number, from: number, count: number) => {
     const partitions = Array.from({ length: count }, (_, n) => ({ partition: from + n }));
     const topics = [{ topic: 't', topicId: '', partitions }];
-    return { sessionId, sessionEpoch, topics, forgottenTopicsData: [] } as unknown as Decoded<
+    return { sessionId, sessionEpoch, topics, forgottenTopicsData: [] } as unknown as MessageOf<
       typeof fetch.request
     >;
   };

@@ -3,7 +3,7 @@ import { once } from 'node:events';
 import { type AddressInfo, createServer, type Server, type Socket } from 'node:net';
 import { type Client, type ConnectToBrokersOptions, connect } from '../../../src/index.ts';
 import { apiVersions } from '../../../src/kafka/protocol/cluster.ts';
-import { FrameReader } from '../../../src/kafka/protocol/frames.ts';
+import { FrameSplitter } from '../../../src/kafka/protocol/frames.ts';
 import { metadata } from '../../../src/kafka/protocol/topics.ts';
 import { ZERO_UUID } from '../../../src/rpc/protocol/schema/fields.ts';
 import {
@@ -102,7 +102,7 @@ export class FakeBroker {
     const connection = ++this.#connections;
     this.sockets.add(socket);
     let before: Promise<void> = Promise.resolve();
-    const frames = new FrameReader(1 << 24, (frame) => {
+    const frames = new FrameSplitter(1 << 24, (frame) => {
       this.arrived.push(frame.readInt16BE(0));
       before = before.then(() => this.#serve(frame, connection, socket));
     });

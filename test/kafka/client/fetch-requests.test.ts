@@ -3,13 +3,13 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { errorNumber } from '../../../src/engine/common/errors.ts';
 import { fetch, listOffsets } from '../../../src/kafka/protocol/records.ts';
-import type { Decoded } from '../../../src/rpc/protocol/schema/message.ts';
+import type { MessageOf } from '../../../src/rpc/protocol/schema/message.ts';
 import { assertRejected } from '../../engine/client/error-assertions.ts';
 import { encodeBatch } from '../../engine/log/batch/record-batch-fixtures.ts';
 import { sleep, until } from '../../threads/fixtures.ts';
 import { type FakeBroker, withFakeBroker } from './fake-broker.ts';
 
-type Request = Decoded<typeof fetch.request>;
+type Request = MessageOf<typeof fetch.request>;
 
 const VALUE = Buffer.from('v');
 

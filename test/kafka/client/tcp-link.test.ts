@@ -6,13 +6,13 @@ import { readBaseSequence } from '../../../src/engine/log/batch/record-batch.ts'
 import { addressOf } from '../../../src/kafka/client/address.ts';
 import { Connections } from '../../../src/kafka/client/connections.ts';
 import { produce } from '../../../src/kafka/protocol/records.ts';
-import type { Decoded } from '../../../src/rpc/protocol/schema/message.ts';
+import type { MessageOf } from '../../../src/rpc/protocol/schema/message.ts';
 import { assertRejected } from '../../engine/client/error-assertions.ts';
 import { readBatch } from '../../engine/log/batch/record-batch-fixtures.ts';
 import { until } from '../../threads/fixtures.ts';
 import { type FakeBroker, withFakeBroker } from './fake-broker.ts';
 
-type Request = Decoded<typeof produce.request>;
+type Request = MessageOf<typeof produce.request>;
 type Response = { readonly errorCode?: number; readonly baseOffset?: number; readonly errorMessage?: string };
 
 /** Gives each partition of a request the same response. */

@@ -1,6 +1,6 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { FrameError, FrameReader } from '../../../src/kafka/protocol/frames.ts';
+import { FrameError, FrameSplitter } from '../../../src/kafka/protocol/frames.ts';
 import * as fc from '../../tools/fast-check.ts';
 
 const MAX_BYTES = 1_000;
@@ -14,7 +14,7 @@ function framed(body: Uint8Array): Buffer {
 /** Pushes pieces of one stream, and returns the frames. */
 function framesOf(pieces: readonly Buffer[], maxBytes = MAX_BYTES): Buffer[] {
   const frames: Buffer[] = [];
-  const reader = new FrameReader(maxBytes, (frame) => frames.push(frame));
+  const reader = new FrameSplitter(maxBytes, (frame) => frames.push(frame));
   for (const piece of pieces) reader.push(piece);
   return frames;
 }
@@ -56,7 +56,7 @@ test('with buffers, the frames stay when the memory of the stream is used again'
     release: (buffer: Buffer) => given.add(buffer.fill(0)),
   };
   const frames: Buffer[] = [];
-  const reader = new FrameReader(MAX_BYTES, (frame) => frames.push(frame), 8, buffers);
+  const reader = new FrameSplitter(MAX_BYTES, (frame) => frames.push(frame), 8, buffers);
   const memory = Buffer.alloc(100);
   for (let at = 0; at < stream.length; at += memory.length)
     reader.push(memory.subarray(0, stream.copy(memory, 0, at, at + memory.length)));
@@ -66,7 +66,7 @@ test('with buffers, the frames stay when the memory of the stream is used again'
 
 test('a claimed length allocates nothing', () => {
   const largest = 100_000_000;
-  const reader = new FrameReader(largest, () => undefined);
+  const reader = new FrameSplitter(largest, () => undefined);
   const head = Buffer.alloc(100);
   head.writeInt32BE(largest);
   reader.push(head);
@@ -81,7 +81,7 @@ test('a frame without a reservation takes only the bytes that have arrived', () 
     release: () => undefined,
     reserve: (length: number) => length < 900,
   };
-  const reader = new FrameReader(MAX_BYTES, () => undefined, 8, buffers);
+  const reader = new FrameSplitter(MAX_BYTES, () => undefined, 8, buffers);
   reader.push(framed(Buffer.alloc(900)).subarray(0, 100));
   assert.equal([reader.bufferedBytes, reader.missingBytes], [100, 804]);
 });
@@ -104,7 +104,7 @@ test('HTTP and TLS are recognised', () => {
 
 test('the frames before a rejection are taken', () => {
   const taken: number[] = [];
-  const reader = new FrameReader(MAX_BYTES, ({ length }) => taken.push(length));
+  const reader = new FrameSplitter(MAX_BYTES, ({ length }) => taken.push(length));
   assert.throws(() => reader.push(Buffer.concat([framed(Buffer.alloc(9)), Buffer.alloc(4)])));
   assert.equal(taken, [9]);
 });

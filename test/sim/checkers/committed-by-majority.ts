@@ -1,5 +1,5 @@
 import type { Voter } from '../../../src/engine/coordinator/metadata/voter.ts';
-import type { Configuration, Entry, Persist } from '../../../src/engine/core/raft/index.ts';
+import type { Configuration, Persist, RaftEntry } from '../../../src/engine/core/raft/index.ts';
 import { type NodeView, nameOf, type Observer, type WorldView } from '../observer.ts';
 
 /** When an entry is applied for the first time, most voters of its leader must have persisted it. */
@@ -19,7 +19,7 @@ export class CommittedByMajority implements Observer {
     if (seen[0] !== configuration) this.#seen.set(voter, [configuration, ...seen].slice(0, 2));
   }
 
-  first({ member, voter }: NodeView, { index, term }: Entry): void {
+  first({ member, voter }: NodeView, { index, term }: RaftEntry): void {
     if (voter === undefined || !voter.isLeader) return;
     const isHeld = ({ voters }: Configuration): boolean =>
       voters.filter((each) => this.#world.durableOf(each)?.holds(index, term) === true).length * 2 >
@@ -87,7 +87,7 @@ export class OneChangeAtATime implements Observer {
     }
   }
 
-  #before({ node }: Voter, index: number): Entry | undefined {
+  #before({ node }: Voter, index: number): RaftEntry | undefined {
     for (let at = index - 1; at >= node.firstIndex; at--) {
       const entry = node.entryAt(at);
       if (entry.kind === 'config') return entry;
@@ -96,7 +96,7 @@ export class OneChangeAtATime implements Observer {
   }
 }
 
-function votersIn({ data }: Entry): string[] {
+function votersIn({ data }: RaftEntry): string[] {
   const { voters } = JSON.parse(Buffer.from(data).toString());
   return voters.map((voter: { directoryId: string }) => voter.directoryId);
 }

@@ -1,8 +1,8 @@
-import type { Entry, Snapshot } from '../../../src/engine/core/raft/index.ts';
+import type { RaftEntry, Snapshot } from '../../../src/engine/core/raft/index.ts';
 import { type NodeView, nameOf, type Observer, type WorldView } from '../observer.ts';
 
 export interface Committed {
-  readonly entry: Entry;
+  readonly entry: RaftEntry;
   /** The term in which it was committed. */
   readonly inTerm: number;
 }
@@ -10,7 +10,7 @@ export interface Committed {
 /** All committed entries by index. Index 0 is unused. */
 export type Ledger = (Committed | undefined)[];
 
-export function isSameEntry(one: Entry, other: Entry): boolean {
+export function isSameEntry(one: RaftEntry, other: RaftEntry): boolean {
   if (one === other) return true;
   if (one.index !== other.index || one.term !== other.term || one.kind !== other.kind) return false;
   return one.data === other.data || Buffer.compare(one.data, other.data) === 0;
@@ -20,15 +20,15 @@ export class CommittedOnce implements Observer {
   readonly invariant = 'A committed entry never changes, and is applied once and in order';
   readonly ledger: Ledger = [undefined];
   readonly #world: WorldView;
-  readonly #first: (node: NodeView, entry: Entry) => void;
+  readonly #first: (node: NodeView, entry: RaftEntry) => void;
 
   /** `first` is called when an entry is applied for the first time. */
-  constructor(world: WorldView, first: (node: NodeView, entry: Entry) => void) {
+  constructor(world: WorldView, first: (node: NodeView, entry: RaftEntry) => void) {
     this.#world = world;
     this.#first = first;
   }
 
-  applied(node: NodeView, entry: Entry): void {
+  applied(node: NodeView, entry: RaftEntry): void {
     const { index, term } = entry;
     const before = node.machine?.index ?? 0;
     const who = nameOf(node.member);

@@ -1,4 +1,4 @@
-import { type Entry, isSameMember, type Snapshot } from '../../../src/engine/core/raft/index.ts';
+import { isSameMember, type RaftEntry, type Snapshot } from '../../../src/engine/core/raft/index.ts';
 import type { QuorumState } from '../../../src/engine/log/quorum-store.ts';
 import type { DurableModel } from '../durable-model.ts';
 import { type NodeView, nameOf, type Observer, type WorldView } from '../observer.ts';
@@ -52,7 +52,7 @@ function entriesFault(model: DurableModel, found: QuorumState): string | undefin
   const restartAt = inFlight?.restartAt !== undefined ? 0 : Number.POSITIVE_INFINITY;
   const settledEnd = Math.min(model.end, inFlight?.truncateFrom ?? model.end, restartAt);
   for (let index = Math.max(model.firstIndex, covered + 1); index < settledEnd; index++) {
-    const kept = model.entryAt(index) as Entry;
+    const kept = model.entryAt(index) as RaftEntry;
     const there = at.get(index);
     if (there === undefined) return `entry ${index} of term ${kept.term} was persisted, but is gone`;
     if (!isSameEntry(kept, there)) return `entry ${index} differs from the persisted one`;

@@ -1,10 +1,10 @@
-import type { Entry, Persist } from '../../../src/engine/core/raft/index.ts';
+import type { Persist, RaftEntry } from '../../../src/engine/core/raft/index.ts';
 import type { QuorumState } from '../../../src/engine/log/quorum-store.ts';
 import { type NodeView, nameOf, type Observer, type WorldView } from '../observer.ts';
 import { isSameEntry } from './committed-once.ts';
 
 interface Known {
-  readonly entry: Entry;
+  readonly entry: RaftEntry;
   /** The term of the entry before. By induction all earlier entries are equal too. */
   readonly previousTerm: number;
 }
@@ -30,7 +30,7 @@ export class LogMatching implements Observer {
     for (const entry of entries) this.#check(node, entry, node.voter?.node.termAt(entry.index - 1));
   }
 
-  #check(node: NodeView, entry: Entry, previousTerm: number | undefined): void {
+  #check(node: NodeView, entry: RaftEntry, previousTerm: number | undefined): void {
     const key = entry.term * 1e6 + entry.index;
     const known = this.#known.get(key);
     if (known === undefined) {

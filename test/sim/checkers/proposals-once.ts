@@ -1,5 +1,5 @@
 import type { LogPosition } from '../../../src/engine/coordinator/metadata/voter.ts';
-import type { Entry } from '../../../src/engine/core/raft/index.ts';
+import type { RaftEntry } from '../../../src/engine/core/raft/index.ts';
 import { type Call, callOf } from '../call.ts';
 import { type NodeView, nameOf, type Observer, type WorldView } from '../observer.ts';
 import type { Ledger } from './committed-once.ts';
@@ -28,7 +28,7 @@ export class ProposalsOnce implements Observer {
     if (kind === 'propose') this.#floors.set(id, this.#floor);
   }
 
-  first(_node: NodeView, { index, kind, data }: Entry): void {
+  first(_node: NodeView, { index, kind, data }: RaftEntry): void {
     if (kind !== 'data') return;
     const id = callOf(data);
     const known = this.#places.get(id);

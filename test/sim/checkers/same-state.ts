@@ -1,5 +1,5 @@
 import { recordsOf } from '../../../src/engine/core/metadata/image.ts';
-import type { Entry, Snapshot } from '../../../src/engine/core/raft/index.ts';
+import type { RaftEntry, Snapshot } from '../../../src/engine/core/raft/index.ts';
 import { isSameImage } from '../../engine/core/metadata/same-image.ts';
 import { type NodeView, nameOf, type Observer, type WorldView } from '../observer.ts';
 
@@ -17,7 +17,7 @@ export class SameState implements Observer {
     this.#world = world;
   }
 
-  applied({ member, machine }: NodeView, { index }: Entry): void {
+  applied({ member, machine }: NodeView, { index }: RaftEntry): void {
     if (machine === undefined || index % COMPARED_EVERY !== 0) return;
     const image = JSON.stringify(recordsOf(machine.image));
     const known = this.#images.get(index);

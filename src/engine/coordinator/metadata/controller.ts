@@ -6,7 +6,7 @@ import { decideAll } from '../../core/metadata/controller.ts';
 import { decodeRecords } from '../../core/metadata/decode-records.ts';
 import { emptyImage, type MetadataImage, recordsOf } from '../../core/metadata/image.ts';
 import { encodeRecords, type MetadataRecord } from '../../core/metadata/records.ts';
-import { type Entry, isProposal, type Snapshot } from '../../core/raft/index.ts';
+import { isProposal, type RaftEntry, type Snapshot } from '../../core/raft/index.ts';
 import { pause, throwLater } from '../../platform/timers.ts';
 import { Quorum, type QuorumSetup, type VoterParts } from './quorum.ts';
 import { ProposalError, type StateMachine, type Voter } from './voter.ts';
@@ -250,7 +250,7 @@ export class MetadataMachine implements StateMachine {
   readonly #published: PublishedImage;
   #image = emptyImage;
   /** Committed entries that are not in the image yet. They are applied when the image is needed. */
-  #unapplied: Entry[] = [];
+  #unapplied: RaftEntry[] = [];
 
   constructor(published: PublishedImage) {
     this.#published = published;
@@ -266,7 +266,7 @@ export class MetadataMachine implements StateMachine {
     return this.#image;
   }
 
-  apply(entry: Entry): void {
+  apply(entry: RaftEntry): void {
     const { offset } = this.#published.image;
     if (entry.index <= offset) {
       this.#unapplied.push(entry);
@@ -289,10 +289,14 @@ export class MetadataMachine implements StateMachine {
   }
 }
 
-function recordsIn({ index, kind, data }: Entry): readonly MetadataRecord[] {
+function recordsIn({ index, kind, data }: RaftEntry): readonly MetadataRecord[] {
   return isProposal(kind) ? decodeRecords(data, `entry ${index} of the metadata log`) : [];
 }
 
-function applyEntry(image: MetadataImage, entry: Entry, records: readonly MetadataRecord[]): MetadataImage {
+function applyEntry(
+  image: MetadataImage,
+  entry: RaftEntry,
+  records: readonly MetadataRecord[],
+): MetadataImage {
   return apply(image, records, entry.index, entry.term);
 }

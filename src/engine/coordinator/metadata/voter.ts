@@ -1,12 +1,12 @@
 import {
   type Configuration,
   clearOutput,
-  type Entry,
   hasToPersist,
   type Member,
   newOutput,
   type Persist,
   type ProposalKind,
+  type RaftEntry,
   type RaftError,
   type RaftEvent,
   type RaftMessage,
@@ -24,7 +24,7 @@ const SNAPSHOT_INTERVAL_BYTES = 8 << 20;
 
 /** The state machine to which committed entries are applied. */
 export interface StateMachine {
-  apply(entry: Entry): void;
+  apply(entry: RaftEntry): void;
   /** Replaces the whole state. */
   install(snapshot: Snapshot): void;
   /** The state after the last applied entry. */

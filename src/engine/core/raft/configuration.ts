@@ -1,6 +1,6 @@
 // The encoding of `config` entries, and which configuration applies at each log index.
 import { assert } from './assert.ts';
-import { type Configuration, type Entry, isSameMember, type Member } from './types.ts';
+import { type Configuration, isSameMember, type Member, type RaftEntry } from './types.ts';
 
 export const emptyConfiguration: Configuration = { voters: [] };
 
@@ -86,7 +86,7 @@ export class ConfigurationHistory {
     return this.#entries.slice(since).some(({ configuration }) => isVoter(configuration, member));
   }
 
-  append({ index, kind, data }: Entry): void {
+  append({ index, kind, data }: RaftEntry): void {
     if (kind !== 'config') return;
     assert(index > this.latestIndex, `the configuration at ${index} is out of order`);
     this.#entries.push({ index, configuration: decodeConfiguration(data) });

@@ -1,7 +1,7 @@
 // The input and output of a step.
 import type { RaftMessage } from './messages.ts';
 import type { RaftState } from './raft-state.ts';
-import type { Entry, HardState, Member, ProposalKind, Snapshot } from './types.ts';
+import type { HardState, Member, ProposalKind, RaftEntry, Snapshot } from './types.ts';
 
 /**
  * `nowMs`: the node's monotonic clock. `id`: chosen by the driver, and returned with the result of the request.
@@ -70,7 +70,7 @@ export interface Persist {
   /** 4. Removes the entries from this index on. */
   truncateFrom: number | undefined;
   /** 5. Appends these entries. */
-  entries: Entry[];
+  entries: RaftEntry[];
   /** 6. Once the snapshot is durable, entries below this index may be removed at any time. */
   firstIndex: number | undefined;
 }
@@ -95,7 +95,7 @@ export interface RaftOutput {
   readonly persist: Persist;
   readonly messages: RaftMessage[];
   snapshot: Snapshot | undefined;
-  readonly committed: Entry[];
+  readonly committed: RaftEntry[];
   readonly results: RaftResult[];
 }
 

@@ -13,12 +13,12 @@ export { defaultRaftOptions, type RaftOptions } from './options.ts';
 export { RaftNode } from './raft-node.ts';
 export {
   type Configuration,
-  type Entry,
   type HardState,
   isEntryKind,
   isProposal,
   isSameMember,
   type Member,
   type ProposalKind,
+  type RaftEntry,
   type Snapshot,
 } from './types.ts';

@@ -1,5 +1,5 @@
 // The messages between nodes. They may be lost, duplicated, delayed and reordered.
-import type { Entry, Member, Snapshot } from './types.ts';
+import type { Member, RaftEntry, Snapshot } from './types.ts';
 
 interface Envelope {
   readonly from: Member;
@@ -30,7 +30,7 @@ export interface AppendRequest extends Envelope {
   readonly kind: 'append';
   readonly prevIndex: number;
   readonly prevTerm: number;
-  readonly entries: readonly Entry[];
+  readonly entries: readonly RaftEntry[];
   /** The leader's commit index. The receiver commits the part of it that it shares with the leader. */
   readonly commit: number;
 }

@@ -1,16 +1,16 @@
 // A node's in-memory log. Most entries below the snapshot are dropped.
 import { assert } from './assert.ts';
-import type { Entry, Snapshot } from './types.ts';
+import type { RaftEntry, Snapshot } from './types.ts';
 
 export class RaftLog {
   /** Contains the effect of all entries up to its index. Undefined if there was none yet. */
   #snapshot: Snapshot | undefined;
   /** The index of `entries[0]`. At most one above the snapshot's, so that there is no gap. */
   #firstIndex: number;
-  #entries: Entry[];
+  #entries: RaftEntry[];
 
   /** The entries must be consecutive and join the snapshot. See Persist.restartAt. */
-  constructor(snapshot: Snapshot | undefined, entries: readonly Entry[]) {
+  constructor(snapshot: Snapshot | undefined, entries: readonly RaftEntry[]) {
     this.#snapshot = snapshot;
     this.#firstIndex = entries[0]?.index ?? this.snapshotIndex + 1;
     // The first entry may lie below the snapshot.
@@ -56,15 +56,15 @@ export class RaftLog {
     return index === this.snapshotIndex ? this.snapshotTerm : undefined;
   }
 
-  entryAt(index: number): Entry {
+  entryAt(index: number): RaftEntry {
     const entry = this.#entries[index - this.#firstIndex];
     assert(entry !== undefined, `entry ${index} is not in the log`);
     return entry;
   }
 
   /** Returns the entries from `index` on, within the limits, but at least one if there is any. */
-  slice(index: number, maxEntries: number, maxBytes: number): Entry[] {
-    const entries: Entry[] = [];
+  slice(index: number, maxEntries: number, maxBytes: number): RaftEntry[] {
+    const entries: RaftEntry[] = [];
     let bytes = 0;
     for (let at = index; at <= this.lastIndex && entries.length < maxEntries; at++) {
       const entry = this.entryAt(at);
@@ -80,7 +80,7 @@ export class RaftLog {
     return lastTerm > this.lastTerm || (lastTerm === this.lastTerm && lastIndex >= this.lastIndex);
   }
 
-  append(entry: Entry): void {
+  append(entry: RaftEntry): void {
     assert(entry.index === this.lastIndex + 1, `entry ${entry.index} does not follow ${this.lastIndex}`);
     assert(entry.term >= this.lastTerm, `the term decreases at entry ${entry.index}`);
     this.#entries.push(entry);

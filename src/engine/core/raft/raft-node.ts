@@ -26,7 +26,7 @@ import { assertInvariants, type RaftSetup, RaftState } from './raft-state.ts';
 import { onAppendResponse, onHeartbeatResponse } from './replication.ts';
 import { applyConfiguration, becomeFollower, restartElectionTimer } from './roles.ts';
 import { compact } from './storage.ts';
-import { type Configuration, type Entry, isSameMember, type Member, type RaftRole } from './types.ts';
+import { type Configuration, isSameMember, type Member, type RaftEntry, type RaftRole } from './types.ts';
 
 /** An election timeout lasts at least this many writes. It must cover two votes, each as slow as three writes. */
 const WRITES_PER_TIMEOUT = 8;
@@ -119,7 +119,7 @@ export class RaftNode {
     return this.#state.log.termAt(index);
   }
 
-  entryAt(index: number): Entry {
+  entryAt(index: number): RaftEntry {
     return this.#state.log.entryAt(index);
   }
 }

@@ -4,7 +4,7 @@ import { ConfigurationHistory, emptyConfiguration, isVoter } from './configurati
 import { checkedOptions, type RaftOptions } from './options.ts';
 import type { Progress } from './progress.ts';
 import { RaftLog } from './raft-log.ts';
-import type { Configuration, Entry, HardState, Member, RaftRole, Snapshot } from './types.ts';
+import type { Configuration, HardState, Member, RaftEntry, RaftRole, Snapshot } from './types.ts';
 
 /** The membership change in progress. There is at most one. */
 export type VoterChange =
@@ -55,7 +55,7 @@ export interface RaftSetup {
   /** The persisted state. Omit it for a new node. */
   readonly hardState?: HardState | undefined;
   readonly snapshot?: Snapshot | undefined;
-  readonly entries?: readonly Entry[];
+  readonly entries?: readonly RaftEntry[];
   /**
    * The initial voters, which apply until a snapshot or an entry contains a configuration. Pass it only for
    * directories that were created with the cluster. A replacement directory must be added as a new voter

@@ -6,7 +6,7 @@ import type { AppendRequest, AppendResponse, HeartbeatResponse } from './message
 import type { Progress } from './progress.ts';
 import type { RaftState } from './raft-state.ts';
 import { commitTo } from './storage.ts';
-import { type Entry, isSameMember, type Member } from './types.ts';
+import { isSameMember, type Member, type RaftEntry } from './types.ts';
 
 /**
  * Records that the peer is alive. Returns undefined if the sender is not a peer, or has another directory.
@@ -89,7 +89,7 @@ export function replicateTo(state: RaftState, peer: Progress, out: RaftOutput): 
   }
 }
 
-function bytesOf(entries: readonly Entry[]): number {
+function bytesOf(entries: readonly RaftEntry[]): number {
   return entries.reduce((bytes, { data }) => bytes + data.length, 0);
 }
 
@@ -98,7 +98,7 @@ function sendAppend(
   to: Member,
   prevIndex: number,
   prevTerm: number,
-  entries: readonly Entry[],
+  entries: readonly RaftEntry[],
   out: RaftOutput,
 ): void {
   // Entries from events that are stepped together are merged into one message.

@@ -2,25 +2,30 @@
 import { assert } from './assert.ts';
 import type { RaftOutput } from './events.ts';
 import type { RaftState } from './raft-state.ts';
-import type { Entry, EntryKind, Snapshot } from './types.ts';
+import type { RaftEntry, RaftEntryKind, Snapshot } from './types.ts';
 
 /** Appends an entry as the leader. It is replicated and committed at the end of the step. */
-export function appendAsLeader(state: RaftState, kind: EntryKind, data: Uint8Array, out: RaftOutput): Entry {
+export function appendAsLeader(
+  state: RaftState,
+  kind: RaftEntryKind,
+  data: Uint8Array,
+  out: RaftOutput,
+): RaftEntry {
   const leadership = state.requireLeadership();
-  const entry: Entry = { index: state.log.lastIndex + 1, term: state.term, kind, data };
+  const entry: RaftEntry = { index: state.log.lastIndex + 1, term: state.term, kind, data };
   append(state, entry, out);
   leadership.uncommittedBytes += data.length;
   return entry;
 }
 
-function append({ log, configurations }: RaftState, entry: Entry, out: RaftOutput): void {
+function append({ log, configurations }: RaftState, entry: RaftEntry, out: RaftOutput): void {
   log.append(entry);
   configurations.append(entry);
   out.persist.entries.push(entry);
 }
 
 /** Appends a leader's entries after a matching one. Removes entries only if they conflict. */
-export function appendAsFollower(state: RaftState, entries: readonly Entry[], out: RaftOutput): void {
+export function appendAsFollower(state: RaftState, entries: readonly RaftEntry[], out: RaftOutput): void {
   const { log } = state;
   for (const entry of entries) {
     const isConflict = entry.index <= log.lastIndex && log.termAt(entry.index) !== entry.term;

@@ -17,11 +17,11 @@ export interface Configuration {
  * - `noop`: the first entry of a leader's term, without data.
  * - `config`: a new Configuration, encoded as in configuration.ts.
  */
-export type EntryKind = ProposalKind | 'noop' | 'config';
+export type RaftEntryKind = ProposalKind | 'noop' | 'config';
 export type ProposalKind = 'data' | 'urgent';
 
 /** Checks a kind that was read from disk. */
-export function isEntryKind(value: string): value is EntryKind {
+export function isEntryKind(value: string): value is RaftEntryKind {
   return isProposal(value) || value === 'noop' || value === 'config';
 }
 
@@ -29,12 +29,12 @@ export function isProposal(kind: string): kind is ProposalKind {
   return kind === 'data' || kind === 'urgent';
 }
 
-export interface Entry {
+export interface RaftEntry {
   /** Consecutive, from 1. */
   readonly index: number;
   /** The term of the leader that appended the entry. Terms never decrease along the log. */
   readonly term: number;
-  readonly kind: EntryKind;
+  readonly kind: RaftEntryKind;
   readonly data: Uint8Array;
 }
 

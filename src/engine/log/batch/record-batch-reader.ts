@@ -41,7 +41,7 @@ export type RecordVisitor = (
  */
 export type Decompress = (codec: number, bytes: Uint8Array, limitBytes: number) => Uint8Array;
 
-export interface ReadOptions {
+export interface BatchReadOptions {
   /** Records below this offset are skipped: a fetch may start in the middle of a batch. */
   readonly fromOffset?: number;
   readonly decompress?: Decompress;
@@ -77,7 +77,7 @@ export function readRecords(
   at: number,
   end: number,
   visit: RecordVisitor,
-  options: ReadOptions = {},
+  options: BatchReadOptions = {},
 ): number {
   if (at < 0 || end > bytes.length) throw new RangeError('The batch lies outside of the bytes.');
   // The header is copied before it is checked, since the original may be overwritten between the check and
@@ -97,7 +97,7 @@ export function readRecords(
   return next;
 }
 
-function decompressSection(codec: number, section: Uint8Array, options: ReadOptions): Uint8Array {
+function decompressSection(codec: number, section: Uint8Array, options: BatchReadOptions): Uint8Array {
   const { decompress, maxDecompressedBytes = MAX_DECOMPRESSED_BYTES } = options;
   if (decompress === undefined) {
     throw new UnsupportedCompressionError(

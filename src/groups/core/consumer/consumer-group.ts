@@ -44,7 +44,7 @@ export interface ConsumerGroupServices {
   append(records: readonly ConsumerRecord[], done: (error: GroupError, nowMs: number) => void): void;
 }
 
-export interface HeartbeatRequest
+export interface MemberHeartbeat
   extends Partial<Pick<MemberProfile, 'rackId' | 'topics' | 'pattern' | 'rebalanceTimeoutMs' | 'assignor'>>,
     Pick<MemberProfile, 'instanceId' | 'clientId' | 'clientHost'> {
   readonly memberId: string;
@@ -187,7 +187,7 @@ export class ConsumerGroup {
   }
 
   heartbeat(
-    request: HeartbeatRequest,
+    request: MemberHeartbeat,
     topics: GroupTopics,
     nowMs: number,
     respond: (result: HeartbeatResult) => void,
@@ -378,7 +378,7 @@ export class ConsumerGroup {
     return known.has(pattern) || known.size < MAX_PATTERNS_PER_GROUP;
   }
 
-  validate({ memberId, instanceId, epoch, owned, assignor, pattern }: HeartbeatRequest): GroupError {
+  validate({ memberId, instanceId, epoch, owned, assignor, pattern }: MemberHeartbeat): GroupError {
     if (typeof assignor === 'string' && !serverAssignors.has(assignor)) return 'UNSUPPORTED_ASSIGNOR';
     if (pattern && (this.#services.matchTopics(pattern, []) === undefined || !this.#acceptsPattern(pattern)))
       return 'INVALID_REGULAR_EXPRESSION';
@@ -401,7 +401,7 @@ export class ConsumerGroup {
   }
 
   /** Adds a member. One that is already known has released all its partitions, and starts again without any. */
-  #join(request: HeartbeatRequest, nowMs: number): ConsumerMember {
+  #join(request: MemberHeartbeat, nowMs: number): ConsumerMember {
     const { memberId, instanceId, clientId, clientHost } = request;
     const before = this.#members.get(memberId);
     if (before !== undefined) {
@@ -426,7 +426,7 @@ export class ConsumerGroup {
   }
 
   /** Updates the member's metadata. Fields that the request omits stay unchanged. */
-  #updateProfile(member: ConsumerMember, request: HeartbeatRequest): void {
+  #updateProfile(member: ConsumerMember, request: MemberHeartbeat): void {
     const { profile: before } = member;
     const profile: MemberProfile = {
       ...before,

@@ -7,9 +7,9 @@ import { CLUSTER_RESOURCE, type Operation, type ResourceType } from '../../../en
 import type { Permissions } from '../../../rpc/broker/permissions.ts';
 
 /** A decoded request or response, or a struct within one. */
-export type Body = Readonly<Record<string, unknown>>;
+export type MessageBody = Readonly<Record<string, unknown>>;
 /** An element of a list in a request: a struct, a resource name or a partition number. */
-export type Part = Body | string | number;
+export type Part = MessageBody | string | number;
 export type RequiredPermission = readonly [operation: Operation, type: ResourceType];
 type NameOf<From> = (from: From, auth: AuthorizedRequest) => string | undefined;
 
@@ -17,7 +17,7 @@ export interface Check {
   /** The permissions that the check asks for. A test compares them with Kafka's documentation. */
   readonly required: readonly RequiredPermission[];
   /** Returns a response if the request must not reach its handler. */
-  check(auth: AuthorizedRequest): Body | undefined;
+  check(auth: AuthorizedRequest): MessageBody | undefined;
 }
 
 const errorCodes: { readonly [type in ResourceType]: ErrorCode } = {
@@ -33,10 +33,10 @@ export class AuthorizedRequest {
   readonly cluster: MetadataCache;
   readonly version: number;
   /** The request without its rejected parts. */
-  request: Body;
-  readonly #changes: ((response: Body) => Body)[] = [];
+  request: MessageBody;
+  readonly #changes: ((response: MessageBody) => MessageBody)[] = [];
 
-  constructor(permissions: Permissions, cluster: MetadataCache, version: number, request: Body) {
+  constructor(permissions: Permissions, cluster: MetadataCache, version: number, request: MessageBody) {
     this.permissions = permissions;
     this.cluster = cluster;
     this.version = version;
@@ -51,7 +51,7 @@ export class AuthorizedRequest {
   }
 
   /** Returns the error for a rejected part, or for the whole request. */
-  rejection(required: readonly RequiredPermission[], part: Part = {}, name = givenName(part)): Body {
+  rejection(required: readonly RequiredPermission[], part: Part = {}, name = givenName(part)): MessageBody {
     const [operation, type] = required[required.length - 1];
     const what = type === 'cluster' || name === undefined ? `this ${type}` : `the ${type} ${show(name)}`;
     const errorMessage = `${this.permissions.principal} lacks the permission '${operation}' on ${what}.`;
@@ -59,7 +59,7 @@ export class AuthorizedRequest {
   }
 
   /** Registers a change to the handler's response. */
-  amend(change: (response: Body) => Body): void {
+  amend(change: (response: MessageBody) => MessageBody): void {
     this.#changes.push(change);
   }
 
@@ -67,7 +67,7 @@ export class AuthorizedRequest {
     return this.#changes.length > 0;
   }
 
-  amended(response: Body): Body {
+  amended(response: MessageBody): MessageBody {
     return this.#changes.reduce((before, change) => change(before), response);
   }
 }
@@ -80,7 +80,7 @@ const UNKNOWN = -1;
  * Returns the error for a rejected part, in a form that suits every API. Responses name parts as requests do,
  * and the encoder skips fields that a response does not have.
  */
-function errorFor(part: Part, error: ErrorCode): Body {
+function errorFor(part: Part, error: ErrorCode): MessageBody {
   const errorCode = errorNumber(error);
   if (typeof part === 'string')
     return { ...NO_VALUES, errorCode, key: part, groupId: part, transactionalId: part, name: part };
@@ -135,11 +135,11 @@ function numberOf(partition: Part): Part {
  */
 export function whole(
   required: readonly RequiredPermission[],
-  nameOf: NameOf<Body> = () => CLUSTER_RESOURCE,
+  nameOf: NameOf<MessageBody> = () => CLUSTER_RESOURCE,
   lists: readonly string[] = [],
   responseField = lists[0],
 ): Check {
-  const check = (auth: AuthorizedRequest): Body | undefined => {
+  const check = (auth: AuthorizedRequest): MessageBody | undefined => {
     const { request } = auth;
     const name = nameOf(request, auth);
     if (name === undefined || auth.allows(required, name)) return undefined;
@@ -182,7 +182,7 @@ export function each(
   nameOf: NameOf<Part> = nameOfPart,
   isAllOrNothing = false,
 ): Check {
-  const check = (auth: AuthorizedRequest): Body | undefined => {
+  const check = (auth: AuthorizedRequest): MessageBody | undefined => {
     const parts = (auth.request[list] as Part[] | null) ?? [];
     const isAllowed = (part: Part): boolean => {
       const name = nameOf(part, auth);
@@ -215,15 +215,15 @@ export function each(
 export function filterResponse(
   required: readonly RequiredPermission[],
   list: string,
-  nameOf: (part: Body) => string,
+  nameOf: (part: MessageBody) => string,
 ): Check {
   const check = (auth: AuthorizedRequest): undefined => {
-    const isVisible = (part: Body): boolean => auth.allows(required, nameOf(part));
+    const isVisible = (part: MessageBody): boolean => auth.allows(required, nameOf(part));
     auth.amend((response) => ({ ...response, [list]: listIn(response, list).filter(isVisible) }));
   };
   return { required, check };
 }
 
-export function listIn(body: Body, name: string): readonly Body[] {
-  return (body[name] as readonly Body[] | null | undefined) ?? [];
+export function listIn(body: MessageBody, name: string): readonly MessageBody[] {
+  return (body[name] as readonly MessageBody[] | null | undefined) ?? [];
 }

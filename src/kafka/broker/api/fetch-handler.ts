@@ -13,7 +13,7 @@ import type { PartitionFetch } from '../../../engine/shared/client-requests.ts';
 import { epochEndOf } from '../../../groups/broker/offset-bounds.ts';
 import { handler } from '../../../rpc/broker/context.ts';
 import { isolationOf } from '../../../rpc/protocol/numbers.ts';
-import type { Decoded } from '../../../rpc/protocol/schema/message.ts';
+import type { MessageOf } from '../../../rpc/protocol/schema/message.ts';
 import type { Partially } from '../../../rpc/protocol/schema/types.ts';
 import { FETCH_RESPONSE_BYTES } from '../../limits.ts';
 import { fetch as fetchApi } from '../../protocol/records.ts';
@@ -37,7 +37,7 @@ const RETRY_MS = 10;
 /** How long a client is muted when too many fetches are already waiting. */
 const BACKOFF_MS = 500;
 
-type SendResponse = (response: Partially<Decoded<typeof fetchApi.response>>) => void;
+type SendResponse = (response: Partially<MessageOf<typeof fetchApi.response>>) => void;
 
 /** A requested partition, resolved against the current metadata. */
 interface FetchTarget {

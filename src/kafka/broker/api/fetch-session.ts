@@ -1,9 +1,9 @@
 import type { ErrorCode } from '../../../engine/common/errors.ts';
-import type { Decoded } from '../../../rpc/protocol/schema/message.ts';
+import type { MessageOf } from '../../../rpc/protocol/schema/message.ts';
 import { MAX_FETCH_SESSION_PARTITIONS, MAX_WAITING_PARTITIONS } from '../../limits.ts';
 import type { fetch } from '../../protocol/records.ts';
 
-export type FetchMessage = Decoded<typeof fetch.request>;
+export type FetchMessage = MessageOf<typeof fetch.request>;
 
 /** A partition that a client fetches, and the bounds last sent to that client. */
 export interface CachedPartition {

@@ -23,7 +23,7 @@ const MAX_NAME_LENGTH = 255;
  */
 const REAUTHENTICATION = 'reauthentication';
 
-export interface LoginOptions {
+export interface LoginServices {
   readonly clock: { nowMs(): number };
   readonly authenticator: Authenticator;
   newNonce(): string;
@@ -43,7 +43,7 @@ export interface LoginResponse {
 /** The login of one connection. */
 export class Login {
   readonly mechanisms = mechanisms;
-  readonly #options: LoginOptions;
+  readonly #services: LoginServices;
   readonly #clientHost: string;
   #state: 'initial' | 'started' | 'challenged' | 'authenticated' | 'failed' = 'initial';
   #mechanism: Mechanism = 'PLAIN';
@@ -54,8 +54,8 @@ export class Login {
   #user: string | undefined;
   #expiresAtMs = Number.POSITIVE_INFINITY;
 
-  constructor(options: LoginOptions, clientHost: string) {
-    this.#options = options;
+  constructor(services: LoginServices, clientHost: string) {
+    this.#services = services;
     this.#clientHost = clientHost;
   }
 
@@ -69,7 +69,7 @@ export class Login {
     if (UNAUTHENTICATED_APIS.has(key)) return undefined;
     if (this.#state !== 'authenticated')
       return `It sent ${name} before it had logged in. Set a user and a password, and the security protocol to SASL_PLAINTEXT or SASL_SSL.`;
-    if (this.#options.clock.nowMs() <= this.#expiresAtMs) return undefined;
+    if (this.#services.clock.nowMs() <= this.#expiresAtMs) return undefined;
     return `It sent ${name} after its session had expired, and had not logged in again.`;
   }
 
@@ -86,12 +86,12 @@ export class Login {
   async authenticate(bytes: Uint8Array): Promise<LoginResponse> {
     try {
       const response = await this.#evaluate(Buffer.from(bytes).toString());
-      const lifetimeMs = this.#state === 'authenticated' ? this.#options.sessionMs : 0;
+      const lifetimeMs = this.#state === 'authenticated' ? this.#services.sessionMs : 0;
       return { error: 'NONE', message: null, bytes: Buffer.from(response), lifetimeMs };
     } catch (error) {
       if (!(error instanceof ScramError)) throw error;
       this.#state = 'failed';
-      this.#options.onRejected(this.#clientHost, error.message);
+      this.#services.onRejected(this.#clientHost, error.message);
       const code = error instanceof StateError ? 'ILLEGAL_SASL_STATE' : 'SASL_AUTHENTICATION_FAILED';
       return { error: code, message: error.message, bytes: Buffer.alloc(0), lifetimeMs: 0 };
     }
@@ -99,7 +99,7 @@ export class Login {
 
   /** Call this if the connection closes during authenticate(), which may then reject. */
   cancel(): void {
-    if (this.#pending !== undefined) this.#options.authenticator.cancelLogin(this.#pending);
+    if (this.#pending !== undefined) this.#services.authenticator.cancelLogin(this.#pending);
   }
 
   async #evaluate(message: string): Promise<string> {
@@ -114,17 +114,17 @@ export class Login {
     if (mechanism === 'PLAIN') return this.#logIn(...readPlain(message));
     const client = readClientFirst(message);
     this.#checkName(client.user);
-    const challenge = await this.#options.authenticator.challengeFor({ user: client.user, mechanism });
-    this.#scram = new ScramServer(mechanism, client, challenge, this.#options.newNonce());
+    const challenge = await this.#services.authenticator.challengeFor({ user: client.user, mechanism });
+    this.#scram = new ScramServer(mechanism, client, challenge, this.#services.newNonce());
     this.#state = 'challenged';
     return this.#scram.first;
   }
 
   async #logIn(user: string, secret: LoginAttempt['secret']): Promise<string> {
     this.#checkName(user);
-    const { authenticator, clock, sessionMs } = this.#options;
+    const { authenticator, clock, sessionMs } = this.#services;
     const source = this.#user === undefined ? this.#clientHost : REAUTHENTICATION;
-    this.#pending = { user, id: this.#options.newNonce() };
+    this.#pending = { user, id: this.#services.newNonce() };
     const response = await authenticator.logIn({ ...this.#pending, source, secret });
     this.#pending = undefined;
     if (response === undefined) throw new ScramError(INVALID_CREDENTIALS);

@@ -7,7 +7,7 @@ import type { TopicInfo } from '../../../engine/shared/client-messages.ts';
 import type { RemoteContext } from '../../../rpc/broker/context.ts';
 import { asyncHandler } from '../../../rpc/broker/context.ts';
 import { operationsOn } from '../../../rpc/broker/permissions.ts';
-import type { Decoded } from '../../../rpc/protocol/schema/message.ts';
+import type { MessageOf } from '../../../rpc/protocol/schema/message.ts';
 import { SharedStruct } from '../../../rpc/protocol/schema/struct.ts';
 import type { Partially } from '../../../rpc/protocol/schema/types.ts';
 import { metadata } from '../../protocol/topics.ts';
@@ -48,7 +48,7 @@ export const metadataHandler = asyncHandler(
   },
 );
 
-type MetadataTopic = Partially<Decoded<typeof metadata.response>['topics'][number]>;
+type MetadataTopic = Partially<MessageOf<typeof metadata.response>['topics'][number]>;
 
 /**
  * The cache keys of encoded topics, by brokers and authorized operations. When a topic or the brokers change,
@@ -80,7 +80,7 @@ export function controllerOf({ brokers }: MetadataCache): number {
 
 function findAll(
   cluster: MetadataCache,
-  topics: NonNullable<Decoded<typeof metadata.request>['topics']>,
+  topics: NonNullable<MessageOf<typeof metadata.request>['topics']>,
   mayCreate: boolean,
   describe: (topic: TopicInfo) => MetadataTopic,
 ): Promise<MetadataTopic[]> {

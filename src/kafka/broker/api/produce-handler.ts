@@ -15,7 +15,7 @@ import {
   readProducerId,
 } from '../../../engine/log/batch/record-batch.ts';
 import { handler, type RemoteContext, type RequestHandler } from '../../../rpc/broker/context.ts';
-import type { Decoded } from '../../../rpc/protocol/schema/message.ts';
+import type { MessageOf } from '../../../rpc/protocol/schema/message.ts';
 import type { TransactionCoordinator } from '../../../transactions/broker/transaction-coordinator.ts';
 import { produce } from '../../protocol/records.ts';
 import type { ConnectionContext } from '../connection.ts';
@@ -57,7 +57,7 @@ interface TransactionalBatch {
 /** What the batches of one request share. */
 interface ProduceCall {
   readonly context: ConnectionContext;
-  readonly request: Decoded<typeof produce.request>;
+  readonly request: MessageOf<typeof produce.request>;
   readonly transactions: TransactionCoordinator;
   readonly unverified: UnverifiedBatches;
   onResult(response: PartitionResponse): void;

@@ -6,7 +6,7 @@ import type { Services } from '../../../rpc/broker/requests.ts';
 import type { Fields, Message, Partially } from '../../../rpc/protocol/schema/types.ts';
 import type { TransactionCoordinator } from '../../../transactions/broker/transaction-coordinator.ts';
 import { accessHandlers } from './access.ts';
-import { type Body, listIn } from './authorization.ts';
+import { listIn, type MessageBody } from './authorization.ts';
 import type { BatchChecks } from './batch-checks.ts';
 import { apiVersionsHandler, clusterHandlers } from './cluster.ts';
 import { fetchHandler } from './fetch-handler.ts';
@@ -82,7 +82,7 @@ function withAuthorization(handler: RequestHandler): RequestHandler {
 }
 
 /** Returns a response with only the errors of the rejected parts, or undefined if the whole request is allowed. */
-function rejectionOf({ response, amend }: AuthorizationResult): Body | undefined {
+function rejectionOf({ response, amend }: AuthorizationResult): MessageBody | undefined {
   if (response !== undefined) return response;
   const rejected = amend({ responses: [] });
   return listIn(rejected, 'responses').length > 0 ? rejected : undefined;

@@ -8,11 +8,11 @@ import type { Permissions } from '../../../rpc/broker/permissions.ts';
 import { RESOURCE } from '../../../rpc/protocol/numbers.ts';
 import {
   AuthorizedRequest,
-  type Body,
   type Check,
   each,
   filterResponse,
   listIn,
+  type MessageBody,
   nameOfPart,
   type RequiredPermission,
   whole,
@@ -34,11 +34,12 @@ const CREATE_TOPIC: readonly RequiredPermission[] = [
   ['create', 'topic'],
 ];
 
-const topicOf = ({ topic }: Body): string => topic as string;
+const topicOf = ({ topic }: MessageBody): string => topic as string;
 /** Some requests allow null, which their handlers reject. */
-const groupOf = ({ groupId }: Body): string => (groupId as string | null) ?? '';
+const groupOf = ({ groupId }: MessageBody): string => (groupId as string | null) ?? '';
 /** Producers without transactions have no transactional id. */
-const idOf = ({ transactionalId }: Body): string | undefined => (transactionalId as string) ?? undefined;
+const idOf = ({ transactionalId }: MessageBody): string | undefined =>
+  (transactionalId as string) ?? undefined;
 
 /** Forces full fetch requests. A fetch session would keep partitions that the client may no longer read. */
 const withoutSession: Check = {
@@ -59,14 +60,16 @@ const metadata: Check = {
   required: [...DESCRIBE_TOPIC, ...CREATE_TOPIC],
   check(auth) {
     const { request, cluster, version } = auth;
-    const requested = request.topics as readonly Body[] | null;
+    const requested = request.topics as readonly MessageBody[] | null;
     const isAllTopics = requested === null || (version === 0 && requested.length === 0);
-    const topics = isAllTopics ? Array.from(cluster.topics.keys(), (name): Body => ({ name })) : requested;
+    const topics = isAllTopics
+      ? Array.from(cluster.topics.keys(), (name): MessageBody => ({ name }))
+      : requested;
     const creates =
       !isAllTopics &&
       request.allowAutoTopicCreation === true &&
       cluster.config['auto.create.topics.enable']?.value === 'true';
-    const isAllowed = (topic: Body): boolean => {
+    const isAllowed = (topic: MessageBody): boolean => {
       const name = nameOfPart(topic, auth);
       if (name === undefined) return true;
       const isCreated = creates && !cluster.topics.has(name);
@@ -124,7 +127,7 @@ const committedOffsets: Check = {
   required: DESCRIBE_TOPIC,
   check(auth) {
     const { request } = auth;
-    const visible = (result: Body, requested: Body | undefined): Body => ({
+    const visible = (result: MessageBody, requested: MessageBody | undefined): MessageBody => ({
       ...result,
       topics: listIn(result, 'topics').flatMap((topic) => {
         const name = nameOfPart(topic, auth);
@@ -162,8 +165,8 @@ const topicsOfMembers: Check = {
   required: [],
   check(auth) {
     const assigned = (assignment: unknown): unknown[] =>
-      listIn((assignment ?? {}) as Body, 'topicPartitions').map(({ topicName }) => topicName);
-    const isVisible = (group: Body): boolean =>
+      listIn((assignment ?? {}) as MessageBody, 'topicPartitions').map(({ topicName }) => topicName);
+    const isVisible = (group: MessageBody): boolean =>
       listIn(group, 'members')
         .flatMap(({ subscribedTopicNames, assignment, targetAssignment }) => [
           ...((subscribedTopicNames as string[] | undefined) ?? []),
@@ -213,11 +216,11 @@ function configChecks(
   operation: 'describeConfigs' | 'alterConfigs',
   responseField: string,
 ): readonly Check[] {
-  const typeOf = ({ resourceType }: Body): ResourceType =>
+  const typeOf = ({ resourceType }: MessageBody): ResourceType =>
     resourceType === RESOURCE.topic ? 'topic' : resourceType === RESOURCE.group ? 'group' : 'cluster';
   return (['topic', 'group', 'cluster'] as const).map((type) =>
     each([[operation, type]], 'resources', responseField, (part) =>
-      typeOf(part as Body) === type ? ((part as Body).resourceName as string) : undefined,
+      typeOf(part as MessageBody) === type ? ((part as MessageBody).resourceName as string) : undefined,
     ),
   );
 }
@@ -329,23 +332,23 @@ export const requiredPermissions: { readonly [api: string]: readonly Check[] } =
 
 /** The authorized parts of a request, or the response if there are none. */
 export interface AuthorizationResult {
-  readonly request: Body;
+  readonly request: MessageBody;
   /** Undefined if the handler has to respond. */
-  readonly response: Body | undefined;
+  readonly response: MessageBody | undefined;
   /** Whether any part of the request was rejected. */
   readonly isRestricted: boolean;
-  amend(response: Body): Body;
+  amend(response: MessageBody): MessageBody;
 }
 
 export function authorize(
   api: string,
   version: number,
-  request: Body,
+  request: MessageBody,
   { permissions, cluster }: { readonly permissions: Permissions; readonly cluster: MetadataCache },
 ): AuthorizationResult {
   const auth = new AuthorizedRequest(permissions, cluster, version, request);
   const checks = Object.hasOwn(requiredPermissions, api) ? requiredPermissions[api] : [whole(ALTER_CLUSTER)];
-  let response: Body | undefined;
+  let response: MessageBody | undefined;
   for (const { check } of checks) {
     response = check(auth);
     if (response !== undefined) break;

@@ -9,7 +9,7 @@ import { operationsOn } from '../../../rpc/broker/permissions.ts';
 import { byTopic } from '../../../rpc/protocol/by-topic.ts';
 import { CONFIG_OPERATION, RESOURCE } from '../../../rpc/protocol/numbers.ts';
 import { ZERO_UUID } from '../../../rpc/protocol/schema/fields.ts';
-import type { Decoded } from '../../../rpc/protocol/schema/message.ts';
+import type { MessageOf } from '../../../rpc/protocol/schema/message.ts';
 import type { Partially } from '../../../rpc/protocol/schema/types.ts';
 import { rebalanceCluster } from '../../protocol/rebalance.ts';
 import {
@@ -31,7 +31,7 @@ import { findTopic } from './metadata.ts';
 /** Requests use this value for the cluster's default number of partitions or replicas. */
 const DEFAULT = -1;
 
-type ReplicaAssignment = Decoded<typeof createTopics.request>['topics'][number]['assignments'][number];
+type ReplicaAssignment = MessageOf<typeof createTopics.request>['topics'][number]['assignments'][number];
 
 const createTopicsHandler = asyncHandler(
   createTopics,
@@ -130,7 +130,7 @@ const createPartitionsHandler = asyncHandler(
   }),
 );
 
-type TopicInPage = Partially<Decoded<typeof describeTopicPartitions.response>['topics'][number]>;
+type TopicInPage = Partially<MessageOf<typeof describeTopicPartitions.response>['topics'][number]>;
 
 /** Kafka's default for max.request.partition.size.limit. */
 const MAX_PARTITIONS_PER_PAGE = 2_000;
@@ -272,7 +272,7 @@ async function changeConfig(
   return {};
 }
 
-type ConfigOperation = Decoded<
+type ConfigOperation = MessageOf<
   typeof incrementalAlterConfigs.request
 >['resources'][number]['configs'][number];
 

@@ -51,7 +51,7 @@ export class Schema<F extends Fields> {
   }
 }
 
-export type Decoded<S> = S extends Schema<infer F> ? Message<F> : never;
+export type MessageOf<S> = S extends Schema<infer F> ? Message<F> : never;
 
 /** An API of Kafka's protocol, with the versions that are declared here. A broker may serve fewer. */
 export interface Api<Q extends Fields = Fields, A extends Fields = Fields>

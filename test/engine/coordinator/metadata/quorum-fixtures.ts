@@ -7,7 +7,7 @@ import {
   type QuorumSetup,
 } from '../../../../src/engine/coordinator/metadata/quorum.ts';
 import type { StateMachine, VoterStore } from '../../../../src/engine/coordinator/metadata/voter.ts';
-import type { Entry, Member, Snapshot } from '../../../../src/engine/core/raft/index.ts';
+import type { Member, RaftEntry, Snapshot } from '../../../../src/engine/core/raft/index.ts';
 import type { Disk } from '../../../../src/engine/log/files/disk.ts';
 import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
 import { QuorumStore } from '../../../../src/engine/log/quorum-store.ts';
@@ -60,7 +60,7 @@ export function settled(): Promise<void> {
 export class TestMachine implements StateMachine {
   texts: string[] = [];
 
-  apply({ kind, data }: Entry): void {
+  apply({ kind, data }: RaftEntry): void {
     if (kind === 'data') this.texts.push(Buffer.from(data).toString());
   }
 

@@ -9,10 +9,10 @@ import {
   votersWith,
   votersWithout,
 } from '../../../../src/engine/core/raft/configuration.ts';
-import type { Entry } from '../../../../src/engine/core/raft/types.ts';
+import type { RaftEntry } from '../../../../src/engine/core/raft/types.ts';
 import { bytes, isInvariantError, member, votersOf } from './raft-cluster.ts';
 
-function change(index: number, ...ids: number[]): Entry {
+function change(index: number, ...ids: number[]): RaftEntry {
   return { index, term: 1, kind: 'config', data: encodeConfiguration(votersOf(...ids)) };
 }
 

@@ -4,12 +4,12 @@ import { RaftInvariantError } from '../../../../src/engine/core/raft/assert.ts';
 import {
   type Configuration,
   clearOutput,
-  type Entry,
   type HardState,
   isSameMember,
   type Member,
   newOutput,
   type Persist,
+  type RaftEntry,
   type RaftEvent,
   type RaftMessage,
   RaftNode,
@@ -46,7 +46,7 @@ class TestStore {
   hardState: HardState | undefined;
   snapshot: Snapshot | undefined;
   firstIndex = 1;
-  entries: Entry[] = [];
+  entries: RaftEntry[] = [];
 
   persist({ hardState, snapshot, restartAt, truncateFrom, entries, firstIndex }: Persist): void {
     if (hardState !== undefined) {
@@ -92,7 +92,7 @@ class TestMachine {
     this.index = index;
   }
 
-  apply({ index, term, kind, data }: Entry): void {
+  apply({ index, term, kind, data }: RaftEntry): void {
     assert.is(index, this.index + 1);
     this.index = index;
     this.applied.push(`${index}/${term} ${kind}${kind === 'data' ? ` ${text(data)}` : ''}`);
@@ -353,7 +353,7 @@ type MessageBody = RaftMessage extends infer Each
     : never
   : never;
 
-export function entry(index: number, term: number): Entry {
+export function entry(index: number, term: number): RaftEntry {
   return { index, term, kind: 'data', data: bytes(`${index}/${term}`) };
 }
 

@@ -3,7 +3,12 @@
 // only in test:all: it takes seconds of CPU time
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { Entry, RaftMessage, RaftOptions, RaftOutput } from '../../../../src/engine/core/raft/index.ts';
+import type {
+  RaftEntry,
+  RaftMessage,
+  RaftOptions,
+  RaftOutput,
+} from '../../../../src/engine/core/raft/index.ts';
 import { SEED } from '../../../tools/seed.ts';
 import { seededRandom } from '../../log/seeded-random.ts';
 import { bytes, cutOff, member, RaftCluster, type TestHost, text } from './raft-cluster.ts';
@@ -24,7 +29,7 @@ const TIGHT: Partial<RaftOptions> = {
   catchUpTimeoutMs: 2_000,
 };
 
-function show({ index, term, kind, data }: Entry): string {
+function show({ index, term, kind, data }: RaftEntry): string {
   return `${index}/${term} ${kind} ${text(data)}`;
 }
 

@@ -5,7 +5,7 @@ import {
   writeBaseOffset,
   writeLeaderEpoch,
 } from '../../../../src/engine/log/batch/record-batch.ts';
-import { type ReadOptions, readRecords } from '../../../../src/engine/log/batch/record-batch-reader.ts';
+import { type BatchReadOptions, readRecords } from '../../../../src/engine/log/batch/record-batch-reader.ts';
 import { BatchWriter } from '../../../../src/engine/log/batch/record-batch-writer.ts';
 
 /** A record as plain bytes, for comparison. */
@@ -127,7 +127,7 @@ function plain(data: Uint8Array | null): Uint8Array | null {
 
 export function readBatch(
   bytes: Uint8Array,
-  options?: ReadOptions,
+  options?: BatchReadOptions,
   at = 0,
   end = bytes.length,
 ): ReadRecord[] {

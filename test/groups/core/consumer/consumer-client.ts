@@ -1,7 +1,7 @@
 // A member in the newer protocol as Kafka's clients behave: it takes what it is assigned, gives up what it is not, and says so.
 import type {
-  HeartbeatRequest,
   HeartbeatResult,
+  MemberHeartbeat,
 } from '../../../../src/groups/core/consumer/consumer-group.ts';
 import type { GroupTopics } from '../../../../src/groups/core/consumer/target.ts';
 import type { GroupError } from '../../../../src/groups/core/membership.ts';
@@ -29,18 +29,18 @@ export class ConsumerState {
   epoch = 0;
   /** As `topic id:partition`. */
   owned = new Set<string>();
-  readonly #subscription: Partial<HeartbeatRequest>;
+  readonly #subscription: Partial<MemberHeartbeat>;
   /** Whether the coordinator may not have heard of everything: the next heartbeat repeats it all. */
   #mustRepeat = true;
   #hasChanged = false;
 
-  constructor(id: string, subscription: Partial<HeartbeatRequest> = { topics: ['t'] }) {
+  constructor(id: string, subscription: Partial<MemberHeartbeat> = { topics: ['t'] }) {
     this.id = id;
     this.instanceId = subscription.instanceId ?? null;
     this.#subscription = subscription;
   }
 
-  request(changes: Partial<HeartbeatRequest> = {}): HeartbeatRequest {
+  request(changes: Partial<MemberHeartbeat> = {}): MemberHeartbeat {
     const isFull = this.#mustRepeat || this.epoch === 0;
     return {
       memberId: this.id,
@@ -84,13 +84,13 @@ export class ConsumerState {
 export class ConsumerClient extends ConsumerState {
   readonly #coordinator: TestCoordinator;
 
-  constructor(coordinator: TestCoordinator, id: string, subscription?: Partial<HeartbeatRequest>) {
+  constructor(coordinator: TestCoordinator, id: string, subscription?: Partial<MemberHeartbeat>) {
     super(id, subscription);
     this.#coordinator = coordinator;
   }
 
   /** Sends a heartbeat and takes the response, if it comes at once and is not lost. */
-  beat(topics: GroupTopics, options: { isLost?: boolean; changes?: Partial<HeartbeatRequest> } = {}) {
+  beat(topics: GroupTopics, options: { isLost?: boolean; changes?: Partial<MemberHeartbeat> } = {}) {
     const outcome: { result?: HeartbeatResult } = {};
     const { shard, nowMs } = this.#coordinator;
     shard.consumerHeartbeat(GROUP, this.request(options.changes), topics, nowMs, (result) => {

@@ -2,7 +2,7 @@
 // time limit: 300 s
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { Login, type LoginOptions } from '../../../../src/kafka/broker/api/login.ts';
+import { Login, type LoginServices } from '../../../../src/kafka/broker/api/login.ts';
 import { GUESS_INTERVAL_MS } from '../../../../src/kafka/limits.ts';
 import { RESULT_DELAY_MS } from '../../../../src/kafka/main/login-throttle.ts';
 import { metadata } from '../../../../src/kafka/protocol/topics.ts';
@@ -23,7 +23,7 @@ const NO_DELAYS = {
   },
 };
 
-async function loginOptions(clock = NO_DELAYS): Promise<LoginOptions> {
+async function loginServices(clock = NO_DELAYS): Promise<LoginServices> {
   let nonces = 0;
   return {
     clock,
@@ -53,13 +53,13 @@ function corrupted(message: Buffer, below: Random): Buffer {
 
 test(`${LOGINS} corrupt, replayed and disordered logins let no client in`, async () => {
   const below = seededRandom(SEED);
-  const options = await loginOptions();
-  const known = new Login(options, '/1');
+  const services = await loginServices();
+  const known = new Login(services, '/1');
   const seen = await logIn(known, PASSWORD);
   assert.is(known.user, 'alice');
   const messages = [...seen, Buffer.from('\0alice\0wrong'), Buffer.from('alice\0alice\0'), Buffer.alloc(0)];
   for (let n = 0; n < LOGINS; n++) {
-    const login = new Login(options, `/${n}`);
+    const login = new Login(services, `/${n}`);
     for (let step = 0; step < 4; step++) {
       if (below(3) > 0) login.start(login.mechanisms[below(3)] ?? '');
       await login.authenticate(corrupted(messages[below(messages.length)], below));
@@ -84,14 +84,14 @@ async function guessWithScram(login: Login, mechanism: string, user = 'alice') {
 
 test('all mechanisms and reauthentication share one limit on guesses', async () => {
   const clock = new FakeClock();
-  const options = await loginOptions(clock);
-  const known = new Login(options, '/1');
+  const services = await loginServices(clock);
+  const known = new Login(services, '/1');
   await logIn(known, PASSWORD);
   const times = await timesOf(clock, [
     sendPlain(known, 'wrong'),
-    sendPlain(new Login(options, '/1'), 'wrong'),
-    guessWithScram(new Login(options, '/1'), 'SCRAM-SHA-256'),
-    guessWithScram(new Login(options, '/1'), 'SCRAM-SHA-512'),
+    sendPlain(new Login(services, '/1'), 'wrong'),
+    guessWithScram(new Login(services, '/1'), 'SCRAM-SHA-256'),
+    guessWithScram(new Login(services, '/1'), 'SCRAM-SHA-512'),
   ]);
   assert.equal(
     times,
@@ -101,25 +101,25 @@ test('all mechanisms and reauthentication share one limit on guesses', async () 
 
 test('a reauthentication overtakes the guesses from its address', async () => {
   const clock = new FakeClock();
-  const options = await loginOptions(clock);
-  const known = new Login(options, '/1');
+  const services = await loginServices(clock);
+  const known = new Login(services, '/1');
   await logIn(known, PASSWORD);
-  const guesses = Array.from({ length: 5 }, () => sendPlain(new Login(options, '/1'), 'wrong'));
+  const guesses = Array.from({ length: 5 }, () => sendPlain(new Login(services, '/1'), 'wrong'));
   const [waitMs] = await timesOf(clock, [sendPlain(known, PASSWORD), ...guesses]);
   assert.is(waitMs, GUESS_INTERVAL_MS + RESULT_DELAY_MS);
   assert.is(known.rejectionReason(metadata), undefined);
 });
 
 test('a wrong proof and an invented name get the same response', async () => {
-  const options = await loginOptions();
+  const services = await loginServices();
   assert.equal(
-    await guessWithScram(new Login(options, '/1'), 'SCRAM-SHA-256', 'invented'),
-    await guessWithScram(new Login(options, '/1'), 'SCRAM-SHA-256'),
+    await guessWithScram(new Login(services, '/1'), 'SCRAM-SHA-256', 'invented'),
+    await guessWithScram(new Login(services, '/1'), 'SCRAM-SHA-256'),
   );
 });
 
 test('a connection keeps its user', async () => {
-  const login = new Login(await loginOptions(), '/1');
+  const login = new Login(await loginServices(), '/1');
   await logIn(login, PASSWORD);
   login.start('PLAIN');
   const { error } = await login.authenticate(Buffer.from(`\0bob\0${PASSWORD}`));
@@ -128,9 +128,9 @@ test('a connection keeps its user', async () => {
 });
 
 test("a reauthentication does not reveal whether another user's password is right", async () => {
-  const options = await loginOptions();
+  const services = await loginServices();
   const responses = [PASSWORD, 'wrong'].map(async (password) => {
-    const login = new Login(options, '/1');
+    const login = new Login(services, '/1');
     await logIn(login, PASSWORD);
     return sendPlain(login, password, 'bob');
   });
