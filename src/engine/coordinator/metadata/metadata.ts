@@ -132,7 +132,7 @@ export class Metadata {
       quorum.wake();
     };
     change.then(settle, settle);
-    // Neither the voters nor a broker's thread may keep the process alive for the caller.
+    // Keeps the process alive for the caller: the voters' timers do not, and the brokers' threads may not.
     const release = this.#options.clock.scheduleKeepAlive(MAX_TIMER_MS, () => undefined);
     while (!isSettled && this.hasQuorum) await quorum.nextChange();
     release();
