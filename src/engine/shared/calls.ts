@@ -50,8 +50,9 @@ export class PendingCalls<Context = undefined> {
     const sequence = ++this.#sequence;
     const response = new Promise<Result>((resolve, reject) => {
       this.#calls.set(sequence, { context, resolve, reject });
+      // If this throws, the call rejects and is removed like any other.
+      send(sequence);
     });
-    send(sequence);
     const result = timeout ? withTimeout(timeout.clock, response, timeout.ms, timeout.error) : response;
     return result.finally(() => this.#calls.delete(sequence));
   }
