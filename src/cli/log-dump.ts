@@ -378,7 +378,7 @@ function dumpCorruptQueueBatch(file: DiskFile, { position, bytes }: Corruption, 
   if (size > FIRST_ENTRY && size <= bytes) dumpQueueEntries(file.read(position, size), 0, output);
 }
 
-/** Prints the entries of a batch that a queue's leader has written. Returns false if one is damaged. */
+/** Prints the entries of a batch that a queue's leader has written. Returns false if one is corrupt. */
 function dumpQueueEntries(bytes: Uint8Array, at: number, output: Output): boolean {
   let isValid = true;
   for (const reader = new EntryReader(bytes, at); reader.next(); ) {
@@ -396,7 +396,7 @@ function dumpQueueEntries(bytes: Uint8Array, at: number, output: Output): boolea
     const text = printable([`  ${kind} ${JSON.stringify(name)}`, ...details].join('  '));
     const values = { offset, entry: kind, name, ...fields };
     const content = reader.content();
-    if (content === undefined) isValid = output.corrupt(`${text}  (its content is damaged)`, values);
+    if (content === undefined) isValid = output.corrupt(`${text}  (its content is corrupt)`, values);
     else if (content.length === 0) output.line(text, values);
     else {
       const value = kind === 'add' ? readBody(new Decoder(content)).value : content;

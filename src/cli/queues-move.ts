@@ -404,7 +404,7 @@ function problemOf(job: StoredJob, copy: StoredJob | undefined): string | undefi
   const { id, value, tiedTo } = job;
   if (tiedTo === 'flow' || tiedTo === 'replacement') return TIES[tiedTo];
   if (tiedTo === 'move' && copy === undefined) return TIES.move;
-  if (value === undefined) return 'its value is damaged. Remove it';
+  if (value === undefined) return 'its value is corrupt. Remove it';
   if ((value?.length ?? 0) > MAX_JOB_VALUE_BYTES || Buffer.byteLength(id) > MAX_JOB_NAME_BYTES)
     return 'its value or its id is too large';
   // While both sides have a schedule, each sends its own job for a tick.
@@ -425,7 +425,7 @@ function problemOfSteps(
     return 'one of its children has failed. Retry the child until it completes, or remove this job';
   if (openCalls(entries) > 0)
     return 'the outcome of one of its children has not arrived. Let the child finish';
-  if ([...entries.values()].includes(undefined)) return 'one of its steps or signals is damaged. Remove it';
+  if ([...entries.values()].includes(undefined)) return 'one of its steps or signals is corrupt. Remove it';
   if (entries.size > MAX_JOB_STEPS || Buffer.byteLength(JSON.stringify([...entries])) > MAX_ENTRY_BYTES)
     return 'its steps and signals are too many or too large. Let it finish';
   if (

@@ -578,7 +578,7 @@ function idJson(id: string): object {
   return { id };
 }
 
-/** Returns the field for a value, whose name tells its encoding. A damaged value has none. */
+/** Returns the field for a value, whose name tells its encoding. A corrupt value has none. */
 function valueJson(bytes: Value | undefined): { value: unknown } | Record<string, string> {
   if (bytes === undefined) return {};
   if (bytes === null) return { value: null };
@@ -591,7 +591,7 @@ function valueJson(bytes: Value | undefined): { value: unknown } | Record<string
 }
 
 function valueText(bytes: Value | undefined): string {
-  if (bytes === undefined) return '(damaged)';
+  if (bytes === undefined) return '(corrupt)';
   if (bytes === null) return 'null';
   return isUtf8(bytes) ? bytes.toString() : `0x${bytes.toString('hex')}`;
 }
