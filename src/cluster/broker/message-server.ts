@@ -55,11 +55,7 @@ export class MessageServer implements BrokerExtension, Services {
     this.scheduler = new SliceScheduler(broker.clock);
     this.#newUuid = newUuid;
     this.groups = new GroupCoordinator(broker, settings, newUuid);
-    this.queues = new QueueCoordinator(
-      broker,
-      (client) => isStaleHost(client, settings.startId),
-      broker.wake,
-    );
+    this.queues = new QueueCoordinator(broker, (client) => isStaleHost(client, settings.startId));
     this.transactions = new TransactionCoordinator(broker, settings, broker.wake);
     this.handlers = commonHandlers(this);
     broker.attach(this.queues);

@@ -22,8 +22,7 @@ import {
   StepEntry,
   type StoredPart,
 } from '../core/job.ts';
-import type { JobFilter } from '../core/job-index.ts';
-import { MAX_PAGE_BYTES } from '../core/job-index.ts';
+import { type JobFilter, MAX_PAGE_BYTES } from '../core/job-index.ts';
 import { requireDelay, requireName } from '../core/job-options.ts';
 import type { PastAttempts } from '../core/outcomes.ts';
 import type { Schedule } from '../core/schedules.ts';

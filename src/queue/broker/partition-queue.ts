@@ -32,7 +32,7 @@ import {
 import { Dispatcher, type Leased, parsed } from './dispatcher.ts';
 import { Inbox } from './inbox.ts';
 import { countJobs, orError, type PeerCommand, runCommand, runPeerCommand, runQuery } from './operations.ts';
-import { type LogServices, QueueLog } from './queue-log.ts';
+import { QueueLog, type QueueLogServices } from './queue-log.ts';
 import { ChildRelay, LetterRelay, type RelaySource } from './relay.ts';
 import { type Slice, TaskRunner } from './task-runner.ts';
 import { type Events, Watchers } from './watchers.ts';
@@ -65,7 +65,7 @@ interface Loaded {
 
 /** What the queues of one broker share: that broker, and the time of its loop. */
 export interface QueueLoop {
-  readonly broker: LogServices &
+  readonly broker: QueueLogServices &
     Pick<
       BrokerServices,
       'clock' | 'mayHaveBeenReplaced' | 'handleRequestError' | 'metadata' | 'peerMessages' | 'sync' | 'warn'

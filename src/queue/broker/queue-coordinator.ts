@@ -23,26 +23,20 @@ export class QueueCoordinator implements ClientConnection, QueueLoop {
   readonly isStale: QueueLoop['isStale'];
   readonly #startSlice: () => Slice;
   #requestSlice: Slice | undefined;
-  readonly #wakeBroker: () => void;
   readonly #queues = new Map<Replica, PartitionQueue>();
   readonly #woken = new Set<PartitionQueue>();
   /** The steady clock's `aheadMs` at the last tick. */
   #aheadMs = 0;
 
-  /**
-   * `wakeBroker` schedules an iteration of the broker loop. Simulations pass `slices`, because their clock stands still
-   * in a task.
-   */
+  /** Simulations pass `slices`, because their clock stands still in a task. */
   constructor(
     broker: BrokerServices,
     isStale: QueueLoop['isStale'],
-    wakeBroker: () => void,
     slices = () => startSlice(broker.clock),
   ) {
     this.#startSlice = slices;
     this.broker = broker;
     this.isStale = isStale;
-    this.#wakeBroker = wakeBroker;
   }
 
   handlers(): RequestHandler[] {
@@ -87,7 +81,7 @@ export class QueueCoordinator implements ClientConnection, QueueLoop {
 
   schedule(queue: PartitionQueue): void {
     this.#woken.add(queue);
-    this.#wakeBroker();
+    this.broker.wake();
   }
 
   requestSlice(): Slice {
@@ -108,7 +102,7 @@ export class QueueCoordinator implements ClientConnection, QueueLoop {
       queue.run(isOver);
       if (isOver()) break;
     }
-    if (this.#woken.size > 0) this.#wakeBroker();
+    if (this.#woken.size > 0) this.broker.wake();
     return true;
   }
 

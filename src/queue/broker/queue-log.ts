@@ -30,7 +30,7 @@ const SPLIT_BYTES = 64 << 10;
 /** How much of the log is read at a time. */
 export const READ_BYTES = 1 << 20;
 
-export type LogServices = Pick<
+export type QueueLogServices = Pick<
   BrokerServices,
   'steadyClock' | 'appendOwn' | 'flush' | 'handleReadError' | 'deleteRecords'
 >;
@@ -51,7 +51,7 @@ export class QueueLog implements Journal {
   readonly records = new LargeMap<LocatedRecord>();
   /** The offset after the batches that were written or scanned. Those of producers follow. */
   scannedTo: number;
-  readonly #broker: LogServices;
+  readonly #broker: QueueLogServices;
   readonly #replica: Replica;
   readonly #epoch: number;
   /** The broker's time at which the queue's clock is 0. That keeps times small integers, which need no allocation. */
@@ -79,7 +79,7 @@ export class QueueLog implements Journal {
   /** Caches the last result of `#timeOf`, because the entries of a batch share their time. */
   #written = { at: -1, ms: 0 };
 
-  constructor(broker: LogServices, replica: Replica) {
+  constructor(broker: QueueLogServices, replica: Replica) {
     this.#broker = broker;
     this.#replica = replica;
     this.#epoch = replica.info.epoch;

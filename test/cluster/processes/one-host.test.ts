@@ -330,7 +330,7 @@ test('a host rejects another protocol with a message, and disconnects callers wi
 
 test('the number of the protocol belongs to these versions of requests', () => {
   // Clients send the newest versions. If one changes here, an older host would reject it: raise PROTOCOL.
-  const queues = new QueueCoordinator({} as never, Boolean, () => undefined);
+  const queues = new QueueCoordinator({} as never, Boolean);
   const versions = [...commonHandlers({ queues } as never).values()]
     .map(({ api }) => `${api.key}:${api.maxVersion}`)
     .sort()

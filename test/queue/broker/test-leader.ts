@@ -91,6 +91,7 @@ export class TestLeader {
       ...options.peers,
       clock,
       steadyClock,
+      wake: options.onWake,
       replicas: [replica],
       replicaOf: (topic) => (topic === TOPIC ? replica : undefined),
       appendOwn: (_replica, batch) => this.append(batch),
@@ -112,12 +113,7 @@ export class TestLeader {
     this.log = log;
     this.replica = replica;
     this.previousStart = copy.start;
-    this.queues = new QueueCoordinator(
-      host as BrokerServices,
-      () => false,
-      options.onWake,
-      options.startSlice,
-    );
+    this.queues = new QueueCoordinator(host as BrokerServices, () => false, options.startSlice);
     this.#handlers = new Map(this.queues.handlers().map((handler) => [handler.api.key, handler]));
   }
 

@@ -89,7 +89,7 @@ type FetcherState =
   | { readonly name: 'waiting'; readonly cancelTimer: () => void };
 
 /** What to do with a result: retry later, nothing, or append it to the replica. */
-type Outcome = 'wait' | 'done' | { readonly replica: Replica; readonly result: CatchUpResult };
+type NextAction = 'wait' | 'done' | { readonly replica: Replica; readonly result: CatchUpResult };
 
 /** Each replica's LEO once the current response is appended. Undefined leaves the replica out of the next request. */
 type NextLeos = Map<Replica, number | undefined>;
@@ -235,7 +235,7 @@ export class ReplicaFetcher {
   }
 
   /** Truncates or restarts the log as a result demands. `nextLeos` gets the LEO after the result's batches. */
-  #apply(result: CatchUpResult, nextLeos: NextLeos): Outcome {
+  #apply(result: CatchUpResult, nextLeos: NextLeos): NextAction {
     const { replicas, logs } = this.#context;
     const replica = replicas[result.id];
     // The replica may have left the partition since the request.
@@ -270,7 +270,7 @@ export class ReplicaFetcher {
   }
 
   /** Appends and publishes the batches of a response. Returns the replicas that were sent a corrupt one. */
-  #write(accepted: readonly Exclude<Outcome, string>[]): Replica[] {
+  #write(accepted: readonly Exclude<NextAction, string>[]): Replica[] {
     const corrupt: Replica[] = [];
     for (const { replica, result } of accepted) {
       try {

@@ -215,7 +215,7 @@ export class Store {
     return new Promise((resolve) => systemClock.scheduleKeepAlive(RETRY_DELAY_MS, resolve));
   }
 
-  /** In PostgreSQL, BullMQ rejects to remove a scheduler's job even after the scheduler. It has no call for this. */
+  /** Makes a scheduler's job removable. In PostgreSQL, BullMQ protects it even after the scheduler is gone. */
   async detachFromScheduler(jobId: string): Promise<void> {
     if (!this.isPostgres) return;
     const sql = `UPDATE job SET scheduler_id = NULL WHERE queue = $1 AND id = $2

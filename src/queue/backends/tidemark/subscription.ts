@@ -20,7 +20,7 @@ export interface SubscriptionCallbacks {
   onWarning(error: TidemarkError): void;
 }
 
-interface CatchUp {
+interface CatchUpCall {
   resolve(): void;
   reject(error: unknown): void;
 }
@@ -43,7 +43,7 @@ export class TidemarkSubscription implements Subscription {
   /** Resolves once the current types are in effect. */
   #inEffect: Promise<void> = Promise.resolve();
   /** The calls of `catchUp` that the next request serves. That request returns without waiting for events. */
-  #waiters: CatchUp[] = [];
+  #waiters: CatchUpCall[] = [];
 
   constructor(leader: QueueLeader, listener: EventListener, backend: SubscriptionCallbacks) {
     this.#leader = leader;
@@ -106,7 +106,7 @@ export class TidemarkSubscription implements Subscription {
     session.release();
   }
 
-  async #onError(error: TidemarkError, waiters: readonly CatchUp[]): Promise<void> {
+  async #onError(error: TidemarkError, waiters: readonly CatchUpCall[]): Promise<void> {
     if (error.code === 'OFFSET_OUT_OF_RANGE') {
       const message = `This process has missed events of the queue '${this.#leader.topic}', because it was blocked or disconnected for too long.`;
       this.#backend.onWarning(new TidemarkError(error.code, message));
