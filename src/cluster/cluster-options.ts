@@ -231,7 +231,7 @@ export async function settingsIn(directory: DataDirectory, options: CheckedOptio
   const config = mergeProperties(before.config, options.config);
   const controllers = options.controllers ?? before.controllers;
   const checked = checkConfig(config, durability);
-  const previous = checkConfig(mergeProperties(before.config, {}), durability);
+  const previous = checkConfig(before.config, durability);
   if (isKept && isCompacted(checked.config) !== isCompacted(previous.config))
     await requireOwnPolicies(path as string);
   return {

@@ -9,7 +9,7 @@ import { readMetadata } from '../../src/engine/data-directory/metadata-reader.ts
 import { Cluster, type ClusterOptions } from '../../src/index.ts';
 import { numbered, partitionOf, valuesOf } from '../cluster/helpers.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
-import { restoreVector, withDirectory } from '../engine/data-directory/directory-fixtures.ts';
+import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { allInSync, assertReplicated, LONG_SESSION, until } from './fixtures.ts';
 
 async function withKept(
@@ -25,26 +25,6 @@ async function withKept(
     await cluster.close();
   }
 }
-
-test('a directory with records of share groups opens, and its consumer groups work', () =>
-  withDirectory(async (dataDir) => {
-    restoreVector('share-groups.json', dataDir);
-    const check = async (cluster: Cluster): Promise<void> => {
-      const { admin } = cluster;
-      const offsets = async () => {
-        const described = (await admin.listGroups()).map(({ group }) => admin.describeGroup(group));
-        return (await Promise.all(described)).map(
-          ({ group, partitions }) => `${group} ${partitions[0].offset}`,
-        );
-      };
-      assert.equal(await offsets(), ['after 4', 'before 2']);
-      // The name of the share group is free for a consumer group.
-      await admin.resetOffsets('g', { topics: ['t'], to: 1 });
-      assert.equal(await offsets(), ['after 4', 'before 2', 'g 1']);
-    };
-    // The offsets must not expire, however old the directory is.
-    await withKept(dataDir, check, { brokers: 1, config: { 'offsets.retention.minutes': 2 ** 31 - 1 } });
-  }));
 
 test('a cluster restarts with its topics and records', () =>
   withDirectory(async (dataDir) => {

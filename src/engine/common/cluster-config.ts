@@ -1,6 +1,5 @@
 import {
   bounded,
-  MAX_INT64,
   type Property,
   type PropertyValues,
   parseProperties,
@@ -349,10 +348,9 @@ export function parseDynamicProperties(given: unknown, isForAll: boolean): Prope
 export function mergeProperties(stored: object | undefined, given: PropertyValues): object | undefined {
   if (stored === undefined) return Object.keys(given).length === 0 ? undefined : given;
   const replaced = Object.keys(given).map(topicNameOf);
-  const kept = Object.entries(stored)
-    .filter(([name]) => name in given || !replaced.includes(topicNameOf(name)))
-    // Earlier versions accepted and stored any number of digits for "unlimited".
-    .map(([name, value]) => [name, Number(value) >= 2 ** 63 ? MAX_INT64 : value]);
+  const kept = Object.entries(stored).filter(
+    ([name]) => name in given || !replaced.includes(topicNameOf(name)),
+  );
   return { ...Object.fromEntries(kept), ...given };
 }
 

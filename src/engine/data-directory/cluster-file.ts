@@ -20,7 +20,7 @@ export interface ClusterFile {
 }
 
 /** The format version. A newer one is rejected rather than misread. */
-const VERSION = 2;
+const VERSION = 1;
 
 /** Thrown if a process may connect to the host of a directory, but must not write there itself. */
 export class NotOwnerError extends TidemarkError {}
@@ -73,8 +73,8 @@ export async function writeFileAtomically(
 export function encodeClusterFile({ clusterId, initialVoters, isBootstrapping }: ClusterFile): string {
   // One line per voter, because people read this file too.
   const voters = initialVoters.map(({ id, directoryId }) => `    ${JSON.stringify({ id, directoryId })}`);
-  const founding = isBootstrapping ? '  "founding": true,\n' : '';
-  return `{\n  "version": ${VERSION},\n  "clusterId": ${JSON.stringify(clusterId)},\n${founding}  "voters": [\n${voters.join(',\n')}\n  ]\n}\n`;
+  const flag = isBootstrapping ? '  "bootstrapping": true,\n' : '';
+  return `{\n  "version": ${VERSION},\n  "clusterId": ${JSON.stringify(clusterId)},\n${flag}  "voters": [\n${voters.join(',\n')}\n  ]\n}\n`;
 }
 
 /** Decodes the text of the file, which may be corrupt in any way. */
@@ -87,7 +87,12 @@ export function decodeClusterFile(text: string, path: string): ClusterFile {
   }
   const file = new Validator(path);
   const root = file.object('the file', parsed);
-  requireSupportedVersion(path, file.integer('version', root.version, 1));
+  const version = file.integer('version', root.version, 1);
+  if (version > VERSION)
+    throw new TidemarkError(
+      'DATA_DIRECTORY_INVALID',
+      `The file ${path} has version ${version}, but this version of Tidemark reads only up to ${VERSION}. Use the newer Tidemark that has written it, or another directory.`,
+    );
   const initialVoters = file.list('voters', root.voters).map((entry, n): Member => {
     const voter = file.object(`voters[${n}]`, entry);
     return {
@@ -98,18 +103,9 @@ export function decodeClusterFile(text: string, path: string): ClusterFile {
   const ids = initialVoters.map(({ id }) => id);
   if (ids.length === 0 || ids.some((id, n) => n > 0 && id <= ids[n - 1]))
     file.fail('voters', 'different brokers in ascending order', `[${ids.join(', ')}]`);
-  const isBootstrapping = file.flag('founding', root.founding);
+  const isBootstrapping = file.flag('bootstrapping', root.bootstrapping);
   const clusterId = file.text('clusterId', root.clusterId, /^[\w-]{1,64}$/);
   return { clusterId, initialVoters, isBootstrapping };
-}
-
-function requireSupportedVersion(path: string, version: number): void {
-  if (version === VERSION) return;
-  const message =
-    version > VERSION
-      ? `The file ${path} has version ${version}, but this version of Tidemark reads only up to ${VERSION}. Use the newer Tidemark that has written it, or another directory.`
-      : `The file ${path} has version ${version}, which only Tidemark versions before the first release can read. Use another directory.`;
-  throw new TidemarkError('DATA_DIRECTORY_INVALID', message);
 }
 
 function corruptFileError(path: string, what: string, cause?: unknown): TidemarkError {

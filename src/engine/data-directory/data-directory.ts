@@ -359,7 +359,7 @@ async function openPersistent(
 }
 
 /**
- * Creates a cluster. Until `founding` disappears from cluster.json, no voter has voted, and a start after a
+ * Creates a cluster. While cluster.json says `bootstrapping`, no voter has voted, and a start after a
  * crash repeats all of this. After that, an initial voter whose files are missing has lost them.
  */
 async function bootstrap(layout: DirectoryLayout, cluster: ClusterFile): Promise<void> {

@@ -65,7 +65,7 @@ export interface Holder extends ProcessIdentity {
   readonly token: string;
   /**
    * Other processes send this to the holder, to show that they can read the lock. The token would not do,
-   * because it is part of the socket's name. '' if the holder is a version that serves no other process.
+   * because it is part of the socket's name.
    */
   readonly secret: string;
   /** Identifies the directory on its machine, so that a copy of the lock does not lead to the holder. */
@@ -104,9 +104,9 @@ export function encodeHolder(holder: Holder): string {
 /** Returns undefined if the text is not a lock. */
 export function decodeHolder(text: string): Holder | undefined {
   try {
-    const found = JSON.parse(text) as Holder;
-    const { pid, startTime, boot, namespace = '', host = '', socket = '', token } = found;
-    const { secret = '', directory = '' } = found;
+    const { pid, startTime, boot, namespace, host, socket, token, secret, directory } = JSON.parse(
+      text,
+    ) as Holder;
     const isValid =
       Number.isInteger(pid) &&
       pid > 0 &&
@@ -192,7 +192,7 @@ export function mayResume(directory: string, holder: Holder): boolean {
 
 /** Whether the lock of a holder on this machine was written in another directory. */
 export function isCopied(directory: string, holder: Pick<Holder, 'directory'>): boolean {
-  return holder.directory !== '' && holder.directory !== identityOf(directory);
+  return holder.directory !== identityOf(directory);
 }
 
 /** Containers have their own host names, but share the boot id of the machine, if it has one. */

@@ -306,18 +306,24 @@ function readSnapshot(disk: Disk): FoundSnapshot {
   }
   const data = values.get('state');
   const configuration = values.get('configuration');
+  const origin = values.get('origin');
   const id = {
     index: isValid ? readBaseOffset(bytes, 0) : -1,
     term: isValid ? readLeaderEpoch(bytes, 0) : -1,
   };
-  if (data === undefined || configuration === undefined || checkpointFile(id) !== name)
+  if (
+    data === undefined ||
+    configuration === undefined ||
+    origin === undefined ||
+    checkpointFile(id) !== name
+  )
     throw new QuorumStoreError('corrupt', `The metadata snapshot ${disk.locate(path)} is corrupt.`);
   const snapshot: Snapshot = {
     ...id,
     configuration: JSON.parse(Buffer.from(configuration).toString()) as Configuration,
     data,
   };
-  return { snapshot, isOwn: Buffer.from(values.get('origin') ?? []).toString() === OWN };
+  return { snapshot, isOwn: Buffer.from(origin).toString() === OWN };
 }
 
 /** Opens the log. It must reach `lastIndex`, which is 0 if unknown. */

@@ -74,7 +74,7 @@ test('a replication factor or connection limit below 1 is rejected', () => {
 });
 
 test('a given property replaces the stored one of any name', () => {
-  const stored = { 'retention.ms': 5, 'segment.ms': '9'.repeat(25) };
+  const stored = { 'retention.ms': 5, 'segment.ms': Number.MAX_SAFE_INTEGER };
   const { values } = clusterConfig(mergeProperties(stored, { 'log.retention.hours': 1 }));
   assert.equal(values, { 'retention.ms': 3_600_000, 'segment.ms': Number.MAX_SAFE_INTEGER });
 });

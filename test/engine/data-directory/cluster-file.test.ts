@@ -48,22 +48,22 @@ test('the file is readable for people: the version, the cluster, and a line for 
   ];
   assert.is(
     encodeClusterFile({ clusterId: 'c', initialVoters, isBootstrapping: false }),
-    `{\n  "version": 2,\n  "clusterId": "c",\n  "voters": [\n    {"id":1,"directoryId":"${directoryId}"},\n    {"id":2,"directoryId":"${directoryId}"}\n  ]\n}\n`,
+    `{\n  "version": 1,\n  "clusterId": "c",\n  "voters": [\n    {"id":1,"directoryId":"${directoryId}"},\n    {"id":2,"directoryId":"${directoryId}"}\n  ]\n}\n`,
   );
 });
 
 test('an invalid value is named by its place', () => {
   const wrong: [string, RegExp, RegExp][] = [
     ['"clusterId": 5', /"clusterId": "[\w-]+"/, /clusterId must be a string/],
-    ['"version": "2"', /"version": 2/, /version must be a whole number/],
-    ['"version": 0', /"version": 2/, /version must be a whole number of at least 1/],
+    ['"version": "1"', /"version": 1/, /version must be a whole number/],
+    ['"version": 0', /"version": 1/, /version must be a whole number of at least 1/],
     ['"voters": {}', /"voters": \[[\s\S]*\]/, /voters must be a list/],
     ['"voters": []', /"voters": \[[\s\S]*\]/, /voters must be different brokers in ascending order/],
     ['"voters": [1]', /"voters": \[[\s\S]*\]/, /voters\[0\] must be an object/],
     ['"id":2', /"id":1/, /voters must be different brokers in ascending order; it is '\[2, 2, 3\]'/],
     ['"id":0', /"id":1/, /voters\[0\]\.id must be a whole number of at least 1/],
     ['"directoryId":"x"', /"directoryId":"[\w-]{22}"/, /voters\[0\]\.directoryId must be a string/],
-    ['"founding": 1', /"founding": true/, /founding must be true, or left out/],
+    ['"bootstrapping": 1', /"bootstrapping": true/, /bootstrapping must be true, or left out/],
   ];
   const text = encodeClusterFile(originOf(3, true));
   for (const [replacement, pattern, expectedMessage] of wrong) {
@@ -75,12 +75,9 @@ test('an invalid value is named by its place', () => {
   assert.match(rejectionOf('null').message, /the file must be an object/);
 });
 
-test('another version is rejected', () => {
-  const text = encodeClusterFile(originOf(1));
-  const of = (version: number): string =>
-    rejectionOf(text.replace('"version": 2', `"version": ${version}`)).message;
-  assert.match(of(3), /has version 3/);
-  assert.match(of(1), /has version 1/);
+test('a newer version is rejected', () => {
+  const text = encodeClusterFile(originOf(1)).replace('"version": 1', '"version": 2');
+  assert.match(rejectionOf(text).message, /has version 2/);
 });
 
 test('a corrupt file gives an error or another valid state, never a crash', () => {

@@ -113,10 +113,8 @@ test('a newer or corrupt cluster.json is rejected, and the lock is released', ()
     await (await open(root)).close();
     const file = join(root, 'cluster.json');
     const text = readFileSync(file, 'utf8');
-    writeFileSync(file, text.replace('"version": 2', '"version": 3'));
-    await assertRejected(open(root), 'DATA_DIRECTORY_INVALID', /has version 3/);
-    writeFileSync(file, text.replace('"version": 2', '"version": 1'));
-    await assertRejected(open(root), 'DATA_DIRECTORY_INVALID', /cluster\.json has version 1/);
+    writeFileSync(file, text.replace('"version": 1', '"version": 2'));
+    await assertRejected(open(root), 'DATA_DIRECTORY_INVALID', /cluster\.json has version 2/);
     writeFileSync(file, text.slice(0, 40));
     await assertRejected(open(root), 'DATA_DIRECTORY_INVALID', /cluster\.json is corrupt: it is not JSON/);
     assert.equal(readFileSync(file, 'utf8'), text.slice(0, 40));
@@ -332,7 +330,7 @@ test('the next start completes a creation that was interrupted by a crash at any
   withDirectory(async (root) => {
     await (await open(join(root, 'whole'))).close();
     const whole = originIn(join(root, 'whole'));
-    const founding = encodeClusterFile({ ...whole, isBootstrapping: true });
+    const bootstrapping = encodeClusterFile({ ...whole, isBootstrapping: true });
     const voterId = (id: number): string => join(`broker-${id}`, QUORUM_DIRECTORY, 'voter-id');
     // The files after each step, besides cluster.json.
     const steps: ((path: string) => void)[] = [
@@ -346,7 +344,7 @@ test('the next start completes a creation that was interrupted by a crash at any
     for (let n = 1; n <= steps.length; n++) {
       const path = join(root, `${n}`);
       mkdirSync(path);
-      writeFileSync(join(path, 'cluster.json'), founding);
+      writeFileSync(join(path, 'cluster.json'), bootstrapping);
       for (const step of steps.slice(0, n)) step(path);
       const directory = await open(path);
       assert.equal(

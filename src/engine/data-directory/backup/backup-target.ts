@@ -130,9 +130,6 @@ export class BackupTarget {
     );
     const used = new Set([...this.#sources].flat());
     const removals = this.#earlierFiles.map(({ path }) => path).filter((path) => !used.has(path));
-    const spellings = new Set(Array.from(this.#sources.keys(), (path) => path.toLowerCase()));
-    if (spellings.size < this.#sources.size && existsSync(join(this.path, UPDATE_DIRECTORY.toUpperCase())))
-      throw targetError(this.path, 'is on a disk that ignores case, and two topics differ only in case');
     this.#lock.require();
     await commitUpdate(this.path, moves, removals);
   }
