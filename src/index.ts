@@ -41,10 +41,8 @@ export { json, type Serializer, text } from './engine/client/serializers.ts';
 export type { TopicConfigInput } from './engine/common/config.ts';
 export {
   type ErrorCode,
-  JobExistsError,
   TidemarkError,
   UnreadableBatchError,
-  UnrecoverableError,
 } from './engine/common/errors.ts';
 export type { Logger, MetricRegistry } from './engine/common/observers.ts';
 export type {
@@ -73,7 +71,6 @@ export type {
 } from './engine/common/status-types.ts';
 export type {
   Acks,
-  BackoffOptions,
   Compression,
   DecodedHeader,
   Durability,
@@ -85,7 +82,6 @@ export type {
   RecordInput,
   RecordPlace,
   ReplicaBytes,
-  SendOptions,
 } from './engine/common/types.ts';
 export type { Acl, AclFilter, Operation } from './engine/core/access/acl.ts';
 export type {
@@ -118,6 +114,7 @@ export type { Health, HealthCheck, HealthOptions, ProblemsOptions } from './moni
 export type { Latency, Rates, Traffic, TrafficMeter } from './monitor/traffic-meter.ts';
 export type { ExternalBackend } from './queue/client/backend.ts';
 export type { ChildQueue, Job } from './queue/client/job.ts';
+export { JobExistsError, UnrecoverableError } from './queue/client/job-errors.ts';
 export type { ModuleJob } from './queue/client/module-thread.ts';
 export type { Postponed } from './queue/client/postponed.ts';
 export type { BatchHandler, JobHandler, Queue } from './queue/client/queue.ts';
@@ -151,6 +148,7 @@ export type { QueueWorker, WorkerEvents, WorkerState } from './queue/client/work
 export type { JobChanges } from './queue/core/actions.ts';
 export type { JobState } from './queue/core/job.ts';
 export type { JobFilter } from './queue/core/job-index.ts';
+export type { BackoffOptions, SendOptions } from './queue/core/job-options.ts';
 export type { ScheduleRule } from './queue/core/schedules.ts';
 export type { QueueSettings, RateLimit, SettingsInput } from './queue/core/settings.ts';
 export type { WorkerInfo } from './queue/protocol/requests.ts';

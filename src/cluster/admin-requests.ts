@@ -39,7 +39,7 @@ import type {
 import { dispatch } from '../engine/shared/calls.ts';
 import type { DeletedRecords } from '../engine/shared/control-messages.ts';
 import { Users } from '../kafka/main/users.ts';
-import { isQueue } from '../queue/core/settings.ts';
+import { isQueue } from '../queue/core/topic-policy.ts';
 
 /** Added to the leader's own timeout, because its response is more informative than a local timeout. */
 const RESPONSE_GRACE_MS = 1_000;

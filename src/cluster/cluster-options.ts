@@ -40,7 +40,7 @@ import {
 } from '../kafka/main/listen-options.ts';
 import { checkClusterRegistry } from '../monitor/exposition.ts';
 import type { MonitorOptions } from '../monitor/monitor.ts';
-import { isQueue } from '../queue/core/settings.ts';
+import { isQueue } from '../queue/core/topic-policy.ts';
 import { checkHttp, type HttpOptions, type HttpSettings } from './http-options.ts';
 
 export interface ClusterOptions {

@@ -1,7 +1,7 @@
 // All Prometheus metrics. Those that Kafka also has use the names that dashboards know: the JMX exporter's
 // for brokers, and kafka_exporter's for partitions and groups.
 
-import { QUEUE_JOBS, QUEUE_OLDEST_WAITING } from '../engine/common/observers.ts';
+import { QUEUE_JOBS, QUEUE_OLDEST_WAITING } from '../queue/core/gauges.ts';
 import {
   type BrokerReading,
   type ClusterReading,

@@ -4,7 +4,7 @@ import type { SkipRequest } from '../cluster/broker/message-server.ts';
 import type { Cluster } from '../cluster/cluster.ts';
 import { DEFAULT_ADMIN_TIMEOUT_MS } from '../engine/common/limits.ts';
 import type { Measurements } from '../monitor/extension-measurements.ts';
-import { isQueue } from '../queue/core/settings.ts';
+import { isQueue } from '../queue/core/topic-policy.ts';
 import { partitionsOf, waitUntil } from './waiting.ts';
 
 /** How long to wait for a missing leader or an open transaction, before the topic is recreated instead. */

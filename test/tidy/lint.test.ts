@@ -85,7 +85,7 @@ test('a subject imports only the subjects below it', () => {
     groups: toGroups,
     queue: toGroups,
     kafka: toGroups,
-    monitor: ['engine'],
+    monitor: ['engine', 'queue'],
     console: toCluster,
     cluster: toCluster,
     'test-kit': toCluster,

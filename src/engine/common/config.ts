@@ -252,9 +252,6 @@ export function isCompacted(config: TopicConfig): boolean {
   return config['cleanup.policy'].includes('compact');
 }
 
-/** The value of 'queue.format' for the queues of this version. */
-export const QUEUE_FORMAT = 1;
-
 /** How a broker treats a topic's logs, apart from retention and compaction. */
 export interface LogPolicy {
   /** Whether new segments reuse the files of deleted ones. That is faster, but deleted records stay on the disk. */

@@ -188,33 +188,6 @@ export class UnreadableBatchError extends TidemarkError {
   }
 }
 
-/** Thrown if jobs with `ifExists: 'reject'` have ids that are taken. All other jobs of the call are stored. */
-export class JobExistsError extends TidemarkError {
-  /** The ids of all jobs of the call, including the generated ones. */
-  readonly ids: readonly string[];
-  /** The indexes of the rejected jobs. */
-  readonly rejected: readonly number[];
-
-  constructor(ids: readonly string[], rejected: readonly number[]) {
-    const id = show(ids[rejected[0]]);
-    const what =
-      ids.length === 1
-        ? `The job was not added, because its id ${id} is taken.`
-        : `${rejected.length} of ${ids.length} jobs were not added, because their ids are taken, such as ${id}. The others are stored.`;
-    super(
-      'JOB_EXISTS',
-      `${what} An id is free once its job has finished and its uniqueForMs has passed, or after remove(id).`,
-    );
-    this.ids = ids;
-    this.rejected = rejected;
-  }
-}
-
-/** Throw this from a job's handler if retrying cannot help. The job then fails without another attempt. */
-export class UnrecoverableError extends Error {
-  override readonly name = 'UnrecoverableError';
-}
-
 /** The object that was closed: the whole cluster, or one thread's connection to it. */
 export type Closed = 'cluster' | 'client';
 
@@ -330,15 +303,6 @@ export function messageOfThrown(thrown: unknown): string {
     // textOfThrown() has a fallback.
   }
   return textOfThrown(thrown);
-}
-
-/** Also accepts the UnrecoverableError of BullMQ, or of another copy of this package. */
-export function isUnrecoverable(thrown: unknown): boolean {
-  try {
-    return isError(thrown) && thrown.name === 'UnrecoverableError';
-  } catch {
-    return false;
-  }
 }
 
 /** Escapes control characters, which a terminal would interpret. */

@@ -1,4 +1,4 @@
-// The caller's logger and metric registry, as clusters and queues use them. Neither pino nor prom-client is imported.
+// The caller's logger and metric registry. Neither pino nor prom-client is imported.
 import { argumentError, show, TidemarkError } from './errors.ts';
 
 /** A logger with the interface of pino. `console` works too. */
@@ -114,20 +114,3 @@ function distinct(samples: readonly Sample[]): Sample[] {
   }
   return [...bySeries.values()];
 }
-
-/** A cluster reports this for all its queues, and an open queue for itself. */
-export const QUEUE_JOBS: Metric = {
-  name: 'tidemark_queue_jobs',
-  type: 'gauge',
-  labels: ['queue', 'state'],
-  help: 'Jobs of a queue, by state. Finished jobs count while they are kept.',
-  aggregator: 'max',
-};
-
-export const QUEUE_OLDEST_WAITING: Metric = {
-  name: 'tidemark_queue_oldest_waiting_seconds',
-  type: 'gauge',
-  labels: ['queue'],
-  help: 'For how long the oldest waiting job has waited.',
-  aggregator: 'max',
-};

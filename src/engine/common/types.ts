@@ -27,56 +27,6 @@ export interface RecordPlace {
   readonly offset: number;
 }
 
-/**
- * The pause doubles with each failed attempt, from `baseMs` up to `maxMs`. Each is shortened at random, by up
- * to a half.
- */
-export interface BackoffOptions {
-  /** Default 1,000. */
-  readonly baseMs?: number;
-  /** Default 300,000: five minutes. */
-  readonly maxMs?: number;
-}
-
-/** Options for sending a job, with a queue or in a transaction. */
-export interface SendOptions {
-  /**
-   * The job's id, instead of a generated one. It is taken while its job is unfinished, and `uniqueForMs` longer.
-   * If it is taken, `send` adds nothing.
-   */
-  readonly id?: string;
-  /**
-   * With 'replace', a job with this id that has not started is replaced, and one that has started is followed by
-   * this one. With 'reject', a taken id fails the call with JOB_EXISTS. Default: 'ignore'.
-   */
-  readonly ifExists?: 'ignore' | 'replace' | 'reject';
-  /** How long the id stays taken after the job has finished. Default: 0. */
-  readonly uniqueForMs?: number;
-  /** A label for handlers, lists and telemetry. */
-  readonly name?: string;
-  /** Groups jobs for `orderBy: 'key'` and `limit.perKey`, for example by customer. */
-  readonly key?: string;
-  /** The job waits at least this long before a worker gets it. */
-  readonly delayMs?: number;
-  /** Higher priorities run first. From -1,000,000 to 1,000,000. Default: 0. */
-  readonly priority?: number;
-  /** The job is cancelled if it has not started this long after it became due. Default: never. */
-  readonly expiresInMs?: number;
-  /** How often the job is tried before it fails. Default: 5. */
-  readonly attempts?: number;
-  /** How often the job is delivered again after its worker has died or gone silent. Then it fails. Default: 4. */
-  readonly maxStalls?: number;
-  /** The delay after a failed attempt, which doubles each time. */
-  readonly backoff?: BackoffOptions;
-  /** How long an attempt may take. Then its signal aborts, and the attempt has failed. Default: one hour. */
-  readonly timeoutMs?: number;
-  /**
-   * Stops waiting, and rejects with the signal's reason. A job that is already on its way may still be stored.
-   * Only `queue.send` takes this option.
-   */
-  readonly signal?: AbortSignal;
-}
-
 export type Acks = 0 | 1 | 'all';
 /**
  * Which transactional records a reader gets. 'read_committed': only those of committed transactions, and

@@ -462,7 +462,7 @@ function removeTemporaryDirectoryNow(path: string): void {
   for (const each of removalOrder(path)) rmSync(each, { recursive: true, force: true });
 }
 
-/** The owner file is removed last: if the process exits meanwhile, a later one can finish the job. */
+/** The owner file is removed last: if the process exits meanwhile, a later one can remove the rest. */
 function removalOrder(path: string): string[] {
   if (!existsSync(path)) return [];
   const contents = readdirSync(path).filter((name) => name !== OWNER_FILE);

@@ -1,4 +1,4 @@
-import type { CompactionJob, CompactionResult } from '../log/compaction/compaction.ts';
+import type { CompactionResult, CompactionTask } from '../log/compaction/compaction.ts';
 import { DiskError } from '../log/files/disk.ts';
 import type { ScrubbedSegment, ScrubFault } from '../log/recovery/scrub.ts';
 import type { SegmentScan, SegmentScanOptions } from '../log/segments/segment-scan.ts';
@@ -77,7 +77,7 @@ export interface ScanRequest {
 export interface CompactRequest {
   readonly kind: 'compact';
   readonly root: string;
-  readonly job: CompactionJob;
+  readonly task: CompactionTask;
   readonly bytesPerSecond: number;
 }
 

@@ -61,7 +61,7 @@ async function perform(
       }
     }
     case 'compact':
-      return throttled(compact(disk, request.job), request.bytesPerSecond, port);
+      return throttled(compact(disk, request.task), request.bytesPerSecond, port);
     case 'scrub':
       return throttled(scrub(disk, request.segment), request.bytesPerSecond, port);
   }

@@ -11,9 +11,9 @@ import type { Api } from '../../rpc/protocol/schema/message.ts';
 import type { Fields, Message } from '../../rpc/protocol/schema/types.ts';
 import { Encoder } from '../core/codec.ts';
 import { requireName } from '../core/job-options.ts';
-import { isQueue } from '../core/settings.ts';
 import { QueueStateMachine } from '../core/state-machine.ts';
 import { atomically, type Task } from '../core/task.ts';
+import { isQueue } from '../core/topic-policy.ts';
 import {
   type alterQueue,
   type Commands,

@@ -1,13 +1,12 @@
 import type { ClientConnection } from '../../engine/broker/api/log-services.ts';
 import { type BrokerServices, CONNECTION_NUMBERS } from '../../engine/broker/broker-services.ts';
-import { QUEUE_FORMAT } from '../../engine/common/config.ts';
 import { errorNumber, TidemarkError } from '../../engine/common/errors.ts';
 import type { Replica } from '../../engine/core/replication/replica.ts';
 import { handler, type RequestClient, type RequestHandler } from '../../rpc/broker/context.ts';
 import type { Permissions } from '../../rpc/broker/permissions.ts';
 import type { Api } from '../../rpc/protocol/schema/message.ts';
 import type { Fields, Message, Partially } from '../../rpc/protocol/schema/types.ts';
-import { isQueue } from '../core/settings.ts';
+import { isQueue, QUEUE_FORMAT } from '../core/topic-policy.ts';
 import { alterQueue, pollJobs, readQueue, sendJobs, settleJobs, watchJobs } from '../protocol/requests.ts';
 import { MAX_MESSAGE_LENGTH, PartitionQueue, type QueueLoop, type Respond } from './partition-queue.ts';
 import { type Slice, startSlice } from './task-runner.ts';

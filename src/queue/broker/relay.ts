@@ -6,9 +6,9 @@ import type { PartitionInfo } from '../../engine/common/types.ts';
 import { pause } from '../../engine/platform/timers.ts';
 import type { ChildDelivery, QueueAddress, Route } from '../core/children.ts';
 import type { DeadLetters } from '../core/dead-letters.ts';
-import { isQueue } from '../core/settings.ts';
 import type { QueueStateMachine } from '../core/state-machine.ts';
 import { atomically, type Task } from '../core/task.ts';
+import { isQueue } from '../core/topic-policy.ts';
 import { alterQueue, type Commands, encodeJson, type Tagged } from '../protocol/requests.ts';
 
 const RETRY_MS = 50;

@@ -1,13 +1,7 @@
 // A queue's metrics in the caller's prom-client registry. The only label that a user chooses is the queue's name.
-import {
-  addMetric,
-  type Metric,
-  type MetricRegistry,
-  QUEUE_JOBS,
-  QUEUE_OLDEST_WAITING,
-  type Sample,
-} from '../../engine/common/observers.ts';
+import { addMetric, type Metric, type MetricRegistry, type Sample } from '../../engine/common/observers.ts';
 import type { Clock } from '../../engine/platform/ports.ts';
+import { QUEUE_JOBS, QUEUE_OLDEST_WAITING } from '../core/gauges.ts';
 import { JOB_STATES } from '../core/job.ts';
 import type { QueueStats } from './types.ts';
 

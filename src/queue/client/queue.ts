@@ -5,7 +5,6 @@ import { json } from '../../engine/client/serializers.ts';
 import {
   argumentError,
   isPlainObject,
-  JobExistsError,
   requireInteger,
   requireOneOf,
   requireOptions,
@@ -14,7 +13,6 @@ import {
 } from '../../engine/common/errors.ts';
 import { requireOutsideNextBuild } from '../../engine/common/next-js.ts';
 import type { BackupOptions, BackupResult } from '../../engine/common/status-types.ts';
-import type { SendOptions } from '../../engine/common/types.ts';
 import { epochMs, queueMicrotask } from '../../engine/platform/clock.ts';
 import type { Clock, Platform } from '../../engine/platform/ports.ts';
 import { newShortId } from '../../engine/platform/random.ts';
@@ -31,6 +29,7 @@ import {
   requireName,
   SEND_HINTS,
   SEND_OPTIONS,
+  type SendOptions,
 } from '../core/job-options.ts';
 import { checkRule, type ScheduleRule } from '../core/schedules.ts';
 import type { QueueSettings, SettingChange, SettingsInput } from '../core/settings.ts';
@@ -47,6 +46,7 @@ import type {
 } from './backend.ts';
 import { addCallHints, QUEUE_CALL_HINTS, requireEvent } from './hints.ts';
 import type { Job } from './job.ts';
+import { JobExistsError } from './job-errors.ts';
 import { ModuleHandler } from './module-handler.ts';
 import {
   type CheckedQueueOptions,

@@ -3,7 +3,7 @@
 // open wait, and suspends the job.
 
 import { AsyncLocalStorage } from 'node:async_hooks';
-import { isPlainObject, isUnrecoverable, show, type TidemarkError } from '../../engine/common/errors.ts';
+import { isPlainObject, show, type TidemarkError } from '../../engine/common/errors.ts';
 import { afterMicrotasks, epochMs } from '../../engine/platform/clock.ts';
 import type { Clock } from '../../engine/platform/ports.ts';
 import { isEvent, StepEntry } from '../core/job.ts';
@@ -12,7 +12,7 @@ import type { Outcome } from '../core/outcomes.ts';
 import { type StepType, type StoredStep, withoutFailure } from '../core/steps.ts';
 import { MAX_JOB_RESULT_BYTES, MAX_JOB_STEP_BYTES, MAX_JOB_STEPS } from '../limits.ts';
 import type { ChildJob, Lease } from './backend.ts';
-import { errorData, retryAfterMs, toError } from './job-errors.ts';
+import { errorData, isUnrecoverable, retryAfterMs, toError } from './job-errors.ts';
 import { encodeLimited } from './options.ts';
 import { POSTPONED } from './postponed.ts';
 import {

@@ -1,20 +1,13 @@
 import { EventEmitter } from 'node:events';
 import { type CloseOptions, checkClose } from '../../engine/client/argument-checks.ts';
 import type { Serializer } from '../../engine/client/serializers.ts';
-import {
-  isError,
-  isUnrecoverable,
-  messageOfThrown,
-  show,
-  TidemarkError,
-  textOfThrown,
-} from '../../engine/common/errors.ts';
+import { isError, messageOfThrown, show, TidemarkError, textOfThrown } from '../../engine/common/errors.ts';
 import type { Clock } from '../../engine/platform/ports.ts';
 import { DeadlineTimer, throwLater } from '../../engine/platform/timers.ts';
 import type { AttemptOutcome, JobConsumer, Lease, QueueBackend } from './backend.ts';
 import { requireEvent, requireOneParameter } from './hints.ts';
 import { encodeResult, type Job, JobRun, type RunListener, stepsUnsupported, type Thrown } from './job.ts';
-import { errorData, retryAfterMs, toError } from './job-errors.ts';
+import { errorData, isUnrecoverable, retryAfterMs, toError } from './job-errors.ts';
 import { requireConcurrency, type WorkerSettings } from './options.ts';
 import { Steps } from './steps.ts';
 import type { Observation, Telemetry } from './telemetry.ts';

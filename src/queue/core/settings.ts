@@ -1,6 +1,5 @@
 // The settings that are stored with a queue, and hold for every process.
 
-import type { TopicConfig } from '../../engine/common/config.ts';
 import { requireInteger, requireOneOf, requireOptions } from '../../engine/common/errors.ts';
 import { checkNewTopicName } from '../../engine/core/metadata/topic-name.ts';
 import { MAX_JOB_DELAY_MS } from '../limits.ts';
@@ -127,8 +126,4 @@ export function mergeSettings(
     return Object.fromEntries(merged);
   };
   return { settings: merge(RULES, '', DEFAULT_SETTINGS, before, input) as QueueSettings, changes };
-}
-
-export function isQueue(config: TopicConfig): boolean {
-  return config['cleanup.policy'] === 'queue';
 }

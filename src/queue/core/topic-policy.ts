@@ -1,6 +1,13 @@
-import { QUEUE_FORMAT } from '../../engine/common/config.ts';
+import { type TopicConfig } from '../../engine/common/config.ts';
 import { TidemarkError } from '../../engine/common/errors.ts';
 import type { TopicPolicy } from '../../engine/core/metadata/commands.ts';
+
+/** The value of 'queue.format' for the queues of this version. */
+export const QUEUE_FORMAT = 1;
+
+export function isQueue(config: TopicConfig): boolean {
+  return config['cleanup.policy'] === 'queue';
+}
 
 /**
  * The rules for a topic that holds a queue: it has one partition, and stays a queue. It gets this version's

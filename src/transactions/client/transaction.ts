@@ -1,6 +1,6 @@
 import type { BaseProducer } from '../../engine/client/producer.ts';
 import { show, TidemarkError } from '../../engine/common/errors.ts';
-import type { RecordInput, RecordPlace, SendOptions } from '../../engine/common/types.ts';
+import { type RecordInput, type RecordPlace } from '../../engine/common/types.ts';
 import type { TransactionalId } from './transactional-id.ts';
 
 /** The part of a producer that a queue uses. @internal */
@@ -21,10 +21,10 @@ export interface GroupReader {
 }
 
 /** A queue to which a transaction can send jobs. */
-export interface JobQueue<J> {
-  send(value: J, options?: SendOptions): Promise<string>;
+export interface JobQueue<J, Options> {
+  send(value: J, options?: Options): Promise<string>;
   /** @internal */
-  sendIn(writer: JobWriter, value: J, options?: SendOptions): Promise<string>;
+  sendIn(writer: JobWriter, value: J, options?: Omit<Options, 'signal'>): Promise<string>;
 }
 
 /** Writes the records of one transaction: readers of committed records see all of them, or none. */
@@ -63,7 +63,11 @@ export class Transaction<V = Uint8Array | string> {
    * Sends a job, with the options of `queue.send`. Resolves to its id. Workers get the job once the
    * transaction is committed. A delay counts from the commit.
    */
-  sendJob<J>(queue: JobQueue<J>, value: J, options?: Omit<SendOptions, 'signal'>): Promise<string> {
+  sendJob<J, Options = object>(
+    queue: JobQueue<J, Options>,
+    value: J,
+    options?: Omit<Options, 'signal'>,
+  ): Promise<string> {
     return this.#call(async () => {
       if (typeof queue?.sendIn !== 'function')
         throw new TidemarkError(

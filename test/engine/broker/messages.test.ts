@@ -6,7 +6,7 @@ import { PeerMessages } from '../../../src/engine/broker/peer-messages.ts';
 import { topicConfig } from '../../../src/engine/common/config.ts';
 import { DiskError } from '../../../src/engine/log/files/disk.ts';
 import { apiVersions } from '../../../src/kafka/protocol/cluster.ts';
-import { isQueue } from '../../../src/queue/core/settings.ts';
+import { isQueue } from '../../../src/queue/core/topic-policy.ts';
 import { FakeClock } from '../coordinator/environment-fixtures.ts';
 import { Brokers } from './broker-fixtures.ts';
 

@@ -23,8 +23,8 @@ import {
   checkIndexes,
   DIRECTORY,
   INTERVAL_BYTES,
-  jobOf,
   recordsOf,
+  taskOf,
   willing,
   writeSegments,
 } from '../log/compaction/compaction-fixtures.ts';
@@ -53,11 +53,11 @@ async function withLog(body: (setup: Setup) => Promise<void>): Promise<void> {
 }
 
 function compaction({ root, disk }: Setup, bytesPerSecond = 1 << 30): CompactRequest {
-  return { kind: 'compact', root, job: jobOf(disk, { segmentBytes: 8 << 20 }), bytesPerSecond };
+  return { kind: 'compact', root, task: taskOf(disk, { segmentBytes: 8 << 20 }), bytesPerSecond };
 }
 
 function scrubbing({ root, disk }: Setup, bytesPerSecond: number): ScrubRequest {
-  const [first] = jobOf(disk).segments;
+  const [first] = taskOf(disk).segments;
   const path = `${DIRECTORY}/${segmentFile(0, LOG_SUFFIX)}`;
   return { kind: 'scrub', root, segment: { ...first, path, gapsAllowed: false }, bytesPerSecond };
 }

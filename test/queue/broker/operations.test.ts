@@ -1,8 +1,8 @@
 // The commands that change many jobs: those of filters, and those of `tidemark queues move`.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { SendOptions } from '../../../src/engine/common/types.ts';
 import { MAX_CHANGED_PER_PAGE } from '../../../src/queue/core/job-index.ts';
+import { type SendOptions } from '../../../src/queue/core/job-options.ts';
 import {
   alterQueue,
   type Commands,

@@ -3,11 +3,10 @@
 import type { BrokerServices } from '../../../src/engine/broker/broker-services.ts';
 import type { TopicConfigInput } from '../../../src/engine/common/config.ts';
 import { responseError } from '../../../src/engine/common/errors.ts';
-import type { SendOptions } from '../../../src/engine/common/types.ts';
 import { SteadyClock, wallTime } from '../../../src/engine/common/wall-time.ts';
 import type { Slice } from '../../../src/queue/broker/task-runner.ts';
 import { Decoder, Encoder, encodeBody, writeNewJob } from '../../../src/queue/core/codec.ts';
-import { DEFAULT_JOB_OPTIONS, newJob } from '../../../src/queue/core/job-options.ts';
+import { DEFAULT_JOB_OPTIONS, newJob, type SendOptions } from '../../../src/queue/core/job-options.ts';
 import {
   alterQueue,
   decodeJson,

@@ -5,10 +5,10 @@ import { readFileSync } from 'node:fs';
 import { GCProfiler } from 'node:v8';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { SendOptions } from '../../../src/engine/common/types.ts';
 import { startSlice } from '../../../src/queue/broker/task-runner.ts';
 import type { JobAction } from '../../../src/queue/core/actions.ts';
 import { Decoder, Encoder } from '../../../src/queue/core/codec.ts';
+import { type SendOptions } from '../../../src/queue/core/job-options.ts';
 import { MAX_JOB_STEPS, MAX_JOBS_PER_WORKER } from '../../../src/queue/limits.ts';
 import {
   type Commands,

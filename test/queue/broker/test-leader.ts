@@ -3,7 +3,7 @@
 
 import { crc32cByTable } from '../../../native-free/crc32c/index.ts';
 import type { BrokerServices } from '../../../src/engine/broker/broker-services.ts';
-import { QUEUE_FORMAT, type TopicConfigInput, topicConfig } from '../../../src/engine/common/config.ts';
+import { type TopicConfigInput, topicConfig } from '../../../src/engine/common/config.ts';
 import type { PartitionInfo } from '../../../src/engine/common/types.ts';
 import type { SteadyClock } from '../../../src/engine/common/wall-time.ts';
 import { Replica } from '../../../src/engine/core/replication/replica.ts';
@@ -20,6 +20,7 @@ import type { SegmentLog } from '../../../src/engine/log/segments/segment-log.ts
 import type { Clock } from '../../../src/engine/platform/ports.ts';
 import { QueueCoordinator } from '../../../src/queue/broker/queue-coordinator.ts';
 import type { Slice } from '../../../src/queue/broker/task-runner.ts';
+import { QUEUE_FORMAT } from '../../../src/queue/core/topic-policy.ts';
 import { OPTIONS_HEADER } from '../../../src/queue/protocol/requests.ts';
 import type { RequestClient, RequestContext, RequestHandler } from '../../../src/rpc/broker/context.ts';
 import type { Api } from '../../../src/rpc/protocol/schema/message.ts';

@@ -1,10 +1,9 @@
 // A queue's state machine with a journal in memory, and clocks that the test moves.
 
-import type { SendOptions } from '../../../src/engine/common/types.ts';
 import { Decoder, encodeBody, readBody } from '../../../src/queue/core/codec.ts';
 import type { EventType, IndexedJob, Journal, Location } from '../../../src/queue/core/job.ts';
 import { JobIndex } from '../../../src/queue/core/job-index.ts';
-import { DEFAULT_JOB_OPTIONS, newJob } from '../../../src/queue/core/job-options.ts';
+import { DEFAULT_JOB_OPTIONS, newJob, type SendOptions } from '../../../src/queue/core/job-options.ts';
 import type { Outcome } from '../../../src/queue/core/outcomes.ts';
 import type { SettingsInput } from '../../../src/queue/core/settings.ts';
 import { QueueStateMachine } from '../../../src/queue/core/state-machine.ts';

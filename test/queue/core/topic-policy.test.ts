@@ -1,8 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { QUEUE_FORMAT } from '../../../src/engine/common/config.ts';
 import type { Command } from '../../../src/engine/core/metadata/commands.ts';
-import { queueTopicPolicy } from '../../../src/queue/core/topic-policy.ts';
+import { QUEUE_FORMAT, queueTopicPolicy } from '../../../src/queue/core/topic-policy.ts';
 import { TestCluster } from '../../engine/core/metadata/fixtures.ts';
 
 function altering(part: object): Command {

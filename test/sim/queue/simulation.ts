@@ -2,11 +2,15 @@
 // In the end every job must have finished, and what is removed must leave the log.
 
 import { TidemarkError } from '../../../src/engine/common/errors.ts';
-import type { SendOptions } from '../../../src/engine/common/types.ts';
 import { encodeMarker } from '../../../src/engine/log/batch/transaction-marker.ts';
 import type { QueueBackend } from '../../../src/queue/client/backend.ts';
 import { JOB_ACTIONS } from '../../../src/queue/core/actions.ts';
-import { DEFAULT_JOB_OPTIONS, IF_EXISTS, newJob } from '../../../src/queue/core/job-options.ts';
+import {
+  DEFAULT_JOB_OPTIONS,
+  IF_EXISTS,
+  newJob,
+  type SendOptions,
+} from '../../../src/queue/core/job-options.ts';
 import type { SettingsInput } from '../../../src/queue/core/settings.ts';
 import { producedBatch, SEGMENT_BYTES } from '../../queue/broker/test-leader.ts';
 import { type RunOptions, type RunResult, repeat, runComponent } from '../component-run.ts';

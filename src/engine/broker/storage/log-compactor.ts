@@ -4,8 +4,8 @@ import { sinceEpochMs, wallTime } from '../../common/wall-time.ts';
 import type { Replica } from '../../core/replication/replica.ts';
 import {
   type CompactionFault,
-  type CompactionJob,
   type CompactionResult,
+  type CompactionTask,
   compact,
 } from '../../log/compaction/compaction.ts';
 import { type CompactionPlan, planCompaction } from '../../log/compaction/compaction-plan.ts';
@@ -162,7 +162,7 @@ export class LogCompactor {
     const { truncations, hwm: end } = replica;
     const held = new HeldSegments(log, plan.segments);
     try {
-      const result = await this.#runJob(candidate, held);
+      const result = await this.#runTask(candidate, held);
       if (result === undefined) return;
       // The records and markers that make older ones obsolete must be durable before those are removed.
       await this.#context.logs.sync([replica]);
@@ -189,7 +189,7 @@ export class LogCompactor {
    * Resolves to undefined if the compaction failed or was aborted. It only writes its own files, so the log
    * stays intact whatever happens.
    */
-  async #runJob(candidate: Candidate, held: HeldSegments): Promise<CompactionResult | undefined> {
+  async #runTask(candidate: Candidate, held: HeldSegments): Promise<CompactionResult | undefined> {
     const { log, replica } = candidate;
     const { root, background, settings } = this.#options;
     const signal = AbortSignal.any([this.#closing.signal, this.#releasing.signal]);
@@ -200,11 +200,11 @@ export class LogCompactor {
       aborted: log.producers.aborted(segments[0].baseOffset, uncleanableFrom),
     }));
     if (known === undefined) return undefined;
-    const job = jobOf(candidate, known, sinceEpochMs(this.#context.clock.wallClock()));
+    const task = taskOf(candidate, known, sinceEpochMs(this.#context.clock.wallClock()));
     try {
       if (root === undefined || background === undefined)
-        return await runInSlices(this.#context.clock, compact(log.files, job), bytesPerSecond, signal);
-      return await background.run({ kind: 'compact', root, job, bytesPerSecond }, { signal });
+        return await runInSlices(this.#context.clock, compact(log.files, task), bytesPerSecond, signal);
+      return await background.run({ kind: 'compact', root, task, bytesPerSecond }, { signal });
     } catch (error) {
       if (error instanceof AbortError || signal.aborted) return undefined;
       // Retention has removed a segment before it was read.
@@ -274,11 +274,11 @@ function fingerprintOf({ sealed, bytes }: SegmentLog): string {
   ].join();
 }
 
-function jobOf(
+function taskOf(
   { replica: { info }, log, plan }: Candidate,
-  known: Pick<CompactionJob, 'producerEnds' | 'aborted'>,
+  known: Pick<CompactionTask, 'producerEnds' | 'aborted'>,
   nowMs: number,
-): CompactionJob {
+): CompactionTask {
   const { config, directory } = log;
   return {
     directory,

@@ -41,7 +41,7 @@ const SEQUENCES = 2 ** 31;
 const MAX_RECORD_PREFIX_BYTES = 5 + 1 + 10 + 5;
 const NO_TIMESTAMP = -1;
 
-/** The part of a compaction job that decides what is kept of a batch. */
+/** The part of a compaction task that decides what is kept of a batch. */
 export interface CleaningSettings {
   readonly nowMs: number;
   /** How long a tombstone is kept after the records that it deletes are gone. */

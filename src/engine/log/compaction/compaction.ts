@@ -47,7 +47,7 @@ import { CLEANED_SUFFIX, type CleanedGroup, dropCleaned, type SealedSegment } fr
 const SLICE_BYTES = 256 * 1024;
 
 /** Describes a compaction. It is plain data, because it goes to another thread. */
-export interface CompactionJob extends CleaningSettings {
+export interface CompactionTask extends CleaningSettings {
   readonly directory: string;
   /** The sealed segments from the log start on. None of them is empty. */
   readonly segments: readonly SealedSegment[];
@@ -89,16 +89,16 @@ export interface CompactionResult {
  * Runs a compaction. Each step yields the number of bytes read. To abort it, call return(), which removes the
  * written files. Throws a DiskError.
  */
-export function* compact(disk: Disk, job: CompactionJob): Generator<number, CompactionResult> {
+export function* compact(disk: Disk, task: CompactionTask): Generator<number, CompactionResult> {
   const groups: CleanedGroup[] = [];
-  const compaction = new Compaction(disk, job, groups);
+  const compaction = new Compaction(disk, task, groups);
   let isDone = false;
   try {
     const result = yield* compaction.run();
     isDone = true;
     return result;
   } finally {
-    if (!isDone) for (const { baseOffset } of groups) dropCleaned(disk, job.directory, baseOffset);
+    if (!isDone) for (const { baseOffset } of groups) dropCleaned(disk, task.directory, baseOffset);
   }
 }
 
@@ -106,7 +106,7 @@ type Visit = (bytes: Uint8Array, at: number, position: number) => void;
 
 class Compaction {
   readonly #disk: Disk;
-  readonly #job: CompactionJob;
+  readonly #task: CompactionTask;
   readonly #groups: CleanedGroup[];
   readonly #keys: KeyOffsets;
   readonly #transactions: CompactedTransactions;
@@ -115,28 +115,28 @@ class Compaction {
   #bytesWritten = 0;
   #shouldStop = false;
 
-  constructor(disk: Disk, job: CompactionJob, groups: CleanedGroup[]) {
+  constructor(disk: Disk, task: CompactionTask, groups: CleanedGroup[]) {
     this.#disk = disk;
-    this.#job = job;
+    this.#task = task;
     this.#groups = groups;
-    this.#keys = new KeyOffsets(job.maxMapBytes);
-    this.#transactions = new CompactedTransactions(job.aborted);
+    this.#keys = new KeyOffsets(task.maxMapBytes);
+    this.#transactions = new CompactedTransactions(task.aborted);
   }
 
   get #isCorrupt(): boolean {
     return this.#fault?.isCorruption === true;
   }
 
-  /** Whether the job only merges small segments, because nothing is dirty. */
+  /** Whether the task only merges small segments, because nothing is dirty. */
   get #isMerge(): boolean {
-    return this.#job.uncleanableFrom <= this.#job.firstDirtyOffset;
+    return this.#task.uncleanableFrom <= this.#task.firstDirtyOffset;
   }
 
   *run(): Generator<number, CompactionResult> {
-    const { firstDirtyOffset } = this.#job;
+    const { firstDirtyOffset } = this.#task;
     let cleanedTo = yield* this.#collectKeys();
     const cleaner = new BatchCleaner({
-      ...this.#job,
+      ...this.#task,
       keys: this.#keys,
       cleanedTo,
       transactions: this.#transactions,
@@ -145,7 +145,7 @@ class Compaction {
     // Corruption must be repaired first: the corrupt records may be the last ones of keys whose earlier
     // records would be dropped. And if the first dirty batch is unreadable, there is nothing to do.
     const isWorthwhile = this.#fault === undefined || (!this.#isCorrupt && cleanedTo > firstDirtyOffset);
-    for (const group of isWorthwhile ? groupSegments(this.#job, cleanedTo) : []) {
+    for (const group of isWorthwhile ? groupSegments(this.#task, cleanedTo) : []) {
       if (yield* this.#cleanGroup(group, cleaner)) continue;
       cleanedTo = firstDirtyOffset;
       break;
@@ -166,7 +166,7 @@ class Compaction {
    * full.
    */
   *#collectKeys(): Generator<number, number> {
-    const { segments, firstDirtyOffset, uncleanableFrom } = this.#job;
+    const { segments, firstDirtyOffset, uncleanableFrom } = this.#task;
     let end = firstDirtyOffset;
     let isFull = false;
     for (const segment of segments) {
@@ -214,7 +214,7 @@ class Compaction {
       const result = yield* this.#checkSegment(first, cleaner);
       if (result !== 'changes') return result === 'unchanged';
     }
-    const { directory, indexIntervalBytes } = this.#job;
+    const { directory, indexIntervalBytes } = this.#task;
     const last = group[group.length - 1];
     let isDone = false;
     let output: CleanedSegment | undefined;
@@ -224,7 +224,7 @@ class Compaction {
         const visit = copyTo(output, cleaner, segment === last ? segment.bytes : -1);
         if (!(yield* this.#walk(segment, visit))) return false;
       }
-      output.finish(this.#job.aborted);
+      output.finish(this.#task.aborted);
       const { nextOffset: next, bytes } = output;
       const replaced = group.map(({ baseOffset }) => baseOffset);
       this.#groups.push({ baseOffset: first.baseOffset, nextOffset: next, replaced, bytes });
@@ -265,7 +265,7 @@ class Compaction {
    * read.
    */
   *#walk(segment: SealedSegment, visit: Visit): Generator<number, boolean> {
-    const path = `${this.#job.directory}/${segmentFile(segment.baseOffset, LOG_SUFFIX)}`;
+    const path = `${this.#task.directory}/${segmentFile(segment.baseOffset, LOG_SUFFIX)}`;
     const file = this.#disk.open(path);
     this.#shouldStop = false;
     try {
@@ -361,18 +361,18 @@ function staysAtEnd(bytes: Uint8Array, at: number): boolean {
 
 /** Groups adjacent segments that fit into one. */
 export function groupSegments(
-  job: Pick<CompactionJob, 'segments' | 'segmentBytes'>,
+  task: Pick<CompactionTask, 'segments' | 'segmentBytes'>,
   cleanedTo: number,
 ): SealedSegment[][] {
   const groups: SealedSegment[][] = [];
   let group: SealedSegment[] = [];
   let bytes = 0;
-  for (const segment of job.segments) {
+  for (const segment of task.segments) {
     if (segment.baseOffset >= cleanedTo) break;
     const [first] = group;
     const fits =
       first !== undefined &&
-      bytes + segment.bytes <= job.segmentBytes &&
+      bytes + segment.bytes <= task.segmentBytes &&
       segment.nextOffset - first.baseOffset <= MAX_OFFSETS_PER_SEGMENT;
     if (!fits) {
       group = [];

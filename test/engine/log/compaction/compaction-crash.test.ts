@@ -13,11 +13,11 @@ import {
   checkIndexes,
   DIRECTORY,
   drain,
-  jobOf,
   NOW_MS,
   type Put,
   storedBatch,
   syncSegments,
+  taskOf,
   willing,
   writeSegments,
 } from './compaction-fixtures.ts';
@@ -98,7 +98,7 @@ class Scenario {
   async compact(options: Run, fault?: Fault): Promise<boolean> {
     this.#nowMs += options.elapsedMs;
     const { model } = this;
-    const job = jobOf(this.disk, {
+    const task = taskOf(this.disk, {
       firstDirtyOffset: model.cleanedTo,
       uncleanableFrom: model.end - options.uncleanedBatches,
       nowMs: this.#nowMs,
@@ -108,10 +108,10 @@ class Scenario {
     });
     let isWhole = false;
     try {
-      model.begin(job.uncleanableFrom, this.#nowMs);
+      model.begin(task.uncleanableFrom, this.#nowMs);
       this.#changesLeft = options.killAt;
       if (fault !== undefined) this.disk.fail(fault);
-      const result = drain(this.disk, job);
+      const result = drain(this.disk, task);
       assert.is(result.fault, undefined);
       await swapIn(this.disk, DIRECTORY, result.groups, willing());
       isWhole = true;

@@ -14,8 +14,8 @@ import {
   writeCrc,
 } from '../../../../src/engine/log/batch/record-batch.ts';
 import {
-  type CompactionJob,
   type CompactionResult,
+  type CompactionTask,
   compact,
 } from '../../../../src/engine/log/compaction/compaction.ts';
 import type { SealedSegment } from '../../../../src/engine/log/compaction/compaction-swap.ts';
@@ -89,7 +89,7 @@ export function sealed(bytes: Buffer): Buffer {
   return bytes;
 }
 
-/** Writes segments with their indexes, each from a list of batches, and returns them for a job. */
+/** Writes segments with their indexes, each from a list of batches, and returns them for a task. */
 export function writeSegments(disk: Disk, segments: readonly (readonly Buffer[])[]): void {
   disk.makeDirectory(DIRECTORY);
   for (const batches of segments) {
@@ -186,7 +186,7 @@ function sealedSegments(disk: Disk): SealedSegment[] {
   });
 }
 
-export function jobOf(disk: Disk, given: Partial<CompactionJob> = {}): CompactionJob {
+export function taskOf(disk: Disk, given: Partial<CompactionTask> = {}): CompactionTask {
   return {
     directory: DIRECTORY,
     segments: sealedSegments(disk),
@@ -205,8 +205,8 @@ export function jobOf(disk: Disk, given: Partial<CompactionJob> = {}): Compactio
   };
 }
 
-export function drain(disk: Disk, job: CompactionJob): CompactionResult {
-  const running = compact(disk, job);
+export function drain(disk: Disk, task: CompactionTask): CompactionResult {
+  const running = compact(disk, task);
   for (;;) {
     const step = running.next();
     if (step.done) return step.value;
@@ -220,8 +220,8 @@ export function willing(swapped: (group: CleanedGroup) => void = () => {}): Swap
 }
 
 /** Compacts a log and puts the result in place. */
-export async function compactNow(disk: Disk, given: Partial<CompactionJob> = {}): Promise<CompactionResult> {
-  const result = drain(disk, jobOf(disk, given));
+export async function compactNow(disk: Disk, given: Partial<CompactionTask> = {}): Promise<CompactionResult> {
+  const result = drain(disk, taskOf(disk, given));
   assert.is(await swapIn(disk, DIRECTORY, result.groups, willing()), true);
   return result;
 }

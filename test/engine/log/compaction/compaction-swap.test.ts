@@ -14,8 +14,8 @@ import {
   batchOf,
   DIRECTORY,
   drain,
-  jobOf,
   recordsOf,
+  taskOf,
   writeSegments,
 } from './compaction-fixtures.ts';
 
@@ -28,7 +28,7 @@ function cleaned(): { disk: MemoryDisk; groups: readonly CleanedGroup[] } {
       { key: `key ${base}`, value: 'v' },
     ]);
   writeSegments(disk, [[batch(0)], [batch(2)], [batch(4)]]);
-  const { groups } = drain(disk, jobOf(disk, { segmentBytes: 0 }));
+  const { groups } = drain(disk, taskOf(disk, { segmentBytes: 0 }));
   assert.is(groups.length, 2);
   return { disk, groups };
 }

@@ -35,12 +35,12 @@ import {
   compactNow,
   DIRECTORY,
   drain,
-  jobOf,
   NOW_MS,
   type Put,
   readLog,
   recordsOf,
   sealed,
+  taskOf,
   willing,
   writeSegments,
 } from './compaction-fixtures.ts';
@@ -163,7 +163,7 @@ test("each producer's last batch keeps its header, which has the sequence, until
     [-1, -1, 4, 7, 3],
   ]);
   // The tombstone is unchanged by further runs, until its time is over.
-  const settled = drain(disk, jobOf(disk, { producerEnds, segmentBytes: 1 }));
+  const settled = drain(disk, taskOf(disk, { producerEnds, segmentBytes: 1 }));
   assert.equal(settled.groups, []);
   await compactNow(disk, { producerEnds: new Map([[8, 4]]) });
   assert.equal(
@@ -216,7 +216,7 @@ test('compaction stops before a batch that cannot be decompressed, and reports i
   const third = readLog(disk)[2];
   third.bytes.writeInt16BE(4, 21);
   file.write(file.size - third.bytes.length, [sealed(third.bytes)]);
-  const { cleanedTo, fault, groups } = drain(disk, jobOf(disk, { segmentBytes: 0 }));
+  const { cleanedTo, fault, groups } = drain(disk, taskOf(disk, { segmentBytes: 0 }));
   assert.is(cleanedTo, 2);
   assert.is(groups.length, 1);
   assert.is(
@@ -232,7 +232,7 @@ test('compaction stops before a batch with invalid records, which supersede noth
   // Only the last record has a wrong length, so the two before it were read already.
   second.bytes[second.bytes.length - 9] += 2;
   file.write(file.size - second.bytes.length, [sealed(second.bytes)]);
-  const { cleanedTo, fault, groups, recordsDropped } = drain(disk, jobOf(disk, { segmentBytes: 0 }));
+  const { cleanedTo, fault, groups, recordsDropped } = drain(disk, taskOf(disk, { segmentBytes: 0 }));
   assert.equal([cleanedTo, groups.length, recordsDropped], [4, 1, 1]);
   assert.match(fault?.message ?? '', /offset 4: A record/);
 });
@@ -240,19 +240,19 @@ test('compaction stops before a batch with invalid records, which supersede noth
 test('a corrupt segment is not compacted, and its records supersede nothing', () => {
   const disk = logOf(['a=1 b=1', 'a=2 | b=2', 'c=1']);
   const file = disk.open(`${DIRECTORY}/${segmentFile(2, LOG_SUFFIX)}`);
-  const job = jobOf(disk);
+  const task = taskOf(disk);
   file.write(file.size - 1, [Buffer.from([0xff])]);
-  const { cleanedTo, fault, groups } = drain(disk, job);
+  const { cleanedTo, fault, groups } = drain(disk, task);
   assert.equal([cleanedTo, groups.length], [0, 0]);
   assert.match(fault?.message ?? '', /^topic-0\/00000000000000000002\.log, byte \d+: .*CRC/);
 });
 
 test('a segment that is shorter than before is corrupt', () => {
   const disk = logOf(['a=1 b=1 | a=2', 'c=1']);
-  const job = jobOf(disk);
+  const task = taskOf(disk);
   const first = readLog(disk)[0].bytes.length;
   disk.open(`${DIRECTORY}/${segmentFile(0, LOG_SUFFIX)}`).truncate(first);
-  const { fault, groups, cleanedTo } = drain(disk, job);
+  const { fault, groups, cleanedTo } = drain(disk, task);
   assert.equal([cleanedTo, groups.length, fault?.position], [0, 0, first]);
 });
 
@@ -364,7 +364,7 @@ test('a compaction that is ended early leaves no files', () => {
   const disk = logOf(['a=1 b=1', 'a=2 c=1', 'a=3']);
   const names = disk.list(DIRECTORY);
   for (let steps = 0; ; steps++) {
-    const running = compact(disk, jobOf(disk, { segmentBytes: 0 }));
+    const running = compact(disk, taskOf(disk, { segmentBytes: 0 }));
     let ended = false;
     for (let step = 0; step < steps && !ended; step++) ended = running.next().done === true;
     if (ended) {
@@ -383,7 +383,7 @@ test('any bytes under a matching CRC lead to a reported fault or a valid log', (
     fc.asyncProperty(fc.array(place, { minLength: 1, maxLength: 3 }), fc.nat(3), async (places, codec) => {
       const disk = logOf([texts.join(' | '), 'a=9'], { codec });
       const file = disk.open(`${DIRECTORY}/${segmentFile(0, LOG_SUFFIX)}`);
-      const job = jobOf(disk, { deleteRetentionMs: 0 });
+      const task = taskOf(disk, { deleteRetentionMs: 0 });
       const batches = readLog(disk).map(({ bytes }) => bytes);
       for (const { batch, at, byte } of places) {
         const bytes = batches[batch];
@@ -394,11 +394,11 @@ test('any bytes under a matching CRC lead to a reported fault or a valid log', (
         fc.pre(checkBatch(bytes, 0, bytes.length, bytes.length) === 0);
       }
       file.write(0, batches.slice(0, 3));
-      const { groups, fault, cleanedTo } = drain(disk, job);
-      assert.ok(fault === undefined ? cleanedTo === job.segments[1].nextOffset : fault.message.length > 20);
+      const { groups, fault, cleanedTo } = drain(disk, task);
+      assert.ok(fault === undefined ? cleanedTo === task.segments[1].nextOffset : fault.message.length > 20);
       assert.is(await swapIn(disk, DIRECTORY, groups, willing()), true);
       // Building the expected index scans every segment.
-      assert.is(jobOf(disk).segments.at(-1)?.nextOffset, job.segments[1].nextOffset);
+      assert.is(taskOf(disk).segments.at(-1)?.nextOffset, task.segments[1].nextOffset);
     }),
     { numRuns: isQuick ? 100 : 1000 },
   );
