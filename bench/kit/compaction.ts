@@ -84,7 +84,7 @@ function measure(
       const step = running.next();
       if (round > 0) longestMs = Math.max(longestMs, performance.now() - sliceMs);
       if (!step.done) continue;
-      written = step.value.bytesWritten;
+      written = step.value.groups.reduce((sum, group) => sum + group.bytes, 0);
       break;
     }
     times.push(performance.now() - startMs);

@@ -53,7 +53,7 @@ import { segmentBases } from '../engine/log/recovery/inspection.ts';
 import { decodeAborted } from '../engine/log/segments/aborted-index.ts';
 import { offsetEntries, timeEntries } from '../engine/log/segments/index-check.ts';
 import { decodeProducers } from '../engine/log/segments/producer-snapshot.ts';
-import { type Corruption, walkSegment } from '../engine/log/segments/segment-walk.ts';
+import { type CorruptRange, walkSegment } from '../engine/log/segments/segment-walk.ts';
 import { FileDisk } from '../engine/platform/file-disk.ts';
 import { Decoder, readBody } from '../queue/core/codec.ts';
 import { EntryReader, FIRST_ENTRY, isQueueBatch } from '../queue/protocol/entries.ts';
@@ -285,7 +285,7 @@ function dumpRecords(bytes: Uint8Array, at: number, from: number, output: Output
 }
 
 function dumpCorruption(
-  { kind, position, bytes, fromOffset, toOffset, message }: Corruption,
+  { kind, position, bytes, fromOffset, toOffset, message }: CorruptRange,
   output: Output,
 ): void {
   const end = toOffset === -1 ? '' : ` to ${toOffset - 1}`;
@@ -371,7 +371,7 @@ function jsonField(name: string, data: Uint8Array | null): object {
 }
 
 /** A queue still uses the intact entries of a batch that does not match its checksum. */
-function dumpCorruptQueueBatch(file: DiskFile, { position, bytes }: Corruption, output: Output): void {
+function dumpCorruptQueueBatch(file: DiskFile, { position, bytes }: CorruptRange, output: Output): void {
   const start = file.read(position, Math.min(bytes, FIRST_ENTRY));
   if (start.length < FIRST_ENTRY || !isQueueBatch(start, 0)) return;
   const size = batchBytes(start, 0);

@@ -10,10 +10,10 @@ import { lockHolder } from '../engine/data-directory/directory-lock.ts';
 import { readSettings } from '../engine/data-directory/host-settings.ts';
 import { readMetadata } from '../engine/data-directory/metadata-reader.ts';
 import {
+  type FileProblem,
   type InspectedPartition,
   inspectBrokerFiles,
   inspectPartition,
-  type Problem,
 } from '../engine/log/recovery/inspection.ts';
 import { FileDisk } from '../engine/platform/file-disk.ts';
 import { type CommandContext, CommandError, ExitCode, type Terminal } from './command-line.ts';
@@ -57,7 +57,7 @@ async function verify(path: string, options: VerifyOptions, terminal: Terminal):
   const disk = new FileDisk(target.root);
   const progress = new ProgressLine(terminal);
   let problems = 0;
-  const report = (problem: Problem): void => {
+  const report = (problem: FileProblem): void => {
     problems += 1;
     terminal.out(
       options.json ? `${JSON.stringify(problemLine(target, problem))}\n` : problemText(target, problem),
@@ -114,7 +114,7 @@ interface FoundMetadata {
   readonly defaults?: PropertyValues;
   readonly image?: MetadataImage | undefined;
   /** Why the metadata cannot be read. */
-  readonly problem?: Problem;
+  readonly problem?: FileProblem;
   /** Why a voter's files are unusable, by its directory. */
   readonly voterProblems: Map<string, string>;
 }
@@ -177,12 +177,12 @@ function summaryText(inspected: InspectedPartition): string {
   return `${inspected.directory}: ${result}; offsets ${fromOffset} to ${toOffset} (exclusive), ${pluralize(segments, 'segment')}, ${contents}`;
 }
 
-function problemText({ root }: DirectoryPath, { file, position, message }: Problem): string {
+function problemText({ root }: DirectoryPath, { file, position, message }: FileProblem): string {
   const at = position === undefined ? '' : `, byte ${position}`;
   return `  ${join(root, file)}${at}: ${message}\n`;
 }
 
-function problemLine({ root }: DirectoryPath, { file, position, message }: Problem): object {
+function problemLine({ root }: DirectoryPath, { file, position, message }: FileProblem): object {
   return { problem: message, file: join(root, file), position: position ?? null };
 }
 

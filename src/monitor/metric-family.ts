@@ -1,11 +1,11 @@
-import type { Metric, Sample } from '../engine/common/observers.ts';
+import type { Metric, MetricSample } from '../engine/common/observers.ts';
 import { bucketEnd, percentiles } from '../engine/shared/metrics.ts';
 import type { BrokerReading, ClusterReading, PartitionReading } from './cluster-reader.ts';
 import type { RecentCounts } from './recent-counts.ts';
 
 /** A metric with all its samples, which are computed on demand. */
 export interface MetricFamily extends Metric {
-  samples(reading: ClusterReading, recent: RecentCounts): readonly Sample[];
+  samples(reading: ClusterReading, recent: RecentCounts): readonly MetricSample[];
 }
 
 type Measure<Subject> = (subject: Subject, reading: ClusterReading) => number | undefined;
@@ -25,7 +25,7 @@ export function clusterMetric(
   help: string,
   measure: (reading: ClusterReading) => number | undefined,
 ): MetricFamily {
-  const samples = (reading: ClusterReading): Sample[] => {
+  const samples = (reading: ClusterReading): MetricSample[] => {
     const value = measure(reading);
     return value === undefined ? [] : [{ labels: {}, value }];
   };
@@ -33,7 +33,7 @@ export function clusterMetric(
 }
 
 export function brokerMetric(name: string, help: string, measure: Measure<BrokerReading>): MetricFamily {
-  const samples = (reading: ClusterReading): Sample[] =>
+  const samples = (reading: ClusterReading): MetricSample[] =>
     reading.brokers.flatMap((broker) => {
       const value = measure(broker, reading);
       return value === undefined ? [] : [{ labels: { broker: String(broker.id) }, value }];
@@ -48,7 +48,7 @@ export function labelledBrokerMetric(
   help: string,
   measure: (broker: BrokerReading) => readonly (readonly [labelled: string, value: number])[],
 ): MetricFamily {
-  const samples = ({ brokers }: ClusterReading): Sample[] =>
+  const samples = ({ brokers }: ClusterReading): MetricSample[] =>
     brokers.flatMap((broker) =>
       measure(broker).map(([labelled, value]) => ({
         labels: { broker: String(broker.id), [label]: labelled },
@@ -64,8 +64,8 @@ export function partitionMetric(
   measure: Measure<PartitionReading>,
 ): MetricFamily {
   // Avoids an array per partition, because there may be very many.
-  const samples = (reading: ClusterReading): Sample[] => {
-    const found: Sample[] = [];
+  const samples = (reading: ClusterReading): MetricSample[] => {
+    const found: MetricSample[] = [];
     for (const partition of reading.partitions) {
       const value = measure(partition, reading);
       if (value !== undefined) found.push({ labels: partition.labels.own, value });
@@ -84,8 +84,8 @@ export function replicaMetric(
     add: (partition: PartitionReading, broker: number, value: number) => void,
   ) => void,
 ): MetricFamily {
-  const samples = (reading: ClusterReading): Sample[] => {
-    const found: Sample[] = [];
+  const samples = (reading: ClusterReading): MetricSample[] => {
+    const found: MetricSample[] = [];
     measure(reading, ({ labels }, broker, value) => found.push({ labels: labels.on(broker), value }));
     return found;
   };
@@ -98,7 +98,7 @@ export function topicMetric(
   help: string,
   counter: 'recordsIn' | 'bytesIn' | 'recordsOut' | 'bytesOut',
 ): MetricFamily {
-  const samples = ({ brokers, partitionById }: ClusterReading): Sample[] =>
+  const samples = ({ brokers, partitionById }: ClusterReading): MetricSample[] =>
     brokers.flatMap(({ id, replicas }) => {
       const sums = new Map<string, number>();
       for (const replica of replicas) {
@@ -112,7 +112,7 @@ export function topicMetric(
 
 /** A gauge for each partition that a group reads. */
 export function groupMetric(name: string, help: string, field: 'offset' | 'lag'): MetricFamily {
-  const samples = ({ groups }: ClusterReading): Sample[] =>
+  const samples = ({ groups }: ClusterReading): MetricSample[] =>
     groups.flatMap(({ group, partitions }) =>
       partitions.map((each) => ({
         labels: { consumergroup: group, topic: each.topic, partition: String(each.partition) },
@@ -135,7 +135,7 @@ export function latencyMetric(
   // Kafka measures in milliseconds, and Prometheus in seconds.
   const unitMs = name.endsWith('_seconds') ? 1000 : 1;
   const samplesOf = (broker: BrokerReading, recentOf: (name: string, counts: Uint32Array) => Uint32Array) =>
-    Array.from(timesOf(broker)).flatMap(([labelled, counts]): Sample[] => {
+    Array.from(timesOf(broker)).flatMap(([labelled, counts]): MetricSample[] => {
       const labels = { broker: String(broker.id), ...(label !== undefined && { [label]: labelled }) };
       const recent = recentOf(`${name} ${broker.incarnation} ${labelled}`, counts);
       const recentPercentiles = percentiles(recent);

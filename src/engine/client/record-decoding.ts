@@ -9,7 +9,7 @@ import {
   readLeaderEpoch,
   UnsupportedCompressionError,
 } from '../log/batch/record-batch.ts';
-import { MAX_DECOMPRESSED_BYTES, readRecords } from '../log/batch/record-batch-reader.ts';
+import { MAX_DECOMPRESSED_BATCH_BYTES, readRecords } from '../log/batch/record-batch-reader.ts';
 import { AbortedBatches } from '../log/batch/transaction-marker.ts';
 import type { FetchResponse } from '../shared/client-requests.ts';
 
@@ -78,9 +78,9 @@ export class RecordDecoder {
         return decompressed;
       },
     };
-    // A single batch may decompress to as much as MAX_DECOMPRESSED_BYTES, so the rest is left to the next
+    // A single batch may decompress to as much as MAX_DECOMPRESSED_BATCH_BYTES, so the rest is left to the next
     // call.
-    while (!this.isAtEnd && records.length < minRecords && decompressedBytes < MAX_DECOMPRESSED_BYTES) {
+    while (!this.isAtEnd && records.length < minRecords && decompressedBytes < MAX_DECOMPRESSED_BATCH_BYTES) {
       const at = this.#at;
       const end = at + batchBytes(bytes, at);
       const isIntact = matchesCrc(bytes, at);

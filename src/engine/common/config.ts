@@ -9,7 +9,9 @@ import {
 } from './kafka-settings.ts';
 import {
   DEFAULT_MESSAGE_BYTES,
+  KIB,
   MAX_LARGE_MESSAGE_BYTES,
+  MIB,
   MIN_PRODUCER_EXPIRATION_MS,
   MIN_SEGMENT_BYTES,
 } from './limits.ts';
@@ -55,8 +57,6 @@ interface Text {
   readonly help: string;
 }
 
-const KIB = 1024;
-const MIB = 1024 * KIB;
 const HOUR_MS = 3_600_000;
 const DAY_MS = 24 * HOUR_MS;
 /** Kafka uses 2^63 - 1 for "unlimited", which a JavaScript number cannot represent. */

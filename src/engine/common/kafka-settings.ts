@@ -2,7 +2,7 @@
 //
 // A type applies to the names that follow it. Its parentheses hold the valid values: ranges for numbers, otherwise a
 // pattern for the value or for each part of a list, which ignores case after `~`. `=` precedes the default, and `<` a
-// broker setting from which a topic inherits, the strongest first.
+// broker setting from which a topic inherits, in order of precedence.
 
 const TOPIC = `
 boolean(false): remote.storage.enable=false
@@ -315,7 +315,7 @@ export function topicNameOf(name: string): string {
   return kafkaSettings().topicNames.get(name) ?? name;
 }
 
-/** Returns the strongest broker setting that is the default of a topic setting, or else the name itself. */
+/** Returns the broker setting from which a topic setting inherits first, or else the name itself. */
 export function brokerNameOf(name: string): string {
   return kafkaSettings().topic.get(name)?.brokerNames[0] ?? name;
 }

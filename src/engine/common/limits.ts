@@ -122,19 +122,19 @@ export const HOT_WAIT_MS = 1;
 /** How often a busy broker or client yields to its event loop, for ports and timers. */
 export const YIELD_INTERVAL_MS = 2;
 
-/** The same during a sync, whose completion arrives through the event loop while producers wait for it. */
+/** The yield interval during a sync, whose completion arrives through the event loop while producers wait for it. */
 export const SYNC_YIELD_INTERVAL_MS = 0.25;
 
 /** With durability 'os', a write is synced after this time. */
 export const SYNC_INTERVAL_MS = 1_000;
 
 /**
- * More leader epochs than can start before the metadata is synced. An epoch must not start twice, or two
- * replicas could have different records in it.
+ * The most leader epochs that a power loss can take from the metadata. A start skips this many, because two replicas
+ * could have different records in an epoch that started twice.
  */
 export const MAX_LOST_EPOCHS = 1_000;
 
-/** Matches the size of Node's thread pool. */
+/** Syncs in progress per broker. Node's thread pool has this many threads. */
 export const MAX_CONCURRENT_SYNCS = 4;
 
 /**
@@ -182,7 +182,7 @@ export const MIN_RESTART_FREE_BYTES = 16 * MIB;
 /** With a smaller segment.bytes, a log would spend its time rolling segments. */
 export const MIN_SEGMENT_BYTES = 16 * KIB;
 
-/** Large enough to be worth a wake-up, and small enough for a core's first caches. */
+/** A producer's batch is large enough to be worth a wake-up, and small enough for a core's first caches. */
 export const DEFAULT_BATCH_BYTES = 128 * KIB;
 export const DEFAULT_PRODUCER_BUFFER_BYTES = 32 * MIB;
 
@@ -195,7 +195,7 @@ export const DEFAULT_DELIVERY_TIMEOUT_MS = 120_000;
 /** How long a leader waits for a commit before it returns REQUEST_TIMED_OUT; Kafka's request.timeout.ms. */
 export const DEFAULT_REQUEST_TIMEOUT_MS = 30_000;
 
-/** How much longer a client waits for that response before it resends the batch. */
+/** How long a client waits beyond a request's timeout before it resends the batch. */
 export const REQUEST_GRACE_MS = 1_000;
 
 /** How long a send may wait for space in the producer's buffer; Kafka's max.block.ms. */
@@ -267,7 +267,7 @@ export const FLUSH_TIMEOUT_MS = 2_000;
  */
 export const TICK_INTERVAL_MS = 200;
 
-/** The same for an idle broker without peers. A wake-up with cold caches costs 0.2 to 0.6 ms of CPU time. */
+/** The tick interval of an idle broker without peers. A wake-up with cold caches costs 0.2 to 0.6 ms of CPU time. */
 export const IDLE_TICK_INTERVAL_MS = 2_000;
 
 /**
@@ -276,7 +276,7 @@ export const IDLE_TICK_INTERVAL_MS = 2_000;
  * under load and about 30 threads competing for two cores, the longest gap was 1.9 seconds.
  */
 export const BROKER_SESSION_MS = 2_000;
-/** Long enough for two heartbeats. */
+/** The shortest session still covers two heartbeats. */
 export const MIN_BROKER_SESSION_MS = 500;
 
 /** The latency of each call under the 'slow' disk fault, as on a busy hard disk. */

@@ -36,14 +36,14 @@ export interface Metric {
   readonly aggregator?: 'max';
 }
 
-export interface Sample {
+export interface MetricSample {
   readonly labels: Readonly<Record<string, string>>;
   readonly value: number;
   /** Set if it differs from the metric's name, as for a sum or a count. */
   readonly metricName?: string;
 }
 
-type SampleSource = () => readonly Sample[] | Promise<readonly Sample[]>;
+type SampleSource = () => readonly MetricSample[] | Promise<readonly MetricSample[]>;
 
 /** The key is global, because a development server may load this package more than once. */
 const SOURCES = Symbol.for('tidemark.metric.sources');
@@ -106,8 +106,8 @@ function register(registry: MetricRegistry, { name, type, help, aggregator }: Me
   return sources;
 }
 
-function distinct(samples: readonly Sample[]): Sample[] {
-  const bySeries = new Map<string, Sample>();
+function distinct(samples: readonly MetricSample[]): MetricSample[] {
+  const bySeries = new Map<string, MetricSample>();
   for (const sample of samples) {
     const series = JSON.stringify([sample.metricName, sample.labels]);
     if (!bySeries.has(series)) bySeries.set(series, sample);

@@ -17,15 +17,16 @@ export function sinceEpochMs(time: WallTime): number {
   return time as unknown as number;
 }
 
-/** A smaller difference may come from reading the two clocks one after the other. */
-const MIN_STEP_MS = 20;
+/** The smallest jump that counts. A smaller difference may come from reading the two clocks one after the other. */
+const MIN_JUMP_MS = 20;
+/** A comparison of the two clocks that took longer is discarded. */
 const MAX_READ_MS = 5;
-const MAX_STEPS = 32;
+const MAX_JUMPS = 32;
 /** The tolerated clock skew of clients on other machines. */
 const MAX_SKEW_MS = 2_000;
 
 /** A jump of the wall clock: when it happened, and the offset from the steady clock since then. */
-interface Step {
+interface Jump {
   readonly sinceMs: number;
   readonly aheadMs: number;
 }
@@ -37,8 +38,8 @@ interface Step {
 export class SteadyClock {
   readonly #clock: { nowMs(): number; wallClock(): WallTime };
   readonly #originMs: number;
-  /** The last step is current. Earlier ones are needed to convert times stored before it. */
-  readonly #steps: Step[] = [{ sinceMs: Number.NEGATIVE_INFINITY, aheadMs: 0 }];
+  /** The last jump is current. Earlier ones are needed to convert times stored before it. */
+  readonly #jumps: Jump[] = [{ sinceMs: Number.NEGATIVE_INFINITY, aheadMs: 0 }];
   #lastTickMs: number;
 
   constructor(clock: { nowMs(): number; wallClock(): WallTime }) {
@@ -63,9 +64,9 @@ export class SteadyClock {
     const jumpMs = aheadMs - this.aheadMs;
     const sinceMs = this.#lastTickMs;
     this.#lastTickMs = nowMs;
-    if (Math.abs(jumpMs) < MIN_STEP_MS) return 0;
-    this.#steps.push({ sinceMs, aheadMs });
-    if (this.#steps.length > MAX_STEPS) this.#steps.shift();
+    if (Math.abs(jumpMs) < MIN_JUMP_MS) return 0;
+    this.#jumps.push({ sinceMs, aheadMs });
+    if (this.#jumps.length > MAX_JUMPS) this.#jumps.shift();
     return jumpMs;
   }
 
@@ -79,8 +80,8 @@ export class SteadyClock {
     const wallMs = sinceEpochMs(time);
     if (wallMs <= 0) return wallMs;
     const nowMs = this.nowMs();
-    for (let index = this.#steps.length - 1; index >= 0; index--) {
-      const { sinceMs, aheadMs } = this.#steps[index];
+    for (let index = this.#jumps.length - 1; index >= 0; index--) {
+      const { sinceMs, aheadMs } = this.#jumps[index];
       const ms = wallMs - aheadMs;
       if (ms >= sinceMs - MAX_SKEW_MS && ms <= nowMs + MAX_SKEW_MS) return Math.min(ms, nowMs);
     }
@@ -89,6 +90,6 @@ export class SteadyClock {
 
   /** How far the wall clock is ahead of this one. It changes with each jump that `tick` detects. */
   get aheadMs(): number {
-    return this.#steps[this.#steps.length - 1].aheadMs;
+    return this.#jumps[this.#jumps.length - 1].aheadMs;
   }
 }

@@ -198,7 +198,7 @@ export class DataDirectory {
     if (this.isKept) await storeSettings(this.path as string, settings);
   }
 
-  /** Returns the error of a failed start. It may have written to a backup, which the user would think unchanged. */
+  /** Adds a warning to the error of a failed start, if that start has turned a backup into a data directory. */
   startError(cause: unknown): unknown {
     if (!this.isRestored || !(cause instanceof TidemarkError)) return cause;
     const message = `${cause.message} The backup ${this.path} has become a data directory all the same. It can be started again, but later backups need another target.`;
@@ -301,7 +301,7 @@ async function openTemporary(
   durability: Durability | undefined,
   voterIds: readonly number[],
 ): Promise<DataDirectory> {
-  const path = guarded('created', join(tmpdir(), 'tidemark-...'), () => makeTemporaryDirectory());
+  const path = guarded('created', join(tmpdir(), 'tidemark-...'), makeTemporaryDirectory);
   void sweepTemporaryDirectories().catch(() => undefined);
   const cluster = newClusterFile(voterIds);
   const close = onceAndAtExit(

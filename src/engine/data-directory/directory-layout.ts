@@ -118,7 +118,7 @@ export function layoutAt(
   };
 }
 
-/** Returns the id of a broker's directory. Kafka keeps it in the same file. */
+/** Returns the id in a broker's meta.properties, and creates that file if it is missing. */
 export async function identify(layout: DirectoryLayout, clusterId: string, nodeId: number): Promise<string> {
   const disk = layout.disk(nodeId);
   try {
@@ -129,11 +129,13 @@ export async function identify(layout: DirectoryLayout, clusterId: string, nodeI
       if (layout.lock === undefined) replaceFileNow(disk, META_PROPERTIES_FILE, properties);
       else await replaceFile(disk, META_PROPERTIES_FILE, properties);
       return directoryId;
-    } else if (found.clusterId !== clusterId) {
+    }
+    if (found.clusterId !== clusterId) {
       throw invalidDirectoryError(
         `The directory ${disk.locate('')} belongs to cluster ${found.clusterId}, not to ${clusterId}. Put back the right directory, or the right ${CLUSTER_FILE} if that was replaced.`,
       );
-    } else if (found.nodeId !== nodeId) {
+    }
+    if (found.nodeId !== nodeId) {
       throw invalidDirectoryError(
         `The directory ${disk.locate('')} belongs to broker ${found.nodeId}, not to broker ${nodeId}. Put the directories back as they were.`,
       );
@@ -180,7 +182,7 @@ async function makeBrokerDirectory(path: string, isDurable: boolean, id: number)
   if (isDurable) await new FileDisk(path).syncDirectory('');
 }
 
-function brokersIn(path: string): number[] {
+export function brokersIn(path: string): number[] {
   return readdirSync(path, { withFileTypes: true })
     .filter((entry) => !entry.isFile())
     .flatMap(({ name }) => BROKER_NAME.exec(name)?.[1] ?? [])
@@ -234,6 +236,7 @@ const reasons: Readonly<Record<string, string>> = {
   ENOTDIR: 'a part of the path is a file; dataDir must be a directory',
 };
 
+/** Runs `action`, and turns its errors into the message that `path` could not be `done`. */
 export function guarded<T>(done: string, path: string, action: () => T): T {
   try {
     return action();

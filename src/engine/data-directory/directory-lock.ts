@@ -213,10 +213,10 @@ export function readHolder(directory: string): Holder | undefined {
   return decodeHolder(readLock(join(directory, LOCK_NAME))?.text ?? '');
 }
 
-type Conflict = { readonly other: Holder; readonly state: HolderState } | { readonly other: 'unknown' };
+type Conflict = { readonly other: Holder; readonly state: HolderState } | 'contended';
 
 /**
- * Acquires the lock, or returns its live holder. Returns 'unknown' if other processes kept winning the race.
+ * Acquires the lock, or returns its live holder. Returns 'contended' if other processes kept winning the race.
  */
 async function tryAcquire(path: string, holder: Holder, silenceMs: number): Promise<Conflict | undefined> {
   for (let attempt = 0; attempt < MAX_ATTEMPTS; attempt++) {
@@ -237,7 +237,7 @@ async function tryAcquire(path: string, holder: Holder, silenceMs: number): Prom
     const conflict = await replaceDead(path, seen, found, holder, silenceMs);
     if (conflict !== 'again') return conflict;
   }
-  return { other: 'unknown' };
+  return 'contended';
 }
 
 /** Replaces the lock of a dead process, unless another process was faster. */
@@ -252,8 +252,8 @@ async function replaceDead(
   const conflict = await tryAcquire(takeoverLock, holder, silenceMs);
   if (conflict !== undefined) return conflict;
   try {
-    // The previous holder of this second lock replaced the first one before it released the second. Or the
-    // holder of the first one, on another machine, has resumed.
+    // Another process may have finished its takeover before this one got the takeover lock. Or a holder on another
+    // machine has resumed.
     const now = readLock(path);
     if (now?.text !== seen.text || now.touchedMs !== seen.touchedMs) return 'again';
     await replaceAtomically(path, encodeHolder(holder));
@@ -356,7 +356,7 @@ async function writeNew(path: string, text: string): Promise<void> {
 
 function lockedError(directory: string, conflict: Conflict): TidemarkError {
   const code = 'DATA_DIRECTORY_LOCKED';
-  if (!('state' in conflict)) {
+  if (conflict === 'contended') {
     const message = `The data directory ${directory} is being locked by other processes at this moment. Try again.`;
     return new LockTakenError('another process', message);
   }

@@ -1,5 +1,5 @@
-// settings.json: the options with which the directory was last hosted. What a host omits stays as it is.
-// With the defaults instead, a command could delete records that the application retains.
+// settings.json: the options with which the directory was last hosted. A host that omits an option gets the
+// stored one. Otherwise a command that runs with the defaults could delete records that the application retains.
 import { join } from 'node:path';
 import { isPlainObject } from '../common/errors.ts';
 import { writeFileAtomically } from './cluster-file.ts';

@@ -104,9 +104,8 @@ export function encodeHolder(holder: Holder): string {
 /** Returns undefined if the text is not a lock. */
 export function decodeHolder(text: string): Holder | undefined {
   try {
-    const { pid, startTime, boot, namespace, host, socket, token, secret, directory } = JSON.parse(
-      text,
-    ) as Holder;
+    const found = JSON.parse(text) as Holder;
+    const { pid, startTime, boot, namespace, host, socket, token, secret, directory } = found;
     const isValid =
       Number.isInteger(pid) &&
       pid > 0 &&

@@ -9,6 +9,7 @@ import { isProposal, type RaftEntry } from '../core/raft/index.ts';
 import { MemoryDisk } from '../log/files/memory-disk.ts';
 import { QUORUM_DIRECTORY, type QuorumState, QuorumStoreError } from '../log/quorum-store.ts';
 import { CLUSTER_FILE, decodeClusterFile } from './cluster-file.ts';
+import { brokerName, brokersIn } from './directory-layout.ts';
 import { openVoterFiles } from './voter-files.ts';
 
 /** Reads are retried, because a running voter may change its files meanwhile. */
@@ -30,8 +31,9 @@ export async function readMetadata(
   const file = join(dataDirectory, CLUSTER_FILE);
   const { clusterId } = decodeClusterFile(readFileSync(file, 'utf8'), file);
   let best: { readonly state: QuorumState; readonly directory: string } | undefined;
-  for (const broker of brokersWithVoters(dataDirectory)) {
-    const directory = voterPath(dataDirectory, broker);
+  for (const broker of brokersIn(dataDirectory).sort((one, other) => one - other)) {
+    const directory = join(dataDirectory, brokerName(broker), QUORUM_DIRECTORY);
+    if (!statSync(directory, { throwIfNoEntry: false })?.isDirectory()) continue;
     try {
       const state = await readVoterFiles(directory, clusterId, broker);
       if (best === undefined || reachesFurther(state, best.state)) best = { state, directory };
@@ -42,18 +44,6 @@ export async function readMetadata(
     }
   }
   return best === undefined ? undefined : imageOf(best.state, best.directory);
-}
-
-function brokersWithVoters(dataDirectory: string): number[] {
-  const ids = readdirSync(dataDirectory).flatMap((name) => /^broker-([1-9]\d*)$/.exec(name)?.[1] ?? []);
-  return ids
-    .map(Number)
-    .filter((id) => statSync(voterPath(dataDirectory, id), { throwIfNoEntry: false })?.isDirectory())
-    .sort((one, other) => one - other);
-}
-
-function voterPath(dataDirectory: string, broker: number): string {
-  return join(dataDirectory, `broker-${broker}`, QUORUM_DIRECTORY);
 }
 
 /** Opens a copy of the files as the voter would open them, so that repairs change only the copy. */
@@ -92,8 +82,8 @@ function copyToMemory(directory: string): MemoryDisk {
   const names = readdirSync(directory, { withFileTypes: true })
     .filter((entry) => entry.isFile())
     .map(({ name }) => name);
-  const ranks = (name: string): number => (name.endsWith('.log') ? 0 : 1);
-  for (const name of names.sort((one, other) => ranks(one) - ranks(other))) {
+  const rank = (name: string): number => (name.endsWith('.log') ? 0 : 1);
+  for (const name of names.sort((one, other) => rank(one) - rank(other))) {
     const bytes = readFileSync(join(directory, name));
     const file = disk.open(`${QUORUM_DIRECTORY}/${name}`, 'create');
     file.write(0, [bytes]);

@@ -21,11 +21,9 @@ import { newUuid } from '../platform/random.ts';
 const VOTER_ID = 'voter-id';
 const VOTER_ID_FILE = `${QUORUM_DIRECTORY}/${VOTER_ID}`;
 
-/** The state file of the QuorumStore. After a clean shutdown it contains the end of the log. */
-
 /** The new name of a corrupt voter directory, followed by a random number. */
 const CORRUPT_PREFIX = `${QUORUM_DIRECTORY}.damaged-`;
-/** Eight hexadecimal digits. No partition has such a long number. */
+/** That random number. It is too long to be mistaken for the number of a partition. */
 const ASIDE_NUMBER = /^[0-9a-f]{8}$/;
 
 const UUID = /^[\w-]{22}$/;

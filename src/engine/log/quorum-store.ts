@@ -33,7 +33,7 @@ import { readRecords } from './batch/record-batch-reader.ts';
 import { BatchWriter, type RecordData, singleRecordBatchBytes } from './batch/record-batch-writer.ts';
 import { readWhole, replaceFile, replaceFileNow } from './files/checkpoint-files.ts';
 import type { Disk } from './files/disk.ts';
-import { baseOffsetsIn, LOG_SUFFIX, partitionDirectory, segmentFile } from './files/file-names.ts';
+import { baseOffsetsIn, LOG_SUFFIX, partitionDirectory, segmentPath } from './files/file-names.ts';
 import { OpenFiles } from './files/open-files.ts';
 import { openLog, type RecoveryCut } from './recovery/open-log.ts';
 import { findValidBatch } from './segments/scan.ts';
@@ -89,7 +89,7 @@ export class QuorumStoreError extends Error {
 }
 
 /** The contents of `quorum-state`. */
-interface StoredState {
+interface StateFile {
   readonly hardState: HardState;
   /**
    * The last index of the log at a clean shutdown, otherwise undefined. If the log ends before it, entries
@@ -106,7 +106,7 @@ export class QuorumStore {
   readonly #log: SegmentLog;
   readonly #settings: QuorumStoreSettings;
   /** The current contents of `quorum-state`. */
-  #stored: StoredState | undefined;
+  #stored: StateFile | undefined;
   /** The error of a sync that nothing has waited for. */
   #failure: unknown;
 
@@ -114,7 +114,7 @@ export class QuorumStore {
     files: OpenFiles,
     log: SegmentLog,
     state: QuorumState,
-    stored: StoredState | undefined,
+    stored: StateFile | undefined,
     settings: QuorumStoreSettings,
   ) {
     this.#files = files;
@@ -171,7 +171,7 @@ export class QuorumStore {
     const log = this.#log;
     const { isDurable, mayLoseUrgent = false } = this.#settings;
     const latest = hardState ?? this.#stored?.hardState;
-    // The file may also still have the `lastIndex` of the last clean shutdown.
+    // The `lastIndex` of the last clean shutdown must leave the file before the log changes.
     const isStale = hardState !== undefined || this.#stored?.lastIndex !== undefined;
     if (latest !== undefined && isStale) await this.#writeState({ hardState: latest, lastIndex: undefined });
     const isOwn = restartAt === undefined;
@@ -215,8 +215,8 @@ export class QuorumStore {
   }
 
   /**
-   * Drops one entry at a time, and syncs. An entry says that those before it were synced, so one that survived a power
-   * loss beyond a gap would make the log look corrupt. Only the few uncommitted entries are ever dropped.
+   * Drops the last entry and syncs, until the log ends at `from`. Each entry records how far the log was synced. If a
+   * power loss kept it but dropped an earlier one, the log would look corrupt. Only the few uncommitted entries go.
    */
   async #truncate(from: number): Promise<void> {
     const log = this.#log;
@@ -226,7 +226,7 @@ export class QuorumStore {
     } while (log.leo > from);
   }
 
-  async #writeState(stored: StoredState): Promise<void> {
+  async #writeState(stored: StateFile): Promise<void> {
     this.#stored = stored;
     await this.#replace(STATE_FILE, encodeState(stored, this.#settings));
   }
@@ -264,7 +264,7 @@ function encodeBatch(
   for (const [key, value] of records) writer.tryAppend(timestampMs, key, value);
   writer.finishWithCrc(crc32c);
   const batch = writer.bytesView();
-  // The checksum covers neither field, because brokers write both into producers' batches.
+  // The CRC covers neither field, so it stays valid.
   writeBaseOffset(batch, 0, offset);
   writeLeaderEpoch(batch, 0, term);
   return batch;
@@ -348,10 +348,8 @@ async function openEntries(
   if (faultAt !== undefined && !wasSynced(files, faultAt))
     opened = await openLog(files, { ...settings, syncedEnd: faultAt });
   const { log, corruption, cuts } = opened;
-  if (log === undefined) {
-    const { file = QUORUM_DIRECTORY, position = 0, message = 'It cannot be read.' } = corruption ?? {};
-    throw corruptLogError(files, file, position, message);
-  }
+  if (log === undefined)
+    throw corruptLogError(files, corruption.file, corruption.position, corruption.message);
   if (snapshot !== undefined && !isOwn) restartIfObsolete(log, snapshot);
   return { log, cuts };
 }
@@ -363,7 +361,7 @@ async function openEntries(
 function wasSynced(files: OpenFiles, index: number): boolean {
   const bases = baseOffsetsIn(files.list(QUORUM_DIRECTORY), LOG_SUFFIX);
   for (const base of bases) {
-    const file = files.get(`${QUORUM_DIRECTORY}/${segmentFile(base, LOG_SUFFIX)}`);
+    const file = files.get(segmentPath(QUORUM_DIRECTORY, base, LOG_SUFFIX));
     for (
       let at = findValidBatch(file, 0, index);
       at !== undefined;
@@ -502,15 +500,12 @@ export function decodeChecked(bytes: Uint8Array): string | undefined {
   return encodeChecked(line).equals(bytes) ? line : undefined;
 }
 
-function encodeState(
-  { hardState, lastIndex }: StoredState,
-  { clusterId, self }: QuorumStoreSettings,
-): Buffer {
+function encodeState({ hardState, lastIndex }: StateFile, { clusterId, self }: QuorumStoreSettings): Buffer {
   const { id, directoryId } = self;
   return encodeChecked(JSON.stringify({ version: 1, clusterId, id, directoryId, ...hardState, lastIndex }));
 }
 
-function readState(disk: Disk, { clusterId, self }: QuorumStoreSettings): StoredState | undefined {
+function readState(disk: Disk, { clusterId, self }: QuorumStoreSettings): StateFile | undefined {
   const path = `${QUORUM_DIRECTORY}/${STATE_FILE}`;
   const bytes = readWhole(disk, path);
   if (bytes === undefined) return undefined;

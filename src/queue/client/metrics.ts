@@ -1,5 +1,10 @@
 // A queue's metrics in the caller's prom-client registry. The only label that a user chooses is the queue's name.
-import { addMetric, type Metric, type MetricRegistry, type Sample } from '../../engine/common/observers.ts';
+import {
+  addMetric,
+  type Metric,
+  type MetricRegistry,
+  type MetricSample,
+} from '../../engine/common/observers.ts';
 import type { Clock } from '../../engine/platform/ports.ts';
 import { QUEUE_JOBS, QUEUE_OLDEST_WAITING } from '../core/gauges.ts';
 import { JOB_STATES } from '../core/job.ts';
@@ -22,7 +27,7 @@ class Histogram {
     this.#sumSeconds += seconds;
   }
 
-  samples(name: string, queue: string): Sample[] {
+  samples(name: string, queue: string): MetricSample[] {
     let count = 0;
     const buckets = Array.from(this.#counts, (inBucket, bucket) => {
       count += inBucket;
@@ -50,7 +55,7 @@ export class Counters {
 const countersByRegistry = new WeakMap<MetricRegistry, Map<string, Counters>>();
 
 interface ProcessMetric extends Metric {
-  samples(counters: Counters, queue: string): Sample[];
+  samples(counters: Counters, queue: string): MetricSample[];
 }
 
 function counter(name: string, help: string, field: 'sent' | 'lostLeases'): ProcessMetric {

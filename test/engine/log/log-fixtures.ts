@@ -45,7 +45,7 @@ export async function tryOpen(options: TestLogOptions = {}): Promise<OpenedLog> 
 export async function openTestLog(options: TestLogOptions = {}): Promise<TestLog> {
   const disk = options.disk ?? new MemoryDisk();
   const opened = await tryOpen({ ...options, disk });
-  if (opened.log === undefined) throw new Error(`the log is corrupt: ${opened.corruption?.message}`);
+  if (opened.log === undefined) throw new Error(`the log is corrupt: ${opened.corruption.message}`);
   return { disk, log: opened.log, opened };
 }
 

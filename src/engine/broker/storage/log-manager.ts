@@ -285,12 +285,12 @@ export class LogManager {
 
   /** Stores a few segments at a time: after an unclean shutdown there may be very many. */
   async #storeSealed(replica: Replica, log: SegmentLog): Promise<void> {
-    let left = isWorthStoring(log) ? log.unstored.length : 0;
+    let left = isWorthStoring(log) ? log.unindexedSegments.length : 0;
     do {
       const part = Math.min(left, STEPS_PER_YIELD);
       await this.#maybeYield(Math.max(part, 1));
       if (replica.state !== 'online') return;
-      await log.store(log.unstored.slice(0, part));
+      await log.syncSealedSegments(log.unindexedSegments.slice(0, part));
       left -= part;
     } while (left > 0);
   }
@@ -347,7 +347,8 @@ export class LogManager {
    */
   async #storeProducers(replicas: readonly Replica[]): Promise<void> {
     for (const { replica, log } of this.#persistentLogs())
-      if (replicas.includes(replica)) await this.#corruptSegments.guard(replica, () => log.store([]));
+      if (replicas.includes(replica))
+        await this.#corruptSegments.guard(replica, () => log.syncSealedSegments([]));
   }
 
   async #followLogStarts(): Promise<void> {
@@ -432,13 +433,13 @@ function syncedStartOf(replica: Replica): number {
  * A few small segments are quick to scan, and retention may drop them before the next start: storing them
  * saves little.
  */
-function isWorthStoring({ unstored, config }: SegmentLog): boolean {
-  const bytes = unstored.reduce((sum, segment) => sum + segment.bytes, 0);
+function isWorthStoring({ unindexedSegments, config }: SegmentLog): boolean {
+  const bytes = unindexedSegments.reduce((sum, segment) => sum + segment.bytes, 0);
   const enoughBytes = Math.min(
     INDEX_THRESHOLD_BYTES,
     INDEX_THRESHOLD_FULL_SEGMENTS * config['segment.bytes'],
   );
-  return bytes >= enoughBytes || unstored.length >= INDEX_THRESHOLD_SEGMENTS;
+  return bytes >= enoughBytes || unindexedSegments.length >= INDEX_THRESHOLD_SEGMENTS;
 }
 
 /** How many logs each check covers, round-robin. One takes microseconds, but there may be thousands. */

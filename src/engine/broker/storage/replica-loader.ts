@@ -304,9 +304,8 @@ export class ReplicaLoader {
       keepsCorruptBatches: keepsCorruptBatches(assignment.config, assignment.info, this.#brokerId),
     };
     const { log, corruption, cuts } = await openLog(this.disk, settings, (...file) => scans.scan(...file));
-    if (log !== undefined && corruption === undefined)
-      return this.#finishOpen(assignment, log, [...before, ...cuts]);
-    const message = `${this.disk.locate(corruption?.file ?? directory)} is corrupt at byte ${corruption?.position}, from offset ${corruption?.fromOffset} on: ${corruption?.message}`;
+    if (log !== undefined) return this.#finishOpen(assignment, log, [...before, ...cuts]);
+    const message = `${this.disk.locate(corruption.file)} is corrupt at byte ${corruption.position}, from offset ${corruption.fromOffset} on: ${corruption.message}`;
     return this.#reject({ assignment, message, corruption });
   }
 

@@ -52,7 +52,7 @@ export interface Manifest {
   readonly replicas: readonly string[];
 }
 
-export type Move = readonly [from: string, to: string];
+export type FileMove = readonly [from: string, to: string];
 
 export function filesOf({ files, logs }: Manifest): BackupFile[] {
   return [...files, ...Object.values(logs).flat()];
@@ -114,7 +114,7 @@ export async function restoreBackup(root: string): Promise<void> {
 /** Commits an update whose files are written and synced, and finishes it. */
 export async function commitUpdate(
   root: string,
-  moves: readonly Move[],
+  moves: readonly FileMove[],
   removals: readonly string[],
 ): Promise<void> {
   // The directories come first, so that a full disk fails before the commit.
@@ -129,7 +129,7 @@ export async function commitUpdate(
 /** Finishes a committed update, and discards any other. It can be repeated after a crash at any point. */
 export async function finishUpdate(root: string): Promise<void> {
   if (!existsSync(join(root, UPDATE_DIRECTORY))) return;
-  const moves = readJson<Move[]>(join(root, MOVES_FILE));
+  const moves = readJson<FileMove[]>(join(root, MOVES_FILE));
   if (moves !== undefined) {
     await syncDirectories(root, [MOVES_FILE]);
     const removals = readJson<string[]>(join(root, REMOVALS_FILE)) ?? [];
@@ -141,7 +141,7 @@ export async function finishUpdate(root: string): Promise<void> {
     // The removals are not repeated after the moves: on a disk that ignores case, they could hit a new file.
     await rm(join(root, REMOVALS_FILE), { force: true });
     await syncDirectories(root, [REMOVALS_FILE]);
-    // There, an old directory would also give its spelling to a new one.
+    // On a disk that ignores case, a new topic `Orders` would otherwise reuse the empty directory of `orders`.
     await removeEmptyDirectories(root, '');
     await makeDirectories(root, parentsOf(moves));
     for (const [from, to] of moves)
@@ -201,7 +201,7 @@ function requireRelative(root: string, paths: readonly string[]): void {
     );
 }
 
-function parentsOf(moves: readonly Move[]): Set<string> {
+function parentsOf(moves: readonly FileMove[]): Set<string> {
   return new Set(moves.map(([, to]) => dirname(to)));
 }
 

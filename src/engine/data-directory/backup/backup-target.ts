@@ -9,12 +9,12 @@ import {
   type BackupFile,
   type BackupSegment,
   commitUpdate,
+  type FileMove,
   filesOf,
   finishUpdate,
   isBackup,
   MANIFEST_FILE,
   type Manifest,
-  type Move,
   readManifest,
   sizesIn,
   UPDATE_DIRECTORY,
@@ -125,7 +125,7 @@ export class BackupTarget {
   /** Replaces the earlier backup with the files that were added or kept. */
   async commit(manifest: Manifest): Promise<void> {
     await this.write(MANIFEST_FILE, Buffer.from(`${JSON.stringify(manifest)}\n`));
-    const moves = Array.from(this.#sources, ([to, from]): Move => [from, to]).filter(
+    const moves = Array.from(this.#sources, ([to, from]): FileMove => [from, to]).filter(
       ([from, to]) => from !== to,
     );
     const used = new Set([...this.#sources].flat());

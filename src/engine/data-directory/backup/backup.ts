@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { TidemarkError } from '../../common/errors.ts';
 import type { BackupOptions, BackupResult } from '../../common/status-types.ts';
 import { diskErrorHint } from '../../log/files/disk.ts';
-import { LOG_SUFFIX, segmentFile } from '../../log/files/file-names.ts';
+import { LOG_SUFFIX, segmentPath } from '../../log/files/file-names.ts';
 import { newUuid } from '../../platform/random.ts';
 import { abortable } from '../../platform/timers.ts';
 import { type ClusterCut, type CutRequest, logKey, type PartitionCut } from '../../shared/backup-cut.ts';
@@ -20,7 +20,7 @@ const MAX_CUTS = 3;
 /** One file is read while another is synced. More would take Node's four I/O threads from the brokers' syncs. */
 const CONCURRENT_COPIES = 2;
 /** A smaller last segment is written again with the new batches, so that frequent backups leave few files. */
-const MIN_SEGMENT_BYTES = 64 << 10;
+const MIN_FINAL_SEGMENT_BYTES = 64 << 10;
 
 /** A running cluster, in this process or in another one on this machine. */
 export interface BackupSource {
@@ -70,7 +70,7 @@ function storageError(path: string, cause: unknown): unknown {
   const hint = diskErrorHint({ code });
   return new TidemarkError(
     'KAFKA_STORAGE_ERROR',
-    `The backup to ${path} has failed (${message}). That has not damaged an earlier backup there. ${hint} and try again, or use another directory.`,
+    `The backup to ${path} has failed (${message}). An earlier backup there is intact. ${hint} and try again, or use another directory.`,
     { cause },
   );
 }
@@ -190,11 +190,11 @@ class BackupRun {
 
 /** Returns the segments that the next backup continues after. */
 function finalOf(segments: readonly BackupSegment[]): readonly BackupSegment[] {
-  return (segments.at(-1)?.bytes ?? 0) < MIN_SEGMENT_BYTES ? segments.slice(0, -1) : segments;
+  return (segments.at(-1)?.bytes ?? 0) < MIN_FINAL_SEGMENT_BYTES ? segments.slice(0, -1) : segments;
 }
 
 function pathOf(log: PartitionCut, baseOffset: number): string {
-  return `${directoryOf(log, log.leader)}/${segmentFile(baseOffset, LOG_SUFFIX)}`;
+  return segmentPath(directoryOf(log, log.leader), baseOffset, LOG_SUFFIX);
 }
 
 function lostDirectoryError(path: string): TidemarkError {

@@ -130,7 +130,7 @@ class BatchCheck {
     return at;
   }
 
-  /** If the last batch has the epoch that its offset had at the cut, all before it are those of the cut too. */
+  /** Checks that the log was not truncated and rewritten since the cut: its last batch would have another epoch. */
   finish(): SegmentSummary {
     const epoch = new EpochList(this.#log.epochs).at(this.#nextOffset - 1);
     if (epoch !== -1 && epoch !== this.#epoch)

@@ -12,7 +12,7 @@ import {
   readRecordCount,
   UnsupportedCompressionError,
 } from './record-batch.ts';
-import { type Decompress, MAX_DECOMPRESSED_BYTES } from './record-batch-reader.ts';
+import { type Decompress, MAX_DECOMPRESSED_BATCH_BYTES } from './record-batch-reader.ts';
 
 /** Available in zlib from Node 22.15 on. */
 interface Zstd {
@@ -21,13 +21,13 @@ interface Zstd {
 }
 
 /**
- * Gzip's output is assembled from chunks. A single chunk for all of it saves a third of the time. The minimum
- * bounds their number if the trailer understates the size.
+ * zlib assembles its output from chunks, and a single chunk saves a third of the time. The chunk size comes from the
+ * gzip trailer, which may lie, so it is bounded.
  */
 const MIN_GZIP_CHUNK_BYTES = 4_000;
 const MAX_GZIP_CHUNK_BYTES = 1 << 20;
 
-/** A megabyte of empty gzip blocks takes over 100 ms, because each can bring its own Huffman codes. */
+/** The cost of one byte of gzip or zstd. A megabyte of empty blocks with their own Huffman codes takes over 100 ms. */
 const HUFFMAN_INPUT_COST = 16;
 
 const ZSTD_MAGIC = [0x28, 0xb5, 0x2f, 0xfd];
@@ -76,7 +76,7 @@ export const decompressAny: Decompress = (codec, bytes, limitBytes) => {
   return zstdDecompressSync(bytes, { maxOutputLength: limitBytes });
 };
 
-/** Returns how many bytes of output take as long to decompress as the slowest input of this size. */
+/** The worst-case cost of decompressing this input, in equivalent output bytes. */
 export function inputCostOf(codec: number, inputBytes: number): number {
   return codec === CODECS.gzip || codec === CODECS.zstd ? HUFFMAN_INPUT_COST * inputBytes : inputBytes;
 }
@@ -90,7 +90,7 @@ export function checkRecords(
   bytes: Uint8Array,
   at: number,
   decompressed = { bytes: 0 },
-  limitBytes = MAX_DECOMPRESSED_BYTES,
+  limitBytes = MAX_DECOMPRESSED_BATCH_BYTES,
 ): number {
   const codec = codecOf(readAttributes(bytes, at));
   const count = readRecordCount(bytes, at);

@@ -51,8 +51,8 @@ export interface BatchReadOptions {
 }
 
 /** A batch of a few KiB may decompress into gigabytes. This limit is 64 times the usual largest batch. */
-export const MAX_DECOMPRESSED_BYTES = 64 << 20;
-/** Slabs of half the size cost 5 ns more for each record, and larger ones save nothing. */
+export const MAX_DECOMPRESSED_BATCH_BYTES = 64 << 20;
+/** With half this size, each record costs 5 ns more. Larger slabs save nothing. */
 const SLAB_BYTES = 32 << 10;
 const WORD_BYTES = 8;
 const noHeaders: readonly DecodedHeader[] = Object.freeze([]);
@@ -84,7 +84,7 @@ export function readRecords(
   // the use.
   const header = new Uint8Array(BATCH_HEADER_BYTES);
   header.set(bytes.subarray(at, Math.min(end, at + BATCH_HEADER_BYTES)));
-  const fault = checkBatch(header, 0, end - at, Number.MAX_SAFE_INTEGER);
+  const fault = checkBatch(header, 0, end - at);
   if (fault !== 0) throw new CorruptBatchError(batchFaultMessage(fault));
   const attributes = readAttributes(header, 0);
   const next = nextOffset(header, 0);
@@ -98,7 +98,7 @@ export function readRecords(
 }
 
 function decompressSection(codec: number, section: Uint8Array, options: BatchReadOptions): Uint8Array {
-  const { decompress, maxDecompressedBytes = MAX_DECOMPRESSED_BYTES } = options;
+  const { decompress, maxDecompressedBytes = MAX_DECOMPRESSED_BATCH_BYTES } = options;
   if (decompress === undefined) {
     throw new UnsupportedCompressionError(
       `Batches compressed with ${CODEC_NAMES[codec]} cannot be read here.`,

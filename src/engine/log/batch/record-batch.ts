@@ -211,7 +211,7 @@ export function checkBatch(
   bytes: Uint8Array,
   at: number,
   available: number,
-  maxBytes: number,
+  maxBytes = Number.MAX_SAFE_INTEGER,
 ): BatchFault | 0 {
   if (available < BATCH_HEADER_BYTES) return BatchFault.HEADER_TRUNCATED;
   // The magic byte is checked first, because it defines the layout of the other fields.
@@ -309,7 +309,7 @@ export function copyOf(extents: readonly Extent[]): Uint8Array<ArrayBuffer> {
 export const BatchFault = {
   /** Normal at the end of a read, which then has to be repeated with more bytes. */
   HEADER_TRUNCATED: 1,
-  /** Also normal at the end of a read. */
+  /** Normal at the end of a read, like HEADER_TRUNCATED. */
   BODY_TRUNCATED: 2,
   OLD_FORMAT: 3,
   LENGTH_TOO_SMALL: 4,

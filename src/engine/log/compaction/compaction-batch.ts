@@ -1,6 +1,7 @@
 import { Buffer } from 'node:buffer';
 import { crc32c } from '../../../../native-free/crc32c/index.ts';
 import type { AbortedTransaction } from '../../common/types.ts';
+import { sequenceAfter } from '../../core/replication/producer-states.ts';
 import { compress, decompress } from '../batch/codecs.ts';
 import {
   BATCH_HEADER_BYTES,
@@ -35,8 +36,6 @@ import { firstEndingAt } from '../segments/aborted-index.ts';
 import type { KeyOffsets } from './compaction-keys.ts';
 import { RecordWalker, sectionOf } from './compaction-records.ts';
 
-/** A producer's sequence numbers wrap around to 0 after 2^31 - 1. */
-const SEQUENCES = 2 ** 31;
 /** The maximum size of the fields before a record's key: length, attributes and two deltas. */
 const MAX_RECORD_PREFIX_BYTES = 5 + 1 + 10 + 5;
 const NO_TIMESTAMP = -1;
@@ -183,7 +182,7 @@ export class BatchCleaner {
    */
   encodeEmpty(bytes: Uint8Array, at: number, onBatch: (bytes: Buffer, length: number) => void): void {
     this.#clear(this.#section);
-    this.#writeHeader(bytes, at, 0, BATCH_HEADER_BYTES, NO_TIMESTAMP, NO_TIMESTAMP);
+    writeBatchHeader(this.#out, 0, BATCH_HEADER_BYTES, 0, NO_TIMESTAMP, NO_TIMESTAMP);
     this.#writeOffsets(bytes, at, readBaseOffset(bytes, at), nextOffset(bytes, at));
     this.#seal(BATCH_HEADER_BYTES, 0, onBatch);
   }
@@ -195,14 +194,11 @@ export class BatchCleaner {
 
   #clear(section: Uint8Array): void {
     this.#section = section;
-    for (const list of [
-      this.#attributes,
-      this.#timestampDeltas,
-      this.#offsetDeltas,
-      this.#restFrom,
-      this.#ends,
-    ])
-      list.length = 0;
+    this.#attributes.length = 0;
+    this.#timestampDeltas.length = 0;
+    this.#offsetDeltas.length = 0;
+    this.#restFrom.length = 0;
+    this.#ends.length = 0;
   }
 
   #keep(records: RecordWalker): void {
@@ -256,11 +252,11 @@ export class BatchCleaner {
       this.#encode(bytes, at, middle, to, middleOffset, next, onBatch);
       return;
     }
-    this.#writeHeader(
-      bytes,
-      at,
-      to - from,
+    writeBatchHeader(
+      this.#out,
+      0,
       size,
+      to - from,
       this.#baseTimestamp,
       this.#maxTimestamp(bytes, at, from, to),
     );
@@ -308,24 +304,13 @@ export class BatchCleaner {
     this.#out = larger;
   }
 
-  #writeHeader(
-    bytes: Uint8Array,
-    at: number,
-    count: number,
-    size: number,
-    baseTimestamp: number,
-    max: number,
-  ): void {
-    writeBatchHeader(this.#out, 0, size, count, baseTimestamp, max);
-    writeLeaderEpoch(this.#out, 0, readLeaderEpoch(bytes, at));
-  }
-
-  /** Writes the batch's offsets, and the sequence numbers that belong to them. */
+  /** Writes the new batch's offsets, with the leader epoch, producer and sequence number that they had. */
   #writeOffsets(bytes: Uint8Array, at: number, base: number, next: number): void {
     writeBaseOffset(this.#out, 0, base);
+    writeLeaderEpoch(this.#out, 0, readLeaderEpoch(bytes, at));
     writeLastOffsetDelta(this.#out, 0, next - 1 - base);
     const sequence = readBaseSequence(bytes, at);
-    const first = sequence < 0 ? sequence : (sequence + base - readBaseOffset(bytes, at)) % SEQUENCES;
+    const first = sequence < 0 ? sequence : sequenceAfter(sequence, base - readBaseOffset(bytes, at));
     writeProducer(this.#out, 0, readProducerId(bytes, at), readProducerEpoch(bytes, at), first);
   }
 
@@ -373,7 +358,7 @@ export class CompactedTransactions {
     return this.#ongoing.delete(readProducerId(bytes, at));
   }
 
-  /** Pass this to resume() to process the same batches again. */
+  /** A copy of the current state. Pass it to resume() to process the same batches again. */
   get ongoing(): ReadonlySet<number> {
     return new Set(this.#ongoing);
   }

@@ -48,8 +48,7 @@ export function planCompaction(
   let oldestDirtyMs = Number.POSITIVE_INFINITY;
   for (const segment of sealed) {
     const { baseOffset, nextOffset, bytes } = segment;
-    // Later segments are newer still. Timestamps may have to be read from files, so they are only used if
-    // needed.
+    // The first segment that is too recent ends the plan. Without a minimum lag, no timestamp is read from a file.
     if (nextOffset > lastStableOffset || (lagMs > 0 && state.ageOf(segment.maxTimestamp) < lagMs)) break;
     if (bytes === 0) continue;
     segments.push({ baseOffset, nextOffset, bytes });
@@ -79,8 +78,8 @@ export function planCompaction(
 }
 
 /**
- * Plans a merge of small segments. Compaction leaves them, because how much a segment shrinks is known only
- * afterwards. Returns undefined if a merge would save too few files.
+ * Plans a merge of the small segments that earlier compactions have left: those group segments by their size
+ * before they shrink. Returns undefined if a merge would save too few files.
  */
 function planMerge(
   segments: readonly SealedSegment[],

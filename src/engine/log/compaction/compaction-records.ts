@@ -10,7 +10,7 @@ import {
   readRecordCount,
   UnsupportedCompressionError,
 } from '../batch/record-batch.ts';
-import { type Decompress, MAX_DECOMPRESSED_BYTES } from '../batch/record-batch-reader.ts';
+import { type Decompress, MAX_DECOMPRESSED_BATCH_BYTES } from '../batch/record-batch-reader.ts';
 import { VarintReader } from '../batch/varint.ts';
 
 /** Returns the decompressed records of a batch. Throws if they cannot be decompressed. */
@@ -18,7 +18,7 @@ export function sectionOf(
   bytes: Uint8Array,
   at: number,
   decompress: Decompress,
-  limitBytes = MAX_DECOMPRESSED_BYTES,
+  limitBytes = MAX_DECOMPRESSED_BATCH_BYTES,
 ): Uint8Array {
   const section = bytes.subarray(at + BATCH_HEADER_BYTES, at + batchBytes(bytes, at));
   const codec = codecOf(readAttributes(bytes, at));

@@ -15,7 +15,7 @@
 
 import { syncFile } from '../files/checkpoint-files.ts';
 import type { Disk } from '../files/disk.ts';
-import { baseOffsetsIn, INDEX_SUFFIXES, LOG_SUFFIX, segmentFile } from '../files/file-names.ts';
+import { baseOffsetsIn, INDEX_SUFFIXES, LOG_SUFFIX, segmentFile, segmentPath } from '../files/file-names.ts';
 import { scan } from '../segments/scan.ts';
 import { CorruptSegmentError, Segment } from '../segments/segment.ts';
 import type { SegmentLog } from '../segments/segment-log.ts';
@@ -78,7 +78,7 @@ async function swapGroup(
   group: CleanedGroup,
   owner: SwapOwner,
 ): Promise<boolean> {
-  const path = (suffix: string): string => `${directory}/${segmentFile(group.baseOffset, suffix)}`;
+  const path = (suffix: string): string => segmentPath(directory, group.baseOffset, suffix);
   const names = disk.list(directory);
   const written = SUFFIXES.filter((suffix) =>
     names.includes(`${segmentFile(group.baseOffset, suffix)}${CLEANED_SUFFIX}`),
@@ -113,7 +113,7 @@ export function finishSwaps(disk: Disk, directory: string): number[] {
   const suffix = `${LOG_SUFFIX}${SWAP_SUFFIX}`;
   const finished = baseOffsetsIn(disk.list(directory), suffix);
   for (const base of finished) {
-    const end = endOfSwap(disk, `${directory}/${segmentFile(base, suffix)}`, base);
+    const end = endOfSwap(disk, segmentPath(directory, base, suffix), base);
     replaceSegments(disk, directory, base, end);
   }
   for (const name of disk.list(directory)) {
@@ -127,7 +127,7 @@ function replaceSegments(disk: Disk, directory: string, baseOffset: number, next
   const names = disk.list(directory);
   for (const base of baseOffsetsIn(names, LOG_SUFFIX)) {
     if (base <= baseOffset || base >= nextOffset) continue;
-    for (const suffix of SUFFIXES) disk.remove(`${directory}/${segmentFile(base, suffix)}`);
+    for (const suffix of SUFFIXES) disk.remove(segmentPath(directory, base, suffix));
   }
   for (const suffix of SUFFIXES) {
     const name = segmentFile(baseOffset, suffix);

@@ -33,6 +33,7 @@ import {
   INDEX_SUFFIX,
   LOG_SUFFIX,
   segmentFile,
+  segmentPath,
   TIME_INDEX_SUFFIX,
   TRANSACTION_INDEX_SUFFIX,
 } from '../files/file-names.ts';
@@ -79,8 +80,6 @@ export interface CompactionResult {
   readonly cleanedTo: number;
   /** Oldest first, which is the order in which they are swapped in. */
   readonly groups: readonly CleanedGroup[];
-  readonly bytesRead: number;
-  readonly bytesWritten: number;
   readonly recordsDropped: number;
   readonly fault: CompactionFault | undefined;
 }
@@ -90,15 +89,15 @@ export interface CompactionResult {
  * written files. Throws a DiskError.
  */
 export function* compact(disk: Disk, task: CompactionTask): Generator<number, CompactionResult> {
-  const groups: CleanedGroup[] = [];
-  const compaction = new Compaction(disk, task, groups);
+  const compaction = new Compaction(disk, task);
   let isDone = false;
   try {
     const result = yield* compaction.run();
     isDone = true;
     return result;
   } finally {
-    if (!isDone) for (const { baseOffset } of groups) dropCleaned(disk, task.directory, baseOffset);
+    if (!isDone)
+      for (const { baseOffset } of compaction.groups) dropCleaned(disk, task.directory, baseOffset);
   }
 }
 
@@ -107,18 +106,15 @@ type Visit = (bytes: Uint8Array, at: number, position: number) => void;
 class Compaction {
   readonly #disk: Disk;
   readonly #task: CompactionTask;
-  readonly #groups: CleanedGroup[];
+  readonly groups: CleanedGroup[] = [];
   readonly #keys: KeyOffsets;
   readonly #transactions: CompactedTransactions;
   #fault: CompactionFault | undefined;
-  #bytesRead = 0;
-  #bytesWritten = 0;
   #shouldStop = false;
 
-  constructor(disk: Disk, task: CompactionTask, groups: CleanedGroup[]) {
+  constructor(disk: Disk, task: CompactionTask) {
     this.#disk = disk;
     this.#task = task;
-    this.#groups = groups;
     this.#keys = new KeyOffsets(task.maxMapBytes);
     this.#transactions = new CompactedTransactions(task.aborted);
   }
@@ -153,9 +149,7 @@ class Compaction {
     if (this.#isCorrupt) cleanedTo = firstDirtyOffset;
     return {
       cleanedTo,
-      groups: this.#groups,
-      bytesRead: this.#bytesRead,
-      bytesWritten: this.#bytesWritten,
+      groups: this.groups,
       recordsDropped: cleaner.recordsDropped,
       fault: this.#fault,
     };
@@ -227,8 +221,7 @@ class Compaction {
       output.finish(this.#task.aborted);
       const { nextOffset: next, bytes } = output;
       const replaced = group.map(({ baseOffset }) => baseOffset);
-      this.#groups.push({ baseOffset: first.baseOffset, nextOffset: next, replaced, bytes });
-      this.#bytesWritten += bytes;
+      this.groups.push({ baseOffset: first.baseOffset, nextOffset: next, replaced, bytes });
       isDone = true;
       return true;
     } finally {
@@ -265,7 +258,7 @@ class Compaction {
    * read.
    */
   *#walk(segment: SealedSegment, visit: Visit): Generator<number, boolean> {
-    const path = `${this.#task.directory}/${segmentFile(segment.baseOffset, LOG_SUFFIX)}`;
+    const path = segmentPath(this.#task.directory, segment.baseOffset, LOG_SUFFIX);
     const file = this.#disk.open(path);
     this.#shouldStop = false;
     try {
@@ -274,7 +267,6 @@ class Compaction {
       while (position < segment.bytes && !this.#shouldStop) {
         const slice = this.#slice(file, position, offset, segment.bytes, visit);
         if (slice === undefined) return false;
-        this.#bytesRead += slice.position - position;
         yield slice.position - position;
         ({ position, nextOffset: offset } = slice);
       }

@@ -3,6 +3,7 @@
 // log.
 import { Buffer } from 'node:buffer';
 import { type Disk, DiskError, type DiskFile } from './disk.ts';
+import { parentOf } from './file-names.ts';
 
 /**
  * Holds the topic's id, in each partition's directory. The names of the other files there are in
@@ -22,6 +23,11 @@ export const RECOVERY_POINTS_FILE = 'recovery-point-offset-checkpoint';
 export const LOG_STARTS_FILE = 'log-start-offset-checkpoint';
 export const HIGH_WATERMARKS_FILE = 'replication-offset-checkpoint';
 export const CLEANER_OFFSETS_FILE = 'cleaner-offset-checkpoint';
+
+export interface EpochStart {
+  readonly epoch: number;
+  readonly startOffset: number;
+}
 
 export interface PartitionOffset {
   readonly topic: string;
@@ -64,13 +70,15 @@ function corruptError(
   expected: string,
   found: string | undefined,
 ): CheckpointError {
-  const printable = found?.replace(/[^ -~]/g, '?');
-  const shown = printable === undefined ? 'missing' : `'${printable.slice(0, MAX_QUOTED_LENGTH)}'`;
   return new CheckpointError(
     path,
     'corrupt',
-    `${path} is corrupt: line ${line} should be ${expected}, but is ${shown}.`,
+    `${path} is corrupt: line ${line} should be ${expected}, but is ${quote(found)}.`,
   );
+}
+
+function quote(text: string | undefined): string {
+  return text === undefined ? 'missing' : `'${text.replace(/[^ -~]/g, '?').slice(0, MAX_QUOTED_LENGTH)}'`;
 }
 
 function requireVersion(path: string, line: number, expected: string, text: string, known: number): void {
@@ -103,9 +111,7 @@ function requireUnsigned(what: string, number: number): void {
   if (!Number.isSafeInteger(number) || number < 0) throw new Error(`${number} is not a valid ${what}`);
 }
 
-/**
- * If the last line has no newline, the file was truncated, and an extra line is added to make decoding fail.
- */
+/** Splits a file into lines. A truncated file lacks the last newline, and gets an extra line that fails to decode. */
 function linesOf(bytes: Uint8Array): string[] {
   const lines = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString('latin1').split('\n');
   if (lines.at(-1) === '') lines.pop();
@@ -245,18 +251,15 @@ export function decodeMetaProperties(path: string, bytes: Uint8Array): MetaPrope
   });
   const version = parseUnsigned(values.get('version'), INT32_MAX);
   if (version !== undefined && version > 1) throw newerVersionError(path, version, 1);
-  const field = (key: string, value: string | undefined): CheckpointError => {
-    const found =
-      value === undefined ? 'missing' : `'${value.replace(/[^ -~]/g, '?').slice(0, MAX_QUOTED_LENGTH)}'`;
-    return new CheckpointError(path, 'corrupt', `${path} is corrupt: ${key} is ${found}.`);
-  };
-  if (version !== 1) throw field('version', values.get('version'));
+  const invalid = (key: string): CheckpointError =>
+    new CheckpointError(path, 'corrupt', `${path} is corrupt: ${key} is ${quote(values.get(key))}.`);
+  if (version !== 1) throw invalid('version');
   const nodeId = parseUnsigned(values.get('node.id'), INT32_MAX);
-  if (nodeId === undefined) throw field('node.id', values.get('node.id'));
+  if (nodeId === undefined) throw invalid('node.id');
   const clusterId = values.get('cluster.id');
-  if (!isClusterId(clusterId)) throw field('cluster.id', clusterId);
+  if (!isClusterId(clusterId)) throw invalid('cluster.id');
   const directoryId = values.get('directory.id');
-  if (!isUuid(directoryId)) throw field('directory.id', directoryId);
+  if (!isUuid(directoryId)) throw invalid('directory.id');
   return { clusterId, nodeId, directoryId };
 }
 
@@ -289,6 +292,13 @@ export function hasDirectory(disk: Disk, directory: string): boolean {
     if (error instanceof DiskError && error.code === 'ENOENT') return false;
     throw error;
   }
+}
+
+export function sizeOf(disk: Disk, path: string): number {
+  const file = disk.open(path);
+  const { size } = file;
+  file.close();
+  return size;
 }
 
 export async function syncFile(disk: Disk, path: string): Promise<void> {
@@ -370,7 +380,7 @@ async function replaceDurably(disk: Disk, path: string, bytes: Uint8Array): Prom
   const temporary = writeTemporary(disk, path, bytes);
   await syncFile(disk, temporary);
   disk.rename(temporary, path);
-  await disk.syncDirectory(path.slice(0, Math.max(0, path.lastIndexOf('/'))));
+  await disk.syncDirectory(parentOf(path));
 }
 
 /**
@@ -411,9 +421,4 @@ function writeTemporary(disk: Disk, path: string, bytes: Uint8Array): string {
     file.close();
   }
   return temporary;
-}
-
-export interface EpochStart {
-  readonly epoch: number;
-  readonly startOffset: number;
 }

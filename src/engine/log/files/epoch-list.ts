@@ -93,9 +93,9 @@ export function readEpochs(disk: Disk, directory: string): EpochStart[] | undefi
 }
 
 /**
- * Writes the epoch checkpoint. The log's next sync covers it. A broker crash starts a new epoch in thousands
- * of logs at once, so a list that `isLonger` overwrites the previous one in place. A torn write is detected,
- * because the file has an entry count.
+ * Writes the epoch checkpoint. The log's next sync covers it. If the list `isLonger` than the stored one, it
+ * is overwritten in place, which is faster: a failover starts a new epoch in thousands of logs at once. The file's
+ * entry count reveals a torn write.
  */
 export function writeEpochs(
   disk: Disk,

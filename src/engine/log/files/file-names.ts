@@ -41,6 +41,19 @@ export function segmentFile(baseOffset: number, suffix: string): string {
   return `${String(baseOffset).padStart(OFFSET_DIGITS, '0')}${suffix}`;
 }
 
+export function segmentPath(directory: string, baseOffset: number, suffix: string): string {
+  return `${directory}/${segmentFile(baseOffset, suffix)}`;
+}
+
+/** Returns the directory of a path on a Disk: '' for the disk's own. */
+export function parentOf(path: string): string {
+  return path.slice(0, Math.max(0, path.lastIndexOf('/')));
+}
+
+export function nameOf(path: string): string {
+  return path.slice(path.lastIndexOf('/') + 1);
+}
+
 /** Returns the base offset in the name of a segment's file, or undefined for other names. */
 export function baseOffsetOf(name: string, suffix: string): number | undefined {
   if (name.length !== OFFSET_DIGITS + suffix.length || !name.endsWith(suffix)) return undefined;

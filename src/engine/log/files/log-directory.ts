@@ -1,7 +1,7 @@
 import { type EpochStart, syncFile } from './checkpoint-files.ts';
 import type { Disk } from './disk.ts';
 import { writeEpochs } from './epoch-list.ts';
-import { DELETED_SUFFIX, EPOCHS_FILE } from './file-names.ts';
+import { DELETED_SUFFIX, EPOCHS_FILE, parentOf } from './file-names.ts';
 
 /** The number of spare files that a log keeps while it rolls segments quickly, and while it is idle. */
 const MAX_SPARES = 16;
@@ -64,7 +64,7 @@ export class LogDirectory {
     }
     await this.#disk.syncDirectory(this.#path);
     if (!this.#isNew) return;
-    await this.#disk.syncDirectory(this.#path.slice(0, Math.max(this.#path.lastIndexOf('/'), 0)));
+    await this.#disk.syncDirectory(parentOf(this.#path));
     this.#isNew = false;
   }
 }
@@ -89,7 +89,7 @@ export class SpareFiles {
   readonly #disk: Disk;
   readonly #directory: string;
   readonly #spares: Spare[];
-  /** The smallest number of spares since the last trim(). These were not needed. */
+  /** How many spares have not been needed since the last trim(). */
   #unused = 0;
   #isSyncing = false;
   #failure: unknown;

@@ -1,6 +1,7 @@
 import { Buffer } from 'node:buffer';
 import { copyBytes } from '../batch/record-batch.ts';
 import { type Disk, DiskError, type DiskFile, requireInside } from './disk.ts';
+import { nameOf } from './file-names.ts';
 
 /** The size of a file's first buffer. Most of a partition's files hold a few dozen bytes. */
 const INITIAL_FILE_BYTES = 1024;
@@ -20,7 +21,7 @@ const MAX_OVERSIZE_FACTOR = 4;
 const NOTHING = Buffer.alloc(0);
 const DONE = Promise.resolve();
 
-class BufferPool {
+class FreeBuffers {
   readonly #free = new Map<number, Buffer[]>();
 
   /** Returns a buffer that is not zeroed. `bytes` is a power of two. */
@@ -43,7 +44,7 @@ class BufferPool {
   }
 }
 
-abstract class Node {
+abstract class DiskNode {
   name: string;
   /** Undefined only for the root. A removed node keeps its parent, so that messages still have its path. */
   parent: DirectoryNode | undefined;
@@ -61,8 +62,8 @@ abstract class Node {
   abstract removed(): void;
 }
 
-class DirectoryNode extends Node {
-  readonly entries = new Map<string, Node>();
+class DirectoryNode extends DiskNode {
+  readonly entries = new Map<string, DiskNode>();
 
   removed(): void {
     for (const entry of this.entries.values()) entry.removed();
@@ -70,8 +71,8 @@ class DirectoryNode extends Node {
   }
 }
 
-class FileNode extends Node {
-  readonly #pool: BufferPool;
+class FileNode extends DiskNode {
+  readonly #pool: FreeBuffers;
   bytes: Buffer = NOTHING;
   /** The file's size. Beyond it, `bytes` holds garbage. */
   size = 0;
@@ -80,7 +81,7 @@ class FileNode extends Node {
   expectedBytes = 0;
   #isRemoved = false;
 
-  constructor(name: string, parent: DirectoryNode, pool: BufferPool) {
+  constructor(name: string, parent: DirectoryNode, pool: FreeBuffers) {
     super(name, parent);
     this.#pool = pool;
   }
@@ -204,7 +205,7 @@ export class MemoryDisk implements Disk {
   readonly isVolatile = true;
   readonly isPersistent = false;
   readonly #root = new DirectoryNode('', undefined);
-  readonly #pool = new BufferPool();
+  readonly #pool = new FreeBuffers();
 
   open(path: string, mode?: 'create'): DiskFile {
     requireInside(path);
@@ -264,7 +265,7 @@ export class MemoryDisk implements Disk {
     requireInside(path);
     if (path === '') throw new Error('a disk cannot remove its own directory');
     const parent = this.#find(path.split('/').slice(0, -1));
-    const name = path.slice(path.lastIndexOf('/') + 1);
+    const name = nameOf(path);
     if (!(parent instanceof DirectoryNode)) return;
     parent.entries.get(name)?.removed();
     parent.entries.delete(name);
@@ -283,8 +284,8 @@ export class MemoryDisk implements Disk {
     return `memory:${path}`;
   }
 
-  #find(names: readonly string[]): Node | undefined {
-    let node: Node | undefined = this.#root;
+  #find(names: readonly string[]): DiskNode | undefined {
+    let node: DiskNode | undefined = this.#root;
     for (const name of names) {
       if (!(node instanceof DirectoryNode)) return node;
       node = node.entries.get(name);

@@ -54,7 +54,7 @@ export class OpenFiles implements Disk {
     return this.#use(path, 'create');
   }
 
-  /** Opens a file past the cache. The caller closes it. */
+  /** Opens a file without caching it. The caller closes it. */
   open(path: string, mode?: 'create'): DiskFile {
     try {
       return this.#disk.open(path, mode);

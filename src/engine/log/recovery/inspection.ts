@@ -2,7 +2,6 @@
 // without changing them.
 
 import { nextOffset, readBaseOffset, readLeaderEpoch, readRecordCount } from '../batch/record-batch.ts';
-import type { EpochStart } from '../files/checkpoint-files.ts';
 import {
   CheckpointError,
   CLEAN_SHUTDOWN_FILE,
@@ -12,6 +11,7 @@ import {
   decodeMetaProperties,
   decodeOffsets,
   decodePartitionMetadata,
+  type EpochStart,
   HIGH_WATERMARKS_FILE,
   hasDirectory,
   LOG_STARTS_FILE,
@@ -20,6 +20,7 @@ import {
   type PartitionOffset,
   RECOVERY_POINTS_FILE,
   readWhole,
+  sizeOf,
 } from '../files/checkpoint-files.ts';
 import { decodeClosedLogs } from '../files/closed-logs.ts';
 import type { Disk } from '../files/disk.ts';
@@ -29,20 +30,22 @@ import {
   INDEX_SUFFIX,
   INDEX_SUFFIXES,
   LOG_SUFFIX,
+  nameOf,
   partitionDirectory,
   SNAPSHOT_SUFFIX,
   segmentFile,
+  segmentPath,
   TIME_INDEX_SUFFIX,
 } from '../files/file-names.ts';
-import { IndexCheck, type IndexFault } from '../segments/index-check.ts';
+import { IndexCheck } from '../segments/index-check.ts';
 import { decodeProducers } from '../segments/producer-snapshot.ts';
-import { type Corruption, type WalkResult, walkSegment } from '../segments/segment-walk.ts';
+import { type CorruptRange, type WalkResult, walkSegment } from '../segments/segment-walk.ts';
 import { knownEnd } from './known-log.ts';
 
 /** Checkpoints that hold an offset which each log is known to have reached. */
 const END_FILES = [RECOVERY_POINTS_FILE, HIGH_WATERMARKS_FILE] as const;
 
-export interface Problem {
+export interface FileProblem {
   readonly file: string;
   /** Undefined if the problem concerns the whole file. */
   readonly position: number | undefined;
@@ -52,7 +55,7 @@ export interface Problem {
 export interface InspectedSegment extends WalkResult {
   readonly file: string;
   readonly baseOffset: number;
-  readonly indexFaults: readonly IndexFault[];
+  readonly indexFaults: readonly FileProblem[];
 }
 
 export interface InspectedPartition {
@@ -64,7 +67,7 @@ export interface InspectedPartition {
   /** Whether the epoch checkpoint exists, but cannot be read or does not match the batches. */
   readonly areEpochsCorrupt: boolean;
   /** Indexes without a segment, and corrupt producer snapshots. They can be removed without loss. */
-  readonly orphans: readonly Problem[];
+  readonly orphans: readonly FileProblem[];
   /** The base offset of the first segment that holds records. */
   readonly startOffset: number;
   /** The known start of the log. If it is below `startOffset`, records are missing. */
@@ -72,7 +75,7 @@ export interface InspectedPartition {
   readonly endOffset: number;
   /** The known end of the log. If it is above `endOffset`, records are missing. */
   readonly knownEnd: number;
-  readonly problems: readonly Problem[];
+  readonly problems: readonly FileProblem[];
 }
 
 export interface InspectionOptions {
@@ -99,7 +102,7 @@ export function inspectPartition(
   options: InspectionOptions,
 ): InspectedPartition {
   if (!hasDirectory(disk, directory)) return missingPartition(disk, directory, options);
-  const problems: Problem[] = [];
+  const problems: FileProblem[] = [];
   const epochs = decoded(disk, `${directory}/${EPOCHS_FILE}`, decodeEpochs, problems);
   decoded(disk, `${directory}/${PARTITION_METADATA_FILE}`, decodePartitionMetadata, problems);
   const areEpochsUnreadable = problems.some(({ file }) => file.endsWith(EPOCHS_FILE));
@@ -118,11 +121,7 @@ export function inspectPartition(
     for (const { position, message } of segment.corruptions) {
       problems.push({ file: segment.file, position, message });
     }
-    for (const { kind, position, message } of segment.indexFaults) {
-      const suffix = kind === 'offsets' ? INDEX_SUFFIX : TIME_INDEX_SUFFIX;
-      const file = `${directory}/${segmentFile(base, suffix)}`;
-      problems.push({ file, position, message: `The index is wrong: ${message}.` });
-    }
+    problems.push(...segment.indexFaults);
     return segment;
   });
   // Corrupt batches explain wrong epochs, so those are not reported separately.
@@ -211,9 +210,7 @@ function findStart(
   const [first = 0] = bases;
   if (gapsAllowed || segment !== undefined || bases.length === 0)
     return { bases, startOffset: first, knownStart: first };
-  const file = disk.open(`${directory}/${segmentFile(first, LOG_SUFFIX)}`);
-  const isPlaceholder = file.size === 0 && bases.length > 1;
-  file.close();
+  const isPlaceholder = sizeOf(disk, segmentPath(directory, first, LOG_SUFFIX)) === 0 && bases.length > 1;
   if (isPlaceholder) bases.shift();
   return { bases, startOffset: bases[0], knownStart: Math.min(first, cleanStart(disk, directory) ?? first) };
 }
@@ -226,8 +223,7 @@ function cleanStart(disk: Disk, directory: string): number | undefined {
   if (readWhole(disk, brokerFilePath(directory, CLEAN_SHUTDOWN_FILE)) === undefined) return undefined;
   const closed = readWhole(disk, brokerFilePath(directory, CLOSED_LOGS_FILE));
   const logs = closed === undefined ? [] : decodeClosedLogs(closed);
-  const name = directory.slice(directory.lastIndexOf('/') + 1);
-  return logs.find((log) => log.directory === name)?.segments[0]?.baseOffset;
+  return logs.find((log) => log.directory === nameOf(directory))?.segments[0]?.baseOffset;
 }
 
 export function missingStartMessage(startOffset: number, known: number): string {
@@ -252,26 +248,26 @@ export function brokerFilePath(directory: string, name: string): string {
 
 /** Whether an entry of a checkpoint belongs to the partition in this directory. */
 export function isEntryOf({ topic, partition }: PartitionOffset, directory: string): boolean {
-  return partitionDirectory(topic, partition) === directory.slice(directory.lastIndexOf('/') + 1);
+  return partitionDirectory(topic, partition) === nameOf(directory);
 }
 
-function orphansIn(disk: Disk, directory: string): Problem[] {
+function orphansIn(disk: Disk, directory: string): FileProblem[] {
   const names = disk.list(directory);
-  const found: Problem[] = [];
+  const found: FileProblem[] = [];
   for (const suffix of INDEX_SUFFIXES) {
     for (const base of baseOffsetsIn(names, suffix)) {
       if (names.includes(segmentFile(base, LOG_SUFFIX))) continue;
       const message = `This index has no segment: ${segmentFile(base, LOG_SUFFIX)} is missing. Either it was lost, or the process was killed while it removed both. Nothing reads the index.`;
-      found.push({ file: `${directory}/${segmentFile(base, suffix)}`, position: undefined, message });
+      found.push({ file: segmentPath(directory, base, suffix), position: undefined, message });
     }
   }
   return found;
 }
 
-function badSnapshotsIn(disk: Disk, directory: string): Problem[] {
-  const found: Problem[] = [];
+function badSnapshotsIn(disk: Disk, directory: string): FileProblem[] {
+  const found: FileProblem[] = [];
   for (const offset of baseOffsetsIn(disk.list(directory), SNAPSHOT_SUFFIX)) {
-    const file = `${directory}/${segmentFile(offset, SNAPSHOT_SUFFIX)}`;
+    const file = segmentPath(directory, offset, SNAPSHOT_SUFFIX);
     const bytes = readWhole(disk, file);
     if (bytes === undefined) continue;
     const snapshot = decodeProducers(bytes);
@@ -291,13 +287,13 @@ function inspectSegment(
   options: InspectionOptions,
   epochCheck: EpochCheck,
 ): InspectedSegment {
-  const path = (suffix: string): string => `${directory}/${segmentFile(baseOffset, suffix)}`;
+  const path = (suffix: string): string => segmentPath(directory, baseOffset, suffix);
   const offsets = readWhole(disk, path(INDEX_SUFFIX));
   const times = readWhole(disk, path(TIME_INDEX_SUFFIX));
   const indexCheck = new IndexCheck(offsets, times, baseOffset);
   const file = disk.open(path(LOG_SUFFIX));
   let done = 0;
-  const wrongEpochs: Corruption[] = [];
+  const wrongEpochs: CorruptRange[] = [];
   try {
     const walked = walkSegment(file, {
       baseOffset,
@@ -314,9 +310,14 @@ function inspectSegment(
         return true;
       },
     });
-    // The walk finds wrong epochs that the batches around them contradict.
+    // Epochs are compared with the checkpoint only if the walk has found nothing, so that none is reported twice.
     const corruptions = walked.corruptions.length === 0 ? wrongEpochs : walked.corruptions;
-    const indexFaults = corruptions.length === 0 ? indexCheck.finish(walked.nextOffset) : [];
+    const faults = corruptions.length === 0 ? indexCheck.finish(walked.nextOffset) : [];
+    const indexFaults = faults.map(({ kind, position, message }) => ({
+      file: path(kind === 'offsets' ? INDEX_SUFFIX : TIME_INDEX_SUFFIX),
+      position,
+      message: `The index is wrong: ${message}.`,
+    }));
     return { ...walked, corruptions, file: path(LOG_SUFFIX), baseOffset, indexFaults };
   } finally {
     file.close();
@@ -337,7 +338,7 @@ class EpochCheck {
   }
 
   /** Returns a corruption if the batch's epoch is impossible. */
-  add(bytes: Uint8Array, at: number, position: number): Corruption[] {
+  add(bytes: Uint8Array, at: number, position: number): CorruptRange[] {
     const base = readBaseOffset(bytes, at);
     while ((this.#epochs[this.#current + 1]?.startOffset ?? Number.POSITIVE_INFINITY) <= base)
       this.#current += 1;
@@ -357,8 +358,8 @@ class EpochCheck {
 }
 
 /** Returns the problems in a broker's checkpoints and meta.properties. */
-export function inspectBrokerFiles(disk: Disk, directory: string): Problem[] {
-  const problems: Problem[] = [];
+export function inspectBrokerFiles(disk: Disk, directory: string): FileProblem[] {
+  const problems: FileProblem[] = [];
   const path = (name: string): string => (directory === '' ? name : `${directory}/${name}`);
   decoded(disk, path(META_PROPERTIES_FILE), decodeMetaProperties, problems);
   for (const name of [RECOVERY_POINTS_FILE, LOG_STARTS_FILE, HIGH_WATERMARKS_FILE, CLEANER_OFFSETS_FILE]) {
@@ -375,7 +376,7 @@ function decoded<T>(
   disk: Disk,
   file: string,
   decode: (path: string, bytes: Uint8Array) => T,
-  problems: Problem[],
+  problems: FileProblem[],
 ): T | undefined {
   const bytes = readWhole(disk, file);
   if (bytes === undefined) return undefined;

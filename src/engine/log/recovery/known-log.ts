@@ -17,8 +17,8 @@ export function knownEnd(recoveryPoint = 0, highWatermark = 0): number {
 }
 
 /**
- * Returns the log start offset. `checkpoint` has no checksum either. Segments below the log start are removed
- * durably before it is checkpointed, so a start beyond the first segment is wrong.
+ * Returns the log start offset. `checkpoint` may be corrupt, because its file has no checksum. It cannot lie beyond
+ * the first segment: the segments below a log start are removed durably before that start is checkpointed.
  */
 export function startOf(segments: readonly Segment[], leo: number, checkpoint: number): number {
   const [first, second] = segments;

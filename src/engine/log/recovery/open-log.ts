@@ -2,7 +2,7 @@ import { isCompacted, type TopicConfig } from '../../common/config.ts';
 import { MAX_LOST_EPOCHS } from '../../common/limits.ts';
 import { readBaseOffset, readLeaderEpoch } from '../batch/record-batch.ts';
 import { CLEANED_SUFFIX, finishSwaps, SWAP_SUFFIX } from '../compaction/compaction-swap.ts';
-import type { EpochStart } from '../files/checkpoint-files.ts';
+import { type EpochStart, sizeOf } from '../files/checkpoint-files.ts';
 import { type Disk, DiskError } from '../files/disk.ts';
 import { EpochList, readEpochs } from '../files/epoch-list.ts';
 import {
@@ -13,10 +13,13 @@ import {
   INDEX_SUFFIX,
   INDEX_SUFFIXES,
   LOG_SUFFIX,
+  nameOf,
   segmentFile,
+  segmentPath,
   TIME_INDEX_SUFFIX,
 } from '../files/file-names.ts';
 import type { OpenFiles } from '../files/open-files.ts';
+import { isInvalidData } from '../segments/scan.ts';
 import { CorruptSegmentError, Segment } from '../segments/segment.ts';
 import { SegmentLog } from '../segments/segment-log.ts';
 import {
@@ -78,12 +81,10 @@ export interface LogCorruption {
   readonly message: string;
 }
 
-export interface OpenedLog {
-  /** Undefined if the log is corrupt. */
-  readonly log: SegmentLog | undefined;
-  readonly corruption: LogCorruption | undefined;
-  readonly cuts: readonly RecoveryCut[];
-}
+export type OpenedLog = { readonly cuts: readonly RecoveryCut[] } & (
+  | { readonly log: SegmentLog; readonly corruption: undefined }
+  | { readonly log: undefined; readonly corruption: LogCorruption }
+);
 
 /** Scans a segment file, on this thread or another. */
 export type ScanFile = (path: string, options: SegmentScanOptions) => SegmentScan | Promise<SegmentScan>;
@@ -103,11 +104,14 @@ export async function openLog(
   } catch (error) {
     if (!(error instanceof CorruptSegmentError)) throw error;
     const { path: file, position, message } = error;
-    const name = file.slice(file.lastIndexOf('/') + 1).replace(SWAP_SUFFIX, '');
+    const name = nameOf(file).replace(SWAP_SUFFIX, '');
     const baseOffset = baseOffsetOf(name, LOG_SUFFIX) ?? 0;
-    const corruption = { file, baseOffset, position, fromOffset: baseOffset, message };
-    return { log: undefined, corruption, cuts: [] };
+    return corruptLog({ file, baseOffset, position, fromOffset: baseOffset, message });
   }
+}
+
+function corruptLog(corruption: LogCorruption): OpenedLog {
+  return { log: undefined, corruption, cuts: [] };
 }
 
 /**
@@ -126,24 +130,16 @@ export function setAside(disk: Disk, directory: string, corruption: LogCorruptio
   // The last segment goes first, so that a crash leaves neither a gap nor a log that starts later.
   for (const base of baseOffsetsIn(disk.list(directory), LOG_SUFFIX).reverse()) {
     if (base < corruption.baseOffset) break;
-    const file = `${directory}/${segmentFile(base, LOG_SUFFIX)}`;
+    const file = segmentPath(directory, base, LOG_SUFFIX);
     const bytes = sizeOf(disk, file);
     const isCorrupt = base === corruption.baseOffset;
     if (isCorrupt) disk.rename(file, `${file}${CORRUPT_SUFFIX}`);
-    for (const suffix of [LOG_SUFFIX, ...INDEX_SUFFIXES])
-      disk.remove(`${directory}/${segmentFile(base, suffix)}`);
+    for (const suffix of [LOG_SUFFIX, ...INDEX_SUFFIXES]) disk.remove(segmentPath(directory, base, suffix));
     const action = isCorrupt ? 'set aside' : 'removed';
     const reason = isCorrupt ? corruption.message : 'It follows a corrupt segment.';
     cuts.unshift({ file, position: 0, bytes, fromOffset: base, action, reason });
   }
   return cuts;
-}
-
-function sizeOf(disk: Disk, path: string): number {
-  const file = disk.open(path);
-  const { size } = file;
-  file.close();
-  return size;
 }
 
 /**
@@ -194,28 +190,24 @@ class LogLoader {
     const names = this.#names();
     const bases = baseOffsetsIn(names, LOG_SUFFIX);
     const missingStart = await this.#missingStart(bases[0]);
-    if (missingStart !== undefined) return { log: undefined, corruption: missingStart, cuts: [] };
+    if (missingStart !== undefined) return corruptLog(missingStart);
     const stored = readEpochs(this.#files, directory);
     let firstScanned = stored === undefined ? 0 : this.#loadUnscanned(bases, names);
     if (!this.#matchBatches(stored ?? [])) firstScanned = 0;
     this.#segments.length = firstScanned;
     const scans = await Promise.all(
-      bases
-        .slice(firstScanned)
-        .map((base) => this.#scanFile(this.#segment(base).path, this.#scanOptions(base))),
+      bases.slice(firstScanned).map((base) => this.#scanFile(this.#path(base), this.#scanOptions(base))),
     );
-    const corruption =
-      this.#findCorruption(bases, firstScanned, scans) ?? this.#unknownEpoch(stored ?? [], scans);
-    if (corruption !== undefined) return { log: undefined, corruption, cuts: [] };
-    this.#loadScanned(bases.slice(firstScanned), scans, names);
+    const corruption = this.#findCorruption(scans) ?? this.#unknownEpoch(stored ?? [], scans);
+    if (corruption !== undefined) return corruptLog(corruption);
+    this.#loadScanned(scans, names);
 
     const leo = this.#segments.at(-1)?.nextOffset ?? this.#settings.logStart;
     const missingEnd = this.#missingEnd(leo);
-    if (missingEnd !== undefined) return { log: undefined, corruption: missingEnd, cuts: [] };
-    const { isClean, recoveryPoint, syncedEnd = 0 } = this.#settings;
+    if (missingEnd !== undefined) return corruptLog(missingEnd);
+    const { isClean, recoveryPoint, syncedEnd = 0, leaderEpoch = Number.POSITIVE_INFINITY } = this.#settings;
     const logStart = startOf(this.#segments, leo, this.#settings.logStart);
     const scannedFrom = bases[firstScanned] ?? leo;
-    const { leaderEpoch = Number.POSITIVE_INFINITY } = this.#settings;
     const possible = (stored ?? []).filter(({ epoch }) => epoch <= leaderEpoch);
     const epochs = epochsOf(possible, scannedFrom, scans, leo);
     const log = new SegmentLog(this.#files, directory, config, {
@@ -232,6 +224,7 @@ class LogLoader {
         .filter((name) => name.endsWith(DELETED_SUFFIX))
         .map((name) => `${directory}/${name}`),
       names,
+      // Only these fields are copied, so that the log does not retain the scans' indexes.
       scanned: scans
         .slice(0, this.#segments.length - firstScanned)
         .map(({ baseOffset, nextOffset, producers, hasTransactions }) => ({
@@ -252,23 +245,21 @@ class LogLoader {
    * reach its known end.
    */
   #missingEnd(leo: number): LogCorruption | undefined {
-    const { directory, knownEnd = 0 } = this.#settings;
+    const { knownEnd = 0 } = this.#settings;
     if (leo >= knownEnd) return undefined;
-    const file = `${directory}/${segmentFile(leo, LOG_SUFFIX)}`;
     const message = `The log ends there, but had reached offset ${knownEnd}.`;
-    return { file, baseOffset: leo, position: 0, fromOffset: leo, message };
+    return { file: this.#path(leo), baseOffset: leo, position: 0, fromOffset: leo, message };
   }
 
   /**
-   * Detects a missing first segment, which leaves no corrupt batch either. Only this start knows where the
-   * log began, because it removes the clean shutdown marker. So it creates an empty file for the missing
-   * segment, and later starts find the gap after that. Gaps are normal in a compacted log, so there this
-   * cannot be checked.
+   * Detects a missing first segment, which leaves no corrupt batch either. Where the log began is known only
+   * right after a clean shutdown. So an empty file is created for the missing segment, and later starts find the
+   * gap after it. A compacted log cannot be checked, because gaps are normal there.
    */
   async #missingStart(first: number | undefined): Promise<LogCorruption | undefined> {
     const { directory, knownStart: start } = this.#settings;
     if (start === undefined || first === undefined || first <= start || this.#gapsAllowed) return undefined;
-    const file = `${directory}/${segmentFile(start, LOG_SUFFIX)}`;
+    const file = this.#path(start);
     this.#files.open(file, 'create').close();
     await this.#files.syncDirectory(directory);
     const message = `The log had begun there, but its first segment begins at ${first}: the records before that are missing.`;
@@ -310,6 +301,7 @@ class LogLoader {
     };
   }
 
+  /** A power loss cannot have taken batches below this offset. */
   get #syncedEnd(): number {
     const { recoveryPoint, syncedEnd = Number.POSITIVE_INFINITY } = this.#settings;
     return Math.max(recoveryPoint, syncedEnd);
@@ -373,46 +365,49 @@ class LogLoader {
     };
   }
 
+  #path(base: number): string {
+    return segmentPath(this.#settings.directory, base, LOG_SUFFIX);
+  }
+
   #segment(base: number): Segment {
     const { directory, config } = this.#settings;
     return new Segment(this.#files, directory, base, config);
   }
 
   /** Finds corruption in the middle of the scanned segments. A torn tail is not corruption. */
-  #findCorruption(
-    bases: readonly number[],
-    first: number,
-    scans: readonly SegmentScan[],
-  ): LogCorruption | undefined {
+  #findCorruption(scans: readonly SegmentScan[]): LogCorruption | undefined {
     const { recoveryPoint, syncedEnd = Number.POSITIVE_INFINITY, knownEnd = recoveryPoint } = this.#settings;
-    for (let index = 0; index < scans.length; index++) {
-      const { fault, nextValidPosition, nextOffset, bytes } = scans[index];
-      const isLast = index === scans.length - 1;
-      // Records below the recovery point were durable and must exist. Later ones may be lost in a power loss.
-      // If nothing follows, the recovery point may be wrong too.
-      const reached = isLast && nextValidPosition === undefined ? knownEnd : recoveryPoint;
+    for (const [index, { baseOffset, bytes, nextOffset, fault, nextValidPosition }] of scans.entries()) {
+      const following = scans.at(index + 1)?.baseOffset;
+      const isTail = following === undefined && nextValidPosition === undefined;
+      // The records below the recovery point must exist. But if no valid batch follows, the recovery point itself
+      // may be corrupt, so the high watermark has to confirm it.
+      const reached = isTail ? knownEnd : recoveryPoint;
       const isLost = nextOffset < reached;
+      // After a power loss, the log simply ends at the first fault among the unsynced batches.
       if (nextOffset >= syncedEnd && !isLost) return undefined;
-      const following = bases[first + index + 1];
-      const isTorn = fault !== undefined && fault.kind !== 'end-mark';
-      const isGap = !isLast && this.#isGap(nextOffset, following);
-      if (isLast ? !isLost && nextValidPosition === undefined : !isTorn && !isGap) continue;
-      const file = this.#segment(bases[first + index]).path;
-      const contradiction = isLast
-        ? `but had reached offset ${reached}`
-        : `but the next segment begins at ${following}`;
-      const message = isTorn ? fault.message : `It ends at offset ${nextOffset}, ${contradiction}.`;
-      const baseOffset = bases[first + index];
-      return { file, baseOffset, position: fault?.position ?? bytes, fromOffset: nextOffset, message };
+      const corruption = (contradiction: string): LogCorruption => ({
+        file: this.#path(baseOffset),
+        baseOffset,
+        position: bytes,
+        fromOffset: nextOffset,
+        message: isInvalidData(fault)
+          ? fault.message
+          : `It ends at offset ${nextOffset}, but ${contradiction}.`,
+      });
+      if (following === undefined) {
+        if (isLost || !isTail) return corruption(`had reached offset ${reached}`);
+      } else if (isInvalidData(fault) || this.#isGap(nextOffset, following)) {
+        return corruption(`the next segment begins at ${following}`);
+      }
     }
     return undefined;
   }
 
   /**
-   * Finds a batch with a leader epoch that the partition has never had; the checksum does not cover the
-   * epoch. If that epoch is in the checkpoint, the metadata is older than the log. If an epoch is possible
-   * but not in the checkpoint, the checkpoint is outdated and the epoch is right. A power loss may have taken a
-   * recent epoch from both.
+   * Finds a batch whose leader epoch is corrupt, which its CRC does not show. An epoch is plausible if the metadata
+   * has reached it, or if the epoch checkpoint lists it. Unsynced batches may be further ahead, because a power loss
+   * can take their epochs from both.
    */
   #unknownEpoch(stored: readonly EpochStart[], scans: readonly SegmentScan[]): LogCorruption | undefined {
     const { leaderEpoch = Number.POSITIVE_INFINITY } = this.#settings;
@@ -425,7 +420,7 @@ class LogLoader {
       if (unknown === undefined) continue;
       const { epoch, startOffset: fromOffset } = unknown;
       const message = `The batch at offset ${fromOffset} has leader epoch ${epoch}, but the partition has only had ${leaderEpoch}.`;
-      return { file: this.#segment(baseOffset).path, baseOffset, position: 0, fromOffset, message };
+      return { file: this.#path(baseOffset), baseOffset, position: 0, fromOffset, message };
     }
     return undefined;
   }
@@ -436,16 +431,16 @@ class LogLoader {
   }
 
   /** Loads the valid part of the scanned segments, and removes the rest. */
-  #loadScanned(bases: readonly number[], scans: readonly SegmentScan[], names: ReadonlySet<string>): void {
+  #loadScanned(scans: readonly SegmentScan[], names: ReadonlySet<string>): void {
     let isPastEnd = false;
     let lastEpoch = -1;
-    for (let index = 0; index < scans.length; index++) {
-      const found = scans[index];
-      const segment = this.#segment(bases[index]);
+    for (const [index, found] of scans.entries()) {
+      const { baseOffset } = found;
+      const segment = this.#segment(baseOffset);
       for (const suffix of INDEX_SUFFIXES)
-        if (names.has(segmentFile(bases[index], suffix))) this.#files.remove(segment.pathOf(suffix));
+        if (names.has(segmentFile(baseOffset, suffix))) this.#files.remove(segment.pathOf(suffix));
       const first = found.epochs[0]?.epoch ?? lastEpoch;
-      isPastEnd ||= index > 0 && this.#isGap(scans[index - 1].nextOffset, bases[index]);
+      isPastEnd ||= index > 0 && this.#isGap(scans[index - 1].nextOffset, baseOffset);
       // A power loss has undone the removal of a truncated segment, which now follows newer ones.
       isPastEnd ||= first < lastEpoch;
       lastEpoch = found.epochs.at(-1)?.epoch ?? lastEpoch;
@@ -456,12 +451,12 @@ class LogLoader {
       segment.bytes = found.bytes;
       segment.nextOffset = found.nextOffset;
       segment.staleEnd = found.fileBytes;
-      const built = indexOfScan(found, this.#scanOptions(bases[index]));
+      const built = indexOfScan(found, this.#scanOptions(baseOffset));
       if (built !== undefined) segment.adoptIndex(built);
       segment.trim();
       this.#report(segment, found);
       this.#segments.push(segment);
-      isPastEnd = found.fault !== undefined && found.fault.kind !== 'end-mark';
+      isPastEnd = isInvalidData(found.fault);
     }
   }
 
@@ -484,7 +479,7 @@ class LogLoader {
       const reason = `The batch at offset ${fromOffset} does not match its checksum, and no other replica is in sync. It was kept, so only its corrupt records are lost. Check the disk.`;
       this.#cuts.push({ file: segment.path, position, bytes, fromOffset, action: 'reported', reason });
     }
-    if (fault === undefined || fault.kind === 'end-mark') return;
+    if (!isInvalidData(fault)) return;
     // A reused file holds older bytes, which are no loss.
     if (fault.kind === 'offset' && nextValidPosition === undefined) return;
     this.#cuts.push({

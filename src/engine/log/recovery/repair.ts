@@ -32,14 +32,17 @@ import {
   INDEX_SUFFIX,
   INDEX_SUFFIXES,
   LOG_SUFFIX,
+  nameOf,
+  parentOf,
   partitionOf,
-  segmentFile,
+  segmentPath,
   TIME_INDEX_SUFFIX,
 } from '../files/file-names.ts';
 import { type SegmentScan, scanSegment } from '../segments/segment-scan.ts';
-import type { Corruption } from '../segments/segment-walk.ts';
+import type { CorruptRange } from '../segments/segment-walk.ts';
 import {
   brokerFilePath,
+  type FileProblem,
   type InspectedPartition,
   type InspectedSegment,
   isEntryOf,
@@ -90,25 +93,13 @@ export function planRepair(partition: InspectedPartition): RepairStep[] {
   for (const segment of partition.segments) {
     const isLast = segment === partition.segments.at(-1);
     for (const corruption of segment.corruptions) steps.push(stepOf(segment, corruption, isLast));
-    for (const { kind, position, message } of segment.indexFaults) {
-      const suffix = kind === 'offsets' ? INDEX_SUFFIX : TIME_INDEX_SUFFIX;
-      const file = pathOf(partition, segment, suffix);
-      steps.push({
-        ...nothingLost(segment),
-        file,
-        action: 'rebuild',
-        position,
-        message: `The index is wrong: ${message}.`,
-      });
-    }
+    for (const fault of segment.indexFaults) steps.push(losslessStep('rebuild', fault, segment.baseOffset));
   }
   if (partition.areEpochsCorrupt) {
-    const file = `${partition.directory}/${EPOCHS_FILE}`;
-    const { message = '' } = partition.problems.find((problem) => problem.file === file) ?? {};
-    steps.push({ file, action: 'rebuild', position: 0, bytes: 0, fromOffset: 0, toOffset: 0, message });
+    const path = `${partition.directory}/${EPOCHS_FILE}`;
+    steps.push(losslessStep('rebuild', partition.problems.find(({ file }) => file === path) as FileProblem));
   }
-  for (const { file, message } of partition.orphans)
-    steps.push({ file, action: 'remove', position: 0, bytes: 0, fromOffset: 0, toOffset: 0, message });
+  for (const orphan of partition.orphans) steps.push(losslessStep('remove', orphan));
   const { directory: file, startOffset, knownStart, endOffset: fromOffset, knownEnd: toOffset } = partition;
   if (knownStart < startOffset) {
     const lost = { position: 0, bytes: 0, fromOffset: knownStart, toOffset: startOffset };
@@ -121,13 +112,15 @@ export function planRepair(partition: InspectedPartition): RepairStep[] {
   return steps;
 }
 
-function nothingLost({
-  baseOffset,
-}: InspectedSegment): Pick<RepairStep, 'bytes' | 'fromOffset' | 'toOffset'> {
-  return { bytes: 0, fromOffset: baseOffset, toOffset: baseOffset };
+function losslessStep(
+  action: RepairStep['action'],
+  { file, position = 0, message }: FileProblem,
+  offset = 0,
+): RepairStep {
+  return { file, action, position, bytes: 0, fromOffset: offset, toOffset: offset, message };
 }
 
-const actions: Readonly<Record<Corruption['kind'], RepairStep['action']>> = {
+const actions: Readonly<Record<CorruptRange['kind'], RepairStep['action']>> = {
   lost: 'bridge',
   end: 'bridge',
   offset: 'renumber',
@@ -135,30 +128,28 @@ const actions: Readonly<Record<Corruption['kind'], RepairStep['action']>> = {
   overlap: 'impossible',
 };
 
-function stepOf(segment: InspectedSegment, corruption: Corruption, isLast: boolean): RepairStep {
+function stepOf(segment: InspectedSegment, corruption: CorruptRange, isLast: boolean): RepairStep {
   const { position, bytes, message } = corruption;
   const action = needsTruncation(corruption, isLast) ? 'cut' : actions[corruption.kind];
-  const { fromOffset, toOffset } = action === 'renumber' ? nothingLost(segment) : corruption;
+  const { baseOffset } = segment;
+  const { fromOffset, toOffset } =
+    action === 'renumber' ? { fromOffset: baseOffset, toOffset: baseOffset } : corruption;
   return { file: segment.file, action, position, bytes, fromOffset, toOffset, message };
 }
 
 /** Corruption at the end of a log is truncated, because no offsets follow that would have to be kept. */
-function needsTruncation({ kind }: Corruption, isLast: boolean): boolean {
+function needsTruncation({ kind }: CorruptRange, isLast: boolean): boolean {
   return kind === 'end' && isLast;
 }
 
-export interface RepairOptions {
-  /** Whether dropped bytes are kept beside the file, as `NAME.dropped-1` and so on. */
-  readonly keepDropped: boolean;
-}
-
 /**
- * Executes the steps of planRepair(), except for impossible ones. Returns the files that hold dropped bytes.
+ * Executes the steps of planRepair(), except for impossible ones. With `keepDropped`, dropped bytes are kept beside
+ * their file, as `NAME.dropped-1` and so on. Returns the paths of those copies.
  */
 export async function repairPartition(
   disk: Disk,
   partition: InspectedPartition,
-  { keepDropped }: RepairOptions,
+  { keepDropped }: { readonly keepDropped: boolean },
 ): Promise<string[]> {
   const kept: string[] = [];
   if (partition.isMissing) disk.makeDirectory(partition.directory);
@@ -181,7 +172,7 @@ export async function repairPartition(
   if (partition.knownStart < partition.startOffset) await raiseLogStart(disk, partition);
   if (partition.endOffset < partition.knownEnd) await lowerCheckpoints(disk, partition);
   await disk.syncDirectory(partition.directory);
-  if (partition.isMissing) await disk.syncDirectory(brokerFilePath(partition.directory, '').slice(0, -1));
+  if (partition.isMissing) await disk.syncDirectory(parentOf(partition.directory));
   return kept;
 }
 
@@ -193,17 +184,16 @@ async function raiseLogStart(
   disk: Disk,
   { directory, startOffset, knownStart }: InspectedPartition,
 ): Promise<void> {
-  // This file records the old start of the log.
+  // The checkpoint of closed logs still has the old start.
   disk.remove(brokerFilePath(directory, CLOSED_LOGS_FILE));
   const path = brokerFilePath(directory, LOG_STARTS_FILE);
   const entries = readDecoded(disk, path, decodeOffsets) ?? [];
   const others = entries.filter((entry) => !isEntryOf(entry, directory));
   const before = entries.find((entry) => isEntryOf(entry, directory))?.offset ?? 0;
-  const name = directory.slice(directory.lastIndexOf('/') + 1);
-  const raised = { ...partitionOf(name), offset: Math.max(before, startOffset) };
+  const raised = { ...partitionOf(nameOf(directory)), offset: Math.max(before, startOffset) };
   await replaceFile(disk, path, encodeOffsets([...others, raised]));
   for (const suffix of [...INDEX_SUFFIXES, LOG_SUFFIX])
-    disk.remove(`${directory}/${segmentFile(knownStart, suffix)}`);
+    disk.remove(segmentPath(directory, knownStart, suffix));
 }
 
 /**
@@ -221,11 +211,10 @@ async function lowerCheckpoints(disk: Disk, { directory, endOffset }: InspectedP
   }
 }
 
-async function keepCopy(disk: Disk, path: string, { position, bytes }: Corruption): Promise<string> {
-  const slash = path.lastIndexOf('/');
-  const names = new Set(disk.list(path.slice(0, Math.max(slash, 0))));
+async function keepCopy(disk: Disk, path: string, { position, bytes }: CorruptRange): Promise<string> {
+  const names = new Set(disk.list(parentOf(path)));
   let number = 1;
-  while (names.has(`${path.slice(slash + 1)}.dropped-${number}`)) number += 1;
+  while (names.has(`${nameOf(path)}.dropped-${number}`)) number += 1;
   const copy = disk.open(`${path}.dropped-${number}`, 'create');
   const file = disk.open(path);
   try {
@@ -245,7 +234,7 @@ async function keepCopy(disk: Disk, path: string, { position, bytes }: Corruptio
 async function rewrite(
   disk: Disk,
   segment: InspectedSegment,
-  corruptions: readonly Corruption[],
+  corruptions: readonly CorruptRange[],
   isLast: boolean,
   epochBefore: number,
 ): Promise<void> {
@@ -276,7 +265,7 @@ async function rewrite(
 }
 
 /** Copies a batch's header with the correct number. */
-function copyHeader(file: DiskFile, { kind, position, correctValue }: Corruption, to: DiskFile): number {
+function copyHeader(file: DiskFile, { kind, position, correctValue }: CorruptRange, to: DiskFile): number {
   const header = Buffer.from(file.read(position, BATCH_HEADER_BYTES));
   if (kind === 'offset') writeBaseOffset(header, 0, correctValue);
   else writeLeaderEpoch(header, 0, correctValue);
@@ -293,7 +282,7 @@ function copyRange(from: DiskFile, start: number, end: number, to: DiskFile): vo
 }
 
 /** Encodes empty batches that replace lost offsets. Compaction leaves such batches too. */
-function fillers({ fromOffset, toOffset }: Corruption, epoch: number): Buffer[] {
+function fillers({ fromOffset, toOffset }: CorruptRange, epoch: number): Buffer[] {
   const batches: Buffer[] = [];
   for (let from = fromOffset; from < toOffset; ) {
     const to = Math.min(toOffset, from + MAX_OFFSETS_PER_BATCH);
@@ -359,5 +348,5 @@ async function rebuildEpochs(disk: Disk, partition: InspectedPartition): Promise
 }
 
 function pathOf({ directory }: InspectedPartition, { baseOffset }: InspectedSegment, suffix: string): string {
-  return `${directory}/${segmentFile(baseOffset, suffix)}`;
+  return segmentPath(directory, baseOffset, suffix);
 }

@@ -36,12 +36,7 @@ export function* scrub(disk: Disk, segment: ScrubbedSegment): Generator<number, 
       const maxBytes = Math.min(STEP_BYTES, bytes - position);
       const found = scan(file, { position, offset, lastEpoch, gapsAllowed, maxBytes });
       if (found.fault !== undefined)
-        return {
-          path,
-          position: found.fault.position,
-          offset: found.nextOffset,
-          message: found.fault.message,
-        };
+        return { path, position: found.position, offset: found.nextOffset, message: found.fault.message };
       if (found.position === position) {
         const message = `${path} ends at byte ${position}, but had ${bytes} bytes.`;
         return { path, position, offset, message };

@@ -136,8 +136,7 @@ export class ProducerLog implements KnownProducers {
       states.transactions.dropCommitted(this.#log.committed);
       if (aborted !== undefined) this.abortedIndex.add(this.#log.segments.at(-1) as Segment, aborted);
     } catch (error) {
-      // A leader hits the same corruption when it checks a sequence, and reports it. A follower needs no
-      // states.
+      // The corruption can be ignored here: a leader reports it when it checks a sequence, and a follower checks none.
       if (!(error instanceof CorruptSegmentError)) throw error;
     }
   }
@@ -192,7 +191,7 @@ export class ProducerLog implements KnownProducers {
 
   /** Takes a snapshot for a segment that starts at the end of the log. */
   onRoll(offset: number): void {
-    // On a disk, store() reads the states later. In memory, the batches may have been dropped by then.
+    // On a disk, loading the states can wait until store(). In memory, the batches may be gone by then.
     if (this.#states === undefined && !this.#disk.isVolatile) return;
     // A new log without producers needs no snapshot.
     if (this.#log.segments.length > 0 || this.states.size > 0) this.#snapshots.add(offset, this.states);

@@ -64,17 +64,20 @@ export interface ScanFault {
   readonly reason: string;
 }
 
+/** Whether a scan has stopped at bytes that are neither a valid batch nor the zeros that mark the end. */
+export function isInvalidData(fault: ScanFault | undefined): fault is ScanFault {
+  return fault !== undefined && fault.kind !== 'end-mark';
+}
+
 /**
- * Large enough for few reads, and small enough for the caches. Half of it took a fifth longer on a real file.
+ * Large enough for few reads, and small enough for the caches. With half the size, a scan took a fifth longer.
  */
 const WINDOW_BYTES = 1 << 20;
 const PAGE_BYTES = 65_536;
 /** The position and value of a batch's magic byte, which findValidBatch() searches for. */
 const MAGIC_AT = 16;
 const MAGIC = 2;
-/**
- * A search may check this many bytes per byte of the file. After that it trusts the next plausible header.
- */
+/** findValidBatch() computes the CRC of at most this many times the file's size. Then it trusts a plausible header. */
 const SEARCH_EFFORT = 4;
 
 /** Private memory, with a checksum kernel that works in it. */
@@ -152,7 +155,7 @@ class Scanner implements ScanResult {
     const start = this.position;
     let at = 0;
     while (at < windowBytes && this.position < end) {
-      const fault = checkBatch(bytes, at, windowBytes - at, Number.MAX_SAFE_INTEGER);
+      const fault = checkBatch(bytes, at, windowBytes - at);
       const isTruncated = fault === BatchFault.BODY_TRUNCATED || fault === BatchFault.HEADER_TRUNCATED;
       // A batch that the window truncates starts the next window. A batch that the file truncates is a fault.
       if (isTruncated && start + windowBytes < this.#file.size) return at > 0;
@@ -179,7 +182,7 @@ class Scanner implements ScanResult {
   #checkLargeBatch(): void {
     const file = this.#file;
     const { bytes } = this.#window;
-    const fault = checkBatch(bytes, 0, file.size - this.position, Number.MAX_SAFE_INTEGER);
+    const fault = checkBatch(bytes, 0, file.size - this.position);
     if (fault !== 0) {
       this.#stopAtHeader(fault, bytes.subarray(0, BATCH_HEADER_BYTES));
       return;
@@ -280,7 +283,7 @@ export function findValidBatch(file: DiskFile, from: number, offset: number): nu
 }
 
 function isPlausible(bytes: Uint8Array, at: number, available: number, offset: number): boolean {
-  if (checkBatch(bytes, at, available, Number.MAX_SAFE_INTEGER) !== 0) return false;
+  if (checkBatch(bytes, at, available) !== 0) return false;
   const base = readBaseOffset(bytes, at);
   return base >= offset && base - offset <= MAX_OFFSETS_PER_SEGMENT;
 }

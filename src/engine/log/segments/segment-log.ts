@@ -129,8 +129,8 @@ export class SegmentLog implements PartitionLog, ProducedLog {
   }
 
   /**
-   * The least start and end that the log has after a power loss. No checkpoint may pass them. On a disk that is
-   * not persistent, what was written counts as synced.
+   * The durable start and end of the log: a power loss cannot lower either, and no checkpoint may pass them. On a
+   * disk that is not persistent, what was written counts as synced.
    */
   get synced(): Readonly<OffsetRange> {
     return this.files.isPersistent ? this.#synced : { start: this.#logStart, end: this.#written };
@@ -170,8 +170,8 @@ export class SegmentLog implements PartitionLog, ProducedLog {
       if (!this.#fits(length, next)) this.#roll(baseOffset);
       if (epoch > this.lastEpoch) this.#beginEpoch(epoch, baseOffset);
     }
-    // The producer's next batch is checked against this one before it is written. A guarded batch may still
-    // be dropped.
+    // A leader checks the producer's next batch against this one, even before the flush. A batch with a guard may
+    // still be dropped, so it counts only after the flush.
     if (produced !== undefined && guard === undefined) this.producers.note(produced);
     else if (produced !== undefined) this.#staged.produced.push(produced);
     this.#staged.add(source.subarray(at, at + length), next, maxTimestamp, guard);
@@ -358,11 +358,11 @@ export class SegmentLog implements PartitionLog, ProducedLog {
 
   /**
    * Syncs sealed segments and their indexes in the background, so that the next start need not scan them.
-   * `sealed` is all unstored segments, or the oldest of them. On a disk that is not persistent, the page
+   * `sealed` is all unindexed segments, or the oldest of them. On a disk that is not persistent, the page
    * cache is enough. Producer snapshots are stored too, if the log has dropped the batches from which they
    * could be rebuilt.
    */
-  async store(sealed = this.unstored): Promise<void> {
+  async syncSealedSegments(sealed = this.unindexedSegments): Promise<void> {
     const base = this.#segments.at(-1)?.baseOffset ?? this.#leo;
     if (sealed.length === 0 && !this.producers.needsSnapshot) return;
     if (this.#areEpochsUnwritten) this.#writeEpochs();
@@ -372,8 +372,8 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     const snapshots = this.producers.store(base, end);
     this.#directory.markChanged();
     const [, syncedEnd] = await Promise.all([snapshots, this.#syncIfPersistent(end, sealed)]);
-    const unstored = this.#segments.find(({ isStored }) => !isStored)?.baseOffset ?? 0;
-    this.#recoveryPoint = Math.max(this.#recoveryPoint, Math.min(unstored, syncedEnd));
+    const firstUnstored = this.#segments.find(({ isStored }) => !isStored)?.baseOffset ?? 0;
+    this.#recoveryPoint = Math.max(this.#recoveryPoint, Math.min(firstUnstored, syncedEnd));
     for (const segment of this.sealed) segment.evictIndex();
   }
 
@@ -403,7 +403,7 @@ export class SegmentLog implements PartitionLog, ProducedLog {
   }
 
   /** The sealed segments that the next start would have to scan. */
-  get unstored(): readonly Segment[] {
+  get unindexedSegments(): readonly Segment[] {
     return this.sealed.filter(({ isStored }) => !isStored);
   }
 
@@ -457,6 +457,7 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     this.#leo = this.#written;
   }
 
+  /** Lowers the checkpoints to `limit`, and returns whether that is already durable. */
   #mayTruncate(limit: OffsetRange): boolean {
     const isLowered = this.lowerCheckpoints(limit);
     this.#checkpointLimit = isLowered ? undefined : limit;
@@ -473,8 +474,7 @@ export class SegmentLog implements PartitionLog, ProducedLog {
   }
 
   #setEnd(offset: number): void {
-    // In memory, spare files still have the names of their segments, and new segments may now get the same
-    // ones.
+    // In memory, spare files keep the names of their segments, which could now collide with new ones.
     this.#spares.clear();
     this.#leo = offset;
     this.#written = offset;
@@ -527,7 +527,7 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     // A log without a segment would not know its end after a crash, so the last one stays until the next exists.
     const minRemaining = this.files.isPersistent ? 1 : 0;
     while (this.#isTooLarge() && this.#mayDropOldest(minRemaining)) this.#recycleOldest();
-    // The last segment's size is the hint, because the segments of a log are mostly of the same size.
+    // The new segment will probably grow as large as the last one.
     segment.create(this.#spares.take(), last?.bytes ?? 0);
     this.#spares.markDeleted();
     this.#directory.markChanged();
@@ -647,8 +647,8 @@ interface LogState {
   readonly scanned?: readonly ScannedProducers[];
 }
 
-/** Each batch has three numbers: its size, the offset after it, and its largest timestamp. */
-const NUMBERS = 3;
+/** A staged batch's size, the offset after it, and its largest timestamp. */
+const FIELDS_PER_BATCH = 3;
 
 /**
  * Batches that were appended to a log and are not yet written: views of their bytes, and what the index will
@@ -663,7 +663,7 @@ class StagedBatches {
   /** The position of the first batch in the guarded ring buffer. */
   guardFrom = 0;
   /** The array is reused, because filling an emptied array allocates again. */
-  #numbers = new Float64Array(16 * NUMBERS);
+  #fields = new Float64Array(16 * FIELDS_PER_BATCH);
   #filled = 0;
 
   add(batch: Uint8Array, nextOffset: number, timestamp: number, guard: Guard | undefined): void {
@@ -671,19 +671,20 @@ class StagedBatches {
       this.guard = guard;
       this.guardFrom = guard?.framePosition ?? 0;
     }
-    if (this.#filled === this.#numbers.length) this.#grow();
+    if (this.#filled === this.#fields.length) this.#grow();
     const at = this.#filled;
-    this.#numbers[at] = batch.length;
-    this.#numbers[at + 1] = nextOffset;
-    this.#numbers[at + 2] = timestamp;
-    this.#filled += NUMBERS;
+    this.#fields[at] = batch.length;
+    this.#fields[at + 1] = nextOffset;
+    this.#fields[at + 2] = timestamp;
+    this.#filled += FIELDS_PER_BATCH;
     this.pieces.push(batch);
     this.bytes += batch.length;
   }
 
   each(visit: (size: number, nextOffset: number, timestamp: number) => void): void {
-    const numbers = this.#numbers;
-    for (let at = 0; at < this.#filled; at += NUMBERS) visit(numbers[at], numbers[at + 1], numbers[at + 2]);
+    const fields = this.#fields;
+    for (let at = 0; at < this.#filled; at += FIELDS_PER_BATCH)
+      visit(fields[at], fields[at + 1], fields[at + 2]);
   }
 
   clear(): void {
@@ -695,8 +696,8 @@ class StagedBatches {
   }
 
   #grow(): void {
-    const grown = new Float64Array(2 * this.#numbers.length);
-    grown.set(this.#numbers);
-    this.#numbers = grown;
+    const grown = new Float64Array(2 * this.#fields.length);
+    grown.set(this.#fields);
+    this.#fields = grown;
   }
 }

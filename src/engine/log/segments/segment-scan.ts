@@ -6,7 +6,7 @@ import type { DiskFile } from '../files/disk.ts';
 import { readKeepableBatch } from './corrupt-batch.ts';
 import { producedBatch } from './producer-log.ts';
 import { encodeProducers } from './producer-snapshot.ts';
-import { findValidBatch, type ScanFault, type ScanOptions, scan } from './scan.ts';
+import { findValidBatch, isInvalidData, type ScanFault, type ScanOptions, scan } from './scan.ts';
 import { SegmentIndex } from './segment-index.ts';
 
 /**
@@ -81,7 +81,6 @@ export function scanSegment(file: DiskFile, options: SegmentScanOptions): Segmen
   }
   index.seal();
   const { fault, position, nextOffset: end } = result;
-  const isTorn = fault !== undefined && fault.kind !== 'end-mark';
   return {
     baseOffset,
     bytes: position,
@@ -89,7 +88,7 @@ export function scanSegment(file: DiskFile, options: SegmentScanOptions): Segmen
     epochs,
     fileBytes: file.size,
     fault,
-    nextValidPosition: isTorn ? findValidBatch(file, position + 1, end) : undefined,
+    nextValidPosition: isInvalidData(fault) ? findValidBatch(file, position + 1, end) : undefined,
     kept,
     offsets: index.encodeOffsets(baseOffset),
     times: index.encodeTimes(baseOffset),

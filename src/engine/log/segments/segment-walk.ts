@@ -17,7 +17,7 @@ import type { DiskFile } from '../files/disk.ts';
 import { readKeepableBatch } from './corrupt-batch.ts';
 import { findValidBatch, type ScanFault, type ScanOptions, scan } from './scan.ts';
 
-export interface Corruption {
+export interface CorruptRange {
   /**
    * 'lost': offsets are missing or replaced by garbage, and valid batches follow. 'end': the same, but no
    * valid batch follows. 'offset', 'epoch': only this field of a batch is wrong. The CRC does not cover it,
@@ -47,7 +47,7 @@ export interface WalkOptions extends Pick<ScanOptions, 'gapsAllowed'> {
   readonly keepsCorruptBatches?: boolean | undefined;
   /** Called for every valid batch, as by scan(). */
   readonly onBatch?: (bytes: Uint8Array, at: number, position: number) => void;
-  readonly onCorruption?: (corruption: Corruption) => void;
+  readonly onCorruption?: (corruption: CorruptRange) => void;
   /** Called every few megabytes. Returning false ends the walk. */
   readonly onProgress?: (position: number) => boolean;
 }
@@ -62,7 +62,7 @@ export interface WalkResult {
   readonly lastEpoch: number;
   /** The bytes after the last batch of a file that was preallocated or reused. */
   readonly unusedBytes: number;
-  readonly corruptions: readonly Corruption[];
+  readonly corruptions: readonly CorruptRange[];
 }
 
 const PIECE_BYTES = 4 << 20;
@@ -83,7 +83,7 @@ export function walkSegment(file: DiskFile, options: WalkOptions): WalkResult {
 class Walk implements WalkResult {
   readonly #file: DiskFile;
   readonly #options: WalkOptions;
-  readonly corruptions: Corruption[] = [];
+  readonly corruptions: CorruptRange[] = [];
   readonly fileBytes: number;
   validBytes = 0;
   batches = 0;
@@ -313,7 +313,7 @@ class Walk implements WalkResult {
   #followingBase(position: number): number | undefined {
     if (position >= this.fileBytes) return this.#options.endOffset;
     const header = this.#header(position);
-    const isBatch = checkBatch(header, 0, this.fileBytes - position, Number.MAX_SAFE_INTEGER) === 0;
+    const isBatch = checkBatch(header, 0, this.fileBytes - position) === 0;
     return isBatch ? readBaseOffset(header, 0) : undefined;
   }
 
@@ -324,7 +324,7 @@ class Walk implements WalkResult {
     const header = this.#header(this.#position);
     const isPlausible =
       header.length === BATCH_HEADER_BYTES &&
-      checkBatch(header, 0, Number.MAX_SAFE_INTEGER, Number.MAX_SAFE_INTEGER) === 0 &&
+      checkBatch(header, 0, Number.MAX_SAFE_INTEGER) === 0 &&
       readBaseOffset(header, 0) === this.nextOffset;
     return isPlausible ? nextOffset(header, 0) : -1;
   }
@@ -362,7 +362,7 @@ class Walk implements WalkResult {
     });
   }
 
-  #add(found: Omit<Corruption, 'correctValue' | 'epochBefore'> & { readonly correctValue?: number }): void {
+  #add(found: Omit<CorruptRange, 'correctValue' | 'epochBefore'> & { readonly correctValue?: number }): void {
     const corruption = { correctValue: -1, ...found, epochBefore: this.lastEpoch };
     this.corruptions.push(corruption);
     this.#options.onCorruption?.(corruption);

@@ -18,7 +18,7 @@ import {
   INDEX_SUFFIX,
   INDEX_SUFFIXES,
   LOG_SUFFIX,
-  segmentFile,
+  segmentPath,
   TIME_INDEX_SUFFIX,
 } from '../files/file-names.ts';
 import type { OpenFiles } from '../files/open-files.ts';
@@ -116,7 +116,7 @@ export class Segment {
   }
 
   pathOf(suffix: string): string {
-    return `${this.#directory}/${segmentFile(this.baseOffset, suffix)}`;
+    return segmentPath(this.#directory, this.baseOffset, suffix);
   }
 
   /** Whether a power loss would neither take batches from the file, nor bring truncated ones back. */

@@ -1,7 +1,7 @@
 import type { ProducerStates } from '../../core/replication/producer-states.ts';
 import { readWhole, syncFile, writeWhole } from '../files/checkpoint-files.ts';
 import type { Disk, DiskFile } from '../files/disk.ts';
-import { baseOffsetsIn, SNAPSHOT_SUFFIX, segmentFile } from '../files/file-names.ts';
+import { baseOffsetsIn, SNAPSHOT_SUFFIX, segmentPath } from '../files/file-names.ts';
 import { decodeProducers, encodeProducers } from './producer-snapshot.ts';
 
 /**
@@ -220,7 +220,7 @@ export class SnapshotFiles {
   }
 
   #path(offset: number): string {
-    return `${this.#directory}/${segmentFile(offset, SNAPSHOT_SUFFIX)}`;
+    return segmentPath(this.#directory, offset, SNAPSHOT_SUFFIX);
   }
 }
 

@@ -19,12 +19,12 @@ import { limitIndexes, type Segment } from './segment.ts';
  * many batches it reads whose header claims a newer record than they have.
  */
 const MAX_SEARCH_DECOMPRESSED_BYTES = 8 << 20;
+const MAX_DECODED_BATCHES = 4;
 
 /** How many batches a search may still decode. After that it returns the start of the batch that it finds. */
 export interface SearchBudget {
   batches: number;
 }
-const MAX_DECODED_BATCHES = 4;
 
 /** Finds the first record of a log between `logStart` and `end` that is not older than `timestamp`. */
 export function firstRecordSince(

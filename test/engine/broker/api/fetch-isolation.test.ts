@@ -63,7 +63,7 @@ test('readers get the records of committed transactions, and nothing from the fi
       const choice = random(12);
       if (choice < 7)
         for (let n = random(12); n >= 0; n--) model.append(log, stepOf(random), leaderEpoch, 400);
-      else if (choice < 8) await log.store();
+      else if (choice < 8) await log.syncSealedSegments();
       else if (choice < 9) {
         log.flush();
         const kept = model.ends.filter((end) => end >= log.committed);

@@ -77,7 +77,7 @@ for (const [what, truncate] of Object.entries(truncations)) {
       for (const id of [1, 2]) await brokers.get(id).assign([assignment], new Map());
       append(brokers, BATCHES);
       await brokers.settle();
-      await logOf(brokers, 2).store();
+      await logOf(brokers, 2).syncSealedSegments();
       await brokers.keepHouse();
       isWatched = true;
       await truncate(brokers);
@@ -100,7 +100,7 @@ test('a log whose corrupt segment was set aside at a start does not look corrupt
       await brokers.get(1).assign([{ ...assignment, info: { ...info, replicas: [1], isr: [1] } }], new Map());
       append(brokers, BATCHES);
       await brokers.settle();
-      await logOf(brokers, 1).store();
+      await logOf(brokers, 1).syncSealedSegments();
       await brokers.keepHouse();
     },
   );

@@ -8,7 +8,10 @@ const LARGE = 1 << 20;
 const plain = (): Uint8Array => encodeBatch([{ value: new Uint8Array(10) }, { value: null }]);
 
 /** The fault of a valid batch after one change. */
-function faultAfter(change: (bytes: Uint8Array, view: DataView) => void, check = batch.checkBatch): number {
+function faultAfter(
+  change: (bytes: Uint8Array, view: DataView) => void,
+  check: typeof batch.checkProducedBatch = batch.checkBatch,
+): number {
   const bytes = plain();
   change(bytes, new DataView(bytes.buffer, bytes.byteOffset, bytes.length));
   return check(bytes, 0, bytes.length, LARGE);

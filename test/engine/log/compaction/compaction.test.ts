@@ -121,8 +121,8 @@ test('small neighbouring segments are merged, and the old ones removed', async (
 
 test('a segment that loses nothing is not written', async () => {
   const disk = logOf(['a=1 b=1', 'c=1 d=1']);
-  const { groups, bytesWritten } = await compactNow(disk, { segmentBytes: 0 });
-  assert.equal([groups.length, bytesWritten], [0, 0]);
+  const { groups } = await compactNow(disk, { segmentBytes: 0 });
+  assert.equal(groups, []);
   assert.equal(basesOf(disk), [0, 2]);
 });
 

@@ -107,7 +107,7 @@ test('a resumed log is the same as one that is opened from its files', async () 
 test('a resumed log opens no file until it is read or written', async () => {
   const { files, resumed } = await closedLog();
   resumed.applyRetention(1_700_000_000_200);
-  await resumed.store();
+  await resumed.syncSealedSegments();
   assert.ok(files.size <= 1, 'at most the segment whose first timestamp was unknown');
   assert.ok(resumed.read(0, 100, resumed.leo) !== undefined);
   assert.ok(files.size > 0);

@@ -117,7 +117,7 @@ test('storing sealed segments raises the recovery point to the last segment', as
   const { log } = await openTestLog({ disk });
   fill(log, 300);
   assert.is(log.recoveryPoint, 0);
-  await log.store();
+  await log.syncSealedSegments();
   const names = segmentFiles(disk);
   assert.is(log.recoveryPoint, Number(names.at(-1)?.slice(0, 20)));
   assert.ok(disk.list(DIRECTORY).includes(names[0].replace('.log', '.timeindex')));

@@ -23,7 +23,7 @@ test('a closed log has no problems, and neither has one of a killed process', as
       log.beginEpoch(epoch);
       fill(log, 100, { epoch });
     }
-    await log.store();
+    await log.syncSealedSegments();
     if (isClosed) await log.close();
     const found = inspectPartition(disk, 't-0', strict);
     assert.equal(found.problems, []);

@@ -16,7 +16,7 @@ async function leftUnstored(): Promise<{
   const producers = new Producers(11);
   const batches = appendProduced(log, producers, 30);
   log.flush();
-  await log.store();
+  await log.syncSealedSegments();
   batches.push(...appendProduced(log, producers, 250));
   log.flush();
   const { recoveryPoint } = log;
@@ -27,12 +27,12 @@ async function leftUnstored(): Promise<{
 test('producers that a scan has found are not read again', async () => {
   const { disk, recoveryPoint, producers, batches } = await leftUnstored();
   const { log } = await openTestLog({ disk, recoveryPoint });
-  assert.ok(log.unstored.length > 10);
+  assert.ok(log.unindexedSegments.length > 10);
   const before = disk.count('read');
   batches.push(...appendProduced(log, producers, 10));
   assert.equal(known(log.producers.states), truth(batches));
   log.flush();
-  await log.store();
+  await log.syncSealedSegments();
   // Reads the snapshot where the scans begin, and the batch that was written since.
   assert.is(disk.count('read') - before, 2);
   assert.equal(known(log.producers.states), truth(batches));
@@ -91,7 +91,7 @@ test('the producers of scanned segments outlast the deletion of these segments a
     const { log } = await openTestLog({ disk: killed, recoveryPoint: 0 });
     log.committed = log.leo;
     log.deleteBefore(logStart);
-    await log.store();
+    await log.syncSealedSegments();
     const { log: again } = await openTestLog({ disk: killed.kill(), logStart });
     assert.equal(known(again.producers.states), truth(batches));
   }
@@ -101,7 +101,7 @@ test('a segment that began before the producers were read gets its snapshot when
   const { disk, recoveryPoint, batches } = await leftUnstored();
   const { log } = await openTestLog({ disk, recoveryPoint, config: { 'segment.ms': 1, 'retention.ms': -1 } });
   log.applyRetention(Number.MAX_SAFE_INTEGER);
-  await log.store();
+  await log.syncSealedSegments();
   assert.ok(disk.list(DIRECTORY).includes(`${String(log.leo).padStart(20, '0')}.snapshot`));
   assert.equal(known(log.producers.states), truth(batches));
 });

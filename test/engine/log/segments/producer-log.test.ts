@@ -43,7 +43,7 @@ async function filled(options: TestLogOptions = {}): Promise<{ log: SegmentLog; 
   const { log } = await openTestLog(options);
   const batches = appendProduced(log, new Producers(3), 90);
   log.flush();
-  await log.store();
+  await log.syncSealedSegments();
   batches.push(...appendProduced(log, new Producers(4), 5));
   log.flush();
   return { log, batches };
@@ -167,7 +167,7 @@ test('producers stay known after retention has dropped their batches, also after
     log.committed = log.leo;
     // As in a round of housekeeping.
     log.applyRetention(0);
-    await log.store();
+    await log.syncSealedSegments();
   }
   assert.ok(log.logStart > 0);
   assert.equal(known(log.producers.states), truth(batches));
@@ -208,7 +208,7 @@ test('no snapshot is written while the batches have all producers', async () => 
     append(log, batchAt(log.leo, { valueBytes: 400, producer: [1, 0, n] }));
     log.flush();
     log.committed = log.leo;
-    if (n % 20 === 0) await log.store([]);
+    if (n % 20 === 0) await log.syncSealedSegments([]);
   }
   assert.ok(log.logStart > 0);
   assert.equal(snapshots(disk), []);
@@ -244,7 +244,7 @@ test('a log that is new, or was scanned, is never read for its producers', async
     const before = on.count('read');
     for (let round = 0; round < 5; round++) {
       fill(written, 20, { valueBytes: 400 });
-      await written.store();
+      await written.syncSealedSegments();
     }
     return on.count('read') - before;
   };
@@ -280,7 +280,7 @@ test('the producers of deleted records stay known', async () => {
   const { log, batches } = await filled({ disk });
   log.committed = log.leo;
   log.deleteBefore(log.leo);
-  await log.store();
+  await log.syncSealedSegments();
   assert.equal(known(log.producers.states), truth(batches));
   const { log: again } = await openTestLog({ disk: disk.kill(), logStart: log.leo });
   assert.equal(known(again.producers.states), truth(batches));
@@ -386,7 +386,7 @@ test('after random operations and kills the states match the batches', async () 
     for (let step = 0; step < 60; step++) {
       const choice = random(10);
       if (choice < 5) batches.push(...appendProduced(log, producers, 1 + random(20), epoch));
-      else if (choice < 6) await log.store();
+      else if (choice < 6) await log.syncSealedSegments();
       else if (choice < 7) {
         log.flush();
         const { logStart } = log;
@@ -400,7 +400,7 @@ test('after random operations and kills the states match the batches', async () 
         log.flush();
         log.committed = log.leo;
         log.applyRetention(0);
-        await log.store();
+        await log.syncSealedSegments();
       } else {
         log.flush();
         const isClean = choice === 9;

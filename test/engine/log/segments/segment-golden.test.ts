@@ -252,7 +252,7 @@ test("sealed segments have the same files as Kafka's, while the log is in use", 
     const disk = new MemoryDisk();
     const log = await open(disk, name);
     appendAll(log, name, 1);
-    await log.store();
+    await log.syncSealedSegments();
     const active = segmentFile(vectors.answers[name].segments.at(-1) as number, '');
     const isSealed = ([path]: readonly [string, Buffer]): boolean => !path.includes(active);
     checkSame(

@@ -87,7 +87,7 @@ function act(log: SegmentLog, model: Model, random: Random, step: number): Promi
     });
   }
   if (choice === 17) {
-    return log.store().then(() => {
+    return log.syncSealedSegments().then(() => {
       model.recoveryPoint = Math.max(model.recoveryPoint, Math.min(log.recoveryPoint, model.written));
     });
   }

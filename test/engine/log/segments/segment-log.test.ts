@@ -239,7 +239,7 @@ test('a truncation that fails because of corruption leaves a consistent log', as
   const disk = new FaultyDisk();
   const { log } = await openTestLog({ disk });
   fill(log, 300);
-  await log.store();
+  await log.syncSealedSegments();
   const names = segmentFiles(disk);
   const base = Number(names[1].slice(0, 20));
   // The magic byte of a batch in the middle of the second segment.
@@ -261,7 +261,7 @@ test('a read returns the batches before corruption, and the next one throws', as
     const disk = new FaultyDisk();
     const { log } = await openTestLog({ disk });
     const batches = fill(log, 20);
-    await log.store();
+    await log.syncSealedSegments();
     const before = bytesOf(batches.slice(0, 10));
     disk.flipBit(`${DIRECTORY}/${segmentFiles(disk)[0]}`, 8 * (before.length + byte));
     for (let check = 0; check < 2; check++) {
@@ -432,7 +432,7 @@ test('the number of open files stays within the limit', async () => {
   const { log } = await openTestLog({ openFilesMax: 3 });
   const batches = fill(log, 600);
   assert.ok(readAll(log).equals(bytesOf(batches)));
-  await log.store();
+  await log.syncSealedSegments();
   assert.ok(readAll(log, 0, 1).equals(bytesOf(batches)));
 });
 
