@@ -15,7 +15,7 @@ const page = readPage('reference/cli.md');
 test('the examples print what the guide says', () =>
   withServer([], async ({ bootstrap }) => {
     const examples = examplesOf(page, 'sh');
-    assert.is(examples.length, 5);
+    assert.is(examples.length, 7);
     for (const { program: script, output: printed } of examples) {
       const npx = `npx() { shift; "${process.execPath}" "${program}" "$@" --bootstrap ${bootstrap}; }`;
       const { stdout, stderr } = await promisify(execFile)('bash', ['-c', `${npx}\n${script}`]);
