@@ -37,7 +37,6 @@ import type {
   TopicCreated,
 } from '../engine/shared/admin-requests.ts';
 import { dispatch } from '../engine/shared/calls.ts';
-import type { DeletedRecords } from '../engine/shared/control-messages.ts';
 import { Users } from '../kafka/main/users.ts';
 import { isQueue } from '../queue/core/topic-policy.ts';
 
@@ -269,10 +268,10 @@ export class AdminRequests {
       requireLeader(info);
       const request = { type: 'delete-records', partition: info.id, offset, timeoutMs } as const;
       const response = this.#coordinator.request(info.leader, request, timeoutMs + RESPONSE_GRACE_MS);
-      const { error, logStart, hwm } = (await response.catch((cause: TidemarkError) => {
+      const { error, logStart, hwm } = await response.catch((cause: TidemarkError) => {
         this.#requireTopicExists(topic, topicId);
         throw new TidemarkError(cause.code, `${partialDeletionMessage(info)} ${cause.message}`, { cause });
-      })) as DeletedRecords;
+      });
       if (error === 'NONE') return [info.partition, logStart];
       this.#requireTopicExists(topic, topicId);
       throw new TidemarkError(error, deletionErrorMessage(error, info, offset, hwm));

@@ -139,7 +139,7 @@ export class ClusterReader {
         // A fenced broker is hung, unless it is only isolated.
         const isReached = handle.isAlive || (state === 'fenced' && handle.messages.areHeld);
         const response = isReached ? handle.request({ type: 'measure' }, MEASURE_TIMEOUT_MS) : undefined;
-        const measured = (await response?.catch(() => undefined)) as Measurements | undefined;
+        const measured: Measurements | undefined = await response?.catch(() => undefined);
         return {
           id,
           incarnation,

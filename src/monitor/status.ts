@@ -7,7 +7,7 @@ import type {
 import type { PartitionInfo } from '../engine/common/types.ts';
 import type { Coordinator } from '../engine/coordinator/coordinator.ts';
 import { isInternalTopic } from '../engine/core/coordinator-partition.ts';
-import { type BrokerMeasurements, unpackReplicas } from '../engine/shared/measurements.ts';
+import { unpackReplicas } from '../engine/shared/measurements.ts';
 
 /**
  * Reads the brokers' tables in shared memory, which costs the brokers nothing.
@@ -61,7 +61,7 @@ export async function storageOf(coordinator: Coordinator): Promise<StorageUse> {
   const partitions = [...coordinator.topics.values()].flatMap((topic) => topic.partitions);
   const names = new Map(partitions.map(({ id, topic, partition }) => [id, `${topic} ${partition}`]));
   const measured = coordinator.brokers.alive.map(async ({ handle }) => {
-    const { replicas } = (await handle.request({ type: 'measure' })) as BrokerMeasurements;
+    const { replicas } = await handle.request({ type: 'measure' });
     for (const { id, logBytes } of unpackReplicas(replicas))
       sizes.set(`${handle.id} ${names.get(id)}`, logBytes);
   });

@@ -13,7 +13,7 @@ const GRACE_MS = 1_000;
 /** The topics that are read by a group with members, or over an open TCP connection. */
 export async function consumedTopics({ coordinator }: Cluster): Promise<Set<string>> {
   const responses = coordinator.brokers.alive.map(({ handle }) => handle.request({ type: 'measure' }));
-  const measured = (await Promise.all(responses)) as Measurements[];
+  const measured: Measurements[] = await Promise.all(responses);
   return new Set(
     measured.flatMap(({ groups = [], fetchedTopics = [] }) => [
       ...fetchedTopics,

@@ -10,7 +10,6 @@ import { systemClock } from '../../engine/platform/clock.ts';
 import { UnrefWriter } from '../../engine/platform/local-socket.ts';
 import { pause } from '../../engine/platform/timers.ts';
 import type { CutRequest } from '../../engine/shared/backup-cut.ts';
-
 import { dispatch } from '../../engine/shared/calls.ts';
 import type { ClientCalls } from '../calls.ts';
 import { MAX_HELLO_BYTES, MAX_HOST_MESSAGE_BYTES } from '../limits.ts';

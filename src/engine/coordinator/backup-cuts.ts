@@ -7,7 +7,7 @@ import { BACKUP_LINKS_SUFFIX } from '../log/files/file-names.ts';
 import type { Platform } from '../platform/ports.ts';
 import { pause } from '../platform/timers.ts';
 import { type ClusterCut, type CutRequest, type LogCut, logKey } from '../shared/backup-cut.ts';
-import type { ControlRequest } from '../shared/control-messages.ts';
+import type { ControlRequest, ControlResult } from '../shared/control-messages.ts';
 import type { BrokerHandle } from './broker-handle.ts';
 import type { CoordinatorContext } from './context.ts';
 
@@ -77,7 +77,7 @@ export class BackupCuts {
     let prepared: MetadataImage;
     do {
       const { image } = metadata;
-      const responses = await this.#askLeaders<boolean>(image, (broker) => {
+      const responses = await this.#askLeaders(image, (broker) => {
         const partitions = image
           .partitionsLedBy(broker)
           .map((info) => ({ id: info.id, epoch: info.epoch, earlier: earlier.get(logKey(info)) }));
@@ -89,15 +89,15 @@ export class BackupCuts {
     // Nothing is awaited since that check, so the metadata and the marker belong to the same moment.
     const { image, voters } = metadata;
     Atomics.store(marker, 0, 1);
-    const logs = await this.#askLeaders<LogCut[]>(image, () => ({ type: 'take-cut' }));
+    const logs = await this.#askLeaders(image, () => ({ type: 'take-cut' }));
     return logs && clusterCut(image, voters, logs.flat());
   }
 
   /** Resolves to undefined unless every partition has a leader, and all of them respond with a value. */
-  async #askLeaders<T>(
+  async #askLeaders<Request extends ControlRequest>(
     image: MetadataImage,
-    requestOf: (broker: number) => ControlRequest,
-  ): Promise<T[] | undefined> {
+    requestOf: (broker: number) => Request,
+  ): Promise<Exclude<ControlResult<Request>, undefined>[] | undefined> {
     const handles = Array.from(image.fields.led.keys(), (id) => this.#deps.brokers.find(id)?.handle);
     if (!handles.every((handle): handle is BrokerHandle => handle?.isRunning === true)) return undefined;
     // All brokers have to be done before an error is thrown, because their links are then removed.
@@ -109,7 +109,7 @@ export class BackupCuts {
       if (result.reason.code === 'KAFKA_STORAGE_ERROR') throw result.reason;
       return undefined;
     });
-    return values.includes(undefined) ? undefined : (values as T[]);
+    return values.includes(undefined) ? undefined : (values as Exclude<ControlResult<Request>, undefined>[]);
   }
 
   #timeoutError(): TidemarkError {

@@ -18,6 +18,7 @@ import type {
   BrokerThreadData,
   ControlReply,
   ControlRequest,
+  ControlResult,
 } from '../shared/control-messages.ts';
 import type { BrokerThread } from './environment.ts';
 
@@ -222,7 +223,10 @@ export class BrokerHandle {
    * fenced. Requests to a closing broker are not sent. They fail only once its thread has exited, because
    * callers may then release memory that it uses.
    */
-  request(request: ControlRequest, timeoutMs = CONTROL_TIMEOUT_MS): Promise<unknown> {
+  request<Request extends ControlRequest>(
+    request: Request,
+    timeoutMs = CONTROL_TIMEOUT_MS,
+  ): Promise<ControlResult<Request>> {
     if (this.hasEnded) {
       return Promise.reject(new TidemarkError('BROKER_FAILED', `Broker ${this.id} is not running.`));
     }

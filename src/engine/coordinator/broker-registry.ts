@@ -267,10 +267,10 @@ export class BrokerRegistry {
       if (handle.state === 'fenced') handle.request(request, Number.POSITIVE_INFINITY).catch(() => undefined);
     const responses = await Promise.allSettled(
       this.alive.map(async ({ handle }) => {
-        const opened = (await handle.request(request, timeoutMs).catch((error) => {
+        const opened = await handle.request(request, timeoutMs).catch((error) => {
           if (mayFail(handle.id)) return [];
           throw error;
-        })) as OpenedReplica[];
+        });
         openedByBroker.set(handle.id, new Map(opened.map((each) => [each.id, each])));
       }),
     );

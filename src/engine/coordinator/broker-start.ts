@@ -61,7 +61,7 @@ export class BrokerStarter {
       const chunks = brokers.extendTables();
       const partitions = this.#assignmentsOf(id);
       const request = { type: 'partitions', partitions, chunks, isComplete: true } as const;
-      const opened = (await handle.request(request, Number.POSITIVE_INFINITY)) as OpenedReplica[];
+      const opened = await handle.request(request, Number.POSITIVE_INFINITY);
       this.#deps.onLogsOpened(id, opened);
       this.#explainLeaderless(id, opened);
       const known = new Set(partitions.map(({ info }) => info.id));

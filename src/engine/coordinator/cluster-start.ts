@@ -109,7 +109,7 @@ async function announce(
   );
   const updated = alive.map(async ({ handle }) => {
     const request = { type: 'leader-and-isr', partitions: infos } as const;
-    onLogsOpened(handle.id, (await handle.request(request, Number.POSITIVE_INFINITY)) as OpenedReplica[]);
+    onLogsOpened(handle.id, await handle.request(request, Number.POSITIVE_INFINITY));
   });
   await Promise.all(updated);
 }

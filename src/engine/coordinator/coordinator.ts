@@ -37,6 +37,7 @@ import type { NewProducer, TopicInfo } from '../shared/client-messages.ts';
 import type {
   BrokerNotification,
   ControlRequest,
+  ControlResult,
   MaintenanceSettings,
   OpenedReplica,
 } from '../shared/control-messages.ts';
@@ -284,13 +285,17 @@ export class Coordinator {
     for (const listener of this.#listeners) listener.warned?.(message);
   }
 
-  request(broker: number, request: ControlRequest, timeoutMs?: number): Promise<unknown> {
+  request<Request extends ControlRequest>(
+    broker: number,
+    request: Request,
+    timeoutMs?: number,
+  ): Promise<ControlResult<Request>> {
     return this.brokers.get(broker).handle.request(request, timeoutMs);
   }
 
   /** Reads raw batches of one replica, committed or not. `partition` is the id of the partition. */
   inspect(broker: number, partition: number, offset: number, maxBytes: number): Promise<ReplicaBytes> {
-    return this.request(broker, { type: 'inspect', partition, offset, maxBytes }) as Promise<ReplicaBytes>;
+    return this.request(broker, { type: 'inspect', partition, offset, maxBytes });
   }
 
   changeAccess<C extends AlterUser | CreateAcls | DeleteAcls>(

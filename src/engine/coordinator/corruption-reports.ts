@@ -85,10 +85,7 @@ export class CorruptionReports {
           // This request has no timeout: a hung broker may still execute it, and its replica must stay out of
           // the ISR until then.
           const request = { type: 're-replicate', partition: id } as const;
-          const replaced = (await handle.request(request, Number.POSITIVE_INFINITY)) as
-            | SetAsideSegment
-            | undefined;
-          return replaced ?? 'gone';
+          return (await handle.request(request, Number.POSITIVE_INFINITY)) ?? 'gone';
         });
       } catch {
         // No other replica can lead right now, this one is the leader again, or the broker has exited.

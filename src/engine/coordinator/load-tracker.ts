@@ -68,7 +68,7 @@ export class LoadTracker {
   async measure(timeoutMs: number): Promise<void> {
     const responses = await Promise.allSettled(
       this.#brokers.alive.map(async ({ handle }) => {
-        const packed = (await handle.request({ type: 'measure-replicas' }, timeoutMs)) as Float64Array;
+        const packed = await handle.request({ type: 'measure-replicas' }, timeoutMs);
         return { handle, replicas: unpackReplicas(packed) };
       }),
     );

@@ -4,7 +4,7 @@ import type { Command, CommandResult } from '../core/metadata/commands.ts';
 import type { MetadataImage, MetadataPartition } from '../core/metadata/image.ts';
 import type { MetadataRecord, PartitionChangeRecord } from '../core/metadata/records.ts';
 import { pause, withTimeout } from '../platform/timers.ts';
-import type { OpenedReplica, PartitionAssignment } from '../shared/control-messages.ts';
+import type { PartitionAssignment } from '../shared/control-messages.ts';
 import type { BrokerHandle } from './broker-handle.ts';
 import type { CoordinatorContext } from './context.ts';
 
@@ -327,7 +327,7 @@ export class PartitionChanges {
       const others = [...(updates.get(handle) ?? []), ...gone].filter(({ leader }) => leader !== handle.id);
       if (others.length === 0) continue;
       handle.request({ type: 'leader-and-isr', partitions: others }, Number.POSITIVE_INFINITY).then(
-        (opened) => this.#deps.onLogsOpened(handle.id, opened as OpenedReplica[]),
+        (opened) => this.#deps.onLogsOpened(handle.id, opened),
         () => undefined,
       );
     }
@@ -402,7 +402,7 @@ export class ReplicaMoves {
     }
     if (assignments.length === 0) return;
     handle.request({ type: 'add', partitions: assignments }, Number.POSITIVE_INFINITY).then(
-      (opened) => availability.opened(id, opened as OpenedReplica[]),
+      (opened) => availability.opened(id, opened),
       // A broker that dies meanwhile creates them when it starts.
       () => undefined,
     );

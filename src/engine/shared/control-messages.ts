@@ -7,6 +7,7 @@ import type {
   Durability,
   GroupSettings,
   PartitionInfo,
+  ReplicaBytes,
   ReplicaFetchSettings,
   ScramCredential,
   ScramMechanism,
@@ -19,9 +20,10 @@ import type { LockFile } from '../platform/held-lock.ts';
 import type { Port } from '../platform/ports.ts';
 import type { TlsKeys } from '../platform/tcp-server.ts';
 import type { ClusterHandle } from './attach-channel.ts';
-import type { LedPartition } from './backup-cut.ts';
+import type { LedPartition, LogCut } from './backup-cut.ts';
 import type { LinkAddresses } from './client-frames.ts';
 import type { AccessRules, MetadataCalls, TopicInfo } from './client-messages.ts';
+import type { BrokerMeasurements } from './measurements.ts';
 
 // Messages between the main thread and broker threads.
 
@@ -208,7 +210,7 @@ export type ControlRequest =
   | { readonly type: 'peer-joined'; readonly addresses: BrokerAddresses; readonly port: Port | undefined }
   /** A broker was removed: its memory must not be used any more. */
   | { readonly type: 'peer-left'; readonly broker: number }
-  /** Sets a corrupt segment aside, once the broker has left the ISR. The response is a SetAsideSegment. */
+  /** Sets a corrupt segment aside, once the broker has left the ISR. */
   | { readonly type: 're-replicate'; readonly partition: number }
   /** Deletes records. Responds when all in-sync replicas start at the offset, or after `timeoutMs`. */
   | {
@@ -224,7 +226,7 @@ export type ControlRequest =
       readonly marker: Int32Array;
       readonly partitions: readonly LedPartition[];
     }
-  /** Sent once the marker is set. The response is a list of LogCuts, or undefined if a leader has changed. */
+  /** Sent once the marker is set. The response is undefined if a leader has changed. */
   | { readonly type: 'take-cut' }
   /** A request that only the broker's extension understands. */
   | { readonly type: 'extension'; readonly request: unknown }
@@ -238,7 +240,7 @@ export type ControlRequest =
   | { readonly type: 'discard'; readonly logs: ObsoleteLogs }
   /** Changes the properties of a topic. */
   | { readonly type: 'configure'; readonly partitions: readonly number[]; readonly config: TopicConfig }
-  /** Serves the Kafka protocol on a port. The response is a ListenResult. */
+  /** Serves the Kafka protocol on a port. */
   | { readonly type: 'listen'; readonly address: ListenAddress }
   /** Serves the processes that share the data directory, at this socket. */
   | { readonly type: 'listen-for-processes'; readonly path: string; readonly secret: string }
@@ -254,7 +256,6 @@ export type ControlRequest =
       readonly offset: number;
       readonly maxBytes: number;
     }
-  /** The response is BrokerMeasurements. */
   | { readonly type: 'measure' }
   /** Like 'measure', but the response is only the field `replicas`. */
   | { readonly type: 'measure-replicas' }
@@ -262,6 +263,26 @@ export type ControlRequest =
   | { readonly type: 'metadata'; readonly offset: number }
   | { readonly type: 'inject-disk-fault'; readonly condition: DiskCondition }
   | { readonly type: 'close' };
+
+/** The responses of the requests that have one. */
+interface ControlResults {
+  partitions: OpenedReplica[];
+  add: OpenedReplica[];
+  'leader-and-isr': OpenedReplica[];
+  admit: boolean;
+  're-replicate': SetAsideSegment | undefined;
+  'delete-records': DeletedRecords;
+  'prepare-cut': boolean;
+  'take-cut': LogCut[] | undefined;
+  listen: ListenResult;
+  inspect: ReplicaBytes;
+  measure: BrokerMeasurements;
+  'measure-replicas': BrokerMeasurements['replicas'];
+}
+
+export type ControlResult<Request extends ControlRequest> = Request['type'] extends keyof ControlResults
+  ? ControlResults[Request['type']]
+  : unknown;
 
 export interface ControlReply {
   readonly sequence: number;

@@ -10,7 +10,6 @@ import { systemClock } from '../../engine/platform/clock.ts';
 import { connectionsPerBroker } from '../../engine/platform/descriptors.ts';
 import type { TlsKeys } from '../../engine/platform/tcp-server.ts';
 import { withTimeout } from '../../engine/platform/timers.ts';
-import type { ListenResult } from '../../engine/shared/control-messages.ts';
 import { Certificates } from '../security/certificates.ts';
 import { isWildcard, type ListenSettings } from './listen-options.ts';
 
@@ -187,8 +186,7 @@ export class Listeners implements ClusterListener {
       maxConnections: connectionsPerBroker(this.#coordinator.brokers.ids.length),
     };
     // On an overloaded machine, a broker may be fenced while it loads its code, but it still responds.
-    const response = await handle.request({ type: 'listen', address }, Number.POSITIVE_INFINITY);
-    const result = response as ListenResult;
+    const result = await handle.request({ type: 'listen', address }, Number.POSITIVE_INFINITY);
     if ('failure' in result) throw unavailable(id, host, port, result.failure);
     this.#ports.set(id, result.port);
   }
