@@ -12,13 +12,13 @@ import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 /** A program inside the package finds it by its name, as one that has it in node_modules does. */
 const dist = fileURLToPath(new URL('../../', import.meta.url));
 
-/** Needs the threads of brokers and of the pool, which compacts, the WebAssembly and the console's page. */
+/** Needs the threads of brokers and of the pool, which compacts, the WebAssembly, and the console's page and server. */
 const PROGRAM = `
   import { Cluster, connect } from 'tidemark';
   import { createConsole } from 'tidemark/console';
   async function run() {
     const maintenance = { intervalMs: 30, compactionBytesPerSecond: 1 << 30 };
-    const cluster = await Cluster.start({ maintenance, ref: false });
+    const cluster = await Cluster.start({ maintenance, ref: false, http: { port: 0 } });
     const config = { 'cleanup.policy': 'compact', 'segment.bytes': 16384, 'min.cleanable.dirty.ratio': 0.1 };
     await cluster.admin.createTopic('t', { config });
     const client = await connect(cluster.handle);
