@@ -305,7 +305,7 @@ export function parseClusterProperties(given: unknown = {}): PropertyValues {
 
 const UNIT_MS: Readonly<Record<string, number>> = { hours: 3_600_000, minutes: 60_000 };
 
-/** Renames the defaults for topics: 'log.retention.hours' becomes 'retention.ms', unless a name that Kafka prefers is given. */
+/** Renames the defaults for topics: 'log.retention.hours' becomes 'retention.ms'. Kafka's precedence applies. */
 function withTopicNames(values: PropertyValues): PropertyValues {
   const renamed: Record<string, number | string> = {};
   for (const [name, value] of Object.entries(values)) {

@@ -4,7 +4,7 @@ import type { Logger, MetricRegistry } from '../../engine/common/observers.ts';
 import type { Processes } from '../../engine/common/status-types.ts';
 import type { JobState } from '../core/job.ts';
 import type { JobFilter } from '../core/job-index.ts';
-import { type SendOptions } from '../core/job-options.ts';
+import type { SendOptions } from '../core/job-options.ts';
 import type { ErrorData } from '../core/outcomes.ts';
 import type { ScheduleRule } from '../core/schedules.ts';
 import type { SettingsInput } from '../core/settings.ts';

@@ -1,4 +1,4 @@
-import { type TopicConfig } from '../../engine/common/config.ts';
+import type { TopicConfig } from '../../engine/common/config.ts';
 import { TidemarkError } from '../../engine/common/errors.ts';
 import type { TopicPolicy } from '../../engine/core/metadata/commands.ts';
 

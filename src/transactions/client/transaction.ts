@@ -1,6 +1,6 @@
 import type { BaseProducer } from '../../engine/client/producer.ts';
 import { show, TidemarkError } from '../../engine/common/errors.ts';
-import { type RecordInput, type RecordPlace } from '../../engine/common/types.ts';
+import type { RecordInput, RecordPlace } from '../../engine/common/types.ts';
 import type { TransactionalId } from './transactional-id.ts';
 
 /** The part of a producer that a queue uses. @internal */

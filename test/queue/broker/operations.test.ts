@@ -2,7 +2,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { MAX_CHANGED_PER_PAGE } from '../../../src/queue/core/job-index.ts';
-import { type SendOptions } from '../../../src/queue/core/job-options.ts';
+import type { SendOptions } from '../../../src/queue/core/job-options.ts';
 import {
   alterQueue,
   type Commands,

@@ -8,7 +8,7 @@ import * as assert from 'uvu/assert';
 import { startSlice } from '../../../src/queue/broker/task-runner.ts';
 import type { JobAction } from '../../../src/queue/core/actions.ts';
 import { Decoder, Encoder } from '../../../src/queue/core/codec.ts';
-import { type SendOptions } from '../../../src/queue/core/job-options.ts';
+import type { SendOptions } from '../../../src/queue/core/job-options.ts';
 import { MAX_JOB_STEPS, MAX_JOBS_PER_WORKER } from '../../../src/queue/limits.ts';
 import {
   type Commands,

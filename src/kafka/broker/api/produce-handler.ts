@@ -81,12 +81,12 @@ export function produceHandler(transactions: TransactionCoordinator, checks: Bat
       finish();
     };
     const call: ProduceCall = { context, request, transactions, unverified, onResult };
-    const batches: ProducedBatch[] = [];
+    const batches: PartitionBatch[] = [];
     const responses = topicData.map(({ name, topicId, partitionData }) => {
       const topic =
         context.version < TOPIC_IDS_FROM ? name : (context.cluster.topicById(topicId)?.name ?? '');
       const partitionResponses = partitionData.map(({ index, records }) => {
-        const batch = new ProducedBatch(call, topic, index, records);
+        const batch = new PartitionBatch(call, topic, index, records);
         batches.push(batch);
         return batch.response;
       });
@@ -102,7 +102,7 @@ export function produceHandler(transactions: TransactionCoordinator, checks: Bat
   });
 }
 
-class ProducedBatch implements RequestBatch {
+class PartitionBatch implements RequestBatch {
   readonly topic: string;
   readonly index: number;
   records: Uint8Array | null;

@@ -1,7 +1,7 @@
 import { requireTopicName } from '../../../engine/client/common-errors.ts';
 import { inTime } from '../../../engine/client/host-watch.ts';
 import type { Session } from '../../../engine/client/session.ts';
-import { type TopicConfigInput } from '../../../engine/common/config.ts';
+import type { TopicConfigInput } from '../../../engine/common/config.ts';
 import { argumentError, TidemarkError } from '../../../engine/common/errors.ts';
 import { DEFAULT_ADMIN_TIMEOUT_MS } from '../../../engine/common/limits.ts';
 import { retry } from '../../../engine/common/retry.ts';
@@ -32,7 +32,7 @@ import type { JobFilter, SequenceRange } from '../../core/job-index.ts';
 import { parseJobOptions } from '../../core/job-options.ts';
 import type { PastAttempts } from '../../core/outcomes.ts';
 import type { NewSchedule, Schedule } from '../../core/schedules.ts';
-import { type QueueSettings, type SettingsInput } from '../../core/settings.ts';
+import type { QueueSettings, SettingsInput } from '../../core/settings.ts';
 import { isQueue, QUEUE_FORMAT } from '../../core/topic-policy.ts';
 import { MAX_QUEUE_REQUEST_BYTES } from '../../limits.ts';
 import {
