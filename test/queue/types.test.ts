@@ -42,6 +42,9 @@ async function typesFlowFromTypeArguments(cluster: Cluster): Promise<void> {
   await orders.schedule('s', { everyMs: 1, cron: '* * * * *' }, { items: 1 });
   // @ts-expect-error The value is not an order.
   await cluster.producer().transaction((tx) => tx.sendJob(orders, { items: '1' }));
+  // @ts-expect-error The options are those of queue.send.
+  await cluster.producer().transaction((tx) => tx.sendJob(orders, { items: 1 }, { delay: 5 }));
+  await cluster.producer().transaction((tx) => tx.sendJob(orders, { items: 1 }, { delayMs: 5 }));
 }
 
 async function typesFlowFromASchema(cluster: Cluster): Promise<void> {
