@@ -10,8 +10,8 @@ import {
 } from '../limits.ts';
 
 /**
- * The pause doubles with each failed attempt, from `baseMs` up to `maxMs`. Each is shortened at random, by up
- * to a half.
+ * The delay before a retry doubles with each failed attempt, starting at `baseMs`. Jitter adds up to a quarter,
+ * but the delay never exceeds `maxMs`.
  */
 export interface BackoffOptions {
   /** Default 1,000. */
