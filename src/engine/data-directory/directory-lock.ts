@@ -365,7 +365,7 @@ function lockedError(directory: string, conflict: Conflict): TidemarkError {
   if (state === 'listening') {
     return new LockTakenError(
       describeHolder(other),
-      `${inUse}. Only one process runs its brokers. To share it, open it with connect({ dataDir, host: true }). Commands reach it with --data.`,
+      `${inUse}. Only one process runs its brokers. To share it, open it with openQueue(name, { dataDir }) or connect({ dataDir, host: true }). Commands reach it with --data.`,
     );
   }
   if (state === 'silent') {
