@@ -34,12 +34,12 @@ const DEFAULT_LEASE_MS = 30_000;
 const DEFAULT_BATCH_SIZE = 100;
 const MAX_SHOWN_ISSUES = 5;
 
+/** The options that are stored with the queue. */
+const SETTINGS = Object.keys(DEFAULT_SETTINGS) as (keyof SettingsInput)[];
+
 export const QUEUE_OPTIONS = [
   ...JOB_OPTIONS,
-  'orderBy',
-  'limit',
-  'keep',
-  'deadLetter',
+  ...SETTINGS,
   'schema',
   'value',
   'leaseMs',
@@ -83,18 +83,17 @@ export interface CheckedQueueOptions<Value> {
 
 export function checkQueueOptions<Value>(options: QueueOptions<Value, unknown>): CheckedQueueOptions<Value> {
   requireOptions('queue options', options, QUEUE_OPTIONS, QUEUE_HINTS);
-  const { orderBy, limit, keep, deadLetter } = options;
   const { schema, value: serializer = json, leaseMs = DEFAULT_LEASE_MS } = options;
   if (typeof serializer?.encode !== 'function' || typeof serializer.decode !== 'function')
     throw argumentError('The option value must be a serializer, such as json or text', serializer);
   if (schema !== undefined && typeof schema?.['~standard']?.validate !== 'function')
     throw argumentError('schema must be a Standard Schema, such as one of zod, valibot or arktype', schema);
-  const hasSettings = [orderBy, limit, keep, deadLetter].some((setting) => setting !== undefined);
+  const settings = SETTINGS.flatMap((name) => (options[name] === undefined ? [] : [[name, options[name]]]));
   const defaults = jobOptions(options, DEFAULT_JOB_OPTIONS);
   return {
     defaults,
     defaultsWithoutId: jobOptions({ uniqueForMs: 0 }, defaults),
-    settings: hasSettings ? checkSettings({ orderBy, limit, keep, deadLetter }) : undefined,
+    settings: settings.length > 0 ? checkSettings(Object.fromEntries(settings)) : undefined,
     schema,
     serializer,
     leaseMs: requireInteger('leaseMs', leaseMs, MIN_JOB_LEASE_MS, MAX_JOB_TIMEOUT_MS),
@@ -104,7 +103,7 @@ export function checkQueueOptions<Value>(options: QueueOptions<Value, unknown>):
 }
 
 export function checkSettings(settings: SettingsInput): SettingsInput {
-  requireOptions('settings', settings, Object.keys(DEFAULT_SETTINGS), QUEUE_HINTS);
+  requireOptions('settings', settings, SETTINGS, QUEUE_HINTS);
   mergeSettings(DEFAULT_SETTINGS, settings);
   return settings;
 }
