@@ -191,7 +191,7 @@ export const queueFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a new leader adds the jobs of producers again',
-    seed: 3,
+    seed: 7,
     module: 'queue/broker/inbox',
     find: 'next.visibleAt >= visibleAt',
     replace: 'true',
@@ -247,7 +247,7 @@ export const queueFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a handler that throws because its worker closes costs an attempt',
-    seed: 34,
+    seed: 147,
     module: 'queue/client/worker',
     find: 'if (run.abortReason !== undefined) {',
     replace: 'if (false) {',

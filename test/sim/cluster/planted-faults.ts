@@ -181,7 +181,7 @@ export const clusterFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a snapshot of producers forgets their open transactions',
-    seed: 253,
+    seed: 337,
     module: 'engine/log/segments/producer-snapshot',
     find: 'open.get(producerId) ?? NONE',
     replace: 'NONE',

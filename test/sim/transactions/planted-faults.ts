@@ -54,7 +54,7 @@ export const transactionFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a new coordinator of groups takes offsets as valid at once',
-    seed: 28,
+    seed: 32,
     module: 'rpc/broker/led-shards',
     find: 'isTransactional(readAttributes(bytes, at)) ? producerId : undefined',
     replace: 'undefined',
