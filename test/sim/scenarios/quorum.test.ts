@@ -5,7 +5,16 @@ import { defaultRaftOptions } from '../../../src/engine/core/raft/options.ts';
 import { type Cluster, TidemarkError } from '../../../src/index.ts';
 import { numbered, partitionOf, stateOf } from '../../cluster/helpers.ts';
 import { assertRejected, outcomeOf } from '../../engine/client/error-assertions.ts';
-import { allInSync, assertReplicated, connect, sleep, takes, until, withCluster } from './fixtures.ts';
+import {
+  allInSync,
+  assertReplicated,
+  connect,
+  simulate,
+  sleep,
+  takes,
+  until,
+  withCluster,
+} from './fixtures.ts';
 
 function topicNames(cluster: Cluster): string[] {
   return cluster.status().topics.map(({ name }) => name);
@@ -267,6 +276,22 @@ test('another thread learns that the quorum is missing, however long it waits', 
         admin.alterTopicConfig('t', { set: { 'retention.ms': 1 }, timeoutMs }),
         'NOT_CONTROLLER',
       );
+  }));
+
+test('voters that a disk fault has stopped return by themselves, while their brokers keep running', () =>
+  simulate(async (simulation) => {
+    const cluster = await simulation.start({ brokers: 3, durability: 'os' });
+    const { storage } = simulation.host;
+    for (const id of [1, 2, 3]) storage.fail(id, { kind: 'any', nth: 1, code: 'ENOSPC', always: true });
+    const creating = outcomeOf(cluster.admin.createTopic('during'));
+    await until('the quorum has no leader', () => cluster.status().quorum.leaderId === undefined);
+    await sleep(2_500);
+    for (const id of [1, 2, 3]) storage.heal(id);
+    await creating;
+    await until('the quorum has a leader', () => cluster.status().quorum.leaderId !== undefined);
+    await cluster.admin.createTopic('t');
+    await cluster.producer().sendBatch('t', numbered(10));
+    await assertReplicated(cluster, 10);
   }));
 
 test.run();

@@ -25,6 +25,8 @@ const LAST_COMMIT_TIMEOUT_MS = 1_000;
 /** After that commit, clients get this long to find the new partition leaders before the voters elect theirs. */
 const RETIRE_AFTER_MS = 50;
 const LEADER_TRANSFER_TIMEOUT_MS = 500;
+/** The delay before each attempt to restart a voter that could not write its files. */
+const VOTER_RETRY_DELAY_MS = 1_000;
 
 export interface MetadataOptions {
   readonly clock: Clock;
@@ -51,8 +53,10 @@ export class Metadata {
   readonly #subscribers: CommitListener[] = [];
   /** Maps a broker to its running voter. */
   readonly #voters = new Map<number, OpenedVoter>();
-  /** Maps a broker to a promise that resolves when the files of its last voter are closed. */
-  readonly #stopping = new Map<number, Promise<void>>();
+  /** Maps a broker to a promise that resolves when its voter's files are no longer being closed or reopened. */
+  readonly #busyFiles = new Map<number, Promise<void>>();
+  /** Maps a running broker whose voter has failed to the function that cancels the next attempt to restart it. */
+  readonly #failed = new Map<number, () => void>();
   /** Brokers that have exited, but whose voter stays the leader in order to commit that. */
   readonly #retiring = new Set<number>();
   /** What has happened to voters that an operator should know. status() shows it. */
@@ -202,14 +206,15 @@ export class Metadata {
   /** Resolves when the files of the broker's voter are closed. */
   async voterStopped(broker: number): Promise<void> {
     await this.#transferAndRetire(broker);
-    await this.#stopping.get(broker);
+    await this.#busyFiles.get(broker);
   }
 
   /** Restarts a broker's voter with its persisted state. */
   async restartVoter(broker: number): Promise<void> {
     await this.#transferAndRetire(broker);
     if (this.#voters.has(broker)) return;
-    await this.#stopping.get(broker);
+    this.#cancelRetry(broker);
+    await this.#busyFiles.get(broker);
     await this.#open(broker);
     this.#quorum.elect();
   }
@@ -267,6 +272,7 @@ export class Metadata {
   /** Closes all voters. Rejects with KAFKA_STORAGE_ERROR if one of them could not persist its final state. */
   async close(): Promise<void> {
     this.#isClosed = true;
+    for (const broker of this.#failed.keys()) this.#cancelRetry(broker);
     const loss = this.#options.directory.describeLoss();
     // The voters must not write either: another cluster may use the directory by now.
     if (loss !== undefined) for (const broker of [...this.#voters.keys()]) this.#retire(broker);
@@ -275,7 +281,7 @@ export class Metadata {
     } catch (cause) {
       throw cause instanceof DiskError ? closeError(cause) : cause;
     } finally {
-      await this.#reconciling?.catch(() => undefined);
+      await Promise.allSettled([this.#reconciling, ...this.#busyFiles.values()]);
     }
     if (loss !== undefined) throw new TidemarkError('KAFKA_STORAGE_ERROR', loss);
   }
@@ -305,11 +311,15 @@ export class Metadata {
 
   #retire(broker: number): void {
     this.#retiring.delete(broker);
-    if (this.#voters.delete(broker)) this.#stopping.set(broker, this.#quorum.kill(broker));
+    this.#cancelRetry(broker);
+    if (this.#voters.delete(broker)) this.#busyFiles.set(broker, this.#quorum.kill(broker));
   }
 
   async #open(broker: number): Promise<void> {
-    const voter = await this.#options.directory.openVoterFiles(broker);
+    this.#startVoter(broker, await this.#options.directory.openVoterFiles(broker));
+  }
+
+  #startVoter(broker: number, voter: OpenedVoter): void {
     this.#voters.set(broker, voter);
     this.#controller.start(voter);
   }
@@ -373,9 +383,34 @@ export class Metadata {
   #voterFailed(broker: number, cause: unknown): void {
     this.#firstError ??= cause;
     this.#voters.delete(broker);
-    this.#notes.push(
-      `The voter of broker ${broker} has stopped, because its files could not be written: ${(cause as Error).message}`,
-    );
+    const note = `The voter of broker ${broker} stopped, because its files could not be written: ${(cause as Error).message}`;
+    if (!this.#notes.includes(note)) this.#notes.push(note);
+    this.#retryLater(broker);
+  }
+
+  /** A disk fault may hit only the voter. Its broker then keeps running, so no restart of that brings it back. */
+  #retryLater(broker: number): void {
+    if (this.#isClosed) return;
+    const retry = (): void => void this.#busyFiles.set(broker, this.#retry(broker));
+    this.#failed.set(broker, this.#options.clock.schedule(VOTER_RETRY_DELAY_MS, retry));
+  }
+
+  async #retry(broker: number): Promise<void> {
+    const { directory } = this.#options;
+    // Opening would create a deleted directory again, which another cluster may use by now.
+    const isLost = directory.describeLoss(broker) !== undefined;
+    const voter = isLost ? undefined : await directory.openVoterFiles(broker).catch(() => undefined);
+    if (!this.#failed.delete(broker)) voter?.store.release();
+    else if (voter === undefined) this.#retryLater(broker);
+    else {
+      this.#startVoter(broker, voter);
+      this.#quorum.elect();
+    }
+  }
+
+  #cancelRetry(broker: number): void {
+    this.#failed.get(broker)?.();
+    this.#failed.delete(broker);
   }
 }
 
