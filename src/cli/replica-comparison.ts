@@ -52,7 +52,7 @@ interface Replica {
   readonly end: number;
 }
 
-/** By key, the records that only some replicas (`holders`) have. Compaction explains that if the key has a later record. */
+/** Maps a key to the records that only some replicas (`holders`) have. Compaction explains that if the key has a later record. */
 type Unexplained = Map<string, Difference & { readonly holders: readonly number[] }>;
 
 /** Compares up to the high watermark at the start. `onBytes` reports the progress. */
