@@ -2,6 +2,7 @@
 // for brokers, and kafka_exporter's for partitions and groups.
 
 import { QUEUE_JOBS, QUEUE_OLDEST_WAITING } from '../queue/core/gauges.ts';
+import { JOB_STATES } from '../queue/core/job.ts';
 import {
   type BrokerReading,
   type ClusterReading,
@@ -21,16 +22,6 @@ import {
   replicaMetric,
   topicMetric,
 } from './metric-family.ts';
-
-const JOB_COUNTS = [
-  'waiting',
-  'delayed',
-  'running',
-  'suspended',
-  'completed',
-  'failed',
-  'cancelled',
-] as const;
 
 export const metricFamilies: readonly MetricFamily[] = [
   clusterMetric(
@@ -201,7 +192,7 @@ export const metricFamilies: readonly MetricFamily[] = [
     ...QUEUE_JOBS,
     samples: ({ queues }) =>
       queues.flatMap((counts) =>
-        JOB_COUNTS.map((state) => ({ labels: { queue: counts.topic, state }, value: counts[state] })),
+        JOB_STATES.map((state) => ({ labels: { queue: counts.topic, state }, value: counts[state] })),
       ),
   },
   {
