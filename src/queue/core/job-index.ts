@@ -17,13 +17,14 @@ export interface JobFilter {
   readonly name?: string;
 }
 
+/** An order that no change of state disturbs. Two jobs share a number only if corruption has undone a removal. */
+export const byArrival = (one: IndexedJob, other: IndexedJob): number =>
+  one.firstSequence - other.firstSequence || compareText(one.id, other.id);
+
 /** Finds the jobs of a queue by id, arrival, state and deadline. A replay adds the jobs, and QueueStateMachine links them. */
 export class JobIndex {
   readonly #byId = new LargeMap<IndexedJob>();
-  /** All jobs, in an order that no change of state disturbs. Two share a number only if corruption has undone a removal. */
-  readonly #byArrival = new SortedSet<IndexedJob>(
-    (one, other) => one.firstSequence - other.firstSequence || compareText(one.id, other.id),
-  );
+  readonly #byArrival = new SortedSet(byArrival);
   readonly #byState = Object.fromEntries(
     [...JOB_STATES, 'reserved'].map((state) => [state, new SortedSet(bySequence)]),
   ) as Record<StoredState, SortedSet<IndexedJob>>;

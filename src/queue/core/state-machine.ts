@@ -31,7 +31,14 @@ import {
   type StoredState,
   UNFINISHED_STATES,
 } from './job.ts';
-import { deadlineOf, type JobFilter, type JobIndex, matches, type SequenceRange } from './job-index.ts';
+import {
+  byArrival,
+  deadlineOf,
+  type JobFilter,
+  type JobIndex,
+  matches,
+  type SequenceRange,
+} from './job-index.ts';
 import { backoffMs, jobOptions, type NewJob, parseJobOptions } from './job-options.ts';
 import {
   type ErrorData,
@@ -51,6 +58,7 @@ import {
   type SettingChange,
   type SettingsInput,
 } from './settings.ts';
+import { SortedSet } from './sorted-set.ts';
 import { entryAfterRetry, parseObject, resumeDelayMs } from './steps.ts';
 import type { Task } from './task.ts';
 import { type StoredWorker, type Worker, Workers } from './workers.ts';
@@ -669,13 +677,14 @@ export class QueueStateMachine {
   /** Indexes the restored jobs. Corruption of the journal may have cost a job its body, a step or its worker. */
   *#restoreJobs(leases: GrantedLease[]): Task {
     const corrupt: IndexedJob[] = [];
-    const parents: IndexedJob[] = [];
+    // An array would copy all its items at once when it grows.
+    const parents = new SortedSet(byArrival);
     for (const job of this.#jobs.arrivals()) {
       this.#sequence = Math.max(this.#sequence, job.sequence);
       if (job.sequence > 0) this.#link(job);
       if (job.state === 'running') leases.push(job.track().lease as GrantedLease);
       if (job.offset === -1 || job.history?.entries?.lost) corrupt.push(job);
-      if (job.history?.entries?.calls) parents.push(job);
+      if (job.history?.entries?.calls) parents.add(job);
       yield;
     }
     // The placeholder job for a corrupt entry has no sequence number yet.
@@ -698,7 +707,7 @@ export class QueueStateMachine {
       }
       yield;
     }
-    for (const job of parents) yield* this.children.failLostCalls(job);
+    for (const job of parents.values()) yield* this.children.failLostCalls(job);
     for (const job of corrupt) {
       if (job.offset === -1) this.#journal.add(job, NO_BODY);
       if (job.state !== 'reserved' && !isFinished(job.state)) this.rejectCorrupt(job);
