@@ -66,11 +66,7 @@ type Result<Calls extends Record<keyof Calls, [unknown, unknown]>> = Calls[keyof
 export type PeerCommand = Tagged<Pick<Commands, 'deliver' | 'deliverLetters'>>;
 
 export function runPeerCommand(queue: QueueStateMachine, command: PeerCommand): Task {
-  if (command.type === 'deliverLetters') return receiveLetters(queue, command);
-  return queue.children.receive(
-    requireName('from', command.from),
-    parsed(() => checkDelivery(command)),
-  );
+  return command.type === 'deliverLetters' ? receiveLetters(queue, command) : receiveMessages(queue, command);
 }
 
 /** A command is stored atomically with its result, so each is bounded instead of being a Task. */
@@ -293,27 +289,38 @@ function sizeOf(content: unknown): number {
   return typeof content === 'string' ? Buffer.byteLength(content) : 0;
 }
 
-function checkDelivery({ calls, outcomes }: Commands['deliver'][0]) {
-  requireInteger('The number of messages', calls.length + outcomes.length, 0, 2 * MAX_JOBS_PER_REQUEST);
-  const ids = ({ parent, child }: { parent: unknown; child: unknown }) => ({
-    parent: requireName('parent', parent),
-    child: requireName('child', child),
+/** Checks all messages before it applies the first. */
+function* receiveMessages(queue: QueueStateMachine, command: Commands['deliver'][0]): Task {
+  const from = requireName('from', command.from);
+  const count = parsed(() => command.calls.length + command.outcomes.length);
+  requireInteger('The number of messages', count, 0, 2 * MAX_JOBS_PER_REQUEST);
+  const calls = yield* checkEach(command.calls, (call) => ({
+    ...checkIds(call),
+    series: requireInteger('series', call.series, 0),
+    sequence: requireInteger('sequence', call.sequence, 0),
+    keys: call.keys
+      ?.slice(0, MAX_ANCESTOR_KEYS)
+      .map((key) => requireName('A key', key, 2 * MAX_JOB_NAME_BYTES)),
+    job: call.job === undefined ? undefined : decodeChild(fromBase64(call.job)),
+  }));
+  const outcomes = yield* checkEach(command.outcomes, (outcome) => {
+    requireEntry(StepEntry.CHILD + outcome.child, sizeOf(outcome.event), isEvent);
+    return { ...checkIds(outcome), event: outcome.event };
   });
-  return {
-    calls: calls.map((call) => ({
-      ...ids(call),
-      series: requireInteger('series', call.series, 0),
-      sequence: requireInteger('sequence', call.sequence, 0),
-      keys: call.keys
-        ?.slice(0, MAX_ANCESTOR_KEYS)
-        .map((key) => requireName('A key', key, 2 * MAX_JOB_NAME_BYTES)),
-      job: call.job === undefined ? undefined : decodeChild(fromBase64(call.job)),
-    })),
-    outcomes: outcomes.map((outcome) => {
-      requireEntry(StepEntry.CHILD + outcome.child, sizeOf(outcome.event), isEvent);
-      return { ...ids(outcome), event: outcome.event };
-    }),
-  };
+  yield* queue.children.receive(from, { calls, outcomes });
+}
+
+function* checkEach<Item, Checked>(items: readonly Item[], check: (item: Item) => Checked): Task<Checked[]> {
+  const checked: Checked[] = [];
+  for (let index = 0; index < items.length; index++) {
+    checked.push(parsed(() => check(items[index])));
+    yield;
+  }
+  return checked;
+}
+
+function checkIds({ parent, child }: { parent: unknown; child: unknown }) {
+  return { parent: requireName('parent', parent), child: requireName('child', child) };
 }
 
 function receiveLetters(queue: QueueStateMachine, command: Commands['deliverLetters'][0]): Task {
