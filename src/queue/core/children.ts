@@ -30,6 +30,11 @@ const MESSAGE_BYTES = 128;
 const MAX_ABANDONED = 1_000;
 /** Each leader has its own range of numbers, because the log may have lost the last calls of the one before. */
 const CALLS_PER_EPOCH = 2 ** 32;
+/**
+ * Precedes the ids and keys that users have chosen in a stored message. `JSON.parse` interns strings of up to ten
+ * characters, and with a million of them, V8 would pause a restore for 100 ms to rehash its string table.
+ */
+const PADDING = ' '.repeat(10);
 
 /**
  * Where a message goes. A call also names the topic's id, so that it fails if that queue is deleted and created again.
@@ -172,8 +177,8 @@ export class Children {
     );
     for (const [name, { value }] of records) {
       const [kind] = name.split(' ', 1);
-      if (kind === 'call') calls.add(value as ChildCall & RoutedMessage);
-      else if (kind === 'outcome') this.#add(name, value as RoutedMessage);
+      if (kind === 'call') calls.add(fromStored(value as ChildCall & RoutedMessage));
+      else if (kind === 'outcome') this.#add(name, fromStored(value as RoutedMessage));
       else if (kind === 'received') this.#received.set(name, value as number);
       yield;
     }
@@ -375,7 +380,7 @@ export class Children {
 
   #post(name: string, message: RoutedMessage): void {
     this.#delete(name);
-    this.#journal.put(name, message);
+    this.#journal.put(name, toStored(message));
     this.#add(name, message);
   }
 
@@ -396,6 +401,16 @@ export class Children {
     this.#journal.put(name, undefined);
   }
 }
+
+function mapNames<Message extends RoutedMessage>(message: Message, map: (name: string) => string): Message {
+  const keys = 'keys' in message && { keys: message.keys?.map(map) };
+  return { ...message, parent: map(message.parent), ...keys };
+}
+
+const toStored = (message: RoutedMessage): RoutedMessage => mapNames(message, (name) => PADDING + name);
+
+const fromStored = <Message extends RoutedMessage>(stored: Message): Message =>
+  mapNames(stored, (name) => name.slice(PADDING.length));
 
 function corrupt(what: string): object {
   return { name: 'TidemarkError', code: 'CORRUPT_MESSAGE', message: `The stored ${what} is corrupt.` };

@@ -1,6 +1,6 @@
 // No queue may hold its broker's thread for more than 50 ms, whatever it contains.
 // only in test:all: it fills queues with up to a million jobs
-// time limit: 900 s
+// time limit: 1800 s
 import { readFileSync } from 'node:fs';
 import { GCProfiler } from 'node:v8';
 import { test } from 'uvu';
@@ -31,6 +31,7 @@ const COUNT = isSampled ? 30_000 : 1_000_000;
 const testWithProc = testWithLinux('/proc');
 const HOUR = 3_600_000;
 const FAILED = { type: 'unrecoverable', error: { name: 'Error', message: 'It failed.' } } as const;
+const SUSPENDED = { type: 'suspended', events: 0 } as const;
 
 /** The time that this thread has run. Other processes, and the threads of the garbage collector, do not count. */
 const threadMs = (): number =>
@@ -234,7 +235,7 @@ testWithProc(`${COUNT} children are called, restored and cancelled in slices`, a
     report(
       parents,
       'w',
-      [...calls, { type: 'suspended', events: 0 } as const].map((each) => [lease, each]),
+      [...calls, SUSPENDED].map((each) => [lease, each]),
     );
   }
   measured.begin('restore');
@@ -249,6 +250,23 @@ testWithProc(`${COUNT} children are called, restored and cancelled in slices`, a
   measured.begin('remove');
   assert.is(changeAll(parents, 'remove'), ids.length);
   measured.check(parents, children);
+});
+
+testWithProc(`${COUNT} parents with short ids are restored in slices`, () => {
+  const measured = new Measured();
+  const queue = measured.newQueue();
+  fill(queue, COUNT);
+  measured.begin('call');
+  for (let worker = 0; queue.query('stats', {}).waiting > 0; worker++) {
+    const reports = take(queue, `w${worker}`, MAX_JOBS_PER_WORKER).flatMap(([lease, id]) =>
+      [callReport(`child of ${id}`), SUSPENDED].map((each) => [lease, each] as const),
+    );
+    report(queue, `w${worker}`, reports);
+  }
+  measured.begin('restore');
+  queue.restart();
+  assert.is(queue.query('stats', {}).suspended, COUNT);
+  measured.check(queue);
 });
 
 testWithProc(`${COUNT} records become jobs and dead letters in slices`, async () => {
