@@ -41,7 +41,8 @@ export const RIVALS: Readonly<Record<string, readonly string[]>> = {
 function besideKafka(name: string, what: string, open: OpenClient, brokers = 3): Group {
   const entry = (server: () => Server): ScenarioEntry => ({
     what,
-    only: 'peers',
+    // With linger.ms=0, librdkafka sends Apache Kafka one record per request, which is no fair comparison.
+    only: open === librdkafkaClient ? 'name' : 'peers',
     make: () => new TcpScenario(server, open),
     pace: ({ roundMs }) => ({
       warmUpRoundMs: roundMs,
