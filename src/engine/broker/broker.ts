@@ -126,7 +126,12 @@ export class Broker implements BrokerServices {
     const logs = new DurableLogs(
       data.durability,
       table,
-      { onDurable: this.#onDurable, onSynced: this.#onSynced, onDiskFailed: this.#onDiskFailed },
+      {
+        onDurable: this.#onDurable,
+        onSynced: this.#onSynced,
+        onDiskBehind: this.#onDiskBehind,
+        onDiskFailed: this.#onDiskFailed,
+      },
       {
         clock,
         brokers: () => this.peers.all.length + 1,
@@ -323,7 +328,7 @@ export class Broker implements BrokerServices {
     try {
       log.append(bytes, batch, length);
       this.metrics.appended(replica.traffic, log.leo - baseOffset, length);
-      this.logs.add(replica);
+      this.logs.add(replica, length);
     } catch (error) {
       this.logs.handleError(error);
     }
@@ -521,12 +526,18 @@ export class Broker implements BrokerServices {
     this.metrics.lagFollower.record(this.#durableAtMs - appendedAtMs);
   };
 
-  /** Runs on the event loop after an fsync. */
+  /** Runs on the event loop, after a sync that acknowledgements have waited for. */
   readonly #onSynced = (): void => {
     this.peers.reportAllProgress();
     this.#commit();
     this.#flushResponses();
   };
+
+  readonly #onDiskBehind = (): void =>
+    this.warn(
+      'slow disk',
+      `The disk of broker ${this.id} is slower than the load, so the broker delays its acknowledgements until it has synced more. Write less, or use a faster disk.`,
+    );
 
   /**
    * Fails all requests, and reports the error to the main thread, which removes the broker from every ISR.

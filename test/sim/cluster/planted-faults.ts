@@ -69,8 +69,8 @@ export const clusterFaults: readonly PlantedFault[] = [
     name: 'an LEO is published before the records are synced',
     seed: 2,
     module: 'engine/broker/storage/durable-logs',
-    find: 'if (this.#groupCommit === undefined) {\n            this.#markDurable',
-    replace: 'if (true) {\n            this.#markDurable',
+    find: 'if (this.#groupCommit === undefined) {',
+    replace: 'if (true) {',
   },
   {
     name: 'a leader uses a smaller ISR before the metadata has it',

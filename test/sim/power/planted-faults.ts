@@ -6,7 +6,7 @@ export const powerFaults: readonly PlantedFault[] = [
     name: 'only housekeeping syncs the active segment',
     seed: 1,
     module: 'engine/broker/storage/background-sync',
-    find: 'clock.schedule(SYNC_INTERVAL_MS,',
+    find: 'clock.schedule(delayMs,',
     replace: 'clock.schedule(60_000,',
   },
   {

@@ -306,7 +306,7 @@ export class ReplicaFetcher {
       const length = batchBytes(bytes, at);
       // A batch that begins below the LEO was requested from its middle: the replica already has all of it.
       if (readBaseOffset(bytes, at) >= log.leo) {
-        this.#context.logs.add(replica);
+        this.#context.logs.add(replica, length);
         log.append(bytes, at, length);
       }
       at += length;

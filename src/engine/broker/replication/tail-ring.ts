@@ -353,7 +353,7 @@ export class LeaderTail {
   }
 
   #append(replica: Replica, at: number, length: number): boolean {
-    this.#context.logs.add(replica);
+    this.#context.logs.add(replica, length);
     try {
       return replica.log.append(this.#context.arena.bytes, at, length, this.#reader);
     } catch (error) {

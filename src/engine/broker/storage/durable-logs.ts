@@ -10,8 +10,10 @@ type LogOffsets = Pick<PartitionTable, 'storeEnd' | 'storeLogStart' | 'storeLead
 interface LogsListener {
   /** Called when the replica's durable end has moved and its LEO is published. */
   onDurable(replica: Replica): void;
-  /** Called after a group of logs was synced, from the event loop and outside the broker loop. */
+  /** Called after a sync has moved durable ends, from the event loop and outside the broker loop. */
   onSynced(): void;
+  /** Called when durable ends start to wait for a disk that is slower than the load. */
+  onDiskBehind(): void;
   /** Called once, for the first error of the disk. */
   onDiskFailed(error: DiskError): void;
 }
@@ -19,7 +21,8 @@ interface LogsListener {
 /**
  * Makes appended batches as durable as the cluster promises, for all logs of a broker: they are staged, then
  * written, with `fsync` also synced, and only then published as the replica's LEO. With `memory` and `os`
- * writing is enough, and `os` syncs later. Only this class writes LEOs and log starts to the partition table.
+ * writing is enough, and `os` syncs later. While those syncs are far behind, LEOs wait for them, and so do
+ * producers. Only this class writes LEOs and log starts to the partition table.
  */
 export class DurableLogs {
   readonly #table: LogOffsets;
@@ -28,6 +31,8 @@ export class DurableLogs {
   readonly #groupCommit: GroupCommit | undefined;
   readonly #background: BackgroundSync;
   readonly #staged: Replica[] = [];
+  /** The logs whose durable ends wait until the background syncs have caught up. */
+  readonly #delayed = new Set<Replica>();
   #isDiskFailed = false;
 
   constructor(
@@ -36,7 +41,10 @@ export class DurableLogs {
     listener: LogsListener,
     options: BackgroundSyncOptions,
   ) {
-    this.#background = new BackgroundSync(options, (error) => this.handleError(error));
+    this.#background = new BackgroundSync(options, {
+      onCaughtUp: () => this.#releaseDelayed(),
+      onError: (error) => this.handleError(error),
+    });
     this.#table = table;
     this.#listener = listener;
     if (durability !== 'fsync') return;
@@ -56,11 +64,10 @@ export class DurableLogs {
     return this.#isDiskFailed;
   }
 
-  /** Call this after an append to the replica's log. */
-  add(replica: Replica): void {
-    if (replica.isStaged) return;
-    replica.isStaged = true;
-    this.#staged.push(replica);
+  /** Call this for each batch that is appended to the replica's log. */
+  add(replica: Replica, bytes: number): void {
+    if (replica.stagedBytes === 0) this.#staged.push(replica);
+    replica.stagedBytes += bytes;
   }
 
   /**
@@ -71,8 +78,9 @@ export class DurableLogs {
     if (this.#staged.length === 0) return true;
     let isIntact = true;
     for (const replica of this.#staged) {
-      replica.isStaged = false;
-      if (replica.state === 'online' && !this.#write(replica)) isIntact = false;
+      const bytes = replica.stagedBytes;
+      replica.stagedBytes = 0;
+      if (replica.state === 'online' && !this.#write(replica, bytes)) isIntact = false;
     }
     this.#staged.length = 0;
     this.#groupCommit?.start();
@@ -86,7 +94,7 @@ export class DurableLogs {
   republish(replica: Replica): void {
     replica.onTruncated();
     // What a killed process has written may be in the page cache only.
-    this.#syncLater(replica);
+    this.#syncLater(replica, 0);
     // A follower publishes its log start only after LogManager has checkpointed it.
     this.publishLogStart(replica, replica.isLeader ? replica.log.logStart : 0);
     this.#table.storeEnd(replica.id, replica.durableEnd, replica.log.lastEpoch);
@@ -106,6 +114,11 @@ export class DurableLogs {
   async sync(replicas: readonly Replica[]): Promise<void> {
     const unsynced = replicas.filter(({ log }) => !log.isSynced);
     if (unsynced.length > 0) await this.#background.run(unsynced);
+  }
+
+  /** Like sync(), but leaves out the logs whose sync is scheduled anyway. Under load, syncing those would be a burst. */
+  syncUnscheduled(replicas: readonly Replica[]): Promise<void> {
+    return this.sync(replicas.filter((replica) => !this.#background.has(replica)));
   }
 
   /** Publishes where a log starts. A follower must have checkpointed that offset first. */
@@ -136,11 +149,11 @@ export class DurableLogs {
     this.#background.close();
   }
 
-  #syncLater(replica: Replica): void {
-    if (!replica.log.isSynced) this.#background.add(replica);
+  #syncLater(replica: Replica, bytes: number): void {
+    if (!replica.log.isSynced) this.#background.add(replica, bytes);
   }
 
-  #write(replica: Replica): boolean {
+  #write(replica: Replica, bytes: number): boolean {
     const { log } = replica;
     let isIntact = true;
     try {
@@ -151,10 +164,23 @@ export class DurableLogs {
     }
     if (!isIntact) replica.unpublished.truncateTo(log.leo);
     if (this.#groupCommit === undefined) {
-      this.#markDurable(replica, log.written);
-      this.#syncLater(replica);
+      if (this.#background.isBehind) this.#delay(replica);
+      else this.#markDurable(replica, log.written);
+      this.#syncLater(replica, bytes);
     } else if (log.written > replica.durableEnd) this.#groupCommit.add(replica);
     return isIntact;
+  }
+
+  #delay(replica: Replica): void {
+    if (this.#delayed.size === 0) this.#listener.onDiskBehind();
+    this.#delayed.add(replica);
+  }
+
+  #releaseDelayed(): void {
+    const delayed = [...this.#delayed];
+    this.#delayed.clear();
+    for (const replica of delayed) this.#markDurable(replica, replica.log.written);
+    this.#listener.onSynced();
   }
 
   #markDurable(replica: Replica, end: number): void {

@@ -279,7 +279,7 @@ export class LogManager {
     }
     for (const { log, replica } of this.#persistentLogs())
       await this.#corruptSegments.guard(replica, () => this.#storeSealed(replica, log));
-    await this.#context.logs.sync(this.#persistentLogs().map(({ replica }) => replica));
+    await this.#context.logs.syncUnscheduled(this.#persistentLogs().map(({ replica }) => replica));
     await this.#checkpoint();
   }
 

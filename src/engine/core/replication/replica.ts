@@ -62,8 +62,8 @@ export class Replica {
   readonly reads = new Set<WaitingRead>();
   /** Whether this partition is in the leader broker's list of partitions with uncommitted records. */
   uncommitted = false;
-  /** Whether the broker's list of logs with staged batches contains this one. */
-  isStaged = false;
+  /** The bytes appended since the broker last flushed its logs. While there are any, DurableLogs lists this one. */
+  stagedBytes = 0;
   readonly traffic: Traffic = { recordsIn: 0, bytesIn: 0, recordsOut: 0, bytesOut: 0 };
   /** The follower's batches that are in the log, but not below the durable end yet. */
   readonly unpublished = new UnpublishedBatches();

@@ -4,7 +4,12 @@ import * as assert from 'uvu/assert';
 import { validateReader } from '../../../../src/engine/broker/api/fetch.ts';
 import { segmentLogOf } from '../../../../src/engine/broker/storage/replica-loader.ts';
 import { topicConfig } from '../../../../src/engine/common/config.ts';
-import { MAX_CONCURRENT_SYNCS, SYNC_INTERVAL_MS } from '../../../../src/engine/common/limits.ts';
+import {
+  CHECKPOINT_INTERVAL_MS,
+  MAX_CONCURRENT_SYNCS,
+  MAX_SYNC_BACKLOG_BYTES,
+  SYNC_INTERVAL_MS,
+} from '../../../../src/engine/common/limits.ts';
 import { HIGH_WATERMARKS_FILE } from '../../../../src/engine/log/files/checkpoint-files.ts';
 import type { SegmentLog } from '../../../../src/engine/log/segments/segment-log.ts';
 import { FakeClock } from '../../coordinator/environment-fixtures.ts';
@@ -102,6 +107,40 @@ test('a slow sync delays no commit, leaves a thread of the pool free, and shows 
     await assertSurvives(disk, 2);
   });
 });
+
+test('a broker whose disk is far behind delays commits until it has caught up, and says so once', () => {
+  const disk = new FaultyDisk();
+  return withBroker(disk, {}, async ({ brokers, pass }) => {
+    const broker = brokers.get(1);
+    const replica = brokers.replica(1, 0);
+    const responses = brokers.attach(1, 7);
+    const warnings = (): number => brokers.notifications.filter(({ type }) => type === 'warning').length;
+    for (const round of [0, 1]) {
+      disk.holdSyncs();
+      brokers.appendStaged(0);
+      // The batch counts as much larger than it is.
+      broker.logs.add(replica, MAX_SYNC_BACKLOG_BYTES);
+      await pass(0);
+      assert.equal([replica.hwm, warnings()], [2 * round + 1, round]);
+      brokers.appendStaged(0, 1, 100, undefined, { client: 7, waitsFor: 'durable' });
+      await pass(100);
+      assert.equal([replica.hwm, responses.length, warnings()], [2 * round + 1, round, 1]);
+      disk.releaseSyncs();
+      await pass(0);
+      assert.equal([replica.hwm, responses.length], [2 * round + 2, round + 1]);
+    }
+  });
+});
+
+test('housekeeping does not sync a log before its time', () =>
+  withBroker(new FaultyDisk(), {}, async ({ brokers, pass }) => {
+    await pass(CHECKPOINT_INTERVAL_MS - SYNC_INTERVAL_MS / 2);
+    brokers.append(0);
+    await pass(SYNC_INTERVAL_MS - 1);
+    assert.is(brokers.replica(1, 0).log.isSynced, false);
+    await pass(1);
+    assert.is(brokers.replica(1, 0).log.isSynced, true);
+  }));
 
 test('a failed sync takes the partition offline, and the next start syncs what it had not written', async () => {
   let segmentSyncs = 0;
