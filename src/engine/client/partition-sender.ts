@@ -42,7 +42,7 @@ export class PartitionSender implements BatchOwner {
   #info: PartitionInfo;
   #limits: SendLimits;
   #open: ProducerBatch | undefined;
-  /** Sealed batches that are not in flight. */
+  /** Sealed batches that are not in flight. Those that wait for the buffer come last. */
   readonly #queue: ProducerBatch[] = [];
   /** Batches that await a response. They are older than all queued ones, unless a failed batch was requeued. */
   readonly #inFlight: ProducerBatch[] = [];
@@ -84,11 +84,12 @@ export class PartitionSender implements BatchOwner {
     return this.#sealedBytes;
   }
 
-  /** Returns the open batch, creating it if necessary. */
+  /** Returns the batch for the next record. A record that has to wait never joins records that have found capacity. */
   batch(): ProducerBatch {
+    if (this.#open !== undefined && !this.#buffer.takesMore(this.#open)) this.seal();
     if (this.#open === undefined) {
-      const writer = this.#buffer.writers.acquire(this.#limits.maxBytes);
-      this.#open = new ProducerBatch(this, writer, this.#clock.nowMs() + this.settings.deliveryTimeoutMs);
+      this.#open = new ProducerBatch(this, this.#buffer.writers.acquire(this.#limits.maxBytes));
+      this.#buffer.opened(this.#open, this);
     }
     return this.#open;
   }
@@ -100,9 +101,9 @@ export class PartitionSender implements BatchOwner {
     this.#open = undefined;
     batch.seal();
     batch.order = this.#sealed++;
-    this.#sealedBytes += batch.size;
-    this.#buffer.sealed(batch, this);
+    this.#sealedBytes += batch.writer.bytes;
     this.#queue.push(batch);
+    this.#buffer.sealed(batch, this);
     this.#send();
   }
 
@@ -116,8 +117,8 @@ export class PartitionSender implements BatchOwner {
   }
 
   #lingers(): boolean {
-    // No record can join while the buffer is full.
-    if (this.#open === undefined || !this.#buffer.hasCapacity) return false;
+    // Lingering would only prolong the wait of other records.
+    if (this.#open === undefined || this.#buffer.mustWait) return false;
     const { lingerMs, deliveryTimeoutMs } = this.settings;
     const untilMs = this.#open.deadlineMs - deliveryTimeoutMs + lingerMs;
     if (this.#clock.nowMs() >= untilMs) return false;
@@ -187,6 +188,14 @@ export class PartitionSender implements BatchOwner {
       if (this.#state === 'sending') this.#becomeDraining();
     }
     this.#continue();
+  }
+
+  admitted(): void {
+    this.#send();
+  }
+
+  dropped(batch: ProducerBatch): void {
+    this.#queue.splice(this.#queue.indexOf(batch), 1);
   }
 
   closed(batch: ProducerBatch, writer: BatchWriter): void {
@@ -284,6 +293,7 @@ export class PartitionSender implements BatchOwner {
     const maxInFlight = isFirst ? maxInitialBatchesInFlight : maxBatchesInFlight;
     while (this.#state === 'sending' && this.#queue.length > 0) {
       const batch = this.#queue[0];
+      if (batch.isWaiting) return;
       // The limit counts from the oldest in-flight batch: if that one is retried, it must still be among the
       // recent batches that the partition remembers.
       if (batch.order - (this.#inFlight[0]?.order ?? batch.order) >= maxInFlight) return;

@@ -1,6 +1,6 @@
 import type { ErrorCode, TidemarkError } from '../common/errors.ts';
 import type { PartitionInfo, RecordPlace } from '../common/types.ts';
-import { BatchAttribute, CODECS } from '../log/batch/record-batch.ts';
+import { BATCH_HEADER_BYTES, BatchAttribute, CODECS } from '../log/batch/record-batch.ts';
 import type { BatchWriter } from '../log/batch/record-batch-writer.ts';
 import type { NewProducer } from '../shared/client-messages.ts';
 import { REJECTIONS, SEQUENCE_ERRORS } from './delivery-errors.ts';
@@ -28,14 +28,14 @@ interface Written {
 
 /** The promise of a sendBatch() call, whose records may span several batches. */
 export class BatchCall {
-  readonly #records: number;
+  readonly records: number;
   readonly #resolve: (places: RecordPlace[] | Promise<never>) => void;
   readonly #written: Written[] = [];
   /** The number of unacknowledged records; negative once the call has failed. */
   #remaining: number;
 
   constructor(records: number, resolve: (places: RecordPlace[] | Promise<never>) => void) {
-    this.#records = records;
+    this.records = records;
     this.#remaining = records;
     this.#resolve = resolve;
   }
@@ -59,7 +59,7 @@ export class BatchCall {
    * generation.
    */
   #places(): RecordPlace[] {
-    const places: RecordPlace[] = new Array(this.#records);
+    const places: RecordPlace[] = new Array(this.records);
     for (const { first, count, partition, offset, step } of this.#written) {
       for (let n = 0; n < count; n++) places[first + n] = { partition, offset: offset + n * step };
     }
@@ -79,6 +79,10 @@ export interface BatchOwner {
   readonly settings: Pick<SendSettings, 'acks' | 'codec' | 'requestTimeoutMs' | 'transactionalId'>;
   settled(batch: ProducerBatch): void;
   failed(batch: ProducerBatch, error: TidemarkError): void;
+  /** Called when a batch that has waited for the buffer was admitted. */
+  admitted(): void;
+  /** Called before such a batch is rejected instead. */
+  dropped(batch: ProducerBatch): void;
   /** Called when the batch is acknowledged or has failed permanently. Its writer can be reused. */
   closed(batch: ProducerBatch, writer: BatchWriter): void;
 }
@@ -88,16 +92,20 @@ export interface BatchOwner {
  * promise for each record or run of records.
  */
 export class ProducerBatch implements OutboundBatch {
-  readonly deadlineMs: number;
+  /** Whether the batch waits for capacity in the producer's buffer. Only SendBuffer changes this. */
+  isWaiting = true;
+  /** When the delivery times out. That time starts when the buffer admits the batch. */
+  deadlineMs = Number.POSITIVE_INFINITY;
   /** The batch's position among the batches of its partition. */
   order = -1;
   /** Callbacks of flush(), called when the batch is acknowledged or has failed permanently. */
   onClosed: (() => void)[] | undefined;
-  readonly #owner: BatchOwner;
+  readonly owner: BatchOwner;
   #writer: BatchWriter | undefined;
-  #size = 0;
+  #records = 0;
+  #recordBytes = 0;
   /** In record order: a function stands for one record, a run for several. */
-  readonly #waiting: (Resolve | RecordRun)[] = [];
+  readonly #promises: (Resolve | RecordRun)[] = [];
   /** The partition metadata and the link of the last attempt. */
   #sentTo: PartitionInfo | undefined;
   #link: BatchLink | undefined;
@@ -108,10 +116,9 @@ export class ProducerBatch implements OutboundBatch {
   #sequenceError: ErrorCode | undefined;
   #lastError: ErrorCode | undefined;
 
-  constructor(owner: BatchOwner, writer: BatchWriter, deadlineMs: number) {
-    this.#owner = owner;
+  constructor(owner: BatchOwner, writer: BatchWriter) {
+    this.owner = owner;
     this.#writer = writer;
-    this.deadlineMs = deadlineMs;
   }
 
   get writer(): BatchWriter {
@@ -119,25 +126,31 @@ export class ProducerBatch implements OutboundBatch {
     return this.#writer;
   }
 
-  /** The bytes that the sealed batch occupies in the producer's buffer, including its header. */
-  get size(): number {
-    return this.#size;
+  /** The number of records, once the batch is sealed. */
+  get records(): number {
+    return this.#records;
   }
 
-  get records(): number {
-    return this.writer.count;
+  /** The bytes that the sealed batch takes in the producer's buffer: its records, before compression. */
+  get recordBytes(): number {
+    return this.#recordBytes;
+  }
+
+  /** The records that come from sendBatch() calls. */
+  get runs(): readonly RecordRun[] {
+    return this.#promises.filter((promise) => typeof promise !== 'function');
   }
 
   get acks(): number {
-    return this.#owner.settings.acks;
+    return this.owner.settings.acks;
   }
 
   get timeoutMs(): number {
-    return this.#owner.settings.requestTimeoutMs;
+    return this.owner.settings.requestTimeoutMs;
   }
 
   get transactionalId(): string | null {
-    return this.#owner.settings.transactionalId;
+    return this.owner.settings.transactionalId;
   }
 
   get partitionId(): number {
@@ -175,18 +188,19 @@ export class ProducerBatch implements OutboundBatch {
   }
 
   await(resolve: Resolve): void {
-    this.#waiting.push(resolve);
+    this.#promises.push(resolve);
   }
 
   awaitRun(call: BatchCall, first: number, count: number): void {
-    this.#waiting.push({ call, first, count });
+    this.#promises.push({ call, first, count });
   }
 
   /** Compresses the records and writes the header. No records can be added afterwards. */
   seal(): void {
     const { writer } = this;
-    this.#size = writer.bytes;
-    const { codec } = this.#owner.settings;
+    this.#records = writer.count;
+    this.#recordBytes = writer.bytes - BATCH_HEADER_BYTES;
+    const { codec } = this.owner.settings;
     if (codec !== CODECS.none) writer.compress(codec);
     writer.finish();
   }
@@ -242,29 +256,29 @@ export class ProducerBatch implements OutboundBatch {
     const { partition } = this.#sentTo as PartitionInfo;
     const step = baseOffset < 0 ? 0 : 1;
     let offset = baseOffset;
-    for (const waiting of this.#waiting) {
-      if (typeof waiting === 'function') {
-        waiting({ partition, offset });
+    for (const promise of this.#promises) {
+      if (typeof promise === 'function') {
+        promise({ partition, offset });
         offset += step;
       } else {
-        waiting.call.place(waiting.first, waiting.count, partition, offset, step);
-        offset += step * waiting.count;
+        promise.call.place(promise.first, promise.count, partition, offset, step);
+        offset += step * promise.count;
       }
     }
-    this.#owner.settled(this);
+    this.owner.settled(this);
     this.#close();
   }
 
   /** Fails this attempt. The owner may retry the batch. */
   fail(error: TidemarkError): void {
-    this.#owner.failed(this, error);
+    this.owner.failed(this, error);
   }
 
   /** Fails the batch permanently, rejecting the promises of its records. */
   reject(error: TidemarkError): void {
-    for (const waiting of this.#waiting) {
-      if (typeof waiting === 'function') waiting(Promise.reject(error));
-      else waiting.call.fail(error);
+    for (const promise of this.#promises) {
+      if (typeof promise === 'function') promise(Promise.reject(error));
+      else promise.call.fail(error);
     }
     this.#close();
   }
@@ -272,10 +286,10 @@ export class ProducerBatch implements OutboundBatch {
   #close(): void {
     const writer = this.writer;
     this.#writer = undefined;
-    this.#waiting.length = 0;
+    this.#promises.length = 0;
     const listeners = this.onClosed;
     this.onClosed = undefined;
-    this.#owner.closed(this, writer);
+    this.owner.closed(this, writer);
     for (const listener of listeners ?? []) listener();
   }
 }

@@ -1,6 +1,7 @@
 import { requireInteger, requireOneOf, requireOptions, TidemarkError } from '../common/errors.ts';
 import {
   DEFAULT_BATCH_BYTES,
+  DEFAULT_MAX_BLOCK_MS,
   DEFAULT_PRODUCER_BUFFER_BYTES,
   DEFAULT_REQUEST_TIMEOUT_MS,
   MAX_IDEMPOTENT_DELIVERY_MS,
@@ -67,6 +68,7 @@ export interface SendSettings {
   readonly lingerMs: number;
   readonly batchBytes: number;
   readonly bufferBytes: number;
+  readonly maxBlockMs: number;
   readonly deliveryTimeoutMs: number;
   readonly requestTimeoutMs: number;
   /** Set if the records belong to transactions. */
@@ -123,13 +125,18 @@ export function settingsOf(options: ProducerOptions<never>, deliveryDefaultMs: n
     );
   }
   const { batchBytes = DEFAULT_BATCH_BYTES, bufferBytes = DEFAULT_PRODUCER_BUFFER_BYTES } = options;
+  const { maxBlockMs = DEFAULT_MAX_BLOCK_MS } = options;
+  requireInteger('batchBytes', batchBytes, 1, MAX_MESSAGE_BYTES);
+  requireInteger('bufferBytes', bufferBytes, 1);
   return {
     acks: ACKS_ON_THE_WIRE[acks],
     isIdempotent,
     codec: codecOf(compression),
     lingerMs,
-    batchBytes: requireInteger('batchBytes', batchBytes, 1, MAX_MESSAGE_BYTES),
-    bufferBytes: requireInteger('bufferBytes', bufferBytes, 1),
+    // The buffer admits a waiting batch as a whole.
+    batchBytes: Math.min(batchBytes, bufferBytes),
+    bufferBytes,
+    maxBlockMs: requireInteger('maxBlockMs', maxBlockMs, 0),
     deliveryTimeoutMs,
     requestTimeoutMs: requireInteger('requestTimeoutMs', requestTimeoutMs, 1, MAX_TIMEOUT_MS),
     transactionalId: null,

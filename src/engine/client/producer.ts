@@ -1,16 +1,15 @@
-import { argumentError, requireInteger, TidemarkError } from '../common/errors.ts';
-import { DEFAULT_MAX_BLOCK_MS, MAX_WAITING_RECORDS } from '../common/limits.ts';
+import { argumentError, TidemarkError } from '../common/errors.ts';
+import { MAX_WAITING_BYTES, MAX_WAITING_RECORDS } from '../common/limits.ts';
 import type { RecordInput, RecordPlace } from '../common/types.ts';
-import type { Clock } from '../platform/ports.ts';
-import { Backlog } from './backlog.ts';
 import { deletedTopic } from './common-errors.ts';
-import { closeInTime, inTime } from './host-watch.ts';
+import { closeInTime } from './host-watch.ts';
 import { BatchCall, type Resolve } from './producer-batch.ts';
 import { type ProducerOptions, settingsOf, transactionSettings } from './producer-options.ts';
-import { ANY_TOPIC, checkRecord, snapshotOf, throwInvalidCall } from './record-check.ts';
-import { SendBuffer, type TransactionContext } from './send-buffer.ts';
+import { checkRecord, throwInvalidCall } from './record-check.ts';
+import { bufferExhausted, SendBuffer, type TransactionContext } from './send-buffer.ts';
 import { encodeValue, requireSerializer, type ValueEncoder } from './serializers.ts';
 import type { Session, SessionListener } from './session.ts';
+import { TopicLookups } from './topic-lookups.ts';
 import { TopicSender } from './topic-sender.ts';
 
 let capturedResolve: Resolve;
@@ -30,12 +29,13 @@ export class BaseProducer<V = Uint8Array | string> {
   readonly session: Session;
   readonly #encoder: ValueEncoder<V> | undefined;
   readonly #buffer: SendBuffer;
-  readonly #waiting: WaitingSends;
   readonly #topics = new Map<string, TopicSender>();
-  readonly #lookups = new Set<string>();
+  readonly #lookups: TopicLookups;
   readonly #listener: SessionListener;
   readonly #onClosed: (() => void) | undefined;
   #closing: Promise<void> | undefined;
+  /** Rejects the calls that may not wait, with one error per tick. */
+  #exhausted: PromiseLike<never> | undefined;
 
   /**
    * `transaction` is set if the producer writes the records of transactions.
@@ -51,14 +51,12 @@ export class BaseProducer<V = Uint8Array | string> {
     const given = settingsOf(options, session.deliveryTimeoutMs);
     const settings =
       transaction === undefined ? given : transactionSettings(given, transaction.id, transaction.timeoutMs);
-    const { maxBlockMs = DEFAULT_MAX_BLOCK_MS } = options;
-    requireInteger('maxBlockMs', maxBlockMs, 0);
     requireSerializer(options.value, 'encode');
     this.#encoder = options.value;
     this.session = session;
     this.#onClosed = onClosed;
-    this.#waiting = new WaitingSends(session.clock, settings.bufferBytes, maxBlockMs);
-    this.#buffer = new SendBuffer(session, settings, () => this.#waiting.resume(), transaction);
+    this.#buffer = new SendBuffer(session, settings, transaction);
+    this.#lookups = new TopicLookups(session, settings);
     this.#listener = {
       tick: () => this.#expire(),
       topicsChanged: () => this.#topicsChanged(),
@@ -69,7 +67,7 @@ export class BaseProducer<V = Uint8Array | string> {
     if (settings.isIdempotent && transaction === undefined) this.#buffer.identity.request();
   }
 
-  /** The size of the records that are not yet acknowledged. */
+  /** The size of the unacknowledged records, without those that wait for capacity. */
   get bufferedBytes(): number {
     return this.#buffer.bytes;
   }
@@ -101,9 +99,10 @@ export class BaseProducer<V = Uint8Array | string> {
       this.requireOpen();
       if (typeof topic !== 'string' || extraArgument !== undefined)
         throwInvalidCall('send', topic, extraArgument);
+      if ((sender === undefined || this.#buffer.mustWait) && !this.#beginWait(1)) return this.#rejectWait();
       if (encoder !== undefined) record = encodeValue(encoder, topic, input);
-      checkRecord(record, sender ?? ANY_TOPIC);
-      if (sender === undefined || this.#mustWait()) return this.#sendLater(topic, record);
+      if (sender === undefined) return this.#afterLookup(topic, [record], appendOne);
+      checkRecord(record, sender);
     } catch (error) {
       return Promise.reject(error);
     }
@@ -130,24 +129,22 @@ export class BaseProducer<V = Uint8Array | string> {
       if (typeof topic !== 'string' || extraArgument !== undefined)
         throwInvalidCall('sendBatch', topic, extraArgument);
       if (!Array.isArray(inputs)) throw argumentError('sendBatch takes an array of records', inputs);
+      if (inputs.length === 0) return Promise.resolve([]);
+      if ((sender === undefined || this.#buffer.mustWait) && !this.#beginWait(inputs.length))
+        return this.#rejectWait();
       const encoder = this.#encoder;
       if (encoder !== undefined) records = inputs.map((input, n) => encodeValue(encoder, topic, input, n));
-      for (const record of records) checkRecord(record, sender ?? ANY_TOPIC);
-      if (records.length === 0) return Promise.resolve([]);
-      if (sender === undefined || this.#mustWait()) return this.#sendBatchLater(topic, records);
+      if (sender === undefined) return this.#afterLookup(topic, records, appendAll);
+      for (const record of records) checkRecord(record, sender);
     } catch (error) {
       return Promise.reject(error);
     }
-    return new Promise((resolve) => {
-      const call = new BatchCall(records.length, resolve);
-      const next = sender.appendRun(records, 0, call);
-      if (next < records.length) this.#waitWithRun(topic, records.slice(next), next, call);
-    });
+    return new Promise((resolve) => appendAll(sender, records, resolve));
   }
 
   /** Resolves when all earlier sends have been acknowledged or have failed. */
   async flush(): Promise<void> {
-    if (!this.#waiting.isEmpty) await this.#waiting.drained();
+    if (this.#lookups.records > 0) await this.#lookups.drained();
     for (const { partitions } of this.#topics.values()) for (const partition of partitions) partition.seal();
     await this.#buffer.drained();
   }
@@ -170,7 +167,7 @@ export class BaseProducer<V = Uint8Array | string> {
   abandon(error: TidemarkError): void {
     this.#closing ??= Promise.resolve();
     this.session.unlisten(this.#listener);
-    this.#waiting.failAll(error);
+    this.#lookups.failAll(error);
     this.#end(error);
   }
 
@@ -194,86 +191,57 @@ export class BaseProducer<V = Uint8Array | string> {
     this.#onClosed?.();
   }
 
-  #mustWait(): boolean {
-    return !this.#waiting.isEmpty || !this.#buffer.hasCapacity;
+  /** Prepares for a call whose records have to wait. Returns false if too much is waiting already. */
+  #beginWait(records: number): boolean {
+    const { waiting } = this.#buffer;
+    // If only open batches are waiting, the buffer may have capacity for them.
+    if (!this.#mayWait(records) && waiting.first === undefined) waiting.closeGroup();
+    if (!this.#mayWait(records)) return false;
+    waiting.beginCall(this.session.clock.nowMs());
+    return true;
   }
 
-  /**
-   * Queues a send until its topic is known and the buffer has space. Copies the record, whose memory the
-   * caller may reuse.
-   */
-  #sendLater(topic: string, record: RecordInput): Promise<RecordPlace> {
-    this.#waiting.requireCapacity(1);
-    const copy = snapshotOf(record);
-    return new Promise((resolve, reject) => {
-      const resume = (): boolean => {
+  /** A rejection must cost much less than a send, or an overloaded caller would have no time left for those. */
+  #rejectWait(): Promise<never> {
+    this.#exhausted ??= rejecter(
+      bufferExhausted(
+        `The producer has reached its limit of ${MAX_WAITING_RECORDS} waiting records or ${MAX_WAITING_BYTES} waiting bytes`,
+      ),
+    );
+    return Promise.resolve(this.#exhausted);
+  }
+
+  /** A single call may exceed the limits, because its caller cannot await anything to make it fit. */
+  #mayWait(records: number): boolean {
+    const { waiting } = this.#buffer;
+    const before = waiting.records + this.#lookups.records;
+    if (before === 0) return true;
+    return before + records <= MAX_WAITING_RECORDS && waiting.bytes + this.#lookups.bytes < MAX_WAITING_BYTES;
+  }
+
+  /** Appends the records of a call once their topic is known. */
+  #afterLookup<T>(topic: string, records: readonly RecordInput[], append: Append<T>): Promise<T> {
+    return new Promise((resolve, fail) => {
+      const resume = (copies: readonly RecordInput[]): void => {
         const sender = this.#senderFor(topic);
-        if (sender === undefined || !this.#buffer.hasCapacity) return false;
-        checkRecord(copy, sender);
-        sender.append(copy, resolve as Resolve);
-        return true;
+        if (sender === undefined) throw deletedTopic(topic);
+        for (const record of copies) checkRecord(record, sender);
+        this.#buffer.waiting.beginCall(this.session.clock.nowMs());
+        append(sender, copies, resolve);
       };
-      this.#wait({ topic, records: 1, resume, fail: reject });
+      this.#lookups.add(topic, records, resume, fail);
     });
   }
 
-  #sendBatchLater(topic: string, records: readonly RecordInput[]): Promise<RecordPlace[]> {
-    this.#waiting.requireCapacity(records.length);
-    return new Promise((resolve) => {
-      const call = new BatchCall(records.length, resolve);
-      this.#waitWithRun(topic, records.slice(), 0, call);
-    });
-  }
-
-  /** `records` are the rest of a call whose first `written` records are already in batches. */
-  #waitWithRun(topic: string, records: readonly RecordInput[], written: number, call: BatchCall): void {
-    const copies = records.map(snapshotOf);
-    let isChecked = false;
-    let next = 0;
-    const resume = (): boolean => {
-      const sender = this.#senderFor(topic);
-      if (sender === undefined) return false;
-      if (!isChecked) for (const record of copies) checkRecord(record, sender);
-      isChecked = true;
-      next = sender.appendRun(copies, next, call, written);
-      return next === copies.length;
-    };
-    const fail = (error: TidemarkError): void =>
-      call.fail(written + next === 0 ? error : partlyWritten(error, written + next));
-    this.#wait({ topic, records: copies.length, resume, fail });
-  }
-
-  #wait(send: WaitingSend): void {
-    this.#waiting.add(send);
-    this.session.tickSoon();
-    if (this.#senderFor(send.topic) === undefined) this.#lookUp(send.topic);
-  }
-
-  /** Undefined if this thread does not know the topic yet. */
+  /** Undefined until the topic is known, and the calls that have waited for it are resumed. */
   #senderFor(name: string): TopicSender | undefined {
     const known = this.#topics.get(name);
     if (known !== undefined) return known;
-    const topic = this.session.metadata.known(name);
+    const topic = this.#lookups.has(name) ? undefined : this.session.metadata.known(name);
     if (topic === undefined) return undefined;
     const sender = new TopicSender(this.#buffer, topic);
     this.#topics.set(name, sender);
     return sender;
-  }
-
-  /** Requests a topic's metadata, once for all sends that wait for it. */
-  #lookUp(topic: string): void {
-    if (this.#lookups.has(topic)) return;
-    this.#lookups.add(topic);
-    inTime(this.session, this.session.topic(topic, true), this.#buffer.settings.deliveryTimeoutMs).then(
-      () => {
-        this.#lookups.delete(topic);
-        this.#waiting.resume();
-      },
-      (error) => {
-        this.#lookups.delete(topic);
-        this.#waiting.failTopic(topic, error);
-      },
-    );
   }
 
   #topicsChanged(): void {
@@ -292,10 +260,12 @@ export class BaseProducer<V = Uint8Array | string> {
   }
 
   #expire(): void {
-    // Calls that have timed out must fail before expired batches free buffer space for them.
-    this.#waiting.expire();
-    this.#buffer.expire(this.session.clock.nowMs());
-    if (!this.#waiting.isEmpty) this.session.tickSoon();
+    const nowMs = this.session.clock.nowMs();
+    this.#exhausted = undefined;
+    this.#lookups.expire(nowMs);
+    // Calls that have timed out must fail before expired batches free buffer capacity for them.
+    this.#buffer.expireWaiting(nowMs);
+    this.#buffer.expire(nowMs);
   }
 
   /** @internal */
@@ -307,108 +277,22 @@ export class BaseProducer<V = Uint8Array | string> {
   }
 }
 
-function partlyWritten({ code, message, cause }: TidemarkError, written: number): TidemarkError {
-  const warning = `The first ${written} records of the call may have been written; sending them again may duplicate them.`;
-  return new TidemarkError(code, `${message} ${warning}`, { cause });
+/**
+ * Returns a thenable that rejects. A promise that adopts it is rejected in a microtask, when it has its handler. With
+ * Promise.reject(), Node.js would track it as unhandled until then, which takes five times as long.
+ */
+function rejecter(error: TidemarkError): PromiseLike<never> {
+  // biome-ignore lint/suspicious/noThenProperty: it is meant to be a thenable.
+  return { then: (_resolve, reject) => reject?.(error) as PromiseLike<never> };
 }
 
-/** A call that waits for buffer space or for its topic's metadata. */
-interface WaitingSend {
-  readonly topic: string;
-  readonly records: number;
-  /** Returns false if the call has to wait longer. Throws if it can no longer succeed. */
-  resume(): boolean;
-  fail(error: TidemarkError): void;
-}
+type Append<T> = (
+  sender: TopicSender,
+  records: readonly RecordInput[],
+  resolve: (result: T | Promise<never>) => void,
+) => void;
 
-/** The FIFO queue of a producer's calls that cannot append their records yet. */
-class WaitingSends {
-  readonly #clock: Clock;
-  readonly #bufferBytes: number;
-  readonly #maxBlockMs: number;
-  readonly #queue = new Backlog<{ readonly send: WaitingSend; readonly sinceMs: number }>();
-  #records = 0;
-  #isResuming = false;
+const appendOne: Append<RecordPlace> = (sender, [record], resolve) => sender.append(record, resolve);
 
-  constructor(clock: Clock, bufferBytes: number, maxBlockMs: number) {
-    this.#clock = clock;
-    this.#bufferBytes = bufferBytes;
-    this.#maxBlockMs = maxBlockMs;
-  }
-
-  get isEmpty(): boolean {
-    return this.#queue.length === 0;
-  }
-
-  /** Throws if too many records are waiting. The calls hold copies of them, so their number must be bounded. */
-  requireCapacity(records: number): void {
-    if (this.#records === 0 || this.#records + records <= MAX_WAITING_RECORDS) return;
-    throw new TidemarkError(
-      'BUFFER_EXHAUSTED',
-      `The producer has ${this.#records} records waiting for topic metadata or for space in its buffer of ${this.#bufferBytes} bytes. Await earlier sends before sending more.`,
-    );
-  }
-
-  add(send: WaitingSend, sinceMs = this.#clock.nowMs()): void {
-    this.#queue.push({ send, sinceMs });
-    this.#records += send.records;
-  }
-
-  /** Resolves when all calls that are waiting now have been appended or have failed. */
-  drained(): Promise<void> {
-    return new Promise((resolve) => {
-      const resume = (): boolean => {
-        resolve();
-        return true;
-      };
-      this.add({ topic: '', records: 0, resume, fail: () => resolve() }, Number.POSITIVE_INFINITY);
-    });
-  }
-
-  resume(): void {
-    // With acks 0 a batch settles synchronously, inside the call that is being resumed.
-    if (this.#isResuming) return;
-    this.#isResuming = true;
-    for (let next = this.#queue.first; next !== undefined; next = this.#queue.first) {
-      try {
-        if (!next.send.resume()) break;
-        this.#shift();
-      } catch (error) {
-        this.#failFirst(error as TidemarkError);
-      }
-    }
-    this.#isResuming = false;
-  }
-
-  /** Fails the calls for a topic that does not exist or could not be looked up. */
-  failTopic(topic: string, error: TidemarkError): void {
-    for (const { send } of this.#queue.removeWhere(({ send }) => send.topic === topic && send.records > 0)) {
-      this.#records -= send.records;
-      send.fail(error);
-    }
-    this.resume();
-  }
-
-  failAll(error: TidemarkError): void {
-    while (!this.isEmpty) this.#failFirst(error);
-  }
-
-  expire(): void {
-    const latestMs = this.#clock.nowMs() - this.#maxBlockMs;
-    while (this.#queue.first !== undefined && this.#queue.first.sinceMs < latestMs) {
-      const message = `The producer's buffer of ${this.#bufferBytes} bytes was full for ${this.#maxBlockMs} ms. Await earlier sends before sending more, or increase bufferBytes.`;
-      this.#failFirst(new TidemarkError('BUFFER_EXHAUSTED', message));
-    }
-    this.resume();
-  }
-
-  #shift(): WaitingSend {
-    const { send } = this.#queue.shift();
-    this.#records -= send.records;
-    return send;
-  }
-
-  #failFirst(error: TidemarkError): void {
-    this.#shift().fail(error);
-  }
-}
+const appendAll: Append<RecordPlace[]> = (sender, records, resolve) =>
+  sender.appendAll(records, new BatchCall(records.length, resolve));

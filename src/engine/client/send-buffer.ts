@@ -1,13 +1,13 @@
-import type { TidemarkError } from '../common/errors.ts';
+import { TidemarkError } from '../common/errors.ts';
 import { YIELD_INTERVAL_MS } from '../common/limits.ts';
 import type { PartitionInfo } from '../common/types.ts';
-import { BATCH_HEADER_BYTES } from '../log/batch/record-batch.ts';
 import { BatchWriter } from '../log/batch/record-batch-writer.ts';
 import { DeadlineTimer } from '../platform/timers.ts';
 import type { NewProducer } from '../shared/client-messages.ts';
 import type { ProducerBatch } from './producer-batch.ts';
 import type { SendSettings } from './producer-options.ts';
 import type { Session } from './session.ts';
+import { type BatchSealer, WaitingBatches } from './waiting-batches.ts';
 
 /** The transaction to which the records of a producer belong. */
 export interface TransactionContext {
@@ -23,7 +23,7 @@ export interface TransactionContext {
   };
 }
 
-interface Sender {
+interface Sender extends BatchSealer {
   isMarked: boolean;
   sealIfIdle(): void;
   resume(): void;
@@ -43,10 +43,11 @@ export class SendBuffer {
   /** Set if the records belong to transactions, which then provide the producer id and epoch. */
   readonly transaction: TransactionContext | undefined;
   readonly writers: WriterPool;
+  readonly waiting = new WaitingBatches();
   /** Sealed batches that have been neither acknowledged nor failed permanently. */
   readonly #sent = new Map<ProducerBatch, Sender>();
-  readonly #onFreed: () => void;
   #bytes = 0;
+  #isAdmitting = false;
   /** The senders of mark(), whose sealIfIdle() is scheduled. */
   #marked: Sender[] = [];
   /** Senders whose open batch is waiting for `lingerMs`. */
@@ -55,16 +56,9 @@ export class SendBuffer {
   /** With acks 0: when the first batch was sent since the event loop last ran, and the senders that wait for it. */
   #slice: { readonly startedMs: number; readonly waiting: Set<Sender> } | undefined;
 
-  /** `onFreed` is called whenever a batch leaves the buffer. */
-  constructor(
-    session: Session,
-    settings: SendSettings,
-    onFreed: () => void,
-    transaction?: TransactionContext,
-  ) {
+  constructor(session: Session, settings: SendSettings, transaction?: TransactionContext) {
     this.session = session;
     this.settings = settings;
-    this.#onFreed = onFreed;
     this.#lingerTimer = new DeadlineTimer(session.clock, () => this.#endLinger());
     this.writers = new WriterPool(settings.batchBytes, settings.bufferBytes);
     this.identity = new ProducerIdSource(session, (error) => this.#identityChanged(error));
@@ -76,29 +70,49 @@ export class SendBuffer {
       };
   }
 
-  /** The size of the records that are not yet acknowledged. */
+  /** The size of the admitted records that are not yet acknowledged. */
   get bytes(): number {
     return this.#bytes;
   }
 
-  get hasCapacity(): boolean {
-    return this.#bytes < this.settings.bufferBytes;
+  /** Whether the next record has to wait, because the buffer is full or earlier records are waiting. */
+  get mustWait(): boolean {
+    return this.#bytes >= this.settings.bufferBytes || this.waiting.records > 0;
   }
 
-  add(bytes: number): void {
-    this.#bytes += bytes;
+  /** Whether the next record may join this open batch. */
+  takesMore(batch: ProducerBatch): boolean {
+    return batch.isWaiting || !this.mustWait;
+  }
+
+  /** Admits a new batch, or lets it wait. */
+  opened(batch: ProducerBatch, sender: Sender): void {
+    if (this.mustWait) {
+      this.waiting.opened(sender, this.session.clock.nowMs());
+      this.#endLinger();
+    } else this.#admit(batch);
+  }
+
+  addRecord(batch: ProducerBatch, bytes: number): void {
+    if (batch.isWaiting) this.waiting.addRecord(bytes);
+    else this.#bytes += bytes;
   }
 
   sealed(batch: ProducerBatch, sender: Sender): void {
     if (this.#sent.size === 0) this.session.hold();
     this.#sent.set(batch, sender);
+    if (!batch.isWaiting) return;
+    this.waiting.sealed(batch, sender);
+    this.#admitWaiting();
   }
 
   closed(batch: ProducerBatch): void {
     this.#sent.delete(batch);
     if (this.#sent.size === 0) this.session.release();
-    this.#bytes -= batch.size - BATCH_HEADER_BYTES;
-    this.#onFreed();
+    if (batch.isWaiting) this.waiting.remove(batch);
+    else this.#bytes -= batch.recordBytes;
+    batch.isWaiting = false;
+    this.#admitWaiting();
   }
 
   /** Calls the sender's sealIfIdle() a little later, because callers may still add records to its batch. */
@@ -147,6 +161,14 @@ export class SendBuffer {
     await Promise.all(closed);
   }
 
+  /** Fails the calls that have waited for longer than `maxBlockMs`. */
+  expireWaiting(nowMs: number): void {
+    const { bufferBytes, maxBlockMs } = this.settings;
+    this.waiting.expire(nowMs - maxBlockMs, () =>
+      bufferExhausted(`The producer's buffer of ${bufferBytes} bytes was full for ${maxBlockMs} ms`),
+    );
+  }
+
   /** Fails the batches whose delivery timeout has passed. A `reason` replaces the timeout as their error. */
   expire(nowMs: number, reason?: TidemarkError): void {
     const expired = new Set<Sender>();
@@ -159,6 +181,26 @@ export class SendBuffer {
   end(error: TidemarkError): void {
     this.#endLinger();
     for (const sender of this.#senders()) sender.end(error);
+  }
+
+  #admit(batch: ProducerBatch): void {
+    batch.isWaiting = false;
+    batch.deadlineMs = this.session.clock.nowMs() + this.settings.deliveryTimeoutMs;
+  }
+
+  /** Admits the waiting batches that fit. One that is larger than the whole buffer gets it to itself. */
+  #admitWaiting(): void {
+    // With acks 0, a batch settles while it is being admitted.
+    if (this.#isAdmitting) return;
+    this.#isAdmitting = true;
+    for (let batch = this.waiting.first; batch !== undefined; batch = this.waiting.first) {
+      if (this.#bytes > 0 && this.#bytes + batch.recordBytes > this.settings.bufferBytes) break;
+      this.waiting.remove(batch);
+      this.#bytes += batch.recordBytes;
+      this.#admit(batch);
+      batch.owner.admitted();
+    }
+    this.#isAdmitting = false;
   }
 
   readonly #sealMarked = (): void => {
@@ -193,6 +235,13 @@ export class SendBuffer {
   #senders(): ReadonlySet<Sender> {
     return new Set(this.#sent.values());
   }
+}
+
+export function bufferExhausted(what: string): TidemarkError {
+  return new TidemarkError(
+    'BUFFER_EXHAUSTED',
+    `${what}: records are sent faster than the brokers acknowledge them, as when their disk is slower than the load. Await earlier sends before sending more.`,
+  );
 }
 
 /** The id and epoch of an idempotent producer, which the coordinator assigns. */

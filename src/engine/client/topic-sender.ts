@@ -6,7 +6,7 @@ import type { RecordInput } from '../common/types.ts';
 import { sinceEpochMs } from '../common/wall-time.ts';
 import type { TopicInfo } from '../shared/client-messages.ts';
 import { PartitionSender, type SendLimits } from './partition-sender.ts';
-import type { BatchCall, Resolve } from './producer-batch.ts';
+import type { BatchCall, ProducerBatch, Resolve } from './producer-batch.ts';
 import type { SendBuffer } from './send-buffer.ts';
 
 /**
@@ -74,28 +74,23 @@ export class TopicSender {
   append(record: RecordInput, resolve: Resolve): void {
     const partition = this.#partitionFor(record);
     const timestamp = sinceEpochMs(this.#buffer.session.clock.wallClock());
-    let added = this.#add(partition, record, timestamp);
+    let batch = partition.batch();
+    let added = this.#add(batch, record, timestamp);
     if (added === 0) {
       partition.seal();
-      added = this.#add(partition, record, timestamp);
+      batch = partition.batch();
+      added = this.#add(batch, record, timestamp);
     }
-    const batch = partition.batch();
     batch.await(resolve);
     if (batch.writer.bytes + added > this.#buffer.settings.batchBytes) partition.seal();
     else if (!partition.isMarked) this.#buffer.mark(partition);
   }
 
-  /**
-   * Appends validated records from index `first` while the buffer has capacity, and returns the index of the
-   * first one that did not fit. `written` records of the same call came before these.
-   */
-  appendRun(records: readonly RecordInput[], first: number, call: BatchCall, written = 0): number {
+  /** Appends the validated records of a sendBatch() call. */
+  appendAll(records: readonly RecordInput[], call: BatchCall): void {
     const timestamp = sinceEpochMs(this.#buffer.session.clock.wallClock());
-    let next = first;
-    while (next < records.length && this.#buffer.hasCapacity) {
-      next = this.#appendTo(this.#partitionFor(records[next]), records, next, timestamp, call, written);
-    }
-    return next;
+    for (let next = 0; next < records.length; )
+      next = this.#appendTo(this.#partitionFor(records[next]), records, next, timestamp, call);
   }
 
   /** Appends records for as long as they belong to this partition and fit into its open batch. */
@@ -105,22 +100,21 @@ export class TopicSender {
     first: number,
     timestamp: number,
     call: BatchCall,
-    written: number,
   ): number {
     const { batchBytes } = this.#buffer.settings;
-    const { writer } = partition.batch();
+    const batch = partition.batch();
     let next = first;
     let isFull = false;
-    while (next < records.length && !isFull && this.#buffer.hasCapacity) {
+    while (next < records.length && !isFull && this.#buffer.takesMore(batch)) {
       const record = records[next];
       if (next > first && this.#partitionFor(record) !== partition) break;
-      const added = this.#add(partition, record, timestamp);
+      const added = this.#add(batch, record, timestamp);
       if (added > 0) next++;
       // A batch is full if another record of this size would not fit. This keeps its memory within a power of
       // two.
-      isFull = added === 0 || writer.bytes + added > batchBytes;
+      isFull = added === 0 || batch.writer.bytes + added > batchBytes;
     }
-    if (next > first) partition.batch().awaitRun(call, written + first, next - first);
+    if (next > first) batch.awaitRun(call, first, next - first);
     if (isFull) partition.seal();
     else if (!partition.isMarked) this.#buffer.mark(partition);
     return next;
@@ -138,9 +132,9 @@ export class TopicSender {
     return this.partitions[this.#sticky];
   }
 
-  /** Returns the bytes that the record added to the open batch, or 0 if it does not fit. */
-  #add(partition: PartitionSender, record: RecordInput, timestamp: number): number {
-    const { writer } = partition.batch();
+  /** Returns the bytes that the record added to the batch, or 0 if it does not fit. */
+  #add(batch: ProducerBatch, record: RecordInput, timestamp: number): number {
+    const { writer } = batch;
     const before = writer.bytes;
     const fits = writer.tryAppend(record.timestamp ?? timestamp, record.key, record.value, record.headers);
     if (!fits) {
@@ -148,7 +142,7 @@ export class TopicSender {
       return 0;
     }
     const added = writer.bytes - before;
-    this.#buffer.add(added);
+    this.#buffer.addRecord(batch, added);
     return added;
   }
 }

@@ -1,0 +1,133 @@
+import { TidemarkError } from '../common/errors.ts';
+import type { RecordInput } from '../common/types.ts';
+import { singleRecordBatchBytes } from '../log/batch/record-batch-writer.ts';
+import { inTime } from './host-watch.ts';
+import type { SendSettings } from './producer-options.ts';
+import { ANY_TOPIC, checkRecord, snapshotOf } from './record-check.ts';
+import type { Session } from './session.ts';
+
+/** A send that waits for its topic's metadata. */
+interface WaitingCall {
+  readonly copies: readonly RecordInput[];
+  readonly bytes: number;
+  readonly sinceMs: number;
+  /** Appends the records, or throws. */
+  resume(copies: readonly RecordInput[]): void;
+  fail(error: unknown): void;
+}
+
+interface Lookup {
+  /** The oldest first. */
+  readonly calls: WaitingCall[];
+  /** Callbacks of drained(). */
+  readonly onEnded: (() => void)[];
+}
+
+/**
+ * The sends of a producer that wait for the metadata of their topics. Their partitions are not known yet, so they
+ * hold copies of their records, and are encoded later.
+ */
+export class TopicLookups {
+  readonly #session: Session;
+  readonly #settings: SendSettings;
+  readonly #byTopic = new Map<string, Lookup>();
+  #records = 0;
+  #bytes = 0;
+
+  constructor(session: Session, settings: SendSettings) {
+    this.#session = session;
+    this.#settings = settings;
+  }
+
+  get records(): number {
+    return this.#records;
+  }
+
+  get bytes(): number {
+    return this.#bytes;
+  }
+
+  has(topic: string): boolean {
+    return this.#byTopic.has(topic);
+  }
+
+  /** Requests the topic's metadata, once for all its calls. Throws if a record is invalid in any topic. */
+  add(
+    topic: string,
+    records: readonly RecordInput[],
+    resume: WaitingCall['resume'],
+    fail: WaitingCall['fail'],
+  ): void {
+    let bytes = 0;
+    for (const record of records) {
+      checkRecord(record, ANY_TOPIC);
+      bytes += singleRecordBatchBytes(record.key, record.value, record.headers);
+    }
+    const call = {
+      copies: records.map(snapshotOf),
+      bytes,
+      sinceMs: this.#session.clock.nowMs(),
+      resume,
+      fail,
+    };
+    (this.#byTopic.get(topic) ?? this.#start(topic)).calls.push(call);
+    this.#records += records.length;
+    this.#bytes += bytes;
+    this.#session.tickSoon();
+  }
+
+  /** Resolves when all calls that are waiting now have been appended or have failed. */
+  async drained(): Promise<void> {
+    const lookups = [...this.#byTopic.values()];
+    await Promise.all(lookups.map(({ onEnded }) => new Promise<void>((resolve) => onEnded.push(resolve))));
+  }
+
+  failAll(error: TidemarkError): void {
+    for (const [topic, lookup] of this.#byTopic) this.#end(topic, lookup, error);
+  }
+
+  /** Fails the calls that have waited for longer than `maxBlockMs`. */
+  expire(nowMs: number): void {
+    const { maxBlockMs } = this.#settings;
+    for (const [topic, lookup] of this.#byTopic) {
+      const late = lookup.calls.findLastIndex(({ sinceMs }) => sinceMs < nowMs - maxBlockMs) + 1;
+      if (late === 0) continue;
+      const error = new TidemarkError(
+        'BUFFER_EXHAUSTED',
+        `The send has waited for the metadata of topic '${topic}' for ${maxBlockMs} ms. Check that the cluster is running, or increase maxBlockMs. Nothing was written.`,
+      );
+      if (late === lookup.calls.length) this.#end(topic, lookup, error);
+      else for (const call of lookup.calls.splice(0, late)) this.#release(call, error);
+    }
+    if (this.#byTopic.size > 0) this.#session.tickSoon();
+  }
+
+  #start(topic: string): Lookup {
+    const lookup: Lookup = { calls: [], onEnded: [] };
+    this.#byTopic.set(topic, lookup);
+    inTime(this.#session, this.#session.topic(topic, true), this.#settings.deliveryTimeoutMs).then(
+      () => this.#end(topic, lookup, undefined),
+      (error) => this.#end(topic, lookup, error),
+    );
+    return lookup;
+  }
+
+  #end(topic: string, lookup: Lookup, error: TidemarkError | undefined): void {
+    // All calls of this lookup may have failed already.
+    if (this.#byTopic.get(topic) !== lookup) return;
+    this.#byTopic.delete(topic);
+    for (const call of lookup.calls) this.#release(call, error);
+    for (const listener of lookup.onEnded) listener();
+  }
+
+  #release(call: WaitingCall, error: TidemarkError | undefined): void {
+    this.#records -= call.copies.length;
+    this.#bytes -= call.bytes;
+    try {
+      if (error === undefined) call.resume(call.copies);
+      else call.fail(error);
+    } catch (thrown) {
+      call.fail(thrown);
+    }
+  }
+}
