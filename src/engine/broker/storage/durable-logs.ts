@@ -31,7 +31,7 @@ export class DurableLogs {
   readonly #groupCommit: GroupCommit | undefined;
   readonly #background: BackgroundSync;
   readonly #staged: Replica[] = [];
-  /** The logs whose durable ends wait until the background syncs have caught up. */
+  /** The logs whose durable ends wait for their next background sync. */
   readonly #delayed = new Set<Replica>();
   #isDiskFailed = false;
 
@@ -42,7 +42,7 @@ export class DurableLogs {
     options: BackgroundSyncOptions,
   ) {
     this.#background = new BackgroundSync(options, {
-      onCaughtUp: () => this.#releaseDelayed(),
+      onSynced: (replica, end) => this.#advanceDelayed(replica, end),
       onError: (error) => this.handleError(error),
     });
     this.#table = table;
@@ -57,14 +57,14 @@ export class DurableLogs {
 
   /** Whether producers or other logs wait for a sync, which completes on the event loop. */
   get isSyncing(): boolean {
-    return this.#groupCommit?.isSyncing === true || this.#background.hasWaiting;
+    return this.#groupCommit?.isSyncing === true || this.#delayed.size > 0 || this.#background.hasWaiting;
   }
 
   get isDiskFailed(): boolean {
     return this.#isDiskFailed;
   }
 
-  /** Call this for each batch that is appended to the replica's log. */
+  /** Call this for each batch that is appended to the replica's log, with its size. */
   add(replica: Replica, bytes: number): void {
     if (replica.stagedBytes === 0) this.#staged.push(replica);
     replica.stagedBytes += bytes;
@@ -147,6 +147,7 @@ export class DurableLogs {
   close(): void {
     this.#groupCommit?.close();
     this.#background.close();
+    this.#delayed.clear();
   }
 
   #syncLater(replica: Replica, bytes: number): void {
@@ -164,7 +165,7 @@ export class DurableLogs {
     }
     if (!isIntact) replica.unpublished.truncateTo(log.leo);
     if (this.#groupCommit === undefined) {
-      if (this.#background.isBehind) this.#delay(replica);
+      if (this.#background.isBehind(replica)) this.#delay(replica);
       else this.#markDurable(replica, log.written);
       this.#syncLater(replica, bytes);
     } else if (log.written > replica.durableEnd) this.#groupCommit.add(replica);
@@ -176,10 +177,14 @@ export class DurableLogs {
     this.#delayed.add(replica);
   }
 
-  #releaseDelayed(): void {
-    const delayed = [...this.#delayed];
-    this.#delayed.clear();
-    for (const replica of delayed) this.#markDurable(replica, replica.log.written);
+  /** Writers that wait for nothing, as with acks 0, can keep a log behind. Its end then follows its syncs. */
+  #advanceDelayed(replica: Replica, syncedEnd: number): void {
+    if (!this.#delayed.has(replica)) return;
+    let end = replica.log.written;
+    if (this.#background.isBehind(replica)) end = Math.min(end, syncedEnd);
+    else this.#delayed.delete(replica);
+    if (end <= replica.durableEnd) return;
+    this.#markDurable(replica, end);
     this.#listener.onSynced();
   }
 

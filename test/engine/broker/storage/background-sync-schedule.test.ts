@@ -34,7 +34,7 @@ class Logs {
     };
     this.#background = new BackgroundSync(
       { clock, brokers: () => 1, onUnsyncedSince: (sinceMs) => (this.unsyncedSinceMs = sinceMs) },
-      { onCaughtUp: () => assert.unreachable(), onError: (error) => assert.unreachable(String(error)) },
+      { onSynced: () => undefined, onError: (error) => assert.unreachable(String(error)) },
     );
     const unsynced = this.#unsynced;
     this.#replicas = Array.from({ length: count }, (_, id) => {

@@ -132,6 +132,29 @@ test('a broker whose disk is far behind delays commits until it has caught up, a
   });
 });
 
+test('a writer that keeps the disk behind stops neither its own commits, nor those of a quiet log', () => {
+  const disk = new FaultyDisk();
+  return withBroker(disk, { partitions: 2 }, async ({ brokers, pass }) => {
+    const [busy, quiet] = [0, 1].map((id) => brokers.replica(1, id));
+    for (const { id } of [busy, quiet]) brokers.append(id);
+    await pass(SYNC_INTERVAL_MS);
+    disk.holdSyncs();
+    for (let round = 1; round <= 5; round++) {
+      brokers.appendStaged(0);
+      brokers.get(1).logs.add(busy, 2 * MAX_SYNC_BACKLOG_BYTES);
+      brokers.append(1);
+      await pass(0);
+      assert.is(quiet.hwm, quiet.log.leo);
+      if (round === 1) continue;
+      assert.ok(busy.hwm < busy.log.leo);
+      disk.releaseSyncs(disk.heldSyncs);
+      await pass(0);
+      assert.is(busy.hwm, busy.log.leo - 1);
+    }
+    disk.releaseSyncs();
+  });
+});
+
 test('housekeeping does not sync a log before its time', () =>
   withBroker(new FaultyDisk(), {}, async ({ brokers, pass }) => {
     await pass(CHECKPOINT_INTERVAL_MS - SYNC_INTERVAL_MS / 2);
