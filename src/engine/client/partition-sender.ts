@@ -35,7 +35,7 @@ export interface SendLimits {
  * the whole transaction must be aborted.
  */
 export class PartitionSender implements BatchOwner {
-  /** Whether SendBuffer.mark() has scheduled a call of sealIfIdle(). */
+  /** Whether SendBuffer.mark() has scheduled a call of sendReady(). */
   isMarked = false;
   readonly #buffer: SendBuffer;
   readonly #clock: Clock;
@@ -43,7 +43,7 @@ export class PartitionSender implements BatchOwner {
   #limits: SendLimits;
   #open: ProducerBatch | undefined;
   /** Sealed batches that are not in flight. Those that wait for the buffer come last. */
-  readonly #queue: ProducerBatch[] = [];
+  #queue: ProducerBatch[] = [];
   /** Batches that await a response. They are older than all queued ones, unless a failed batch was requeued. */
   readonly #inFlight: ProducerBatch[] = [];
   #state: 'sending' | 'draining' | 'waiting' | 'ended' = 'sending';
@@ -108,10 +108,11 @@ export class PartitionSender implements BatchOwner {
   }
 
   /**
-   * Sends a batch that is not full, unless it is lingering or another batch is outstanding. More records can
-   * join it until then.
+   * Sends the batches that the buffer has admitted. Also sends one that is not full, unless it is lingering or another
+   * batch is outstanding: more records can join it until then.
    */
-  sealIfIdle(): void {
+  sendReady(): void {
+    if (this.#queue.length > 0) this.#send();
     if (this.settings.lingerMs > 0 && this.#lingers()) return;
     if (this.#inFlight.length === 0 && this.#queue.length === 0) this.seal();
   }
@@ -190,12 +191,8 @@ export class PartitionSender implements BatchOwner {
     this.#continue();
   }
 
-  admitted(): void {
-    this.#send();
-  }
-
-  dropped(batch: ProducerBatch): void {
-    this.#queue.splice(this.#queue.indexOf(batch), 1);
+  drop(batches: ReadonlySet<ProducerBatch>): void {
+    this.#queue = this.#queue.filter((batch) => !batches.has(batch));
   }
 
   closed(batch: ProducerBatch, writer: BatchWriter): void {
@@ -206,12 +203,11 @@ export class PartitionSender implements BatchOwner {
 
   /** Fails the batches whose delivery timeout has passed. */
   expire(now: number, reason?: TidemarkError): void {
-    for (const batch of [...this.#inFlight, ...this.#queue]) {
-      if (batch.deadlineMs > now) continue;
+    const expired = [...this.#inFlight, ...this.#queue].filter(({ deadlineMs }) => deadlineMs <= now);
+    this.#queue = this.#queue.filter(({ deadlineMs }) => deadlineMs > now);
+    for (const batch of expired) {
       batch.link?.abandon(batch);
       this.#removeInFlight(batch);
-      const index = this.#queue.indexOf(batch);
-      if (index !== -1) this.#queue.splice(index, 1);
       this.#failBatch(batch, reason ?? this.#lastError, reason === undefined);
     }
     this.#continue();

@@ -79,10 +79,6 @@ export interface BatchOwner {
   readonly settings: Pick<SendSettings, 'acks' | 'codec' | 'requestTimeoutMs' | 'transactionalId'>;
   settled(batch: ProducerBatch): void;
   failed(batch: ProducerBatch, error: TidemarkError): void;
-  /** Called when a batch that has waited for the buffer was admitted. */
-  admitted(): void;
-  /** Called before such a batch is rejected instead. */
-  dropped(batch: ProducerBatch): void;
   /** Called when the batch is acknowledged or has failed permanently. Its writer can be reused. */
   closed(batch: ProducerBatch, writer: BatchWriter): void;
 }
@@ -100,7 +96,7 @@ export class ProducerBatch implements OutboundBatch {
   order = -1;
   /** Callbacks of flush(), called when the batch is acknowledged or has failed permanently. */
   onClosed: (() => void)[] | undefined;
-  readonly owner: BatchOwner;
+  readonly #owner: BatchOwner;
   #writer: BatchWriter | undefined;
   #records = 0;
   #recordBytes = 0;
@@ -117,7 +113,7 @@ export class ProducerBatch implements OutboundBatch {
   #lastError: ErrorCode | undefined;
 
   constructor(owner: BatchOwner, writer: BatchWriter) {
-    this.owner = owner;
+    this.#owner = owner;
     this.#writer = writer;
   }
 
@@ -142,15 +138,15 @@ export class ProducerBatch implements OutboundBatch {
   }
 
   get acks(): number {
-    return this.owner.settings.acks;
+    return this.#owner.settings.acks;
   }
 
   get timeoutMs(): number {
-    return this.owner.settings.requestTimeoutMs;
+    return this.#owner.settings.requestTimeoutMs;
   }
 
   get transactionalId(): string | null {
-    return this.owner.settings.transactionalId;
+    return this.#owner.settings.transactionalId;
   }
 
   get partitionId(): number {
@@ -200,7 +196,7 @@ export class ProducerBatch implements OutboundBatch {
     const { writer } = this;
     this.#records = writer.count;
     this.#recordBytes = writer.bytes - BATCH_HEADER_BYTES;
-    const { codec } = this.owner.settings;
+    const { codec } = this.#owner.settings;
     if (codec !== CODECS.none) writer.compress(codec);
     writer.finish();
   }
@@ -265,13 +261,13 @@ export class ProducerBatch implements OutboundBatch {
         offset += step * promise.count;
       }
     }
-    this.owner.settled(this);
+    this.#owner.settled(this);
     this.#close();
   }
 
   /** Fails this attempt. The owner may retry the batch. */
   fail(error: TidemarkError): void {
-    this.owner.failed(this, error);
+    this.#owner.failed(this, error);
   }
 
   /** Fails the batch permanently, rejecting the promises of its records. */
@@ -289,7 +285,7 @@ export class ProducerBatch implements OutboundBatch {
     this.#promises.length = 0;
     const listeners = this.onClosed;
     this.onClosed = undefined;
-    this.owner.closed(this, writer);
+    this.#owner.closed(this, writer);
     for (const listener of listeners ?? []) listener();
   }
 }

@@ -99,7 +99,7 @@ export class BaseProducer<V = Uint8Array | string> {
       this.requireOpen();
       if (typeof topic !== 'string' || extraArgument !== undefined)
         throwInvalidCall('send', topic, extraArgument);
-      if ((sender === undefined || this.#buffer.mustWait) && !this.#beginWait(1)) return this.#rejectWait();
+      if (this.#mustWait(sender) && !this.#beginCall(sender, 1)) return this.#rejectWait();
       if (encoder !== undefined) record = encodeValue(encoder, topic, input);
       if (sender === undefined) return this.#afterLookup(topic, [record], appendOne);
       checkRecord(record, sender);
@@ -130,8 +130,7 @@ export class BaseProducer<V = Uint8Array | string> {
         throwInvalidCall('sendBatch', topic, extraArgument);
       if (!Array.isArray(inputs)) throw argumentError('sendBatch takes an array of records', inputs);
       if (inputs.length === 0) return Promise.resolve([]);
-      if ((sender === undefined || this.#buffer.mustWait) && !this.#beginWait(inputs.length))
-        return this.#rejectWait();
+      if (!this.#beginCall(sender, inputs.length)) return this.#rejectWait();
       const encoder = this.#encoder;
       if (encoder !== undefined) records = inputs.map((input, n) => encodeValue(encoder, topic, input, n));
       if (sender === undefined) return this.#afterLookup(topic, records, appendAll);
@@ -191,12 +190,16 @@ export class BaseProducer<V = Uint8Array | string> {
     this.#onClosed?.();
   }
 
-  /** Prepares for a call whose records have to wait. Returns false if too much is waiting already. */
-  #beginWait(records: number): boolean {
+  #mustWait(sender: TopicSender | undefined): boolean {
+    return sender === undefined || this.#buffer.mustWait;
+  }
+
+  /** Prepares for a call whose records may have to wait. Returns false if too much is waiting already. */
+  #beginCall(sender: TopicSender | undefined, records: number): boolean {
     const { waiting } = this.#buffer;
     // If only open batches are waiting, the buffer may have capacity for them.
     if (!this.#mayWait(records) && waiting.first === undefined) waiting.closeGroup();
-    if (!this.#mayWait(records)) return false;
+    if (this.#mustWait(sender) && !this.#mayWait(records)) return false;
     waiting.beginCall(this.session.clock.nowMs());
     return true;
   }
@@ -222,11 +225,11 @@ export class BaseProducer<V = Uint8Array | string> {
   /** Appends the records of a call once their topic is known. */
   #afterLookup<T>(topic: string, records: readonly RecordInput[], append: Append<T>): Promise<T> {
     return new Promise((resolve, fail) => {
-      const resume = (copies: readonly RecordInput[]): void => {
+      const resume = (copies: readonly RecordInput[], sinceMs: number): void => {
         const sender = this.#senderFor(topic);
         if (sender === undefined) throw deletedTopic(topic);
         for (const record of copies) checkRecord(record, sender);
-        this.#buffer.waiting.beginCall(this.session.clock.nowMs());
+        this.#buffer.waiting.beginCall(sinceMs);
         append(sender, copies, resolve);
       };
       this.#lookups.add(topic, records, resume, fail);

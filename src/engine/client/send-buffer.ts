@@ -7,7 +7,7 @@ import type { NewProducer } from '../shared/client-messages.ts';
 import type { ProducerBatch } from './producer-batch.ts';
 import type { SendSettings } from './producer-options.ts';
 import type { Session } from './session.ts';
-import { type BatchSealer, WaitingBatches } from './waiting-batches.ts';
+import { WaitingBatches, type WaitingPartition } from './waiting-batches.ts';
 
 /** The transaction to which the records of a producer belong. */
 export interface TransactionContext {
@@ -23,9 +23,9 @@ export interface TransactionContext {
   };
 }
 
-interface Sender extends BatchSealer {
+interface Sender extends WaitingPartition {
   isMarked: boolean;
-  sealIfIdle(): void;
+  sendReady(): void;
   resume(): void;
   blockedBy(error: TidemarkError): void;
   expire(nowMs: number, reason?: TidemarkError): void;
@@ -47,8 +47,7 @@ export class SendBuffer {
   /** Sealed batches that have been neither acknowledged nor failed permanently. */
   readonly #sent = new Map<ProducerBatch, Sender>();
   #bytes = 0;
-  #isAdmitting = false;
-  /** The senders of mark(), whose sealIfIdle() is scheduled. */
+  /** The senders of mark(), whose sendReady() is scheduled. */
   #marked: Sender[] = [];
   /** Senders whose open batch is waiting for `lingerMs`. */
   readonly #lingering = new Set<Sender>();
@@ -88,7 +87,7 @@ export class SendBuffer {
   /** Admits a new batch, or lets it wait. */
   opened(batch: ProducerBatch, sender: Sender): void {
     if (this.mustWait) {
-      this.waiting.opened(sender, this.session.clock.nowMs());
+      this.waiting.opened(sender);
       this.#endLinger();
     } else this.#admit(batch);
   }
@@ -115,11 +114,11 @@ export class SendBuffer {
     this.#admitWaiting();
   }
 
-  /** Calls the sender's sealIfIdle() a little later, because callers may still add records to its batch. */
+  /** Calls the sender's sendReady() a little later, because callers may still add records to its batch. */
   mark(sender: Sender): void {
     if (sender.isMarked) return;
     sender.isMarked = true;
-    if (this.#marked.push(sender) === 1) this.session.scheduleSend(this.#sealMarked);
+    if (this.#marked.push(sender) === 1) this.session.scheduleSend(this.#sendMarked);
   }
 
   /** Marks the sender again at `untilMs`. */
@@ -188,27 +187,26 @@ export class SendBuffer {
     batch.deadlineMs = this.session.clock.nowMs() + this.settings.deliveryTimeoutMs;
   }
 
-  /** Admits the waiting batches that fit. One that is larger than the whole buffer gets it to itself. */
+  /**
+   * Admits the waiting batches that fit. One that is larger than the whole buffer gets it to itself. They are sent a
+   * little later, because this runs whenever a batch closes, also in the middle of failing many.
+   */
   #admitWaiting(): void {
-    // With acks 0, a batch settles while it is being admitted.
-    if (this.#isAdmitting) return;
-    this.#isAdmitting = true;
     for (let batch = this.waiting.first; batch !== undefined; batch = this.waiting.first) {
       if (this.#bytes > 0 && this.#bytes + batch.recordBytes > this.settings.bufferBytes) break;
       this.waiting.remove(batch);
       this.#bytes += batch.recordBytes;
       this.#admit(batch);
-      batch.owner.admitted();
+      this.mark(this.#sent.get(batch) as Sender);
     }
-    this.#isAdmitting = false;
   }
 
-  readonly #sealMarked = (): void => {
+  readonly #sendMarked = (): void => {
     const marked = this.#marked;
     this.#marked = [];
     for (const sender of marked) {
       sender.isMarked = false;
-      sender.sealIfIdle();
+      sender.sendReady();
     }
   };
 

@@ -12,7 +12,7 @@ interface WaitingCall {
   readonly bytes: number;
   readonly sinceMs: number;
   /** Appends the records, or throws. */
-  resume(copies: readonly RecordInput[]): void;
+  resume(copies: readonly RecordInput[], sinceMs: number): void;
   fail(error: unknown): void;
 }
 
@@ -124,7 +124,7 @@ export class TopicLookups {
     this.#records -= call.copies.length;
     this.#bytes -= call.bytes;
     try {
-      if (error === undefined) call.resume(call.copies);
+      if (error === undefined) call.resume(call.copies, call.sinceMs);
       else call.fail(error);
     } catch (thrown) {
       call.fail(thrown);

@@ -13,11 +13,19 @@ interface CallGroup {
   readonly firstCallMs: number;
   lastCallMs: number;
   /** The partitions whose open batch belongs to this group. */
-  readonly open: Set<BatchSealer>;
+  readonly open: Set<WaitingPartition>;
 }
 
-export interface BatchSealer {
+export interface WaitingPartition {
   seal(): void;
+  /** Removes those of the batches that are in this partition's queue. */
+  drop(batches: ReadonlySet<ProducerBatch>): void;
+}
+
+interface SealedBatch {
+  readonly batch: ProducerBatch;
+  readonly partition: WaitingPartition;
+  readonly group: CallGroup;
 }
 
 /**
@@ -30,8 +38,10 @@ export class WaitingBatches {
   #bytes = 0;
   /** The group that new calls join. */
   #group: CallGroup | undefined;
+  /** When the call whose records are being appended was made. */
+  #callMs = 0;
   /** May include batches that have failed meanwhile. */
-  readonly #sealed = new Backlog<{ readonly batch: ProducerBatch; readonly group: CallGroup }>();
+  readonly #sealed = new Backlog<SealedBatch>();
 
   get records(): number {
     return this.#records;
@@ -47,17 +57,18 @@ export class WaitingBatches {
     return this.#sealed.first?.batch;
   }
 
-  /** Call this before the records of a call are appended, if other records are waiting. */
-  beginCall(nowMs: number): void {
+  /** Call this before appending the records of a call that may have to wait. `callMs` is when it was made. */
+  beginCall(callMs: number): void {
+    this.#callMs = callMs;
     if (this.#group === undefined) return;
-    if (nowMs - this.#group.firstCallMs >= GROUP_MS) this.closeGroup();
-    else this.#group.lastCallMs = nowMs;
+    // A call that has waited for metadata can be older than the group.
+    if (Math.abs(callMs - this.#group.firstCallMs) >= GROUP_MS) this.closeGroup();
+    else this.#group.lastCallMs = Math.max(this.#group.lastCallMs, callMs);
   }
 
   /** Called when a partition has opened a batch that has to wait. */
-  opened(partition: BatchSealer, nowMs: number): void {
-    this.#group ??= { firstCallMs: nowMs, lastCallMs: nowMs, open: new Set() };
-    this.#group.lastCallMs = nowMs;
+  opened(partition: WaitingPartition): void {
+    this.#group ??= { firstCallMs: this.#callMs, lastCallMs: this.#callMs, open: new Set() };
     this.#group.open.add(partition);
   }
 
@@ -66,10 +77,10 @@ export class WaitingBatches {
     this.#bytes += bytes;
   }
 
-  sealed(batch: ProducerBatch, partition: BatchSealer): void {
+  sealed(batch: ProducerBatch, partition: WaitingPartition): void {
     const group = this.#group as CallGroup;
     group.open.delete(partition);
-    this.#sealed.push({ batch, group });
+    this.#sealed.push({ batch, partition, group });
   }
 
   /** Called when a sealed batch was admitted, or has failed. */
@@ -88,17 +99,18 @@ export class WaitingBatches {
   /** Fails the calls that have waited since before `sinceMs`. */
   expire(sinceMs: number, error: () => TidemarkError): void {
     this.closeGroup();
-    const late: ProducerBatch[] = [];
-    for (let next = this.#sealed.first; next && next.group.lastCallMs < sinceMs; next = this.#sealed.first) {
-      if (next.batch.isWaiting) late.push(next.batch);
-      this.#sealed.shift();
-    }
-    if (late.length > 0) failWaiting(late, error());
+    const late = this.#sealed.removeWhere(
+      ({ batch, group }) => batch.isWaiting && group.lastCallMs < sinceMs,
+    );
+    if (late.length === 0) return;
+    const batches = new Set(late.map(({ batch }) => batch));
+    for (const partition of new Set(late.map((each) => each.partition))) partition.drop(batches);
+    failWaiting(batches, error());
   }
 }
 
 /** Fails batches that were never sent. A call that has records in other batches too is told so. */
-function failWaiting(batches: readonly ProducerBatch[], error: TidemarkError): void {
+function failWaiting(batches: ReadonlySet<ProducerBatch>, error: TidemarkError): void {
   const unsent = new Map<BatchCall, number>();
   for (const batch of batches)
     for (const { call, count } of batch.runs) unsent.set(call, (unsent.get(call) ?? 0) + count);
@@ -107,7 +119,5 @@ function failWaiting(batches: readonly ProducerBatch[], error: TidemarkError): v
     const warning = `${call.records - count} of the call's ${call.records} records may have been written; sending them again may duplicate them.`;
     call.fail(new TidemarkError(error.code, `${error.message} ${warning}`));
   }
-  // All leave their queues first, because each rejection may admit a later batch, which must not queue behind them.
-  for (const batch of batches) batch.owner.dropped(batch);
   for (const batch of batches) batch.reject(error);
 }

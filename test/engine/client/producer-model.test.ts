@@ -89,7 +89,9 @@ interface Simulation {
 async function simulate(seed: number, story: string[], { isHasty, isForgetful }: Simulation): Promise<void> {
   const random = seededRandom(seed);
   const deliveryTimeoutMs = isHasty ? 15 : 60_000;
-  const bench = new ProducerBench({ brokers: 2, batchBytes: 200, deliveryTimeoutMs });
+  // In every other run, many records wait for capacity.
+  const bufferBytes = seed % 2 === 0 ? 600 : 1 << 20;
+  const bench = new ProducerBench({ brokers: 2, batchBytes: 200, bufferBytes, deliveryTimeoutMs });
   const partition = new FakePartition(random);
   let leader = 1;
   let epoch = 0;
@@ -133,11 +135,14 @@ async function simulate(seed: number, story: string[], { isHasty, isForgetful }:
   };
 
   const outcomes: Promise<{ offset: number } | TidemarkError>[] = [];
-  for (let step = 0; step < 150 || bench.producer.bufferedBytes > 0; step++) {
+  let settled = 0;
+  for (let step = 0; step < 150 || settled < outcomes.length; step++) {
+    assert.ok(step < 100_000, 'a send is stuck');
     const chance = random(100);
     if (step < 150 && chance < 40) {
       const value = `${outcomes.length}`.padEnd(20 + random(150), '.');
-      outcomes.push(bench.producer.send('t', { value }).catch((error) => error));
+      const outcome = bench.producer.send('t', { value }).catch((error) => error);
+      outcomes.push(outcome.finally(() => settled++));
     } else if (step < 150 && chance < 47) {
       failOver();
     } else if (isForgetful && chance < 52 && partition.log.at(-1)?.epoch === begun) {

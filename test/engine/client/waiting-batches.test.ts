@@ -117,6 +117,41 @@ test('a batch that is admitted because earlier ones have timed out is sent', asy
   assert.equal(await small, { partition: 1, offset: 1 });
 });
 
+test('the wait for metadata counts toward maxBlockMs', async () => {
+  const bench = Object.assign(new ProducerBench({ bufferBytes: 1, maxBlockMs: 1_000 }), { isKnown: false });
+  const [, late] = ['fits', 'late'].map((value) => outcomeOf(bench.producer.send('t', { value })));
+  bench.clock.lag(900);
+  await bench.pass(101);
+  assert.ok(rejection('BUFFER_EXHAUSTED')(await Promise.race([late, nextIteration()])));
+});
+
+test('batches that expire together fail once, although the first makes room for a waiting one', async () => {
+  const bench = new ProducerBench({
+    bufferBytes: 1_000,
+    batchBytes: 400,
+    deliveryTimeoutMs: 100,
+    maxInitialBatchesInFlight: 1,
+  });
+  const calls = [490, 490, 490, 10].map((bytes) =>
+    outcomeOf(bench.producer.send('t', { value: 'x'.repeat(bytes) })),
+  );
+  await nextIteration();
+  bench.announce(0, { failure: 'KAFKA_STORAGE_ERROR', unavailable: 'The disk is full.' });
+  await bench.pass(101);
+  for (const outcome of await Promise.all(calls)) assert.instance(outcome, TidemarkError);
+  assert.is(bench.producer.bufferedBytes, 0);
+});
+
+test('an abandoned producer does not send the records that were waiting', async () => {
+  const bench = new ProducerBench({ partitions: 2, brokers: 2, bufferBytes: 100 });
+  bench.stopped.add(1);
+  const calls = [0, 1].map((partition) => bench.producer.send('t', { partition, value: 'x'.repeat(100) }));
+  await nextIteration();
+  bench.producer.abandon(new TidemarkError('CLOSED', 'The producer is closed.'));
+  await Promise.all(calls.map((call) => Promise.race([assertRejected(call, 'CLOSED'), nextIteration()])));
+  assert.is(bench.sent.length, 0);
+});
+
 test('records that wait for many partitions still share batches', async () => {
   const bench = await fullBench({ partitions: 50, bufferBytes: 100_000 });
   for (let n = 0; n < 5_000; n++) {
