@@ -1,4 +1,4 @@
-import type { Buffer } from 'node:buffer';
+import { Buffer } from 'node:buffer';
 import { isMap, isSet, isUint8Array } from 'node:util/types';
 import { argumentError, messageOfThrown, show, TidemarkError } from '../common/errors.ts';
 import type { RecordInput } from '../common/types.ts';
@@ -60,7 +60,10 @@ export function encodeValue<T>(
   const { key, headers, timestamp, partition } = record;
   checkFields(record);
   try {
-    return { key, value: encode(encoder, value), headers, timestamp, partition };
+    const encoded = encode(encoder, value);
+    // All values of a call are encoded before the first is appended, and a serializer may reuse its buffer.
+    const isShared = index !== undefined && isUint8Array(encoded);
+    return { key, value: isShared ? Buffer.from(encoded) : encoded, headers, timestamp, partition };
   } catch (cause) {
     const which = index === undefined ? 'the record' : `record ${index} of the call`;
     const name = key === undefined || key === null ? '' : ` with key ${show(key)}`;

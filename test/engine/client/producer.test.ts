@@ -148,6 +148,13 @@ test('an invalid record fails the whole call, and nothing of it is sent', async 
   assert.equal(await bench.producer.sendBatch('t', []), []);
 });
 
+test('a serializer may reuse its buffer, also within one call', async () => {
+  const buffer = Buffer.alloc(1);
+  const bench = new ProducerBench({ value: { encode: (value) => buffer.fill(value) } });
+  void bench.producer.sendBatch('t', [{ value: 'a' }, { value: 'b' }]);
+  assert.equal((await bench.reconcileAll())[0].values, ['a', 'b']);
+});
+
 test('a topic that does not exist is rejected', async () => {
   const { producer } = new ProducerBench();
   await assertRejected(producer.send('nope', { value: 'v' }), 'UNKNOWN_TOPIC_OR_PARTITION');
