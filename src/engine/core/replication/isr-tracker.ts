@@ -46,14 +46,15 @@ export class IsrTracker {
     leoOf: (brokerId: number, partitionId: number) => number,
     onFollower: OnFollower,
   ): readonly number[] {
-    const { leo } = replica.log;
+    // While the leader itself waits for the disk, a follower that has come as far delays nothing.
+    const leo = replica.durableEnd;
     const lag = this.#lagOf(replica, leo);
     const lagging: number[] = [];
     for (const id of lag.followers.keys()) if (!replica.isAwaited(id)) lag.followers.delete(id);
     for (const id of replica.info.replicas) {
       if (id === replica.brokerId) continue;
       const followerLeo = leoOf(id, replica.id);
-      const records = leo - Math.max(0, followerLeo);
+      const records = Math.max(0, leo - Math.max(0, followerLeo));
       if (!replica.isAwaited(id)) {
         onFollower(id, 0, records);
         continue;

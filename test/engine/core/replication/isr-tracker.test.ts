@@ -25,8 +25,9 @@ class CheckedPartition {
     this.#log = log;
   }
 
-  append(records: number): void {
+  append(records: number, isDurable = true): void {
     append(this.#log, 0, records);
+    if (isDurable) this.replica.markDurable(this.#log.written);
   }
 
   check(afterMs = EVERY_MS): void {
@@ -46,6 +47,13 @@ class CheckedPartition {
     this.#tracker.startRound(this.nowMs);
   }
 }
+
+test('followers that wait for the disk together with their leader are not reported', () => {
+  const partition = new CheckedPartition(5);
+  partition.append(10, false);
+  for (let n = 0; n < (3 * LIMIT_MS) / EVERY_MS; n++) partition.check();
+  assert.equal(partition.reports, []);
+});
 
 test('a follower that does not move is reported after the time limit, one that is caught up is not', () => {
   const partition = new CheckedPartition();
