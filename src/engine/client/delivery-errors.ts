@@ -27,6 +27,25 @@ export const REJECTIONS: ReadonlySet<ErrorCode> = new Set([
   'UNSUPPORTED_COMPRESSION_TYPE',
 ]);
 
+const MAY_BE_WRITTEN = 'may have been written; sending them again may duplicate them.';
+
+/** The error of records that are certainly in no log. */
+export class NotWrittenError extends TidemarkError {
+  readonly #reason: string;
+
+  constructor(code: ErrorCode, reason: string, options?: { cause?: unknown }) {
+    super(code, `${reason} Nothing was written.`, options);
+    this.#reason = reason;
+  }
+
+  /** The error for a call of `records` records, of which this is certain for only `notWritten`. */
+  forCall(records: number, notWritten: number): TidemarkError {
+    if (notWritten === records) return this;
+    const message = `${this.#reason} ${records - notWritten} of the call's ${records} records ${MAY_BE_WRITTEN}`;
+    return new TidemarkError(this.code, message, { cause: this.cause });
+  }
+}
+
 interface Undelivered {
   readonly mayBeWritten: boolean;
   readonly sentTo: PartitionInfo | undefined;
@@ -46,12 +65,10 @@ export function deliveryError(
       ? 'Their leader has not responded, or waits for a replica that is down. Start the brokers that status() shows as down.'
       : reasonOf(last, sentTo ?? info, minIsr);
   const reason = info.failure !== undefined ? info.unavailable : known;
-  const outcome = mayBeWritten
-    ? 'The records may have been written; sending them again may duplicate them.'
-    : 'Nothing was written.';
-  return new TidemarkError(last?.code ?? 'REQUEST_TIMED_OUT', `${late}${reason} ${outcome}`, {
-    cause: last?.cause ?? last,
-  });
+  const code = last?.code ?? 'REQUEST_TIMED_OUT';
+  const options = { cause: last?.cause ?? last };
+  if (!mayBeWritten) return new NotWrittenError(code, `${late}${reason}`, options);
+  return new TidemarkError(code, `${late}${reason} The records ${MAY_BE_WRITTEN}`, options);
 }
 
 function reasonOf({ code, message }: TidemarkError, info: PartitionInfo, minIsr: MinIsrSetting): string {

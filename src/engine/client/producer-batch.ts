@@ -3,7 +3,7 @@ import type { PartitionInfo, RecordPlace } from '../common/types.ts';
 import { BATCH_HEADER_BYTES, BatchAttribute, CODECS } from '../log/batch/record-batch.ts';
 import type { BatchWriter } from '../log/batch/record-batch-writer.ts';
 import type { NewProducer } from '../shared/client-messages.ts';
-import { REJECTIONS, SEQUENCE_ERRORS } from './delivery-errors.ts';
+import { NotWrittenError, REJECTIONS, SEQUENCE_ERRORS } from './delivery-errors.ts';
 import type { BatchLink, OutboundBatch } from './link.ts';
 import type { SendSettings } from './producer-options.ts';
 
@@ -28,14 +28,16 @@ interface Written {
 
 /** The promise of a sendBatch() call, whose records may span several batches. */
 export class BatchCall {
-  readonly records: number;
+  readonly #records: number;
   readonly #resolve: (places: RecordPlace[] | Promise<never>) => void;
   readonly #written: Written[] = [];
   /** The number of unacknowledged records; negative once the call has failed. */
   #remaining: number;
+  /** The number of failed records that are certainly in no log. */
+  #notWritten = 0;
 
   constructor(records: number, resolve: (places: RecordPlace[] | Promise<never>) => void) {
-    this.records = records;
+    this.#records = records;
     this.#remaining = records;
     this.#resolve = resolve;
   }
@@ -47,11 +49,16 @@ export class BatchCall {
     if (this.#remaining === 0) this.#resolve(this.#places());
   }
 
-  /** Only the first failure counts: a second rejected promise would be unhandled and crash the process. */
-  fail(error: TidemarkError): void {
+  /** Called when `count` of the records have failed. The call rejects with the first error. */
+  fail(error: TidemarkError, count: number): void {
+    if (error instanceof NotWrittenError) this.#notWritten += count;
     if (this.#remaining < 0) return;
     this.#remaining = -1;
-    this.#resolve(Promise.reject(error));
+    // What was written depends on the call's other batches too, which may fail in the same step.
+    const rejected = Promise.resolve().then(() => {
+      throw error instanceof NotWrittenError ? error.forCall(this.#records, this.#notWritten) : error;
+    });
+    this.#resolve(rejected);
   }
 
   /**
@@ -59,7 +66,7 @@ export class BatchCall {
    * generation.
    */
   #places(): RecordPlace[] {
-    const places: RecordPlace[] = new Array(this.records);
+    const places: RecordPlace[] = new Array(this.#records);
     for (const { first, count, partition, offset, step } of this.#written) {
       for (let n = 0; n < count; n++) places[first + n] = { partition, offset: offset + n * step };
     }
@@ -130,11 +137,6 @@ export class ProducerBatch implements OutboundBatch {
   /** The bytes that the sealed batch takes in the producer's buffer: its records, before compression. */
   get recordBytes(): number {
     return this.#recordBytes;
-  }
-
-  /** The records that come from sendBatch() calls. */
-  get runs(): readonly RecordRun[] {
-    return this.#promises.filter((promise) => typeof promise !== 'function');
   }
 
   get acks(): number {
@@ -274,7 +276,7 @@ export class ProducerBatch implements OutboundBatch {
   reject(error: TidemarkError): void {
     for (const promise of this.#promises) {
       if (typeof promise === 'function') promise(Promise.reject(error));
-      else promise.call.fail(error);
+      else promise.call.fail(error, promise.count);
     }
     this.#close();
   }

@@ -1,9 +1,10 @@
-import { TidemarkError } from '../common/errors.ts';
+import type { TidemarkError } from '../common/errors.ts';
 import { YIELD_INTERVAL_MS } from '../common/limits.ts';
 import type { PartitionInfo } from '../common/types.ts';
 import { BatchWriter } from '../log/batch/record-batch-writer.ts';
 import { DeadlineTimer } from '../platform/timers.ts';
 import type { NewProducer } from '../shared/client-messages.ts';
+import { NotWrittenError } from './delivery-errors.ts';
 import type { ProducerBatch } from './producer-batch.ts';
 import type { SendSettings } from './producer-options.ts';
 import type { Session } from './session.ts';
@@ -236,7 +237,7 @@ export class SendBuffer {
 }
 
 export function bufferExhausted(what: string): TidemarkError {
-  return new TidemarkError(
+  return new NotWrittenError(
     'BUFFER_EXHAUSTED',
     `${what}: records are sent faster than the brokers acknowledge them, as when their disk is slower than the load. Await earlier sends before sending more.`,
   );

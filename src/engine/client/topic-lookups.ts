@@ -1,6 +1,7 @@
-import { TidemarkError } from '../common/errors.ts';
+import type { TidemarkError } from '../common/errors.ts';
 import type { RecordInput } from '../common/types.ts';
 import { singleRecordBatchBytes } from '../log/batch/record-batch-writer.ts';
+import { NotWrittenError } from './delivery-errors.ts';
 import { inTime } from './host-watch.ts';
 import type { SendSettings } from './producer-options.ts';
 import { ANY_TOPIC, checkRecord, snapshotOf } from './record-check.ts';
@@ -92,9 +93,9 @@ export class TopicLookups {
     for (const [topic, lookup] of this.#byTopic) {
       const late = lookup.calls.findLastIndex(({ sinceMs }) => sinceMs < nowMs - maxBlockMs) + 1;
       if (late === 0) continue;
-      const error = new TidemarkError(
+      const error = new NotWrittenError(
         'BUFFER_EXHAUSTED',
-        `The send has waited for the metadata of topic '${topic}' for ${maxBlockMs} ms. Check that the cluster is running, or increase maxBlockMs. Nothing was written.`,
+        `The send has waited for the metadata of topic '${topic}' for ${maxBlockMs} ms. Check that the cluster is running, or increase maxBlockMs.`,
       );
       if (late === lookup.calls.length) this.#end(topic, lookup, error);
       else for (const call of lookup.calls.splice(0, late)) this.#release(call, error);

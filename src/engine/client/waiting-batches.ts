@@ -1,6 +1,6 @@
-import { TidemarkError } from '../common/errors.ts';
+import type { TidemarkError } from '../common/errors.ts';
 import { Backlog } from './backlog.ts';
-import type { BatchCall, ProducerBatch } from './producer-batch.ts';
+import type { ProducerBatch } from './producer-batch.ts';
 
 /**
  * Calls that start to wait within this time share batches, and so time out together. A batch per call would be too
@@ -105,19 +105,7 @@ export class WaitingBatches {
     if (late.length === 0) return;
     const batches = new Set(late.map(({ batch }) => batch));
     for (const partition of new Set(late.map((each) => each.partition))) partition.drop(batches);
-    failWaiting(batches, error());
+    const reason = error();
+    for (const batch of batches) batch.reject(reason);
   }
-}
-
-/** Fails batches that were never sent. A call that has records in other batches too is told so. */
-function failWaiting(batches: ReadonlySet<ProducerBatch>, error: TidemarkError): void {
-  const unsent = new Map<BatchCall, number>();
-  for (const batch of batches)
-    for (const { call, count } of batch.runs) unsent.set(call, (unsent.get(call) ?? 0) + count);
-  for (const [call, count] of unsent) {
-    if (count === call.records) continue;
-    const warning = `${call.records - count} of the call's ${call.records} records may have been written; sending them again may duplicate them.`;
-    call.fail(new TidemarkError(error.code, `${error.message} ${warning}`));
-  }
-  for (const batch of batches) batch.reject(error);
 }

@@ -101,6 +101,23 @@ test('a call that times out says if some of its records may have been written', 
   assert.is((await bench.reconcileAll()).length, 2);
 });
 
+test('a call of which one batch is rejected claims that nothing was written only if that is true of all', async () => {
+  const bench = new ProducerBench({ partitions: 2, brokers: 2, deliveryTimeoutMs: 10 });
+  bench.stopped.add(2);
+  const send = (...partitions: number[]): Promise<unknown> =>
+    outcomeOf(
+      bench.producer.sendBatch(
+        't',
+        partitions.map((partition) => ({ partition, value: 'x'.repeat(1e5) })),
+      ),
+    );
+  const [partly, unwritten] = [send(0, 1, 1), send(1, 1)];
+  await bench.reconcileAll();
+  await bench.pass(10);
+  assert.ok(rejection('BROKER_FAILED', /1 of the call's 3 records may/)(await partly));
+  assert.ok(rejection('BROKER_FAILED', /Nothing was written/)(await unwritten));
+});
+
 test('a batch that is admitted because earlier ones have timed out is sent', async () => {
   const bench = new ProducerBench({ partitions: 2, bufferBytes: 1_000, maxBlockMs: 200 });
   const send = (partition: number, bytes: number): Promise<unknown> =>
