@@ -1,3 +1,4 @@
+// real threads
 import { join } from 'node:path';
 import { gzipSync } from 'node:zlib';
 import { test } from 'uvu';

@@ -1,3 +1,4 @@
+// real threads
 import { symlinkSync } from 'node:fs';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';

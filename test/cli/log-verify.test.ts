@@ -1,3 +1,4 @@
+// real threads
 import { rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'uvu';

@@ -33,7 +33,7 @@ export async function withCluster(
   const { partitions = 1, replicationFactor, topicConfig, brokers = 3, ...rest } = options;
   const config = { ...LONG_SESSION, ...rest.config };
   const threads: Worker[] = [];
-  const collect = (thread: Worker): unknown => threads.push(thread);
+  const collect = (thread: Worker): unknown => isBrokerThread(thread) && threads.push(thread);
   process.on('worker', collect);
   const cluster = await Cluster.start({
     brokers,
@@ -49,6 +49,11 @@ export async function withCluster(
   } finally {
     await cluster.close();
   }
+}
+
+/** Tells a broker's thread from the I/O threads that a start also creates, which are plain Workers. */
+export function isBrokerThread(thread: Worker): boolean {
+  return thread.constructor.name !== 'Worker';
 }
 
 /** Waits until a condition holds. `what` names it in the error. */

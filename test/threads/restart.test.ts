@@ -10,7 +10,7 @@ import { Cluster, type ClusterOptions } from '../../src/index.ts';
 import { numbered, partitionOf, valuesOf } from '../cluster/helpers.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
-import { allInSync, assertReplicated, LONG_SESSION, until } from './fixtures.ts';
+import { allInSync, assertReplicated, isBrokerThread, LONG_SESSION, until } from './fixtures.ts';
 
 async function withKept(
   dataDir: string,
@@ -86,7 +86,7 @@ test('a directory in use cannot be opened again, and its cluster goes on', () =>
 test('a broker that died before a restart joins the ISR when it has caught up', () =>
   withDirectory(async (dataDir) => {
     const threads: Worker[] = [];
-    const collect = (thread: Worker): unknown => threads.push(thread);
+    const collect = (thread: Worker): unknown => isBrokerThread(thread) && threads.push(thread);
     process.on('worker', collect);
     await withKept(dataDir, async (cluster) => {
       process.off('worker', collect);

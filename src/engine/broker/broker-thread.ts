@@ -1,13 +1,20 @@
 import { parentPort } from 'node:worker_threads';
 import { useKernels } from '../../../native-free/kernels/index.ts';
 import { closeBell, Sleeper } from '../../../native-free/sharedarraybuffer-utils/index.ts';
-import { HOT_WAIT_MS, MAX_THROTTLE_MS, SYNC_YIELD_INTERVAL_MS, YIELD_INTERVAL_MS } from '../common/limits.ts';
+import {
+  HOT_WAIT_MS,
+  MAX_CONCURRENT_SYNCS,
+  MAX_THROTTLE_MS,
+  SYNC_YIELD_INTERVAL_MS,
+  YIELD_INTERVAL_MS,
+} from '../common/limits.ts';
 import { DiskError } from '../log/files/disk.ts';
 import { MemoryDisk } from '../log/files/memory-disk.ts';
 import { openChannel } from '../platform/channel.ts';
 import { nowMs, systemClock, yieldToEventLoop } from '../platform/clock.ts';
 import { FileDisk } from '../platform/file-disk.ts';
 import { HeldLock } from '../platform/held-lock.ts';
+import { prepareIoThread, useIoThreads } from '../platform/io-threads.ts';
 import { leadsTo } from '../platform/open-directory.ts';
 import { beforeThreadExit } from '../platform/thread-end.ts';
 import { BackgroundClient } from '../pool/background-client.ts';
@@ -31,6 +38,11 @@ export async function runBrokerThread(loadExtension?: ExtensionLoader): Promise<
   // The thread may have started before its broker was known. Undefined means that it is not needed after all.
   const data = await new Promise<BrokerThreadData | undefined>((resolve) => parent.once('message', resolve));
   if (data === undefined) return;
+  // The brokers share the disk, so together they need no more threads than one.
+  const releaseIoThreads = useIoThreads(() =>
+    Math.ceil(MAX_CONCURRENT_SYNCS / (broker.peers.all.length + 1)),
+  );
+  if (data.logDir?.isTemporary === false) prepareIoThread();
   useKernels(data.module);
   const background = new BackgroundClient((message) => parent.postMessage(message));
   const { logDir } = data;
@@ -103,8 +115,11 @@ export async function runBrokerThread(loadExtension?: ExtensionLoader): Promise<
     onClosing: () => {
       isClosing = true;
     },
-    // In Deno, this port has no close().
-    onClosed: () => (parent.close ?? parent.unref).call(parent),
+    onClosed: () => {
+      releaseIoThreads();
+      // In Deno, this port has no close().
+      (parent.close ?? parent.unref).call(parent);
+    },
   };
   if (data.disk !== undefined) await broker.injectDiskFault(data.disk);
   parent.on('message', (message) => onControlMessage(thread, message));

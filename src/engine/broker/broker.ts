@@ -134,7 +134,6 @@ export class Broker implements BrokerServices {
       },
       {
         clock,
-        brokers: () => this.peers.all.length + 1,
         onUnsyncedSince: (sinceMs) => metrics.storeUnsyncedSince(sinceMs),
       },
     );

@@ -1,9 +1,9 @@
 import { statSync } from 'node:fs';
-import { open } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { show, TidemarkError } from '../common/errors.ts';
 import type { Member } from '../core/raft/index.ts';
 import { FileDisk, PRIVATE_FILE } from '../platform/file-disk.ts';
+import { writeFile } from '../platform/io-threads.ts';
 import { rename } from '../platform/rename.ts';
 
 export const CLUSTER_FILE = 'cluster.json';
@@ -52,13 +52,7 @@ export async function writeFileAtomically(
 ): Promise<void> {
   const temporary = `${path}.tmp`;
   try {
-    const file = await open(temporary, 'w', PRIVATE_FILE);
-    try {
-      await file.writeFile(text);
-      if (isDurable) await file.datasync();
-    } finally {
-      await file.close();
-    }
+    await writeFile(temporary, text, { flags: 'w', mode: PRIVATE_FILE, isDurable });
     await rename(temporary, path);
     if (isDurable) await new FileDisk(dirname(path)).syncDirectory('');
   } catch (cause) {

@@ -9,7 +9,6 @@ import {
   statSync,
   writeFileSync,
 } from 'node:fs';
-import { rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { TidemarkError } from '../common/errors.ts';
@@ -20,6 +19,7 @@ import type { Member } from '../core/raft/index.ts';
 import type { Disk } from '../log/files/disk.ts';
 import { MemoryDisk } from '../log/files/memory-disk.ts';
 import { systemClock } from '../platform/clock.ts';
+import { callFs, useIoThreads } from '../platform/io-threads.ts';
 import { leadsTo } from '../platform/open-directory.ts';
 import { isAlive, type ProcessIdentity, thisProcess } from '../platform/process-identity.ts';
 import { requireFileSyncs } from '../platform/process-limits.ts';
@@ -302,10 +302,11 @@ async function openTemporary(
   voterIds: readonly number[],
 ): Promise<DataDirectory> {
   const path = guarded('created', join(tmpdir(), 'tidemark-...'), makeTemporaryDirectory);
+  const releaseIoThreads = useIoThreads();
   void sweepTemporaryDirectories().catch(() => undefined);
   const cluster = newClusterFile(voterIds);
   const close = onceAndAtExit(
-    () => removeTemporaryDirectory(path),
+    () => removeTemporaryDirectory(path).finally(releaseIoThreads),
     () => removeTemporaryDirectoryNow(path),
   );
   const layout = layoutAt(path, undefined, close);
@@ -454,7 +455,7 @@ export function makeTemporaryDirectory(): string {
 
 /** Removes the directory in the background, because that takes seconds with large logs. */
 async function removeTemporaryDirectory(path: string): Promise<void> {
-  for (const each of removalOrder(path)) await rm(each, { recursive: true, force: true });
+  for (const each of removalOrder(path)) await callFs('rm', each, { recursive: true, force: true });
 }
 
 /** Removes the directory synchronously, for a process that is exiting. */

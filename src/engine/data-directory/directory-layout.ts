@@ -1,6 +1,5 @@
 // Locates the files of a cluster, and turns directory errors into messages for the user.
 import { existsSync, lstatSync, mkdirSync, readdirSync, readFileSync, statSync } from 'node:fs';
-import { readdir, rm } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
 import { show, TidemarkError } from '../common/errors.ts';
 import {
@@ -17,6 +16,7 @@ import { BACKUP_LINKS_SUFFIX } from '../log/files/file-names.ts';
 import { QUORUM_DIRECTORY } from '../log/quorum-store.ts';
 import { DeferredDisk } from '../platform/deferred-disk.ts';
 import { FileDisk, PRIVATE_DIRECTORY } from '../platform/file-disk.ts';
+import { callFs } from '../platform/io-threads.ts';
 import { leadsTo, OpenDirectory } from '../platform/open-directory.ts';
 import { newUuid } from '../platform/random.ts';
 import { CLUSTER_FILE } from './cluster-file.ts';
@@ -112,7 +112,7 @@ export function layoutAt(
       }
     },
     wipe: (id) =>
-      rm(join(root, brokerName(id)), { recursive: true, force: true }).catch((cause) => {
+      callFs('rm', join(root, brokerName(id)), { recursive: true, force: true }).catch((cause) => {
         throw directoryError('emptied', displayPath(id), cause);
       }),
   };
@@ -194,12 +194,12 @@ export function brokersIn(path: string): number[] {
  * next backup or start tries again.
  */
 export async function removeBackupLinks(root: string, kept: readonly string[] = []): Promise<void> {
-  const list = (path: string): Promise<string[]> => readdir(path).catch(() => []);
+  const list = (path: string): Promise<string[]> => callFs('readdir', path).catch(() => []);
   for (const broker of await list(root)) {
     if (!BROKER_NAME.test(broker)) continue;
     for (const name of await list(join(root, broker)))
       if (name.endsWith(BACKUP_LINKS_SUFFIX) && !kept.includes(name))
-        await rm(join(root, broker, name), { recursive: true }).catch(() => undefined);
+        await callFs('rm', join(root, broker, name), { recursive: true }).catch(() => undefined);
   }
 }
 

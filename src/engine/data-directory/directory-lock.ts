@@ -1,6 +1,5 @@
 import { createHash, randomBytes } from 'node:crypto';
 import { readdirSync, statSync } from 'node:fs';
-import { link, open, readdir, rm } from 'node:fs/promises';
 import type { Socket } from 'node:net';
 import { hostname } from 'node:os';
 import { basename, dirname, join, resolve } from 'node:path';
@@ -10,6 +9,7 @@ import { sinceEpochMs } from '../common/wall-time.ts';
 import { wallClock } from '../platform/clock.ts';
 import { PRIVATE_FILE } from '../platform/file-disk.ts';
 import { HeldLock, type LockFile } from '../platform/held-lock.ts';
+import { callFs, useIoThreads, writeFile } from '../platform/io-threads.ts';
 import { isPipe } from '../platform/local-socket.ts';
 import { OpenDirectory } from '../platform/open-directory.ts';
 import { thisProcess } from '../platform/process-identity.ts';
@@ -85,6 +85,7 @@ export class DirectoryLock {
   readonly #path: string;
   readonly #socket: HolderSocket;
   readonly #holder: Holder;
+  readonly #releaseIoThreads = useIoThreads();
 
   private constructor(directory: OpenDirectory, socket: HolderSocket, mine: Holder) {
     const touched = new Int32Array(new SharedArrayBuffer(4));
@@ -106,6 +107,7 @@ export class DirectoryLock {
     const directory = new OpenDirectory(path);
     const token = randomBytes(8).toString('hex');
     const socket = await listen(directory.root, token);
+    const releaseIoThreads = useIoThreads();
     try {
       if (await hasHolderWithoutLock(directory.root)) {
         const message = `The lock of the data directory ${path} was deleted while its host is still alive. End that process first: it could still write there.`;
@@ -129,6 +131,8 @@ export class DirectoryLock {
       socket.close();
       directory.close();
       throw error;
+    } finally {
+      releaseIoThreads();
     }
   }
 
@@ -163,10 +167,12 @@ export class DirectoryLock {
     this.#held.stop();
     this.#socket.mark(false);
     try {
-      if (readLock(this.#path)?.text === encodeHolder(this.#holder)) await rm(this.#path, { force: true });
+      if (readLock(this.#path)?.text === encodeHolder(this.#holder))
+        await callFs('rm', this.#path, { force: true });
     } finally {
       this.#socket.close();
       this.#directory.close();
+      this.#releaseIoThreads();
     }
   }
 }
@@ -260,7 +266,7 @@ async function replaceDead(
     await removeSockets(dirname(path), dead);
     return undefined;
   } finally {
-    await rm(takeoverLock, { force: true });
+    await callFs('rm', takeoverLock, { force: true });
   }
 }
 
@@ -272,17 +278,17 @@ async function removeSockets(directory: string, holder: Holder): Promise<void> {
   const { socket, token } = holder;
   const socketDirectory = dirname(resolve(directory, socket));
   if (socket === '' || isPipe(socket) || (socket !== basename(socket) && isCopied(directory, holder))) return;
-  const names = await readdir(socketDirectory).catch(() => []);
+  const names = await callFs('readdir', socketDirectory).catch(() => []);
   for (const name of names)
     if (name.startsWith(`${LOCK_NAME}.${token}.`) && name.endsWith(SOCKET_SUFFIX))
-      await rm(join(socketDirectory, name), { force: true });
+      await callFs('rm', join(socketDirectory, name), { force: true });
 }
 
 /** Creates a file with its full content. Returns false if the file exists already. */
 async function createAtomically(path: string, text: string): Promise<boolean> {
   const temporary = await writeTemporary(path, text);
   try {
-    await link(temporary, path);
+    await callFs('link', temporary, path);
     return true;
   } catch (cause) {
     const { code } = cause as NodeJS.ErrnoException;
@@ -292,7 +298,7 @@ async function createAtomically(path: string, text: string): Promise<boolean> {
       return await createExclusively(path, text);
     throw cause;
   } finally {
-    await rm(temporary, { force: true });
+    await callFs('rm', temporary, { force: true });
   }
 }
 
@@ -311,7 +317,7 @@ async function replaceAtomically(path: string, text: string): Promise<void> {
   try {
     await rename(temporary, path);
   } catch (error) {
-    await rm(temporary, { force: true });
+    await callFs('rm', temporary, { force: true });
     throw error;
   }
 }
@@ -323,7 +329,7 @@ async function writeTemporary(path: string, text: string): Promise<string> {
     return temporary;
   } catch (error) {
     // On a full disk, the file is created without content.
-    await rm(temporary, { force: true });
+    await callFs('rm', temporary, { force: true });
     throw error;
   }
 }
@@ -339,19 +345,13 @@ async function removeLeftovers(directory: string, socket: string): Promise<void>
     const path = join(directory, name);
     const stats = statSync(path, { throwIfNoEntry: false });
     if (stats !== undefined && sinceEpochMs(wallClock()) - stats.mtimeMs > MAX_TEMPORARY_FILE_AGE_MS)
-      await rm(path, { force: true });
+      await callFs('rm', path, { force: true });
   }
 }
 
-async function writeNew(path: string, text: string): Promise<void> {
-  const file = await open(path, 'wx', PRIVATE_FILE);
-  try {
-    await file.write(text);
-    // Without this, a power loss could leave an empty lock.
-    await file.sync();
-  } finally {
-    await file.close();
-  }
+/** The file is synced, because a power loss could otherwise leave an empty lock. */
+function writeNew(path: string, text: string): Promise<void> {
+  return writeFile(path, text, { flags: 'wx', mode: PRIVATE_FILE, isDurable: true });
 }
 
 function lockedError(directory: string, conflict: Conflict): TidemarkError {

@@ -1,10 +1,10 @@
 import { Buffer } from 'node:buffer';
 import { constants } from 'node:fs';
-import { type FileHandle, mkdir, open, rm } from 'node:fs/promises';
 import { hasDirectory, readWhole } from '../log/files/checkpoint-files.ts';
 import type { Disk, DiskFile } from '../log/files/disk.ts';
 import { MemoryDisk } from '../log/files/memory-disk.ts';
 import { type FileDisk, PRIVATE_DIRECTORY, PRIVATE_FILE } from './file-disk.ts';
+import { callFs } from './io-threads.ts';
 import { mustCloseFirst, rename } from './rename.ts';
 
 /**
@@ -67,7 +67,9 @@ export class DeferredDisk implements Disk {
   remove(path: string): void {
     this.#closeInTheWay((open) => `${open}/`.startsWith(`${path}/`));
     this.#memory.remove(path);
-    void this.#enqueue('remove', path, (location) => rm(location, { recursive: true, force: true }));
+    void this.#enqueue('remove', path, (location) =>
+      callFs('rm', location, { recursive: true, force: true }),
+    );
   }
 
   async syncDirectory(path: string): Promise<void> {
@@ -118,7 +120,9 @@ class DeferredFile implements DiskFile {
   readonly #file: DiskFile;
   readonly #enqueue: Enqueue;
   readonly #onClose: () => void;
-  #opened: Promise<FileHandle> | undefined;
+  #opened: Promise<number> | undefined;
+  /** The syncs in progress. The descriptor stays open for them. */
+  #syncs: Promise<unknown> = Promise.resolve();
   #isOpen = true;
 
   constructor(file: DiskFile, mode: 'create' | undefined, enqueue: Enqueue, onClose: () => void) {
@@ -139,7 +143,7 @@ class DeferredFile implements DiskFile {
   write(position: number, pieces: readonly Uint8Array[]): void {
     this.#file.write(position, pieces);
     const bytes = Buffer.concat(pieces);
-    if (bytes.length > 0) void this.#change('write', (handle) => writeAll(handle, bytes, position));
+    if (bytes.length > 0) void this.#change('write', (descriptor) => writeAll(descriptor, bytes, position));
   }
 
   read(position: number, length: number): Buffer {
@@ -148,13 +152,17 @@ class DeferredFile implements DiskFile {
 
   truncate(size: number): void {
     this.#file.truncate(size);
-    void this.#change('truncate', (handle) => handle.truncate(size));
+    void this.#change('truncate', (descriptor) => callFs('ftruncate', descriptor, size));
   }
 
   async sync(): Promise<void> {
     void this.#file.sync();
     // Later changes of other files do not wait for the device.
-    const { synced } = await this.#change('sync', async (handle) => ({ synced: handle.datasync() }));
+    const { synced } = await this.#change('sync', async (descriptor) => {
+      const synced = callFs('fdatasync', descriptor);
+      this.#syncs = Promise.allSettled([this.#syncs, synced]).then(() => undefined);
+      return { synced };
+    });
     await synced;
   }
 
@@ -163,8 +171,13 @@ class DeferredFile implements DiskFile {
     this.#isOpen = false;
     this.#onClose();
     this.#file.close();
-    if (this.#opened === undefined) return;
-    const close = async (): Promise<void> => (await this.#opened)?.close();
+    const opened = this.#opened;
+    if (opened === undefined) return;
+    let closed: Promise<void> | undefined;
+    const close = (): Promise<void> => {
+      closed ??= this.#syncs.then(async () => callFs('close', await opened));
+      return closed;
+    };
     // The file is closed even after a failed change.
     this.#enqueue('close', close).catch(() => close().catch(() => undefined));
   }
@@ -173,30 +186,30 @@ class DeferredFile implements DiskFile {
    * Changes the file on the disk, and opens it first if needed. Most files are only read, and never opened
    * there.
    */
-  #change<T>(operation: string, act: (handle: FileHandle) => Promise<T>): Promise<T> {
+  #change<T>(operation: string, act: (descriptor: number) => Promise<T>): Promise<T> {
     const opened = this.#opened ?? this.#open();
     return this.#enqueue(operation, async () => act(await opened));
   }
 
-  #open(flags = 0): Promise<FileHandle> {
+  #open(flags = 0): Promise<number> {
     this.#opened = this.#enqueue('open', (location) =>
-      open(location, constants.O_RDWR | flags, PRIVATE_FILE),
+      callFs('open', location, constants.O_RDWR | flags, PRIVATE_FILE),
     );
     return this.#opened;
   }
 }
 
-async function writeAll(handle: FileHandle, bytes: Buffer, position: number): Promise<void> {
+async function writeAll(descriptor: number, bytes: Buffer, position: number): Promise<void> {
   for (let done = 0; done < bytes.length; ) {
-    const { bytesWritten } = await handle.write(bytes, done, bytes.length - done, position + done);
-    done += bytesWritten;
+    const written = await callFs('write', descriptor, bytes, done, bytes.length - done, position + done);
+    done += written;
   }
 }
 
 /** Creates one directory. A recursive mkdir would not return if the disk's own directory was deleted. */
 async function makeOne(location: string): Promise<void> {
   try {
-    await mkdir(location, PRIVATE_DIRECTORY);
+    await callFs('mkdir', location, PRIVATE_DIRECTORY);
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code !== 'EEXIST') throw error;
   }

@@ -4,14 +4,11 @@ import {
   closeSync,
   constants,
   existsSync,
-  fdatasync,
   fdatasyncSync,
   fstatSync,
-  fsync,
   ftruncateSync,
   linkSync,
   mkdirSync,
-  open,
   openSync,
   readdirSync,
   readSync,
@@ -26,6 +23,7 @@ import { type Disk, DiskError, type DiskFile, isFileLimitError, requireInside } 
 import { LOG_SUFFIX } from '../log/files/file-names.ts';
 import { PathMap } from '../log/files/path-map.ts';
 import { systemClock } from './clock.ts';
+import { callFs } from './io-threads.ts';
 import { mustCloseFirst, renameNow } from './rename.ts';
 import { pause } from './timers.ts';
 
@@ -210,24 +208,19 @@ class OpenNode {
     this.size = size;
   }
 
-  sync(): Promise<void> {
+  async sync(): Promise<void> {
     this.use();
     this.#syncs += 1;
-    return new Promise((resolve, reject) => {
-      fdatasync(this.descriptor, (failure) => {
-        try {
-          this.#syncs -= 1;
-          this.release();
-          if (failure !== null && !this.isRevoked) throw diskError('sync', this.absolutePath, failure);
-          // Another process may have taken the directory before these bytes were in it. Then they do not
-          // count as durable.
-          this.#requireLock();
-          resolve();
-        } catch (error) {
-          reject(error);
-        }
-      });
-    });
+    try {
+      await callFs('fdatasync', this.descriptor);
+    } catch (error) {
+      if (!this.isRevoked) throw diskError('sync', this.absolutePath, error);
+    } finally {
+      this.#syncs -= 1;
+      this.release();
+    }
+    // Another process may have taken the directory before these bytes were in it. Then they do not count as durable.
+    this.#requireLock();
   }
 }
 
@@ -362,7 +355,7 @@ export class FileDisk implements Disk {
     if (path === '') throw new Error('a disk cannot remove its own directory');
     this.#requireLock();
     // Freeing a segment's blocks takes about a millisecond per MiB. The last close does that, so it is left to
-    // Node's thread pool.
+    // libuv's pool. Nothing waits for it.
     const descriptor = this.#holdSegment(path);
     try {
       this.#attempt('remove', path, (location) => {
@@ -411,22 +404,18 @@ export class FileDisk implements Disk {
     return synced;
   }
 
-  syncDirectory(path: string): Promise<void> {
-    if (!HAS_DIRECTORY_SYNC) return Promise.resolve();
-    return new Promise((resolve, reject) => {
-      const fail = (error: unknown): void => reject(diskError('sync directory', this.locate(path), error));
-      open(this.#at(path), constants.O_RDONLY | constants.O_DIRECTORY, (openError, descriptor) => {
-        if (isFileLimitError(openError) && this.onFileLimit()) return resolve(this.syncDirectory(path));
-        if (openError !== null) return fail(openError);
-        fsync(descriptor, (failure) => {
-          close(descriptor, (error) => {
-            if (failure !== null) fail(failure);
-            else if (error) fail(error);
-            else resolve();
-          });
-        });
-      });
-    });
+  async syncDirectory(path: string): Promise<void> {
+    if (!HAS_DIRECTORY_SYNC) return;
+    const descriptor = this.#attempt('sync directory', path, (location) =>
+      openSync(location, constants.O_RDONLY | constants.O_DIRECTORY),
+    );
+    try {
+      await callFs('fsync', descriptor);
+    } catch (error) {
+      throw diskError('sync directory', this.locate(path), error);
+    } finally {
+      closeSync(descriptor);
+    }
   }
 
   /** Runs an asynchronous change of these files. `act` gets the location of the path. */

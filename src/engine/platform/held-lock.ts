@@ -1,8 +1,9 @@
-import { promises, readFileSync, utimesSync } from 'node:fs';
+import { readFileSync, utimesSync } from 'node:fs';
 import { LOCK_CHECK_INTERVAL_MS, LOCK_TOUCH_INTERVAL_MS, TICK_INTERVAL_MS } from '../common/limits.ts';
 import { sinceEpochMs } from '../common/wall-time.ts';
 import { DiskError } from '../log/files/disk.ts';
 import { systemClock } from './clock.ts';
+import { callFs } from './io-threads.ts';
 import type { Clock } from './ports.ts';
 
 export interface LockFile {
@@ -72,8 +73,8 @@ export class HeldLock {
   }
 
   /**
-   * Touches the file whenever no broker has, until stop(). This never blocks the caller's thread, but costs ten
-   * wake-ups in Node's thread pool and event loop.
+   * Touches the file whenever no broker has, until stop(). This never blocks the caller's thread, but costs
+   * wake-ups of an I/O thread and of the event loop.
    */
   keepTouching(): void {
     this.#stop = this.#clock.every(LOCK_TOUCH_INTERVAL_MS, () => {
@@ -89,8 +90,8 @@ export class HeldLock {
     const { path, mark } = this.#file;
     const seconds = sinceEpochMs(this.#clock.wallClock()) / 1000;
     try {
-      if ((await promises.readFile(path, 'utf8')).includes(mark))
-        await promises.utimes(path, seconds, seconds);
+      if ((await callFs('readFile', path, 'utf8')).includes(mark))
+        await callFs('utimes', path, seconds, seconds);
       else this.#stop();
     } catch {
       // The next write detects whether the lock is gone.

@@ -1,8 +1,9 @@
 // Renames that also work on Windows, which refuses to replace a file that is open, or to move a directory
 // with an open file in it. Other processes and virus scanners open files for a moment, so these wait for them.
-import { promises, renameSync } from 'node:fs';
+import { renameSync } from 'node:fs';
 import { Sleeper } from '../../../native-free/sharedarraybuffer-utils/index.ts';
 import { systemClock } from './clock.ts';
+import { callFs } from './io-threads.ts';
 
 /** The pauses between attempts, about two seconds in total. */
 const PAUSES_MS = [1, 2, 5, 10, 20, 50, 100, 200, 500, 1_000];
@@ -20,10 +21,14 @@ function pauseAfter(error: unknown, attempt: number): number {
   return PAUSES_MS[attempt];
 }
 
-export async function rename(from: string, to: string): Promise<void> {
+export async function rename(
+  from: string,
+  to: string,
+  renameOnce = (source: string, target: string): Promise<void> => callFs('rename', source, target),
+): Promise<void> {
   for (let attempt = 0; ; attempt++) {
     try {
-      return await promises.rename(from, to);
+      return await renameOnce(from, to);
     } catch (error) {
       const pauseMs = pauseAfter(error, attempt);
       await new Promise<void>((wake) => systemClock.scheduleKeepAlive(pauseMs, wake));

@@ -69,7 +69,7 @@ let lastCheck: Promise<unknown> = Promise.resolve();
 
 /**
  * Checks run one at a time. Otherwise unauthenticated clients could start thousands of them, and occupy the
- * thread pool that writes the brokers' files. The check for an unknown user waits like any other, but hashes
+ * thread pool, which the application needs too. The check for an unknown user waits like any other, but hashes
  * nothing, so that invented names delay nobody.
  */
 export function verifyPassword(credential: ScramCredential | undefined, password: string): Promise<boolean> {

@@ -11,7 +11,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { processEnvironment } from '../../../src/engine/coordinator/process-environment.ts';
 import { Cluster } from '../../../src/index.ts';
-import { until } from '../../threads/fixtures.ts';
+import { isBrokerThread, until } from '../../threads/fixtures.ts';
 import { testUnless, testWithPosix } from '../../tools/platform.ts';
 import { assertRejected } from '../client/error-assertions.ts';
 import { withDirectory } from '../data-directory/directory-fixtures.ts';
@@ -50,7 +50,7 @@ testWithPosix('mkfifo')(
 /** Calls `start`, and returns the threads that it has started. */
 async function threadsOf(start: () => unknown): Promise<Worker[]> {
   const threads: Worker[] = [];
-  const collect = (thread: Worker): unknown => threads.push(thread);
+  const collect = (thread: Worker): unknown => isBrokerThread(thread) && threads.push(thread);
   process.on('worker', collect);
   await start();
   // Node.js reports a thread in the next tick.

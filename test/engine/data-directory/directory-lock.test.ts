@@ -2,8 +2,10 @@
 import { type ChildProcess, execFileSync, spawn } from 'node:child_process';
 import { createHash } from 'node:crypto';
 import {
+  closeSync,
   existsSync,
   mkdirSync,
+  openSync,
   readdirSync,
   readFileSync,
   renameSync,
@@ -11,9 +13,9 @@ import {
   utimesSync,
   writeFileSync,
 } from 'node:fs';
-import { open } from 'node:fs/promises';
 import { createServer } from 'node:net';
 import { join, resolve } from 'node:path';
+import type { Worker } from 'node:worker_threads';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { TidemarkError } from '../../../src/engine/common/errors.ts';
@@ -328,38 +330,42 @@ test('an unreadable lock is rejected, again and again', () =>
     assert.equal(readdirSync(root), ['.lock']);
   }));
 
-test('a full disk is left as it was, and the next start removes the remains of dead processes', () =>
-  withDirectory(async (root) => {
-    const file = await open(import.meta.filename);
-    const handles = Object.getPrototypeOf(file);
-    const { write } = handles;
-    await file.close();
-    handles.write = async () => {
-      throw Object.assign(new Error('ENOSPC: no space left on device'), { code: 'ENOSPC' });
-    };
-    try {
-      await DirectoryLock.acquire(root).then(
-        () => assert.unreachable(),
-        (error: NodeJS.ErrnoException) => assert.is(error.code, 'ENOSPC'),
+testWithLinux('/dev/full')(
+  'a full disk is left as it was, and the next start removes the remains of dead processes',
+  () =>
+    withDirectory(async (root) => {
+      // An I/O thread writes the lock, so it is told to write to a device that is always full.
+      const full = openSync('/dev/full', 'w');
+      const fill = (thread: Worker): void => {
+        const post = thread.postMessage.bind(thread);
+        thread.postMessage = (call) => post(call[0] === 'writeFile' ? [call[0], [full, 'text']] : call);
+      };
+      process.on('worker', fill);
+      try {
+        await DirectoryLock.acquire(root).then(
+          () => assert.unreachable(),
+          (error: NodeJS.ErrnoException) => assert.is(error.code, 'ENOSPC'),
+        );
+      } finally {
+        process.off('worker', fill);
+        closeSync(full);
+      }
+      assert.equal(readdirSync(root), []);
+      const young = '.lock.fedcba9876543210.tmp';
+      const old = ['.lock.0123456789abcdef.tmp', '.lock.0123456789abcdef.socket'];
+      for (const name of [young, ...old]) writeFileSync(join(root, name), '');
+      for (const name of old) utimesSync(join(root, name), 1, 1);
+      const lock = await DirectoryLock.acquire(root);
+      const { socket } = (await lockHolder(root)) as Holder;
+      assert.equal(
+        readdirSync(root)
+          .filter((name) => name !== socket)
+          .sort(),
+        ['.lock', young],
       );
-    } finally {
-      handles.write = write;
-    }
-    assert.equal(readdirSync(root), []);
-    const young = '.lock.fedcba9876543210.tmp';
-    const old = ['.lock.0123456789abcdef.tmp', '.lock.0123456789abcdef.socket'];
-    for (const name of [young, ...old]) writeFileSync(join(root, name), '');
-    for (const name of old) utimesSync(join(root, name), 1, 1);
-    const lock = await DirectoryLock.acquire(root);
-    const { socket } = (await lockHolder(root)) as Holder;
-    assert.equal(
-      readdirSync(root)
-        .filter((name) => name !== socket)
-        .sort(),
-      ['.lock', young],
-    );
-    await lock.release();
-    assert.equal(readdirSync(root), [young]);
-  }));
+      await lock.release();
+      assert.equal(readdirSync(root), [young]);
+    }),
+);
 
 test.run();

@@ -294,7 +294,7 @@ async function syncMember(member: GroupMember): Promise<void> {
   }
 }
 
-/** Calls `sync` for each item, as many at a time as Node's thread pool has threads. */
+/** Calls `sync` for each item, MAX_CONCURRENT_SYNCS at a time. */
 export async function syncEach<T>(items: readonly T[], sync: (item: T) => Promise<void>): Promise<void> {
   let next = 0;
   const work = async (): Promise<void> => {

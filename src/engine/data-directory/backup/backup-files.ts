@@ -7,7 +7,7 @@
 //
 // Until the commit, the earlier backup is unchanged. After it, whoever locks the directory next finishes the update.
 import { existsSync } from 'node:fs';
-import { mkdir, open, readdir, rm, rmdir, stat } from 'node:fs/promises';
+import { mkdir, open, readdir, rename as renameInPool, rm, rmdir, stat } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { FileDisk, PRIVATE_DIRECTORY, PRIVATE_FILE } from '../../platform/file-disk.ts';
 import { rename } from '../../platform/rename.ts';
@@ -122,7 +122,7 @@ export async function commitUpdate(
   await writeSynced(join(root, REMOVALS_FILE), Buffer.from(JSON.stringify(removals)));
   await writeSynced(join(root, `${MOVES_FILE}.tmp`), Buffer.from(JSON.stringify(moves)));
   await syncDirectories(root, [MOVES_FILE]);
-  await rename(join(root, `${MOVES_FILE}.tmp`), join(root, MOVES_FILE));
+  await rename(join(root, `${MOVES_FILE}.tmp`), join(root, MOVES_FILE), renameInPool);
   await finishUpdate(root);
 }
 
@@ -145,7 +145,7 @@ export async function finishUpdate(root: string): Promise<void> {
     await removeEmptyDirectories(root, '');
     await makeDirectories(root, parentsOf(moves));
     for (const [from, to] of moves)
-      if (existsSync(join(root, from))) await rename(join(root, from), join(root, to));
+      if (existsSync(join(root, from))) await rename(join(root, from), join(root, to), renameInPool);
     await syncDirectories(root, moves.flat());
     await rm(join(root, MOVES_FILE));
   }

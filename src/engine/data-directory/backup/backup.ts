@@ -17,7 +17,7 @@ import { type LinkedRange, SegmentCopier, StaleCutError } from './segment-copy.t
 
 /** A cut becomes stale if the host changes during the copy, or a leader fails within moments of the cut. */
 const MAX_CUTS = 3;
-/** One file is read while another is synced. More would take Node's four I/O threads from the brokers' syncs. */
+/** One file is read while another is synced. More would take libuv's four threads from the application. */
 const CONCURRENT_COPIES = 2;
 /** A smaller last segment is written again with the new batches, so that frequent backups leave few files. */
 const MIN_FINAL_SEGMENT_BYTES = 64 << 10;

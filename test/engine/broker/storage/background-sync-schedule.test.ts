@@ -33,7 +33,7 @@ class Logs {
       return schedule(delayMs, callback);
     };
     this.#background = new BackgroundSync(
-      { clock, brokers: () => 1, onUnsyncedSince: (sinceMs) => (this.unsyncedSinceMs = sinceMs) },
+      { clock, onUnsyncedSince: (sinceMs) => (this.unsyncedSinceMs = sinceMs) },
       { onSynced: () => undefined, onError: (error) => assert.unreachable(String(error)) },
     );
     const unsynced = this.#unsynced;

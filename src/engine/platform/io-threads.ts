@@ -1,0 +1,185 @@
+// File system calls that may block, on threads of our own. libuv's four threads belong to the application, which can
+// fill them with image resizing or password hashes for any length of time, and no sync may wait for that.
+import fs from 'node:fs';
+import { Worker } from 'node:worker_threads';
+import { MAX_CONCURRENT_SYNCS } from '../common/limits.ts';
+import { systemClock } from './clock.ts';
+import { isAddressSpaceLimited, requireAddressSpace } from './process-limits.ts';
+
+/** The calls, as node:fs names them. */
+interface Calls {
+  open(path: string, flags: number | string, mode?: number): number;
+  /** Only for a descriptor from `open` above. A worker that exits closes those of its own openSync() again. */
+  close(descriptor: number): void;
+  write(descriptor: number, bytes: Uint8Array, offset: number, length: number, position: number): number;
+  writeFile(descriptor: number, text: string): void;
+  readFile(path: string, encoding: 'utf8'): string;
+  ftruncate(descriptor: number, size: number): void;
+  fdatasync(descriptor: number): void;
+  fsync(descriptor: number): void;
+  link(from: string, to: string): void;
+  rename(from: string, to: string): void;
+  utimes(path: string, accessed: number, modified: number): void;
+  mkdir(path: string, mode: number): void;
+  readdir(path: string): string[];
+  rm(path: string, options: fs.RmOptions): void;
+}
+
+interface Call {
+  readonly name: keyof Calls;
+  readonly args: readonly unknown[];
+  settle(error: unknown, result?: unknown): void;
+}
+
+/** The thread reports when it is ready, and after each call. Cloning an error would drop its code. */
+const SCRIPT = `{
+  const fs = require('node:fs');
+  const { parentPort } = require('node:worker_threads');
+  parentPort.on('message', ([name, args]) => {
+    if (name === undefined) return parentPort.close();
+    try {
+      parentPort.postMessage([null, fs[name + 'Sync'](...args)]);
+    } catch (error) {
+      parentPort.postMessage([{ ...error, message: error.message }]);
+    }
+  });
+  parentPort.postMessage([]);
+}`;
+
+/** A thread takes about this long to start, so another one is worth it only if calls still wait by then. */
+const GROW_AFTER_MS = 50;
+
+/** Deno and Bun do not use libuv's pool, and the threads of Deno may not share file descriptors. */
+const HAS_LIBUV_POOL = process.versions.deno === undefined && process.versions.bun === undefined;
+
+/** Maps each thread to the call that it runs. */
+const threads = new Map<Worker, Call | 'starting' | 'idle'>();
+const waiting: Call[] = [];
+/** The callers of useIoThreads() that have not ended their use. */
+const users = new Set<{ maxThreads(): number }>();
+let isGrowthDue = false;
+
+/**
+ * Gives the calling thread I/O threads, until the returned function is called. They start when they are needed, and
+ * keep the process alive only during a call.
+ */
+export function useIoThreads(maxThreads = (): number => MAX_CONCURRENT_SYNCS): () => void {
+  const user = { maxThreads };
+  users.add(user);
+  return () => {
+    users.delete(user);
+    dispatch();
+  };
+}
+
+/** Starts the first thread ahead of its first call. */
+export function prepareIoThread(): void {
+  if (threads.size === 0) startThread();
+}
+
+/** Calls a function of node:fs. Where no I/O thread is in use or can start, libuv's pool runs it after all. */
+export function callFs<Name extends keyof Calls>(
+  name: Name,
+  ...args: Parameters<Calls[Name]>
+): Promise<ReturnType<Calls[Name]>> {
+  return new Promise((resolve, reject) => {
+    const settle: Call['settle'] = (error, result) => (error ? reject(error) : resolve(result as never));
+    waiting.push({ name, args, settle });
+    prepareIoThread();
+    dispatch();
+  });
+}
+
+/** Writes a whole file. `flags` are those of open(). */
+export async function writeFile(
+  path: string,
+  text: string,
+  {
+    flags,
+    mode,
+    isDurable,
+  }: { readonly flags: 'w' | 'wx'; readonly mode: number; readonly isDurable: boolean },
+): Promise<void> {
+  const descriptor = await callFs('open', path, flags, mode);
+  try {
+    await callFs('writeFile', descriptor, text);
+    if (isDurable) await callFs('fdatasync', descriptor);
+  } finally {
+    await callFs('close', descriptor);
+  }
+}
+
+/** Hands waiting calls to idle threads, and ends the threads that are no longer needed. */
+function dispatch(): void {
+  if (threads.size === 0)
+    for (const { name, args, settle } of waiting.splice(0)) Reflect.apply(fs[name], fs, [...args, settle]);
+  for (const [thread, state] of threads) {
+    const call = state === 'idle' ? waiting.shift() : undefined;
+    if (call !== undefined) {
+      threads.set(thread, call);
+      thread.postMessage([call.name, call.args]);
+    }
+    if (call !== undefined || waiting.length > 0) thread.ref();
+    else if (state === 'idle' && users.size === 0) endThread(thread);
+    else if (typeof state === 'string') thread.unref();
+  }
+  if (waiting.length === 0 || isGrowthDue || !mayGrow()) return;
+  isGrowthDue = true;
+  systemClock.schedule(GROW_AFTER_MS, () => {
+    isGrowthDue = false;
+    if (waiting.length > 0 && mayGrow()) startThread();
+  });
+}
+
+function mayGrow(): boolean {
+  if (isAddressSpaceLimited || [...threads.values()].includes('starting')) return false;
+  return [...users].some(({ maxThreads }) => threads.size < maxThreads());
+}
+
+function startThread(): void {
+  if (users.size === 0 || !HAS_LIBUV_POOL) return;
+  let thread: Worker;
+  try {
+    requireAddressSpace(1);
+    thread = new Worker(SCRIPT, {
+      name: 'tidemark I/O',
+      eval: true,
+      // The thread needs none of the application's flags, preloaded modules and output streams.
+      execArgv: [],
+      env: {},
+      stdout: true,
+      stderr: true,
+      // A file may be opened by one thread and closed by another.
+      trackUnmanagedFds: false,
+      resourceLimits: { codeRangeSizeMb: 16, maxYoungGenerationSizeMb: 1 },
+    });
+  } catch {
+    return;
+  }
+  threads.set(thread, 'starting');
+  const settle: Call['settle'] = (error, result) => {
+    const state = threads.get(thread);
+    if (typeof state === 'object') state.settle(error, result);
+  };
+  thread.on('message', ([error, result]) => {
+    settle(error && Object.assign(new Error(), error), result);
+    threads.set(thread, 'idle');
+    dispatch();
+  });
+  // An 'exit' follows each error. It is expected only after endThread(), or if the thread could not start.
+  thread.on('error', () => undefined);
+  thread.on('exit', () => {
+    settle(
+      Object.assign(new Error('an I/O thread has ended during a call'), { code: 'EIO', syscall: 'call' }),
+    );
+    threads.delete(thread);
+    dispatch();
+  });
+  thread.unref();
+}
+
+/** Lets the thread end by itself, which is safer than terminating it (see thread-end.ts). */
+function endThread(thread: Worker): void {
+  threads.delete(thread);
+  thread.postMessage([]);
+}

@@ -1,0 +1,111 @@
+// time limit: 180 s
+// Tidemark beside an application that keeps all threads of libuv's pool busy.
+// real threads
+
+import { test } from 'uvu';
+import * as assert from 'uvu/assert';
+import { Cluster, type ClusterOptions } from '../../../src/index.ts';
+import { allInSync, LONG_SESSION, until } from '../../threads/fixtures.ts';
+import { blockThreadPool, deleteWorkingDirectory } from '../../tools/hostile-application.ts';
+import { testWithPosix } from '../../tools/platform.ts';
+import { withSharing } from './process-fixtures.ts';
+
+/** Fails if `run` does not end while the pool is blocked. Afterwards, it can end and clean up. */
+async function withBlockedPool(run: () => Promise<void>): Promise<void> {
+  const unblock = blockThreadPool();
+  let hasEnded = false;
+  const running = run().finally(() => {
+    hasEnded = true;
+  });
+  running.catch(() => undefined);
+  try {
+    await until('the work has ended', () => hasEnded, 40_000);
+  } finally {
+    await unblock();
+    await running;
+  }
+}
+
+async function withStarted(options: ClusterOptions, run: (cluster: Cluster) => Promise<void>): Promise<void> {
+  const cluster = await Cluster.start({ config: LONG_SESSION, ...options });
+  try {
+    await run(cluster);
+  } finally {
+    await cluster.close();
+  }
+}
+
+const settings: Record<string, (dataDir: string) => ClusterOptions> = {
+  "durability 'fsync'": (dataDir) => ({ dataDir, durability: 'fsync' }),
+  'a temporary directory': () => ({}),
+};
+
+for (const [name, optionsOf] of Object.entries(settings)) {
+  testWithPosix('FIFOs')(`with ${name}, a cluster starts, takes sends, fails over and closes`, () =>
+    withSharing(({ dataDir }) =>
+      withBlockedPool(() =>
+        withStarted({ brokers: 3, ...optionsOf(dataDir) }, async (cluster) => {
+          await cluster.admin.createTopic('t', { partitions: 1, replicationFactor: 3 });
+          const producer = cluster.producer();
+          await producer.send('t', { value: 'before' });
+          const { leader } = cluster.status().topics[0].partitions[0];
+          await cluster.faults.kill(leader);
+          assert.is((await producer.send('t', { value: 'after' })).offset, 1);
+          await cluster.startBroker(leader);
+          await allInSync(cluster);
+          await cluster.admin.deleteTopic('t');
+        }),
+      ),
+    ),
+  );
+}
+
+testWithPosix('FIFOs')("with durability 'os', writes are synced", () =>
+  withSharing(({ dataDir }) =>
+    withStarted({ dataDir }, async (cluster) => {
+      await cluster.admin.createTopic('t');
+      const [{ metrics }] = cluster.coordinator.brokers.all;
+      const unsyncedMs = (): number => metrics.unsyncedMs(cluster.coordinator.platform.clock.nowMs());
+      await withBlockedPool(async () => {
+        await cluster.producer().send('t', { value: 'v' });
+        await until('the write is synced', () => unsyncedMs() === 0);
+      });
+    }),
+  ),
+);
+
+testWithPosix('FIFOs')('a process takes over from a host that was killed', () =>
+  withSharing(async ({ start, open }) => {
+    const host = await start({ durability: 'fsync' });
+    const client = await open({ durability: 'fsync' });
+    const queue = client.queue('q');
+    const before = await queue.send('before');
+    await withBlockedPool(async () => {
+      await host.kill();
+      queue.process(({ value }) => value);
+      assert.equal(
+        [await queue.result(before), await queue.result(await queue.send('after')), client.isHost],
+        ['before', 'after', true],
+      );
+    });
+  }),
+);
+
+testWithPosix('FIFOs')(
+  'syncs go on after the working directory was deleted, where no further thread may start',
+  () =>
+    withSharing(({ dataDir }) =>
+      withStarted({ dataDir, durability: 'fsync' }, async (cluster) => {
+        await cluster.admin.createTopic('first');
+        const restore = deleteWorkingDirectory();
+        await withBlockedPool(async () => {
+          await cluster.admin.createTopic('t', { partitions: 8 });
+          const records = Array.from({ length: 8 }, (_, partition) => ({ partition, value: 'v' }));
+          const producer = cluster.producer();
+          for (let n = 0; n < 100; n++) await producer.sendBatch('t', records);
+        }).finally(restore);
+      }),
+    ),
+);
+
+test.run();

@@ -1,0 +1,65 @@
+// real threads
+import { execFileSync } from 'node:child_process';
+import { closeSync, constants, openSync, readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import type { Worker } from 'node:worker_threads';
+import { test } from 'uvu';
+import * as assert from 'uvu/assert';
+import { callFs, useIoThreads, writeFile } from '../../../src/engine/platform/io-threads.ts';
+import { until } from '../../threads/fixtures.ts';
+import { testWithPosix } from '../../tools/platform.ts';
+import { withDirectory } from '../data-directory/directory-fixtures.ts';
+
+const running = new Set<Worker>();
+process.on('worker', (thread) => running.add(thread.once('exit', () => running.delete(thread))));
+
+async function withThreads(maxThreads: number, run: (root: string) => Promise<void>): Promise<void> {
+  const release = useIoThreads(() => maxThreads);
+  await withDirectory(run).finally(release);
+  await until('the threads have ended', () => running.size === 0);
+}
+
+async function writeTwice(root: string): Promise<void> {
+  const path = join(root, 'file');
+  const options = { flags: 'wx', mode: 0o600, isDurable: true } as const;
+  await writeFile(path, 'text', options);
+  assert.is(readFileSync(path, 'utf8'), 'text');
+  const error = await writeFile(path, 'more', options).catch((cause) => cause);
+  assert.instance(error, Error);
+  assert.equal([error.code, error.syscall, error.path], ['EEXIST', 'open', path]);
+}
+
+test('calls in sequence share one thread, fail like those of node:fs, and the thread ends with its use', () =>
+  withThreads(4, async (root) => {
+    await writeTwice(root);
+    assert.is(running.size, 1);
+  }));
+
+test('a thread that the application terminates is replaced', () =>
+  withThreads(1, async (root) => {
+    await callFs('readdir', root);
+    await [...running][0].terminate();
+    await writeTwice(root);
+  }));
+
+test('without a user of I/O threads, calls start none', () =>
+  withDirectory(async (root) => {
+    await writeTwice(root);
+    assert.is(running.size, 0);
+  }));
+
+testWithPosix('FIFOs')('calls that block get further threads, up to the limit', () =>
+  withThreads(3, async (root) => {
+    const fifo = join(root, 'fifo');
+    execFileSync('mkfifo', [fifo]);
+    const blocked = [callFs('open', fifo, 'r'), callFs('open', fifo, 'r')];
+    assert.equal(await callFs('readdir', root), ['fifo']);
+    blocked.push(callFs('open', fifo, 'r'), callFs('open', fifo, 'r'));
+    await new Promise((resolve) => setTimeout(resolve, 200));
+    assert.is(running.size, 3);
+    const writer = openSync(fifo, constants.O_RDWR);
+    for (const descriptor of [...(await Promise.all(blocked)), writer]) closeSync(descriptor);
+  }),
+);
+
+test.run();
