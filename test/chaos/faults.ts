@@ -1,5 +1,7 @@
 // The faults that the nemesis can inject.
 import type { Cluster, DiskFault } from '../../src/index.ts';
+import { blockEventLoop, blockThreadPool, deleteWorkingDirectory } from '../tools/hostile-application.ts';
+import { isWindows } from '../tools/platform.ts';
 import { TOPIC } from './clients.ts';
 
 export type Undo = () => Promise<void>;
@@ -23,6 +25,42 @@ export interface FaultPlan {
   readonly partitions: number;
   /** Whether a broker that ends loses all its records, because they were in memory. */
   readonly losesAll: boolean;
+}
+
+/** What the application does to the process. Its faults concern no particular broker. */
+export class HostileApplication {
+  #unblockPool: Undo | undefined;
+  #restoreDirectory: (() => void) | undefined;
+
+  faults(sessionMs: number, random: (below: number) => number): Fault[] {
+    const fault = (name: string, weight: number, begin: () => Undo | undefined): Fault => ({
+      ...{ name, weight, isLossy: false },
+      begin: async () => begin(),
+    });
+    const blockedLoop = fault('blocked-loop', 4, () => void blockEventLoop(random(2 * sessionMs)));
+    if (isWindows) return [blockedLoop];
+    // The pool stays full for the rest of the round, so the cluster has to recover from other faults without it.
+    const fullPool = fault('full-pool', 8, () => {
+      this.#unblockPool ??= blockThreadPool();
+    });
+    const deletedDirectory = fault('deleted-cwd', 4, () => {
+      this.#restoreDirectory ??= deleteWorkingDirectory();
+      return async () => this.#endDeletion();
+    });
+    return [blockedLoop, fullPool, deletedDirectory];
+  }
+
+  async end(): Promise<void> {
+    const unblock = this.#unblockPool;
+    this.#unblockPool = undefined;
+    this.#endDeletion();
+    await unblock?.();
+  }
+
+  #endDeletion(): void {
+    this.#restoreDirectory?.();
+    this.#restoreDirectory = undefined;
+  }
 }
 
 /** Assigns a partition to three random brokers. */

@@ -28,11 +28,16 @@ export class Nemesis {
   /** Maps each broker to its present fault, and how to end it. */
   readonly #faulty = new Map<number, { readonly name: string; readonly undo: Undo }>();
 
-  constructor(cluster: Cluster, plan: NemesisPlan, random: (below: number) => number) {
+  constructor(
+    cluster: Cluster,
+    plan: NemesisPlan,
+    random: (below: number) => number,
+    moreFaults: readonly Fault[] = [],
+  ) {
     this.#cluster = cluster;
     this.#plan = plan;
     this.#random = random;
-    this.#faults = faultsOf(cluster, plan, random);
+    this.#faults = [...faultsOf(cluster, plan, random), ...moreFaults];
   }
 
   async run(runMs: number): Promise<void> {

@@ -9,6 +9,7 @@ import { until } from '../threads/fixtures.ts';
 import { type Anomaly, check } from './checker.ts';
 import type { WorkerTask } from './client-worker.ts';
 import { ChaosClient, type ClientHistory, type ClientTask, TOPIC } from './clients.ts';
+import { HostileApplication } from './faults.ts';
 import { drain, type Handled, newHandled, readGroup } from './group.ts';
 import type { FinalLog, GroupHistory, History, WriterSetup } from './history.ts';
 import { readLogs } from './logs.ts';
@@ -88,6 +89,7 @@ export async function runRound(
   const cluster = await startCluster(plan);
   const counter = new Int32Array(new SharedArrayBuffer(4));
   const workers: Worker[] = [];
+  const application = new HostileApplication();
   let transactions: TransactionClients | undefined;
   try {
     await cluster.admin.createTopic(TOPIC, { partitions, replicationFactor: 3, config: topicConfigOf(plan) });
@@ -99,7 +101,12 @@ export async function runRound(
       workers.push(await startWorker({ handle: cluster.handle, task, counter }));
     const losesAll = durability === 'memory';
     const faultyMax = losesAll ? 1 : brokers === 3 ? 2 : 3;
-    const nemesis = new Nemesis(cluster, { brokers, partitions, losesAll, sessionMs, faultyMax }, random);
+    const nemesis = new Nemesis(
+      cluster,
+      { brokers, partitions, losesAll, sessionMs, faultyMax },
+      random,
+      application.faults(sessionMs, random),
+    );
     const report = (): void => progress({ plan, acknowledged: counter[0], faults: nemesis.counts });
     const ticker = setInterval(report, 1_000);
     const watch = stopwatch();
@@ -143,6 +150,7 @@ export async function runRound(
       times: watch('checks'),
     };
   } finally {
+    await application.end();
     transactions?.abandon();
     for (const worker of workers) await terminateSafely(() => worker.terminate());
     await cluster.close();
