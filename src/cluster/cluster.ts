@@ -55,7 +55,7 @@ import type { ConsumerOptions } from '../groups/client/consumer-options.ts';
 import { checkAdvertise, type ListenSettings } from '../kafka/main/listen-options.ts';
 import { Listeners } from '../kafka/main/listeners.ts';
 import type { ClusterEvents } from '../monitor/changes.ts';
-import { type Health, type HealthOptions, healthOf, type ProblemsOptions } from '../monitor/health.ts';
+import { type Health, type HealthOptions, outagesOf, type ProblemsOptions } from '../monitor/health.ts';
 import { Monitor, type MonitorOptions } from '../monitor/monitor.ts';
 import { statusOf, storageOf } from '../monitor/status.ts';
 import type { TrafficMeter } from '../monitor/traffic-meter.ts';
@@ -572,7 +572,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
     const { clock } = this.#session;
     let progressAtMs = clock.nowMs();
     return clock.every(STUCK_CHECK_INTERVAL_MS, () => {
-      if (this.#resources.hasRunningHandlers || healthOf(this.#coordinator, true).ready.ok)
+      if (this.#resources.hasRunningHandlers || outagesOf(this.#coordinator).length === 0)
         progressAtMs = clock.nowMs();
       else if (clock.nowMs() - progressAtMs >= FLUSH_TIMEOUT_MS) void this.#session.close('cluster');
     });

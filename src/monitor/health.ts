@@ -1,3 +1,4 @@
+import { join } from 'node:path';
 import { requireInteger, requireOptions } from '../engine/common/errors.ts';
 import { MAX_BROKERS_PER_PROCESS, SYNC_INTERVAL_MS } from '../engine/common/limits.ts';
 import type { Processes } from '../engine/common/status-types.ts';
@@ -5,6 +6,7 @@ import type { PartitionInfo } from '../engine/common/types.ts';
 import type { BrokerHandle } from '../engine/coordinator/broker-handle.ts';
 import type { Coordinator } from '../engine/coordinator/coordinator.ts';
 import { isUnderMinIsr } from '../engine/core/replication/min-isr.ts';
+import { partitionDirectory } from '../engine/log/files/file-names.ts';
 import type { ClusterReading, GroupReading } from './cluster-reader.ts';
 import { countOf } from './event-log.ts';
 
@@ -18,9 +20,9 @@ export interface HealthCheck {
 export interface Health {
   /** Whether the cluster works at all. If it does not, only a restart helps. */
   readonly live: HealthCheck;
-  /** Whether all topics can be written and read. */
+  /** Whether all partitions are available, and neither commits nor changes of metadata have stalled. */
   readonly ready: HealthCheck;
-  /** Whether everything written more than two seconds ago is synced, so that a power failure would not lose it. */
+  /** Whether everything written more than two seconds ago is synced, and no segment is known to be corrupt. */
   readonly durable: HealthCheck;
   /** The host, and the processes that share its data directory. Undefined while there is no host. */
   readonly processes?: Processes | undefined;
@@ -44,6 +46,10 @@ const LOW_DISK_BYTES = 1 << 30;
 const IDLE_MS = 300_000;
 /** A sync starts after one interval, and may take as long again. */
 const MAX_UNSYNCED_MS = 2 * SYNC_INTERVAL_MS;
+/** Longer than a failover with the default broker session, even if all brokers were silent. */
+const MAX_STALL_MS = 5_000;
+/** A wait does not show its cause. */
+const CHECK_LOAD = 'Check whether the CPU or the disk is overloaded, or the disk hangs.';
 
 /** @internal */
 export function healthOf(coordinator: Coordinator, isOpen: boolean, options: HealthOptions = {}): Health {
@@ -53,12 +59,29 @@ export function healthOf(coordinator: Coordinator, isOpen: boolean, options: Hea
     const closed = resultOf(['The cluster is closed.']);
     return { live: closed, ready: closed, durable: closed };
   }
-  const brokers = coordinator.brokers.all.map(({ handle }) => handle);
-  const running = brokers.filter(({ state }) => state === 'running').length;
+  // A stall or corruption leaves the cluster live: a restart would not make it faster, and would repair nothing.
+  return {
+    live: resultOf(livenessProblems(coordinator)),
+    ready: resultOf([...outagesOf(coordinator, brokersMin), ...stallProblems(coordinator)]),
+    durable: resultOf([...syncProblems(coordinator), ...corruptionProblems(coordinator)]),
+  };
+}
+
+function livenessProblems({ brokers }: Coordinator): string[] {
   // A fenced broker may resume.
-  const isDown = brokers.every(({ hasEnded, state }) => hasEnded || state === 'offline');
-  const dead = isDown ? ['No broker runs.'] : [];
-  const problems = [...dead];
+  const isDown = brokers.all.every(({ handle }) => handle.hasEnded || handle.state === 'offline');
+  return isDown ? ['No broker runs.'] : [];
+}
+
+/**
+ * Describes what is unavailable because brokers, voters or in-sync replicas are missing.
+ *
+ * @internal
+ */
+export function outagesOf(coordinator: Coordinator, brokersMin = 1): string[] {
+  const brokers = coordinator.brokers.all;
+  const running = brokers.filter(({ handle }) => handle.state === 'running').length;
+  const problems = livenessProblems(coordinator);
   if (running < brokersMin)
     problems.push(`${running} of ${brokers.length} brokers run, fewer than ${brokersMin}.`);
   if (!coordinator.hasQuorum)
@@ -77,14 +100,45 @@ export function healthOf(coordinator: Coordinator, isOpen: boolean, options: Hea
     problems.push(
       `${countOf(underMinIsr)} too few in-sync replicas for writes with acks 'all', among them ${nameOf(underMinIsr)}. Start the brokers that are down. If all run, check min.insync.replicas.`,
     );
-  return { live: resultOf(dead), ready: resultOf(problems), durable: resultOf(syncProblems(coordinator)) };
+  return problems;
+}
+
+/** Describes what has stood still for too long, although nothing may be down. */
+function stallProblems({ brokers, platform, metadataWaitMs }: Coordinator): string[] {
+  const nowMs = platform.clock.nowMs();
+  const problems = brokers.all.flatMap(({ handle, heartbeat, metrics }) => {
+    if (!handle.isRunning) return [];
+    const silentMs = nowMs - (heartbeat.lastBeatMs(nowMs) ?? nowMs);
+    if (silentMs > MAX_STALL_MS)
+      return `The thread of broker ${handle.id} has been blocked for ${seconds(silentMs)}. ${CHECK_LOAD}`;
+    const stalledMs = metrics.stalledMs(nowMs);
+    if (stalledMs <= MAX_STALL_MS) return [];
+    return `Writes to broker ${handle.id} have waited for a commit for ${seconds(stalledMs)}. cluster.status() shows which replicas are behind. ${CHECK_LOAD}`;
+  });
+  if (metadataWaitMs > MAX_STALL_MS)
+    problems.push(
+      `A change of topics, leaders or in-sync replicas has waited for ${seconds(metadataWaitMs)}. Start the brokers that are down, if any. ${CHECK_LOAD}`,
+    );
+  return problems;
+}
+
+function corruptionProblems({ brokers, image, logDirOf }: Coordinator): string[] {
+  return brokers.all.flatMap(({ handle: { id, hasEnded }, metrics }) => {
+    const info = hasEnded ? undefined : image.partition(metrics.loadCorruptPartition());
+    if (info === undefined) return [];
+    const directory = join(logDirOf(id), partitionDirectory(info.topic, info.partition));
+    const hint = info.isr.some((other) => other !== id)
+      ? 'It is re-replicated, at the latest when that broker restarts.'
+      : `No other replica is in sync. With the cluster stopped, \`npx tidemark log repair ${directory}\` shows what a repair would drop.`;
+    return `Broker ${id} has a corrupt segment in ${nameOf([info])}; cluster.recovery lists all that were found. ${hint}`;
+  });
 }
 
 function syncProblems({ brokers, platform }: Coordinator): string[] {
   return brokers.all.flatMap(({ handle, metrics }) => {
     const unsyncedMs = handle.isAlive ? metrics.unsyncedMs(platform.clock.nowMs()) : 0;
     if (unsyncedMs <= MAX_UNSYNCED_MS) return [];
-    return `Broker ${handle.id} has not synced what it wrote ${(unsyncedMs / 1000).toFixed(1)} seconds ago, and a power failure would lose that. Its disk is too slow for the load: write less, use fewer partitions, or use a faster disk.`;
+    return `Broker ${handle.id} has not synced what it wrote ${seconds(unsyncedMs)} ago, and a power failure would lose that. ${CHECK_LOAD}`;
   });
 }
 
@@ -112,13 +166,14 @@ export function problemsOf(
     ({ missing = 0, adding = [], replicas }) =>
       missing > adding.length && replicas.length < brokers.all.length,
   );
+  const { ready, durable } = healthOf(coordinator, true);
   const problems = [
-    ...healthOf(coordinator, true).ready.problems,
+    ...ready.problems,
     ...brokers.all.flatMap(
       ({ handle }) => brokerProblem(handle, coordinator.lifecycle.isWanted(handle.id)) ?? [],
     ),
     ...diskProblems(coordinator),
-    ...syncProblems(coordinator),
+    ...durable.problems,
     ...groups.flatMap((group) => idleGroupProblem(group, idleMs) ?? []),
   ];
   if (underReplicated.length > 0)
@@ -170,6 +225,10 @@ function brokerProblem({ id, state, error }: BrokerHandle, isWanted: boolean): s
 
 function nameOf([{ topic, partition }]: readonly PartitionInfo[]): string {
   return `${topic}-${partition}`;
+}
+
+function seconds(milliseconds: number): string {
+  return `${(milliseconds / 1000).toFixed(1)} seconds`;
 }
 
 function resultOf(problems: readonly string[]): HealthCheck {

@@ -38,6 +38,7 @@ import { FetchServer } from './replication/fetch-server.ts';
 import { Peers } from './replication/peers.ts';
 import { ReplicaRoles } from './replication/replica-roles.ts';
 import { TailRing } from './replication/tail-ring.ts';
+import { StallTracker } from './stall-tracker.ts';
 import { BackupLinks } from './storage/backup-links.ts';
 import { CorruptSegments } from './storage/corrupt-segments.ts';
 import { DurableLogs } from './storage/durable-logs.ts';
@@ -90,6 +91,7 @@ export class Broker implements BrokerServices {
   readonly #wakeThread: () => void;
   readonly #connections = new Map<number, ClientConnection>();
   readonly #commits: Commits;
+  readonly #stalls = new StallTracker();
   readonly #corruptSegments: CorruptSegments;
   readonly logManager: LogManager;
   readonly #roles: ReplicaRoles;
@@ -493,8 +495,8 @@ export class Broker implements BrokerServices {
   }
 
   /**
-   * Fails requests that have timed out, and reports followers that lag. Call it every TICK_INTERVAL_MS, until
-   * close(). Returns false if the broker is idle, so that the next tick may come later.
+   * Fails requests that have timed out, reports followers that lag, and publishes the broker's health. Call it every
+   * TICK_INTERVAL_MS, until close(). Returns false if the broker is idle, so that the next tick may come later.
    */
   tick(): boolean {
     this.steadyClock.tick();
@@ -502,6 +504,9 @@ export class Broker implements BrokerServices {
     const nowMs = this.clock.nowMs();
     const led = this.#commits.expire(nowMs);
     this.peers.maybeShrinkIsrs(nowMs, led);
+    const throttledAt = this.isThrottled ? this.ring.position : undefined;
+    this.metrics.storeStalledSince(this.#stalls.check(nowMs, led, throttledAt));
+    this.#corruptSegments.publish();
     this.#flushResponses();
     return this.#isIterationDue || led.length > 0 || this.peers.all.length > 0;
   }
@@ -535,7 +540,7 @@ export class Broker implements BrokerServices {
   readonly #onDiskBehind = (): void =>
     this.warn(
       'slow disk',
-      `The disk of broker ${this.id} is slower than the load, so the broker delays its acknowledgements until it has synced more. Write less, or use a faster disk.`,
+      `The syncs of broker ${this.id} are slower than the load, so it delays its acknowledgements until it has synced more. Write less, or check the load on its disk and the CPU.`,
     );
 
   /**

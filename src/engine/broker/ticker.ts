@@ -31,6 +31,8 @@ export class Ticker {
     this.#heartbeat = heartbeat;
     this.#delays = delays;
     this.#onTick = onTick;
+    // Health checks time a blocked thread from its last heartbeat, so there has to be one.
+    heartbeat.beat(clock.nowMs());
     this.#cancel = this.#schedule(TICK_INTERVAL_MS);
   }
 

@@ -245,6 +245,11 @@ export class Coordinator {
     return this.#metadata.hasQuorum;
   }
 
+  /** How long the oldest unfinished change of metadata has waited, or 0. */
+  get metadataWaitMs(): number {
+    return this.#metadata.pending.longestWaitMs;
+  }
+
   /** Increases with every change to the visible topics. */
   get topicsVersion(): number {
     return this.#topics.version;

@@ -194,7 +194,7 @@ export class PartitionChanges {
   async #run(): Promise<void> {
     while (this.#queue.length > 0) {
       const changes = this.#queue.splice(0);
-      await this.#runBatch(changes);
+      await this.#deps.metadata.pending.track(this.#runBatch(changes));
       for (const { done } of changes) done();
     }
     if (!this.isClosing) this.#state = 'idle';

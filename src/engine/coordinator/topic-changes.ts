@@ -20,6 +20,8 @@ import type { CoordinatorContext } from './context.ts';
 import type { PartitionChanges } from './partition-changes.ts';
 import type { KnownTopic, TopicRegistry } from './topic-registry.ts';
 
+/** How long the creation of one log may take before health checks count it as waiting: a seek of a hard disk. */
+const MAX_CREATE_LOG_MS = 10;
 const POLL_MS = 50;
 /** The controller's timeout is this much shorter than the caller's, because its error explains the cause. */
 const CONTROLLER_TIMEOUT_MARGIN_MS = 100;
@@ -381,12 +383,13 @@ export class TopicChanges {
     { topicId, config }: KnownTopic,
     infos: readonly PartitionInfo[],
   ): Promise<PartitionInfo | undefined> {
-    const { brokers, availability } = this.#deps;
-    const openedByBroker = await brokers.assign(
+    const { brokers, availability, metadata } = this.#deps;
+    const assigned = brokers.assign(
       infos.map((info) => ({ info, config, topicId, isKept: false })),
       CONTROL_TIMEOUT_MS,
       { mayFail: (id) => !availability.isLive(id) },
     );
+    const openedByBroker = await metadata.pending.track(assigned, infos.length * MAX_CREATE_LOG_MS);
     const created = new Set<number>();
     for (const [broker, found] of openedByBroker) {
       for (const { id, state, error } of found.values()) {

@@ -102,8 +102,11 @@ const COUNTER_INDEX: Readonly<Record<CounterName, number>> = {
 };
 
 const COUNTERS_BYTES = 128;
-/** The last word among the counters holds a time in milliseconds. It wraps around, and 0 means "none". */
+/** The last two words among the counters hold times in milliseconds. They wrap around, and 0 means "none". */
 const UNSYNCED_SINCE_INDEX = COUNTERS_BYTES / 4 - 1;
+const STALLED_SINCE_INDEX = UNSYNCED_SINCE_INDEX - 1;
+/** The word before them holds a partition id plus 1, so that 0 means "none". */
+const CORRUPT_PARTITION_INDEX = STALLED_SINCE_INDEX - 1;
 /**
  * Each follower has two numbers: milliseconds behind plus 1, so that 0 means "no follower", and records
  * behind.
@@ -139,12 +142,38 @@ export class Metrics {
 
   /** Stores when the oldest write that is not synced was made. */
   storeUnsyncedSince(sinceMs: number | undefined): void {
-    Atomics.store(this.#int32, this.#base + UNSYNCED_SINCE_INDEX, sinceMs === undefined ? 0 : sinceMs | 1);
+    this.#storeTime(UNSYNCED_SINCE_INDEX, sinceMs);
   }
 
-  /** Returns the age of that write. The reader computes it, so that it grows even if the disk blocks the broker. */
   unsyncedMs(nowMs: number): number {
-    const sinceMs = Atomics.load(this.#int32, this.#base + UNSYNCED_SINCE_INDEX);
+    return this.#ageMs(UNSYNCED_SINCE_INDEX, nowMs);
+  }
+
+  /** Stores since when writes have waited without any progress. */
+  storeStalledSince(sinceMs: number | undefined): void {
+    this.#storeTime(STALLED_SINCE_INDEX, sinceMs);
+  }
+
+  stalledMs(nowMs: number): number {
+    return this.#ageMs(STALLED_SINCE_INDEX, nowMs);
+  }
+
+  /** Stores the id of one of the partitions that have a corrupt segment here, or -1. */
+  storeCorruptPartition(id: number): void {
+    Atomics.store(this.#int32, this.#base + CORRUPT_PARTITION_INDEX, id + 1);
+  }
+
+  loadCorruptPartition(): number {
+    return Atomics.load(this.#int32, this.#base + CORRUPT_PARTITION_INDEX) - 1;
+  }
+
+  #storeTime(index: number, timeMs: number | undefined): void {
+    Atomics.store(this.#int32, this.#base + index, timeMs === undefined ? 0 : timeMs | 1);
+  }
+
+  /** The reader computes an age, so that it grows even while the broker is blocked. */
+  #ageMs(index: number, nowMs: number): number {
+    const sinceMs = Atomics.load(this.#int32, this.#base + index);
     return sinceMs === 0 ? 0 : Math.max(0, (nowMs - sinceMs) | 0);
   }
 

@@ -26,7 +26,7 @@ test('an idle broker ticks rarely, and dates each heartbeat so that the next is 
   const { clock, ticks, beats } = startTicker(false);
   clock.advance(5_000);
   assert.equal(ticks, [200, 400, 2_400, 4_400]);
-  assert.equal(beats, [200, 2_200, 4_200, 6_200]);
+  assert.equal(beats, [0, 200, 2_200, 4_200, 6_200]);
 });
 
 test('an idle broker ticks before its loop runs, and then at the short interval', () => {
@@ -43,7 +43,7 @@ test('a broker with something to time out keeps the short interval', () => {
   const { clock, ticks, beats } = startTicker(true);
   clock.advance(800);
   assert.equal(ticks, [200, 400, 600, 800]);
-  assert.equal(beats, ticks);
+  assert.equal(beats, [0, ...ticks]);
 });
 
 test.run();

@@ -7,6 +7,7 @@ import type { BrokerHandle } from '../../../src/engine/coordinator/broker-handle
 import type { BrokerRegistry } from '../../../src/engine/coordinator/broker-registry.ts';
 import { IsrChanges } from '../../../src/engine/coordinator/isr-changes.ts';
 import type { Metadata } from '../../../src/engine/coordinator/metadata/metadata.ts';
+import { PendingChanges } from '../../../src/engine/coordinator/metadata/pending-changes.ts';
 import { PartitionChanges, ReplicaMoves } from '../../../src/engine/coordinator/partition-changes.ts';
 import { TopicRegistry } from '../../../src/engine/coordinator/topic-registry.ts';
 import type { Command } from '../../../src/engine/core/metadata/commands.ts';
@@ -133,6 +134,7 @@ class Scene {
         return metadata.image;
       },
       submit,
+      pending: new PendingChanges(systemClock),
       subscribe: (subscriber: Parameters<Metadata['subscribe']>[0]) => {
         this.#committed = subscriber;
       },

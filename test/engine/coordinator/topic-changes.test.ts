@@ -3,6 +3,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { type ErrorCode, TidemarkError } from '../../../src/engine/common/errors.ts';
 import type { BrokerState } from '../../../src/engine/common/status-types.ts';
+import { PendingChanges } from '../../../src/engine/coordinator/metadata/pending-changes.ts';
 import { TopicChanges } from '../../../src/engine/coordinator/topic-changes.ts';
 import type { Command } from '../../../src/engine/core/metadata/commands.ts';
 import { systemClock } from '../../../src/engine/platform/clock.ts';
@@ -116,6 +117,7 @@ function creationOn(assign: () => Promise<unknown>, rejection?: ErrorCode): Crea
     loads: { refresh: () => Promise.resolve() },
     lifecycle: { fenceAllLost: () => Promise.resolve() },
     metadata: {
+      pending: new PendingChanges(systemClock),
       image: { partition: () => ({ isNew: completion.attemptsLeft > 0 }) },
       submit: (command: Command) => {
         if (command.type === 'create-topic') committed.set(command.name, 1);

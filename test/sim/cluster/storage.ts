@@ -42,6 +42,8 @@ export class Storage implements Device {
   readonly #doomed = new Map<Strand, { calls: number; readonly die: () => void }>();
   /** Maps each broker to how many times slower its syncs are. */
   readonly #slow = new Map<number, number>();
+  /** How many times slower the syncs of the main thread are. */
+  #votersSlower = 1;
   #isMade: boolean;
   /** The number of changes at the last step. */
   #changes = 0;
@@ -120,8 +122,8 @@ export class Storage implements Device {
     const done = begin();
     const id = this.#users.threadOf(strand)?.id;
     const [least, most] = this.#isHealed ? healedSyncMs : this.#hardware.syncMs;
-    const slower = id === undefined || this.#isHealed ? 1 : (this.#slow.get(id) ?? 1);
-    const delayMs = this.#dice.between(least, most) * slower;
+    const slower = id === undefined ? this.#votersSlower : (this.#slow.get(id) ?? 1);
+    const delayMs = this.#dice.between(least, most) * (this.#isHealed ? 1 : slower);
     const describe = (): string => `${strand.name} has synced ${path}`;
     this.#scheduler.schedule(delayMs, 'disk', describe, () => {
       this.#step(false);
@@ -163,6 +165,10 @@ export class Storage implements Device {
 
   slowDown(id: number, times: number): void {
     this.#slow.set(id, times);
+  }
+
+  slowDownVoters(times: number): void {
+    this.#votersSlower = times;
   }
 
   fail(id: number, fault: Fault): void {

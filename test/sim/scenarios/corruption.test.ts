@@ -6,7 +6,7 @@ import type { Cluster, ClusterOptions } from '../../../src/index.ts';
 import { numbered, partitionOf } from '../../cluster/helpers.ts';
 import { assertRejected } from '../../engine/client/error-assertions.ts';
 import { diskOf, flip, readFile, segmentsOf } from './files.ts';
-import { simulate, until } from './fixtures.ts';
+import { simulate, sleep, until } from './fixtures.ts';
 
 const RECORDS = 600;
 
@@ -43,6 +43,42 @@ test('corruption in a log that begins in the middle of a batch is re-replicated'
     await until('the corruption is re-replicated', () => cluster.recovery.length > 0);
     await until('the broker is in sync again', () => partitionOf(cluster).isr.length === 3);
     assert.is.not(partitionOf(cluster).leader, leader);
+    await until('no problem is left', async () => (await cluster.problems()).length === 0, 1_000);
+  }));
+
+test('corruption of an only replica is a problem until its last corrupt segment is gone', () =>
+  withBrokers({ brokers: 1 }, async (cluster, disk) => {
+    await cluster.admin.createTopic('t', { config: { 'segment.bytes': 16_384 } });
+    await fill(cluster);
+    const paths = segmentsOf(disk(1));
+    const offsets = paths.map((path) => Number(/(\d+)\.log$/.exec(path)?.[1]));
+    const state = async (): Promise<unknown[]> => {
+      const { live, ready, durable } = cluster.health();
+      return [live.ok, ready.ok, durable.ok, (await cluster.problems()).length];
+    };
+    for (const n of [0, 2]) {
+      flip(disk(1), paths[n], readFile(disk(1), paths[n]).indexOf('....'));
+      await assertRejected(cluster.read('t', { partition: 0, offset: offsets[n] }), 'CORRUPT_MESSAGE');
+      assert.equal(await state(), [true, true, false, 1]);
+    }
+    assert.match((await cluster.problems())[0], /log repair \S*t-0/);
+    await cluster.admin.deleteRecords('t', { 0: offsets[1] });
+    await sleep(60_000);
+    assert.equal(segmentsOf(disk(1)), paths.slice(1));
+    assert.equal(await state(), [true, true, false, 1]);
+    await cluster.admin.deleteRecords('t', { 0: offsets[3] });
+    await sleep(60_000);
+    assert.equal(await state(), [true, true, true, 0]);
+  }));
+
+test('corruption is no problem any more once its topic is deleted', () =>
+  withBrokers({ brokers: 1 }, async (cluster, disk) => {
+    await cluster.producer().sendBatch('t', numbered(50, 150));
+    flipValue(disk(1));
+    await assertRejected(cluster.read('t', { partition: 0, offset: 0 }), 'CORRUPT_MESSAGE');
+    assert.is(cluster.health().durable.ok, false);
+    await cluster.admin.deleteTopic('t');
+    assert.equal(await cluster.problems(), []);
   }));
 
 test('a job in a corrupt segment is processed, and does not fail', () =>

@@ -46,9 +46,8 @@ export class CorruptSegments {
   readonly #context: BrokerContext;
   readonly #catchUp: Pick<CatchUp, 'follow'>;
   readonly #saveLowered: () => Promise<boolean>;
-  readonly #known = new WeakSet<Segment>();
-  /** Maps a partition id to its corrupt segment with the lowest offsets, until that is re-replicated. */
-  readonly #first = new Map<number, Segment>();
+  /** Maps each corrupt segment to its replica. publish() drops those that are gone. */
+  readonly #known = new Map<Segment, Replica>();
 
   constructor(context: BrokerContext, catchUp: Pick<CatchUp, 'follow'>, saveLowered: () => Promise<boolean>) {
     this.#context = context;
@@ -83,10 +82,9 @@ export class CorruptSegments {
 
   report(replica: Replica, segment: Segment, { position, fromOffset, message }: Corruption): void {
     if (this.#known.has(segment)) return;
-    this.#known.add(segment);
+    this.#known.set(segment, replica);
+    this.publish();
     const { id } = replica;
-    const first = this.#firstCorrupt(replica);
-    if (first === undefined || segment.baseOffset < first.baseOffset) this.#first.set(id, segment);
     this.#context.metrics.count('corruptSegments');
     const { topic, partition } = replica.info;
     const { path: file, bytes } = segment;
@@ -101,6 +99,14 @@ export class CorruptSegments {
       fromOffset,
       message,
     });
+  }
+
+  /** Publishes whether corruption is left. Re-replication, retention and the removal of a replica all end it. */
+  publish(): void {
+    const { replicas, metrics } = this.#context;
+    for (const [segment, replica] of this.#known)
+      if (replicas[replica.id] !== replica || !isPresent(replica, segment)) this.#known.delete(segment);
+    metrics.storeCorruptPartition(this.#known.values().next().value?.id ?? -1);
   }
 
   /**
@@ -139,7 +145,6 @@ export class CorruptSegments {
       // The replica has moved to another broker, so it fetches nothing. If it comes back, the corruption may
       // be reported again.
       const segment = this.#firstCorrupt(replica);
-      this.#first.delete(replica.id);
       if (segment !== undefined) this.#known.delete(segment);
       return undefined;
     }
@@ -162,15 +167,17 @@ export class CorruptSegments {
     const { bytes, baseOffset: fromOffset } = segment;
     const file = log.setAside(segment);
     if (file === undefined) return 'deferred';
-    this.#first.delete(replica.id);
     replica.hwm = Math.min(replica.hwm, log.leo);
     this.#context.logs.republish(replica);
     return { file, bytes, fromOffset };
   }
 
   #firstCorrupt(replica: Replica): Segment | undefined {
-    const segment = this.#first.get(replica.id);
-    const isPresent = segment !== undefined && segmentLogOf(replica)?.segmentAt(segment.path) === segment;
-    return isPresent ? segment : undefined;
+    if (this.#known.size === 0) return undefined;
+    return segmentLogOf(replica)?.segments.find((segment) => this.#known.has(segment));
   }
+}
+
+function isPresent(replica: Replica, segment: Segment): boolean {
+  return segmentLogOf(replica)?.segmentAt(segment.path) === segment;
 }

@@ -8,6 +8,7 @@ import { emptyImage, type MetadataImage, recordsOf } from '../../core/metadata/i
 import { encodeRecords, type MetadataRecord } from '../../core/metadata/records.ts';
 import { isProposal, type RaftEntry, type Snapshot } from '../../core/raft/index.ts';
 import { pause, throwLater } from '../../platform/timers.ts';
+import { PendingChanges } from './pending-changes.ts';
 import { Quorum, type QuorumSetup, type VoterParts } from './quorum.ts';
 import { ProposalError, type StateMachine, type Voter } from './voter.ts';
 
@@ -41,6 +42,7 @@ type QuorumLeader = NonNullable<Quorum<MetadataMachine>['leader']>;
  */
 export class Controller {
   readonly quorum: Quorum<MetadataMachine>;
+  readonly pending: PendingChanges;
   readonly #options: ControllerOptions;
   readonly #published: PublishedImage;
   /** Commands that are not in an entry yet. */
@@ -51,6 +53,7 @@ export class Controller {
   constructor(options: ControllerOptions) {
     this.#options = options;
     this.#published = new PublishedImage(options.onPublish);
+    this.pending = new PendingChanges(options.clock);
     this.quorum = new Quorum<MetadataMachine>(options);
   }
 
@@ -72,7 +75,7 @@ export class Controller {
       this.#queue.push(pending);
     });
     this.#running ??= this.#run();
-    return result;
+    return this.pending.track(result);
   }
 
   /** Rejects all queued and future commands. */
@@ -110,7 +113,7 @@ export class Controller {
     while (this.#queue.length > 0) {
       const { leader } = this.quorum;
       // The next entry is applied to the current image only if that contains the whole log.
-      if (leader !== undefined && isReady(leader.voter)) await this.#propose(leader);
+      if (leader !== undefined && isReady(leader.voter)) await this.pending.track(this.#propose(leader));
       else await this.quorum.nextChange();
     }
     this.#running = undefined;

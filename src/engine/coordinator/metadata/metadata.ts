@@ -47,6 +47,7 @@ type CommitListener = (records: readonly MetadataRecord[], before: MetadataImage
  * directory of its broker, and runs on the main thread.
  */
 export class Metadata {
+  readonly pending: Controller['pending'];
   readonly #options: MetadataOptions;
   readonly #controller: Controller;
   readonly #quorum: Controller['quorum'];
@@ -82,6 +83,7 @@ export class Metadata {
       onFailure: ({ id }, cause) => this.#voterFailed(id, cause),
     });
     this.#quorum = this.#controller.quorum;
+    this.pending = this.#controller.pending;
   }
 
   /** Calls back after each committed entry, with `image` up to date. */

@@ -119,6 +119,30 @@ test('a follower that does not come back to the ring in time is not waited for, 
   });
 });
 
+test('a leader that stays throttled publishes that its writes have stalled, although all of them are committed', () => {
+  const clock = new FakeClock();
+  return withBrokers({ ringCapacity: 8 << 20, clock }, async (brokers) => {
+    const partition = brokers.addPartition();
+    const replica = brokers.replica(1, partition);
+    replica.update({ ...replica.info, isr: [1] });
+    const leader = brokers.get(1);
+    leader.applyLeaderAndIsr([replica.info]);
+    leader.peers.expectRejoin(2, leader.ring.position);
+    for (let n = 0; n < 30; n++) brokers.append(partition, 1, 100_000);
+    leader.runOnce();
+    assert.is(replica.hwm, 30);
+    for (let n = 0; n < 10; n++) {
+      leader.peers.expectRejoin(2, leader.ring.position);
+      leader.tick();
+      clock.advance(200);
+    }
+    assert.ok(leader.metrics.stalledMs(clock.nowMs()) >= 1_999);
+    clock.advance(MAX_THROTTLE_MS);
+    leader.tick();
+    assert.is(leader.metrics.stalledMs(clock.nowMs()), 0);
+  });
+});
+
 test("serving a follower does not change the leader's log", () =>
   withBrokers({ count: 3 }, async (brokers) => {
     const partition = brokers.addPartition();
