@@ -3,7 +3,8 @@ import type { Client, Cluster, Producer, ReadOptions, RecordInput } from '../../
 import { seededRandom } from '../engine/log/seeded-random.ts';
 import { sleep } from '../threads/fixtures.ts';
 import { consumeRepeatedly, type Handled } from './group.ts';
-import { type Acknowledgement, type Poll, valueNumbered, type WriterSetup } from './history.ts';
+import type { Successes } from './health-check.ts';
+import { type Acknowledgement, type Poll, valueNumbered, type WriterSetup, writerOf } from './history.ts';
 
 export const TOPIC = 'chaos';
 /** The pause after an error, so that clients do not spin while a partition has no leader. */
@@ -22,6 +23,7 @@ export interface ClientTask {
   readonly brokers: number;
   /** Members of the consumer group. */
   readonly members?: { readonly count: number; readonly handled: Handled; readonly mayStall: boolean };
+  readonly successes?: Successes;
 }
 
 export interface ClientHistory {
@@ -127,6 +129,9 @@ export class ChaosClient {
   #acknowledge(value: number, place: { readonly partition: number; readonly offset: number }): void {
     this.#acknowledged.push({ value, partition: place.partition, offset: place.offset });
     Atomics.add(this.#counter, 0, 1);
+    const { successes, writers } = this.#task;
+    const isCommitted = writers.some(({ id, acks }) => id === writerOf(value) && acks === 'all');
+    if (successes !== undefined && isCommitted) Atomics.add(successes.writes, place.partition, 1);
   }
 
   async #consume(): Promise<void> {
@@ -161,6 +166,8 @@ export class ChaosClient {
     const { partition, offset: from = 0 } = options;
     try {
       const { records, nextOffset: next } = await this.#access.read(TOPIC, options);
+      const { successes } = this.#task;
+      if (successes !== undefined && options.broker === undefined) Atomics.add(successes.reads, partition, 1);
       const offsets = records.map(({ offset }) => offset);
       const values = records.map(({ value }) => numberIn(value));
       const poll = { reader, partition, from, next, offsets, values };

@@ -97,8 +97,10 @@ async function main(): Promise<number> {
   const startedMs = performance.now();
   const count = Math.max(1, Math.round(seconds / ROUND_SECONDS));
   const rounds: Round[] = [];
-  for (let n = 0; n < count; n++) {
-    const round = await runRound(seed + n, (seconds * 1_000) / count, progressPrinter(seed + n, startedMs));
+  const runs = new Array<number | 'hang'>(count).fill((seconds * 1_000) / count);
+  if (seconds >= ROUND_SECONDS) runs.push('hang');
+  for (const [n, run] of runs.entries()) {
+    const round = await runRound(seed + n, run, progressPrinter(seed + n, startedMs));
     rounds.push(round);
     report(round, startedMs, values.verbose);
     if (isBad(round)) break;
@@ -115,6 +117,7 @@ async function main(): Promise<number> {
     rounds: rounds.length,
     faults: addUp(rounds.map(({ faults }) => faults)),
     acknowledged: rounds.reduce((sum, { acknowledged }) => sum + acknowledged, 0),
+    stalls: rounds.reduce((sum, { stalls }) => sum + stalls, 0),
     anomalies,
     replicasEqual: rounds.every((round) => round.replicasEqual),
   };

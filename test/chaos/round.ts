@@ -5,12 +5,20 @@ import { isAllCommitted, replicasEqual } from '../../bench/verify.ts';
 import { terminateSafely } from '../../src/engine/platform/thread-end.ts';
 import { Cluster, type TopicConfigInput } from '../../src/index.ts';
 import { seededRandom } from '../engine/log/seeded-random.ts';
-import { until } from '../threads/fixtures.ts';
+import { sleep, until } from '../threads/fixtures.ts';
 import { type Anomaly, check } from './checker.ts';
 import type { WorkerTask } from './client-worker.ts';
 import { ChaosClient, type ClientHistory, type ClientTask, TOPIC } from './clients.ts';
 import { HostileApplication } from './faults.ts';
 import { drain, type Handled, newHandled, readGroup } from './group.ts';
+import {
+  checkHealth,
+  type HealthAnomaly,
+  type HealthResult,
+  newSuccesses,
+  POLL_INTERVAL_MS,
+  STALL_MS,
+} from './health-check.ts';
 import type { FinalLog, GroupHistory, History, WriterSetup } from './history.ts';
 import { readLogs } from './logs.ts';
 import { Nemesis } from './nemesis.ts';
@@ -18,6 +26,8 @@ import { checkTransactions, type TransactionAnomaly, TransactionClients } from '
 
 const STOP_LIMIT_MS = 60_000;
 const DELIVERY_TIMEOUT_MS = 6_000;
+/** The broker session in a round with a hang. No broker is fenced, so the states of the brokers show nothing. */
+const HANG_SESSION_MS = 60_000;
 
 export interface Round {
   readonly seed: number;
@@ -26,7 +36,9 @@ export interface Round {
   readonly acknowledged: number;
   readonly faults: Readonly<Record<string, number>>;
   readonly errors: Readonly<Record<string, number>>;
-  readonly anomalies: readonly (Anomaly | TransactionAnomaly)[];
+  readonly anomalies: readonly (Anomaly | TransactionAnomaly | HealthAnomaly)[];
+  /** How often the writes or the reads of a partition stopped for ten seconds. */
+  readonly stalls: number;
   readonly transactions: number;
   readonly replicasEqual: boolean;
   /** Of the consumer group: how often its partitions were shared out, and how many offsets were committed. */
@@ -78,23 +90,35 @@ function startCluster({ durability, brokers, sessionMs }: Plan): Promise<Cluster
   return Cluster.start({ brokers, durability, config, deliveryTimeoutMs: DELIVERY_TIMEOUT_MS });
 }
 
+/** Blocks all brokers for long enough that the health check sees a stall. Random faults rarely last that long. */
+async function hang(cluster: Cluster): Promise<void> {
+  const ids = cluster.status().brokers.map(({ id }) => id);
+  for (const id of ids) await cluster.faults.pause(id);
+  // In the steps of the check, so that a busy machine delays both alike.
+  for (let ms = 0; ms < 1.2 * STALL_MS; ms += POLL_INTERVAL_MS) await sleep(POLL_INTERVAL_MS);
+  for (const id of ids) await cluster.faults.resume(id);
+}
+
+/** `runMs` is how long random faults are injected. With 'hang', one long hang is injected instead. */
 export async function runRound(
   seed: number,
-  runMs: number,
+  runMs: number | 'hang',
   progress: (now: Progress) => void,
 ): Promise<Round> {
   const random = seededRandom(seed);
-  const plan = drawPlan(random);
+  const plan = { ...drawPlan(random), ...(runMs === 'hang' && { sessionMs: HANG_SESSION_MS }) };
   const { durability, brokers, partitions, sessionMs } = plan;
   const cluster = await startCluster(plan);
   const counter = new Int32Array(new SharedArrayBuffer(4));
   const workers: Worker[] = [];
   const application = new HostileApplication();
   let transactions: TransactionClients | undefined;
+  let stopHealthCheck: (() => Promise<HealthResult>) | undefined;
   try {
     await cluster.admin.createTopic(TOPIC, { partitions, replicationFactor: 3, config: topicConfigOf(plan) });
     const handled = newHandled(partitions);
-    const tasks = tasksOf(seed, partitions, brokers, handled);
+    const successes = newSuccesses(partitions);
+    const tasks = tasksOf(seed, partitions, brokers, handled).map((task) => ({ ...task, successes }));
     const clients = new ChaosClient(cluster, tasks[0], counter);
     transactions = await TransactionClients.start(cluster, { seed, partitions, config: topicConfigOf(plan) });
     for (const task of tasks.slice(1))
@@ -110,11 +134,14 @@ export async function runRound(
     const report = (): void => progress({ plan, acknowledged: counter[0], faults: nemesis.counts });
     const ticker = setInterval(report, 1_000);
     const watch = stopwatch();
-    await nemesis.run(runMs);
+    stopHealthCheck = checkHealth(cluster, successes, sleep);
+    await (runMs === 'hang' ? hang(cluster) : nemesis.run(runMs));
     watch('faults');
     let trouble = await nemesis.heal();
     watch('healing');
     clearInterval(ticker);
+    const health = await stopHealthCheck();
+    if (runMs === 'hang' && health.stalls === 0) trouble ??= 'the health check has not seen the hang';
     const histories = await Promise.all([clients.stop(), ...workers.map(stopWorker)]);
     const ofTransactions = await transactions.stop(cluster);
     trouble ??= await nemesis.heal();
@@ -136,6 +163,7 @@ export async function runRound(
     const anomalies = [
       ...check(historyOf(tasks, histories, logs, group)),
       ...checkTransactions(ofTransactions),
+      ...health.anomalies,
     ];
     return {
       ...{ seed, durability, brokers, trouble, acknowledged: counter[0] },
@@ -144,6 +172,7 @@ export async function runRound(
       errors: addUp([...histories.map(({ errors }) => errors), transactions.errors]),
       transactions: ofTransactions.outcomes.size,
       anomalies,
+      stalls: health.stalls,
       replicasEqual: areEqual,
       generations: group.generations.length,
       commits: group.commits.length,
@@ -151,6 +180,7 @@ export async function runRound(
     };
   } finally {
     await application.end();
+    await stopHealthCheck?.();
     transactions?.abandon();
     for (const worker of workers) await terminateSafely(() => worker.terminate());
     await cluster.close();
