@@ -16,7 +16,7 @@ const RUN_LIMIT_MS = 60_000;
 
 const root = fileURLToPath(new URL('../../../', import.meta.url));
 const examples = examplesOf(readPage('kafka/testing.md'));
-const [first, withNodeTest, withJest, vitestImports, waiting] = examples;
+const [first, withNodeTest, withJest, vitestImports, waiting, withChild] = examples;
 /** The page shows only the lines that replace the first two of the example for Jest. */
 const withVitest = vitestImports.program + withJest.program.split('\n').slice(2).join('\n');
 
@@ -48,6 +48,10 @@ test('the first example prints what the guide says', async () => {
 
 test('the example that waits prints what the guide says', async () => {
   assert.is(await runExample(waiting.program), waiting.output);
+});
+
+test('the example with a child process prints what the guide says', async () => {
+  assert.is(await runExample(withChild.program), withChild.output);
 });
 
 test('the example for node:test passes', () =>
@@ -88,7 +92,7 @@ for (const { name, files, args } of sampleOf(
 }
 
 test('the page has no example besides those that run here', () => {
-  assert.is(examples.length, 5);
+  assert.is(examples.length, 6);
 });
 
 test.run();
