@@ -1,4 +1,3 @@
-import { resolve } from 'node:path';
 import { argumentError, requireOptions } from '../engine/common/errors.ts';
 import type { BackupOptions, BackupResult } from '../engine/common/status-types.ts';
 import { type BackupSource, backUp } from '../engine/data-directory/backup/backup.ts';
@@ -11,7 +10,7 @@ export async function backUpTo(
   target: string | URL,
   options: BackupOptions = {},
 ): Promise<BackupResult> {
-  const path = resolve(directoryPath(target, 'The target of a backup'));
+  const path = directoryPath(target, 'The target of a backup', new Map());
   requireOptions('backup options', options, ['onProgress', 'signal']);
   const { onProgress, signal } = options;
   if (onProgress !== undefined && typeof onProgress !== 'function')

@@ -1,3 +1,4 @@
+import { resolve } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { checkBrokerIds, checkRacks, type Racks } from '../engine/client/argument-checks.ts';
 import {
@@ -29,6 +30,7 @@ import type { Durability } from '../engine/common/types.ts';
 import type { CoordinatorOptions } from '../engine/coordinator/coordinator.ts';
 import { ALL_BROKERS } from '../engine/core/metadata/records.ts';
 import type { DataDirectory } from '../engine/data-directory/data-directory.ts';
+import { realPath } from '../engine/data-directory/directory-layout.ts';
 import { readMetadata } from '../engine/data-directory/metadata-reader.ts';
 import type { MaintenanceSettings } from '../engine/shared/control-messages.ts';
 import {
@@ -139,14 +141,19 @@ export interface CheckedOptions {
   readonly config: PropertyValues;
 }
 
-export function directoryPath(value: unknown, what = 'dataDir'): string {
+/** Where the links to data directories have led. Opening a deleted link again must not create an empty directory. */
+const dataDirLinks = new Map<string, string>();
+
+/** Returns the real path, because a deployment may delete a link, with its release, while the directory is in use. */
+export function directoryPath(value: unknown, what = 'dataDir', links = dataDirLinks): string {
   const path = value instanceof URL && value.protocol === 'file:' ? fileURLToPath(value) : value;
   if (typeof path !== 'string' || path === '')
     throw argumentError(`${what} must be the path of a directory, or its URL`, value);
   if (path.includes('\0'))
     throw new TidemarkError('INVALID_ARGUMENT', `${what} must not contain a NUL byte.`);
-  requireOutsideNextOutput(what, path);
-  return path;
+  const real = realPath(resolve(path), links);
+  requireOutsideNextOutput(what, real);
+  return real;
 }
 
 /** @internal */

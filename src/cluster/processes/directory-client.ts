@@ -1,4 +1,3 @@
-import { resolve } from 'node:path';
 import type { Session } from '../../engine/client/session.ts';
 import {
   argumentError,
@@ -157,7 +156,7 @@ export class DirectoryClient extends Client {
 export function checkDirectoryOptions(options: DirectoryOptions, rack?: string): FinderSettings {
   const { host = false, hostTimeoutMs = DEFAULT_HOST_TIMEOUT_MS } = options;
   const { deliveryTimeoutMs = DEFAULT_DELIVERY_TIMEOUT_MS } = options;
-  const path = resolve(directoryPath(options.dataDir));
+  const path = directoryPath(options.dataDir);
   if (typeof host !== 'boolean' && (typeof host !== 'object' || host === null))
     throw argumentError(
       'host says whether this process may run the brokers: true, false, or their options, such as { brokers: 3 }',

@@ -55,7 +55,7 @@ const WARN_AFTER_MS = 3_000;
 const CLOSE_SILENCE_SHARE = 0.8;
 
 export interface FinderSettings {
-  /** The absolute path of the data directory. */
+  /** The real path of the data directory. */
   readonly path: string;
   /**
    * When this thread may run the brokers. 'at first': if it finds no host on opening, but never as a

@@ -1,10 +1,9 @@
 // Rejects two mistakes in applications of Next.js that would otherwise go unnoticed until they have done harm.
-import { resolve, sep } from 'node:path';
+import { sep } from 'node:path';
 import { TidemarkError } from './errors.ts';
 
 /** A standalone server changes into .next/standalone, so every relative path leads there. */
-export function requireOutsideNextOutput(what: string, path: string): void {
-  const absolute = resolve(path);
+export function requireOutsideNextOutput(what: string, absolute: string): void {
   if (!absolute.split(sep).includes('.next')) return;
   throw new TidemarkError(
     'INVALID_ARGUMENT',

@@ -1,5 +1,5 @@
 // Locates the files of a cluster, and turns directory errors into messages for the user.
-import { existsSync, lstatSync, mkdirSync, readdirSync, readFileSync, statSync } from 'node:fs';
+import { existsSync, lstatSync, mkdirSync, readdirSync, readFileSync, realpathSync, statSync } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
 import { show, TidemarkError } from '../common/errors.ts';
 import {
@@ -151,6 +151,22 @@ export async function identify(layout: DirectoryLayout, clusterId: string, nodeI
       `The directory of broker ${nodeId} cannot be used: ${message}${hint}`,
       { cause },
     );
+  }
+}
+
+/**
+ * Resolves the links in an absolute path, as far as it exists. Whoever uses the rest reports what is wrong with it.
+ * `known` has the results of earlier calls, which stand in for links that were deleted since.
+ */
+export function realPath(path: string, known = new Map<string, string>()): string {
+  try {
+    const real = realpathSync.native(path);
+    if (real !== path) known.set(path, real);
+    return real;
+  } catch {
+    const earlier = known.get(path);
+    if (earlier !== undefined && existsSync(earlier)) return earlier;
+    return dirname(path) === path ? path : join(realPath(dirname(path), known), basename(path));
   }
 }
 
