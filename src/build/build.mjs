@@ -286,7 +286,17 @@ const inputs = [
   ...Object.values(PACKAGE_SCRIPTS).map(([packageName]) => require.resolve(packageName)),
 ];
 
+/** Identifies what the package is built from, wherever and whenever it is built. See requireSameBuild(). */
+function buildId() {
+  const hash = createHash('sha256');
+  for (const path of inputs)
+    if (!/^(test|bench)\b/.test(path)) hash.update(readFileSync(resolve(root, path)));
+  return hash.digest('hex').slice(0, 16);
+}
+
 async function build() {
+  const id = buildId();
+  const define = { TIDEMARK_BUILD_ID: JSON.stringify(id) };
   // Threads load minified code in half the time. Names are kept, and lines are short enough for a stack
   // trace. The bundles that applications import stay readable, because Node.js prints the line that threw.
   const small = { minifyWhitespace: true, minifySyntax: true, lineLimit: 160 };
@@ -299,7 +309,7 @@ async function build() {
   const [html, bundles] = await Promise.all([
     page(),
     Promise.all([
-      bundled(MAIN_THREAD, { splitting: true, plugins: [oneLibraryChunk] }),
+      bundled(MAIN_THREAD, { define, splitting: true, plugins: [oneLibraryChunk] }),
       bundled(JOB_THREAD, small),
       bundled(SCRIPTS, script),
       ...Object.entries(PACKAGE_SCRIPTS).map((entry) => packageScript(entry, script)),
@@ -308,6 +318,7 @@ async function build() {
     ifChanged('kernels', kernelInputs, [wasm], compileKernels),
   ]);
   const files = new Map(bundles.flat().map(({ path, contents }) => [basename(path), contents]));
+  files.set('build-id.txt', id);
   files.set('page.html', html);
   files.set('kernels.wasm', readFileSync(join(root, wasm)));
   const commonJs = readFileSync(join(root, 'src/build/require.cjs'));

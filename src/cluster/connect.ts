@@ -1,6 +1,7 @@
 import { checkRack } from '../engine/client/argument-checks.ts';
 import { argumentError, isPlainObject, requireInteger, requireOptions } from '../engine/common/errors.ts';
 import { DEFAULT_DELIVERY_TIMEOUT_MS } from '../engine/common/limits.ts';
+import { rethrowImportError } from '../engine/platform/deployment.ts';
 import type { ClusterHandle } from '../engine/shared/attach-channel.ts';
 import type { SecurityOptions } from '../kafka/client/security.ts';
 import type { Client } from './client/client.ts';
@@ -79,7 +80,7 @@ async function connectToBrokers(options: ConnectToBrokersOptions): Promise<Clien
   requireInteger('deliveryTimeoutMs', deliveryTimeoutMs, 1);
   const rack = rackOf(options);
   // Loaded lazily, because most applications never need it.
-  const { clientOf, openSession } = await import('./client/open.ts');
+  const { clientOf, openSession } = await import('./client/open.ts').catch(rethrowImportError);
   return clientOf(await openSession(brokers, deliveryTimeoutMs, rack, options));
 }
 

@@ -1,3 +1,4 @@
+import { rethrowImportError } from '../engine/platform/deployment.ts';
 import { keepFile } from '../engine/platform/kept-files.ts';
 
 let loaded: typeof import('./http-server.ts') | undefined;
@@ -8,6 +9,6 @@ let loaded: typeof import('./http-server.ts') | undefined;
  */
 export async function loadHttpServer(): Promise<typeof import('./http-server.ts')> {
   keepFile('./page.html');
-  loaded ??= await import('./http-server.ts');
+  loaded ??= await import('./http-server.ts').catch(rethrowImportError);
   return loaded;
 }

@@ -124,6 +124,8 @@ test('whatever a host loads after its start is in memory by then', () => {
     [
       // This is optional.
       'broker-thread.cjs.map',
+      // This tells whether the others may be read.
+      'build-id.txt',
       // The threads of a handler need the user's module too.
       'job-thread.js',
       'piscina',

@@ -5,6 +5,7 @@ import type { ErrorCode } from '../../engine/common/errors.ts';
 import { packageVersion } from '../../engine/common/package-files.ts';
 import type { Processes, ProcessInfo } from '../../engine/common/status-types.ts';
 import type { Durability } from '../../engine/common/types.ts';
+import { requireSameBuild } from '../../engine/platform/deployment.ts';
 import { thisProgram } from '../../engine/platform/process-identity.ts';
 import type { ClusterNotification, TopicInfo } from '../../engine/shared/client-messages.ts';
 
@@ -65,6 +66,7 @@ export type HostMessage = HostResponse | { readonly notification: ProcessNotific
 let described: ProcessInfo | undefined;
 
 export function describeThisProcess(): ProcessInfo {
+  if (described === undefined) requireSameBuild();
   described ??= { ...thisProgram(), version: packageVersion() };
   return described;
 }

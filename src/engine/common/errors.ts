@@ -114,6 +114,7 @@ export const errorCodes = {
   HOST_UNAVAILABLE: { kafka: -1, retriable: true },
   ADDRESS_UNAVAILABLE: { kafka: -1, retriable: true },
   BUFFER_EXHAUSTED: { kafka: -1, retriable: true },
+  RESTART_REQUIRED: { kafka: -1, retriable: false },
 } as const;
 
 export type ErrorCode = keyof typeof errorCodes;

@@ -9,6 +9,12 @@ import { TidemarkError } from './errors.ts';
 const moduleLocation: string = import.meta.url ?? __filename;
 
 let loader: NodeJS.Require | undefined;
+try {
+  // Later, a removed installation would look like a bundle that never had one. The threads' scripts need no loader.
+  if (import.meta.url !== undefined) loader = newLoader();
+} catch {
+  // The first use reports this.
+}
 
 /** Loads a dependency, or a module of the package, from the installation. */
 export function packageModule(specifier: string): unknown {

@@ -4,6 +4,7 @@ import { readFileSync } from 'node:fs';
 import { type WorkerOptions, workerData } from 'node:worker_threads';
 import { useKernels } from '../../../native-free/kernels/index.ts';
 import { packageFile } from '../common/package-files.ts';
+import { requireSameBuild } from './deployment.ts';
 
 interface KeptFile {
   /** Where the file was, for stack traces, debuggers and coverage. */
@@ -32,6 +33,7 @@ const BOOTSTRAP = `{
 /** Returns a file of the package. Only the first call reads it. */
 export function keepFile(name: string): KeptFile {
   if (name in kept) return kept[name];
+  requireSameBuild();
   const path = packageFile(name);
   const content = readFileSync(path);
   const bytes = new Uint8Array(new SharedArrayBuffer(content.length));

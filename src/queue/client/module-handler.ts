@@ -1,6 +1,7 @@
 import type { Piscina } from 'piscina';
 import { messageOfThrown, TidemarkError } from '../../engine/common/errors.ts';
 import { packageFile, packageModule } from '../../engine/common/package-files.ts';
+import { requireSameBuild } from '../../engine/platform/deployment.ts';
 import { terminateSafely } from '../../engine/platform/thread-end.ts';
 import type { Job } from './job.ts';
 import { toError } from './job-errors.ts';
@@ -21,6 +22,7 @@ export class ModuleHandler {
   readonly #pool: Pool;
 
   constructor(module: URL, concurrency: number) {
+    requireSameBuild();
     // This does not use import(): a bundler would follow it, and the pool finds its own worker only in its
     // own package.
     const { Piscina } = packageModule('piscina') as typeof import('piscina');

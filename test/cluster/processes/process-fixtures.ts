@@ -4,7 +4,7 @@ import { once } from 'node:events';
 import { readdirSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
-import { TidemarkError } from '../../../src/engine/common/errors.ts';
+import { errorCodes, TidemarkError } from '../../../src/engine/common/errors.ts';
 import { statOf } from '../../../src/engine/platform/process-identity.ts';
 import { type ConnectToDirectoryOptions, connect, type DirectoryClient } from '../../../src/index.ts';
 import { withDirectory } from '../../engine/data-directory/directory-fixtures.ts';
@@ -34,6 +34,10 @@ const PROGRAM = `
     );
   }
   process.exit();`;
+
+function errorOf({ code, message }: TidemarkError): Error {
+  return code in errorCodes ? new TidemarkError(code, message) : new Error(`${code}: ${message}`);
+}
 
 class Peer {
   readonly #child: ChildProcess;
@@ -69,7 +73,7 @@ class Peer {
     this.#child.stdin?.write(`${JSON.stringify({ sequence, code })}\n`);
     return new Promise((resolve, reject) => {
       this.#responses.set(sequence, ({ value, error }) =>
-        error === undefined ? resolve(value as T) : reject(new TidemarkError(error.code, error.message)),
+        error === undefined ? resolve(value as T) : reject(errorOf(error)),
       );
     });
   }

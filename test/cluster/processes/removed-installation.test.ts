@@ -2,7 +2,7 @@
 // Processes whose installation is deleted while they run, as by `npm ci` or a deployment.
 // real threads
 
-import { cpSync, rmSync } from 'node:fs';
+import { cpSync, existsSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { test } from 'uvu';
@@ -11,14 +11,17 @@ import { consumerGroupHeartbeat, findCoordinator } from '../../../src/groups/pro
 import { assertRejected } from '../../engine/client/error-assertions.ts';
 import { freePorts, until } from '../../threads/fixtures.ts';
 import { WireClient } from '../../threads/wire-client.ts';
-import { testWithPosix } from '../../tools/platform.ts';
 import { type Sharing, withSharing } from './process-fixtures.ts';
+
+function install(release: string): void {
+  for (const path of ['package.json', 'dist/package'])
+    cpSync(new URL(`../../../../${path}`, import.meta.url), join(release, path), { recursive: true });
+}
 
 /** Starts a process from a copy of the package, runs `start` there, and deletes the copy. */
 async function uninstalled({ root, spawn }: Sharing, start: string) {
   const release = join(root, 'release');
-  for (const path of ['package.json', 'dist/package'])
-    cpSync(new URL(`../../../../${path}`, import.meta.url), join(release, path), { recursive: true });
+  install(release);
   const peer = spawn([], pathToFileURL(join(release, 'dist/package/index.js')));
   await peer.run(start);
   rmSync(release, { recursive: true });
@@ -89,17 +92,53 @@ test('a process takes over, serves the web console and runs the schedules', () =
     assert.match(await page.text(), /^<!doctype html>/);
   }));
 
-testWithPosix('deleting the working directory')(
-  'a broker that cannot start without a working directory says so',
-  () =>
+/** Installs a build that shares no lazily imported file with ours, and whose brokers would run as well. */
+function installOtherBuild(release: string): void {
+  install(release);
+  const directory = join(release, 'dist/package');
+  for (const name of readdirSync(directory)) if (name.startsWith('index-')) rmSync(join(directory, name));
+  writeFileSync(join(directory, 'build-id.txt'), 'another');
+}
+
+for (const [what, deploy] of [
+  ['removed', () => undefined],
+  ['replaced', installOtherBuild],
+] as const) {
+  test(`a first use after the installation was ${what} asks for a restart, until the same build is back`, () =>
     withSharing(async (sharing) => {
-      const release = JSON.stringify(join(sharing.root, 'release'));
+      const release = join(sharing.root, 'release');
+      const peer = await uninstalled(sharing, '');
+      const port = await freePorts(1);
+      const calls = [
+        `await (await openQueue('q', ${JSON.stringify({ dataDir: sharing.dataDir })})).close()`,
+        `globalThis.cluster = await Cluster.start({ brokers: 1, listen: { port: ${port} } })`,
+        `await (await connect({ brokers: ['127.0.0.1:${port}'], deliveryTimeoutMs: 20000 })).close()`,
+        `await (await Cluster.start({ http: { port: 0 } })).close(); await cluster.close()`,
+      ];
+      deploy(release);
+      for (const call of calls) await assertRejected(peer.run(call), 'RESTART_REQUIRED');
+      assert.not.ok(existsSync(sharing.dataDir));
+      install(release);
+      for (const call of calls) await peer.run(call);
+    }));
+
+  test(`a host asks for a restart for code that it has not loaded before the installation was ${what}`, () =>
+    withSharing(async (sharing) => {
       const host = await uninstalled(
         sharing,
-        `process.chdir(${release}); await (await Cluster.start()).close();`,
+        `globalThis.cluster = await Cluster.start({ durability: 'memory', listen: { port: 0 } });
+        // This reads the page, but not the code of the HTTP server.
+        const { createConsole } = await import(new URL('console.js', process.argv[1]));
+        await createConsole(cluster).fetch(new Request('http://localhost/'));`,
       );
-      await assertRejected(host.run('await Cluster.start()'), 'BROKER_FAILED', /working directory/);
-    }),
-);
+      deploy(join(sharing.root, 'release'));
+      for (const call of [
+        'await connect({ brokers: cluster.addresses })',
+        `await Cluster.start({ durability: 'memory', http: { port: 0 } })`,
+        `cluster.queue('q').process(new URL('data:text/javascript,export default () => 1'))`,
+      ])
+        await assertRejected(host.run(call), 'RESTART_REQUIRED');
+    }));
+}
 
 test.run();
