@@ -1,4 +1,3 @@
-import { resolve } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { checkBrokerIds, checkRacks, type Racks } from '../engine/client/argument-checks.ts';
 import {
@@ -32,6 +31,7 @@ import { ALL_BROKERS } from '../engine/core/metadata/records.ts';
 import type { DataDirectory } from '../engine/data-directory/data-directory.ts';
 import { realPath } from '../engine/data-directory/directory-layout.ts';
 import { readMetadata } from '../engine/data-directory/metadata-reader.ts';
+import { absolutePath } from '../engine/platform/deployment.ts';
 import type { MaintenanceSettings } from '../engine/shared/control-messages.ts';
 import {
   checkListen,
@@ -151,7 +151,7 @@ export function directoryPath(value: unknown, what = 'dataDir', links = dataDirL
     throw argumentError(`${what} must be the path of a directory, or its URL`, value);
   if (path.includes('\0'))
     throw new TidemarkError('INVALID_ARGUMENT', `${what} must not contain a NUL byte.`);
-  const real = realPath(resolve(path), links);
+  const real = realPath(absolutePath(path), links);
   requireOutsideNextOutput(what, real);
   return real;
 }

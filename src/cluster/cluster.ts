@@ -42,6 +42,11 @@ import type { ClusterEnvironment } from '../engine/coordinator/environment.ts';
 import { processEnvironment } from '../engine/coordinator/process-environment.ts';
 import { type DataDirectory, openDataDirectory } from '../engine/data-directory/data-directory.ts';
 import { attachSession, openLocalSession } from '../engine/open-session.ts';
+import {
+  hasWorkingDirectory,
+  NO_WORKING_DIRECTORY,
+  requireWorkingDirectory,
+} from '../engine/platform/deployment.ts';
 import { watchThreads } from '../engine/platform/thread-end.ts';
 import { keepProcessAlive, withTimeout } from '../engine/platform/timers.ts';
 import type { AdminRequest } from '../engine/shared/admin-requests.ts';
@@ -55,7 +60,8 @@ import type { ConsumerOptions } from '../groups/client/consumer-options.ts';
 import { checkAdvertise, type ListenSettings } from '../kafka/main/listen-options.ts';
 import { Listeners } from '../kafka/main/listeners.ts';
 import type { ClusterEvents } from '../monitor/changes.ts';
-import { type Health, type HealthOptions, outagesOf, type ProblemsOptions } from '../monitor/health.ts';
+import { logWarning } from '../monitor/event-log.ts';
+import { type Health, type HealthOptions, healthOf, outagesOf, type ProblemsOptions } from '../monitor/health.ts';
 import { Monitor, type MonitorOptions } from '../monitor/monitor.ts';
 import { statusOf, storageOf } from '../monitor/status.ts';
 import type { TrafficMeter } from '../monitor/traffic-meter.ts';
@@ -209,6 +215,17 @@ export class Cluster extends EventEmitter<ClusterEvents> {
     const hosted = cluster;
     const calls = hosted.#clientCalls();
     hosted.#processes.serve(hosted.#coordinator, calls);
+    hosted.#coordinator.addListener({
+      brokerStarted: () => undefined,
+      // Without a broker and without a way to start one, this process would only keep others from taking over.
+      brokerEnded() {
+        if (hosted.#closing || healthOf(hosted.#coordinator, true).live.ok || hasWorkingDirectory()) return;
+        const message = `This process has closed ${directory.path}, where no broker runs. ${NO_WORKING_DIRECTORY}`;
+        logWarning(options.monitoring.logger, message);
+        void session.close('client', new TidemarkError('RESTART_REQUIRED', message));
+        hosted.close({ timeoutMs: 0 }).catch(() => undefined);
+      },
+    });
     return {
       topics: hosted.#coordinator.topics,
       get processes() {
@@ -220,6 +237,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
   }
 
   static async #open(options: CheckedOptions, openDirectory: () => Promise<DataDirectory>): Promise<Cluster> {
+    requireWorkingDirectory();
     keepThreadCode();
     const environment = processEnvironment('./broker-thread.cjs', options.isRef);
     const start = (): Promise<Cluster> => Cluster.startIn(environment, options, openDirectory);

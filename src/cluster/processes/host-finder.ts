@@ -33,6 +33,7 @@ import {
   readLock,
 } from '../../engine/data-directory/lock-holder.ts';
 import { systemClock } from '../../engine/platform/clock.ts';
+import { requireWorkingDirectory } from '../../engine/platform/deployment.ts';
 import { findKernels } from '../../engine/platform/kept-files.ts';
 import { newUuid } from '../../engine/platform/random.ts';
 import { pause, withTimeout } from '../../engine/platform/timers.ts';
@@ -315,6 +316,8 @@ export class HostFinder implements ClientMetadata {
   }
 
   async #takeOver(isFirst: boolean): Promise<TidemarkError | undefined> {
+    // A process that cannot start brokers leaves the lock to those that can.
+    requireWorkingDirectory();
     const options = this.#optionsToHost(isFirst);
     try {
       await this.#startCluster(options, isFirst).catch(async (error) => {

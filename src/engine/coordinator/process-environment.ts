@@ -4,6 +4,7 @@ import { isMainThread, MessageChannel, type MessagePort, Worker } from 'node:wor
 import { closeBell, reopenBell } from '../../../native-free/sharedarraybuffer-utils/index.ts';
 import { REQUEST_CHANNEL_BYTES, RESPONSE_CHANNEL_BYTES, TAIL_RING_BYTES } from '../common/limits.ts';
 import { packageFile } from '../common/package-files.ts';
+import { explainThreadError } from '../platform/deployment.ts';
 import { openFilesPerBroker } from '../platform/descriptors.ts';
 import { diskSpaceOf } from '../platform/disk-space.ts';
 import { findKernels, keptThread } from '../platform/kept-files.ts';
@@ -76,9 +77,7 @@ class BrokerWorker extends Worker {
     });
     // These listeners run before those of the coordinator.
     this.on('error', (error: NodeJS.ErrnoException) => {
-      if (error?.syscall === 'uv_cwd')
-        error.message =
-          'Node.js starts no thread, because the working directory was deleted. Restart the process';
+      explainThreadError(error);
       // In Node.js 24, the stack of a thread's error cannot be assigned.
       if (typeof error?.stack === 'string')
         Reflect.defineProperty(error, 'stack', { value: withSourceLocations(error.stack) });

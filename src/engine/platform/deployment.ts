@@ -1,5 +1,6 @@
 // What a deployment can take from a running process, so that only a restart helps.
-import { readFileSync } from 'node:fs';
+import { readFileSync, realpathSync } from 'node:fs';
+import { resolve } from 'node:path';
 import { TidemarkError } from '../common/errors.ts';
 import { packageFile } from '../common/package-files.ts';
 
@@ -24,4 +25,37 @@ export function requireSameBuild(): void {
 export function rethrowImportError(error: unknown): never {
   requireSameBuild();
   throw error;
+}
+
+export const NO_WORKING_DIRECTORY =
+  'Node.js starts no thread, because the working directory was deleted. Restart the process.';
+
+export function hasWorkingDirectory(): boolean {
+  try {
+    // process.cwd() may return a cached path, at which there may be a new directory.
+    realpathSync.native('.');
+    return true;
+  } catch (error) {
+    return (error as NodeJS.ErrnoException).code !== 'ENOENT';
+  }
+}
+
+/** Every kind of Worker calls process.cwd() before its first line of code, in Node.js 20 to 26. */
+export function requireWorkingDirectory(): void {
+  if (!hasWorkingDirectory()) throw new TidemarkError('RESTART_REQUIRED', NO_WORKING_DIRECTORY);
+}
+
+/** A cached working directory is good enough here: the path may be that of a directory which is open already. */
+export function absolutePath(path: string): string {
+  try {
+    return resolve(path);
+  } catch (error) {
+    requireWorkingDirectory();
+    throw error;
+  }
+}
+
+/** Rewrites the error of a thread that could not start without a working directory. */
+export function explainThreadError(error: NodeJS.ErrnoException): void {
+  if (error?.syscall === 'uv_cwd') error.message = NO_WORKING_DIRECTORY;
 }

@@ -3,6 +3,7 @@ import { MessageChannel, Worker, type WorkerOptions } from 'node:worker_threads'
 import type { Piscina } from 'piscina';
 import { TidemarkError } from '../common/errors.ts';
 import { systemClock } from '../platform/clock.ts';
+import { explainThreadError } from '../platform/deployment.ts';
 import { keptThread, runKept } from '../platform/kept-files.ts';
 import { profileFlags } from '../platform/profile-flags.ts';
 import { terminateSafely } from '../platform/thread-end.ts';
@@ -192,6 +193,7 @@ export class Background {
     if (this.#current !== pool) return;
     this.#current = undefined;
     this.#pool = undefined;
+    explainThreadError(cause);
     const error = new Error(`A thread for background work has failed: ${cause.message}`, { cause });
     for (const { fail } of this.#running) fail(error);
     void terminateSafely(() => pool.destroy());

@@ -1,7 +1,7 @@
 import type { Piscina } from 'piscina';
 import { messageOfThrown, TidemarkError } from '../../engine/common/errors.ts';
 import { packageFile, packageModule } from '../../engine/common/package-files.ts';
-import { requireSameBuild } from '../../engine/platform/deployment.ts';
+import { requireSameBuild, requireWorkingDirectory } from '../../engine/platform/deployment.ts';
 import { terminateSafely } from '../../engine/platform/thread-end.ts';
 import type { Job } from './job.ts';
 import { toError } from './job-errors.ts';
@@ -23,6 +23,7 @@ export class ModuleHandler {
 
   constructor(module: URL, concurrency: number) {
     requireSameBuild();
+    requireWorkingDirectory();
     // This does not use import(): a bundler would follow it, and the pool finds its own worker only in its
     // own package.
     const { Piscina } = packageModule('piscina') as typeof import('piscina');
