@@ -4,6 +4,7 @@ import fs from 'node:fs';
 import { Worker } from 'node:worker_threads';
 import { MAX_CONCURRENT_SYNCS } from '../common/limits.ts';
 import { systemClock } from './clock.ts';
+import { requireWorkingDirectory } from './deployment.ts';
 import { isAddressSpaceLimited, requireAddressSpace } from './process-limits.ts';
 
 /** The calls, as node:fs names them. */
@@ -141,6 +142,7 @@ function startThread(): void {
   let thread: Worker;
   try {
     requireAddressSpace(1);
+    requireWorkingDirectory();
     thread = new Worker(SCRIPT, {
       name: 'tidemark I/O',
       eval: true,
