@@ -178,7 +178,7 @@ export class Broker implements BrokerServices {
       data.network,
     );
     for (const addresses of data.brokers) if (addresses.id !== id) peers.add(addresses);
-    const ring = new TailRing(context, own, () => peers.ringFollowers());
+    const ring = new TailRing(context, own, () => peers.wakeFollowers());
     const appends = new CallbackAppends(this);
     const commits = new Commits(context, table, peers, (client) =>
       client === appends.client ? appends : this.#connections.get(client),

@@ -97,7 +97,7 @@ export class Commits {
       else replica.uncommitted = false;
     }
     this.#uncommitted = remaining;
-    if (hasRisen) this.#peers.ringReaders();
+    if (hasRisen) this.#peers.wakeReaders();
     if (this.#transfers.length > 0) this.#completeTransfers();
     return true;
   }

@@ -22,7 +22,7 @@ interface Rejoin {
   readonly deadlineMs: number;
 }
 
-/** Another broker, with the shared memory to read and the bell to ring. */
+/** Another broker, with the shared memory to read and the bell that wakes it. */
 interface Peer {
   readonly addresses: BrokerAddresses;
   readonly table: ReadonlyPartitionTable;
@@ -158,7 +158,7 @@ export class Peers {
     if (peer === undefined) return;
     peer.hasUnreportedProgress = false;
     this.#progress.advance(leader, peer.tail.cursor);
-    if (peer.isLinked) ringBell(this.#context.arena.int32, peer.addresses.bell / 4);
+    this.#wake(peer);
   }
 
   /**
@@ -291,7 +291,7 @@ export class Peers {
    */
   rejoinRing(leader: number, position: number): void {
     this.#byId.get(leader)?.tail.rejoinAt(position);
-    // The frames from there on have to be read again, and the leader will not ring the bell for them a second time.
+    // The frames from there on have to be read again, and the leader will not wake this broker for them a second time.
     this.#context.wake();
   }
 
@@ -324,9 +324,8 @@ export class Peers {
   }
 
   /** Wakes the brokers that follow partitions led here. For a broker that is awake this costs one atomic load. */
-  ringFollowers(): void {
-    for (const { isFollower, isLinked, addresses } of this.#all)
-      if (isFollower && isLinked) ringBell(this.#context.arena.int32, addresses.bell / 4);
+  wakeFollowers(): void {
+    for (const peer of this.#all) if (peer.isFollower) this.#wake(peer);
   }
 
   /** As a follower: adopts the HWM that the leader has published. */
@@ -353,10 +352,13 @@ export class Peers {
   }
 
   /** Wakes the followers that have waiting reads, after an HWM has risen. */
-  ringReaders(): void {
-    const { id, arena } = this.#context;
-    for (const { isFollower, isLinked, progress, addresses } of this.#all)
-      if (isFollower && isLinked && progress.hasReaders(id)) ringBell(arena.int32, addresses.bell / 4);
+  wakeReaders(): void {
+    const { id } = this.#context;
+    for (const peer of this.#all) if (peer.isFollower && peer.progress.hasReaders(id)) this.#wake(peer);
+  }
+
+  #wake({ isLinked, addresses }: Peer): void {
+    if (isLinked) ringBell(this.#context.arena.int32, addresses.bell / 4);
   }
 
   #relink(): void {
@@ -371,7 +373,7 @@ export class Peers {
 /**
  * Reads that wait at followers for their leaders to commit. A leader does not normally notify its followers
  * that an HWM has risen. So a follower with waiting reads sets a flag next to its progress, and a leader
- * whose HWM has risen rings the followers whose flag is set. The follower sets the flag before it checks the
+ * whose HWM has risen wakes the followers whose flag is set. The follower sets the flag before it checks the
  * HWM a last time, and the leader stores the HWM before it checks the flag. So at least one of them sees the
  * other's write, and no wake-up is lost.
  */

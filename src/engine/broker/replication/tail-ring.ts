@@ -86,7 +86,7 @@ export class TailRing {
   readonly #kernels: Kernels;
   readonly #clock: Clock;
   readonly #writer: RingWriter;
-  readonly #ringBells: () => void;
+  readonly #wakeFollowers: () => void;
   /** How many unwritten bytes the ring may hold before this broker's own logs must write them. */
   readonly #maxStagedBytes: number;
   /** The address of the frame that holds the staged batch. */
@@ -95,15 +95,15 @@ export class TailRing {
   #large: Uint8Array | undefined;
   /** Ring position of the first frame that this broker's own logs may not have written yet, or -1. */
   #unwrittenFrom = -1;
-  /** Bytes published since the followers' bells were last rung. */
+  /** Bytes published since the followers were last woken. */
   #unrungBytes = 0;
 
   constructor(
     { arena, kernels, clock }: BrokerContext,
     { ring, ringCapacity }: BrokerAddresses,
-    ringBells: () => void,
+    wakeFollowers: () => void,
   ) {
-    this.#ringBells = ringBells;
+    this.#wakeFollowers = wakeFollowers;
     this.#arena = arena;
     this.#kernels = kernels;
     this.#clock = clock;
@@ -186,7 +186,7 @@ export class TailRing {
   wakeFollowers(): void {
     if (this.#unrungBytes === 0) return;
     this.#unrungBytes = 0;
-    this.#ringBells();
+    this.#wakeFollowers();
   }
 
   #publishFrame(replica: Replica, length: number, appendedAtMs: number): void {
