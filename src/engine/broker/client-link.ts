@@ -63,7 +63,16 @@ export class ClientLink implements ClientConnection, FetchClient {
     this.#requests = pipe.reader;
     this.#responses = pipe.writer;
     const { bytes } = pipe.incoming;
-    this.#batch = { partitionId: 0, epoch: 0, acks: 0, timeoutMs: 0, bytes, at: 0, length: 0 };
+    this.#batch = {
+      origin: 'local',
+      partitionId: 0,
+      epoch: 0,
+      acks: 0,
+      timeoutMs: 0,
+      bytes,
+      at: 0,
+      length: 0,
+    };
   }
 
   hasWork(): boolean {

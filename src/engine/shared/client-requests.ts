@@ -12,16 +12,21 @@ export interface ProduceRequest {
   timeoutMs: number;
 }
 
+/**
+ * A local producer uses a broker's channels, and shares its codec. A remote one may be any client, so its records
+ * are validated; `decompressed` counts what that has cost so far for all batches of its request.
+ */
+type BatchOrigin =
+  | { readonly origin: 'local'; readonly decompressed?: never }
+  | { readonly origin: 'remote'; readonly decompressed: { bytes: number } };
+
+export type InboundBatch = ReceivedBatch & BatchOrigin;
+
 /** A batch that has arrived at a broker, and its location in memory. */
-export interface InboundBatch extends ProduceRequest {
+interface ReceivedBatch extends ProduceRequest {
   bytes: Uint8Array;
   at: number;
   length: number;
-  /**
-   * How many bytes were decompressed so far to validate this request's batches. Undefined for producers in
-   * this process, whose records need no validation.
-   */
-  decompressed?: { bytes: number } | undefined;
   /** The result of checkRecords(), if the caller has run it. */
   withoutKey?: number | undefined;
 }

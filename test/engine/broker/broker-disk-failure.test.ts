@@ -20,7 +20,16 @@ function rejectionsOf(brokers: Brokers, brokerId: number, partitionId: number): 
   const broker = brokers.get(brokerId);
   const connection = new TestConnection();
   const bytes = encodeBatch([{ value: null }]);
-  const batch = { partitionId, epoch: ANY_EPOCH, acks: -1, timeoutMs: 0, bytes, at: 0, length: bytes.length };
+  const batch = {
+    origin: 'local',
+    partitionId,
+    epoch: ANY_EPOCH,
+    acks: -1,
+    timeoutMs: 0,
+    bytes,
+    at: 0,
+    length: bytes.length,
+  } as const;
   handleProduce(broker, connection, 1, batch);
   const errors: string[] = connection.responses.map(({ error }) => error);
   const isolation = 'read_committed' as const;
@@ -94,6 +103,7 @@ test('a disk that fails while a batch is staged leaves no request without a resp
     // The logs have to write before a quarter of the ring is staged.
     const bytes = encodeBatch([{ value: new Uint8Array(5_000) }]);
     const batch = {
+      origin: 'local' as const,
       partitionId,
       epoch: ANY_EPOCH,
       acks: 1,

@@ -71,7 +71,16 @@ test('a produce request and its response arrive as they were sent', () => {
   );
   fc.assert(
     fc.property(sent, batch, (request, bytes) => {
-      const into = { partitionId: 0, epoch: 0, acks: 0, timeoutMs: 0, bytes, at: 0, length: 0 };
+      const into = {
+        origin: 'local' as const,
+        partitionId: 0,
+        epoch: 0,
+        acks: 0,
+        timeoutMs: 0,
+        bytes,
+        at: 0,
+        length: 0,
+      };
       const length = PRODUCE_HEADER_BYTES + bytes.length;
       travel(
         length,
@@ -80,7 +89,7 @@ test('a produce request and its response arrive as they were sent', () => {
         () => decodeProduce(arena, frame, length, into),
       );
       const { bytes: memory, at, length: batchLength, ...header } = into;
-      assert.equal(header, request);
+      assert.equal(header, { ...request, origin: 'local' });
       assert.equal(Uint8Array.from(memory.subarray(at, at + batchLength)), bytes);
     }),
   );

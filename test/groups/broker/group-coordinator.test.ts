@@ -201,7 +201,13 @@ test('records that no coordinator has written do not keep groups from being load
   withCoordinators(async (coordinators) => {
     const { brokers, partition } = coordinators;
     const bytes = encodeBatch([{ key: Buffer.of(0, 1, 9), value: Buffer.of(0) }, { key: Buffer.of(1) }]);
-    const batch = { partitionId: partition, epoch: EPOCH, acks: 1, timeoutMs: 1_000 };
+    const batch = {
+      origin: 'local',
+      partitionId: partition,
+      epoch: EPOCH,
+      acks: 1,
+      timeoutMs: 1_000,
+    } as const;
     produce(brokers.get(1), new TestConnection(), 1, { ...batch, bytes, at: 0, length: bytes.length });
     await brokers.settle();
     assert.is(brokers.replica(1, partition).hwm, 2);

@@ -82,7 +82,7 @@ function validateBatch(broker: LogServices, replica: Replica | undefined, batch:
   try {
     const result = validateSequence(replica.log.producers, batch);
     // Acknowledging another client's batch as a duplicate would lose its records.
-    const isForeign = result === 'DUPLICATE_SEQUENCE_NUMBER' && !matchesOriginal(replica, batch);
+    const isForeign = result === 'DUPLICATE_SEQUENCE_NUMBER' && differsFromOriginal(replica, batch);
     return isForeign ? 'OUT_OF_ORDER_SEQUENCE_NUMBER' : result;
   } catch (cause) {
     // The log may have had to load its producer state from disk.
@@ -100,7 +100,7 @@ function stageBatch(broker: LogServices, replica: Replica, { bytes, at, length }
  * Checks that the batch is the next one of its idempotent producer. This must be the last check: an accepted
  * batch is appended at once, and the producer's next batch is compared with it.
  */
-function validateSequence(producers: KnownProducers, { bytes, at, decompressed }: InboundBatch): ErrorCode {
+function validateSequence(producers: KnownProducers, { bytes, at, origin }: InboundBatch): ErrorCode {
   switch (producers.checkSequence(bytes, at)) {
     case 'next':
       return 'NONE';
@@ -111,24 +111,25 @@ function validateSequence(producers: KnownProducers, { bytes, at, decompressed }
     case 'stale epoch':
       return 'INVALID_PRODUCER_EPOCH';
     case 'unknown producer':
-      // Producers in this process pipeline their first batches, which must stay in order. Kafka's producers
+      // Local producers pipeline their first batches, which must stay in order. Kafka's producers
       // keep their sequence even if the topic was recreated, and would never get past an error.
-      return decompressed === undefined ? 'UNKNOWN_PRODUCER_ID' : 'NONE';
+      return origin === 'local' ? 'UNKNOWN_PRODUCER_ID' : 'NONE';
     case 'outside transaction':
       return 'INVALID_TXN_STATE';
   }
 }
 
 /**
- * Whether the log really has the records of this batch. Producer ids are not secret, so another client may
- * have used the same id and sequence. Some clients re-encode a batch with new timestamps before they retry
- * it.
+ * Whether the log is known to have other records under this batch's producer id and sequence. Producer ids are not
+ * secret, so another client may have used them. Headers and timestamps do not count, because some clients re-encode
+ * a batch before they retry it.
  */
-function matchesOriginal({ log }: Replica, { bytes, at, length, decompressed }: InboundBatch): boolean {
+function differsFromOriginal({ log }: Replica, batch: InboundBatch): boolean {
+  const { bytes, at, length } = batch;
   const { baseOffset } = log.producers.findDuplicate(bytes, at) as ProducedBatch;
   const original = baseOffset < log.logStart ? undefined : log.read(baseOffset, 1, log.written);
   // Without the original, the batches cannot be compared. Compaction may have removed some of its records.
-  if (original === undefined || readBaseOffset(original.bytes, original.from) !== baseOffset) return true;
+  if (original === undefined || readBaseOffset(original.bytes, original.from) !== baseOffset) return false;
   const stored = {
     bytes: original.bytes,
     at: original.from,
@@ -136,12 +137,12 @@ function matchesOriginal({ log }: Replica, { bytes, at, length, decompressed }: 
   };
   const sent = { bytes, at, end: at + length };
   const count = readRecordCount(bytes, at);
-  if (readRecordCount(stored.bytes, stored.at) !== count || haveSameRecordBytes(stored, sent)) return true;
+  if (readRecordCount(stored.bytes, stored.at) !== count || haveSameRecordBytes(stored, sent)) return false;
   // Comparing very many records would take too long.
-  if (count > MAX_COMPARED_RECORDS) return true;
-  if (decompressed !== undefined) decompressed.bytes += 2 * MAX_COMPARED_BYTES;
+  if (count > MAX_COMPARED_RECORDS) return false;
+  if (batch.origin === 'remote') batch.decompressed.bytes += 2 * MAX_COMPARED_BYTES;
   const [one, other] = [hashRecords(stored), hashRecords(sent)];
-  return one === undefined || other === undefined || one === other;
+  return one !== undefined && other !== undefined && one !== other;
 }
 
 interface BatchSlice {
@@ -202,17 +203,17 @@ function errorCodeOf(broker: LogServices, fault: BatchFault, { bytes, at, length
 
 /**
  * Checks that the records can be decoded, because an undecodable batch would block consumers and compaction.
- * Producers in this process share their codec with the broker, so their batches are checked only in compacted
+ * Local producers share their codec with the broker, so their batches are checked only in compacted
  * topics, where each record needs a key.
  */
 function validateRecords({ config }: Replica, batch: InboundBatch): ErrorCode {
-  const { bytes, at, decompressed } = batch;
+  const { bytes, at, origin, decompressed } = batch;
   const needsKeys = isCompacted(config);
-  if (decompressed === undefined && !needsKeys) return 'NONE';
+  if (origin === 'local' && !needsKeys) return 'NONE';
   const codec = codecOf(readAttributes(bytes, at));
   if (codec === CODECS.zstd && needsKeys) return 'UNSUPPORTED_COMPRESSION_TYPE';
   // This request has used up its decompression budget. The producer retries in another request.
-  const isOverBudget = decompressed !== undefined && decompressed.bytes >= MAX_DECOMPRESSED_BYTES;
+  const isOverBudget = origin === 'remote' && decompressed.bytes >= MAX_DECOMPRESSED_BYTES;
   if (codec !== CODECS.none && batch.withoutKey === undefined && isOverBudget) return 'REQUEST_TIMED_OUT';
   try {
     const withoutKey = batch.withoutKey ?? checkRecords(bytes, at, decompressed);

@@ -161,9 +161,10 @@ class PartitionBatch implements RequestBatch {
       bytes,
       at: 0,
       length: bytes.length,
+      origin: 'remote',
       decompressed: context.decompressed,
       withoutKey,
-    };
+    } as const;
     context.broker.produce(append, (error, baseOffset) => {
       if (error !== 'NONE') explain(context, this.response, error, this.#id, bytes);
       this.#finish(error, baseOffset);

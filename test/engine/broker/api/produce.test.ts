@@ -29,7 +29,7 @@ interface Case {
   readonly acks?: number;
   readonly batch?: Uint8Array;
   readonly length?: number;
-  /** From another process. */
+  /** Set for a remote producer. */
   readonly decompressed?: { bytes: number };
 }
 
@@ -42,8 +42,11 @@ function send(options: Case): { host: TestHost; connection: TestConnection } {
   const connection = new TestConnection();
   const bytes = new Uint8Array(new SharedArrayBuffer(AT + batch.length + 64));
   bytes.set(batch, AT);
-  const request = { partitionId: 0, epoch, acks, timeoutMs: 1_000, bytes, at: AT, length, decompressed };
-  produce(host, connection, CORRELATION, request);
+  const request = { partitionId: 0, epoch, acks, timeoutMs: 1_000, bytes, at: AT, length };
+  const origin = decompressed
+    ? ({ origin: 'remote', decompressed } as const)
+    : ({ origin: 'local' } as const);
+  produce(host, connection, CORRELATION, { ...request, ...origin });
   return { host, connection };
 }
 

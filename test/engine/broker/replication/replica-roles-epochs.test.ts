@@ -51,7 +51,7 @@ test('a leader that transfers leadership takes no more records, and is done when
     const send = (correlation: number): void => {
       const bytes = encodeBatch([{ value: Buffer.from('late') }]);
       const batch = { partitionId: partition, acks: 1, timeoutMs: 1_000, bytes, at: 0, length: bytes.length };
-      produce(leader, new TestConnection(7), correlation, { ...batch, epoch: FIRST });
+      produce(leader, new TestConnection(7), correlation, { ...batch, origin: 'local', epoch: FIRST });
     };
     brokers.append(partition, 5);
     const next = infoOf(brokers, partition, { leader: 2, epoch: FIRST + 1 });

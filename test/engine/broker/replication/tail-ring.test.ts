@@ -28,6 +28,7 @@ test('a batch from outside of the shared memory is published like one from withi
     const connection = new TestConnection();
     const send = (bytes: Uint8Array, at: number, length: number): void =>
       produce(leader, connection, at, {
+        origin: 'local',
         partitionId,
         epoch: ANY_EPOCH,
         acks: 1,
