@@ -1,6 +1,7 @@
 // `npm ci` and deployments remove or replace the installation under a running process. So the files that it may need later
 // are read once and kept in shared memory, and the threads of brokers and of the pool run from there.
 import { readFileSync } from 'node:fs';
+import { dirname } from 'node:path';
 import { type WorkerOptions, workerData } from 'node:worker_threads';
 import { useKernels } from '../../../native-free/kernels/index.ts';
 import { packageFile } from '../common/package-files.ts';
@@ -12,22 +13,37 @@ interface KeptFile {
   readonly bytes: Uint8Array;
 }
 
-/** What loaders and transpilers use to run a CommonJS module from a string. */
-interface CompilableModule extends NodeJS.Module {
-  _compile(text: string, path: string): void;
-}
-
 /** The files by their names, such as './kernels.wasm'. A thread starts with those of its parent. */
 const kept: Record<string, KeptFile> = workerData?.tidemarkFiles ?? {};
 let kernels: WebAssembly.Module | undefined;
 
-/** The first code of a thread: runKept(), with the compile cache of its parent. */
+/** What a CommonJS script finds in its scope. */
+const SCOPE = ['exports', 'require', 'module', '__filename', '__dirname'];
+
+/**
+ * The first code of a thread. Only Node's module loader uses the compile cache, so if the parent has one, hooks hand
+ * the script to that loader. Otherwise it runs as in runKept().
+ */
 const BOOTSTRAP = `{
   const { tidemarkFiles, keptScript, compileCache } = require('node:worker_threads').workerData;
   const { path, bytes } = tidemarkFiles[keptScript];
-  const Module = require('node:module');
-  if (compileCache !== undefined) Module.enableCompileCache(compileCache);
-  new Module(path)._compile(Buffer.from(bytes.buffer).toString(), path);
+  const source = Buffer.from(bytes.buffer).toString();
+  const { createRequire, enableCompileCache, registerHooks } = require('node:module');
+  if (compileCache === undefined || registerHooks === undefined) {
+    const run = require('node:vm').compileFunction(source, ${JSON.stringify(SCOPE)}, { filename: path });
+    run({}, createRequire(path), {}, path, require('node:path').dirname(path));
+  } else {
+    enableCompileCache(compileCache);
+    const url = require('node:url').pathToFileURL(path).href;
+    const hooks = registerHooks({
+      resolve: () => ({ url, shortCircuit: true }),
+      load() {
+        hooks.deregister();
+        return { format: 'commonjs', source, shortCircuit: true };
+      },
+    });
+    createRequire(path)(path);
+  }
 }`;
 
 /** Returns a file of the package. Only the first call reads it. */
@@ -46,14 +62,22 @@ export function keptText(name: string): string {
   return Buffer.from(keepFile(name).bytes.buffer).toString();
 }
 
-/** Runs a CommonJS script of the package, and returns its exports. Its require() prefers `modules`. */
+/**
+ * Runs a CommonJS script of the package, and returns its exports. Its require() prefers `modules`. It cannot import(),
+ * which would wait for libuv's thread pool.
+ */
 export function runKept(name: string, modules: Readonly<Record<string, unknown>> = {}): unknown {
-  const { Module } = process.getBuiltinModule('node:module');
   const { path } = keepFile(name);
-  const script = new Module(path) as CompilableModule;
-  const load = script.require.bind(script);
-  script.require = (specifier) => modules[specifier] ?? load(specifier);
-  script._compile(keptText(name), path);
+  const load = process.getBuiltinModule('node:module').createRequire(path);
+  const run = process.getBuiltinModule('node:vm').compileFunction(keptText(name), SCOPE, { filename: path });
+  const script = { exports: {} };
+  run(
+    script.exports,
+    (specifier: string) => modules[specifier] ?? load(specifier),
+    script,
+    path,
+    dirname(path),
+  );
   return script.exports;
 }
 

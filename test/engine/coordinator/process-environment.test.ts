@@ -94,7 +94,7 @@ test('the threads of a start that fails end without running a broker', () =>
     await until('the thread has ended', () => threads[0].threadId === -1);
   }));
 
-testUnless('enableCompileCache' in Module ? undefined : 'this Node.js has no compile cache')(
+testUnless('registerHooks' in Module ? undefined : 'this Node.js has no compile cache for brokers')(
   'brokers use the compile cache that the application has enabled',
   () =>
     withDirectory(async (cache) => {

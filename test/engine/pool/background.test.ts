@@ -1,5 +1,7 @@
 // real threads
-import { mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
+import { execFileSync } from 'node:child_process';
+import { closeSync, mkdtempSync, openSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
+import { open, stat } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
@@ -9,8 +11,9 @@ import { swapIn } from '../../../src/engine/log/compaction/compaction-swap.ts';
 import { DiskError } from '../../../src/engine/log/files/disk.ts';
 import { LOG_SUFFIX, segmentFile } from '../../../src/engine/log/files/file-names.ts';
 import { scanSegment } from '../../../src/engine/log/segments/segment-scan.ts';
-import { yieldToEventLoop } from '../../../src/engine/platform/clock.ts';
+import { systemClock, yieldToEventLoop } from '../../../src/engine/platform/clock.ts';
 import { FileDisk } from '../../../src/engine/platform/file-disk.ts';
+import { withTimeout } from '../../../src/engine/platform/timers.ts';
 import { Background } from '../../../src/engine/pool/background.ts';
 import {
   BackgroundClient,
@@ -18,6 +21,7 @@ import {
   type ScrubRequest,
   type TaskReply,
 } from '../../../src/engine/pool/background-client.ts';
+import { testWithPosix } from '../../tools/platform.ts';
 import {
   batchOf,
   checkIndexes,
@@ -88,6 +92,29 @@ test('a scan in the pool has the same result as one in this thread', () =>
       { ...here, offsets: [...here.offsets], times: [...here.times] },
     );
   }));
+
+testWithPosix('mkfifo')('a thread starts and runs a task while all threads of libuv are blocked', () =>
+  withLog(async (setup) => {
+    const fifo = join(setup.root, 'fifo');
+    execFileSync('mkfifo', [fifo]);
+    // Opening a FIFO for reading blocks until it has a writer.
+    const readers = Array.from({ length: Number(process.env.UV_THREADPOOL_SIZE ?? 4) }, () =>
+      open(fifo, 'r'),
+    );
+    let isBlocked = true;
+    const probe = stat(fifo).then(() => (isBlocked = false));
+    try {
+      const scrub = setup.background.run(scrubbing(setup, 1 << 30));
+      assert.is(await withTimeout(systemClock, scrub, 20_000, () => new Error('The task waits.')), undefined);
+      assert.ok(isBlocked);
+    } finally {
+      const writer = openSync(fifo, 'r+');
+      for (const reader of await Promise.all(readers)) await reader.close();
+      closeSync(writer);
+      await probe;
+    }
+  }),
+);
 
 test('a scrub keeps to its rate', () =>
   withLog(async (setup) => {
@@ -173,7 +200,8 @@ test('if threads die or cannot start, all tasks are rejected, and the next ones 
   try {
     for (const [file, cause] of [
       ['dying.mjs', /code: 7/],
-      ['missing.mjs', /missing\.mjs/],
+      // Piscina then tries import(), which a thread of the pool does not have.
+      ['missing.mjs', /dynamic import/],
     ] as const) {
       const background = new Background(pathToFileURL(join(root, file)));
       for (let round = 0; round < 2; round++) {
