@@ -101,7 +101,6 @@ export function readingInto(
   const owner = accepted as { _handle?: { useUserBuffer?: unknown } | null };
   const handle = owner._handle;
   if (typeof handle?.useUserBuffer !== 'function') return accepted.resume();
-  owner._handle = null;
   const { Socket } = process.getBuiltinModule('node:net');
   let socket: Socket | undefined;
   const onread = {
@@ -110,6 +109,9 @@ export function readingInto(
   };
   const options = { handle, readable: true, writable: true, onread };
   socket = new Socket(options as SocketConstructorOpts);
+  // A constructor that ignores the option `handle` leaves the socket unconnected.
+  if (socket.pending) return accepted.resume();
+  owner._handle = null;
   // The server's connection count tracks the accepted socket.
   socket.once('close', () => accepted.destroy());
   return socket;

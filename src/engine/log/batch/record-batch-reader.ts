@@ -57,15 +57,20 @@ const SLAB_BYTES = 32 << 10;
 const WORD_BYTES = 8;
 const noHeaders: readonly DecodedHeader[] = Object.freeze([]);
 const noText = Buffer.alloc(0);
+const species = Reflect.get(Buffer, Symbol.species);
 /**
  * The class behind every Buffer. Its constructor is as fast as that of a Uint8Array, while Buffer.from and
- * subarray take up to twice as long.
+ * subarray take up to twice as long. Without it, the species is Buffer itself, whose constructor is deprecated.
  */
-export const BufferView = (Buffer as unknown as Record<symbol, unknown>)[Symbol.species] as new (
+export const BufferView = (species === Buffer ? bufferFrom : species) as new (
   memory: ArrayBufferLike,
   from: number,
   size: number,
 ) => Buffer;
+
+function bufferFrom(memory: ArrayBufferLike, from: number, size: number): Buffer {
+  return Buffer.from(memory, from, size);
+}
 
 /**
  * Visits the records of the batch at `at`, without reading at or beyond `end`, and returns the offset after

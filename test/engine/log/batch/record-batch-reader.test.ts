@@ -264,4 +264,18 @@ test("an end beyond the bytes is the caller's error", () => {
   assert.throws(() => readRecords(bytes, -1, bytes.length, () => {}), RangeError);
 });
 
+test('without Node’s own species of Buffer, views do not use the deprecated constructor', async () => {
+  const species = Object.getOwnPropertyDescriptor(Buffer, Symbol.species) ?? {};
+  Reflect.deleteProperty(Buffer, Symbol.species);
+  const copy = '../../../../src/engine/log/batch/record-batch-reader.js?without-species';
+  const { BufferView } = await import(copy).finally(() =>
+    Object.defineProperty(Buffer, Symbol.species, species),
+  );
+  assert.is.not(BufferView, Buffer);
+  const memory = Uint8Array.of(1, 2, 3, 4).buffer;
+  const view = new BufferView(memory, 1, 2);
+  assert.is(view.buffer, memory);
+  assert.equal(view, Buffer.of(2, 3));
+});
+
 test.run();
