@@ -144,8 +144,7 @@ export class Commits {
 
   #raiseHwm(replica: Replica, hwm: number): void {
     const { clock, metrics } = this.#context;
-    replica.hwm = hwm;
-    replica.log.committed = hwm;
+    replica.raiseHwm(hwm);
     // Publishes the HWM: every in-sync replica has published an LEO at or above it.
     this.#table.storeHwm(replica.id, hwm);
     this.#context.logs.publishLogStart(replica, replica.log.logStart);

@@ -218,7 +218,7 @@ export interface PartitionLog {
   readonly leo: number;
   /** The end of the batches written to disk, which can be read. Never above the LEO. */
   readonly written: number;
-  /** Retention deletes nothing at or above this offset. The owner of the log keeps it at the HWM. */
+  /** Retention deletes nothing at or above this offset. Only its Replica writes it, and never below the HWM. */
   committed: number;
   /** The latest leader epoch, or -1 if there is none. */
   readonly lastEpoch: number;

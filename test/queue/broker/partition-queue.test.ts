@@ -233,7 +233,7 @@ test('the requests of one iteration share a slice', () => {
 
 test('a leader that hands its partition over rejects new jobs', () => {
   const queue = new ServedQueue();
-  queue.leader.replica.successor = { id: 2, end: queue.leader.log.leo };
+  queue.leader.replica.transferTo(2);
   const response = queue.ask(sendJobs, { ...queue.once, jobs: encodeJob('a', '') });
   assert.is(codeOf(response), 'NOT_LEADER_OR_FOLLOWER');
 });

@@ -86,8 +86,7 @@ export class TestLeader {
     log.flush();
     log.deleteBefore(copy.start);
     const replica = new Replica(info, topicConfig(config), log, info.leader);
-    replica.hwm = copy.hwm;
-    replica.leaderEpochStart = log.leo;
+    replica.beginLeaderEpoch(copy.hwm);
     const host: Partial<BrokerServices> = {
       ...options.peers,
       clock,
@@ -152,8 +151,7 @@ export class TestLeader {
   commit(end: number): void {
     const { replica, log } = this;
     log.flush();
-    replica.hwm = end;
-    log.committed = end;
+    replica.raiseHwm(end);
     for (const read of replica.reads) if (read.offset < end) read.respond('NONE');
   }
 

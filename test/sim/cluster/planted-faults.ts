@@ -19,7 +19,7 @@ export const clusterFaults: readonly PlantedFault[] = [
   {
     name: 'a new leader epoch has no entry in the log',
     seed: 1,
-    module: 'engine/core/replication/partition-leader',
+    module: 'engine/core/replication/replica',
     find: 'log.beginEpoch(info.epoch);',
     replace: '',
   },

@@ -44,7 +44,7 @@ class Scenario {
     this.log.flush();
     const { info, config } = replicaOf();
     this.replica = new Replica({ ...info, topic }, config, this.log, 1);
-    this.replica.hwm = 2;
+    this.replica.raiseHwm(2);
     this.broker = new TestHost(this.replica);
   }
 
@@ -70,7 +70,7 @@ class Scenario {
   }
 
   commit(): void {
-    this.replica.hwm = this.log.leo;
+    this.replica.raiseHwm(this.log.leo);
     for (const read of this.replica.reads) if (read.offset < this.replica.hwm) read.respond('NONE');
   }
 }

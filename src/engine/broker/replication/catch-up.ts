@@ -84,7 +84,7 @@ export class CatchUp {
 
   /** Makes a replica fetch from its leader's log until it can continue from the ring. */
   switchToLog(replica: Replica): void {
-    if (replica.source === 'ring') replica.source = 'log';
+    if (replica.source === 'ring') replica.switchSource('log');
     this.#fetchers.byLeader.get(replica.info.leader)?.add(replica);
   }
 
@@ -107,7 +107,7 @@ export class CatchUp {
   /** Stops the replica from accepting records, from the ring or the log. */
   leave(replica: Replica): void {
     this.remove(replica);
-    replica.source = 'unverified';
+    replica.switchSource('unverified');
   }
 
   /** Stops fetching for a replica. Its `info` may already name another leader. */

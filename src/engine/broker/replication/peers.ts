@@ -335,7 +335,7 @@ export class Peers {
     if (leader === id || leader === -1 || !this.isLinked(leader)) return;
     // Until the log has been compared with the leader's, the leader's HWM says nothing about it.
     if (table.loadLeoIn(epoch, replica.id) === -1) return;
-    replica.updateHwm(this.tableOf(leader).loadHwmIn(epoch, replica.id));
+    replica.followHwm(this.tableOf(leader).loadHwmIn(epoch, replica.id));
   }
 
   /** Call this when a read starts to wait for the next commit. */

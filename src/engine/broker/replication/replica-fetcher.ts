@@ -282,7 +282,7 @@ export class ReplicaFetcher {
     }
     this.#context.flush();
     for (const { replica, result } of accepted) {
-      this.#updateHwm(replica);
+      this.#followHwm(replica);
       this.#rejoin(replica, result);
     }
     this.#peers.reportProgress(this.#leader);
@@ -291,7 +291,7 @@ export class ReplicaFetcher {
 
   /** Returns false if a batch is corrupt. The batches before it are staged. */
   #append(replica: Replica, { bytes }: CatchUpResult): boolean {
-    this.#updateHwm(replica);
+    this.#followHwm(replica);
     if (bytes === undefined) return true;
     const rate = throttleOf(replica);
     if (rate !== undefined) this.#group.chargeThrottle(rate, bytes.length);
@@ -315,8 +315,8 @@ export class ReplicaFetcher {
   }
 
   /** Adopts the leader's HWM, as far as this replica has written its log. */
-  #updateHwm(replica: Replica): void {
-    replica.updateHwm(this.#peers.tableOf(this.#leader).loadHwmIn(replica.info.epoch, replica.id));
+  #followHwm(replica: Replica): void {
+    replica.followHwm(this.#peers.tableOf(this.#leader).loadHwmIn(replica.info.epoch, replica.id));
   }
 
   /** Returns a replica to the ring if it has reached the leader's log end. Otherwise the other replicas go first. */
@@ -326,7 +326,7 @@ export class ReplicaFetcher {
       this.#replicas.add(replica);
       return;
     }
-    replica.source = 'ring';
+    replica.switchSource('ring');
     this.#peers.rejoinRing(this.#leader, ringPosition);
     if (!replica.info.isr.includes(this.#context.id)) void this.#reportCaughtUp(replica);
   }

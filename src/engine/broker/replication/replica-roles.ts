@@ -2,7 +2,7 @@ import type { TopicConfig } from '../../common/config.ts';
 import type { ErrorCode } from '../../common/errors.ts';
 import type { PartitionInfo } from '../../common/types.ts';
 import { roleChange } from '../../core/replication/partition-follower.ts';
-import { admitFollower, beginLeaderEpoch, hwmAtStart } from '../../core/replication/partition-leader.ts';
+import { admitFollower, hwmAtStart } from '../../core/replication/partition-leader.ts';
 import type { Replica } from '../../core/replication/replica.ts';
 import { partitionDirectory } from '../../log/files/file-names.ts';
 import type { LeaderAssignment, OpenedReplica, PartitionAssignment } from '../../shared/control-messages.ts';
@@ -418,7 +418,7 @@ export class ReplicaRoles {
     const { log, id, info } = replica;
     this.#peers.connectReplicas(info);
     try {
-      beginLeaderEpoch(replica, hwm);
+      replica.beginLeaderEpoch(hwm);
     } catch (error) {
       this.#context.logs.handleError(error);
       return;

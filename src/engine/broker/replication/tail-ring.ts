@@ -342,7 +342,7 @@ export class LeaderTail {
       return false;
     }
     const appendedAtMs = arena.float64[frame / 8 + RING_TIME_WORD];
-    replica.updateHwm(this.#leaderTable.loadHwmIn(replica.info.epoch, replica.id));
+    replica.followHwm(this.#leaderTable.loadHwmIn(replica.info.epoch, replica.id));
     // If this reader was lapped, the append is undone before it becomes visible: here, or at the next flush.
     if (!this.#append(replica, at, length)) {
       replica.unpublished.truncateTo(log.leo);

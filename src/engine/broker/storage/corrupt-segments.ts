@@ -167,7 +167,6 @@ export class CorruptSegments {
     const { bytes, baseOffset: fromOffset } = segment;
     const file = log.setAside(segment);
     if (file === undefined) return 'deferred';
-    replica.hwm = Math.min(replica.hwm, log.leo);
     this.#context.logs.republish(replica);
     return { file, bytes, fromOffset };
   }

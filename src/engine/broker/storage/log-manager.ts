@@ -155,9 +155,8 @@ export class LogManager {
    * the new log start.
    */
   async #deleteBefore(replica: Replica, offset: number): Promise<number> {
-    replica.log.deleteBefore(offset);
+    replica.deleteBefore(offset);
     const { logStart } = replica.log;
-    replica.deletedTo = logStart;
     this.#context.logs.publishLogStart(replica, logStart);
     await this.#storeProducers([replica]);
     await this.#saveLogStarts([replica]);
@@ -315,7 +314,6 @@ export class LogManager {
     const { logStart } = log;
     if (leaderStart === -1) return false;
     this.#peers.refreshHwm(replica);
-    log.committed = Math.max(log.committed, replica.hwm);
     log.deleteBefore(Math.min(leaderStart, replica.hwm));
     return log.logStart > logStart;
   }

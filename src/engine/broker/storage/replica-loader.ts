@@ -332,12 +332,10 @@ export class ReplicaLoader {
     const replica = new Replica(info, config, log, this.#brokerId);
     const { leo, lastEpoch, logStart } = log;
     const saved = this.checkpoints.highWatermarks.get(partitionDirectory(info.topic, info.partition)) ?? 0;
-    const known = Math.max(saved, announced);
-    replica.hwm = Math.min(Math.max(known, logStart), leo);
-    log.committed = replica.hwm;
     // The coordinator gets the HWM that was stored, even if this log has lost records below it: other
     // replicas may have them.
-    const hwm = Math.max(known, logStart);
+    const hwm = Math.max(saved, announced, logStart);
+    replica.raiseHwm(Math.min(hwm, leo));
     return { replica, opened: { id: info.id, state: 'online', leo, lastEpoch, logStart, hwm, cuts } };
   }
 

@@ -70,9 +70,10 @@ export class IsrTracker {
   /** Without a previous check everything was committed, so every follower starts as caught up. */
   #lagOf(replica: Replica, leo: number): LagState {
     const known = replica.lag;
-    if (known !== undefined && known.check === this.#check - 1) return known;
+    const leaderEpoch = replica.info.epoch;
+    if (known?.leaderEpoch === leaderEpoch && known.check === this.#check - 1) return known;
     const last = { ms: this.#clockMs, leo };
-    const lag = { check: this.#check, last, marks: [last], followers: new Map() };
+    const lag = { leaderEpoch, check: this.#check, last, marks: [last], followers: new Map() };
     replica.lag = lag;
     return lag;
   }

@@ -58,7 +58,7 @@ export function handleFetchResponse(replica: Replica, leader: number, response: 
   if (source === 'ring' || replica.state !== 'online' || log.leo !== response.leo) return 'ignore';
   switch (response.error) {
     case 'NONE':
-      replica.source = 'log';
+      replica.switchSource('log');
       return 'append';
     case 'DIVERGED':
       // The leader has deleted all epochs of this log. Truncating it first would leave a replica that may be in sync
@@ -71,7 +71,7 @@ export function handleFetchResponse(replica: Replica, leader: number, response: 
       // none.
       if (log.leo > response.logEnd && log.lastEpoch !== -1) {
         const wasVerified = source === 'log';
-        replica.source = 'unverified';
+        replica.switchSource('unverified');
         return wasVerified ? 'refetch' : 'wait';
       }
       // The leader has deleted what this replica needs, or this log is empty: restart at the leader's log
@@ -84,8 +84,8 @@ export function handleFetchResponse(replica: Replica, leader: number, response: 
 
 function restart(replica: Replica, { logStart, producers }: LogResponse): FollowerStep {
   if (!replica.log.restartAt(logStart, producers)) return 'deferred';
-  replica.hwm = Math.min(replica.hwm, logStart);
-  replica.source = 'log';
+  replica.onTruncated();
+  replica.switchSource('log');
   return 'restarted';
 }
 
@@ -98,12 +98,15 @@ function truncateToEpoch(replica: Replica, theirs: EpochEnd, leaderStart: number
   // After a power loss or an unclean election, the logs can diverge among records that only this replica has deleted.
   // It then has nothing to continue from. Without epochs, its next fetch takes it to the leader's log start.
   const startsOver = Math.max(end, leaderStart) < log.logStart;
-  if (!(startsOver ? log.restartAt(log.logStart) : log.truncateTo(Math.max(log.logStart, end))))
-    return 'deferred';
-  replica.onTruncated();
-  replica.hwm = Math.min(replica.hwm, log.leo);
+  try {
+    if (!(startsOver ? log.restartAt(log.logStart) : log.truncateTo(Math.max(log.logStart, end))))
+      return 'deferred';
+  } finally {
+    // A truncation that throws at a corrupt segment has already removed the later ones.
+    replica.onTruncated();
+  }
   // If nothing was truncated, the logs differ only in a last epoch without batches, so this log is verified.
-  if (log.leo === leo && log.lastEpoch === lastEpoch) replica.source = 'log';
+  if (log.leo === leo && log.lastEpoch === lastEpoch) replica.switchSource('log');
   return 'refetch';
 }
 

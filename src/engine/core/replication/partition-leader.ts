@@ -87,17 +87,6 @@ function errorResponse(error: ReplicaFetchError): ReplicaFetchResponse {
   return { error, logStart: 0, logEnd: 0 };
 }
 
-/** The epoch is stored before any of its batches, even if none ever follows. Throws on disk errors. */
-export function beginLeaderEpoch(replica: Replica, hwm: number): void {
-  const { log, info } = replica;
-  log.beginEpoch(info.epoch);
-  replica.hwm = hwm;
-  replica.leaderEpochStart = log.leo;
-  replica.deletedTo = log.logStart;
-  replica.lag = undefined;
-  log.committed = hwm;
-}
-
 /**
  * At startup, what the whole ISR has is committed, even if no such HWM was saved. That also holds with too
  * few in-sync replicas, unless a replica outside the ISR may lead later: it may lack some of these records.
@@ -134,7 +123,7 @@ export function admitFollower(replica: Replica, epoch: number, follower: number,
  */
 export function startTransfer(replica: Replica, { leader, epoch }: PartitionInfo): boolean {
   if (!replica.isLeader || replica.state !== 'online' || epoch <= replica.info.epoch) return false;
-  replica.successor = { id: leader, end: replica.log.leo };
+  replica.transferTo(leader);
   return true;
 }
 

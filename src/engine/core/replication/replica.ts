@@ -24,7 +24,20 @@ export interface Traffic {
 /** A replica is offline if the broker's disk has failed. It then neither accepts nor serves records. */
 export type ReplicaState = 'online' | 'offline';
 
-/** One partition's replica on one broker, used only by that broker's thread. */
+/**
+ * Where a follower's records come from. 'ring': the leader's tail ring. 'log': the leader's log, until the
+ * replica reaches the ring again. 'unverified': also the leader's log, but this log has not been checked
+ * for divergence yet, so the leader does not count it.
+ */
+type RecordSource = 'ring' | 'log' | 'unverified';
+
+/** The broker that leads once it has everything below `end`. */
+type Successor = { readonly id: number; readonly end: number };
+
+/**
+ * One partition's replica on one broker, used only by that broker's thread. A public field has one writer outside;
+ * all other state changes through the methods here.
+ */
 export class Replica {
   readonly id: number;
   #info: PartitionInfo;
@@ -40,23 +53,11 @@ export class Replica {
    * it.
    */
   #awaited: readonly number[] = [];
-  /**
-   * The high watermark. On a leader it never decreases, and never exceeds the LEO of an ISR member. On a
-   * follower it is the leader's last known HWM, capped at the end of this log.
-   */
-  hwm = 0;
-  /** The leader's LEO at the start of its epoch. Everything acknowledged earlier lies below. */
-  leaderEpochStart = 0;
-  /**
-   * The leader's log start at the start of its epoch, or after the last deletion of records since. A replica
-   * whose log starts earlier may not join the ISR: it would bring deleted records back.
-   */
-  deletedTo = 0;
-  /**
-   * During a leadership transfer: the broker that leads once it has everything below `end`. Appends are
-   * stopped.
-   */
-  successor: { readonly id: number; readonly end: number } | undefined;
+  #hwm = 0;
+  #leaderEpochStart = 0;
+  #deletedTo = 0;
+  #successor: Successor | undefined;
+  #source: RecordSource = 'ring';
   /** The leader's batches above the HWM, in offset order, and the clients that wait for them. */
   readonly pending = new CommitQueue();
   readonly reads = new Set<WaitingRead>();
@@ -69,12 +70,6 @@ export class Replica {
   readonly unpublished = new UnpublishedBatches();
   /** The followers' lag, tracked while there are uncommitted records. */
   lag: LagState | undefined;
-  /**
-   * Where a follower's records come from. 'ring': the leader's tail ring. 'log': the leader's log, until the
-   * replica reaches the ring again. 'unverified': also the leader's log, but this log has not been checked
-   * for divergence yet, so the leader does not count it.
-   */
-  source: 'ring' | 'log' | 'unverified' = 'ring';
 
   constructor(info: PartitionInfo, config: TopicConfig, log: PartitionLog, brokerId: number) {
     this.id = info.id;
@@ -95,7 +90,7 @@ export class Replica {
   /** The new ISR replaces the maximal ISR. */
   update(info: PartitionInfo): void {
     this.#info = info;
-    this.successor = undefined;
+    this.#successor = undefined;
     this.#awaited = info.isr.filter((id) => id !== info.leader);
   }
 
@@ -115,7 +110,7 @@ export class Replica {
 
   becomeOffline(): void {
     this.#state = 'offline';
-    this.successor = undefined;
+    this.#successor = undefined;
     this.unpublished.clear();
   }
 
@@ -134,29 +129,100 @@ export class Replica {
 
   markDurable(end: number): void {
     const { written } = this.log;
-    if (end < this.#durableEnd || end > written) {
-      const allowed = `${this.#durableEnd} to ${written}`;
-      throw new Error(
-        `Partition ${this.id} cannot be durable up to ${end}: expected an end from ${allowed}.`,
-      );
-    }
+    if (end < this.#durableEnd || end > written)
+      this.#fail(`be durable up to ${end}: expected an end from ${this.#durableEnd} to ${written}`);
     this.#durableEnd = end;
   }
 
-  /** Call this after the log was truncated or restarted. The remaining durable records are still durable. */
+  /**
+   * The high watermark. It never passes the LEO, and falls only in onTruncated(). On a leader it never exceeds
+   * the LEO of an ISR member. On a follower it is the leader's last known HWM, capped at the end of this log.
+   */
+  get hwm(): number {
+    return this.#hwm;
+  }
+
+  raiseHwm(hwm: number): void {
+    const { leo } = this.log;
+    if (hwm < this.#hwm || hwm > leo) this.#fail(`raise its HWM from ${this.#hwm} to ${hwm} at LEO ${leo}`);
+    this.#hwm = hwm;
+    this.log.committed = hwm;
+  }
+
+  /**
+   * Updates a follower with the HWM that the leader has published for this epoch, or -1 for none. A new leader's
+   * may be lower than its predecessor's.
+   */
+  followHwm(hwm: number): void {
+    if (hwm === -1) return;
+    this.#hwm = Math.max(this.#hwm, Math.min(hwm, this.log.written));
+    // A follower that catches up applies retention to what it is about to append.
+    this.log.committed = Math.max(this.#hwm, hwm);
+  }
+
+  /**
+   * Call this after the log was cut back: truncated, restarted, or with a corrupt segment set aside. The remaining
+   * records stay durable and committed.
+   */
   onTruncated(): void {
-    const { logStart, written } = this.log;
+    const { logStart, written, committed } = this.log;
     this.#durableEnd = Math.max(logStart, Math.min(this.#durableEnd, written));
+    this.#hwm = Math.min(this.#hwm, written);
+    this.log.committed = Math.min(committed, written);
     this.#truncations++;
     this.unpublished.truncateTo(written);
   }
 
-  /** Updates a follower with the HWM that the leader has published for this epoch, or -1 for none. */
-  updateHwm(hwm: number): void {
-    if (hwm === -1) return;
-    this.log.committed = hwm;
-    const known = Math.min(hwm, this.log.written);
-    if (known > this.hwm) this.hwm = known;
+  /** The leader's LEO at the start of its epoch. Everything acknowledged earlier lies below. */
+  get leaderEpochStart(): number {
+    return this.#leaderEpochStart;
+  }
+
+  /** The epoch is stored before any of its batches, even if none ever follows. Throws on disk errors. */
+  beginLeaderEpoch(hwm: number): void {
+    const { log, info } = this;
+    if (!this.isLeader) this.#fail('begin a leader epoch as a follower');
+    log.beginEpoch(info.epoch);
+    this.raiseHwm(hwm);
+    this.#leaderEpochStart = log.leo;
+    this.#deletedTo = log.logStart;
+  }
+
+  /**
+   * The leader's log start at the start of its epoch, or after the last deletion of records since. A replica
+   * whose log starts earlier may not join the ISR: it would bring deleted records back.
+   */
+  get deletedTo(): number {
+    return this.#deletedTo;
+  }
+
+  /** Advances a leader's log start to `offset`, unless it is already later. Throws on disk errors. */
+  deleteBefore(offset: number): void {
+    if (!this.isLeader || offset > this.#hwm)
+      this.#fail(`delete records below ${offset} at HWM ${this.#hwm}`);
+    this.log.deleteBefore(offset);
+    this.#deletedTo = this.log.logStart;
+  }
+
+  /** Set during a leadership transfer, which the next update() ends. Appends are stopped. */
+  get successor(): Successor | undefined {
+    return this.#successor;
+  }
+
+  transferTo(broker: number): void {
+    if (!this.isLeader) this.#fail('transfer leadership as a follower');
+    this.#successor = { id: broker, end: this.log.leo };
+  }
+
+  get source(): RecordSource {
+    return this.#source;
+  }
+
+  /** A log joins the ring only once it is verified: the ring's frames would hide where it diverges. */
+  switchSource(source: RecordSource): void {
+    if (source === 'ring' && this.#source === 'unverified')
+      this.#fail('join the ring with an unverified log');
+    this.#source = source;
   }
 
   /**
@@ -208,6 +274,11 @@ export class Replica {
     }
     return Math.max(lowest, this.hwm);
   }
+
+  /** Reports a bug. It stops the broker, which is safer than continuing with a broken state. */
+  #fail(transition: string): never {
+    throw new Error(`Partition ${this.id} cannot ${transition}.`);
+  }
 }
 
 /** One follower's lag in one partition. */
@@ -228,6 +299,7 @@ export interface Mark {
 
 /** What a leader keeps from one check to the next. */
 export interface LagState {
+  readonly leaderEpoch: number;
   /** The number of the last round that has checked this partition. */
   check: number;
   last: Mark;

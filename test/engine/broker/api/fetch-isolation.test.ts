@@ -117,7 +117,7 @@ test('a reader waits until the transaction at its offset has ended, and its mark
   });
   /** As the broker does when the HWM rises. */
   const commit = (hwm: number): void => {
-    replica.hwm = hwm;
+    replica.raiseHwm(hwm);
     for (const waiting of replica.reads) if (waiting.offset < hwm) waiting.respond('NONE');
   };
   write(2, 'plain');

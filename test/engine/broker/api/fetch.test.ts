@@ -150,7 +150,7 @@ test('a fetch waits until one of its partitions has records', () => {
   const { fetch, replicas } = poll;
   assert.is(fetch.responses.length, 0);
   assert.equal(fetch.host.readers, replicas);
-  replicas[1].hwm = 25;
+  replicas[1].raiseHwm(25);
   for (const read of replicas[1].reads) if (read.offset < 25) read.respond('NONE');
   assert.equal(
     fetch.read().map(({ error, hwm, to }) => [error, hwm, to]),

@@ -180,6 +180,6 @@ export function replicaOf(options: ReplicaOptions = {}): Replica {
   const { id = 0, brokerId = 1, isr = [1, 2, 3], config = {}, log = {}, hwm = 0 } = options;
   const info = { id, topic: 't', partition: id, replicas: [1, 2, 3], isr, leader: 1, epoch: EPOCH };
   const replica = new Replica(info, topicConfig(config), { written: 0, ...log } as PartitionLog, brokerId);
-  replica.hwm = hwm;
+  replica.raiseHwm(hwm);
   return replica;
 }

@@ -301,13 +301,13 @@ test('a follower that sleeps when it returns to the ring is woken for what it sk
     const position = brokers.get(1).ring.position;
     // The leader appends after it has responded. The follower skips that in the ring, before it has the
     // response.
-    replica.source = 'log';
+    replica.switchSource('log');
     brokers.append(partition);
     while (follower.runOnce());
     assert.is(replica.log.leo, 1);
     const asleep = brokers.sleep(2);
     assert.ok(brokers.isAsleep(2));
-    replica.source = 'ring';
+    replica.switchSource('ring');
     follower.peers.rejoinRing(1, position);
     assert.not(brokers.isAsleep(2));
     await asleep;
@@ -321,7 +321,7 @@ test('a response for a log that has been truncated since is ignored', () =>
     for (let n = 0; n < 10; n++) brokers.append(partition);
     await brokers.settle();
     const replica = brokers.replica(2, partition);
-    replica.source = 'log';
+    replica.switchSource('log');
     brokers.append(partition);
     while (brokers.get(2).runOnce());
     readLeaderLog(brokers, partition);

@@ -36,7 +36,7 @@ for (const [name, { epoch, leo, isFenced }] of Object.entries(invalidFetches)) {
       brokers.append(partition, 2);
       replica.log.restartAt(leo);
       replica.onTruncated();
-      replica.source = 'log';
+      replica.switchSource('log');
       brokers.get(2).catchUp.switchToLog(replica);
       await brokers.settle();
       const { replicaFetchesRejected, replicaFetchesFenced } = brokers.counters(1);

@@ -32,7 +32,6 @@ async function lead(brokers: Brokers, change: (log: SegmentLog) => void): Promis
   await brokers.get(2).applyLeaderAndIsr([{ ...next, leader: -1 }]);
   change(logOf(brokers, 1));
   brokers.replica(1, 0).onTruncated();
-  brokers.replica(1, 0).hwm = 0;
   brokers.get(1).lead([{ info: next, followers: [] }]);
   append(brokers, 2);
   await brokers.get(2).applyLeaderAndIsr([next]);

@@ -72,15 +72,18 @@ function put(bench: Pick<Bench, 'log' | 'model'>, batches: number, seed = 1): vo
 
 async function benchOn(
   disk: Disk,
-  more: { background?: BackgroundClient; config?: TopicConfigInput } = {},
+  more: {
+    background?: BackgroundClient;
+    config?: TopicConfigInput;
+    hwmOf?: (log: SegmentLog) => number;
+  } = {},
 ): Promise<Bench> {
   const { log } = await openTestLog({ disk, config: { ...config, ...more.config } });
   const info = { id: 0, topic: 't', partition: 0, replicas: [1], isr: [1], leader: 1, epoch: 3 };
   const model = new Map<number, Put>();
   put({ log, model }, 60);
   const replica = new Replica(info, log.config, log, 1);
-  replica.hwm = log.leo;
-  log.committed = log.leo;
+  replica.raiseHwm(more.hwmOf?.(log) ?? log.leo);
   const failures: unknown[] = [];
   const notifications: BrokerNotification[] = [];
   const logs = {
@@ -198,7 +201,7 @@ for (const [name, make] of [
     await untilIdle(bench);
     assert.is(bench.saved(), 1);
     put(bench, 40, 2);
-    bench.replica.hwm = log.leo;
+    bench.replica.raiseHwm(log.leo);
     compactor.start(() => {});
     await untilIdle(bench);
     assert.is(bench.saved(), 2);
@@ -215,17 +218,14 @@ const changes: Record<string, (bench: Bench) => void> = {
   'restarts at another offset': ({ log, replica }) => {
     log.restartAt(10_000);
     replica.onTruncated();
-    replica.hwm = 0;
   },
   'is truncated within a sealed segment': ({ log, replica }) => {
     log.truncateTo(log.sealed[1].baseOffset + 5);
     replica.onTruncated();
-    replica.hwm = Math.min(replica.hwm, log.leo);
   },
   'sets a segment aside': ({ log, replica }) => {
     log.setAside(log.sealed[1] ?? log.sealed[0]);
     replica.onTruncated();
-    replica.hwm = Math.min(replica.hwm, log.leo);
   },
   'grows, and seals more segments': (bench) => put(bench, 30, 3),
 };
@@ -247,7 +247,7 @@ for (const [what, change] of Object.entries(changes)) {
       const { leo } = log;
       put(bench, 25, 9);
       assert.is(log.leo, leo + 75);
-      if (!isCut) bench.replica.hwm = log.leo;
+      if (!isCut) bench.replica.raiseHwm(log.leo);
       compactor.start(() => {});
       await untilIdle(bench);
       check(bench, isCut);
@@ -269,7 +269,7 @@ test('segments of which compaction leaves almost nothing are merged at once', as
     append(bench.log, { bytes: batchOf(base, puts), base, next: base + 1, timestamp: 0 });
   }
   log.flush();
-  replica.hwm = log.leo;
+  replica.raiseHwm(log.leo);
   const before = log.sealed.length;
   assert.ok(before > 30);
   compactor.start(() => {});
@@ -278,7 +278,7 @@ test('segments of which compaction leaves almost nothing are merged at once', as
   assert.ok(log.sealed.length <= 2, `${log.sealed.length} of ${before}`);
   // New records are compacted as before.
   put(bench, 60, 3);
-  replica.hwm = log.leo;
+  replica.raiseHwm(log.leo);
   const { cleanedTo } = log;
   compactor.start(() => {});
   await untilIdle(bench);
@@ -321,7 +321,7 @@ for (const code of ['ENOSPC', 'EIO']) {
       else if (bench.saved() > 0) counted.unharmed += 1;
       check(bench);
       put(bench, 25, 3);
-      bench.replica.hwm = log.leo;
+      bench.replica.raiseHwm(log.leo);
       bench.compactor.start(() => {});
       await untilIdle(bench);
       assert.ok(bench.saved() > 0, 'it is tried again');
@@ -341,7 +341,7 @@ test('an unreadable batch is reported once, and the log is tried again only afte
   append(log, { bytes: sealed(strange), base: log.leo, next: log.leo + 1, timestamp: 0 });
   bench.model.set(log.leo - 1, { key: null, value: null });
   put(bench, 10, 4);
-  bench.replica.hwm = log.leo;
+  bench.replica.raiseHwm(log.leo);
   let begun = 0;
   const start = async (): Promise<void> => {
     compactor.start(() => {
@@ -361,7 +361,7 @@ test('an unreadable batch is reported once, and the log is tried again only afte
   await start();
   assert.is(begun, rounds);
   while (log.sealed.length === length) put(bench, 1, 5);
-  bench.replica.hwm = log.leo;
+  bench.replica.raiseHwm(log.leo);
   await start();
   assert.ok(begun > rounds);
   assert.is(notifications.length, 1);
@@ -380,7 +380,7 @@ test('a failure of the pool is reported once, and the pool is asked again after 
   }
   assert.is(asked, 1);
   put(bench, 20, 6);
-  bench.replica.hwm = bench.log.leo;
+  bench.replica.raiseHwm(bench.log.leo);
   bench.compactor.start(() => {});
   await untilIdle(bench);
   assert.is(asked, 2);
@@ -398,11 +398,11 @@ test("a follower that reads the leader's log, and a partition without a leader, 
       begun += 1;
     });
   replica.update({ ...replica.info, replicas: [1, 2], leader: 2 });
-  replica.source = 'log';
+  replica.switchSource('log');
   start();
   await nextIteration();
   replica.update({ ...replica.info, leader: -1 });
-  replica.source = 'ring';
+  replica.switchSource('ring');
   start();
   await nextIteration();
   assert.is(begun, 0);
@@ -413,9 +413,8 @@ test("a follower that reads the leader's log, and a partition without a leader, 
 });
 
 test('records above the HWM are not compacted, and supersede no others', async () => {
-  const bench = await benchOn(new MemoryDisk());
+  const bench = await benchOn(new MemoryDisk(), { hwmOf: ({ sealed }) => sealed[1].nextOffset });
   const { log, replica, compactor } = bench;
-  replica.hwm = log.sealed[1].nextOffset;
   const before = recordsOf(log).filter(({ offset }) => offset >= replica.hwm);
   compactor.start(() => {});
   await untilIdle(bench);
@@ -450,8 +449,7 @@ test('tombstones stay while a replica is away that may lack them', async () => {
       }
       log.flush();
       replica.markDurable(log.written);
-      replica.hwm = log.leo;
-      log.committed = log.leo;
+      replica.raiseHwm(log.leo);
       compactor.start(() => undefined);
       await untilIdle(bench);
     }

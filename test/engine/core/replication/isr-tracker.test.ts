@@ -80,6 +80,17 @@ test('a follower that keeps up a little behind a busy leader stays in the ISR', 
   assert.equal(partition.reports, []);
 });
 
+test('lag from an earlier leader epoch does not count', () => {
+  const partition = new CheckedPartition();
+  const { replica } = partition;
+  partition.append(1);
+  for (let n = 0; n < 5; n++) partition.check();
+  assert.equal(partition.lags.get(2), [4 * EVERY_MS, 1]);
+  replica.update({ ...replica.info, epoch: 1 });
+  partition.check();
+  assert.equal(partition.lags.get(2), [0, 1]);
+});
+
 test('a follower that advances more slowly than its leader is reported', () => {
   const partition = new CheckedPartition();
   for (let n = 0; n < 30 && partition.reports.length === 0; n++) {

@@ -13,12 +13,12 @@ import {
 } from '../../../../src/engine/core/replication/partition-follower.ts';
 import {
   admitFollower,
-  beginLeaderEpoch,
   handleReplicaFetch,
   type ReplicaFetch,
   type ReplicaFetchError,
 } from '../../../../src/engine/core/replication/partition-leader.ts';
 import { Replica } from '../../../../src/engine/core/replication/replica.ts';
+import { CorruptSegmentError } from '../../../../src/engine/log/segments/segment.ts';
 import * as fc from '../../../tools/fast-check.ts';
 import { isQuick } from '../../../tools/quick.ts';
 import { openTestLog } from '../../log/log-fixtures.ts';
@@ -40,7 +40,7 @@ function responseTo(leader: Replica | undefined, fetch: ReplicaFetch): LogRespon
 
 function unproven(epoch: number): { replica: Replica; log: ReturnType<typeof replicaOf>['log'] } {
   const follower = replicaOf({ epoch, brokerId: 2 });
-  follower.replica.source = 'unverified';
+  follower.replica.switchSource('unverified');
   return follower;
 }
 
@@ -68,7 +68,7 @@ test('with every new epoch a follower compares its log, even if the leader stays
   const { replica, log } = replicaOf({ epoch: 5, brokerId: 2 });
   append(log, 5, 2);
   assert.is(replicaFetchOf(replica).lastEpoch, undefined);
-  replica.source = 'unverified';
+  replica.switchSource('unverified');
   assert.equal(replicaFetchOf(replica), { id: 4, epoch: 5, leo: 2, lastEpoch: 5 });
 });
 
@@ -82,7 +82,8 @@ test('a follower ignores responses for another epoch, log or leader, and late on
   assert.is(replica.source, 'unverified');
   append(log, 5, 1);
   assert.is(handleFetchResponse(replica, 1, response), 'ignore');
-  replica.source = 'ring';
+  replica.switchSource('log');
+  replica.switchSource('ring');
   assert.is(handleFetchResponse(replica, 1, responseTo(leader, replicaFetchOf(replica))), 'ignore');
 });
 
@@ -94,9 +95,8 @@ test('a follower truncates its log to where it diverges by epoch, and not to the
   append(ours, 2, 3);
   append(ours, 3, 3);
   append(theirs, 4, 2);
-  beginLeaderEpoch(leader, 3);
-  // This follower does not know of any commit.
-  replica.hwm = 0;
+  leader.beginLeaderEpoch(3);
+  assert.is(replica.hwm, 0, 'this follower does not know of any commit');
   const steps: string[] = [];
   for (let step = ''; step !== 'append'; steps.push(step))
     step = handleFetchResponse(replica, 1, responseTo(leader, replicaFetchOf(replica)));
@@ -107,14 +107,32 @@ test('a follower truncates its log to where it diverges by epoch, and not to the
   assert.ok(batchesOf(ours).every((batch, n) => batch.equals(batchesOf(theirs)[n])));
 });
 
+test('a truncation that fails halfway leaves neither the HWM nor the durable end above the LEO', () => {
+  const { replica: leader, log: theirs } = replicaOf({ epoch: 5 });
+  append(theirs, 1, 2);
+  leader.beginLeaderEpoch(2);
+  const { replica, log } = unproven(5);
+  append(log, 1, 6);
+  replica.markDurable(6);
+  replica.followHwm(6);
+  // The later segments are gone when the one with the new end turns out to be corrupt.
+  const truncateTo = log.truncateTo.bind(log);
+  log.truncateTo = () => {
+    truncateTo(4);
+    throw new CorruptSegmentError('segment', 0, 'a flipped bit');
+  };
+  assert.throws(() => handleFetchResponse(replica, 1, responseTo(leader, replicaFetchOf(replica))));
+  assert.equal([log.leo, replica.hwm, replica.durableEnd], [4, 4, 4]);
+});
+
 test('a follower below the leader’s log start empties its log and begins there', () => {
   const { replica: leader, log: theirs } = replicaOf({ epoch: 5 });
   theirs.restartAt(20);
   append(theirs, 5, 2);
   const { replica, log } = replicaOf({ epoch: 5, brokerId: 2 });
   append(log, 5, 3);
-  replica.source = 'log';
-  replica.hwm = 3;
+  replica.switchSource('log');
+  replica.raiseHwm(3);
   assert.is(handleFetchResponse(replica, 1, responseTo(leader, replicaFetchOf(replica))), 'restarted');
   assert.equal([log.logStart, log.leo, replica.hwm], [20, 20, 3]);
   assert.is(handleFetchResponse(replica, 1, responseTo(leader, replicaFetchOf(replica))), 'append');
@@ -125,9 +143,9 @@ test('a follower whose epochs the leader has deleted moves to the leader’s log
   const { replica, log } = replicaOf({ epoch: 5, brokerId: 2 });
   append(theirs, 4, 3);
   copyFrom(theirs, log, 3);
-  beginLeaderEpoch(leader, 3);
+  leader.beginLeaderEpoch(3);
   theirs.deleteBefore(3);
-  replica.source = 'unverified';
+  replica.switchSource('unverified');
   assert.is(handleFetchResponse(replica, 1, responseTo(leader, replicaFetchOf(replica))), 'restarted');
   assert.equal([log.logStart, log.leo], [3, 3]);
 });
@@ -135,13 +153,13 @@ test('a follower whose epochs the leader has deleted moves to the leader’s log
 test('a follower that has deleted beyond the point of divergence begins again at its leader’s log start', async () => {
   const { replica: leader, log: theirs } = replicaOf({ epoch: 5 });
   append(theirs, 4);
-  beginLeaderEpoch(leader, 1);
+  leader.beginLeaderEpoch(1);
   append(theirs, 5, 5);
   const { disk, log: before } = await openTestLog();
   for (let n = 0; n < 4; n++) append(before, 4);
   const { log } = await openTestLog({ disk, logStart: 2 });
   const replica = new Replica(leader.info, leader.config, log, 2);
-  replica.source = 'unverified';
+  replica.switchSource('unverified');
   for (let step = '', left = 5; step !== 'append' && left > 0; left--)
     step = handleFetchResponse(replica, 1, responseTo(leader, replicaFetchOf(replica)));
   assert.equal([log.logStart, log.leo, replica.source], [0, 0, 'log']);
@@ -150,11 +168,11 @@ test('a follower that has deleted beyond the point of divergence begins again at
 test('a follower with a longer log than its leader keeps what both share by epoch', () => {
   const { replica: leader, log: theirs } = replicaOf({ epoch: 5 });
   append(theirs, 4, 3);
-  beginLeaderEpoch(leader, 0);
+  leader.beginLeaderEpoch(0);
   const { replica, log } = replicaOf({ epoch: 5, brokerId: 2 });
   copyFrom(theirs, log, 3);
   append(log, 4, 2);
-  replica.source = 'log';
+  replica.switchSource('log');
   assert.is(handleFetchResponse(replica, 1, responseTo(leader, replicaFetchOf(replica))), 'refetch');
   assert.is(replica.source, 'unverified');
   assert.is(handleFetchResponse(replica, 1, responseTo(leader, replicaFetchOf(replica))), 'refetch');
@@ -165,12 +183,12 @@ test('a follower with a longer log than its leader keeps what both share by epoc
 test('an empty log that began elsewhere begins again where its new leader’s log begins', () => {
   const { replica: leader, log: theirs } = replicaOf({ epoch: 6, isr: [1] });
   append(theirs, 5, 50);
-  beginLeaderEpoch(leader, 50);
+  leader.beginLeaderEpoch(50);
   for (const more of [0, 50]) {
     append(theirs, 6, more);
     const { replica, log } = replicaOf({ epoch: 6, isr: [1], brokerId: 2 });
     log.restartAt(more === 0 ? 100 : 70);
-    replica.source = 'unverified';
+    replica.switchSource('unverified');
     assert.is(handleFetchResponse(replica, 1, responseTo(leader, replicaFetchOf(replica))), 'restarted');
     assert.equal([log.logStart, log.leo, replica.source], [0, 0, 'log']);
     assert.is(handleFetchResponse(replica, 1, responseTo(leader, replicaFetchOf(replica))), 'append');
@@ -233,9 +251,9 @@ class Partition {
     replica.update(this.info);
     if (change === 'leads' || (isFirst && broker === this.info.leader)) {
       replica.onTruncated();
-      beginLeaderEpoch(replica, replica.hwm);
+      replica.beginLeaderEpoch(replica.hwm);
     } else if (change === 'follows') {
-      replica.source = 'unverified';
+      replica.switchSource('unverified');
     }
   }
 
@@ -259,7 +277,7 @@ class Partition {
     const to = this.get(broker);
     const from = to.info.leader;
     if (from === broker) return;
-    to.source = to.source === 'ring' ? 'log' : to.source;
+    if (to.source === 'ring') to.switchSource('log');
     const fetch = replicaFetchOf(to);
     const leader = this.get(from);
     const response = responseTo(leader, fetch);
@@ -283,7 +301,7 @@ class Partition {
     if (!leader.isLeader) return;
     const hwm = leader.committable((id) => this.#leoIn(leader.info.epoch, id));
     assert.ok(hwm >= leader.hwm && hwm <= leader.log.leo);
-    leader.hwm = hwm;
+    leader.raiseHwm(hwm);
     const batches = batchesOf(leader.log);
     for (let offset = 0; offset < hwm; offset++) {
       this.committed[offset] ??= batches[offset];

@@ -2,7 +2,6 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import {
   admitFollower,
-  beginLeaderEpoch,
   commonEnd,
   handleReplicaFetch,
   hwmAtStart,
@@ -73,7 +72,7 @@ test('a follower with more of an epoch than its leader learns where that epoch e
 test('a leader’s log has the new epoch before any record, and followers can fetch by it', () => {
   const { replica, log } = replicaOf({ epoch: EPOCH });
   append(log, 1, 4);
-  beginLeaderEpoch(replica, 4);
+  replica.beginLeaderEpoch(4);
   assert.is(log.lastEpoch, EPOCH);
   assert.equal(log.endOfEpoch(EPOCH), { epoch: EPOCH, endOffset: 4 });
   assert.is(log.committed, 4);
@@ -87,7 +86,7 @@ test('the HWM waits for an admitted follower until the next announcement of the 
   const leos: Record<number, number> = { 2: 3, 3: 1 };
   const leoOf = (broker: number): number => leos[broker];
   assert.is(replica.committable(leoOf), 3);
-  replica.hwm = 1;
+  replica.raiseHwm(1);
   assert.is(admitFollower(replica, EPOCH, 3, 1), true);
   assert.is(replica.committable(leoOf), 1);
   assert.equal(replica.info.isr, [1, 2]);
@@ -107,7 +106,7 @@ test('an admitted follower does not count for min.insync.replicas until the larg
 
 test('a leader admits no follower below its HWM, or without an LEO in the same epoch', () => {
   const { replica } = replicaOf({ epoch: EPOCH, records: 3, isr: [1] });
-  replica.hwm = 3;
+  replica.raiseHwm(3);
   for (const leo of [-1, 0, 2]) assert.is(admitFollower(replica, EPOCH, 2, leo), false);
   assert.is(admitFollower(replica, EPOCH - 1, 2, 3), false);
   assert.is(admitFollower(replica, EPOCH + 1, 2, 3), false);
@@ -128,7 +127,7 @@ test('a leader admits no broker without a replica, since its lag would never be 
 test('a leader admits no follower that lacks records from before its epoch', () => {
   const { replica, log } = replicaOf({ epoch: EPOCH, isr: [1] });
   append(log, 1, 4);
-  beginLeaderEpoch(replica, 1);
+  replica.beginLeaderEpoch(1);
   append(log, EPOCH, 2);
   for (const leo of [1, 3]) assert.is(admitFollower(replica, EPOCH, 2, leo), false);
   assert.is(replica.isAwaited(2), false);
@@ -153,7 +152,7 @@ test('a start commits what the whole ISR has, and never less than the saved HWM'
     5,
   );
   assert.is(hwmAtStart(replica, [{ leo: 9, lastEpoch: 3 }]), 0);
-  replica.hwm = 2;
+  replica.raiseHwm(2);
   assert.is(hwmAtStart(replica, [{ leo: 1, lastEpoch: 4 }]), 2);
 });
 

@@ -4,11 +4,13 @@ import { topicConfig } from '../../../../src/engine/common/config.ts';
 import type { PartitionInfo, PartitionLog } from '../../../../src/engine/common/types.ts';
 import { Replica } from '../../../../src/engine/core/replication/replica.ts';
 import * as fc from '../../../tools/fast-check.ts';
+import { replicaOf as withLog } from './partition-fixtures.ts';
 
 /** A log that has nothing but its ends. */
 interface Ends {
   logStart: number;
   written: number;
+  readonly leo: number;
 }
 
 function settle(replica: Replica, log: Ends, end: number): void {
@@ -27,7 +29,13 @@ interface ReplicaOptions {
 function replicaOf(options: ReplicaOptions = {}): { replica: Replica; log: Ends } {
   const { replicas = [1, 2, 3], isr = replicas, leader = 1, brokerId = leader, minInsync = 1 } = options;
   const info: PartitionInfo = { id: 4, topic: 't', partition: 0, replicas, isr, leader, epoch: 0 };
-  const log: Ends = { logStart: 0, written: 0 };
+  const log: Ends = {
+    logStart: 0,
+    written: 0,
+    get leo() {
+      return this.written;
+    },
+  };
   const config = topicConfig({ 'min.insync.replicas': minInsync });
   return { replica: new Replica(info, config, log as unknown as PartitionLog, brokerId), log };
 }
@@ -96,7 +104,7 @@ test('the HWM never goes back, and never rises above the LEO of an ISR member', 
         assert.ok(hwm >= replica.hwm);
         if (members.length < minInsync) assert.is(hwm, 0);
         else if (hwm > replica.hwm) assert.is(hwm, Math.min(...members.map((member) => all[member])));
-        replica.hwm = hwm;
+        replica.raiseHwm(hwm);
       }
     }),
   );
@@ -129,6 +137,60 @@ test('the durable end follows a log that is truncated or begins elsewhere', () =
   replica.onTruncated();
   assert.is(replica.durableEnd, 20);
   assert.is(replica.truncations, 2);
+});
+
+test('the HWM cannot be lowered, or raised beyond the LEO', () => {
+  const { replica, log } = replicaOf();
+  settle(replica, log, 9);
+  replica.raiseHwm(5);
+  assert.throws(() => replica.raiseHwm(4));
+  assert.throws(() => replica.raiseHwm(10));
+  assert.equal([replica.hwm, replica.log.committed], [5, 5]);
+});
+
+test('a follower’s HWM stays within its log, and does not fall to that of a new leader', () => {
+  const { replica, log } = replicaOf({ brokerId: 2 });
+  settle(replica, log, 9);
+  replica.followHwm(20);
+  assert.equal([replica.hwm, replica.log.committed], [9, 20]);
+  replica.followHwm(4);
+  assert.equal([replica.hwm, replica.log.committed], [9, 9]);
+});
+
+test('the HWM falls as far as the log is cut back', () => {
+  const { replica, log } = replicaOf({ brokerId: 2 });
+  settle(replica, log, 9);
+  replica.followHwm(7);
+  for (const [end, hwm] of [
+    [8, 7],
+    [5, 5],
+  ]) {
+    log.written = end;
+    replica.onTruncated();
+    assert.equal([replica.hwm, replica.log.committed], [hwm, hwm]);
+  }
+});
+
+test('a follower makes none of a leader’s transitions, and a leader deletes only committed records', () => {
+  const { replica, log } = withLog({ brokerId: 2, records: 3 });
+  replica.followHwm(2);
+  assert.throws(() => replica.beginLeaderEpoch(2));
+  assert.throws(() => replica.transferTo(3));
+  assert.throws(() => replica.deleteBefore(1));
+  replica.update({ ...replica.info, leader: 2, epoch: 1 });
+  replica.beginLeaderEpoch(2);
+  assert.throws(() => replica.deleteBefore(3));
+  replica.deleteBefore(2);
+  assert.equal([log.logStart, replica.deletedTo, replica.leaderEpochStart], [2, 2, 3]);
+});
+
+test('only a verified log joins the ring', () => {
+  const { replica } = replicaOf({ brokerId: 2 });
+  replica.switchSource('unverified');
+  assert.throws(() => replica.switchSource('ring'));
+  replica.switchSource('log');
+  replica.switchSource('ring');
+  assert.is(replica.source, 'ring');
 });
 
 test.run();
