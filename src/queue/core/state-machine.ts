@@ -139,8 +139,10 @@ export class QueueStateMachine {
       }
       yield;
     }
-    yield* this.children.restore(records, epoch);
-    yield* this.deadLetters.restore(records, epoch);
+    // Each epoch has a range of 2^32 numbers, which must stay exact although every restore of a backup skips epochs.
+    const range = epoch % 2 ** 20;
+    yield* this.children.restore(records, range);
+    yield* this.deadLetters.restore(records, range);
     yield* this.#restoreJobs(leases);
     yield* this.schedules.realign(this.#wallMs);
   }

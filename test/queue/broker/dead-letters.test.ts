@@ -97,6 +97,13 @@ test('a new letter is not mistaken for one that the log has lost with its tail',
   assert.is((await pair.arrived()).length, 3);
 });
 
+test('letters keep different numbers in the highest leader epochs', async () => {
+  const pair = new Pair();
+  pair.source.restartWith(pair.source.leader.copy(), 2 ** 31 - 1);
+  pair.fail('a', 'b', 'c');
+  assert.is((await pair.arrived()).length, 3);
+});
+
 test('a damaged letter arrives as a failed job, and does not hold up the others', async () => {
   const pair = new Pair();
   pair.source.isCutOff = true;
