@@ -19,6 +19,7 @@ import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { restoreBackup } from '../../src/engine/data-directory/backup/backup-files.ts';
+import { openDataDirectory } from '../../src/engine/data-directory/data-directory.ts';
 import { type BackupProgress, Cluster, type ClusterOptions, connect, openQueue } from '../../src/index.ts';
 import { linesOf, tidemark } from '../cli/fixtures.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
@@ -225,13 +226,82 @@ test('a topic that was created again replaces its old records, and a deleted one
     assert.equal(await restored(target, numbersOf), range(10, 13));
   }));
 
-test('a restored cluster whose history has diverged does not continue a later backup of the original', () =>
+test('each restore is a new cluster, which updates only its own backups', () =>
   withSource({}, async (cluster, { root, target }) => {
-    const older = join(root, 'older');
+    const [older, own] = [join(root, 'older'), join(root, 'own')];
     await cluster.backup(older);
-    await restored(older, (copy) => send(copy, 0, 2).then(() => copy.backup(target)));
-    await restored(older, (copy) => send(copy, 5, 8).then(() => copy.backup(target)));
-    assert.equal(await restored(target, numbersOf), range(5, 8));
+    await send(cluster, 0, 1, 10);
+    await cluster.backup(target);
+    const before = contentsOf(target);
+    await restored(older, async (copy) => {
+      assert.is(await codeOf(copy.backup(target)), 'INVALID_ARGUMENT');
+      for (const n of [5, 6]) await send(copy, n, n + 1, 10).then(() => copy.backup(own));
+    });
+    assert.equal(contentsOf(target), before);
+    for (const source of [older, own])
+      assert.is(await restored(source, (copy) => codeOf(copy.backup(own))), 'INVALID_ARGUMENT');
+    assert.equal(await restored(own, numbersOf), [5, 6]);
+  }));
+
+test("another cluster's interrupted update is neither finished nor discarded", () =>
+  withSource({}, async (cluster, { root, target }) => {
+    const states: string[] = [];
+    const copy = (path: string): void => {
+      const isOwned = ['tidemark-backup.json', '.backup-update/moves.json'].some((name) =>
+        existsSync(join(target, name)),
+      );
+      if (!isOwned || path.includes('.lock')) return;
+      states.push(join(root, `state-${states.length}`));
+      cpSync(target, states.at(-1) as string, { recursive: true, filter: (name) => !name.includes('.lock') });
+    };
+    await withCluster({ brokers: 1, durability: 'os' }, async (other) => {
+      for (const n of [0, 1]) {
+        await send(other, n, n + 1, 10);
+        await intercepting(['rename'], copy, () => other.backup(target));
+      }
+    });
+    assert.ok(states.length > 2);
+    for (const state of states) {
+      const before = contentsOf(state);
+      assert.is(await codeOf(cluster.backup(state)), 'INVALID_ARGUMENT');
+      assert.equal(contentsOf(state), before);
+    }
+  }));
+
+test('a restore that ends after any of its steps begins one new history', () =>
+  withSource({}, async (cluster, { root }) => {
+    await send(cluster, 0, 1, 10);
+    const steps = [
+      (path: string) => restoreBackup(path),
+      (path: string) => openDataDirectory(path, undefined, undefined).then((opened) => opened.close()),
+    ];
+    for (const [n, step] of steps.entries()) {
+      const { path } = await cluster.backup(join(root, `${n}`));
+      await step(path);
+      const start = async (): Promise<readonly [string, number]> => {
+        const copy = await Cluster.start({ dataDir: path, config: LONG_SESSION });
+        const found = [copy.status().clusterId, partitionOf(copy).epoch] as const;
+        await copy.close();
+        return found;
+      };
+      const [clusterId, epoch] = await start();
+      assert.is.not(clusterId, cluster.status().clusterId);
+      assert.ok(epoch > 10_000);
+      assert.equal(await start(), [clusterId, epoch + 1]);
+      assert.is((await tidemark('log', 'verify', path)).exitCode, 0);
+    }
+  }));
+
+test('a mirror that has kept files of an earlier backup does not open', () =>
+  withSource({}, async (cluster, { root, target }) => {
+    const mirror = join(root, 'mirror');
+    await send(cluster, 0, 2, 10);
+    cpSync((await cluster.backup(target)).path, mirror, { recursive: true });
+    await cluster.admin.deleteTopic('t');
+    await cluster.admin.createTopic('t');
+    cpSync((await cluster.backup(target)).path, mirror, { recursive: true });
+    assert.is(await codeOf(restored(mirror, numbersOf)), 'DATA_DIRECTORY_INVALID');
+    assert.equal(await restored(target, numbersOf), []);
   }));
 
 test('a key that was deleted and compacted away since the earlier backup does not come back', () => {

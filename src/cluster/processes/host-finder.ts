@@ -128,7 +128,8 @@ export class HostFinder implements ClientMetadata {
     return this.#host !== undefined && !(this.#host instanceof RemoteHost);
   }
 
-  get clusterId(): string {
+  /** The id of the directory's cluster. ClientMetadata's `clusterId` is only for clients over TCP. */
+  get hostClusterId(): string {
     return this.#clusterId as string;
   }
 
@@ -268,7 +269,7 @@ export class HostFinder implements ClientMetadata {
     if (isDirectory(path)) {
       requireAccess(path);
       const origin = readClusterFile(path);
-      if (!isFirst) this.#requireSameCluster(origin?.clusterId);
+      if (!isFirst) this.#requireSameCluster(origin?.isBackup ? undefined : origin?.clusterId);
       const connection = await connectToHolder(path).catch((cause) => {
         throw directoryError('used', path, cause);
       });

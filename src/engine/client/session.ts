@@ -146,7 +146,7 @@ export abstract class Session {
     throw new TidemarkError('BROKER_FAILED', `Broker ${broker} is not running.`);
   }
 
-  /** Returns the id of a cached topic. A recreated topic has a different id. */
+  /** Returns the id of a cached topic. A recreated or restored topic has a different id. */
   topicId(name: string): string | undefined {
     return this.metadata.known(name)?.topicId || undefined;
   }

@@ -1,6 +1,7 @@
 import { statSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { show, TidemarkError } from '../common/errors.ts';
+import { CLUSTER_ID } from '../core/metadata/records.ts';
 import type { Member } from '../core/raft/index.ts';
 import { FileDisk, PRIVATE_FILE } from '../platform/file-disk.ts';
 import { writeFile } from '../platform/io-threads.ts';
@@ -10,7 +11,12 @@ export const CLUSTER_FILE = 'cluster.json';
 
 /** The initial state of a cluster. All later changes are in its metadata log. */
 export interface ClusterFile {
+  /** Names one history: each restore of a backup draws a new id. */
   readonly clusterId: string;
+  /** Set after a restore: the id with which the cluster was created, which the files of brokers and voters keep. */
+  readonly originId?: string;
+  /** Set in a backup, until a start has given it an id of its own. */
+  readonly isBackup?: true;
   /** Sorted by ascending id. */
   readonly initialVoters: readonly Member[];
   /**
@@ -64,11 +70,15 @@ export async function writeFileAtomically(
   }
 }
 
-export function encodeClusterFile({ clusterId, initialVoters, isBootstrapping }: ClusterFile): string {
+export function encodeClusterFile(cluster: ClusterFile): string {
+  const { clusterId, originId, isBackup, initialVoters, isBootstrapping } = cluster;
   // One line per voter, because people read this file too.
   const voters = initialVoters.map(({ id, directoryId }) => `    ${JSON.stringify({ id, directoryId })}`);
-  const flag = isBootstrapping ? '  "bootstrapping": true,\n' : '';
-  return `{\n  "version": ${VERSION},\n  "clusterId": ${JSON.stringify(clusterId)},\n${flag}  "voters": [\n${voters.join(',\n')}\n  ]\n}\n`;
+  const fields = { version: VERSION, clusterId, originId, backup: isBackup, bootstrapping: isBootstrapping };
+  const lines = Object.entries(fields).map(([name, value]) =>
+    value ? `  "${name}": ${JSON.stringify(value)},\n` : '',
+  );
+  return `{\n${lines.join('')}  "voters": [\n${voters.join(',\n')}\n  ]\n}\n`;
 }
 
 /** Decodes the text of the file, which may be corrupt in any way. */
@@ -98,8 +108,14 @@ export function decodeClusterFile(text: string, path: string): ClusterFile {
   if (ids.length === 0 || ids.some((id, n) => n > 0 && id <= ids[n - 1]))
     file.fail('voters', 'different brokers in ascending order', `[${ids.join(', ')}]`);
   const isBootstrapping = file.flag('bootstrapping', root.bootstrapping);
-  const clusterId = file.text('clusterId', root.clusterId, /^[\w-]{1,64}$/);
-  return { clusterId, initialVoters, isBootstrapping };
+  const clusterId = file.text('clusterId', root.clusterId, CLUSTER_ID);
+  return {
+    clusterId,
+    ...(root.originId !== undefined && { originId: file.text('originId', root.originId, CLUSTER_ID) }),
+    ...(file.flag('backup', root.backup) && { isBackup: true }),
+    initialVoters,
+    isBootstrapping,
+  };
 }
 
 function corruptFileError(path: string, what: string, cause?: unknown): TidemarkError {

@@ -59,6 +59,8 @@ import {
  */
 export class DataDirectory {
   readonly clusterId: string;
+  /** The id in the files of brokers and voters. It differs from `clusterId` after a restore. */
+  readonly originId: string;
   readonly initialVoters: readonly Member[];
   /** Whether this start has created the cluster. */
   readonly isNew: boolean;
@@ -71,13 +73,14 @@ export class DataDirectory {
   #isRecovered = false;
 
   constructor(
-    { clusterId, initialVoters }: ClusterFile,
+    { clusterId, originId = clusterId, initialVoters }: ClusterFile,
     isNew: boolean,
     layout: DirectoryLayout | undefined,
     durability: Durability,
     disks = new Map<number, Disk>(),
   ) {
     this.clusterId = clusterId;
+    this.originId = originId;
     this.initialVoters = initialVoters;
     this.isNew = isNew;
     this.#layout = layout;
@@ -123,7 +126,7 @@ export class DataDirectory {
     const disk = this.#layout?.voterDisk(broker) ?? this.#disk(broker);
     try {
       return await openVoterFiles(disk, {
-        clusterId: this.clusterId,
+        clusterId: this.originId,
         broker,
         isDurable: lock !== undefined,
         mayLoseUrgent: this.durability !== 'fsync',
@@ -158,7 +161,7 @@ export class DataDirectory {
   async prepare(broker: number): Promise<string> {
     if (this.#layout === undefined) return newUuid();
     await this.#layout.makeLogDir(broker);
-    return identify(this.#layout, this.clusterId, broker);
+    return identify(this.#layout, this.originId, broker);
   }
 
   /** Deletes all data of a broker and its voter, which must not be running, as if the disk was replaced. */
@@ -342,7 +345,8 @@ async function openPersistent(
     const isRestored = isBackup(path);
     if (isRestored) await restoreBackup(path);
     await removeBackupLinks(lock.root);
-    const known = readClusterFile(path);
+    let known = readClusterFile(path);
+    if (known?.isBackup) known = await beginHistory(path, known);
     const durability = given ?? readSettings(path).durability ?? 'os';
     // If the lock was taken from a process that is still running, that process detects it during this wait.
     // Timers and clocks may each be off by a millisecond.
@@ -357,6 +361,13 @@ async function openPersistent(
     await layout.close();
     throw error;
   }
+}
+
+/** Gives a backup an id of its own. One write does it, so a start after a crash finds either the backup or the id. */
+async function beginHistory(path: string, { isBackup: _, ...source }: ClusterFile): Promise<ClusterFile> {
+  const cluster = { ...source, clusterId: newUuid(), originId: source.originId ?? source.clusterId };
+  await writeClusterFile(join(path, CLUSTER_FILE), cluster, true);
+  return cluster;
 }
 
 /**

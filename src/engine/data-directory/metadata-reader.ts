@@ -29,13 +29,13 @@ export async function readMetadata(
   onUnreadable: UnreadableVoterListener,
 ): Promise<MetadataImage | undefined> {
   const file = join(dataDirectory, CLUSTER_FILE);
-  const { clusterId } = decodeClusterFile(readFileSync(file, 'utf8'), file);
+  const { clusterId, originId = clusterId } = decodeClusterFile(readFileSync(file, 'utf8'), file);
   let best: { readonly state: QuorumState; readonly directory: string } | undefined;
   for (const broker of brokersIn(dataDirectory).sort((one, other) => one - other)) {
     const directory = join(dataDirectory, brokerName(broker), QUORUM_DIRECTORY);
     if (!statSync(directory, { throwIfNoEntry: false })?.isDirectory()) continue;
     try {
-      const state = await readVoterFiles(directory, clusterId, broker);
+      const state = await readVoterFiles(directory, originId, broker);
       if (best === undefined || reachesFurther(state, best.state)) best = { state, directory };
     } catch (error) {
       const reason = readFailureReason(error, directory);

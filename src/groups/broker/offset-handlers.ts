@@ -381,7 +381,8 @@ function topicsWithOffsets(
 function toClientOffset({ cluster }: RequestContext, topic: string, stored?: CommittedOffset) {
   const committed = stored && { ...stored, ...splitNotedEpoch(stored.metadata) };
   if (committed === undefined || cluster === undefined) return committed;
-  const id = topicIdIn(committed.metadata, cluster.clusterId);
+  // The metadata may name the cluster from which this one was restored.
+  const id = topicIdIn(committed.metadata, undefined);
   if (id !== undefined && id !== cluster.topics.get(topic)?.topicId) return undefined;
   return { ...committed, metadata: withoutTopicId(committed.metadata) };
 }

@@ -5,7 +5,7 @@ import { pause } from '../../engine/platform/timers.ts';
 import { type CoordinatorClient, commitErrorOf } from '../../rpc/client/coordinator-client.ts';
 import type { TransactionalId } from '../../transactions/client/transactional-id.ts';
 import type { TopicPartitions } from '../core/assignors/assignor.ts';
-import { metadataForTopic, topicIdIn } from '../core/offset-metadata.ts';
+import { metadataForTopic, scopedTopicId, topicIdIn } from '../core/offset-metadata.ts';
 import { offsetCommit, offsetDelete, offsetFetch } from '../protocol/groups.ts';
 import type { PartitionFetcher } from './partition-fetcher.ts';
 
@@ -53,7 +53,8 @@ export async function fetchOffsets(
   for (const { name, partitions: found } of response.groups[0].topics) {
     const committed = found.filter(({ committedOffset, metadata }) => {
       const id = topicIdIn(metadata ?? '', client.clusterId);
-      const isOfDeletedTopic = id !== undefined && client.isReplaced(name, id);
+      const isOfDeletedTopic =
+        id !== undefined && client.isReplaced(name, scopedTopicId(id, client.clusterId));
       return committedOffset >= 0 && !isOfDeletedTopic;
     });
     const entries = committed.map(
@@ -116,7 +117,7 @@ function topicsOf(client: CoordinatorClient, offsets: readonly OffsetToCommit[])
         partitionIndex: partition,
         committedOffset: offset,
         committedLeaderEpoch: leaderEpoch,
-        committedMetadata: metadataForTopic(topicId, client.clusterId),
+        committedMetadata: metadataForTopic(topicId),
       },
     ],
   }));

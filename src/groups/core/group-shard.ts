@@ -136,11 +136,11 @@ export class GroupShard {
     }
   }
 
-  /** Removes the members whose clients are gone. Static members stay, because they may return. */
-  dropMembers(isGone: (clientHost: string) => boolean, nowMs: number): void {
+  /** Removes the members whose clients are gone. Static members may return, and stay by default. */
+  dropMembers(isGone: (clientHost: string) => boolean, nowMs: number, dropsStatic = false): void {
     for (const group of this.#classicGroups.values()) {
       const gone = [...group.members.values()].filter(
-        ({ instanceId, clientHost }) => instanceId === null && isGone(clientHost),
+        ({ instanceId, clientHost }) => (dropsStatic || instanceId === null) && isGone(clientHost),
       );
       const leaving = gone.map(({ id: memberId, instanceId }) => ({ memberId, instanceId }));
       if (leaving.length > 0) group.leave(leaving, nowMs, () => undefined);
@@ -148,7 +148,8 @@ export class GroupShard {
     for (const group of this.#consumerGroups.values())
       group.remove(
         [...group.members.values()].filter(
-          ({ profile: { instanceId, clientHost } }) => instanceId === null && isGone(clientHost),
+          ({ profile: { instanceId, clientHost } }) =>
+            (dropsStatic || instanceId === null) && isGone(clientHost),
         ),
         nowMs,
       );

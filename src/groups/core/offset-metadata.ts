@@ -8,19 +8,30 @@
 const TOPIC_ID = /(?:^|\n)topic ([\w-]{22})(?: of cluster (.+))?$/;
 
 /**
- * Returns the topic id in the metadata, unless it belongs to another cluster. Clients in the brokers' process
- * pass no `clusterId`. They need none: a broker that stores metadata from another cluster appends its own topic
- * id.
+ * Returns the topic id in the metadata, unless it belongs to another cluster. What our brokers have stored
+ * needs no `clusterId`: they append their own topic id to metadata from another cluster.
  */
 export function topicIdIn(metadata: string, clusterId: string | undefined): string | undefined {
   const [, topicId, origin = clusterId] = TOPIC_ID.exec(metadata) ?? [];
   return origin === (clusterId ?? origin) ? topicId : undefined;
 }
 
+/**
+ * Returns the id under which a client knows a topic. A remote client includes the cluster: a restored backup has the
+ * topic ids of the original, but other records at the same offsets.
+ */
+export function scopedTopicId(topicId: string, clusterId: string | undefined): string {
+  return clusterId === undefined ? topicId : `${topicId} of cluster ${clusterId}`;
+}
+
+/** Returns the id that the brokers know. */
+export function unscopedTopicId(scopedId: string): string {
+  return scopedId.split(' ', 1)[0];
+}
+
 /** Returns the metadata that Tidemark's own clients store. They know which topic their offsets belong to. */
-export function metadataForTopic(topicId: string | undefined, clusterId?: string): string {
-  if (topicId === undefined) return '';
-  return clusterId === undefined ? `topic ${topicId}` : `topic ${topicId} of cluster ${clusterId}`;
+export function metadataForTopic(scopedId: string | undefined): string {
+  return scopedId === undefined ? '' : `topic ${scopedId}`;
 }
 
 /** Returns the metadata that a broker stores for other clients, which do not add the topic id themselves. */

@@ -9,6 +9,7 @@ import { checkTopicName } from '../../engine/core/metadata/topic-name.ts';
 import type { Clock } from '../../engine/platform/ports.ts';
 import { pause } from '../../engine/platform/timers.ts';
 import type { NewProducer, TopicInfo } from '../../engine/shared/client-messages.ts';
+import { scopedTopicId } from '../../groups/core/offset-metadata.ts';
 import { RESOURCE } from '../../rpc/protocol/numbers.ts';
 import type { MessageOf } from '../../rpc/protocol/schema/message.ts';
 import { initProducerId } from '../../transactions/protocol/transactions.ts';
@@ -173,7 +174,8 @@ export class TcpMetadata implements ClientMetadata {
     const before = this.#topics.get(name);
     if (topic.partitions.length === 0) return before !== undefined && this.#markMissing(name, errorCode);
     this.#missingSinceMs.delete(name);
-    const isSame = before?.topicId === topicId;
+    const scopedId = scopedTopicId(topicId, this.clusterId);
+    const isSame = before?.topicId === scopedId;
     const known = isSame ? (before?.partitions ?? []) : [];
     const partitions: PartitionInfo[] = known.slice();
     for (const each of topic.partitions)
@@ -185,7 +187,13 @@ export class TcpMetadata implements ClientMetadata {
     const isChanged = !isSame || config !== undefined || partitions.some((info, n) => info !== known[n]);
     if (!isChanged) return false;
     const settings = config ?? before?.config ?? topicConfig(undefined);
-    this.#topics.set(name, { name, topicId, config: settings, partitions, version: ++this.#version });
+    this.#topics.set(name, {
+      name,
+      topicId: scopedId,
+      config: settings,
+      partitions,
+      version: ++this.#version,
+    });
     return true;
   }
 

@@ -2,7 +2,7 @@ import { crc32c } from '../../../native-free/crc32c/index.ts';
 import type { BrokerServices } from '../../engine/broker/broker-services.ts';
 import { readVerified } from '../../engine/broker/storage/corrupt-segments.ts';
 import type { ErrorCode } from '../../engine/common/errors.ts';
-import { DEFAULT_MESSAGE_BYTES, MAX_READ_BYTES } from '../../engine/common/limits.ts';
+import { DEFAULT_MESSAGE_BYTES, MAX_READ_BYTES, RESTORE_EPOCH_GAP } from '../../engine/common/limits.ts';
 import { sinceEpochMs } from '../../engine/common/wall-time.ts';
 import type { Replica } from '../../engine/core/replication/replica.ts';
 import { decompress } from '../../engine/log/batch/codecs.ts';
@@ -13,6 +13,7 @@ import {
   matchesCrc,
   nextOffset,
   readAttributes,
+  readLeaderEpoch,
   readProducerId,
 } from '../../engine/log/batch/record-batch.ts';
 import { readRecords } from '../../engine/log/batch/record-batch-reader.ts';
@@ -59,8 +60,11 @@ interface ShardKind<S extends Shard> {
   readonly topic: string;
   /** `epoch` is the leader epoch. `isCurrent` says whether the shard is still in use. */
   create(append: AppendRecords, epoch: number, isCurrent: () => boolean): S;
-  /** Called once all records are replayed and committed, so that requests can be served. */
-  begin(shard: S, nowMs: number): void;
+  /**
+   * Called once all records are replayed and committed, so that requests can be served. If they all come from a
+   * backup, the shard `isRestored`: its clients may have gone on since, in a history that is lost.
+   */
+  begin(shard: S, nowMs: number, isRestored: boolean): void;
   /** `producerId` is set if the record belongs to a transaction. */
   replay(shard: S, key: Uint8Array, value: Uint8Array | null, producerId: number | undefined): void;
   transactionEnded?(shard: S, producerId: number, isCommit: boolean): void;
@@ -72,6 +76,8 @@ interface LedShard<S> {
   readonly epoch: number;
   readonly shard: S;
   state: 'loading' | 'active';
+  /** The leader epoch of the last replayed record, or `epoch` before the first. */
+  replayedEpoch: number;
   nextExpiryMs: number;
 }
 
@@ -177,6 +183,7 @@ export class LedShards<S extends Shard> {
       epoch,
       shard: this.#kind.create((...records) => this.#append(led, ...records), epoch, isCurrent),
       state: 'loading',
+      replayedEpoch: epoch,
       nextExpiryMs: this.#broker.steadyClock.nowMs() + EXPIRY_INTERVAL_MS,
     };
     this.#led.set(replica.id, led);
@@ -213,7 +220,8 @@ export class LedShards<S extends Shard> {
     // The shard may have been discarded while it was loading.
     if (this.#led.get(led.replica.id) !== led || !led.replica.leadsIn(led.epoch)) return;
     led.state = 'active';
-    this.#kind.begin(led.shard, this.#broker.steadyClock.nowMs());
+    const isRestored = led.epoch - led.replayedEpoch >= RESTORE_EPOCH_GAP;
+    this.#kind.begin(led.shard, this.#broker.steadyClock.nowMs(), isRestored);
   }
 
   /** Drops a shard that could not be loaded. The next request loads it again. */
@@ -222,7 +230,8 @@ export class LedShards<S extends Shard> {
   }
 
   /** Returns the offset after the records that were read. */
-  #replay({ replica, shard }: LedShard<S>, offset: number): number {
+  #replay(led: LedShard<S>, offset: number): number {
+    const { replica, shard } = led;
     const extent = readVerified(this.#broker, replica, offset, MAX_READ_BYTES, replica.log.written);
     // The end of the log may be staged, and not written yet.
     if (extent === undefined) return offset;
@@ -236,6 +245,7 @@ export class LedShards<S extends Shard> {
       const producerId = readProducerId(bytes, at);
       const marker = readMarker(bytes, at);
       if (marker !== undefined) this.#kind.transactionEnded?.(shard, producerId, marker.isCommit);
+      else led.replayedEpoch = readLeaderEpoch(bytes, at);
       const transaction = isTransactional(readAttributes(bytes, at)) ? producerId : undefined;
       readRecords(
         bytes,

@@ -59,7 +59,11 @@ export class TransactionCoordinator {
             });
           },
         }),
-      begin: (shard) => shard.finishLoading(),
+      begin: (shard, nowMs, isRestored) => {
+        shard.finishLoading();
+        // A transaction that is open in a backup lacks what its producer has sent since, so it must not commit.
+        if (isRestored) shard.abortAll(nowMs);
+      },
       replay: (shard, key, value) => {
         const record = decodeState(key, value, steadyClock);
         if (record !== undefined) shard.replay(record.id, record.transaction);

@@ -172,7 +172,7 @@ export class Metadata {
     }
     for (const broker of [...corruptVoters, ...lostVoters]) await this.#open(broker);
     this.#quorum.elect();
-    await this.#create(directory.clusterId);
+    await this.#create(directory);
   }
 
   /** Resolves when the change is committed. A rejected command changes nothing. */
@@ -326,10 +326,11 @@ export class Metadata {
     this.#controller.start(voter);
   }
 
-  async #create(clusterId: string): Promise<void> {
+  async #create({ clusterId, originId }: DataDirectory): Promise<void> {
+    const isRestored = originId !== clusterId;
     for (let waitedMs = 0; waitedMs < START_TIMEOUT_MS; waitedMs += START_ATTEMPT_MS) {
       try {
-        await this.submit({ type: 'create-cluster', clusterId }, START_ATTEMPT_MS);
+        await this.submit({ type: 'create-cluster', clusterId, isRestored }, START_ATTEMPT_MS);
         return;
       } catch (cause) {
         if (!isUndecided(cause)) throw cause;

@@ -72,6 +72,10 @@ class ImageDraft {
       case 'cluster':
         this.#createCluster(record);
         break;
+      case 'cluster-restored':
+        this.fields.clusterId = record.clusterId;
+        this.fields.nextProducerId = 0;
+        break;
       case 'broker':
         this.#register(record);
         break;

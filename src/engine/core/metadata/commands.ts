@@ -42,6 +42,8 @@ export interface DecisionContext {
 export interface CreateCluster {
   readonly type: 'create-cluster';
   readonly clusterId: string;
+  /** Whether the directory comes from a backup, so that metadata with another id is that backup's. */
+  readonly isRestored?: boolean;
 }
 
 export interface BrokerIdentity {

@@ -18,6 +18,7 @@ import {
   fenceBroker,
   registerBroker,
   removeBroker,
+  restoreCluster,
   shutDownBroker,
   startCluster,
   unfenceBroker,
@@ -136,7 +137,7 @@ function requireReadable({ type }: Command, records: readonly MetadataRecord[]):
   }
 }
 
-function createCluster(image: MetadataImage, { clusterId }: CreateCluster): Accepted<undefined> {
+function createCluster(image: MetadataImage, { clusterId, isRestored }: CreateCluster): Accepted<undefined> {
   if (typeof clusterId !== 'string' || !CLUSTER_ID.test(clusterId)) {
     throw new TidemarkError(
       'INVALID_ARGUMENT',
@@ -145,6 +146,7 @@ function createCluster(image: MetadataImage, { clusterId }: CreateCluster): Acce
   }
   if (image.clusterId === clusterId) return { records: [], result: undefined };
   if (image.clusterId !== undefined) {
+    if (isRestored) return restoreCluster(image, clusterId);
     throw new TidemarkError(
       'INVALID_ARGUMENT',
       `This metadata belongs to cluster ${image.clusterId}, not to ${clusterId}. Use a separate directory for each cluster.`,

@@ -6,6 +6,7 @@ import {
   MIN_PRODUCER_ID,
   PRODUCER_ID_BLOCK_SIZE,
   PRODUCER_ID_SPACING,
+  RESTORE_EPOCH_GAP,
 } from '../../common/limits.ts';
 import { replicationFactorOf } from '../replication/min-isr.ts';
 import type {
@@ -124,6 +125,23 @@ function unusedEpoch(
   // Only an election after a fenced leader is committed before it is synced. Without a leader, none was lost.
   const areAllKnown = leader === -1 || replicas.every((id) => found.some(({ broker }) => broker === id));
   return Math.max(epoch, ...found.map(({ lastEpoch }) => lastEpoch)) + (areAllKnown ? 1 : MAX_LOST_EPOCHS);
+}
+
+/**
+ * Begins the history of a restored backup. It skips the leader epochs that the original may have used, so that Kafka's
+ * clients check their offsets (KIP-320). The id varies the gap, so that two restores are unlikely to share an epoch.
+ */
+export function restoreCluster(image: MetadataImage, clusterId: string): Accepted<undefined> {
+  const gap = RESTORE_EPOCH_GAP + (crc32cByTable(Buffer.from(clusterId)) % RESTORE_EPOCH_GAP);
+  const records: MetadataRecord[] = [{ type: 'cluster-restored', clusterId }];
+  for (const { id, epoch, partitionEpoch } of image.partitions())
+    records.push({
+      type: 'partition-change',
+      id,
+      partitionEpoch: partitionEpoch + 1,
+      leaderEpoch: epoch + gap,
+    });
+  return { records, result: undefined };
 }
 
 export function fenceBroker(

@@ -51,6 +51,7 @@ const credentialFields: FieldChecks = {
 /** The fields of every record, in the order in which they are written. */
 const fieldsByType: { readonly [type in MetadataRecord['type']]: FieldChecks } = {
   cluster: { clusterId: text(CLUSTER_ID), version: integer(1) },
+  'cluster-restored': { clusterId: text(CLUSTER_ID) },
   broker: { id: brokerId, epoch: counter, directoryId: uuid, rack: orNull(text(RACK)), state },
   'broker-state': { id: brokerId, epoch: counter, state },
   'broker-removed': { id: brokerId, epoch: counter },

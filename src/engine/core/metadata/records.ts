@@ -23,6 +23,12 @@ export interface ClusterRecord {
   readonly version: number;
 }
 
+/** A backup was restored. The cluster goes on under a new id, and with the producer ids of that id. */
+export interface ClusterRestoredRecord {
+  readonly type: 'cluster-restored';
+  readonly clusterId: string;
+}
+
 /** Each registration has a new epoch. */
 export interface BrokerRecord {
   readonly type: 'broker';
@@ -167,6 +173,7 @@ export interface IdsRecord {
 /** Every metadata change is one of these records. They are plain JSON, which tools can read. */
 export type MetadataRecord =
   | ClusterRecord
+  | ClusterRestoredRecord
   | BrokerRecord
   | BrokerStateRecord
   | BrokerRemovedRecord

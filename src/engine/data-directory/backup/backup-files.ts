@@ -26,7 +26,7 @@ export const UPDATE_DIRECTORY = '.backup-update';
 const REMOVALS_FILE = `${UPDATE_DIRECTORY}/removals.json`;
 const MOVES_FILE = `${UPDATE_DIRECTORY}/moves.json`;
 
-export const MANIFEST_VERSION = 1;
+export const MANIFEST_VERSION = 2;
 
 /** Paths are relative to the backup, with '/' as separator. */
 export interface BackupFile {
@@ -83,11 +83,25 @@ export function readManifest(root: string): Manifest | undefined {
   );
 }
 
+/** Returns the cluster that a backup belongs to, even if its first update is unfinished. Changes nothing. */
+export function clusterIdOf(root: string): string | undefined {
+  const moves = readJson<FileMove[]>(join(root, MOVES_FILE));
+  const pending = moves?.find(([, to]) => to === MANIFEST_FILE)?.[0];
+  const manifest = readManifest(root) ?? (pending ? readJson<Manifest>(join(root, pending)) : undefined);
+  return manifest?.clusterId;
+}
+
+/** Returns the files of a backup that its manifest does not list. */
+export function unlistedFiles(manifest: Manifest | undefined, sizes: ReadonlyMap<string, number>): string[] {
+  const listed = new Set(manifest && filesOf(manifest).map(({ path }) => path));
+  return [...sizes.keys()].filter((path) => path !== MANIFEST_FILE && !listed.has(path));
+}
+
 /** Returns the files that a backup lacks, or that have another size. A data directory lacks none. */
-export async function missingFiles(root: string): Promise<string[]> {
+export async function missingFiles(root: string, found?: ReadonlyMap<string, number>): Promise<string[]> {
   const manifest = readManifest(root);
   if (manifest === undefined) return [];
-  const sizes = await sizesIn(root);
+  const sizes = found ?? (await sizesIn(root));
   return filesOf(manifest).flatMap(({ path, bytes }) => (sizes.get(path) === bytes ? [] : [path]));
 }
 
@@ -96,12 +110,19 @@ export async function restoreBackup(root: string): Promise<void> {
   try {
     requireCompleteBackup(root);
     await finishUpdate(root);
-    const missing = await missingFiles(root);
+    const sizes = await sizesIn(root);
+    const missing = await missingFiles(root, sizes);
     if (missing.length > 0)
       throw invalidDirectoryError(
         `The backup ${root} is incomplete: ${listSome(missing)} is missing or has another size. Copy it again. To open it all the same, delete ${MANIFEST_FILE}.`,
       );
-    const { replicas } = readManifest(root) as Manifest;
+    const manifest = readManifest(root) as Manifest;
+    const unlisted = unlistedFiles(manifest, sizes);
+    if (unlisted.length > 0)
+      throw invalidDirectoryError(
+        `The backup ${root} has files that are not part of it: ${listSome(unlisted)}. Remove them, or copy the backup again, to an empty directory.`,
+      );
+    const { replicas } = manifest;
     await makeDirectories(root, replicas);
     await syncDirectories(root, replicas);
     await rm(join(root, MANIFEST_FILE));

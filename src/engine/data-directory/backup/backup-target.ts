@@ -8,6 +8,7 @@ import { DirectoryLock, isLockFile, LockTakenError } from '../directory-lock.ts'
 import {
   type BackupFile,
   type BackupSegment,
+  clusterIdOf,
   commitUpdate,
   type FileMove,
   filesOf,
@@ -18,6 +19,7 @@ import {
   readManifest,
   sizesIn,
   UPDATE_DIRECTORY,
+  unlistedFiles,
   writeSynced,
 } from './backup-files.ts';
 
@@ -50,7 +52,7 @@ export class BackupTarget {
     if (isNew) {
       makeDirectory(path);
       await new FileDisk(dirname(path)).syncDirectory('');
-    } else requireBackupOrEmpty(path);
+    } else requireOwnOrEmpty(path, clusterId);
     const lock = await DirectoryLock.acquire(path).catch((error) => {
       if (!(error instanceof LockTakenError)) throw error;
       const message = `The backup ${path} is in use by ${error.holder}. Wait until it has finished, or use another directory.`;
@@ -61,22 +63,19 @@ export class BackupTarget {
       await target.#load(clusterId);
       return target;
     } catch (error) {
-      await target.close();
+      await target.#release();
       throw error;
     }
   }
 
   async #load(clusterId: string): Promise<void> {
     const { path } = this;
+    // Another process may have changed the directory before it was locked.
+    requireOwnOrEmpty(path, clusterId);
     await finishUpdate(path);
-    requireBackupOrEmpty(path);
-    const earlier = readManifest(path);
-    if (earlier !== undefined && earlier.clusterId !== clusterId)
-      throw targetError(path, `holds a backup of another cluster, ${earlier.clusterId}`);
-    this.#earlier = earlier;
+    this.#earlier = readManifest(path);
     this.#sizes = await sizesIn(path);
-    const known = new Set([MANIFEST_FILE, ...this.#earlierFiles.map((file) => file.path)]);
-    const foreign = [...this.#sizes.keys()].filter((name) => !known.has(name));
+    const foreign = unlistedFiles(this.#earlier, this.#sizes);
     if (foreign.length > 0)
       throw targetError(path, `has files that are not part of its backup: ${listSome(foreign)}`);
   }
@@ -137,13 +136,23 @@ export class BackupTarget {
   /** Discards an update that was not committed. Errors are ignored, because the next backup or start tries again. */
   async close(): Promise<void> {
     if (this.#lock.isOurs) await finishUpdate(this.path).catch(() => undefined);
+    await this.#release();
+  }
+
+  async #release(): Promise<void> {
     await this.#lock.release().catch(() => undefined);
     // An empty directory would open as a new cluster.
     if (this.#isNew) await rmdir(this.path).catch(() => undefined);
   }
 }
 
-function requireBackupOrEmpty(path: string): void {
+function requireOwnOrEmpty(path: string, clusterId: string): void {
+  const owner = clusterIdOf(path) ?? clusterId;
+  if (owner !== clusterId)
+    throw targetError(
+      path,
+      `holds a backup of cluster ${owner}, and this is cluster ${clusterId}. A restored backup is a new cluster, and needs a new target`,
+    );
   const names = readdirSync(path).filter((name) => !IGNORED_FILES.has(name) && !isLockFile(name));
   if (names.length === 0 || isBackup(path)) return;
   throw targetError(

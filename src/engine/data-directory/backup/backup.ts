@@ -7,10 +7,10 @@ import { LOG_SUFFIX, segmentPath } from '../../log/files/file-names.ts';
 import { newUuid } from '../../platform/random.ts';
 import { abortable } from '../../platform/timers.ts';
 import { type ClusterCut, type CutRequest, logKey, type PartitionCut } from '../../shared/backup-cut.ts';
-import { CLUSTER_FILE } from '../cluster-file.ts';
+import { CLUSTER_FILE, decodeClusterFile, encodeClusterFile } from '../cluster-file.ts';
 import { brokerName, readIfExists } from '../directory-layout.ts';
 import { SETTINGS_FILE } from '../host-settings.ts';
-import { type BackupFile, type BackupSegment, filesOf, MANIFEST_VERSION } from './backup-files.ts';
+import { type BackupSegment, filesOf, MANIFEST_VERSION } from './backup-files.ts';
 import { BackupTarget } from './backup-target.ts';
 import { type CopiedLog, clusterFiles, directoryOf } from './cluster-files.ts';
 import { type LinkedRange, SegmentCopier, StaleCutError } from './segment-copy.ts';
@@ -106,13 +106,15 @@ class BackupRun {
       this.#options.signal,
     );
     const logs = await this.#copyLogs(cut.partitions);
-    const files: BackupFile[] = [];
-    for await (const [path, bytes] of clusterFiles(clusterId, cut, logs))
+    const file = join(this.#source.path, CLUSTER_FILE);
+    const cluster = decodeClusterFile(readIfExists(file) ?? throwLostFile(file), file);
+    const marked = encodeClusterFile({ ...cluster, isBackup: true });
+    const files = [await target.write(CLUSTER_FILE, Buffer.from(marked))];
+    for await (const [path, bytes] of clusterFiles(cluster.originId ?? clusterId, cut, logs))
       files.push(await target.write(path, bytes));
-    for (const path of [CLUSTER_FILE, SETTINGS_FILE, ...this.#source.files]) {
+    for (const path of [SETTINGS_FILE, ...this.#source.files]) {
       const text = readIfExists(join(this.#source.path, path));
       if (text !== undefined) files.push(await target.write(path, Buffer.from(text)));
-      else if (path === CLUSTER_FILE) throw lostDirectoryError(this.#source.path);
     }
     const manifest = {
       version: MANIFEST_VERSION,
@@ -197,7 +199,7 @@ function pathOf(log: PartitionCut, baseOffset: number): string {
   return segmentPath(directoryOf(log, log.leader), baseOffset, LOG_SUFFIX);
 }
 
-function lostDirectoryError(path: string): TidemarkError {
-  const message = `Nothing was backed up, because ${join(path, CLUSTER_FILE)} was deleted or moved. Put it back.`;
-  return new TidemarkError('DATA_DIRECTORY_INVALID', message);
+function throwLostFile(path: string): never {
+  const message = `Nothing was backed up, because ${path} was deleted or moved. Put it back.`;
+  throw new TidemarkError('DATA_DIRECTORY_INVALID', message);
 }

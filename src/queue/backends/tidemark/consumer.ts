@@ -5,6 +5,7 @@ import { TidemarkError } from '../../../engine/common/errors.ts';
 import { DEFAULT_REQUEST_TIMEOUT_MS } from '../../../engine/common/limits.ts';
 import { queueMicrotask } from '../../../engine/platform/clock.ts';
 import { newShortId } from '../../../engine/platform/random.ts';
+import { unscopedTopicId } from '../../../groups/core/offset-metadata.ts';
 import type { Message } from '../../../rpc/protocol/schema/types.ts';
 import {
   type ChildJob,
@@ -196,7 +197,7 @@ class HeldLease implements Lease {
 function encodeChild({ queue, address, job }: ChildJob): NewChild {
   if (!address.startsWith(ADDRESS_PREFIX)) throw foreignChild(queue);
   const encoded = writeNewJob(new Encoder(), job, job.body).written;
-  return { to: { queue, topicId: address.slice(ADDRESS_PREFIX.length) }, job, encoded };
+  return { to: { queue, topicId: unscopedTopicId(address.slice(ADDRESS_PREFIX.length)) }, job, encoded };
 }
 
 /**

@@ -1,6 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { TidemarkError } from '../../../../src/engine/common/errors.ts';
+import { RESTORE_EPOCH_GAP } from '../../../../src/engine/common/limits.ts';
 import { apply } from '../../../../src/engine/core/metadata/apply.ts';
 import type { Command } from '../../../../src/engine/core/metadata/commands.ts';
 import { decide, decideAll } from '../../../../src/engine/core/metadata/controller.ts';
@@ -18,6 +19,22 @@ test('a cluster is created once', () => {
   for (const clusterId of ['', 'a b', 'x'.repeat(65), 7]) {
     cluster.rejects({ type: 'create-cluster', clusterId } as Command, 'INVALID_ARGUMENT', /id of a cluster/);
   }
+});
+
+test('a restore skips leader epochs once, and another restore of the backup gets other epochs and producer ids', () => {
+  const [one, other] = ['one', 'other'].map((clusterId) => {
+    const cluster = new TestCluster(3);
+    cluster.createTopic();
+    const allocate = { type: 'allocate-producer-ids', broker: 1, epoch: cluster.epochOf(1) } as const;
+    cluster.run(allocate);
+    const command = { type: 'create-cluster', clusterId, isRestored: true } as const;
+    cluster.run(command);
+    assert.equal([cluster.image.clusterId, cluster.recordsOf(command)], [clusterId, []]);
+    assert.ok(cluster.partition().epoch >= RESTORE_EPOCH_GAP);
+    return { epoch: cluster.partition().epoch, producerId: cluster.run(allocate).first };
+  });
+  assert.is.not(one.epoch, other.epoch);
+  assert.is.not(one.producerId, other.producerId);
 });
 
 test('every other command is rejected before the cluster exists', () => {

@@ -8,7 +8,7 @@ import type { GroupCoordinator } from '../../../../src/groups/broker/group-coord
 import { consumerGroupHeartbeatHandler } from '../../../../src/groups/broker/handlers.ts';
 import type { GroupShard } from '../../../../src/groups/core/group-shard.ts';
 import type { GroupError } from '../../../../src/groups/core/membership.ts';
-import { metadataForTopic } from '../../../../src/groups/core/offset-metadata.ts';
+import { metadataForTopic, scopedTopicId } from '../../../../src/groups/core/offset-metadata.ts';
 import { consumerSubscription } from '../../../../src/groups/protocol/consumer-protocol.ts';
 import {
   consumerGroupHeartbeat,
@@ -244,10 +244,34 @@ test('an offset that is mirrored from another cluster counts for the topic here,
     const asked = { ...group, topics: [{ name: 't', partitionIndexes: [0] }] };
     return call(coordinator, offsetFetch, 5, asked, clusterWith(id)).topics[0].partitions[0].committedOffset;
   };
-  call(coordinator, offsetCommit, 9, commitOf(7, metadataForTopic(theirs, 'there')), clusterWith(ours));
+  call(
+    coordinator,
+    offsetCommit,
+    9,
+    commitOf(7, metadataForTopic(scopedTopicId(theirs, 'there'))),
+    clusterWith(ours),
+  );
   assert.equal([committed(ours), committed(next)], [7, -1]);
-  call(coordinator, offsetCommit, 9, commitOf(8, metadataForTopic(ours, 'here')), clusterWith(next));
+  call(
+    coordinator,
+    offsetCommit,
+    9,
+    commitOf(8, metadataForTopic(scopedTopicId(ours, 'here'))),
+    clusterWith(next),
+  );
   assert.equal([committed(ours), committed(next)], [8, -1]);
+});
+
+test('after a restore, an offset from the backup counts for its topic, and not for a recreated one', () => {
+  const coordinator = new TestCoordinator();
+  const [ours, next] = ['ours', 'next'].map(idOf);
+  const committed = (id: string): number => {
+    const asked = { ...group, topics: [{ name: 't', partitionIndexes: [0] }] };
+    const restored = { cluster: Object.assign(clusterWith(id).cluster, { clusterId: 'restored' }) };
+    return call(coordinator, offsetFetch, 5, asked, restored).topics[0].partitions[0].committedOffset;
+  };
+  call(coordinator, offsetCommit, 9, commitOf(7, `topic ${ours} of cluster here`), clusterWith(ours));
+  assert.equal([committed(ours), committed(next)], [7, -1]);
 });
 
 test('a request that is cut off is malformed, wherever it ends', () => {

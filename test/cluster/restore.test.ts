@@ -1,0 +1,225 @@
+// real threads
+// time limit: 240 s
+// Clients that stay up while their cluster is replaced by a backup. `npm run chaos -- --backups 50` adds load.
+import { cpSync, existsSync, renameSync } from 'node:fs';
+import { join } from 'node:path';
+import { test } from 'uvu';
+import * as assert from 'uvu/assert';
+import { offsetForLeaderEpoch } from '../../src/groups/protocol/groups.ts';
+import { type Client, Cluster, connect } from '../../src/index.ts';
+import { checkAddresses } from '../../src/kafka/client/address.ts';
+import { checkSecurity } from '../../src/kafka/client/security.ts';
+import { TcpSession } from '../../src/kafka/client/tcp-session.ts';
+import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
+import { freePorts, LONG_SESSION, until } from '../threads/fixtures.ts';
+import { newKafka } from '../tools/kafkajs.ts';
+import { numbered, partitionOf, valuesOf } from './helpers.ts';
+
+/** A cluster with the topic 't' and a client over TCP. Each restore takes the address of the cluster before it. */
+class Site {
+  cluster!: Cluster;
+  client!: Client;
+  readonly #root: string;
+  #restores = 0;
+
+  constructor(root: string) {
+    this.#root = root;
+  }
+
+  async start(): Promise<void> {
+    const dataDir = join(this.#root, 'data');
+    this.cluster = await Cluster.start({
+      brokers: 1,
+      dataDir,
+      config: LONG_SESSION,
+      listen: { port: await freePorts(1) },
+    });
+    await this.cluster.admin.createTopic('t');
+    this.client = await connect({ brokers: this.cluster.addresses });
+  }
+
+  async backUp(name: string): Promise<void> {
+    await this.cluster.backup(join(this.#root, name));
+  }
+
+  /** `prepare` runs before any client can reach the restored cluster. */
+  async restore(name: string, prepare?: (cluster: Cluster) => Promise<unknown>): Promise<void> {
+    const port = Number(this.cluster.addresses[0].split(':')[1]);
+    await this.cluster.close();
+    const options = { dataDir: join(this.#root, `restored-${this.#restores++}`), config: LONG_SESSION };
+    cpSync(join(this.#root, name), options.dataDir, { recursive: true });
+    if (prepare !== undefined) {
+      this.cluster = await Cluster.start(options);
+      await prepare(this.cluster);
+      await this.cluster.close();
+    }
+    this.cluster = await Cluster.start({ ...options, listen: { port } });
+  }
+}
+
+function withSite(run: (site: Site) => Promise<void>): Promise<void> {
+  return withDirectory(async (root) => {
+    const site = new Site(root);
+    try {
+      await site.start();
+      await run(site);
+    } finally {
+      await site.client?.close({ timeoutMs: 0 });
+      await site.cluster?.close();
+    }
+  });
+}
+
+const send = (cluster: Cluster, count: number, from: number): Promise<unknown> =>
+  cluster.producer().sendBatch('t', numbered(count, 0, from));
+const valuesFrom = (count: number, from: number): unknown[] =>
+  numbered(count, 0, from).map(({ value }) => value);
+
+function untilSeen(seen: readonly string[], last: number): Promise<void> {
+  return until(`record ${last} has arrived`, () => seen.includes(`${last}`));
+}
+
+test('a consumer without a group reports each restore and skips nothing, in any order of backups', () =>
+  withSite(async (site) => {
+    const seen: string[] = [];
+    let resets = 0;
+    const consumer = site.client.consumer({ topics: 't', from: 'earliest' });
+    consumer.on('reset', () => resets++).on('warning', () => undefined);
+    void consumer.run(({ value }) => seen.push(`${value}`));
+    await send(site.cluster, 2, 0);
+    await site.backUp('older');
+    await send(site.cluster, 12, 2);
+    await site.backUp('newer');
+    await untilSeen(seen, 13);
+    for (const [n, name] of ['older', 'older', 'newer', 'older'].entries()) {
+      const first = 100 * (n + 1);
+      seen.length = 0;
+      await site.restore(name, (cluster) => send(cluster, 20, first));
+      await untilSeen(seen, first + 19);
+      const values = await valuesOf(site.cluster);
+      assert.equal([seen.slice(-values.length), resets], [values, n + 1]);
+    }
+  }));
+
+test('the members of groups continue at the offsets in the backup, with or without leader epochs', () =>
+  withSite(async (site) => {
+    const [ours, theirs]: string[][] = [[], []];
+    const consumer = site.client.consumer({ group: 'ours', topics: 't', commitEveryMs: 20 });
+    void consumer.on('warning', () => undefined).run(({ value }) => ours.push(`${value}`));
+    const retry = { retries: 1_000, initialRetryTime: 50, maxRetryTime: 100 };
+    const options = { groupId: 'theirs', maxWaitTimeInMs: 50, heartbeatInterval: 100, retry };
+    const kafkajs = newKafka([...site.cluster.addresses]).consumer(options);
+    try {
+      await kafkajs.subscribe({ topics: ['t'], fromBeginning: true });
+      await kafkajs.run({ eachMessage: async ({ message }) => void theirs.push(`${message.value}`) });
+      const untilCommitted = async (offset: number): Promise<void> => {
+        for (const group of ['ours', 'theirs'])
+          await until(`'${group}' has committed ${offset}`, async () => {
+            const found = await site.cluster.admin.describeGroup(group).catch(() => undefined);
+            return found?.partitions[0]?.offset === offset;
+          });
+      };
+      await send(site.cluster, 2, 0);
+      await untilCommitted(2);
+      await site.backUp('backup');
+      await send(site.cluster, 5, 2);
+      await untilCommitted(7);
+      await site.restore('backup', (cluster) => send(cluster, 8, 100));
+      await untilCommitted(10);
+      for (const seen of [ours, theirs]) assert.equal([...new Set(seen.slice(7))].sort(), valuesFrom(8, 100));
+    } finally {
+      await kafkajs.disconnect();
+    }
+  }));
+
+test('a restore removes static members too, and a later restart removes none', () =>
+  withSite(async (site) => {
+    const seen: string[] = [];
+    const options = { group: 'g', topics: 't', instanceId: 'one', sessionTimeoutMs: 120_000 };
+    const consumer = site.client.consumer(options).on('warning', () => undefined);
+    void consumer.run(({ value }) => seen.push(`${value}`));
+    await send(site.cluster, 1, 0);
+    await untilSeen(seen, 0);
+    await site.backUp('backup');
+    const members = async (cluster: Cluster): Promise<number> =>
+      (await cluster.admin.describeGroup('g')).members.length;
+    await site.restore('backup', async (cluster) => assert.is(await members(cluster), 0));
+    await consumer.close({ timeoutMs: 0 }).catch(() => undefined);
+    const next = site.client.consumer(options).on('warning', () => undefined);
+    void next.run(({ value }) => seen.push(`${value}`));
+    await send(site.cluster, 1, 1);
+    await untilSeen(seen, 1);
+    await next.close();
+    await site.cluster.stopBroker(1);
+    await site.cluster.startBroker(1);
+    assert.is(await members(site.cluster), 1);
+  }));
+
+test("the leader epochs that the original has used since a backup end where the backup does, for Kafka's clients", () =>
+  withSite(async (site) => {
+    await send(site.cluster, 2, 0);
+    await site.backUp('backup');
+    for (let n = 0; n < 3; n++) await site.cluster.stopBroker(1).then(() => site.cluster.startBroker(1));
+    const { epoch: leaderEpoch } = partitionOf(site.cluster);
+    await site.restore('backup', (cluster) => send(cluster, 8, 100));
+    const session = await TcpSession.open(
+      checkAddresses(site.cluster.addresses),
+      30_000,
+      undefined,
+      checkSecurity({}),
+    );
+    try {
+      const request = { topics: [{ topic: 't', partitions: [{ partition: 0, leaderEpoch }] }] };
+      const { topics } = await session.cluster.request(offsetForLeaderEpoch, request, { timeoutMs: 30_000 });
+      assert.is(topics[0].partitions[0].endOffset, 2);
+    } finally {
+      await session.close('client');
+    }
+  }));
+
+test('a transaction that is open in the backup cannot commit without its later records', () =>
+  withSite(async (site) => {
+    await site.cluster.admin.createTopic('other');
+    const outcome = site.client.producer().transaction(async (tx) => {
+      await tx.send('t', { value: 'first half' });
+      await site.backUp('backup');
+      await tx.send('other', { value: 'second half' });
+      await site.restore('backup');
+    });
+    assert.ok(
+      await outcome.then(
+        () => false,
+        ({ code }) => code !== undefined,
+      ),
+    );
+    await send(site.cluster, 1, 0);
+    const seen: string[] = [];
+    void site.cluster.consumer({ topics: 't' }).run(({ value }) => seen.push(`${value}`));
+    await untilSeen(seen, 0);
+    assert.equal(seen, ['0']);
+  }));
+
+test('a process that shares the directory does not go on with a backup in its place', () =>
+  withDirectory(async (root) => {
+    const [dataDir, backup] = [join(root, 'data'), join(root, 'backup')];
+    const host = await connect({ dataDir, host: true });
+    const warnings: unknown[] = [];
+    const logger = {
+      info: () => undefined,
+      error: () => undefined,
+      warn: (fields: object) => warnings.push(fields),
+    };
+    const client = await connect({ dataDir, host: { logger } });
+    try {
+      await host.backup(backup);
+      renameSync(dataDir, join(root, 'old'));
+      renameSync(backup, dataDir);
+      await host.close().catch(() => undefined);
+      await until('the client has reacted', () => client.isHost || warnings.length > 0);
+      assert.equal([client.isHost, existsSync(join(dataDir, 'tidemark-backup.json'))], [false, true]);
+    } finally {
+      await Promise.allSettled([client.close(), host.close()]);
+    }
+  }));
+
+test.run();
