@@ -1,4 +1,5 @@
 // `npm run chaos -- --backups N`: backs up a cluster under load while its leaders are killed, and checks each backup.
+// Consumers stay up while the backups are restored, in random order.
 import { cpSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { isAllCommitted, replicasEqual } from '../../../bench/verify.ts';
@@ -6,7 +7,7 @@ import { Cluster, type ClusterOptions } from '../../../src/index.ts';
 import { isInSync } from '../../cluster/helpers.ts';
 import { withDirectory } from '../../engine/data-directory/directory-fixtures.ts';
 import { seededRandom } from '../../engine/log/seeded-random.ts';
-import { LONG_SESSION, sleep, until } from '../../threads/fixtures.ts';
+import { freePorts, LONG_SESSION, sleep, until } from '../../threads/fixtures.ts';
 import { check } from '../checker.ts';
 import { ChaosClient, type ClientHistory, TOPIC } from '../clients.ts';
 import type { WriterSetup } from '../history.ts';
@@ -14,6 +15,7 @@ import { readLogs } from '../logs.ts';
 import type { Anomaly } from '../processes/journal.ts';
 import { addUp } from '../round.ts';
 import { checkTransactions, type Outcome, TransactionClients } from '../transactions.ts';
+import { Observers } from './observers.ts';
 import { checkSequence, Sequence } from './sequence.ts';
 
 const BACKUPS_PER_ROUND = 10;
@@ -44,16 +46,21 @@ export async function testBackups(
   let checked = 0;
   for (let round = seed; checked < count && anomalies.length === 0; round++)
     await withDirectory(async (root) => {
-      const made = await makeBackups(root, Math.min(BACKUPS_PER_ROUND, count - checked), round);
-      kills += made.kills;
-      for (const backup of made.backups) {
-        const found = await checkBackup(backup, made.history, round);
-        const { records, outcomes, writes, copiedBytes, bytes } = backup;
-        print(
-          `backup ${++checked}, seed ${round}: ${found.length === 0 ? 'passed' : 'FAILED'}: ${records} records, ${outcomes.size} transactions and ${writes} writes in sequence; ${copiedBytes} of ${bytes} bytes were new`,
-        );
-        for (const { kind, message } of found.slice(0, 10)) print(`${kind}: ${message}`);
-        anomalies.push(...found);
+      const observers = new Observers(await freePorts(BROKERS));
+      try {
+        const made = await makeBackups(root, Math.min(BACKUPS_PER_ROUND, count - checked), observers, round);
+        kills += made.kills;
+        for (const backup of made.backups) {
+          const found = await checkBackup(backup, made.history, observers, round);
+          const { records, outcomes, writes, copiedBytes, bytes } = backup;
+          print(
+            `backup ${++checked}, seed ${round}: ${found.length === 0 ? 'passed' : 'FAILED'}: ${records} records, ${outcomes.size} transactions and ${writes} writes in sequence; ${copiedBytes} of ${bytes} bytes were new`,
+          );
+          for (const { kind, message } of found.slice(0, 10)) print(`${kind}: ${message}`);
+          anomalies.push(...found);
+        }
+      } finally {
+        await observers.close();
       }
     });
   const kinds = addUp(anomalies.map(({ kind }) => ({ [kind]: 1 })));
@@ -61,16 +68,18 @@ export async function testBackups(
   return anomalies.length === 0 ? 0 : 1;
 }
 
-async function makeBackups(root: string, count: number, seed: number) {
+async function makeBackups(root: string, count: number, observers: Observers, seed: number) {
   const random = seededRandom(seed);
   const cluster = await Cluster.start({
     brokers: BROKERS,
     dataDir: join(root, 'data'),
     config: LONG_SESSION,
+    listen: { port: observers.port },
     maintenance: { intervalMs: 200 },
   } as ClusterOptions);
   let transactions: TransactionClients | undefined;
   try {
+    await observers.start(cluster);
     await cluster.admin.createTopic(TOPIC, { partitions: PARTITIONS, config: TOPIC_CONFIG });
     const sequence = await Sequence.start(cluster);
     transactions = await TransactionClients.start(cluster, { seed, partitions: PARTITIONS, config: {} });
@@ -80,7 +89,7 @@ async function makeBackups(root: string, count: number, seed: number) {
     const backups: Backup[] = [];
     let kills = 0;
     while (backups.length < count) {
-      await sleep(random(MAX_PAUSE_MS));
+      await Promise.all([sleep(random(MAX_PAUSE_MS)), observers.write(cluster)]);
       const path = join(root, `backup-${backups.length}`);
       const before = { records: clients.acknowledged, writes: sequence.acknowledged };
       const outcomes = new Map(transactions.outcomes);
@@ -89,9 +98,13 @@ async function makeBackups(root: string, count: number, seed: number) {
       const [result] = await Promise.all([sleep(random(40)).then(() => cluster.backup(target)), killed]);
       if (killed !== undefined) kills++;
       cpSync(target, path, { recursive: true });
-      backups.push({ ...result, ...before, path, outcomes });
+      backups.splice(random(backups.length + 1), 0, { ...result, ...before, path, outcomes });
     }
     const [history] = await Promise.all([clients.stop(), sequence.stop()]);
+    // The original goes on after its last backup.
+    await observers.write(cluster);
+    const [skipped] = await observers.check(cluster);
+    if (skipped !== undefined) throw new Error(skipped.message);
     return { backups, history, kills };
   } finally {
     transactions?.abandon();
@@ -112,10 +125,21 @@ function untilInSync(cluster: Cluster): Promise<void> {
   return until('all replicas are in sync', isDone, 60_000);
 }
 
-async function checkBackup(backup: Backup, history: ClientHistory, seed: number): Promise<Anomaly[]> {
-  const cluster = await Cluster.start({ dataDir: backup.path, config: LONG_SESSION });
+async function checkBackup(
+  backup: Backup,
+  history: ClientHistory,
+  observers: Observers,
+  seed: number,
+): Promise<Anomaly[]> {
+  const cluster = await Cluster.start({
+    dataDir: backup.path,
+    config: LONG_SESSION,
+    listen: { port: observers.port },
+  });
   let transactions: TransactionClients | undefined;
   try {
+    // This comes first, so that the consumers usually return to other records at their offsets.
+    await observers.write(cluster);
     await untilInSync(cluster);
     await until('all records are committed', () => isAllCommitted(cluster));
     const logs = await readLogs(cluster, PARTITIONS);
@@ -125,11 +149,12 @@ async function checkBackup(backup: Backup, history: ClientHistory, seed: number)
     if (!(await replicasEqual(cluster, TOPIC, total)))
       found.push({ kind: 'diverged', message: 'Replicas differ.' });
     transactions = TransactionClients.resume(cluster, { seed, partitions: PARTITIONS, config: {} });
-    const [ofSequence, copied] = await Promise.all([
+    const [ofSequence, copied, skipped] = await Promise.all([
       checkSequence(cluster, backup.writes),
       transactions.stop(cluster),
+      observers.check(cluster),
     ]);
-    found.push(...ofSequence, ...checkTransactions({ ...copied, outcomes: backup.outcomes }));
+    found.push(...ofSequence, ...skipped, ...checkTransactions({ ...copied, outcomes: backup.outcomes }));
     for (const { file, reason } of cluster.recovery)
       found.push({ kind: 'repaired', message: `${file}: ${reason}` });
     return found;
