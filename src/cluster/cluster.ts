@@ -40,7 +40,7 @@ import { clusterNotifications } from '../engine/coordinator/cluster-listener.ts'
 import { Coordinator } from '../engine/coordinator/coordinator.ts';
 import type { ClusterEnvironment } from '../engine/coordinator/environment.ts';
 import { processEnvironment } from '../engine/coordinator/process-environment.ts';
-import { type DataDirectory, openDataDirectory } from '../engine/data-directory/data-directory.ts';
+import { brokerIds, type DataDirectory, openDataDirectory } from '../engine/data-directory/data-directory.ts';
 import { attachSession, openLocalSession } from '../engine/open-session.ts';
 import {
   hasWorkingDirectory,
@@ -61,7 +61,13 @@ import { checkAdvertise, type ListenSettings } from '../kafka/main/listen-option
 import { Listeners } from '../kafka/main/listeners.ts';
 import type { ClusterEvents } from '../monitor/changes.ts';
 import { logWarning } from '../monitor/event-log.ts';
-import { type Health, type HealthOptions, healthOf, outagesOf, type ProblemsOptions } from '../monitor/health.ts';
+import {
+  type Health,
+  type HealthOptions,
+  healthOf,
+  outagesOf,
+  type ProblemsOptions,
+} from '../monitor/health.ts';
 import { Monitor, type MonitorOptions } from '../monitor/monitor.ts';
 import { statusOf, storageOf } from '../monitor/status.ts';
 import type { TrafficMeter } from '../monitor/traffic-meter.ts';
@@ -188,10 +194,9 @@ export class Cluster extends EventEmitter<ClusterEvents> {
   /** Starts the brokers. Resolves when they are ready. */
   static async start(options: ClusterOptions = {}): Promise<Cluster> {
     const checked = checkedOptions(options);
-    const { dataDir, durability, coordinator, controllers } = checked;
     let directory: DataDirectory | undefined;
     const cluster = await Cluster.#open(checked, async () => {
-      directory = await openDataDirectory(dataDir, durability, coordinator.brokers, controllers);
+      directory = await openDirectoryOf(checked);
       return directory;
     }).catch((error) => Promise.reject(directory?.startError(error) ?? error));
     cluster.#processes.serve(cluster.#coordinator, cluster.#clientCalls());
@@ -199,19 +204,22 @@ export class Cluster extends EventEmitter<ClusterEvents> {
   }
 
   /**
-   * Starts the brokers of a directory whose lock this thread has acquired, and attaches a session to them.
+   * Like start(), but attaches a session to the brokers.
    *
    * @internal
    */
-  static async host(options: CheckedOptions, directory: DataDirectory, session: LocalSession): Promise<Host> {
+  static async host(options: CheckedOptions, session: LocalSession): Promise<Host & { clusterId: string }> {
+    // Only the holder of the lock may bind the ports, and the HTTP server does that before the brokers start.
+    let directory = options.http === undefined ? undefined : await openDirectoryOf(options);
     let cluster: Cluster | undefined;
     try {
-      cluster = await Cluster.#open(options, async () => directory);
+      cluster = await Cluster.#open(options, async () => (directory ??= await openDirectoryOf(options)));
       await attachSession(cluster.#coordinator, session);
     } catch (error) {
-      await (cluster ?? directory).close().catch(() => undefined);
-      throw directory.startError(error);
+      await (cluster ?? directory)?.close().catch(() => undefined);
+      throw directory?.startError(error) ?? error;
     }
+    const { path, clusterId } = directory as DataDirectory;
     const hosted = cluster;
     const calls = hosted.#clientCalls();
     hosted.#processes.serve(hosted.#coordinator, calls);
@@ -220,13 +228,14 @@ export class Cluster extends EventEmitter<ClusterEvents> {
       // Without a broker and without a way to start one, this process would only keep others from taking over.
       brokerEnded() {
         if (hosted.#closing || healthOf(hosted.#coordinator, true).live.ok || hasWorkingDirectory()) return;
-        const message = `This process has closed ${directory.path}, where no broker runs. ${NO_WORKING_DIRECTORY}`;
+        const message = `This process has closed ${path}, where no broker runs. ${NO_WORKING_DIRECTORY}`;
         logWarning(options.monitoring.logger, message);
         void session.close('client', new TidemarkError('RESTART_REQUIRED', message));
         hosted.close({ timeoutMs: 0 }).catch(() => undefined);
       },
     });
     return {
+      clusterId,
       topics: hosted.#coordinator.topics,
       get processes() {
         return hosted.#processes.processes;
@@ -240,7 +249,13 @@ export class Cluster extends EventEmitter<ClusterEvents> {
     requireWorkingDirectory();
     keepThreadCode();
     const environment = processEnvironment('./broker-thread.cjs', options.isRef);
-    const start = (): Promise<Cluster> => Cluster.startIn(environment, options, openDirectory);
+    // The first broker's thread loads its code while an I/O thread starts and opens the directory.
+    const start = (): Promise<Cluster> => {
+      const endUnusedThread = environment.prepareThreads?.(
+        brokerIds(options.coordinator.brokers).slice(0, 1),
+      );
+      return Cluster.startIn(environment, options, openDirectory).finally(endUnusedThread);
+    };
     if (options.http === undefined) return start();
     return (await Cluster.loadHttpServer()).startWithHttp(options.http, options, start);
   }
@@ -693,4 +708,13 @@ function filesStillOpenError(): TidemarkError {
     'KAFKA_STORAGE_ERROR',
     'The cluster is closed, but its files are not: the disk is slow or unresponsive. The data directory stays locked until they are closed or this process exits. The next start checks them.',
   );
+}
+
+function openDirectoryOf({
+  dataDir,
+  durability,
+  coordinator,
+  controllers,
+}: CheckedOptions): Promise<DataDirectory> {
+  return openDataDirectory(dataDir, durability, coordinator.brokers, controllers);
 }

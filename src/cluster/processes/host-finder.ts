@@ -8,11 +8,7 @@ import type { Processes } from '../../engine/common/status-types.ts';
 import type { Durability } from '../../engine/common/types.ts';
 import { isInternalTopic } from '../../engine/core/coordinator-partition.ts';
 import { NotOwnerError } from '../../engine/data-directory/cluster-file.ts';
-import {
-  openDataDirectory,
-  readClusterFile,
-  requireAccess,
-} from '../../engine/data-directory/data-directory.ts';
+import { readClusterFile, requireAccess } from '../../engine/data-directory/data-directory.ts';
 import {
   directoryError,
   invalidDirectoryError,
@@ -354,12 +350,10 @@ export class HostFinder implements ClientMetadata {
 
   async #startCluster(options: ClusterOptions, isFirst: boolean): Promise<void> {
     const checked = checkedOptions(options);
-    const { dataDir, durability, controllers } = checked;
     // Brokers may have been added or removed since this process started.
     const coordinator = { ...checked.coordinator, ...(!isFirst && { brokers: undefined, racks: undefined }) };
-    // The lock is acquired first, because only its holder may bind the ports.
-    const directory = await openDataDirectory(dataDir, durability, coordinator.brokers, controllers);
-    this.#use(await Cluster.host({ ...checked, coordinator }, directory, this.session), directory.clusterId);
+    const host = await Cluster.host({ ...checked, coordinator }, this.session);
+    this.#use(host, host.clusterId);
   }
 
   #use(host: Host, clusterId: string): void {

@@ -140,6 +140,7 @@ export function processEnvironment(script: string | URL, isRef = true): ClusterE
       try {
         // Scarce address space goes to the shared memory first.
         for (const id of isAddressSpaceLimited ? [] : ids) {
+          if (prepared.has(id)) continue;
           const forget = (): boolean => prepared.delete(id);
           prepared.set(id, new BrokerWorker(script, id).once('error', forget).once('exit', forget));
         }
