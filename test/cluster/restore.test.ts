@@ -199,6 +199,26 @@ test('a transaction that is open in the backup cannot commit without its later r
     assert.equal(seen, ['0']);
   }));
 
+test('a transaction that has begun after the backup cannot commit without its earlier records', () =>
+  withSite(async (site) => {
+    await site.cluster.admin.createTopic('other');
+    const producer = site.client.producer({ transactionalId: 'id' });
+    await producer.transaction((tx) => tx.send('other', { value: 'earlier' }));
+    await site.backUp('backup');
+    const outcome = producer.transaction(async (tx) => {
+      await tx.send('other', { value: 'first half' });
+      await site.restore('backup');
+      await tx.send('t', { value: 'second half' });
+    });
+    assert.is(await outcome.catch(({ code }) => code), 'PRODUCER_FENCED');
+    const successor = site.client.producer({ transactionalId: 'id' });
+    await successor.transaction((tx) => tx.send('t', { value: '0' }));
+    const seen: string[] = [];
+    void site.cluster.consumer({ topics: 't' }).run(({ value }) => seen.push(`${value}`));
+    await untilSeen(seen, 0);
+    assert.equal(seen, ['0']);
+  }));
+
 test('a process that shares the directory does not go on with a backup in its place', () =>
   withDirectory(async (root) => {
     const [dataDir, backup] = [join(root, 'data'), join(root, 'backup')];

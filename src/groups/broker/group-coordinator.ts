@@ -61,12 +61,12 @@ export class GroupCoordinator {
               producer,
             ),
         }),
-      begin: (shard, nowMs, isRestored) => {
+      begin: (shard, nowMs, isFromBackup) => {
         shard.finishLoading(nowMs);
         // Members from an earlier start were threads of a process that has exited.
         shard.dropMembers((clientHost) => isStaleHost(clientHost, settings.startId), nowMs);
         // A member that has to join again cannot commit its old position, and continues at the group's offset.
-        if (isRestored) shard.dropMembers(() => true, nowMs, true);
+        if (isFromBackup) shard.dropMembers(() => true, nowMs, true);
       },
       replay: (shard, key, value, producerId) => {
         const record = decodeShardRecord(key, value, steadyClock);

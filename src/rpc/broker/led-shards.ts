@@ -61,12 +61,21 @@ interface ShardKind<S extends Shard> {
   /** `epoch` is the leader epoch. `isCurrent` says whether the shard is still in use. */
   create(append: AppendRecords, epoch: number, isCurrent: () => boolean): S;
   /**
-   * Called once all records are replayed and committed, so that requests can be served. If they all come from a
-   * backup, the shard `isRestored`: its clients may have gone on since, in a history that is lost.
+   * Called once all records are replayed and committed, so that requests can be served. `isFromBackup` is that of the
+   * last record.
    */
-  begin(shard: S, nowMs: number, isRestored: boolean): void;
-  /** `producerId` is set if the record belongs to a transaction. */
-  replay(shard: S, key: Uint8Array, value: Uint8Array | null, producerId: number | undefined): void;
+  begin(shard: S, nowMs: number, isFromBackup: boolean): void;
+  /**
+   * `producerId` is set if the record belongs to a transaction. If it `isFromBackup`, its client may have gone on since,
+   * in a history that is lost. A record that is merely as many epochs old as a restore skips counts as such too.
+   */
+  replay(
+    shard: S,
+    key: Uint8Array,
+    value: Uint8Array | null,
+    producerId: number | undefined,
+    isFromBackup: boolean,
+  ): void;
   transactionEnded?(shard: S, producerId: number, isCommit: boolean): void;
 }
 
@@ -76,8 +85,8 @@ interface LedShard<S> {
   readonly epoch: number;
   readonly shard: S;
   state: 'loading' | 'active';
-  /** The leader epoch of the last replayed record, or `epoch` before the first. */
-  replayedEpoch: number;
+  /** Whether the last replayed record comes from a backup. */
+  isFromBackup: boolean;
   nextExpiryMs: number;
 }
 
@@ -183,7 +192,7 @@ export class LedShards<S extends Shard> {
       epoch,
       shard: this.#kind.create((...records) => this.#append(led, ...records), epoch, isCurrent),
       state: 'loading',
-      replayedEpoch: epoch,
+      isFromBackup: false,
       nextExpiryMs: this.#broker.steadyClock.nowMs() + EXPIRY_INTERVAL_MS,
     };
     this.#led.set(replica.id, led);
@@ -220,8 +229,7 @@ export class LedShards<S extends Shard> {
     // The shard may have been discarded while it was loading.
     if (this.#led.get(led.replica.id) !== led || !led.replica.leadsIn(led.epoch)) return;
     led.state = 'active';
-    const isRestored = led.epoch - led.replayedEpoch >= RESTORE_EPOCH_GAP;
-    this.#kind.begin(led.shard, this.#broker.steadyClock.nowMs(), isRestored);
+    this.#kind.begin(led.shard, this.#broker.steadyClock.nowMs(), led.isFromBackup);
   }
 
   /** Drops a shard that could not be loaded. The next request loads it again. */
@@ -245,14 +253,14 @@ export class LedShards<S extends Shard> {
       const producerId = readProducerId(bytes, at);
       const marker = readMarker(bytes, at);
       if (marker !== undefined) this.#kind.transactionEnded?.(shard, producerId, marker.isCommit);
-      else led.replayedEpoch = readLeaderEpoch(bytes, at);
+      else led.isFromBackup = led.epoch - readLeaderEpoch(bytes, at) >= RESTORE_EPOCH_GAP;
       const transaction = isTransactional(readAttributes(bytes, at)) ? producerId : undefined;
       readRecords(
         bytes,
         at,
         to,
         (_offset, _timestamp, key, value) => {
-          if (key !== null) this.#kind.replay(shard, key, value, transaction);
+          if (key !== null) this.#kind.replay(shard, key, value, transaction, led.isFromBackup);
         },
         { fromOffset: offset, decompress },
       );

@@ -6,6 +6,7 @@ import { pause } from '../../engine/platform/timers.ts';
 import type { RequestContext } from '../../rpc/broker/context.ts';
 import { LedShards } from '../../rpc/broker/led-shards.ts';
 import type { PartitionsOfTopic, ProducerIdentity } from '../core/transaction.ts';
+import { fenceRestored } from '../core/transaction.ts';
 import { TransactionShard } from '../core/transaction-shard.ts';
 import { decodeState, encodeState } from '../protocol/transaction-records.ts';
 import { addPartitionsToTxn } from '../protocol/transactions.ts';
@@ -59,14 +60,12 @@ export class TransactionCoordinator {
             });
           },
         }),
-      begin: (shard, nowMs, isRestored) => {
-        shard.finishLoading();
-        // A transaction that is open in a backup lacks what its producer has sent since, so it must not commit.
-        if (isRestored) shard.abortAll(nowMs);
-      },
-      replay: (shard, key, value) => {
+      begin: (shard) => shard.finishLoading(),
+      replay: (shard, key, value, _producerId, isFromBackup) => {
         const record = decodeState(key, value, steadyClock);
-        if (record !== undefined) shard.replay(record.id, record.transaction);
+        if (record === undefined) return;
+        const { id, transaction } = record;
+        shard.replay(id, isFromBackup && transaction !== null ? fenceRestored(transaction) : transaction);
       },
     });
   }

@@ -98,13 +98,6 @@ export class TransactionShard {
     }
   }
 
-  /** Aborts the open transactions, and fences their producers. */
-  abortAll(nowMs: number): void {
-    for (const entry of this.#entries.values())
-      if (entry.transaction?.state === 'Ongoing')
-        this.#store(entry, prepareFence(entry.transaction, nowMs), () => undefined);
-  }
-
   /** Called when another broker takes over these transactions. */
   end(): void {
     const entries = [...this.#entries.values()];

@@ -197,6 +197,22 @@ export function prepareFence(
   return { ...transaction, ...fence, state: 'PrepareAbort', updatedAtMs: nowMs };
 }
 
+/**
+ * The state of an id that comes from a backup. Its producer may have gone on since, to any epoch and with records that
+ * are lost, so it is fenced for good and an open transaction is aborted. Every coordinator derives this from the same
+ * record, so it need not be stored.
+ */
+export function fenceRestored(transaction: TransactionMetadata): TransactionMetadata {
+  const state = transaction.state === 'Ongoing' ? 'PrepareAbort' : transaction.state;
+  const ids = {
+    producerEpoch: MAX_EPOCH,
+    lastEpoch: NO_ID,
+    previousProducerId: NO_ID,
+    nextProducerId: NO_ID,
+  };
+  return { ...transaction, ...ids, state, version: 2 };
+}
+
 /** Completes a transaction when all its partitions have the marker. */
 export function completeEnd(transaction: TransactionMetadata, nowMs: number): TransactionMetadata {
   const { state, producerId, nextProducerId } = transaction;

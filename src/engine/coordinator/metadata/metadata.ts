@@ -327,10 +327,10 @@ export class Metadata {
   }
 
   async #create({ clusterId, originId }: DataDirectory): Promise<void> {
-    const isRestored = originId !== clusterId;
+    const mayReplaceId = originId !== clusterId;
     for (let waitedMs = 0; waitedMs < START_TIMEOUT_MS; waitedMs += START_ATTEMPT_MS) {
       try {
-        await this.submit({ type: 'create-cluster', clusterId, isRestored }, START_ATTEMPT_MS);
+        await this.submit({ type: 'create-cluster', clusterId, mayReplaceId }, START_ATTEMPT_MS);
         return;
       } catch (cause) {
         if (!isUndecided(cause)) throw cause;

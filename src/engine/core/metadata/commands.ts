@@ -43,7 +43,7 @@ export interface CreateCluster {
   readonly type: 'create-cluster';
   readonly clusterId: string;
   /** Whether the directory comes from a backup, so that metadata with another id is that backup's. */
-  readonly isRestored?: boolean;
+  readonly mayReplaceId?: boolean;
 }
 
 export interface BrokerIdentity {

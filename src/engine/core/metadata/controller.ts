@@ -137,7 +137,10 @@ function requireReadable({ type }: Command, records: readonly MetadataRecord[]):
   }
 }
 
-function createCluster(image: MetadataImage, { clusterId, isRestored }: CreateCluster): Accepted<undefined> {
+function createCluster(
+  image: MetadataImage,
+  { clusterId, mayReplaceId }: CreateCluster,
+): Accepted<undefined> {
   if (typeof clusterId !== 'string' || !CLUSTER_ID.test(clusterId)) {
     throw new TidemarkError(
       'INVALID_ARGUMENT',
@@ -146,7 +149,7 @@ function createCluster(image: MetadataImage, { clusterId, isRestored }: CreateCl
   }
   if (image.clusterId === clusterId) return { records: [], result: undefined };
   if (image.clusterId !== undefined) {
-    if (isRestored) return restoreCluster(image, clusterId);
+    if (mayReplaceId) return restoreCluster(image, clusterId);
     throw new TidemarkError(
       'INVALID_ARGUMENT',
       `This metadata belongs to cluster ${image.clusterId}, not to ${clusterId}. Use a separate directory for each cluster.`,

@@ -27,7 +27,7 @@ test('a restore skips leader epochs once, and another restore of the backup gets
     cluster.createTopic();
     const allocate = { type: 'allocate-producer-ids', broker: 1, epoch: cluster.epochOf(1) } as const;
     cluster.run(allocate);
-    const command = { type: 'create-cluster', clusterId, isRestored: true } as const;
+    const command = { type: 'create-cluster', clusterId, mayReplaceId: true } as const;
     cluster.run(command);
     assert.equal([cluster.image.clusterId, cluster.recordsOf(command)], [clusterId, []]);
     assert.ok(cluster.partition().epoch >= RESTORE_EPOCH_GAP);
