@@ -161,12 +161,22 @@ export async function identify(layout: DirectoryLayout, clusterId: string, nodeI
 export function realPath(path: string, known = new Map<string, string>()): string {
   try {
     const real = realpathSync.native(path);
-    if (real !== path) known.set(path, real);
+    if (real === path) known.delete(path);
+    else known.set(path, real);
     return real;
   } catch {
     const earlier = known.get(path);
-    if (earlier !== undefined && existsSync(earlier)) return earlier;
+    // A link that is still there leads elsewhere now.
+    if (earlier !== undefined && existsSync(earlier) && !isThere(path)) return earlier;
     return dirname(path) === path ? path : join(realPath(dirname(path), known), basename(path));
+  }
+}
+
+function isThere(path: string): boolean {
+  try {
+    return lstatSync(path, { throwIfNoEntry: false }) !== undefined;
+  } catch {
+    return false;
   }
 }
 

@@ -81,4 +81,14 @@ test('a backup is completed after the link to its target is deleted', () =>
     assert.equal(await valuesIn(await sharing.open(), 't'), ['a']);
   }));
 
+test('a link that now leads to a missing directory does not open the one that it led to before', () =>
+  withSharing(async (sharing) => {
+    const { link } = newRelease(sharing, 'release');
+    await (await Cluster.start({ dataDir: link })).close();
+    rmSync(link);
+    symlinkSync(join(sharing.root, 'not mounted'), link, 'junction');
+    const started = Cluster.start({ dataDir: link }).then((cluster) => cluster.close());
+    await assertRejected(started, 'DATA_DIRECTORY_INVALID');
+  }));
+
 test.run();
