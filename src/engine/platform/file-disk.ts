@@ -355,7 +355,7 @@ export class FileDisk implements Disk {
     if (path === '') throw new Error('a disk cannot remove its own directory');
     this.#requireLock();
     // Freeing a segment's blocks takes about a millisecond per MiB. The last close does that, so it is left to
-    // libuv's pool. Nothing waits for it.
+    // libuv's pool, because an I/O thread must not close this thread's descriptors.
     const descriptor = this.#holdSegment(path);
     try {
       this.#attempt('remove', path, (location) => {

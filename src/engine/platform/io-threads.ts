@@ -10,7 +10,7 @@ import { isAddressSpaceLimited, requireAddressSpace } from './process-limits.ts'
 /** The calls, as node:fs names them. */
 interface Calls {
   open(path: string, flags: number | string, mode?: number): number;
-  /** Only for a descriptor from `open` above. A worker that exits closes those of its own openSync() again. */
+  /** Never pass a descriptor of openSync(): Node.js would close it a second time when its worker exits. */
   close(descriptor: number): void;
   write(descriptor: number, bytes: Uint8Array, offset: number, length: number, position: number): number;
   writeFile(descriptor: number, text: string): void;

@@ -96,7 +96,7 @@ export class TailRing {
   /** Ring position of the first frame that this broker's own logs may not have written yet, or -1. */
   #unwrittenFrom = -1;
   /** Bytes published since the followers were last woken. */
-  #unrungBytes = 0;
+  #bytesSinceWake = 0;
 
   constructor(
     { arena, kernels, clock }: BrokerContext,
@@ -184,8 +184,8 @@ export class TailRing {
   }
 
   wakeFollowers(): void {
-    if (this.#unrungBytes === 0) return;
-    this.#unrungBytes = 0;
+    if (this.#bytesSinceWake === 0) return;
+    this.#bytesSinceWake = 0;
     this.#wakeFollowers();
   }
 
@@ -198,8 +198,8 @@ export class TailRing {
     if (this.#unwrittenFrom === -1) this.#unwrittenFrom = this.#writer.position;
     this.#writer.commit();
     this.#writer.publish();
-    this.#unrungBytes += length;
-    if (this.#unrungBytes >= BELL_INTERVAL_BYTES) this.wakeFollowers();
+    this.#bytesSinceWake += length;
+    if (this.#bytesSinceWake >= BELL_INTERVAL_BYTES) this.wakeFollowers();
   }
 
   /** Sets the append time, for topics with LogAppendTime. The CRC covers it and has to be computed again. */
