@@ -219,6 +219,22 @@ test('a transaction that has begun after the backup cannot commit without its ea
     assert.equal(seen, ['0']);
   }));
 
+test('a transaction cannot commit the offsets of records that a restore has lost', () =>
+  withSite(async (site) => {
+    await site.backUp('backup');
+    await send(site.cluster, 3, 0);
+    let assignments = 0;
+    const consumer = site.client.consumer({ group: 'g', topics: 't' });
+    consumer.on('assigned', () => assignments++).on('warning', () => undefined);
+    for await (const { records } of consumer.batches()) {
+      await site.restore('backup', (cluster) => send(cluster, 6, 100));
+      await until('the consumer has joined again', () => assignments > 1 && consumer.lag[0]?.lag === 6);
+      const outcome = site.client.producer().transaction((tx) => tx.commitOffsets(consumer, records));
+      assert.is(await outcome.catch(({ code }) => code), 'UNKNOWN_MEMBER_ID');
+      break;
+    }
+  }));
+
 test('a process that shares the directory does not go on with a backup in its place', () =>
   withDirectory(async (root) => {
     const [dataDir, backup] = [join(root, 'data'), join(root, 'backup')];

@@ -541,6 +541,8 @@ class TransactionPart {
       ends.map(({ fetcher, offset, progress }) => {
         const { topic, partition, topicId, leaderEpoch } = fetcher;
         if (progress === undefined || progress !== fetcher.progress) throw partitionLost(topic, partition);
+        // The records are from an earlier assignment. After a restore, other records may have their offsets.
+        if (offset > progress.delivered) throw partitionLost(topic, partition);
         return { topic, partition, topicId, offset, leaderEpoch };
       });
     await this.#offsets.commitIn(id, offsets);
@@ -563,6 +565,6 @@ function isPositions(records: unknown): records is readonly RecordPosition[] {
 }
 
 function partitionLost(topic: string, partition: number): TidemarkError {
-  const message = `The consumer does not read partition ${partition} of '${topic}' any more: its new owner gets these records again.`;
+  const message = `The consumer has lost partition ${partition} of '${topic}' since it delivered these records. The group continues at its committed offset.`;
   return new TidemarkError('UNKNOWN_MEMBER_ID', message);
 }

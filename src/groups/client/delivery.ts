@@ -86,6 +86,7 @@ export class RecordDelivery<V> {
         const { fetcher, records, nextOffset } = batch;
         const { topic, partition, progress } = fetcher;
         let isDone = false;
+        progress?.deliver(nextOffset);
         fetcher.inFlight++;
         this.#isInLoopBody = true;
         try {
@@ -192,6 +193,7 @@ export class RecordDelivery<V> {
   *#recordsOf({ fetcher, records, nextOffset }: FetchedBatch): Generator<ConsumedRecord<V>, void, undefined> {
     const { progress } = fetcher;
     let n = 0;
+    progress?.deliver(nextOffset);
     fetcher.inFlight++;
     this.#isInLoopBody = true;
     try {

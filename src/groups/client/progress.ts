@@ -15,6 +15,7 @@ export class PartitionProgress {
   /** In delivery order, starting with the first unfinished ticket. */
   readonly #tickets = new Backlog<Ticket>();
   #done: number;
+  #delivered = 0;
   /**
    * The last range of offsets without records, such as a transaction marker. Reaching its start counts as
    * reaching its end.
@@ -28,6 +29,16 @@ export class PartitionProgress {
   /** The offset at which the partition's next reader starts. It never decreases. */
   get done(): number {
     return this.#done === this.#gap.from ? this.#gap.to : this.#done;
+  }
+
+  /** The offset after the records that are done or that a loop has received. */
+  get delivered(): number {
+    return Math.max(this.#delivered, this.done);
+  }
+
+  /** Records that a loop receives the batch that ends before `nextOffset`. */
+  deliver(nextOffset: number): void {
+    this.#delivered = Math.max(this.#delivered, nextOffset);
   }
 
   /** Marks the offsets from `from` up to `to` as having no records. */
