@@ -235,6 +235,31 @@ test('a transaction cannot commit the offsets of records that a restore has lost
     }
   }));
 
+test("a listener of a queue's events is warned of a restore, and gets no event twice", () =>
+  withSite(async (site) => {
+    const complete = async (value: string): Promise<void> => {
+      const queue = await site.cluster.queue('q');
+      const worker = queue.process((job) => job.value);
+      await queue.result(await queue.send(value));
+      await worker.close();
+    };
+    await complete('earlier');
+    const [seen, warnings]: unknown[][] = [[], []];
+    const queue = await site.client.queue('q');
+    queue.on('completed', ({ result }) => seen.push(result)).on('warning', ({ code }) => warnings.push(code));
+    await queue.stats();
+    await complete('kept');
+    await until('the first event has arrived', () => seen.length > 0);
+    await site.backUp('backup');
+    await site.restore('backup');
+    await until(
+      'the listener has reacted',
+      () => seen.length > 1 || warnings.includes('OFFSET_OUT_OF_RANGE'),
+    );
+    await until('a new event has arrived', () => complete('new').then(() => seen.includes('new')));
+    assert.equal(seen.slice(0, 2), ['kept', 'new']);
+  }));
+
 test('a process that shares the directory does not go on with a backup in its place', () =>
   withDirectory(async (root) => {
     const [dataDir, backup] = [join(root, 'data'), join(root, 'backup')];

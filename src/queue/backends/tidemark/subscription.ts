@@ -1,6 +1,7 @@
 import { TidemarkError } from '../../../engine/common/errors.ts';
 import { newShortId } from '../../../engine/platform/random.ts';
 import { pause } from '../../../engine/platform/timers.ts';
+import { unscopedTopicId } from '../../../groups/core/offset-metadata.ts';
 import type { EventListener, Subscription } from '../../client/backend.ts';
 import { Decoder } from '../../core/codec.ts';
 import { EVENT_TYPES, type EventType } from '../../core/job.ts';
@@ -108,7 +109,7 @@ export class TidemarkSubscription implements Subscription {
 
   async #onError(error: TidemarkError, waiters: readonly CatchUpCall[]): Promise<void> {
     if (error.code === 'OFFSET_OUT_OF_RANGE') {
-      const message = `This process has missed events of the queue '${this.#leader.topic}', because it was blocked or disconnected for too long.`;
+      const message = `This process has missed events of the queue '${this.#leader.topic}', because it was blocked or disconnected for too long, or the queue was restored from a backup.`;
       this.#backend.onWarning(new TidemarkError(error.code, message));
       this.#offset = UNKNOWN_OFFSET;
       this.#waiters.push(...waiters);
@@ -145,14 +146,16 @@ export class TidemarkSubscription implements Subscription {
     return (await this.#leader.attempt(watchJobs, request)).offset;
   }
 
-  /** A queue that was created again is followed from its start. */
+  /** A queue that was created again is followed from its start, and a restored one from its end. */
   #checkTopic(): void {
     const topicId = this.#leader.session.topicId(this.#leader.topic) ?? this.#topicId;
-    if (this.#topicId !== undefined && topicId !== this.#topicId) {
-      this.#offset = 0;
-      this.#listener.onGap();
-    }
+    const before = this.#topicId;
     this.#topicId = topicId;
+    if (before === undefined || topicId === undefined || topicId === before) return;
+    if (unscopedTopicId(topicId) === unscopedTopicId(before))
+      throw new TidemarkError('OFFSET_OUT_OF_RANGE', 'The queue was restored from a backup.');
+    this.#offset = 0;
+    this.#listener.onGap();
   }
 
   async #fetch(maxWaitMs: number): Promise<void> {
