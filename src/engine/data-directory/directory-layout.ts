@@ -155,7 +155,7 @@ export async function identify(layout: DirectoryLayout, clusterId: string, nodeI
 }
 
 /**
- * Resolves the links in an absolute path, as far as it exists. Whoever uses the rest reports what is wrong with it.
+ * Resolves the links in an absolute path, as far as it exists. An error in the rest is reported when it is used.
  * `known` has the results of earlier calls, which stand in for links that were deleted since.
  */
 export function realPath(path: string, known = new Map<string, string>()): string {
