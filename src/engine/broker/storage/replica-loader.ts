@@ -136,8 +136,10 @@ export class ReplicaLoader {
     // A crash may have interrupted the creation of a new partition.
     if (fault !== undefined && info.isNew !== true)
       return this.#reject({ assignment, message: fault, corruption: undefined });
-    const isNew = !isKept || fault !== undefined || (writtenId === undefined && this.#isUnsynced(directory));
-    if (isNew) await this.#moveStrayAside(directory);
+    const isForeign = !isKept || fault !== undefined;
+    const isNew = isForeign || (writtenId === undefined && this.#isUnsynced(directory));
+    if (isForeign) await this.#moveStrayAside(directory);
+    else if (isNew) await this.#moveFilesAside(directory);
     const result = await (isNew
       ? this.#finishOpen(assignment, newLog(this.disk, directory, assignment.config))
       : this.#openLog(assignment, directory, [], closed?.log.segments[0]?.baseOffset));
@@ -258,6 +260,23 @@ export class ReplicaLoader {
   async #moveStrayAside(directory: string): Promise<void> {
     if (hasDirectory(this.disk, directory))
       this.disk.rename(directory, `${this.environment.newUuid()}-stray`);
+    this.checkpoints.remove(directory);
+    await this.#lowerCheckpoints(directory, 0, 0);
+  }
+
+  /**
+   * Empties a partition's directory, but leaves it in place: after a power loss, a missing one would count as lost
+   * records. The segments go last, so that the next start repeats this if it is interrupted.
+   */
+  async #moveFilesAside(directory: string): Promise<void> {
+    const stray = `${this.environment.newUuid()}-stray`;
+    this.disk.makeDirectory(stray);
+    for (const isSegment of [false, true]) {
+      for (const name of this.disk.list(directory).map((each) => each.replace(/\/$/, '')))
+        if (name.endsWith(LOG_SUFFIX) === isSegment)
+          this.disk.rename(`${directory}/${name}`, `${stray}/${name}`);
+      await this.disk.syncDirectory(directory);
+    }
     this.checkpoints.remove(directory);
     await this.#lowerCheckpoints(directory, 0, 0);
   }

@@ -1,6 +1,6 @@
 // Creating a partition again after another broker failed to create it, and changes that arrive while logs are
 // opened.
-import { mkdirSync, readdirSync, rmSync } from 'node:fs';
+import { mkdirSync, readdirSync, rmSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
@@ -77,11 +77,14 @@ for (const wasSynced of [true, false])
       // A power cut can leave the records alone.
       for (const name of wasSynced ? [] : readdirSync(path).filter((each) => each !== 't-0'))
         rmSync(join(path, name), { recursive: true });
+      const { ino } = statSync(join(path, 't-0'));
       await withBroker(path, 'os', async (brokers) => {
         const [opened] = await brokers.get(1).assign([attempt(wasSynced ? 0 : 1, true)], new Map());
         assert.equal([opened.state, opened.leo], ['online', Number(wasSynced)]);
         await brokers.get(1).close();
       });
+      // If the directory were replaced, another power cut could leave the partition without one.
+      assert.is(statSync(join(path, 't-0')).ino, ino);
     }));
 
 for (const durability of ['os', 'fsync'] as const) {
