@@ -247,7 +247,8 @@ test("a listener of a queue's events is warned of a restore, and gets no event t
     const [seen, warnings]: unknown[][] = [[], []];
     const queue = await site.client.queue('q');
     queue.on('completed', ({ result }) => seen.push(result)).on('warning', ({ code }) => warnings.push(code));
-    await queue.stats();
+    // A change waits until the listener is in effect, and a read does not.
+    await queue.resume();
     await complete('kept');
     await until('the first event has arrived', () => seen.length > 0);
     await site.backUp('backup');
