@@ -13,8 +13,11 @@ export type StepEntries = ReadonlyMap<string, string | undefined>;
 
 export const NO_ENTRIES: StepEntries = new Map();
 
-/** The fields that a step gets when it ends. */
-export type StepEnd = Pick<StoredStep, 'finished' | 'result' | 'event' | 'error'>;
+/** The fields that a step gets when it ends, and the number of the event that has ended it. */
+export interface StepEnd extends Pick<StoredStep, 'result' | 'event' | 'error'> {
+  readonly finished: number;
+  readonly number?: number | undefined;
+}
 
 /** Returns undefined if there is no such entry, and throws if it is corrupt. */
 export function readEntry<T extends StoredStep | StoredEvent>(
@@ -28,16 +31,18 @@ export function readEntry<T extends StoredStep | StoredEvent>(
 }
 
 /** If the signal or the child's outcome that a wait expects has arrived, returns how the wait ends. */
-export function endByEvent(entries: StepEntries, name: string, { type, child }: StoredStep) {
+export function endByEvent(
+  entries: StepEntries,
+  name: string,
+  { type, child }: StoredStep,
+): StepEnd | undefined {
   const event = child ? StepEntry.CHILD + child.id : StepEntry.SIGNAL + name;
   const found = type === 'waitFor' || child ? readEntry<StoredEvent>(entries, event) : undefined;
   if (found === undefined) return undefined;
   if (found.state === 'dropped') throw tooManyBytes();
   const error = child && outcomeError(child.id, found.state ?? 'removed', found.content);
-  const end: StepEnd = error
-    ? { error: { ...errorData(error), cause: error.cause as ErrorData } }
-    : { event };
-  return { ...end, finished: found.time };
+  const end = error ? { error: { ...errorData(error), cause: error.cause as ErrorData } } : { event };
+  return { ...end, finished: found.time, number: found.number ?? 0 };
 }
 
 /** A name that is unique to one step and attempt. */
@@ -52,6 +57,20 @@ export function endByTimer(entries: StepEntries, step: StoredStep, now: number):
   const timer = parseObject<StoredEvent>(entries.get(StepEntry.TIMER));
   if (timer?.content === timerName(step)) return { finished: Math.min(step.due, timer.time) };
   return step.due < now ? { finished: step.due } : undefined;
+}
+
+/** Sorts ends by their times. Those with numbers keep the order of these, because their clocks may disagree. */
+export function inOrderOfEnds<Item extends { readonly end: StepEnd }>(items: readonly Item[]): Item[] {
+  let latest = 0;
+  return items
+    .toSorted((one, other) => (one.end.number ?? -1) - (other.end.number ?? -1))
+    .map((item) => {
+      const { number, finished } = item.end;
+      if (number !== undefined) latest = Math.max(latest, finished);
+      return { item, time: number === undefined ? finished : latest };
+    })
+    .sort((one, other) => one.time - other.time)
+    .map(({ item }) => item);
 }
 
 export function resultOf(entries: StepEntries, { result, event }: StoredStep): unknown {
@@ -72,7 +91,7 @@ export function tooManyBytes(): TidemarkError {
 export function describeSteps(entries: StepEntries, state: JobState) {
   const isOver = state === 'completed' || state === 'cancelled';
   const steps = entriesOf<StoredStep>(entries, StepEntry.STEP)
-    .sort(([, one], [, other]) => one.started - other.started || one.position - other.position)
+    .sort(([, one], [, other]) => one.position - other.position)
     .map(([name, stored]): StepInfo => {
       const isOpen = stored.finished === undefined && !stored.isClosed && !isOver;
       const step = withOutcome(entries, name, stored, isOpen);
@@ -93,8 +112,8 @@ export function describeSteps(entries: StepEntries, state: JobState) {
       };
     });
   const signals = entriesOf<StoredEvent>(entries, StepEntry.SIGNAL)
-    .map(([name, { time, content }]): SignalInfo => ({ name, body: content, time }))
-    .sort((one, other) => one.time - other.time);
+    .sort(([, { number: one = 0 }], [, { number: other = 0 }]) => one - other)
+    .map(([name, { time, content }]): SignalInfo => ({ name, body: content, time }));
   return { steps, signals };
 }
 
@@ -108,14 +127,6 @@ function withOutcome(entries: StepEntries, name: string, stored: StoredStep, isO
   }
 }
 
-/** Returns how often queue.retry() has reset a failed step of the job. */
-export function countRetries(entries: StepEntries): number {
-  return entriesOf<StoredStep>(entries, StepEntry.STEP).reduce(
-    (most, [, { retries = 0 }]) => Math.max(most, retries),
-    0,
-  );
-}
-
 /** Returns the number of a job's children whose outcome has not arrived. */
 export function openCalls(entries: StepEntries): number {
   const steps = entriesOf<StoredStep>(entries, StepEntry.STEP);
@@ -123,7 +134,7 @@ export function openCalls(entries: StepEntries): number {
 }
 
 /** Parses the entries whose names have this prefix, and skips corrupt ones. */
-function entriesOf<T>(entries: StepEntries, prefix: string): (readonly [name: string, entry: T])[] {
+export function entriesOf<T>(entries: StepEntries, prefix: string): (readonly [name: string, entry: T])[] {
   return [...entries].flatMap(([name, content]) => {
     const entry = name.startsWith(prefix) ? parseObject<T>(content) : undefined;
     return entry === undefined ? [] : [[name.slice(prefix.length), entry] as const];

@@ -1,6 +1,9 @@
 // Runs and replays the steps of one run of a job, by the six rules of docs/queue/steps.md. Each call such as job.step()
 // starts a task, which takes its step as far as this run can. A step that is still pending when no task is left is an
 // open wait, and suspends the job.
+//
+// A step is stored with the position of its end. Promises settle in the order of these positions, one at a time, and
+// each only when the handler has reacted to the one before. So a replay shows the handler what the first run did.
 
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { isPlainObject, show, type TidemarkError } from '../../engine/common/errors.ts';
@@ -9,20 +12,24 @@ import type { Clock } from '../../engine/platform/ports.ts';
 import { isEvent, StepEntry } from '../core/job.ts';
 import { backoffMs, requireName } from '../core/job-options.ts';
 import type { Outcome } from '../core/outcomes.ts';
+import { SortedSet } from '../core/sorted-set.ts';
 import { type StepType, type StoredStep, withoutFailure } from '../core/steps.ts';
+import { compareText } from '../core/task.ts';
 import { MAX_JOB_RESULT_BYTES, MAX_JOB_STEP_BYTES, MAX_JOB_STEPS } from '../limits.ts';
 import type { ChildJob, Lease } from './backend.ts';
 import { errorData, isUnrecoverable, retryAfterMs, toError } from './job-errors.ts';
 import { encodeLimited } from './options.ts';
 import { POSTPONED } from './postponed.ts';
 import {
-  countRetries,
   endByEvent,
   endByTimer,
+  entriesOf,
+  inOrderOfEnds,
   invalidStep,
   NO_ENTRIES,
   readEntry,
   resultOf,
+  type StepEnd,
   timerName,
   tooManyBytes,
 } from './step-entries.ts';
@@ -32,6 +39,8 @@ import type { StepContext } from './types.ts';
 /** Detects nested steps. Before Node.js 24 it slows down all promises, so it is enabled only while a step runs. */
 const currentStep = new AsyncLocalStorage<Step>();
 let runningSteps = 0;
+/** Orders the end of a step's function. All events that a run knows of were stored before it began. */
+const AFTER_ALL_EVENTS = Number.MAX_SAFE_INTEGER;
 
 /** The run that the steps belong to, and the callbacks of its worker. */
 export interface RunContext {
@@ -69,9 +78,13 @@ class Step {
   record: StoredStep;
   /** Resolves when the step has finished, or waits for a later run. */
   task: Promise<void> | undefined;
+  /** Whether its task has resolved, so that its promise may settle when its turn comes. */
+  isReady = false;
   isRunning = false;
-  /** The name of the race that it takes part in. */
+  /** For a wait, the name of the race that it takes part in. */
   race: string | undefined;
+  /** For a race, the wait that has won. */
+  winner: Step | undefined;
   resolve!: (result: unknown) => void;
   reject!: (error: unknown) => void;
   readonly promise = new Promise((resolve, reject) => Object.assign(this, { resolve, reject }));
@@ -79,9 +92,16 @@ class Step {
   constructor(name: string, record: StoredStep) {
     this.name = name;
     this.record = record;
-    // On replay a failed step rejects at once, perhaps before the handler awaits it. That must not count as unhandled.
+    // A step may reject before the handler awaits it. That must not count as unhandled.
     this.promise.catch(() => undefined);
   }
+}
+
+interface Ending {
+  readonly step: Step;
+  readonly end: StepEnd;
+  /** Takes the write of the step. */
+  resolve(written: Promise<void>): void;
 }
 
 export class Steps {
@@ -91,18 +111,27 @@ export class Steps {
   #entries = NO_ENTRIES;
   /** When the entries were read. Timeouts are compared with this time, so a signal that arrived in time wins. */
   #readAt = 0;
+  #stored = new Map<string, StoredStep>();
   #bytes = 0;
+  #lastPosition = 0;
+  /** How often queue.retry() has reset a failed step of the job. */
+  #retries = 0;
   #tasks = 0;
   #isCheckDue = false;
   #onIdle: (() => void) | undefined;
   readonly #names = new Set<string>();
   /** The steps whose promises have not settled, apart from the losers of races. */
   readonly #pending = new Set<Step>();
+  /** The steps that have ended in this run, and have no position for that yet. */
+  readonly #ending: Ending[] = [];
+  /** The pending steps that have ended, in the order in which they settle. */
+  readonly #ended = new SortedSet<{ readonly step: Step; readonly position: number }>(
+    (one, other) => one.position - other.position || compareText(one.step.name, other.step.name),
+  );
   /** The waits by their promises, for races. */
   readonly #waits = new Map<unknown, Step>();
   /** Maps each error that a step has rejected with to that step, and to the number of steps called by then. */
   readonly #failures = new Map<unknown, { readonly step: Step; readonly calls: number }>();
-  #retries: number | undefined;
 
   constructor(run: RunContext) {
     this.#run = run;
@@ -118,8 +147,8 @@ export class Steps {
    */
   onTimeout(): string {
     const pending = [...this.#pending];
-    const running = pending.find((step) => step.isRunning);
-    const open = pending.find((step) => !step.isRunning);
+    const running = pending.find(({ isRunning }) => isRunning);
+    const open = pending.find(({ isRunning, record }) => !isRunning && record.finished === undefined);
     const hint = open ? ` It must not await ${show(open.name)}, which can end only in a later run.` : '';
     if (running) return ` The step ${show(running.name)} was still running.${hint}`;
     const closed =
@@ -155,8 +184,9 @@ export class Steps {
       const end =
         endByEvent(this.#entries, name, record) ??
         (isNew ? undefined : endByTimer(this.#entries, record, this.#readAt));
-      if (end !== undefined) span?.step(name, type, record.started)?.end(end.error);
-      if (end !== undefined || isNew) await this.#write(step, { ...record, ...end }, child);
+      if (end === undefined) return isNew ? this.#write(step, record, child) : undefined;
+      span?.step(name, type, record.started)?.end(end.error);
+      await this.#finish(step, record, end);
     });
     this.#waits.set(wait.promise, wait);
     return wait.promise;
@@ -170,24 +200,19 @@ export class Steps {
         const closed = [...racers.values()].find(({ record }) => record.isClosed);
         if (closed)
           throw invalidStep(`The wait ${show(closed.name)} has lost an earlier race. Give it a new name.`);
-        const finishedAt = (key: string) => racers.get(key)?.record.finished ?? Number.POSITIVE_INFINITY;
-        const first = [...racers.keys()].reduce((one, key) =>
-          finishedAt(key) < finishedAt(one) ? key : one,
-        );
-        const { finished } = (racers.get(first) as Step).record;
+        const endOf = ([, { record }]: [string, Step]) => record.endPosition ?? Number.POSITIVE_INFINITY;
+        const [result, first] = [...racers].reduce((one, other) => (endOf(other) < endOf(one) ? other : one));
+        const { finished } = first.record;
         if (finished === undefined) return;
         const started = [...racers.values()].reduce((last, { record }) => Math.max(last, record.started), 0);
-        await this.#write(race, { ...race.record, started, finished, result: first });
+        await this.#finish(race, { ...race.record, started }, { finished, result });
       }
-      const winner = racers.get(race.record.result as string);
-      if (winner === undefined)
+      race.winner = racers.get(race.record.result as string);
+      if (race.winner === undefined)
         throw invalidStep(
           `The race ${show(name)} was won by ${show(race.record.result)}, which it no longer has. Give the race and its waits new names.`,
         );
-      await Promise.all(Array.from(racers.values(), (each) => each !== winner && this.#close(each)));
-      if (this.#state === 'aborted') return;
-      this.#pending.delete(race);
-      race.resolve(winner.promise.then((value) => ({ winner: race.record.result, value })));
+      await Promise.all(Array.from(racers.values(), (each) => each !== race.winner && this.#close(each)));
     }).promise;
   }
 
@@ -220,9 +245,8 @@ export class Steps {
       // now throws another failure from before that retry, that one is forgotten too, and the job runs again. This is
       // skipped if the handler has called a step since the failure, because that may have been a compensation.
       const { step, calls } = (thrown && this.#failures.get(thrown.error)) ?? {};
-      const isRetried =
-        step && calls === this.#names.size && (step.record.retries ?? 0) < this.#countRetries();
-      if (isRetried) this.track(this.#write(step, withoutFailure(step.record, this.#countRetries())));
+      const isRetried = step && calls === this.#names.size && (step.record.retries ?? 0) < this.#retries;
+      if (isRetried) this.track(this.#write(step, withoutFailure(step.record, this.#retries)));
       this.#onIdle = isRetried ? () => this.#release() : resolve;
       this.#checkSoon();
     });
@@ -234,7 +258,7 @@ export class Steps {
   }
 
   #call(name: string, type: StepType, perform: (step: Step, isNew: boolean) => Promise<void>): Step {
-    const step = new Step(name, { type, position: this.#names.size, started: epochMs(this.#run.clock) });
+    const step = new Step(name, { type, position: 0, started: epochMs(this.#run.clock) });
     if (this.#isOver() || this.#rejectIfNested(step)) return step;
     if (this.#state === 'returned')
       this.#warn(`has returned, so its step ${show(name)} does not run. Await all branches that have steps.`);
@@ -249,14 +273,15 @@ export class Steps {
     this.#claim(name);
     this.#reading ??= this.#read();
     await this.#reading;
-    const stored = readEntry<StoredStep>(this.#entries, StepEntry.STEP + name);
+    const stored = this.#stored.get(name) ?? readEntry<StoredStep>(this.#entries, StepEntry.STEP + name);
     if (stored !== undefined && stored.type !== record.type)
       throw invalidStep(
         `The step ${show(name)} was stored by job.${stored.type}(), and is now job.${record.type}(). Give it a new name.`,
       );
-    step.record = stored ?? record;
+    step.record = stored ?? { ...record, position: ++this.#lastPosition };
+    if (stored?.finished !== undefined) this.#ended.add({ step, position: stored.endPosition ?? 0 });
     if (this.#state !== 'aborted') await perform(step, stored === undefined);
-    if (this.#state !== 'aborted' && step.record.finished !== undefined) this.#settle(step);
+    step.isReady = true;
   }
 
   /**
@@ -289,6 +314,11 @@ export class Steps {
     this.#readAt = epochMs(this.#run.clock);
     this.#entries = await this.#run.lease.readSteps();
     for (const content of this.#entries.values()) this.#bytes += content?.length ?? 0;
+    this.#stored = new Map(entriesOf<StoredStep>(this.#entries, StepEntry.STEP));
+    for (const { position, endPosition = 0, retries = 0 } of this.#stored.values()) {
+      this.#lastPosition = Math.max(this.#lastPosition, position, endPosition);
+      this.#retries = Math.max(this.#retries, retries);
+    }
   }
 
   async #attempt(step: Step, action: (context: StepContext) => unknown, maxAttempts: number): Promise<void> {
@@ -296,6 +326,21 @@ export class Steps {
     const { type, position, started, retries, attempts: before = 0 } = step.record;
     const attempts = before + 1;
     const span = this.#run.span?.step(step.name, type);
+    const endAttempt = async (result: unknown, failure?: { readonly thrown: unknown }): Promise<void> => {
+      const now = epochMs(clock);
+      const error = failure && errorData(failure.thrown);
+      const record = { type, position, started, retries, attempts };
+      span?.end(error);
+      if (result === POSTPONED)
+        throw invalidStep(
+          `The step ${show(step.name)} cannot postpone its job. Throw an error with retryAfterMs.`,
+        );
+      if (failure === undefined || attempts >= maxAttempts || isUnrecoverable(failure.thrown))
+        return this.#finish(step, record, { finished: now, result, error, number: AFTER_ALL_EVENTS });
+      const delayMs = retryAfterMs(failure.thrown) ?? backoffMs(lease.options, attempts, now + position);
+      await this.#write(step, { ...record, error, due: now + delayMs });
+      if (step.record.attempts === attempts) this.#run.onRetrying(step.name, attempts, failure.thrown);
+    };
     const context = new LazyStepContext([queue, lease.id, lease.sentAt, lease.nonce, step.name], attempts);
     const call = (): unknown => currentStep.run(step, action, context);
     let result: unknown;
@@ -309,19 +354,7 @@ export class Steps {
     }
     step.isRunning = false;
     if (--runningSteps === 0) currentStep.disable();
-    const now = epochMs(clock);
-    const error = failure && errorData(failure.thrown);
-    const record = { type, position, started, retries, attempts, result, error };
-    span?.end(error);
-    if (result === POSTPONED)
-      throw invalidStep(
-        `The step ${show(step.name)} cannot postpone its job. Throw an error with retryAfterMs.`,
-      );
-    if (failure === undefined || attempts >= maxAttempts || isUnrecoverable(failure.thrown))
-      return this.#write(step, { ...record, finished: now });
-    const delayMs = retryAfterMs(failure.thrown) ?? backoffMs(lease.options, attempts, now + position);
-    await this.#write(step, { ...record, due: now + delayMs });
-    if (this.#state !== 'aborted') this.#run.onRetrying(step.name, attempts, failure.thrown);
+    await endAttempt(result, failure);
   }
 
   #racersOf(name: string, waits: unknown): Map<string, Step> {
@@ -352,15 +385,32 @@ export class Steps {
    * halfway.
    */
   async #close(wait: Step): Promise<void> {
-    if (this.#state === 'aborted' || !this.#pending.delete(wait)) return;
+    if (this.#state === 'aborted' || wait.record.finished !== undefined || !this.#pending.delete(wait))
+      return;
     if (wait.record.child) await this.#run.lease.cancelChild(wait.record.child);
     await this.#write(wait, { ...wait.record, isClosed: true });
+  }
+
+  /** Resolves when the end of a step is stored. */
+  #finish(step: Step, record: StoredStep, end: StepEnd): Promise<void> {
+    step.record = record;
+    this.#checkSoon();
+    return new Promise((resolve) => this.#ending.push({ step, end, resolve }));
+  }
+
+  #writeEnds(): void {
+    for (const { step, end, resolve } of inOrderOfEnds(this.#ending.splice(0))) {
+      const { number: _, ...fields } = end;
+      const endPosition = ++this.#lastPosition;
+      this.#ended.add({ step, position: endPosition });
+      resolve(this.#write(step, { ...step.record, ...fields, endPosition }));
+    }
   }
 
   async #write(step: Step, record: StoredStep, child?: ChildJob): Promise<void> {
     // A function that has ended because of the job's signal has probably not finished its work.
     if (this.#state === 'aborted') return;
-    const retries = record.error ? this.#countRetries() : record.retries;
+    const retries = record.error ? this.#retries : record.retries;
     const content = encodeLimited(`result of the step '${step.name}'`, MAX_JOB_RESULT_BYTES, () =>
       JSON.stringify({ ...record, retries }),
     );
@@ -371,12 +421,13 @@ export class Steps {
     step.record = JSON.parse(content);
   }
 
-  #settle(step: Step): void {
-    const { record } = step;
-    const result = resultOf(this.#entries, record);
+  async #settle(step: Step): Promise<void> {
+    const { record, winner } = step;
+    const value = resultOf(this.#entries, record);
     const error = record.error && toError(record.error);
-    if (!this.#pending.delete(step)) return;
-    if (error === undefined) step.resolve(result);
+    this.#pending.delete(step);
+    if (winner) step.resolve(winner.promise.then((won) => ({ winner: value, value: won })));
+    else if (error === undefined) step.resolve(value);
     else {
       this.#failures.set(error, { step, calls: this.#names.size });
       step.reject(error);
@@ -392,6 +443,13 @@ export class Steps {
   /** Runs when the handler has got as far as it can without I/O. */
   readonly #check = (): void => {
     this.#isCheckDue = false;
+    const next = this.#state === 'aborted' ? undefined : this.#ended.first;
+    if (next?.step.isReady) {
+      this.#ended.delete(next);
+      this.track(this.#settle(next.step));
+    }
+    // New ends get their positions only after the replay, in which the handler may call a wait that has ended earlier.
+    else this.#writeEnds();
     if (this.#tasks > 0 || this.isSuspended) return;
     if (this.#onIdle !== undefined) this.#onIdle();
     else if (this.#pending.size === 0) return;
@@ -402,11 +460,6 @@ export class Steps {
   #release(): void {
     this.#state = 'released';
     this.#run.onBlocked({ type: 'released' });
-  }
-
-  #countRetries(): number {
-    this.#retries ??= countRetries(this.#entries);
-    return this.#retries;
   }
 
   #suspend(): void {

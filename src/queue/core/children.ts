@@ -21,7 +21,7 @@ import {
 import type { NewJob } from './job-options.ts';
 import { LargeMap } from './large-map.ts';
 import { SortedSet } from './sorted-set.ts';
-import { parseObject, type StoredEvent } from './steps.ts';
+import { numberedEvent, parseObject, type StoredEvent } from './steps.ts';
 import { compareText, type Task } from './task.ts';
 
 /** An allowance for the fields of a message, which also bounds the number of messages in a request. */
@@ -265,7 +265,7 @@ export class Children {
     // The first outcome counts, unless the child has been retried with success.
     const counts =
       earlier === undefined ? isPending : isSuccess(event) && !isSuccess(readText(this.#journal, earlier));
-    if (counts) this.#journal.update(job, undefined, StepEntry.CHILD + child, event);
+    if (counts) this.#journal.update(job, undefined, StepEntry.CHILD + child, numberedEvent(event, job));
     // The call is deleted after the outcome is stored, so that a replay notices if corruption has cost the outcome.
     if (isPending) this.#journal.update(job, undefined, StepEntry.CALL + child, '');
     if (counts || isPending) this.#jobs.resume(job);

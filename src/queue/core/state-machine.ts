@@ -59,7 +59,7 @@ import {
   type SettingsInput,
 } from './settings.ts';
 import { SortedSet } from './sorted-set.ts';
-import { entryAfterRetry, parseObject, resumeDelayMs } from './steps.ts';
+import { entryAfterRetry, numberedEvent, parseObject, resumeDelayMs } from './steps.ts';
 import type { Task } from './task.ts';
 import { type StoredWorker, type Worker, Workers } from './workers.ts';
 
@@ -368,7 +368,7 @@ export class QueueStateMachine {
     const { signals = 0, size = 0 } = job.history?.entries ?? {};
     if (signals >= MAX_JOB_SIGNALS || size >= MAX_ENTRIES || !job.hasRoomFor(content))
       throw tooManySignals(id);
-    this.#journal.update(job, undefined, name, content);
+    this.#journal.update(job, undefined, name, numberedEvent(content, job));
     this.resume(job);
     return true;
   }

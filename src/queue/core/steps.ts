@@ -1,15 +1,16 @@
 // What is stored of a job's steps, as entries of JSON by name. Only the job's worker writes steps. Everything else
 // is an event, which comes from outside and resumes the job. Times are milliseconds since 1970.
 
-import { StepEntry } from './job.ts';
+import { type IndexedJob, StepEntry } from './job.ts';
 import type { ErrorData } from './outcomes.ts';
 
 export type StepType = 'step' | 'sleep' | 'waitFor' | 'call' | 'race';
 
 export interface StoredStep {
   readonly type: StepType;
-  /** How many steps the handler had called before it first called this one. */
+  /** The first calls and the ends of a job's steps are numbered in one series. These are the step's two numbers. */
   readonly position: number;
+  readonly endPosition?: number;
   readonly started: number;
   /** When a sleep or a timeout ends, or the next attempt may start. */
   readonly due?: number | undefined;
@@ -37,6 +38,13 @@ export interface StoredEvent {
   readonly state?: 'completed' | 'failed' | 'cancelled' | 'removed' | 'dropped';
   /** The body of a signal, the name of a timer, or a child's result or last error. */
   readonly content?: unknown;
+  /** How many events the job had when this one was stored. Times cannot order them, because many share a millisecond. */
+  readonly number?: number;
+}
+
+/** Adds `number` to the JSON of an event. */
+export function numberedEvent(event: string, job: IndexedJob): string {
+  return `${event.slice(0, -1)},"number":${job.history?.entries?.events ?? 0}}`;
 }
 
 /** Parses a JSON object. Returns undefined if the text is missing, or is anything else. */

@@ -136,11 +136,10 @@ export const plantedFaults: readonly PlantedFault[] = [
     replace: 'true',
   },
   {
-    name: '11 a race is decided again in each run',
+    name: '11 a replay settles steps in the order of their calls',
     module: 'queue/client/steps',
-    find: 'step.record = stored ?? record;',
-    replace:
-      "if (record.type === 'race' || stored?.isClosed) return perform(step, true); step.record = stored ?? record;",
+    find: 'position: stored.endPosition ?? 0',
+    replace: 'position: stored.position',
   },
   {
     name: '11 a signal during a run does not resume its job',

@@ -32,6 +32,20 @@ export const WORKFLOW_CHECKS: Record<string, (timeline: Timeline, expect: Expect
       }
   },
 
+  '11 all runs get their outcomes in the same order'(timeline, expect) {
+    for (const [token, outcomes] of groupBy(timeline.all('got'), ({ token }) => token)) {
+      const runs = Array.from(groupBy(outcomes, ({ run }) => run).values(), (all) =>
+        all.map(({ step }) => step),
+      );
+      const longest = runs.reduce((one, other) => (other.length > one.length ? other : one));
+      for (const steps of runs)
+        expect(
+          steps.every((step, index) => step === longest[index]),
+          () => `${token}: ${show([steps, longest])}`,
+        );
+    }
+  },
+
   '11 catch sees only final failures'(timeline, expect) {
     for (const caught of timeline.all('caught')) expect(caught.isFinal, () => show(caught));
   },

@@ -157,6 +157,47 @@ export const steps: Features = {
       assert.equal(await queue.result(id), [4, 3, 1]);
     },
 
+    async 'steps settle in the order in which they ended, in every run'({ open }) {
+      const queue = await open();
+      const [held, caught] = [new HeldJobs(), [] as string[]];
+      queue.process(async (job) => {
+        const fail = (name: string) => async () => {
+          if (name === 'slow') await held.handler(job);
+          throw new Error(name);
+        };
+        const both = ['slow', 'quick'].map((name) => job.step(name, fail(name), { attempts: 1 }));
+        await Promise.all(both).catch(({ message }) => {
+          held.release();
+          return job.step(`undo ${message}`, ignore).then(() => caught.push(message));
+        });
+        await job.sleep('a moment', 1);
+      });
+      await queue.result(await queue.send('a'));
+      assert.equal(caught, ['quick', 'quick']);
+    },
+
+    async 'a job lists its steps in the order of their first calls, whatever the clock and new code do'({
+      open,
+    }) {
+      const queue = await open(NO_BACKOFF);
+      const { backend } = queue;
+      const consume = backend.consume.bind(backend);
+      const withStoppedClock = (lease: Lease): Lease => {
+        const write = lease.writeStep.bind(lease);
+        lease.writeStep = (name, content) => write(name, content.replace(/"started":\d+/, '"started":1'));
+        return lease;
+      };
+      backend.consume = ({ run, ...options }) =>
+        consume({ ...options, run: (leases, free) => run(leases.map(withStoppedClock), free) });
+      queue.process(async (job) => {
+        for (const name of job.attempt === 1 ? ['c', 'b'] : ['a', 'c']) await job.step(name, ignore);
+        if (job.attempt === 1) throw new Error('new code');
+      });
+      const id = await queue.send('a');
+      await queue.result(id);
+      assert.equal(await stepsOf(queue, id), ['c completed', 'b completed', 'a completed']);
+    },
+
     async 'the idempotency key is the same in each run of a step, and of no other'({ open }) {
       const queue = await open(NO_BACKOFF);
       const keys: string[] = [];
@@ -700,6 +741,31 @@ export const steps: Features = {
       await queue.resume();
       assert.equal(await queue.result('in time'), { winner: 'go', value: 1 });
       assert.equal(await queue.result('too late'), { winner: 'late' });
+    },
+
+    async 'signals end their waits in the order in which they were stored, whatever their times'({ open }) {
+      const queue = await open();
+      const runs: string[][] = [];
+      const worker = queue.process(async (job) => {
+        const seen = runs[runs.push([]) - 1];
+        const waits = Object.fromEntries(['a', 'b', 'c'].map((name) => [name, job.waitFor(name)]));
+        for (const [name, wait] of Object.entries(waits)) void wait.then(() => seen.push(name));
+        seen.push(`${(await job.race('race', waits)).winner} has won`);
+        await job.sleep('a moment', 1);
+      });
+      const id = await queue.send('a');
+      await untilState(queue, id, 'suspended');
+      await queue.pause();
+      for (const [name, time] of Object.entries({ c: 2, b: 2, a: 1 }))
+        await queue.backend.signal(id, `signal ${name}`, JSON.stringify({ time }));
+      await queue.resume();
+      await queue.result(id);
+      await worker.close();
+      assert.equal(runs.slice(-2), Array(2).fill(['c', 'b', 'a', 'c has won']));
+      assert.equal(
+        (await queue.get(id))?.signals.map(({ name }) => name),
+        ['c', 'b', 'a'],
+      );
     },
 
     async 'a job is suspended only once its running steps are stored'({ open }) {

@@ -6,6 +6,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { wallTime } from '../../../src/engine/common/wall-time.ts';
 import type { Job, JobError, Queue, StepContext } from '../../../src/index.ts';
+import { seededRandom } from '../../engine/log/seeded-random.ts';
 import {
   countsOf,
   fieldsOf,
@@ -18,8 +19,9 @@ import {
   SILENT,
   untilState,
 } from '../../queue/api-fixtures.ts';
-import { epochMs } from '../../queue/time.ts';
+import { epochMs, sleep } from '../../queue/time.ts';
 import { register, unregister } from '../../queue/tracing-fixtures.ts';
+import { SEED } from '../../tools/seed.ts';
 import { until } from './fixtures.ts';
 import { connectThread, withQueues } from './queue-fixtures.ts';
 
@@ -275,6 +277,56 @@ test('records with one id and one timestamp become jobs with different keys', ()
       await until('the job has completed', () => keys.length === count);
     }
     assert.is.not(keys[0], keys[1]);
+  }));
+
+test('all runs of a random workflow see the same results in the same order', () =>
+  withQueues({}, async ({ open }) => {
+    const random = seededRandom(SEED);
+    const [queue, children] = [open({ attempts: 2, backoff: { baseMs: 5 } }), open<number>()];
+    children.process(({ value }) => sleep(value), { concurrency: 4 });
+    const runs = new Map<string, string[][]>();
+    queue.on('failed', ignore).process(
+      async (job) => {
+        const seen: string[] = [];
+        runs.get(job.id)?.push(seen);
+        const signal = (name: string) => {
+          void sleep(random(20)).then(() => queue.signal(job.id, name, random(9)).catch(ignore));
+          return job.waitFor(name, { timeoutMs: random(30) });
+        };
+        const work = () =>
+          sleep(random(10)).then(() => random(3) || Promise.reject(new Error(`${random(9)}`)));
+        const calls = [
+          (name: string) => job.step(name, work).catch(({ message }) => message),
+          (name: string) => job.sleep(name, random(20)),
+          (name: string) => job.call(name, children, random(10)),
+          signal,
+          (name: string) => job.race(name, { a: signal(`${name} a`), b: signal(`${name} b`) }),
+          (name: string) =>
+            Promise.race([signal(`${name} a`), job.step(`${name} b`, () => sleep(random(10)))]),
+        ];
+        // Each name depends on all that the handler has seen so far.
+        const branch = async (kinds: string, index: number): Promise<void> => {
+          for (const kind of kinds) {
+            const name = `${index} after ${seen.length}`;
+            const result = await calls[Number(kind)](name);
+            seen.push(`${name}: ${JSON.stringify(result)}`);
+          }
+        };
+        await Promise.all(job.value.split(' ').map(branch));
+        if (job.attempt === 1) throw new Error('once more');
+      },
+      { concurrency: 8 },
+    );
+    const newBranch = () => Array.from({ length: 3 }, () => random(6)).join('');
+    for (let id = 0; id < 40; id++) {
+      runs.set(`${id}`, []);
+      await queue.send([0, 1, 2].map(newBranch).join(' '), { id: `${id}` });
+    }
+    for (const [id, all] of runs) {
+      await queue.result(id);
+      const last = all.at(-1) as string[];
+      assert.equal([last.length, all], [9, all.map(({ length }) => last.slice(0, length))]);
+    }
   }));
 
 test('a workflow behaves the same when its promises pass through libraries or another realm', () =>

@@ -125,7 +125,7 @@ async function replay(store: Store, job: Bull.Job, original: StoredJob): Promise
   const { failures, isFailed, errors, entries } = restoredJob(original, epochMs());
   for (const [name, content] of job.attemptsMade === 0 ? entries : []) {
     const added = isEvent(name)
-      ? addEvent(store, refOf(job), name, content)
+      ? addEvent(store, refOf(job), name, content, true)
       : addStep(store, job, TOKEN, name, content);
     if (await added) await job.extendLock(TOKEN, store.timeoutMs);
     else

@@ -6,7 +6,7 @@
 //   step      appends a `row` to the job's log, and resets its stalls. With a `child`, also adds that job and its
 //             watcher, once. With `finished`, it applies only to a job that has finished at that time.
 //   event     appends a `row` unless the job has one of this `name`, and resumes the job if it is suspended. It is
-//             rejected beyond `maxEvents` or `maxBytes`.
+//             rejected beyond `maxEvents` or `maxBytes`. The event gets its number, unless it `isCopy`.
 //   suspend   suspends the job, replaces its timer, and resumes it at once if it has more than `events`.
 //   watch     makes the job, unless it has completed, the pending dependency of its watcher.
 //   seal      makes the job reject signals `until` a time, if it has no more than `events`.
@@ -88,7 +88,7 @@ elseif a.script == 'event' then
   if a.maxEvents and (finished or events >= a.maxEvents) then return 'rejected' end
   if a.maxBytes and bytes > a.maxBytes then return 'rejected' end
   call('HSET', key, field, isSuccess and 1 or 0, 'tidemark events', known and events or events + 1, 'tidemark bytes', bytes)
-  call('RPUSH', key .. ':logs', a.row)
+  call('RPUSH', key .. ':logs', a.isCopy and a.row or string.sub(a.row, 1, -2) .. ',"number":' .. events .. '}')
   if call('SCARD', key .. ':dependencies') == 0 and call('ZREM', queue .. 'waiting-children', a.jobId) == 1 then
     setDue(a.now)
     enqueue(queue, a.jobId, a.now)
@@ -135,7 +135,8 @@ const BYTE_COUNTER = `('tidemarkBytes ' || job.id)`;
 const BYTES = `COALESCE((opts->>${BYTE_COUNTER})::bigint, 0) + octet_length($row::text)`;
 /** The index of an entry is the hash of its name, so the log's primary key keeps names unique. */
 const INDEX = `('x' || encode(sha256(convert_to($name, 'UTF8')), 'hex'))::bit(63)::bigint`;
-const APPEND = `INSERT INTO job_log SELECT $queue, $jobId, ${INDEX}, $row FROM target`;
+const APPEND = `INSERT INTO job_log SELECT $queue, $jobId, ${INDEX}, line FROM target`;
+const NUMBERED = `CASE WHEN $isCopy::bool THEN $row::text ELSE left($row, -1) || ',"number":' || ${EVENTS} || '}' END`;
 const REPLACE = 'ON CONFLICT (queue, job_id, idx) DO UPDATE SET row = EXCLUDED.row';
 const ADD = `INSERT INTO job (queue, seq, opts, added_at_ms, id, name, data, state, pending_deps, process_at_ms)
   SELECT $helper, nextval('job_seq'), $helperOpts, $now`;
@@ -143,14 +144,14 @@ const RESUME = 'move_parent_to_wait($queue, $jobId, $now)';
 
 export const SQL: Record<ScriptName | 'sweep', string> = {
   check: `SELECT 'done' AS result FROM job WHERE ${JOB}`,
-  step: `WITH target AS (SELECT stalled_count FROM job WHERE ${JOB}
+  step: `WITH target AS (SELECT stalled_count, $row::text AS line FROM job WHERE ${JOB}
       AND ($finished::bigint IS NULL OR finished_at_ms = $finished) FOR UPDATE),
     reset AS (UPDATE job SET stalled_count = 0 FROM target WHERE ${JOB} AND target.stalled_count > 0),
     added AS (${APPEND} ${REPLACE} RETURNING idx, xmax = 0 AND $child::text IS NOT NULL AS sends),
     listed AS (INSERT INTO job_log SELECT $helper, $watcher, idx, $child FROM added WHERE sends)
     SELECT 'done' AS result, CASE WHEN sends THEN (SELECT count(*) FROM add_flow($flow)) END FROM added`,
   event: `WITH target AS (SELECT ($maxEvents::int IS NULL OR state NOT IN ('completed', 'failed') AND ${EVENTS} < $maxEvents::int)
-      AND ($maxBytes::bigint IS NULL OR ${BYTES} <= $maxBytes::bigint) AS takes FROM job
+      AND ($maxBytes::bigint IS NULL OR ${BYTES} <= $maxBytes::bigint) AS takes, ${NUMBERED} AS line FROM job
       WHERE ${JOB} AND ($maxEvents::int IS NULL OR COALESCE((opts->>'tidemarkSealed')::bigint, 0) <= $now) FOR UPDATE),
     added AS (${APPEND} WHERE takes ${REPLACE} WHERE $name = '${TIMER}'
       OR starts_with(EXCLUDED.row, $name || ' ${SUCCESS}') AND NOT starts_with(job_log.row, $name || ' ${SUCCESS}')

@@ -93,8 +93,14 @@ export async function forgetFailure(store: Store, job: Bull.Job): Promise<void> 
   await run(store, 'step', refOf(job), { finished: job.finishedOn, ...lineOf(step.name, step.content) });
 }
 
-export async function addEvent(store: Store, job: JobRef, name: string, content: string): Promise<boolean> {
-  return (await run(store, 'event', job, lineOf(name, content))) === 'done';
+export async function addEvent(
+  store: Store,
+  job: JobRef,
+  name: string,
+  content: string,
+  isCopy = false,
+): Promise<boolean> {
+  return (await run(store, 'event', job, { ...lineOf(name, content), isCopy })) === 'done';
 }
 
 /** Resolves to 'rejected' if the job is finished, or has too many events. */
