@@ -341,8 +341,8 @@ export class Steps {
       await this.#write(step, { ...record, error, due: now + delayMs });
       if (step.record.attempts === attempts) this.#run.onRetrying(step.name, attempts, failure.thrown);
     };
-    const context = new LazyStepContext([queue, lease.id, lease.sentAt, lease.nonce, step.name], attempts);
-    const call = (): unknown => currentStep.run(step, action, context);
+    const idempotencyKey = hashOf([queue, lease.id, lease.sentAt, lease.nonce, step.name]);
+    const call = (): unknown => currentStep.run(step, action, { idempotencyKey, attempt: attempts });
     let result: unknown;
     let failure: { readonly thrown: unknown } | undefined;
     step.isRunning = true;
@@ -499,18 +499,7 @@ export class Steps {
   }
 }
 
-class LazyStepContext implements StepContext {
-  readonly attempt: number;
-  readonly #identity: readonly unknown[];
-
-  constructor(identity: readonly unknown[], attempt: number) {
-    this.attempt = attempt;
-    this.#identity = identity;
-  }
-
-  /** Computed on demand, because most steps never use it. */
-  get idempotencyKey(): string {
-    const { createHash } = process.getBuiltinModule('node:crypto');
-    return createHash('sha256').update(JSON.stringify(this.#identity)).digest('hex').slice(0, 32);
-  }
+function hashOf(identity: readonly unknown[]): string {
+  const { createHash } = process.getBuiltinModule('node:crypto');
+  return createHash('sha256').update(JSON.stringify(identity)).digest('hex').slice(0, 32);
 }

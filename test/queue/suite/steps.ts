@@ -198,6 +198,12 @@ export const steps: Features = {
       assert.equal(await stepsOf(queue, id), ['c completed', 'b completed', 'a completed']);
     },
 
+    async "a step's context can be spread"({ open }) {
+      const queue = await open();
+      queue.process((job) => job.step('a', (context) => Object.keys({ ...context }).sort()));
+      assert.equal(await queue.result(await queue.send('a')), ['attempt', 'idempotencyKey']);
+    },
+
     async 'the idempotency key is the same in each run of a step, and of no other'({ open }) {
       const queue = await open(NO_BACKOFF);
       const keys: string[] = [];
