@@ -88,8 +88,8 @@ export class Job<Value = unknown> {
 
   /**
    * Runs a function, and stores its result as JSON. Later runs of the job get that result instead. The function
-   * runs at least once: again if it throws and has attempts left, or if its worker dies before the result is stored.
-   * The promise rejects only after the last attempt. A name may be used once in a job.
+   * runs at least once: again if it throws or times out and has attempts left, or if its worker dies before the result
+   * is stored. The promise rejects only after the last attempt. A name may be used once in a job.
    */
   step<T>(
     name: string,

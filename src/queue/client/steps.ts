@@ -81,6 +81,8 @@ class Step {
   /** Whether its task has resolved, so that its promise may settle when its turn comes. */
   isReady = false;
   isRunning = false;
+  /** Fails its current attempt, which can end before its function does. */
+  failAttempt: ((thrown: unknown) => Promise<void>) | undefined;
   /** For a wait, the name of the race that it takes part in. */
   race: string | undefined;
   /** For a race, the wait that has won. */
@@ -157,6 +159,14 @@ export class Steps {
     const message = `Do not await a wait that has lost a race, such as ${show(closed[0].name)}: it never ends.`;
     for (const { reject } of closed) reject(invalidStep(message));
     return ` ${message}`;
+  }
+
+  /** Fails the attempts of the running steps, before the run is aborted. Returns whether any is being stored. */
+  failRunning(error: TidemarkError): boolean {
+    const running = [...this.#pending].flatMap(({ failAttempt }) => failAttempt ?? []);
+    for (const failAttempt of running) this.track(failAttempt(error));
+    this.#writeEnds();
+    return running.length > 0 && this.#bytes <= MAX_JOB_STEP_BYTES;
   }
 
   /** `check` checks the handler's arguments, and returns the number of attempts. */
@@ -327,6 +337,8 @@ export class Steps {
     const attempts = before + 1;
     const span = this.#run.span?.step(step.name, type);
     const endAttempt = async (result: unknown, failure?: { readonly thrown: unknown }): Promise<void> => {
+      if (step.failAttempt === undefined) return;
+      step.failAttempt = undefined;
       const now = epochMs(clock);
       const error = failure && errorData(failure.thrown);
       const record = { type, position, started, retries, attempts };
@@ -345,6 +357,7 @@ export class Steps {
     const call = (): unknown => currentStep.run(step, action, { idempotencyKey, attempt: attempts });
     let result: unknown;
     let failure: { readonly thrown: unknown } | undefined;
+    step.failAttempt = (thrown) => endAttempt(undefined, { thrown });
     step.isRunning = true;
     runningSteps++;
     try {

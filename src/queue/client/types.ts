@@ -102,7 +102,7 @@ export interface StepContext {
 }
 
 export interface StepOptions {
-  /** How often the function may throw before the step fails. Default: the job's `attempts`. */
+  /** How often the function may throw or time out before the step fails. Default: the job's `attempts`. */
   readonly attempts?: number;
 }
 

@@ -419,7 +419,9 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
       const message = `The attempt took longer than ${call.timeoutMs} ms.${call.runs[0].steps?.onTimeout() ?? ''}`;
       const error = new TidemarkError('JOB_TIMED_OUT', message);
       for (const run of call.runs) {
-        this.#fail(run, error);
+        // The next run finds the failures of the steps, and waits for their next attempts or rejects them.
+        if (run.steps?.failRunning(error)) run.lease.settle({ type: 'released' });
+        else this.#fail(run, error);
         run.onAbort(error);
       }
       call.observation?.end();

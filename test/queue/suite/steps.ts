@@ -1,4 +1,5 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
+import { once } from 'node:events';
 import * as assert from 'uvu/assert';
 import { type Job, type JobError, type JobInfo, type Queue, UnrecoverableError } from '../../../src/index.ts';
 import type { Lease } from '../../../src/queue/client/backend.ts';
@@ -387,19 +388,38 @@ export const steps: Features = {
       await until('the slot is free', () => worker.running === 0);
     },
 
-    async 'a handler that has timed out stores no more steps'({ open }) {
+    async 'a timeout is a failed attempt of each running step, and not of its job'({ open }) {
+      const queue = await open({ ...NO_BACKOFF, attempts: 1 });
+      const calls: string[] = [];
+      queue.process((job) => {
+        const hang = (name: string, attempts: number) =>
+          job
+            .step(name, ({ attempt }) => calls.push(`${name} ${attempt}`) && once(job.signal, 'abort'), {
+              attempts,
+            })
+            .catch(({ code }) => code);
+        return Promise.all([hang('once', 1), hang('twice', 2)]);
+      });
+      const id = await queue.send('a', { timeoutMs: 3_000 });
+      assert.equal(await queue.result(id), ['JOB_TIMED_OUT', 'JOB_TIMED_OUT']);
+      assert.equal(calls, ['once 1', 'twice 1', 'twice 2']);
+      assert.equal(await fieldsOf(queue, id, 'attempts', 'errors'), [1, []]);
+    },
+
+    async 'a step that has timed out keeps its slot, and what it returns later is not stored'({ open }) {
       const queue = await open({ attempts: 1 });
       const held = new HeldJobs();
-      const worker = queue.process(async (job) => {
+      const worker = queue.on('failed', ignore).process(async (job) => {
         await job.step('late', () => held.handler(job));
         await job.step('next', () => held.handler(job));
       });
-      const id = await queue.send('a', { timeoutMs: 500 });
-      await untilState(queue, id, 'failed');
+      const id = await queue.send('a', { timeoutMs: 3_000 });
+      await until('the step has failed', async () => `${await stepsOf(queue, id)}` === 'late failed');
+      assert.is(worker.running, 1);
       held.release();
-      await until('the handler has settled', () => worker.running === 0);
-      assert.equal(await stepsOf(queue, id), []);
-      assert.ok(held.jobs.length <= 1);
+      const { code, step } = (await assertRejected(queue.result(id), 'JOB_FAILED')).cause as JobError;
+      assert.equal([code, step, held.jobs.length], ['JOB_TIMED_OUT', 'late', 1]);
+      assert.equal(await stepsOf(queue, id), ['late failed']);
     },
 
     async 'a step that ends after a cancellation is not stored with a new job of the same id'({ open }) {
