@@ -72,6 +72,18 @@ export type Begin = (now: number, trace: string | undefined) => Promise<{ due?: 
  */
 type State = 'running' | 'returned' | 'thrown' | 'aborted' | 'suspended' | 'released';
 
+/** Tells whether the handler has awaited a step. That decides nothing but a warning. */
+class StepPromise extends Promise<unknown> {
+  static override readonly [Symbol.species] = Promise;
+  isAwaited = false;
+
+  // biome-ignore lint/suspicious/noThenProperty: it is a promise
+  override then(...callbacks: Parameters<Promise<unknown>['then']>): Promise<never> {
+    this.isAwaited = true;
+    return super.then(...callbacks) as Promise<never>;
+  }
+}
+
 class Step {
   readonly name: string;
   /** The step as it is stored, or as it will be if it is new. */
@@ -89,13 +101,15 @@ class Step {
   winner: Step | undefined;
   resolve!: (result: unknown) => void;
   reject!: (error: unknown) => void;
-  readonly promise = new Promise((resolve, reject) => Object.assign(this, { resolve, reject }));
+  readonly promise: Promise<unknown> & { readonly isAwaited?: boolean };
 
   constructor(name: string, record: StoredStep) {
     this.name = name;
     this.record = record;
+    const Type = record.type === 'step' ? StepPromise : Promise;
+    this.promise = new Type((resolve, reject) => Object.assign(this, { resolve, reject }));
     // A step may reject before the handler awaits it. That must not count as unhandled.
-    this.promise.catch(() => undefined);
+    Promise.prototype.then.call(this.promise, undefined, () => undefined);
   }
 }
 
@@ -257,7 +271,7 @@ export class Steps {
       const { step, calls } = (thrown && this.#failures.get(thrown.error)) ?? {};
       const isRetried = step && calls === this.#names.size && (step.record.retries ?? 0) < this.#retries;
       if (isRetried) this.track(this.#write(step, withoutFailure(step.record, this.#retries)));
-      this.#onIdle = isRetried ? () => this.#release() : resolve;
+      this.#onIdle = () => (isRetried ? this.#release() : resolve(this.#warnOfUnseenFailure()));
       this.#checkSoon();
     });
   }
@@ -504,6 +518,16 @@ export class Steps {
       `has gone on after the job was suspended for ${show(name)}, and is ignored. While a wait is open, move I/O, timers and promises with their own scheduler into a job.step(). To give up a wait, use job.race().`,
     );
     return true;
+  }
+
+  #warnOfUnseenFailure(): void {
+    const rejected = Array.from(this.#failures.values(), ({ step }) => step);
+    const unseen = [...this.#pending, ...rejected.filter(({ promise }) => promise.isAwaited === false)];
+    const { name, record } = unseen.find(({ record }) => record.error) ?? {};
+    if (this.#state === 'returned' && record?.error)
+      this.#warn(
+        `has returned without awaiting its step ${show(name)}, which has failed: ${record.error.message}`,
+      );
   }
 
   #warn(problem: string): void {

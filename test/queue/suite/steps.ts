@@ -367,6 +367,24 @@ export const steps: Features = {
       assert.equal([await stepsOf(queue, id), queue.warnings], [['first completed'], ['INVALID_STEP']]);
     },
 
+    async 'a step that nobody awaits causes a warning if it fails, before or after the handler returns'({
+      open,
+    }) {
+      for (const attempts of [1, 2])
+        for (const isEarly of [true, false]) {
+          const queue = await open({ backoff: { baseMs: HOUR } });
+          queue.process(async (job) => {
+            const fail = (name: string, attempts: number) =>
+              job.step(name, () => Promise.reject(new Error('no')), { attempts });
+            await fail('caught', 1).catch(ignore);
+            void fail('forgotten', attempts);
+            if (isEarly) await job.step('awaited', () => sleep(5));
+          });
+          await queue.result(await queue.send('a'));
+          assert.equal(queue.warnings, ['INVALID_STEP'], `${attempts} ${isEarly}`);
+        }
+    },
+
     async 'a step runs in the asynchronous context of its caller'({ open }) {
       const queue = await open();
       const tenant = new AsyncLocalStorage<string>();
