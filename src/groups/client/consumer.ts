@@ -492,6 +492,8 @@ interface EndOffset {
   readonly fetcher: PartitionFetcher;
   /** The fetcher's progress when the records were given. A seek or the loss of the partition replaces it. */
   readonly progress: PartitionProgress | undefined;
+  /** The offset of the first record. */
+  readonly first: number;
   /** The offset after the last record. */
   readonly offset: number;
 }
@@ -519,8 +521,13 @@ class TransactionPart {
     for (const { topic, partition, offset } of records) {
       const fetcher = fetchers.find((each) => each.partition === partition && each.topic === topic);
       if (fetcher === undefined) throw partitionLost(topic, partition);
-      const known = this.#ends.get(fetcher)?.offset ?? 0;
-      this.#ends.set(fetcher, { fetcher, progress: fetcher.progress, offset: Math.max(known, offset + 1) });
+      const known = this.#ends.get(fetcher);
+      this.#ends.set(fetcher, {
+        fetcher,
+        progress: fetcher.progress,
+        first: Math.min(known?.first ?? offset, offset),
+        offset: Math.max(known?.offset ?? 0, offset + 1),
+      });
     }
     for (const { topic, partition, progress } of this.#ends.keys()) {
       if (progress === undefined || progress.unfinished === 0) continue;
@@ -538,11 +545,11 @@ class TransactionPart {
     if (ends.length === 0) return;
     for (const { fetcher } of ends) fetcher.isInTransaction = true;
     const offsets = () =>
-      ends.map(({ fetcher, offset, progress }) => {
+      ends.map(({ fetcher, first, offset, progress }) => {
         const { topic, partition, topicId, leaderEpoch } = fetcher;
         if (progress === undefined || progress !== fetcher.progress) throw partitionLost(topic, partition);
-        // The records are from an earlier assignment. After a restore, other records may have their offsets.
-        if (offset > progress.delivered) throw partitionLost(topic, partition);
+        // Records of an earlier assignment may have been processed by another member, or replaced by a restore.
+        if (!progress.hasDelivered(first, offset)) throw partitionLost(topic, partition);
         return { topic, partition, topicId, offset, leaderEpoch };
       });
     await this.#offsets.commitIn(id, offsets);
@@ -565,6 +572,6 @@ function isPositions(records: unknown): records is readonly RecordPosition[] {
 }
 
 function partitionLost(topic: string, partition: number): TidemarkError {
-  const message = `The consumer has lost partition ${partition} of '${topic}' since it delivered these records. The group continues at its committed offset.`;
+  const message = `The consumer has lost partition ${partition} of '${topic}', or its position there, since it delivered these records. The group continues at its committed offset.`;
   return new TidemarkError('UNKNOWN_MEMBER_ID', message);
 }

@@ -14,6 +14,7 @@ export interface Ticket {
 export class PartitionProgress {
   /** In delivery order, starting with the first unfinished ticket. */
   readonly #tickets = new Backlog<Ticket>();
+  readonly #start: number;
   #done: number;
   #delivered = 0;
   /**
@@ -23,6 +24,7 @@ export class PartitionProgress {
   readonly #gap = { from: -1, to: -1 };
 
   constructor(offset: number) {
+    this.#start = offset;
     this.#done = offset;
   }
 
@@ -31,9 +33,9 @@ export class PartitionProgress {
     return this.#done === this.#gap.from ? this.#gap.to : this.#done;
   }
 
-  /** The offset after the records that are done or that a loop has received. */
-  get delivered(): number {
-    return Math.max(this.#delivered, this.done);
+  /** Whether the records from `from` up to `to` are among those that are done here, or that a loop has received. */
+  hasDelivered(from: number, to: number): boolean {
+    return from >= this.#start && to <= Math.max(this.#delivered, this.done);
   }
 
   /** Records that a loop receives the batch that ends before `nextOffset`. */

@@ -109,6 +109,32 @@ test('a consumer goes on behind what a transaction has committed, also in its ne
     assert.is((await cluster.admin.describeGroup('g')).partitions[0].offset, 10);
   }));
 
+test('a transaction cannot commit records that another member has processed while its consumer was fenced', () =>
+  withCluster({}, async (cluster, simulation) => {
+    await sendInput(cluster, 3);
+    const { client, strand } = await startClientThread(cluster, simulation);
+    let assignments = 0;
+    const member = client.consumer({ ...GROUP, sessionTimeoutMs: 1_000 });
+    member.on('assigned', () => assignments++).on('warning', () => undefined);
+    for await (const { records } of member.batches()) {
+      strand.stall(600_000);
+      const other = cluster.consumer(GROUP);
+      const running = other.run(copy, { exactlyOnce });
+      await assertOnce(cluster, 3);
+      await Promise.all([other.close(), running]);
+      strand.resume();
+      await until('the partition is back', () => assignments > 1 && member.lag[0]?.lag === 0);
+      const outcome = client.producer().transaction((transaction) => {
+        for (const { value } of records) void transaction.send('out', { value });
+        void transaction.commitOffsets(member, records);
+      });
+      assert.is(await outcome.catch(({ code }) => code), 'UNKNOWN_MEMBER_ID');
+      break;
+    }
+    await assertOnce(cluster, 3);
+    await client.close();
+  }));
+
 test('a transaction rejects offsets that the consumer cannot commit', () =>
   withCluster({}, async (cluster) => {
     await sendInput(cluster, 2);
