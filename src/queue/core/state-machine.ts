@@ -139,8 +139,9 @@ export class QueueStateMachine {
       }
       yield;
     }
-    // Each epoch has a range of 2^32 numbers, which must stay exact although every restore of a backup skips epochs.
-    const range = epoch % 2 ** 20;
+    // Each epoch has a range of 2^32 numbers. Restores of backups skip epochs, so those from 2^20 on get only 2^21
+    // numbers each, which keeps all of them exact.
+    const range = Math.min(epoch, 2 ** 20) + Math.max(0, epoch - 2 ** 20) / 2 ** 11;
     yield* this.children.restore(records, range);
     yield* this.deadLetters.restore(records, range);
     yield* this.#restoreJobs(leases);

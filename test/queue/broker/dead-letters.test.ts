@@ -85,17 +85,20 @@ test('a letter that may have arrived does not follow a new setting, and later on
   );
 });
 
-test('a new letter is not mistaken for one that the log has lost with its tail', async () => {
-  const pair = new Pair();
-  pair.fail('a');
-  await pair.arrived();
-  const copy = pair.source.leader.copy();
-  pair.fail('b');
-  await pair.arrived();
-  pair.source.restartWith(copy);
-  pair.fail('c');
-  assert.is((await pair.arrived()).length, 3);
-});
+// Each restore of a backup skips epochs, so they can be high.
+for (const epoch of [2, 2 ** 20, 2 ** 20 + 1, 2 ** 31 - 1])
+  test(`a new letter in epoch ${epoch} is not mistaken for one that the log has lost with its tail`, async () => {
+    const pair = new Pair();
+    pair.source.restartWith(pair.source.leader.copy(), epoch - 1);
+    pair.fail('a');
+    await pair.arrived();
+    const copy = pair.source.leader.copy();
+    pair.fail('b');
+    await pair.arrived();
+    pair.source.restartWith(copy);
+    pair.fail('c');
+    assert.is((await pair.arrived()).length, 3);
+  });
 
 test('letters keep different numbers in the highest leader epochs', async () => {
   const pair = new Pair();
