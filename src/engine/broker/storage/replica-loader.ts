@@ -269,6 +269,8 @@ export class ReplicaLoader {
    * records. The segments go last, so that the next start repeats this if it is interrupted.
    */
   async #moveFilesAside(directory: string): Promise<void> {
+    this.checkpoints.remove(directory);
+    await this.#lowerCheckpoints(directory, 0, 0);
     const stray = `${this.environment.newUuid()}-stray`;
     this.disk.makeDirectory(stray);
     for (const isSegment of [false, true]) {
@@ -277,8 +279,6 @@ export class ReplicaLoader {
           this.disk.rename(`${directory}/${name}`, `${stray}/${name}`);
       await this.disk.syncDirectory(directory);
     }
-    this.checkpoints.remove(directory);
-    await this.#lowerCheckpoints(directory, 0, 0);
   }
 
   /** Durably lowers the checkpoints of a closed log. Call this before its files lose batches. */

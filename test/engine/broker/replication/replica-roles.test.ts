@@ -1,11 +1,13 @@
 // Creating a partition again after another broker failed to create it, and changes that arrive while logs are
 // opened.
-import { mkdirSync, readdirSync, rmSync, statSync } from 'node:fs';
+import { cpSync, mkdirSync, readdirSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { topicConfig } from '../../../../src/engine/common/config.ts';
+import { LOG_STARTS_FILE } from '../../../../src/engine/log/files/checkpoint-files.ts';
 import { DiskError } from '../../../../src/engine/log/files/disk.ts';
+import { LOG_SUFFIX, segmentFile } from '../../../../src/engine/log/files/file-names.ts';
 import { FileDisk } from '../../../../src/engine/platform/file-disk.ts';
 import { newUuid } from '../../../../src/engine/platform/random.ts';
 import type { PartitionAssignment } from '../../../../src/engine/shared/control-messages.ts';
@@ -86,6 +88,31 @@ for (const wasSynced of [true, false])
       // If the directory were replaced, another power cut could leave the partition without one.
       assert.is(statSync(join(path, 't-0')).ino, ino);
     }));
+
+test('a start that is interrupted while it sets records aside leaves no checkpoint of theirs to the empty log', () =>
+  withDirectory(async (path) => {
+    mkdirSync(join(path, 't-0'));
+    writeFileSync(join(path, 't-0', segmentFile(0, LOG_SUFFIX)), '');
+    writeFileSync(join(path, LOG_STARTS_FILE), '0\n1\nt 0 7\n');
+    await withDirectory(async (copy) => {
+      await withBroker(path, 'os', async (brokers, disk) => {
+        let isCopied = false;
+        disk.instead = async () => {
+          if (isCopied || readdirSync(join(path, 't-0')).length > 0) return;
+          cpSync(path, copy, { recursive: true });
+          isCopied = true;
+        };
+        await brokers.get(1).assign([attempt(0, true)], new Map());
+        await brokers.get(1).close();
+        assert.ok(isCopied);
+      });
+      await withBroker(copy, 'os', async (brokers) => {
+        const [opened] = await brokers.get(1).assign([attempt(0, true)], new Map());
+        assert.equal([opened.state, opened.leo], ['online', 0]);
+        await brokers.get(1).close();
+      });
+    });
+  }));
 
 for (const durability of ['os', 'fsync'] as const) {
   test(`a partition that is created again has its directory to itself, with durability ${durability}`, () =>
