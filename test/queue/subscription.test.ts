@@ -1,9 +1,10 @@
 // The subscription to a queue's events, against a leader whose responses the test decides.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import type { Session } from '../../src/engine/client/session.ts';
 import { TidemarkError } from '../../src/engine/common/errors.ts';
 import { yieldToEventLoop } from '../../src/engine/platform/clock.ts';
-import type { QueueLeader } from '../../src/queue/backends/tidemark/leader.ts';
+import { QueueLeader } from '../../src/queue/backends/tidemark/leader.ts';
 import { TidemarkSubscription } from '../../src/queue/backends/tidemark/subscription.ts';
 import { FakeClock } from '../engine/coordinator/environment-fixtures.ts';
 import { until } from '../threads/fixtures.ts';
@@ -86,6 +87,38 @@ test('a leader that does not respond gets one request to end the poll', async ()
   await pass(1);
   assert.is(requests.length, 3);
   requests[0].respond(5);
+});
+
+test('a poll that has reached a restored cluster ends as soon as the client learns of the restore', async () => {
+  let topicId = 'id of cluster original';
+  const [offsets, warnings]: unknown[][] = [[], []];
+  // The log ends at 5 in both clusters, and has no events.
+  const request = (_: unknown, { offset }: Request) =>
+    new Promise((resolve) => {
+      offsets.push(offset);
+      if (offset === -1) resolve({ errorCode: 0, offset: 5 });
+    });
+  const session = {
+    ...{ clock: new FakeClock(), isOpen: true },
+    ...{ hold: ignore, release: ignore, listen: ignore, ref: ignore, requireOpen: ignore },
+    metadata: { known: () => ({ partitions: [{ leader: 1 }] }) },
+    retries: { cancel: ignore, waitAfter: (_: number, { resume }: { resume(): void }) => resume() },
+    topicId: () => topicId,
+    link: () => ({ request }),
+  };
+  const leader = new QueueLeader(session as unknown as Session, 'q');
+  await new TidemarkSubscription(
+    leader,
+    { onEvent: ignore, onGap: ignore },
+    { ready: () => undefined, waitFor: ignore, onWarning: ({ code }) => warnings.push(code) },
+  ).setTypes(['completed']);
+  for (const id of [topicId, 'id of cluster restored']) {
+    await yieldToEventLoop();
+    topicId = id;
+    leader.topicsChanged();
+  }
+  await yieldToEventLoop();
+  assert.equal([offsets, warnings], [[-1, 5, -1, 5], ['OFFSET_OUT_OF_RANGE']]);
 });
 
 test.run();

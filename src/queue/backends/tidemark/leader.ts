@@ -30,10 +30,12 @@ export class QueueLeader implements SessionListener {
   readonly #backoffs = new Set<{ resume(): void }>();
   /** Why the session has closed, or the queue has stopped waiting for its host. */
   #endedBy: TidemarkError | undefined;
+  #topicId: string | undefined;
 
   constructor(session: Session, topic: string) {
     this.session = session;
     this.topic = topic;
+    this.#topicId = session.topicId(topic);
     session.listen(this);
   }
 
@@ -135,8 +137,12 @@ export class QueueLeader implements SessionListener {
 
   topicsChanged(): void {
     const leader = this.partition?.leader;
+    const topicId = this.session.topicId(this.topic);
+    // A long poll may have reached a restored queue before the client knew of it.
+    const isReplaced = topicId !== this.#topicId;
+    this.#topicId = topicId;
     for (const [reject, broker] of this.#attempts)
-      if (broker !== leader)
+      if (broker !== leader || isReplaced)
         reject(new TidemarkError('NOT_LEADER_OR_FOLLOWER', 'The queue has another leader.'));
     for (const backoff of this.#backoffs) backoff.resume();
   }
