@@ -1,3 +1,4 @@
+// time limit: 180 s
 // Processes whose working directory is deleted, as `next build` does to a standalone server. Node.js starts no thread then.
 // real threads
 
@@ -10,6 +11,7 @@ import { until } from '../../threads/fixtures.ts';
 import { testWithPosix } from '../../tools/platform.ts';
 import { type Sharing, withSharing } from './process-fixtures.ts';
 
+const sourceUrl = (path: string): URL => new URL(`../../../src/${path}`, import.meta.url);
 const testDeleting = testWithPosix('deleting the working directory');
 
 /** Starts a process, runs `start` there, and then replaces its working directory with an empty one. */
@@ -24,12 +26,12 @@ async function withoutDirectory({ root, spawn }: Sharing, start: string, entry?:
 }
 
 /** Code that connects `client`, and resolves `warning` when it warns of the working directory. */
-const connecting = ({ dataDir }: Sharing): string => `
+const connecting = ({ dataDir }: Sharing, hostOptions = ''): string => `
   const logger = { info() {}, error() {} };
   globalThis.warning = new Promise((resolve) => {
     logger.warn = (_, message) => message.includes('working directory') && resolve();
   });
-  globalThis.client = await connect({ dataDir: ${JSON.stringify(dataDir)}, host: { logger } });`;
+  globalThis.client = await connect({ dataDir: ${JSON.stringify(dataDir)}, host: { logger, ${hostOptions} } });`;
 
 for (const [what, start] of [
   ['has cached', 'process.cwd()'],
@@ -66,7 +68,8 @@ testDeleting('a process that cannot take over warns, leaves the lock alone, and 
   withSharing(async (sharing) => {
     const { dataDir } = sharing;
     const first = await sharing.open();
-    const standby = await withoutDirectory(sharing, connecting(sharing));
+    // With an HTTP server, a takeover acquires the lock before it starts any thread.
+    const standby = await withoutDirectory(sharing, connecting(sharing, 'http: { port: 0 }'));
     await first.close();
     await standby.run('await warning');
     // health() waits for a host for longer than the pause between two takeovers.
@@ -87,7 +90,10 @@ testDeleting('a host that has lost its last broker lets another process take ove
       await client.producer().send('t', { value: 'a' });`,
     );
     const standby = await sharing.open();
-    await host.run('await broker.terminate()');
+    await host.run(
+      `const { terminateSafely } = await import('${sourceUrl('engine/platform/thread-end.js')}');
+      await terminateSafely(() => broker.terminate());`,
+    );
     await until('the other process is the host', () => standby.isHost);
     assert.is((await standby.producer().send('t', { value: 'b' })).offset, 1);
     await host.run('await warning');
@@ -110,10 +116,18 @@ testDeleting('a broker and the threads of a handler say why they cannot start', 
 
 testDeleting('a background task says why it cannot start', () =>
   withSharing(async (sharing) => {
-    const entry = new URL('../../../src/engine/pool/background.js', import.meta.url);
-    const peer = await withoutDirectory(sharing, '', entry);
+    const peer = await withoutDirectory(sharing, '', sourceUrl('engine/pool/background.js'));
     const run = `return new Background().run({ kind: 'scan' }).catch(({ message }) => message)`;
     assert.match(await peer.run(run), /Restart the process/);
+  }),
+);
+
+testDeleting('a call of the file system succeeds without trying to start an I/O thread', () =>
+  withSharing(async (sharing) => {
+    const start = `globalThis.threads = 0; process.on('worker', () => threads++); useIoThreads();`;
+    const peer = await withoutDirectory(sharing, start, sourceUrl('engine/platform/io-threads.js'));
+    const list = `return [await callFs('readdir', ${JSON.stringify(sharing.root)}), threads]`;
+    assert.equal(await peer.run(list), [['standalone'], 0]);
   }),
 );
 
