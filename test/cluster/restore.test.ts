@@ -140,11 +140,13 @@ test('a restore removes static members too, and a later restart removes none', (
     void consumer.run(({ value }) => seen.push(`${value}`));
     await send(site.cluster, 1, 0);
     await untilSeen(seen, 0);
-    await site.backUp('backup');
+    // A static member stays in its group when it closes.
+    await consumer.close();
     const members = async (cluster: Cluster): Promise<number> =>
       (await cluster.admin.describeGroup('g')).members.length;
+    assert.is(await members(site.cluster), 1);
+    await site.backUp('backup');
     await site.restore('backup', async (cluster) => assert.is(await members(cluster), 0));
-    await consumer.close({ timeoutMs: 0 }).catch(() => undefined);
     const next = site.client.consumer(options).on('warning', () => undefined);
     void next.run(({ value }) => seen.push(`${value}`));
     await send(site.cluster, 1, 1);

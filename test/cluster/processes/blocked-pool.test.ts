@@ -102,7 +102,10 @@ testWithPosix('FIFOs')(
           await cluster.admin.createTopic('t', { partitions: 8 });
           const records = Array.from({ length: 8 }, (_, partition) => ({ partition, value: 'v' }));
           const producer = cluster.producer();
-          for (let n = 0; n < 100; n++) await producer.sendBatch('t', records);
+          // A lasting load calls for further I/O threads. A fixed number of syncs could take too long on a slow disk.
+          const endMs = performance.now() + 500;
+          do await producer.sendBatch('t', records);
+          while (performance.now() < endMs);
         }).finally(restore);
       }),
     ),

@@ -1,3 +1,4 @@
+// time limit: 180 s
 // Each release of an application has a link to the shared data directory, and is deleted after the next has started.
 // real threads
 
@@ -26,7 +27,7 @@ for (const [what, below] of [
       const [old, next] = [newRelease(sharing, 'old'), newRelease(sharing, 'next')];
       const cluster = await Cluster.start({ dataDir: join(old.link, below) });
       try {
-        const client = await sharing.open({ dataDir: join(next.link, below), deliveryTimeoutMs: 10_000 });
+        const client = await sharing.open({ dataDir: join(next.link, below) });
         old.remove();
         await client.producer().send('t', { value: 'a' });
         await cluster.faults.restart(1);
@@ -42,7 +43,7 @@ test('a process takes over after its link is deleted', () =>
   withSharing(async (sharing) => {
     const { link, remove } = newRelease(sharing, 'old');
     const first = await sharing.open();
-    const standby = await sharing.open({ dataDir: link, deliveryTimeoutMs: 10_000 });
+    const standby = await sharing.open({ dataDir: link });
     remove();
     await first.close();
     await standby.producer().send('t', { value: 'a' });

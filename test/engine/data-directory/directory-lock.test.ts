@@ -37,6 +37,9 @@ import { withDirectory } from './directory-fixtures.ts';
 const TAKERS = 5;
 const ROUNDS = 2;
 
+const threads = new Set<Worker>();
+process.on('worker', (thread) => threads.add(thread.once('exit', () => threads.delete(thread))));
+
 const assertLocked = (directory: string, message?: RegExp): Promise<unknown> =>
   assertRejected(DirectoryLock.acquire(directory), 'DATA_DIRECTORY_LOCKED', message);
 
@@ -340,6 +343,7 @@ testWithLinux('/dev/full')(
         const post = thread.postMessage.bind(thread);
         thread.postMessage = (call) => post(call[0] === 'writeFile' ? [call[0], [full, 'text']] : call);
       };
+      await until('the threads of earlier tests have ended', () => threads.size === 0);
       process.on('worker', fill);
       try {
         await DirectoryLock.acquire(root).then(

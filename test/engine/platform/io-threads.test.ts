@@ -6,6 +6,7 @@ import type { Worker } from 'node:worker_threads';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { callFs, useIoThreads, writeFile } from '../../../src/engine/platform/io-threads.ts';
+import { terminateSafely } from '../../../src/engine/platform/thread-end.ts';
 import { until } from '../../threads/fixtures.ts';
 import { testWithPosix } from '../../tools/platform.ts';
 import { withDirectory } from '../data-directory/directory-fixtures.ts';
@@ -38,7 +39,7 @@ test('calls in sequence share one thread, fail like those of node:fs, and the th
 test('a thread that the application terminates is replaced', () =>
   withThreads(1, async (root) => {
     await callFs('readdir', root);
-    await [...running][0].terminate();
+    await terminateSafely(() => [...running][0].terminate());
     await writeTwice(root);
   }));
 
