@@ -200,10 +200,8 @@ class DeferredFile implements DiskFile {
 }
 
 async function writeAll(descriptor: number, bytes: Buffer, position: number): Promise<void> {
-  for (let done = 0; done < bytes.length; ) {
-    const written = await callFs('write', descriptor, bytes, done, bytes.length - done, position + done);
-    done += written;
-  }
+  for (let done = 0; done < bytes.length; )
+    done += await callFs('write', descriptor, bytes, done, bytes.length - done, position + done);
 }
 
 /** Creates one directory. A recursive mkdir would not return if the disk's own directory was deleted. */

@@ -5,8 +5,7 @@ import { coordinatorPartition, TRANSACTIONS_TOPIC } from '../../engine/core/coor
 import { pause } from '../../engine/platform/timers.ts';
 import type { RequestContext } from '../../rpc/broker/context.ts';
 import { LedShards } from '../../rpc/broker/led-shards.ts';
-import type { PartitionsOfTopic, ProducerIdentity } from '../core/transaction.ts';
-import { fenceRestored } from '../core/transaction.ts';
+import { fenceRestored, type PartitionsOfTopic, type ProducerIdentity } from '../core/transaction.ts';
 import { TransactionShard } from '../core/transaction-shard.ts';
 import { decodeState, encodeState } from '../protocol/transaction-records.ts';
 import { addPartitionsToTxn } from '../protocol/transactions.ts';

@@ -33,6 +33,7 @@ import {
   REQUEST_BLOCKED_AT,
   RESPONSE_BLOCKED_AT,
 } from '../../../src/engine/shared/client-frames.ts';
+import type { InboundBatch } from '../../../src/engine/shared/client-requests.ts';
 import * as fc from '../../tools/fast-check.ts';
 
 const arena = new Arena();
@@ -71,16 +72,7 @@ test('a produce request and its response arrive as they were sent', () => {
   );
   fc.assert(
     fc.property(sent, batch, (request, bytes) => {
-      const into = {
-        origin: 'local' as const,
-        partitionId: 0,
-        epoch: 0,
-        acks: 0,
-        timeoutMs: 0,
-        bytes,
-        at: 0,
-        length: 0,
-      };
+      const into = {} as InboundBatch;
       const length = PRODUCE_HEADER_BYTES + bytes.length;
       travel(
         length,
@@ -89,7 +81,7 @@ test('a produce request and its response arrive as they were sent', () => {
         () => decodeProduce(arena, frame, length, into),
       );
       const { bytes: memory, at, length: batchLength, ...header } = into;
-      assert.equal(header, { ...request, origin: 'local' });
+      assert.equal(header, request);
       assert.equal(Uint8Array.from(memory.subarray(at, at + batchLength)), bytes);
     }),
   );
