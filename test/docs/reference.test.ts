@@ -16,7 +16,6 @@ import { Consumer } from '../../src/groups/client/consumer.ts';
 import * as groupLimits from '../../src/groups/limits.ts';
 import * as kafkaLimits from '../../src/kafka/limits.ts';
 import { metricFamilies } from '../../src/monitor/metric-families.ts';
-import { JOB_CALL_HINTS, JOB_FIELD_HINTS, QUEUE_CALL_HINTS } from '../../src/queue/client/hints.ts';
 import { Job } from '../../src/queue/client/job.ts';
 import { QUEUE_METRICS } from '../../src/queue/client/metrics.ts';
 import { QUEUE_OPTIONS } from '../../src/queue/client/options.ts';
@@ -259,7 +258,6 @@ test('the documentation mentions every public method', () => {
     'warn',
     'prepareChild',
     'removeAllListeners',
-    ...Object.keys({ ...QUEUE_CALL_HINTS, ...JOB_CALL_HINTS, ...JOB_FIELD_HINTS }),
   ];
   for (const { prototype } of PUBLIC_CLASSES) {
     for (const name of Object.getOwnPropertyNames(prototype))

@@ -8,7 +8,6 @@ import {
   MAX_JOB_RESULT_BYTES,
 } from '../limits.ts';
 import type { AttemptOutcome, ChildJob, Lease, LeaseListener } from './backend.ts';
-import { addJobHints } from './hints.ts';
 import { parseOrigin } from './job-errors.ts';
 import { encodeLimited } from './options.ts';
 import { POSTPONED, type Postponed } from './postponed.ts';
@@ -162,10 +161,6 @@ export class Job<Value = unknown> {
     waits: Waits,
   ): Promise<RaceResult<Waits>> {
     return this.#run.useSteps().race(name, waits) as Promise<never>;
-  }
-
-  static {
-    addJobHints(Job.prototype);
   }
 }
 

@@ -3,7 +3,6 @@ import type { MessagePort } from 'node:worker_threads';
 import { moduleErrorLocation } from '../../engine/platform/module-error.ts';
 import { requireDelay } from '../core/job-options.ts';
 import type { ErrorData } from '../core/outcomes.ts';
-import { addJobHints } from './hints.ts';
 import { encodeProgress, encodeResult, type Job, stepsUnsupported } from './job.ts';
 import { errorData, retryAfterMs } from './job-errors.ts';
 import { POSTPONED } from './postponed.ts';
@@ -45,13 +44,8 @@ export async function handle({ module, job, progressPort }: ModuleTask): Promise
   };
   let result: unknown;
   try {
-    result = await handler(
-      addJobHints({
-        ...job,
-        ...methods,
-        ...Object.fromEntries(STEP_METHODS.map((name) => [name, rejectStep])),
-      }),
-    );
+    const steps = Object.fromEntries(STEP_METHODS.map((name) => [name, rejectStep]));
+    result = await handler({ ...job, ...methods, ...steps });
   } catch (error) {
     return { error: errorData(error), retryAfterMs: retryAfterMs(error) };
   }

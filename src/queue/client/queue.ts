@@ -44,7 +44,7 @@ import type {
   StoredJob,
   Subscription,
 } from './backend.ts';
-import { addCallHints, QUEUE_CALL_HINTS, requireEvent } from './hints.ts';
+import { requireEvent } from './hints.ts';
 import type { Job } from './job.ts';
 import { JobExistsError } from './job-errors.ts';
 import { ModuleHandler } from './module-handler.ts';
@@ -719,9 +719,5 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
 
   #closedError(): TidemarkError {
     return new TidemarkError('CLOSED', `The queue '${this.name}' is closed. Open it again.`);
-  }
-
-  static {
-    addCallHints(Queue.prototype, 'queue', QUEUE_CALL_HINTS);
   }
 }

@@ -1,5 +1,4 @@
 // Each kind of bad input has a defined result and a clear error, and affects no other job.
-import { inspect } from 'node:util';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { openQueue } from '../../../src/index.ts';
@@ -65,7 +64,7 @@ test('an option of BullMQ is rejected with the name of its replacement', () =>
     await assertRejected(openQueue('q', { connection: {} } as never), 'INVALID_ARGUMENT', /dataDir/);
   }));
 
-test("BullMQ's commonest names throw an error with ours, and show in no log or copy", () =>
+test("a queue and a job have none of BullMQ's members, so code can tell them from BullMQ's", () =>
   withQueues({}, async ({ open }) => {
     const queue = open();
     const held = new HeldJobs();
@@ -73,16 +72,11 @@ test("BullMQ's commonest names throw an error with ours, and show in no log or c
     await queue.send('a');
     await held.started(1);
     held.release();
-    const [calls, job] = [queue, held.jobs[0]] as unknown as Record<string, () => void>[];
-    const hints = { add: /send\(/, addBulk: /sendBatch/, getJob: /get\(/, upsertJobScheduler: /schedule\(/ };
-    for (const [call, hint] of Object.entries(hints))
-      assert.throws(calls[call], rejection('UNSUPPORTED', hint));
-    for (const call of ['updateProgress', 'retry']) assert.throws(job[call], rejection('UNSUPPORTED', /Use/));
-    assert.throws(() => job.data, rejection('UNSUPPORTED', /job\.value/));
-    assert.throws(() => job.attemptsMade, rejection('UNSUPPORTED', /job\.attempt,/));
-    assert.throws(() => job.parent, rejection('UNSUPPORTED', /queue\.get/));
-    for (const field in job) assert.ok(Object.hasOwn(job, field), field);
-    assert.not.match(inspect([job, { ...job }]), /data|updateProgress/);
+    const members = ['add', 'addBulk', 'getJob', 'data', 'opts', 'updateProgress'];
+    assert.equal(
+      members.filter((name) => name in queue || name in held.jobs[0]),
+      [],
+    );
   }));
 
 test("send rejects the three arguments of BullMQ's add", () =>
