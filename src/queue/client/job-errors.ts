@@ -34,13 +34,16 @@ export class JobExistsError extends TidemarkError {
 
 /** Throw this from a job's handler if retrying cannot help. The job then fails without another attempt. */
 export class UnrecoverableError extends Error {
-  override readonly name = 'UnrecoverableError';
+  override name = 'UnrecoverableError';
 }
 
-/** Also accepts the UnrecoverableError of BullMQ, or of another copy of this package. */
+/** Also accepts the UnrecoverableError of BullMQ or of another copy of this package, and their subclasses. */
 export function isUnrecoverable(thrown: unknown): boolean {
   try {
-    return isError(thrown) && thrown.name === 'UnrecoverableError';
+    if (!isError(thrown)) return false;
+    for (let type = thrown.constructor; type; type = Object.getPrototypeOf(type))
+      if (type === UnrecoverableError || type.name === 'UnrecoverableError') return true;
+    return thrown.name === 'UnrecoverableError';
   } catch {
     return false;
   }

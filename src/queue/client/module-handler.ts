@@ -4,7 +4,7 @@ import { packageFile, packageModule } from '../../engine/common/package-files.ts
 import { requireSameBuild, requireWorkingDirectory } from '../../engine/platform/deployment.ts';
 import { terminateSafely } from '../../engine/platform/thread-end.ts';
 import type { Job } from './job.ts';
-import { toError } from './job-errors.ts';
+import { toError, UnrecoverableError } from './job-errors.ts';
 import type { handle, ModuleOutcome } from './module-thread.ts';
 
 /** A pool whose threads run `handle` of module-thread.ts. */
@@ -68,7 +68,8 @@ export class ModuleHandler {
         onProgress(last.message);
       if ('postponedMs' in outcome) return job.postpone(outcome.postponedMs);
       if ('result' in outcome) return outcome.result === '' ? undefined : JSON.parse(outcome.result);
-      throw Object.assign(toError(outcome.error), { retryAfterMs: outcome.retryAfterMs });
+      const error = Object.assign(toError(outcome.error), { retryAfterMs: outcome.retryAfterMs });
+      throw outcome.isFinal ? Object.setPrototypeOf(error, UnrecoverableError.prototype) : error;
     } finally {
       port.close();
     }

@@ -4,7 +4,7 @@ import { moduleErrorLocation } from '../../engine/platform/module-error.ts';
 import { requireDelay } from '../core/job-options.ts';
 import type { ErrorData } from '../core/outcomes.ts';
 import { encodeProgress, encodeResult, type Job, stepsUnsupported } from './job.ts';
-import { errorData, retryAfterMs } from './job-errors.ts';
+import { errorData, isUnrecoverable, retryAfterMs } from './job-errors.ts';
 import { POSTPONED } from './postponed.ts';
 
 const STEP_METHODS = ['step', 'sleep', 'sleepUntil', 'waitFor', 'call', 'race'] as const;
@@ -24,7 +24,7 @@ interface ModuleTask {
 export type ModuleOutcome =
   | { readonly result: string }
   | { readonly postponedMs: number }
-  | { readonly error: ErrorData; readonly retryAfterMs?: number | undefined };
+  | { readonly error: ErrorData; readonly isFinal: boolean; readonly retryAfterMs?: number | undefined };
 
 /** @internal */
 export async function handle({ module, job, progressPort }: ModuleTask): Promise<ModuleOutcome> {
@@ -47,12 +47,12 @@ export async function handle({ module, job, progressPort }: ModuleTask): Promise
     const steps = Object.fromEntries(STEP_METHODS.map((name) => [name, rejectStep]));
     result = await handler({ ...job, ...methods, ...steps });
   } catch (error) {
-    return { error: errorData(error), retryAfterMs: retryAfterMs(error) };
+    return { error: errorData(error), isFinal: isUnrecoverable(error), retryAfterMs: retryAfterMs(error) };
   }
   try {
     return postponedMs === undefined ? { result: encodeResult(result) } : { postponedMs };
   } catch (error) {
-    return { error: { ...errorData(error), name: 'UnrecoverableError' } };
+    return { error: errorData(error), isFinal: true };
   }
 }
 

@@ -361,12 +361,13 @@ export const processing: Features = {
       if (job.id === 'postponed') return job.postpone(${HOUR});
       if (job.id === 'retry after') throw Object.assign(new Error(), { retryAfterMs: ${HOUR} });
       if (job.id === 'hopeless') throw Object.assign(new Error('outer', { cause: 'inner' }), { name: 'UnrecoverableError' });
+      if (job.id === 'subclass') throw new (class extends class UnrecoverableError extends Error {} { name = 'Declined' })('no');
       if (job.id === 'bigint') return 1n;
       job.progress({ percent: 100 });
       return { job, calls };
     };`),
         );
-        await queue.sendBatch(named('postponed', 'retry after', 'hopeless', 'bigint'));
+        await queue.sendBatch(named('postponed', 'retry after', 'hopeless', 'subclass', 'bigint'));
         await queue.send('value', { id: 'id', name: 'name', key: 'key', priority: -1 });
         const result = await queue.result('id');
         const sentAt = (await queue.get('id'))?.times.sent;
@@ -381,10 +382,11 @@ export const processing: Features = {
           sentAt,
         };
         await until('the progress has arrived', () => progress.length > 0);
-        assert.equal([result, progress], [{ job, calls: 5 }, [{ percent: 100 }]]);
+        assert.equal([result, progress], [{ job, calls: 6 }, [{ percent: 100 }]]);
         assert.equal(await fieldsOf(queue, 'postponed', 'state', 'attempts'), ['delayed', 0]);
         assert.equal(await fieldsOf(queue, 'retry after', 'state', 'attempts'), ['delayed', 1]);
         assert.equal(await fieldsOf(queue, 'bigint', 'state', 'errors'), ['failed', ['INVALID_RECORD']]);
+        assert.equal(await fieldsOf(queue, 'subclass', 'state', 'errors'), ['failed', ['no']]);
         await assertRejected(queue.result('hopeless'), 'JOB_FAILED');
         const [error, ...others] = (await queue.get('hopeless'))?.errors ?? [];
         assert.equal([error.message, error.cause?.message, others], ['outer', 'inner', []]);
@@ -433,6 +435,28 @@ export const processing: Features = {
           `${hours} hours after attempt ${errors.length}`,
         );
         await queue.promote(id);
+      }
+    },
+
+    async 'a subclass of UnrecoverableError ends the attempts of a job or a step, whatever its name'({
+      open,
+    }) {
+      const queue = await open(NO_BACKOFF);
+      const ofBullMQ = { UnrecoverableError: class extends Error {} }.UnrecoverableError;
+      queue.process((job) => {
+        class Declined extends (job.id === 'foreign' ? ofBullMQ : UnrecoverableError) {
+          override name = 'Declined';
+        }
+        const decline = () => Promise.reject(new Declined());
+        return job.id === 'step' ? job.step('charge', decline) : decline();
+      });
+      for (const id of await queue.sendBatch(named('own', 'foreign', 'step'))) {
+        await assertRejected(queue.result(id), 'JOB_FAILED');
+        const { errors = [], steps = [] } = (await queue.get(id)) ?? {};
+        assert.equal(
+          [errors.map(({ name }) => name), steps.map(({ attempts }) => attempts)],
+          [['Declined'], id === 'step' ? [1] : []],
+        );
       }
     },
 
