@@ -21,6 +21,10 @@ async function typesFlowFromTypeArguments(cluster: Cluster): Promise<void> {
     typeOf(job.value).is<Order>(true);
     return job.value.items > 9 ? job.postpone(1) : 'receipt';
   });
+  // A handler that declares only what it uses also takes a plain object.
+  const count = ({ id, value }: Pick<Job<Order>, 'id' | 'value'>) => `${id}: ${value.items}`;
+  orders.process(count);
+  count({ id: 'a', value: { items: 1 } });
   orders.processBatch((jobs) => typeOf(jobs[0].value).is<Order>(true));
   orders.on('completed', ({ result }) => typeOf(result).is<string>(true));
   orders.process(() => 'receipt').on('failed', ({ job }) => typeOf(job.value).is<Order>(true));
