@@ -79,11 +79,15 @@ function describeThrown(thrown: unknown, maxLength: number, causes: number): Err
 
 /** An error can choose the delay before the next attempt, such as that of a Retry-After header. */
 export function retryAfterMs(thrown: unknown): number | undefined {
+  const given = givenRetryAfter(thrown);
+  return typeof given === 'number' ? Math.min(Math.max(0, Math.ceil(given)), MAX_JOB_DELAY_MS) : undefined;
+}
+
+/** Returns the `retryAfterMs` of an error, or its text if it is not a number. */
+export function givenRetryAfter(thrown: unknown): number | string | undefined {
   try {
-    const delayMs = (thrown as { retryAfterMs?: unknown } | undefined)?.retryAfterMs;
-    return typeof delayMs === 'number' && delayMs >= 0
-      ? Math.min(Math.ceil(delayMs), MAX_JOB_DELAY_MS)
-      : undefined;
+    const given = (thrown as { retryAfterMs?: unknown } | undefined)?.retryAfterMs ?? undefined;
+    return given === undefined || (typeof given === 'number' && !Number.isNaN(given)) ? given : String(given);
   } catch {
     return undefined;
   }

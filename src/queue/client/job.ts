@@ -1,6 +1,5 @@
 import { isDate } from 'node:util/types';
 import { argumentError, requireInteger, requireOptions, TidemarkError } from '../../engine/common/errors.ts';
-import { requireDelay } from '../core/job-options.ts';
 import {
   MAX_JOB_ATTEMPTS,
   MAX_JOB_DELAY_MS,
@@ -9,7 +8,7 @@ import {
 } from '../limits.ts';
 import type { AttemptOutcome, ChildJob, Lease, LeaseListener } from './backend.ts';
 import { parseOrigin } from './job-errors.ts';
-import { encodeLimited } from './options.ts';
+import { encodeLimited, notPromise } from './options.ts';
 import { POSTPONED, type Postponed } from './postponed.ts';
 import type { Steps } from './steps.ts';
 import type { JobSpan } from './tracing.ts';
@@ -81,7 +80,7 @@ export class Job<Value = unknown> {
 
   /** Runs the job again after a delay, without using an attempt. It takes effect when the handler returns. */
   postpone(delayMs: number): Postponed {
-    this.#run.postponedMs = requireDelay(delayMs);
+    this.#run.postponedMs = waitMs('delayMs', delayMs);
     return POSTPONED;
   }
 
@@ -164,8 +163,8 @@ export class Job<Value = unknown> {
   }
 }
 
-/** Rounds a delay up, and to at least 0, because handlers often compute it from the clock. */
-function waitMs(what: string, delayMs: number): number {
+/** Rounds a delay up, and to at least 0, because handlers often compute it from the clock. @internal */
+export function waitMs(what: string, delayMs: number): number {
   if (typeof delayMs === 'number' && delayMs <= MAX_JOB_DELAY_MS) return Math.max(0, Math.ceil(delayMs));
   throw argumentError(`${what} must be a number of at most ${MAX_JOB_DELAY_MS} milliseconds`, delayMs);
 }
@@ -254,10 +253,14 @@ export function stepsUnsupported(where: string): TidemarkError {
 
 /** @internal */
 export function encodeProgress(progress: unknown): string {
-  return encodeLimited('progress', MAX_JOB_PROGRESS_BYTES, () => JSON.stringify(progress) ?? 'null');
+  return encodeLimited(
+    'progress',
+    MAX_JOB_PROGRESS_BYTES,
+    () => JSON.stringify(notPromise(progress)) ?? 'null',
+  );
 }
 
 /** Returns an empty string if there is no result. @internal */
 export function encodeResult(result: unknown): string {
-  return encodeLimited('result', MAX_JOB_RESULT_BYTES, () => JSON.stringify(result) ?? '');
+  return encodeLimited('result', MAX_JOB_RESULT_BYTES, () => JSON.stringify(notPromise(result)) ?? '');
 }

@@ -1,10 +1,9 @@
 // Runs in the threads of a pool: calls the function that a module of the user exports, for one job at a time.
 import type { MessagePort } from 'node:worker_threads';
 import { moduleErrorLocation } from '../../engine/platform/module-error.ts';
-import { requireDelay } from '../core/job-options.ts';
 import type { ErrorData } from '../core/outcomes.ts';
-import { encodeProgress, encodeResult, type Job, stepsUnsupported } from './job.ts';
-import { errorData, isUnrecoverable, retryAfterMs } from './job-errors.ts';
+import { encodeProgress, encodeResult, type Job, stepsUnsupported, waitMs } from './job.ts';
+import { errorData, givenRetryAfter, isUnrecoverable } from './job-errors.ts';
 import { POSTPONED } from './postponed.ts';
 
 const STEP_METHODS = ['step', 'sleep', 'sleepUntil', 'waitFor', 'call', 'race'] as const;
@@ -24,7 +23,11 @@ interface ModuleTask {
 export type ModuleOutcome =
   | { readonly result: string }
   | { readonly postponedMs: number }
-  | { readonly error: ErrorData; readonly isFinal: boolean; readonly retryAfterMs?: number | undefined };
+  | {
+      readonly error: ErrorData;
+      readonly isFinal: boolean;
+      readonly retryAfterMs?: number | string | undefined;
+    };
 
 /** @internal */
 export async function handle({ module, job, progressPort }: ModuleTask): Promise<ModuleOutcome> {
@@ -38,7 +41,7 @@ export async function handle({ module, job, progressPort }: ModuleTask): Promise
   const methods: Pick<ModuleJob, 'progress' | 'postpone'> = {
     progress: (progress) => Promise.resolve(progressPort?.postMessage(encodeProgress(progress))),
     postpone: (delayMs) => {
-      postponedMs = requireDelay(delayMs);
+      postponedMs = waitMs('delayMs', delayMs);
       return POSTPONED;
     },
   };
@@ -47,7 +50,7 @@ export async function handle({ module, job, progressPort }: ModuleTask): Promise
     const steps = Object.fromEntries(STEP_METHODS.map((name) => [name, rejectStep]));
     result = await handler({ ...job, ...methods, ...steps });
   } catch (error) {
-    return { error: errorData(error), isFinal: isUnrecoverable(error), retryAfterMs: retryAfterMs(error) };
+    return { error: errorData(error), isFinal: isUnrecoverable(error), retryAfterMs: givenRetryAfter(error) };
   }
   try {
     return postponedMs === undefined ? { result: encodeResult(result) } : { postponedMs };

@@ -33,6 +33,7 @@ import type { BatchOptions, QueueOptions, SchemaIssue, SchemaResult, StandardSch
 const DEFAULT_LEASE_MS = 30_000;
 const DEFAULT_BATCH_SIZE = 100;
 const MAX_SHOWN_ISSUES = 5;
+const MAX_SEARCH_LENGTH = 65_536;
 
 /** The options that are stored with the queue. */
 const SETTINGS = Object.keys(DEFAULT_SETTINGS) as (keyof SettingsInput)[];
@@ -141,14 +142,18 @@ export function checkFilter(what: string, filter: JobFilter, more: readonly stri
   const { state, key, name } = filter;
   if (state !== undefined) requireOneOf('state', state, JOB_STATES);
   for (const [field, value] of Object.entries({ key, name }))
-    if (value !== undefined && typeof value !== 'string')
-      throw argumentError(`${field} must be a string`, value);
+    if (value !== undefined) requireSearchText(field, value);
   return { state, key, name };
 }
 
 export function requireId(id: unknown): string {
-  if (typeof id === 'string') return id;
-  throw argumentError('The id of a job must be a string', id);
+  return requireSearchText('The id of a job', id);
+}
+
+/** Allows more than `send` does, because a job of plain BullMQ may have a longer id, and a URL may hold any. */
+function requireSearchText(what: string, text: unknown): string {
+  if (typeof text === 'string' && text.length <= MAX_SEARCH_LENGTH) return text;
+  throw argumentError(`${what} must be a string of at most ${MAX_SEARCH_LENGTH} characters`, text);
 }
 
 export function checkSignal(signal: AbortSignal | undefined): AbortSignal | undefined {
@@ -166,6 +171,12 @@ export function schemaOutput<Value>(result: SchemaResult<Value>): Value {
   const shown = result.issues.slice(0, MAX_SHOWN_ISSUES).map(describe).join('; ');
   const message = `The value does not match the queue's schema, so the job was not sent. ${shown.replace(/\.?$/, '.')}`;
   throw new TidemarkError('INVALID_RECORD', message, { cause: result.issues });
+}
+
+/** Throws for a promise, which JSON would silently turn into {}. Call it inside of `encodeLimited`. */
+export function notPromise<T>(value: T): T {
+  if (typeof (value as PromiseLike<unknown> | undefined)?.then !== 'function') return value;
+  throw new TypeError('it is a promise, so await it first');
 }
 
 /** Runs an encoder of the user's data, and checks the size of what it returns. */

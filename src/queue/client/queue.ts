@@ -56,6 +56,7 @@ import {
   checkSignal,
   checkWorkerOptions,
   encodeLimited,
+  notPromise,
   requireId,
   schemaOutput,
   type WorkerSettings,
@@ -297,7 +298,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
     if (value === undefined)
       throw new TidemarkError('INVALID_RECORD', 'A job needs a value. Pass null for none.');
     return encodeLimited('value', MAX_JOB_VALUE_BYTES, () => {
-      const encoded = value === null ? null : this.#options.serializer.encode(value);
+      const encoded = value === null ? null : this.#options.serializer.encode(notPromise(value));
       if (encoded === null || typeof encoded === 'string' || isUint8Array(encoded)) return encoded;
       throw new TypeError(
         `encode() must return a string, a Uint8Array or null; it returned ${show(encoded)}`,
@@ -396,7 +397,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
     const { after, limit = DEFAULT_LIST_LIMIT, order = 'oldest' } = options;
     requireOneOf('order', order, ['oldest', 'newest']);
     requireInteger('limit', limit, 1);
-    const last = typeof after === 'string' ? await this.#open().get(after) : after;
+    const last = typeof after === 'string' ? await this.#open().get(requireId(after)) : after;
     if (typeof after === 'string' && last === undefined) throw jobNotFound(after);
     if (last !== undefined && typeof last?.cursor !== 'string')
       throw argumentError('after must be the last job of the previous page, or its id', after);
@@ -471,7 +472,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
   }
 
   async #change(action: JobAction, jobs: string | JobFilter): Promise<boolean | number> {
-    if (typeof jobs === 'string') return this.#open().change(action, jobs);
+    if (typeof jobs === 'string') return this.#open().change(action, requireId(jobs));
     if (!isPlainObject(jobs))
       throw argumentError(`${action} takes the id of a job, or a filter such as { state: 'failed' }`, jobs);
     const filter = checkFilter('a filter', jobs);
@@ -488,8 +489,9 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
    * the job, so it may come before the wait. Resolves to false if the job already has a signal of this name.
    */
   async signal(id: string, name: string, body: unknown = null): Promise<boolean> {
-    const event: StoredEvent = { time: epochMs(this.#clock), content: body };
-    const content = encodeLimited('signal', MAX_JOB_SIGNAL_BYTES, () => JSON.stringify(event));
+    const content = encodeLimited('signal', MAX_JOB_SIGNAL_BYTES, () =>
+      JSON.stringify({ time: epochMs(this.#clock), content: notPromise(body) } satisfies StoredEvent),
+    );
     return this.#open().signal(
       requireId(id),
       StepEntry.SIGNAL + requireName('The name of a signal', name),
@@ -547,7 +549,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
   ): Promise<void> {
     requireName('The name of a schedule', name, MAX_SCHEDULE_NAME_BYTES);
     requireOptions('schedule options', options, SCHEDULE_OPTIONS, SEND_HINTS);
-    const checkedRule = checkRule(rule);
+    const checkedRule = checkRule(rule, epochMs(this.#clock));
     const validated = this.#validate(value);
     const output = schemaOutput(validated instanceof Promise ? await validated : validated);
     const job = this.#encode(output, { ...options, name: options.name ?? name });

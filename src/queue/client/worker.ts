@@ -1,13 +1,20 @@
 import { EventEmitter } from 'node:events';
 import { type CloseOptions, checkClose } from '../../engine/client/argument-checks.ts';
 import type { Serializer } from '../../engine/client/serializers.ts';
-import { isError, messageOfThrown, show, TidemarkError, textOfThrown } from '../../engine/common/errors.ts';
+import {
+  argumentError,
+  isError,
+  messageOfThrown,
+  show,
+  TidemarkError,
+  textOfThrown,
+} from '../../engine/common/errors.ts';
 import type { Clock } from '../../engine/platform/ports.ts';
 import { DeadlineTimer, throwLater } from '../../engine/platform/timers.ts';
 import type { AttemptOutcome, JobConsumer, Lease, QueueBackend } from './backend.ts';
 import { requireEvent, requireOneParameter } from './hints.ts';
 import { encodeResult, type Job, JobRun, type RunListener, stepsUnsupported, type Thrown } from './job.ts';
-import { errorData, isUnrecoverable, retryAfterMs, toError } from './job-errors.ts';
+import { errorData, givenRetryAfter, isUnrecoverable, retryAfterMs, toError } from './job-errors.ts';
 import { requireConcurrency, type WorkerSettings } from './options.ts';
 import { Steps } from './steps.ts';
 import type { Observation, Telemetry } from './telemetry.ts';
@@ -320,7 +327,10 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
         lease.settle(outcome);
         this.#end(this.#calls.get(run) as HandlerCall<Value>);
       },
-      onRetrying: (step, attempt, error) => telemetry.onStepRetrying(run, step, attempt, error),
+      onRetrying: (step, attempt, error) => {
+        this.#checkRetryAfter(error);
+        telemetry.onStepRetrying(run, step, attempt, error);
+      },
       onWarning: (error) => this.#warn(error),
     });
   }
@@ -379,7 +389,14 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
     const type = isFinal ? 'unrecoverable' : 'failed';
     run.thrown ??= { error };
     lease.settle({ type, error: errorData(error, step), delayMs: retryAfterMs(error) });
+    this.#checkRetryAfter(error);
     this.#context.telemetry.onFailed(run, error, willRetryAfter(type, job));
+  }
+
+  #checkRetryAfter(error: unknown): void {
+    const given = givenRetryAfter(error);
+    const rule = `The retryAfterMs of an error in the queue '${this.#context.queue}' is ignored, because it must be a number`;
+    if (typeof given === 'string') this.#warn(argumentError(rule, given));
   }
 
   #onStored(run: JobRun<Value>, outcome: AttemptOutcome): void {

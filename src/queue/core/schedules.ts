@@ -196,8 +196,8 @@ function bytesOf({ value }: NewSchedule): number {
   return 2_000 + (value?.length ?? 0);
 }
 
-/** Returns the rule with an explicit time zone. Throws if it is invalid. */
-export function checkRule(rule: ScheduleRule): ScheduleRule {
+/** Returns the rule with an explicit time zone. Throws if it is invalid, or has no tick after `now`. */
+export function checkRule(rule: ScheduleRule, now = 0): ScheduleRule {
   requireOptions('a schedule', rule, ['everyMs', 'cron', 'timeZone'], {
     every: 'Use everyMs.',
     pattern: "Use cron, such as { cron: '0 3 * * *' }.",
@@ -215,8 +215,8 @@ export function checkRule(rule: ScheduleRule): ScheduleRule {
     );
   const checked = { cron, timeZone: checkTimeZone(timeZone) };
   try {
-    if (requireName('It', cron, MAX_CRON_LENGTH) && nextTick(checked, 0) === null)
-      throw new Error('It matches no date');
+    if (requireName('It', cron, MAX_CRON_LENGTH) && nextTick(checked, now) === null)
+      throw new Error('It matches no future date');
   } catch (cause) {
     const reason = messageOfThrown(cause).replace(/\.?$/, '.');
     const message = `cron must be an expression such as '0 3 * * *', for three o'clock each night; got ${show(cron)}. ${reason}`;

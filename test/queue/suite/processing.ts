@@ -358,7 +358,7 @@ export const processing: Features = {
           moduleOf(`let calls = 0;
     export default (job) => {
       calls++;
-      if (job.id === 'postponed') return job.postpone(${HOUR});
+      if (job.id === 'postponed') return job.postpone(${HOUR + 0.5});
       if (job.id === 'retry after') throw Object.assign(new Error(), { retryAfterMs: ${HOUR} });
       if (job.id === 'hopeless') throw Object.assign(new Error('outer', { cause: 'inner' }), { name: 'UnrecoverableError' });
       if (job.id === 'subclass') throw new (class extends class UnrecoverableError extends Error {} { name = 'Declined' })('no');
@@ -436,6 +436,24 @@ export const processing: Features = {
         );
         await queue.promote(id);
       }
+    },
+
+    async 'a retryAfterMs that is not a number causes a warning, and the backoff applies'({ open }) {
+      const queue = await open({ backoff: { baseMs: HOUR } });
+      const fail = () => Promise.reject(Object.assign(new Error('busy'), { retryAfterMs: '1' }));
+      queue.process((job) => (job.id === 'step' ? job.step('call', fail) : fail())).on('failed', ignore);
+      await queue.sendBatch(named('job', 'step'));
+      await until('both have warned', () => queue.warnings.length === 2);
+      await untilState(queue, 'job', 'delayed');
+      assert.equal(queue.warnings, ['INVALID_ARGUMENT', 'INVALID_ARGUMENT']);
+      assert.equal(await fieldsOf(queue, 'job', 'state', 'errors'), ['delayed', ['busy']]);
+    },
+
+    async 'postpone() takes fractions and past times, as sleep() does'({ open }) {
+      const queue = await open({ attempts: 1 });
+      const delays = [0.5, -1_000.5];
+      queue.process((job) => (delays.length > 0 ? job.postpone(delays.pop() as number) : job.attempt));
+      assert.is(await queue.result(await queue.send('a')), 1);
     },
 
     async 'a subclass of UnrecoverableError ends the attempts of a job or a step, whatever its name'({

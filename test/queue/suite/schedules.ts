@@ -36,6 +36,7 @@ export const schedules: Features = {
         { pattern: '0 3 * * *' },
         {},
         '0 3 * * *',
+        { cron: '0 0 0 1 1 * 2001' },
         undefined,
       ];
       for (const rule of rules)

@@ -310,6 +310,39 @@ export const sending: Features = {
       assert.equal(order, ['b', 'a', 'c', 'a']);
     }),
 
+    async 'a promise is rejected as a value, a signal, progress or the result of a batch'({ open }) {
+      const queue = await open<unknown>();
+      const promise = Promise.resolve('a');
+      await assertRejected(queue.send(promise), 'INVALID_RECORD');
+      await assertRejected(queue.sendBatch([{ value: promise }]), 'INVALID_RECORD');
+      await assertRejected(queue.schedule('s', { everyMs: HOUR }, promise), 'INVALID_RECORD');
+      await queue.sendBatch(named('result', 'progress'));
+      await assertRejected(queue.signal('result', 'paid', promise), 'INVALID_RECORD');
+      queue.processBatch(([job]) => (job.id === 'result' ? [promise] : job.progress(promise)), { size: 1 });
+      for (const id of ['result', 'progress']) {
+        await until('it has an error', async () => (await queue.get(id))?.errors.length !== 0);
+        assert.is((await queue.get(id))?.errors[0].code, 'INVALID_RECORD');
+      }
+    },
+
+    async 'each call rejects an id of 3 MB, and one that only send rejects is unknown'({ open }) {
+      const queue = await open();
+      const id = 'x'.repeat(3_000_000);
+      const calls = [
+        ...(['get', 'result', 'cancel', 'retry', 'remove', 'promote'] as const).map(
+          (call) => () => queue[call](id),
+        ),
+        () => queue.send('a', { id }),
+        () => queue.signal(id, 'paid'),
+        () => queue.reschedule(id, { priority: 1 }),
+        () => queue.list({ after: id }),
+        () => queue.list({ key: id }),
+        () => queue.remove({ name: id }),
+      ];
+      for (const call of calls) await assertRejected(call(), 'INVALID_ARGUMENT');
+      assert.equal([await queue.get(''), await queue.get(id.slice(0, 20_000))], [undefined, undefined]);
+    },
+
     async 'calls that are not awaited keep their order, and close() waits for them'({ open }) {
       const queue = await open<number>();
       const calls = [
