@@ -550,6 +550,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
    */
   close(options: CloseOptions = {}): Promise<void> {
     checkClose(options);
+    this.#resources.limit(options);
     this.#closing ??= this.#close(options);
     return this.#closing;
   }

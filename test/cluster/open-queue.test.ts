@@ -8,8 +8,9 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Overview } from '../../src/console/calls.ts';
 import { Cluster, connect, openQueue } from '../../src/index.ts';
-import { assertRejected } from '../engine/client/error-assertions.ts';
+import { assertRejected, outcomeOf } from '../engine/client/error-assertions.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
+import { HeldJobs, quiesce } from '../queue/api-fixtures.ts';
 import { freePorts } from '../threads/fixtures.ts';
 
 test('jobs are there again at the next start', () =>
@@ -26,6 +27,28 @@ test('jobs are there again at the next start', () =>
       await queue.send(run);
       await queue.close();
     }
+  }));
+
+test('a draining handler can send to closing queues that are kept elsewhere, which then release their directory', () =>
+  withDirectory(async (dataDir) => {
+    const cluster = await Cluster.start({ brokers: 1, durability: 'memory' });
+    const first = await openQueue<string>('first', { durability: 'memory' });
+    const others = [await openQueue('next', { dataDir }), cluster.queue('next')];
+    await others[1].ready();
+    const held = new HeldJobs();
+    let sent: unknown;
+    first.process(async (job) => {
+      await held.handler(job);
+      sent = await outcomeOf(Promise.all(others.map((queue) => queue.send('a', { id: 'a' }))));
+    });
+    await first.send('a');
+    await held.started(1);
+    const closed = Promise.all([cluster.close(), others[0].close(), first.close()]);
+    await quiesce(first);
+    held.release();
+    await closed;
+    assert.equal(sent, ['a', 'a']);
+    await (await Cluster.start({ dataDir })).close();
   }));
 
 test('queues of one directory share a cluster, which closes with the last of them', () =>

@@ -250,7 +250,6 @@ test('the documentation mentions every public method', () => {
     'isWorking',
     'closeFully',
     'commitIn',
-    'endWork',
     'lagHistograms',
     'onClosed',
     'sendEncoded',

@@ -75,6 +75,7 @@ export class Client {
   /** Waits for running handlers, flushes the producers, and disconnects. The cluster keeps running. */
   close(options: CloseOptions = {}): Promise<void> {
     checkClose(options);
+    this.#resources.limit(options);
     this.#closing ??= this.#close(options);
     return this.#closing;
   }

@@ -7,6 +7,7 @@ import { Consumer } from '../../groups/client/consumer.ts';
 import type { ConsumerOptions } from '../../groups/client/consumer-options.ts';
 import { TidemarkBackend } from '../../queue/backends/tidemark/backend.ts';
 import { Queue, type QueueEnvironment } from '../../queue/client/queue.ts';
+import { Shutdown } from '../../queue/client/shutdown.ts';
 import type { QueueOptions } from '../../queue/client/types.ts';
 import { Producer } from '../../transactions/client/producer.ts';
 import type { Admin } from './admin.ts';
@@ -17,7 +18,9 @@ export class SessionResources {
   readonly #backup: QueueEnvironment['backup'];
   readonly #producers = new Set<Pick<Producer, 'close'>>();
   readonly #consumers = new Set<Pick<Consumer, 'closeFully' | 'isWorking'>>();
-  readonly #queues = new Set<Pick<Queue, 'close' | 'endWork' | 'isWorking'>>();
+  readonly #queues = new Set<Pick<Queue, 'close' | 'onClosed' | 'isWorking'>>();
+  #closing: Promise<void> | undefined;
+  #stopWaiting = ignore;
 
   constructor(session: Session, backup: QueueEnvironment['backup']) {
     this.#session = session;
@@ -69,24 +72,43 @@ export class SessionResources {
    * Closes them all. After a timeout some may still be waiting for the cluster; closing the session fails
    * those requests.
    */
-  async close(options: CloseOptions): Promise<void> {
-    const timeoutMs = checkClose(options);
-    const closed = this.#close(options);
-    if (options.timeoutMs === undefined) return closed;
-    let cancel = (): void => undefined;
-    const timeout = new Promise<void>((resolve) => {
-      cancel = this.#session.clock.scheduleKeepAlive(timeoutMs + FLUSH_TIMEOUT_MS, resolve);
+  close(options: CloseOptions): Promise<void> {
+    this.#closing = new Promise((resolve, reject) => {
+      this.#stopWaiting = resolve;
+      this.#close(options).then(resolve, reject);
     });
-    await Promise.race([closed, timeout]).finally(cancel);
+    this.limit(options);
+    return this.#closing;
+  }
+
+  /** Applies a timeout to the close() that is under way. The earliest one holds. */
+  limit(options: CloseOptions): void {
+    if (this.#closing === undefined || options.timeoutMs === undefined) return;
+    for (const queue of this.#queues) queue.close(options).catch(ignore);
+    for (const consumer of this.#consumers) consumer.closeFully(options).catch(ignore);
+    const timeoutMs = checkClose(options) + FLUSH_TIMEOUT_MS;
+    const cancel = this.#session.clock.scheduleKeepAlive(timeoutMs, this.#stopWaiting);
+    this.#closing.then(cancel, cancel);
   }
 
   async #close(options: CloseOptions): Promise<void> {
-    // Handlers may still send records and jobs.
+    const consumers = Array.from(this.#consumers, (consumer) => consumer.closeFully(options));
     await Promise.all([
-      ...Array.from(this.#queues, (queue) => queue.endWork(options)),
-      ...Array.from(this.#consumers, (consumer) => consumer.closeFully(options)),
+      // The handlers of consumers may still send jobs.
+      consumers.length > 0 && Shutdown.of(this.#session.clock).hold(Promise.all(consumers)),
+      // A queue may stay usable after its close() has resolved, and needs the session until then.
+      ...Array.from(
+        this.#queues,
+        (queue) =>
+          new Promise((resolve, reject) => {
+            queue.onClosed(() => resolve(undefined));
+            queue.close(options).catch(reject);
+          }),
+      ),
     ]);
-    await Promise.all(Array.from(this.#queues, (queue) => queue.close()));
+    // All handlers may still send records.
     await Promise.all(Array.from(this.#producers, (producer) => producer.close()));
   }
 }
+
+function ignore(): void {}

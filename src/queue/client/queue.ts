@@ -13,7 +13,7 @@ import {
 } from '../../engine/common/errors.ts';
 import { requireOutsideNextBuild } from '../../engine/common/next-js.ts';
 import type { BackupOptions, BackupResult } from '../../engine/common/status-types.ts';
-import { epochMs, queueMicrotask } from '../../engine/platform/clock.ts';
+import { afterMicrotasks, epochMs, queueMicrotask } from '../../engine/platform/clock.ts';
 import type { Clock, Platform } from '../../engine/platform/ports.ts';
 import { newShortId } from '../../engine/platform/random.ts';
 import { abortable, throwLater } from '../../engine/platform/timers.ts';
@@ -63,6 +63,7 @@ import {
 } from './options.ts';
 import type { Postponed } from './postponed.ts';
 import { FINAL_EVENTS, Results } from './results.ts';
+import { Shutdown } from './shutdown.ts';
 import { describeSteps } from './step-entries.ts';
 import { type StoreJobs, Telemetry } from './telemetry.ts';
 import type {
@@ -133,15 +134,20 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
   readonly #subscription: Subscription;
   readonly #results: Results;
   readonly #telemetry: Telemetry;
-  readonly #workers = new Set<Pick<QueueWorker, 'close' | 'abandon' | 'running'>>();
+  readonly #workers = new Set<Pick<QueueWorker, 'close' | 'running'>>();
   /** Called in this order once the queue has closed. */
   readonly #onClosed: (() => unknown)[];
   readonly #idPrefix: string;
   #sentJobs = 0;
-  /** While the queue is closing, its handlers may still use it, but no worker starts. */
+  /** While the queue is closing, handlers may still use it, but no worker starts. */
   #state: 'open' | 'closing' | 'closed' = 'open';
-  #ending: Promise<unknown> | undefined;
   #closing: Promise<void> | undefined;
+  #ending: Promise<void> | undefined;
+  #abandon!: () => void;
+  /** Resolves when close() no longer waits for the backend. */
+  readonly #abandoned = new Promise<void>((resolve) => {
+    this.#abandon = resolve;
+  });
 
   /** @internal */
   constructor(environment: QueueEnvironment, name: string, options: QueueOptions<Value, Input>) {
@@ -356,7 +362,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
       reportsFailures: () => this.listenerCount('failed') + this.listenerCount('retrying') > 0,
       onWarning: this.#warn,
       onConcurrencyChanged: (concurrency: number) => module?.setConcurrency(concurrency),
-      closeInTime: this.#closeInTime,
+      closeInTime: this.#environment.closeInTime,
       onClosed: () => {
         this.#workers.delete(worker);
         if (named.get(name) === close) named.delete(name);
@@ -645,10 +651,16 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
 
   // Closing
 
-  /** Closes the workers, waits for what was sent, and rejects further calls. */
+  /**
+   * Closes the workers, waits for what was sent, and rejects further calls. Queues that are closing at the same time stay
+   * usable until all their handlers have settled. A later call can shorten the timeout.
+   */
   close(options: CloseOptions = {}): Promise<void> {
     checkClose(options);
-    this.#closing ??= this.#close(options);
+    if (this.#state === 'open') this.#state = 'closing';
+    const drained = Promise.all(Array.from(this.#workers, (worker) => worker.close(options)));
+    this.#closing ??= this.#close(drained, options);
+    this.#limit(this.#closing, options).catch(() => undefined);
     return this.#closing;
   }
 
@@ -679,38 +691,41 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
     this.#onClosed.push(end);
   }
 
-  /**
-   * The first part of close(). Handlers of other queues may still use this one afterwards.
-   *
-   * @internal
-   */
-  endWork(options: CloseOptions): Promise<unknown> {
-    if (this.#state === 'open') this.#state = 'closing';
-    this.#ending ??= Promise.all(Array.from(this.#workers, (worker) => worker.close(options)));
-    return this.#ending;
+  async #close(drained: Promise<unknown>, options: CloseOptions): Promise<void> {
+    const deadlineMs = this.#clock.nowMs() + checkClose(options);
+    await drained;
+    // The caller may go on to close a queue whose handlers use this one.
+    await new Promise<void>(afterMicrotasks);
+    const isDeferred = Shutdown.of(this.#clock).defer(() => {
+      const timeoutMs = Math.max(0, Math.ceil(deadlineMs - this.#clock.nowMs()));
+      this.#ending ??= this.#end();
+      return this.#limit(this.#ending, options.timeoutMs === undefined ? {} : { timeoutMs }).catch(
+        this.#warn,
+      );
+    });
+    if (isDeferred) await Promise.race([this.#backend.flush(), this.#abandoned]);
+    // An abandoned queue is of no use to anyone.
+    if (!isDeferred || this.#state === 'closed') this.#ending ??= this.#end();
+    await this.#ending;
   }
 
-  async #close(options: CloseOptions): Promise<void> {
-    const error = await this.#closeInTime(this.#drain(options), options);
-    if (error !== undefined) {
-      for (const worker of this.#workers) worker.abandon();
-      this.#backend.abandon?.(error);
-      await this.#ending;
-    }
-    for (const onClosed of this.#onClosed) await onClosed();
-  }
-
-  readonly #closeInTime: CloseInTime = async (work, options) =>
-    this.#environment.closeInTime === undefined
-      ? void (await work)
-      : this.#environment.closeInTime(work, options);
-
-  async #drain(options: CloseOptions): Promise<void> {
-    await this.endWork(options);
+  async #end(): Promise<void> {
     this.#state = 'closed';
     this.#telemetry.close();
     this.#results.close(this.#closedError());
-    await this.#backend.close();
+    await Promise.race([this.#backend.close(), this.#abandoned]);
+    for (const onClosed of this.#onClosed) await onClosed();
+  }
+
+  /** Waits for the work of a close(), and abandons the backend if that does not respond in time. */
+  async #limit(work: Promise<void>, options: CloseOptions): Promise<void> {
+    const error = await this.#environment.closeInTime?.(work, options);
+    if (error !== undefined) {
+      this.#state = 'closed';
+      this.#backend.abandon?.(error);
+      this.#abandon();
+    }
+    await work;
   }
 
   /** Returns the backend, unless the queue is closed. */

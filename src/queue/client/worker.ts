@@ -16,11 +16,10 @@ import { requireEvent, requireOneParameter } from './hints.ts';
 import { encodeResult, type Job, JobRun, type RunListener, stepsUnsupported, type Thrown } from './job.ts';
 import { errorData, givenRetryAfter, isUnrecoverable, retryAfterMs, toError } from './job-errors.ts';
 import { requireConcurrency, type WorkerSettings } from './options.ts';
+import { Shutdown } from './shutdown.ts';
 import { Steps } from './steps.ts';
 import type { Observation, Telemetry } from './telemetry.ts';
 
-/** After this time, close() warns that it is still waiting. */
-const CLOSE_WARNING_MS = 5_000;
 /** How long close() waits for handlers to react to their signals. */
 const ABORT_GRACE_MS = 100;
 /** How long a job waits if its steps could not be read or written. */
@@ -66,7 +65,7 @@ export interface WorkerContext<Value> {
   reportsFailures(): boolean;
   onWarning(error: TidemarkError): void;
   onConcurrencyChanged?(concurrency: number): void;
-  readonly closeInTime: CloseInTime;
+  readonly closeInTime: CloseInTime | undefined;
   onClosed(): Promise<void> | undefined;
 }
 
@@ -171,12 +170,14 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
 
   /**
    * Starts no more jobs, and resolves when the running ones have finished. After `timeoutMs` their signals abort,
-   * and they go back to the queue without using an attempt. Do not await it in a handler.
+   * and they go back to the queue without using an attempt. A later call can shorten the timeout. Do not await it in a
+   * handler.
    */
   close(options: CloseOptions = {}): Promise<void> {
     checkClose(options);
-    if (this.#closing === undefined) this.#lifecycle = 'closing';
-    this.#closing ??= this.#close(options);
+    const isFirst = this.#closing === undefined;
+    this.#closing ??= this.#close();
+    if (isFirst || options.timeoutMs !== undefined) void this.#limit(this.#closing, options);
     this.#updateConsumer();
     return this.#closing;
   }
@@ -185,60 +186,56 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
     return this.close();
   }
 
-  /**
-   * Makes close() stop waiting for handlers, because their outcomes cannot be stored.
-   *
-   * @internal
-   */
-  abandon(): void {
-    this.#onIdle?.();
-    this.#consumer.stop?.();
-  }
-
   #updateConsumer(): void {
     this.#consumer.setPaused(this.state !== 'running');
   }
 
-  async #close(options: CloseOptions): Promise<void> {
-    const drained = this.#drain(checkClose(options));
-    if ((await this.#context.closeInTime(drained, options)) !== undefined) this.abandon();
+  /** Ends the wait for handlers after the timeout, and as soon as their outcomes cannot be stored. */
+  async #limit(closing: Promise<void>, options: CloseOptions): Promise<void> {
+    const { clock, closeInTime } = this.#context;
+    const closed = Promise.allSettled([closing]);
+    const stopWaiting = (): void => {
+      if (this.#shutdown === undefined) this.#onIdle?.();
+    };
+    void closed.then(clock.scheduleKeepAlive(checkClose(options), stopWaiting));
+    if ((await closeInTime?.(closed, options)) === undefined) return;
+    stopWaiting();
+    this.#consumer.stop?.();
+  }
+
+  async #close(): Promise<void> {
+    this.#lifecycle = 'closing';
+    const drained = this.running > 0 ? this.#drain() : undefined;
+    const held = drained && Shutdown.of(this.#context.clock).hold(drained);
     await drained;
+    this.#timer.clear();
+    await this.#consumer.close();
     await this.#context.onClosed();
+    await held;
     this.#lifecycle = 'closed';
   }
 
-  async #drain(timeoutMs: number): Promise<void> {
-    const { queue } = this.#context;
-    const cancelWarning = this.#context.clock.schedule(CLOSE_WARNING_MS, () => {
-      const message = `The worker of the queue '${queue}' closes once ${this.running} handlers have settled. Do not await close() in a handler.`;
-      this.#warn(new TidemarkError('REQUEST_TIMED_OUT', message));
-    });
-    await this.#whenIdle(timeoutMs);
-    cancelWarning();
-    if (this.#calls.size > 0) {
-      const message = `The worker of the queue '${queue}' has closed with ${this.running} running handlers. Their jobs go back to the queue.`;
-      this.#shutdown = new TidemarkError('CLOSED', message);
-      this.#warn(this.#shutdown);
-      for (const { runs } of this.#calls.values()) for (const run of runs) run.onAbort(this.#shutdown);
-      await this.#whenIdle(ABORT_GRACE_MS);
-      for (const { runs, observation } of this.#calls.values()) {
-        for (const { lease } of runs) lease.settle({ type: 'released' });
-        observation?.end();
-      }
+  async #drain(): Promise<void> {
+    const { clock, queue } = this.#context;
+    await this.#whenIdle();
+    if (this.#calls.size === 0) return;
+    const message = `The worker of the queue '${queue}' has closed with ${this.running} running handlers. Their jobs go back to the queue. Raise the timeoutMs of close(), and do not await it in a handler.`;
+    this.#shutdown = new TidemarkError('CLOSED', message);
+    this.#warn(this.#shutdown);
+    for (const { runs } of this.#calls.values()) for (const run of runs) run.onAbort(this.#shutdown);
+    const cancel = clock.scheduleKeepAlive(ABORT_GRACE_MS, () => this.#onIdle?.());
+    await this.#whenIdle();
+    cancel();
+    for (const { runs, observation } of this.#calls.values()) {
+      for (const { lease } of runs) lease.settle({ type: 'released' });
+      observation?.end();
     }
-    this.#timer.clear();
-    await this.#consumer.close();
   }
 
-  /** Resolves when no handler is running, or after the timeout. */
-  #whenIdle(timeoutMs: number): Promise<void> | undefined {
-    if (this.#calls.size === 0) return undefined;
+  /** Resolves when no handler is running, or when a timeout calls `#onIdle`. */
+  #whenIdle(): Promise<void> {
     return new Promise((resolve) => {
-      const cancel = this.#context.clock.scheduleKeepAlive(timeoutMs, resolve);
-      this.#onIdle = () => {
-        cancel();
-        resolve();
-      };
+      this.#onIdle = resolve;
     });
   }
 
@@ -294,16 +291,6 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
     this.#end(call);
   }
 
-  /**
-   * Whether a job's steps could not be reached, or a shutdown has closed the queue of its child. That costs no attempt.
-   */
-  #isOutage(error: unknown): error is TidemarkError {
-    return (
-      error instanceof TidemarkError &&
-      (error.retriable || (error.code === 'CLOSED' && this.#closing !== undefined))
-    );
-  }
-
   #newSteps(run: JobRun<Value>): Steps {
     if (this.#settings.size !== undefined) throw stepsUnsupported('processBatch()');
     const { clock, queue, telemetry } = this.#context;
@@ -316,7 +303,8 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
       hasEnded: !this.#calls.has(run),
       onError: (error) => {
         const isFinal = error instanceof TidemarkError && FINAL_CODES.test(error.code);
-        if (isFinal || !this.#isOutage(error)) this.#fail(run, error, isFinal);
+        // It costs no attempt if the job's steps cannot be reached.
+        if (isFinal || !(error instanceof TidemarkError && error.retriable)) this.#fail(run, error, isFinal);
         else {
           lease.settle({ type: 'postponed', delayMs: OUTAGE_DELAY_MS });
           if (this.#closing === undefined) this.#warn(error);

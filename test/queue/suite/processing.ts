@@ -175,23 +175,82 @@ export const processing: Features = {
       await until('the old worker has gone', async () => (await queue.stats()).workers === 1);
     },
 
-    async 'close() stores the outcomes of running handlers, which may still send, and starts no other job'({
-      open,
-    }) {
-      const queue = await open({ attempts: 1 });
+    'close() stores the outcomes of running handlers, which may still send, and starts no other job': tagged(
+      'alone',
+      async ({ open }) => {
+        const queue = await open({ attempts: 1 });
+        const held = new HeldJobs();
+        await queue.sendBatch(named('returns', 'throws', 'waits'));
+        queue.process(held.handler, { concurrency: 2 });
+        await held.started(2);
+        const closed = queue.close();
+        assert.is(queue.close(), closed);
+        assert.throws(() => queue.process(held.handler), rejection('CLOSED'));
+        await queue.send('sent meanwhile');
+        held.settle('returns');
+        held.settle('throws', new Error('on purpose'));
+        await closed;
+        await assertRejected(queue.send('too late'), 'CLOSED');
+        assert.equal(await countsOf(await open({}, queue.name)), { waiting: 2, completed: 1, failed: 1 });
+      },
+    ),
+
+    'queues that close together, in either order, stay usable until all their handlers have settled': tagged(
+      'alone',
+      async ({ open }) => {
+        for (const order of [
+          [0, 1],
+          [1, 0],
+        ]) {
+          const queues = [await open({ attempts: 1 }), await open()];
+          const held = new HeldJobs();
+          queues[0].process((job) => held.handler(job).then(() => queues[1].send('passed on')));
+          await queues[0].send('a');
+          await held.started(1);
+          const closed = Promise.all(order.map((index) => queues[index].close()));
+          const others = [await open({}, queues[0].name), await open({}, queues[1].name)];
+          await quiesce(others[0]);
+          held.release();
+          await closed;
+          assert.equal(await Promise.all(others.map(countsOf)), [{ completed: 1 }, { waiting: 1 }]);
+          for (const queue of queues) await assertRejected(queue.send('too late'), 'CLOSED');
+        }
+      },
+    ),
+
+    'close() waits neither for a queue that stays open, nor for the handler that calls it': tagged(
+      'alone',
+      async ({ open }) => {
+        const [queue, idle] = [await open(), await open()];
+        const held = new HeldJobs();
+        queue.process(async (job) => {
+          await held.handler(job);
+          const own = await open({}, idle.name);
+          void own.send('passed on');
+          await own.close();
+        });
+        await queue.send('a');
+        await held.started(1);
+        await idle.close();
+        await assertRejected(idle.send('too late'), 'CLOSED');
+        const closed = queue.close();
+        held.release();
+        await closed;
+        assert.equal([await countsOf(await open({}, idle.name)), queue.warnings], [{ waiting: 1 }, []]);
+      },
+    ),
+
+    async 'a second close() with a shorter timeout takes effect'({ open }) {
+      const queue = await open();
       const held = new HeldJobs();
-      await queue.sendBatch(named('returns', 'throws', 'waits'));
-      queue.process(held.handler, { concurrency: 2 });
-      await held.started(2);
-      const closed = queue.close();
-      assert.is(queue.close(), closed);
-      assert.throws(() => queue.process(held.handler), rejection('CLOSED'));
-      await queue.send('sent meanwhile');
-      held.settle('returns');
-      held.settle('throws', new Error('on purpose'));
+      queue.process(held.handler);
+      await queue.send('a', { id: 'a' });
+      await held.started(1);
+      const closed = queue.close({ timeoutMs: HOUR });
+      void queue.close({ timeoutMs: 0 });
+      await until('the handler is aborted', () => held.jobs[0].signal.aborted);
       await closed;
-      await assertRejected(queue.send('too late'), 'CLOSED');
-      assert.equal(await countsOf(await open({}, queue.name)), { waiting: 2, completed: 1, failed: 1 });
+      assert.equal(await fieldsOf(await open({}, queue.name), 'a', 'state', 'attempts'), ['waiting', 0]);
     },
 
     async 'close() does not wait for a pause or a rate limit, and may overlap the start'({ open }) {

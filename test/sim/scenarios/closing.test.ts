@@ -345,6 +345,42 @@ test('while a client closes, handlers may still send jobs to its other queues', 
     assert.is(job?.value, 'a, passed on');
   }));
 
+test('while a cluster closes, the handlers of its consumers may still send jobs', () =>
+  withCluster({}, async (cluster) => {
+    const queue = cluster.queue<string>('jobs');
+    await queue.ready();
+    await cluster.producer().send('t', { value: 'v' });
+    let sent: Promise<unknown> | undefined;
+    void cluster.consumer({ group: 'g', topics: 't', from: 'earliest' }).run(() => {
+      sent = outcomeOf(sleep(300).then(() => queue.send('a', { id: 'a' })));
+      return sent;
+    });
+    await until('the handler runs', () => sent !== undefined);
+    await cluster.close();
+    assert.is(await sent, 'a');
+    await assertRejected(queue.send('too late'), 'CLOSED');
+  }));
+
+test('a later close() can shorten the timeout, and a long drain causes no warning', () =>
+  withCluster({}, async (cluster) => {
+    for (const kind of ['worker', 'queue', 'client', 'cluster'] as const) {
+      const client = kind === 'cluster' ? cluster : await connect(cluster.handle);
+      const warnings: string[] = [];
+      const queue = client.queue(kind).on('warning', ({ code }) => warnings.push(code));
+      const worker = queue.process(() => new Promise(() => undefined));
+      await queue.send(1);
+      await until('the handler runs', () => worker.running === 1);
+      const closable = { worker, queue, client, cluster }[kind];
+      const closed = closable.close({ timeoutMs: 60_000 });
+      void closable.close();
+      void closable.close({ timeoutMs: 90_000 });
+      await sleep(40_000);
+      assert.equal([worker.state, warnings], ['closing', []], kind);
+      await takes(1_000, 1_250, Promise.all([closed, closable.close({ timeoutMs: 1_000 })]));
+      assert.equal(warnings, ['CLOSED']);
+    }
+  }));
+
 test('close() with a limit ends although a disk does not respond', async () => {
   const scenario = withCluster({ brokers: 2, durability: 'os' }, async (cluster, simulation) => {
     // As for a thread that is in a system call.
