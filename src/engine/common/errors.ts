@@ -99,6 +99,7 @@ export const errorCodes = {
   INVALID_JOB_STATE: { kafka: 10_001, retriable: false },
   UNKNOWN_SERVER_ERROR: { kafka: -1, retriable: false },
   HANDLER_FAILED: { kafka: -1, retriable: false },
+  SLOW_CONSUMER: { kafka: -1, retriable: false },
   JOB_EXISTS: { kafka: -1, retriable: false },
   JOB_FAILED: { kafka: -1, retriable: false },
   JOB_CANCELLED: { kafka: -1, retriable: false },

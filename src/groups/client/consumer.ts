@@ -35,7 +35,6 @@ import type {
 const COMMIT_TIMEOUT_MS = 10_000;
 /** Limits the commit for revoked partitions, during which the other members of the group wait. */
 const REVOKE_COMMIT_TIMEOUT_MS = 1_000;
-const CLOSE_WARNING_MS = 2_000;
 /** How long a group member may leave fetched records unread before it warns. */
 const UNREAD_WARNING_MS = 10_000;
 
@@ -59,7 +58,7 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
   #state: 'open' | 'closing' | 'closed' = 'open';
   readonly #delivery: RecordDelivery<V>;
   #error: TidemarkError | undefined;
-  #closeTimeoutMs = 0;
+  #closeDeadlineMs = Number.POSITIVE_INFINITY;
   #unreadSinceMs: number | undefined;
   #closing: Promise<void> | undefined;
   /** Partitions that are being revoked. Their last offsets are not committed yet. */
@@ -227,7 +226,9 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
    * @internal
    */
   closeFully(options: CloseOptions = {}): Promise<void> {
-    this.#closeTimeoutMs = checkClose(options);
+    const deadlineMs = this.#session.clock.nowMs() + checkClose(options);
+    if (this.#closing === undefined || options.timeoutMs !== undefined)
+      this.#closeDeadlineMs = Math.min(this.#closeDeadlineMs, deadlineMs);
     this.#closing ??= this.#close(options);
     return this.#closing;
   }
@@ -330,7 +331,7 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
     if (!isUnread || nowMs - (this.#unreadSinceMs ?? nowMs) < UNREAD_WARNING_MS) return;
     this.#unreadSinceMs = Number.POSITIVE_INFINITY;
     const message = `Records of group '${this.#options.group}' are waiting at a consumer that no loop reads, and no other consumer gets them. Continue its loop, or close it.`;
-    this.#warn(new TidemarkError('REQUEST_TIMED_OUT', message));
+    this.#warn(new TidemarkError('SLOW_CONSUMER', message));
   }
 
   /** In a group, the leader reassigns the partitions. A consumer without a group assigns them to itself. */
@@ -400,19 +401,17 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
   /** Waits for in-flight records. A handler that awaits close() thus waits for its own record. */
   async #drain(fetchers: readonly PartitionFetcher[]): Promise<void> {
     const { rebalanceTimeoutMs } = this.#options;
-    const isClosing = (): boolean => this.#state !== 'open';
-    const timeoutMs = isClosing() ? Math.min(this.#closeTimeoutMs, rebalanceTimeoutMs) : rebalanceTimeoutMs;
-    if (await waitForIdle(this.#session.clock, fetchers, Math.min(timeoutMs, CLOSE_WARNING_MS))) return;
-    if (isClosing() && timeoutMs > CLOSE_WARNING_MS) {
-      const warning =
-        'close() waits for a record that is still being processed. Do not await it inside a handler.';
-      this.#warn(new TidemarkError('REQUEST_TIMED_OUT', warning));
-    }
-    if (await waitForIdle(this.#session.clock, fetchers, timeoutMs - CLOSE_WARNING_MS)) return;
-    const message = isClosing()
-      ? `The consumer closed while a record was still being processed after ${timeoutMs} ms; the record will be delivered again.`
-      : `A record was still being processed after ${timeoutMs} ms, and its partition was revoked; another member may process it too. Raise rebalanceTimeoutMs.`;
-    this.#warn(new TidemarkError('REQUEST_TIMED_OUT', message));
+    const { clock } = this.#session;
+    const revokedAtMs = clock.nowMs() + rebalanceTimeoutMs;
+    if (await waitForIdle(clock, fetchers, () => Math.min(revokedAtMs, this.#closeDeadlineMs))) return;
+    const closed =
+      'The consumer closed while a record was still being processed; the record will be delivered again. Raise the timeoutMs of close(), and do not await it inside a handler.';
+    const revoked = `A record was still being processed after ${rebalanceTimeoutMs} ms, and its partition was revoked; another member may process it too. Raise rebalanceTimeoutMs.`;
+    this.#warn(
+      this.#state === 'open'
+        ? new TidemarkError('SLOW_CONSUMER', revoked)
+        : new TidemarkError('CLOSED', closed),
+    );
   }
 
   #warn(error: TidemarkError): void {

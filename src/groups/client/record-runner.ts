@@ -169,10 +169,9 @@ export class RecordRunner {
 export async function waitForIdle(
   clock: Clock,
   fetchers: readonly PartitionFetcher[],
-  timeoutMs: number,
+  deadlineMs: () => number,
 ): Promise<boolean> {
-  const endMs = clock.nowMs() + timeoutMs;
   const isBusy = (): boolean => fetchers.some(({ inFlight }) => inFlight > 0);
-  while (isBusy() && clock.nowMs() < endMs) await pause(clock, 5);
+  while (isBusy() && clock.nowMs() < deadlineMs()) await pause(clock, 5);
   return !isBusy();
 }

@@ -145,22 +145,33 @@ test('a closed consumer leaves no listener at its signal', () =>
     assert.is(getEventListeners(signal, 'abort').length, 0);
   }));
 
-test('close() waits for a slow handler, and the record is done', () =>
+test('close() waits for a slow handler without a warning, and the record is done', () =>
   withCluster({}, async (cluster) => {
     await cluster.producer().sendBatch('t', numbered(2));
     const consumer = cluster.consumer(GROUP);
-    const warned = once(consumer, 'warning');
+    const warnings: string[] = [];
+    consumer.on('warning', ({ code }) => warnings.push(code));
     let begun = 0;
     const run = consumer.run(async () => {
       begun++;
-      await warned;
-      await sleep(50);
+      await sleep(6_000);
     });
     await until('the first record is in hand', () => begun === 1);
     await consumer.close();
     await run;
-    assert.is((await warned)[0].code, 'REQUEST_TIMED_OUT');
-    assert.is(await nextOfGroup(cluster), '1');
+    assert.equal([warnings, await nextOfGroup(cluster)], [[], '1']);
+  }));
+
+test('a second close() with a shorter timeout gives up on a handler, with a warning', () =>
+  withCluster({}, async (cluster) => {
+    await cluster.producer().sendBatch('t', numbered(1));
+    const consumer = cluster.consumer(GROUP);
+    const warned = once(consumer, 'warning');
+    await new Promise<void>((resolve) => void consumer.run(() => new Promise(() => resolve())));
+    void consumer.close();
+    await sleep(1_000);
+    await takes(100, 200, consumer.close({ timeoutMs: 100 }));
+    assert.is((await warned)[0].code, 'CLOSED');
   }));
 
 test('a loop ends at once if its signal was aborted before', () =>
@@ -205,7 +216,7 @@ test('a consumer warns once about records that no loop has read for ten seconds'
       until('it warns', () => warnings.length > 0),
     );
     await sleep(12_000);
-    assert.equal(warnings, ['REQUEST_TIMED_OUT']);
+    assert.equal(warnings, ['SLOW_CONSUMER']);
   }));
 
 test.run();
