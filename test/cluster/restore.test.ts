@@ -255,10 +255,7 @@ test("a listener of a queue's events is warned of a restore, and gets no event t
     await until('the first event has arrived', () => seen.length > 0);
     await site.backUp('backup');
     await site.restore('backup');
-    await until(
-      'the listener has reacted',
-      () => seen.length > 1 || warnings.includes('OFFSET_OUT_OF_RANGE'),
-    );
+    await until('the listener has reacted', () => seen.length > 1 || warnings.includes('EVENTS_MISSED'));
     await until('a new event has arrived', () => complete('new').then(() => seen.includes('new')));
     assert.equal(seen.slice(0, 2), ['kept', 'new']);
   }));

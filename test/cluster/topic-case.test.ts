@@ -19,7 +19,7 @@ test('no call creates a topic or queue whose name differs from another only in c
       await producer.send('Orders', { value: 'kept' });
       await assertRejected(cluster.admin.createTopic('orders'), 'INVALID_TOPIC_EXCEPTION', /'Orders'/);
       await assertRejected(producer.send('ORDERS', { value: 'v' }), 'INVALID_TOPIC_EXCEPTION', /'Orders'/);
-      await assertRejected(cluster.queue('orderS').send(1), 'INVALID_TOPIC_EXCEPTION', /'Orders'/);
+      await assertRejected(cluster.queue('orderS').send(1), 'INVALID_ARGUMENT', /'Orders'/);
       assert.equal(await valuesOf(cluster, 'Orders'), ['kept']);
       await cluster.admin.deleteTopic('Orders');
       await producer.send('orders', { value: 'new' });

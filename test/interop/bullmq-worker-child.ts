@@ -28,7 +28,7 @@ const backend = bullmq({ connection, timeoutMs: Number(timeoutMs) });
 // A short timeout is meant for the outages, but on a busy machine it may also end the opening.
 const open = (): Promise<Queue<Task, TaskResult>> =>
   openQueue<Task, TaskResult>(name, { backend, leaseMs: 3_000 }).catch((error) =>
-    error.code === 'REQUEST_TIMED_OUT' ? open() : Promise.reject(error),
+    error.cause?.code === 'REQUEST_TIMED_OUT' ? open() : Promise.reject(error),
   );
 const queue = await open();
 const ignore = (): void => undefined;

@@ -242,9 +242,7 @@ for (const store of ['Redis', 'PostgreSQL'] as const) {
         { ...address, password: `${PASSWORD}2` },
       ];
       await assertOpenings([
-        ...refused.map(
-          (connection): Case => [{ backend: { connection } }, 'SASL_AUTHENTICATION_FAILED', /password/],
-        ),
+        ...refused.map((connection): Case => [{ backend: { connection } }, 'ACCESS_DENIED', /password/]),
         [{ backend: { connection: url } }],
         [{ backend: { connection: { ...address, password: PASSWORD } } }],
       ]);
@@ -467,6 +465,26 @@ testWith('Redis')('the console reads and changes a queue on BullMQ', async () =>
   await call('pauseQueue', { queue, isPaused: true });
   assert.ok((await jobs.stats()).isPaused);
 });
+
+testWith('Redis')(
+  'a server without memory, and a user without permission, have the codes of a data directory',
+  async () => {
+    const url = await urlOf('Redis');
+    const queue = await open('restricted', { connection: url });
+    const client = new Redis(url);
+    try {
+      await client.config('SET', 'maxmemory', 1);
+      await assertRejected(queue.send('a'), 'STORAGE_FAILED');
+      await client.config('SET', 'maxmemory', 0);
+      await client.acl('SETUSER', 'default', 'resetkeys');
+      await assertRejected(queue.send('a'), 'ACCESS_DENIED');
+    } finally {
+      await client.config('SET', 'maxmemory', 0);
+      await client.acl('SETUSER', 'default', 'allkeys');
+      client.disconnect();
+    }
+  },
+);
 
 testWith('Redis')('the example of the guide prints what the page says', async () => {
   const [{ program, output }, ...others] = examplesOf(readPage('queue/backends.md'));

@@ -134,8 +134,8 @@ test("a worker needs 'read' and 'write' on the queue of a child", async () => {
   const allow = (operation: 'describe' | 'write' | 'read') =>
     cluster.admin.createAcls([{ ...rule, principal: 'User:ANONYMOUS', permission: 'allow', operation }]);
   for (const [operation, expected] of [
-    ['describe', 'TOPIC_AUTHORIZATION_FAILED'],
-    ['write', 'TOPIC_AUTHORIZATION_FAILED'],
+    ['describe', 'ACCESS_DENIED'],
+    ['write', 'ACCESS_DENIED'],
     ['read', 'done'],
   ] as const) {
     await allow(operation);
@@ -164,7 +164,7 @@ test("a call fails if its child's queue is in another cluster", async () => {
   await namesake.ready();
   const foreign = other.queue<string>(namesake.name);
   parents.process(calling(foreign));
-  assert.is(await parents.result(await parents.send('a')), 'UNKNOWN_TOPIC_OR_PARTITION');
+  assert.is(await parents.result(await parents.send('a')), 'QUEUE_NOT_FOUND');
   for (const queue of [namesake, foreign]) assert.equal(await countsOf(queue), {});
 });
 

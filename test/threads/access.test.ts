@@ -13,6 +13,7 @@ import { apiVersions } from '../../src/kafka/protocol/cluster.ts';
 import { fetch } from '../../src/kafka/protocol/records.ts';
 import { metadata } from '../../src/kafka/protocol/topics.ts';
 import type { StoredJob } from '../../src/queue/client/backend.ts';
+import { throwQueueError } from '../../src/queue/client/queue-errors.ts';
 import { DEFAULT_JOB_OPTIONS } from '../../src/queue/core/job-options.ts';
 import { pollJobs, watchJobs } from '../../src/queue/protocol/requests.ts';
 import { valuesOf } from '../cluster/helpers.ts';
@@ -164,19 +165,19 @@ async function assertUnchangeable(client: Client, id: string): Promise<void> {
     () => queue.cancel(id),
     () => queue.remove({}),
     () => queue.pause(),
-    () => queue.backend.restore([{ ...MOVED_JOB, id: 'moved' }]),
-    () => queue.backend.discard([{ ...MOVED_JOB, id }]),
+    () => queue.backend.restore([{ ...MOVED_JOB, id: 'moved' }]).catch(throwQueueError),
+    () => queue.backend.discard([{ ...MOVED_JOB, id }]).catch(throwQueueError),
     () => queue.schedule('tick', { everyMs: 1_000 }, 'a'),
     () => client.queue('jobs', { limit: { running: 1 } }).ready(),
   ])
-    await assertRejected(change(), 'TOPIC_AUTHORIZATION_FAILED');
+    await assertRejected(change(), 'ACCESS_DENIED');
 }
 
 test('to read a topic is enough to work on a queue, and to learn that another one is none', () =>
   withQueueUser(['read'], async (client, id, cluster) => {
     const queue = client.queue('jobs');
     await queue.ready();
-    await assertRejected(queue.send('another'), 'TOPIC_AUTHORIZATION_FAILED', /'write'/);
+    await assertRejected(queue.send('another'), 'ACCESS_DENIED', /'write'/);
     await assertUnchangeable(client, id);
     const result = queue.result(id);
     queue.process(({ value }) => value);
@@ -191,14 +192,14 @@ test('to write a topic is enough to send jobs, but not to see, process or change
     const queue = client.queue('jobs');
     await queue.ready();
     await queue.send('another');
-    await assertRejected(queue.get(id), 'TOPIC_AUTHORIZATION_FAILED', /'read'/);
-    await assertRejected(queue.result(id), 'TOPIC_AUTHORIZATION_FAILED', /'read'/);
+    await assertRejected(queue.get(id), 'ACCESS_DENIED', /'read'/);
+    await assertRejected(queue.result(id), 'ACCESS_DENIED', /'read'/);
     await assertUnchangeable(client, id);
     const [warning] = await once(
       queue.process(() => undefined),
       'warning',
     );
-    assert.is(warning.code, 'TOPIC_AUTHORIZATION_FAILED');
+    assert.is(warning.code, 'ACCESS_DENIED');
     const { waiting, workers } = await cluster.queue('jobs').stats();
     assert.equal({ waiting, workers }, { waiting: 2, workers: 0 });
     // A client that cannot join or read does not get as far as these requests.

@@ -552,7 +552,7 @@ export class Broker implements BrokerServices {
     this.#flushResponses();
     const isLost = error.code === 'ENOENT';
     const reason = isLost ? `${missingPart(error.path)} was deleted or moved` : 'its disk failed';
-    const message = `Broker ${this.id} has taken its partitions offline because ${reason} (${error.message}).`;
+    const message = `Broker ${this.id} has gone offline because ${reason} (${error.message}).`;
     this.notify({ type: 'disk-failed', code: error.code, message });
   };
 

@@ -272,10 +272,7 @@ function rejectionOf(
     permissions &&
     !(permissions.allows('write', 'topic', queue) && permissions.allows('read', 'topic', queue))
   )
-    return queueError(
-      'TOPIC_AUTHORIZATION_FAILED',
-      `A call needs 'read' and 'write' on the queue '${queue}'.`,
-    );
+    return queueError('ACCESS_DENIED', `A call needs 'read' and 'write' on the queue '${queue}'.`);
   if (key !== undefined && keys.includes(`${queue} ${key}`))
     return queueError(
       'INVALID_STEP',

@@ -62,6 +62,7 @@ import {
   type WorkerSettings,
 } from './options.ts';
 import type { Postponed } from './postponed.ts';
+import { queueError, throwQueueError } from './queue-errors.ts';
 import { FINAL_EVENTS, Results } from './results.ts';
 import { Shutdown } from './shutdown.ts';
 import { describeSteps } from './step-entries.ts';
@@ -156,14 +157,18 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
     this.#environment = environment;
     this.#clock = environment.platform.clock;
     this.#idPrefix = newShortId(environment.platform);
-    this.#options = checkQueueOptions(options);
     this.#onClosed = [() => environment.onClosed()];
-    this.#backend = environment.openBackend({
-      settings: this.#options.settings,
-      hasJsonValues: this.#options.serializer === json,
-      onSettingsChanged: (changes) => this.#onSettingsChanged(changes),
-      onWarning: this.#warn,
-    });
+    try {
+      this.#options = checkQueueOptions(options);
+      this.#backend = environment.openBackend({
+        settings: this.#options.settings,
+        hasJsonValues: this.#options.serializer === json,
+        onSettingsChanged: (changes) => this.#onSettingsChanged(changes),
+        onWarning: (error) => this.#warn(queueError(error)),
+      });
+    } catch (error) {
+      throw queueError(error);
+    }
     this.#telemetry = new Telemetry(this.#clock, name, this.#options, (timeoutMs) =>
       this.#backend.stats(timeoutMs),
     );
@@ -180,7 +185,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
 
   /** Creates the queue if it does not exist, and stores its settings. Every other call does that too. */
   async ready(): Promise<void> {
-    await this.#open().ready();
+    await this.#call((backend) => backend.ready());
   }
 
   // Sending
@@ -258,7 +263,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
       const job = await encoded;
       return {
         queue: this.name,
-        address: await this.#open().address(),
+        address: await this.#call((backend) => backend.address()),
         job: { ...job, body: { ...job.body, trace } },
       };
     };
@@ -283,7 +288,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
     return job.id;
   }
 
-  readonly #store: StoreJobs = (jobs) => this.#open().send(jobs);
+  readonly #store: StoreJobs = (jobs) => this.#call((backend) => backend.send(jobs));
 
   #validate(value: unknown): SchemaResult<Value> | Promise<SchemaResult<Value>> {
     const result = this.#options.schema?.['~standard'].validate(value) ?? { value: value as Value };
@@ -383,7 +388,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
 
   /** Resolves to undefined if the id was never issued, or its job is no longer kept. */
   async get(id: string): Promise<JobInfo<Value, Result> | undefined> {
-    const job = await this.#open().get(requireId(id), true);
+    const job = await this.#call((backend) => backend.get(requireId(id), true));
     return job && this.#decode(job);
   }
 
@@ -393,8 +398,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
       timeoutMs: 'Use signal: AbortSignal.timeout(ms).',
     });
     const signal = checkSignal(options.signal);
-    this.#open();
-    return (await this.#results.wait(requireId(id), signal)) as Result;
+    return (await this.#call(() => this.#results.wait(requireId(id), signal))) as Result;
   }
 
   /** Lists jobs, by default the oldest first. A page is shorter than `limit` only if it is the last. */
@@ -403,28 +407,29 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
     const { after, limit = DEFAULT_LIST_LIMIT, order = 'oldest' } = options;
     requireOneOf('order', order, ['oldest', 'newest']);
     requireInteger('limit', limit, 1);
-    const last = typeof after === 'string' ? await this.#open().get(requireId(after)) : after;
+    const last =
+      typeof after === 'string' ? await this.#call((backend) => backend.get(requireId(after))) : after;
     if (typeof after === 'string' && last === undefined) throw jobNotFound(after);
     if (last !== undefined && typeof last?.cursor !== 'string')
       throw argumentError('after must be the last job of the previous page, or its id', after);
-    const jobs = await this.#open().list(filter, last?.cursor, limit, order === 'newest');
+    const jobs = await this.#call((backend) => backend.list(filter, last?.cursor, limit, order === 'newest'));
     return jobs.map((job) => this.#decode(job));
   }
 
   /** Counts the jobs in each state. */
   async stats(): Promise<QueueStats> {
-    return this.#open().stats();
+    return this.#call((backend) => backend.stats());
   }
 
   /** Lists the workers of all processes, up to 1,000. One that has died is listed until its leases expire. */
   async workers(): Promise<WorkerInfo[]> {
-    return this.#open().workers();
+    return this.#call((backend) => backend.workers());
   }
 
   /** Resolves once no job is waiting or running. Delayed and suspended jobs do not count, including retries. */
   async idle(): Promise<void> {
     for (;;) {
-      await this.#open().flush();
+      await this.#call((backend) => backend.flush());
       const { waiting, running } = await this.stats();
       if (waiting + running === 0) return;
       await new Promise<void>((resolve) => this.#clock.scheduleKeepAlive(IDLE_POLL_INTERVAL_MS, resolve));
@@ -478,7 +483,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
   }
 
   async #change(action: JobAction, jobs: string | JobFilter): Promise<boolean | number> {
-    if (typeof jobs === 'string') return this.#open().change(action, requireId(jobs));
+    if (typeof jobs === 'string') return this.#call((backend) => backend.change(action, requireId(jobs)));
     if (!isPlainObject(jobs))
       throw argumentError(`${action} takes the id of a job, or a filter such as { state: 'failed' }`, jobs);
     const filter = checkFilter('a filter', jobs);
@@ -487,7 +492,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
       if (value === undefined)
         throw argumentError(`To ${action} jobs with any ${field}, leave ${field} out of the filter`, value);
     const { state = DEFAULT_STATES[action] } = filter;
-    return this.#open().changeAll(action, { ...filter, state });
+    return this.#call((backend) => backend.changeAll(action, { ...filter, state }));
   }
 
   /**
@@ -498,10 +503,8 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
     const content = encodeLimited('signal', MAX_JOB_SIGNAL_BYTES, () =>
       JSON.stringify({ time: epochMs(this.#clock), content: notPromise(body) } satisfies StoredEvent),
     );
-    return this.#open().signal(
-      requireId(id),
-      StepEntry.SIGNAL + requireName('The name of a signal', name),
-      content,
+    return this.#call((backend) =>
+      backend.signal(requireId(id), StepEntry.SIGNAL + requireName('The name of a signal', name), content),
     );
   }
 
@@ -510,26 +513,26 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
     requireOptions('reschedule options', changes, ['delayMs', 'priority'], SEND_HINTS);
     if (changes.delayMs !== undefined || changes.priority === undefined) requireDelay(changes.delayMs);
     jobOptions(changes, this.#options.defaults);
-    await this.#open().change('reschedule', requireId(id), changes);
+    await this.#call((backend) => backend.change('reschedule', requireId(id), changes));
   }
 
   /** Starts no more jobs in any process until resume(), even across restarts. Running jobs go on. */
   async pause(): Promise<void> {
-    await this.#open().setPaused(true);
+    await this.#call((backend) => backend.setPaused(true));
   }
 
   async resume(): Promise<void> {
-    await this.#open().setPaused(false);
+    await this.#call((backend) => backend.setPaused(false));
   }
 
   /** Returns the settings that are stored with the queue. */
   async settings(): Promise<QueueSettings> {
-    return this.#open().settings();
+    return this.#call((backend) => backend.settings());
   }
 
   /** Changes settings for all processes. What is left out stays as it is, and null removes a limit. */
   async configure(settings: SettingsInput): Promise<void> {
-    await this.#open().configure(checkSettings(settings));
+    await this.#call((backend) => backend.configure(checkSettings(settings)));
   }
 
   #onSettingsChanged(changes: readonly SettingChange[]): void {
@@ -560,23 +563,18 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
     const output = schemaOutput(validated instanceof Promise ? await validated : validated);
     const job = this.#encode(output, { ...options, name: options.name ?? name });
     const encoded = job.body.value === null ? null : Buffer.from(job.body.value).toString('base64');
-    await this.#open().schedule({
-      name,
-      rule: checkedRule,
-      key: job.key,
-      options: job.options.text,
-      value: encoded,
-    });
+    const schedule = { name, rule: checkedRule, key: job.key, options: job.options.text, value: encoded };
+    await this.#call((backend) => backend.schedule(schedule));
   }
 
   /** Resolves to whether there was such a schedule. The jobs that it has sent stay. */
   async unschedule(name: string): Promise<boolean> {
-    return this.#open().unschedule(requireName('The name of a schedule', name));
+    return this.#call((backend) => backend.unschedule(requireName('The name of a schedule', name)));
   }
 
   /** Lists the schedules by name, whichever process has set them. */
   async schedules(): Promise<ScheduleInfo<Value>[]> {
-    return (await this.#open().schedules()).map(({ name, rule, value, nextAt }) => ({
+    return (await this.#call((backend) => backend.schedules())).map(({ name, rule, value, nextAt }) => ({
       name,
       ...rule,
       value: this.#decodeValue(value === null ? null : Buffer.from(value, 'base64')),
@@ -591,8 +589,8 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
    * earlier backup at `target` gets only what is new.
    */
   async backup(target: string | URL, options?: BackupOptions): Promise<BackupResult> {
-    this.#open();
-    if (this.#environment.backup !== undefined) return this.#environment.backup(target, options);
+    const { backup } = this.#environment;
+    if (backup !== undefined) return this.#call(() => backup(target, options));
     throw new TidemarkError(
       'UNSUPPORTED',
       'A backup copies a data directory, so it needs a queue that was opened with dataDir, or by cluster.queue(). Back up Redis or PostgreSQL with their own tools.',
@@ -659,7 +657,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
     checkClose(options);
     if (this.#state === 'open') this.#state = 'closing';
     const drained = Promise.all(Array.from(this.#workers, (worker) => worker.close(options)));
-    this.#closing ??= this.#close(drained, options);
+    this.#closing ??= this.#close(drained, options).catch(throwQueueError);
     this.#limit(this.#closing, options).catch(() => undefined);
     return this.#closing;
   }
@@ -726,6 +724,14 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
       this.#abandon();
     }
     await work;
+  }
+
+  async #call<T>(use: (backend: QueueBackend) => Promise<T>): Promise<T> {
+    try {
+      return await use(this.#open());
+    } catch (error) {
+      throw queueError(error);
+    }
   }
 
   /** Returns the backend, unless the queue is closed. */

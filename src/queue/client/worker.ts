@@ -16,6 +16,7 @@ import { requireEvent, requireOneParameter } from './hints.ts';
 import { encodeResult, type Job, JobRun, type RunListener, stepsUnsupported, type Thrown } from './job.ts';
 import { errorData, givenRetryAfter, isUnrecoverable, retryAfterMs, toError } from './job-errors.ts';
 import { requireConcurrency, type WorkerSettings } from './options.ts';
+import { queueError } from './queue-errors.ts';
 import { Shutdown } from './shutdown.ts';
 import { Steps } from './steps.ts';
 import type { Observation, Telemetry } from './telemetry.ts';
@@ -122,7 +123,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
       batchSize: settings.size ?? 1,
       leaseMs: context.leaseMs,
       run: (leases, freeSlot) => this.#call(leases, freeSlot),
-      onWarning: (error) => this.#warn(error),
+      onWarning: (error) => this.#warn(queueError(error)),
     });
     this.#lifecycle = context.loaded === undefined ? 'running' : 'starting';
     this.#updateConsumer();
@@ -301,7 +302,8 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
       lease,
       span,
       hasEnded: !this.#calls.has(run),
-      onError: (error) => {
+      onError: (thrown) => {
+        const error = queueError(thrown);
         const isFinal = error instanceof TidemarkError && FINAL_CODES.test(error.code);
         // It costs no attempt if the job's steps cannot be reached.
         if (isFinal || !(error instanceof TidemarkError && error.retriable)) this.#fail(run, error, isFinal);

@@ -321,7 +321,7 @@ export class Children {
       const { name } = route.first;
       const { parent, child } = route.first.message;
       if (name.startsWith(StepEntry.CALL))
-        this.fail(parent, child, { name: 'TidemarkError', code: 'UNKNOWN_TOPIC_OR_PARTITION', message });
+        this.fail(parent, child, { name: 'TidemarkError', code: 'QUEUE_NOT_FOUND', message });
       else this.#delete(name);
       yield;
     }

@@ -232,7 +232,7 @@ asRoot("no way to open another user's directory writes there, even if it is stil
       const before = writesIn(dataDir);
       await assertRejected(Cluster.start({ dataDir }), 'DATA_DIRECTORY_INVALID', /as its owner/);
       await assertRejected(open({ hostTimeoutMs: 20 }), 'HOST_UNAVAILABLE', /as its owner/);
-      await assertRejected(openQueue('q', { dataDir, hostTimeoutMs: 20 }), 'HOST_UNAVAILABLE');
+      await assertRejected(openQueue('q', { dataDir, hostTimeoutMs: 20 }), 'QUEUE_UNAVAILABLE');
       assert.match((await tidemark('start', '--port', '0', '--data', dataDir)).err, /as its owner/);
       assert.equal(writesIn(dataDir), before);
     };

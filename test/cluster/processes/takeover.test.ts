@@ -127,7 +127,7 @@ test('a close does not wait long for a host that is missing, nor beyond its limi
     const second = await eventually(() => openQueue('q', { dataDir, host: false, hostTimeoutMs: 1_000 }));
     await second.send('c');
     await host.kill();
-    await Promise.all([assertRejected(second.send('d'), 'HOST_UNAVAILABLE'), second.close()]);
+    await Promise.all([assertRejected(second.send('d'), 'QUEUE_UNAVAILABLE'), second.close()]);
   }));
 
 test('an idle worker warns of nothing while one host follows the other', () =>

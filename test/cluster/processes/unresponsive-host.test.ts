@@ -161,10 +161,12 @@ async function callsOf(open: (options?: { deliveryTimeoutMs: number }) => Promis
 async function violationsOf({ failing, ending, lost, closes }: Calls): Promise<[string, string][]> {
   const violations = await Promise.all([
     outcomesWithin(4_000, failing).then((all) =>
-      allBut(/HOST_UNAVAILABLE|REQUEST_TIMED_OUT|BROKER_FAILED|TimeoutError/, all),
+      allBut(/(HOST|QUEUE)_UNAVAILABLE|REQUEST_TIMED_OUT|BROKER_FAILED|TimeoutError/, all),
     ),
     outcomesWithin(4_000, ending).then((all) => allBut(/resolved/, all)),
-    outcomesWithin(10_000, lost).then((all) => allBut(/HOST_UNAVAILABLE|REQUEST_TIMED_OUT|CLOSED/, all)),
+    outcomesWithin(10_000, lost).then((all) =>
+      allBut(/(HOST|QUEUE)_UNAVAILABLE|REQUEST_TIMED_OUT|CLOSED/, all),
+    ),
     outcomesWithin(10_000, closes).then((all) => allBut(/resolved/, all)),
   ]);
   return violations.flat();

@@ -24,7 +24,7 @@ const down = [
     { connectionString: postgres },
     { host: '127.0.0.1', port, database: 'jobs', password: PASSWORD },
   ],
-].map((connection): Case => [to(connection), 'BROKER_FAILED', /unavailable/]);
+].map((connection): Case => [to(connection), 'QUEUE_UNAVAILABLE', /unavailable/]);
 
 const malformed = [
   ...[
@@ -44,6 +44,7 @@ const malformed = [
 ].map((connection): Case => [to(connection), 'INVALID_ARGUMENT', /URL/]);
 
 const options: Case[] = [
+  [to(redis, { name: 'a:b' }), 'INVALID_ARGUMENT', /name/],
   [{ backend: redis }, 'INVALID_ARGUMENT', /connection/],
   [{ backend: { url: redis } }, 'INVALID_ARGUMENT', /url/],
   [{ backend: { connection: postgres, prefix: 'p' } }, 'INVALID_ARGUMENT', /prefix/],

@@ -8,13 +8,13 @@ import type { Opening } from './open-failures.ts';
 const loader = Module as unknown as { _load(specifier: string, ...others: unknown[]): unknown };
 const load = loader._load;
 
-for (const { backend, options, missing, version } of JSON.parse(process.argv[2]) as Opening[]) {
+for (const { name = 'q', backend, options, missing, version } of JSON.parse(process.argv[2]) as Opening[]) {
   loader._load = (specifier, ...others) => {
     if (specifier.split('/')[0] === missing) return load('a package that is not installed', ...others);
     return version && specifier === 'bullmq/package.json' ? { version } : load(specifier, ...others);
   };
   try {
-    await (await openQueue('q', { backend: bullmq(backend as never), ...options })).close();
+    await (await openQueue(name, { backend: bullmq(backend as never), ...options })).close();
     console.log('{}');
   } catch (error) {
     const { code, message } = error as TidemarkError;

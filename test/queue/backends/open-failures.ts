@@ -8,6 +8,7 @@ import { runProgram } from '../../interop/programs.ts';
 export const PASSWORD = 'hunter p@ss:/#?%&é hunter';
 
 export interface Opening {
+  readonly name?: string;
   /** The argument of `bullmq`. */
   readonly backend: unknown;
   readonly options?: object;

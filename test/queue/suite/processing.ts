@@ -710,7 +710,7 @@ export const processing: Features = {
       const queue = await open({ deadLetter: 'missing' });
       await assertRejected(queue.configure({ deadLetter: queue.name }), 'INVALID_ARGUMENT');
       for (const deadLetter of ['', 'a b', queue as never])
-        await assertRejected(queue.configure({ deadLetter }), 'INVALID_TOPIC_EXCEPTION');
+        await assertRejected(queue.configure({ deadLetter }), 'INVALID_ARGUMENT');
       assert.is((await queue.settings()).deadLetter, 'missing');
     },
   }),

@@ -275,8 +275,8 @@ for (const owner of ['the cluster', 'another thread'])
         takes(8_000, 8_500, queue.close()),
         takes(FLUSH_TIMEOUT_MS, FLUSH_TIMEOUT_MS + 200, limited.close({ timeoutMs: 0 })),
       ]);
-      for (const outcome of await Promise.all(sends))
-        assert.ok(rejection('KAFKA_STORAGE_ERROR')(outcome), `${outcome}`);
+      const codes = (await Promise.all(sends)).map((outcome) => (outcome as TidemarkError).code);
+      assert.equal(codes, ['KAFKA_STORAGE_ERROR', 'STORAGE_FAILED', 'STORAGE_FAILED']);
     }));
 
 for (const fault of ['failing', 'full'] as const)

@@ -33,7 +33,7 @@ test('unknown options, and values outside their range, are rejected', () =>
     for (const options of [{ concurrency: 0 }, { concurrency: Number.NaN }, { size: 5 }, { name: '' }])
       assert.throws(() => queue.process(() => undefined, options), rejection('INVALID_ARGUMENT'));
     assert.throws(() => queue.process('./handler.js' as never), rejection('INVALID_ARGUMENT'));
-    assert.throws(() => open({}, 'no spaces'), rejection('INVALID_TOPIC_EXCEPTION'));
+    assert.throws(() => open({}, 'no spaces'), rejection('INVALID_ARGUMENT'));
     const calls = [
       () => queue.get(7 as never),
       () => queue.cancel(undefined as never),

@@ -271,6 +271,23 @@ test('rate limits do not start again with a new leader', () =>
     assert.equal(done, ['a1', 'a2', 'b1']);
   }));
 
+test('without its broker, the calls and warnings of a queue say that it is unavailable', () =>
+  withQueues({}, async ({ cluster, open }) => {
+    const queue = open();
+    await queue.send('a', { id: 'a', delayMs: 3_600_000 });
+    queue.on('completed', () => undefined).process(() => undefined);
+    await quiesce(queue);
+    await cluster.faults.kill(1);
+    const calls = [queue.send('b'), queue.get('a'), queue.result('a'), queue.cancel({}), queue.pause()];
+    for (const { cause, message } of await Promise.all(
+      calls.map((call) => assertRejected(call, 'QUEUE_UNAVAILABLE')),
+    )) {
+      assert.instance(cause, Error);
+      assert.not.match(message, /partition|topic/i);
+    }
+    assert.equal([...new Set(queue.warnings)], ['QUEUE_UNAVAILABLE']);
+  }));
+
 test('on a full disk, calls reject and outcomes wait, and no job is lost or runs twice', () =>
   withQueues({}, async ({ cluster, open }) => {
     const queue = open({ attempts: 1 });
@@ -279,11 +296,13 @@ test('on a full disk, calls reject and outcomes wait, and no job is lost or runs
     queue.process(held.handler);
     await held.started(1);
     await cluster.faults.disk(1, 'full');
-    await assertRejected(queue.send('rejected'), 'KAFKA_STORAGE_ERROR');
-    await assertRejected(queue.stats(), 'KAFKA_STORAGE_ERROR');
+    await assertRejected(queue.send('rejected'), 'STORAGE_FAILED');
+    const { cause, message } = await assertRejected(queue.stats(), 'STORAGE_FAILED');
+    assert.is((cause as { code: string }).code, 'KAFKA_STORAGE_ERROR');
+    assert.not.match(message, /partition/i);
     held.settle('running', 'stored later');
     held.release();
-    await until('the worker has warned', () => queue.warnings.includes('KAFKA_STORAGE_ERROR'));
+    await until('the worker has warned', () => queue.warnings.includes('STORAGE_FAILED'));
     await cluster.faults.disk(1, 'healthy');
     await cluster.faults.restart(1);
     await queue.result('waiting');

@@ -49,7 +49,7 @@ test("a call fails if its child's topic is deleted or created again", () =>
       await cluster.admin.deleteTopic(queue.name);
     }
     await recreated.ready();
-    for (const id of ids) assert.is(await parents.result(id), 'UNKNOWN_TOPIC_OR_PARTITION');
+    for (const id of ids) assert.is(await parents.result(id), 'QUEUE_NOT_FOUND');
     assert.equal(await countsOf(recreated), {});
     recreated.process(() => 'done');
     assert.is(await parents.result(await parents.send('again', { id: 'recreated' })), 'done');

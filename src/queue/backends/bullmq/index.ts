@@ -65,6 +65,8 @@ export function bullmq(options: BullMQOptions): ExternalBackend {
   return {
     name: checked.name,
     open: (name, backendOptions) => {
+      if (!/^[^:]+$/.test(name))
+        throw argumentError("On BullMQ, a queue's name must not be empty or contain ':'", name);
       requireSupported(backendOptions.settings ?? {});
       return new BullMQBackend(new Store(name, checked, backendOptions.onWarning), backendOptions);
     },

@@ -25,7 +25,9 @@ const NO_TRIMMING = 2 ** 31 - 1;
  */
 const OUTAGE =
   /^(E(?!RR_)[A-Z_]{4,}|08...|57P0.|53300|40P01) |Connection (is closed|terminated)|LOADING|max retries/;
-const REJECTED_LOGIN = /^28... |WRONGPASS|NOAUTH|password/;
+const DENIED = /^(28...|42501) |WRONGPASS|NOAUTH|NOPERM|password/;
+/** Matches a full or failed disk, and in Redis also a lack of memory. */
+const STORAGE_FAILURE = /^(53100|58030) |\b(OOM|MISCONF) /;
 
 export interface StoreOptions {
   readonly connection: string | object;
@@ -205,7 +207,7 @@ export class Store {
         if (isRejection(thrown)) throw thrown;
         const error = this.#convert(thrown);
         const isLast = this.#isClosed || nowMs() + RETRY_DELAY_MS >= deadlineMs;
-        if (isLast || error.code !== 'BROKER_FAILED') throw error;
+        if (isLast || error.code !== 'QUEUE_UNAVAILABLE') throw error;
       }
       await this.pause();
     }
@@ -265,16 +267,18 @@ export class Store {
     if (text.includes('could not load the optional')) return error('UNSUPPORTED', 'A package is missing');
     if (OUTAGE.test(`${code} ${text}`))
       return error(
-        'BROKER_FAILED',
+        'QUEUE_UNAVAILABLE',
         `${this.#subject} is unavailable`,
         ' Check its address, and that it is running.',
       );
-    if (REJECTED_LOGIN.test(`${code} ${text}`))
+    if (DENIED.test(`${code} ${text}`))
       return error(
-        'SASL_AUTHENTICATION_FAILED',
-        `${this.#subject} rejects the login`,
-        ' Check the user and the password.',
+        'ACCESS_DENIED',
+        `${this.#subject} denies access`,
+        ' Check the user, the password and the permissions.',
       );
+    if (STORAGE_FAILURE.test(`${code} ${text}`))
+      return error('STORAGE_FAILED', `${this.#subject} cannot write`);
     return error('UNKNOWN_SERVER_ERROR', 'BullMQ reports an error');
   }
 }

@@ -1,0 +1,36 @@
+// The errors of brokers speak of topics and partitions. This is where they become those of a queue.
+
+import { type ErrorCode, TidemarkError } from '../../engine/common/errors.ts';
+
+/** The first match counts. Any other code becomes QUEUE_UNAVAILABLE if it is retriable, or else UNKNOWN_SERVER_ERROR. */
+const CODES: readonly (readonly [RegExp, ErrorCode | 'same'])[] = [
+  [/^(JOB|QUEUE|DATA_DIRECTORY)_|^INVALID_(ARGUMENT|CONFIG|RECORD|STEP|JOB_STATE)$/, 'same'],
+  [/^(CLOSED|UNSUPPORTED|MESSAGE_TOO_LARGE|CORRUPT_MESSAGE|RESTART_REQUIRED|ADDRESS_UNAVAILABLE)$/, 'same'],
+  [/STORAGE/, 'STORAGE_FAILED'],
+  [/AUTHORIZATION|SASL|ACCESS_DENIED/, 'ACCESS_DENIED'],
+  [/^UNKNOWN_TOPIC/, 'QUEUE_NOT_FOUND'],
+  [/^INVALID_TOPIC/, 'INVALID_ARGUMENT'],
+  [/^INVALID_(PARTITIONS|REPLICA)/, 'INVALID_CONFIG'],
+  [/^OFFSET_OUT_OF_RANGE/, 'EVENTS_MISSED'],
+  [/^UNKNOWN_MEMBER_ID/, 'QUEUE_UNAVAILABLE'],
+];
+
+/** Translates an error, and keeps the original as its cause. The advice in its message stays. */
+export function queueError<Thrown>(cause: Thrown): Thrown | TidemarkError {
+  if (!(cause instanceof TidemarkError)) return cause;
+  const other = cause.retriable ? 'QUEUE_UNAVAILABLE' : 'UNKNOWN_SERVER_ERROR';
+  const found = CODES.find(([pattern]) => pattern.test(cause.code))?.[1] ?? other;
+  const code = found === 'same' ? cause.code : found;
+  // A lost directory keeps its code, but is reported for a partition.
+  if (code === cause.code && code !== 'DATA_DIRECTORY_INVALID') return cause;
+  const message = cause.message
+    .replace(/Partition \d+ of ('\S+') has no leader/, 'The queue $1 is unavailable')
+    .replace(/(partition \d+ of|the topic) '/, "the queue '")
+    .replace("Topic '", "The queue '")
+    .replace(cause.code, code);
+  return new TidemarkError(code, message, { cause });
+}
+
+export function throwQueueError(error: unknown): never {
+  throw queueError(error);
+}
