@@ -108,7 +108,7 @@ function onBackend<Value, Result, Input>(
     );
   const openBackend = backend.open.bind(backend, name);
   return new Queue(
-    { platform: systemPlatform, openBackend, named: namedIn(backend.name), onClosed: () => undefined },
+    { platform: systemPlatform, openBackend, named: namedIn(backend.name) },
     name,
     queueOptions,
   );

@@ -57,14 +57,14 @@ export class SessionResources {
       named: session.named,
       backup: this.#backup,
       closeInTime: (work, closeOptions) => closeInTime(session, work, closeOptions),
-      onClosed: () => {
-        this.#queues.delete(queue);
-        if (topicOwners.get(name) === queue) topicOwners.delete(name);
-      },
     };
     const queue = new Queue<V, R, I>(host, name, options);
     this.#queues.add(queue);
     topicOwners.set(name, queue);
+    queue.onClosed(() => {
+      this.#queues.delete(queue);
+      if (topicOwners.get(name) === queue) topicOwners.delete(name);
+    });
     return queue;
   }
 

@@ -117,7 +117,6 @@ export interface QueueEnvironment {
   readonly closeInTime?: CloseInTime;
   /** Missing if the queue has no access to a data directory. */
   readonly backup?: Queue['backup'] | undefined;
-  onClosed(): unknown;
 }
 
 /**
@@ -137,7 +136,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
   readonly #telemetry: Telemetry;
   readonly #workers = new Set<Pick<QueueWorker, 'close' | 'running'>>();
   /** Called in this order once the queue has closed. */
-  readonly #onClosed: (() => unknown)[];
+  readonly #onClosed: (() => unknown)[] = [];
   readonly #idPrefix: string;
   #sentJobs = 0;
   /** While the queue is closing, handlers may still use it, but no worker starts. */
@@ -157,7 +156,6 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
     this.#environment = environment;
     this.#clock = environment.platform.clock;
     this.#idPrefix = newShortId(environment.platform);
-    this.#onClosed = [() => environment.onClosed()];
     try {
       this.#options = checkQueueOptions(options);
       this.#backend = environment.openBackend({
