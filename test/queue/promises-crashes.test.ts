@@ -6,7 +6,7 @@ import * as assert from 'uvu/assert';
 import { DEFAULT_JOB_OPTIONS } from '../../src/queue/core/job-options.ts';
 import { withSharing } from '../cluster/processes/process-fixtures.ts';
 import { until } from '../threads/fixtures.ts';
-import { countsOf, eventsOf, fieldsOf, HOUR, named, numbers } from './api-fixtures.ts';
+import { countsOf, eventsOf, fieldsOf, HOUR, ignore, numbers } from './api-fixtures.ts';
 
 const { maxStalls } = DEFAULT_JOB_OPTIONS;
 
@@ -26,27 +26,40 @@ test('every job that was acknowledged runs at least once, although its host is k
     assert.equal(await fieldsOf(queue, ids[100], 'attempts', 'stalls'), [1, 1]);
   }));
 
-test('a job that keeps killing its process stalls, then runs alone, and then fails with that reason', () =>
+test('a job that keeps killing its process fails, and 50 short jobs beside it, in two queues, all complete', () =>
   withSharing(async ({ start, open }) => {
-    const queue = (await open()).queue<string>('q', { attempts: 1 });
-    const events = await eventsOf(queue);
-    await queue.sendBatch(named('poison', 'innocent'));
-    for (let stalls = 1; stalls <= maxStalls + 1; stalls++) {
-      const peer = await start({ host: false });
-      void peer.run(`const queue = client.queue('q');
-      queue.process(async ({ value }) => {
-        const { running } = await queue.stats();
-        if (value === 'poison') process.kill(process.pid, 'SIGKILL');
-        if (running > 1) await new Promise(() => {});
-      }, { concurrency: 2 })`);
-      await until(`stall ${stalls} is counted`, async () => (await queue.get('poison'))?.stalls === stalls);
+    const client = await open();
+    const queues = ['a', 'b'].map((name) => client.queue<unknown>(name, { attempts: 1 }));
+    const events = await eventsOf(queues[0]);
+    await queues[0].send('poison', { id: 'poison' });
+    const ids = await Promise.all(queues.map((queue) => queue.sendBatch(numbers(25))));
+    const peers = await Promise.all(numbers(maxStalls + 1).map(() => start({ host: false })));
+    const work = (handler: string, leaseMs = 2_000): string => `let started = 0;
+      const die = () => process.kill(process.pid, 'SIGKILL');
+      for (const name of ['a', 'b']) client.queue(name, { leaseMs: ${leaseMs} }).process(${handler}, { concurrency: 26 });`;
+    // The first two processes die with all jobs. The others work at the same time, so no job waits for a restart.
+    for (const [index, peer] of peers.slice(0, 2).entries()) {
+      void peer.run(
+        work('() => new Promise(() => ++started === 51 && die())', index === 0 ? HOUR : undefined),
+      );
+      await until('the jobs have stalled', async () => (await queues[0].get('poison'))?.stalls === index + 1);
     }
-    queue.process(() => undefined);
-    await queue.result('innocent');
-    const fields = ['state', 'attempts', 'stalls', 'errors'];
-    assert.equal(await fieldsOf(queue, 'poison', ...fields), ['failed', 0, maxStalls + 1, ['JOB_STALLED']]);
-    assert.equal(await fieldsOf(queue, 'innocent', ...fields), ['completed', 1, 2, []]);
-    await queue.close();
+    for (const peer of peers.slice(2))
+      void peer.run(
+        work(`({ id }) => id === 'poison' ? die() : new Promise((resolve) => setTimeout(resolve, 5))`),
+      );
+    const hasFailed = async (): Promise<boolean> => {
+      const [a, b] = await Promise.all(queues.map((queue) => queue.stats()));
+      // Once the other jobs are done, the remaining delays would only cost time.
+      if (a.completed + b.completed === 50) await queues[0].promote('poison').catch(ignore);
+      return (await queues[0].get('poison'))?.state === 'failed';
+    };
+    await until('the job has failed', hasFailed, 60_000);
+    for (const queue of queues) queue.process(ignore);
+    await Promise.all(queues.flatMap((queue, index) => ids[index].map((id) => queue.result(id))));
+    const fields = await fieldsOf(queues[0], 'poison', 'attempts', 'stalls', 'errors');
+    assert.equal(fields, [0, maxStalls + 1, ['JOB_STALLED']]);
+    await queues[0].close();
     assert.is(events.filter((event) => event === 'stalled poison').length, maxStalls);
   }));
 

@@ -191,7 +191,7 @@ export const queueFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a new leader adds the jobs of producers again',
-    seed: 7,
+    seed: 5,
     module: 'queue/broker/inbox',
     find: 'next.visibleAt >= visibleAt',
     replace: 'true',
@@ -209,6 +209,13 @@ export const queueFaults: readonly PlantedFault[] = [
     module: 'queue/core/state-machine',
     find: 'this.workers.restore(value, this.#nowMs)',
     replace: 'this.workers.restore(value, -Infinity)',
+  },
+  {
+    name: 'jobs that have died together twice start together again',
+    seed: 8,
+    module: 'queue/core/job-options',
+    find: 'stalls < 2',
+    replace: 'true',
   },
   {
     name: 'a stale worker stores its step',
@@ -233,7 +240,7 @@ export const queueFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a worker starts jobs whose lease has expired on the way',
-    seed: 25,
+    seed: 1,
     module: 'queue/backends/tidemark/consumer',
     find: 'this.#renewedAtMs >= leaseMs',
     replace: 'this.#renewedAtMs >= Infinity',
@@ -247,7 +254,7 @@ export const queueFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a handler that throws because its worker closes costs an attempt',
-    seed: 147,
+    seed: 63,
     module: 'queue/client/worker',
     find: 'if (run.abortReason !== undefined) {',
     replace: 'if (false) {',

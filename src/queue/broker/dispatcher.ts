@@ -237,10 +237,9 @@ export class Dispatcher {
     const { worker, batchSize } = session;
     const free = (session.slots - session.filled) * batchSize;
     const max = Math.min(free, MAX_JOBS_PER_WORKER - worker.leases.size);
-    if (max <= 0 || !queue.hasNext) return NO_CONTENT;
-    const out = new Encoder(
-      Math.min(max * ((queue.next(worker)?.bytes ?? 0) + JOB_FIELD_BYTES), MAX_QUEUE_REQUEST_BYTES),
-    );
+    const first = max > 0 ? queue.next(worker) : undefined;
+    if (first === undefined) return NO_CONTENT;
+    const out = new Encoder(Math.min(max * (first.bytes + JOB_FIELD_BYTES), MAX_QUEUE_REQUEST_BYTES));
     let taken = 0;
     while (taken < max) {
       const job = queue.next(worker);

@@ -83,6 +83,7 @@ const RANGES = {
   maxStalls: [0, MAX_JOB_ATTEMPTS],
 } as const;
 /** Jitter lengthens a backoff by up to this fraction. */
+const MAX_STALL_DELAY_MS = 600_000;
 const MAX_JITTER = 0.25;
 const MAX_CACHED_OPTIONS = 1_000;
 
@@ -214,6 +215,22 @@ export function backoffMs(options: JobOptions, failures: number, seed: number): 
   const jitter = (MAX_JITTER * (Math.imul(seed + failures, 0x9e3779b1) >>> 0)) / 2 ** 32;
   const doubledMs = options.backoffBaseMs * 2 ** Math.min(failures - 1, 50);
   return Math.min(Math.round(doubledMs * (1 + jitter)), options.backoffMaxMs);
+}
+
+/**
+ * Returns a random delay from a job's second stall on, so that jobs which have died together start apart. Its range
+ * doubles with each stall, because supervisors wait longer and longer to restart a process.
+ */
+export function stallDelayMs(stalls: number, leaseMs: number, seed: readonly unknown[]): number {
+  if (stalls < 2) return 0;
+  const fraction = (1 + Number.parseInt(digest(seed).slice(0, 8), 16)) / 2 ** 32;
+  return Math.ceil(fraction * Math.min(leaseMs * 2 ** (stalls - 2), MAX_STALL_DELAY_MS));
+}
+
+/** Returns a hash of 128 bits. */
+export function digest(fields: readonly unknown[]): string {
+  const { createHash } = process.getBuiltinModule('node:crypto');
+  return createHash('sha256').update(JSON.stringify(fields)).digest('hex').slice(0, 32);
 }
 
 export function requireDelay(delayMs: unknown): number {

@@ -3,13 +3,6 @@ import { LargeMap } from './large-map.ts';
 import type { Limits, QueueSettings } from './settings.ts';
 import { SortedSet } from './sorted-set.ts';
 
-/** After this many stalls a job runs alone, so that it takes no other jobs down with its process. */
-const STALLS_TO_RUN_ALONE = 2;
-
-export function mustRunAlone(job: IndexedJob): boolean {
-  return (job.history?.stalls ?? 0) >= STALLS_TO_RUN_ALONE;
-}
-
 /** The start of a job, which counts against a rate limit for a while. */
 export interface Start {
   readonly sequence: number;
@@ -47,9 +40,9 @@ class Lane implements Usage {
   starts = 0;
   /** Rises whenever the lane is served, which sends it to the back if keys take turns. */
   turn: number;
-  /** The set that contains this lane, if its first job may start. */
-  readyIn: SortedSet<Lane> | undefined = undefined;
-  /** The lane's order in that set. */
+  /** Whether it is among the lanes whose first job may start. */
+  isReady = false;
+  /** The lane's order among those. */
   priority = 0;
   rank = 0;
 
@@ -76,10 +69,7 @@ export class Scheduler {
   readonly #lanes = new LargeMap<Lane>();
   /** The lane of most jobs. It is kept out of `#ready`, so that those jobs need not update that set. */
   readonly #common = new Lane(undefined, byPriority, 0);
-  /** Jobs that must run alone have their own lane, because other jobs need not wait for them. */
-  readonly #alone = new Lane(undefined, byPriority, -1);
   readonly #ready = new SortedSet(byRank);
-  readonly #readyAlone = new SortedSet(byRank);
   readonly starts = new SortedSet<Start>(
     (one, other) => one.untilMs - other.untilMs || one.sequence - other.sequence,
   );
@@ -91,18 +81,12 @@ export class Scheduler {
     this.#takesTurns = limit.perKey !== null;
   }
 
-  /** The next job among those that may run together with others. */
   get next(): IndexedJob | undefined {
     if (!allows(this.#limit, this.#total)) return undefined;
     const lane = this.#ready.first;
     const common = this.#common;
     return (lane === undefined || (common.jobs.size > 0 && byRank(common, lane) < 0) ? common : lane).jobs
       .first;
-  }
-
-  /** The next job among those that must run alone. */
-  get nextAlone(): IndexedJob | undefined {
-    return allows(this.#limit, this.#total) ? this.#readyAlone.first?.jobs.first : undefined;
   }
 
   /** Whether the job keeps its place until it has finished, so that later jobs of its key wait for it. */
@@ -162,7 +146,7 @@ export class Scheduler {
   #laneOf(job: IndexedJob): Lane | undefined {
     const { state } = job;
     if (state !== 'waiting' && (isFinished(state) || !this.keepsPlace(job))) return undefined;
-    return this.#laneOfKey(job.key) ?? (mustRunAlone(job) ? this.#alone : this.#common);
+    return this.#laneOfKey(job.key) ?? this.#common;
   }
 
   #laneOfKey(key: string | undefined): Lane | undefined {
@@ -175,10 +159,10 @@ export class Scheduler {
     return lane;
   }
 
-  /** Puts a lane that has changed into the right set, and drops it if it is unused. */
+  /** Decides whether a lane that has changed is ready, and drops it if it is unused. */
   #update(lane: Lane): void {
-    lane.readyIn?.delete(lane);
-    lane.readyIn = undefined;
+    if (lane.isReady) this.#ready.delete(lane);
+    lane.isReady = false;
     const { key } = lane;
     const job = lane.jobs.first;
     if (job === undefined && key !== undefined && lane.running + lane.starts === 0) this.#lanes.delete(key);
@@ -188,8 +172,8 @@ export class Scheduler {
     lane.priority = job.options.priority;
     lane.rank = this.#takesTurns ? lane.turn : job.sequence;
     if (lane === this.#common) return;
-    lane.readyIn = mustRunAlone(job) ? this.#readyAlone : this.#ready;
-    lane.readyIn.add(lane);
+    lane.isReady = true;
+    this.#ready.add(lane);
   }
 }
 

@@ -6,7 +6,8 @@
 //       |             | '-- a stall, ---'||'-------------------------> failed
 //       |             |     a shutdown   ||
 //       |             '---- suspended <--'|     cancel, expiry ------> cancelled
-//       '-- an attempt fails, postpone ---'
+//       '-- an attempt fails, postpone, --'
+//           a repeated stall
 
 import { argumentError, type ErrorCode, type TidemarkError } from '../../engine/common/errors.ts';
 import { MAX_JOB_DELAY_MS, MAX_JOB_ERRORS, MAX_JOB_SIGNALS, MAX_JOB_STEPS } from '../limits.ts';
@@ -39,7 +40,7 @@ import {
   matches,
   type SequenceRange,
 } from './job-index.ts';
-import { backoffMs, jobOptions, type NewJob, parseJobOptions } from './job-options.ts';
+import { backoffMs, jobOptions, type NewJob, parseJobOptions, stallDelayMs } from './job-options.ts';
 import {
   type ErrorData,
   expiredError,
@@ -112,7 +113,7 @@ export class QueueStateMachine {
       countRunning: (key, change) => this.#scheduler.countRunning(key, change),
       startRun: (job, lease) => this.#startRun(job, lease),
       endRun: (job, outcome) => this.#endRun(job, outcome),
-      stall: (job) => this.#stall(job),
+      stall: (job, leaseMs) => this.#stall(job, leaseMs),
     });
     this.schedules = new Schedules(journal, warn);
     this.children = new Children(journal, this);
@@ -430,6 +431,7 @@ export class QueueStateMachine {
       this.#journal.add(job, body);
     }
     if (delayMs === undefined) return;
+    if (job.history !== undefined) job.history.lease = undefined;
     this.#enqueue(job, delayMs);
     this.#journal.update(job);
   }
@@ -477,19 +479,10 @@ export class QueueStateMachine {
 
   // Runs. Workers keeps the leases, and calls these methods when a lease changes its job.
 
-  get #mayStart(): boolean {
-    return !this.#isPaused && this.#isSchedulerCurrent;
-  }
-
-  /** Whether some worker could get a job now. */
-  get hasNext(): boolean {
-    return this.#mayStart && (this.#scheduler.next ?? this.#scheduler.nextAlone) !== undefined;
-  }
-
   /** Returns the job that this worker may start now. */
   next(worker: Worker): IndexedJob | undefined {
-    if (!this.#mayStart || !worker.isActive) return undefined;
-    const job = this.workers.choose(worker, this.#scheduler.next, this.#scheduler.nextAlone);
+    if (this.#isPaused || !this.#isSchedulerCurrent || !worker.isActive) return undefined;
+    const job = this.#scheduler.next;
     // A job may have expired although `advance` has not reached its timer yet.
     return job !== undefined && deadlineOf(job) > this.#nowMs ? job : undefined;
   }
@@ -571,22 +564,20 @@ export class QueueStateMachine {
     this.#scheduler.addStart({ ...start, untilMs: Math.min(start.untilMs, this.#after(perMs)) });
   }
 
-  #stall(job: IndexedJob): void {
+  #stall(job: IndexedJob, leaseMs: number): void {
     const stalls = ++job.track().stalls;
-    if (stalls <= job.options.maxStalls) {
-      this.#putBack(job, 'stalled');
-      return;
-    }
-    this.#finish(job, 'failed', ...this.#errorPart(job, stalledError(stalls)));
+    if (stalls > job.options.maxStalls)
+      this.#finish(job, 'failed', ...this.#errorPart(job, stalledError(stalls)));
+    else this.#putBack(job, 'stalled', stallDelayMs(stalls, leaseMs, [this.name, job.id, this.#wallMs]));
   }
 
   // Changes of state
 
-  /** Makes a running job wait again, at its old position. */
-  #putBack(job: IndexedJob, event?: EventType): void {
+  /** Makes a running job wait again. Without a delay, it keeps its old position. */
+  #putBack(job: IndexedJob, event?: EventType, delayMs = 0): void {
     this.#unlink(job);
-    job.state = 'waiting';
-    job.timeMs = this.#nowMs;
+    job.state = delayMs > 0 ? 'delayed' : 'waiting';
+    job.timeMs = this.#after(delayMs);
     this.#link(job);
     this.#journal.update(job, event);
   }
@@ -600,7 +591,7 @@ export class QueueStateMachine {
     job.state = state;
     job.timeMs = timeMs;
     if (!keepsPlace) job.sequence = ++this.#sequence;
-    if (job.history !== undefined) job.history.lease = undefined;
+    if (job.history !== undefined && isFinished(state)) job.history.lease = undefined;
     this.#link(job);
   }
 

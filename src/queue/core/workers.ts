@@ -1,14 +1,12 @@
 import type { GrantedLease, IndexedJob, Journal, LeaseLoss } from './job.ts';
 import type { Outcome } from './outcomes.ts';
-import { mustRunAlone } from './scheduler.ts';
 import type { Task } from './task.ts';
 
 export interface WorkerIdentity {
   readonly id: string;
-  /** `name` and `concurrency` are only shown to users. */
+  /** `name`, `concurrency` and `process` are only shown to users. */
   readonly name?: string | undefined;
   readonly concurrency: number;
-  /** Workers of one process die together. */
   readonly process: string;
   /** The name under which the broker reports that the worker's thread or process has ended. */
   readonly client: string;
@@ -46,16 +44,14 @@ interface JobRuns {
   countRunning(key: string | undefined, change: 1 | -1): void;
   startRun(job: IndexedJob, lease: GrantedLease): void;
   endRun(job: IndexedJob, outcome: Outcome): void;
-  stall(job: IndexedJob): void;
+  stall(job: IndexedJob, leaseMs: number): void;
 }
 
-/** The workers of a queue and their leases. It also decides which worker may get a job that must run alone. */
+/** The workers of a queue and their leases. */
 export class Workers {
   readonly #journal: Journal;
   readonly #jobs: JobRuns;
   readonly #byId = new Map<string, Worker>();
-  /** Maps the leases of jobs that run alone to their processes. */
-  readonly #alone = new Map<GrantedLease, string>();
   /** No lease expires before this time. It may be too early, because renewals do not update it. */
   #expiryMs = Number.POSITIVE_INFINITY;
 
@@ -144,7 +140,7 @@ export class Workers {
     const losses = new Map<number, LeaseLoss>();
     for (const [number, id] of held) {
       const job = this.#jobs.get(id);
-      const expired = job?.state === 'waiting' ? job.history?.lease : undefined;
+      const expired = job?.state === 'running' ? undefined : job?.history?.lease;
       const lease = worker.leases.get(number);
       if (lease !== undefined) {
         if (lease.job === undefined) losses.set(number, lease.hasOutcome ? 'settled' : 'cancelled');
@@ -178,7 +174,7 @@ export class Workers {
     this.#delete(worker);
     for (const lease of [...worker.leases.values()]) {
       this.#endLease(worker, lease);
-      if (lease.job !== undefined) this.#jobs.stall(lease.job);
+      if (lease.job !== undefined) this.#jobs.stall(lease.job, worker.identity.leaseMs);
       yield;
     }
   }
@@ -190,7 +186,7 @@ export class Workers {
 
   // Leases
 
-  /** Leases a waiting job to a worker. */
+  /** Leases a job to a worker. */
   grant(worker: Worker, number: number, job: IndexedJob): void {
     const lease = { worker: worker.identity.id, number, key: job.key, job };
     this.addLease(worker, lease);
@@ -201,7 +197,6 @@ export class Workers {
   addLease(worker: Worker, lease: GrantedLease): void {
     worker.leases.set(lease.number, lease);
     worker.nextLease = Math.max(worker.nextLease, lease.number + 1);
-    if (lease.job !== undefined && mustRunAlone(lease.job)) this.#alone.set(lease, worker.identity.process);
     this.#jobs.countRunning(lease.key, 1);
   }
 
@@ -239,40 +234,7 @@ export class Workers {
 
   #endLease(worker: Worker, lease: GrantedLease): void {
     worker.leases.delete(lease.number);
-    if (this.#alone.size > 0) this.#alone.delete(lease);
     this.#jobs.countRunning(lease.key, -1);
     if (lease.job === undefined) this.#journal.put(`lease ${lease.worker} ${lease.number}`, undefined);
   }
-
-  /**
-   * Chooses a worker's next job. A job that must run alone starts only in an idle process, which gets nothing else
-   * meanwhile. While such a job waits, the least busy process gets no other jobs, so that it becomes idle.
-   */
-  choose(
-    worker: Worker,
-    next: IndexedJob | undefined,
-    nextAlone: IndexedJob | undefined,
-  ): IndexedJob | undefined {
-    const { process } = worker.identity;
-    // A handler that has outlived its timeout may never settle, so only leases with a job count here.
-    if (this.#alone.size > 0)
-      for (const [{ job }, owner] of this.#alone)
-        if (job !== undefined && owner === process) return undefined;
-    if (nextAlone === undefined) return next;
-    const busy = new Map<string, number>();
-    for (const { identity, leases } of this.#byId.values()) {
-      const jobs = hasJob(leases) ? leases.size : 0;
-      busy.set(identity.process, (busy.get(identity.process) ?? 0) + jobs);
-    }
-    const jobsIn = ({ identity }: Worker): number => busy.get(identity.process) ?? 0;
-    if (jobsIn(worker) === 0) return nextAlone;
-    const active = [...this.#byId.values()].filter(({ isActive }) => isActive);
-    const leastBusy = active.reduce((one, other) => (jobsIn(other) < jobsIn(one) ? other : one), active[0]);
-    return leastBusy?.identity.process === process ? undefined : next;
-  }
-}
-
-function hasJob(leases: ReadonlyMap<number, GrantedLease>): boolean {
-  for (const { job } of leases.values()) if (job !== undefined) return true;
-  return false;
 }

@@ -136,28 +136,6 @@ const CHECKS: Record<string, (timeline: Timeline, expect: Expect) => void> = {
         expect(before.length <= 1, () => `${send.id} has waited for ${showRuns(before)}`);
   },
 
-  '4 a job runs alone after two stalls'(timeline, expect) {
-    const changed = new Set(
-      [...timeline.callsOf('retry'), ...timeline.callsOf('cancel')].map(({ id }) => id),
-    );
-    const stalls = groupBy(
-      timeline.events.filter(({ type }) => type === 'stalled'),
-      ({ id }) => id,
-    );
-    // A handler does not count once its job has timed out or was cancelled.
-    const runs = timeline.runs.filter(
-      (run) => run.id === run.token && !changed.has(run.id) && !run.abort && timeline.hasLease(run),
-    );
-    for (const run of runs) {
-      if ((stalls.get(run.id)?.[1]?.atMs ?? NEVER) > run.fromMs) continue;
-      const others = runs.filter(
-        (other) =>
-          other !== run && other.process === run.process && other.queue === run.queue && overlap(other, run),
-      );
-      expect(others.length === 0, () => showRuns([run, ...others]));
-    }
-  },
-
   '5 concurrency holds'(timeline, expect) {
     for (const runs of groupBy(timeline.runs, ({ process, queue }) => `${process} ${queue}`).values())
       expectAtMost(CONCURRENCY, runs, expect);

@@ -39,12 +39,6 @@ export const plantedFaults: readonly PlantedFault[] = [
     replace: '() => true',
   },
   {
-    name: '4 a job never runs alone',
-    module: 'queue/core/scheduler',
-    find: 'STALLS_TO_RUN_ALONE = 2',
-    replace: 'STALLS_TO_RUN_ALONE = 9',
-  },
-  {
     name: '5 a timeout frees the key',
     module: 'queue/backends/tidemark/consumer',
     find: 'lease.isRunning && pending.onStored === undefined',

@@ -1,7 +1,11 @@
-// Which job starts next: order, turns, limits, and jobs that run alone.
+// Which job starts next: order, turns, limits, and jobs that have stalled.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { stallDelayMs } from '../../../src/queue/core/job-options.ts';
 import { FAILED, TestQueue } from './test-queue.ts';
+
+/** The longest delay after a stall. */
+const MAX_DELAY_MS = 600_000;
 
 test('jobs start by priority, and then in the order in which they became due', () => {
   const queue = new TestQueue();
@@ -105,34 +109,54 @@ test('the rate limit of a key outlasts its jobs and a change of other settings, 
   assert.is(queue.take(), 'a2');
 });
 
-/** Returns a queue whose job 'crash' has stalled twice. */
-function withSuspect(): TestQueue {
-  const queue = new TestQueue();
-  queue.send('crash');
-  for (const name of ['x', 'y']) {
-    queue.take(1, name);
-    queue.stall(name);
+/** Returns a queue whose jobs have stalled together. Their delays end before each stall. */
+function stalled(stalls: number, ids: string, settings = {}, options = {}): TestQueue {
+  const queue = new TestQueue(settings);
+  queue.send(ids, options);
+  for (let left = stalls; left > 0; left--) {
+    queue.pass(MAX_DELAY_MS + 1);
+    queue.take();
+    queue.stall();
   }
   return queue;
 }
 
-test('after its second stall a job runs alone in its process', () => {
-  const queue = withSuspect();
-  queue.send('a b');
-  assert.equal([queue.take(9, 'p1'), queue.take(9, 'p2'), queue.take(1, 'q1')], ['crash', '', 'a']);
-  queue.settle('crash');
-  assert.is(queue.take(9, 'p2'), 'b');
+test('from their second stall on, jobs that died together are spread over up to ten minutes', () => {
+  const ids = Array.from({ length: 100 }, (_, index) => index).join(' ');
+  assert.is(stalled(1, ids).take(), ids);
+  const queue = stalled(2, ids);
+  assert.is(queue.jobs.count('delayed'), 100);
+  for (let tenth = 0; tenth < 10; tenth++) {
+    const before = queue.jobs.count('waiting');
+    queue.pass(MAX_DELAY_MS / 10 + 1);
+    const due = queue.jobs.count('waiting') - before;
+    assert.ok(due > 0 && due < 25, `${due} jobs are due in one minute`);
+  }
+  assert.is(queue.jobs.count('delayed'), 0);
 });
 
-test('the least busy process is drained for a job that must run alone, and the others go on', () => {
-  const queue = withSuspect();
-  queue.jobs.change('reschedule', 'crash', { delayMs: 10 });
-  queue.send('a b c d e');
-  assert.equal([queue.take(2, 'p'), queue.take(1, 'q')], ['a b', 'c']);
-  queue.pass(11);
-  assert.equal([queue.take(1, 'q'), queue.take(1, 'p')], ['', 'd']);
-  queue.settle('c');
-  assert.is(queue.take(9, 'q'), 'crash');
+test('the range of the delay starts at leaseMs, and doubles with each stall', () => {
+  const longest = (stalls: number): number =>
+    Math.max(...Array.from({ length: 100 }, (_, seed) => stallDelayMs(stalls, 1_000, [seed])));
+  assert.equal(
+    [1, 2, 3, 4].map((stalls) => Math.ceil(longest(stalls) / 1_000)),
+    [0, 1, 2, 4],
+  );
+});
+
+test('a job that a stall has delayed keeps its place in its key', () => {
+  const queue = stalled(2, 'first second', { orderBy: 'key' }, { key: 'k' });
+  assert.equal([queue.state('first'), queue.take()], ['delayed', '']);
+  queue.pass(MAX_DELAY_MS + 1);
+  assert.is(queue.take(), 'first');
+});
+
+test('a worker that comes back takes up its job, during the delay of a stall and after it', () => {
+  for (const silentMs of [0, MAX_DELAY_MS + 1]) {
+    const queue = stalled(2, 'a');
+    queue.pass(silentMs);
+    assert.equal([queue.join('w', ['a']), queue.state('a')], [{}, 'running']);
+  }
 });
 
 for (const maxStalls of [undefined, 0, 7])
@@ -142,6 +166,7 @@ for (const maxStalls of [undefined, 0, 7])
     for (let stalls = 0; stalls <= (maxStalls ?? 4); stalls++) {
       assert.is(queue.take(), 'crash');
       queue.stall();
+      queue.pass(MAX_DELAY_MS + 1);
     }
     assert.equal(
       [queue.state('crash'), queue.errors('crash').map(({ code }) => code)],

@@ -219,17 +219,4 @@ test('finished jobs are removed by count and by age, the earliest outcome first'
   assert.equal(queue.ids(), ['failed']);
 });
 
-test('a job that runs alone does not block its process after its timeout', () => {
-  const queue = new TestQueue();
-  queue.send('a', { attempts: 1 });
-  for (const _ of ['first', 'second']) {
-    queue.take();
-    queue.stall();
-  }
-  queue.send('b');
-  assert.is(queue.take(), 'a');
-  queue.settle('a', FAILED, true);
-  assert.is(queue.take(), 'b');
-});
-
 test.run();

@@ -104,12 +104,12 @@ export class TestQueue {
       this.jobs.send(newJob({ id, ...options }, DEFAULT_JOB_OPTIONS, String), body);
   }
 
-  /** Lets a worker join with the leases of these jobs. The first letter of its name stands for its process. */
+  /** Lets a worker join with the leases of these jobs. */
   join(name: string, held: readonly string[] = []) {
     const identity = {
       id: name,
       concurrency: 1,
-      process: name[0],
+      process: name,
       client: name,
       leaseMs: LEASE_MS,
       epoch: 0,

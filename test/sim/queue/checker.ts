@@ -14,10 +14,9 @@ import type { Scheduler } from '../scheduler.ts';
 
 /** The leader rounds its clock to milliseconds. */
 const ROUNDING_MS = 1;
-const STALLS_TO_RUN_ALONE = 2;
 const NEXT_STATES: Readonly<Record<string, readonly StoredState[]>> = {
   waiting: ['running', 'delayed', 'cancelled'],
-  delayed: ['waiting', 'cancelled'],
+  delayed: ['waiting', 'running', 'cancelled'],
   suspended: ['waiting', 'cancelled'],
   running: ['waiting', 'delayed', 'suspended', 'completed', 'failed', 'cancelled'],
   completed: ['waiting'],
@@ -336,6 +335,8 @@ export class QueueChecker {
     if (stalls > job.fields.stalls) {
       this.counts.stalls++;
       this.#require((state === 'failed') === stalls > job.options.maxStalls, 'maxStalls holds', job.token);
+      const isDelayed = state === 'failed' || (state === 'delayed') === stalls >= 2;
+      this.#require(isDelayed, 'A job is delayed from its second stall on', job.token);
       this.#require(this.#isSilent(lease.worker), 'Only the jobs of a silent worker stall', job.token);
     }
     if (!lease.isDetached) this.#endLease(job.lease);
@@ -360,7 +361,8 @@ export class QueueChecker {
     if (lease === job.lease && fields.stalls > 0) this.counts.adoptions++;
     else {
       this.#require(!this.#handlers.has(lease), 'A stale handler does not get its job back', job.token);
-      this.#checkLimits(job, worker);
+      this.#require(job.fields.state === 'waiting', 'Only a waiting job gets a new lease', job.token);
+      this.#checkLimits(job);
       this.#checkOrder(job);
     }
     this.#require(!this.#leases.has(lease), 'A lease has one job', lease);
@@ -368,7 +370,7 @@ export class QueueChecker {
     job.lease = lease;
   }
 
-  #checkLimits(job: Logged, worker: string): void {
+  #checkLimits(job: Logged): void {
     const { key, token } = job;
     const { orderBy, limit } = this.#settings;
     const leases = [...this.#leases.values()];
@@ -384,14 +386,6 @@ export class QueueChecker {
     const isWithinRates = allows(limit.rate) && (key === undefined || allows(limit.perKey?.rate, key));
     this.#require(isWithinRates, 'Rate limits hold', token);
     this.#starts.push({ key, atMs: this.#atMs });
-    const processOf = (id: string) => this.workers.get(id)?.process;
-    const isShared = leases.some(
-      (other) =>
-        processOf(other.worker) === processOf(worker) &&
-        !other.isDetached &&
-        [job, other.job].some(runsAlone),
-    );
-    this.#require(!isShared, 'A job runs alone after its second stall', token);
   }
 
   #checkOrder(job: Logged): void {
@@ -411,7 +405,6 @@ export class QueueChecker {
         state === 'waiting' ||
         (isOrdered && (state === 'delayed' || state === 'suspended') && sinceStartMs !== -1);
       if (!isInLine || (hasKeyRules && other.key !== key)) continue;
-      if (!isOrdered && (runsAlone(job) || runsAlone(other))) continue;
       const lead = (isOrdered ? 0 : other.options.priority - options.priority) || fields.sequence - sequence;
       if (lead > 0) this.violate('Jobs start in their order', `${token} has overtaken ${other.token}`);
     }
@@ -424,8 +417,4 @@ export class QueueChecker {
 
 function tokenIn(body: Buffer | undefined): string {
   return tokenOf(readBody(new Decoder(body as Buffer)).value);
-}
-
-function runsAlone({ fields }: Logged): boolean {
-  return fields.stalls >= STALLS_TO_RUN_ALONE;
 }

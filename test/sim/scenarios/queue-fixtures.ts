@@ -6,7 +6,7 @@ import { openerOf, SILENT } from '../../queue/api-fixtures.ts';
 import { onTime } from '../../queue/time.ts';
 import { type Simulation, simulate, until } from './fixtures.ts';
 
-interface Queues {
+export interface Queues {
   readonly cluster: Cluster;
   readonly simulation: Simulation;
   readonly open: ReturnType<typeof openerOf>['open'];

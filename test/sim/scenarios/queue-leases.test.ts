@@ -1,9 +1,11 @@
 // Leases while workers and leaders stand still.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { fieldsOf, HeldJobs, named, quiesce, untilState } from '../../queue/api-fixtures.ts';
+import { pause } from '../../../src/engine/platform/timers.ts';
+import type { Job, Queue } from '../../../src/index.ts';
+import { fieldsOf, HeldJobs, HOUR, named, numbers, quiesce, untilState } from '../../queue/api-fixtures.ts';
 import { sleep, takes, until } from './fixtures.ts';
-import { connectThread, withQueues } from './queue-fixtures.ts';
+import { connectThread, type Queues, withQueues } from './queue-fixtures.ts';
 
 const LEASE_MS = 3_000;
 
@@ -110,5 +112,82 @@ for (const outcome of ['stale', new Error('stale')])
       await worker.close();
       assert.equal(events, ['stalled a']);
     }));
+
+type Connect = () => ReturnType<typeof connectThread>;
+
+/** Runs a scenario whose threads may stand still until it ends. */
+function withThreads(scenario: (open: Queues['open'], connect: Connect) => Promise<void>): Promise<void> {
+  return withQueues({}, async ({ cluster, open, simulation }) => {
+    const peers: Awaited<ReturnType<Connect>>[] = [];
+    try {
+      await scenario(open, async () => peers[peers.push(await connectThread(simulation, cluster)) - 1]);
+    } finally {
+      const closed = peers.map((peer) => peer.close({ timeoutMs: 0 }));
+      for (const { strand } of peers) strand.resume();
+      await Promise.all(closed);
+    }
+  });
+}
+
+/** Lets two threads, one after the other, take all jobs of a queue and go silent. Resolves once those jobs are due. */
+async function stallTwice(connect: Connect, queue: Queue<string>, jobs: number): Promise<void> {
+  for (const _ of ['first', 'second']) {
+    const peer = await connect();
+    const held = new HeldJobs();
+    peer.queue<string>(queue.name, { leaseMs: LEASE_MS }).process(held.handler, { concurrency: jobs });
+    await held.started(jobs);
+    peer.strand.stall(HOUR);
+    await until('the jobs wait again', async () => (await queue.stats()).waiting === jobs);
+  }
+}
+
+test('a job that has stalled twice can await another job of its queue', () =>
+  withThreads(async (open, connect) => {
+    const queue = open({ timeoutMs: 60_000, attempts: 1 });
+    const id = await queue.send('outer');
+    await stallTwice(connect, queue, 1);
+    queue.process(
+      async ({ value }) => (value === 'outer' ? queue.result(await queue.send('inner')) : value),
+      {
+        concurrency: 50,
+      },
+    );
+    assert.is(await takes(0, 100, queue.result(id)), 'inner');
+  }));
+
+test('jobs that have stalled twice run side by side, and after a more urgent job', () =>
+  withThreads(async (open, connect) => {
+    const queue = open();
+    await queue.sendBatch(numbers(20).map(() => ({ value: 'stalled', priority: -10 })));
+    await stallTwice(connect, queue, 20);
+    await queue.send('urgent', { priority: 1_000 });
+    const held = new HeldJobs();
+    queue.process(held.handler, { concurrency: 5 });
+    await quiesce(queue);
+    assert.equal(held.values, ['urgent', ...Array(4).fill('stalled')]);
+  }));
+
+test('a job that keeps stopping its thread fails, and a short job of another queue completes', () =>
+  withThreads(async (open, connect) => {
+    const [poisoned, other] = [open(), open()];
+    const ids = [await poisoned.send('poison'), await other.send('innocent')];
+    const startThread = async (): Promise<void> => {
+      const peer = await connect();
+      const handler = async ({ value }: Job<string>): Promise<void> => {
+        await pause(peer.strand.clock, 10);
+        if (value === 'innocent') return pause(peer.strand.clock, 10);
+        peer.strand.stall(HOUR);
+        void startThread();
+        await new Promise(() => undefined);
+      };
+      for (const { name } of [poisoned, other])
+        peer.queue<string>(name, { leaseMs: LEASE_MS }).process(handler);
+    };
+    await startThread();
+    await Promise.allSettled([poisoned.result(ids[0]), other.result(ids[1])]);
+    assert.equal(await fieldsOf(poisoned, ids[0], 'state', 'errors'), ['failed', ['JOB_STALLED']]);
+    const [state, stalls] = await fieldsOf(other, ids[1], 'state', 'stalls');
+    assert.equal([state, (stalls as number) >= 2], ['completed', true]);
+  }));
 
 test.run();
