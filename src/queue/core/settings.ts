@@ -109,15 +109,14 @@ export function mergeSettings(
   const changes: SettingChange[] = [];
   const merge = (rule: Rules | Check, name: string, initial: unknown, old: unknown, given: unknown) => {
     if (given === undefined) return old;
-    if (typeof rule === 'function') {
-      const after = rule(name, given);
+    if (typeof rule === 'function' || (given === null && initial === null)) {
+      const after = typeof rule === 'function' ? rule(name, given) : null;
       const isOverridden = [initial, after].every((value) => JSON.stringify(value) !== JSON.stringify(old));
       const [group, state] = name.split('.');
       const keepsLess = group === 'keep' && boundOf(after) < boundOf(old) && hasJobs(state as FinishedState);
       if (isOverridden || keepsLess) changes.push({ name, before: old, after });
       return after;
     }
-    if (given === null && initial === null) return null;
     if (given !== null) requireOptions(name || 'settings', given, Object.keys(rule), { age: 'Use ageMs.' });
     const merged = Object.entries(rule).map(([field, inner]): [string, unknown] => {
       const values = [initial, old, given].map((each) => (each === null ? null : (each as Values)[field]));

@@ -43,6 +43,16 @@ test('only a setting that had been given another value counts as changed', () =>
   assert.equal(changes, [{ name: 'limit.running', before: 3, after: 4 }]);
 });
 
+test('null counts as a change of each limit that it removes', () => {
+  const perKey = { running: 1, rate: null };
+  const changesOf = (before: SettingsInput) => mergeSettings(merged(before), { limit: null }).changes;
+  assert.equal(changesOf({ limit: { running: 3, perKey } }), [
+    { name: 'limit.running', before: 3, after: null },
+    { name: 'limit.perKey', before: perKey, after: null },
+  ]);
+  assert.equal(changesOf({}), []);
+});
+
 test('a default of keep counts as changed if it is lowered for a state that has jobs', () => {
   const keep = { completed: { count: 20_000, ageMs: 9 }, failed: { count: 0 }, cancelled: { count: 0 } };
   const { changes } = mergeSettings(DEFAULT_SETTINGS, { keep }, (state) => state !== 'cancelled');

@@ -1,5 +1,5 @@
 import * as assert from 'uvu/assert';
-import type { JobInput, Queue } from '../../../src/index.ts';
+import type { JobInput, Queue, QueueOptions } from '../../../src/index.ts';
 import {
   countsOf,
   HeldJobs,
@@ -12,7 +12,7 @@ import {
   untilState,
 } from '../api-fixtures.ts';
 import { assertDelay, until } from '../time.ts';
-import { everywhere, type Features, refused } from './trial.ts';
+import { everywhere, type Features, refused, type Trial } from './trial.ts';
 
 /** Parses jobs such as 'a1' or 'b2+5': the letter is the key, unless it is '_', and the priority follows. */
 function parse(jobs: string): JobInput<string>[] {
@@ -38,6 +38,13 @@ const TURNS = [
   ['jobs without a key share one turn', '_1 _2 a1 a2', '_1 a1 _2 a2'],
   ['an urgent job overtakes those of its key', 'a1 a2 a3+1', 'a3 a1 a2'],
 ];
+
+async function assertWarnsOfRemoval(open: Trial['open'], limit: QueueOptions['limit']): Promise<void> {
+  const { name } = await open({ limit });
+  const [removing, later] = [await open({ limit: null }, name), await open({ limit: null }, name)];
+  await until('it has warned', () => removing.warnings.length > 0);
+  assert.equal([removing.warnings, later.warnings], [['INVALID_CONFIG'], []]);
+}
 
 export const limits: Features = {
   '`pause()`, `configure()`, `limit.running`': {
@@ -75,6 +82,11 @@ export const limits: Features = {
       const last = await open({ keep: { failed: { count: 0 } } }, first.name);
       await until('it has warned', () => last.warnings.length > 0);
       assert.equal([harmless.warnings, last.warnings], [[], ['INVALID_CONFIG']]);
+    },
+
+    async 'opening a queue with limit: null gets a warning if that removes a limit'({ open }) {
+      for (const limit of [{ running: 1 }, { rate: { jobs: 1, perMs: HOUR } }])
+        await assertWarnsOfRemoval(open, limit);
     },
 
     async 'of two that disagree about a setting, the last to open the queue wins, and gets a warning'({
@@ -269,6 +281,9 @@ export const limits: Features = {
   }),
 
   '`limit.perKey`': refused(/limit.perKey/, {
+    'opening a queue with limit: null gets a warning if that removes the limits of keys': ({ open }) =>
+      assertWarnsOfRemoval(open, { perKey: { running: 1 } }),
+
     async 'with perKey, keys take turns, also within one fetch'({ open }) {
       for (const [rule, jobs, expected] of TURNS)
         for (const concurrency of [1, 3])
