@@ -396,9 +396,7 @@ export class PartitionQueue {
 
   *#advance(jobs: QueueStateMachine, nowMs: number): Task {
     // Workers could not renew their leases while this broker was stalled, busy with a long task, or could not write.
-    if (nowMs - this.#dueMs > STALL_MS)
-      for (const worker of jobs.workers.values())
-        if (worker.untilMs >= this.#dueMs) worker.untilMs = nowMs + worker.identity.leaseMs;
+    if (nowMs - this.#dueMs > STALL_MS) jobs.workers.excuse(this.#dueMs, nowMs);
     yield* jobs.advance();
     if (this.#log.hasUnscanned) yield* this.#log.scan(false, this.#inbox.add);
     if (!this.#inbox.isEmpty) yield* this.#inbox.drain(jobs);
@@ -458,7 +456,7 @@ export class PartitionQueue {
     if (this.#writeError === undefined) {
       const hasRecords = !this.#inbox.isEmpty || log.hasUnscanned;
       // The queue also runs shortly before a lease expires. So a stall of the broker that lasts until then is noticed.
-      const checkMs = jobs.workers.expiryMs - STALL_MS - 1;
+      const checkMs = jobs.workers.dueMs - STALL_MS - 1;
       const stallCheckMs = checkMs > nowMs ? checkMs : Number.POSITIVE_INFINITY;
       this.#dueMs = Math.max(nowMs, Math.min(jobs.dueMs, dispatcher.dueMs, stallCheckMs));
       dueMs = Math.min(dueMs, hasRecords ? nowMs : this.#dueMs, Math.max(log.cleanDueMs, this.#cleanAfterMs));

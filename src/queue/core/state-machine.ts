@@ -193,7 +193,7 @@ export class QueueStateMachine {
   get dueMs(): number {
     if (!this.#isSchedulerCurrent || this.#wasClockSetBack || this.children.hasOrphans) return this.#nowMs;
     const timer = this.#jobs.nextDue;
-    let dueMs = Math.min(this.workers.expiryMs, timer ? deadlineOf(timer) : Number.POSITIVE_INFINITY);
+    let dueMs = Math.min(this.workers.dueMs, timer ? deadlineOf(timer) : Number.POSITIVE_INFINITY);
     for (const state of FINISHED_STATES) dueMs = Math.min(dueMs, this.#retentionDueMs(state));
     const start = this.#scheduler.starts.first;
     if (start !== undefined && this.count('waiting') > 0) dueMs = Math.min(dueMs, start.untilMs);
@@ -208,7 +208,7 @@ export class QueueStateMachine {
 
   /** Does some of what is due. `dueMs` tells if more is left. */
   *advance(): Task {
-    for (const worker of this.workers.expired(this.#nowMs)) yield* this.workers.dismiss(worker);
+    if (this.workers.dueMs <= this.#nowMs) yield* this.workers.advance(this.#nowMs);
     if (this.#wasClockSetBack) {
       this.#wasClockSetBack = false;
       yield* this.schedules.realign(this.#wallMs);

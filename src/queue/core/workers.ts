@@ -2,6 +2,9 @@ import type { GrantedLease, IndexedJob, Journal, LeaseLoss } from './job.ts';
 import type { Outcome } from './outcomes.ts';
 import type { Task } from './task.ts';
 
+/** The first interval at which a leader stores what is left of the leases of an absent worker. It then doubles. */
+const MIN_ABSENCE_MS = 100;
+
 export interface WorkerIdentity {
   readonly id: string;
   /** `name`, `concurrency` and `process` are only shown to users. */
@@ -18,12 +21,16 @@ export interface WorkerIdentity {
 
 export interface StoredWorker extends WorkerIdentity {
   readonly losses?: Worker['losses'];
+  /** What is left of its leases, if it has been absent from a leader. */
+  readonly leftMs?: number | undefined;
 }
 
 export interface Worker {
   identity: WorkerIdentity;
   /** When all its leases expire, unless it sends a request before. */
   untilMs: number;
+  /** Since when this leader has been able to serve the worker. Undefined once the worker has joined. */
+  absentSinceMs: number | undefined;
   /** False while the worker is paused or closing. */
   isActive: boolean;
   readonly leases: Map<number, GrantedLease>;
@@ -52,8 +59,8 @@ export class Workers {
   readonly #journal: Journal;
   readonly #jobs: JobRuns;
   readonly #byId = new Map<string, Worker>();
-  /** No lease expires before this time. It may be too early, because renewals do not update it. */
-  #expiryMs = Number.POSITIVE_INFINITY;
+  /** When `advance` next has something to do. It may be too early, because renewals do not update it. */
+  #dueMs = 0;
 
   constructor(journal: Journal, jobs: JobRuns) {
     this.#journal = journal;
@@ -64,8 +71,8 @@ export class Workers {
     return this.#byId.size;
   }
 
-  get expiryMs(): number {
-    return this.#expiryMs;
+  get dueMs(): number {
+    return this.#dueMs;
   }
 
   get(id: string): Worker | undefined {
@@ -78,16 +85,20 @@ export class Workers {
 
   /** Stores the worker, with the losses that it is about to be told of. */
   setLosses(worker: Worker, losses: Worker['losses']): void {
-    const { identity } = worker;
     worker.losses = losses;
-    this.#journal.put(`worker ${identity.id}`, { ...identity, losses } satisfies StoredWorker);
+    this.#store(worker);
+  }
+
+  #store({ identity, losses }: Worker, leftMs?: number): void {
+    this.#journal.put(`worker ${identity.id}`, { ...identity, losses, leftMs } satisfies StoredWorker);
   }
 
   /** Adds a worker, or updates its identity. That changes only memory. */
-  restore({ losses = [], ...identity }: StoredWorker, nowMs: number): Worker {
+  restore({ losses = [], leftMs, ...identity }: StoredWorker, nowMs: number): Worker {
     const worker = this.#byId.get(identity.id) ?? {
       identity,
       untilMs: 0,
+      absentSinceMs: nowMs,
       isActive: false,
       leases: new Map(),
       nextLease: 0,
@@ -96,25 +107,38 @@ export class Workers {
     };
     worker.identity = identity;
     this.#byId.set(identity.id, worker);
-    this.expireAt(worker, nowMs + identity.leaseMs);
+    this.expireAt(worker, nowMs + (leftMs ?? identity.leaseMs));
     return worker;
   }
 
   expireAt(worker: Worker, untilMs: number): void {
     worker.untilMs = untilMs;
-    this.#expiryMs = Math.min(this.#expiryMs, untilMs);
+    this.#dueMs = Math.min(this.#dueMs, untilMs);
   }
 
-  /** Returns the workers that have been silent for too long. The caller must dismiss them. */
-  expired(nowMs: number): Worker[] {
-    if (nowMs < this.#expiryMs) return [];
-    const expired: Worker[] = [];
-    this.#expiryMs = Number.POSITIVE_INFINITY;
+  /** Call this if no worker could renew its leases since `sinceMs`, because the leader has not served requests. */
+  excuse(sinceMs: number, nowMs: number): void {
     for (const worker of this.#byId.values()) {
-      if (worker.untilMs <= nowMs) expired.push(worker);
-      else this.expireAt(worker, worker.untilMs);
+      if (worker.untilMs < sinceMs) continue;
+      const isAbsent = worker.absentSinceMs !== undefined;
+      worker.untilMs = nowMs + (isAbsent ? worker.untilMs - sinceMs : worker.identity.leaseMs);
+      if (isAbsent) worker.absentSinceMs = nowMs;
     }
-    return expired;
+  }
+
+  /** Dismisses the workers that have been silent for too long, and stores the silence that a next leader must count. */
+  *advance(nowMs: number): Task {
+    this.#dueMs = Number.POSITIVE_INFINITY;
+    for (const worker of this.#byId.values()) {
+      const { untilMs, absentSinceMs } = worker;
+      if (untilMs <= nowMs) yield* this.#dismiss(worker);
+      else if (absentSinceMs === undefined) this.expireAt(worker, untilMs);
+      else {
+        this.#store(worker, untilMs - nowMs);
+        this.#dueMs = Math.min(this.#dueMs, untilMs, nowMs + Math.max(MIN_ABSENCE_MS, nowMs - absentSinceMs));
+        yield;
+      }
+    }
   }
 
   /**
@@ -133,6 +157,7 @@ export class Workers {
     const earlier = new Map(worker.losses);
     worker.nextLease = Math.max(worker.nextLease, nextLease);
     worker.cancelled = [];
+    worker.absentSinceMs = undefined;
     for (const number of [...worker.leases.keys()]) {
       if (!held.has(number)) this.settle(worker, number, { type: 'released' });
       yield;
@@ -169,7 +194,7 @@ export class Workers {
   }
 
   /** Removes a worker whose leases have expired. Its jobs stall. */
-  *dismiss(worker: Worker): Task {
+  *#dismiss(worker: Worker): Task {
     // The worker is deleted first. After a failover halfway through, its ended leases would otherwise count as settled.
     this.#delete(worker);
     for (const lease of [...worker.leases.values()]) {

@@ -86,6 +86,33 @@ test('no lease expires because a new leader was suspended until just after its e
   assert.equal(queue.describe(), ['a waiting']);
 });
 
+test('the lease of a dead worker runs down although the leader keeps changing, but not between leaders', async () => {
+  const queue = new ServedQueue();
+  queue.send('a');
+  queue.ask(settleJobs, { worker: 'w', join: encodeJson({ ...JOIN, leaseMs: 5_000 }), slots: 1 });
+  let leaders = 0;
+  for (; `${queue.describe()}` === 'a running' && leaders < 20; leaders++) {
+    queue.suspend(60_000);
+    await queue.restartWithoutMinIsr(60_000);
+    await queue.pass(1_000);
+  }
+  assert.ok(leaders >= 5 && leaders <= 10, `the lease has lasted for ${leaders} leaders`);
+});
+
+test('a worker that joins a leader late has its whole lease again, also under the next one', async () => {
+  const queue = new ServedQueue();
+  const join = { ...JOIN, leaseMs: 5_000 };
+  queue.send('a');
+  queue.ask(settleJobs, { worker: 'w', join: encodeJson(join), slots: 1 });
+  queue.restart();
+  await queue.pass(4_900);
+  queue.ask(settleJobs, { worker: 'w', epoch: 1, join: encodeJson({ ...join, held: [[0, 'a']] }) });
+  await queue.pass(4_000);
+  queue.restart();
+  await queue.pass(4_900);
+  assert.equal(queue.describe(), ['a running']);
+});
+
 test('a rate limit with a shorter period takes effect within that period, also across a restart', async () => {
   const queue = new ServedQueue();
   const limitTo = (perMs: number) =>
