@@ -52,6 +52,8 @@ export const Part = {
   PARENT: 'parent',
   /** The name of the timer that resumes a suspended job. */
   NEXT_TIMER: 'next',
+  /** Marks a suspended job that an event resumes before that timer ends. */
+  RESUMING: 'resuming',
   ERROR: 'error ',
 };
 

@@ -226,7 +226,7 @@ export class QueueStateMachine {
     const job = this.#jobs.nextDue;
     if (job === undefined || deadlineOf(job) > this.#nowMs) return false;
     if (job.state === 'reserved') this.#delete(job);
-    else if (job.state === 'suspended') this.#endTimer(job);
+    else if (job.state === 'suspended') this.#wake(job, job.part(Part.RESUMING) === undefined);
     else if (job.state === 'delayed') {
       this.#move(job, 'waiting', job.timeMs);
       this.#journal.update(job);
@@ -334,7 +334,8 @@ export class QueueStateMachine {
     if (action === 'remove') this.#delete(job, 'removed');
     else if (action === 'cancel') this.#cancel(job);
     else if (action === 'retry') this.#retry(job);
-    else if (job.state === 'suspended') return job.part(Part.NEXT_TIMER) !== undefined && this.#endTimer(job);
+    else if (job.state === 'suspended')
+      return job.part(Part.NEXT_TIMER) !== undefined && this.#wake(job, true);
     else this.#reschedule(job, action === 'promote' ? { delayMs: 0 } : changes);
     return true;
   }
@@ -379,22 +380,26 @@ export class QueueStateMachine {
   resume(job: IndexedJob): void {
     if (job.state !== 'suspended') return;
     const delayMs = resumeDelayMs(job.history?.entries?.calls ?? 0);
-    const timeMs = this.#after(delayMs);
-    if (delayMs > 0 && job.timeMs <= timeMs) return;
-    this.#move(job, delayMs === 0 ? 'waiting' : 'suspended', timeMs);
-    this.#journal.update(job, undefined, Part.NEXT_TIMER, '');
+    if (delayMs === 0) this.#wake(job, false);
+    else if (this.#after(delayMs) < job.timeMs) {
+      this.#move(job, 'suspended', this.#after(delayMs));
+      this.#journal.update(job, undefined, Part.RESUMING, '1');
+    }
   }
 
-  /**
-   * Resumes a suspended job, and stores its timer as an event. So the next run does not depend on its own wall clock.
-   */
-  #endTimer(job: IndexedJob): true {
-    const content = readText(this.#journal, job.part(Part.NEXT_TIMER));
+  /** Resumes a suspended job. A timer that ends is stored as an event, so the next run does not depend on its clock. */
+  #wake(job: IndexedJob, endsTimer: boolean): true {
+    const content = endsTimer ? readText(this.#journal, job.part(Part.NEXT_TIMER)) : undefined;
     this.#move(job, 'waiting', this.#nowMs);
-    this.#journal.update(job, undefined, Part.NEXT_TIMER, '');
+    this.#setTimer(job, '');
     if (content !== undefined)
       this.#journal.update(job, undefined, StepEntry.TIMER, JSON.stringify({ time: this.#wallMs, content }));
     return true;
+  }
+
+  #setTimer(job: IndexedJob, name: string): void {
+    this.#journal.update(job, undefined, Part.NEXT_TIMER, name);
+    if (job.part(Part.RESUMING)) this.#journal.update(job, undefined, Part.RESUMING, '');
   }
 
   #cancel(job: IndexedJob): void {
@@ -522,7 +527,7 @@ export class QueueStateMachine {
     else if (outcome.type === 'suspended') {
       const { events, timer } = outcome;
       this.#move(job, 'suspended', this.#after(timer?.delayMs ?? MAX_JOB_DELAY_MS));
-      this.#journal.update(job, undefined, Part.NEXT_TIMER, timer?.name ?? '');
+      this.#setTimer(job, timer?.name ?? '');
       if ((job.history?.entries?.events ?? 0) > events) this.resume(job);
     } else if (outcome.type === 'postponed') {
       this.#enqueue(job, outcome.delayMs);

@@ -312,6 +312,20 @@ test('wherever either log loses its tail, no parent is left waiting', async () =
     }
 });
 
+test('an event of a job with many children ends no timer, and leaves it to promote(), also after a restart', async () => {
+  for (const isPromoted of [false, true]) {
+    const queue = new ServedQueue();
+    queue.send('p');
+    const calls = Array.from({ length: 40 }, (_, index) => callReport(`c${index}`));
+    queue.run(...calls, { ...SUSPENDED, timer: { name: 'nap', delayMs: HOUR } });
+    signal(queue, 'p', 'go');
+    queue.restart();
+    if (isPromoted) assert.is(queue.command({ type: 'change', action: 'promote', id: 'p' }), true);
+    await queue.pass(20);
+    assert.equal([queue.describe(), 'timer' in queue.entries('p')], [['p waiting'], isPromoted]);
+  }
+});
+
 test('a sleep keeps its length if the wall clock steps either way', async () => {
   for (const stepMs of [-HOUR, HOUR]) {
     const queue = new ServedQueue();

@@ -579,6 +579,22 @@ export const steps: Features = {
       assert.equal([await countsOf(queue), seen], [{ suspended: 1, completed: 1 }, ['finally b']]);
     },
 
+    async "promote() ends a job's backoff, and not the sleep of an earlier run"({ open }) {
+      const queue = await open({ backoff: { baseMs: HOUR } });
+      queue.process(async (job) => {
+        const nap = job.sleep('nap', MONTH);
+        await job.waitFor('go');
+        if (job.attempt === 1) throw new Error('on purpose');
+        await nap;
+      });
+      const id = await queue.send('a');
+      await untilWaitsFor(queue, id, 'go');
+      await queue.signal(id, 'go');
+      await untilState(queue, id, 'delayed');
+      await queue.promote(id);
+      await untilWaitsFor(queue, id, 'nap');
+    },
+
     async 'a sleep does not end early'({ open }) {
       const queue = await open({ attempts: 1 });
       queue.process(async (job) => {
@@ -1050,6 +1066,32 @@ export const steps: Features = {
       await parents.signal(id, 'end');
       await untilWaiting();
       assert.equal((await stepsOf(parents, id)).slice(0, 2), ['left behind abandoned', 'loser abandoned']);
+    },
+
+    async 'promote() ends a sleep shortly after one of many children has ended'({ open }) {
+      const [parents, children] = [await open(), await open()];
+      parents.process(async (job) => {
+        for (let n = 0; n < 400; n++) void job.call(`${n}`, children, 'c');
+        await job.sleep('nap', MONTH);
+        return 'awake';
+      });
+      const id = await parents.send('p');
+      // The parent resumes 100 ms after an outcome. If it is already waiting, the next child gives another chance.
+      await until('the parent is promoted', async () => {
+        await parents.resume();
+        await untilState(parents, id, 'suspended');
+        await parents.pause();
+        const [child] = await children.list({ state: 'waiting', limit: 1 });
+        if (child === undefined) return false;
+        await children.remove(child.id);
+        await until('the outcome has arrived', async () => {
+          const { steps = [] } = (await parents.get(id)) ?? {};
+          return steps.some((step) => step.child?.id === child.id && step.state === 'failed');
+        });
+        return parents.promote(id);
+      });
+      await parents.resume();
+      await untilState(parents, id, 'completed');
     },
 
     async 'a race rejects if its winner is a child that has failed'({ open }) {

@@ -333,7 +333,9 @@ export class BullMQBackend implements QueueBackend {
       if (stored.tiedTo === 'schedule') throw belongsToSchedule(action, id);
       const { state } = stored;
       try {
-        if (action === 'promote' && state === 'suspended') return await endTimer(this.#store, job);
+        // After an event, a job with many children is delayed for a moment, and still has its timer.
+        if (action === 'promote' && (await endTimer(this.#store, job))) return true;
+        if (action === 'promote' && state === 'suspended') return false;
         if (action === 'promote' || action === 'reschedule')
           await this.#reschedule(job, state, action === 'promote' ? { delayMs: 0 } : changes);
         else if (action === 'retry') {

@@ -34,7 +34,7 @@ import { cancelActive, cancellationOf, removeInactive } from './subscription.ts'
 const HELPER_OPTS = { attempts: 2 ** 31 - 1, backoff: { type: 'fixed', delay: 1_000 }, stackTraceLimit: 1 };
 const ALL_LINES = 2 ** 31 - 1;
 
-type Helped = JobRef & { readonly parent?: JobRef; readonly timer?: string };
+type Helped = JobRef & { readonly parent?: JobRef; readonly timer?: string; readonly run?: number };
 
 const helperId = (kind: 'timer' | 'watcher', { queue, jobId, sent }: JobRef): string =>
   [kind, queue, sent, jobId.replaceAll(':', '%3A')].join('/');
@@ -170,7 +170,7 @@ export async function suspend(
   resumeMs: number,
 ): Promise<boolean> {
   const ref = refOf(job);
-  const timer = next && JSON.stringify({ ...ref, timer: next.name });
+  const timer = next && JSON.stringify({ ...ref, timer: next.name, run: job.attemptsStarted });
   // The clock is rounded to milliseconds, so one more keeps a timer from ending early.
   const args = {
     token,
@@ -183,10 +183,11 @@ export async function suspend(
   return (await run(store, 'suspend', ref, args)) === 'done';
 }
 
-/** Resolves to false if the job has no timer. */
+/** Resolves to false unless the job's last run was suspended with a timer. A job with a timer has a parent. */
 export async function endTimer(store: Store, job: Bull.Job): Promise<boolean> {
+  if (!job.parentKey) return false;
   const timer = await store.queueOf(HELPER_QUEUE).getJob(helperId('timer', refOf(job)));
-  return timer !== undefined && onTimer(store, timer.data);
+  return timer?.data.run === job.attemptsStarted && onTimer(store, timer.data);
 }
 
 function onTimer(store: Store, { timer: content, ...job }: Helped): Promise<boolean> {
