@@ -298,6 +298,7 @@ function* receiveMessages(queue: QueueStateMachine, command: Commands['deliver']
     ...checkIds(call),
     series: requireInteger('series', call.series, 0),
     sequence: requireInteger('sequence', call.sequence, 0),
+    hasOutcome: call.hasOutcome === true,
     keys: call.keys
       ?.slice(0, MAX_ANCESTOR_KEYS)
       .map((key) => requireName('A key', key, 2 * MAX_JOB_NAME_BYTES)),

@@ -3,8 +3,9 @@
 //    parent's queue --- call: add this child, or cancel it ---> child's queue
 //                   <-- outcome: how the child has ended ------
 //
-// A message is stored together with the change that causes it. A call stays until its outcome has arrived, and
-// is sent again whenever either queue has a new leader. So a lost tail of either log leaves no parent waiting.
+// A message is stored together with the change that causes it. Until its outcome has arrived, a call is sent again
+// whenever either queue has a new leader. So a lost tail of either log leaves no parent waiting. The call then stays
+// stored for as long as its parent, because the child may be retried, and must be cancelled each time the parent ends.
 
 import { MAX_JOB_RESULT_BYTES, MAX_QUEUE_REQUEST_BYTES } from '../limits.ts';
 import {
@@ -30,6 +31,10 @@ const MESSAGE_BYTES = 128;
 const MAX_ABANDONED = 1_000;
 /** Each leader has its own range of numbers, because the log may have lost the last calls of the one before. */
 const CALLS_PER_EPOCH = 2 ** 32;
+const CHILD_ENTRY = new RegExp(`^(?:${StepEntry.CALL}|${StepEntry.CHILD})(.*)`, 's');
+/** What `#endOf` returns for a parent that still waits for its children, and for one that is deleted. */
+const NO_END = 0;
+const DELETED = -1;
 /**
  * Precedes the ids and keys that users have chosen in a stored message. `JSON.parse` interns strings of up to ten
  * characters, and with a million of them, V8 would pause a restore for 100 ms to rehash its string table.
@@ -66,6 +71,9 @@ interface ChildCall extends CallNumber {
   readonly keys?: readonly string[] | undefined;
   /** Whether the parent has given up the child, and goes on without it. */
   readonly isCancelled?: true;
+  readonly hasOutcome?: boolean;
+  /** The end of the parent for which the child's queue has confirmed a cancellation. */
+  readonly cancelledAt?: number;
 }
 
 interface ChildOutcome {
@@ -75,6 +83,7 @@ interface ChildOutcome {
   readonly event: string;
 }
 
+type RoutedCall = ChildCall & { readonly to: QueueAddress };
 type RoutedMessage = (ChildCall | ChildOutcome) & { readonly to: QueueAddress };
 
 /** The messages of one request. A call has its job in base64. A call without a job cancels its child. */
@@ -159,8 +168,8 @@ export class Children {
   /** A route without messages is deleted. */
   readonly routes = new Map<string, Route>();
   readonly #pending = new LargeMap<Pending>();
-  /** The step entries of parents that have ended, until `cancelOrphans` has cancelled their children. */
-  readonly #ended: StepEntryIndex[] = [];
+  /** The step entries of parents that have ended or are deleted, with their last end, until `cancelOrphans` runs. */
+  readonly #ended: (readonly [StepEntryIndex, end: number])[] = [];
   /** The number of the last call of each queue and series, by the name of its record. */
   readonly #received = new Map<string, number>();
   #series: number | undefined;
@@ -172,12 +181,12 @@ export class Children {
   }
 
   *restore(records: Iterable<readonly [string, StoredRecord]>, epoch: number): Task {
-    const calls = new SortedSet<ChildCall & RoutedMessage>(
+    const calls = new SortedSet<RoutedCall>(
       (one, other) => one.sequence - other.sequence || compareText(one.child, other.child),
     );
     for (const [name, { value }] of records) {
       const [kind] = name.split(' ', 1);
-      if (kind === 'call') calls.add(fromStored(value as ChildCall & RoutedMessage));
+      if (kind === 'call') calls.add(fromStored(value as RoutedCall));
       else if (kind === 'outcome') this.#add(name, fromStored(value as RoutedMessage));
       else if (kind === 'received') this.#received.set(name, value as number);
       yield;
@@ -186,7 +195,7 @@ export class Children {
     this.#series = last?.series;
     this.#sequence = Math.max(last?.sequence ?? 0, epoch * CALLS_PER_EPOCH);
     for (const call of calls.values()) {
-      this.#add(StepEntry.CALL + call.child, call);
+      if (!this.#isSettled(call)) this.#add(StepEntry.CALL + call.child, call);
       yield;
     }
   }
@@ -220,15 +229,15 @@ export class Children {
     return parseObject<ChildCall>(readText(this.#journal, part))?.keys ?? [];
   }
 
-  /** Cancels a child whose outcome has not arrived. */
+  /** Cancels a child, unless it has finished. */
   cancel(parent: IndexedJob, child: string): void {
-    const name = StepEntry.CALL + child;
-    const call = this.#pending.get(name)?.message;
-    if (call?.parent === parent.id) this.#post(name, { ...call, isCancelled: true });
+    const call = this.#callOf(child);
+    if (call?.parent === parent.id) this.#post(StepEntry.CALL + child, { ...call, isCancelled: true });
   }
 
   /** Ends a call whose child cannot be sent, or can no longer be reached. */
   fail(parent: string, child: string, error: object): void {
+    this.#delete(StepEntry.CALL + child);
     this.#onOutcome({ parent, child, event: this.#event('failed', JSON.stringify(error)) });
   }
 
@@ -247,17 +256,50 @@ export class Children {
 
   /** Cancels the children of parents that no longer wait, by sending their calls again without a job. */
   *cancelOrphans(): Task {
-    for (const entries of this.#ended.splice(0))
+    for (const [entries, end] of this.#ended.splice(0))
       for (const name of entries.keys()) {
-        const pending = this.#pending.get(name);
-        pending?.route.repeatOne(pending);
+        const call = this.#callOf(CHILD_ENTRY.exec(name)?.[1] ?? '');
+        if (call?.hasOutcome && end !== NO_END && call.cancelledAt === end)
+          this.#delete(StepEntry.CALL + call.child);
+        else if (call !== undefined) {
+          const record = StepEntry.CALL + call.child;
+          const pending = this.#pending.get(record) ?? this.#add(record, call);
+          pending.route.repeatOne(pending);
+        }
         yield;
       }
   }
 
+  #callOf(child: string): RoutedCall | undefined {
+    const stored = this.#journal.get(StepEntry.CALL + child)?.value as RoutedCall | undefined;
+    return stored && fromStored(stored);
+  }
+
+  #endOf({ parent, child }: ChildCall): number {
+    const job = this.#jobs.get(parent);
+    return job && (job.part(StepEntry.CALL + child) ?? job.part(StepEntry.CHILD + child))
+      ? endOf(job)
+      : DELETED;
+  }
+
+  /** Whether there is nothing to send for a call, until its parent ends the next time. */
+  #isSettled(call: ChildCall): boolean {
+    return call.hasOutcome === true && [NO_END, call.cancelledAt].includes(this.#endOf(call));
+  }
+
+  /** Stores what the child's queue has reported or confirmed. */
+  #confirm(child: string, change: Pick<ChildCall, 'hasOutcome' | 'cancelledAt'>): void {
+    const before = this.#callOf(child);
+    if (before === undefined) return;
+    const [name, call] = [StepEntry.CALL + child, { ...before, ...change }];
+    const isSettled = this.#isSettled(call);
+    if (isSettled) this.#unroute(name);
+    this.#journal.put(name, isSettled && this.#endOf(call) === DELETED ? undefined : toStored(call));
+  }
+
   #onOutcome({ parent, child, event: whole }: ChildOutcome): void {
     const job = this.#jobs.get(parent);
-    this.#delete(StepEntry.CALL + child);
+    this.#confirm(child, { hasOutcome: true });
     if (job === undefined) return;
     const event = job.hasRoomFor(whole) ? whole : this.#event('dropped', undefined);
     const earlier = job.part(StepEntry.CHILD + child);
@@ -276,7 +318,9 @@ export class Children {
   /** Call this when a job has finished, and before it is deleted. */
   onEnded(job: IndexedJob, isDeleted: boolean): void {
     const { entries } = job.history ?? {};
-    if (entries?.calls && (isDeleted || !waitsForChildren(job))) this.#ended.push(entries);
+    const end = endOf(job);
+    if ((entries?.calls || entries?.events) && (isDeleted || end !== NO_END))
+      this.#ended.push([entries, end]);
     const part = isDeleted && isFinished(job.state) ? undefined : job.part(Part.PARENT);
     const parent = readText(this.#journal, part);
     if (!parent) return;
@@ -284,11 +328,15 @@ export class Children {
     this.#report(queue, id, job.id, isDeleted ? undefined : job);
   }
 
-  /** Deletes the outcomes that were delivered, and returns the next messages of a route. */
+  /** Notes what was delivered, and returns the next messages of a route. */
   *take(route: Route, delivered: ChildDelivery | undefined): Task<ChildDelivery> {
     for (const outcome of delivered?.outcomes ?? []) {
       const name = `outcome ${outcome.child}`;
       if (this.#pending.get(name)?.message === outcome) this.#delete(name);
+      yield;
+    }
+    for (const { child, job, cancelledAt = NO_END } of delivered?.calls ?? []) {
+      if (job === undefined) this.#confirm(child, { cancelledAt });
       yield;
     }
     const calls: ChildDelivery['calls'][number][] = [];
@@ -299,13 +347,13 @@ export class Children {
       route.markSent(next);
       if ('event' in message) outcomes.push(message);
       else {
-        const parent = this.#jobs.get(message.parent);
+        const call = this.#callOf(message.child) as RoutedCall;
+        const end = this.#endOf(call);
         const part =
-          parent && waitsForChildren(parent) && !message.isCancelled ? parent.part(name) : undefined;
+          end === NO_END && !call.isCancelled ? this.#jobs.get(call.parent)?.part(name) : undefined;
         const job = readText(this.#journal, part, 'base64');
-        if (part !== undefined && job === undefined)
-          this.fail(message.parent, message.child, corrupt('call'));
-        else calls.push({ ...message, job });
+        if (part !== undefined && job === undefined) this.fail(call.parent, call.child, corrupt('call'));
+        else calls.push({ ...call, job, cancelledAt: end });
       }
       bytes += ('keys' in message && message.keys?.join().length) || 0;
       bytes += MESSAGE_BYTES + (('event' in message ? message.event : calls.at(-1)?.job)?.length ?? 0);
@@ -330,7 +378,7 @@ export class Children {
   /** Applies the messages of another queue. They may arrive more than once. */
   *receive(from: string, { calls, outcomes }: ChildDelivery<NewJob & { readonly body: Uint8Array }>): Task {
     const jobs = this.#jobs;
-    for (const { parent, child, series, sequence, keys, job: sent } of calls) {
+    for (const { parent, child, series, sequence, keys, hasOutcome, job: sent } of calls) {
       const record = `received ${from} ${series}`;
       const isNew = sequence > (this.#received.get(record) ?? 0);
       if (isNew) {
@@ -347,7 +395,8 @@ export class Children {
         this.#journal.update(job, undefined, Part.PARENT, JSON.stringify({ queue: from, id: parent, keys }));
       if (job !== undefined && !isFinished(job.state)) {
         if (sent === undefined) jobs.change('cancel', child);
-      } else if (this.#pending.get(`outcome ${child}`) === undefined) this.#report(from, parent, child, job);
+      } else if (!hasOutcome && this.#pending.get(`outcome ${child}`) === undefined)
+        this.#report(from, parent, child, job);
       yield;
     }
     for (const outcome of outcomes) {
@@ -379,26 +428,32 @@ export class Children {
   }
 
   #post(name: string, message: RoutedMessage): void {
-    this.#delete(name);
+    this.#unroute(name);
     this.#journal.put(name, toStored(message));
     this.#add(name, message);
   }
 
-  #add(name: string, message: RoutedMessage): void {
+  #add(name: string, message: RoutedMessage): Pending {
     const key = keyOf(message.to);
     const route = this.routes.get(key) ?? new Route(message.to);
     this.routes.set(key, route);
-    this.#pending.set(name, route.add(name, message));
+    const pending = route.add(name, message);
+    this.#pending.set(name, pending);
+    return pending;
   }
 
   #delete(name: string): void {
+    this.#unroute(name);
+    if (this.#journal.get(name) !== undefined) this.#journal.put(name, undefined);
+  }
+
+  #unroute(name: string): void {
     const pending = this.#pending.get(name);
     if (pending === undefined) return;
     const { route } = pending;
     this.#pending.delete(name);
     route.delete(pending);
     if (route.first === undefined) this.routes.delete(keyOf(route.to));
-    this.#journal.put(name, undefined);
   }
 }
 
@@ -420,5 +475,6 @@ const keyOf = ({ queue, topicId = '' }: QueueAddress): string => `${queue} ${top
 
 const isSuccess = (event: string | undefined): boolean => event?.startsWith('{"state":"completed"') === true;
 
-/** The children of a failed job go on, because it may be retried. */
-const waitsForChildren = ({ state }: IndexedJob): boolean => state !== 'completed' && state !== 'cancelled';
+/** Tells the ends of a parent apart, because it may be retried. For that reason too, a failure is no end. */
+const endOf = ({ state, sequence }: IndexedJob): number =>
+  state === 'completed' || state === 'cancelled' ? sequence : NO_END;

@@ -56,12 +56,18 @@ class Family {
       .sort();
   }
 
-  /** The messages that the two logs still have. */
+  /** The messages in the two logs that still await their outcome or their delivery. */
   get messages(): string[] {
+    return this.records.filter((name) => !name.endsWith('ended'));
+  }
+
+  get records(): string[] {
     return [this.parents, this.children].flatMap(({ leader: { queues, replica } }) => {
       const log = new QueueLog(queues.broker, replica);
       while (log.hasUnscanned) finish(log.scan(true, () => undefined));
-      return Array.from(log.records, ([name]) => name).filter((name) => /^(call|outcome) /.test(name));
+      return [...log.records]
+        .filter(([name]) => /^(call|outcome) /.test(name))
+        .map(([name, { value }]) => ((value as { hasOutcome?: true }).hasOutcome ? `${name} ended` : name));
     });
   }
 }
@@ -132,13 +138,66 @@ test('a removed parent leaves nothing on either disk', async () => {
   assert.equal(family.messages, ['call secret 2']);
   parents.command({ type: 'change', action: 'remove', id: 'p' });
   await family.pass(8);
-  assert.equal(
-    [family.messages, parents.isOnDisk('secret'), children.isOnDisk('secret')],
-    [[], false, false],
-  );
+  assert.equal([family.records, parents.isOnDisk('secret'), children.isOnDisk('secret')], [[], false, false]);
   const { length } = parents.sent;
   await family.pass();
   assert.is(parents.sent.length, length);
+});
+
+test('a retried child is cancelled each time its parent ends, and only then, whenever the leader changes', async () => {
+  const family = new Family();
+  const { parents, children } = family;
+  const change = (queue: ServedQueue, action: string, id: string) =>
+    queue.command({ type: 'change', action, id });
+  const childAfter = async (act: () => unknown): Promise<string[]> => {
+    parents.isCutOff = true;
+    act();
+    parents.restart();
+    parents.isCutOff = false;
+    await family.pass();
+    return children.describe();
+  };
+  family.call('p', 'c');
+  await family.pass(1);
+  children.work();
+  for (const action of ['cancel', 'cancel', 'remove']) {
+    await family.pass(1);
+    assert.equal(await childAfter(() => change(children, 'retry', 'c')), ['c waiting']);
+    if (parents.query('stats', {}).cancelled === 1) change(parents, 'retry', 'p');
+    assert.equal(await childAfter(() => change(parents, action, 'p')), ['c cancelled']);
+  }
+  assert.equal(family.records, []);
+});
+
+test("a retried child is cancelled if its first outcome arrives after its parent's end", async () => {
+  const family = new Family();
+  const { parents, children } = family;
+  family.call('p', 'c');
+  await family.pass(1);
+  children.work();
+  children.command({ type: 'change', action: 'retry', id: 'c' });
+  parents.isCutOff = true;
+  parents.command({ type: 'change', action: 'cancel', id: 'p' });
+  await children.pass(100);
+  parents.isCutOff = false;
+  await family.pass();
+  assert.equal([family.outcomes(), children.describe()], [['c completed 1'], ['c cancelled']]);
+});
+
+test('the eviction of a completed parent deletes its calls, and spares a child that was retried since', async () => {
+  const family = new Family();
+  const { parents, children } = family;
+  family.call('p', 'c');
+  await family.pass(1);
+  children.work();
+  await family.pass(1);
+  parents.work();
+  await family.pass(1);
+  children.command({ type: 'change', action: 'retry', id: 'c' });
+  assert.equal(family.records, ['call c ended']);
+  parents.command(NOTHING_KEPT);
+  await family.pass();
+  assert.equal([family.records, children.describe()], [[], ['c waiting']]);
 });
 
 test('an event that the run has not seen resumes its job at once', () => {

@@ -1094,6 +1094,26 @@ export const steps: Features = {
       await untilState(parents, id, 'completed');
     },
 
+    async 'a child that was retried is cancelled when its parent is cancelled, is removed or completes'({
+      open,
+    }) {
+      for (const end of ['cancel', 'remove', 'signal'] as const) {
+        const [parents, children] = [await open(), await open({ attempts: 1 })];
+        const held = new HeldJobs();
+        children.on('failed', ignore).process(held.handler);
+        parents.process((job) => job.call('child', children, 'c').catch(() => job.waitFor('end')));
+        const id = await parents.send('p');
+        await held.started(1);
+        held.settle('c', new Error('no paper'));
+        await untilWaitsFor(parents, id, 'end');
+        await children.retry(held.jobs[0].id);
+        await held.started(2);
+        await (end === 'signal' ? parents.signal(id, 'end') : parents[end](id));
+        await until(`the child is aborted after ${end}`, () => held.jobs[1].signal.aborted);
+        held.release();
+      }
+    },
+
     async 'a race rejects if its winner is a child that has failed'({ open }) {
       const [parents, children] = [await open(), await open({ attempts: 1 })];
       children.on('failed', ignore).process(() => Promise.reject(new Error('no')));
