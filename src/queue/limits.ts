@@ -41,7 +41,7 @@ export const MAX_DEAD_LETTER_BYTES = MAX_JOB_VALUE_BYTES + MAX_DEAD_LETTER_ERROR
 export const MAX_JOB_STEPS = 10_000;
 export const MAX_JOB_STEP_BYTES = 64 * MIB;
 
-/** Each call carries the keys that its ancestors hold in queues with key order. */
+/** Each call carries the keys of its nearest ancestors, so that key order lets no child wait for one of them. */
 export const MAX_ANCESTOR_KEYS = 100;
 
 /** Applies to the body of a signal, and to the number of a job's signals. */

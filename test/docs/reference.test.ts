@@ -149,7 +149,7 @@ test('the tables of limits equal their definition', () => {
     Result: queueLimits.MAX_JOB_RESULT_BYTES,
     'Steps per job': queueLimits.MAX_JOB_STEPS,
     'All steps of a job': queueLimits.MAX_JOB_STEP_BYTES,
-    'Ancestors of a job that hold a key': queueLimits.MAX_ANCESTOR_KEYS,
+    "Keys of a job's ancestors": queueLimits.MAX_ANCESTOR_KEYS,
     'Body of a signal': queueLimits.MAX_JOB_SIGNAL_BYTES,
     'Signals per job': queueLimits.MAX_JOB_SIGNALS,
     Progress: queueLimits.MAX_JOB_PROGRESS_BYTES,

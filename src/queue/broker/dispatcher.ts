@@ -1,4 +1,4 @@
-import { argumentError, requireInteger, show, TidemarkError } from '../../engine/common/errors.ts';
+import { argumentError, requireInteger, TidemarkError } from '../../engine/common/errors.ts';
 import type { RequestClient } from '../../rpc/broker/context.ts';
 import type { Permissions } from '../../rpc/broker/permissions.ts';
 import type { Message } from '../../rpc/protocol/schema/types.ts';
@@ -6,12 +6,11 @@ import type { NewChild } from '../core/children.ts';
 import { Encoder } from '../core/codec.ts';
 import type { IndexedJob, LeaseLoss } from '../core/job.ts';
 import { requireName } from '../core/job-options.ts';
-import { type ErrorData, queueError } from '../core/outcomes.ts';
+import { queueError } from '../core/outcomes.ts';
 import type { QueueStateMachine } from '../core/state-machine.ts';
 import type { Task } from '../core/task.ts';
 import type { Worker } from '../core/workers.ts';
 import {
-  MAX_ANCESTOR_KEYS,
   MAX_JOB_ERROR_BYTES,
   MAX_JOB_PROGRESS_BYTES,
   MAX_JOB_RESULT_BYTES,
@@ -110,7 +109,7 @@ export class Dispatcher {
     const storedLosses = losses.size;
     if (storedLosses > joinLosses) queue.workers.setLosses(worker, [...losses]);
     for (const each of reports) {
-      const isAccepted = this.#apply(worker, each, request.topic, permissions);
+      const isAccepted = this.#apply(worker, each, permissions);
       if (!isAccepted && !losses.has(each.lease)) losses.set(each.lease, 'cancelled');
       yield;
     }
@@ -176,32 +175,35 @@ export class Dispatcher {
   }
 
   /** Applies a worker's report. Returns false if its lease no longer counts. */
-  #apply(worker: Worker, read: ReadReport, topic: string, permissions?: Permissions): boolean {
+  #apply(worker: Worker, read: ReadReport, permissions?: Permissions): boolean {
     const queue = this.#queue;
     const { lease, report, isRunning } = read;
     if (report.type !== 'progress' && report.type !== 'cancel' && report.type !== 'step')
       return queue.workers.settle(worker, lease, report, isRunning);
     const job = worker.leases.get(lease)?.job;
     if (job === undefined) return false;
-    if (report.type === 'step') return this.#storeStep(job, report, topic, permissions);
+    if (report.type === 'step') return this.#storeStep(job, report, permissions);
     if (report.type === 'progress') queue.progress(job, report.progress);
     else queue.children.cancel(job, report.child);
     return true;
   }
 
-  #storeStep(job: IndexedJob, step: StepReport, topic: string, permissions?: Permissions): boolean {
-    const { name, content, child } = step;
-    return this.#queue.step(job, name, content, child && (() => this.#call(job, child, topic, permissions)));
+  #storeStep(job: IndexedJob, { name, content, child }: StepReport, permissions?: Permissions): boolean {
+    return this.#queue.step(job, name, content, child && (() => this.#call(job, child, permissions)));
   }
 
-  /** Sends the child of a job in this topic, or fails its call. */
-  #call(parent: IndexedJob, child: NewChild, topic: string, permissions?: Permissions): void {
-    const { children, settings } = this.#queue;
-    const holdsKey = settings.orderBy === 'key' && parent.key !== undefined;
-    const keys = [...children.keysAbove(parent), ...(holdsKey ? [`${topic} ${parent.key}`] : [])];
-    const rejection = rejectionOf(child, keys, permissions);
-    children.call(parent, child.to, child.job.id, child.encoded, keys);
-    if (rejection !== undefined) children.fail(parent.id, child.job.id, rejection);
+  /** Sends a child, or fails its call. */
+  #call(parent: IndexedJob, child: NewChild, permissions?: Permissions): void {
+    const { children } = this.#queue;
+    const { queue } = child.to;
+    children.call(parent, child);
+    if (
+      !permissions ||
+      (permissions.allows('write', 'topic', queue) && permissions.allows('read', 'topic', queue))
+    )
+      return;
+    const message = `A call needs 'read' and 'write' on the queue '${queue}'.`;
+    children.fail(parent.id, child.job.id, queueError('ACCESS_DENIED', message));
   }
 
   *#join(request: SettleRequest, { clientHost }: RequestClient): Task<Map<number, LeaseLoss>> {
@@ -259,27 +261,6 @@ export class Dispatcher {
     session.filled += Math.ceil(taken / batchSize);
     return out.written;
   }
-}
-
-/** Returns why a child cannot be sent, if it cannot. `keys` are those that its ancestors hold. */
-function rejectionOf(
-  { to: { queue }, job: { key } }: NewChild,
-  keys: readonly string[],
-  permissions?: Permissions,
-): ErrorData | undefined {
-  if (
-    permissions &&
-    !(permissions.allows('write', 'topic', queue) && permissions.allows('read', 'topic', queue))
-  )
-    return queueError('ACCESS_DENIED', `A call needs 'read' and 'write' on the queue '${queue}'.`);
-  if (key !== undefined && keys.includes(`${queue} ${key}`))
-    return queueError(
-      'INVALID_STEP',
-      `The queue '${queue}' has orderBy: 'key', so a child with the key ${show(key)} would wait for its own ancestor there. Give it another key.`,
-    );
-  if (keys.length <= MAX_ANCESTOR_KEYS) return undefined;
-  const message = `At most ${MAX_ANCESTOR_KEYS} ancestors of a job may hold a key in a queue with orderBy: 'key'.`;
-  return queueError('INVALID_STEP', message);
 }
 
 function unknownWorker(): TidemarkError {

@@ -7,7 +7,8 @@
 // whenever either queue has a new leader. So a lost tail of either log leaves no parent waiting. The call then stays
 // stored for as long as its parent, because the child may be retried, and must be cancelled each time the parent ends.
 
-import { MAX_JOB_RESULT_BYTES, MAX_QUEUE_REQUEST_BYTES } from '../limits.ts';
+import type { ErrorCode } from '../../engine/common/errors.ts';
+import { MAX_ANCESTOR_KEYS, MAX_JOB_RESULT_BYTES, MAX_QUEUE_REQUEST_BYTES } from '../limits.ts';
 import {
   type FinishedState,
   type IndexedJob,
@@ -21,6 +22,7 @@ import {
 } from './job.ts';
 import type { NewJob } from './job-options.ts';
 import { LargeMap } from './large-map.ts';
+import type { QueueSettings } from './settings.ts';
 import { SortedSet } from './sorted-set.ts';
 import { numberedEvent, parseObject, type StoredEvent } from './steps.ts';
 import { compareText, type Task } from './task.ts';
@@ -67,7 +69,7 @@ interface CallNumber {
 interface ChildCall extends CallNumber {
   readonly parent: string;
   readonly child: string;
-  /** See `keysAbove`. */
+  /** The keys of the child's ancestors, each as `QUEUE KEY`. */
   readonly keys?: readonly string[] | undefined;
   /** Whether the parent has given up the child, and goes on without it. */
   readonly isCancelled?: true;
@@ -159,6 +161,9 @@ export interface FamilyJobs {
   send(job: NewJob, body: Uint8Array): void;
   change(action: 'cancel', id: string): unknown;
   resume(job: IndexedJob): void;
+  reject(job: IndexedJob, code: ErrorCode, message: string): void;
+  readonly name: string;
+  readonly settings: QueueSettings;
   readonly wallMs: number;
 }
 
@@ -202,14 +207,9 @@ export class Children {
 
   // The parent's side
 
-  /** `encoded` is written by writeNewJob(). */
-  call(
-    parent: IndexedJob,
-    to: QueueAddress,
-    child: string,
-    encoded: Uint8Array,
-    keys: readonly string[],
-  ): void {
+  call(parent: IndexedJob, { to, job: { id: child }, encoded }: NewChild): void {
+    const own = parent.key === undefined ? [] : [`${this.#jobs.name} ${parent.key}`];
+    const keys = [...new Set([...this.#keysAbove(parent), ...own])].slice(-MAX_ANCESTOR_KEYS);
     this.#series ??= this.#jobs.wallMs;
     const number: CallNumber = { series: this.#series, sequence: ++this.#sequence };
     this.#journal.put('calls', number);
@@ -223,10 +223,8 @@ export class Children {
     });
   }
 
-  /** Returns the keys that the ancestors of a job hold in queues with key order, each as `QUEUE KEY`. */
-  keysAbove(job: IndexedJob): readonly string[] {
-    const part = job.part(Part.PARENT);
-    return parseObject<ChildCall>(readText(this.#journal, part))?.keys ?? [];
+  #keysAbove(job: IndexedJob): readonly string[] {
+    return parseObject<ChildCall>(readText(this.#journal, job.part(Part.PARENT)))?.keys ?? [];
   }
 
   /** Cancels a child, unless it has finished. */
@@ -315,6 +313,21 @@ export class Children {
 
   // Both sides
 
+  /** Whether key order would make a job wait for an ancestor, which waits for it in turn. */
+  isBlocked(job: IndexedJob): boolean {
+    const { name, settings } = this.#jobs;
+    return (
+      settings.orderBy === 'key' &&
+      job.key !== undefined &&
+      this.#keysAbove(job).includes(`${name} ${job.key}`)
+    );
+  }
+
+  rejectBlocked(job: IndexedJob): void {
+    const message = `The queue '${this.#jobs.name}' has orderBy: 'key', so this child would wait for an ancestor with its key. Give it another key.`;
+    this.#jobs.reject(job, 'INVALID_STEP', message);
+  }
+
   /** Call this when a job has finished, and before it is deleted. */
   onEnded(job: IndexedJob, isDeleted: boolean): void {
     const { entries } = job.history ?? {};
@@ -395,6 +408,7 @@ export class Children {
         this.#journal.update(job, undefined, Part.PARENT, JSON.stringify({ queue: from, id: parent, keys }));
       if (job !== undefined && !isFinished(job.state)) {
         if (sent === undefined) jobs.change('cancel', child);
+        else if (isAdded && this.isBlocked(job)) this.rejectBlocked(job);
       } else if (!hasOutcome && this.#pending.get(`outcome ${child}`) === undefined)
         this.#report(from, parent, child, job);
       yield;

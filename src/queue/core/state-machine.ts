@@ -61,7 +61,7 @@ import {
 } from './settings.ts';
 import { SortedSet } from './sorted-set.ts';
 import { entryAfterRetry, numberedEvent, parseObject, resumeDelayMs } from './steps.ts';
-import type { Task } from './task.ts';
+import { atomically, type Task } from './task.ts';
 import { type StoredWorker, type Worker, Workers } from './workers.ts';
 
 /** Bounds the timers and the evictions of one call of `advance`, so that requests are served in between. */
@@ -69,6 +69,8 @@ const MAX_DUE_PER_CALL = 2_000;
 const MAX_TICKS_PER_CALL = 100;
 /** Bounds a job's step entries. A step can have a call and an event too, and renamed steps leave old entries behind. */
 const MAX_ENTRIES = 5 * MAX_JOB_STEPS + MAX_JOB_SIGNALS;
+/** A record that exists from a change of `orderBy` until the children that it blocks have failed. */
+const NEW_ORDER = 'new order';
 
 /**
  * The state machine of a queue. It decides everything about its jobs, and writes each change to the journal. It
@@ -127,6 +129,7 @@ export class QueueStateMachine {
     this.#isPaused = journal.get('paused') !== undefined;
     this.#sequence = (journal.get('sequence')?.value as number) ?? 0;
     this.#scheduler = new Scheduler(this.#settings);
+    this.#isSchedulerCurrent = journal.get(NEW_ORDER) === undefined;
     const leases: GrantedLease[] = [];
     for (const [name, { value, untilMs }] of records) {
       const [kind] = name.split(' ', 1);
@@ -452,6 +455,7 @@ export class QueueStateMachine {
     if (JSON.stringify(settings) === JSON.stringify(before)) return changes;
     this.#settings = settings;
     this.#journal.put('settings', settings);
+    if (settings.orderBy !== before.orderBy) this.#journal.put(NEW_ORDER, true);
     if (JSON.stringify([settings.orderBy, settings.limit]) !== JSON.stringify([before.orderBy, before.limit]))
       this.#isSchedulerCurrent = false;
     return changes;
@@ -470,11 +474,16 @@ export class QueueStateMachine {
         this.#scheduler.countRunning(key, 1);
         yield;
       }
+    const isNewOrder = this.#journal.get(NEW_ORDER) !== undefined;
+    const blocked: IndexedJob[] = [];
     for (const state of UNFINISHED_STATES)
       for (const job of this.#jobs.inState(state).values()) {
         this.#scheduler.add(job);
+        if (isNewOrder && this.children.isBlocked(job)) blocked.push(job);
         yield;
       }
+    for (const job of blocked) yield* atomically(() => this.children.rejectBlocked(job));
+    if (isNewOrder) this.#journal.put(NEW_ORDER, undefined);
   }
 
   setPaused(isPaused: boolean): void {

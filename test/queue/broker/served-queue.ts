@@ -36,9 +36,9 @@ export function stepReport(name: string, content = `{"result":"of ${name}"}`): R
 }
 
 /** A step that sends a child with this id to the peer. */
-export function callReport(id: string, topicId = 'first'): Report {
+export function callReport(id: string, topicId = 'first', options: SendOptions = {}): Report {
   const job = newJob({ id }, DEFAULT_JOB_OPTIONS, String);
-  const child = { to: { queue: TOPIC, topicId }, job, encoded: encodeJob(id, `value of ${id}`) };
+  const child = { to: { queue: TOPIC, topicId }, job, encoded: encodeJob(id, `value of ${id}`, options) };
   return { type: 'step', name: `step ${id}`, content: '{}', child };
 }
 

@@ -200,6 +200,22 @@ test('the eviction of a completed parent deletes its calls, and spares a child t
   assert.equal([family.records, children.describe()], [[], ['c waiting']]);
 });
 
+test("a child with its parent's key fails if the leader changes right after key order is turned on", async () => {
+  const family = new Family();
+  const { parents, children } = family;
+  parents.send('p', '', { key: 'k' });
+  parents.run(
+    callReport('same', 'first', { key: 'k' }),
+    callReport('other', 'first', { key: 'o' }),
+    SUSPENDED,
+  );
+  await family.pass(1);
+  children.command({ type: 'configure', settings: { orderBy: 'key' } });
+  children.restart();
+  await family.pass();
+  assert.equal(family.outcomes(), ['same failed INVALID_STEP']);
+});
+
 test('an event that the run has not seen resumes its job at once', () => {
   const queue = new ServedQueue();
   queue.send('p');

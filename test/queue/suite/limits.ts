@@ -1,5 +1,5 @@
 import * as assert from 'uvu/assert';
-import type { JobInput, Queue, QueueOptions } from '../../../src/index.ts';
+import type { Job, JobInput, Queue, QueueOptions } from '../../../src/index.ts';
 import {
   countsOf,
   HeldJobs,
@@ -188,6 +188,26 @@ export const limits: Features = {
         job.call('child', queue, 'c', { key: job.key }).catch(({ cause }) => cause.code),
       );
       assert.is(await queue.result(await queue.send('p', { key: 'k' })), 'INVALID_STEP');
+    },
+
+    async 'turning the order on fails the children that would wait for an ancestor, even those that are sent later'({
+      open,
+    }) {
+      const [queue, other] = [await open(), await open()];
+      const call = (job: Job<string>, key: string) =>
+        job.call(key, queue, 'leaf', { key, delayMs: HOUR }).catch(({ cause }) => cause.code);
+      queue.process((job) => (job.value === 'direct' ? call(job, 'a') : job.call('middle', other, 'm')));
+      const ids = [await queue.send('direct', { key: 'a' }), await queue.send('indirect', { key: 'b' })];
+      await until('both children are sent', async () => {
+        const [{ delayed }, { waiting }] = [await queue.stats(), await other.stats()];
+        return delayed + waiting === 2;
+      });
+      await queue.configure({ orderBy: 'key' });
+      other.process((job) => call(job, 'b'));
+      for (const id of ids) {
+        await untilState(queue, id, 'completed');
+        assert.is(await queue.result(id), 'INVALID_STEP');
+      }
     },
 
     async "a grandchild with its ancestor's key is refused too, whichever queue lies between"({ open }) {
