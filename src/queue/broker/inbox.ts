@@ -153,5 +153,5 @@ function addRecord(
       ? Object.fromEntries(W3C_TRACE_HEADERS.map((name) => [name, header(name)]))
       : decodeTrace(own),
   );
-  queue.send(job, encodeBody({ sentAt, trace, value, nonce: job.id === id ? undefined : id }));
+  queue.send(job, encodeBody({ sentAt, trace, value, nonce: job.id === id ? undefined : `${id} ${sentAt}` }));
 }

@@ -10,7 +10,7 @@ import { isPlainObject, show, type TidemarkError } from '../../engine/common/err
 import { afterMicrotasks, epochMs } from '../../engine/platform/clock.ts';
 import type { Clock } from '../../engine/platform/ports.ts';
 import { isEvent, StepEntry } from '../core/job.ts';
-import { backoffMs, requireName } from '../core/job-options.ts';
+import { backoffMs, digest, requireName } from '../core/job-options.ts';
 import type { Outcome } from '../core/outcomes.ts';
 import { SortedSet } from '../core/sorted-set.ts';
 import { type StepType, type StoredStep, withoutFailure } from '../core/steps.ts';
@@ -198,9 +198,8 @@ export class Steps {
       if (step.record.isClosed) this.#pending.delete(step);
       if (step.record.isClosed || step.record.finished !== undefined) return;
       const { span } = this.#run;
-      const { due, child }: Awaited<ReturnType<Begin>> = isNew
-        ? await begin(step.record.started, span?.inject())
-        : {};
+      const begun = isNew ? await begin(step.record.started, span?.inject()) : {};
+      const [due, child] = [begun.due, begun.child && this.#identify(begun.child, name)];
       const record = isNew
         ? { ...step.record, due, child: child && { queue: child.queue, id: child.job.id } }
         : step.record;
@@ -346,7 +345,7 @@ export class Steps {
   }
 
   async #attempt(step: Step, action: (context: StepContext) => unknown, maxAttempts: number): Promise<void> {
-    const { clock, queue, lease } = this.#run;
+    const { clock, lease } = this.#run;
     const { type, position, started, retries, attempts: before = 0 } = step.record;
     const attempts = before + 1;
     const span = this.#run.span?.step(step.name, type);
@@ -367,7 +366,7 @@ export class Steps {
       await this.#write(step, { ...record, error, due: now + delayMs });
       if (step.record.attempts === attempts) this.#run.onRetrying(step.name, attempts, failure.thrown);
     };
-    const idempotencyKey = hashOf([queue, lease.id, lease.sentAt, lease.nonce, step.name]);
+    const idempotencyKey = digest(this.#identityOf(step.name));
     const call = (): unknown => currentStep.run(step, action, { idempotencyKey, attempt: attempts });
     let result: unknown;
     let failure: { readonly thrown: unknown } | undefined;
@@ -382,6 +381,19 @@ export class Steps {
     step.isRunning = false;
     if (--runningSteps === 0) currentStep.disable();
     await endAttempt(result, failure);
+  }
+
+  /** Tells a step from all other steps of all jobs. */
+  #identityOf(name: string): [nonce: string, ...others: string[]] {
+    const { queue, lease } = this.#run;
+    return [lease.nonce ?? String(lease.sentAt), queue, lease.id, name];
+  }
+
+  /** Derives a child's identity from its call. So the child and its steps' keys stay the same if the call is lost. */
+  #identify(child: ChildJob, name: string): ChildJob {
+    const identity = this.#identityOf(name);
+    const body = { ...child.job.body, nonce: identity[0] };
+    return { ...child, job: { ...child.job, id: digest(identity), body } };
   }
 
   #racersOf(name: string, waits: unknown): Map<string, Step> {
@@ -534,9 +546,4 @@ export class Steps {
     const { queue, lease, onWarning } = this.#run;
     onWarning(invalidStep(`The handler of the job ${show(lease.id)} in the queue '${queue}' ${problem}`));
   }
-}
-
-function hashOf(identity: readonly unknown[]): string {
-  const { createHash } = process.getBuiltinModule('node:crypto');
-  return createHash('sha256').update(JSON.stringify(identity)).digest('hex').slice(0, 32);
 }

@@ -409,7 +409,7 @@ export class Children {
       if (job !== undefined && !isFinished(job.state)) {
         if (sent === undefined) jobs.change('cancel', child);
         else if (isAdded && this.isBlocked(job)) this.rejectBlocked(job);
-      } else if (!hasOutcome && this.#pending.get(`outcome ${child}`) === undefined)
+      } else if (!hasOutcome && (isNew || this.#pending.get(`outcome ${child}`) === undefined))
         this.#report(from, parent, child, job);
       yield;
     }

@@ -126,7 +126,7 @@ export interface Body<Value = Buffer | null> {
   /** The trace context of the sender, from encodeTrace(). */
   readonly trace: string | undefined;
   readonly value: Value;
-  /** Tells the job from all others with its id, even those of the same millisecond. A generated id needs none. */
+  /** Tells the job from all others with its id. A generated id needs none, and a child has that of its parent. */
   readonly nonce?: string | undefined;
   /** A dead letter has a StoredOrigin, as JSON. */
   readonly origin?: string | undefined;

@@ -4,6 +4,7 @@ import type { BrokerServices } from '../../../src/engine/broker/broker-services.
 import type { TopicConfigInput } from '../../../src/engine/common/config.ts';
 import { responseError } from '../../../src/engine/common/errors.ts';
 import { SteadyClock, wallTime } from '../../../src/engine/common/wall-time.ts';
+import { pause } from '../../../src/engine/platform/timers.ts';
 import type { Slice } from '../../../src/queue/broker/task-runner.ts';
 import { Decoder, Encoder, encodeBody, writeNewJob } from '../../../src/queue/core/codec.ts';
 import { DEFAULT_JOB_OPTIONS, newJob, type SendOptions } from '../../../src/queue/core/job-options.ts';
@@ -64,6 +65,8 @@ export class ServedQueue {
   readonly sent: Uint8Array[] = [];
   readonly sentTo: string[] = [];
   isCutOff = false;
+  /** While this is set, the responses of the peer wait. */
+  holdsResponses = false;
   readonly #scheduler = new Scheduler(undefined);
   readonly #clock = {
     ...clockOf(this.#scheduler),
@@ -235,15 +238,15 @@ export class ServedQueue {
       this.sent.push(command);
       this.sentTo.push(topic);
       const leader = this.isCutOff ? undefined : this.peer?.leader;
-      return (
-        leader &&
+      const response = await (leader &&
         new Promise((resolve) => {
           this.#iterate(() =>
             leader.request(alterQueue, { topic: TOPIC, command }, newClient('peer'), resolve),
           );
           leader.commit(leader.log.leo);
-        })
-      );
+        }));
+      while (this.holdsResponses) await pause(this.#clock, 100);
+      return response;
     };
     const peers = { metadata: async () => ({ find }), peerMessages: { request } };
     return peers as unknown as Pick<BrokerServices, 'metadata' | 'peerMessages'>;

@@ -401,6 +401,28 @@ test('an event of a job with many children ends no timer, and leaves it to promo
   }
 });
 
+test('a call that is made again after a lost tail gets the outcome of the child that exists', async () => {
+  const family = new Family();
+  const { parents, children } = family;
+  parents.send('p');
+  const copy = parents.leader.copy();
+  parents.run(callReport('c'), SUSPENDED);
+  await family.pass(1);
+  children.isCutOff = true;
+  children.work();
+  await family.pass(1);
+  parents.restartWith(copy);
+  // The outcome reaches the parent before its call, and is confirmed only after that call has arrived.
+  children.isCutOff = false;
+  children.holdsResponses = true;
+  await family.pass();
+  parents.run(callReport('c'), SUSPENDED);
+  await family.pass(1);
+  children.holdsResponses = false;
+  await family.pass();
+  assert.equal([family.outcomes(), children.work()], [['c completed 1'], []]);
+});
+
 test('a sleep keeps its length if the wall clock steps either way', async () => {
   for (const stepMs of [-HOUR, HOUR]) {
     const queue = new ServedQueue();

@@ -2,7 +2,7 @@ import { AsyncLocalStorage } from 'node:async_hooks';
 import { once } from 'node:events';
 import * as assert from 'uvu/assert';
 import { type Job, type JobError, type JobInfo, type Queue, UnrecoverableError } from '../../../src/index.ts';
-import type { Lease } from '../../../src/queue/client/backend.ts';
+import type { EncodedJob, Lease } from '../../../src/queue/client/backend.ts';
 import { MAX_JOB_RESULT_BYTES, MAX_JOB_STEP_BYTES } from '../../../src/queue/limits.ts';
 import { assertRejected } from '../../engine/client/error-assertions.ts';
 import {
@@ -1112,6 +1112,42 @@ export const steps: Features = {
         await until(`the child is aborted after ${end}`, () => held.jobs[1].signal.aborted);
         held.release();
       }
+    },
+
+    async 'a call that was not stored gets a child with the same id and idempotency keys again'({ open }) {
+      const [parents, children] = [await open(NO_BACKOFF), await open()];
+      const { backend } = parents;
+      const [consume, lost] = [backend.consume.bind(backend), [] as EncodedJob[]];
+      const loseCall: Lease['writeStep'] = async (_name, _content, child) => {
+        lost.push(child?.job as EncodedJob);
+        throw new Error('lost');
+      };
+      backend.consume = (options) =>
+        consume({
+          ...options,
+          run(leases, done) {
+            if (lost.length === 0) leases[0].writeStep = loseCall;
+            options.run(leases, done);
+          },
+        });
+      children.process(async (job) => [
+        job.id,
+        await job.step('pay', ({ idempotencyKey }) => idempotencyKey),
+      ]);
+      const worker = parents.process(async (job) => {
+        if (lost.length === 0) worker.pause();
+        return [await job.call('a', children, 'c'), await job.call('b', children, 'c')];
+      });
+      await parents.on('failed', ignore).send('p', { id: 'p' });
+      await until('the call is lost', () => lost.length === 1);
+      await children.backend.send(lost);
+      const first = await children.result(lost[0].id);
+      await children.remove(lost[0].id);
+      await sleep(2);
+      worker.resume();
+      const again = (await parents.result('p')) as unknown[][];
+      const ofNewParent = (await parents.result(await parents.send('p', { id: 'p' }))) as unknown[][];
+      assert.equal([again[0], new Set([...again, ...ofNewParent].flat()).size], [first, 8]);
     },
 
     async 'a race rejects if its winner is a child that has failed'({ open }) {

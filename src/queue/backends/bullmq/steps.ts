@@ -282,7 +282,7 @@ async function find(store: Store, { queue, jobId, sent }: JobRef): Promise<Bull.
   return job?.timestamp === sent ? job : undefined;
 }
 
-/** The id of a child is generated, so no other job has it. */
+/** The id of a child follows from its call, so no other job has it. */
 export async function cancelChild(store: Store, { queue, id }: JobReference): Promise<void> {
   const job = await store.queueOf(queue).getJob(toBullId(id));
   if (job !== undefined) await cancel(store, refOf(job));
