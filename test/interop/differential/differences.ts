@@ -61,6 +61,7 @@ export const ALLOWANCES: Readonly<Record<string, Allowance>> = {
   'A cancelled or expired job is deleted.': { options: { keep: { cancelled: { count: 0 } } } },
   'Only workers act.': OUT_OF_REACH,
   'Limits are less exact.': OUT_OF_REACH,
+  'A stalled job is never delayed.': OUT_OF_REACH,
   '`uniqueForMs` ends when a job is cancelled.': {
     avoids: (operation, before) =>
       operation.type === 'cancel' && targetsOf(operation, before).some((job) => isUnique(job, before)),
