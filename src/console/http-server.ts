@@ -8,7 +8,7 @@ import type { Cluster } from '../cluster/cluster.ts';
 import type { CheckedOptions } from '../cluster/cluster-options.ts';
 import type { HttpSettings } from '../cluster/http-options.ts';
 import type { Role } from '../cluster/http-roles.ts';
-import { formatAddress } from '../engine/common/address.ts';
+import { bindAddress, formatAddress } from '../engine/common/address.ts';
 import { TidemarkError } from '../engine/common/errors.ts';
 import type { Logger } from '../engine/common/observers.ts';
 import { contextOf, type TlsKeys } from '../engine/platform/tcp-server.ts';
@@ -106,7 +106,7 @@ export class HttpServer {
       // Later errors concern one connection, which is lost. They must not end the process, and the brokers
       // with it.
       server.on('error', (error: NodeJS.ErrnoException) => reject(unavailable(host, port, error)));
-      server.listen({ host, port }, resolve);
+      server.listen({ host: bindAddress(host), port }, resolve);
     });
     return new HttpServer(server, settings, [...allowedHosts, advertised ?? host]);
   }

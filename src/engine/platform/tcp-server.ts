@@ -1,5 +1,6 @@
 import type { Server, Socket, SocketConstructorOpts } from 'node:net';
 import type { Server as SecureServer, TLSSocket } from 'node:tls';
+import { bindAddress } from '../common/address.ts';
 import { MAX_UNRESERVED_BYTES } from '../common/limits.ts';
 
 /** The idle time before TCP keep-alive probes start. */
@@ -75,7 +76,7 @@ export async function listenOnTcp(
   );
   await new Promise<void>((resolve, reject) => {
     server.once('error', reject);
-    server.listen({ host, port }, () => {
+    server.listen({ host: bindAddress(host), port }, () => {
       server.off('error', reject);
       // Later errors are failed accepts, for example with EMFILE.
       server.on('error', () => undefined);

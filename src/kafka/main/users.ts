@@ -3,6 +3,7 @@ import { createHmac } from 'node:crypto';
 import { TidemarkError } from '../../engine/common/errors.ts';
 import type { ScramCredential, ScramMechanism } from '../../engine/common/types.ts';
 import type { Coordinator } from '../../engine/coordinator/coordinator.ts';
+import { yieldToEventLoop } from '../../engine/platform/clock.ts';
 import type { UserChange, UserDescription } from '../../engine/shared/admin-requests.ts';
 import type {
   Authenticator,
@@ -14,7 +15,7 @@ import type {
 import {
   credentialOf,
   MIN_ITERATIONS,
-  saltPassword,
+  saltPasswordSync,
   scramMechanisms,
   verifyPassword,
   verifyProof,
@@ -35,17 +36,22 @@ export class Users implements Authenticator {
     this.#throttle = new LoginThrottle(coordinator.platform.clock);
   }
 
-  /** Sets the users of `listen.users`. They are not stored, so the next start may name others. */
+  /**
+   * Sets the users of `listen.users`. They are not stored, so the next start may name others. A takeover waits for
+   * this, so the passwords are hashed on this thread: the application may have filled the thread pool.
+   */
   async configure(passwords: ReadonlyMap<string, string>): Promise<void> {
-    const configured = Array.from(passwords, async ([user, password]) => {
-      const credentials = scramMechanisms.map(async (mechanism) => {
+    const configured = new Map<string, ScramCredential[]>();
+    for (const [user, password] of passwords) {
+      const credentials = scramMechanisms.map((mechanism) => {
         const salt = this.#saltOf(user, mechanism);
-        const salted = await saltPassword(mechanism, password, salt, MIN_ITERATIONS);
+        const salted = saltPasswordSync(mechanism, password, salt, MIN_ITERATIONS);
         return credentialOf(mechanism, salted, salt, MIN_ITERATIONS);
       });
-      return [user, await Promise.all(credentials)] as const;
-    });
-    this.#configured = new Map(await Promise.all(configured));
+      configured.set(user, credentials);
+      await yieldToEventLoop();
+    }
+    this.#configured = configured;
   }
 
   async challengeFor({ user, mechanism }: ChallengeRequest): Promise<ScramChallenge> {

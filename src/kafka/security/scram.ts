@@ -39,6 +39,17 @@ export function saltPassword(
   });
 }
 
+/** Like saltPassword(), but blocks this thread, and does not depend on the thread pool. */
+export function saltPasswordSync(
+  mechanism: ScramMechanism,
+  password: string,
+  salt: Uint8Array,
+  iterations: number,
+): Buffer {
+  const { name, bytes } = hashes[mechanism];
+  return crypto().pbkdf2Sync(password, salt, iterations, bytes, name);
+}
+
 /** Returns a new password in the form that servers get: salted for each mechanism. */
 export function saltedPasswords(password: string, salt: Uint8Array) {
   return Promise.all(

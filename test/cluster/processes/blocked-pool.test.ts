@@ -4,7 +4,7 @@
 
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { Cluster, type ClusterOptions } from '../../../src/index.ts';
+import { Cluster, type ClusterOptions, type ConnectToDirectoryOptions } from '../../../src/index.ts';
 import { allInSync, LONG_SESSION, until } from '../../threads/fixtures.ts';
 import { blockThreadPool, deleteWorkingDirectory } from '../../tools/hostile-application.ts';
 import { testWithPosix } from '../../tools/platform.ts';
@@ -74,22 +74,31 @@ testWithPosix('FIFOs')("with durability 'os', writes are synced", () =>
   ),
 );
 
-testWithPosix('FIFOs')('a process takes over from a host that was killed', () =>
-  withSharing(async ({ start, open }) => {
-    const host = await start({ durability: 'fsync' });
-    const client = await open({ durability: 'fsync' });
-    const queue = client.queue('q');
-    const before = await queue.send('before');
-    await withBlockedPool(async () => {
-      await host.kill();
-      queue.process(({ value }) => value);
-      assert.equal(
-        [await queue.result(before), await queue.result(await queue.send('after')), client.isHost],
-        ['before', 'after', true],
-      );
-    });
-  }),
-);
+const hosts: Record<string, ConnectToDirectoryOptions['host']> = {
+  'the default options': true,
+  users: { listen: { port: 0, users: { ada: 'secret' } } },
+  'a Kafka port on localhost': { listen: { port: 0, host: 'localhost' } },
+  'an HTTP port on localhost': { http: { port: 0, host: 'localhost' } },
+};
+
+for (const [name, host] of Object.entries(hosts)) {
+  testWithPosix('FIFOs')(`with ${name}, a process takes over from a host that was killed`, () =>
+    withSharing(async ({ start, open }) => {
+      const first = await start({ durability: 'fsync' });
+      const client = await open({ durability: 'fsync', host });
+      const queue = client.queue('q');
+      const before = await queue.send('before');
+      await withBlockedPool(async () => {
+        await first.kill();
+        queue.process(({ value }) => value);
+        assert.equal(
+          [await queue.result(before), await queue.result(await queue.send('after')), client.isHost],
+          ['before', 'after', true],
+        );
+      });
+    }),
+  );
+}
 
 testWithPosix('FIFOs')(
   'syncs go on after the working directory was deleted, where no further thread may start',
