@@ -98,6 +98,13 @@ function contentsOf(path: string): Record<string, string> {
 
 const segmentsIn = (path: string): string[] => filesIn(path).filter((name) => /t-\d.\d+\.log$/.test(name));
 
+function corruptRecord(logDir: string, number: number): void {
+  const segment = join(logDir, segmentsIn(logDir)[0]);
+  const bytes = readFileSync(segment);
+  bytes[bytes.indexOf(`${number}....`)] ^= 1;
+  writeFileSync(segment, bytes, { flag: 'r+' });
+}
+
 function linksIn(dataDir: string): string[] {
   const brokers = readdirSync(dataDir).filter((name) => name.startsWith('broker-'));
   return brokers
@@ -495,13 +502,28 @@ test('a corrupt batch or a full data directory fails the backup, and not the bro
     assert.is(await codeOf(cluster.backup(target)), 'KAFKA_STORAGE_ERROR');
     await cluster.faults.disk(1, 'healthy');
     await send(cluster, 1, 2, 10);
-    const segment = join(dataDir, segmentsIn(dataDir)[0]);
-    writeFileSync(segment, readFileSync(segment, 'latin1').replace('1....', '7....'), {
-      encoding: 'latin1',
-      flag: 'r+',
-    });
+    corruptRecord(join(dataDir, 'broker-1'), 1);
     assert.is(await codeOf(cluster.backup(target)), 'CORRUPT_MESSAGE');
     assert.equal(await restored(target, numbersOf), [0]);
+    await until('the corruption is reported', () => cluster.recovery.length > 0);
+    assert.equal(
+      [cluster.recovery.map(({ fromOffset }) => fromOffset), cluster.health().durable.ok],
+      [[1], false],
+    );
+  }));
+
+test("a backup that finds a leader's batch corrupt copies another replica, and the batch is repaired", () =>
+  withSource({ brokers: 3 }, async (cluster, { dataDir, target }) => {
+    await send(cluster, 0, 3, 10);
+    const { leader } = partitionOf(cluster);
+    corruptRecord(join(dataDir, `broker-${leader}`), 1);
+    await cluster.backup(target);
+    await until('the corruption is reported', () => cluster.recovery.length > 0);
+    assert.equal(
+      cluster.recovery.map(({ broker, action }) => [broker, action]),
+      [[leader, 'set aside']],
+    );
+    assert.equal(await restored(target, numbersOf), range(0, 3));
   }));
 
 test('a backup that lacks part of a file does not open, and the next backup repairs it', () =>

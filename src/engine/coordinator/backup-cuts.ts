@@ -68,7 +68,7 @@ export class BackupCuts {
   }
 
   /** Resolves to undefined if a leader is missing, or has changed at the wrong moment. */
-  async #attempt({ id, earlier }: CutRequest, deadlineMs: number): Promise<ClusterCut | undefined> {
+  async #attempt({ id, earlier, suspect }: CutRequest, deadlineMs: number): Promise<ClusterCut | undefined> {
     const { platform, metadata } = this.#deps;
     const directory = `${platform.newUuid()}${BACKUP_LINKS_SUFFIX}`;
     this.#backups.set(id, directory);
@@ -80,7 +80,12 @@ export class BackupCuts {
       const responses = await this.#askLeaders(image, (broker) => {
         const partitions = image
           .partitionsLedBy(broker)
-          .map((info) => ({ id: info.id, epoch: info.epoch, earlier: earlier.get(logKey(info)) }));
+          .map((info) => ({
+            id: info.id,
+            epoch: info.epoch,
+            earlier: earlier.get(logKey(info)),
+            suspect: suspect?.log === logKey(info) ? suspect.offset : undefined,
+          }));
         return { type: 'prepare-cut', directory, marker, partitions };
       });
       if (responses?.every(Boolean) !== true || platform.clock.nowMs() >= deadlineMs) return undefined;

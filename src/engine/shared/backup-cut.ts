@@ -16,6 +16,14 @@ export interface CutRequest {
   readonly id: string;
   /** Keyed by logKey(). */
   readonly earlier: ReadonlyMap<string, LastBatch>;
+  /** The batch at which the copy of this backup's previous cut has failed. */
+  readonly suspect: SuspectBatch | undefined;
+}
+
+export interface SuspectBatch {
+  /** The logKey() of its log. */
+  readonly log: string;
+  readonly offset: number;
 }
 
 /** Identifies a log even if its topic is deleted and created again. */
@@ -34,6 +42,8 @@ export interface LedPartition {
   readonly id: number;
   readonly epoch: number;
   readonly earlier: LastBatch | undefined;
+  /** The offset of a batch that may be corrupt. */
+  readonly suspect?: number | undefined;
 }
 
 /** Whole batches in a segment file. */

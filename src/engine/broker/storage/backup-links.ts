@@ -1,4 +1,5 @@
 import { isCompacted } from '../../common/config.ts';
+import type { ErrorCode } from '../../common/errors.ts';
 import type { Replica } from '../../core/replication/replica.ts';
 import { batchBytes, nextOffset, readCrc, readLeaderEpoch } from '../../log/batch/record-batch.ts';
 import { type Disk, type DiskError, diskErrorHint } from '../../log/files/disk.ts';
@@ -59,14 +60,15 @@ export class BackupLinks {
 
   /**
    * Links the existing segments, so that the cut has to link only new ones. Resolves to false unless this broker leads
-   * all these partitions. It can be repeated with other partitions.
+   * all these partitions, and goes on leading them. It can be repeated with other partitions.
    */
   async prepare(partitions: readonly LedPartition[]): Promise<boolean> {
     const logs: PreparedLog[] = [];
     let steps = 0;
-    for (const { id, epoch, earlier } of partitions) {
+    for (const { id, epoch, earlier, suspect } of partitions) {
       const replica = this.#broker.replicas[id];
       if (replica?.leadsIn(epoch) !== true) return false;
+      if (suspect !== undefined && this.#check(replica, suspect) === 'NOT_LEADER_OR_FOLLOWER') return false;
       const log = segmentLogOf(replica) as SegmentLog;
       const prepared: PreparedLog = { replica, epoch, log, from: this.#continuation(replica, log, earlier) };
       logs.push(prepared);
@@ -106,6 +108,18 @@ export class BackupLinks {
     this.cutIfMarked();
     if (this.#cut !== undefined && 'error' in this.#cut) throw this.#cut.error;
     return this.#cut?.logs;
+  }
+
+  /** Reads a batch as for a client. If it is corrupt, that is reported, and another in-sync replica takes over. */
+  #check(replica: Replica, offset: number): ErrorCode {
+    try {
+      // The first segment is copied whole, even if the log starts later. Retention may have deleted it since.
+      if (offset >= (segmentLogOf(replica)?.segments[0]?.baseOffset ?? 0))
+        replica.log.read(offset, 1, replica.log.written, true);
+      return 'NONE';
+    } catch (error) {
+      return this.#broker.handleReadError(replica, error);
+    }
   }
 
   #cutOf(prepared: PreparedLog): LogCut {

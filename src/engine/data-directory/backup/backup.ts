@@ -6,7 +6,13 @@ import { diskErrorHint } from '../../log/files/disk.ts';
 import { LOG_SUFFIX, segmentPath } from '../../log/files/file-names.ts';
 import { newUuid } from '../../platform/random.ts';
 import { abortable } from '../../platform/timers.ts';
-import { type ClusterCut, type CutRequest, logKey, type PartitionCut } from '../../shared/backup-cut.ts';
+import {
+  type ClusterCut,
+  type CutRequest,
+  logKey,
+  type PartitionCut,
+  type SuspectBatch,
+} from '../../shared/backup-cut.ts';
 import { CLUSTER_FILE, decodeClusterFile, encodeClusterFile } from '../cluster-file.ts';
 import { brokerName, readIfExists } from '../directory-layout.ts';
 import { SETTINGS_FILE } from '../host-settings.ts';
@@ -15,7 +21,7 @@ import { BackupTarget } from './backup-target.ts';
 import { type CopiedLog, clusterFiles, directoryOf } from './cluster-files.ts';
 import { type LinkedRange, SegmentCopier, StaleCutError } from './segment-copy.ts';
 
-/** A cut becomes stale if the host changes during the copy, or a leader fails within moments of the cut. */
+/** A cut becomes stale if the host changes during the copy, a leader fails within moments of the cut, or a batch is corrupt. */
 const MAX_CUTS = 3;
 /** One file is read while another is synced. More would take libuv's four threads from the application. */
 const CONCURRENT_COPIES = 2;
@@ -46,13 +52,15 @@ export async function backUp(
   try {
     options.signal?.throwIfAborted();
     target = await BackupTarget.open(path, source.path, source.clusterId);
+    let suspect: SuspectBatch | undefined;
     for (let cuts = 1; ; cuts++) {
       try {
-        return await new BackupRun(source, target, options).run(id);
+        return await new BackupRun(source, target, options).run(id, suspect);
       } catch (error) {
         if (!(error instanceof StaleCutError)) throw error;
         source.requireOpen();
         if (cuts === MAX_CUTS) throw error;
+        suspect = error.suspect;
       }
     }
   } catch (error) {
@@ -92,7 +100,7 @@ class BackupRun {
     this.#earlier = target.earlierLogs;
   }
 
-  async run(id: string): Promise<BackupResult> {
+  async run(id: string, suspect: SuspectBatch | undefined): Promise<BackupResult> {
     const { clusterId } = this.#source;
     const target = this.#target;
     await target.begin();
@@ -102,7 +110,7 @@ class BackupRun {
         .map(({ last }) => [key, last] as const),
     );
     const cut = await abortable(
-      this.#source.takeCut({ id, earlier: new Map(earlier) }),
+      this.#source.takeCut({ id, earlier: new Map(earlier), suspect }),
       this.#options.signal,
     );
     const logs = await this.#copyLogs(cut.partitions);

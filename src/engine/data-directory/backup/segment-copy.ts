@@ -13,7 +13,7 @@ import {
 } from '../../log/batch/record-batch.ts';
 import { EpochList } from '../../log/files/epoch-list.ts';
 import { PRIVATE_FILE } from '../../platform/file-disk.ts';
-import type { PartitionCut, SegmentRange } from '../../shared/backup-cut.ts';
+import { logKey, type PartitionCut, type SegmentRange, type SuspectBatch } from '../../shared/backup-cut.ts';
 import type { BackupSegment } from './backup-files.ts';
 
 /** Checking this many bytes blocks the caller's thread for less than a millisecond. */
@@ -24,7 +24,10 @@ const SYNC_BYTES = 8 << 20;
 const DIGEST_PRIME = 0x01000193;
 
 /** The links of a cut are gone or no longer have its batches. Another cut may succeed. */
-export class StaleCutError extends TidemarkError {}
+export class StaleCutError extends TidemarkError {
+  /** Set if a batch has failed its check. Only its broker can tell corruption from a truncation. */
+  suspect: SuspectBatch | undefined;
+}
 
 export type SegmentSummary = Pick<BackupSegment, 'last' | 'digest'>;
 
@@ -143,9 +146,11 @@ class BatchCheck {
 
   error(problem: string): StaleCutError {
     const { topic, partition, leader } = this.#log;
-    return new StaleCutError(
+    const error = new StaleCutError(
       'CORRUPT_MESSAGE',
       `Nothing was backed up, because partition ${partition} of '${topic}' is corrupt on broker ${leader}, at offset ${this.#nextOffset}: ${problem} Run \`npx tidemark log verify\` on the data directory.`,
     );
+    error.suspect = { log: logKey(this.#log), offset: this.#nextOffset };
+    return error;
   }
 }
