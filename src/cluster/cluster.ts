@@ -484,7 +484,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
    * acknowledged before the call. To restore it, open it. An earlier backup at `target` gets only what is new.
    */
   async backup(target: string | URL, options?: BackupOptions): Promise<BackupResult> {
-    const { dataDir: path, clusterId, backupCuts } = this.#coordinator;
+    const { dataDir: path, backupCuts } = this.#coordinator;
     if (path === undefined)
       throw new TidemarkError(
         'UNSUPPORTED',
@@ -492,7 +492,6 @@ export class Cluster extends EventEmitter<ClusterEvents> {
       );
     const source = {
       path,
-      clusterId,
       takeCut: (request: CutRequest) => this.#whileOpen(() => backupCuts.take(request)),
       release: (id: string) => backupCuts.release(id),
       requireOpen: () => this.#checkOpen(),

@@ -250,6 +250,33 @@ test('each restore is a new cluster, which updates only its own backups', () =>
     assert.equal(await restored(own, numbersOf), [5, 6]);
   }));
 
+test('a snapshot of the data directory updates only backups that were made before it', () =>
+  withDirectory(async (root) => {
+    const [data, snapshot, older, newer] = ['data', 'snapshot', 'older', 'newer'].map((name) =>
+      join(root, name),
+    );
+    const run = async (dataDir: string, work: (cluster: Cluster) => Promise<unknown>): Promise<void> => {
+      const cluster = await Cluster.start({ dataDir, config: LONG_SESSION });
+      await work(cluster).finally(() => cluster.close());
+    };
+    await run(data, async (cluster) => {
+      await send(cluster, 0, 1, 10);
+      for (const target of [older, newer]) await cluster.backup(target);
+    });
+    cpSync(data, snapshot, { recursive: true });
+    await run(data, (cluster) => send(cluster, 1, 2, 10).then(() => cluster.backup(newer)));
+    const before = contentsOf(newer);
+    await run(snapshot, async (cluster) => {
+      assert.is(await codeOf(cluster.backup(newer)), 'INVALID_ARGUMENT');
+      // Neither a longer log nor as many backups make it the same history.
+      await send(cluster, 5, 8, 10);
+      await cluster.backup(older);
+      assert.is(await codeOf(cluster.backup(newer)), 'INVALID_ARGUMENT');
+    });
+    assert.equal(contentsOf(newer), before);
+    assert.equal(await restored(older, numbersOf), [0, 5, 6, 7]);
+  }));
+
 test("another cluster's interrupted update is neither finished nor discarded", () =>
   withSource({}, async (cluster, { root, target }) => {
     const states: string[] = [];

@@ -121,7 +121,6 @@ export class DirectoryClient extends Client {
   backup(target: string | URL, options?: BackupOptions): Promise<BackupResult> {
     const source = {
       path: this.#path,
-      clusterId: this.#finder.hostClusterId,
       takeCut: (request: CutRequest) =>
         this.#request(
           (host) => host.request('take-cut', request),

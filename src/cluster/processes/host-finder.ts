@@ -124,11 +124,6 @@ export class HostFinder implements ClientMetadata {
     return this.#host !== undefined && !(this.#host instanceof RemoteHost);
   }
 
-  /** The id of the directory's cluster. ClientMetadata's `clusterId` is only for clients over TCP. */
-  get hostClusterId(): string {
-    return this.#clusterId as string;
-  }
-
   processes(): Processes | undefined {
     return this.#host?.processes;
   }

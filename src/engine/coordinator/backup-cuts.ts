@@ -70,7 +70,8 @@ export class BackupCuts {
   /** Resolves to undefined if a leader is missing, or has changed at the wrong moment. */
   async #attempt({ id, earlier, suspect }: CutRequest, deadlineMs: number): Promise<ClusterCut | undefined> {
     const { platform, metadata } = this.#deps;
-    const directory = `${platform.newUuid()}${BACKUP_LINKS_SUFFIX}`;
+    const cutId = platform.newUuid();
+    const directory = `${cutId}${BACKUP_LINKS_SUFFIX}`;
     this.#backups.set(id, directory);
     await this.#removeUnused();
     const marker = new Int32Array(new SharedArrayBuffer(4));
@@ -78,14 +79,12 @@ export class BackupCuts {
     do {
       const { image } = metadata;
       const responses = await this.#askLeaders(image, (broker) => {
-        const partitions = image
-          .partitionsLedBy(broker)
-          .map((info) => ({
-            id: info.id,
-            epoch: info.epoch,
-            earlier: earlier.get(logKey(info)),
-            suspect: suspect?.log === logKey(info) ? suspect.offset : undefined,
-          }));
+        const partitions = image.partitionsLedBy(broker).map((info) => ({
+          id: info.id,
+          epoch: info.epoch,
+          earlier: earlier.get(logKey(info)),
+          suspect: suspect?.log === logKey(info) ? suspect.offset : undefined,
+        }));
         return { type: 'prepare-cut', directory, marker, partitions };
       });
       if (responses?.every(Boolean) !== true || platform.clock.nowMs() >= deadlineMs) return undefined;
@@ -95,7 +94,9 @@ export class BackupCuts {
     const { image, voters } = metadata;
     Atomics.store(marker, 0, 1);
     const logs = await this.#askLeaders(image, () => ({ type: 'take-cut' }));
-    return logs && clusterCut(image, voters, logs.flat());
+    if (logs === undefined) return undefined;
+    await this.#deps.directory.recordCut(cutId);
+    return clusterCut(cutId, image, voters, logs.flat());
   }
 
   /** Resolves to undefined unless every partition has a leader, and all of them respond with a value. */
@@ -141,7 +142,12 @@ function hasSameLeaders(one: MetadataImage, other: MetadataImage): boolean {
   );
 }
 
-function clusterCut(image: MetadataImage, voters: readonly Member[], logs: readonly LogCut[]): ClusterCut {
+function clusterCut(
+  id: string,
+  image: MetadataImage,
+  voters: readonly Member[],
+  logs: readonly LogCut[],
+): ClusterCut {
   // A backup has only the leader's copy of a partition. The other replicas fetch it when the backup is opened.
   const records = recordsOf(image).map((record) => {
     if (record.type !== 'partition') return record;
@@ -149,6 +155,7 @@ function clusterCut(image: MetadataImage, voters: readonly Member[], logs: reado
     return { ...partition, isr: [record.leader] };
   });
   return {
+    id,
     partitions: logs.map((log) => {
       const { topic, topicId, partition, leader, replicas } = image.partition(log.id) as MetadataPartition;
       return { ...log, topic, topicId, partition, leader, replicas };

@@ -26,6 +26,7 @@ import { requireFileSyncs } from '../platform/process-limits.ts';
 import { newUuid } from '../platform/random.ts';
 import type { BrokerLogDir } from '../shared/control-messages.ts';
 import { isBackup, requireCompleteBackup, restoreBackup } from './backup/backup-files.ts';
+import { recordCut } from './backup/cut-history.ts';
 import { CLUSTER_FILE, type ClusterFile, decodeClusterFile, writeClusterFile } from './cluster-file.ts';
 import {
   brokerName,
@@ -185,6 +186,13 @@ export class DataDirectory {
       return `The lock of ${path} was deleted, or another process has taken it, so its host (pid ${process.pid}) writes nothing there any more. What it has acknowledged is kept. Restart the host.`;
     }
     return `The directory ${lost} was deleted or replaced while the cluster used it, so no records can be kept there. Put it back, or start again with an empty data directory.`;
+  }
+
+  /** Records that a backup has taken this cut. */
+  async recordCut(id: string): Promise<void> {
+    const loss = this.describeLoss();
+    if (loss !== undefined) throw invalidDirectoryError(`Nothing was backed up. ${loss}`);
+    if (this.#layout !== undefined) await recordCut(this.#layout, id);
   }
 
   /** Removes the hard links of backups, except in the directories with these names. */

@@ -99,7 +99,7 @@ export async function writeFile(
     flags,
     mode,
     isDurable,
-  }: { readonly flags: 'w' | 'wx'; readonly mode: number; readonly isDurable: boolean },
+  }: { readonly flags: 'a' | 'w' | 'wx'; readonly mode: number; readonly isDurable: boolean },
 ): Promise<void> {
   const descriptor = await callFs('open', path, flags, mode);
   try {

@@ -77,6 +77,8 @@ export interface PartitionCut extends LogCut {
 }
 
 export interface ClusterCut {
+  /** Random, and recorded in the data directory. */
+  readonly id: string;
   readonly partitions: readonly PartitionCut[];
   /** The brokers, with the ids of their directories. */
   readonly brokers: readonly Member[];

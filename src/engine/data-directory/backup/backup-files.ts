@@ -26,7 +26,7 @@ export const UPDATE_DIRECTORY = '.backup-update';
 const REMOVALS_FILE = `${UPDATE_DIRECTORY}/removals.json`;
 const MOVES_FILE = `${UPDATE_DIRECTORY}/moves.json`;
 
-export const MANIFEST_VERSION = 2;
+export const MANIFEST_VERSION = 3;
 
 /** Paths are relative to the backup, with '/' as separator. */
 export interface BackupFile {
@@ -43,7 +43,8 @@ export interface BackupSegment extends BackupFile {
 
 export interface Manifest {
   readonly version: number;
-  readonly clusterId: string;
+  /** The id of the cut that the backup holds. */
+  readonly cutId: string;
   /** All files but the segments and the manifest itself. */
   readonly files: readonly BackupFile[];
   /** The segments of each log, by its logKey(). */
@@ -83,12 +84,13 @@ export function readManifest(root: string): Manifest | undefined {
   );
 }
 
-/** Returns the cluster that a backup belongs to, even if its first update is unfinished. Changes nothing. */
-export function clusterIdOf(root: string): string | undefined {
+/** Returns the cut that a backup holds, even if its update is unfinished. Changes nothing. */
+export function cutIdOf(root: string): string | undefined {
   const moves = readJson<FileMove[]>(join(root, MOVES_FILE));
   const pending = moves?.find(([, to]) => to === MANIFEST_FILE)?.[0];
-  const manifest = readManifest(root) ?? (pending ? readJson<Manifest>(join(root, pending)) : undefined);
-  return manifest?.clusterId;
+  // The manifest of a committed update is the one that counts. Once it is moved, it has replaced the earlier one.
+  const manifest = (pending ? readJson<Manifest>(join(root, pending)) : undefined) ?? readManifest(root);
+  return manifest?.cutId;
 }
 
 /** Returns the files of a backup that its manifest does not list. */

@@ -8,8 +8,8 @@ import { DirectoryLock, isLockFile, LockTakenError } from '../directory-lock.ts'
 import {
   type BackupFile,
   type BackupSegment,
-  clusterIdOf,
   commitUpdate,
+  cutIdOf,
   type FileMove,
   filesOf,
   finishUpdate,
@@ -22,6 +22,7 @@ import {
   unlistedFiles,
   writeSynced,
 } from './backup-files.ts';
+import { hasCut } from './cut-history.ts';
 
 /** The directory that a backup goes to. It is locked until close(), and changes only with commit(). */
 export class BackupTarget {
@@ -41,8 +42,8 @@ export class BackupTarget {
     this.#isNew = isNew;
   }
 
-  /** Rejects with INVALID_ARGUMENT unless the directory is missing, is empty, or holds a backup of this cluster. */
-  static async open(path: string, dataDir: string, clusterId: string): Promise<BackupTarget> {
+  /** Rejects with INVALID_ARGUMENT unless the directory is missing, is empty, or holds a backup from the past of `dataDir`. */
+  static async open(path: string, dataDir: string): Promise<BackupTarget> {
     let existing = path;
     while (!existsSync(existing) && dirname(existing) !== existing) existing = dirname(existing);
     if (!statSync(existing).isDirectory()) throw targetError(existing, 'is not a directory');
@@ -52,7 +53,7 @@ export class BackupTarget {
     if (isNew) {
       makeDirectory(path);
       await new FileDisk(dirname(path)).syncDirectory('');
-    } else requireOwnOrEmpty(path, clusterId);
+    } else requireOwnOrEmpty(path, dataDir);
     const lock = await DirectoryLock.acquire(path).catch((error) => {
       if (!(error instanceof LockTakenError)) throw error;
       const message = `The backup ${path} is in use by ${error.holder}. Wait until it has finished, or use another directory.`;
@@ -60,7 +61,7 @@ export class BackupTarget {
     });
     const target = new BackupTarget(path, lock, isNew);
     try {
-      await target.#load(clusterId);
+      await target.#load(dataDir);
       return target;
     } catch (error) {
       await target.#release();
@@ -68,10 +69,10 @@ export class BackupTarget {
     }
   }
 
-  async #load(clusterId: string): Promise<void> {
+  async #load(dataDir: string): Promise<void> {
     const { path } = this;
     // Another process may have changed the directory before it was locked.
-    requireOwnOrEmpty(path, clusterId);
+    requireOwnOrEmpty(path, dataDir);
     await finishUpdate(path);
     this.#earlier = readManifest(path);
     this.#sizes = await sizesIn(path);
@@ -146,12 +147,12 @@ export class BackupTarget {
   }
 }
 
-function requireOwnOrEmpty(path: string, clusterId: string): void {
-  const owner = clusterIdOf(path) ?? clusterId;
-  if (owner !== clusterId)
+function requireOwnOrEmpty(path: string, dataDir: string): void {
+  const cutId = cutIdOf(path);
+  if (cutId !== undefined && !hasCut(dataDir, cutId))
     throw targetError(
       path,
-      `holds a backup of cluster ${owner}, and this is cluster ${clusterId}. A restored backup is a new cluster, and needs a new target`,
+      `holds a backup that is not from the past of ${dataDir}. After a restore, or a return to an older snapshot, backups need a new target`,
     );
   const names = readdirSync(path).filter((name) => !IGNORED_FILES.has(name) && !isLockFile(name));
   if (names.length === 0 || isBackup(path)) return;
@@ -166,7 +167,7 @@ function requireOwnOrEmpty(path: string, clusterId: string): void {
 function targetError(path: string, problem: string): TidemarkError {
   return new TidemarkError(
     'INVALID_ARGUMENT',
-    `Nothing was backed up, because ${path} ${problem}. Use an empty directory elsewhere, or an earlier backup of this cluster.`,
+    `Nothing was backed up, because ${path} ${problem}. Use an empty directory elsewhere, or an earlier backup of this data directory.`,
   );
 }
 

@@ -32,7 +32,6 @@ const MIN_FINAL_SEGMENT_BYTES = 64 << 10;
 export interface BackupSource {
   /** The absolute path of the data directory. */
   readonly path: string;
-  readonly clusterId: string;
   /** More text files of the directory to copy, if they exist. */
   readonly files: readonly string[];
   takeCut(request: CutRequest): Promise<ClusterCut>;
@@ -51,7 +50,7 @@ export async function backUp(
   let target: BackupTarget | undefined;
   try {
     options.signal?.throwIfAborted();
-    target = await BackupTarget.open(path, source.path, source.clusterId);
+    target = await BackupTarget.open(path, source.path);
     let suspect: SuspectBatch | undefined;
     for (let cuts = 1; ; cuts++) {
       try {
@@ -101,7 +100,6 @@ class BackupRun {
   }
 
   async run(id: string, suspect: SuspectBatch | undefined): Promise<BackupResult> {
-    const { clusterId } = this.#source;
     const target = this.#target;
     await target.begin();
     const earlier = Array.from(this.#earlier).flatMap(([key, segments]) =>
@@ -118,7 +116,7 @@ class BackupRun {
     const cluster = decodeClusterFile(readIfExists(file) ?? throwLostFile(file), file);
     const marked = encodeClusterFile({ ...cluster, isBackup: true });
     const files = [await target.write(CLUSTER_FILE, Buffer.from(marked))];
-    for await (const [path, bytes] of clusterFiles(cluster.originId ?? clusterId, cut, logs))
+    for await (const [path, bytes] of clusterFiles(cluster.originId ?? cluster.clusterId, cut, logs))
       files.push(await target.write(path, bytes));
     for (const path of [SETTINGS_FILE, ...this.#source.files]) {
       const text = readIfExists(join(this.#source.path, path));
@@ -126,7 +124,7 @@ class BackupRun {
     }
     const manifest = {
       version: MANIFEST_VERSION,
-      clusterId,
+      cutId: cut.id,
       files,
       logs: Object.fromEntries(logs.map((log) => [logKey(log.cut), log.segments])),
       replicas: cut.partitions.flatMap((log) => log.replicas.map((broker) => directoryOf(log, broker))),
