@@ -393,14 +393,18 @@ export class Broker implements BrokerServices {
     this.notify({ type: 'client-disconnected', client, reason });
   }
 
-  assign(
+  async assign(
     partitions: readonly PartitionAssignment[],
     chunks: ReadonlyMap<number, readonly number[]>,
     isComplete = false,
   ): Promise<OpenedReplica[]> {
     for (const [brokerId, addresses] of chunks) this.peers.tableOf(brokerId).extendTo(addresses);
     if (partitions.some(({ info }) => isInternalTopic(info.topic))) void this.messages.loadExtension();
-    return this.#roles.assign(partitions, isComplete).finally(() => this.logManager.saveRemovals());
+    const opened = await this.#roles
+      .assign(partitions, isComplete)
+      .finally(() => this.logManager.saveRemovals());
+    this.#corruptSegments.addKept(opened);
+    return opened;
   }
 
   lead(assignments: readonly LeaderAssignment[]): void {

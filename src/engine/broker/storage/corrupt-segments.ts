@@ -2,7 +2,7 @@ import type { ErrorCode } from '../../common/errors.ts';
 import type { Extent } from '../../common/types.ts';
 import type { Replica } from '../../core/replication/replica.ts';
 import { CorruptSegmentError, type Segment } from '../../log/segments/segment.ts';
-import type { SetAsideSegment } from '../../shared/control-messages.ts';
+import type { OpenedReplica, SetAsideSegment } from '../../shared/control-messages.ts';
 import type { LogServices } from '../api/log-services.ts';
 import type { BrokerContext } from '../broker-services.ts';
 import type { CatchUp } from '../replication/catch-up.ts';
@@ -38,7 +38,7 @@ interface Corruption {
 }
 
 /**
- * Tracks this broker's corrupt segments, found by the scrubber or by a read. Each is counted and reported to
+ * Tracks this broker's corrupt segments, found by recovery, the scrubber or a read. Each is counted and reported to
  * the main thread once. The replica then leaves the ISR and fetches the segment from the leader again. If
  * this broker leads, another one takes over first. If none can, the segment stays as it is.
  */
@@ -48,6 +48,8 @@ export class CorruptSegments {
   readonly #saveLowered: () => Promise<boolean>;
   /** Maps each corrupt segment to its replica. publish() drops those that are gone. */
   readonly #known = new Map<Segment, Replica>();
+  /** The known segments that only recovery has found. A read still reports them: another replica may be in sync by then. */
+  readonly #unread = new WeakSet<Segment>();
 
   constructor(context: BrokerContext, catchUp: Pick<CatchUp, 'follow'>, saveLowered: () => Promise<boolean>) {
     this.#context = context;
@@ -68,8 +70,22 @@ export class CorruptSegments {
     return 'KAFKA_STORAGE_ERROR';
   }
 
-  isKnown(segment: Segment): boolean {
-    return this.#known.has(segment);
+  isReported(segment: Segment): boolean {
+    return this.#known.has(segment) && !this.#unread.has(segment);
+  }
+
+  /** Adds the segments in which recovery has kept a corrupt batch. The main thread learns of them from `opened`. */
+  addKept(opened: readonly OpenedReplica[]): void {
+    for (const { id, cuts } of opened) {
+      const replica = this.#context.replicas[id];
+      for (const { action, file } of cuts) {
+        const segment = replica && segmentLogOf(replica)?.segmentAt(file);
+        if (action !== 'reported' || segment === undefined || this.#known.has(segment)) continue;
+        this.#known.set(segment, replica as Replica);
+        this.#unread.add(segment);
+      }
+    }
+    this.publish();
   }
 
   reportError(replica: Replica, error: CorruptSegmentError): void {
@@ -81,7 +97,8 @@ export class CorruptSegments {
   }
 
   report(replica: Replica, segment: Segment, { position, fromOffset, message }: Corruption): void {
-    if (this.#known.has(segment)) return;
+    if (this.isReported(segment)) return;
+    this.#unread.delete(segment);
     this.#known.set(segment, replica);
     this.publish();
     const { id } = replica;

@@ -129,7 +129,7 @@ export class LogScrubber {
 
   #needsCheck({ replica, log, segment }: Candidate): boolean {
     const exists = replica.state === 'online' && log.segmentAt(segment.path) === segment;
-    return exists && segment !== log.segments.at(-1) && !this.#options.corruptSegments.isKnown(segment);
+    return exists && segment !== log.segments.at(-1) && !this.#options.corruptSegments.isReported(segment);
   }
 
   #findDue(): Candidate[] {

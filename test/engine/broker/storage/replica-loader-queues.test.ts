@@ -51,6 +51,9 @@ test("a queue's only in-sync replica opens its log, and reads report the corrupt
     assert.is(replica.state, 'online');
   }));
 
+test('a batch that the start has kept counts as known corruption before any read', () =>
+  withCorruptLog({}, (_, brokers) => assert.is(brokers.get(1).metrics.loadCorruptPartition(), info.id)));
+
 test('the log is not opened if another replica is in sync, or if the topic is not a queue', async () => {
   for (const options of [{ isr: [1, 2] }, { isr: [2] }, { config: topicConfig({}) }])
     await withCorruptLog(options, ({ state }) => assert.is(state, 'corrupt'));
