@@ -48,7 +48,7 @@ const IDLE_MS = 300_000;
 const MAX_UNSYNCED_MS = 2 * SYNC_INTERVAL_MS;
 /** Longer than a failover with the default broker session, even if all brokers were silent. */
 const MAX_STALL_MS = 5_000;
-/** A wait does not show its cause. */
+/** For a blocked thread or a slow sync. A commit can also wait for other brokers, so it does not point here. */
 const CHECK_LOAD = 'Check whether the CPU or the disk is overloaded, or the disk hangs.';
 
 /** @internal */
@@ -113,11 +113,11 @@ function stallProblems({ brokers, platform, metadataWaitMs }: Coordinator): stri
       return `The thread of broker ${handle.id} has been blocked for ${seconds(silentMs)}. ${CHECK_LOAD}`;
     const stalledMs = metrics.stalledMs(nowMs);
     if (stalledMs <= MAX_STALL_MS) return [];
-    return `Writes to broker ${handle.id} have waited for a commit for ${seconds(stalledMs)}. cluster.status() shows which replicas are behind. ${CHECK_LOAD}`;
+    return `Writes to broker ${handle.id} have waited for a commit for ${seconds(stalledMs)}. cluster.status() shows which replicas are behind.`;
   });
   if (metadataWaitMs > MAX_STALL_MS)
     problems.push(
-      `A change of topics, leaders or in-sync replicas has waited for ${seconds(metadataWaitMs)}. Start the brokers that are down, if any. ${CHECK_LOAD}`,
+      `A change of topics, leaders or in-sync replicas has waited for ${seconds(metadataWaitMs)}. A majority of the voters has to run, reach each other and store it. cluster.status().quorum lists them.`,
     );
   return problems;
 }

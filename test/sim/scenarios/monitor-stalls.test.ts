@@ -113,6 +113,19 @@ test('a change of metadata that the quorum cannot write is a problem, even after
     await heal(cluster, host);
   }));
 
+test('a lost quorum is not blamed on the disk', () =>
+  withCluster({ durability: 'os' }, async (cluster) => {
+    const producer = cluster.producer();
+    await producer.send('t', { value: 'v' });
+    await cluster.faults.isolate([1, 2]);
+    const waiting = Promise.allSettled([producer.send('t', { value: 'v' }), cluster.admin.createTopic('u')]);
+    await sleep(STALL_MS);
+    assert.equal(await stateOf(cluster), STALLED);
+    assert.not.match((await cluster.problems()).join(), /disk/);
+    await cluster.faults.reconnect();
+    await waiting;
+  }));
+
 test('a failover that the quorum cannot write is a problem of its own', () =>
   withCluster({ durability: 'fsync' }, async (cluster, simulation) => {
     simulation.host.storage.slowDownVoters(HUNG);
