@@ -213,6 +213,7 @@ test('a transaction that has begun after the backup cannot commit without its ea
       await tx.send('t', { value: 'second half' });
     });
     assert.is(await outcome.catch(({ code }) => code), 'PRODUCER_FENCED');
+    assert.match(await outcome.then(String, String), /restored/);
     const successor = site.client.producer({ transactionalId: 'id' });
     await successor.transaction((tx) => tx.send('t', { value: '0' }));
     const seen: string[] = [];

@@ -180,7 +180,7 @@ export class TransactionalId implements TransactionContext {
     const { producerId, producerEpoch } = this.#identity;
     this.#fenced = new TidemarkError(
       'PRODUCER_FENCED',
-      `Another producer has taken over the transactionalId '${this.id}': producer ${current.producerId} in epoch ${current.producerEpoch}. This one, producer ${producerId} in epoch ${producerEpoch}, cannot write transactions any more, and what it had not committed by then was aborted. Close it, or give each producer an id of its own.`,
+      `Another producer has taken over the transactionalId '${this.id}', or the cluster was restored from a backup: the id belongs to producer ${current.producerId} in epoch ${current.producerEpoch}. This one, producer ${producerId} in epoch ${producerEpoch}, cannot write transactions any more, and what it had not committed by then was aborted. Close it. After a restore, create another; otherwise give each producer an id of its own.`,
       { cause: error },
     );
     return this.#fenced;
