@@ -13,12 +13,12 @@ const ignore = (): void => undefined;
 
 interface Request {
   readonly offset: number;
-  respond(offset: number | TidemarkError): void;
+  respond(offset: number | TidemarkError, events?: Uint8Array): void;
 }
 
 function subscribe() {
   const requests: Request[] = [];
-  const seen = { gaps: 0, backoffs: 0 };
+  const seen = { gaps: 0, backoffs: 0, events: 0 };
   const clock = new FakeClock();
   const leader = {
     platform: { clock, newId: () => 'watcher' },
@@ -28,14 +28,14 @@ function subscribe() {
     backoff: async () => seen.backoffs++,
     attempt: (_: unknown, { offset }: Request) =>
       new Promise((resolve, reject) => {
-        const respond: Request['respond'] = (next) =>
-          typeof next === 'number' ? resolve({ offset: next, events: new Uint8Array() }) : reject(next);
+        const respond: Request['respond'] = (next, events = new Uint8Array()) =>
+          typeof next === 'number' ? resolve({ offset: next, events }) : reject(next);
         requests.push({ offset, respond });
       }),
   };
   const subscription = new TidemarkSubscription(
     leader as unknown as QueueLeader,
-    { onEvent: ignore, onGap: () => seen.gaps++ },
+    { onEvent: () => seen.events++, onGap: () => seen.gaps++ },
     { ready: () => undefined, waitFor: (promise) => void promise.catch(ignore), onWarning: ignore },
   );
   /** Responds to the next request, which must ask for `expected`, and waits for the one after it. */
@@ -47,7 +47,7 @@ function subscribe() {
     await until('another request was sent', () => requests.length > 0);
   }
   void subscription.setTypes(['completed']).catch(ignore);
-  return { subscription, requests, seen, respond, clock };
+  return { subscription, requests, seen, respond, clock, session: leader.session };
 }
 
 test('while a new leader cannot commit its log, the subscription backs off', async () => {
@@ -87,6 +87,15 @@ test('a leader that does not respond gets one request to end the poll', async ()
   await pass(1);
   assert.is(requests.length, 3);
   requests[0].respond(5);
+});
+
+test("a poll's response is not used if the queue was replaced before it is handled", async () => {
+  const { requests, seen, respond, session } = subscribe();
+  await respond(-1, 5);
+  requests.shift()?.respond(6, Uint8Array.of(0, 0, 0));
+  session.topicId = () => 'another';
+  await until('another request was sent', () => requests.length > 0);
+  assert.equal([seen.events, requests[0].offset], [0, 0]);
 });
 
 test('a poll that has reached a restored cluster ends as soon as the client learns of the restore', async () => {

@@ -146,16 +146,20 @@ export class TidemarkSubscription implements Subscription {
     return (await this.#leader.attempt(watchJobs, request)).offset;
   }
 
-  /** A queue that was created again is followed from its start, and a restored one from its end. */
-  #checkTopic(): void {
+  /**
+   * Returns whether the queue was created again, and then follows it from its start. Throws if it was restored, so
+   * that it is followed from its end.
+   */
+  #checkTopic(): boolean {
     const topicId = this.#leader.session.topicId(this.#leader.topic) ?? this.#topicId;
     const before = this.#topicId;
     this.#topicId = topicId;
-    if (before === undefined || topicId === undefined || topicId === before) return;
+    if (before === undefined || topicId === undefined || topicId === before) return false;
     if (unscopedTopicId(topicId) === unscopedTopicId(before))
       throw new TidemarkError('OFFSET_OUT_OF_RANGE', 'The queue was restored from a backup.');
     this.#offset = 0;
     this.#listener.onGap();
+    return true;
   }
 
   async #fetch(maxWaitMs: number): Promise<void> {
@@ -174,6 +178,8 @@ export class TidemarkSubscription implements Subscription {
     try {
       const { offset, events } = await this.#leader.attempt(watchJobs, request, maxWaitMs);
       this.#interrupt = undefined;
+      // The offset of the request has no meaning in another log.
+      if (this.#checkTopic()) return;
       this.#offset = offset;
       for (const decoder = new Decoder(events); decoder.hasMore; ) {
         const [type, id] = [EVENT_TYPES[decoder.number()], decoder.text() as string];
