@@ -219,13 +219,13 @@ export class JobRun<Value> implements LeaseListener {
 
   progress(progress: string): Promise<void> {
     this.#progress = this.lease.progress(progress);
-    return this.steps?.track(this.#progress) ?? this.#progress;
+    return this.steps?.trackProgress(this.#progress) ?? this.#progress;
   }
 
   useSteps(): Steps {
     if (this.steps !== undefined) return this.steps;
     this.steps = this.#listener.newSteps(this);
-    if (this.#progress !== undefined) this.steps.track(this.#progress);
+    if (this.#progress !== undefined) this.steps.trackProgress(this.#progress);
     if (this.abortReason !== undefined) this.steps.abort();
     return this.steps;
   }

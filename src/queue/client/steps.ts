@@ -133,6 +133,8 @@ export class Steps {
   /** How often queue.retry() has reset a failed step of the job. */
   #retries = 0;
   #tasks = 0;
+  /** The calls of `progress` that the handler may be awaiting before its next step. No step settles meanwhile. */
+  #reports = 0;
   #isCheckDue = false;
   #onIdle: (() => void) | undefined;
   readonly #names = new Set<string>();
@@ -152,6 +154,7 @@ export class Steps {
   constructor(run: RunContext) {
     this.#run = run;
     this.#state = run.hasEnded ? 'returned' : 'running';
+    this.#checkSoon();
   }
 
   get isSuspended(): boolean {
@@ -178,7 +181,7 @@ export class Steps {
   /** Fails the attempts of the running steps, before the run is aborted. Returns whether any is being stored. */
   failRunning(error: TidemarkError): boolean {
     const running = [...this.#pending].flatMap(({ failAttempt }) => failAttempt ?? []);
-    for (const failAttempt of running) this.track(failAttempt(error));
+    for (const failAttempt of running) this.#track(failAttempt(error));
     this.#writeEnds();
     return running.length > 0 && this.#bytes <= MAX_JOB_STEP_BYTES;
   }
@@ -239,14 +242,21 @@ export class Steps {
     }).promise;
   }
 
-  /** Keeps the job from being suspended until another call of the job, such as `progress`, has settled. */
-  track<T>(task: Promise<T>): Promise<T> {
+  /** Keeps the job from being suspended until a call of `progress` has settled. */
+  trackProgress(stored: Promise<void>): Promise<void> {
+    // Progress from a timer or from a step's function is no reaction of the handler, and may never pause.
+    return this.#track(stored, this.#isCheckDue && !currentStep.getStore()?.isRunning ? 1 : 0);
+  }
+
+  #track(task: Promise<void>, reports = 0): Promise<void> {
     if (this.#isOver()) return new Promise(() => undefined);
     const onSettled = (): void => {
       this.#tasks--;
+      this.#reports -= reports;
       this.#checkSoon();
     };
     this.#tasks++;
+    this.#reports += reports;
     task.then(onSettled, (error) => {
       if (this.#state !== 'aborted') this.#run.onError(error);
       onSettled();
@@ -269,7 +279,7 @@ export class Steps {
       // skipped if the handler has called a step since the failure, because that may have been a compensation.
       const { step, calls } = (thrown && this.#failures.get(thrown.error)) ?? {};
       const isRetried = step && calls === this.#names.size && (step.record.retries ?? 0) < this.#retries;
-      if (isRetried) this.track(this.#write(step, withoutFailure(step.record, this.#retries)));
+      if (isRetried) this.#track(this.#write(step, withoutFailure(step.record, this.#retries)));
       this.#onIdle = () => (isRetried ? this.#release() : resolve(this.#warnOfUnseenFailure()));
       this.#checkSoon();
     });
@@ -286,7 +296,7 @@ export class Steps {
     if (this.#state === 'returned')
       this.#warn(`has returned, so its step ${show(name)} does not run. Await all branches that have steps.`);
     this.#pending.add(step);
-    if (this.#state === 'running') step.task = this.track(this.#start(step, perform));
+    if (this.#state === 'running') step.task = this.#track(this.#start(step, perform));
     else this.#checkSoon();
     return step;
   }
@@ -483,12 +493,13 @@ export class Steps {
   readonly #check = (): void => {
     this.#isCheckDue = false;
     const next = this.#state === 'aborted' ? undefined : this.#ended.first;
-    if (next?.step.isReady) {
-      this.#ended.delete(next);
-      this.track(this.#settle(next.step));
-    }
     // New ends get their positions only after the replay, in which the handler may call a wait that has ended earlier.
-    else this.#writeEnds();
+    if (!next?.step.isReady) this.#writeEnds();
+    else if (this.#reports === 0) {
+      this.#ended.delete(next);
+      this.#checkSoon();
+      this.#track(this.#settle(next.step));
+    }
     if (this.#tasks > 0 || this.isSuspended) return;
     if (this.#onIdle !== undefined) this.#onIdle();
     else if (this.#pending.size === 0) return;

@@ -177,6 +177,39 @@ export const steps: Features = {
       assert.equal(caught, ['quick', 'quick']);
     },
 
+    async 'a replay keeps that order if the handler awaits progress() before or between steps'({ open }) {
+      const queue = await open();
+      for (const names of [['b'], ['a', 'b']]) {
+        const [held, seen] = [new HeldJobs(), [] as string[]];
+        const worker = queue.process(async (job) => {
+          const slow = job.step('slow', () => held.handler(job)).then(() => seen.push('slow'));
+          for (const name of names) {
+            for (const percent of [1, 2]) await job.progress(percent);
+            seen.push(await job.step(name, () => name));
+          }
+          held.release();
+          await slow;
+          await job.sleep('a moment', 1);
+        });
+        await queue.result(await queue.send('a'));
+        await worker.close();
+        assert.equal(seen, [...names, 'slow', ...names, 'slow']);
+      }
+    },
+
+    async 'a step that keeps reporting progress holds up no other'({ open }) {
+      const queue = await open();
+      queue.process(async (job) => {
+        let isDone = false;
+        const busy = job.step('busy', async () => {
+          while (!isDone) await job.progress(1);
+        });
+        isDone = await job.step('quick', () => true);
+        await busy;
+      });
+      await untilState(queue, await queue.send('a'), 'completed');
+    },
+
     async 'a job lists its steps in the order of their first calls, whatever the clock and new code do'({
       open,
     }) {
