@@ -304,13 +304,13 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
       hasEnded: !this.#calls.has(run),
       onError: (thrown) => {
         const error = queueError(thrown);
-        const isFinal = error instanceof TidemarkError && FINAL_CODES.test(error.code);
-        // It costs no attempt if the job's steps cannot be reached.
-        if (isFinal || !(error instanceof TidemarkError && error.retriable)) this.#fail(run, error, isFinal);
-        else {
+        if (!(error instanceof TidemarkError)) this.#fail(run, error, false);
+        else if (FINAL_CODES.test(error.code)) this.#fail(run, error, true);
+        // It costs no attempt if the job's steps cannot be reached, or a shutdown has closed its child's queue first.
+        else if (error.retriable || (error.code === 'CLOSED' && this.#closing !== undefined)) {
           lease.settle({ type: 'postponed', delayMs: OUTAGE_DELAY_MS });
           if (this.#closing === undefined) this.#warn(error);
-        }
+        } else this.#fail(run, error, false);
         run.onAbort(error as Error);
       },
       onBlocked: (outcome) => {

@@ -171,8 +171,8 @@ test("a call costs no attempt if its child's queue has been closed before the wo
     });
     const id = await parents.send('p');
     await held.started(1);
-    const closing = worker.close({ timeoutMs: HOUR });
     await children.close();
+    const closing = worker.close({ timeoutMs: HOUR });
     held.release();
     await closing;
     assert.equal(await fieldsOf(parents, id, 'attempts', 'errors'), [0, []]);
