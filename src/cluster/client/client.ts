@@ -9,6 +9,7 @@ import type { AdminRequest } from '../../engine/shared/admin-requests.ts';
 import type { Consumer } from '../../groups/client/consumer.ts';
 import type { ConsumerOptions } from '../../groups/client/consumer-options.ts';
 import type { Queue, QueueEnvironment } from '../../queue/client/queue.ts';
+import { Shutdown } from '../../queue/client/shutdown.ts';
 import type { QueueOptions } from '../../queue/client/types.ts';
 import type { Producer } from '../../transactions/client/producer.ts';
 import { Admin } from './admin.ts';
@@ -96,8 +97,18 @@ export class Client {
     await this.#session.close('cluster');
   }
 
-  async #close(options: CloseOptions): Promise<void> {
-    await this.#resources.close(options);
+  /** As with a queue, the caller may be one of the handlers for which the client stays connected. */
+  #close(options: CloseOptions): Promise<void> {
+    return new Promise((resolve, reject) => {
+      const closed = this.#disconnect(options, () => {
+        if (Shutdown.of(this.#session.clock).defer(() => closed.catch(process.emitWarning))) resolve();
+      });
+      closed.then(resolve, reject);
+    });
+  }
+
+  async #disconnect(options: CloseOptions, onDrained: () => void): Promise<void> {
+    await this.#resources.close(options, onDrained);
     await this.#session.close('client');
     await this.leave();
   }

@@ -70,12 +70,12 @@ export class SessionResources {
 
   /**
    * Closes them all. After a timeout some may still be waiting for the cluster; closing the session fails
-   * those requests.
+   * those requests. Calls `onDrained` if all that is left are queues that stay usable for the handlers of others.
    */
-  close(options: CloseOptions): Promise<void> {
+  close(options: CloseOptions, onDrained = ignore): Promise<void> {
     this.#closing = new Promise((resolve, reject) => {
       this.#stopWaiting = resolve;
-      this.#close(options).then(resolve, reject);
+      this.#close(options, onDrained).then(resolve, reject);
     });
     this.limit(options);
     return this.#closing;
@@ -91,23 +91,17 @@ export class SessionResources {
     this.#closing.then(cancel, cancel);
   }
 
-  async #close(options: CloseOptions): Promise<void> {
+  async #close(options: CloseOptions, onDrained: () => void): Promise<void> {
     const consumers = Array.from(this.#consumers, (consumer) => consumer.closeFully(options));
     await Promise.all([
       // The handlers of consumers may still send jobs.
       consumers.length > 0 && Shutdown.of(this.#session.clock).hold(Promise.all(consumers)),
-      // A queue may stay usable after its close() has resolved, and needs the session until then.
-      ...Array.from(
-        this.#queues,
-        (queue) =>
-          new Promise((resolve, reject) => {
-            queue.onClosed(() => resolve(undefined));
-            queue.close(options).catch(reject);
-          }),
-      ),
+      ...Array.from(this.#queues, (queue) => queue.close(options)),
     ]);
     // All handlers may still send records.
     await Promise.all(Array.from(this.#producers, (producer) => producer.close()));
+    if (this.#queues.size > 0) onDrained();
+    await Promise.all(Array.from(this.#queues, (queue) => new Promise<void>((end) => queue.onClosed(end))));
   }
 }
 
