@@ -1,6 +1,6 @@
 // Output, exit codes and errors of all commands.
 import type { ReadStream } from 'node:tty';
-import type { TidemarkError } from '../engine/common/errors.ts';
+import { TidemarkError } from '../engine/common/errors.ts';
 
 export interface Terminal {
   /** `out` and `err` throw if they cannot write. Those of a CommandContext never throw. */
@@ -49,9 +49,11 @@ export class CommandError extends Error {
   }
 }
 
-export function exitCodeOf({ code, retriable }: TidemarkError): ExitCode {
-  // Retriable for a client, but for a command an unknown topic is a wrong argument.
-  if (code === 'UNKNOWN_TOPIC_OR_PARTITION') return ExitCode.USAGE;
+export function exitCodeOf({ code, retriable, cause }: TidemarkError): ExitCode {
+  // A queue has one code for a wrong login and for a missing permission.
+  if (code === 'ACCESS_DENIED' && cause instanceof TidemarkError) return exitCodeOf(cause);
+  // Retriable for a client, but for a command an unknown topic or queue is a wrong argument.
+  if (code === 'UNKNOWN_TOPIC_OR_PARTITION' || code === 'QUEUE_NOT_FOUND') return ExitCode.USAGE;
   // The command is valid, but the user lacks a permission, or the group still has members.
   const isForbidden = code.endsWith('AUTHORIZATION_FAILED') || code === 'NON_EMPTY_GROUP';
   return retriable || isForbidden ? ExitCode.FAILED : ExitCode.USAGE;

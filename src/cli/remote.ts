@@ -216,6 +216,7 @@ export async function withTopic<T>({ describe }: RemoteCluster, topic: string, w
 const SKIPPED_CODES: ReadonlySet<string> = new Set([
   'GROUP_ID_NOT_FOUND',
   'UNKNOWN_TOPIC_OR_PARTITION',
+  'QUEUE_NOT_FOUND',
   'INVALID_ARGUMENT',
 ]);
 

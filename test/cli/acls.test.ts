@@ -48,4 +48,12 @@ test('who locks himself out, or names an unknown user, is told so', async () => 
   });
 });
 
+test('a command that a queue denies fails with 1, like one that a topic denies', () =>
+  withServer(['--brokers', '1', '--durability', 'memory'], async (server) => {
+    await runOn(server, ['topics', 'create', 'q', '--config', 'cleanup.policy=queue']);
+    await runOn(server, ['acls', 'add', 'ANONYMOUS', 'describe', '--topic', 'q']);
+    const { exitCode, err } = await launch(['queues', 'pause', 'q', '--bootstrap', server.bootstrap]).ended;
+    assert.is(exitCode, 1, err);
+  }));
+
 test.run();

@@ -2,7 +2,9 @@ import { readdirSync, readFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { inCommandLineTerms } from '../../src/cli/command-line.ts';
+import { type CommandContext, inCommandLineTerms } from '../../src/cli/command-line.ts';
+import { forEachName } from '../../src/cli/remote.ts';
+import { TidemarkError } from '../../src/engine/common/errors.ts';
 
 const SOURCES = fileURLToPath(new URL('../../../src/', import.meta.url));
 const CALL = /\b(?:(?:cluster|admin|faults)\.[\w.]+|status)\(/;
@@ -34,6 +36,14 @@ test('a call becomes the command with the same arguments', () => {
     ['Set listen.users.', 'Set --users.'],
   ])
     assert.is(inCommandLineTerms(call), command);
+});
+
+test('a queue that was deleted meanwhile is skipped in a listing, and is otherwise a wrong argument', async () => {
+  const fail = () => Promise.reject(new TidemarkError('QUEUE_NOT_FOUND', 'It was deleted.'));
+  const outcomes = [true, false].map((isListed) =>
+    forEachName(['q'], fail, {} as CommandContext, isListed).catch(({ exitCode }) => exitCode),
+  );
+  assert.equal(await Promise.all(outcomes), [[], 2]);
 });
 
 test.run();
