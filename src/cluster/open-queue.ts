@@ -7,7 +7,7 @@ import type { ListenOptions } from '../kafka/main/listen-options.ts';
 import type { ExternalBackend } from '../queue/client/backend.ts';
 import { QUEUE_HINTS, QUEUE_OPTIONS } from '../queue/client/options.ts';
 import { Queue } from '../queue/client/queue.ts';
-import { queueError } from '../queue/client/queue-errors.ts';
+import { toQueueError } from '../queue/client/queue-errors.ts';
 import type { QueueOptions } from '../queue/client/types.ts';
 import { Cluster } from './cluster.ts';
 import type { HttpOptions } from './http-options.ts';
@@ -133,7 +133,7 @@ async function inDirectory<Value, Result, Input>(
     return queue;
   } catch (error) {
     await release().catch(() => undefined);
-    throw queueError(error);
+    throw toQueueError(error);
   }
 }
 

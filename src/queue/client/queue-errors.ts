@@ -16,7 +16,7 @@ const CODES: readonly (readonly [RegExp, ErrorCode | 'same'])[] = [
 ];
 
 /** Translates an error, and keeps the original as its cause. The advice in its message stays. */
-export function queueError<Thrown>(cause: Thrown): Thrown | TidemarkError {
+export function toQueueError<Thrown>(cause: Thrown): Thrown | TidemarkError {
   if (!(cause instanceof TidemarkError)) return cause;
   const other = cause.retriable ? 'QUEUE_UNAVAILABLE' : 'UNKNOWN_SERVER_ERROR';
   const found = CODES.find(([pattern]) => pattern.test(cause.code))?.[1] ?? other;
@@ -32,5 +32,5 @@ export function queueError<Thrown>(cause: Thrown): Thrown | TidemarkError {
 }
 
 export function throwQueueError(error: unknown): never {
-  throw queueError(error);
+  throw toQueueError(error);
 }

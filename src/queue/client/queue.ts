@@ -62,7 +62,7 @@ import {
   type WorkerSettings,
 } from './options.ts';
 import type { Postponed } from './postponed.ts';
-import { queueError, throwQueueError } from './queue-errors.ts';
+import { throwQueueError, toQueueError } from './queue-errors.ts';
 import { FINAL_EVENTS, Results } from './results.ts';
 import { Shutdown } from './shutdown.ts';
 import { describeSteps } from './step-entries.ts';
@@ -142,6 +142,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
   /** While the queue is closing, handlers may still use it, but no worker starts. */
   #state: 'open' | 'closing' | 'closed' = 'open';
   #closing: Promise<void> | undefined;
+  /** Releases the backend. That comes after `#closing` if the queue stays usable for the handlers of others. */
   #ending: Promise<void> | undefined;
   #abandon!: () => void;
   /** Resolves when close() no longer waits for the backend. */
@@ -162,10 +163,10 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
         settings: this.#options.settings,
         hasJsonValues: this.#options.serializer === json,
         onSettingsChanged: (changes) => this.#onSettingsChanged(changes),
-        onWarning: (error) => this.#warn(queueError(error)),
+        onWarning: (error) => this.#warn(toQueueError(error)),
       });
     } catch (error) {
-      throw queueError(error);
+      throw toQueueError(error);
     }
     this.#telemetry = new Telemetry(this.#clock, name, this.#options, (timeoutMs) =>
       this.#backend.stats(timeoutMs),
@@ -700,7 +701,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
       );
     });
     if (isDeferred) await Promise.race([this.#backend.flush(), this.#abandoned]);
-    // An abandoned queue is of no use to anyone.
+    // A queue whose backend was abandoned cannot serve other handlers, so it ends now too.
     if (!isDeferred || this.#state === 'closed') this.#ending ??= this.#end();
     await this.#ending;
   }
@@ -728,7 +729,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
     try {
       return await use(this.#open());
     } catch (error) {
-      throw queueError(error);
+      throw toQueueError(error);
     }
   }
 

@@ -16,7 +16,7 @@ import { requireEvent, requireOneParameter } from './hints.ts';
 import { encodeResult, type Job, JobRun, type RunListener, stepsUnsupported, type Thrown } from './job.ts';
 import { errorData, givenRetryAfter, isUnrecoverable, retryAfterMs, toError } from './job-errors.ts';
 import { requireConcurrency, type WorkerSettings } from './options.ts';
-import { queueError } from './queue-errors.ts';
+import { toQueueError } from './queue-errors.ts';
 import { Shutdown } from './shutdown.ts';
 import { Steps } from './steps.ts';
 import type { Observation, Telemetry } from './telemetry.ts';
@@ -123,7 +123,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
       batchSize: settings.size ?? 1,
       leaseMs: context.leaseMs,
       run: (leases, freeSlot) => this.#call(leases, freeSlot),
-      onWarning: (error) => this.#warn(queueError(error)),
+      onWarning: (error) => this.#warn(toQueueError(error)),
     });
     this.#lifecycle = context.loaded === undefined ? 'running' : 'starting';
     this.#updateConsumer();
@@ -303,14 +303,15 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
       span,
       hasEnded: !this.#calls.has(run),
       onError: (thrown) => {
-        const error = queueError(thrown);
-        if (!(error instanceof TidemarkError)) this.#fail(run, error, false);
-        else if (FINAL_CODES.test(error.code)) this.#fail(run, error, true);
+        const error = toQueueError(thrown);
+        const { code = '', retriable } = error instanceof TidemarkError ? error : {};
         // It costs no attempt if the job's steps cannot be reached, or a shutdown has closed its child's queue first.
-        else if (error.retriable || (error.code === 'CLOSED' && this.#closing !== undefined)) {
+        const isOutage = retriable || (code === 'CLOSED' && this.#closing !== undefined);
+        if (FINAL_CODES.test(code) || !isOutage) this.#fail(run, error, FINAL_CODES.test(code));
+        else {
           lease.settle({ type: 'postponed', delayMs: OUTAGE_DELAY_MS });
-          if (this.#closing === undefined) this.#warn(error);
-        } else this.#fail(run, error, false);
+          if (this.#closing === undefined) this.#warn(error as TidemarkError);
+        }
         run.onAbort(error as Error);
       },
       onBlocked: (outcome) => {

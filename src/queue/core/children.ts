@@ -22,6 +22,7 @@ import {
 } from './job.ts';
 import type { NewJob } from './job-options.ts';
 import { LargeMap } from './large-map.ts';
+import { type ErrorData, queueError } from './outcomes.ts';
 import type { QueueSettings } from './settings.ts';
 import { SortedSet } from './sorted-set.ts';
 import { numberedEvent, parseObject, type StoredEvent } from './steps.ts';
@@ -74,7 +75,7 @@ interface ChildCall extends CallNumber {
   /** Whether the parent has given up the child, and goes on without it. */
   readonly isCancelled?: true;
   readonly hasOutcome?: boolean;
-  /** The end of the parent for which the child's queue has confirmed a cancellation. */
+  /** The end of the parent for which the child's queue has confirmed a cancellation. It is no time: see `endOf`. */
   readonly cancelledAt?: number;
 }
 
@@ -234,7 +235,7 @@ export class Children {
   }
 
   /** Ends a call whose child cannot be sent, or can no longer be reached. */
-  fail(parent: string, child: string, error: object): void {
+  fail(parent: string, child: string, error: ErrorData): void {
     this.#delete(StepEntry.CALL + child);
     this.#onOutcome({ parent, child, event: this.#event('failed', JSON.stringify(error)) });
   }
@@ -257,10 +258,10 @@ export class Children {
     for (const [entries, end] of this.#ended.splice(0))
       for (const name of entries.keys()) {
         const call = this.#callOf(CHILD_ENTRY.exec(name)?.[1] ?? '');
-        if (call?.hasOutcome && end !== NO_END && call.cancelledAt === end)
-          this.#delete(StepEntry.CALL + call.child);
+        const record = StepEntry.CALL + call?.child;
+        // The child was cancelled when its parent ended, so deleting that parent spares it if it was retried since.
+        if (call?.hasOutcome && end !== NO_END && call.cancelledAt === end) this.#delete(record);
         else if (call !== undefined) {
-          const record = StepEntry.CALL + call.child;
           const pending = this.#pending.get(record) ?? this.#add(record, call);
           pending.route.repeatOne(pending);
         }
@@ -381,8 +382,7 @@ export class Children {
     for (let count = 0; count < MAX_ABANDONED && route.first !== undefined; count++) {
       const { name } = route.first;
       const { parent, child } = route.first.message;
-      if (name.startsWith(StepEntry.CALL))
-        this.fail(parent, child, { name: 'TidemarkError', code: 'QUEUE_NOT_FOUND', message });
+      if (name.startsWith(StepEntry.CALL)) this.fail(parent, child, queueError('QUEUE_NOT_FOUND', message));
       else this.#delete(name);
       yield;
     }
@@ -481,9 +481,7 @@ const toStored = (message: RoutedMessage): RoutedMessage => mapNames(message, (n
 const fromStored = <Message extends RoutedMessage>(stored: Message): Message =>
   mapNames(stored, (name) => name.slice(PADDING.length));
 
-function corrupt(what: string): object {
-  return { name: 'TidemarkError', code: 'CORRUPT_MESSAGE', message: `The stored ${what} is corrupt.` };
-}
+const corrupt = (what: string): ErrorData => queueError('CORRUPT_MESSAGE', `The stored ${what} is corrupt.`);
 
 const keyOf = ({ queue, topicId = '' }: QueueAddress): string => `${queue} ${topicId}`;
 

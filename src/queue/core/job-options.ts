@@ -82,8 +82,8 @@ const RANGES = {
   uniqueForMs: [0, MAX_JOB_DELAY_MS],
   maxStalls: [0, MAX_JOB_ATTEMPTS],
 } as const;
-/** Jitter lengthens a backoff by up to this fraction. */
 const MAX_STALL_DELAY_MS = 600_000;
+/** Jitter lengthens a backoff by up to this fraction. */
 const MAX_JITTER = 0.25;
 const MAX_CACHED_OPTIONS = 1_000;
 

@@ -15,7 +15,7 @@ export interface StoredStep {
   /** When a sleep or a timeout ends, or the next attempt may start. */
   readonly due?: number | undefined;
   readonly child?: { readonly queue: string; readonly id: string };
-  /** How often its function has returned or thrown. */
+  /** How often its function has returned, thrown or timed out. */
   readonly attempts?: number;
   /** For a wait, this is the time of its event, which may be before `started`. */
   readonly finished?: number | undefined;
