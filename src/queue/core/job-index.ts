@@ -1,3 +1,4 @@
+import { DeadlineHeap } from './deadline-heap.ts';
 import { bySequence, type IndexedJob, JOB_STATES, type JobState, type StoredState } from './job.ts';
 import { LargeMap } from './large-map.ts';
 import { SortedSet } from './sorted-set.ts';
@@ -34,10 +35,7 @@ export class JobIndex {
   readonly #waitingByTime = new SortedSet<IndexedJob>(
     (one, other) => one.timeMs - other.timeMs || bySequence(one, other),
   );
-  /** The jobs that have a deadline. */
-  readonly #timers = new SortedSet<IndexedJob>(
-    (one, other) => deadlineOf(one) - deadlineOf(other) || bySequence(one, other),
-  );
+  readonly #deadlines = new DeadlineHeap();
 
   get(id: string): IndexedJob | undefined {
     return this.#byId.get(id);
@@ -58,13 +56,14 @@ export class JobIndex {
   link(job: IndexedJob): void {
     this.#byState[job.state].add(job);
     if (job.state === 'waiting') this.#waitingByTime.add(job);
-    if (deadlineOf(job) !== Number.POSITIVE_INFINITY) this.#timers.add(job);
+    const deadlineMs = deadlineOf(job);
+    if (deadlineMs !== Number.POSITIVE_INFINITY) this.#deadlines.add(job, deadlineMs);
   }
 
   unlink(job: IndexedJob): void {
     this.#byState[job.state].delete(job);
     if (job.state === 'waiting') this.#waitingByTime.delete(job);
-    if (deadlineOf(job) !== Number.POSITIVE_INFINITY) this.#timers.delete(job);
+    if (deadlineOf(job) !== Number.POSITIVE_INFINITY) this.#deadlines.delete(job);
   }
 
   /** The jobs in a state, by sequence number. */
@@ -78,7 +77,7 @@ export class JobIndex {
 
   /** The job with the earliest deadline. */
   get nextDue(): IndexedJob | undefined {
-    return this.#timers.first;
+    return this.#deadlines.first;
   }
 
   /** Iterates over the jobs whose first sequence numbers are above `after`. */

@@ -149,6 +149,8 @@ export class IndexedJob implements Location {
   /** When a delayed or suspended job is due, or a reservation ends. Otherwise, when the job entered its state. */
   timeMs: number;
   history: History | undefined = undefined;
+  /** Its place in the DeadlineHeap, while it has a deadline. */
+  heapIndex: number;
   offset: number;
   position: number;
   bytes: number;
@@ -161,6 +163,7 @@ export class IndexedJob implements Location {
     this.sequence = 0;
     this.firstSequence = 0;
     this.timeMs = 0;
+    this.heapIndex = 0;
     this.offset = -1;
     this.position = 0;
     this.bytes = 0;
