@@ -2,6 +2,7 @@ import type {
   BrokerExtension,
   BrokerServices,
   InboundMessage,
+  MessageResponder,
   MessageSettings,
 } from '../../engine/broker/broker-services.ts';
 import { isStaleHost } from '../../engine/broker/messages.ts';
@@ -20,9 +21,6 @@ import { type Services, serveRequest } from '../../rpc/broker/requests.ts';
 import { MalformedMessageError } from '../../rpc/protocol/schema/reader.ts';
 import { transactionHandlers } from '../../transactions/broker/handlers.ts';
 import { TransactionCoordinator } from '../../transactions/broker/transaction-coordinator.ts';
-
-/** The size prefix of a Kafka response. It is stripped here, because the frame carries the length. */
-const LENGTH_BYTES = 4;
 
 /**
  * Lets consumers skip records that are about to be deleted. Some clients do not survive OFFSET_OUT_OF_RANGE, and
@@ -62,12 +60,12 @@ export class MessageServer implements BrokerExtension, Services {
   }
 
   /** Serves a request from a local client or from another broker. */
-  serve(message: InboundMessage, clientHost: string, respond: (response: Buffer) => void): void {
+  serve(message: InboundMessage, clientHost: string, respond: MessageResponder): void {
     const { client, bytes, coordinatorPartition, waits } = message;
     const end = (): void => this.broker.disconnect(client, 'Its request could not be served.');
     try {
       serveRequest(bytes, this, { clientHost, coordinatorPartition, waits, end }, (pieces) => {
-        respond((pieces.length === 1 ? pieces[0] : Buffer.concat(pieces)).subarray(LENGTH_BYTES));
+        respond(pieces);
         // The broker loop sends the responses, and this one may complete between two iterations.
         this.broker.wake();
       });

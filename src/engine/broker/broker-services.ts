@@ -50,12 +50,15 @@ export interface InboundMessage {
   readonly waits: Set<() => void>;
 }
 
+/** Takes the response to a message. It comes in pieces, so that large fields need no copy of their own. */
+export type MessageResponder = (pieces: readonly Buffer[]) => void;
+
 export type MessageSettings = Pick<BrokerThreadData, 'groups' | 'transactions' | 'startId'>;
 
 /** Everything that a broker serves on top of the log. It joins the broker loop with `BrokerServices.attach`. */
 export interface BrokerExtension {
   /** Serves a request of a client with a link, or of another broker. */
-  serve(message: InboundMessage, clientHost: string, respond: (response: Buffer) => void): void;
+  serve(message: InboundMessage, clientHost: string, respond: MessageResponder): void;
   /**
    * Runs with every tick of the broker, and soon after it starts or stops leading a partition. Returns true if the
    * broker loop has to run, which also keeps the broker from ticking at its idle interval.
@@ -126,7 +129,7 @@ export interface BrokerServices extends LogServices {
   /**
    * Serves a Kafka protocol request. `respond` is called at once or later, possibly between two iterations.
    */
-  serveMessage(message: InboundMessage, respond: (response: Buffer) => void): void;
+  serveMessage(message: InboundMessage, respond: MessageResponder): void;
   attach(connection: ClientConnection): void;
   /** Drops a client that has closed, and tells the extension. */
   detach(client: number): void;

@@ -28,7 +28,7 @@ import type {
 import { PartitionTable, type ReadonlyPartitionTable } from '../shared/partition-table.ts';
 import { ProgressRow } from '../shared/progress.ts';
 import type { ClientConnection } from './api/log-services.ts';
-import type { BrokerContext, BrokerEnvironment, BrokerServices, InboundMessage } from './broker-services.ts';
+import type { BrokerContext, BrokerEnvironment, BrokerServices } from './broker-services.ts';
 import { CallbackAppends } from './callback-appends.ts';
 import { Commits } from './commits.ts';
 import { Messages } from './messages.ts';
@@ -338,7 +338,7 @@ export class Broker implements BrokerServices {
 
   readonly metadata: BrokerServices['metadata'] = () => this.messages.metadata();
 
-  readonly serveMessage = (message: InboundMessage, respond: (response: Buffer) => void): void =>
+  readonly serveMessage: BrokerServices['serveMessage'] = (message, respond) =>
     this.messages.serve(message, respond);
 
   /**

@@ -162,14 +162,20 @@ export class ClientLink implements ClientConnection, FetchClient {
       coordinatorPartition: coordinatorPartitionOf(incoming, at),
       waits: this.waits,
     };
-    this.#broker.serveMessage(message, (response) => {
+    this.#broker.serveMessage(message, (pieces) => {
       // The client may have closed while a group member was waiting.
       if (this.#isClosed) return;
-      if (MESSAGE_HEADER_BYTES + response.length > this.#responses.maxMessageBytes) {
+      let length = MESSAGE_HEADER_BYTES;
+      for (const piece of pieces) length += piece.length;
+      if (length > this.#responses.maxMessageBytes) {
         // Disconnect later, because a group may be in the middle of responding to its members.
-        const reason = `A response of ${response.length} bytes is too large for its channel.`;
+        const reason = `A response of ${length} bytes is too large for its channel.`;
         void this.#broker.clock.yieldToEventLoop().then(() => this.#broker.disconnect(this.client, reason));
-      } else this.#respond(() => this.#writeMessage(correlation, response));
+      } else if (this.#backlog.length > 0 || !this.#writeMessage(correlation, pieces, length)) {
+        // The pieces may change once this has returned.
+        const copy = [Buffer.concat(pieces)];
+        this.#backlog.push(() => this.#writeMessage(correlation, copy, length));
+      }
     });
   }
 
@@ -239,10 +245,10 @@ export class ClientLink implements ClientConnection, FetchClient {
     return this.#commit();
   }
 
-  #writeMessage(correlation: number, response: Buffer): boolean {
-    const at = this.#responses.reserve(MESSAGE_HEADER_BYTES + response.length, RESPONSE_MESSAGE);
+  #writeMessage(correlation: number, pieces: readonly Buffer[], length: number): boolean {
+    const at = this.#responses.reserve(length, RESPONSE_MESSAGE);
     if (at === -1) return false;
-    encodeMessage(this.#pipe.outgoing, at, correlation, -1, response);
+    encodeMessage(this.#pipe.outgoing, at, correlation, -1, pieces);
     return this.#commit();
   }
 

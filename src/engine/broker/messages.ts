@@ -9,6 +9,7 @@ import type {
   BrokerMetadataCache,
   BrokerServices,
   InboundMessage,
+  MessageResponder,
   MessageSettings,
 } from './broker-services.ts';
 import type { ProcessLinks } from './process-links.ts';
@@ -40,7 +41,7 @@ export class Messages {
     this.#environment = environment;
   }
 
-  serve(message: InboundMessage, respond: (response: Buffer) => void): void {
+  serve(message: InboundMessage, respond: MessageResponder): void {
     if (this.#extension !== undefined) {
       this.#extension.serve(message, message.clientHost ?? this.#hostOf(message.client), respond);
       return;

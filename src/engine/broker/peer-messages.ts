@@ -109,6 +109,8 @@ export class PeerMessages implements PeerLink {
       clientHost: `broker ${peer}`,
       waits: new Set<() => void>(),
     };
-    this.#broker.serveMessage({ ...from, bytes, coordinatorPartition }, respond);
+    this.#broker.serveMessage({ ...from, bytes, coordinatorPartition }, (pieces) =>
+      respond(Buffer.concat(pieces)),
+    );
   }
 }

@@ -183,11 +183,23 @@ export function encodeMessage(
   at: number,
   correlation: number,
   coordinatorPartition: number,
-  message: Uint8Array,
+  pieces: readonly Uint8Array[],
 ): void {
   int32[at / 4] = correlation;
   int32[at / 4 + 1] = coordinatorPartition;
-  bytes.set(message, at + MESSAGE_HEADER_BYTES);
+  let to = at + MESSAGE_HEADER_BYTES;
+  for (const piece of pieces) {
+    copyPiece(bytes, to, piece);
+    to += piece.length;
+  }
+}
+
+/** Below this length, `set` is faster than copyBytes() even for shared memory. */
+const MIN_FILL_BYTES = 1_024;
+
+function copyPiece(target: Buffer, at: number, source: Uint8Array): void {
+  if (source.length < MIN_FILL_BYTES) target.set(source, at);
+  else copyBytes(target, at, source);
 }
 
 /**
@@ -200,7 +212,9 @@ export function coordinatorPartitionOf({ int32 }: FrameMemory, at: number): numb
 
 /** Returns a copy, which stays valid when the frame is released. */
 export function copyOfMessage({ bytes }: FrameMemory, at: number, length: number): Buffer {
-  return Buffer.from(bytes.subarray(at + MESSAGE_HEADER_BYTES, at + length));
+  const copy = Buffer.allocUnsafe(length - MESSAGE_HEADER_BYTES);
+  copyPiece(copy, 0, bytes.subarray(at + MESSAGE_HEADER_BYTES, at + length));
+  return copy;
 }
 
 export function encodeProduceResponse(

@@ -23,7 +23,7 @@ function open(api: Api) {
   const services = { handlers: new Map([[api.key, served]]), broker } as unknown as Services;
   const client = { clientHost: '', waits: new Set<() => void>(), end: () => events.push('disconnected') };
   serveRequest(api.encodeRequest({}, version), services, client, (pieces) => {
-    const { errorCode } = api.decodeResponse(Buffer.concat(pieces).subarray(4), version);
+    const { errorCode } = api.decodeResponse(Buffer.concat(pieces), version);
     events.push({ errorCode });
   });
   return { exchange, events };

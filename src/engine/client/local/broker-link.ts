@@ -171,7 +171,7 @@ export class BrokerLink implements Link {
     return new Promise((resolve, fail) => {
       const onMessage = (response: Buffer): void => resolve(api.decodeResponse(response, version));
       this.#submit({ expiresAtMs, onMessage, fail }, REQUEST_MESSAGE, length, (at, correlation) =>
-        encodeMessage(this.#pipe.outgoing, at, correlation, coordinatorPartition, bytes),
+        encodeMessage(this.#pipe.outgoing, at, correlation, coordinatorPartition, [bytes]),
       );
     });
   }
@@ -233,8 +233,11 @@ export class BrokerLink implements Link {
         const at = this.#requests.reserve(length, kind);
         if (at === -1) return false;
         encode(at, correlation);
-        this.#send(length);
         this.#pending.set(correlation, pending);
+        this.#publish();
+        // Fetches often come many at a time, but a message seldom does.
+        if (kind === REQUEST_MESSAGE) this.#ring();
+        else this.#ringSoon(length);
         return true;
       },
     };
@@ -277,7 +280,8 @@ export class BrokerLink implements Link {
         fail: (error) => batch.fail(error),
       });
     }
-    this.#send(length);
+    this.#publish();
+    this.#ringSoon(length);
     batch.sent();
     if (batch.acks === 0) batch.settle(-1);
     return true;
@@ -319,9 +323,12 @@ export class BrokerLink implements Link {
     return this.#correlation;
   }
 
-  #send(bytes: number): void {
+  #publish(): void {
     this.#requests.commit();
     this.#requests.publish();
+  }
+
+  #ringSoon(bytes: number): void {
     this.#unrungBytes += bytes;
     if (this.#unrungBytes >= BELL_INTERVAL_BYTES) this.#ring();
     else if (this.#unrungBytes === bytes) queueMicrotask(this.#ringDeferred);

@@ -2,7 +2,7 @@
 
 import { sinceEpochMs, wallTime } from '../../../engine/common/wall-time.ts';
 import type { Reader } from './reader.ts';
-import { MAX_STRING_BYTES, MalformedMessageError } from './reader.ts';
+import { MAX_STRING_BYTES, MalformedMessageError, NO_BYTES } from './reader.ts';
 import { defaultsOf, structCodec } from './struct.ts';
 import type { Codec, Field, Fields, Message, Presence } from './types.ts';
 import type { Writer } from './writer.ts';
@@ -75,7 +75,8 @@ export const uuid = primitive(
   (writer, value) => writer.uuid(value),
 );
 
-const NO_BYTES = Buffer.alloc(0);
+/** Up to this length, comparing a string is faster than decoding it. */
+const SHORT_TEXT = 48;
 /** The default of all arrays. It is frozen because all messages that lack an array share it. */
 const NO_ELEMENTS: never[] = [];
 Object.freeze(NO_ELEMENTS);
@@ -201,10 +202,15 @@ function writeNull(writer: Writer, lengths: LengthCodec, isNullable: boolean): v
 
 export function stringCodec(isFlexible: boolean, isNullable: boolean): Codec<string | null> {
   const lengths = isFlexible ? compactLength : int16Length;
+  // Most requests repeat the topic, the client id or the group of the one before.
+  let last = '';
   return {
     read(reader) {
       const length = lengths.read(reader);
-      return length < 0 ? acceptNull(reader, length, isNullable) : reader.text(length);
+      if (length < 0) return acceptNull(reader, length, isNullable);
+      const text = reader.text(length, last);
+      if (length <= SHORT_TEXT) last = text;
+      return text;
     },
     write(writer, value) {
       if (value === null) return writeNull(writer, lengths, isNullable);

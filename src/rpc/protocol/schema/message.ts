@@ -21,7 +21,8 @@ export class Schema<F extends Fields> {
   readonly minVersion: number;
   readonly maxVersion: number;
   readonly flexibleFrom: number;
-  readonly #codecs = new Map<number, Codec<Message<F>>>();
+  /** By version. */
+  readonly #codecs: (Codec<Message<F>> | undefined)[] = [];
 
   constructor(fields: F, { versions, flexibleFrom = Number.POSITIVE_INFINITY }: Versions) {
     this.fields = fields;
@@ -39,14 +40,14 @@ export class Schema<F extends Fields> {
   }
 
   #codec(version: number): Codec<Message<F>> {
-    const known = this.#codecs.get(version);
+    const known = this.#codecs[version];
     if (known !== undefined) return known;
     const { minVersion, maxVersion } = this;
     if (!(version >= minVersion && version <= maxVersion)) {
       throw new RangeError(`The message has no version ${version}, only ${minVersion} to ${maxVersion}.`);
     }
     const codec = structCodec(this.fields, version, version >= this.flexibleFrom);
-    this.#codecs.set(version, codec);
+    this.#codecs[version] = codec;
     return codec;
   }
 }

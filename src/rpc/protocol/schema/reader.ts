@@ -1,3 +1,5 @@
+import { readInt32 } from '../../../engine/log/batch/record-batch.ts';
+
 /**
  * The bytes do not contain the expected message. The connection that they came from cannot be used any
  * further.
@@ -16,6 +18,8 @@ export function unlessMalformed<T>(read: () => T): T | undefined {
 
 /** Older versions encode the length of a string in 16 bits. Flexible versions keep that limit. */
 export const MAX_STRING_BYTES = 0x7fff;
+
+export const NO_BYTES = Buffer.alloc(0);
 
 const MAX_VARINT_BYTES = 5;
 const UUID_BYTES = 16;
@@ -83,25 +87,26 @@ export class Reader {
   }
 
   int8(): number {
-    return this.bytes.readInt8(this.advance(1));
+    return (this.bytes[this.advance(1)] << 24) >> 24;
   }
 
   int16(): number {
-    return this.bytes.readInt16BE(this.advance(2));
+    return (this.uint16() << 16) >> 16;
   }
 
   uint16(): number {
-    return this.bytes.readUInt16BE(this.advance(2));
+    const at = this.advance(2);
+    return (this.bytes[at] << 8) | this.bytes[at + 1];
   }
 
   int32(): number {
-    return this.bytes.readInt32BE(this.advance(4));
+    return readInt32(this.bytes, this.advance(4));
   }
 
   /** Values beyond 2^53 are rounded. Offsets, timestamps and producer ids stay below. */
   int64(): number {
     const at = this.advance(8);
-    return this.bytes.readInt32BE(at) * 2 ** 32 + this.bytes.readUInt32BE(at + 4);
+    return readInt32(this.bytes, at) * 2 ** 32 + (readInt32(this.bytes, at + 4) >>> 0);
   }
 
   /** Reads an unsigned integer in groups of seven bits, the lowest group first. */
@@ -125,8 +130,10 @@ export class Reader {
     return this.bytes.toString('base64url', at, at + UUID_BYTES);
   }
 
-  text(length: number): string {
+  /** If the bytes spell `likely`, returns that same string, which needs neither decoding nor hashing again. */
+  text(length: number, likely = ''): string {
     const at = this.advance(length);
+    if (length === likely.length && spellsAscii(this.bytes, at, likely)) return likely;
     const text = this.bytes.toString('utf8', at, at + length);
     // Make sure that every decoded string can be encoded again, so that a broker can store or send back what
     // a client sent.
@@ -138,6 +145,12 @@ export class Reader {
 
   view(length: number): Buffer {
     const at = this.advance(length);
-    return this.bytes.subarray(at, at + length);
+    return length === 0 ? NO_BYTES : this.bytes.subarray(at, at + length);
   }
+}
+
+function spellsAscii(bytes: Uint8Array, at: number, text: string): boolean {
+  for (let n = text.length - 1; n >= 0; n--)
+    if (bytes[at + n] !== text.charCodeAt(n) || bytes[at + n] > 0x7f) return false;
+  return true;
 }

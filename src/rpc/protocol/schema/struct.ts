@@ -91,7 +91,7 @@ export function structCodec<F extends Fields>(
 
 function readTagged(reader: Reader, tagged: readonly BoundField[], value: Record<string, unknown>): void {
   const count = reader.varint();
-  reader.expectElements(count);
+  if (count > 0) reader.expectElements(count);
   for (let left = count; left > 0; left--) {
     const tag = reader.varint();
     const size = reader.varint();

@@ -1,6 +1,6 @@
 import { MAX_TCP_RESPONSE_BYTES } from '../../limits.ts';
 
-const INITIAL_BYTES = 256;
+const INITIAL_BYTES = 512;
 /** Up to this size, a loop copies ASCII faster than a call into Node.js. */
 const SHORT_TEXT_BYTES = 32;
 const UUID_BYTES = 16;
@@ -58,31 +58,26 @@ export class Writer {
   }
 
   int8(value: number): void {
-    const at = this.reserve(1);
-    this.#bytes.writeInt8(value, at);
+    this.#integer(value, 1, -0x80, 0x7f);
   }
 
   int16(value: number): void {
-    const at = this.reserve(2);
-    this.#bytes.writeInt16BE(value, at);
+    this.#integer(value, 2, -0x8000, 0x7fff);
   }
 
   uint16(value: number): void {
-    const at = this.reserve(2);
-    this.#bytes.writeUInt16BE(value, at);
+    this.#integer(value, 2, 0, 0xffff);
   }
 
   int32(value: number): void {
-    const at = this.reserve(4);
-    this.#bytes.writeInt32BE(value, at);
+    this.#integer(value, 4, -0x8000_0000, 0x7fff_ffff);
   }
 
   int64(value: number): void {
-    const at = this.reserve(8);
     // The reader rounds the largest 64-bit integers up to 2^63, which is one too many.
     const high = Math.min(Math.floor(value / 2 ** 32), 0x7fffffff);
-    this.#bytes.writeInt32BE(high, at);
-    this.#bytes.writeUInt32BE(Math.min(value - high * 2 ** 32, 0xffffffff), at + 4);
+    this.int32(high);
+    this.#integer(Math.min(value - high * 2 ** 32, 0xffffffff), 4, 0, 0xffffffff);
   }
 
   /** Writes an unsigned integer in groups of seven bits, the lowest group first. */
@@ -115,7 +110,14 @@ export class Writer {
 
   raw(value: Uint8Array): void {
     const at = this.reserve(value.length);
-    this.#bytes.set(value, at);
+    if (value.length > 0) this.#bytes.set(value, at);
+  }
+
+  /** Buffer's own methods take five calls for this, which was a tenth of all calls of a small request. */
+  #integer(value: number, length: number, min: number, max: number): void {
+    if (value < min || value > max) throw new RangeError(`${value} does not fit a field of ${length} bytes.`);
+    const at = this.reserve(length);
+    for (let n = 0; n < length; n++) this.#bytes[at + n] = value >> (8 * (length - 1 - n));
   }
 
   #byte(value: number): void {
@@ -129,16 +131,19 @@ const LENGTH_BYTES = 4;
 const MIN_PIECE_BYTES = 4096;
 
 /**
- * Writes a length-prefixed response, in pieces for a socket. Large values, such as records, become pieces
+ * Writes a response in pieces. Large values, such as records, become pieces
  * without a copy, so they must not change until they are sent.
  */
 export class ResponseWriter extends Writer {
   readonly #pieces: Buffer[] = [];
   #pieceBytes = 0;
+  readonly #isFramed: boolean;
 
-  constructor() {
+  /** `isFramed` means that the response starts with its length, as on a TCP connection. */
+  constructor(isFramed = true) {
     super();
-    this.int32(0);
+    this.#isFramed = isFramed;
+    if (isFramed) this.int32(0);
   }
 
   override raw(value: Uint8Array): void {
@@ -155,7 +160,7 @@ export class ResponseWriter extends Writer {
   finish(): readonly Buffer[] {
     const pieces = this.#pieces;
     pieces.push(this.written);
-    pieces[0].writeInt32BE(this.#pieceBytes + this.length - LENGTH_BYTES, 0);
+    if (this.#isFramed) pieces[0].writeInt32BE(this.#pieceBytes + this.length - LENGTH_BYTES, 0);
     return pieces;
   }
 }

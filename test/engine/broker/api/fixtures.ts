@@ -161,7 +161,7 @@ export function serveWith(
       broker,
     } as unknown as Services,
     { coordinatorPartition: 0, ...from },
-    (pieces) => respond(Buffer.concat(pieces).subarray(4)),
+    (pieces) => respond(Buffer.concat(pieces).subarray('cluster' in from ? 4 : 0)),
   );
 }
 
