@@ -10,8 +10,10 @@ import { IF_EXISTS, type NewJob, parseJobOptions, requireDelay, requireName } fr
 
 const MAX_NUMBER_BYTES = 10;
 export const PADDED_LENGTH_BYTES = 4;
-/** Up to this length, a loop is faster than the native call that encodes text. */
-const SHORT_TEXT = 32;
+/** The lengths that take one byte, and two. Up to the first, a loop is also faster than the native call that encodes text. */
+const MAX_ONE_BYTE_LENGTH = 63;
+const MAX_TWO_BYTE_LENGTH = 8_191;
+const MAX_CHARACTER_BYTES = 4;
 
 export class Encoder {
   bytes: Buffer;
@@ -43,10 +45,13 @@ export class Encoder {
   data(value: Uint8Array | string | null | undefined): this {
     if (value === null || value === undefined) return this.number(-1);
     if (typeof value !== 'string') return this.number(value.length).raw(value);
-    if (value.length <= SHORT_TEXT && this.#writeAscii(value)) return this;
-    const length = Buffer.byteLength(value);
-    this.number(length).reserve(length);
-    this.at += this.bytes.write(value, this.at, length);
+    const end = writeUnmeasured(this.bytes, this.at, value);
+    if (end !== -1) this.at = end;
+    else {
+      const length = Buffer.byteLength(value);
+      this.number(length).reserve(length);
+      this.at += this.bytes.write(value, this.at, length);
+    }
     return this;
   }
 
@@ -56,19 +61,32 @@ export class Encoder {
     this.at += value.length;
     return this;
   }
+}
 
-  #writeAscii(text: string): boolean {
-    this.reserve(1 + text.length);
-    const { bytes } = this;
-    let at = writeVarint(bytes, this.at, text.length);
-    for (let index = 0; index < text.length; index++) {
-      const code = text.charCodeAt(index);
-      if (code > 0x7f) return false;
-      bytes[at++] = code;
-    }
-    this.at = at;
-    return true;
+/** Writes text as `Encoder.data` does, and returns the position after it. The caller ensures that it fits. */
+export function writeText(bytes: Buffer, at: number, text: string | undefined): number {
+  if (text === undefined) return writeVarint(bytes, at, -1);
+  const end = writeUnmeasured(bytes, at, text);
+  if (end !== -1) return end;
+  const from = writeVarint(bytes, at, Buffer.byteLength(text));
+  return from + bytes.write(text, from);
+}
+
+/** Writes text in one pass if the size of its length is certain, and it fits. Otherwise returns -1. */
+function writeUnmeasured(bytes: Buffer, at: number, text: string): number {
+  const { length } = text;
+  const room = Math.min(bytes.length - at - 2, MAX_TWO_BYTE_LENGTH);
+  if (length > room) return -1;
+  if (length > MAX_ONE_BYTE_LENGTH) {
+    const written = bytes.write(text, at + 2, room);
+    return written + MAX_CHARACTER_BYTES > room ? -1 : writeVarint(bytes, at, written) + written;
   }
+  for (let index = 0; index < length; index++) {
+    const code = text.charCodeAt(index);
+    if (code > 0x7f) return -1;
+    bytes[at + 1 + index] = code;
+  }
+  return writeVarint(bytes, at, length) + length;
 }
 
 /** Throws a CorruptBatchError if the bytes end too early. */
