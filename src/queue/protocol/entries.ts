@@ -34,8 +34,8 @@ import {
   writeCrc,
   writeInt32,
 } from '../../engine/log/batch/record-batch.ts';
-import { writeVarlong } from '../../engine/log/batch/varint.ts';
-import { Decoder, Encoder, PADDED_LENGTH_BYTES as LENGTH_BYTES, writePaddedLength } from '../core/codec.ts';
+import { writeVarint, writeVarlong } from '../../engine/log/batch/varint.ts';
+import { Decoder, Encoder, PADDED_LENGTH_BYTES as LENGTH_BYTES, writePaddedLength, writeText } from '../core/codec.ts';
 import {
   EVENT_TYPES,
   type EventType,
@@ -59,6 +59,10 @@ const RECORD_FIELDS = Uint8Array.of(0, 0, 0, 8, 0, 0, ENTRIES_TYPE >> 8, ENTRIES
 export const FIRST_ENTRY = BATCH_HEADER_BYTES + 2 * LENGTH_BYTES + RECORD_FIELDS.length;
 /** Entries store their time of writing relative to this instant in 2026, which keeps it short. */
 const EPOCH_MS = 1_790_000_000_000;
+
+const MAX_TIME_BYTES = 10;
+/** Up to this size, content is copied by a loop, and checksummed where it lies. */
+const SHORT_CONTENT_BYTES = 64;
 
 const KINDS = ['add', 'update', 'remove', 'put', 'bytes'] as const;
 const STATES: readonly StoredState[] = [...JOB_STATES, 'reserved'];
@@ -92,8 +96,9 @@ export class EntryWriter {
   position = 0;
   #nowMs = 0;
   #wallMs = 0;
-  /** The content of the entry that is being written. */
-  #content: Uint8Array = NO_CONTENT;
+  /** The time of writing, which is encoded once for all entries of the batch. */
+  readonly #time = new Uint8Array(MAX_TIME_BYTES);
+  #timeBytes = 0;
 
   get isEmpty(): boolean {
     return this.offset === -1;
@@ -112,6 +117,7 @@ export class EntryWriter {
     this.offset = offset;
     this.#nowMs = nowMs;
     this.#wallMs = wallMs;
+    this.#timeBytes = writeVarlong(this.#time, 0, wallMs - EPOCH_MS);
     this.#out.at = FIRST_ENTRY;
   }
 
@@ -125,45 +131,42 @@ export class EntryWriter {
     content: Uint8Array,
     crc?: number,
   ) {
-    const out = this.#begin(part === undefined ? 'add' : 'update', event, job.id, content);
-    const { history } = job;
-    const { bytes } = out;
-    let at = writeVarlong(bytes, out.at, STATES.indexOf(job.state));
+    let at = this.#begin(part === undefined ? 'add' : 'update', event, job.id, content.length);
+    const { bytes } = this.#out;
+    const { state, history } = job;
+    const startedMs = history?.startedMs;
+    at = writeVarint(bytes, at, STATES.indexOf(state));
     at = writeVarlong(bytes, at, job.sequence);
     at = writeVarlong(bytes, at, job.sequence - job.firstSequence);
     at = writeVarlong(bytes, at, job.timeMs - this.#nowMs);
-    at = writeVarlong(bytes, at, history?.failures ?? 0);
-    at = writeVarlong(bytes, at, history?.stalls ?? 0);
-    out.at = writeVarlong(
-      bytes,
-      at,
-      history?.startedMs === undefined ? -1 : Math.max(0, this.#nowMs - history.startedMs),
-    );
-    if (job.state === 'running') out.data(history?.lease?.worker).number(history?.lease?.number ?? 0);
-    if (part === undefined) out.data(job.key).data(job.options.text);
-    else out.data(part);
+    at = writeVarint(bytes, at, history?.failures ?? 0);
+    at = writeVarint(bytes, at, history?.stalls ?? 0);
+    at = writeVarlong(bytes, at, startedMs === undefined ? -1 : Math.max(0, this.#nowMs - startedMs));
+    if (state === 'running') {
+      at = writeText(bytes, at, history?.lease?.worker);
+      at = writeVarlong(bytes, at, history?.lease?.number ?? 0);
+    }
+    if (part === undefined) at = writeText(bytes, at, job.key);
+    at = writeText(bytes, at, part ?? job.options.text);
     const entries = history?.entries;
     // The count includes the change that this entry makes.
     let count = entries === undefined ? 0 : entries.size + entries.lost;
     if (part && isStepEntry(part)) count += Number(content.length > 0) - Number(entries?.has(part) === true);
-    if (count > 0) out.number(count);
-    this.#end(crc);
+    this.#end(count > 0 ? writeVarint(bytes, at, count) : at, content, crc);
   }
 
   remove(id: string, event: EventType | undefined): void {
-    this.#begin('remove', event, id, NO_CONTENT);
-    this.#end();
+    this.#end(this.#begin('remove', event, id, 0), NO_CONTENT, undefined);
   }
 
   put(name: string, content: Uint8Array, untilMs: number): void {
-    const out = this.#begin('put', undefined, name, content);
-    out.number(untilMs === Number.POSITIVE_INFINITY ? -1 : Math.max(0, untilMs - this.#nowMs));
-    this.#end();
+    const at = this.#begin('put', undefined, name, content.length);
+    const lifetimeMs = untilMs === Number.POSITIVE_INFINITY ? -1 : Math.max(0, untilMs - this.#nowMs);
+    this.#end(writeVarlong(this.#out.bytes, at, lifetimeMs), content, undefined);
   }
 
   putBytes(name: string, content: Uint8Array, crc?: number): void {
-    this.#begin('bytes', undefined, name, content);
-    this.#end(crc);
+    this.#end(this.#begin('bytes', undefined, name, content.length), content, crc);
   }
 
   /** Returns the batch, which is valid until the next one is opened. */
@@ -182,28 +185,34 @@ export class EntryWriter {
     return batch;
   }
 
-  #begin(kind: EntryKind, event: EventType | undefined, name: string, content: Uint8Array): Encoder {
+  /** Makes room for a whole entry, and writes the fields that all have. Returns the position after them. */
+  #begin(kind: EntryKind, event: EventType | undefined, name: string, contentBytes: number): number {
     const out = this.#out;
     this.position = out.at;
-    this.#content = content;
-    out.reserve(MAX_HEAD_BYTES);
+    out.reserve(MAX_HEAD_BYTES + contentBytes);
     const { bytes } = out;
-    let at = writeVarlong(bytes, out.at + FIELDS_FROM, content.length);
-    at = writeVarlong(bytes, at, KINDS.indexOf(kind));
-    at = writeVarlong(bytes, at, event === undefined ? -1 : EVENT_TYPES.indexOf(event));
-    out.at = writeVarlong(bytes, at, this.#wallMs - EPOCH_MS);
-    return out.data(name);
+    let at = writeVarint(bytes, out.at + FIELDS_FROM, contentBytes);
+    at = writeVarint(bytes, at, KINDS.indexOf(kind));
+    at = writeVarint(bytes, at, event === undefined ? -1 : EVENT_TYPES.indexOf(event));
+    for (let index = 0; index < this.#timeBytes; index++) bytes[at++] = this.#time[index];
+    return writeText(bytes, at, name);
   }
 
-  #end(contentCrc = this.#content.length === 0 ? 0 : crc32c(this.#content)): void {
-    const { bytes, at: end } = this.#out;
+  /** Writes the content behind a head that ends at `end`, and the checksums of both. */
+  #end(end: number, content: Uint8Array, contentCrc: number | undefined): void {
+    const { bytes } = this.#out;
+    const { length } = content;
     const at = this.position;
+    const isShort = length <= SHORT_CONTENT_BYTES;
+    if (isShort) for (let index = 0; index < length; index++) bytes[end + index] = content[index];
+    else bytes.set(content, end);
     bytes[at] = MAGIC;
     bytes[at + 1] = (end - at) >> 8;
     bytes[at + 2] = end - at;
-    writeInt32(bytes, at + HEAD_FROM, contentCrc);
+    const crc = contentCrc ?? (isShort ? crc32cByTable(bytes, 0, end, end + length) : crc32c(content));
+    writeInt32(bytes, at + HEAD_FROM, crc);
     writeInt32(bytes, at + 3, crc32cByTable(bytes, seedOf(this.offset, at), at + HEAD_FROM, end));
-    if (this.#content.length > 0) this.#out.raw(this.#content);
+    this.#out.at = end + length;
   }
 }
 
