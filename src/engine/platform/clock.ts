@@ -45,10 +45,17 @@ export function yieldToEventLoop(): Promise<void> {
   });
 }
 
+const RESOLVED = Promise.resolve();
+
+/** Like queueMicrotask(), which creates an AsyncResource for each call. The callback must not throw. */
+export function inMicrotask(callback: () => void): void {
+  void RESOLVED.then(callback);
+}
+
 /** Calls back once no promise has anything left to do, but before any I/O. */
 export function afterMicrotasks(callback: () => void): void {
   // A tick that is requested from another tick would run before the microtasks.
-  queueMicrotask(() => nextTick(callback));
+  inMicrotask(() => nextTick(callback));
 }
 
 export const systemClock: Clock = {

@@ -186,6 +186,8 @@ export interface RunListener<Value> {
  */
 export class JobRun<Value> implements LeaseListener {
   readonly lease: Lease;
+  /** Identifies the call of the handler, which the jobs of a batch share. */
+  readonly callNumber: number;
   readonly job: Job<Value>;
   postponedMs: number | undefined = undefined;
   /** What the handler has returned or thrown. Events pass these on, instead of their stored forms. */
@@ -204,8 +206,9 @@ export class JobRun<Value> implements LeaseListener {
   /** The last call of `progress`. If steps begin later, the job is not suspended before that is stored. */
   #progress: Promise<void> | undefined;
 
-  constructor(lease: Lease, value: Value, listener: RunListener<Value>) {
+  constructor(lease: Lease, callNumber: number, value: Value, listener: RunListener<Value>) {
     this.lease = lease;
+    this.callNumber = callNumber;
     this.job = new Job(this, value);
     this.#listener = listener;
     lease.listener = this;

@@ -91,8 +91,9 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
   readonly #handler: (jobs: never) => unknown;
   readonly #settings: WorkerSettings;
   readonly #consumer: JobConsumer;
-  /** Maps the first run of each call to that call. */
-  readonly #calls = new Map<JobRun<Value>, HandlerCall<Value>>();
+  /** By the `callNumber` of their runs. Hashing an object for the first time would take a call into V8's runtime. */
+  readonly #calls = new Map<number, HandlerCall<Value>>();
+  #lastCall = 0;
   /** One timer serves all calls, because a timer for each would cost more than a quick job. */
   readonly #timer: DeadlineTimer;
   #concurrency: number;
@@ -241,10 +242,11 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
   }
 
   #call(leases: readonly Lease[], freeSlot: () => void): void {
+    const callNumber = ++this.#lastCall;
     const runs: JobRun<Value>[] = [];
     let { timeoutMs } = this.#settings;
     for (const lease of leases) {
-      const run = this.#open(lease);
+      const run = this.#open(lease, callNumber);
       if (run !== undefined) runs.push(run);
       timeoutMs = Math.min(timeoutMs, lease.options.timeoutMs);
     }
@@ -260,7 +262,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
       freeSlot,
       observation,
     };
-    this.#calls.set(runs[0], call);
+    this.#calls.set(callNumber, call);
     this.#timer.set(call.deadlineMs);
     const argument = this.#settings.size === undefined ? runs[0].job : runs.map(({ job }) => job);
     let returned: unknown;
@@ -301,7 +303,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
       queue,
       lease,
       span,
-      hasEnded: !this.#calls.has(run),
+      hasEnded: !this.#calls.has(run.callNumber),
       onError: (thrown) => {
         const error = toQueueError(thrown);
         const { code = '', retriable } = error instanceof TidemarkError ? error : {};
@@ -316,7 +318,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
       },
       onBlocked: (outcome) => {
         lease.settle(outcome);
-        this.#end(this.#calls.get(run) as HandlerCall<Value>);
+        this.#end(this.#calls.get(run.callNumber) as HandlerCall<Value>);
       },
       onRetrying: (step, attempt, error) => {
         this.#checkRetryAfter(error);
@@ -327,13 +329,13 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
   }
 
   /** Prepares the run of a job. If its value cannot be decoded, fails the job for good and returns undefined. */
-  #open(lease: Lease): JobRun<Value> | undefined {
+  #open(lease: Lease, callNumber: number): JobRun<Value> | undefined {
     try {
-      return new JobRun(lease, this.#context.serializer.decode(lease.value), this.#runListener);
+      return new JobRun(lease, callNumber, this.#context.serializer.decode(lease.value), this.#runListener);
     } catch (cause) {
       const message = `The value of the job ${show(lease.id)} cannot be decoded: ${messageOfThrown(cause)}`;
       const error = new TidemarkError('INVALID_RECORD', message, { cause });
-      this.#fail(new JobRun(lease, undefined as Value, this.#runListener), error, true);
+      this.#fail(new JobRun(lease, callNumber, undefined as Value, this.#runListener), error, true);
       return undefined;
     }
   }
@@ -410,7 +412,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
 
   #end(call: HandlerCall<Value>): void {
     call.observation?.end();
-    this.#calls.delete(call.runs[0]);
+    this.#calls.delete(call.runs[0].callNumber);
     call.freeSlot();
     if (this.#calls.size === 0) this.#onIdle?.();
   }

@@ -3,7 +3,7 @@ import { inTime } from '../../../engine/client/host-watch.ts';
 import type { Session } from '../../../engine/client/session.ts';
 import { TidemarkError } from '../../../engine/common/errors.ts';
 import { DEFAULT_REQUEST_TIMEOUT_MS } from '../../../engine/common/limits.ts';
-import { queueMicrotask } from '../../../engine/platform/clock.ts';
+import { inMicrotask } from '../../../engine/platform/clock.ts';
 import { newShortId } from '../../../engine/platform/random.ts';
 import { unscopedTopicId } from '../../../groups/core/offset-metadata.ts';
 import type { Message } from '../../../rpc/protocol/schema/types.ts';
@@ -194,6 +194,13 @@ class HeldLease implements Lease {
   }
 }
 
+function countSlots(reports: readonly PendingReport[]): number {
+  if (reports.length === 0) return 0;
+  const slots = new Set<number>();
+  for (const { lease } of reports) slots.add(lease.slot);
+  return slots.size;
+}
+
 function encodeChild({ queue, address, job }: ChildJob): NewChild {
   if (!address.startsWith(ADDRESS_PREFIX)) throw foreignChild(queue);
   const encoded = writeNewJob(new Encoder(), job, job.body).written;
@@ -296,7 +303,7 @@ export class TidemarkConsumer implements JobConsumer {
   #flushSoon(): void {
     if (this.#isFlushDue) return;
     this.#isFlushDue = true;
-    queueMicrotask(this.#flushInOwnContext);
+    inMicrotask(this.#flushInOwnContext);
   }
 
   /** The response starts the next jobs, which must not inherit the AsyncLocalStorage context of the caller. */
@@ -322,10 +329,11 @@ export class TidemarkConsumer implements JobConsumer {
     const join = isJoining ? this.#encodeJoin() : NOTHING;
     const reports = this.#takeReports();
     // A slot counts as free only once its outcome is sent, or the leader would see too many jobs running.
-    const unsentSlots = new Set(this.#reports.map(({ lease }) => lease.slot)).size;
+    const unsentSlots = countSlots(this.#reports);
     this.#grantedSlots = slots === -1 ? slots : Math.max(this.#grantedSlots, 0, slots - unsentSlots);
     const isLeaving = wantsToLeave && unsentSlots === 0;
-    const [epoch, sentAtMs] = [this.#epoch, this.#leader.nowMs()];
+    const epoch = this.#epoch;
+    const sentAtMs = this.#leader.nowMs();
     const request = {
       topic: this.#leader.topic,
       worker: this.#id,
@@ -408,7 +416,7 @@ export class TidemarkConsumer implements JobConsumer {
     else {
       // The next request is sent in a microtask. Starting the handlers after it lets the leader work while they run.
       this.#flush();
-      queueMicrotask(start);
+      inMicrotask(start);
     }
   }
 
