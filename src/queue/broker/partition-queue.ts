@@ -32,7 +32,7 @@ import {
 import { Dispatcher, type Leased, parsed } from './dispatcher.ts';
 import { Inbox } from './inbox.ts';
 import { countJobs, orError, type PeerCommand, runCommand, runPeerCommand, runQuery } from './operations.ts';
-import { QueueLog, type QueueLogServices } from './queue-log.ts';
+import { QueueLog, type QueueLogServices, READ_BYTES } from './queue-log.ts';
 import { ChildRelay, LetterRelay, type RelaySource } from './relay.ts';
 import { type Slice, TaskRunner } from './task-runner.ts';
 import { type Events, Watchers } from './watchers.ts';
@@ -287,8 +287,10 @@ export class PartitionQueue {
 
   *#load(): Task {
     const log = this.#log;
+    // Each 64 MB of new buffers would make V8 collect garbage, for which it has to mark the whole index.
+    const buffer = this.#replica.log.bytes > READ_BYTES ? Buffer.allocUnsafeSlow(READ_BYTES) : undefined;
     while (log.hasUnscanned) {
-      yield* log.scan(true, this.#inbox.add);
+      yield* log.scan(true, this.#inbox.add, buffer);
       yield* log.countReleased();
     }
     const nowMs = log.nowMs();

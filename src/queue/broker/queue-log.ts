@@ -191,14 +191,15 @@ export class QueueLog implements Journal {
 
   // Reading
 
-  /** Returns copies of some of the batches from `offset` on, at least one. */
-  batches(offset: number, end: number, maxBytes: number): Buffer[] {
+  /** Returns copies of some of the batches from `offset` on, at least one. They are in `buffer` if they fit. */
+  batches(offset: number, end: number, maxBytes: number, buffer: Buffer = NO_CONTENT): Buffer[] {
     const { log } = this.#replica;
     if (end > log.written) this.#broker.flush();
     const extent = log.read(offset, maxBytes, end);
     if (extent === undefined) throw new Error(`The log of the queue has no batch at offset ${offset}.`);
     // The next read from any log may overwrite the bytes of this one.
-    const bytes = Buffer.allocUnsafe(extent.to - extent.from);
+    const size = extent.to - extent.from;
+    const bytes = size <= buffer.length ? buffer.subarray(0, size) : Buffer.allocUnsafe(size);
     copyBytes(bytes, 0, extent.bytes.subarray(extent.from, extent.to));
     const batches: Buffer[] = [];
     for (let at = 0; at < bytes.length; at += batchBytes(bytes, at))
@@ -210,12 +211,15 @@ export class QueueLog implements Journal {
     return this.scannedTo < this.#replica.log.leo;
   }
 
-  /** Scans some of the new batches, and passes those of producers on. A replay also applies all entries. */
-  *scan(isReplay: boolean, onProduced: (batch: Buffer) => void): Task {
+  /**
+   * Scans some of the new batches, and passes those of producers on, which are valid only during that call. A replay
+   * also applies all entries.
+   */
+  *scan(isReplay: boolean, onProduced: (batch: Buffer) => void, buffer?: Buffer): Task {
     const { leo, logStart } = this.#replica.log;
     // An earlier load may have left a deletion under way. Skipping it would bring removed jobs back.
     if (this.scannedTo < logStart) throw new Error('The start of the log was deleted during its replay.');
-    for (const batch of this.batches(this.scannedTo, leo, READ_BYTES)) {
+    for (const batch of this.batches(this.scannedTo, leo, READ_BYTES, buffer)) {
       const isOwn = hasEntries(batch, 0);
       const offset = readBaseOffset(batch, 0);
       if (isReplay) this.#usage.cut(offset, this.#regionBytes);
