@@ -296,6 +296,6 @@ function checkJoin(encoded: Uint8Array) {
     leaseMs: requireInteger('leaseMs', leaseMs, MIN_JOB_LEASE_MS, MAX_JOB_TIMEOUT_MS),
     batchSize: requireInteger('size', batchSize, 1, MAX_JOBS_PER_WORKER),
     nextLease: requireInteger('nextLease', nextLease, 0, 2 ** 50),
-    held: new Map(held),
+    held: new Map(held.map(([lease, id]) => [requireInteger('A lease', lease, 0), requireName('id', id)])),
   };
 }

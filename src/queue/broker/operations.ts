@@ -81,7 +81,11 @@ export function runCommand(queue: QueueStateMachine, command: Tagged<Commands>):
     case 'change': {
       const { action, id, changes } = command;
       if (changes?.delayMs !== undefined) requireDelay(changes.delayMs);
-      return queue.change(requireOneOf('action', action, JOB_ACTIONS), id, changes ?? {});
+      return queue.change(
+        requireOneOf('action', action, JOB_ACTIONS),
+        requireString('id', id),
+        changes ?? {},
+      );
     }
     case 'changeAll': {
       const action = requireOneOf('action', command.action, JOB_ACTIONS);
@@ -95,7 +99,9 @@ export function runCommand(queue: QueueStateMachine, command: Tagged<Commands>):
       return jobs.flatMap((job, index) => (queue.adopt(job, job.body, attempts[index]) ? [] : [index]));
     }
     case 'discard': {
-      const listed = parsed(() => command.jobs.map(([id, sequence, entries]) => ({ id, sequence, entries })));
+      const listed = parsed(() =>
+        command.jobs.map(([id, sequence, entries]) => ({ id: requireString('id', id), sequence, entries })),
+      );
       requireInteger('The number of jobs', listed.length, 0, MAX_JOBS_PER_REQUEST);
       return listed.flatMap(({ id, sequence, entries }, index) => {
         const job = queue.get(id);
@@ -111,7 +117,7 @@ export function runCommand(queue: QueueStateMachine, command: Tagged<Commands>):
     }
     case 'signal': {
       const { id, name, content } = command;
-      return queue.signal(id, requireEntry(name, sizeOf(content), isEvent), content);
+      return queue.signal(requireString('id', id), requireEntry(name, sizeOf(content), isEvent), content);
     }
     case 'batch': {
       const { commands } = command;
@@ -138,7 +144,7 @@ export function runCommand(queue: QueueStateMachine, command: Tagged<Commands>):
       queue.schedules.set(requireObject(command.schedule), queue.wallMs);
       return null;
     case 'unschedule':
-      return queue.schedules.delete(command.name);
+      return queue.schedules.delete(requireString('name', command.name));
     default:
       throw argumentError('The command is unknown', (command as { type: unknown }).type);
   }
@@ -154,7 +160,7 @@ export function* runQuery(
   requireObject(query);
   switch (query.type) {
     case 'get': {
-      const found = queue.get(query.id);
+      const found = queue.get(requireString('id', query.id));
       const job = found && failIfCorrupt(queue, log, found);
       return { jobs: job === undefined ? [] : [describe(log, job, data)] };
     }
@@ -181,11 +187,11 @@ export function* runQuery(
       return { jobs, last: found.last };
     }
     case 'entries': {
-      const after = requireString('after', query.after);
+      const [id, after] = [requireString('id', query.id), requireString('after', query.after)];
       // The id of a job that a worker has lost may be that of another job by now, or of none.
       const lease = query.lease && queue.workers.get(query.lease.worker)?.leases.get(query.lease.number);
       if (query.lease && lease?.job === undefined) return { names: [], loss: lease ? 'cancelled' : 'lost' };
-      const entries = (lease?.job ?? queue.get(query.id))?.history?.entries;
+      const entries = (lease?.job ?? queue.get(id))?.history?.entries;
       const names = [...(entries?.keys() ?? [])].filter(
         (name) => name > after && !name.startsWith(StepEntry.CALL),
       );
@@ -276,8 +282,12 @@ function requireString(what: string, value: unknown): string {
 }
 
 function checkFilter(filter: JobFilter): JobFilter {
-  if (requireObject(filter).state !== undefined) requireOneOf('state', filter.state, JOB_STATES);
-  return filter;
+  const { state, key, name } = requireObject(filter);
+  return {
+    state: state === undefined ? undefined : requireOneOf('state', state, JOB_STATES),
+    key: key === undefined ? undefined : requireString('key', key),
+    name: name === undefined ? undefined : requireString('name', name),
+  };
 }
 
 /** Buffer.from would allocate whatever length an object claims to have. */

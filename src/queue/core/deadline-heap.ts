@@ -30,7 +30,11 @@ export class DeadlineHeap {
     const jobs = this.#jobs;
     const deadlines = this.#deadlines;
     let at = gap;
-    for (let parent = (at - 1) >> 1; at > 0 && this.#isAfter(parent, job, deadlineMs); parent = (at - 1) >> 1) {
+    for (
+      let parent = (at - 1) >> 1;
+      at > 0 && this.#isAfter(parent, job, deadlineMs);
+      parent = (at - 1) >> 1
+    ) {
       this.#put(at, jobs[parent], deadlines[parent]);
       at = parent;
     }

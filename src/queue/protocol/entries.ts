@@ -35,7 +35,13 @@ import {
   writeInt32,
 } from '../../engine/log/batch/record-batch.ts';
 import { writeVarint, writeVarlong } from '../../engine/log/batch/varint.ts';
-import { Decoder, Encoder, PADDED_LENGTH_BYTES as LENGTH_BYTES, writePaddedLength, writeText } from '../core/codec.ts';
+import {
+  Decoder,
+  Encoder,
+  PADDED_LENGTH_BYTES as LENGTH_BYTES,
+  writePaddedLength,
+  writeText,
+} from '../core/codec.ts';
 import {
   EVENT_TYPES,
   type EventType,

@@ -7,6 +7,7 @@ import { MAX_JOB_ERROR_BYTES, MAX_JOB_VALUE_BYTES, MAX_JOBS_PER_WORKER } from '.
 import {
   alterQueue,
   encodeJson,
+  MAX_JOBS_PER_SEND,
   pollJobs,
   readQueue,
   sendJobs,
@@ -17,6 +18,8 @@ import {
 import { callReport, codeOf, encodeJob, JOIN, ServedQueue } from './served-queue.ts';
 import { producedBatch } from './test-leader.ts';
 
+/** A queue of this size splits its maps, and then reads the characters of each id. */
+const MANY_JOBS = 17_000;
 /** JSON texts. The objects throw when they are converted to a string or a number, or when they are named. */
 const HOSTILE = [
   'null',
@@ -28,6 +31,7 @@ const HOSTILE = [
   '"\\ud800"',
   `"${'x'.repeat(5_000)}"`,
   '[[]]',
+  '{"length":1e9}',
   '{"toString":1,"valueOf":1}',
   '{"constructor":{"name":{"toString":1,"valueOf":1}},"__proto__":1}',
   '['.repeat(3_900) + ']'.repeat(3_900),
@@ -75,9 +79,10 @@ const DELIVERY = {
 };
 const QUERIES = [
   { type: 'get', id: 'target' },
-  { type: 'list', filter: FILTER, after: 0, limit: 1 },
+  { type: 'list', filter: FILTER, after: 0, limit: 1, isReversed: true },
   { type: 'schedules', after: '' },
   { type: 'entries', id: 'target', after: '' },
+  { type: 'entries', id: 'target', after: '', lease: { worker: 'w', number: 0 } },
 ];
 
 /** Yields the JSON of a value with each of its parts replaced by each hostile text. */
@@ -100,10 +105,20 @@ function* corruptions(bytes: Uint8Array): Generator<Uint8Array> {
 }
 
 /** Makes each request, and checks that the queue has survived them, in memory and in its log. */
-function assertSurvives<T>(inputs: Iterable<T>, ask: (queue: ServedQueue, input: T) => unknown): void {
+function assertSurvives<T>(
+  inputs: Iterable<T>,
+  ask: (queue: ServedQueue, input: T) => unknown,
+  otherJobs = MANY_JOBS,
+): void {
   const queue = new ServedQueue();
   queue.send('bystander', '', { delayMs: 1e9 });
   queue.send('target', '', { key: 'k' });
+  for (let first = 0; first < otherJobs; first += MAX_JOBS_PER_SEND) {
+    const jobs = Array.from({ length: MAX_JOBS_PER_SEND }, (_, n) =>
+      encodeJob(`${first + n}`, '', { delayMs: 1e9 }),
+    );
+    assert.is(codeOf(queue.ask(sendJobs, { ...queue.once, jobs: Buffer.concat(jobs) })), 'NONE');
+  }
   queue.command(COMMANDS[5]);
   queue.command({ ...SIGNAL, name: 'signal first' });
   for (const input of inputs) {
@@ -123,24 +138,32 @@ function assertSurvives<T>(inputs: Iterable<T>, ask: (queue: ServedQueue, input:
 
 test('commands with wrong types and huge numbers do no harm', () =>
   assertSurvives(
-    COMMANDS.flatMap((command) => [...mutations(command)]),
+    [...COMMANDS, SIGNAL, DELIVERY].flatMap((command) => [...mutations(command)]),
     (queue, text) => queue.ask(alterQueue, { ...queue.once, command: Buffer.from(text) }),
   ));
 
 test('a hostile restore does no harm to a queue that lacks its job', () => {
   for (const text of mutations(COMMANDS[7]))
-    assertSurvives([text], (queue) => queue.ask(alterQueue, { ...queue.once, command: Buffer.from(text) }));
+    assertSurvives(
+      [text],
+      (queue) => queue.ask(alterQueue, { ...queue.once, command: Buffer.from(text) }),
+      0,
+    );
 });
 
 test('hostile signals and deliveries do no harm, and change nothing if they are rejected', () => {
   for (const text of [SIGNAL, DELIVERY].flatMap((command) => [...mutations(command)]))
-    assertSurvives([text], (queue) => {
-      queue.run(callReport('called'), { type: 'suspended', events: 1 });
-      const state = () => [queue.describe(), queue.entries('target')];
-      const before = state();
-      if (codeOf(queue.ask(alterQueue, { ...queue.once, command: Buffer.from(text) })) !== 'NONE')
-        assert.equal(state(), before, text.slice(0, 300));
-    });
+    assertSurvives(
+      [text],
+      (queue) => {
+        queue.run(callReport('called'), { type: 'suspended', events: 1 });
+        const state = () => [queue.describe(), queue.entries('target')];
+        const before = state();
+        if (codeOf(queue.ask(alterQueue, { ...queue.once, command: Buffer.from(text) })) !== 'NONE')
+          assert.equal(state(), before, text.slice(0, 300));
+      },
+      0,
+    );
 });
 
 test('queries with wrong types and huge numbers do no harm', () =>
