@@ -8,7 +8,7 @@ import type { IndexedJob, LeaseLoss } from '../core/job.ts';
 import { requireName } from '../core/job-options.ts';
 import { queueError } from '../core/outcomes.ts';
 import type { QueueStateMachine } from '../core/state-machine.ts';
-import type { Task } from '../core/task.ts';
+import { endsStride, type Task } from '../core/task.ts';
 import type { Worker } from '../core/workers.ts';
 import {
   MAX_JOB_ERROR_BYTES,
@@ -108,10 +108,13 @@ export class Dispatcher {
       if (worker.leases.get(lease)?.job === undefined && !losses.has(lease)) losses.set(lease, 'cancelled');
     const storedLosses = losses.size;
     if (storedLosses > joinLosses) queue.workers.setLosses(worker, [...losses]);
-    for (const each of reports) {
+    for (let count = 0; count < reports.length; ) {
+      const each = reports[count++];
       const isAccepted = this.#apply(worker, each, permissions);
       if (!isAccepted && !losses.has(each.lease)) losses.set(each.lease, 'cancelled');
-      yield;
+      // Other reports may have to read or copy much more than their own size.
+      if (each.report.type !== 'completed' || endsStride(count)) yield;
+      else this.#log.split();
     }
     if (losses.size > storedLosses) queue.workers.setLosses(worker, [...losses]);
     worker.isActive = request.slots >= 0 && !request.isLeaving;
@@ -121,7 +124,7 @@ export class Dispatcher {
       yield* queue.workers.leave(worker);
     }
     return {
-      jobs: yield* this.#take(session),
+      jobs: this.#canTake(session) ? yield* this.#take(session) : NO_CONTENT,
       losses: losses.size === 0 ? NO_CONTENT : encodeJson(worker.losses),
     };
   }
@@ -154,20 +157,33 @@ export class Dispatcher {
     });
   }
 
+  /** Whether `dispatch` has a poll to end. */
+  isDue(nowMs: number): boolean {
+    for (const session of this.#polls.keys()) if (this.#isReady(session, nowMs)) return true;
+    return false;
+  }
+
   /** Ends the polls that have jobs, cancellations or a timeout to report. */
   *dispatch(nowMs: number): Task {
-    const queue = this.#queue;
-    for (const [session, { deadlineMs, end }] of this.#polls) {
+    for (const [session, { end }] of this.#polls) {
       const { worker } = session;
-      if (queue.workers.get(worker.identity.id) !== worker) {
-        end(unknownWorker());
-        continue;
+      if (this.#isGone(worker)) end(unknownWorker());
+      else if (this.#isReady(session, nowMs)) {
+        const jobs = this.#canTake(session) ? yield* this.#take(session) : NO_CONTENT;
+        const losses = worker.cancelled.splice(0).map((lease) => [lease, 'cancelled']);
+        end({ jobs, losses: losses.length === 0 ? NO_CONTENT : encodeJson(losses) });
       }
-      const jobs = yield* this.#take(session);
-      if (jobs.length === 0 && worker.cancelled.length === 0 && deadlineMs > nowMs) continue;
-      const losses = worker.cancelled.splice(0).map((lease) => [lease, 'cancelled']);
-      end({ jobs, losses: losses.length === 0 ? NO_CONTENT : encodeJson(losses) });
     }
+  }
+
+  #isReady(session: WorkerSession, nowMs: number): boolean {
+    const { worker } = session;
+    const isOver = (this.#polls.get(session) as Poll).deadlineMs <= nowMs;
+    return isOver || worker.cancelled.length > 0 || this.#canTake(session) || this.#isGone(worker);
+  }
+
+  #isGone(worker: Worker): boolean {
+    return this.#queue.workers.get(worker.identity.id) !== worker;
   }
 
   close(error: TidemarkError): void {
@@ -233,15 +249,18 @@ export class Dispatcher {
     return session;
   }
 
+  #canTake(session: WorkerSession): boolean {
+    return roomOf(session) > 0 && this.#queue.next(session.worker) !== undefined;
+  }
+
   /** Leases jobs for the free slots of a worker, and returns them encoded. */
   *#take(session: WorkerSession): Task<Uint8Array> {
     const queue = this.#queue;
     const { worker, batchSize } = session;
-    const free = (session.slots - session.filled) * batchSize;
-    const max = Math.min(free, MAX_JOBS_PER_WORKER - worker.leases.size);
-    const first = max > 0 ? queue.next(worker) : undefined;
-    if (first === undefined) return NO_CONTENT;
-    const out = new Encoder(Math.min(max * (first.bytes + JOB_FIELD_BYTES), MAX_QUEUE_REQUEST_BYTES));
+    const max = roomOf(session);
+    const out = new Encoder(
+      Math.min(max * ((queue.next(worker)?.bytes ?? 0) + JOB_FIELD_BYTES), MAX_QUEUE_REQUEST_BYTES),
+    );
     let taken = 0;
     while (taken < max) {
       const job = queue.next(worker);
@@ -256,11 +275,16 @@ export class Dispatcher {
         queue.start(job, worker);
         taken++;
       }
-      yield;
+      if (body === undefined || endsStride(taken)) yield;
     }
     session.filled += Math.ceil(taken / batchSize);
     return out.written;
   }
+}
+
+/** Returns how many more jobs a worker may get. */
+function roomOf({ worker, slots, filled, batchSize }: WorkerSession): number {
+  return Math.min((slots - filled) * batchSize, MAX_JOBS_PER_WORKER - worker.leases.size);
 }
 
 function unknownWorker(): TidemarkError {

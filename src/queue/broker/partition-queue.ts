@@ -369,8 +369,16 @@ export class PartitionQueue {
     if (writeError !== undefined && !isRead) return respond(unwritableError(writeError));
     let response: T | TidemarkError | typeof WAITING;
     this.#responses.push((error) => respond(error ?? (response as T)));
-    const nowMs = writeError === undefined ? this.#setTime() : this.#log.nowMs();
-    if (writeError === undefined) yield* this.#advance(jobs, nowMs);
+    const log = this.#log;
+    const nowMs = writeError === undefined ? this.#setTime() : log.nowMs();
+    // Most stages have nothing to do for most requests. Asking them first saves creating their generators.
+    if (writeError === undefined) {
+      // Workers could not renew their leases while this broker was stalled, busy with a long task, or could not write.
+      if (nowMs - this.#dueMs > STALL_MS) jobs.workers.excuse(this.#dueMs, nowMs);
+      if (jobs.isDue) yield* jobs.advance();
+      if (log.hasUnscanned) yield* log.scan(false, this.#inbox.add);
+      if (!this.#inbox.isEmpty) yield* this.#inbox.drain(jobs);
+    }
     try {
       response = yield* work(loaded, nowMs);
     } catch (error) {
@@ -379,11 +387,11 @@ export class PartitionQueue {
     }
     // The first response is this task's own.
     if (response === WAITING) this.#responses.shift();
-    if (writeError === undefined) yield* dispatcher.dispatch(nowMs);
-    this.#log.append();
-    yield* this.#watchers.serve(nowMs);
+    if (writeError === undefined && dispatcher.isDue(nowMs)) yield* dispatcher.dispatch(nowMs);
+    log.append();
+    if (!this.#watchers.isEmpty) yield* this.#watchers.serve(nowMs);
     this.#respondOnCommit();
-    yield* this.#log.countReleased();
+    if (log.hasReleased) yield* log.countReleased();
     this.#setTimer(loaded, nowMs);
     if (jobs.children.routes.size > 0) this.#childRelay.wake(jobs.children.routes.values());
     if (jobs.deadLetters.size > 0) this.#letterRelay.wake(jobs.deadLetters);
@@ -394,14 +402,6 @@ export class PartitionQueue {
     const nowMs = this.#log.nowMs();
     this.#loaded?.jobs.setTime(nowMs, this.#log.toWall(nowMs));
     return nowMs;
-  }
-
-  *#advance(jobs: QueueStateMachine, nowMs: number): Task {
-    // Workers could not renew their leases while this broker was stalled, busy with a long task, or could not write.
-    if (nowMs - this.#dueMs > STALL_MS) jobs.workers.excuse(this.#dueMs, nowMs);
-    yield* jobs.advance();
-    if (this.#log.hasUnscanned) yield* this.#log.scan(false, this.#inbox.add);
-    if (!this.#inbox.isEmpty) yield* this.#inbox.drain(jobs);
   }
 
   /**

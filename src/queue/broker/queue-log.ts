@@ -369,6 +369,10 @@ export class QueueLog implements Journal {
     }
   }
 
+  get hasReleased(): boolean {
+    return this.#released.length > 0;
+  }
+
   /** Counts the steps and events of removed jobs as garbage. */
   *countReleased(): Task {
     for (const entries of this.#released.splice(0))

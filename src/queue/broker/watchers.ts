@@ -52,6 +52,10 @@ export class Watchers {
     };
   }
 
+  get isEmpty(): boolean {
+    return this.#watchers.size === 0;
+  }
+
   /** The log should be kept from this offset on. */
   get oldest(): number {
     let oldest = Number.POSITIVE_INFINITY;
@@ -98,7 +102,6 @@ export class Watchers {
 
   /** Ends the requests that have events or have timed out. */
   *serve(nowMs: number): Task {
-    if (this.#watchers.size === 0) return;
     const { hwm, reads } = this.#replica;
     for (const [id, watcher] of this.#watchers) {
       const { request, deadlineMs } = watcher;

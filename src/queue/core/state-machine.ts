@@ -61,7 +61,7 @@ import {
 } from './settings.ts';
 import { SortedSet } from './sorted-set.ts';
 import { entryAfterRetry, numberedEvent, parseObject, resumeDelayMs } from './steps.ts';
-import { atomically, type Task } from './task.ts';
+import { atomically, endsStride, type Task } from './task.ts';
 import { type StoredWorker, type Worker, Workers } from './workers.ts';
 
 /** Bounds the timers and the evictions of one call of `advance`, so that requests are served in between. */
@@ -201,6 +201,13 @@ export class QueueStateMachine {
     const start = this.#scheduler.starts.first;
     if (start !== undefined && this.count('waiting') > 0) dueMs = Math.min(dueMs, start.untilMs);
     return Math.min(dueMs, this.#nowMs + this.schedules.nextAt - this.#wallMs);
+  }
+
+  /** Whether `advance` has something to do. Starts that no longer count need no timer unless a job is waiting. */
+  get isDue(): boolean {
+    return (
+      Math.min(this.dueMs, this.#scheduler.starts.first?.untilMs ?? Number.POSITIVE_INFINITY) <= this.#nowMs
+    );
   }
 
   setTime(nowMs: number, wallMs: number): void {
@@ -687,13 +694,14 @@ export class QueueStateMachine {
     const corrupt: IndexedJob[] = [];
     // An array would copy all its items at once when it grows.
     const parents = new SortedSet(byArrival);
+    let count = 0;
     for (const job of this.#jobs.arrivals()) {
       this.#sequence = Math.max(this.#sequence, job.sequence);
       if (job.sequence > 0) this.#link(job);
       if (job.state === 'running') leases.push(job.track().lease as GrantedLease);
       if (job.offset === -1 || job.history?.entries?.lost) corrupt.push(job);
       if (job.history?.entries?.calls) parents.add(job);
-      yield;
+      if (endsStride(++count)) yield;
     }
     // The placeholder job for a corrupt entry has no sequence number yet.
     for (const job of corrupt.filter(({ sequence }) => sequence === 0)) {
