@@ -1,108 +1,117 @@
 // The types that message declarations are made of.
 
-import { sinceEpochMs, wallTime } from '../../../engine/common/wall-time.ts';
+import { wallTime } from '../../../engine/common/wall-time.ts';
 import type { Reader } from './reader.ts';
 import { MAX_STRING_BYTES, MalformedMessageError, NO_BYTES } from './reader.ts';
 import { defaultsOf, structCodec } from './struct.ts';
 import type { Codec, Field, Fields, Message, Presence } from './types.ts';
 import type { Writer } from './writer.ts';
 
-function primitive<T>(
-  type: string,
-  initial: T,
-  read: (reader: Reader) => T,
-  write: (writer: Writer, value: T) => void,
-) {
-  const codec: Codec<T> = { read, write };
+/** Up to this length, a loop over a string is faster than a call into Node.js. */
+const SHORT_TEXT = 48;
+
+type ScalarType = 'bool' | 'int8' | 'int16' | 'uint16' | 'int32' | 'int64' | 'uuid' | 'string' | 'bytes';
+
+/**
+ * The codec of all types without fields or elements. With one class for them, V8 compiles a struct's loop into one
+ * piece of code. A function for each type would be a dozen places that a thread has to fetch after each wake-up.
+ */
+class ScalarCodec<T> implements Codec<T> {
+  readonly #type: ScalarType;
+  readonly #isFlexible: boolean;
+  readonly #isNullable: boolean;
+  /** The last short string that was read. Most requests repeat the topic, the client id or the group of the one before. */
+  #last = '';
+
+  constructor(type: ScalarType, isFlexible: boolean, isNullable: boolean) {
+    this.#type = type;
+    this.#isFlexible = isFlexible;
+    this.#isNullable = isNullable;
+  }
+
+  read(reader: Reader): T {
+    return this.#read(reader) as T;
+  }
+
+  #read(reader: Reader): unknown {
+    const type = this.#type;
+    if (type === 'int32') return reader.int32();
+    if (type === 'int16') return reader.int16();
+    if (type === 'int64') return reader.int64();
+    if (type === 'bool') return reader.bool();
+    if (type === 'int8') return reader.int8();
+    if (type === 'uint16') return reader.uint16();
+    if (type === 'uuid') return reader.uuid();
+    const length = readLength(reader, this.#isFlexible, type === 'string');
+    if (length < 0) return acceptNull(reader, length, this.#isNullable);
+    if (type === 'bytes') return reader.view(length);
+    const text = reader.text(length, this.#last);
+    if (length <= SHORT_TEXT) this.#last = text;
+    return text;
+  }
+
+  write(writer: Writer, value: T): void {
+    const type = this.#type;
+    if (type === 'int32') writer.int32(value as number);
+    else if (type === 'int16') writer.int16(value as number);
+    else if (type === 'int64') writer.int64(value as number);
+    else if (type === 'bool') writer.bool(value as boolean);
+    else if (type === 'int8') writer.int8(value as number);
+    else if (type === 'uint16') writer.uint16(value as number);
+    else if (type === 'uuid') writer.uuid(value as string);
+    else {
+      const content = value as Uint8Array | string | null;
+      const length = content === null ? nullLength(this.#isNullable) : lengthOf(content);
+      writeLength(writer, length, this.#isFlexible, type === 'string');
+      if (typeof content === 'string') writer.text(content, length);
+      else if (content !== null) writer.raw(content);
+    }
+  }
+}
+
+function scalar<T>(type: ScalarType, initial: T, declared: Presence<T> = {}) {
+  const codec = (_: number, isFlexible: boolean, isNullable: boolean) =>
+    new ScalarCodec<T>(type, isFlexible, isNullable && initial === null);
   return (presence: Presence<T> = {}): Field<T> => ({
     default: initial,
+    ...declared,
     ...presence,
     type,
-    codec: () => codec,
+    codec,
   });
 }
 
 /** The all-zero id, in the 22 characters of base64url that Kafka's tools print. */
 export const ZERO_UUID = 'A'.repeat(22);
 
-export const bool = primitive(
-  'bool',
-  false,
-  (reader) => reader.bool(),
-  (writer, value) => writer.bool(value),
-);
-export const int8 = primitive(
-  'int8',
-  0,
-  (reader) => reader.int8(),
-  (writer, value) => writer.int8(value),
-);
-export const int16 = primitive(
-  'int16',
-  0,
-  (reader) => reader.int16(),
-  (writer, value) => writer.int16(value),
-);
-export const uint16 = primitive(
-  'uint16',
-  0,
-  (reader) => reader.uint16(),
-  (writer, value) => writer.uint16(value),
-);
-export const int32 = primitive(
-  'int32',
-  0,
-  (reader) => reader.int32(),
-  (writer, value) => writer.int32(value),
-);
-export const int64 = primitive(
-  'int64',
-  0,
-  (reader) => reader.int64(),
-  (writer, value) => writer.int64(value),
-);
+export const bool = scalar('bool', false);
+export const int8 = scalar('int8', 0);
+export const int16 = scalar('int16', 0);
+export const uint16 = scalar('uint16', 0);
+export const int32 = scalar('int32', 0);
+export const int64 = scalar('int64', 0);
 /** Milliseconds since 1970. */
-export const timestamp = primitive(
-  'int64',
-  wallTime(0),
-  (reader) => wallTime(reader.int64()),
-  (writer, value) => writer.int64(sinceEpochMs(value)),
-);
-export const uuid = primitive(
-  'uuid',
-  ZERO_UUID,
-  (reader) => reader.uuid(),
-  (writer, value) => writer.uuid(value),
-);
+export const timestamp = scalar('int64', wallTime(0));
+export const uuid = scalar('uuid', ZERO_UUID);
+export const string = scalar('string', '');
+export const bytes = scalar<Uint8Array>('bytes', NO_BYTES);
+export const nullableBytes = scalar<Uint8Array | null>('bytes', null, { nullableFrom: 0 });
 
-/** Up to this length, comparing a string is faster than decoding it. */
-const SHORT_TEXT = 48;
 /** The default of all arrays. It is frozen because all messages that lack an array share it. */
 const NO_ELEMENTS: never[] = [];
 Object.freeze(NO_ELEMENTS);
 
-export function string(presence: Presence<string> = {}): Field<string> {
-  const codec = (_: number, isFlexible: boolean) => stringCodec(isFlexible, false) as Codec<string>;
-  return { default: '', ...presence, type: 'string', codec };
-}
-
 /** Versions that do not allow null write an empty string in its place, as Kafka does. */
 export function nullableString(presence: Presence<string | null> = {}): Field<string | null> {
   const codec = (_: number, isFlexible: boolean, isNullable: boolean): Codec<string | null> => {
-    const codec = stringCodec(isFlexible, isNullable);
-    return isNullable ? codec : { ...codec, write: (writer, value) => codec.write(writer, value ?? '') };
+    const codec = new ScalarCodec<string | null>('string', isFlexible, isNullable);
+    if (isNullable) return codec;
+    return {
+      read: (reader) => codec.read(reader),
+      write: (writer, value) => codec.write(writer, value ?? ''),
+    };
   };
   return { default: null, nullableFrom: 0, ...presence, type: 'string', codec };
-}
-
-export function bytes(presence: Presence<Uint8Array> = {}): Field<Uint8Array> {
-  const codec = (_: number, isFlexible: boolean) => bytesCodec(isFlexible, false) as Codec<Uint8Array>;
-  return { default: NO_BYTES, ...presence, type: 'bytes', codec };
-}
-
-export function nullableBytes(presence: Presence<Uint8Array | null> = {}): Field<Uint8Array | null> {
-  const codec = (_: number, isFlexible: boolean, isNullable: boolean) => bytesCodec(isFlexible, isNullable);
-  return { default: null, nullableFrom: 0, ...presence, type: 'bytes', codec };
 }
 
 /**
@@ -166,27 +175,20 @@ export function nullableStruct<F extends Fields>(
   return { default: null, nullableFrom: 0, ...presence, type: '{}', fields, codec };
 }
 
-/** How a version encodes the length of a string, a byte field or an array. The length -1 stands for null. */
-interface LengthCodec {
-  read(reader: Reader): number;
-  write(writer: Writer, length: number): void;
+/**
+ * Reads the length of a string, a byte field or an array, or -1 for null. Flexible versions have the length plus one,
+ * so that null is 0 and takes one byte.
+ */
+function readLength(reader: Reader, isFlexible: boolean, isString: boolean): number {
+  if (isFlexible) return reader.varint() - 1;
+  return isString ? reader.int16() : reader.int32();
 }
 
-const int16Length: LengthCodec = {
-  read: (reader) => reader.int16(),
-  write: (writer, length) => writer.int16(length),
-};
-
-const int32Length: LengthCodec = {
-  read: (reader) => reader.int32(),
-  write: (writer, length) => writer.int32(length),
-};
-
-/** Flexible versions write the length plus one, so that null is 0 and takes one byte. */
-const compactLength: LengthCodec = {
-  read: (reader) => reader.varint() - 1,
-  write: (writer, length) => writer.varint(length + 1),
-};
+function writeLength(writer: Writer, length: number, isFlexible: boolean, isString: boolean): void {
+  if (isFlexible) writer.varint(length + 1);
+  else if (isString) writer.int16(length);
+  else writer.int32(length);
+}
 
 function acceptNull(reader: Reader, length: number, isNullable: boolean): null {
   if (isNullable && length === -1) return null;
@@ -195,57 +197,30 @@ function acceptNull(reader: Reader, length: number, isNullable: boolean): null {
   );
 }
 
-function writeNull(writer: Writer, lengths: LengthCodec, isNullable: boolean): void {
-  if (!isNullable) throw new Error('A field of the message is null. This version needs a value there.');
-  lengths.write(writer, -1);
+function nullLength(isNullable: boolean): -1 {
+  if (isNullable) return -1;
+  throw new Error('A field of the message is null. This version needs a value there.');
 }
 
-export function stringCodec(isFlexible: boolean, isNullable: boolean): Codec<string | null> {
-  const lengths = isFlexible ? compactLength : int16Length;
-  // Most requests repeat the topic, the client id or the group of the one before.
-  let last = '';
-  return {
-    read(reader) {
-      const length = lengths.read(reader);
-      if (length < 0) return acceptNull(reader, length, isNullable);
-      const text = reader.text(length, last);
-      if (length <= SHORT_TEXT) last = text;
-      return text;
-    },
-    write(writer, value) {
-      if (value === null) return writeNull(writer, lengths, isNullable);
-      const length = Buffer.byteLength(value);
-      if (length > MAX_STRING_BYTES) {
-        throw new Error(
-          `A string of the message has ${length} bytes. Kafka's protocol allows ${MAX_STRING_BYTES}.`,
-        );
-      }
-      lengths.write(writer, length);
-      writer.text(value, length);
-    },
-  };
+function lengthOf(content: Uint8Array | string): number {
+  if (typeof content !== 'string' || isShortAscii(content)) return content.length;
+  const length = Buffer.byteLength(content);
+  if (length <= MAX_STRING_BYTES) return length;
+  throw new Error(
+    `A string of the message has ${length} bytes. Kafka's protocol allows ${MAX_STRING_BYTES}.`,
+  );
 }
 
-function bytesCodec(isFlexible: boolean, isNullable: boolean): Codec<Uint8Array | null> {
-  const lengths = isFlexible ? compactLength : int32Length;
-  return {
-    read(reader) {
-      const length = lengths.read(reader);
-      return length < 0 ? acceptNull(reader, length, isNullable) : reader.view(length);
-    },
-    write(writer, value) {
-      if (value === null) return writeNull(writer, lengths, isNullable);
-      lengths.write(writer, value.length);
-      writer.raw(value);
-    },
-  };
+function isShortAscii(text: string): boolean {
+  if (text.length > SHORT_TEXT) return false;
+  for (let n = 0; n < text.length; n++) if (text.charCodeAt(n) > 0x7f) return false;
+  return true;
 }
 
 function arrayCodec<T>(each: Codec<T>, isFlexible: boolean, isNullable: boolean): Codec<T[] | null> {
-  const lengths = isFlexible ? compactLength : int32Length;
   return {
     read(reader) {
-      const count = lengths.read(reader);
+      const count = readLength(reader, isFlexible, false);
       if (count < 0) return acceptNull(reader, count, isNullable);
       reader.expectElements(count);
       // Every element takes at least one byte, so the end of the frame stops a loop over a false count.
@@ -254,9 +229,8 @@ function arrayCodec<T>(each: Codec<T>, isFlexible: boolean, isNullable: boolean)
       return values;
     },
     write(writer, values) {
-      if (values === null) return writeNull(writer, lengths, isNullable);
-      lengths.write(writer, values.length);
-      for (const value of values) each.write(writer, value);
+      writeLength(writer, values === null ? nullLength(isNullable) : values.length, isFlexible, false);
+      for (const value of values ?? NO_ELEMENTS) each.write(writer, value);
     },
   };
 }

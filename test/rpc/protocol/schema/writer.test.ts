@@ -1,7 +1,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { MAX_TCP_RESPONSE_BYTES } from '../../../../src/rpc/limits.ts';
-import { stringCodec } from '../../../../src/rpc/protocol/schema/fields.ts';
+import { string } from '../../../../src/rpc/protocol/schema/fields.ts';
 import {
   MAX_STRING_BYTES,
   MalformedMessageError,
@@ -76,7 +76,7 @@ test('a message is rejected before it takes more memory than a client would acce
 
 test('a string has at most the bytes that older versions can count', () => {
   for (const isFlexible of [false, true]) {
-    const codec = stringCodec(isFlexible, false);
+    const codec = string().codec(0, isFlexible, false);
     const writer = new Writer();
     codec.write(writer, 'é'.repeat(MAX_STRING_BYTES >> 1));
     assert.is(codec.read(new Reader(writer.written))?.length, MAX_STRING_BYTES >> 1);
@@ -85,11 +85,11 @@ test('a string has at most the bytes that older versions can count', () => {
   const tooLong = new Writer();
   tooLong.varint(MAX_STRING_BYTES + 2);
   tooLong.raw(Buffer.alloc(MAX_STRING_BYTES + 1, 'a'));
-  assert.throws(() => stringCodec(true, false).read(new Reader(tooLong.written)), isMalformed);
+  assert.throws(() => string().codec(0, true, false).read(new Reader(tooLong.written)), isMalformed);
 });
 
 test('a string is malformed if its replaced bytes make it too long to be encoded again', () => {
-  const codec = stringCodec(false, false);
+  const codec = string().codec(0, false, false);
   const stringOf = (length: number) => {
     const writer = new Writer();
     writer.int16(length);
