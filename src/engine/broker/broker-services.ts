@@ -50,7 +50,7 @@ export interface InboundMessage {
   readonly waits: Set<() => void>;
 }
 
-/** Takes the response to a message. It comes in pieces, so that large fields need no copy of their own. */
+/** Takes the response to a message, which is valid only during the call. In pieces, large fields need no extra copy. */
 export type MessageResponder = (pieces: readonly Buffer[]) => void;
 
 export type MessageSettings = Pick<BrokerThreadData, 'groups' | 'transactions' | 'startId'>;

@@ -196,6 +196,8 @@ export function encodeMessage(
 
 /** Below this length, `set` is faster than copyBytes() even for shared memory. */
 const MIN_FILL_BYTES = 1_024;
+/** Up to this length, a loop is faster than creating a view to copy from. */
+const MAX_LOOP_BYTES = 128;
 
 function copyPiece(target: Buffer, at: number, source: Uint8Array): void {
   if (source.length < MIN_FILL_BYTES) target.set(source, at);
@@ -213,7 +215,9 @@ export function coordinatorPartitionOf({ int32 }: FrameMemory, at: number): numb
 /** Returns a copy, which stays valid when the frame is released. */
 export function copyOfMessage({ bytes }: FrameMemory, at: number, length: number): Buffer {
   const copy = Buffer.allocUnsafe(length - MESSAGE_HEADER_BYTES);
-  copyPiece(copy, 0, bytes.subarray(at + MESSAGE_HEADER_BYTES, at + length));
+  const from = at + MESSAGE_HEADER_BYTES;
+  if (copy.length > MAX_LOOP_BYTES) copyPiece(copy, 0, bytes.subarray(from, at + length));
+  else for (let index = 0; index < copy.length; index++) copy[index] = bytes[from + index];
   return copy;
 }
 

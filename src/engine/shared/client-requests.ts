@@ -111,6 +111,8 @@ export interface EncodeOptions {
   readonly expectedBytes?: number | undefined;
   /** Whether the request starts with its length, as on a TCP connection. */
   readonly isFramed?: boolean;
+  /** Whether the caller copies the bytes before it encodes anything else, so that their buffer can be reused. */
+  readonly isTransient?: boolean;
 }
 
 /** A kind of request that the engine transports as opaque bytes, for the features above it. */

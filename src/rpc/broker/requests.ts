@@ -25,11 +25,14 @@ export interface Services {
   readonly scheduler: SliceScheduler;
 }
 
+const localWriter = new ResponseWriter(false);
+
 /**
  * Serves a request, which starts with its header. Calls `respond` once, now or later, with the pieces of the
- * response, or with none if the client expects no response. For a remote client it starts with its length. The memory
- * of a Produce request may be reused once this returns; other requests must not change. Returns the decompressed size
- * of the request's batches. Throws a MalformedMessageError if no response could tell the client what is wrong.
+ * response, or with none if the client expects no response. For a remote client it starts with its length; for others
+ * it is valid only during that call. The memory of a Produce request may be reused once this returns; other requests
+ * must not change. Returns the decompressed size of the request's batches.
+ * Throws a MalformedMessageError if no response could tell the client what is wrong.
  */
 export function serveRequest(
   request: Buffer,
@@ -56,7 +59,7 @@ export function serveRequest(
     if (state === 'responded') return;
     let pieces: readonly Buffer[];
     try {
-      const writer = new ResponseWriter(remote !== undefined);
+      const writer = remote === undefined ? localWriter.reset() : new ResponseWriter();
       responseHeader.write(writer, { correlationId }, responseHeaderVersion(api, responseVersion));
       api.response.write(writer, response, responseVersion);
       pieces = writer.finish();

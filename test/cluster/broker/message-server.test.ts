@@ -116,6 +116,29 @@ test('a response that is too long for its channel ends the connection, and not t
     assert.is(groups.length, 1);
   }));
 
+test('requests and responses that wait for space in their channels keep their own bytes', () =>
+  withBrokers({}, async (brokers) => {
+    addOffsets(brokers);
+    const link = brokers.connect(1, CLIENT);
+    await commit(brokers, link);
+    const names = Array.from({ length: 1_000 }, (_, n) => `${n}`.padStart(200, 'g'));
+    const echoed: string[] = [];
+    // Each response is several times as large as its request.
+    const topics = [{ name: 't', partitionIndexes: [...Array(60).keys()] }];
+    const other = brokers.connect(1, CLIENT + 1);
+    for (const groupId of names)
+      void link
+        .request(offsetFetch, { groups: [{ groupId, topics }] }, { timeoutMs: 10_000, version: 9 }, 0)
+        .then(({ groups }) => echoed.push(groups[0].groupId));
+    while (link.outstanding > 0) {
+      await brokers.settle();
+      await ask(brokers, other, listGroups, -1, {});
+      link.pump();
+    }
+    await brokers.settle();
+    assert.equal(echoed, names);
+  }));
+
 /** Commits an offset of a group that broker 1 coordinates. */
 function commit(brokers: Brokers, link: BrokerLink): Promise<unknown> {
   const partitions = [

@@ -165,7 +165,7 @@ export class BrokerLink implements Link {
     coordinatorPartition = -1,
   ): Promise<A> {
     // The frame carries the correlation id.
-    const bytes = api.encodeRequest(request, version, { clientId });
+    let bytes = api.encodeRequest(request, version, { clientId, isTransient: true });
     const length = MESSAGE_HEADER_BYTES + bytes.length;
     const expiresAtMs = this.#now() + timeoutMs;
     return new Promise((resolve, fail) => {
@@ -173,6 +173,7 @@ export class BrokerLink implements Link {
       this.#submit({ expiresAtMs, onMessage, fail }, REQUEST_MESSAGE, length, (at, correlation) =>
         encodeMessage(this.#pipe.outgoing, at, correlation, coordinatorPartition, [bytes]),
       );
+      if (this.#waiting.length > 0) bytes = Buffer.from(bytes);
     });
   }
 

@@ -62,6 +62,8 @@ export interface Api<Q extends Fields = Fields, A extends Fields = Fields>
   readonly response: Schema<A>;
 }
 
+const transientWriter = new Writer();
+
 export function api<Q extends Fields, A extends Fields>(
   declaration: Versions & {
     readonly key: number;
@@ -84,8 +86,12 @@ export function api<Q extends Fields, A extends Fields>(
     flexibleFrom,
     request,
     response,
-    encodeRequest(body, version, { clientId = 'tidemark', correlationId = 0, expectedBytes, isFramed } = {}) {
-      const writer = new Writer(expectedBytes);
+    encodeRequest(
+      body,
+      version,
+      { clientId = 'tidemark', correlationId = 0, expectedBytes, isFramed, isTransient } = {},
+    ) {
+      const writer = isTransient ? transientWriter.reset() : new Writer(expectedBytes);
       if (isFramed) writer.int32(0);
       const header = { requestApiKey: key, requestApiVersion: version, correlationId, clientId };
       requestHeader.write(writer, header, requestHeaderVersion(this, version));

@@ -1,6 +1,7 @@
 import { MAX_TCP_RESPONSE_BYTES } from '../../limits.ts';
 
-const INITIAL_BYTES = 512;
+const INITIAL_BYTES = 256;
+const MAX_REUSED_BYTES = 256 << 10;
 /** Up to this size, a loop copies ASCII faster than a call into Node.js. */
 const SHORT_TEXT_BYTES = 32;
 const UUID_BYTES = 16;
@@ -32,6 +33,13 @@ export class Writer {
     this.#bytes = Buffer.allocUnsafe(INITIAL_BYTES);
     this.#length = 0;
     return written;
+  }
+
+  /** Starts again in the same buffer, unless that has grown large. Earlier views of it become invalid. */
+  reset(): this {
+    if (this.#bytes.length > MAX_REUSED_BYTES) this.detach();
+    this.#length = 0;
+    return this;
   }
 
   get length(): number {
@@ -135,7 +143,7 @@ const MIN_PIECE_BYTES = 4096;
  * without a copy, so they must not change until they are sent.
  */
 export class ResponseWriter extends Writer {
-  readonly #pieces: Buffer[] = [];
+  #pieces: Buffer[] = [];
   #pieceBytes = 0;
   readonly #isFramed: boolean;
 
@@ -143,7 +151,15 @@ export class ResponseWriter extends Writer {
   constructor(isFramed = true) {
     super();
     this.#isFramed = isFramed;
-    if (isFramed) this.int32(0);
+    this.reset();
+  }
+
+  override reset(): this {
+    this.#pieces = [];
+    this.#pieceBytes = 0;
+    super.reset();
+    if (this.#isFramed) this.int32(0);
+    return this;
   }
 
   override raw(value: Uint8Array): void {
