@@ -194,6 +194,13 @@ export interface ExternalBackend {
   open(queue: string, options: BackendOptions): QueueBackend;
 }
 
+/** Adds to the list of a slot's jobs, and never changes an empty one. Most slots have one job, and `push` makes room for 17. */
+export function appended<Item>(items: Item[], item: Item): Item[] {
+  if (items.length === 0) return [item];
+  items.push(item);
+  return items;
+}
+
 export function foreignChild(queue: string): TidemarkError {
   const message = `A job can only call queues that are kept in the same place as its own, and '${queue}' is not. Use job.step() to send a job there, and a signal for its result.`;
   return new TidemarkError('UNSUPPORTED', message);

@@ -11,7 +11,7 @@ import {
 } from '../../engine/common/errors.ts';
 import type { Clock } from '../../engine/platform/ports.ts';
 import { DeadlineTimer, throwLater } from '../../engine/platform/timers.ts';
-import type { AttemptOutcome, JobConsumer, Lease, QueueBackend } from './backend.ts';
+import { type AttemptOutcome, appended, type JobConsumer, type Lease, type QueueBackend } from './backend.ts';
 import { requireEvent, requireOneParameter } from './hints.ts';
 import { encodeResult, type Job, JobRun, type RunListener, stepsUnsupported, type Thrown } from './job.ts';
 import { errorData, givenRetryAfter, isUnrecoverable, retryAfterMs, toError } from './job-errors.ts';
@@ -27,6 +27,7 @@ const ABORT_GRACE_MS = 100;
 const OUTAGE_DELAY_MS = 1_000;
 /** If the steps of a run fail with one of these codes, the job fails at once, because another attempt would too. */
 const FINAL_CODES = /^(INVALID_|UNSUPPORTED$|MESSAGE_TOO_LARGE$|CORRUPT_MESSAGE$)/;
+const NO_RUNS: never[] = [];
 const COMPLETED = { type: 'completed', result: '' } as const;
 const WORKER_EVENTS: readonly (keyof WorkerEvents)[] = ['completed', 'failed', 'stalled', 'warning'];
 
@@ -243,11 +244,11 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
 
   #call(leases: readonly Lease[], freeSlot: () => void): void {
     const callNumber = ++this.#lastCall;
-    const runs: JobRun<Value>[] = [];
+    let runs: JobRun<Value>[] = NO_RUNS;
     let { timeoutMs } = this.#settings;
     for (const lease of leases) {
       const run = this.#open(lease, callNumber);
-      if (run !== undefined) runs.push(run);
+      if (run !== undefined) runs = appended(runs, run);
       timeoutMs = Math.min(timeoutMs, lease.options.timeoutMs);
     }
     if (runs.length === 0) {

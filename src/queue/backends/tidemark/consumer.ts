@@ -8,6 +8,7 @@ import { newShortId } from '../../../engine/platform/random.ts';
 import { unscopedTopicId } from '../../../groups/core/offset-metadata.ts';
 import type { Message } from '../../../rpc/protocol/schema/types.ts';
 import {
+  appended,
   type ChildJob,
   foreignChild,
   type JobConsumer,
@@ -44,6 +45,7 @@ const CONFLICT_DELAY_MS = 500;
 const MIN_REPORTS = 32;
 /** The address of a queue is this prefix and the id of its topic. */
 export const ADDRESS_PREFIX = 'topic ';
+const NO_LEASES: never[] = [];
 const NOTHING = new Uint8Array();
 
 type LeaseResponse = Message<typeof pollJobs.response.fields>;
@@ -452,14 +454,14 @@ export class TidemarkConsumer implements JobConsumer {
         this.#onError(this.#epoch, new TidemarkError('REQUEST_TIMED_OUT', 'The leases have expired.'));
         return;
       }
-      const leases: HeldLease[] = [];
+      let leases: HeldLease[] = NO_LEASES;
       for (let count = 0; count < batchSize && decoder.hasMore; count++) {
         const lease = new HeldLease(decoder, this.#filledSlots, this.#leaseOwner);
         this.#held.set(lease.number, lease);
         this.#nextLease = Math.max(this.#nextLease, lease.number + 1);
         if (this.#isPaused || this.#busySlots >= this.#concurrency) lease.settle({ type: 'released' });
         else if (this.#conflicts(lease)) lease.settle({ type: 'postponed', delayMs: CONFLICT_DELAY_MS });
-        else leases.push(lease);
+        else leases = appended(leases, lease);
       }
       this.#filledSlots++;
       if (leases.length > 0) this.#run(leases);
