@@ -135,7 +135,10 @@ export class Steps {
   #tasks = 0;
   /** The calls of `progress` that the handler may be awaiting before its next step. No step settles meanwhile. */
   #reports = 0;
+  #writes = 0;
   #isCheckDue = false;
+  /** Reports the outcome of a handler that has settled. */
+  #decide: (() => void) | undefined;
   #onIdle: (() => void) | undefined;
   readonly #names = new Set<string>();
   /** The steps whose promises have not settled, apart from the losers of races. */
@@ -178,12 +181,20 @@ export class Steps {
     return ` ${message}`;
   }
 
-  /** Fails the attempts of the running steps, before the run is aborted. Returns whether any is being stored. */
-  failRunning(error: TidemarkError): boolean {
-    const running = [...this.#pending].flatMap(({ failAttempt }) => failAttempt ?? []);
-    for (const failAttempt of running) this.#track(failAttempt(error));
+  /**
+   * Call this before a run that has timed out is aborted. If steps are running or being stored, it fails the attempts of
+   * the former, decides the outcome, and returns true. Otherwise the timeout is the job's.
+   */
+  takeTimeout(error: TidemarkError): boolean {
+    const running = [...this.#pending].filter(({ failAttempt }) => failAttempt);
+    for (const { failAttempt } of running) this.#track(failAttempt?.(error) as Promise<void>);
     this.#writeEnds();
-    return running.length > 0 && this.#bytes <= MAX_JOB_STEP_BYTES;
+    if (this.#writes === 0 || this.#bytes > MAX_JOB_STEP_BYTES) return false;
+    if (running.length > 0) this.#warnOfFailure(running[0].name, error.message);
+    // The next run finds the failures of the steps, and waits for their next attempts or rejects them.
+    if (this.#decide === undefined) this.#run.lease.settle({ type: 'released' });
+    else this.#decide();
+    return true;
   }
 
   /** `check` checks the handler's arguments, and returns the number of attempts. */
@@ -269,8 +280,11 @@ export class Steps {
     this.#checkSoon();
   }
 
-  /** Call this when the handler has settled. Resolves once no step is running, and never if the slot is free. */
-  end(thrown: { readonly error: unknown } | undefined): Promise<void> {
+  /**
+   * Call this when the handler has settled. Calls `decide` once no step is running, or earlier at a timeout. Resolves
+   * once no step is running, and never if the slot is free.
+   */
+  end(thrown: { readonly error: unknown } | undefined, decide: () => void): Promise<void> {
     return new Promise((resolve) => {
       if (this.#isOver()) return;
       if (this.#state === 'running') this.#state = thrown ? 'thrown' : 'returned';
@@ -280,7 +294,14 @@ export class Steps {
       const { step, calls } = (thrown && this.#failures.get(thrown.error)) ?? {};
       const isRetried = step && calls === this.#names.size && (step.record.retries ?? 0) < this.#retries;
       if (isRetried) this.#track(this.#write(step, withoutFailure(step.record, this.#retries)));
-      this.#onIdle = () => (isRetried ? this.#release() : resolve(this.#warnOfUnseenFailure()));
+      else this.#decide = decide;
+      this.#onIdle = () => {
+        if (isRetried) return this.#release();
+        this.#warnOfUnseenFailure();
+        this.#decide?.();
+        this.#decide = undefined;
+        resolve();
+      };
       this.#checkSoon();
     });
   }
@@ -465,7 +486,8 @@ export class Steps {
     );
     this.#bytes += content.length;
     if (this.#bytes > MAX_JOB_STEP_BYTES) throw tooManyBytes();
-    await this.#run.lease.writeStep(StepEntry.STEP + step.name, content, child);
+    this.#writes++;
+    await this.#run.lease.writeStep(StepEntry.STEP + step.name, content, child).finally(() => this.#writes--);
     // The first run gets the decoded result too, so that all runs see the same.
     step.record = JSON.parse(content);
   }
@@ -547,10 +569,12 @@ export class Steps {
     const rejected = Array.from(this.#failures.values(), ({ step }) => step);
     const unseen = [...this.#pending, ...rejected.filter(({ promise }) => promise.isAwaited === false)];
     const { name, record } = unseen.find(({ record }) => record.error) ?? {};
-    if (this.#state === 'returned' && record?.error)
-      this.#warn(
-        `has returned without awaiting its step ${show(name)}, which has failed: ${record.error.message}`,
-      );
+    if (record?.error) this.#warnOfFailure(name as string, record.error.message);
+  }
+
+  #warnOfFailure(name: string, message: string): void {
+    if (this.#state === 'returned')
+      this.#warn(`has returned without awaiting its step ${show(name)}, which has failed: ${message}`);
   }
 
   #warn(problem: string): void {

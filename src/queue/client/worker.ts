@@ -279,11 +279,19 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
     );
   }
 
-  /** A job keeps its slot until its running steps have finished too. */
   #onSettled(call: HandlerCall<Value>, result: unknown, thrown: Thrown): void {
     const { steps } = call.runs[0];
-    if (steps === undefined) this.#decide(call, result, thrown);
-    else void steps.end(thrown).then(() => this.#decide(call, result, thrown));
+    if (steps !== undefined) void this.#endSteps(steps, call, result, thrown);
+    else {
+      this.#decide(call, result, thrown);
+      this.#end(call);
+    }
+  }
+
+  /** A job keeps its slot until its running steps have finished too. */
+  async #endSteps(steps: Steps, call: HandlerCall<Value>, result: unknown, thrown: Thrown): Promise<void> {
+    await steps.end(thrown, () => this.#decide(call, result, thrown));
+    this.#end(call);
   }
 
   #decide(call: HandlerCall<Value>, result: unknown, thrown: Thrown): void {
@@ -292,7 +300,6 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
     if (thrown === undefined) this.#onReturned(call, result);
     else if (step !== undefined) this.#fail(call.runs[0], thrown.error, true, step);
     else for (const run of call.runs) this.#fail(run, thrown.error);
-    this.#end(call);
   }
 
   #newSteps(run: JobRun<Value>): Steps {
@@ -430,9 +437,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
       const message = `The attempt took longer than ${call.timeoutMs} ms.${call.runs[0].steps?.onTimeout() ?? ''}`;
       const error = new TidemarkError('JOB_TIMED_OUT', message);
       for (const run of call.runs) {
-        // The next run finds the failures of the steps, and waits for their next attempts or rejects them.
-        if (run.steps?.failRunning(error)) run.lease.settle({ type: 'released' });
-        else this.#fail(run, error);
+        if (!run.steps?.takeTimeout(error)) this.#fail(run, error);
         run.onAbort(error);
       }
       call.observation?.end();

@@ -5,7 +5,13 @@ import pLimit from 'p-limit';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { wallTime } from '../../../src/engine/common/wall-time.ts';
-import type { Job, JobError, Queue, StepContext } from '../../../src/index.ts';
+import {
+  type Job,
+  type JobError,
+  type Queue,
+  type StepContext,
+  UnrecoverableError,
+} from '../../../src/index.ts';
 import { seededRandom } from '../../engine/log/seeded-random.ts';
 import {
   countsOf,
@@ -209,6 +215,42 @@ test('a sleep is not skipped if the wall clock was set back since the run began'
     const id = await queue.send('a');
     await quiesce(queue);
     assert.is((await queue.get(id))?.state, 'suspended');
+  }));
+
+test('a timeout of running steps does not undo what the handler has returned or thrown', () =>
+  withQueues({}, async ({ open }) => {
+    const ends = {
+      completed: () => 'done',
+      failed: () => Promise.reject(new UnrecoverableError('fraud')),
+      delayed: (job: Job<string>) => job.postpone(HOUR),
+    };
+    for (const [state, end] of Object.entries(ends)) {
+      const queue = open({ ...NO_BACKOFF, timeoutMs: 100 });
+      let charges = 0;
+      const worker = queue.on('failed', ignore).process((job) => {
+        void job.step('charge', () => sleep(++charges && 200));
+        return end(job);
+      });
+      const id = await queue.send('a');
+      await sleep(150);
+      assert.equal([await fieldsOf(queue, id, 'state'), worker.running], [[state], 1]);
+      await sleep(2_000);
+      assert.equal([charges, worker.running], [1, 0]);
+      assert.equal(queue.warnings, state === 'failed' ? [] : ['INVALID_STEP']);
+    }
+  }));
+
+test('a timeout while the end of a step is being stored costs no attempt', () =>
+  withQueues({}, async ({ open, simulation }) => {
+    const queue = open({ attempts: 1, timeoutMs: 1_000 });
+    let charges = 0;
+    queue.process((job) =>
+      job.step('charge', () => {
+        simulation.threadOf(1).strand.stall(1_300);
+        return ++charges;
+      }),
+    );
+    assert.is(await queue.result(await queue.send('a')), 1);
   }));
 
 test('stalls count since the last stored step', () =>
