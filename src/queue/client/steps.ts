@@ -95,8 +95,10 @@ class Step {
   isRunning = false;
   /** Fails its current attempt, which can end before its function does. */
   failAttempt: ((thrown: unknown) => Promise<void>) | undefined;
-  /** For a wait, the name of the race that it takes part in. */
-  race: string | undefined;
+  /** The position of its end. It is known before it is stored. */
+  endPosition: number | undefined;
+  /** For a wait, the race that it takes part in. */
+  race: Step | undefined;
   /** For a race, the wait that has won. */
   winner: Step | undefined;
   resolve!: (result: unknown) => void;
@@ -112,6 +114,12 @@ class Step {
     Promise.prototype.then.call(this.promise, undefined, () => undefined);
   }
 }
+
+/** A race has the position of its winner, and settles right after it. */
+const byEnd = (one: Step, other: Step): number =>
+  (one.endPosition ?? Number.MAX_SAFE_INTEGER) - (other.endPosition ?? Number.MAX_SAFE_INTEGER) ||
+  Number(one.record.type === 'race') - Number(other.record.type === 'race') ||
+  compareText(one.name, other.name);
 
 interface Ending {
   readonly step: Step;
@@ -146,9 +154,7 @@ export class Steps {
   /** The steps that have ended in this run, and have no position for that yet. */
   readonly #ending: Ending[] = [];
   /** The pending steps that have ended, in the order in which they settle. */
-  readonly #ended = new SortedSet<{ readonly step: Step; readonly position: number }>(
-    (one, other) => one.position - other.position || compareText(one.step.name, other.step.name),
-  );
+  readonly #ended = new SortedSet(byEnd);
   /** The waits by their promises, for races. */
   readonly #waits = new Map<unknown, Step>();
   /** Maps each error that a step has rejected with to that step, and to the number of steps called by then. */
@@ -231,18 +237,20 @@ export class Steps {
 
   race(name: string, waits: unknown): Promise<unknown> {
     return this.#call(name, 'race', async (race, isNew) => {
-      const racers = this.#racersOf(name, waits);
+      const racers = this.#racersOf(race, waits);
+      const firstEnded = () =>
+        [...racers].reduce((one, other) => (byEnd(other[1], one[1]) < 0 ? other : one));
+      this.#markEnded(race, firstEnded()[1].endPosition);
       await Promise.all(Array.from(racers.values(), ({ task }) => task));
       if (isNew) {
         const closed = [...racers.values()].find(({ record }) => record.isClosed);
         if (closed)
           throw invalidStep(`The wait ${show(closed.name)} has lost an earlier race. Give it a new name.`);
-        const endOf = ([, { record }]: [string, Step]) => record.endPosition ?? Number.POSITIVE_INFINITY;
-        const [result, first] = [...racers].reduce((one, other) => (endOf(other) < endOf(one) ? other : one));
-        const { finished } = first.record;
+        const [result, first] = firstEnded();
+        const { finished, endPosition } = first.record;
         if (finished === undefined) return;
         const started = [...racers.values()].reduce((last, { record }) => Math.max(last, record.started), 0);
-        await this.#finish(race, { ...race.record, started }, { finished, result });
+        await this.#write(race, { ...race.record, started, finished, endPosition, result });
       }
       race.winner = racers.get(race.record.result as string);
       if (race.winner === undefined)
@@ -333,7 +341,7 @@ export class Steps {
         `The step ${show(name)} was stored by job.${stored.type}(), and is now job.${record.type}(). Give it a new name.`,
       );
     step.record = stored ?? { ...record, position: ++this.#lastPosition };
-    if (stored?.finished !== undefined) this.#ended.add({ step, position: stored.endPosition ?? 0 });
+    if (stored?.finished !== undefined) this.#markEnded(step, stored.endPosition ?? 0);
     if (this.#state !== 'aborted') await perform(step, stored === undefined);
     step.isReady = true;
   }
@@ -427,7 +435,8 @@ export class Steps {
     return { ...child, job: { ...child.job, id: digest(identity), body } };
   }
 
-  #racersOf(name: string, waits: unknown): Map<string, Step> {
+  #racersOf(race: Step, waits: unknown): Map<string, Step> {
+    const { name } = race;
     const entries = isPlainObject(waits) ? Object.entries(waits) : [];
     if (entries.length === 0)
       throw invalidStep(
@@ -442,9 +451,9 @@ export class Steps {
           );
         if (wait.race !== undefined)
           throw invalidStep(
-            `The wait ${show(wait.name)} is already in the race ${show(wait.race)}, which closes it. To keep a wait open over several rounds, use Promise.race().`,
+            `The wait ${show(wait.name)} is already in the race ${show(wait.race.name)}, which closes it. To keep a wait open over several rounds, use Promise.race().`,
           );
-        wait.race = name;
+        wait.race = race;
         return [key, wait];
       }),
     );
@@ -468,11 +477,19 @@ export class Steps {
     return new Promise((resolve) => this.#ending.push({ step, end, resolve }));
   }
 
+  /** Lets a step settle in its turn, together with the race that it wins. */
+  #markEnded(step: Step, endPosition: number | undefined): void {
+    if (endPosition === undefined || step.endPosition !== undefined) return;
+    step.endPosition = endPosition;
+    this.#ended.add(step);
+    if (step.race !== undefined) this.#markEnded(step.race, endPosition);
+  }
+
   #writeEnds(): void {
     for (const { step, end, resolve } of inOrderOfEnds(this.#ending.splice(0))) {
       const { number: _, ...fields } = end;
       const endPosition = ++this.#lastPosition;
-      this.#ended.add({ step, position: endPosition });
+      this.#markEnded(step, endPosition);
       resolve(this.#write(step, { ...step.record, ...fields, endPosition }));
     }
   }
@@ -516,11 +533,11 @@ export class Steps {
     this.#isCheckDue = false;
     const next = this.#state === 'aborted' ? undefined : this.#ended.first;
     // New ends get their positions only after the replay, in which the handler may call a wait that has ended earlier.
-    if (!next?.step.isReady) this.#writeEnds();
+    if (!next?.isReady) this.#writeEnds();
     else if (this.#reports === 0) {
       this.#ended.delete(next);
       this.#checkSoon();
-      this.#track(this.#settle(next.step));
+      this.#track(this.#settle(next));
     }
     if (this.#tasks > 0 || this.isSuspended) return;
     if (this.#onIdle !== undefined) this.#onIdle();

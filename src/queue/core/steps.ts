@@ -10,7 +10,7 @@ export interface StoredStep {
   readonly type: StepType;
   /** The first calls and the ends of a job's steps are numbered in one series. These are the step's two numbers. */
   readonly position: number;
-  readonly endPosition?: number;
+  readonly endPosition?: number | undefined;
   readonly started: number;
   /** When a sleep or a timeout ends, or the next attempt may start. */
   readonly due?: number | undefined;

@@ -132,8 +132,8 @@ export const plantedFaults: readonly PlantedFault[] = [
   {
     name: '11 a replay settles steps in the order of their calls',
     module: 'queue/client/steps',
-    find: 'position: stored.endPosition ?? 0',
-    replace: 'position: stored.position',
+    find: 'step, stored.endPosition ?? 0',
+    replace: 'step, stored.position',
   },
   {
     name: '11 a signal during a run does not resume its job',

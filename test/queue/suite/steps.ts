@@ -854,7 +854,7 @@ export const steps: Features = {
       await queue.resume();
       await queue.result(id);
       await worker.close();
-      assert.equal(runs.slice(-2), Array(2).fill(['c', 'b', 'a', 'c has won']));
+      assert.equal(runs.slice(-2), Array(2).fill(['c', 'c has won', 'b', 'a']));
       assert.equal(
         (await queue.get(id))?.signals.map(({ name }) => name),
         ['c', 'b', 'a'],

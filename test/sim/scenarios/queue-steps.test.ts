@@ -345,6 +345,11 @@ test('all runs of a random workflow see the same results in the same order', () 
           (name: string) => job.race(name, { a: signal(`${name} a`), b: signal(`${name} b`) }),
           (name: string) =>
             Promise.race([signal(`${name} a`), job.step(`${name} b`, () => sleep(random(10)))]),
+          (name: string) =>
+            Promise.race([
+              signal(`${name} a`),
+              job.race(name, { b: signal(`${name} b`), c: signal(`${name} c`) }),
+            ]),
         ];
         // Each name depends on all that the handler has seen so far.
         const branch = async (kinds: string, index: number): Promise<void> => {
@@ -359,7 +364,7 @@ test('all runs of a random workflow see the same results in the same order', () 
       },
       { concurrency: 8 },
     );
-    const newBranch = () => Array.from({ length: 3 }, () => random(6)).join('');
+    const newBranch = () => Array.from({ length: 3 }, () => random(7)).join('');
     for (let id = 0; id < 40; id++) {
       runs.set(`${id}`, []);
       await queue.send([0, 1, 2].map(newBranch).join(' '), { id: `${id}` });
