@@ -1,0 +1,41 @@
+// JSON whose numbers keep their digits. JSON.parse() rounds 1234567890123456789, and Node.js 20 lacks JSON.rawJSON().
+import { randomUUID } from 'node:crypto';
+
+/** Marks a string that stands for a number while the built-in functions run. It is random, so no data contains it. */
+const MARK = randomUUID();
+const MARKED = new RegExp(`"${MARK}([^"]*)"`, 'g');
+const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
+
+/** A number that JavaScript would print differently. JSON.stringify() and its replacers see the rounded number. */
+class ExactNumber {
+  readonly text: string;
+
+  constructor(text: string) {
+    this.text = text;
+  }
+
+  toJSON(): number {
+    return Number(this.text);
+  }
+}
+
+/** Like JSON.parse(), for a value that is passed on to stringifyExact(). */
+export function parseExact(text: string): unknown {
+  const rounded: unknown = JSON.parse(text);
+  const marked = text.replace(STRING_OR_NUMBER, (token) =>
+    token.startsWith('"') || `${Number(token)}` === token ? token : `"${MARK}${token}"`,
+  );
+  if (marked === text) return rounded;
+  return JSON.parse(marked, (_, value) =>
+    typeof value === 'string' && value.startsWith(MARK) ? new ExactNumber(value.slice(MARK.length)) : value,
+  );
+}
+
+/** Like JSON.stringify(), but writes the numbers of parseExact() as they were read. */
+export function stringifyExact(value: unknown, indent?: number): string {
+  function mark(this: Record<string, unknown>, name: string, converted: unknown): unknown {
+    const original = this[name];
+    return original instanceof ExactNumber ? MARK + original.text : converted;
+  }
+  return JSON.stringify(value, mark, indent)?.replace(MARKED, '$1');
+}
