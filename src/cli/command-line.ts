@@ -49,13 +49,19 @@ export class CommandError extends Error {
   }
 }
 
-export function exitCodeOf({ code, retriable, cause }: TidemarkError): ExitCode {
+/** System errors that no argument has caused: a disk is full or has failed, or a limit is reached. */
+const RESOURCE_ERRORS = /^E(NOSPC|DQUOT|FBIG|IO|MFILE|NFILE|NOMEM)$/;
+
+export function exitCodeOf(error: Error): ExitCode {
+  if (error instanceof CommandError) return error.exitCode;
+  const { code = '', retriable, cause } = error as Partial<TidemarkError>;
+  if (RESOURCE_ERRORS.test(code) || RESOURCE_ERRORS.test(Object(cause).code)) return ExitCode.FAILED;
   // A queue has one code for a wrong login and for a missing permission.
   if (code === 'ACCESS_DENIED' && cause instanceof TidemarkError) return exitCodeOf(cause);
   // Retriable for a client, but for a command an unknown topic or queue is a wrong argument.
   if (code === 'UNKNOWN_TOPIC_OR_PARTITION' || code === 'QUEUE_NOT_FOUND') return ExitCode.USAGE;
   // The command is valid, but the user lacks a permission, or the group still has members.
-  const isForbidden = code.endsWith('AUTHORIZATION_FAILED') || code === 'NON_EMPTY_GROUP';
+  const isForbidden = /AUTHORIZATION_FAILED|ACCESS_DENIED|NON_EMPTY_GROUP/.test(code);
   return retriable || isForbidden ? ExitCode.FAILED : ExitCode.USAGE;
 }
 

@@ -1,10 +1,18 @@
 import { join } from 'node:path';
 import { Command } from 'commander';
 import { DirectoryLock } from '../engine/data-directory/directory-lock.ts';
+import { diskErrorHint } from '../engine/log/files/disk.ts';
 import { inspectPartition } from '../engine/log/recovery/inspection.ts';
 import { planRepair, type RepairStep, repairPartition } from '../engine/log/recovery/repair.ts';
 import { FileDisk } from '../engine/platform/file-disk.ts';
-import { type CommandContext, CommandError, ExitCode, isSystemError, type Terminal } from './command-line.ts';
+import {
+  type CommandContext,
+  CommandError,
+  ExitCode,
+  exitCodeOf,
+  isSystemError,
+  type Terminal,
+} from './command-line.ts';
 import {
   type DirectoryPath,
   isCompacted,
@@ -68,7 +76,8 @@ async function lockDirectory(dataDirectory: string): Promise<DirectoryLock> {
   } catch (cause) {
     if (!isSystemError(cause)) throw cause;
     throw new CommandError(
-      `Nothing was repaired, because the data directory ${dataDirectory} could not be locked: ${cause.message}. Check that you have write permission.`,
+      `Nothing was repaired, because the data directory ${dataDirectory} could not be locked: ${cause.message}. ${diskErrorHint({ code: `${cause.code}` })}.`,
+      exitCodeOf(cause),
     );
   }
 }

@@ -105,8 +105,7 @@ function report(error: unknown, terminal: Terminal): ExitCode {
     error instanceof CommandError || error instanceof TidemarkError || error instanceof DiskError;
   if (!isOurs && !isSystemError(error)) throw error;
   if (error.message !== '') printError(terminal, isOurs ? error.message : `${error.message}.`);
-  if (error instanceof CommandError) return error.exitCode;
-  return error instanceof TidemarkError ? exitCodeOf(error) : ExitCode.USAGE;
+  return exitCodeOf(error);
 }
 
 async function program(args: readonly string[], context: CommandContext): Promise<Command> {
