@@ -66,7 +66,7 @@ export type Position = 'earliest' | 'latest' | Date;
 /**
  * A date must start with year and month, because `new Date()` would also accept a number meant as an offset.
  */
-const DATE = /^\d{4}-\d\d/;
+const DATE = /^(\d{4})-(\d\d)(?:-(\d+))?/;
 const AGE = /^\d+(min|h|d)$/;
 export const POSITIONS_HELP =
   'earliest, latest, a time such as 2026-01-31T12:00Z, or an age such as 30min, 2h or 7d';
@@ -77,9 +77,10 @@ export function positionOrOffset(text: string): Position | number {
 
 function position(text: string): Position {
   if (text === 'earliest' || text === 'latest') return text;
-  const date = AGE.test(text)
-    ? new Date(Date.now() - duration(text))
-    : new Date(DATE.test(text) ? text : Number.NaN);
+  const [, year, month, day = 1] = DATE.exec(text) ?? [];
+  // `new Date()` turns February 31 into March 3.
+  const isDay = new Date(Date.UTC(+year, +month - 1, +day)).getUTCDate() === +day;
+  const date = new Date(AGE.test(text) ? Date.now() - duration(text) : isDay ? text : Number.NaN);
   if (!Number.isNaN(date.getTime())) return date;
   throw new InvalidArgumentError(`It must be ${POSITIONS_HELP}.`);
 }
@@ -97,7 +98,10 @@ export function topic(text: string, previous: readonly TopicArgument[] = []): To
     throw new InvalidArgumentError(
       'It must be a name, or a name and a whole number of partitions: orders:3.',
     );
-  return [...previous, { name, partitions: partitions === undefined ? undefined : wholeNumber(partitions) }];
+  const count = partitions === undefined ? undefined : wholeNumber(partitions);
+  if (previous.some((other) => other.name === name && other.partitions !== count))
+    throw new InvalidArgumentError('The topic is named twice, with different partitions.');
+  return [...previous, { name, partitions: count }];
 }
 
 /** `topic` for all its partitions, or `topic:0,2` for some. */

@@ -22,6 +22,11 @@ export function addConnectionOptions(command: Command): void {
     if (command.opts().data !== undefined && command.getOptionValueSource('bootstrap') === 'cli')
       throw new CommandError('--data cannot be used with --bootstrap.');
   });
+  // An empty argument is usually a shell variable that is not set, and must not select a default.
+  for (const name of ['bootstrap', 'login', 'ca', 'cert', 'key'])
+    command.on(`option:${name}`, (value: string) => {
+      if (value.trim() === '') throw new CommandError(`--${name} is empty.`);
+    });
   const login = new Option('--login <user>', 'log in as this user, with the password in TIDEMARK_PASSWORD');
   const mechanism = new Option('--mechanism <name>', 'the SASL mechanism (default: SCRAM-SHA-256)');
   const ca = new Option('--ca <file>', 'use TLS, and trust this certificate');
