@@ -3,7 +3,12 @@ import { notAuthorizedMessage } from '../engine/client/common-errors.ts';
 import { didYouMean } from '../engine/common/did-you-mean.ts';
 import { printable, TidemarkError } from '../engine/common/errors.ts';
 import { OFFSETS_TOPIC } from '../engine/core/coordinator-partition.ts';
-import type { GroupDescription, GroupListing, ResetOffsetsOptions } from '../groups/client/types.ts';
+import type {
+  GroupDescription,
+  GroupListing,
+  PartitionLag,
+  ResetOffsetsOptions,
+} from '../groups/client/types.ts';
 import {
   integer,
   POSITIONS_HELP,
@@ -60,7 +65,13 @@ function listCommand(context: CommandContext): Command {
         return forEachName(all, (name) => admin.describeGroup(name), context, isListed);
       });
       printResults(context, options, groups, names.length > 0 ? partitionsText(groups) : groupsText(groups));
-      for (const { group, hiddenTopics = [] } of groups) {
+      for (const { group, partitions, hiddenTopics = [] } of groups) {
+        if (partitions.some(isUnknown)) {
+          context.err(
+            `tidemark: The lag of group '${group}' is unknown, because a partition has no leader.\n`,
+          );
+          context.setExitCode(ExitCode.FAILED);
+        }
         for (const topic of hiddenTopics) {
           const message = `Group '${group}' also consumes '${topic}', which is not shown.`;
           context.err(`tidemark: ${message} ${notAuthorizedMessage('describe', topic)}\n`);
@@ -173,6 +184,10 @@ function offsetText(offset: number): number | string {
   return offset === -1 ? 'none' : offset;
 }
 
+function isUnknown({ lag }: PartitionLag): boolean {
+  return lag === -1;
+}
+
 function lagText(lag: number): number | string {
   return lag === -1 ? 'no leader' : lag;
 }
@@ -182,7 +197,7 @@ function groupsText(groups: readonly GroupDescription[]): string[] {
     group,
     state,
     members.length,
-    partitions.reduce((sum, { lag }) => sum + Math.max(lag, 0), 0),
+    partitions.some(isUnknown) ? 'unknown' : partitions.reduce((sum, { lag }) => sum + lag, 0),
   ]);
   return table([['group', 'state', 'members', 'lag'], ...rows], 'There are no groups.');
 }

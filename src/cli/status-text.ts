@@ -48,7 +48,8 @@ export function topicsText(topics: readonly ShownTopic[]): string[] {
 /**
  * There may be fewer records than offsets: transaction markers have offsets too, and compaction leaves gaps.
  */
-function offsetCount(partitions: readonly ShownPartition[]): number {
+function offsetCount(partitions: readonly ShownPartition[]): number | string {
+  if (partitions.some(({ leader }) => leader === -1)) return 'unknown';
   return partitions.reduce((sum, { logStart, hwm }) => sum + Math.max(0, hwm - logStart), 0);
 }
 

@@ -2,7 +2,7 @@ import { hostname } from 'node:os';
 import type { Command } from 'commander';
 import type { Processes } from '../engine/common/status-types.ts';
 import type { ClusterDescription } from '../kafka/client/cluster-description.ts';
-import type { Terminal } from './command-line.ts';
+import { CommandError, ExitCode, type Terminal } from './command-line.ts';
 import { printResults, table } from './output.ts';
 import { type RemoteOptions, remoteCommand, withCluster } from './remote.ts';
 import { type ShownStatus, statusText } from './status-text.ts';
@@ -20,6 +20,10 @@ export function statusCommand(terminal: Terminal): Command {
         ...statusText(withStates(description, failed)),
       ];
       printResults(terminal, options, [description], lines);
+      const offline = description.topics.find(({ partitions }) =>
+        partitions.some(({ leader }) => leader === -1),
+      );
+      if (offline) throw new CommandError(`A partition of '${offline.name}' has no leader.`, ExitCode.FAILED);
     });
 }
 

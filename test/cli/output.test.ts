@@ -176,8 +176,9 @@ test('without a quorum, each change fails at once and names a broker to start', 
     }
     const groups = await run('groups list');
     assert.equal([groups.exitCode, groups.err.includes('__consumer_offsets')], [1, true], groups.err);
+    const status = await run('status');
+    assert.equal([status.exitCode, status.err.includes('no leader')], [1, true], status.err);
     for (const line of [
-      'status',
       'queues jobs alone',
       'rebalance --dry-run',
       'queues send alone 2',
