@@ -4,7 +4,7 @@ import { TidemarkError } from '../engine/common/errors.ts';
 
 export interface Terminal {
   /** `out` and `err` throw if they cannot write. Those of a CommandContext never throw. */
-  out(text: string): void;
+  out(data: string | Buffer): void;
   err(text: string): void;
   /** Resolves when the text so far is written, or rejects. Missing if `out` and `err` write it at once. */
   drained?(): Promise<void>;

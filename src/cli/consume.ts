@@ -1,7 +1,10 @@
 import { type Command, Option } from 'commander';
+import { deletedTopic } from '../engine/client/common-errors.ts';
+import { ReadOperation } from '../engine/client/read-operation.ts';
 import type { Isolation, ReadRecord } from '../engine/common/types.ts';
 import { OFFSETS_TOPIC } from '../engine/core/coordinator-partition.ts';
-import type { Consumer } from '../groups/client/consumer.ts';
+import { positionOf } from '../groups/client/partition-fetcher.ts';
+import type { StartPosition } from '../groups/client/types.ts';
 import { POSITIONS_HELP, type Position, positionOrOffset, wholeNumber } from './arguments.ts';
 import { type CommandContext, CommandError, ExitCode, examples, printError } from './command-line.ts';
 import { printResults } from './output.ts';
@@ -13,15 +16,16 @@ import {
   type RemoteOptions,
   remoteCommand,
   withCluster,
+  withTopic,
 } from './remote.ts';
 import { StopSignals } from './stop-signals.ts';
 
-/** How often the command checks for Ctrl-C and for the end of the topic. */
+/** How often the command checks for Ctrl-C with --follow. */
 const POLL_INTERVAL_MS = 20;
 /** How long a read of one partition waits for new records with --follow. */
 const FOLLOW_WAIT_MS = 500;
-/** A timestamp later than that of any record. */
-const MAX_TIMESTAMP = Number.MAX_SAFE_INTEGER;
+const READ_BYTES = 1 << 20;
+const NEWLINE = Buffer.from('\n');
 
 interface ConsumeOptions extends RemoteOptions {
   /** An offset requires `partition`. */
@@ -80,15 +84,15 @@ async function consume(topic: string, options: ConsumeOptions, context: CommandC
       const taken = records.slice(0, left);
       left -= taken.length;
       if (options.json) printResults(context, options, taken.map(encodeRecord), []);
-      else context.out(taken.map((record) => `${textOf(record, options.keySeparator)}\n`).join(''));
+      else context.out(Buffer.concat(taken.flatMap((record) => lineOf(record, options.keySeparator))));
       await context.drained();
       return taken.length;
     },
   };
   const run = async (cluster: RemoteCluster): Promise<void> => {
     await rejectQueue(cluster, topic);
-    if (partition === undefined) await printTopic(cluster, topic, options, printer, context);
-    else await printPartition(cluster, topic, partition, options, printer);
+    const print = follow && partition === undefined ? followTopic : printPartitions;
+    await print(cluster, topic, options, printer, context);
   };
   // A group commits its offsets, which is a change.
   const finished =
@@ -106,14 +110,13 @@ interface Printer {
   print(records: readonly ReadRecord[]): Promise<number>;
 }
 
-async function printTopic(
+async function followTopic(
   cluster: RemoteCluster,
   topic: string,
-  { from, follow, group, isolation }: ConsumeOptions,
+  { from, group, isolation }: ConsumeOptions,
   { isDone, print }: Printer,
   context: CommandContext,
 ): Promise<void> {
-  const ends = follow ? undefined : await endOffsets(topic, cluster, isolation);
   const consumer = cluster.client.consumer({ topics: topic, from: from as Position, isolation, group });
   let state: 'waiting' | 'printing' | 'closing' = 'waiting';
   consumer.on('warning', ({ message }) => {
@@ -123,7 +126,7 @@ async function printTopic(
   });
   // Never close while printing: with a slow reader the close would time out, and leave printed records uncommitted.
   const closeIfDone = (): void => {
-    if (state !== 'waiting' || !(isDone() || (ends !== undefined && isAtEnd(consumer, ends)))) return;
+    if (state !== 'waiting' || !isDone()) return;
     state = 'closing';
     void consumer.close();
   };
@@ -143,20 +146,47 @@ async function printTopic(
   }
 }
 
-async function printPartition(
+/** Prints one partition after the other. It joins no group, because a member gets only some of the partitions. */
+async function printPartitions(
   cluster: RemoteCluster,
   topic: string,
-  partition: number,
-  { from, follow, isolation }: ConsumeOptions,
+  { from, follow, group, isolation, partition: only }: ConsumeOptions,
   { isDone, print }: Printer,
+  context: CommandContext,
 ): Promise<void> {
-  const end = follow ? undefined : (await endOffsets(topic, cluster, isolation)).get(partition);
-  const waitMs = follow ? FOLLOW_WAIT_MS : 0;
-  for (let position = startPosition(from); !isDone(); ) {
-    const read = await cluster.client.read(topic, { partition, ...position, isolation, waitMs });
-    await print(read.records);
-    if (end !== undefined && read.nextOffset >= end) return;
-    position = { offset: read.nextOffset };
+  const { session, admin } = cluster.client;
+  const { topicId, partitions } = await withTopic(cluster, topic, session.topic(topic));
+  const read = async (partition: number, start: StartPosition, maxBytes: number) => {
+    const { result } = new ReadOperation(session, {
+      ...{ topic, partition, ...positionOf(start), maxBytes, isolation, broker: undefined, rack: undefined },
+      ...{ waitMs: follow ? FOLLOW_WAIT_MS : 0, timeoutMs: session.deliveryTimeoutMs },
+    });
+    await result;
+    if (session.isReplaced(topic, topicId)) throw deletedTopic(topic);
+    return result;
+  };
+  // A reset by 0 rejects a group that has members, and moves offsets whose records are gone into the log.
+  const committed =
+    group === undefined ? [] : await admin.resetOffsets(group, { topics: topic, to: { shiftBy: 0 } });
+  for (const { partition, previous, offset } of committed)
+    if (previous !== offset)
+      printError(
+        context,
+        `Partition ${partition} no longer has offset ${previous}, so it is read from ${offset}.`,
+      );
+  const numbers = only === undefined ? partitions.map(({ partition }) => partition) : [only];
+  const ends = await Promise.all(numbers.map((partition) => read(partition, 'latest', 0)));
+  for (const [n, partition] of numbers.entries()) {
+    const resumed = committed.find((each) => each.partition === partition);
+    let start = startOf(resumed?.offset ?? from);
+    while (!isDone()) {
+      const { records, nextOffset } = await read(partition, start, READ_BYTES);
+      const offset = records.at(await print(records))?.offset ?? nextOffset;
+      if (group !== undefined && offset !== resumed?.offset)
+        await admin.resetOffsets(group, { partitions: [{ topic, partition }], to: offset });
+      if (!follow && offset >= ends[n].nextOffset) break;
+      start = { offset };
+    }
   }
 }
 
@@ -170,32 +200,13 @@ async function rejectQueue({ client }: RemoteCluster, topic: string): Promise<vo
     );
 }
 
-function startPosition(from: Position | number): { offset: number } | { timestamp: number } {
+function startOf(from: Position | number): StartPosition {
   if (typeof from === 'number') return { offset: from };
-  if (from === 'earliest') return { timestamp: 0 };
-  return { timestamp: from === 'latest' ? MAX_TIMESTAMP : from.getTime() };
+  // Negative timestamps have other meanings in a request.
+  return typeof from === 'string' ? from : { timestamp: Math.max(0, from.getTime()) };
 }
 
-function textOf({ key, value }: ReadRecord, keySeparator: string | undefined): string {
-  const text = value?.toString() ?? '';
-  return keySeparator === undefined ? text : `${key?.toString() ?? ''}${keySeparator}${text}`;
-}
-
-/** Returns the current end offset of each partition at this isolation level. */
-async function endOffsets(
-  topic: string,
-  { client, describe }: RemoteCluster,
-  isolation: Isolation,
-): Promise<Map<number, number>> {
-  const [{ partitions }] = (await describe([topic])).topics;
-  const ends = partitions.map(async ({ partition }): Promise<[number, number]> => {
-    const read = await client.read(topic, { partition, timestamp: MAX_TIMESTAMP, isolation });
-    return [partition, read.nextOffset];
-  });
-  return new Map(await Promise.all(ends));
-}
-
-/** Checks only the consumer's own partitions: other members of the group may have the rest. */
-function isAtEnd({ lag }: Consumer, ends: ReadonlyMap<number, number>): boolean {
-  return lag.length > 0 && lag.every(({ partition, offset }) => offset >= (ends.get(partition) ?? 0));
+function lineOf({ key, value }: ReadRecord, keySeparator: string | undefined): Buffer[] {
+  const prefix = keySeparator === undefined ? [] : [key, Buffer.from(keySeparator)];
+  return [...prefix, value, NEWLINE].filter((part) => part !== null);
 }

@@ -80,9 +80,9 @@ function contextOf(terminal: Terminal, setExitCode: CommandContext['setExitCode'
       await terminal.drained?.().catch(onError);
       requireOutput();
     },
-    out: (text) => {
+    out: (data) => {
       try {
-        if (outputError === undefined && text !== '') terminal.out(text);
+        if (outputError === undefined && data.length > 0) terminal.out(data);
       } catch (error) {
         onError(error as Error);
       }

@@ -15,7 +15,7 @@ type Streams = Pick<Terminal, 'out' | 'err' | 'drained'>;
 
 /** Blocks the thread until the text is written. For the `log` commands, which print too much to queue it. */
 export function blockingStreams(): Streams {
-  const writeAll = (fd: number, text: string): void => {
+  const writeAll = (fd: number, text: string | Buffer): void => {
     const bytes = Buffer.from(text);
     for (let at = 0; at < bytes.length; ) {
       try {
@@ -48,9 +48,9 @@ export function queuedStreams(): Streams {
       }
     }
   };
-  const enqueue = (fd: typeof STDOUT | typeof STDERR, text: string): void => {
+  const enqueue = (fd: typeof STDOUT | typeof STDERR, text: string | Buffer): void => {
     if (fd === STDOUT && failures.has(fd)) throw failures.get(fd);
-    if (text === '' || (fd === STDERR && unreadBytes[fd] > MAX_UNREAD_LOG_BYTES)) return;
+    if (text.length === 0 || (fd === STDERR && unreadBytes[fd] > MAX_UNREAD_LOG_BYTES)) return;
     const bytes = Buffer.from(text);
     unreadBytes[fd] += bytes.length;
     written = written.then(async () => {
