@@ -1,3 +1,4 @@
+import { stringifyExact } from '../console/exact-json.ts';
 import { printable } from '../engine/common/errors.ts';
 import type { CommandContext, Terminal } from './command-line.ts';
 
@@ -46,7 +47,7 @@ export function printResults(
   results: readonly object[],
   text: readonly string[],
 ): void {
-  const lines = json ? results.map((result) => JSON.stringify(result)) : text;
+  const lines = json ? results.map((result) => stringifyExact(result)) : text;
   terminal.out(lines.map((line) => `${line}\n`).join(''));
 }
 

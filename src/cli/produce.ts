@@ -1,13 +1,13 @@
 import type { Command } from 'commander';
-import { MAX_WAITING_RECORDS } from '../engine/common/limits.ts';
+import { PossiblyWrittenError } from '../engine/client/delivery-errors.ts';
+import { ANY_TOPIC, checkRecord, type RecordRules } from '../engine/client/record-check.ts';
+import { isCompacted } from '../engine/common/config.ts';
 import type { RecordInput } from '../engine/common/types.ts';
-import type { Producer } from '../transactions/client/producer.ts';
-import { CommandError, examples, type Terminal } from './command-line.ts';
-import { decodeRecord, linesOf } from './records.ts';
+import type { TopicInfo } from '../engine/shared/client-messages.ts';
+import { examples, type Terminal } from './command-line.ts';
+import { writeLines } from './input.ts';
+import { decodeRecord } from './records.ts';
 import { changeCluster, type RemoteOptions, remoteCommand } from './remote.ts';
-
-/** Each batch holds the lines of one input chunk of up to 64 KiB. */
-const MAX_BATCHES_IN_FLIGHT = 16;
 
 interface ProduceOptions extends RemoteOptions {
   readonly keySeparator?: string;
@@ -30,58 +30,35 @@ export function produceCommand(terminal: Terminal): Command {
       changeCluster(options, async ({ client }) => {
         const producer = client.producer();
         if (terminal.keys !== undefined) terminal.err('Each line becomes a record. Ctrl-D ends the input.\n');
-        const count = await writeLines(process.stdin, topic, producer, lineParser(options));
+        const { metadata } = client.session;
+        await metadata.find(topic);
+        let count = 0;
+        await writeLines({
+          write: (line) => {
+            const record = recordOf(line, options);
+            // The producer would reject it only after the next lines are sent.
+            checkRecord(record, rulesOf(metadata.known(topic)));
+            return producer.send(topic, record);
+          },
+          mayBeWritten: (error) => error instanceof PossiblyWrittenError,
+          onWritten: async ({ length }) => (count += length),
+          abandon: (error) => producer.abandon(error),
+        });
         if (terminal.showsProgress) terminal.err(`${count} written to '${topic}'.\n`);
       }),
     );
 }
 
-/** Resolves to the number of records. */
-async function writeLines(
-  input: AsyncIterable<Buffer>,
-  topic: string,
-  producer: Pick<Producer, 'sendBatch'>,
-  parse: (line: Buffer, number: number) => RecordInput,
-): Promise<number> {
-  let count = 0;
-  let recordsInFlight = 0;
-  const inFlight: { readonly sent: Promise<unknown>; readonly records: number }[] = [];
-  for await (const lines of linesOf(input)) {
-    const records = lines.map((line) => parse(line, ++count));
-    // Records are limited too, because a chunk of short lines has thousands.
-    while (
-      inFlight.length === MAX_BATCHES_IN_FLIGHT ||
-      (inFlight.length > 0 && recordsInFlight + records.length > MAX_WAITING_RECORDS)
-    ) {
-      const oldest = inFlight.shift();
-      await oldest?.sent;
-      recordsInFlight -= oldest?.records ?? 0;
-    }
-    const sent = producer.sendBatch(topic, records);
-    // Avoids an unhandled rejection. The promise is awaited later.
-    sent.catch(() => undefined);
-    inFlight.push({ sent, records: records.length });
-    recordsInFlight += records.length;
-  }
-  await Promise.all(inFlight.map(({ sent }) => sent));
-  return count;
+function rulesOf(topic: TopicInfo | undefined): RecordRules {
+  if (topic === undefined) return ANY_TOPIC;
+  const { config, partitions } = topic;
+  return { maxBytes: config['max.message.bytes'], needsKey: isCompacted(config), partitions };
 }
 
-function lineParser(options: ProduceOptions): (line: Buffer, number: number) => RecordInput {
-  const { json, keySeparator, keepPartitions } = options;
-  if (json) {
-    return (line, number) => {
-      try {
-        return decodeRecord(line.toString(), keepPartitions);
-      } catch (error) {
-        throw new CommandError(`Line ${number} is not a valid JSON record: ${(error as Error).message}.`);
-      }
-    };
-  }
-  if (keySeparator === undefined) return (line) => ({ value: line });
-  return (line, number) => {
-    const at = line.indexOf(keySeparator);
-    if (at === -1) throw new CommandError(`Line ${number} has no key, because it lacks '${keySeparator}'.`);
-    return { key: line.subarray(0, at), value: line.subarray(at + Buffer.byteLength(keySeparator)) };
-  };
+function recordOf(line: Buffer, { json, keySeparator, keepPartitions }: ProduceOptions): RecordInput {
+  if (json) return decodeRecord(line, keepPartitions);
+  if (keySeparator === undefined) return { value: line };
+  const at = line.indexOf(keySeparator);
+  if (at === -1) throw new Error(`It has no key, because it lacks '${keySeparator}'.`);
+  return { key: line.subarray(0, at), value: line.subarray(at + Buffer.byteLength(keySeparator)) };
 }

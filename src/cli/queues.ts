@@ -1,6 +1,7 @@
 import { isUtf8 } from 'node:buffer';
 import { Command, Option } from 'commander';
 import type { Client } from '../cluster/client/client.ts';
+import { parseExact } from '../console/exact-json.ts';
 import type { Serializer } from '../engine/client/serializers.ts';
 import { isPlainObject, printable, show, TidemarkError } from '../engine/common/errors.ts';
 import type { Queue } from '../queue/client/queue.ts';
@@ -12,9 +13,9 @@ import type { ErrorData } from '../queue/core/outcomes.ts';
 import type { ScheduleRule } from '../queue/core/schedules.ts';
 import { duration, integer, property, wholeNumber } from './arguments.ts';
 import { type CommandContext, CommandError, ExitCode, examples, type Terminal } from './command-line.ts';
+import { writeLines } from './input.ts';
 import { printResults, table } from './output.ts';
 import { moveCommand } from './queues-move.ts';
-import { linesOf } from './records.ts';
 import {
   changeCluster,
   forEachName,
@@ -30,6 +31,8 @@ const UNKNOWN_POLICY_CODES: ReadonlySet<string> = new Set([
   'TOPIC_AUTHORIZATION_FAILED',
   'UNKNOWN_TOPIC_OR_PARTITION',
 ]);
+/** The codes of errors after which a job is certainly not stored. */
+const NOT_SENT = /^(INVALID_|MESSAGE_TOO_LARGE|JOB_EXISTS|ACCESS_DENIED)/;
 /** A page is held in memory, with the values and results of its jobs. */
 const JOBS_PER_PAGE = 200;
 const MAX_CELL_LENGTH = 60;
@@ -203,39 +206,33 @@ function sendCommand(context: CommandContext): Command {
     .action((name: string, value: string | undefined, options: Options) => {
       const { id, ifExists, uniqueFor: uniqueForMs, delay: delayMs } = options;
       const sendOptions = { ...jobOptionsOf(options), id, ifExists, uniqueForMs, delayMs };
-      const batches = value === undefined ? readValues(context, id) : [[requireJson(value)]];
+      const single = value === undefined ? undefined : requireJson(value);
       const send = async ({ client }: RemoteCluster): Promise<void> => {
         const queue = client.queue(name, { value: BYTES });
-        for await (const values of batches) {
-          const ids = await queue.sendBatch(values.map((value) => ({ ...sendOptions, value })));
+        const onWritten = async (ids: string[]): Promise<void> => {
           if (options.wait) await printOutcomes(context, options, queue, ids);
           else printResults(context, options, ids.map(idJson), ids.map(printable));
-        }
+        };
+        if (single !== undefined) return onWritten([await queue.send(single, sendOptions)]);
+        if (context.keys !== undefined)
+          context.err('Each line of JSON becomes a job. Ctrl-D ends the input.\n');
+        let jobs = 0;
+        const write = (line: Buffer): Promise<string> | undefined => {
+          if (line.toString().trim() === '') return undefined;
+          if (id !== undefined && jobs++ > 0) throw new Error('It is a second job, but --id names only one.');
+          if (!('value' in valueJson(line))) throw new Error('It is not JSON.');
+          return queue.send(Buffer.from(line.toString().trim()), sendOptions);
+        };
+        await writeLines({
+          write,
+          onWritten,
+          mayBeWritten: ({ code }) => !NOT_SENT.test(code),
+          // Without a listener, --wait would warn that its events have ended.
+          abandon: (error) => queue.on('warning', () => undefined).backend.abandon?.(error),
+        });
       };
       return changeCluster(options, send, name);
     });
-}
-
-/** Yields the values of stdin in batches. All lines before an invalid one are yielded. */
-async function* readValues(terminal: Terminal, id: string | undefined): AsyncGenerator<Buffer[]> {
-  if (terminal.keys !== undefined) terminal.err('Each line of JSON becomes a job. Ctrl-D ends the input.\n');
-  let lineNumber = 0;
-  let count = 0;
-  for await (const lines of linesOf(process.stdin)) {
-    const values: Buffer[] = [];
-    for (const line of lines) {
-      lineNumber++;
-      if (line.toString().trim() === '') continue;
-      const isRepeated = id !== undefined && count++ > 0;
-      if (isRepeated || !('value' in valueJson(line))) {
-        yield values;
-        const problem = isRepeated ? 'is a second job, but --id names only one' : 'is not JSON';
-        throw new CommandError(`Line ${lineNumber} ${problem}. Only the lines before it were sent.`);
-      }
-      values.push(line);
-    }
-    yield values;
-  }
 }
 
 function requireJson(text: string): Buffer {
@@ -251,7 +248,8 @@ async function printOutcomes(context: CommandContext, options: Options, queue: Q
       const result = outcome.value ?? null;
       printResults(context, options, [{ id: ids[n], result }], [printable(JSON.stringify(result))]);
     } else {
-      context.err(`tidemark: ${printable(outcome.reason.message)}\n`);
+      // After Ctrl-C, closing the queue ends all waits.
+      if (outcome.reason.code !== 'CLOSED') context.err(`tidemark: ${printable(outcome.reason.message)}\n`);
       context.setExitCode(ExitCode.FAILED);
     }
   }
@@ -328,7 +326,10 @@ function signalCommand(terminal: Terminal): Command {
     .argument('<name>', 'the name that the job passes to waitFor')
     .argument('[body]', 'what waitFor resolves to, as JSON', 'null')
     .action(async (name: string, id: string, signal: string, text: string, options: Options) => {
-      const body = JSON.parse(`${requireJson(text)}`);
+      const body = JSON.parse(`${requireJson(text)}`, (_, each) => {
+        if (typeof each !== 'number' || Math.abs(each) <= Number.MAX_SAFE_INTEGER) return each;
+        throw new CommandError('The body has a number that JavaScript would round. Pass it as a string.');
+      });
       const changed = await changeQueue(options, name, async (queue) => {
         const steps = (await queue.get(id))?.steps ?? [];
         const waits = steps.flatMap((step) =>
@@ -365,8 +366,8 @@ function settingsCommand(terminal: Terminal): Command {
       const settings = await (options.set ? changeQueue : withQueue)(options, name, async (queue) => {
         let changes = {};
         for (const [path, text] of Object.entries(options.set ?? {})) {
-          const parsed = valueJson(Buffer.from(text));
-          changes = withField(changes, path.split('.'), 'value' in parsed ? parsed.value : text);
+          const isJson = 'value' in valueJson(Buffer.from(text));
+          changes = withField(changes, path.split('.'), isJson ? JSON.parse(text) : text);
         }
         if (options.set !== undefined) await queue.configure(changes);
         return queue.settings();
@@ -583,7 +584,7 @@ function valueJson(bytes: Value | undefined): { value: unknown } | Record<string
   if (bytes === null) return { value: null };
   if (!isUtf8(bytes)) return { valueBase64: bytes.toString('base64') };
   try {
-    return { value: JSON.parse(bytes.toString()) };
+    return { value: parseExact(bytes.toString()) };
   } catch {
     return { valueText: bytes.toString() };
   }

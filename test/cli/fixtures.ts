@@ -38,10 +38,13 @@ export async function tidemark(...args: string[]): Promise<CommandResult> {
 }
 
 /** Calls `run` while stdin has these chunks. */
-export async function withInput<T>(chunks: readonly string[], run: () => Promise<T>): Promise<T> {
+export async function withInput<T>(
+  chunks: readonly (string | Buffer)[] | Readable,
+  run: () => Promise<T>,
+): Promise<T> {
   const original = Object.getOwnPropertyDescriptor(process, 'stdin') as PropertyDescriptor;
   Object.defineProperty(process, 'stdin', {
-    value: Readable.from(chunks.map((chunk) => Buffer.from(chunk))),
+    value: chunks instanceof Readable ? chunks : Readable.from(chunks.map((chunk) => Buffer.from(chunk))),
   });
   try {
     return await run();

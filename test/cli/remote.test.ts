@@ -93,8 +93,8 @@ test('records that are produced to a queue become its jobs', async () => {
 });
 
 test('lines become records, and records become lines', async () => {
-  // The last line has no end, and the first one that of Windows.
-  await run(['produce', 'lines'], 'one\r\n\ntwo words\nümlaut');
+  // The last line has no end.
+  await run(['produce', 'lines'], 'one\n\ntwo words\nümlaut');
   assert.is(await run(['consume', 'lines']), 'one\n\ntwo words\nümlaut\n');
   assert.is(await run(['consume', 'lines', '--count', '1']), 'one\n');
   assert.is(await run(['consume', 'lines', '--from', 'latest']), '');

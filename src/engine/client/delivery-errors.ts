@@ -38,6 +38,10 @@ export class NotWrittenError extends TidemarkError {
     this.#reason = reason;
   }
 
+  get reason(): string {
+    return this.#reason;
+  }
+
   /** The error for a call of `records` records, of which this is certain for only `notWritten`. */
   forCall(records: number, notWritten: number): TidemarkError {
     if (notWritten === records) return this;
@@ -45,6 +49,9 @@ export class NotWrittenError extends TidemarkError {
     return new TidemarkError(this.code, message, { cause: this.cause });
   }
 }
+
+/** The error of a batch that may be in the log. */
+export class PossiblyWrittenError extends TidemarkError {}
 
 interface Undelivered {
   readonly mayBeWritten: boolean;
@@ -68,7 +75,7 @@ export function deliveryError(
   const code = last?.code ?? 'REQUEST_TIMED_OUT';
   const options = { cause: last?.cause ?? last };
   if (!mayBeWritten) return new NotWrittenError(code, `${late}${reason}`, options);
-  return new TidemarkError(code, `${late}${reason} The records ${MAY_BE_WRITTEN}`, options);
+  return new PossiblyWrittenError(code, `${late}${reason} The records ${MAY_BE_WRITTEN}`, options);
 }
 
 function reasonOf({ code, message }: TidemarkError, info: PartitionInfo, minIsr: MinIsrSetting): string {
