@@ -198,7 +198,7 @@ class Move {
     if ((limit.running ?? limit.rate) !== null)
       err("The source has limits. They do not move, so the target's own apply.\n");
     if (deadLetter !== null)
-      err('The source has deadLetter, which BullMQ does not support. Failed jobs will stay in the target.\n');
+      err("The source has deadLetter. It does not move, so the target's own applies.\n");
     if (stats.workers > 0) err('The source has workers. Stop them before the move.\n');
     return this.#total + stats.completed === 0 && (await this.#source.schedules()).length === 0;
   }

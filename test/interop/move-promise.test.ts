@@ -74,6 +74,7 @@ function randomJob(dice: Dice, n: number): StoredJob {
     options,
     trace: undefined,
     nonce: undefined,
+    origin: undefined,
     tiedTo: undefined,
   };
 }

@@ -10,10 +10,11 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { runCommandLine } from '../../src/cli/program.ts';
 import { DirectoryLock } from '../../src/engine/data-directory/directory-lock.ts';
-import type { Job, JobInfo, Queue } from '../../src/index.ts';
+import { type Job, type JobInfo, type Queue, UnrecoverableError } from '../../src/index.ts';
 import { restoreJobs } from '../../src/queue/backends/bullmq/restore.ts';
 import { Store } from '../../src/queue/backends/bullmq/store.ts';
 import type { StoredJob } from '../../src/queue/client/backend.ts';
+import { MAX_JOB_VALUE_BYTES } from '../../src/queue/limits.ts';
 import { tidemark } from '../cli/fixtures.ts';
 import { launch } from '../cli/program-fixtures.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
@@ -80,6 +81,35 @@ async function fill(queue: Queue): Promise<void> {
 
 const essencesOf = async (queue: Queue) =>
   (await jobsOf(queue)).map(essenceOf).sort((one, other) => (one.id < other.id ? -1 : 1));
+
+testMoves('a dead letter keeps its origin, and is not sent back there', async (places, from, to) => {
+  const source = await places.open(from);
+  const senders = new Places(`${places.name}-sender`, places.url);
+  try {
+    const sender = await senders.open(from, { deadLetter: places.name, attempts: 10, ...NO_BACKOFF });
+    // The letter is larger than any job that can be sent.
+    await sender.send('.'.repeat(MAX_JOB_VALUE_BYTES - 2));
+    sender.process(() => Promise.reject('.'.repeat(5_000)));
+    await until('the letter has arrived', async () => (await source.stats()).waiting === 1, LIMIT_MS);
+    const [{ id, origin }] = await source.list();
+    assert.is(origin?.queue, sender.name);
+    await assertMove(places.move(from), { waiting: 1 });
+
+    const target = await places.open(to, { deadLetter: sender.name });
+    assert.ok(isDeepStrictEqual((await target.get(id))?.origin, origin), 'The origin has changed.');
+    const back = await senders.open(to);
+    await target.send('other', { id: 'other' });
+    target.process(() => Promise.reject(new UnrecoverableError('on purpose')));
+    await untilState(target, 'other', 'failed');
+    await until('a letter has arrived', async () => (await back.stats()).waiting > 0, LIMIT_MS);
+    assert.equal(
+      (await back.list()).map(({ origin }) => origin?.id),
+      ['other'],
+    );
+  } finally {
+    await senders.close();
+  }
+});
 
 testMoves('a dry run counts what the move then moves, and changes nothing', async (places, from, to) => {
   const source = await places.open(from);

@@ -320,22 +320,42 @@ for (const store of ['Redis', 'PostgreSQL'] as const) {
     assert.is(await plain.getJob(id), undefined);
   });
 
-  testStore('a job that has stalled too often fails, and retry() runs it again', async () => {
-    const { ours, plain } = await openBoth(store);
-    const id = await ours.send('a');
-    // A queue's connection takes the job as a worker would, and never renews its lock.
-    Object.assign(plain.opts, { lockDuration: 1, stalledInterval: 1, maxStalledCount: 4 });
-    await until('it has stalled five times', async () => {
-      if (((await ours.get(id))?.stalls ?? 0) >= 5) return true;
-      await plain.getBackend().moveToActive('token');
-      await plain.getBackend().moveStalledJobsToWait();
-      return false;
-    });
-    ours.process(() => 'ran');
-    await assertRejected(ours.result(id), 'JOB_FAILED');
-    assert.equal(await fieldsOf(ours, id, 'errors'), [['JOB_STALLED']]);
-    await ours.retry(id);
-    assert.is(await ours.result(id), 'ran');
+  testStore(
+    'a job that has stalled too often fails with a dead letter, and retry() runs it again',
+    async () => {
+      const { ours: dead } = await openBoth(store);
+      const { ours, plain } = await openBoth(store, { deadLetter: dead.name });
+      const id = await ours.send('a');
+      // A queue's connection takes the job as a worker would, and never renews its lock.
+      Object.assign(plain.opts, { lockDuration: 1, stalledInterval: 1, maxStalledCount: 4 });
+      await until('it has stalled five times', async () => {
+        if (((await ours.get(id))?.stalls ?? 0) >= 5) return true;
+        await plain.getBackend().moveToActive('token');
+        await plain.getBackend().moveStalledJobsToWait();
+        return false;
+      });
+      ours.process(() => 'ran');
+      await assertRejected(ours.result(id), 'JOB_FAILED');
+      assert.equal(await fieldsOf(ours, id, 'errors'), [['JOB_STALLED']]);
+      assert.equal(
+        (await dead.list()).map(({ origin }) => origin),
+        [{ queue: ours.name, id, errors: (await ours.get(id))?.errors }],
+      );
+      await ours.retry(id);
+      assert.is(await ours.result(id), 'ran');
+    },
+  );
+
+  testStore('a dead letter has the data of its job, and waits only since it has arrived', async () => {
+    const { ours: dead, plain: plainDead } = await openBoth(store);
+    const { ours, plain } = await openBoth(store, { deadLetter: dead.name });
+    const timestamp = Date.now() - HOUR;
+    const { id = '' } = await plain.add('mail', { to: 'ada' }, { timestamp });
+    ours.process(() => Promise.reject(new Error('a NUL: \0')));
+    await untilState(ours, id, 'failed');
+    const [letter] = await plainDead.getJobs();
+    assert.equal([letter.name, letter.data, letter.timestamp], ['mail', { to: 'ada' }, timestamp]);
+    assert.ok((await dead.stats()).oldestWaitingMs < HOUR);
   });
 
   testStore('a job whose data was edited has the new data as its value', async () => {

@@ -31,6 +31,7 @@ import { compareText, sorted, type Task } from '../core/task.ts';
 import type { Worker } from '../core/workers.ts';
 import {
   MAX_ANCESTOR_KEYS,
+  MAX_DEAD_LETTER_BYTES,
   MAX_JOB_ATTEMPTS,
   MAX_JOB_ERROR_BYTES,
   MAX_JOB_ERRORS,
@@ -94,7 +95,7 @@ export function runCommand(queue: QueueStateMachine, command: Tagged<Commands>):
       return queue.changeAll(action, checkFilter(filter), range && [range[0], range[1]]);
     }
     case 'restore': {
-      const jobs = parsed(() => decodeJobs(fromBase64(command.jobs)));
+      const jobs = parsed(() => decodeJobs(fromBase64(command.jobs), MAX_DEAD_LETTER_BYTES));
       const attempts = parsed(() => jobs.map((_, index) => checkAttempts(command.attempts[index])));
       return jobs.flatMap((job, index) => (queue.adopt(job, job.body, attempts[index]) ? [] : [index]));
     }

@@ -24,11 +24,12 @@ export interface EncodedJob extends NewJob {
 }
 
 /** A job as a backend returns it. Its value is undefined if it is corrupt. */
-export interface StoredJob extends Omit<JobInfo<Buffer | null | undefined>, 'steps' | 'signals'> {
+export interface StoredJob extends Omit<JobInfo<Buffer | null | undefined>, 'steps' | 'signals' | 'origin'> {
   readonly entries: StepEntries;
   readonly options: JobOptions;
   readonly trace: string | undefined;
   readonly nonce: string | undefined;
+  readonly origin: Body['origin'];
   /**
    * Why the job cannot move to another queue: it has a parent or children in BullMQ, is the next tick of a schedule,
    * has a replacement waiting, or is an incomplete copy from an earlier move.
@@ -208,7 +209,20 @@ export function foreignChild(queue: string): TidemarkError {
 
 /** Converts a job of another queue to the input of a restore. A running or suspended job becomes a waiting one. */
 export function restoredJob(job: StoredJob, now: number): EncodedJob & PastAttempts {
-  const { id, key, options, state, attempts, errors, entries, trace, nonce, value = null, times } = job;
+  const {
+    id,
+    key,
+    options,
+    state,
+    attempts,
+    errors,
+    entries,
+    trace,
+    nonce,
+    origin,
+    value = null,
+    times,
+  } = job;
   return {
     id,
     key,
@@ -216,7 +230,7 @@ export function restoredJob(job: StoredJob, now: number): EncodedJob & PastAttem
     delayMs: Math.max(0, (times.due ?? 0) - now),
     ifExists: 'ignore',
     hasOwnId: true,
-    body: { sentAt: times.sent, trace, value, nonce },
+    body: { sentAt: times.sent, trace, value, nonce, origin },
     failures: attempts - Number(state === 'running'),
     isFailed: state === 'failed',
     errors,

@@ -46,7 +46,7 @@ import type {
 } from './backend.ts';
 import { requireEvent } from './hints.ts';
 import type { Job } from './job.ts';
-import { JobExistsError } from './job-errors.ts';
+import { JobExistsError, parseOrigin } from './job-errors.ts';
 import { ModuleHandler } from './module-handler.ts';
 import {
   type CheckedQueueOptions,
@@ -436,9 +436,17 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
   }
 
   #decode(stored: StoredJob): JobInfo<Value, Result> {
-    const { options: _options, trace: _trace, nonce: _nonce, tiedTo: _tiedTo, entries, ...job } = stored;
+    const {
+      options: _options,
+      trace: _trace,
+      nonce: _nonce,
+      tiedTo: _tiedTo,
+      entries,
+      origin,
+      ...job
+    } = stored;
     const info = { ...job, ...describeSteps(entries, job.state), value: this.#decodeValue(job.value) };
-    return info as JobInfo<Value, Result>;
+    return (origin === undefined ? info : { ...info, origin: parseOrigin(origin) }) as JobInfo<Value, Result>;
   }
 
   /** One value that cannot be decoded must not hide the other jobs of a list. */

@@ -120,15 +120,10 @@ export class DeadLetters {
     const errors = this.#errorsOf(job);
     // The letter of a job whose body is corrupt has its errors, but no value.
     const body = decodeBody(this.#journal.read(job)) ?? (decodeBody(NO_BODY) as Body);
-    const earlier = parseObject<StoredOrigin>(body.origin)?.path;
-    const path = [...(Array.isArray(earlier) ? earlier : []), queue];
-    if (path.includes(to) || path.length > MAX_DEAD_LETTER_HOPS) return;
-    const origin = JSON.stringify({ queue, id: job.id, errors, path } satisfies StoredOrigin);
-    // A letter keeps only the key and the name. The other options were meant for another handler, and could make it
-    // expire.
-    const letter = newJob({ key: job.key, name: job.options.name }, DEFAULT_JOB_OPTIONS, () => job.id);
+    const letter = letterOf(job, { queue, errors, earlier: body.origin }, to);
+    if (letter === undefined) return;
     const number = Math.max(this.#state?.last ?? 0, this.#floor) + 1;
-    const encoded = writeNewJob(new Encoder(), letter, { ...body, origin }).written;
+    const encoded = writeNewJob(new Encoder(), letter, { ...body, origin: letter.origin }).written;
     this.#journal.putBytes(LETTER + number, encoded);
     this.#update(to, { last: number, to });
     this.#held.add(number);
@@ -177,19 +172,12 @@ export class DeadLetters {
     return state;
   }
 
-  /** Returns the newest errors that fit into a letter, the oldest first. */
   #errorsOf(job: IndexedJob): object[] {
-    const errors: object[] = [];
-    let bytes = 0;
-    for (const number of job.errorNumbers.reverse()) {
+    return job.errorNumbers.flatMap((number) => {
       const part = job.part(Part.ERROR + number);
       const content = part && this.#journal.read(part);
-      bytes += content?.length ?? 0;
-      if (bytes > MAX_DEAD_LETTER_ERROR_BYTES) break;
-      const error = parseObject<object>(content && Buffer.from(content).toString());
-      if (error !== undefined) errors.unshift(error);
-    }
-    return errors;
+      return parseObject<object>(content && Buffer.from(content).toString()) ?? [];
+    });
   }
 
   /** Only a malformed job makes a letter too large. It counts as corrupt, or it would hold up all others. */
@@ -217,6 +205,36 @@ export class DeadLetters {
       yield;
     }
   }
+}
+
+/**
+ * Returns the letter of a job that has failed in `queue`, on any backend, or undefined if it must not be passed on.
+ * `earlier` is the job's own origin. The letter has the job's id until its sender or receiver replaces that.
+ */
+export function letterOf(
+  { id, key, options }: Pick<NewJob, 'id' | 'key' | 'options'>,
+  failure: {
+    readonly queue: string;
+    readonly errors: readonly object[];
+    readonly earlier: string | undefined;
+  },
+  to: string,
+): (NewJob & { readonly origin: string }) | undefined {
+  const { queue } = failure;
+  const earlier = parseObject<StoredOrigin>(failure.earlier)?.path;
+  const path = [...(Array.isArray(earlier) ? earlier : []), queue];
+  if (path.includes(to) || path.length > MAX_DEAD_LETTER_HOPS) return undefined;
+  const errors: object[] = [];
+  let bytes = 0;
+  for (const error of failure.errors.toReversed()) {
+    bytes += Buffer.byteLength(JSON.stringify(error));
+    if (bytes > MAX_DEAD_LETTER_ERROR_BYTES) break;
+    errors.unshift(error);
+  }
+  // A letter keeps only the key and the name. The other options were meant for another handler, and could make it
+  // expire.
+  const letter = newJob({ key, name: options.name }, DEFAULT_JOB_OPTIONS, () => id);
+  return { ...letter, origin: JSON.stringify({ queue, id, errors, path } satisfies StoredOrigin) };
 }
 
 /** A letter that cannot be read becomes a job without a value, so that users see the loss. */

@@ -1,6 +1,6 @@
 // The settings that are stored with a queue, and hold for every process.
 
-import { requireInteger, requireOneOf, requireOptions } from '../../engine/common/errors.ts';
+import { argumentError, requireInteger, requireOneOf, requireOptions } from '../../engine/common/errors.ts';
 import { checkNewTopicName } from '../../engine/core/metadata/topic-name.ts';
 import { MAX_JOB_DELAY_MS } from '../limits.ts';
 import type { FinishedState } from './job.ts';
@@ -43,7 +43,7 @@ export interface SettingsInput {
   readonly limit?: (Partial<Limits> & { readonly perKey?: Partial<Limits> | null }) | null;
   /** Default: 10,000 completed and 10,000 cancelled jobs for a day, and failed jobs until they are removed. */
   readonly keep?: { readonly [State in keyof QueueSettings['keep']]?: Partial<Retention> | null };
-  /** The name of a queue that gets each job that fails for good, exactly once. Default: none. */
+  /** The name of a queue that gets each job that fails for good: exactly once, and on BullMQ at least once. Default: none. */
   readonly deadLetter?: string | null;
 }
 
@@ -87,6 +87,14 @@ const checkQueueName: Check = (setting, name) => {
   if (name !== null) checkNewTopicName(name, `${setting} queue`);
   return name;
 };
+
+export function requireOtherQueue({ deadLetter }: QueueSettings, queue: string): void {
+  if (deadLetter === queue)
+    throw argumentError(
+      'deadLetter must name another queue. Without it, failed jobs stay in this one',
+      queue,
+    );
+}
 
 const LIMITS = { running: atLeast(1), rate: checkRate };
 const RETENTION = { count: atLeast(0), ageMs: atLeast(0, MAX_JOB_DELAY_MS) };

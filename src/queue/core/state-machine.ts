@@ -9,7 +9,7 @@
 //       '-- an attempt fails, postpone, --'
 //           a repeated stall
 
-import { argumentError, type ErrorCode, type TidemarkError } from '../../engine/common/errors.ts';
+import type { ErrorCode, TidemarkError } from '../../engine/common/errors.ts';
 import { MAX_JOB_DELAY_MS, MAX_JOB_ERRORS, MAX_JOB_SIGNALS, MAX_JOB_STEPS } from '../limits.ts';
 import { isAllowed, isNeeded, type JobAction, type JobChanges, tooManySignals } from './actions.ts';
 import { Children } from './children.ts';
@@ -56,6 +56,7 @@ import {
   mergeSettings,
   type QueueSettings,
   type RateLimit,
+  requireOtherQueue,
   type SettingChange,
   type SettingsInput,
 } from './settings.ts';
@@ -454,11 +455,7 @@ export class QueueStateMachine {
   configure(input: SettingsInput): readonly SettingChange[] {
     const before = this.#settings;
     const { settings, changes } = mergeSettings(before, input, (state) => this.count(state) > 0);
-    if (settings.deadLetter === this.name)
-      throw argumentError(
-        'deadLetter must name another queue. Without it, failed jobs stay in this one',
-        this.name,
-      );
+    requireOtherQueue(settings, this.name);
     if (JSON.stringify(settings) === JSON.stringify(before)) return changes;
     this.#settings = settings;
     this.#journal.put('settings', settings);

@@ -373,15 +373,18 @@ export function requireEntry(name: unknown, bytes: number, isAllowed: (name: str
   throw argumentError('The name is not that of such an entry', name);
 }
 
-export function decodeJobs(encoded: Uint8Array): ReturnType<typeof readNewJob>[] {
+export function decodeJobs(
+  encoded: Uint8Array,
+  maxBytes = MAX_JOB_VALUE_BYTES,
+): ReturnType<typeof readNewJob>[] {
   // The jobs of a request become one batch, which is read for each of them.
-  if (encoded.length > MAX_QUEUE_REQUEST_BYTES + MAX_JOB_VALUE_BYTES)
+  if (encoded.length > MAX_QUEUE_REQUEST_BYTES + maxBytes)
     throw argumentError('The request has too many bytes', encoded.length);
   const jobs: ReturnType<typeof readNewJob>[] = [];
   for (const decoder = new Decoder(encoded); decoder.hasMore; ) {
     const job = readNewJob(decoder);
     const { length } = job.body;
-    if (length === 0 || length > MAX_JOB_VALUE_BYTES + BODY_FIELD_BYTES)
+    if (length === 0 || length > maxBytes + BODY_FIELD_BYTES)
       throw argumentError('The body of a job has an invalid size', length);
     if (jobs.push(job) > MAX_JOBS_PER_SEND) throw argumentError('The request has too many jobs', jobs.length);
   }

@@ -96,6 +96,7 @@ export const ALLOWANCES: Readonly<Record<string, Allowance>> = {
     }),
     hideEvents: (events) => events.filter((event) => !event.includes('@')),
   },
+  'A dead letter is sent at least once.': OUT_OF_REACH,
   'Steps need a worker.': OUT_OF_REACH,
   'A slow listener loses events.': OUT_OF_REACH,
   'A page of running jobs can repeat earlier ones.': OUT_OF_REACH,

@@ -648,7 +648,7 @@ export const processing: Features = {
     }),
   },
 
-  '`deadLetter`': refused(/deadLetter/, {
+  '`deadLetter`': {
     async 'a job that fails for good arrives in the other queue, with its value and errors'({ open }) {
       const dead = await open();
       const queue = await open({
@@ -706,6 +706,63 @@ export const processing: Features = {
       assert.equal(await Promise.all(queues.map(countsOf)), new Array(3).fill({ failed: 1 }));
     },
 
+    async 'each failure sends its own letter, also after a retry or with an id that comes again'({ open }) {
+      const dead = await open();
+      const queue = await open({ deadLetter: dead.name, attempts: 1 });
+      queue.process(() => Promise.reject(new Error('on purpose')));
+      const runs = [
+        () => queue.send('a', { id: 'a' }),
+        () => queue.retry('a'),
+        () => queue.send('b', { id: 'a' }),
+      ];
+      for (const run of runs) {
+        await run();
+        await untilState(queue, 'a', 'failed');
+      }
+      await until('the letters have arrived', async () => (await dead.stats()).waiting >= 3);
+      assert.equal(
+        (await dead.list()).map(({ value, origin }) => `${origin?.id} ${value}`),
+        ['a a', 'a a', 'a b'],
+      );
+    },
+
+    async 'a job that is cancelled before its handler throws sends no letter'({ open }) {
+      const dead = await open();
+      const queue = await open({ deadLetter: dead.name, attempts: 1 });
+      await queue.sendBatch(named('cancelled', 'failed'));
+      queue.process(async ({ id }) => {
+        if (id === 'cancelled') await queue.cancel(id);
+        throw new Error('on purpose');
+      });
+      await untilState(queue, 'failed', 'failed');
+      await until('a letter has arrived', async () => (await dead.stats()).waiting > 0);
+      assert.equal(
+        (await dead.list()).map(({ value }) => value),
+        ['failed'],
+      );
+    },
+
+    async 'a running worker follows the setting at once, and a letter waits for a queue that is opened later'({
+      open,
+      differs,
+    }) {
+      const queue = await open({ deadLetter: 'unused', attempts: 1 });
+      const other = await open({}, queue.name);
+      queue.process(() => Promise.reject(new Error('on purpose')));
+      for (const deadLetter of [null, `${queue.name}-later`]) {
+        await other.configure({ deadLetter });
+        assert.is((await queue.settings()).deadLetter, deadLetter);
+        await untilState(queue, await queue.send(`to ${deadLetter}`), 'failed');
+      }
+      assert.is((await queue.stats()).heldDeadLetters, differs(1, 0));
+      const dead = await open({}, `${queue.name}-later`);
+      await until('the letter has arrived', async () => (await dead.stats()).waiting > 0);
+      assert.equal(
+        (await dead.list()).map(({ value }) => value),
+        [`to ${dead.name}`],
+      );
+    },
+
     async 'the queue itself and an invalid name are rejected, and change nothing'({ open }) {
       const queue = await open({ deadLetter: 'missing' });
       await assertRejected(queue.configure({ deadLetter: queue.name }), 'INVALID_ARGUMENT');
@@ -713,7 +770,7 @@ export const processing: Features = {
         await assertRejected(queue.configure({ deadLetter }), 'INVALID_ARGUMENT');
       assert.is((await queue.settings()).deadLetter, 'missing');
     },
-  }),
+  },
 
   '`workers()`': refused(/workers\(\)/, {
     async 'workers() lists the workers of all queue objects, as they are now'({ open }) {

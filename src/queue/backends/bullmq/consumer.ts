@@ -12,17 +12,22 @@ import type {
   LeaseListener,
 } from '../../client/backend.ts';
 import { openCalls, type StepEntries } from '../../client/step-entries.ts';
-import type { JobReference } from '../../client/types.ts';
+import type { JobError, JobReference } from '../../client/types.ts';
 import { leaseError } from '../../core/actions.ts';
+import { letterOf } from '../../core/dead-letters.ts';
 import { backoffMs, DEFAULT_JOB_OPTIONS, type JobOptions } from '../../core/job-options.ts';
 import { type Outcome, queueError } from '../../core/outcomes.ts';
 import type { QueueSettings } from '../../core/settings.ts';
 import { resumeDelayMs } from '../../core/steps.ts';
+import { MAX_JOB_ERRORS } from '../../limits.ts';
 import {
   bodyOf,
   dueAt,
+  errorsOf,
+  explainStalls,
   failAttempt,
   fromBullId,
+  hasJsonData,
   isIncomplete,
   isInPlainFlow,
   keyOf,
@@ -31,8 +36,9 @@ import {
   refOf,
   sentAt,
   setDue,
+  toBullJob,
 } from './jobs.ts';
-import { keepOf } from './settings.ts';
+import { keepOf, readSettings } from './settings.ts';
 import {
   addStep,
   announce,
@@ -91,18 +97,19 @@ export class BullMQConsumer implements JobConsumer {
     this.#stopTicks = systemClock.every(Math.min(MAX_TICK_MS, leaseMs / 3), () => void this.#tick());
     this.#worker = ready
       .then(() => this.#tick())
-      .then(() =>
-        store
-          .newWorker(store.queue.name, (job) => this.#process(job), {
-            ...this.#workerOptions,
-            concurrency,
-            autorun: false,
-            skipLockRenewal: true,
-            maxStalledCount: DEFAULT_JOB_OPTIONS.maxStalls,
-            maximumRateLimitDelay: MAX_TICK_MS,
-          })
-          .on('error', store.warn),
-      );
+      .then(() => {
+        const worker = store.newWorker(store.queue.name, (job) => this.#process(job), {
+          ...this.#workerOptions,
+          concurrency,
+          autorun: false,
+          skipLockRenewal: true,
+          maxStalledCount: DEFAULT_JOB_OPTIONS.maxStalls,
+          maximumRateLimitDelay: MAX_TICK_MS,
+        });
+        // BullMQ would fail a job that has stalled too often without calling the processor, and so without a dead letter.
+        Object.assign(worker, { getUnrecoverableErrorMessage: () => undefined });
+        return worker.on('error', store.warn);
+      });
   }
 
   /** Starts to serve the helper queue. See steps.ts. */
@@ -248,6 +255,7 @@ class BullMQLease implements Lease {
   readonly trace: string | undefined;
   readonly value: Buffer | null;
   readonly nonce: string | undefined;
+  readonly origin: string | undefined;
   listener: LeaseListener | undefined;
   isSettled = false;
   isLost = false;
@@ -275,7 +283,7 @@ class BullMQLease implements Lease {
     this.attempt = job.attemptsMade + 1;
     this.waitedMs = job.attemptsStarted > 1 ? 0 : Math.max(0, epochMs() - dueAt(job));
     this.sentAt = sentAt(job);
-    ({ trace: this.trace, value: this.value, nonce: this.nonce } = bodyOf(job));
+    ({ trace: this.trace, value: this.value, nonce: this.nonce, origin: this.origin } = bodyOf(job));
     consumer.held.add(this);
   }
 
@@ -311,9 +319,11 @@ class BullMQLease implements Lease {
       if (this.options.expiresInMs > 0) this.#queue(() => job.log(NOT_RUN).catch(this.#consumer.store.warn));
       this.settle({ type: 'released' });
     }
-    // BullMQ fails such a job itself only if it fetches it for the processor.
     if (job.deferredFailure)
-      this.settle({ type: 'unrecoverable', error: { name: 'Error', message: job.deferredFailure } });
+      this.settle({
+        type: 'unrecoverable',
+        error: explainStalls({ name: 'Error', message: job.deferredFailure }),
+      });
     return !this.isSettled;
   }
 
@@ -453,13 +463,30 @@ class BullMQLease implements Lease {
       ? undefined
       : (delayMs ?? backoffMs(options, attempt, randomFraction() * 2 ** 31));
     if (isFinal) this.#job.opts.removeOnFail ??= this.#consumer.retention('failed');
+    // A job can be retried and its id can come again, so the letter's id belongs to this failure alone.
+    const letterId = isFinal && !isIncomplete(this.#job) ? `letter-${newShortId()}` : undefined;
     return this.#end(async () => {
+      if (letterId !== undefined) await this.#sendLetter(letterId, error);
       if (retryInMs === undefined) await announce(store, this.#job, { state: 'failed', content: error });
       else await setDue(store, this.#job, retryInMs);
       await failAttempt(this.#job, this.token, error, retryInMs);
       this.listener?.onStored(outcome);
       if (!isFinal) await store.publish(RETRYING, { jobId, error: JSON.stringify(error) }).catch(store.warn);
     });
+  }
+
+  /** Call this before the failure is stored: if the worker dies between the two, the job runs again. */
+  async #sendLetter(id: string, error: JobError): Promise<void> {
+    const { store } = this.#consumer;
+    const job = this.#job;
+    const { deadLetter: to } = await readSettings(store.queue);
+    if (to === null || !(await isLocked(store, job, this.token))) return;
+    const errors = [...errorsOf(job), error].slice(-MAX_JOB_ERRORS);
+    const letter = letterOf(this, { queue: job.queueName, errors, earlier: this.origin }, to);
+    if (letter === undefined) return;
+    const body = { ...bodyOf(job), sentAt: this.sentAt, origin: letter.origin };
+    const { name, data, opts } = toBullJob(store, { ...letter, id, hasOwnId: false, body }, hasJsonData(job));
+    await store.queueOf(to).add(name, data, opts);
   }
 
   #queue(write: () => Promise<unknown>): void {

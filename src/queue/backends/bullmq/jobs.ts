@@ -57,6 +57,7 @@ interface Extras {
   /** How the job's data holds a value that is not JSON. */
   readonly encoding?: 'utf8' | 'base64' | 'null';
   readonly nonce?: string;
+  readonly origin?: string;
   readonly parent?: JobRef;
 }
 
@@ -176,9 +177,11 @@ export function toBullJob(store: Store, job: EncodedJob, isJson: boolean): JobDa
   Object.assign(template.opts, { jobId: toBullId(id), timestamp: body.sentAt });
   // The clock is rounded to milliseconds, so one more keeps a delay from ending early.
   if (delayMs > 0) template.opts.delay = Math.max(1, due + 1 - body.sentAt);
-  // A job that is moved here keeps its timestamp, but its expiry starts again.
-  if (options.expiresInMs > 0) Object.assign(template.opts, { [DUE_OPTION]: due });
+  // A dead letter or a job that is moved here keeps its timestamp, but its wait and its expiry start again.
+  if (options.expiresInMs > 0 || body.origin !== undefined)
+    Object.assign(template.opts, { [DUE_OPTION]: due });
   if (body.nonce !== undefined) Object.assign(template.opts.tidemark as Extras, { nonce: body.nonce });
+  if (body.origin !== undefined) Object.assign(template.opts.tidemark as Extras, { origin: body.origin });
   // This keeps the id taken if the finished job is not kept.
   if (hasOwnId && options.uniqueForMs > 0)
     template.opts.deduplication = { id: toBullId(id), ttl: delayMs + options.uniqueForMs };
@@ -198,8 +201,12 @@ export function bodyOf({ data, opts }: JobData): Omit<Body, 'sentAt'> {
     trace: metadata === undefined ? undefined : encodeTrace(parseObject(metadata) ?? {}),
     value: encoding === 'null' ? null : Buffer.from(text, encoding),
     nonce: opts.tidemark?.nonce,
+    origin: opts.tidemark?.origin,
   };
 }
+
+/** Whether the job's data is its value itself, and not an encoding of it. */
+export const hasJsonData = ({ opts }: JobData): boolean => opts.tidemark?.encoding === undefined;
 
 export const keyOf = ({ opts }: JobData): string | undefined => opts.tidemark?.key;
 
@@ -302,11 +309,14 @@ export function errorsOf({
       time: finishedOn ?? processedOn ?? timestamp,
     };
   });
-  return errors.map((error) =>
-    error.message === STALLED_REASON
-      ? { ...error, ...stalledError(DEFAULT_JOB_OPTIONS.maxStalls + 1) }
-      : error,
-  );
+  return errors.map(explainStalls);
+}
+
+/** Converts BullMQ's error for a job that has stalled too often, and returns any other as it is. */
+export function explainStalls<T extends { readonly message: string }>(error: T): T {
+  return error.message === STALLED_REASON
+    ? { ...error, ...stalledError(DEFAULT_JOB_OPTIONS.maxStalls + 1) }
+    : error;
 }
 
 export async function toStoredJob(job: Bull.Job, position: IndexPosition): Promise<StoredJob | undefined> {
@@ -315,7 +325,7 @@ export async function toStoredJob(job: Bull.Job, position: IndexPosition): Promi
   const state = due !== undefined && due > epochMs() ? 'delayed' : INDEXES[position.type]?.[0];
   if (state === undefined) return undefined;
   const options = optionsOf(job);
-  const { value, trace, nonce } = bodyOf(job);
+  const { value, trace, nonce, origin } = bodyOf(job);
   const isTick = job.repeatJobKey !== undefined && state === 'delayed' && job.attemptsStarted === 0;
   // Only plain BullMQ adds parents, and no field tells them from other jobs.
   const children = 'tidemark' in job.opts ? {} : await job.getDependenciesCount();
@@ -347,6 +357,7 @@ export async function toStoredJob(job: Bull.Job, position: IndexPosition): Promi
     options,
     trace,
     nonce,
+    origin,
     tiedTo: isInFlow ? 'flow' : isTick ? 'schedule' : isIncomplete(job) ? 'move' : undefined,
   };
 }

@@ -1,10 +1,11 @@
-// A queue's settings in BullMQ: its global concurrency and rate limit, and a field of its metadata.
+// A queue's settings in BullMQ: its global concurrency and rate limit, and fields of its metadata.
 
 import type * as Bull from 'bullmq';
 import {
   DEFAULT_SETTINGS,
   mergeSettings,
   type QueueSettings,
+  requireOtherQueue,
   type SettingsInput,
 } from '../../core/settings.ts';
 import { parseObject } from '../../core/steps.ts';
@@ -13,14 +14,14 @@ import type { Store } from './store.ts';
 
 /** The field of BullMQ's metadata that holds the retention. BullMQ itself has none for a whole queue. */
 const KEEP_FIELD = 'tidemark.keep';
+const DEAD_LETTER_FIELD = 'tidemark.deadLetter';
 /** BullMQ has no state for cancelled jobs, so none is kept. */
 const DEFAULT_KEEP = { ...DEFAULT_SETTINGS.keep, cancelled: { count: 0, ageMs: null } };
 
-export function requireSupported({ orderBy, limit, keep, deadLetter }: SettingsInput): void {
+export function requireSupported({ orderBy, limit, keep }: SettingsInput): void {
   const hint = 'Leave it out, or keep this queue in a data directory.';
   if (orderBy === 'key') throw unsupported("orderBy: 'key'", hint);
   if (limit?.perKey) throw unsupported('limit.perKey', hint);
-  if (deadLetter) throw unsupported('deadLetter', hint);
   if (keep?.cancelled !== undefined && keep.cancelled?.count !== 0)
     throw unsupported('keep.cancelled', 'It deletes a job when it is cancelled.');
 }
@@ -37,7 +38,7 @@ export async function readSettings(queue: Bull.Queue): Promise<QueueSettings> {
     orderBy: 'none',
     limit: { running: concurrency, rate, perKey: null },
     keep: keepOf(meta),
-    deadLetter: null,
+    deadLetter: (meta as Record<string, string>)[DEAD_LETTER_FIELD] || null,
   };
 }
 
@@ -46,6 +47,7 @@ export async function writeSettings(store: Store, input: SettingsInput) {
   const before = await readSettings(queue);
   const counts = input.keep === undefined ? {} : await queue.getJobCounts('completed', 'failed');
   const { settings, changes } = mergeSettings(before, input, (state) => counts[state] > 0);
+  requireOtherQueue(settings, queue.name);
   const { running, rate } = settings.limit;
   const isGiven = (field: 'running' | 'rate'): boolean =>
     input.limit === null || input.limit?.[field] !== undefined;
@@ -57,5 +59,7 @@ export async function writeSettings(store: Store, input: SettingsInput) {
   if (rate?.perMs !== before.limit.rate?.perMs) await queue.removeRateLimitKey();
   if (input.keep !== undefined)
     await store.backend.setQueueMeta({ [KEEP_FIELD]: JSON.stringify(settings.keep) });
+  if (input.deadLetter !== undefined)
+    await store.backend.setQueueMeta({ [DEAD_LETTER_FIELD]: settings.deadLetter ?? '' });
   return changes;
 }

@@ -21,7 +21,6 @@ import {
   type StoredJob,
   type Subscription,
 } from '../../client/backend.ts';
-import { parseOrigin } from '../../client/job-errors.ts';
 import { Sequencer } from '../../client/sequencer.ts';
 import { NO_ENTRIES, type StepEntries } from '../../client/step-entries.ts';
 import type { JobError, JobReference, QueueStats } from '../../client/types.ts';
@@ -497,7 +496,6 @@ function decodeJob(summary: JobSummary, data: Decoder, entries: StepEntries): St
   const stored = decodeBody(data.data());
   // NO_BODY, which stands in for a lost body, has no time of sending.
   const body = stored?.sentAt === 0 ? undefined : stored;
-  const origin = parseOrigin(stored?.origin);
   const parts = new Map(summary.parts.map((part) => [part, data.data()]));
   const parsePart = (part: string): unknown => parseContent(parts.get(part) ?? null);
   const numberOf = (part: string): number => Number(part.slice(Part.ERROR.length));
@@ -522,7 +520,6 @@ function decodeJob(summary: JobSummary, data: Decoder, entries: StepEntries): St
     errors,
     entries,
     ...(parent && { parent: { queue: parent.queue, id: parent.id } }),
-    ...(origin && { origin }),
     times: {
       sent: body?.sentAt ?? time,
       ...(state === 'delayed' && { due: time }),
@@ -533,6 +530,7 @@ function decodeJob(summary: JobSummary, data: Decoder, entries: StepEntries): St
     options,
     trace: body?.trace,
     nonce: body?.nonce,
+    origin: stored?.origin,
     tiedTo: summary.hasSuccessor ? 'replacement' : undefined,
   };
 }
