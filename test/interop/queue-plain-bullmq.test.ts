@@ -31,7 +31,7 @@ import {
   named,
   untilState,
 } from '../queue/api-fixtures.ts';
-import { assertOpenings, type Case, PASSWORD } from '../queue/backends/open-failures.ts';
+import { assertOpenings, type Case, PASSWORD, runOpenings } from '../queue/backends/open-failures.ts';
 import { sleep, until } from '../threads/fixtures.ts';
 import { examplesOf, readPage, runExample } from '../tools/examples.ts';
 import { type Server, startPostgres, startRedis, testWith } from './servers.ts';
@@ -505,6 +505,16 @@ testWith('Redis')(
     }
   },
 );
+
+testWith('Redis')('a process warns once about a minor version of BullMQ that was never tested', async () => {
+  const backend = { connection: await urlOf('Redis') };
+  const openings = ['6.9.7', '6.10.0', '6.10.0'].map((version) => ({ backend, version }));
+  const { output, errors } = await runOpenings(openings);
+  assert.equal(
+    [output, errors.match(/\[UNSUPPORTED\]|(?<!~)6\.\d+\.\d+/g)],
+    ['{}\n{}\n{}\n', ['[UNSUPPORTED]', '6.10.0']],
+  );
+});
 
 testWith('Redis')('the example of the guide prints what the page says', async () => {
   const [{ program, output }, ...others] = examplesOf(readPage('queue/backends.md'));

@@ -21,10 +21,13 @@ export interface Opening {
 /** Without a code, the queue must open. */
 export type Case = readonly [Opening, ErrorCode?, RegExp?];
 
-export async function assertOpenings(cases: readonly Case[]): Promise<void> {
+export function runOpenings(openings: readonly Opening[]): ReturnType<typeof runProgram> {
   const child = fileURLToPath(new URL('./open-child.js', import.meta.url));
-  const openings = JSON.stringify(cases.map(([opening]) => opening));
-  const { code, output, errors } = await runProgram(process.execPath, [child, openings], 50_000);
+  return runProgram(process.execPath, [child, JSON.stringify(openings)], 50_000);
+}
+
+export async function assertOpenings(cases: readonly Case[]): Promise<void> {
+  const { code, output, errors } = await runOpenings(cases.map(([opening]) => opening));
   assert.equal([code, errors], [0, '']);
   const lines = output.trim().split('\n');
   for (const [index, [opening, expected, rule = /^/]] of cases.entries()) {

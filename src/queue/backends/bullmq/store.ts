@@ -15,6 +15,8 @@ export const HELPER_QUEUE = 'tidemark~steps';
 export const STEPS_FIELD = 'tidemark.steps';
 /** Raise this if stored steps can no longer be read. */
 const STEPS_FORMAT = '1';
+/** The minor version of BullMQ 6 that the tests run with. Earlier ones lack what this backend needs. */
+const TESTED_MINOR = 9;
 const RETRY_DELAY_MS = 250;
 /** During an outage each connection reports each attempt, so a warning is not repeated for this long. */
 const WARNING_INTERVAL_MS = 30_000;
@@ -47,9 +49,19 @@ export function loadBullMQ(): typeof Bull {
     throw new TidemarkError('UNSUPPORTED', `The package bullmq is not installed. ${install}`, { cause });
   }
   const [major, minor] = version.split('.').map(Number);
-  if (major === 6 && minor >= 9) return packageModule('bullmq') as typeof Bull;
-  const message = `Tidemark needs BullMQ 6.9 or a later 6.x, but ${version} is installed. ${install}`;
+  if (major === 6 && minor >= TESTED_MINOR) return packageModule('bullmq') as typeof Bull;
+  const message = `Tidemark needs BullMQ 6.${TESTED_MINOR} or a later 6.x, but ${version} is installed. ${install}`;
   throw new TidemarkError('UNSUPPORTED', message);
+}
+
+let hasWarnedOfVersion = false;
+
+function warnOfUntestedVersion(onWarning: (error: TidemarkError) => void): void {
+  const { version } = packageModule('bullmq/package.json') as { version: string };
+  if (hasWarnedOfVersion || version.startsWith(`6.${TESTED_MINOR}.`)) return;
+  hasWarnedOfVersion = true;
+  const message = `Tidemark depends on how BullMQ stores jobs, and was never tested with its version ${version}. To be safe, run \`npm install bullmq@~6.${TESTED_MINOR}.0\`.`;
+  onWarning(new TidemarkError('UNSUPPORTED', message));
 }
 
 export function isPostgres(connection: string | object): boolean {
@@ -111,7 +123,10 @@ export class Store {
       this.queue.on('error', reject).waitUntilReady().then(resolve, reject);
     });
     this.connected = withTimeout(systemClock, ready, timeoutMs, () => this.#timeoutError()).then(
-      () => void this.queue.on('error', this.warn),
+      () => {
+        this.queue.on('error', this.warn);
+        warnOfUntestedVersion(onWarning);
+      },
       (error) => {
         socket?.destroy();
         throw this.#convert(error);
