@@ -358,6 +358,13 @@ for (const store of ['Redis', 'PostgreSQL'] as const) {
     assert.ok((await dead.stats()).oldestWaitingMs < HOUR);
   });
 
+  testStore('a plain scheduler goes on with a pattern that only BullMQ can parse', async () => {
+    const { ours, plain } = await openBoth(store);
+    await plain.upsertJobScheduler('s', { pattern: '0/1 * * * * *' });
+    ours.process(ignore);
+    await until('two ticks have run', async () => (await ours.stats()).completed >= 2);
+  });
+
   testStore('a job whose data was edited has the new data as its value', async () => {
     const { ours, plain } = await openBoth(store);
     const ids = await ours.sendBatch([{ value: null }, { value: '\0' }]);

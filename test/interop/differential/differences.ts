@@ -60,6 +60,7 @@ const isTick = ({ id }: JobView): boolean => id.includes('@');
 export const ALLOWANCES: Readonly<Record<string, Allowance>> = {
   'A cancelled or expired job is deleted.': { options: { keep: { cancelled: { count: 0 } } } },
   'Only workers act.': OUT_OF_REACH,
+  'A busy or paused queue drops ticks, and expires nothing.': OUT_OF_REACH,
   'Limits are less exact.': OUT_OF_REACH,
   'A stalled job is never delayed.': OUT_OF_REACH,
   '`uniqueForMs` ends when a job is cancelled.': {
@@ -107,7 +108,7 @@ export const ALLOWANCES: Readonly<Record<string, Allowance>> = {
   },
   'Not every value can be stored as it is.': OUT_OF_REACH,
   'Events can come a second late, and out of order.': { hideEvents: (events) => events.toSorted() },
-  'Some jobs cannot be removed at once.': OUT_OF_REACH,
+  'Children can be cancelled late.': OUT_OF_REACH,
 };
 
 /** Returns the titles of the differences that the page declares for a backend. */

@@ -1,4 +1,8 @@
+import { rmSync } from 'node:fs';
+import { join } from 'node:path';
 import * as assert from 'uvu/assert';
+import { makeTemporaryDirectory } from '../../../src/engine/data-directory/data-directory.ts';
+import { holdsCluster } from '../../../src/engine/data-directory/directory-layout.ts';
 import { type Job, UnrecoverableError } from '../../../src/index.ts';
 import { JOB_STATES } from '../../../src/queue/core/job.ts';
 import { assertRejected } from '../../engine/client/error-assertions.ts';
@@ -16,7 +20,7 @@ import {
   untilState,
 } from '../api-fixtures.ts';
 import { epochMs, sleep, until } from '../time.ts';
-import { everywhere, type Features, refused, tagged } from './trial.ts';
+import { everywhere, type Features, real, refused, tagged } from './trial.ts';
 
 export const managing: Features = {
   '`get()`, `list()`, `stats()`': {
@@ -485,6 +489,19 @@ export const managing: Features = {
       await untilState(queue, 'old', undefined);
     },
   },
+
+  '`backup()`': refused(/backup/, {
+    'backup() writes a copy of the data directory': real(async ({ open }) => {
+      const queue = await open();
+      const root = makeTemporaryDirectory();
+      try {
+        await queue.backup(join(root, 'backup'));
+        assert.ok(holdsCluster(join(root, 'backup')));
+      } finally {
+        rmSync(root, { recursive: true, force: true });
+      }
+    }),
+  }),
 
   '`keep.cancelled`': refused(/keep.cancelled/, {
     async 'a cancelled job is kept within its bounds, and can be retried'({ open }) {

@@ -1,7 +1,16 @@
 import { Cron } from 'croner';
 import * as assert from 'uvu/assert';
 import { assertRejected } from '../../engine/client/error-assertions.ts';
-import { countsOf, eventsOf, fieldsOf, HeldJobs, HOUR, NO_BACKOFF } from '../api-fixtures.ts';
+import {
+  countsOf,
+  eventsOf,
+  fieldsOf,
+  HeldJobs,
+  HOUR,
+  ignore,
+  NO_BACKOFF,
+  untilState,
+} from '../api-fixtures.ts';
 import { epochMs, sleep, until } from '../time.ts';
 import { everywhere, type Features, refused } from './trial.ts';
 
@@ -107,10 +116,56 @@ export const schedules: Features = {
       assert.match(id, differs(/^often@.+00Z$/, /^often@.+Z$/));
       assert.ok(times.sent >= Date.parse(id.slice('often@'.length)), 'The job was sent before its tick.');
       assert.equal(await fieldsOf(queue, id, 'name', 'errors'), ['n', ['JOB_TIMED_OUT', 'JOB_TIMED_OUT']]);
+      assert.is(await queue.remove(id), true);
+    },
+
+    async 'a job of a schedule can be cancelled once it has started, and the schedule goes on'({ open }) {
+      const queue = await open({ backoff: { baseMs: HOUR, maxMs: HOUR } });
+      await queue.schedule('often', { everyMs: 100 }, 'tick');
+      const ids: string[] = [];
+      queue.process(({ id }) => Promise.reject(new Error(`tick ${ids.push(id)}`)));
+      await until('a tick has run', () => ids.length > 0);
+      await untilState(queue, ids[0], 'delayed');
+      assert.is(await queue.cancel(ids[0]), true);
+      const { length } = ids;
+      await until('two more ticks have run', () => ids.length >= length + 2);
+    },
+
+    async 'a paused queue with a worker gets the ticks of a schedule, and expires its jobs'({
+      open,
+      differs,
+    }) {
+      const queue = await open();
+      await queue.pause();
+      queue.process(ignore);
+      await queue.send('a', { id: 'a', expiresInMs: 1 });
+      await queue.schedule('often', { everyMs: 100 }, 'tick');
+      const ticks = async () => (await queue.list({ state: 'waiting', name: 'often' })).map(({ id }) => id);
+      await until('it has fired', async () => (await ticks()).length >= differs(3, 1));
+      await sleep(200);
+      const ids = await ticks();
+      assert.is(Math.min(ids.length, 3), differs(3, 1));
+      assert.is((await queue.get('a'))?.state, differs('cancelled', 'waiting'));
       assert.is(
-        await queue.remove(id).catch(({ code }) => code),
-        differs<unknown>(true, true, 'INVALID_JOB_STATE'),
+        await queue.cancel(ids[0]).catch(({ code }) => code),
+        differs<unknown>(true, 'INVALID_JOB_STATE'),
       );
+    },
+
+    async 'a tick that summer time skips fires at the moment of the change'({ open }) {
+      const queue = await open();
+      await queue.schedule('s', { cron: '30 2 * 3 0L', timeZone: 'Europe/Berlin' }, 'a');
+      const [{ nextAt = 0 }] = await queue.schedules();
+      assert.match(new Date(nextAt).toISOString(), 'T01:00:00.000Z');
+    },
+
+    async 'a cron expression that only Tidemark can parse goes on after its first tick'({ open }) {
+      const queue = await open();
+      await queue.schedule('s', { cron: '* * * * * +0-6,7' }, 'a');
+      const worker = queue.process(ignore);
+      await until('two ticks have run', async () => (await queue.stats()).completed >= 2);
+      await worker.close();
+      assert.equal(queue.warnings, []);
     },
 
     async 'a cron expression has the same next tick in each place'({ open }) {
@@ -123,6 +178,12 @@ export const schedules: Features = {
         '0 0 * FEB 7',
         '@yearly',
         '0 0 29 2 *',
+        '0 0 * 2 FRI#L',
+        '0 0 * 2 SAT-SUN',
+        '0 0 * 2 1#1,5#3',
+        '0 0 * 2 0,7',
+        '0 0 15W 2 *',
+        '0 0 13 * +FRI',
       ];
       for (const cron of crons) {
         await queue.schedule('s', { cron, timeZone: 'Europe/Berlin' }, 'a');
@@ -136,19 +197,7 @@ export const schedules: Features = {
     },
   },
 
-  'Cron expressions with `W`, `+` or a year': refused(/cron expression/, {
-    async 'a cron expression may have the nearest weekday'({ open }) {
-      const queue = await open();
-      await queue.schedule('s', { cron: '0 0 15W * *' }, 'a');
-      assert.is((await queue.schedules()).length, 1);
-    },
-
-    async 'a cron expression may have both a day and a weekday'({ open }) {
-      const queue = await open();
-      await queue.schedule('s', { cron: '0 0 13 * +FRI' }, 'a');
-      assert.is((await queue.schedules()).length, 1);
-    },
-
+  'Cron expressions with a year': refused(/cron expression/, {
     async 'a cron expression may have a year'({ open }) {
       const queue = await open();
       await queue.schedule('s', { cron: '0 0 0 1 1 * 2099' }, 'a');

@@ -165,10 +165,10 @@ export async function discardJobs(store: Store, jobs: readonly StoredJob[]): Pro
     if (job === undefined || sentAt(job) !== times.sent) return job === undefined ? [] : [id];
     if (!(await seal(store, job, [...entries.keys()].filter(isEvent).length))) return [id];
     try {
-      if (job.repeatJobKey !== undefined) await store.detachFromScheduler(jobId);
       // A removal scans Redis's list from its newest job, which is slow for old ones. This call finds the job from the
       // oldest end, and moves it to the newest.
-      else if (type === 'waiting' && !store.isPostgres) await job.changePriority({ priority: 0 });
+      if (type === 'waiting' && !store.isPostgres && job.repeatJobKey === undefined)
+        await job.changePriority({ priority: 0 });
       if (!(await removeInactive(store, job, 'moved'))) return [id];
       await removeHelpers(store, job);
       return [];

@@ -2,7 +2,7 @@
 
 import { isDeepStrictEqual } from 'node:util';
 import type * as Bull from 'bullmq';
-import { messageOfThrown, show } from '../../../engine/common/errors.ts';
+import { show } from '../../../engine/common/errors.ts';
 import { epochMs } from '../../../engine/platform/clock.ts';
 import { parseJobOptions } from '../../core/job-options.ts';
 import type { NewSchedule, Schedule } from '../../core/schedules.ts';
@@ -25,6 +25,11 @@ export function prepareSchedule(store: Store, schedule: NewSchedule, isJson: boo
   const { queue } = store;
   const { name, rule, key, options, value } = schedule;
   const { everyMs: every, cron: pattern, timeZone: tz } = rule;
+  if (pattern?.trim().split(/\s+/).length === 7)
+    throw unsupported(
+      `the cron expression ${show(pattern)}, which has a year`,
+      'Send a job with delayMs instead.',
+    );
   const body = { sentAt: 0, trace: undefined, value: value === null ? null : Buffer.from(value, 'base64') };
   const job = { key, options: parseJobOptions(options), body };
   requireStorable(store, job);
@@ -33,13 +38,8 @@ export function prepareSchedule(store: Store, schedule: NewSchedule, isJson: boo
     // BullMQ counts an interval from now, and Tidemark from 1970.
     const repeat =
       every === undefined
-        ? { pattern, tz }
+        ? { pattern, tz, tidemark: true }
         : { every, startDate: (Math.floor(epochMs() / every) + 1) * every };
-    try {
-      if (pattern !== undefined) store.bull.defaultRepeatStrategy(epochMs(), repeat);
-    } catch (error) {
-      throw unsupported(`the cron expression ${show(pattern)}`, `${messageOfThrown(error)}.`);
-    }
     // BullMQ deletes the job of a scheduler's next tick whenever the scheduler is set, even if that job is due.
     const old = await queue.getJobScheduler(name);
     const tick = await queue.getJob(bullTickId(name, old?.next ?? 0));

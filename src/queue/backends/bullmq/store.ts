@@ -7,6 +7,7 @@ import { type ErrorCode, messageOfThrown, TidemarkError } from '../../../engine/
 import { packageModule } from '../../../engine/common/package-files.ts';
 import { nowMs, systemClock } from '../../../engine/platform/clock.ts';
 import { withTimeout } from '../../../engine/platform/timers.ts';
+import { Cron } from '../../core/cron.ts';
 import { LUA, type ScriptName, SQL } from './scripts.ts';
 
 /** See steps.ts. No queue of Tidemark can have this name. */
@@ -85,7 +86,7 @@ export class Store {
   readonly #queues = new Map<string, Bull.Queue>();
   readonly #definedLua = new Set<string>();
   #usesSteps = false;
-  readonly #options: Pick<Bull.QueueOptions, 'connection' | 'prefix'>;
+  readonly #options: Pick<Bull.QueueOptions, 'connection' | 'prefix' | 'settings'>;
   readonly #factory: Bull.BackendFactory<Bull.RedisQueueBackend>;
   readonly #secrets: string[];
   readonly #onWarning: (error: TidemarkError) => void;
@@ -109,7 +110,8 @@ export class Store {
       return socket;
     };
     if (this.isPostgres && !('query' in connection)) connection = { stream, ...connection } as never;
-    this.#options = prefix === undefined ? { connection } : { connection, prefix };
+    const settings = { repeatStrategy: repeatStrategy(this.bull) };
+    this.#options = { connection, settings, ...(prefix !== undefined && { prefix }) };
     this.#factory = this.isPostgres ? (postgresFactory(this.bull) as never) : redisFactory(this.bull);
     try {
       // A move takes jobs through this connection, and BullMQ reads the duration of their locks from here.
@@ -232,11 +234,11 @@ export class Store {
     return new Promise((resolve) => systemClock.scheduleKeepAlive(RETRY_DELAY_MS, resolve));
   }
 
-  /** Makes a scheduler's job removable. In PostgreSQL, BullMQ protects it even after the scheduler is gone. */
+  /** In PostgreSQL, BullMQ protects all jobs of a scheduler from removal. After this, as in Redis, only its next tick. */
   async detachFromScheduler(jobId: string): Promise<void> {
     if (!this.isPostgres) return;
-    const sql = `UPDATE job SET scheduler_id = NULL WHERE queue = $1 AND id = $2
-      AND NOT EXISTS (SELECT FROM scheduler s WHERE s.queue = $1 AND s.scheduler_id = job.scheduler_id)`;
+    const sql = `UPDATE job SET scheduler_id = NULL WHERE queue = $1 AND id = $2 AND NOT EXISTS
+      (SELECT FROM scheduler s WHERE s.queue = $1 AND $2 = 'repeat:' || s.scheduler_id || ':' || next_run_ms)`;
     await this.query(sql, jobId);
   }
 
@@ -296,6 +298,14 @@ export class Store {
       return error('STORAGE_FAILED', `${this.#subject} cannot write`);
     return error('UNKNOWN_SERVER_ERROR', 'BullMQ reports an error');
   }
+}
+
+/** Our schedules tick as in a data directory. BullMQ's parser lacks some forms, and treats summer time differently. */
+function repeatStrategy(bull: typeof Bull): Bull.RepeatStrategy {
+  return (after, repeat) =>
+    'tidemark' in repeat
+      ? (new Cron(repeat.pattern as string).next(after, repeat.tz ?? 'UTC') ?? undefined)
+      : bull.defaultRepeatStrategy(after, repeat);
 }
 
 /**

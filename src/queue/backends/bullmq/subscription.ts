@@ -51,6 +51,7 @@ export async function removeInactive(
   prev = 'unknown',
 ): Promise<boolean> {
   const [queue, jobId] = [store.queueOf(job.queueName), job.id as string];
+  if (job.repeatJobKey !== undefined) await store.detachFromScheduler(jobId);
   if (!store.isPostgres && reason !== 'removed') await store.publish(REMOVING, { jobId, reason }, queue);
   if (!(await queue.remove(jobId, { removeChildren: false }))) return false;
   // On PostgreSQL, a reader may get two events in either order, so one event carries both the removal and its reason.
