@@ -252,6 +252,8 @@ test('the documentation mentions every public method', () => {
     'commitIn',
     'lagHistograms',
     'onClosed',
+    'listStored',
+    'sendCopy',
     'sendEncoded',
     'sendIn',
     'warn',

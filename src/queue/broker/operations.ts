@@ -80,13 +80,11 @@ export function runCommand(queue: QueueStateMachine, command: Tagged<Commands>):
       queue.setPaused(command.isPaused === true);
       return null;
     case 'change': {
-      const { action, id, changes } = command;
+      const { action, id, changes, expected } = command;
+      if (expected !== undefined) requireOneOf('state', expected, JOB_STATES);
       if (changes?.delayMs !== undefined) requireDelay(changes.delayMs);
-      return queue.change(
-        requireOneOf('action', action, JOB_ACTIONS),
-        requireString('id', id),
-        changes ?? {},
-      );
+      requireOneOf('action', action, JOB_ACTIONS);
+      return queue.change(action, requireString('id', id), changes ?? {}, expected);
     }
     case 'changeAll': {
       const action = requireOneOf('action', command.action, JOB_ACTIONS);
@@ -163,7 +161,7 @@ export function* runQuery(
     case 'get': {
       const found = queue.get(requireString('id', query.id));
       const job = found && failIfCorrupt(queue, log, found);
-      return { jobs: job === undefined ? [] : [describe(log, job, data)] };
+      return { jobs: job === undefined ? [] : [{ ...describe(log, job, data), ...queue.explain(job) }] };
     }
     case 'list': {
       const limit = Math.min(requireInteger('limit', query.limit, 1), MAX_JOBS_PER_REQUEST);
@@ -243,11 +241,12 @@ const byLocation = (one: StoredPart, other: StoredPart): number =>
 
 export function countJobs(queue: QueueStateMachine): QueueCounts {
   const counts = Object.fromEntries(JOB_STATES.map((state) => [state, queue.count(state)]));
-  const { workers, oldestWaitingMs, isPaused } = queue;
+  const { workers, retrying, oldestWaitingMs, isPaused } = queue;
   const reservedIds = queue.count('reserved');
   return {
     ...(counts as Record<JobState, number>),
     reservedIds,
+    retrying,
     workers: workers.size,
     oldestWaitingMs,
     heldDeadLetters: queue.deadLetters.size,

@@ -5,13 +5,13 @@ import { TidemarkError } from '../../engine/common/errors.ts';
 import type { JobWriter } from '../../transactions/client/transaction.ts';
 import type { JobAction, JobChanges } from '../core/actions.ts';
 import type { Body, NewBody } from '../core/codec.ts';
-import type { EventType } from '../core/job.ts';
+import type { EventType, JobState } from '../core/job.ts';
 import type { JobFilter } from '../core/job-index.ts';
 import type { JobOptions, NewJob } from '../core/job-options.ts';
 import type { Outcome, PastAttempts } from '../core/outcomes.ts';
 import type { NewSchedule, Schedule } from '../core/schedules.ts';
 import type { QueueSettings, SettingChange, SettingsInput } from '../core/settings.ts';
-import type { WorkerInfo } from '../protocol/requests.ts';
+import type { JobSummary, WorkerInfo } from '../protocol/requests.ts';
 import type { StepEntries } from './step-entries.ts';
 import type { JobInfo, JobReference, QueueStats } from './types.ts';
 
@@ -24,7 +24,9 @@ export interface EncodedJob extends NewJob {
 }
 
 /** A job as a backend returns it. Its value is undefined if it is corrupt. */
-export interface StoredJob extends Omit<JobInfo<Buffer | null | undefined>, 'steps' | 'signals' | 'origin'> {
+export interface StoredJob
+  extends Omit<JobInfo<Buffer | null | undefined>, 'steps' | 'signals' | 'origin'>,
+    Pick<JobSummary, 'worker' | 'obstacle'> {
   readonly entries: StepEntries;
   readonly options: JobOptions;
   readonly trace: string | undefined;
@@ -156,8 +158,11 @@ export interface QueueBackend {
   /** With `timeoutMs`, which metrics use, the call does not create a missing queue. */
   stats(timeoutMs?: number): Promise<QueueStats>;
   workers(): Promise<WorkerInfo[]>;
-  /** A retry of a failed job also forgets the failure of the step that its last error names. */
-  change(action: JobAction, id: string, changes?: JobChanges): Promise<boolean>;
+  /**
+   * Rejects if the job is not in the `expected` state. A retry of a failed job also forgets the failure of the step that
+   * its last error names.
+   */
+  change(action: JobAction, id: string, changes?: JobChanges, expected?: JobState): Promise<boolean>;
   /** Changes each job that exists now and still matches when it is reached. Resolves to how many it has changed. */
   changeAll(action: JobAction, filter: JobFilter): Promise<number>;
   /** Stores an event for an unfinished job. Resolves to false if the job has one of this name already. */

@@ -245,6 +245,25 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
   }
 
   /**
+   * Sends a new job with the key and the options of another. If its value is encoded as text, `rewrite` may change that.
+   *
+   * @internal
+   */
+  sendCopy(
+    original: Pick<StoredJob, 'key' | 'name' | 'options'>,
+    value: Input,
+    rewrite: (text: string) => string | Uint8Array,
+  ): Promise<string> {
+    return this.#send(value, { key: original.key, name: original.name }, SEND_OPTIONS, ([job]) => {
+      const { value: encoded } = job.body;
+      const rewritten = () => (typeof encoded === 'string' ? rewrite(encoded) : encoded);
+      const body = { ...job.body, value: encodeLimited('value', MAX_JOB_VALUE_BYTES, rewritten) };
+      // Nobody can send the generated id again, so it need not stay taken.
+      return this.#store([{ ...job, body, options: jobOptions({ uniqueForMs: 0 }, original.options) }]);
+    });
+  }
+
+  /**
    * Encodes a job for `job.call()` at once, because the handler may change the value next. The returned function is
    * called only if the child has not been sent before.
    *
@@ -388,7 +407,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
   /** Resolves to undefined if the id was never issued, or its job is no longer kept. */
   async get(id: string): Promise<JobInfo<Value, Result> | undefined> {
     const job = await this.#call((backend) => backend.get(requireId(id), true));
-    return job && this.#decode(job);
+    return job && this.decode(job);
   }
 
   /** Waits until the job has finished, and resolves to its result. Rejects if it fails or is cancelled. */
@@ -402,6 +421,11 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
 
   /** Lists jobs, by default the oldest first. A page is shorter than `limit` only if it is the last. */
   async list(options: ListOptions = {}): Promise<JobInfo<Value, Result>[]> {
+    return (await this.listStored(options)).map((job) => this.decode(job));
+  }
+
+  /** @internal */
+  async listStored(options: ListOptions = {}): Promise<StoredJob[]> {
     const filter = checkFilter('list options', options, ['after', 'limit', 'order']);
     const { after, limit = DEFAULT_LIST_LIMIT, order = 'oldest' } = options;
     requireOneOf('order', order, ['oldest', 'newest']);
@@ -411,8 +435,7 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
     if (typeof after === 'string' && last === undefined) throw jobNotFound(after);
     if (last !== undefined && typeof last?.cursor !== 'string')
       throw argumentError('after must be the last job of the previous page, or its id', after);
-    const jobs = await this.#call((backend) => backend.list(filter, last?.cursor, limit, order === 'newest'));
-    return jobs.map((job) => this.#decode(job));
+    return this.#call((backend) => backend.list(filter, last?.cursor, limit, order === 'newest'));
   }
 
   /** Counts the jobs in each state. */
@@ -435,16 +458,10 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
     }
   }
 
-  #decode(stored: StoredJob): JobInfo<Value, Result> {
-    const {
-      options: _options,
-      trace: _trace,
-      nonce: _nonce,
-      tiedTo: _tiedTo,
-      entries,
-      origin,
-      ...job
-    } = stored;
+  /** @internal */
+  decode(stored: StoredJob): JobInfo<Value, Result> {
+    const { options: _options, trace: _trace, nonce: _nonce, tiedTo: _tiedTo, ...rest } = stored;
+    const { worker: _worker, obstacle: _obstacle, entries, origin, ...job } = rest;
     const info = { ...job, ...describeSteps(entries, job.state), value: this.#decodeValue(job.value) };
     return (origin === undefined ? info : { ...info, origin: parseOrigin(origin) }) as JobInfo<Value, Result>;
   }

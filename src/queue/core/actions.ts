@@ -2,7 +2,13 @@
 
 import { show, TidemarkError } from '../../engine/common/errors.ts';
 import { MAX_JOB_SIGNALS, MAX_JOB_STEP_BYTES } from '../limits.ts';
-import { FINISHED_STATES, type LeaseLoss, type StoredState, UNFINISHED_STATES } from './job.ts';
+import {
+  FINISHED_STATES,
+  type JobState,
+  type LeaseLoss,
+  type StoredState,
+  UNFINISHED_STATES,
+} from './job.ts';
 
 export const JOB_ACTIONS = ['cancel', 'retry', 'remove', 'promote', 'reschedule'] as const;
 export type JobAction = (typeof JOB_ACTIONS)[number];
@@ -47,16 +53,21 @@ export function isAllowed(action: JobAction | 'signal', state: StoredState): boo
   return RULES[action].from.includes(state);
 }
 
-/** Returns false if the job is already as the action would leave it. Throws if the action does not apply. */
+/**
+ * Returns false if the job is already as the action would leave it. Throws if the action does not apply, or the job is
+ * not in the `expected` state.
+ */
 export function isNeeded(
   action: JobAction | 'signal',
   id: string,
   state: StoredState | 'missing' = 'missing',
+  expected?: JobState,
 ): boolean {
-  const { doneIn, hint } = RULES[action];
-  if (state === doneIn) return false;
+  const isExpected = state === (expected ?? state);
+  if (isExpected && state === RULES[action].doneIn) return false;
   if (state === 'missing') throw jobNotFound(id);
-  if (isAllowed(action, state)) return true;
+  if (isExpected && isAllowed(action, state)) return true;
+  const hint = isExpected ? RULES[action].hint : `It is no longer ${expected}.`;
   const message = `Cannot ${action} the job ${show(id)}, because it is ${state}. ${hint}`;
   throw new TidemarkError('INVALID_JOB_STATE', message);
 }

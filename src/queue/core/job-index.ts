@@ -22,6 +22,9 @@ export interface JobFilter {
 export const byArrival = (one: IndexedJob, other: IndexedJob): number =>
   one.firstSequence - other.firstSequence || compareText(one.id, other.id);
 
+const isRetrying = ({ state, history }: IndexedJob): boolean =>
+  (state === 'waiting' || state === 'delayed') && history !== undefined && history.failures > 0;
+
 /** Finds the jobs of a queue by id, arrival, state and deadline. A replay adds the jobs, and QueueStateMachine links them. */
 export class JobIndex {
   readonly #byId = new LargeMap<IndexedJob>();
@@ -36,6 +39,8 @@ export class JobIndex {
     (one, other) => one.timeMs - other.timeMs || bySequence(one, other),
   );
   readonly #deadlines = new DeadlineHeap();
+  /** How many waiting and delayed jobs have failed an attempt. */
+  retrying = 0;
 
   get(id: string): IndexedJob | undefined {
     return this.#byId.get(id);
@@ -52,9 +57,10 @@ export class JobIndex {
     this.#byArrival.delete(job);
   }
 
-  /** Indexes a job by its state, sequence number, time and options. Those may change only after `unlink`. */
+  /** Indexes a job by its state, sequence number, time, options and failures. Those may change only after `unlink`. */
   link(job: IndexedJob): void {
     this.#byState[job.state].add(job);
+    if (isRetrying(job)) this.retrying++;
     if (job.state === 'waiting') this.#waitingByTime.add(job);
     const deadlineMs = deadlineOf(job);
     if (deadlineMs !== Number.POSITIVE_INFINITY) this.#deadlines.add(job, deadlineMs);
@@ -62,6 +68,7 @@ export class JobIndex {
 
   unlink(job: IndexedJob): void {
     this.#byState[job.state].delete(job);
+    if (isRetrying(job)) this.retrying--;
     if (job.state === 'waiting') this.#waitingByTime.delete(job);
     if (deadlineOf(job) !== Number.POSITIVE_INFINITY) this.#deadlines.delete(job);
   }

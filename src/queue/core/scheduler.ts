@@ -24,6 +24,12 @@ export function startOfName(name: string, untilMs: number): Start {
   return { sequence: Number(sequence), key, untilMs };
 }
 
+/** The setting that keeps a waiting job from starting, if any. With key order, `behind` is the first job of its key. */
+export interface Obstacle {
+  readonly setting?: 'orderBy' | `limit.${'' | 'perKey.'}${keyof Limits}`;
+  readonly behind?: string | undefined;
+}
+
 interface Usage {
   running: number;
   /** The starts within the period of the rate limit. */
@@ -82,11 +88,20 @@ export class Scheduler {
   }
 
   get next(): IndexedJob | undefined {
-    if (!allows(this.#limit, this.#total)) return undefined;
+    if (reached(this.#limit, this.#total)) return undefined;
     const lane = this.#ready.first;
     const common = this.#common;
     return (lane === undefined || (common.jobs.size > 0 && byRank(common, lane) < 0) ? common : lane).jobs
       .first;
+  }
+
+  obstacleOf(job: IndexedJob): Obstacle {
+    const lane = job.key === undefined ? undefined : this.#lanes.get(job.key);
+    const first = lane?.jobs.first;
+    if (lane !== undefined && this.#isOrdered && (first !== job || lane.running > 0))
+      return { setting: 'orderBy', behind: first === job ? undefined : first?.id };
+    const [ofKey, ofAll] = [lane && reached(this.#limit.perKey, lane), reached(this.#limit, this.#total)];
+    return { setting: ofKey ? `limit.perKey.${ofKey}` : ofAll && `limit.${ofAll}` };
   }
 
   /** Whether the job keeps its place until it has finished, so that later jobs of its key wait for it. */
@@ -167,7 +182,7 @@ export class Scheduler {
     const job = lane.jobs.first;
     if (job === undefined && key !== undefined && lane.running + lane.starts === 0) this.#lanes.delete(key);
     if (job?.state !== 'waiting') return;
-    if (key !== undefined && (!allows(this.#limit.perKey, lane) || (this.#isOrdered && lane.running > 0)))
+    if (key !== undefined && (reached(this.#limit.perKey, lane) || (this.#isOrdered && lane.running > 0)))
       return;
     lane.priority = job.options.priority;
     lane.rank = this.#takesTurns ? lane.turn : job.sequence;
@@ -177,8 +192,9 @@ export class Scheduler {
   }
 }
 
-function allows(limits: Limits | null, usage: Usage): boolean {
-  if (limits === null) return true;
-  const { running, rate } = limits;
-  return (running === null || usage.running < running) && (rate === null || usage.starts < rate.jobs);
+/** Returns the limit that allows no further start, if any. */
+function reached(limits: Limits | null, usage: Usage): keyof Limits | undefined {
+  if (limits === null) return undefined;
+  if (limits.running !== null && usage.running >= limits.running) return 'running';
+  return limits.rate !== null && usage.starts >= limits.rate.jobs ? 'rate' : undefined;
 }

@@ -165,6 +165,17 @@ export class QueueStateMachine {
     return this.#jobs.inState(state).size;
   }
 
+  get retrying(): number {
+    return this.#jobs.retrying;
+  }
+
+  /** Returns what keeps a waiting job from starting, or the worker of a running one. */
+  explain(job: IndexedJob) {
+    if (job.state === 'waiting') return { obstacle: this.#scheduler.obstacleOf(job) };
+    const worker = job.state === 'running' ? this.workers.get(job.history?.lease?.worker ?? '') : undefined;
+    return { worker: worker && { name: worker.identity.name, process: worker.identity.process } };
+  }
+
   get oldestWaitingMs(): number {
     return this.#nowMs - (this.#jobs.longestWaiting?.timeMs ?? this.#nowMs);
   }
@@ -338,10 +349,10 @@ export class QueueStateMachine {
   }
 
   /** Returns false if the job was already as the action would leave it. */
-  change(action: JobAction, id: string, changes: JobChanges = {}): boolean {
+  change(action: JobAction, id: string, changes: JobChanges = {}, expected?: JobState): boolean {
     // A removal also frees an id that is only reserved.
     const job = action === 'remove' ? this.#jobs.get(id) : this.get(id);
-    if (!isNeeded(action, id, job?.state) || job === undefined) return false;
+    if (!isNeeded(action, id, job?.state, expected) || job === undefined) return false;
     if (action === 'remove') this.#delete(job, 'removed');
     else if (action === 'cancel') this.#cancel(job);
     else if (action === 'retry') this.#retry(job);

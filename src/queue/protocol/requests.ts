@@ -28,6 +28,7 @@ import { type GrantedLease, type JobState, type LeaseLoss, StepEntry } from '../
 import type { JobFilter, SequenceRange } from '../core/job-index.ts';
 import { requireDelay, requireName } from '../core/job-options.ts';
 import type { Outcome, PastAttempts } from '../core/outcomes.ts';
+import type { Obstacle } from '../core/scheduler.ts';
 import type { NewSchedule, Schedule } from '../core/schedules.ts';
 import type { QueueSettings, SettingChange, SettingsInput } from '../core/settings.ts';
 import {
@@ -72,7 +73,15 @@ export const MAX_COMMANDS_PER_BATCH = 256;
 export interface Commands {
   configure: [{ readonly settings: SettingsInput }, readonly SettingChange[]];
   pause: [{ readonly isPaused: boolean }, null];
-  change: [{ readonly action: JobAction; readonly id: string; readonly changes?: JobChanges }, boolean];
+  change: [
+    {
+      readonly action: JobAction;
+      readonly id: string;
+      readonly changes?: JobChanges;
+      readonly expected?: JobState;
+    },
+    boolean,
+  ];
   /** Changes some of the matching jobs. The client repeats it with `next` until there is none. */
   changeAll: [
     { readonly action: JobAction; readonly filter: JobFilter; readonly range?: SequenceRange | undefined },
@@ -121,6 +130,8 @@ export const alterQueue = api({
 export interface QueueCounts extends Readonly<Record<JobState, number>> {
   /** How many ids `uniqueForMs` holds in memory although their jobs are no longer kept. Missing on BullMQ. */
   readonly reservedIds?: number;
+  /** How many waiting and delayed jobs have failed an attempt. Missing on BullMQ. */
+  readonly retrying?: number;
   /** How many workers there are, in all processes. */
   readonly workers: number;
   /** How long the oldest waiting job has waited; 0 if there is none. */
@@ -159,6 +170,10 @@ export interface JobSummary {
   readonly parts: readonly string[];
   readonly hasSuccessor: boolean;
   readonly hasEntries: boolean;
+  /** For a running job. */
+  readonly worker?: Pick<WorkerInfo, 'name' | 'process'> | undefined;
+  /** For a waiting job. */
+  readonly obstacle?: Obstacle | undefined;
 }
 
 /** Each query, with its arguments and its result. A list continues after `last`, if there is one. */

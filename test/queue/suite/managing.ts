@@ -312,6 +312,18 @@ export const managing: Features = {
   },
 
   '`retry()`, `remove()`, `promote()`, `reschedule()`': {
+    async 'a change that names a state is rejected once the job has left it'({ open }) {
+      const queue = await open();
+      const worker = queue.process(ignore);
+      await queue.result(await queue.send('a', { id: 'a' }));
+      await worker.close();
+      for (const action of ['retry', 'remove'] as const)
+        await assertRejected(queue.backend.change(action, 'a', {}, 'failed'), 'INVALID_JOB_STATE');
+      await assertRejected(queue.backend.change('remove', 'b', {}, 'failed'), 'JOB_NOT_FOUND');
+      assert.equal(await countsOf(queue), { completed: 1 });
+      assert.ok(await queue.backend.change('retry', 'a', {}, 'completed'));
+    },
+
     'failed jobs are listed, retried and removed': everywhere(
       { attempts: 2, ...NO_BACKOFF },
       async (queue, other) => {

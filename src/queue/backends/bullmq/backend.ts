@@ -301,8 +301,8 @@ export class BullMQBackend implements QueueBackend {
     }, timeoutMs);
   }
 
-  change(action: JobAction, id: string, changes: JobChanges = {}): Promise<boolean> {
-    return this.#sequencer.change({ id, action, apply: () => this.#apply(action, id, changes) });
+  change(action: JobAction, id: string, changes: JobChanges = {}, expected?: JobState): Promise<boolean> {
+    return this.#sequencer.change({ id, action, apply: () => this.#apply(action, id, changes, expected) });
   }
 
   /** Runs changes side by side, except those of the same job. */
@@ -319,16 +319,23 @@ export class BullMQBackend implements QueueBackend {
   }
 
   /** Decides by the job's state. If that changes before BullMQ applies the action, it decides again. */
-  async #apply(action: JobAction, id: string, changes: JobChanges, listed?: Listed): Promise<boolean> {
+  async #apply(
+    action: JobAction,
+    id: string,
+    changes: JobChanges,
+    expected?: JobState,
+    listed?: Listed,
+  ): Promise<boolean> {
     const deadlineMs = nowMs() + this.#store.timeoutMs / 2;
     for (; nowMs() < deadlineMs; await this.#store.pause()) {
       const found = listed ? this.#queue.getJob(listed.jobId) : findJob(this.#store, id);
       const [job, stored] = (await this.#withState(await found)) ?? [];
       // A filter must not reach a job that has left its state, or a new job with the same id.
       if (listed && !(stored && listed.matches(stored))) return false;
-      if (job === undefined && action === 'remove')
+      if (job === undefined && action === 'remove' && expected === undefined)
         return (await this.#queue.removeDeduplicationKey(toBullId(id))) > 0;
-      if (!isNeeded(action, id, stored?.state) || job === undefined || stored === undefined) return false;
+      if (!isNeeded(action, id, stored?.state, expected) || job === undefined || stored === undefined)
+        return false;
       // A change of this job would move or drop the schedule's next tick.
       if (stored.tiedTo === 'schedule') throw belongsToSchedule(action, id);
       const { state } = stored;
@@ -423,7 +430,9 @@ export class BullMQBackend implements QueueBackend {
       const page = found
         .slice(at, at + step)
         .map((job) =>
-          store.call(() => this.#apply(action, fromBullId(job.jobId), {}, job)).catch(ignoreChangedJob),
+          store
+            .call(() => this.#apply(action, fromBullId(job.jobId), {}, undefined, job))
+            .catch(ignoreChangedJob),
         );
       yield (await Promise.all(page)).filter(Boolean).length;
     }

@@ -26,7 +26,7 @@ import { NO_ENTRIES, type StepEntries } from '../../client/step-entries.ts';
 import type { JobError, JobReference, QueueStats } from '../../client/types.ts';
 import { type JobAction, type JobChanges, leaseError } from '../../core/actions.ts';
 import { Decoder, decodeBody, Encoder, estimateBody, writeNewJob } from '../../core/codec.ts';
-import { isFinished, Part } from '../../core/job.ts';
+import { isFinished, type JobState, Part } from '../../core/job.ts';
 import type { JobFilter, SequenceRange } from '../../core/job-index.ts';
 import { parseJobOptions } from '../../core/job-options.ts';
 import type { PastAttempts } from '../../core/outcomes.ts';
@@ -203,8 +203,14 @@ export class TidemarkBackend implements QueueBackend {
     return processes === undefined ? counts : { ...counts, processes };
   }
 
-  change(action: JobAction, id: string, changes?: JobChanges): Promise<boolean> {
-    return this.#sequencer.change({ type: 'change', action, id, changes: changes && { ...changes } });
+  change(action: JobAction, id: string, changes?: JobChanges, expected?: JobState): Promise<boolean> {
+    return this.#sequencer.change({
+      type: 'change',
+      action,
+      id,
+      changes: changes && { ...changes },
+      expected,
+    });
   }
 
   async changeAll(action: JobAction, filter: JobFilter): Promise<number> {
@@ -531,6 +537,8 @@ function decodeJob(summary: JobSummary, data: Decoder, entries: StepEntries): St
     trace: body?.trace,
     nonce: body?.nonce,
     origin: stored?.origin,
+    worker: summary.worker,
+    obstacle: summary.obstacle,
     tiedTo: summary.hasSuccessor ? 'replacement' : undefined,
   };
 }
