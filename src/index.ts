@@ -111,6 +111,7 @@ export type { ListenOptions } from './kafka/main/listen-options.ts';
 export type { ClusterEvents, IsrChange, LeaderChange } from './monitor/changes.ts';
 export { METRICS_CONTENT_TYPE } from './monitor/exposition.ts';
 export type { Health, HealthCheck, HealthOptions, ProblemsOptions } from './monitor/health.ts';
+export type { Problem } from './monitor/problems.ts';
 export type { Latency, Rates, Traffic, TrafficMeter } from './monitor/traffic-meter.ts';
 export type { ExternalBackend } from './queue/client/backend.ts';
 export type { ChildQueue, Job } from './queue/client/job.ts';

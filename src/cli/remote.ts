@@ -18,6 +18,7 @@ import {
   unknownName,
 } from '../kafka/client/cluster-description.ts';
 import { LOGIN_HINT } from '../kafka/client/connection.ts';
+import type { Problem } from '../monitor/problems.ts';
 import { usableTopics } from '../monitor/status.ts';
 import { type CommandContext, CommandError, ExitCode, exitCodeOf, printError } from './command-line.ts';
 import { type LoginOptions, securityOf } from './security-options.ts';
@@ -40,6 +41,8 @@ export interface RemoteCluster {
   readonly client: Client;
   /** Describes all topics by default. */
   describe(topics?: readonly string[]): Promise<ClusterDescription & { readonly processes?: Processes }>;
+  /** Undefined over TCP, where no request asks the host. */
+  readonly problems?: () => Promise<Problem[]>;
   describeStorage(): Promise<Pick<StorageDescription, 'failed' | 'sizes'>>;
   /** Resolves to min.insync.replicas as it was set. A topic's description would turn the default into a number. */
   minIsrOf(topic: string): Promise<MinIsrSetting>;
@@ -154,6 +157,7 @@ async function connectToDirectory(dataDir: string): Promise<RemoteCluster> {
   return {
     client,
     describe: async (topics) => describeStatus(await client.status(), topics),
+    problems: () => client.problems(),
     minIsrOf: async (topic) => (await client.session.topic(topic)).config['min.insync.replicas'],
     describeStorage: async () => {
       const [{ brokers }, sizes] = await Promise.all([client.status(), client.storage()]);

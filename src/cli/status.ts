@@ -1,30 +1,37 @@
 import { hostname } from 'node:os';
 import type { Command } from 'commander';
+import { readQueues } from '../console/queue-api.ts';
+import { Redactor } from '../console/redaction.ts';
+import { queuesOf } from '../console/sources.ts';
 import type { Processes } from '../engine/common/status-types.ts';
 import type { ClusterDescription } from '../kafka/client/cluster-description.ts';
-import { CommandError, ExitCode, type Terminal } from './command-line.ts';
+import { findProblems, isSerious, type Problem } from '../monitor/problems.ts';
+import { type CommandContext, ExitCode, inCommandLineTerms } from './command-line.ts';
 import { printResults, table } from './output.ts';
-import { type RemoteOptions, remoteCommand, withCluster } from './remote.ts';
+import { type RemoteCluster, type RemoteOptions, remoteCommand, withCluster } from './remote.ts';
 import { type ShownStatus, statusText } from './status-text.ts';
 
-export function statusCommand(terminal: Terminal): Command {
-  return remoteCommand('status', 'show the brokers and topics of a cluster, and with --data its processes')
+export function statusCommand(context: CommandContext): Command {
+  return remoteCommand('status', 'show brokers, topics and problems, and with --data the processes')
     .option('--json', 'print one JSON object')
-    .action(async (options: RemoteOptions) => {
-      const [description, { failed }] = await withCluster(options, ({ describe, describeStorage }) =>
-        Promise.all([describe(), describeStorage()]),
-      );
-      const { processes } = description;
-      const lines = [
-        ...(processes ? [...processesText(processes), ''] : []),
-        ...statusText(withStates(description, failed)),
-      ];
-      printResults(terminal, options, [description], lines);
-      const offline = description.topics.find(({ partitions }) =>
-        partitions.some(({ leader }) => leader === -1),
-      );
-      if (offline) throw new CommandError(`A partition of '${offline.name}' has no leader.`, ExitCode.FAILED);
-    });
+    .action((options: RemoteOptions) =>
+      withCluster(options, async (cluster) => {
+        const [description, { failed }] = await Promise.all([cluster.describe(), cluster.describeStorage()]);
+        const [{ processes }, status] = [description, withStates(description, failed)];
+        const found = await (cluster.problems?.() ?? problemsOverTcp(cluster, status));
+        const problems = found.map((each) => ({ ...each, message: inCommandLineTerms(each.message) }));
+        const lines = [...(processes ? [...processesText(processes), ''] : []), ...statusText(status)];
+        if (problems.length > 0)
+          lines.push('', ...problems.map((each) => `${each.severity}: ${each.message}`));
+        printResults(context, options, [{ ...description, problems }], lines);
+        if (problems.some(isSerious)) context.setExitCode(ExitCode.FAILED);
+      }),
+    );
+}
+
+async function problemsOverTcp({ client }: RemoteCluster, status: ShownStatus): Promise<Problem[]> {
+  // The queues close with the client.
+  return findProblems({ ...status, queues: await readQueues(await queuesOf(client, new Redactor()).list()) });
 }
 
 function processesText({ host, connected }: Processes): string[] {
@@ -52,7 +59,8 @@ function withStates({ brokers, topics }: ClusterDescription, failed: ReadonlySet
     .map((id) => {
       const running = brokers.find((broker) => broker.id === id);
       const state = running === undefined ? 'down' : failed.has(id) ? 'no disk' : 'running';
-      return { id, endpoint: running?.endpoint ?? null, state };
+      const reason = state === 'no disk' ? `The disk of broker ${id} has failed, or is full.` : undefined;
+      return { id, endpoint: running?.endpoint ?? null, state, reason };
     });
   return { brokers: shown, topics };
 }

@@ -3,6 +3,7 @@ import type { ClusterStatus } from '../engine/common/status-types.ts';
 import type { ClusterCut, CutRequest } from '../engine/shared/backup-cut.ts';
 import type { Attachment, ClientEndpoint, MetadataCalls } from '../engine/shared/client-messages.ts';
 import type { Health } from '../monitor/health.ts';
+import type { Problem } from '../monitor/problems.ts';
 import type { StorageUse } from '../monitor/status.ts';
 
 /** For clients in any thread or process. */
@@ -11,6 +12,7 @@ export interface ClientCalls extends MetadataCalls {
   ping(): string | undefined;
   status(): ClusterStatus;
   health(): Health;
+  problems(): Promise<Problem[]>;
   storage(): Promise<StorageUse>;
   'take-cut'(request: CutRequest): Promise<ClusterCut>;
   'release-cut'(id: string): unknown;

@@ -69,6 +69,7 @@ import {
   type ProblemsOptions,
 } from '../monitor/health.ts';
 import { Monitor, type MonitorOptions } from '../monitor/monitor.ts';
+import type { Problem } from '../monitor/problems.ts';
 import { statusOf, storageOf } from '../monitor/status.ts';
 import type { TrafficMeter } from '../monitor/traffic-meter.ts';
 import type { Queue } from '../queue/client/queue.ts';
@@ -433,10 +434,10 @@ export class Cluster extends EventEmitter<ClusterEvents> {
   }
 
   /**
-   * Lists the problems that need attention, each as a message that says what to do: for example a broker that
-   * is down, a disk that is nearly full, or a group that makes no progress. The cluster may still be working.
+   * Lists what needs attention, the most severe first: for example a broker that is down, a disk that is nearly full, a
+   * group that makes no progress, or failed jobs. The cluster may still be working.
    */
-  problems(options?: ProblemsOptions): Promise<string[]> {
+  problems(options?: ProblemsOptions): Promise<Problem[]> {
     return this.#monitor.problems(options);
   }
 
@@ -661,6 +662,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
       ping: () => this.#diskProblem(),
       status: () => this.status(),
       health: () => this.health(),
+      problems: () => this.problems(),
       storage: () => storageOf(coordinator),
       'take-cut': (request) => coordinator.backupCuts.take(request),
       'release-cut': (id) => coordinator.backupCuts.release(id),

@@ -12,15 +12,12 @@ export interface CallError {
   readonly message: string;
 }
 
-/** 'critical': a part of the cluster is down. 'major': work is held up, or data is at risk. 'minor': single jobs have failed. */
-export const SEVERITIES = ['critical', 'major', 'minor'] as const;
-
 /** Something that needs attention, with the path of the view that shows it. */
-export interface Problem {
-  readonly severity: (typeof SEVERITIES)[number];
+export interface ShownProblem {
+  readonly severity: 'critical' | 'major' | 'minor';
   readonly text: string;
   readonly path: readonly string[];
-  readonly query?: Readonly<Record<string, string>>;
+  readonly query?: Readonly<Record<string, string>> | undefined;
 }
 
 /** A value of any size and type, prepared for display. */
@@ -136,6 +133,22 @@ export interface ShownStep {
   readonly times: { readonly started: number; readonly due?: number; readonly finished?: number };
 }
 
+export interface ShownAttempt extends ShownError {
+  readonly summary: string;
+  readonly attempt: number;
+  readonly time: number;
+  readonly step?: string;
+}
+
+/** What a waiting job waits for: a setting of its queue, or a free worker. 'unknown' is one of those. */
+export type Wait =
+  | 'pause'
+  | 'no worker'
+  | 'orderBy'
+  | `limit.${'' | 'perKey.'}${'running' | 'rate'}`
+  | 'free worker'
+  | 'unknown';
+
 export interface ShownJob extends JobRow {
   readonly priority: number;
   readonly stalls: number;
@@ -143,15 +156,16 @@ export interface ShownJob extends JobRow {
   readonly isRedacted: boolean;
   readonly progress?: Shown | undefined;
   readonly result?: Shown | undefined;
-  readonly errors: readonly (ShownError & {
-    readonly summary: string;
-    readonly attempt: number;
-    readonly time: number;
-    readonly step?: string;
-  })[];
+  readonly errors: readonly ShownAttempt[];
   readonly steps: readonly ShownStep[];
   readonly signals: readonly { readonly name: string; readonly body: Shown; readonly time: number }[];
   readonly parent?: JobLink | undefined;
+  /** For a dead letter, the job that has failed. */
+  readonly origin?: (JobLink & { readonly errors: readonly ShownAttempt[] }) | undefined;
+  readonly waitsFor?: Wait | undefined;
+  /** The id of the job that it follows in the order of its key. */
+  readonly behind?: string | undefined;
+  readonly worker?: { readonly name?: string | undefined; readonly process: string } | undefined;
 }
 
 export interface ShownSchedule {
@@ -162,9 +176,9 @@ export interface ShownSchedule {
   readonly nextAt?: number | undefined;
 }
 
-/** Names one job by its id, several that were selected while they were in `state`, or all that match a filter. */
+/** Names one job, several, or all that match a filter. `state` is what the page showed: a job that has left it is not changed. */
 export type JobChoice = { readonly queue: string } & (
-  | { readonly id: string }
+  | { readonly id: string; readonly state: JobState }
   | { readonly ids: readonly string[]; readonly state: JobState }
   | { readonly filter: JobFilter }
 );
@@ -177,14 +191,19 @@ export interface Overview {
   /** Whether there are views of topics, groups and brokers. */
   readonly hasCluster: boolean;
   /** The most severe first. */
-  readonly problems: readonly Problem[];
+  readonly problems: readonly ShownProblem[];
 }
 
 /** Each call, with its arguments and its result. */
 export interface QueueCalls {
   queue: [{ readonly queue: string }, ShownQueue];
   jobs: [
-    { readonly queue: string; readonly filter: JobFilter; readonly after?: string | undefined },
+    {
+      readonly queue: string;
+      readonly filter: JobFilter;
+      readonly after?: string | undefined;
+      readonly limit?: number;
+    },
     { readonly jobs: readonly JobRow[]; readonly next: string | undefined },
   ];
   causes: [{ readonly queue: string; readonly filter: JobFilter }, FoundCauses];
@@ -193,8 +212,8 @@ export interface QueueCalls {
   /** These two resolve to the number of jobs that they have changed. */
   changeJobs: [JobChoice & { readonly action: JobAction }, number];
   signalJobs: [JobChoice & { readonly name: string; readonly json: string }, number];
-  /** Sends a copy of a job with another value, and resolves to its id. */
-  sendAgain: [JobLink & { readonly json: string }, string];
+  /** Sends a copy of a job with another value, unless the job has left `state`. Resolves to the copy's id. */
+  sendAgain: [JobLink & { readonly state: JobState; readonly json: string }, string];
   pauseQueue: [{ readonly queue: string; readonly isPaused: boolean }, null];
   unschedule: [{ readonly queue: string; readonly name: string }, boolean];
 }

@@ -9,7 +9,7 @@ import { isInternalTopic } from '../engine/core/coordinator-partition.ts';
 import { epochMs, systemClock } from '../engine/platform/clock.ts';
 import { withTimeout } from '../engine/platform/timers.ts';
 import type { GroupDescription } from '../groups/client/types.ts';
-import type { Problem } from './calls.ts';
+import type { Facts } from '../monitor/problems.ts';
 import type { ClusterCalls, GroupRow, Paged, PartitionRow, TopicRow } from './cluster-calls.ts';
 import { ClusterHistory } from './cluster-history.ts';
 import { type ClusterClient, countsOf, readStatus, type Status, sum } from './cluster-status.ts';
@@ -212,11 +212,11 @@ export class ClusterApi {
   }
 
   /** Never rejects: a cluster that does not respond is a problem too. */
-  async problems(): Promise<Problem[]> {
+  async facts(): Promise<Facts> {
     try {
-      return [...problemsOf(await this.#status()), ...this.#lags.problems()];
+      return { ...(await this.#status()).facts, growingLags: this.#lags.growing() };
     } catch (error) {
-      return [{ severity: 'critical', text: messageOfThrown(error), path: ['brokers'] }];
+      return { found: [{ severity: 'critical', subject: 'brokers', message: messageOfThrown(error) }] };
     }
   }
 
@@ -311,29 +311,4 @@ function groupRow(described: GroupDescription): GroupRow {
     lag: isKnown ? sum(partitions, ({ lag }) => lag) : undefined,
     hasCommitted: partitions.some(({ offset }) => offset >= 0),
   };
-}
-
-function problemsOf({ brokers, partitions, counts, quorum }: Status): Problem[] {
-  const { leaderless, underReplicated } = counts;
-  const down = brokers.filter(({ state }) => state !== 'running').map(({ id }) => id);
-  const problems: Problem[] = [];
-  const add = (severity: Problem['severity'], view: string, text: string) =>
-    problems.push({ severity, text, path: [view] });
-  if (quorum && quorum.leaderId === undefined)
-    add('critical', 'brokers', 'The metadata quorum has no leader, so partitions cannot fail over.');
-  if (leaderless > 0) add('critical', 'replication', partitionsHave(leaderless, 'no leader', partitions[0]));
-  if (down.length === 1) add('critical', 'brokers', `Broker ${down[0]} is not running.`);
-  if (down.length > 1) add('critical', 'brokers', `Brokers ${down.join(', ')} are not running.`);
-  if (underReplicated > 0)
-    add(
-      'major',
-      'replication',
-      partitionsHave(underReplicated, 'too few in-sync replicas', partitions[leaderless]),
-    );
-  return problems;
-}
-
-function partitionsHave(count: number, what: string, { topic, id }: PartitionRow): string {
-  if (count === 1) return `${topic}-${id} has ${what}.`;
-  return `${count.toLocaleString('en')} partitions have ${what}, among them ${topic}-${id}.`;
 }

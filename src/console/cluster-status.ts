@@ -5,6 +5,7 @@ import type { Session } from '../engine/client/session.ts';
 import type { ClusterStatus, PartitionStatus } from '../engine/common/status-types.ts';
 import { describeCluster } from '../kafka/client/cluster-description.ts';
 import type { TcpSession } from '../kafka/client/tcp-session.ts';
+import type { Facts, Problem } from '../monitor/problems.ts';
 import { usableTopics } from '../monitor/status.ts';
 import type { BrokerInfo, PartitionCounts, PartitionRow, TopicRow } from './cluster-calls.ts';
 import type { QueueSource } from './queue-api.ts';
@@ -12,6 +13,7 @@ import type { QueueSource } from './queue-api.ts';
 /** A cluster or any client of one. It lacks `read`, because handlers may get records only through a Redactor. */
 export interface ClusterClient extends Pick<Client, 'admin' | 'producer'> {
   status?(): ClusterStatus | Promise<ClusterStatus>;
+  problems?(): Promise<Problem[]>;
   /** A client without `status()` has a TcpSession. */
   readonly session?: Session;
 }
@@ -23,10 +25,19 @@ export interface Status extends Partial<Pick<ClusterStatus, 'quorum' | 'processe
   /** Partitions without a leader come first, and then the under-replicated ones. */
   readonly partitions: readonly PartitionRow[];
   readonly counts: PartitionCounts;
+  /** They leave out the queues, which the console reads itself. */
+  readonly facts: Facts;
 }
 
 export async function readStatus(client: ClusterClient, source: QueueSource): Promise<Status> {
-  const [status, queues] = await Promise.all([client.status?.() ?? overTcp(client), source.list()]);
+  const [status, queues, found] = await Promise.all([
+    client.status?.() ?? overTcp(client),
+    source.list(),
+    client.problems?.(),
+  ]);
+  const facts = found
+    ? { found: found.filter(({ subject }) => subject !== 'queues') }
+    : { brokers: status.brokers, topics: usableTopics(status) };
   const topics: Status['topics'] = new Map(
     usableTopics(status)
       .sort((one, other) => +one.isInternal - +other.isInternal || (one.name < other.name ? -1 : 1))
@@ -43,7 +54,7 @@ export async function readStatus(client: ClusterClient, source: QueueSource): Pr
     for (const each of partitions)
       byUrgency[isLeaderless(each) ? 0 : isUnderReplicated(each) ? 1 : 2].push(each);
   const partitions = byUrgency[0].concat(byUrgency[1], byUrgency[2]);
-  return { ...status, topics, partitions, counts: countsOf(partitions) };
+  return { ...status, topics, partitions, counts: countsOf(partitions), facts };
 }
 
 /** Kafka's protocol names only the brokers that run. Any other that has replicas counts as stopped. */

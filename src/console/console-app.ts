@@ -10,8 +10,9 @@ import { hasRole, type Role } from '../cluster/http-roles.ts';
 import { isPlainObject, messageOfThrown, TidemarkError } from '../engine/common/errors.ts';
 import type { Logger } from '../engine/common/observers.ts';
 import { epochMs } from '../engine/platform/clock.ts';
+import { findProblems } from '../monitor/problems.ts';
 import type { Queue } from '../queue/client/queue.ts';
-import { type CallError, type Overview, SEVERITIES } from './calls.ts';
+import type { CallError, Overview } from './calls.ts';
 import { ClusterApi, type ClusterApiOptions } from './cluster-api.ts';
 import { crossSiteMessage } from './guard.ts';
 import { type Handlers, parseJson } from './handlers.ts';
@@ -134,19 +135,21 @@ export class ConsoleApp {
   }
 
   async #overview(role: Role): Promise<Overview> {
-    const [{ queues, problems }, others = []] = await Promise.all([
-      this.#queues.overview(),
-      this.#cluster?.problems(),
-    ]);
+    const [queues, facts] = await Promise.all([this.#queues.facts(), this.#cluster?.facts()]);
     return {
       role,
       version: this.#page.version,
-      queues,
+      queues: queues.map((queue) => ({
+        name: queue.name,
+        counts: 'counts' in queue ? queue.counts : undefined,
+      })),
       hasCluster: this.#cluster !== undefined,
-      // Within a severity, the cluster's problems come first, because they may have caused those of its queues.
-      problems: SEVERITIES.flatMap((each) =>
-        [...others, ...problems].filter(({ severity }) => severity === each),
-      ),
+      problems: findProblems({ ...facts, queues }).map(({ severity, message, subject, name, state }) => ({
+        severity,
+        text: message,
+        path: name === undefined ? [subject] : [subject, name],
+        query: state && { state },
+      })),
     };
   }
 }

@@ -1,5 +1,6 @@
 // JSON whose numbers keep their digits. JSON.parse() rounds 1234567890123456789, and Node.js 20 lacks JSON.rawJSON().
 import { randomUUID } from 'node:crypto';
+import { isPlainObject } from '../engine/common/errors.ts';
 
 /** Marks a string that stands for a number while the built-in functions run. It is random, so no data contains it. */
 const MARK = randomUUID();
@@ -38,4 +39,25 @@ export function stringifyExact(value: unknown, indent?: number): string {
     return original instanceof ExactNumber ? MARK + original.text : converted;
   }
   return JSON.stringify(value, mark, indent)?.replace(MARKED, '$1');
+}
+
+/**
+ * Gives the numbers of a value back the digits that they have in the JSON from which it was made. So a schema or `redact`
+ * can work on plain numbers in between. Numbers that have changed or moved stay as they are.
+ */
+export function restoreDigits(value: unknown, json: string): unknown {
+  const restore = (rounded: unknown, exact: unknown): unknown => {
+    if (exact instanceof ExactNumber) return exact.toJSON() === rounded ? exact : rounded;
+    if (Array.isArray(rounded) && Array.isArray(exact))
+      return rounded.map((item, index) => restore(item, exact[index]));
+    if (!isPlainObject(rounded) || !isPlainObject(exact)) return rounded;
+    return Object.fromEntries(
+      Object.entries(rounded).map(([name, item]) => [name, restore(item, exact[name])]),
+    );
+  };
+  try {
+    return restore(value, parseExact(json));
+  } catch {
+    return value;
+  }
 }

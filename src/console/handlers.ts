@@ -4,6 +4,7 @@ import { isUint8Array } from 'node:util/types';
 import type { Role } from '../cluster/http-roles.ts';
 import { argumentError, messageOfThrown, TidemarkError } from '../engine/common/errors.ts';
 import type { Shown } from './calls.ts';
+import { stringifyExact } from './exact-json.ts';
 
 /** The arguments come from anyone, so a handler checks those that it does not pass to a public API. */
 export type Handlers<Calls> = {
@@ -43,7 +44,7 @@ export function shown(value: unknown, maxLength: number): Shown {
 /** A serializer of the application may return values that JSON cannot represent. */
 function asJson(value: unknown, indent: number): string | undefined {
   try {
-    return JSON.stringify(value, undefined, indent);
+    return stringifyExact(value, indent);
   } catch {
     return undefined;
   }

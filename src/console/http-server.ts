@@ -15,6 +15,7 @@ import { contextOf, type TlsKeys } from '../engine/platform/tcp-server.ts';
 import { isLoopback, requiresClientCertificate } from '../kafka/main/listen-options.ts';
 import { METRICS_CONTENT_TYPE } from '../monitor/exposition.ts';
 import type { HealthCheck } from '../monitor/health.ts';
+import { isSerious } from '../monitor/problems.ts';
 import type { CallError } from './calls.ts';
 import { ConsoleApp, failed } from './console-app.ts';
 import { foreignHostMessage, namesThisServer, rejectionOf } from './guard.ts';
@@ -187,7 +188,7 @@ export class HttpServer {
       case 'GET /health/problems': {
         if (cluster === undefined) return health(STARTING);
         const problems = await cluster.problems();
-        return health({ ok: problems.length === 0, problems });
+        return health({ ok: !problems.some(isSerious), problems: problems.map(({ message }) => message) });
       }
       case 'GET /metrics':
         if (mayBeForeign) return text(403, foreignHostMessage(headers));

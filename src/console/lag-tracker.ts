@@ -1,6 +1,5 @@
 import { systemClock } from '../engine/platform/clock.ts';
 import type { Clock } from '../engine/platform/ports.ts';
-import type { Problem } from './calls.ts';
 import type { PartitionLag } from './cluster-calls.ts';
 import { sum } from './cluster-status.ts';
 
@@ -24,15 +23,11 @@ export class LagTracker {
   }
 
   /** Returns the result of the last measurement at once, and starts the next one if it is due. */
-  problems(): Problem[] {
+  growing(): { group: string; lag: number }[] {
     if (this.#clock.nowMs() >= this.#dueMs) void this.#measure();
     return [...this.#groups]
       .filter(([, { isGrowing }]) => isGrowing)
-      .map(([group, { partitions }]) => ({
-        severity: 'major',
-        text: `The lag of the group ${group} is growing: ${sum(partitions, ({ lag }) => Math.max(lag, 0)).toLocaleString('en')} records.`,
-        path: ['groups', group],
-      }));
+      .map(([group, { partitions }]) => ({ group, lag: sum(partitions, ({ lag }) => Math.max(lag, 0)) }));
   }
 
   async #measure(): Promise<void> {

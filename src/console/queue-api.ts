@@ -1,32 +1,40 @@
 // The calls about queues. They know nothing of where jobs are kept, and so work on every backend.
 
-import { argumentError, requireOneOf, requireOptions, show, TidemarkError } from '../engine/common/errors.ts';
+import {
+  argumentError,
+  requireInteger,
+  requireOneOf,
+  requireOptions,
+  show,
+  TidemarkError,
+} from '../engine/common/errors.ts';
 import { epochMs, systemClock } from '../engine/platform/clock.ts';
 import type { Clock } from '../engine/platform/ports.ts';
 import { withTimeout } from '../engine/platform/timers.ts';
+import type { QueueFacts } from '../monitor/problems.ts';
 import { requireId } from '../queue/client/options.ts';
-import type { JobInfo } from '../queue/client/types.ts';
+import type { JobError, JobInfo } from '../queue/client/types.ts';
 import { jobNotFound } from '../queue/core/actions.ts';
-import { isFinished } from '../queue/core/job.ts';
+import { isFinished, JOB_STATES } from '../queue/core/job.ts';
 import type {
   BacklogSample,
   JobChoice,
   JobFilter,
   JobRow,
   JobState,
-  Problem,
   QueueCalls,
   QueueCounts,
-  QueueRow,
   ShownJob,
+  Wait,
 } from './calls.ts';
 import { DETAIL_LENGTH, type Handlers, PREVIEW_LENGTH, parseJson, shown } from './handlers.ts';
 import { errorText, findCauses, searchJobs, UNBOUNDED } from './job-search.ts';
 import { QueueRates, SAMPLE_MS } from './queue-rates.ts';
-import type { ConsoleQueue } from './redaction.ts';
+import type { ConsoleJob, ConsoleQueue } from './redaction.ts';
 import { withSample } from './samples.ts';
 
 const JOBS_PER_PAGE = 50;
+const SAMPLED_JOBS = 10;
 /** A queue that does not respond must not hold up the page. */
 const COUNTS_TIMEOUT_MS = 3_000;
 /** A backlog counts as growing if it is longer than it was this long ago, and its first job has waited as long. */
@@ -71,24 +79,25 @@ export class QueueApi {
     },
     jobs: {
       role: 'view',
-      run: async ({ queue, filter, after }) => {
+      run: async ({ queue, filter, after, limit = JOBS_PER_PAGE }) => {
+        requireInteger('limit', limit, 1, JOBS_PER_PAGE);
         // Unfinished jobs are shown in the order in which they will run.
         const { state } = filterOf(filter);
         const order = state === undefined || isFinished(state) ? 'newest' : 'oldest';
         const options = {
           ...filter,
           order,
-          limit: JOBS_PER_PAGE + 1,
+          limit: limit + 1,
           after: after ? { cursor: after } : undefined,
         } as const;
         const rows: JobRow[] = [];
         const rest = await searchJobs(
           await this.#queue(queue),
           options,
-          (job) => rows.push(jobRow(job)) <= JOBS_PER_PAGE,
+          (job) => rows.push(jobRow(job)) <= limit,
         );
-        const jobs = rows.slice(0, JOBS_PER_PAGE);
-        return { jobs, next: rows.length > JOBS_PER_PAGE ? jobs.at(-1)?.cursor : rest };
+        const jobs = rows.slice(0, limit);
+        return { jobs, next: rows.length > limit ? jobs.at(-1)?.cursor : rest };
       },
     },
     causes: {
@@ -97,9 +106,10 @@ export class QueueApi {
     },
     job: {
       role: 'view',
-      run: async ({ queue, id }) => {
-        const job = await (await this.#queue(queue)).get(id);
-        return job === undefined ? null : shownJob(job);
+      run: async ({ queue: name, id }) => {
+        const { queue, counts } = await this.#find(name);
+        const job = await queue.get(id);
+        return job === undefined ? null : shownJob(job, counts);
       },
     },
     schedules: {
@@ -119,17 +129,11 @@ export class QueueApi {
       run: async (choice) => {
         const action = requireOneOf('action', choice.action, JOB_ACTIONS);
         const queue = await this.#queue(choice.queue);
-        if ('id' in choice) return Number(await queue.direct[action](requireId(choice.id)));
         if ('filter' in choice && filterOf(choice.filter).cause === undefined)
           return queue.direct[action](choice.filter);
-        // Someone else may have retried a job since it was listed, and a completed job must not run again.
-        const state = 'ids' in choice ? choice.state : 'failed';
-        return changeEach(
-          queue,
-          choice,
-          state,
-          async (id) => (await queue.get(id))?.state === state && queue.direct[action](id),
-        );
+        const state = 'filter' in choice ? 'failed' : requireOneOf('state', choice.state, JOB_STATES);
+        const change = (id: string) => queue.change(action, requireId(id), state);
+        return 'id' in choice ? Number(await change(choice.id)) : changeEach(queue, choice, state, change);
       },
     },
     signalJobs: {
@@ -144,17 +148,18 @@ export class QueueApi {
     },
     sendAgain: {
       role: 'operate',
-      run: async ({ queue: queueName, id, json }) => {
+      run: async ({ queue: queueName, id, state, json }) => {
         const queue = await this.#queue(queueName);
         const job = await queue.get(id);
         if (job === undefined) throw jobNotFound(id);
+        if (job.state !== requireOneOf('state', state, JOB_STATES))
+          throw new TidemarkError('INVALID_JOB_STATE', `The job is ${job.state} now, so nothing was sent.`);
         if (job.isRedacted)
           throw new TidemarkError(
             'UNSUPPORTED',
             'A part of this value is hidden, so a copy would lack it. Retry the job instead.',
           );
-        const { name, key, priority, maxAttempts: attempts } = job;
-        return queue.direct.send(parseJson(json), { name, key, priority, attempts });
+        return queue.sendCopy(job, json);
       },
     },
     pauseQueue: {
@@ -174,25 +179,15 @@ export class QueueApi {
     this.#source = source;
     this.#clock = clock;
     // Nothing stores how long a backlog was, so it is sampled even while no page is open.
-    this.#stopTimer = clock.every(BACKLOG_MS, () => void this.overview());
+    this.#stopTimer = clock.every(BACKLOG_MS, () => void this.facts());
   }
 
-  async overview(): Promise<{ queues: QueueRow[]; problems: Problem[] }> {
+  async facts(): Promise<QueueFacts[]> {
     // If the queues cannot be listed, for example without a host, the last list is used to report each as unreadable.
     this.#listed = await withTimeout(systemClock, this.#source.list(), COUNTS_TIMEOUT_MS, Error).catch(
       () => this.#listed,
     );
-    const rows = Array.from(this.#listed, async ([name, queue]) => {
-      try {
-        const counts = await countsOf(queue);
-        return { row: { name, counts }, problems: problemsOf(name, counts, this.#isGrowing(queue, counts)) };
-      } catch (error) {
-        const text = `${name} cannot be read. ${(error as Error).message}`;
-        return { row: { name }, problems: [{ severity: 'critical', text, path: ['queues', name] } as const] };
-      }
-    });
-    const all = await Promise.all(rows);
-    return { queues: all.map(({ row }) => row), problems: all.flatMap(({ problems }) => problems) };
+    return readQueues(this.#listed, (queue, counts) => this.#isGrowing(queue, counts));
   }
 
   close(): Promise<void> {
@@ -230,6 +225,28 @@ export class QueueApi {
   }
 }
 
+export function readQueues(
+  queues: ReadonlyMap<string, ConsoleQueue>,
+  isGrowing?: (queue: ConsoleQueue, counts: QueueCounts) => boolean,
+): Promise<QueueFacts[]> {
+  const read = async ([name, queue]: [string, ConsoleQueue]): Promise<QueueFacts> => {
+    try {
+      const counts = await countsOf(queue);
+      const retrying = counts.retrying ?? (counts.delayed > 0 ? await inTime(sampleRetrying(queue)) : 0);
+      return { name, counts: { ...counts, retrying }, isGrowing: isGrowing?.(queue, counts) };
+    } catch (error) {
+      return { name, error: (error as Error).message };
+    }
+  };
+  return Promise.all(Array.from(queues, read));
+}
+
+/** BullMQ does not count the jobs that have failed an attempt, so this looks at those that are due next. */
+async function sampleRetrying(queue: ConsoleQueue): Promise<number> {
+  const jobs = await queue.list({ state: 'delayed', limit: SAMPLED_JOBS });
+  return jobs.filter(({ attempts }) => attempts > 0).length;
+}
+
 /** Changes the chosen jobs by their ids, and resolves to the number of those that `change` has changed. */
 async function changeEach(
   queue: ConsoleQueue,
@@ -252,11 +269,14 @@ async function changeEach(
   return changed;
 }
 
-async function countsOf(queue: ConsoleQueue): Promise<QueueCounts> {
-  const timedOut = () => new TidemarkError('REQUEST_TIMED_OUT', 'Its host or its server is not responding.');
-  const stats = withTimeout(systemClock, queue.stats(COUNTS_TIMEOUT_MS), COUNTS_TIMEOUT_MS, timedOut);
-  const { processes: _, ...counts } = await stats;
+async function countsOf(queue: ConsoleQueue) {
+  const { processes: _, ...counts } = await inTime(queue.stats(COUNTS_TIMEOUT_MS));
   return counts;
+}
+
+function inTime<T>(promise: Promise<T>): Promise<T> {
+  const timedOut = () => new TidemarkError('REQUEST_TIMED_OUT', 'The host or the server is not responding.');
+  return withTimeout(systemClock, promise, COUNTS_TIMEOUT_MS, timedOut);
 }
 
 function ignoreChangedJob(error: TidemarkError): false {
@@ -268,29 +288,6 @@ function ignoreChangedJob(error: TidemarkError): false {
 function filterOf(filter: JobFilter): JobFilter {
   requireOptions('filter', filter, ['state', 'name', 'key', 'cause']);
   return filter;
-}
-
-function problemsOf(
-  name: string,
-  { failed, waiting, workers, isPaused }: QueueCounts,
-  isGrowing: boolean,
-): Problem[] {
-  const jobs = (count: number, state: string): string =>
-    `${count.toLocaleString('en')} ${state} job${count === 1 ? '' : 's'}`;
-  const problems: Problem[] = [];
-  const add = (state: JobState, text: string) =>
-    problems.push({
-      severity: state === 'failed' ? 'minor' : 'major',
-      text,
-      path: ['queues', name],
-      query: { state },
-    });
-  if (failed > 0) add('failed', `${name} has ${jobs(failed, 'failed')}.`);
-  if (waiting > 0 && isPaused) add('waiting', `${name} is paused, with ${jobs(waiting, 'waiting')}.`);
-  else if (waiting > 0 && workers === 0)
-    add('waiting', `${name} has no workers for its ${jobs(waiting, 'waiting')}.`);
-  else if (isGrowing) add('waiting', `The backlog of ${name} is growing: ${jobs(waiting, 'waiting')}.`);
-  return problems;
 }
 
 function jobRow(job: JobInfo): JobRow {
@@ -322,8 +319,16 @@ function noteOf({ state, steps, progress, result, errors }: JobInfo): string {
   return error.step === undefined ? errorText(error) : `${error.step}: ${errorText(error)}`;
 }
 
-function shownJob(job: JobInfo & Pick<ShownJob, 'isRedacted'>): ShownJob {
-  const { priority, stalls, parent, isRedacted } = job;
+function waitOf({ obstacle }: ConsoleJob, { isPaused, workers }: QueueCounts): Wait {
+  if (isPaused) return 'pause';
+  if (workers === 0) return 'no worker';
+  return obstacle === undefined ? 'unknown' : (obstacle.setting ?? 'free worker');
+}
+
+function shownJob(job: ConsoleJob, counts: QueueCounts): ShownJob {
+  const { priority, stalls, parent, origin, worker, isRedacted } = job;
+  const attempts = (errors: readonly JobError[]) =>
+    errors.map((error) => ({ ...error, summary: errorText(error).slice(0, 2 * PREVIEW_LENGTH) }));
   const optional = (value: unknown, maxLength: number) =>
     value === undefined ? undefined : shown(value, maxLength);
   return {
@@ -332,7 +337,11 @@ function shownJob(job: JobInfo & Pick<ShownJob, 'isRedacted'>): ShownJob {
     stalls,
     parent,
     isRedacted,
-    errors: job.errors.map((error) => ({ ...error, summary: errorText(error).slice(0, 2 * PREVIEW_LENGTH) })),
+    worker,
+    waitsFor: job.state === 'waiting' ? waitOf(job, counts) : undefined,
+    behind: job.obstacle?.behind,
+    origin: origin && { ...origin, errors: attempts(origin.errors) },
+    errors: attempts(job.errors),
     value: shown(job.value, DETAIL_LENGTH),
     progress: optional(job.progress, DETAIL_LENGTH),
     result: optional(job.result, DETAIL_LENGTH),

@@ -6,32 +6,34 @@ import { isUint8Array } from 'node:util/types';
 import type { Client } from '../cluster/client/client.ts';
 import type { Redact } from '../cluster/http-options.ts';
 import { messageOfThrown } from '../engine/common/errors.ts';
+import type { StoredJob } from '../queue/client/backend.ts';
+import { requireId } from '../queue/client/options.ts';
 import type { Queue } from '../queue/client/queue.ts';
 import type { JobInfo } from '../queue/client/types.ts';
 import type { ErrorData } from '../queue/core/outcomes.ts';
-import { decodeAny } from './handlers.ts';
+import type { JobAction, JobState } from './calls.ts';
+import { restoreDigits, stringifyExact } from './exact-json.ts';
+import { decodeAny, parseJson } from './handlers.ts';
 
 const HIDDEN = '[hidden]';
 
-type Management =
-  | 'send'
-  | 'retry'
-  | 'cancel'
-  | 'remove'
-  | 'promote'
-  | 'signal'
-  | 'pause'
-  | 'resume'
-  | 'unschedule';
+type Management = JobAction | 'signal' | 'pause' | 'resume' | 'unschedule';
 
 export type RecordReader = Pick<Client, 'read'>;
+
+/** `isRedacted` says whether the job's value differs from the stored one. */
+export type ConsoleJob = JobInfo &
+  Pick<StoredJob, 'options' | 'worker' | 'obstacle'> & { readonly isRedacted: boolean };
 
 /** A queue whose reads are redacted. */
 export interface ConsoleQueue extends Pick<Queue, 'list' | 'schedules'> {
   /** The queue itself, with only those methods that return no content. */
   readonly direct: Pick<Queue, Management | 'settings' | 'on' | 'off'>;
-  /** `isRedacted` says whether the job's value differs from the stored one. */
-  get(id: string): Promise<(JobInfo & { readonly isRedacted: boolean }) | undefined>;
+  get(id: string): Promise<ConsoleJob | undefined>;
+  /** Rejects if the job is not in the `expected` state. */
+  change(action: JobAction, id: string, expected: JobState): Promise<boolean>;
+  /** Sends a job with the key and the options of another, and resolves to its id. */
+  sendCopy(job: ConsoleJob, json: string): Promise<string>;
   /** Unlike the other reads, this one does not create a queue that was deleted. */
   stats(timeoutMs: number): ReturnType<Queue['stats']>;
 }
@@ -46,15 +48,22 @@ export class Redactor {
 
   queue(queue: Queue): ConsoleQueue {
     const { name } = queue;
+    const read = (stored: StoredJob): ConsoleJob => {
+      const { options, worker, obstacle } = stored;
+      const job = this.#job(name, queue.decode(stored));
+      return { ...job, options, worker, obstacle, value: restoreDigits(job.value, `${stored.value}`) };
+    };
     return {
       direct: queue,
-      get: (id) => queue.get(id).then((job) => job && this.#job(name, job)),
-      list: async (options) => (await queue.list(options)).map((job) => this.#job(name, job)),
+      get: (id) => queue.backend.get(requireId(id), true).then((job) => job && read(job)),
+      list: async (options) => (await queue.listStored(options)).map(read),
       schedules: async () =>
         (await queue.schedules()).map((each) => ({
           ...each,
           value: this.#content(name, 'value', each.value),
         })),
+      change: (action, id, expected) => queue.backend.change(action, id, {}, expected),
+      sendCopy: (job, json) => queue.sendCopy(job, parseJson(json), (text) => withDigitsOf(json, text)),
       stats: (timeoutMs) => queue.backend.stats(timeoutMs),
     };
   }
@@ -144,6 +153,17 @@ export class Redactor {
     const content = decoded === bytes ? bytes.toString() : decoded;
     const hidden = this.#content(source, name, content);
     if (hidden === content) return bytes;
-    return Buffer.from(typeof hidden === 'string' ? hidden : (JSON.stringify(hidden) ?? ''));
+    return Buffer.from(
+      typeof hidden === 'string' ? hidden : (stringifyExact(restoreDigits(hidden, `${bytes}`)) ?? ''),
+    );
   }
+}
+
+/** Restores the numbers of `json` in the text that the queue's schema and serializer have made of it, if that is JSON. */
+function withDigitsOf(json: string, text: string): string | Buffer {
+  const value = decodeAny(Buffer.from(text));
+  if (JSON.stringify(value) !== text) return text;
+  const exact = stringifyExact(restoreDigits(value, json));
+  // BullMQ parses text, which would round a long number. Bytes stay as they are, but plain BullMQ may not read them.
+  return /[\d.]{16}/.test(exact) ? Buffer.from(exact) : exact;
 }

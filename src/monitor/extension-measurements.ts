@@ -1,4 +1,5 @@
 import type { BrokerMeasurements } from '../engine/shared/measurements.ts';
+import type { QueueCounts } from '../queue/protocol/requests.ts';
 
 export interface MeasuredGroup {
   readonly group: string;
@@ -13,18 +14,8 @@ export interface MeasuredGroup {
 }
 
 /** The number of a queue's jobs in each state. */
-export interface MeasuredQueue {
+export interface MeasuredQueue extends QueueCounts {
   readonly topic: string;
-  readonly waiting: number;
-  readonly delayed: number;
-  readonly running: number;
-  readonly suspended: number;
-  readonly completed: number;
-  readonly failed: number;
-  readonly cancelled: number;
-  readonly workers: number;
-  readonly oldestWaitingMs: number;
-  readonly isPaused: boolean;
 }
 
 /** What a broker's extension adds to the measurements of the engine. */

@@ -2,13 +2,11 @@ import { join } from 'node:path';
 import { requireInteger, requireOptions } from '../engine/common/errors.ts';
 import { MAX_BROKERS_PER_PROCESS, SYNC_INTERVAL_MS } from '../engine/common/limits.ts';
 import type { Processes } from '../engine/common/status-types.ts';
-import type { PartitionInfo } from '../engine/common/types.ts';
 import type { BrokerHandle } from '../engine/coordinator/broker-handle.ts';
 import type { Coordinator } from '../engine/coordinator/coordinator.ts';
-import { isUnderMinIsr } from '../engine/core/replication/min-isr.ts';
 import { partitionDirectory } from '../engine/log/files/file-names.ts';
-import type { ClusterReading, GroupReading } from './cluster-reader.ts';
-import { countOf } from './event-log.ts';
+import type { ClusterReading } from './cluster-reader.ts';
+import { findProblems, IDLE_MS, type Problem } from './problems.ts';
 
 /** The result of one health check. */
 export interface HealthCheck {
@@ -35,15 +33,14 @@ export interface HealthOptions {
 
 export interface ProblemsOptions {
   /**
-   * A group is a problem if it has committed nothing for this long, although records are waiting. Default:
-   * 300000.
+   * It is a major problem if a job has waited this long, or a group has committed nothing for this long although
+   * records are waiting. Default: 300000.
    */
   readonly idleMs?: number;
 }
 
 /** With less free space, a disk may fill up before an operator reacts. */
 const LOW_DISK_BYTES = 1 << 30;
-const IDLE_MS = 300_000;
 /** A sync starts after one interval, and may take as long again. */
 const MAX_UNSYNCED_MS = 2 * SYNC_INTERVAL_MS;
 /** Longer than a failover with the default broker session, even if all brokers were silent. */
@@ -84,23 +81,8 @@ export function outagesOf(coordinator: Coordinator, brokersMin = 1): string[] {
   const problems = livenessProblems(coordinator);
   if (running < brokersMin)
     problems.push(`${running} of ${brokers.length} brokers run, fewer than ${brokersMin}.`);
-  if (!coordinator.hasQuorum)
-    problems.push('Too few voters run, so no topic, leader or in-sync replica can change.');
-  const leaderless: PartitionInfo[] = [];
-  const underMinIsr: PartitionInfo[] = [];
-  for (const { partitions, config } of coordinator.topics.values()) {
-    for (const info of partitions) {
-      if (info.leader === -1) leaderless.push(info);
-      else if (isUnderMinIsr(info, config['min.insync.replicas'])) underMinIsr.push(info);
-    }
-  }
-  if (leaderless.length > 1) problems.push(`${countOf(leaderless)} no leader.`);
-  if (leaderless.length > 0) problems.push(leaderless[0].unavailable as string);
-  if (underMinIsr.length > 0)
-    problems.push(
-      `${countOf(underMinIsr)} too few in-sync replicas for writes with acks 'all', among them ${nameOf(underMinIsr)}. Start the brokers that are down. If all run, check min.insync.replicas.`,
-    );
-  return problems;
+  const found = findProblems({ hasQuorum: coordinator.hasQuorum, topics: coordinator.topics.values() });
+  return problems.concat(found.flatMap(({ severity, message }) => (severity === 'critical' ? message : [])));
 }
 
 /** Describes what has stood still for too long, although nothing may be down. */
@@ -130,7 +112,7 @@ function corruptionProblems({ brokers, image, logDirOf }: Coordinator): string[]
     const hint = info.isr.some((other) => other !== id)
       ? 'It is re-replicated, at the latest when that broker restarts.'
       : `No other replica is in sync. With the cluster stopped, \`npx tidemark log repair ${directory}\` shows what a repair would drop.`;
-    return `Broker ${id} has a corrupt segment in ${nameOf([info])}; cluster.recovery lists all that were found. ${hint}`;
+    return `Broker ${id} has a corrupt segment in ${info.topic}-${info.partition}; cluster.recovery lists all that were found. ${hint}`;
   });
 }
 
@@ -143,48 +125,31 @@ function syncProblems({ brokers, platform }: Coordinator): string[] {
 }
 
 /**
- * Describes what needs attention, even if the cluster still works: one message per problem, with what to do.
+ * Describes what needs attention, even if the cluster still works.
  *
  * @internal
  */
 export function problemsOf(
   coordinator: Coordinator,
-  { groups }: Pick<ClusterReading, 'groups'>,
+  { groups, queues }: Pick<ClusterReading, 'groups' | 'queues'>,
   options: ProblemsOptions = {},
-): string[] {
+): Problem[] {
   requireOptions('options', options, ['idleMs']);
   const idleMs = requireInteger('idleMs', options.idleMs ?? IDLE_MS, 0);
-  const { brokers, topics } = coordinator;
-  const partitions = [...topics.values()].flatMap((topic) => topic.partitions);
-  const underReplicated = [...topics.values()].flatMap(({ partitions, config }) =>
-    partitions.filter(
-      (info) => info.isr.length < info.replicas.length && !isUnderMinIsr(info, config['min.insync.replicas']),
-    ),
-  );
-  // With fewer brokers than replicas, starting brokers would not help.
-  const incomplete = partitions.filter(
-    ({ missing = 0, adding = [], replicas }) =>
-      missing > adding.length && replicas.length < brokers.all.length,
-  );
-  const { ready, durable } = healthOf(coordinator, true);
-  const problems = [
-    ...ready.problems,
-    ...brokers.all.flatMap(
-      ({ handle }) => brokerProblem(handle, coordinator.lifecycle.isWanted(handle.id)) ?? [],
-    ),
-    ...diskProblems(coordinator),
-    ...durable.problems,
-    ...groups.flatMap((group) => idleGroupProblem(group, idleMs) ?? []),
-  ];
-  if (underReplicated.length > 0)
-    problems.push(
-      `${countOf(underReplicated)} replicas that are not in sync, among them ${nameOf(underReplicated)}. They catch up while their brokers run.`,
-    );
-  if (incomplete.length > 0)
-    problems.push(
-      `${countOf(incomplete)} fewer replicas than planned, among them ${nameOf(incomplete)}: brokers were down when the topic was created, and get theirs when they run.`,
-    );
-  return problems;
+  const { brokers, topics, hasQuorum, lifecycle } = coordinator;
+  const rated = (severity: Problem['severity'], messages: string[]): Problem[] =>
+    messages.map((message) => ({ severity, subject: 'brokers', message }));
+  const atRisk = [diskProblems, syncProblems, corruptionProblems].flatMap((find) => find(coordinator));
+  const facts = {
+    found: [...rated('critical', stallProblems(coordinator)), ...rated('major', atRisk)],
+    brokers: brokers.all.map(({ handle }) => ({
+      id: handle.id,
+      state: handle.state,
+      reason: brokerProblem(handle, lifecycle.isWanted(handle.id)),
+    })),
+    queues: queues.map((counts) => ({ name: counts.topic, counts })),
+  };
+  return findProblems({ ...facts, hasQuorum, topics: topics.values(), groups }, idleMs);
 }
 
 function diskProblems({ brokers }: Coordinator): string[] {
@@ -199,16 +164,6 @@ function diskProblems({ brokers }: Coordinator): string[] {
     );
 }
 
-/** Explains why a group makes no progress although it has members. */
-function idleGroupProblem({ group, members, partitions }: GroupReading, idleMs: number): string | undefined {
-  const stuck = partitions.filter(({ lag, idleMs: sinceMs }) => lag > 0 && sinceMs >= idleMs);
-  if (members === 0 || stuck.length === 0) return undefined;
-  const [{ topic, partition }] = stuck;
-  const records = stuck.reduce((sum, { lag }) => sum + lag, 0);
-  const minutes = Math.floor(Math.min(...stuck.map(({ idleMs: sinceMs }) => sinceMs)) / 60_000);
-  return `Group '${group}' has committed nothing in ${topic}-${partition} for ${minutes} minutes, and ${records} records wait. Check whether its handler hangs or keeps failing.`;
-}
-
 /** Explains why a broker is down, and what to do. Undefined while it is running. */
 function brokerProblem({ id, state, error }: BrokerHandle, isWanted: boolean): string | undefined {
   switch (state) {
@@ -221,10 +176,6 @@ function brokerProblem({ id, state, error }: BrokerHandle, isWanted: boolean): s
     default:
       return error ?? `Broker ${id} is ${state}.`;
   }
-}
-
-function nameOf([{ topic, partition }]: readonly PartitionInfo[]): string {
-  return `${topic}-${partition}`;
 }
 
 function seconds(milliseconds: number): string {

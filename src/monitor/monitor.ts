@@ -10,6 +10,7 @@ import { ClusterReader } from './cluster-reader.ts';
 import { logChanges, logWarning } from './event-log.ts';
 import { Exposition } from './exposition.ts';
 import { type Health, type HealthOptions, healthOf, type ProblemsOptions, problemsOf } from './health.ts';
+import type { Problem } from './problems.ts';
 import { TrafficMeter } from './traffic-meter.ts';
 
 export interface MonitorOptions {
@@ -60,7 +61,7 @@ export class Monitor {
     return healthOf(this.#coordinator, this.#isOpen, options);
   }
 
-  async problems(options?: ProblemsOptions): Promise<string[]> {
+  async problems(options?: ProblemsOptions): Promise<Problem[]> {
     return problemsOf(this.#coordinator, await this.#reader.read(), options);
   }
 

@@ -47,7 +47,8 @@ export function checkHealth(
       // A hung broker delays the response, which must not delay the next poll.
       cluster.problems().then(
         (problems) => {
-          if (problems.length > 0) reportedAtMs = Math.max(reportedAtMs, nowMs);
+          if (problems.some(({ subject }) => subject !== 'queues'))
+            reportedAtMs = Math.max(reportedAtMs, nowMs);
         },
         () => undefined,
       );

@@ -176,8 +176,13 @@ test('without a quorum, each change fails at once and names a broker to start', 
     }
     const groups = await run('groups list');
     assert.equal([groups.exitCode, groups.err.includes('__consumer_offsets')], [1, true], groups.err);
-    const status = await run('status');
-    assert.equal([status.exitCode, status.err.includes('no leader')], [1, true], status.err);
+    const printed: string[] = [];
+    const status = await runWith(
+      { out: (text) => void printed.push(`${text}`) },
+      `status --bootstrap ${cluster.addresses[0]}`,
+    );
+    assert.is(status.exitCode, 1);
+    assert.match(printed.join(''), /^critical: .*no leader/m);
     for (const line of [
       'queues jobs alone',
       'rebalance --dry-run',

@@ -125,6 +125,7 @@ function statusWith(leader: number, isr: number[]): Status {
   return {
     brokers,
     partitions,
+    facts: {},
     counts: countsOf(partitions),
     topics: new Map([['t', { kind: 'topic', partitions }]]),
   };

@@ -131,8 +131,8 @@ inBrowser('a failover shows in the headline, on the timeline and in the replicas
     await see(page, 'Broker 2 left the ISR of');
     await checkLooks(page, 'brokers-failover');
     await link(page, 'overview').click();
-    await link(page, 'Broker 2 is not running.').waitFor();
-    await page.getByRole('link', { name: /^\d+ partitions have too few in-sync replicas/ }).click();
+    await page.getByRole('link', { name: /^Broker 2 / }).waitFor();
+    await page.getByRole('link', { name: /^\d+ partitions have replicas that are not in sync/ }).click();
     await page.getByLabel('Topic', { exact: true }).fill('pay');
     await act(page, 'Filter');
     await link(page, 'emails-0').waitFor({ state: 'hidden' });

@@ -44,7 +44,7 @@ async function assertMounted(queue: Queue<string>, request: Fetch): Promise<void
     request('?call=sendAgain', {
       method: 'POST',
       headers: { ...CHANGE, user },
-      body: JSON.stringify({ queue: queue.name, id, json: JSON.stringify(LARGE) }),
+      body: JSON.stringify({ queue: queue.name, id, state: 'waiting', json: JSON.stringify(LARGE) }),
     });
   const page = await read('');
   assert.match(await page.text(), /^<!doctype html>/);
@@ -164,14 +164,14 @@ test('each change is logged with its user and without its value, also if it fail
   const [queue, id] = [jobs.name, await jobs.send('a')];
   const call = callsOf(createConsole(jobs, { role: 'operate', user: async () => 'ada', logger }));
   await call('job', { queue, id });
-  const copy = await call('sendAgain', { queue, id, json: '"secret"' });
-  await call('sendAgain', { queue, id, json: 'secret' }).catch(() => undefined);
+  const copy = await call('sendAgain', { queue, id, state: 'waiting', json: '"secret"' });
+  await call('sendAgain', { queue, id, state: 'waiting', json: 'secret' }).catch(() => undefined);
   const line = {
     event: 'console',
     user: 'ada',
     address: undefined,
     call: 'sendAgain',
-    arguments: { queue, id },
+    arguments: { queue, id, state: 'waiting' },
   };
   assert.equal(logger.lines, [
     { level: 'info', ...line, result: copy },

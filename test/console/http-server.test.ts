@@ -39,6 +39,22 @@ async function withHttp(options: ClusterOptions, run: (cluster: Cluster) => Prom
   }
 }
 
+test('a minor problem is listed, but only a major one fails the check', () =>
+  withHttp({}, async (cluster) => {
+    const check = async () => {
+      const { status, body } = await ask(cluster, '/health/problems');
+      return [status, JSON.parse(body).problems.length];
+    };
+    const queue = cluster.queue('q', { attempts: 1 }).on('failed', () => undefined);
+    await queue.send('a');
+    const worker = queue.process(() => Promise.reject(new Error('full')));
+    await queue.idle();
+    await worker.close();
+    assert.equal(await check(), [200, 1]);
+    await queue.send('b');
+    assert.equal(await check(), [503, 2]);
+  }));
+
 test('the server responds with the page, metrics and health, and only there', () =>
   withHttp({}, async (cluster) => {
     const page = await ask(cluster, '/');

@@ -20,10 +20,10 @@ async function isReported(...measurements: Position[][]): Promise<boolean> {
   const tracker = new LagTracker(async () => [{ group: 'g' }], describe, clock);
   while (measurements.length > 0) {
     clock.advance(15_000);
-    tracker.problems();
+    tracker.growing();
     await yieldToEventLoop();
   }
-  return tracker.problems().length > 0;
+  return tracker.growing().length > 0;
 }
 
 test('a group that is slow, has never committed, or is stuck in one partition is reported', async () => {

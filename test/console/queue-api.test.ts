@@ -6,6 +6,7 @@ import { QueueApi } from '../../src/console/queue-api.ts';
 import { Redactor } from '../../src/console/redaction.ts';
 import { givenQueues } from '../../src/console/sources.ts';
 import { yieldToEventLoop } from '../../src/engine/platform/clock.ts';
+import { findProblems } from '../../src/monitor/problems.ts';
 import { FakeClock } from '../engine/coordinator/environment-fixtures.ts';
 import { ignore, numbers, shareCluster } from '../queue/api-fixtures.ts';
 import { callsOf } from './fixtures.ts';
@@ -37,11 +38,11 @@ test('a backlog is sampled while no page is open, so the first look finds its hi
     await yieldToEventLoop();
   }
   const { backlog } = await api.handlers.queue.run({ queue: queue.name });
-  const { problems } = await api.overview();
+  const problems = findProblems({ queues: await api.facts() });
   await api.close();
   assert.equal(
-    [backlog.map(({ waiting }) => waiting), problems.map(({ query }) => query)],
-    [[1, 2, 3], [{ state: 'waiting' }]],
+    [backlog.map(({ waiting }) => waiting), problems.map(({ severity, state }) => [severity, state])],
+    [[1, 2, 3], [['major', 'waiting']]],
   );
 });
 

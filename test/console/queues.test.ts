@@ -5,7 +5,16 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { type ConsoleOptions, createConsole } from '../../src/console/index.ts';
 import type { Queue } from '../../src/index.ts';
-import { countsOf, HOUR, ignore, named, SILENT, shareCluster, untilState } from '../queue/api-fixtures.ts';
+import {
+  countsOf,
+  HeldJobs,
+  HOUR,
+  ignore,
+  named,
+  SILENT,
+  shareCluster,
+  untilState,
+} from '../queue/api-fixtures.ts';
 import { until } from '../threads/fixtures.ts';
 import { act, checkLooks, inBrowser, withPage, withServer } from './browser.ts';
 import type { Page, Route } from './packages.ts';
@@ -152,6 +161,44 @@ inBrowser('a queue shows its limits and readable times, and on a phone its faile
       await see(page, text);
     assert.ok((await topOf('Failed jobs by cause')) < (await topOf('Per second')));
     await checkLooks(page, 'queue');
+  });
+});
+
+inBrowser('a job says why it waits, who runs it, and where it has failed', async () => {
+  const [letters, held] = [open({ orderBy: 'key' }, 'letters'), new HeldJobs()];
+  await letters.ready();
+  await open({ deadLetter: 'letters' }, 'invoices').ready();
+  const invoices = await withFailedJobs('invoices', 'invoice-1', 'invoice-2');
+  await until('the letters have arrived', async () => (await letters.list()).length === 2);
+  const [first, second] = await letters.list();
+  letters.process(held.handler, { name: 'support' });
+  await held.started(1);
+  await withConsole([letters, invoices], async (page) => {
+    await visit(page, `queues/letters/${second.id}`);
+    for (const text of ['An earlier job of its key', 'Errors in invoices', 'The mailbox is full'])
+      await see(page, text);
+    await checkLooks(page, 'waiting-letter');
+    await link(page, `letters / ${first.id}`).click();
+    await see(page, `support, in ${process.pid}@`);
+    await checkLooks(page, 'running-letter');
+    await link(page, `invoices / ${first.origin?.id}`).click();
+    await page.getByRole('heading', { name: `Job ${first.origin?.id}` }).waitFor();
+  });
+});
+
+inBrowser('on a phone, a list has 20 jobs, and targets for a finger', async () => {
+  const queue = await withFailedJobs('phone', ...Array.from({ length: 21 }, (_, n) => `a-${n}`));
+  await withConsole(queue, async (page) => {
+    await page.setViewportSize({ width: 360, height: 640 });
+    await visit(page, 'queues/phone?state=failed');
+    await link(page, 'a-20').waitFor();
+    const small = `[...document.querySelectorAll('.jobs :is(a, button, input)')]
+      .filter((each) => (each.closest('label') ?? each).offsetHeight < 44 || (each.closest('label') ?? each).offsetWidth < 44)
+      .map((each) => each.outerHTML)`;
+    assert.equal(await page.evaluate(small), []);
+    assert.is(await page.getByRole('checkbox').count(), 20);
+    await link(page, 'Next page').click();
+    await link(page, 'a-0').waitFor();
   });
 });
 

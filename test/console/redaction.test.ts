@@ -158,7 +158,7 @@ test('only a job whose value is shown in full can be edited and sent again', asy
   await queue.sendBatch(['secret-a', 'plain'].map((value, n) => ({ id: `job ${n}`, value })));
   const handler = createConsole(queue, { role: 'operate', redact: hideSecrets, logger: SILENT });
   const outcomeOf = async (id: string) => {
-    const body = JSON.stringify({ queue: queue.name, id, json: '"***"' });
+    const body = JSON.stringify({ queue: queue.name, id, state: 'waiting', json: '"***"' });
     const init = { method: 'POST', headers: CHANGE, body };
     const { status } = await handler.fetch(new Request('http://localhost/?call=sendAgain', init));
     return [(await callsOf(handler)('job', { queue: queue.name, id }))?.isRedacted, status];

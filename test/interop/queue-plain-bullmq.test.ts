@@ -456,6 +456,30 @@ testWith('PostgreSQL')("the user's pool stays open, and a schema separates queue
   assert.equal((await pool.query('SELECT queue FROM mine.job')).rows, [{ queue: 'shared' }]);
 });
 
+testWith('Redis')(
+  'the console reports failed attempts on BullMQ, and keeps a number of 19 digits',
+  async () => {
+    const jobs = await open(
+      'attempts',
+      { connection: await urlOf('Redis') },
+      { backoff: { baseMs: 3_600_000 } },
+    );
+    const call = callsOf(closing(createConsole(jobs, { role: 'operate' })));
+    const queue = jobs.name;
+    await jobs.on('failed', ignore).send('a', { id: 'a' });
+    const worker = jobs.process(() => Promise.reject(new Error('full')));
+    await untilState(jobs, 'a', 'delayed');
+    await worker.close();
+    assert.equal(
+      (await call('overview', {})).problems.map(({ query }) => query),
+      [{ state: 'delayed' }],
+    );
+    const json = '1234567890123456789';
+    const id = await call('sendAgain', { queue, id: 'a', state: 'delayed', json });
+    assert.is((await call('job', { queue, id }))?.value.text, json);
+  },
+);
+
 testWith('Redis')('the console reads and changes a queue on BullMQ', async () => {
   const jobs = await open('console', { connection: await urlOf('Redis') }, { attempts: 1 });
   const call = callsOf(closing(createConsole(jobs, { role: 'administer' })));
@@ -483,12 +507,12 @@ testWith('Redis')('the console reads and changes a queue on BullMQ', async () =>
   assert.is(await call('changeJobs', { queue, filter: { ...filter, cause: 'other' }, action: 'retry' }), 0);
 
   assert.is(await call('unschedule', { queue, name: 'daily' }), true);
-  const id = await call('sendAgain', { queue, id: 'a', json: '"c"' });
+  const id = await call('sendAgain', { queue, id: 'a', state: 'failed', json: '"c"' });
   assert.is((await jobs.get(id))?.value, 'c');
   assert.is(await call('changeJobs', { queue, filter: { ...filter, cause }, action: 'retry' }), 1);
-  assert.is(await call('changeJobs', { queue, id, action: 'remove' }), 1);
+  assert.is(await call('changeJobs', { queue, id, state: 'waiting', action: 'remove' }), 1);
   assert.equal(await countsOf(jobs), { waiting: 1 });
-  assert.is(await call('signalJobs', { queue, id: 'a', name: 'go', json: '1' }), 1);
+  assert.is(await call('signalJobs', { queue, id: 'a', state: 'waiting', name: 'go', json: '1' }), 1);
   await call('pauseQueue', { queue, isPaused: true });
   assert.ok((await jobs.stats()).isPaused);
 });

@@ -15,6 +15,7 @@ import {
   type TopicResponse,
   withChange,
 } from '../../engine/shared/client-messages.ts';
+import type { Problem } from '../../monitor/problems.ts';
 import type { ThreadCalls } from '../calls.ts';
 import { Client } from './client.ts';
 
@@ -42,6 +43,11 @@ export class ThreadClient extends Client {
 
   status(): Promise<ClusterStatus> {
     return this.#channel.request('status');
+  }
+
+  /** @internal */
+  problems(): Promise<Problem[]> {
+    return this.#channel.request('problems');
   }
 
   protected override async leave(): Promise<void> {

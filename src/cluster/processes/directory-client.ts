@@ -16,6 +16,7 @@ import type { AdminRequest } from '../../engine/shared/admin-requests.ts';
 import type { CutRequest } from '../../engine/shared/backup-cut.ts';
 import type { TopicInfo } from '../../engine/shared/client-messages.ts';
 import type { Health } from '../../monitor/health.ts';
+import type { Problem } from '../../monitor/problems.ts';
 import type { StorageUse } from '../../monitor/status.ts';
 import { backUpTo } from '../backup.ts';
 import { Client } from '../client/client.ts';
@@ -130,6 +131,11 @@ export class DirectoryClient extends Client {
       requireOpen: () => this.#finder.session.requireOpen(),
     };
     return backUpTo(source, target, options);
+  }
+
+  /** @internal */
+  problems(): Promise<Problem[]> {
+    return this.#request((host) => host.request('problems'));
   }
 
   /** @internal */

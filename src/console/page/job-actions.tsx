@@ -86,8 +86,9 @@ export function JobActions(props: {
         const [verb, ...rest] = label.split(' ');
         return (
           states.includes(state) && (
+            // With the state in its key, a dialog closes when the job leaves the state in which it was opened.
             <Action
-              key={action}
+              key={`${action} ${state}`}
               label={isMany ? [verb, which, ...rest].join(' ') : action === 'cancel' ? 'Cancel job' : label}
               needs="operate"
               question={isMany || warning ? `${[verb, what, ...rest].join(' ')}?` : undefined}

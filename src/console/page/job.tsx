@@ -1,5 +1,5 @@
 import { useContext, useState } from 'preact/hooks';
-import type { JobLink, ShownError, ShownJob, ShownStep } from '../calls.ts';
+import type { JobLink, JobState, ShownAttempt, ShownError, ShownJob, ShownStep, Wait } from '../calls.ts';
 import { count, dateTime, duration } from './format.ts';
 import { JobActions, StateBadge } from './job-actions.tsx';
 import { Action, Badge, Facts, Field, Preview, Shell, Show, Table, Time, Title, Value } from './parts.tsx';
@@ -8,12 +8,23 @@ import { change, useCall } from './server.ts';
 
 const STEPS_PER_PAGE = 200;
 const STEP_TONES = { waiting: 'warn', completed: 'good', failed: 'bad', abandoned: 'plain' } as const;
+const WAITS: Readonly<Record<Wait, string>> = {
+  pause: 'Its queue is paused.',
+  'no worker': 'Its queue has no workers.',
+  orderBy: 'An earlier job of its key has not finished.',
+  'limit.running': 'Its queue has reached its limit of running jobs.',
+  'limit.rate': 'Its queue has reached its rate limit.',
+  'limit.perKey.running': 'Its key has reached its limit of running jobs.',
+  'limit.perKey.rate': 'Its key has reached its rate limit.',
+  'free worker': 'No worker is free for it.',
+  unknown: 'No worker is free for it, or its queue has reached a limit.',
+};
 
 export function JobView({ queue, id }: JobLink) {
   const loaded = useCall('job', { queue, id });
   const job = loaded.data;
-  const sendAgain = async ({ json }: Readonly<Record<string, string>>): Promise<string> => {
-    go(['queues', queue, await change('sendAgain', { queue, id, json })]);
+  const sendAgain = async (state: JobState, json: string): Promise<string> => {
+    go(['queues', queue, await change('sendAgain', { queue, id, state, json })]);
     return 'Sent a new job.';
   };
   return (
@@ -25,16 +36,24 @@ export function JobView({ queue, id }: JobLink) {
           [queue, href(['queues', queue])],
         ]}
       >
-        {job && <JobActions choice={{ queue, id }} state={job.state} what="this job" steps={job.steps} />}
+        {job && (
+          <JobActions
+            choice={{ queue, id, state: job.state }}
+            state={job.state}
+            what="this job"
+            steps={job.steps}
+          />
+        )}
         {job?.times.finished !== undefined &&
           job.value.type === 'json' &&
           !job.isRedacted &&
           job.value.fullBytes === undefined && (
             <Action
+              key={job.state}
               label="Edit and send again"
               needs="operate"
               question="Send a new job with this value?"
-              run={sendAgain}
+              run={({ json }) => sendAgain(job.state, json)}
             >
               <Field label="Value, as JSON" name="json" value={job.value.text} type="area" required />
               {job.steps.length > 0 && (
@@ -44,7 +63,7 @@ export function JobView({ queue, id }: JobLink) {
                 </p>
               )}
               <p class="soft">
-                The new job gets the name, key, priority and attempts of this one, which stays as it is.
+                The new job gets the name, the key and the options of this one, which stays as it is.
               </p>
             </Action>
           )}
@@ -54,7 +73,7 @@ export function JobView({ queue, id }: JobLink) {
           found === null ? (
             <p class="empty">There is no such job. It was never sent, was removed, or is no longer kept.</p>
           ) : (
-            <Details job={found} />
+            <Details queue={queue} job={found} />
           )
         }
       </Show>
@@ -62,8 +81,9 @@ export function JobView({ queue, id }: JobLink) {
   );
 }
 
-function Details({ job }: { job: ShownJob }) {
+function Details({ queue, job }: { queue: string; job: ShownJob }) {
   const { state, name, key, priority, stalls, parent, times, errors, steps, signals } = job;
+  const { waitsFor, behind, worker, origin } = job;
   const time = (of: number | undefined) => (of === undefined ? undefined : dateTime(of));
   const values = Object.entries({ Value: job.value, Progress: job.progress, Result: job.result });
   return (
@@ -71,6 +91,10 @@ function Details({ job }: { job: ShownJob }) {
       <Facts
         of={{
           State: <StateBadge of={state} />,
+          'Why it waits': waitsFor && WAITS[waitsFor],
+          Behind: behind && <LinkTo job={{ queue, id: behind }} />,
+          Worker: worker && (worker.name ? `${worker.name}, in ${worker.process}` : worker.process),
+          'Dead letter of': origin && <LinkTo job={origin} />,
           Name: name,
           Key: key,
           Parent: parent && <LinkTo job={parent} />,
@@ -84,17 +108,8 @@ function Details({ job }: { job: ShownJob }) {
         }}
       />
       {steps.length > 0 && <Steps steps={steps} />}
-      {errors.length > 0 && <h2>Errors</h2>}
-      {errors.toReversed().map((error, index) => (
-        <details key={`${error.time} ${error.attempt}`} class="card" open={index === 0}>
-          <summary>
-            Attempt {error.attempt}
-            {error.step !== undefined && `, in the step “${error.step}”`}, <Time of={error.time} />:{' '}
-            <span class="bad">{error.summary}</span>
-          </summary>
-          <pre>{stackOf(error)}</pre>
-        </details>
-      ))}
+      <Errors title="Errors" of={errors} />
+      {origin && <Errors title={`Errors in ${origin.queue}`} of={origin.errors} />}
       <div class="columns">
         {values.map(
           ([title, value]) =>
@@ -124,6 +139,24 @@ function Details({ job }: { job: ShownJob }) {
           </Table>
         </>
       )}
+    </>
+  );
+}
+
+function Errors({ title, of: errors }: { title: string; of: readonly ShownAttempt[] }) {
+  return (
+    <>
+      {errors.length > 0 && <h2>{title}</h2>}
+      {errors.toReversed().map((error, index) => (
+        <details key={`${error.time} ${error.attempt}`} class="card" open={index === 0}>
+          <summary>
+            Attempt {error.attempt}
+            {error.step !== undefined && `, in the step “${error.step}”`}, <Time of={error.time} />:{' '}
+            <span class="bad">{error.summary}</span>
+          </summary>
+          <pre>{stackOf(error)}</pre>
+        </details>
+      ))}
     </>
   );
 }

@@ -11,6 +11,9 @@ import { change, useCall } from './server.ts';
 
 /** A search by name, key or cause may have to look at many jobs of a queue. */
 const SEARCH_POLL_MS = 15_000;
+/** Below this width, page.css turns each row into a card, which is much taller. */
+const NARROW = matchMedia('(width < 60rem)');
+const CARDS_PER_PAGE = 20;
 
 const inWords = ({ name, key, cause }: JobFilter): string =>
   [name && `the name “${name}”`, key && `the key “${key}”`, cause && `the cause “${cause}”`]
@@ -75,7 +78,8 @@ export function Jobs({ queue, query, counts }: { queue: string; query: Query; co
   const filter = { state, name, key, cause: state === 'failed' ? query.cause : undefined };
   const matching = inWords(filter);
   const isSearch = matching !== '';
-  const loaded = useCall('jobs', { queue, filter, after }, isSearch ? SEARCH_POLL_MS : undefined);
+  const limit = NARROW.matches ? CARDS_PER_PAGE : undefined;
+  const loaded = useCall('jobs', { queue, filter, after, limit }, isSearch ? SEARCH_POLL_MS : undefined);
   // A selection lasts across pages, and ends with its filter.
   const view = href(path, filter);
   const [selection, setSelection] = useState({ view, ids: [] as readonly string[] });
@@ -184,14 +188,16 @@ function JobTable(props: {
         <tr key={id}>
           <th scope="row" class="id">
             {select && (
-              <input
-                type="checkbox"
-                aria-label={`Select ${id}`}
-                checked={selected.includes(id)}
-                onChange={() =>
-                  select(selected.includes(id) ? selected.filter((each) => each !== id) : [...selected, id])
-                }
-              />
+              <label>
+                <input
+                  type="checkbox"
+                  aria-label={`Select ${id}`}
+                  checked={selected.includes(id)}
+                  onChange={() =>
+                    select(selected.includes(id) ? selected.filter((each) => each !== id) : [...selected, id])
+                  }
+                />
+              </label>
             )}
             <a class="name" href={href(['queues', queue, id])}>
               {id}

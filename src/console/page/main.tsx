@@ -1,6 +1,6 @@
 import { render } from 'preact';
 import { useContext, useEffect, useRef, useState } from 'preact/hooks';
-import type { Problem } from '../calls.ts';
+import type { ShownProblem } from '../calls.ts';
 import { CLUSTER_VIEWS, ClusterSummary } from './cluster.tsx';
 import { dateTime, localZone, plural } from './format.ts';
 import { JobView } from './job.tsx';
@@ -139,7 +139,7 @@ function Home() {
   );
 }
 
-function Problems({ of }: { of: readonly Problem[] }) {
+function Problems({ of }: { of: readonly ShownProblem[] }) {
   return (
     <ul class="problems">
       {of.map(({ severity, text, path, query }, index) => (

@@ -22,11 +22,13 @@ const ownerCalls = {
   close: () => cluster.close({ timeoutMs: 5_000 }),
   leaderOf: (topic: string, partition: number) =>
     cluster.status().topics.find(({ name }) => name === topic)?.partitions[partition].leader,
-  /** Resolves once nothing needs attention. */
+  /** Resolves once nothing needs attention, apart from jobs. */
   async untilWhole() {
     let problems: readonly string[] = [];
     await until('the cluster is whole', async () => {
-      problems = await cluster.problems();
+      problems = (await cluster.problems())
+        .filter(({ subject }) => subject !== 'queues')
+        .map(({ message }) => message);
       return problems.length === 0;
     }).catch((error: Error) => {
       throw new Error([error.message, ...problems].join(' '));

@@ -61,7 +61,7 @@ test('corruption of an only replica is a problem until its last corrupt segment 
       await assertRejected(cluster.read('t', { partition: 0, offset: offsets[n] }), 'CORRUPT_MESSAGE');
       assert.equal(await state(), [true, true, false, 1]);
     }
-    assert.match((await cluster.problems())[0], /log repair \S*t-0/);
+    assert.match((await cluster.problems())[0].message, /log repair \S*t-0/);
     await cluster.admin.deleteRecords('t', { 0: offsets[1] });
     await sleep(60_000);
     assert.equal(segmentsOf(disk(1)), paths.slice(1));

@@ -4,7 +4,7 @@ import { TICK_INTERVAL_MS } from '../../../src/engine/common/limits.ts';
 import { partitionOf } from '../../cluster/helpers.ts';
 import { rejection } from '../../engine/client/error-assertions.ts';
 import { Scrape } from '../../monitor/samples.ts';
-import { allInSync, takes, until, withCluster } from './fixtures.ts';
+import { allInSync, sleep, takes, until, withCluster } from './fixtures.ts';
 
 const WELL = { ok: true, problems: [] };
 
@@ -26,15 +26,15 @@ test('problems name a broker that is away, what lacks replicas, a full disk, and
     await cluster.admin.createTopic('u');
     const [away, behind, lacking, ...others] = await cluster.problems();
     assert.equal(others, []);
-    assert.match(away, /startBroker\(3\)/);
-    assert.match(behind, /not in sync, among them t-0/);
-    assert.match(lacking, /fewer replicas than planned, among them u-0/);
+    assert.match(away.message, /startBroker\(3\)/);
+    assert.match(behind.message, /not in sync, among them t-0/);
+    assert.match(lacking.message, /fewer replicas than planned, among them u-0/);
     await cluster.startBroker(3);
     await until('the new topic has all replicas', async () => (await cluster.problems()).length === 0);
     assert.is(partitionOf(cluster, 0, 'u').isr.length, 3);
     await cluster.faults.disk(2, 'full');
     const [full] = await cluster.problems();
-    assert.match(full, /disk of broker 2 has 0 MiB left/);
+    assert.match(full.message, /disk of broker 2 has 0 MiB left/);
     await cluster.faults.disk(2, 'healthy');
     let end = (): void => undefined;
     const hanging = new Promise<void>((resolve) => {
@@ -44,13 +44,29 @@ test('problems name a broker that is away, what lacks replicas, a full disk, and
     const running = consumer.run(() => hanging);
     await cluster.producer().send('t', { value: 'v' });
     await until('the group makes no progress', async () => {
-      const [stuck = ''] = await cluster.problems({ idleMs: 100 });
-      return /Group 'stuck' .* t-0 .* 1 records wait/.test(stuck);
+      const [stuck] = await cluster.problems({ idleMs: 100 });
+      return /Group 'stuck' .* t-0 .* 1 records wait/.test(stuck?.message ?? '');
     });
     assert.equal(await cluster.problems(), []);
     end();
     await consumer.close();
     await running;
+  }));
+
+test('jobs behind a hung handler are a minor problem after a minute, and a major one after five', () =>
+  withCluster({ brokers: 1 }, async (cluster) => {
+    const queue = cluster.queue('hung').on('warning', () => undefined);
+    const found = async () =>
+      (await cluster.problems()).map(({ severity, name, state }) => [severity, name, state]);
+    await queue.sendBatch([{ value: 1 }, { value: 2 }]);
+    queue.process(() => new Promise(() => undefined));
+    await sleep(59_000);
+    assert.equal(await found(), []);
+    await sleep(2_000);
+    assert.equal(await found(), [['minor', 'hung', 'waiting']]);
+    await sleep(240_000);
+    assert.equal(await found(), [['major', 'hung', 'waiting']]);
+    await queue.close({ timeoutMs: 0 });
   }));
 
 test('it is not ready while a partition has no leader, or rejects writes with acks all', () =>
