@@ -1,8 +1,10 @@
-// `tidemark queues move`. It removes a page of jobs from the source only after the target has stored it. So
-// it keeps no state of its own, and may be interrupted at any point.
+// `tidemark queues move`. The `#plan` methods decide what moves, so a dry run and a real one agree. A real one pauses
+// the source, so that no worker can take a job that has a copy. It removes a page of jobs from the source only after the
+// target has stored it. So it keeps no state of its own, and may be interrupted at any point.
 
 import { mkdir, rmdir } from 'node:fs/promises';
 import { join } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { isDeepStrictEqual } from 'node:util';
 import { Command } from 'commander';
 import { openQueue } from '../cluster/open-queue.ts';
@@ -14,8 +16,10 @@ import type { QueueBackend, StoredJob } from '../queue/client/backend.ts';
 import { openCalls, type StepEntries } from '../queue/client/step-entries.ts';
 import type { JobError, QueueStats } from '../queue/client/types.ts';
 import { isFinished, StepEntry } from '../queue/core/job.ts';
+import type { JobFilter } from '../queue/core/job-index.ts';
 import { parseJobOptions } from '../queue/core/job-options.ts';
-import { checkRule, parseTickId, type Schedule } from '../queue/core/schedules.ts';
+import { LargeMap } from '../queue/core/large-map.ts';
+import { bytesOf, checkSchedule, type NewSchedule, parseTickId } from '../queue/core/schedules.ts';
 import { parseObject, type StoredEvent, type StoredStep } from '../queue/core/steps.ts';
 import {
   MAX_JOB_ERROR_BYTES,
@@ -34,17 +38,19 @@ const JOBS_PER_PAGE = 500;
 const MAX_ENTRY_BYTES = 400_000;
 const BAR_WIDTH = 30;
 const MAX_SHOWN_PROBLEMS = 20;
-/** Without workers, a job can only go from one of these states to a later one. So one pass finds all jobs. */
+const DRAIN_INTERVAL_MS = 250;
+/** In a paused queue, a job can only go from one of these states to a later one. So one pass finds all jobs. */
 const STATES = ['failed', 'running', 'suspended', 'delayed', 'waiting'] as const;
 /** Why a job that is tied to something else cannot move, by its `tiedTo`. */
 const TIES = {
   flow: 'it is part of a flow of BullMQ. Let the flow finish',
+  schedule: 'its schedule stays',
   replacement: 'another job will replace it. Let it finish',
   move: 'an interrupted move has left it incomplete. Finish that move, or remove the job',
 };
 const TAKEN = 'the target has another job with its id. Remove one of them';
-const REJECTED =
-  'the target has refused it. Its id may be reserved there (uniqueForMs) until you remove it, BullMQ does not support its maxStalls, or PostgreSQL cannot store its name or key';
+
+type Plan = Map<StoredJob, StoredJob | undefined>;
 
 interface Options {
   readonly from: string;
@@ -59,7 +65,7 @@ export function moveCommand(context: CommandContext): Command {
     .description('move the unfinished and failed jobs and the schedules of a queue to or from BullMQ')
     .addHelpText(
       'after',
-      '\nStop the workers first. If the move is interrupted, run it again. A password may be in TIDEMARK_PASSWORD.',
+      '\nIt pauses the source, and waits for its running jobs. If the move is interrupted, run it again. A password may be in TIDEMARK_PASSWORD.',
     )
     .addHelpText(
       ...examples(
@@ -84,8 +90,9 @@ export function moveCommand(context: CommandContext): Command {
         throw new CommandError(
           `There is no cluster in ${options.from}. Set --from to the dataDir of your application.`,
         );
-      return withPlace(name, options, 'from', false, async (source) => {
-        const move = new Move(context, name, source as QueueBackend, options);
+      return withPlace(name, options, 'from', false, async (source, cluster) => {
+        if (cluster !== undefined) await checkCalledQueues(context, name, cluster);
+        const move = new Move(context, source as QueueBackend, options);
         const isUnused = await move.checkSource();
         await withPlace(name, options, 'to', !options.dryRun && !isUnused, (target) => {
           // BullMQ cannot distinguish an empty queue from a missing one.
@@ -129,14 +136,15 @@ async function withPlace(
   options: Options,
   side: 'from' | 'to',
   mayCreate: boolean,
-  use: (queue: QueueBackend | undefined) => Promise<void>,
+  use: (queue: QueueBackend | undefined, cluster?: RemoteCluster) => Promise<void>,
 ): Promise<void> {
   const place = options[side];
   if (!isUrl(place) && (side === 'from' || holdsCluster(place))) {
-    const useQueue = async ({ client, describe }: RemoteCluster): Promise<void> => {
+    const useQueue = async (cluster: RemoteCluster): Promise<void> => {
+      const { client, describe } = cluster;
       if (side === 'from') await describe([name]);
       const exists = mayCreate || (await client.admin.listTopics()).includes(name);
-      await use(exists ? client.queue(name).backend : undefined);
+      await use(exists ? client.queue(name).backend : undefined, cluster);
     };
     return changeCluster({ data: place, bootstrap: '', dryRun: options.dryRun }, useQueue, name);
   }
@@ -158,9 +166,56 @@ function withPassword(address: string): string {
   return Object.assign(new URL(address), { password: encodeURIComponent(password) }).href;
 }
 
+/** Requires that BullMQ supports a queue and those that its jobs have called, because a job can only call its own place. */
+async function checkCalledQueues(
+  { err }: CommandContext,
+  moved: string,
+  { client }: RemoteCluster,
+): Promise<void> {
+  const existing = await client.admin.listTopics();
+  const names = new Set([moved]);
+  for (const name of names) {
+    const { backend } = client.queue(name);
+    const { orderBy, limit } = await backend.settings();
+    const subject = `The queue '${name}'${name === moved ? '' : `, which the jobs of '${moved}' call,`}`;
+    if (orderBy === 'key' || limit.perKey !== null) {
+      const [option, reset] =
+        orderBy === 'key' ? ["orderBy: 'key'", 'orderBy=none'] : ['limit.perKey', 'limit.perKey=null'];
+      const message = `${subject} has ${option}, which BullMQ does not support. If its jobs do not need it, run \`tidemark queues settings ${name} --set ${reset}\` first.`;
+      throw new TidemarkError('UNSUPPORTED', message);
+    }
+    if (name !== moved) err(`${subject} must move too before their workers start.\n`);
+    for await (const page of pagesOf(backend, {}))
+      for (const [entry, content] of page.flatMap(({ entries }) => [...entries])) {
+        const child = entry.startsWith(StepEntry.STEP) && parseObject<StoredStep>(content)?.child;
+        if (child && existing.includes(child.queue)) names.add(child.queue);
+      }
+  }
+}
+
+/** Yields the matching jobs. The caller adds those that it has removed to `removed`. */
+async function* pagesOf(queue: QueueBackend, filter: JobFilter, removed = new WeakSet<StoredJob>()) {
+  for (let cursor: string | undefined; ; ) {
+    const page = await queue.list(filter, cursor, JOBS_PER_PAGE);
+    yield page;
+    if (page.length < JOBS_PER_PAGE) return;
+    // Redis can continue in a list only after a job that it still has.
+    cursor = page.findLast((job) => !removed.has(job))?.cursor ?? cursor;
+  }
+}
+
+/** Resolves to why the target refuses something, if `check` says that it does. */
+async function refusalOf(check: () => Promise<unknown> | undefined): Promise<string | undefined> {
+  try {
+    return void (await check());
+  } catch (error) {
+    if (!(error instanceof TidemarkError) || error.retriable) throw error;
+    return `the target refuses it: ${error.message.replace(/\.$/, '')}`;
+  }
+}
+
 class Move {
   readonly #context: CommandContext;
-  readonly #name: string;
   readonly #source: QueueBackend;
   readonly #options: Options;
   readonly #progress: ProgressLine;
@@ -169,12 +224,15 @@ class Move {
   readonly #problems = new Map<string, string>();
   /** Jobs that were copied, but that the source could not remove yet. They must not be copied again, even if the copy is gone. */
   readonly #kept = new Set<string>();
+  /** The identity of the job that has got each id. An id that BullMQ has generated can equal one that a user has chosen. */
+  readonly #owners = new LargeMap<string>();
+  /** The ticks that a dry run would have removed from the target. */
+  readonly #repeatedTicks = new Set<string>();
   #total = 0;
   #seen = 0;
 
-  constructor(context: CommandContext, name: string, source: QueueBackend, options: Options) {
+  constructor(context: CommandContext, source: QueueBackend, options: Options) {
     this.#context = context;
-    this.#name = name;
     this.#source = source;
     this.#options = options;
     this.#progress = new ProgressLine(context);
@@ -182,39 +240,38 @@ class Move {
 
   /** Resolves to whether the source has no jobs in any state, and no schedules. */
   async checkSource(): Promise<boolean> {
-    const [stats, { orderBy, limit, deadLetter }] = await Promise.all([
-      this.#options.dryRun ? this.#source.stats() : this.#requireNoWorkers(),
-      this.#source.settings(),
-    ]);
+    const [stats, { limit, deadLetter }] = await Promise.all([this.#source.stats(), this.#source.settings()]);
     this.#total = countOf(stats);
-    if (orderBy === 'key' || limit.perKey !== null) {
-      const [option, reset] =
-        orderBy === 'key' ? ["orderBy: 'key'", 'orderBy=none'] : ['limit.perKey', 'limit.perKey=null'];
-      const message = `The queue '${this.#name}' has ${option}, which BullMQ does not support. If its jobs do not need it, run \`tidemark queues settings ${this.#name} --set ${reset}\` first.`;
-      throw new TidemarkError('UNSUPPORTED', message);
-    }
     const { err } = this.#context;
-    if (stats.isPaused) err('The source is paused. The target will not be.\n');
+    if (stats.isPaused) err('The source is paused, and stays so. The pause does not move.\n');
     if ((limit.running ?? limit.rate) !== null)
       err("The source has limits. They do not move, so the target's own apply.\n");
     if (deadLetter !== null)
       err("The source has deadLetter. It does not move, so the target's own applies.\n");
-    if (stats.workers > 0) err('The source has workers. Stop them before the move.\n');
     return this.#total + stats.completed === 0 && (await this.#source.schedules()).length === 0;
   }
 
   async run(target: QueueBackend | undefined): Promise<void> {
+    const { dryRun } = this.#options;
     if (target !== undefined) await this.#checkTarget(target);
+    const mustResume = !dryRun && (await this.#pauseSource());
     try {
-      if (target !== undefined && !this.#options.dryRun) await this.#removeRepeatedTicks(target);
+      const schedules = await this.#planSchedules(target);
+      if (target !== undefined) await this.#removeRepeatedTicks(target);
       await this.#moveJobs(target);
-      await this.#moveSchedules(target);
+      for (const schedule of dryRun ? [] : schedules) {
+        await target?.schedule(schedule);
+        await this.#source.unschedule(schedule.name);
+      }
+      this.#moved.schedules = schedules.length;
       // BullMQ keeps a schedule's last job until the schedule is gone, and a schedule may have ticked meanwhile.
-      if (!this.#options.dryRun) await this.#moveJobs(target);
+      if (!dryRun) await this.#moveJobs(target);
     } finally {
       this.#progress.clear();
     }
-    const { dryRun } = this.#options;
+    if (mustResume && this.#kept.size === 0) await this.#source.setPaused(false);
+    else if (mustResume)
+      this.#context.err('The source stays paused, because it still has jobs that were copied.\n');
     const { waiting, delayed, failed, schedules } = this.#moved;
     const left = dryRun ? undefined : countOf(await this.#source.stats());
     const text = `${dryRun ? 'Would move' : 'Moved'} ${waiting} waiting, ${delayed} delayed and ${failed} failed jobs, and ${schedules} schedule${schedules === 1 ? '' : 's'}.`;
@@ -230,18 +287,29 @@ class Move {
     if (this.#problems.size > lines.length)
       lines.push(`There are ${this.#problems.size - lines.length} more such problems.`);
     if (left && left > this.#problems.size)
-      lines.push(
-        `Jobs left in the source: ${left}. Run the move again, once nothing sends or holds jobs there.`,
-      );
+      lines.push(`Jobs left in the source: ${left}. Run the move again, once nothing sends jobs there.`);
     for (const line of lines) this.#context.err(`tidemark: ${printable(line)}\n`);
     if (lines.length > 0) this.#context.setExitCode(ExitCode.FAILED);
   }
 
-  async #requireNoWorkers(): Promise<QueueStats> {
+  /** Resolves once no job runs, to whether the source was not paused before. */
+  async #pauseSource(): Promise<boolean> {
+    const { isPaused } = await this.#source.stats();
+    await this.#source.setPaused(true);
+    for (let round = 0; ; round++) {
+      await this.#source.recover?.();
+      const { running } = await this.#requirePause();
+      if (running === 0) return !isPaused;
+      if (round === 0)
+        this.#context.err(`Paused the source. Waiting for its running jobs to end: ${running}.\n`);
+      await sleep(DRAIN_INTERVAL_MS);
+    }
+  }
+
+  async #requirePause(): Promise<QueueStats> {
     const stats = await this.#source.stats();
-    if (stats.workers === 0) return stats;
-    const message = `The source has workers for the queue '${this.#name}', which could run a job while it moves. Stop them, and run the move again. A worker that was killed may count until its lease expires.`;
-    throw new CommandError(message, ExitCode.FAILED);
+    if (stats.isPaused) return stats;
+    throw new CommandError('The source was resumed during the move. Run the move again.', ExitCode.FAILED);
   }
 
   async #checkTarget(target: QueueBackend): Promise<void> {
@@ -250,10 +318,7 @@ class Move {
       target.stats(),
       target.settings(),
     ]);
-    if (this.#options.dryRun && theirs.workers > 0 && isUrl(this.#options.to))
-      this.#context.err(
-        'The target has workers. Jobs with failed attempts, steps or signals can only move once they are stopped.\n',
-      );
+    if (theirs.isPaused) this.#context.err('The target is paused. Its jobs run once it is resumed.\n');
     const { count } = keep.failed;
     if (ours.failed === 0 || count === null || ours.failed + theirs.failed <= count) return;
     const message = `The target keeps only ${count} failed jobs, but would have ${ours.failed + theirs.failed}. Raise its keep.failed.count, or remove failed jobs.`;
@@ -265,6 +330,7 @@ class Move {
    * ticks. A tick has the same id on both sides, so this removes the target's job wherever the source has one too.
    */
   async #removeRepeatedTicks(target: QueueBackend): Promise<void> {
+    const { dryRun } = this.#options;
     const originals = await this.#source.schedules();
     for (const schedule of await target.schedules()) {
       const { name, options, isBounded } = schedule;
@@ -273,19 +339,19 @@ class Move {
       const hasPassed = (id: string): boolean => (parseTickId(id)?.time ?? 0) < (original.nextAt ?? 0);
       const doubtful: StoredJob[] = [];
       // BullMQ cannot remove a due tick while its schedule exists. If the move stops here, the next one sets it again.
-      await target.unschedule(name);
+      if (!dryRun) await target.unschedule(name);
       const filter = { state: 'waiting', name: parseJobOptions(options).name } as const;
-      let page: StoredJob[] = [];
-      do {
-        page = await target.list(filter, page.at(-1)?.cursor, JOBS_PER_PAGE);
+      for await (const page of pagesOf(target, filter)) {
         const ticks = page.filter(
           ({ id, times }) => parseTickId(id)?.name === name && times.started === undefined,
         );
         const inSource = await Promise.all(ticks.map(({ id }) => this.#source.get(id)));
-        await target.discard(ticks.filter((_, at) => inSource[at] && inSource[at].tiedTo !== 'schedule'));
+        const repeated = ticks.filter((_, at) => inSource[at] && inSource[at].tiedTo !== 'schedule');
+        if (dryRun) for (const { id } of repeated) this.#repeatedTicks.add(id);
+        else await target.discard(repeated);
         doubtful.push(...ticks.filter(({ id }, at) => inSource[at] === undefined && hasPassed(id)));
-      } while (page.length === JOBS_PER_PAGE);
-      await target.schedule(schedule);
+      }
+      if (!dryRun) await target.schedule(schedule);
       // These ticks may have run in the source, or an interrupted move may have brought them here. Only the user knows.
       if (doubtful.length > 0)
         this.#context.err(
@@ -295,39 +361,46 @@ class Move {
   }
 
   async #moveJobs(target: QueueBackend | undefined): Promise<void> {
+    const removed = new WeakSet<StoredJob>();
     for (const state of STATES)
-      for (let cursor: string | undefined, isDone = false; !isDone; ) {
-        const page = await this.#source.list({ state }, cursor, JOBS_PER_PAGE);
-        const removed = await this.#movePage(
-          page.filter(({ tiedTo }) => tiedTo !== 'schedule'),
-          target,
-        );
+      for await (const page of pagesOf(this.#source, { state }, removed)) {
+        const plan = await this.#planJobs(page, target);
+        if (this.#options.dryRun || target === undefined) this.#count([...plan.keys()]);
+        // A job runs despite the pause if its worker has come back after its lease expired.
+        else if (plan.size > 0 && state !== 'running')
+          for (const job of await this.#movePage(plan, target)) removed.add(job);
         this.#showProgress(page.length);
-        // Redis can continue in a list only after a job that it still has.
-        cursor = page.findLast((job) => !removed.has(job))?.cursor ?? cursor;
-        isDone = page.length < JOBS_PER_PAGE;
       }
   }
 
-  /** Resolves to the jobs that have left the source. */
-  async #movePage(page: readonly StoredJob[], target: QueueBackend | undefined): Promise<Set<StoredJob>> {
-    const copies = new Map(
-      await Promise.all(
-        page.map(async (job) => [job, await target?.get(job.id, job.entries.size > 0)] as const),
-      ),
-    );
-    const ids = new Set<string>();
-    const movable = page.filter((job) => {
-      // An id that BullMQ has generated can equal one that a user has chosen.
-      const problem = ids.has(job.id) ? TAKEN : problemOf(job, copies.get(job));
-      ids.add(job.id);
-      return this.#accept(`job ${show(job.id)}`, problem);
+  /** Resolves to the jobs that move, each with the copy that the target has already. */
+  async #planJobs(page: readonly StoredJob[], target: QueueBackend | undefined): Promise<Plan> {
+    const jobs = page.filter(({ tiedTo }) => tiedTo !== 'schedule');
+    const examined = jobs.map(async (job) => {
+      const { id, entries } = job;
+      const copy = this.#repeatedTicks.has(id) ? undefined : await target?.get(id, entries.size > 0);
+      const isNew = copy === undefined && !this.#repeatedTicks.has(id) && !this.#kept.has(identityOf(job));
+      const problem =
+        problemOf(job, copy) ?? (isNew ? await refusalOf(() => target?.checkAdd(job)) : undefined);
+      return { job, copy, problem };
     });
-    if (this.#options.dryRun || target === undefined || movable.length === 0) {
-      this.#count(movable);
-      return new Set();
+    const plan: Plan = new Map();
+    for (const { job, copy, problem } of await Promise.all(examined)) {
+      const [identity, tick] = [identityOf(job), parseTickId(job.id)];
+      const isTaken = (this.#owners.get(job.id) ?? identity) !== identity;
+      // BullMQ cannot remove a tick while its schedule exists, so the tick would run on both sides.
+      const isTied = tick !== undefined && this.#problems.has(`schedule ${show(tick.name)}`);
+      if (!this.#accept(`job ${show(job.id)}`, isTaken ? TAKEN : isTied ? TIES.schedule : problem)) continue;
+      this.#owners.set(job.id, identity);
+      plan.set(job, copy);
     }
-    await this.#requireNoWorkers();
+    return plan;
+  }
+
+  /** Resolves to the jobs that have left the source. */
+  async #movePage(copies: Plan, target: QueueBackend): Promise<StoredJob[]> {
+    await this.#requirePause();
+    const movable = [...copies.keys()];
     const missing = movable.filter((job) => {
       const copy = copies.get(job);
       return copy === undefined ? !this.#kept.has(identityOf(job)) : copy.tiedTo === 'move';
@@ -339,12 +412,12 @@ class Move {
     );
     for (const job of movable) if (!missing.includes(job)) await forwardEvents(job, copies.get(job), target);
     const copied = movable.filter(({ id }) =>
-      this.#accept(`job ${show(id)}`, rejected.has(id) ? REJECTED : undefined),
+      this.#accept(`job ${show(id)}`, rejected.has(id) ? TAKEN : undefined),
     );
-    this.#count(copied.filter((job) => !this.#kept.has(identityOf(job))));
+    this.#count(copied.filter((job) => !this.#kept.delete(identityOf(job))));
     const kept = new Set(await this.#source.discard(copied));
     for (const job of copied) if (kept.has(job.id)) this.#kept.add(identityOf(job));
-    return new Set(copied.filter(({ id }) => !kept.has(id)));
+    return copied.filter(({ id }) => !kept.has(id));
   }
 
   #count(jobs: readonly StoredJob[]): void {
@@ -352,26 +425,27 @@ class Move {
       this.#moved[state === 'failed' || state === 'delayed' ? state : 'waiting']++;
   }
 
-  async #moveSchedules(target: QueueBackend | undefined): Promise<void> {
-    const existing = new Map((await target?.schedules())?.map((schedule) => [schedule.name, schedule]));
-    for (const schedule of await this.#source.schedules()) {
-      const { name, key, options, value, isBounded } = schedule;
-      const copy = existing.get(name);
-      let problem = isBounded ? 'it has a limit, a startDate or an endDate' : undefined;
-      try {
-        const rule = checkRule(schedule.rule);
-        if (copy !== undefined && !isSameSchedule({ ...schedule, rule }, copy))
-          problem = 'the target has another schedule with its name. Unschedule one of them';
-        if (problem === undefined && !this.#options.dryRun)
-          await target?.schedule({ name, rule, key, options, value });
-      } catch (error) {
-        if (!(error instanceof TidemarkError) || error.retriable) throw error;
-        problem = `the target refuses it: ${error.message.replace(/\.$/, '')}`;
-      }
-      if (!this.#accept(`schedule ${show(name)}`, problem)) continue;
-      if (!this.#options.dryRun) await this.#source.unschedule(name);
-      this.#moved.schedules++;
+  /** Resolves to the schedules that move. */
+  async #planSchedules(target: QueueBackend | undefined): Promise<NewSchedule[]> {
+    const existing = (await target?.schedules()) ?? [];
+    let bytes = existing.reduce((sum, each) => sum + bytesOf(each), 0);
+    const plan: NewSchedule[] = [];
+    for (const original of await this.#source.schedules()) {
+      const copy = existing.find(({ name }) => name === original.name);
+      let schedule: NewSchedule = original;
+      let problem = await refusalOf(() => {
+        // Only a data directory limits the size of all schedules.
+        schedule = checkSchedule(original, copy || isUrl(this.#options.to) ? 0 : bytes);
+        return target?.checkAdd(schedule);
+      });
+      if (original.isBounded) problem = 'it has a limit, a startDate or an endDate';
+      if (copy !== undefined && !isSameSchedule(schedule, copy))
+        problem ??= 'the target has another schedule with its name. Unschedule one of them';
+      if (!this.#accept(`schedule ${show(original.name)}`, problem)) continue;
+      if (copy === undefined) bytes += bytesOf(schedule);
+      plan.push(schedule);
     }
+    return plan;
   }
 
   /** Records why a job or schedule stays in the source. Returns true if there is no problem. */
@@ -473,7 +547,7 @@ async function forwardEvents(
     if (!copy.entries.has(name)) await target.signal(id, name, content as string);
 }
 
-function isSameSchedule(one: Schedule, other: Schedule): boolean {
+function isSameSchedule(one: NewSchedule, other: NewSchedule): boolean {
   const [value, otherValue] = [one, other].map(({ value }) =>
     value === null ? null : Buffer.from(value, 'base64'),
   );

@@ -106,7 +106,8 @@ async function moveWithKills(places: Places, from: string, dice: Dice): Promise<
     kills += Number(exitCode === -1);
   }
   const { exitCode, err } = await launch(places.move(from), '', LIMIT_MS).ended;
-  assert.equal([exitCode, err], [0, '']);
+  // A killed run leaves the source paused.
+  assert.equal([exitCode, err.replace(/^The source is paused.*\n/, '')], [0, '']);
   assert.ok(kills > 0, 'no run was killed');
   console.log(
     `${JOBS} jobs from ${from}, ${kills} kills: ${Math.round((performance.now() - startMs) / 1_000)} s`,

@@ -2,7 +2,7 @@
 // only in interop: it needs Redis and PostgreSQL
 // time limit: 600 s
 import { spawn } from 'node:child_process';
-import { once } from 'node:events';
+import { EventEmitter, once } from 'node:events';
 import { existsSync, mkdirSync, readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
@@ -10,11 +10,13 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { runCommandLine } from '../../src/cli/program.ts';
 import { DirectoryLock } from '../../src/engine/data-directory/directory-lock.ts';
-import { type Job, type JobInfo, type Queue, UnrecoverableError } from '../../src/index.ts';
+import { type Job, type JobInfo, openQueue, type Queue, UnrecoverableError } from '../../src/index.ts';
+import { bullmq } from '../../src/queue/backends/bullmq/index.ts';
 import { restoreJobs } from '../../src/queue/backends/bullmq/restore.ts';
 import { Store } from '../../src/queue/backends/bullmq/store.ts';
 import type { StoredJob } from '../../src/queue/client/backend.ts';
-import { MAX_JOB_VALUE_BYTES } from '../../src/queue/limits.ts';
+import { jobOptions } from '../../src/queue/core/job-options.ts';
+import { MAX_JOB_VALUE_BYTES, MAX_SCHEDULE_NAME_BYTES } from '../../src/queue/limits.ts';
 import { tidemark } from '../cli/fixtures.ts';
 import { launch } from '../cli/program-fixtures.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
@@ -35,12 +37,15 @@ import { bull, essenceOf, jobsOf, Places, STORES, statesOf, testMoves, testStore
 const LIMIT_MS = 60_000;
 const NOTHING = { waiting: 0, delayed: 0, failed: 0, schedules: 0, left: 0, problems: 0 };
 
-/** Runs the move, and checks its exit code and its counts. Resolves to what it has printed to stderr. */
+/** Runs the move after a dry run, and checks the exit codes and counts of both. Resolves to the move's stderr. */
 async function assertMove(args: string[], counts: Partial<typeof NOTHING>): Promise<string> {
+  const { left, ...planned } = { ...NOTHING, ...counts };
+  const dry = await tidemark(...args, '--json', '--dry-run');
   const { exitCode, out, err } = await tidemark(...args, '--json');
   assert.not.equal(out, '', err);
-  assert.equal(JSON.parse(out), { ...NOTHING, ...counts }, err);
-  assert.is(exitCode, counts.left || counts.problems ? 1 : 0, err);
+  assert.equal(JSON.parse(out), { ...planned, left }, err);
+  assert.is(exitCode, left || planned.problems ? 1 : 0, err);
+  assert.equal([dry.exitCode, JSON.parse(dry.out)], [exitCode, planned], dry.err);
   return err;
 }
 
@@ -48,6 +53,34 @@ async function assertRefused(args: string[], code: number, pattern: RegExp): Pro
   const { exitCode, out, err } = await tidemark(...args);
   assert.equal([exitCode, out], [code, ''], err);
   assert.match(err, pattern);
+}
+
+/** Starts the move. `isWaiting` resolves once it has printed something, or has ended. */
+function startMove(args: string[]): { isWaiting: Promise<unknown>; ended: Promise<unknown[]> } {
+  const printed = new EventEmitter();
+  const out: string[] = [];
+  const terminal = {
+    out: (text: string) => void out.push(text),
+    err: () => void printed.emit('err'),
+    showsProgress: false,
+    hasColors: false,
+    keys: undefined,
+  };
+  const ended = runCommandLine([...args, '--json'], terminal).then((code) => [
+    code,
+    ...out.map((line) => JSON.parse(line)),
+  ]);
+  return { isWaiting: Promise.race([once(printed, 'err'), ended]), ended };
+}
+
+/** Connects to the server of the places, without BullMQ's queue or worker. */
+async function withStore<T>({ name, url }: Places, use: (store: Store) => Promise<T>): Promise<T> {
+  const options = { connection: url, prefix: undefined, timeoutMs: LIMIT_MS, name: url };
+  const store = new Store(name, options, () => undefined);
+  // BullMQ reads the duration of a fetched job's lock from here.
+  Object.assign(store.queue.opts, { lockDuration: LIMIT_MS });
+  await store.connected;
+  return use(store).finally(() => store.close());
 }
 
 function untilWorkers(queue: Queue, count: number): Promise<void> {
@@ -318,14 +351,109 @@ testMoves('a job whose id the target has stays in the source', async (places, fr
   await assertMove(places.move(from), { waiting: 3 });
 });
 
-testMoves('a source with a worker, or with another move, is refused', async (places, from, to) => {
+testMoves('the move waits for running jobs, and no other job starts meanwhile', async (places, from, to) => {
+  const [source, target] = [await places.open(from), await places.open(to)];
+  await source.sendBatch(named('running', 'a', 'b'));
+  const [gate, ran] = [new EventEmitter(), [] as string[]];
+  source.process(({ id }) => ran.push(id) === 1 && once(gate, 'open'));
+  await until('a job runs', () => ran.length > 0, LIMIT_MS);
+  const { isWaiting, ended } = startMove(places.move(from));
+  await isWaiting;
+  const copied = await statesOf(target);
+  gate.emit('open');
+  assert.equal([copied, await ended], [[], [0, { ...NOTHING, waiting: 2 }]]);
+  assert.equal([ran, await statesOf(target)], [['running'], ['a waiting', 'b waiting']]);
+  // The source is no longer paused.
+  await source.result(await source.send(1));
+});
+
+testStores('no job both runs and moves, although its worker is not counted', async (places) => {
+  const source = await places.open(places.url);
+  await source.sendBatch(numbers(300));
+  const ran = new Set<string>();
+  // This takes jobs as a worker does, through a connection without a name.
+  await withStore(places, async ({ backend, queue }) => {
+    let isMoving = true;
+    const working = (async () => {
+      for (; isMoving; await sleep(2)) {
+        const [data, id] = await backend.moveToActive('token');
+        if (!data) continue;
+        ran.add(String(data.data));
+        await bull.Job.fromJSON(queue, data, id)
+          .moveToCompleted(1, 'token', false)
+          .catch(() => undefined);
+      }
+    })();
+    await until('a job has run', () => ran.size > 0, LIMIT_MS);
+    await tidemark(...places.move(places.url));
+    isMoving = false;
+    await working;
+  });
+  const moved = (await jobsOf(await places.open(places.dataDir))).map(({ value }) => String(value));
+  assert.equal([moved.filter((value) => ran.has(value)), moved.length + ran.size], [[], 300]);
+});
+
+testStores(
+  'a job does not move if a fetch that began before the pause takes it',
+  async (places) => {
+    const source = await places.open(places.url, { limit: { running: 9 } });
+    await source.sendBatch(named('taken', 'free'));
+    await withStore(places, async (store) => {
+      const { pool } = (store.backend as InstanceType<typeof bull.PostgresQueueBackend>).connection;
+      const blocker = await pool.connect();
+      // A fetch takes this lock after it has seen that the queue is not paused.
+      await blocker.query(`SELECT pg_advisory_lock(hashtext('bullmq:concurrency:${places.name}'))`);
+      const fetched = store.backend.moveToActive('token');
+      const isBlocked = async () =>
+        (await pool.query('SELECT FROM pg_locks WHERE NOT granted')).rows.length > 0;
+      await until('the fetch is blocked', isBlocked, LIMIT_MS);
+      const { ended } = startMove(places.move(places.url));
+      // A move that did not wait for the fetch would end in this time.
+      await Promise.race([ended, sleep(1_500)]);
+      await blocker.query('SELECT pg_advisory_unlock_all()').finally(() => blocker.release());
+      const [data, id] = await fetched;
+      if (data) await bull.Job.fromJSON(store.queue, data, id).moveToCompleted(1, 'token', false);
+      assert.equal([id, await ended], ['taken', [0, { ...NOTHING, waiting: 1 }]]);
+    });
+  },
+  ['PostgreSQL'],
+);
+
+testStores('the workers of another database or schema do not block a move', async (places, store) => {
+  const source = await places.open(places.url);
+  const connection =
+    store === 'Redis' ? `${places.url}/1` : { connectionString: places.url, schema: 'other', migrate: true };
+  const other = await places.open(places.url, { backend: bullmq({ connection }) });
+  other.process(() => undefined);
+  await untilWorkers(other, 1);
+  await source.send(1);
+  await assertMove(places.move(places.url), { waiting: 1 });
+  if (store === 'Redis') assert.is((await source.stats()).workers, 0);
+});
+
+testMoves('the move stops if its source is resumed', async (places, from, to) => {
+  const [source, target] = [await places.open(from), await places.open(to)];
+  await source.sendBatch(named('running', 'waiting'));
+  source.process(({ signal }) => once(signal, 'abort'));
+  await untilState(source, 'running', 'running');
+  const { isWaiting, ended } = startMove(places.move(from));
+  await isWaiting;
+  await source.resume();
+  assert.equal([await ended, await statesOf(target)], [[1], []]);
+});
+
+testMoves('a paused source stays paused', async (places, from, to) => {
+  const source = await places.open(from);
+  await source.pause();
+  await source.send(1);
+  await assertMove(places.move(from), { waiting: 1 });
+  const target = await places.open(to);
+  assert.equal([(await source.stats()).isPaused, (await target.stats()).isPaused], [true, false]);
+});
+
+testMoves('a source with another move is refused', async (places, from, to) => {
   const [source, target] = [await places.open(from), await places.open(to)];
   await source.send(1, { id: 'a', delayMs: HOUR });
-  await work(
-    source,
-    () => undefined,
-    () => untilWorkers(source, 1).then(() => assertRefused(places.move(from), 1, /has workers/)),
-  );
   const path = join(places.dataDir, `move-${places.name}`);
   mkdirSync(path);
   const lock = await DirectoryLock.acquire(path);
@@ -353,13 +481,115 @@ testMoves("a target's worker runs each job once, even if it keeps none", async (
   assert.equal([values.length, new Set(values).size], [600, 600]);
 });
 
-testStores('failed jobs do not move to it while it has a worker', async (places) => {
-  const [source, target] = [await places.open(places.dataDir), await places.open(places.url)];
+testStores('jobs with attempts move to it despite its limits, its pause and its workers', async (places) => {
+  const source = await places.open(places.dataDir);
+  const target = await places.open(places.url, { limit: { running: 1, rate: { jobs: 1, perMs: HOUR } } });
   await fill(source);
-  target.process(() => undefined);
+  const before = await essencesOf(source);
+  await target.pause();
+  target.process(({ attempt }) => attempt);
   await untilWorkers(target, 1);
-  await assertRefused(places.move(places.dataDir), 2, /no workers/);
-  assert.equal([(await statesOf(source)).length, await statesOf(target)], [4, []]);
+  await assertMove(places.move(places.dataDir), { waiting: 1, delayed: 2, failed: 1 });
+  assert.equal(await essencesOf(target), before);
+  // The move has used nothing of the rate limit.
+  await target.promote('retrying');
+  await target.resume();
+  assert.is(await target.result('retrying'), 2);
+});
+
+testMoves(
+  'a postponed job does not expire in the target, unlike one that has not started',
+  async (places, from, to) => {
+    const [source, target] = [await places.open(from), await places.open(to)];
+    const options = { expiresInMs: HOUR };
+    await source.send(1, { id: 'postponed', ...options });
+    await work(
+      source,
+      (job) => job.postpone(HOUR),
+      () => untilState(source, 'postponed', 'delayed'),
+    );
+    await source.send(2, { id: 'new', delayMs: HOUR, ...options });
+    // With a short expiry from the beginning, the job could expire before its first run.
+    const jobs = (await jobsOf(source)).map((job) => ({
+      ...job,
+      options: jobOptions({ expiresInMs: 1 }, job.options),
+    }));
+    assert.equal(await target.backend.restore(jobs), []);
+    const events = await eventsOf(target);
+    await target.promote({});
+    await sleep(20);
+    target.process(() => undefined);
+    await until('both have ended', () => events.length === 2, LIMIT_MS);
+    assert.equal(events.map((event) => event.split(' ', 2).join(' ')).sort(), [
+      'cancelled new',
+      'completed postponed',
+    ]);
+  },
+);
+
+testStores(
+  'a queue is refused while its jobs call one that cannot move',
+  async (places) => {
+    const source = await places.open(places.dataDir);
+    const printing = await openQueue('printing', { dataDir: places.dataDir, orderBy: 'key' });
+    try {
+      printing.process(() => 1);
+      const id = await source.send(1);
+      await work(
+        source,
+        (job) => job.call('label', printing, 1),
+        () => source.result(id),
+      );
+      await source.send(2);
+      for (const flags of [['--dry-run'], []])
+        await assertRefused(places.move(places.dataDir, ...flags), 2, /'printing'/);
+      await printing.configure({ orderBy: 'none' });
+      assert.match(await assertMove(places.move(places.dataDir), { waiting: 1 }), "'printing'");
+    } finally {
+      await printing.close();
+    }
+  },
+  ['Redis'],
+);
+
+testStores('a dry run names the jobs and schedules that it cannot store', async (places) => {
+  const source = await places.open(places.dataDir);
+  await source.send(1, { id: 'stalls', maxStalls: 1 });
+  await source.schedule('stalls', { cron: '0 0 1 1 *' }, null, { maxStalls: 1 });
+  await source.schedule('year', { cron: '0 0 0 1 1 * 2099' }, null);
+  await assertMove(places.move(places.dataDir), { left: 1, problems: 3 });
+});
+
+testStores('a dry run names what a new data directory cannot store', async (places) => {
+  const [plain, source] = [places.plainQueue(), await places.open(places.url)];
+  await plain.upsertJobScheduler('x'.repeat(MAX_SCHEDULE_NAME_BYTES + 1), { pattern: '0 0 1 1 *' });
+  // These two jobs have the same id, and are in different pages.
+  await source.send(1, { id: (await plain.add('plain', 1)).id, delayMs: HOUR });
+  await assertMove(places.move(places.url), { delayed: 1, left: 2, problems: 2 });
+});
+
+testStores('the due tick of a schedule that stays is not copied', async (places) => {
+  const source = await places.open(places.url);
+  await places.plainQueue().upsertJobScheduler('limited', { every: 100, limit: 3 });
+  await until('a tick is due', async () => (await source.stats()).waiting > 0, LIMIT_MS);
+  await assertMove(places.move(places.url), { left: 1, problems: 2 });
+  assert.equal(await statesOf(await places.open(places.dataDir)), []);
+});
+
+testMoves("a tick that has failed takes the place of the target's", async (places, from, to) => {
+  const [source, target] = [await places.open(from), await places.open(to)];
+  const id = 's@2020-01-01T00:00:00.000Z';
+  for (const queue of [source, target]) {
+    await queue.schedule('s', { cron: '0 0 1 1 *' }, null);
+    await queue.send(null, { id, name: 's', attempts: 1 });
+  }
+  await work(
+    source,
+    () => Promise.reject(new Error('no')),
+    () => untilState(source, id, 'failed'),
+  );
+  await assertMove(places.move(from), { failed: 1, schedules: 1 });
+  assert.is((await target.get(id))?.state, 'failed');
 });
 
 testMoves('a job that is replaced between its copy and its removal stays', async (places, from, to) => {
@@ -430,11 +660,7 @@ testMoves(
       { stdio: 'inherit' },
     );
     assert.equal(await once(child, 'exit'), [null, 'SIGKILL']);
-    await until(
-      'the lease has expired',
-      async () => (await tidemark(...places.move(from))).exitCode === 0,
-      LIMIT_MS,
-    );
+    await assertMove(places.move(from), { waiting: 1 });
     assert.equal(await statesOf(await places.open(from)), []);
     assert.equal(await fieldsOf(await places.open(to), 'a', 'state', 'attempts'), ['waiting', 0]);
   },
@@ -556,36 +782,28 @@ testStores(
   ['Redis'],
 );
 
-const CHANGES = 'addJobs moveToActive retryJob moveToFailed moveToDelayed changeDelay promote changePriority';
-
-/** Restores the jobs, and lets BullMQ make only this many changes. Resolves to whether that was too few. */
-async function interrupted(
-  { name, url }: Places,
-  changes: number,
-  jobs: readonly StoredJob[],
-): Promise<boolean> {
-  const options = { connection: url, prefix: undefined, timeoutMs: LIMIT_MS, name: url };
-  const store = new Store(name, options, () => undefined);
-  await store.connected;
-  const methods = store.backend as unknown as Record<string, (...parameters: unknown[]) => Promise<unknown>>;
-  const calls: Promise<unknown>[] = [];
-  for (const change of CHANGES.split(' ')) {
-    const method = methods[change].bind(methods);
-    methods[change] = (...parameters) => {
-      if (calls.length === changes) return Promise.reject(new Error('interrupted'));
-      return calls[calls.push(method(...parameters)) - 1];
-    };
-  }
-  try {
-    await restoreJobs(store, jobs);
-    return false;
-  } catch (error) {
-    assert.match((error as Error).message, 'interrupted');
-    return true;
-  } finally {
-    await Promise.allSettled(calls);
-    await store.close();
-  }
+/** Restores the jobs, and makes only this many changes. Resolves to whether that was too few. */
+function interrupted(places: Places, changes: number, jobs: readonly StoredJob[]): Promise<boolean> {
+  return withStore(places, async (store) => {
+    const calls: Promise<unknown>[] = [];
+    const limited =
+      <Parameters extends unknown[], T>(method: (...parameters: Parameters) => Promise<T>) =>
+      (...parameters: Parameters) =>
+        calls.length === changes
+          ? Promise.reject(new Error('interrupted'))
+          : (calls[calls.push(method(...parameters)) - 1] as Promise<T>);
+    store.queue.addBulk = limited(store.queue.addBulk.bind(store.queue));
+    store.runScript = limited(store.runScript.bind(store));
+    try {
+      await restoreJobs(store, jobs);
+      return false;
+    } catch (error) {
+      assert.match((error as Error).message, 'interrupted');
+      return true;
+    } finally {
+      await Promise.allSettled(calls);
+    }
+  });
 }
 
 testStores('a move to it may stop after any step, and no worker runs what that leaves', async (places) => {
@@ -594,13 +812,18 @@ testStores('a move to it may stop after any step, and no worker runs what that l
   const [failed, retrying, waiting] = (await Promise.all(
     ['failed', 'retrying', 'waiting'].map((id) => source.backend.get(id)),
   )) as StoredJob[];
-  const due = { ...waiting, id: 'due', attempts: 1, errors: retrying.errors };
+  const entries = new Map([
+    ['step a', '{"type":"step","position":0,"started":1,"finished":2}'],
+    ['signal go', '{"time":4}'],
+  ]);
+  const due = { ...waiting, id: 'due', attempts: 1, errors: retrying.errors, entries };
   for (const jobs of [[failed], [retrying], [waiting, due, { ...waiting, id: 'last' }]])
     for (const startsWorker of jobs.length === 1 ? [false, true] : [false]) {
       for (let changes = 1; await interrupted(places, changes, jobs); changes++) {
         if (startsWorker) {
           let runs = 0;
           // The worker takes the jobs that are in front of this one first.
+          await target.promote({});
           await target.send(0, { id: 'probe' });
           await work(
             target,

@@ -212,6 +212,8 @@ export function* runQuery(
       }
       return { names: parts.map(({ name }) => name), last };
     }
+    case 'hasId':
+      return queue.hasId(requireString('id', query.id));
     case 'stats':
       return countJobs(queue);
     case 'workers':
@@ -349,7 +351,7 @@ function receiveLetters(queue: QueueStateMachine, command: Commands['deliverLett
   return queue.deadLetters.receive(command.from, parsed(check));
 }
 
-function checkAttempts({ failures, isFailed, errors, entries = [] }: PastAttempts): PastAttempts {
+function checkAttempts({ failures, hasStarted, isFailed, errors, entries = [] }: PastAttempts): PastAttempts {
   requireInteger('The number of entries', entries.length, 0, MAX_JOB_STEPS);
   const isAllowed = (name: string): boolean => isStepEntry(name) && !name.startsWith(StepEntry.CALL);
   requireInteger('The number of errors', errors.length, 0, MAX_JOB_ERRORS);
@@ -362,6 +364,7 @@ function checkAttempts({ failures, isFailed, errors, entries = [] }: PastAttempt
     );
   return {
     failures: requireInteger('failures', failures, 0, MAX_JOB_ATTEMPTS),
+    hasStarted: hasStarted === true || failures > 0,
     isFailed,
     errors: [...errors],
     entries: entries.map(([name, content]) => [requireEntry(name, sizeOf(content), isAllowed), content]),

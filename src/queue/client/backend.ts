@@ -1,7 +1,7 @@
 // The interface between a queue's API and the place where its jobs are kept. The API handles options, schemas,
 // serializers, handlers, timeouts and telemetry. A backend handles storage, order, limits and leases.
 
-import { TidemarkError } from '../../engine/common/errors.ts';
+import { show, TidemarkError } from '../../engine/common/errors.ts';
 import type { JobWriter } from '../../transactions/client/transaction.ts';
 import type { JobAction, JobChanges } from '../core/actions.ts';
 import type { Body, NewBody } from '../core/codec.ts';
@@ -167,6 +167,10 @@ export interface QueueBackend {
   changeAll(action: JobAction, filter: JobFilter): Promise<number>;
   /** Stores an event for an unfinished job. Resolves to false if the job has one of this name already. */
   signal(id: string, name: string, content: string): Promise<boolean>;
+  /** For a move: rejects if the queue would not take this schedule, or this job, whose id no job of it has. */
+  checkAdd(item: StoredJob | NewSchedule): Promise<void>;
+  /** For a move, after a pause: waits for the fetches under way, and makes the jobs of dead workers wait again. */
+  recover?(): Promise<void>;
   /**
    * For a move: adds unfinished and failed jobs of another queue, with their attempts, errors and steps. Resolves to
    * the ids of those that it could not add, for example because the id is taken. It replaces incomplete copies from an
@@ -212,7 +216,11 @@ export function foreignChild(queue: string): TidemarkError {
   return new TidemarkError('UNSUPPORTED', message);
 }
 
-/** Converts a job of another queue to the input of a restore. A running or suspended job becomes a waiting one. */
+export function reservedId(id: string): TidemarkError {
+  return new TidemarkError('JOB_EXISTS', `The id ${show(id)} is reserved (uniqueForMs). Remove it.`);
+}
+
+/** Converts a job of another queue to the input of a restore. A suspended job becomes a waiting one. */
 export function restoredJob(job: StoredJob, now: number): EncodedJob & PastAttempts {
   const {
     id,
@@ -236,7 +244,8 @@ export function restoredJob(job: StoredJob, now: number): EncodedJob & PastAttem
     ifExists: 'ignore',
     hasOwnId: true,
     body: { sentAt: times.sent, trace, value, nonce, origin },
-    failures: attempts - Number(state === 'running'),
+    failures: attempts,
+    hasStarted: attempts > 0 || times.started !== undefined,
     isFailed: state === 'failed',
     errors,
     entries: [...entries] as [string, string][],

@@ -27,6 +27,7 @@ export type Outcome<Data = Uint8Array | string> =
 export interface PastAttempts {
   readonly entries: readonly (readonly [name: string, content: string])[];
   readonly failures: number;
+  readonly hasStarted: boolean;
   readonly isFailed: boolean;
   readonly errors: readonly (ErrorData & { readonly attempt: number; readonly time: number })[];
 }

@@ -85,19 +85,8 @@ export class Schedules {
 
   /** A schedule whose rule stays the same keeps its next tick, even if that is overdue. */
   set(input: NewSchedule, now: number): void {
-    const { key, value } = input;
-    const schedule = {
-      name: requireName('The name of a schedule', input.name, MAX_SCHEDULE_NAME_BYTES),
-      rule: checkRule(input.rule),
-      key: key === undefined ? undefined : requireName('key', key),
-      options: parseJobOptions(input.options).text,
-      value: checkValue(value),
-    };
-    const before = this.#byName.get(schedule.name);
-    if (this.#bytes - (before ? bytesOf(before) : 0) + bytesOf(schedule) > MAX_SCHEDULE_BYTES) {
-      const message = `The schedules of a queue may take at most ${MAX_SCHEDULE_BYTES} bytes. Remove some, or use smaller values.`;
-      throw new TidemarkError('MESSAGE_TOO_LARGE', message);
-    }
+    const before = this.#byName.get(input.name);
+    const schedule = checkSchedule(input, this.#bytes - (before ? bytesOf(before) : 0));
     const isSameRule = JSON.stringify(before?.rule) === JSON.stringify(schedule.rule);
     const { nextAt, since } =
       isSameRule && before?.nextAt ? before : { nextAt: nextTick(schedule.rule, now), since: now };
@@ -176,6 +165,23 @@ export class Schedules {
   }
 }
 
+/** `otherBytes` is the size of the queue's other schedules. */
+export function checkSchedule(
+  { name, rule, key, options, value }: NewSchedule,
+  otherBytes: number,
+): NewSchedule {
+  const schedule = {
+    name: requireName('The name of a schedule', name, MAX_SCHEDULE_NAME_BYTES),
+    rule: checkRule(rule),
+    key: key === undefined ? undefined : requireName('key', key),
+    options: parseJobOptions(options).text,
+    value: checkValue(value),
+  };
+  if (otherBytes + bytesOf(schedule) <= MAX_SCHEDULE_BYTES) return schedule;
+  const message = `The schedules of a queue may take at most ${MAX_SCHEDULE_BYTES} bytes. Remove some, or use smaller values.`;
+  throw new TidemarkError('MESSAGE_TOO_LARGE', message);
+}
+
 /** Returns the id of the job that a schedule sends at a tick. */
 export function tickId(name: string, time: number): string {
   return `${name}@${new Date(time).toISOString()}`;
@@ -192,7 +198,7 @@ function tickOf({ nextAt }: Schedule): number {
 }
 
 /** Estimates the memory of a schedule. */
-function bytesOf({ value }: NewSchedule): number {
+export function bytesOf({ value }: NewSchedule): number {
   return 2_000 + (value?.length ?? 0);
 }
 

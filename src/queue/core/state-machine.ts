@@ -307,21 +307,26 @@ export class QueueStateMachine {
     return true;
   }
 
-  /** Adds a job that comes from another queue. Returns false if there is a job or a reservation with its id. */
-  adopt(input: NewJob, body: Uint8Array, { failures, isFailed, errors, entries }: PastAttempts): boolean {
-    if (this.#jobs.get(input.id) !== undefined) return false;
+  /** Whether there is a job or a reservation with this id. */
+  hasId(id: string): boolean {
+    return this.#jobs.get(id) !== undefined;
+  }
+
+  /** Adds a job that comes from another queue. Returns false if this queue has its id. */
+  adopt(input: NewJob, body: Uint8Array, past: PastAttempts): boolean {
+    const { failures, hasStarted, isFailed, errors, entries } = past;
+    if (this.hasId(input.id)) return false;
     this.send(input, body);
     const job = this.#jobs.get(input.id) as IndexedJob;
     // A job that has started no longer expires.
     this.#unlink(job);
-    if (failures > 0 || entries.some(([name]) => name.startsWith(StepEntry.STEP)))
-      Object.assign(job.track(), { failures, startedMs: this.#nowMs });
+    if (hasStarted) Object.assign(job.track(), { failures, startedMs: this.#nowMs });
     this.#link(job);
     for (const [name, content] of entries) this.#journal.update(job, undefined, name, content);
     for (const [index, error] of errors.entries())
       this.#journal.update(job, undefined, Part.ERROR + (index + 1), JSON.stringify(error));
     if (isFailed) this.#move(job, 'failed', this.#nowMs);
-    if (isFailed || failures > 0) this.#journal.update(job);
+    if (isFailed || hasStarted) this.#journal.update(job);
     return true;
   }
 

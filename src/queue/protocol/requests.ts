@@ -179,6 +179,8 @@ export interface JobSummary {
 /** Each query, with its arguments and its result. A list continues after `last`, if there is one. */
 export interface Queries {
   get: [{ readonly id: string }, { readonly jobs: readonly JobSummary[] }];
+  /** Whether there is a job or a reservation with this id. */
+  hasId: [{ readonly id: string }, boolean];
   list: [
     {
       readonly filter: JobFilter;

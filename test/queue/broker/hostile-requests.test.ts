@@ -61,6 +61,7 @@ const COMMANDS = [
     attempts: [
       {
         failures: 1,
+        hasStarted: true,
         isFailed: true,
         errors: [{ name: 'Error', message: '', attempt: 1, time: 1 }],
         entries: [['step a', '{}']],
@@ -79,6 +80,7 @@ const DELIVERY = {
 };
 const QUERIES = [
   { type: 'get', id: 'target' },
+  { type: 'hasId', id: 'target' },
   { type: 'list', filter: FILTER, after: 0, limit: 1, isReversed: true },
   { type: 'schedules', after: '' },
   { type: 'entries', id: 'target', after: '' },

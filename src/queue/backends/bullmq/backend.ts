@@ -52,7 +52,7 @@ import {
   toStoredJob,
   unsupported,
 } from './jobs.ts';
-import { discardJobs, restoreJobs } from './restore.ts';
+import { checkJob, discardJobs, recoverJobs, restoreJobs } from './restore.ts';
 import { listSchedules, prepareSchedule, removeSchedule } from './schedules.ts';
 import { readSettings, requireSupported, writeSettings } from './settings.ts';
 import { addSignal, announce, endTimer, forgetFailure, readEntries } from './steps.ts';
@@ -438,9 +438,17 @@ export class BullMQBackend implements QueueBackend {
     }
   }
 
+  async checkAdd(item: StoredJob | NewSchedule): Promise<void> {
+    if ('rule' in item) prepareSchedule(this.#store, item, this.#options.hasJsonValues);
+    else await this.#read(() => checkJob(this.#store, item));
+  }
+
+  recover(): Promise<void> {
+    return this.#change(() => recoverJobs(this.#store));
+  }
+
   restore(jobs: readonly StoredJob[]): Promise<string[]> {
-    // Restoring takes two calls for each past attempt of each job. With the usual timeout, a move might never get
-    // further.
+    // Restoring takes a call for each step of each job. With the usual timeout, a move might never get further.
     const store = this.#store;
     return this.#sequencer.exclusive(() => store.call(() => restoreJobs(store, jobs), 10 * store.timeoutMs));
   }

@@ -112,12 +112,9 @@ export function unsupported(what: string, hint: string): TidemarkError {
   return new TidemarkError('UNSUPPORTED', `A queue on BullMQ does not support ${what}. ${hint}`);
 }
 
-/** BullMQ's limit on stalls belongs to a worker, so all jobs have the same. */
-export const hasOwnMaxStalls = ({ maxStalls }: JobOptions): boolean =>
-  maxStalls !== DEFAULT_JOB_OPTIONS.maxStalls;
-
 export function requireStorable(store: Store, { key, options }: Pick<EncodedJob, 'key' | 'options'>): void {
-  if (hasOwnMaxStalls(options))
+  // BullMQ's limit on stalls belongs to a worker, so all jobs have the same.
+  if (options.maxStalls !== DEFAULT_JOB_OPTIONS.maxStalls)
     throw unsupported(
       `maxStalls other than ${DEFAULT_JOB_OPTIONS.maxStalls}`,
       'Leave it out, or keep this queue in a data directory.',
@@ -263,23 +260,25 @@ export async function setDue(store: Store, job: Bull.Job, delayMs: number): Prom
   await store.runScript('due', { ...refOf(job), at: epochMs() + delayMs });
 }
 
-/** Fails an attempt. BullMQ keeps only an error's stack, so the other fields follow it as a line of JSON. */
+/** BullMQ keeps only an error's stack, so the other fields follow it as a line of JSON. */
+export function toBullError({ stack = '', ...fields }: JobError): { message: string; stack: string } {
+  const storable = (text: string): string => Buffer.from(text.replaceAll('\0', '')).toString();
+  return { message: storable(fields.message), stack: `${storable(stack)}\n${JSON.stringify(fields)}` };
+}
+
 export async function failAttempt(
   job: Bull.Job,
   token: string,
   error: JobError,
   retryInMs: number | undefined,
 ): Promise<void> {
-  const { stack = '', ...fields } = error;
-  const storable = (text: string): string => Buffer.from(text.replaceAll('\0', '')).toString();
-  const thrown = { message: storable(error.message), stack: `${storable(stack)}\n${JSON.stringify(fields)}` };
   // BullMQ decides about a retry by these options. Setting them changes only this object, and not the stored job.
   job.opts.attempts = retryInMs === undefined ? 0 : Number.POSITIVE_INFINITY;
   job.opts.backoff = { type: 'fixed', delay: retryInMs ?? 0 };
   job.opts.stackTraceLimit ??= MAX_JOB_ERRORS;
   const stacktrace = [...(job.stacktrace ?? [])];
   try {
-    await job.moveToFailed(thrown as Error, token);
+    await job.moveToFailed(toBullError(error) as Error, token);
   } finally {
     job.stacktrace = stacktrace;
   }

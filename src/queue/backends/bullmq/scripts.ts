@@ -10,6 +10,8 @@
 //   suspend   suspends the job, replaces its timer, and resumes it at once if it has more than `events`.
 //   watch     makes the job, unless it has completed, the pending dependency of its watcher.
 //   seal      makes the job reject signals `until` a time, if it has no more than `events`.
+//   adopt     gives a parked copy its attempts, errors and priority, and makes it waiting, delayed or failed.
+//   recover   makes a running job wait again if its lock has expired.
 //   progress  stores the job's `progress`, and publishes it.
 //   due       stores the time `at` which the job will next be waiting. Resuming a job stores that too.
 //   refund    gives back what the job's start has taken from the queue's rate limit.
@@ -23,6 +25,8 @@ export type ScriptName =
   | 'suspend'
   | 'watch'
   | 'seal'
+  | 'adopt'
+  | 'recover'
   | 'progress'
   | 'due'
   | 'refund';
@@ -113,6 +117,16 @@ elseif a.script == 'watch' then
 elseif a.script == 'seal' then
   if events > a.events then return end
   call('HSET', key, 'tidemark sealed', a['until'])
+elseif a.script == 'adopt' then
+  if call('ZREM', queue .. 'delayed', a.jobId) == 0 then return end
+  local fields = { atm = a.failures, ats = a.starts, processedOn = a.started, finishedOn = a.finished,
+    failedReason = a.reason, stacktrace = a.stacks, priority = a.priority, delay = a.delayMs }
+  for field, value in pairs(fields) do call('HSET', key, field, value) end
+  if a.finished then call('ZADD', queue .. 'failed', a.now, a.jobId) else enqueue(queue, a.jobId, a.now) end
+elseif a.script == 'recover' then
+  if call('EXISTS', key .. ':lock') == 1 or call('LREM', queue .. 'active', -1, a.jobId) == 0 then return end
+  call('HSET', key, 'delay', 0)
+  enqueue(queue, a.jobId, a.now)
 elseif a.script == 'progress' then
   local maxEvents = call('HGET', queue .. 'meta', 'opts.maxLenEvents') or 10000
   call('HSET', key, 'progress', a.progress)
@@ -142,7 +156,7 @@ const ADD = `INSERT INTO job (queue, seq, opts, added_at_ms, id, name, data, sta
   SELECT $helper, nextval('job_seq'), $helperOpts, $now`;
 const RESUME = 'move_parent_to_wait($queue, $jobId, $now)';
 
-export const SQL: Record<ScriptName | 'sweep', string> = {
+export const SQL: Record<ScriptName | 'sweep' | 'writers', string> = {
   check: `SELECT 'done' AS result FROM job WHERE ${JOB}`,
   step: `WITH target AS (SELECT stalled_count, $row::text AS line FROM job WHERE ${JOB}
       AND ($finished::bigint IS NULL OR finished_at_ms = $finished) FOR UPDATE),
@@ -177,12 +191,22 @@ export const SQL: Record<ScriptName | 'sweep', string> = {
       ON CONFLICT (parent_queue, parent_id, child_key) DO UPDATE SET status = 'pending', value = NULL RETURNING 'done' AS result`,
   seal: `UPDATE job SET opts = opts || jsonb_build_object('tidemarkSealed', $until::bigint)
     WHERE ${JOB} AND ${EVENTS} <= $events RETURNING 'done' AS result`,
+  adopt: `UPDATE job SET attempts_made = $failures, attempts_started = $starts, processed_at_ms = $started,
+    finished_at_ms = $finished, failed_reason = $reason, stacktrace = $stacks, priority = $priority, delay_ms = $delayMs,
+    process_at_ms = $now::bigint + NULLIF($delayMs::bigint, 0), seq = nextval('job_seq'), state = CASE
+      WHEN $finished::bigint IS NOT NULL THEN 'failed' WHEN $delayMs::bigint > 0 THEN 'delayed' ELSE 'waiting' END::job_state
+    WHERE ${JOB} AND state = 'delayed' RETURNING 'done' AS result, pg_notify('bullmq_jobs', queue)`,
+  recover: `UPDATE job SET state = 'waiting', lock_token = NULL, locked_until_ms = NULL
+    WHERE ${JOB} AND state = 'active' AND COALESCE(locked_until_ms, 0) <= $now RETURNING 'done' AS result`,
   progress: `SELECT update_progress(queue, id, $progress), 'done' AS result FROM (SELECT queue, id FROM job WHERE ${JOB} FOR UPDATE) target`,
   // BullMQ would leave a job that is delayed again at its old place in line, from where it can starve all others.
   due: `UPDATE job SET opts = opts || jsonb_build_object('${DUE_OPTION}', $at::bigint), seq = nextval('job_seq')
     WHERE ${JOB} RETURNING 'done' AS result`,
   refund: `UPDATE rate_limit SET points = points - 1 FROM job WHERE rate_limit.queue = $queue AND points > 0 AND ${JOB}
     RETURNING 'done' AS result`,
+  // Lists the open transactions that may change jobs, or those `among` an earlier result.
+  writers: `SELECT string_agg(virtualtransaction, ' ') AS result FROM pg_locks WHERE relation = 'job'::regclass
+    AND mode = 'RowExclusiveLock' AND ($among::text IS NULL OR virtualtransaction = ANY(string_to_array($among, ' ')))`,
   // In PostgreSQL, a retention deletes jobs without telling their parents. This starts the watchers of such jobs.
   sweep: `WITH gone AS (DELETE FROM job_dependency d WHERE parent_queue = $helper AND status = 'pending' AND NOT EXISTS
       (SELECT FROM job WHERE queue = child_queue AND id = child_id AND job.parent_id = d.parent_id) RETURNING parent_id AS watcher),

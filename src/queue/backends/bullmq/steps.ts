@@ -72,7 +72,7 @@ export async function readEntries({ queue }: Store, jobId: string): Promise<Step
 export async function addStep(
   store: Store,
   job: Bull.Job,
-  token: string,
+  token: string | undefined,
   name: string,
   content: string,
   child = {},

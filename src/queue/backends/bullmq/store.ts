@@ -8,7 +8,7 @@ import { packageModule } from '../../../engine/common/package-files.ts';
 import { nowMs, systemClock } from '../../../engine/platform/clock.ts';
 import { withTimeout } from '../../../engine/platform/timers.ts';
 import { Cron } from '../../core/cron.ts';
-import { LUA, type ScriptName, SQL } from './scripts.ts';
+import { LUA, SQL } from './scripts.ts';
 
 /** See steps.ts. No queue of Tidemark can have this name. */
 export const HELPER_QUEUE = 'tidemark~steps';
@@ -114,9 +114,7 @@ export class Store {
     this.#options = { connection, settings, ...(prefix !== undefined && { prefix }) };
     this.#factory = this.isPostgres ? (postgresFactory(this.bull) as never) : redisFactory(this.bull);
     try {
-      // A move takes jobs through this connection, and BullMQ reads the duration of their locks from here.
-      const queueOptions = { ...this.#options, lockDuration: timeoutMs, skipMetasUpdate: true };
-      this.queue = new this.bull.Queue(name, queueOptions, this.#factory);
+      this.queue = new this.bull.Queue(name, { ...this.#options, skipMetasUpdate: true }, this.#factory);
     } catch (error) {
       throw this.#convert(error);
     }
@@ -168,7 +166,7 @@ export class Store {
   }
 
   /** See scripts.ts. */
-  async runScript(script: ScriptName | 'sweep', given: Record<string, unknown>): Promise<string | undefined> {
+  async runScript(script: keyof typeof SQL, given: Record<string, unknown>): Promise<string | undefined> {
     const args: typeof given = { ...given, script, helper: HELPER_QUEUE };
     if (this.isPostgres) {
       const values: unknown[] = [];
@@ -204,9 +202,11 @@ export class Store {
     return this.#factory(this.queue.name, this.#options, { blocking: true }).on('error', this.warn);
   }
 
-  /** If Redis does not allow listing its clients, BullMQ returns a placeholder without `rawname`. */
+  /** Redis lists the clients of all databases. If it does not allow that, BullMQ returns a placeholder without `rawname`. */
   async countWorkers(): Promise<number> {
-    return (await this.queue.getWorkers()).filter((worker) => 'rawname' in worker).length;
+    const own = this.isPostgres ? 0 : Number((await this.queue.getBackend().client).options.db ?? 0);
+    const workers = await this.queue.getWorkers();
+    return workers.filter(({ rawname, db = 0 }) => rawname !== undefined && Number(db) === own).length;
   }
 
   /** Adds an event to the queue's stream, and resolves to its id. */

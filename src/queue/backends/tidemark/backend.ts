@@ -17,6 +17,7 @@ import {
   type JobConsumer,
   type JobConsumerOptions,
   type QueueBackend,
+  reservedId,
   restoredJob,
   type StoredJob,
   type Subscription,
@@ -229,6 +230,10 @@ export class TidemarkBackend implements QueueBackend {
     return this.#sequencer.change({ type: 'signal', id, name, content });
   }
 
+  async checkAdd(item: StoredJob | NewSchedule): Promise<void> {
+    if ('id' in item && (await this.#query('hasId', { id: item.id }))[0]) throw reservedId(item.id);
+  }
+
   async restore(jobs: readonly StoredJob[]): Promise<string[]> {
     const rejected: string[] = [];
     for (let next = 0; next < jobs.length; ) {
@@ -238,9 +243,9 @@ export class TidemarkBackend implements QueueBackend {
       const attempts: PastAttempts[] = [];
       const end = Math.min(jobs.length, first + MAX_JOBS_PER_SEND);
       for (let bytes = 0; next < end && encoder.at + bytes < MAX_QUEUE_REQUEST_BYTES / 2; next++) {
-        const { failures, isFailed, errors, entries, ...job } = restoredJob(jobs[next], now);
+        const { failures, hasStarted, isFailed, errors, entries, ...job } = restoredJob(jobs[next], now);
         writeNewJob(encoder, job, job.body);
-        attempts.push({ failures, isFailed, errors, entries });
+        attempts.push({ failures, hasStarted, isFailed, errors, entries });
         bytes += Buffer.byteLength(JSON.stringify(attempts.at(-1)));
       }
       const skipped = await this.#command('restore', { jobs: encoder.written.toString('base64'), attempts });
