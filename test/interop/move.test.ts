@@ -727,7 +727,7 @@ testStores('a server that cannot be used is reported without its password', asyn
     const moveTo = (to: string) => [...places.move(places.dataDir).slice(0, -1), to];
     for (const [to, code] of [
       [url.replace(/\d{5}/, `${await freePorts()}`), 1],
-      [url.replace('s3cret', 's3cret-wrong'), 2],
+      [url.replace('s3cret', 's3cret-wrong'), 1],
       [url.replace('://', ':/'), 2],
       [url.replace('://', '//'), 2],
       [url.replace(/^\w+/, 'reddis'), 2],
