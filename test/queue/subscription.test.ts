@@ -4,9 +4,10 @@ import * as assert from 'uvu/assert';
 import type { Session } from '../../src/engine/client/session.ts';
 import { TidemarkError } from '../../src/engine/common/errors.ts';
 import { yieldToEventLoop } from '../../src/engine/platform/clock.ts';
+import { TidemarkConsumer } from '../../src/queue/backends/tidemark/consumer.ts';
 import { QueueLeader } from '../../src/queue/backends/tidemark/leader.ts';
 import { TidemarkSubscription } from '../../src/queue/backends/tidemark/subscription.ts';
-import { FakeClock } from '../engine/coordinator/environment-fixtures.ts';
+import { FakeClock, fakePlatform } from '../engine/coordinator/environment-fixtures.ts';
 import { until } from '../threads/fixtures.ts';
 
 const ignore = (): void => undefined;
@@ -23,6 +24,7 @@ function subscribe() {
   const leader = {
     platform: { clock, newId: () => 'watcher' },
     session: { clock, isOpen: true, hold: ignore, release: ignore, topicId: () => 'id' },
+    isOpen: true,
     nowMs: () => 0,
     isTransient: ({ retriable }: TidemarkError) => retriable,
     backoff: async () => seen.backoffs++,
@@ -128,6 +130,35 @@ test('a poll that has reached a restored cluster ends as soon as the client lear
   }
   await yieldToEventLoop();
   assert.equal([offsets, warnings], [[-1, 5, -1, 5], ['OFFSET_OUT_OF_RANGE']]);
+});
+
+test('a subscription and a consumer stop trying once their queue has given up its host', async () => {
+  const session = {
+    ...{ clock: new FakeClock(), isOpen: true, platform: fakePlatform(new FakeClock()) },
+    ...{ hold: ignore, release: ignore, listen: ignore, requireOpen: ignore, topicId: () => 'id' },
+    metadata: { known: () => ({ partitions: [{ leader: 1 }] }) },
+    retries: { cancel: ignore, waitAfter: ignore },
+    link: () => undefined,
+  };
+  const leader = new QueueLeader(session as unknown as Session, 'q');
+  let tries = 0;
+  // A loop that spins in microtasks would never let the test go on, so its 100th try stays pending.
+  const ready = () => (++tries < 100 ? Promise.resolve() : new Promise<void>(ignore));
+  const onWarning = ({ code }: TidemarkError) => assert.unreachable(code);
+  const subscription = new TidemarkSubscription(
+    leader,
+    { onEvent: ignore, onGap: ignore },
+    { ready, waitFor: ignore, onWarning },
+  );
+  const subscribed = subscription.setTypes(['completed']).catch((error) => error);
+  const options = { name: undefined, concurrency: 1, batchSize: 1, leaseMs: 1_000, onWarning, run: ignore };
+  new TidemarkConsumer(leader, options, { ready, readEntries: ignore as never, onStopped: ignore });
+  await yieldToEventLoop();
+  const [before, error] = [tries, new TidemarkError('REQUEST_TIMED_OUT', 'The host does not respond.')];
+  leader.abandon(error);
+  await yieldToEventLoop();
+  assert.is(tries - before, 2);
+  assert.is(await subscribed, error);
 });
 
 test.run();

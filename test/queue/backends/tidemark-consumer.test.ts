@@ -13,7 +13,8 @@ async function closingWorker() {
   const requests: { resolve(response: object): void; reject(error: Error): void }[] = [];
   const ignore = (): void => undefined;
   const leader = {
-    session: { clock, platform: fakePlatform(clock), isOpen: true, hold: ignore, release: ignore },
+    session: { clock, platform: fakePlatform(clock), hold: ignore, release: ignore },
+    isOpen: true,
     nowMs: () => clock.nowMs(),
     isTransient: () => true,
     attempt: () => new Promise((resolve, reject) => requests.push({ resolve, reject })),

@@ -525,7 +525,7 @@ export class TidemarkConsumer implements JobConsumer {
     this.#state = 'waiting';
     const isLasting = this.#failures.add(error);
     const isFutile = this.#leaving !== 'no' && (this.#held.size === 0 || isLasting);
-    if (isFutile || !this.#leader.session.isOpen) this.stop();
+    if (isFutile || !this.#leader.isOpen) this.stop();
     else void this.#join();
   }
 

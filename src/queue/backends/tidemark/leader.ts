@@ -43,6 +43,11 @@ export class QueueLeader implements SessionListener {
     return this.session.metadata.known(this.topic)?.partitions[0];
   }
 
+  /** Whether a request can still succeed. Once this is false, a loop that retries must end. */
+  get isOpen(): boolean {
+    return this.#endedBy === undefined && this.session.isOpen;
+  }
+
   nowMs(): number {
     return this.session.clock.nowMs();
   }
@@ -56,8 +61,7 @@ export class QueueLeader implements SessionListener {
   ): Promise<A> {
     return new Promise((resolve, reject) => {
       const { session, partition } = this;
-      session.requireOpen();
-      if (this.#endedBy !== undefined) throw this.#endedBy;
+      this.#requireOpen();
       if (partition === undefined) throw deletedTopic(this.topic);
       requireLeader(partition);
       const link = session.link(partition.leader);
@@ -100,7 +104,7 @@ export class QueueLeader implements SessionListener {
     try {
       return await retry(
         attempt,
-        (error) => this.#endedBy === undefined && this.isTransient(error) && this.nowMs() < deadlineMs,
+        (error) => this.isOpen && this.isTransient(error) && this.nowMs() < deadlineMs,
         (failures) => this.backoff(failures),
       );
     } catch (error) {
@@ -117,10 +121,10 @@ export class QueueLeader implements SessionListener {
     return isRetriable && error.code !== this.partition?.failure;
   }
 
-  /** Waits before the next attempt, but only until the metadata changes. */
+  /** Waits before the next attempt, but only until the metadata changes. Rejects if none can succeed. */
   async backoff(failures: number): Promise<void> {
-    const { retries, metadata, isOpen } = this.session;
-    if (!isOpen || this.#endedBy !== undefined) return;
+    const { retries, metadata } = this.session;
+    this.#requireOpen();
     await new Promise<void>((resolve) => {
       const backoff = {
         resume: (): void => {
@@ -164,6 +168,11 @@ export class QueueLeader implements SessionListener {
     this.session.unlisten(this);
   }
 
+  #requireOpen(): void {
+    this.session.requireOpen();
+    if (this.#endedBy !== undefined) throw this.#endedBy;
+  }
+
   #errorOf(api: string, { errorCode, errorMessage }: QueueResponse): TidemarkError {
     const code = responseError(errorCode);
     if (code !== 'TOPIC_AUTHORIZATION_FAILED')
@@ -195,10 +204,11 @@ export class Failures {
 
   /** Returns whether the failure is a lasting one. */
   add(cause: TidemarkError): boolean {
+    if (!this.#leader.isOpen) return true;
     if (this.count++ === 0) this.#sinceMs = this.#leader.nowMs();
     const isTransient = this.#leader.isTransient(cause) || cause.code === 'UNKNOWN_MEMBER_ID';
     if (isTransient && this.#leader.nowMs() - this.#sinceMs < QUIET_FAILURE_MS) return false;
-    if (this.#warned.has(cause.code) || !this.#leader.session.isOpen) return true;
+    if (this.#warned.has(cause.code)) return true;
     this.#warned.add(cause.code);
     const message = `This process cannot ${this.#what} of the queue '${this.#leader.topic}', and keeps trying. ${cause.message}`;
     this.#warn(

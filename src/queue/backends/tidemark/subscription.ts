@@ -87,7 +87,7 @@ export class TidemarkSubscription implements Subscription {
     session.hold();
     // Lets the caller assign `#loop` before this function can clear it.
     await null;
-    while (this.#waiters.length > 0 || (this.#types !== 0 && !this.#isClosed && session.isOpen)) {
+    while (this.#waiters.length > 0 || (this.#types !== 0 && !this.#isClosed && this.#leader.isOpen)) {
       const waiters = this.#waiters.splice(0);
       try {
         // A deleted queue is created again only for a waiting call, and never by the background poll.
@@ -100,7 +100,7 @@ export class TidemarkSubscription implements Subscription {
         await this.#onError(error as TidemarkError, waiters);
       }
     }
-    if (!session.isOpen) this.#listener.onGap();
+    if (!this.#leader.isOpen) this.#listener.onGap();
     this.#offset = UNKNOWN_OFFSET;
     this.#topicId = undefined;
     this.#loop = undefined;
@@ -121,7 +121,7 @@ export class TidemarkSubscription implements Subscription {
       // The queue may be deleted. A gap makes result() read its job again, and report that error.
       this.#listener.onGap();
     } else this.#waiters.push(...waiters);
-    if (!this.#isClosed) await this.#leader.backoff(this.#failures.count);
+    if (!this.#isClosed && this.#leader.isOpen) await this.#leader.backoff(this.#failures.count);
   }
 
   async #fetchAll(): Promise<void> {
