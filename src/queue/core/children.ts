@@ -174,8 +174,8 @@ export class Children {
   /** A route without messages is deleted. */
   readonly routes = new Map<string, Route>();
   readonly #pending = new LargeMap<Pending>();
-  /** The step entries of parents that have ended or are deleted, with their last end, until `cancelOrphans` runs. */
-  readonly #ended: (readonly [StepEntryIndex, end: number])[] = [];
+  /** The step entries of parents that have ended or are deleted, until `cancelOrphans` runs. */
+  readonly #ended: (readonly [StepEntryIndex, evictedEnd: number])[] = [];
   /** The number of the last call of each queue and series, by the name of its record. */
   readonly #received = new Map<string, number>();
   #series: number | undefined;
@@ -259,7 +259,7 @@ export class Children {
       for (const name of entries.keys()) {
         const call = this.#callOf(CHILD_ENTRY.exec(name)?.[1] ?? '');
         const record = StepEntry.CALL + call?.child;
-        // The child was cancelled when its parent ended, so deleting that parent spares it if it was retried since.
+        // The child was cancelled when its parent ended, so evicting that parent spares it if it was retried since.
         if (call?.hasOutcome && end !== NO_END && call.cancelledAt === end) this.#delete(record);
         else if (call !== undefined) {
           const pending = this.#pending.get(record) ?? this.#add(record, call);
@@ -330,11 +330,12 @@ export class Children {
   }
 
   /** Call this when a job has finished, and before it is deleted. */
-  onEnded(job: IndexedJob, isDeleted: boolean): void {
+  onEnded(job: IndexedJob, how: 'finished' | 'removed' | 'evicted'): void {
+    const isDeleted = how !== 'finished';
     const { entries } = job.history ?? {};
     const end = endOf(job);
     if ((entries?.calls || entries?.events) && (isDeleted || end !== NO_END))
-      this.#ended.push([entries, end]);
+      this.#ended.push([entries, how === 'evicted' ? end : NO_END]);
     const part = isDeleted && isFinished(job.state) ? undefined : job.part(Part.PARENT);
     const parent = readText(this.#journal, part);
     if (!parent) return;

@@ -280,7 +280,7 @@ export class QueueStateMachine {
   #evict(state: FinishedState): boolean {
     if (this.#retentionDueMs(state) > this.#nowMs) return false;
     const job = this.#jobs.inState(state).first as IndexedJob;
-    this.#delete(job);
+    this.#delete(job, undefined, 'evicted');
     const untilMs = this.#takenUntilMs(job);
     if (untilMs > this.#nowMs)
       this.#add(new IndexedJob(job.id, undefined, job.options), 'reserved', untilMs, NO_BODY);
@@ -636,7 +636,7 @@ export class QueueStateMachine {
   #finish(job: IndexedJob, state: FinishedState, part?: string, content?: Uint8Array | string): void {
     this.#move(job, state, this.#nowMs);
     this.#journal.update(job, state, part, content);
-    this.children.onEnded(job, false);
+    this.children.onEnded(job, 'finished');
     if (state === 'failed') this.deadLetters.post(job);
     const successor = job.part(Part.SUCCESSOR);
     if (successor === undefined) {
@@ -674,8 +674,8 @@ export class QueueStateMachine {
     this.#journal.add(job, body);
   }
 
-  #delete(job: IndexedJob, event?: EventType): void {
-    this.children.onEnded(job, true);
+  #delete(job: IndexedJob, event?: EventType, how: 'removed' | 'evicted' = 'removed'): void {
+    this.children.onEnded(job, how);
     this.#unlink(job);
     this.#jobs.delete(job);
     this.#journal.remove(job, event);

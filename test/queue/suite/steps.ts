@@ -1147,6 +1147,33 @@ export const steps: Features = {
       }
     },
 
+    async 'a child that was retried after its parent completed is cancelled when that is removed or replaced'({
+      open,
+    }) {
+      for (const end of ['remove', 'send'] as const) {
+        const [parents, children] = [await open(), await open()];
+        const held = new HeldJobs();
+        children.process(held.handler);
+        const worker = parents.process((job) =>
+          Promise.race([
+            job.call('child', children, 'c'),
+            job.call('last', children, 'last', { delayMs: HOUR }),
+          ]),
+        );
+        await parents.send('p', { id: 'p' });
+        await held.started(1);
+        held.settle('c');
+        await parents.result('p');
+        await until('the end has reached the last child', async () => (await children.stats()).delayed === 0);
+        worker.pause();
+        await children.retry(held.jobs[0].id);
+        await held.started(2);
+        await (end === 'send' ? parents.send('p', { id: 'p' }) : parents.remove('p'));
+        await until(`the child is aborted after ${end}`, () => held.jobs[1].signal.aborted);
+        held.release();
+      }
+    },
+
     async 'a call that was not stored gets a child with the same id and idempotency keys again'({ open }) {
       const [parents, children] = [await open(NO_BACKOFF), await open()];
       const { backend } = parents;

@@ -55,7 +55,7 @@ import {
 import { checkJob, discardJobs, recoverJobs, restoreJobs } from './restore.ts';
 import { listSchedules, prepareSchedule, removeSchedule } from './schedules.ts';
 import { readSettings, requireSupported, writeSettings } from './settings.ts';
-import { addSignal, announce, endTimer, forgetFailure, readEntries } from './steps.ts';
+import { addSignal, announce, cancelRetriedChildren, endTimer, forgetFailure, readEntries } from './steps.ts';
 import { isRejection, type Store } from './store.ts';
 import { BullMQSubscription, cancelActive, removeInactive } from './subscription.ts';
 
@@ -164,6 +164,7 @@ export class BullMQBackend implements QueueBackend {
     if (job.finishedOn === undefined) return false;
     const { uniqueForMs } = optionsOf(job);
     if (uniqueForMs > 0 && job.finishedOn + uniqueForMs > epochMs()) return false;
+    await cancelRetriedChildren(this.#store, job);
     await removeInactive(this.#store, job, 'replaced');
     return true;
   }
@@ -352,6 +353,7 @@ export class BullMQBackend implements QueueBackend {
         } else if (state === 'running') await cancelActive(this.#store, job);
         else {
           if (action === 'cancel') await announce(this.#store, job, { state: 'cancelled' });
+          else await cancelRetriedChildren(this.#store, job);
           // In Redis, the lock of a cancelled job with this id can remain until its worker notices.
           if (!(await removeInactive(this.#store, job, action === 'cancel' ? 'cancelled' : 'removed', state)))
             continue;

@@ -9,12 +9,12 @@ import type * as Bull from 'bullmq';
 import { TidemarkError } from '../../../engine/common/errors.ts';
 import { epochMs } from '../../../engine/platform/clock.ts';
 import { type ChildJob, foreignChild } from '../../client/backend.ts';
-import type { StepEntries } from '../../client/step-entries.ts';
+import { entriesOf, type StepEntries } from '../../client/step-entries.ts';
 import type { JobReference } from '../../client/types.ts';
 import { jobNotFound } from '../../core/actions.ts';
 import { isStepEntry, StepEntry } from '../../core/job.ts';
 import type { Outcome } from '../../core/outcomes.ts';
-import { entryAfterRetry, parseObject, type StoredEvent } from '../../core/steps.ts';
+import { entryAfterRetry, parseObject, type StoredEvent, type StoredStep } from '../../core/steps.ts';
 import { MAX_JOB_SIGNALS, MAX_JOB_STEP_BYTES, MAX_JOB_STEPS } from '../../limits.ts';
 import {
   errorsOf,
@@ -286,6 +286,13 @@ async function find(store: Store, { queue, jobId, sent }: JobRef): Promise<Bull.
 export async function cancelChild(store: Store, { queue, id }: JobReference): Promise<void> {
   const job = await store.queueOf(queue).getJob(toBullId(id));
   if (job !== undefined) await cancel(store, refOf(job));
+}
+
+/** Call this before a removal. A completed job has no watcher any more, but its children may have been retried. */
+export async function cancelRetriedChildren(store: Store, job: Bull.Job): Promise<void> {
+  if (!job.parentKey || !(await job.isCompleted())) return;
+  const steps = entriesOf<StoredStep>(await readEntries(store, job.id as string), StepEntry.STEP);
+  await Promise.all(steps.map(([, { child }]) => child && cancelChild(store, child)));
 }
 
 async function cancel(store: Store, child: JobRef): Promise<void> {
