@@ -124,6 +124,39 @@ testStores(
   },
 );
 
+testStores('a child that ends while it is being cancelled does not disturb its parent', async (places) => {
+  const [queue, held] = [await places.open(places.url), new HeldJobs()];
+  const warnings: string[] = [];
+  queue.on('warning', ({ code }) => warnings.push(code));
+  queue.process(
+    async (job) => {
+      if (job.value === 'child') return held.handler(job as never);
+      return (await job.race('race', { child: job.call('c', queue, 'child'), stop: job.waitFor('stop') }))
+        .winner;
+    },
+    { concurrency: 2 },
+  );
+  const id = await queue.send('parent');
+  await held.started(1);
+  const { isActive } = bull.Job.prototype;
+  bull.Job.prototype.isActive = async () => {
+    bull.Job.prototype.isActive = isActive;
+    held.release();
+    await untilState(queue, held.jobs[0].id, 'completed');
+    return true;
+  };
+  await queue.signal(id, 'stop');
+  await until(
+    'the parent ends or warns',
+    async () => warnings.length > 0 || (await queue.stats()).completed === 2,
+    LIMIT_MS,
+  );
+  assert.equal(warnings, []);
+  assert.is(bull.Job.prototype.isActive, isActive);
+  assert.is(await queue.result(id), 'stop');
+  await untilNoHelpers(places);
+});
+
 testStores('a call to a queue in another place is refused', async (places) => {
   const [queue, other] = [await places.open(places.url), await places.open(places.dataDir)];
   queue.process((job) => job.call('child', other, 1));

@@ -224,9 +224,11 @@ export async function removeHelpers(store: Store, job: Bull.Job): Promise<void> 
 export async function announce(store: Store, job: Bull.Job, end: Omit<StoredEvent, 'time'>): Promise<void> {
   if (parentOf(job) === undefined) return;
   const helper = store.queueOf(HELPER_QUEUE).getBackend();
-  await helper.updateProgress(helperId('watcher', refOf(job)), JSON.stringify(end)).catch((error) => {
-    if (!isRejection(error)) throw error;
-  });
+  await helper.updateProgress(helperId('watcher', refOf(job)), JSON.stringify(end)).catch(ignoreRejection);
+}
+
+function ignoreRejection(error: unknown): void {
+  if (!isRejection(error)) throw error;
 }
 
 /** Runs a job of the helper queue. It may run more than once. */
@@ -298,7 +300,8 @@ export async function cancelRetriedChildren(store: Store, job: Bull.Job): Promis
 async function cancel(store: Store, child: JobRef): Promise<void> {
   for (let job = await find(store, child); job && !job.finishedOn; job = await find(store, child)) {
     await announce(store, job, { state: 'cancelled' });
-    if (await job.isActive()) await cancelActive(store, job);
+    // BullMQ rejects this if the run has ended meanwhile, and the next round sees how.
+    if (await job.isActive()) await cancelActive(store, job).catch(ignoreRejection);
     else await removeInactive(store, job, 'cancelled');
   }
 }
