@@ -518,19 +518,30 @@ testWith('Redis')('the console reads and changes a queue on BullMQ', async () =>
 });
 
 testWith('Redis')(
-  'a server without memory, and a user without permission, have the codes of a data directory',
+  'a server that takes no writes, and a user without permission, have the codes of a data directory',
   async () => {
     const url = await urlOf('Redis');
     const queue = await open('restricted', { connection: url });
     const client = new Redis(url);
+    // A server that is unavailable is tried until the timeout, so only these calls have a short one.
+    const impatient = await open('restricted', { connection: url, timeoutMs: 2_000 });
     try {
+      const id = await queue.send('a');
       await client.config('SET', 'maxmemory', 1);
-      await assertRejected(queue.send('a'), 'STORAGE_FAILED');
+      for (const call of [() => queue.send('a'), () => queue.get(id), () => queue.list()])
+        await assertRejected(call(), 'STORAGE_FAILED');
       await client.config('SET', 'maxmemory', 0);
+      await client.config('SET', 'min-replicas-to-write', 1);
+      await assertRejected(impatient.send('a'), 'QUEUE_UNAVAILABLE');
+      await client.config('SET', 'min-replicas-to-write', 0);
+      await client.replicaof('127.0.0.1', 1);
+      await assertRejected(impatient.send('a'), 'QUEUE_UNAVAILABLE');
+      await client.replicaof('NO', 'ONE');
       await client.acl('SETUSER', 'default', 'resetkeys');
       await assertRejected(queue.send('a'), 'ACCESS_DENIED');
     } finally {
-      await client.config('SET', 'maxmemory', 0);
+      await client.config('SET', 'maxmemory', 0, 'min-replicas-to-write', 0);
+      await client.replicaof('NO', 'ONE');
       await client.acl('SETUSER', 'default', 'allkeys');
       client.disconnect();
     }

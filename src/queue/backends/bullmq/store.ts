@@ -24,10 +24,11 @@ const WARNING_INTERVAL_MS = 30_000;
 /** Our own events need no trimming, because BullMQ trims the stream whenever a job is added or finishes. */
 const NO_TRIMMING = 2 ** 31 - 1;
 /**
- * Matches the errors of sockets, PostgreSQL's codes for lost connections and deadlocks, and the clients' own messages.
+ * Matches the errors of sockets, PostgreSQL's codes for lost connections and deadlocks, the clients' own messages,
+ * and the replies of a server that takes no writes during a failover.
  */
 const OUTAGE =
-  /^(E(?!RR_)[A-Z_]{4,}|08...|57P0.|53300|40P01) |Connection (is closed|terminated)|LOADING|max retries/;
+  /^(E(?!RR_)[A-Z_]{4,}|08...|57P0.|53300|40P01|25006) |Connection (is closed|terminated)|LOADING|READONLY|NOREPLICAS|MASTERDOWN|max retries/;
 const DENIED = /^(28...|42501) |WRONGPASS|NOAUTH|NOPERM|password/;
 /** Matches a full or failed disk, and in Redis also a lack of memory. */
 const STORAGE_FAILURE = /^(53100|58030) |\b(OOM|MISCONF) /;
@@ -276,7 +277,9 @@ export class Store {
    */
   #convert(thrown: unknown): TidemarkError {
     if (thrown instanceof TidemarkError) return thrown;
-    const { code = '' } = thrown as { code?: string };
+    const { code = '', previousErrors } = thrown as { code?: string; previousErrors?: unknown[] };
+    // Redis aborts a transaction with EXECABORT, and gives the reason in its reply to an earlier command.
+    if (previousErrors?.length) return this.#convert(previousErrors[0]);
     const text = messageOfThrown(thrown) || code;
     const reason = this.#secrets.reduce((rest, secret) => rest.replaceAll(secret, '***'), text);
     const error = (errorCode: ErrorCode, what: string, hint = ''): TidemarkError =>
