@@ -1,60 +1,76 @@
 import type { IndexedJob } from './job.ts';
 
+/** The heap is kept in pages, because one array would copy all its items at once when it grows. */
+const PAGE_BITS = 12;
+const PAGE_MASK = (1 << PAGE_BITS) - 1;
+
 /**
  * The jobs that have a deadline, by that and then by sequence number. Deadlines arrive in no order, so in a sorted set
  * each would cost a search through jobs that are not in the CPU's cache. Here they lie side by side.
  */
 export class DeadlineHeap {
-  readonly #jobs: IndexedJob[] = [];
-  readonly #deadlines: number[] = [];
+  readonly #jobs: IndexedJob[][] = [];
+  readonly #deadlines: number[][] = [];
+  #size = 0;
 
   get first(): IndexedJob | undefined {
-    return this.#jobs.length === 0 ? undefined : this.#jobs[0];
+    return this.#size === 0 ? undefined : this.#jobAt(0);
   }
 
   add(job: IndexedJob, deadlineMs: number): void {
-    this.#jobs.push(job);
-    this.#sift(job, deadlineMs, this.#deadlines.push(deadlineMs) - 1);
+    if (this.#size >> PAGE_BITS === this.#jobs.length) {
+      this.#jobs.push([]);
+      this.#deadlines.push([]);
+    }
+    this.#sift(job, deadlineMs, this.#size++);
   }
 
   /** The job must be in the heap. */
   delete(job: IndexedJob): void {
-    if (this.#jobs[job.heapIndex] !== job) throw new Error('The job is not in the heap.');
-    const last = this.#jobs.pop() as IndexedJob;
-    const deadlineMs = this.#deadlines.pop() as number;
-    if (last !== job) this.#sift(last, deadlineMs, job.heapIndex);
+    const gap = job.heapIndex;
+    if (gap >= this.#size || this.#jobAt(gap) !== job) throw new Error('The job is not in the heap.');
+    const page = --this.#size >> PAGE_BITS;
+    const last = this.#jobs[page].pop() as IndexedJob;
+    const deadlineMs = this.#deadlines[page].pop() as number;
+    if (last !== job) this.#sift(last, deadlineMs, gap);
   }
 
   /** Moves a gap up or down to where the job belongs, and fills it. */
   #sift(job: IndexedJob, deadlineMs: number, gap: number): void {
-    const jobs = this.#jobs;
-    const deadlines = this.#deadlines;
+    const size = this.#size;
     let at = gap;
-    for (
-      let parent = (at - 1) >> 1;
-      at > 0 && this.#isAfter(parent, job, deadlineMs);
-      parent = (at - 1) >> 1
-    ) {
-      this.#put(at, jobs[parent], deadlines[parent]);
-      at = parent;
-    }
-    for (let child = 2 * at + 1; child < jobs.length; child = 2 * at + 1) {
-      if (child + 1 < jobs.length && this.#isAfter(child, jobs[child + 1], deadlines[child + 1])) child++;
+    while (at > 0 && this.#isAfter((at - 1) >> 1, job, deadlineMs)) at = this.#fill(at, (at - 1) >> 1);
+    for (let child = 2 * at + 1; child < size; child = 2 * at + 1) {
+      if (child + 1 < size && this.#isAfter(child, this.#jobAt(child + 1), this.#deadlineAt(child + 1)))
+        child++;
       if (this.#isAfter(child, job, deadlineMs)) break;
-      this.#put(at, jobs[child], deadlines[child]);
-      at = child;
+      at = this.#fill(at, child);
     }
     this.#put(at, job, deadlineMs);
   }
 
   #isAfter(at: number, job: IndexedJob, deadlineMs: number): boolean {
-    const ownMs = this.#deadlines[at];
-    return ownMs === deadlineMs ? this.#jobs[at].sequence > job.sequence : ownMs > deadlineMs;
+    const ownMs = this.#deadlineAt(at);
+    return ownMs === deadlineMs ? this.#jobAt(at).sequence > job.sequence : ownMs > deadlineMs;
+  }
+
+  /** Moves a job into the gap, and returns the gap that it leaves. */
+  #fill(gap: number, from: number): number {
+    this.#put(gap, this.#jobAt(from), this.#deadlineAt(from));
+    return from;
+  }
+
+  #jobAt(at: number): IndexedJob {
+    return this.#jobs[at >> PAGE_BITS][at & PAGE_MASK];
+  }
+
+  #deadlineAt(at: number): number {
+    return this.#deadlines[at >> PAGE_BITS][at & PAGE_MASK];
   }
 
   #put(at: number, job: IndexedJob, deadlineMs: number): void {
-    this.#jobs[at] = job;
-    this.#deadlines[at] = deadlineMs;
+    this.#jobs[at >> PAGE_BITS][at & PAGE_MASK] = job;
+    this.#deadlines[at >> PAGE_BITS][at & PAGE_MASK] = deadlineMs;
     job.heapIndex = at;
   }
 }

@@ -8,7 +8,9 @@ import * as assert from 'uvu/assert';
 import { startSlice } from '../../../src/queue/broker/task-runner.ts';
 import type { JobAction } from '../../../src/queue/core/actions.ts';
 import { Decoder, Encoder } from '../../../src/queue/core/codec.ts';
-import type { SendOptions } from '../../../src/queue/core/job-options.ts';
+import { DeadlineHeap } from '../../../src/queue/core/deadline-heap.ts';
+import { IndexedJob } from '../../../src/queue/core/job.ts';
+import { DEFAULT_JOB_OPTIONS, type SendOptions } from '../../../src/queue/core/job-options.ts';
 import { MAX_JOB_STEPS, MAX_JOBS_PER_WORKER } from '../../../src/queue/limits.ts';
 import {
   type Commands,
@@ -51,7 +53,7 @@ class Measured {
   newQueue(): ServedQueue {
     const slicing = {
       startSlice: () => startSlice({ nowMs: () => performance.now() }),
-      iterate: this.#iterate,
+      iterate: this.iterate,
     };
     return new ServedQueue({ 'segment.bytes': 16 << 20, 'max.compaction.lag.ms': HOUR }, slicing);
   }
@@ -76,7 +78,7 @@ class Measured {
     );
   }
 
-  readonly #iterate = (work: () => void): void => {
+  readonly iterate = (work: () => void): void => {
     const profiler = new GCProfiler();
     profiler.start();
     const startMs = threadMs();
@@ -300,6 +302,17 @@ testWithProc('a batch of changes ends before it has copied too many large values
   measured.begin('retry by filter');
   assert.equal([changeAll(queue, 'cancel'), changeAll(queue, 'retry')], [ids.length, ids.length]);
   measured.check(queue);
+});
+
+testWithProc('the heap grows to ten million deadlines without a long pause', () => {
+  const measured = new Measured();
+  const [heap, job] = [new DeadlineHeap(), new IndexedJob('job', undefined, DEFAULT_JOB_OPTIONS)];
+  measured.begin('add');
+  for (let first = 0; first < 10_000_000; first += 10_000)
+    measured.iterate(() => {
+      for (let deadlineMs = first; deadlineMs < first + 10_000; deadlineMs++) heap.add(job, deadlineMs);
+    });
+  measured.check();
 });
 
 test.run();

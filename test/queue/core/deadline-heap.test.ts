@@ -24,6 +24,21 @@ test('the first job is that of a sorted array, whichever jobs are added and dele
   }
 });
 
+test('a heap of several pages returns its jobs in order, also when it is filled again', () => {
+  const random = seededRandom(SEED);
+  const heap = new DeadlineHeap();
+  for (let round = 0; round < 2; round++) {
+    const jobs = Array.from({ length: 13_000 }, (_, sequence) => newJob(sequence, random(5_000)));
+    for (const job of jobs) heap.add(job, job.timeMs);
+    for (const job of jobs.splice(0, 3_000)) heap.delete(job);
+    for (const job of jobs.sort((one, other) => one.timeMs - other.timeMs)) {
+      assert.is(heap.first, job);
+      heap.delete(job);
+    }
+    assert.is(heap.first, undefined);
+  }
+});
+
 test('deleting a job that is not in the heap throws, and removes no other', () => {
   const [heap, job] = [new DeadlineHeap(), newJob(1, 1)];
   heap.add(job, 1);
