@@ -59,12 +59,15 @@ class ScalarCodec<T> implements Codec<T> {
     else if (type === 'int8') writer.int8(value as number);
     else if (type === 'uint16') writer.uint16(value as number);
     else if (type === 'uuid') writer.uuid(value as string);
-    else {
-      const content = value as Uint8Array | string | null;
-      const length = content === null ? nullLength(this.#isNullable) : lengthOf(content);
-      writeLength(writer, length, this.#isFlexible, type === 'string');
-      if (typeof content === 'string') writer.text(content, length);
-      else if (content !== null) writer.raw(content);
+    else if (value === null)
+      writeLength(writer, nullLength(this.#isNullable), this.#isFlexible, type === 'string');
+    else if (type === 'bytes') {
+      writeLength(writer, (value as Uint8Array).length, this.#isFlexible, false);
+      writer.raw(value as Uint8Array);
+    } else {
+      const length = byteLengthOf(value as string);
+      writeLength(writer, length, this.#isFlexible, true);
+      writer.text(value as string, length);
     }
   }
 }
@@ -202,9 +205,10 @@ function nullLength(isNullable: boolean): -1 {
   throw new Error('A field of the message is null. This version needs a value there.');
 }
 
-function lengthOf(content: Uint8Array | string): number {
-  if (typeof content !== 'string' || isShortAscii(content)) return content.length;
-  const length = Buffer.byteLength(content);
+/** Throws a TypeError for a value that is not a string. */
+function byteLengthOf(text: string): number {
+  if (typeof text === 'string' && isShortAscii(text)) return text.length;
+  const length = Buffer.byteLength(text);
   if (length <= MAX_STRING_BYTES) return length;
   throw new Error(
     `A string of the message has ${length} bytes. Kafka's protocol allows ${MAX_STRING_BYTES}.`,

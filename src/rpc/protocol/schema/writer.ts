@@ -22,7 +22,7 @@ export class Writer {
     this.#bytes = Buffer.allocUnsafe(expectedBytes);
   }
 
-  /** A view of the bytes so far. They do not change when more is written. */
+  /** A view of the bytes so far. They do not change until `reset`. */
   get written(): Buffer {
     return this.#bytes.subarray(0, this.#length);
   }
@@ -139,8 +139,8 @@ const LENGTH_BYTES = 4;
 const MIN_PIECE_BYTES = 4096;
 
 /**
- * Writes a response in pieces. Large values, such as records, become pieces
- * without a copy, so they must not change until they are sent.
+ * Writes a response in pieces. Large values, such as records, become pieces without a copy, so they must not change
+ * until they are sent.
  */
 export class ResponseWriter extends Writer {
   #pieces: Buffer[] = [];
@@ -172,7 +172,7 @@ export class ResponseWriter extends Writer {
     this.#pieces.push(this.detach(), Buffer.from(value.buffer, value.byteOffset, value.length));
   }
 
-  /** Returns the whole response. Nothing may be written afterwards. */
+  /** Returns the whole response. Nothing may be written afterwards, until `reset`. */
   finish(): readonly Buffer[] {
     const pieces = this.#pieces;
     pieces.push(this.written);

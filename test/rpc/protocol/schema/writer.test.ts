@@ -88,6 +88,17 @@ test('a string has at most the bytes that older versions can count', () => {
   assert.throws(() => string().codec(0, true, false).read(new Reader(tooLong.written)), isMalformed);
 });
 
+test('a string field rejects values of other types', () => {
+  for (const value of [5, true, {}, ['a'], undefined])
+    assert.throws(
+      () =>
+        string()
+          .codec(0, true, false)
+          .write(new Writer(), value as never),
+      (error: unknown) => error instanceof TypeError,
+    );
+});
+
 test('a string is malformed if its replaced bytes make it too long to be encoded again', () => {
   const codec = string().codec(0, false, false);
   const stringOf = (length: number) => {
