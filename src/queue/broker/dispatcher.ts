@@ -8,7 +8,7 @@ import type { IndexedJob, LeaseLoss } from '../core/job.ts';
 import { requireName } from '../core/job-options.ts';
 import { queueError } from '../core/outcomes.ts';
 import type { QueueStateMachine } from '../core/state-machine.ts';
-import { endsStride, type Task } from '../core/task.ts';
+import type { Task } from '../core/task.ts';
 import type { Worker } from '../core/workers.ts';
 import {
   MAX_JOB_ERROR_BYTES,
@@ -108,13 +108,10 @@ export class Dispatcher {
       if (worker.leases.get(lease)?.job === undefined && !losses.has(lease)) losses.set(lease, 'cancelled');
     const storedLosses = losses.size;
     if (storedLosses > joinLosses) queue.workers.setLosses(worker, [...losses]);
-    for (let count = 0; count < reports.length; ) {
-      const each = reports[count++];
+    for (const each of reports) {
       const isAccepted = this.#apply(worker, each, permissions);
       if (!isAccepted && !losses.has(each.lease)) losses.set(each.lease, 'cancelled');
-      // Other reports may have to read or copy much more than their own size.
-      if (each.report.type !== 'completed' || endsStride(count)) yield;
-      else this.#log.split();
+      if (this.#log.endsStride()) yield;
     }
     if (losses.size > storedLosses) queue.workers.setLosses(worker, [...losses]);
     worker.isActive = request.slots >= 0 && !request.isLeaving;
@@ -275,7 +272,7 @@ export class Dispatcher {
         queue.start(job, worker);
         taken++;
       }
-      if (body === undefined || endsStride(taken)) yield;
+      if (body === undefined || this.#log.endsStride()) yield;
     }
     session.filled += Math.ceil(taken / batchSize);
     return out.written;

@@ -21,12 +21,14 @@ import {
 import { JobIndex } from '../core/job-index.ts';
 import { DEFAULT_JOB_OPTIONS, parseJobOptions } from '../core/job-options.ts';
 import { LargeMap } from '../core/large-map.ts';
-import type { Task } from '../core/task.ts';
+import { STRIDE, type Task } from '../core/task.ts';
 import { EntryReader, EntryWriter, hasEntries, NO_CONTENT } from '../protocol/entries.ts';
 import { LogUsage } from './log-usage.ts';
 
 /** Reading one job reads its whole batch, so batches are split at this size where atomicity allows it. */
 const SPLIT_BYTES = 64 << 10;
+/** A stride ends once its items have read this much. Each also counts as its share of that, whatever it reads. */
+const STRIDE_BYTES = 64 << 10;
 /** How much of the log is read at a time. */
 export const READ_BYTES = 1 << 20;
 
@@ -60,6 +62,7 @@ export class QueueLog implements Journal {
   /** The last batch that was read, because the next job is usually in it too. */
   #cached: EntryReader | undefined;
   #cache = NO_CONTENT;
+  #strideBytes = 0;
   /** Counts the live bytes by region. The log before the first region is no longer needed. */
   readonly #usage: LogUsage;
   /** The steps and events of removed jobs, which `#usage` still counts. A job may have tens of thousands. */
@@ -159,12 +162,28 @@ export class QueueLog implements Journal {
     const reader = this.#readerOf(offset);
     const content = reader?.seek(position) === true ? reader.content() : undefined;
     if (content === undefined) this.reportCorruption(offset);
+    else this.#strideBytes += content.length;
     return content;
+  }
+
+  /**
+   * Counts an item of a loop, and returns whether its task has to yield. Even a small item may read a large batch. The
+   * count goes on from one loop to the next, because a task may consist of many short ones.
+   */
+  endsStride(): boolean {
+    this.#strideBytes += STRIDE_BYTES / STRIDE;
+    if (this.#strideBytes < STRIDE_BYTES && !this.#isBatchFull) return false;
+    this.#strideBytes = 0;
+    return true;
+  }
+
+  get #isBatchFull(): boolean {
+    return !this.#writer.isEmpty && this.#writer.size >= SPLIT_BYTES;
   }
 
   /** Appends the entries so far if there are many. Everything between two calls is one batch, and so atomic. */
   split(): void {
-    if (!this.#writer.isEmpty && this.#writer.size >= SPLIT_BYTES) this.append();
+    if (this.#isBatchFull) this.append();
   }
 
   /** Appends the entries so far. This must happen before anything else can append to the partition. */
@@ -240,6 +259,7 @@ export class QueueLog implements Journal {
     const extent = offset < log.logStart ? undefined : log.read(offset, 1, log.written);
     if (extent === undefined) return undefined;
     const size = extent.to - extent.from;
+    this.#strideBytes += size;
     if (this.#cache.length < size) this.#cache = Buffer.allocUnsafeSlow(Math.max(size, 4 * SPLIT_BYTES));
     copyBytes(this.#cache, 0, extent.bytes.subarray(extent.from, extent.to));
     this.#cached = new EntryReader(this.#cache, 0);

@@ -62,7 +62,7 @@ import {
 } from './settings.ts';
 import { SortedSet } from './sorted-set.ts';
 import { entryAfterRetry, numberedEvent, parseObject, resumeDelayMs } from './steps.ts';
-import { atomically, endsStride, type Task } from './task.ts';
+import { atomically, STRIDE, type Task } from './task.ts';
 import { type StoredWorker, type Worker, Workers } from './workers.ts';
 
 /** Bounds the timers and the evictions of one call of `advance`, so that requests are served in between. */
@@ -714,7 +714,7 @@ export class QueueStateMachine {
       if (job.state === 'running') leases.push(job.track().lease as GrantedLease);
       if (job.offset === -1 || job.history?.entries?.lost) corrupt.push(job);
       if (job.history?.entries?.calls) parents.add(job);
-      if (endsStride(++count)) yield;
+      if (++count % STRIDE === 0) yield;
     }
     // The placeholder job for a corrupt entry has no sequence number yet.
     for (const job of corrupt.filter(({ sequence }) => sequence === 0)) {

@@ -3,14 +3,12 @@ import { SortedSet } from './sorted-set.ts';
 /**
  * Work whose length depends on what a queue holds. It yields after each item or stride, and the broker may then pause
  * it to serve other partitions. No other task of the same queue runs meanwhile. What it writes between two yields is
- * stored atomically, unless it splits the log's batch itself.
+ * stored atomically.
  */
 export type Task<Result = void> = Generator<void, Result, void>;
 
-/** A loop over every job yields only after this many, because a yield costs as much as a tenth of a job. */
-const STRIDE = 16;
-
-export const endsStride = (count: number): boolean => count % STRIDE === 0;
+/** A loop over every job may go on for this many without a yield, which costs as much as a tenth of a job. */
+export const STRIDE = 16;
 
 /** Makes a task of work that is short, or must be atomic. */
 export function* atomically<Result>(work: () => Result): Task<Result> {

@@ -239,6 +239,79 @@ test('a watch whose client has gone while it was queued does not wait for events
   assert.is(responses, 0);
 });
 
+const LARGE = 'x'.repeat(300_000);
+
+/** Makes a queue whose slices end wherever they can, and returns how many large values the longest one of `act` reads. */
+function largeReadsPerSlice(
+  prepare: (queue: ServedQueue) => void,
+  act: (queue: ServedQueue) => void,
+): number {
+  let [bytes, most] = [0, 0];
+  const iterate = (work: () => void): void => {
+    bytes = 0;
+    work();
+    most = Math.max(most, bytes);
+  };
+  const queue = new ServedQueue({ 'segment.bytes': 64 << 20 }, { startSlice: () => () => true, iterate });
+  prepare(queue);
+  const { log } = queue.leader;
+  const read = log.read.bind(log);
+  log.read = (...range) => {
+    const extent = read(...range);
+    if (extent !== undefined) bytes += extent.to - extent.from;
+    return extent;
+  };
+  act(queue);
+  assert.equal(queue.errors, []);
+  return Math.floor(most / LARGE.length);
+}
+
+test('a slice can end after each large job that goes to another idle worker', () => {
+  const prepare = (queue: ServedQueue): void => {
+    queue.command({ type: 'pause', isPaused: true });
+    for (const worker of 'abcde') {
+      queue.send(worker, LARGE);
+      queue.ask(settleJobs, { worker, join: encodeJson(JOIN), slots: 1 });
+      queue.ask(pollJobs, { worker, maxWaitMs: 1_000 });
+    }
+  };
+  const resume = (queue: ServedQueue): void => {
+    queue.command({ type: 'pause', isPaused: false });
+    assert.is(queue.query('stats', {}).running, 5);
+  };
+  assert.is(largeReadsPerSlice(prepare, resume), 1);
+});
+
+test('a slice can end after each small job that is read from a large batch', () => {
+  const prepare = (queue: ServedQueue): void => {
+    for (const id of 'abcde') {
+      const jobs = Buffer.concat([encodeJob(id, ''), encodeJob(`after ${id}`, LARGE, { delayMs: 1e9 })]);
+      queue.ask(sendJobs, { ...queue.once, jobs });
+    }
+  };
+  assert.is(
+    largeReadsPerSlice(prepare, (queue) => assert.equal(queue.work(), [...'abcde'])),
+    1,
+  );
+});
+
+test('a slice can end after each completion that copies a large successor', () => {
+  const reports = new Encoder();
+  const prepare = (queue: ServedQueue): void => {
+    for (const id of 'abcde') queue.send(id);
+    queue.ask(settleJobs, { worker: 'w', join: encodeJson(JOIN), slots: 5 });
+    for (const [lease, id] of [...'abcde'].entries()) {
+      queue.send(id, LARGE, { ifExists: 'replace' });
+      writeReport(reports, lease, { type: 'completed', result: '' }, false);
+    }
+  };
+  const complete = (queue: ServedQueue): void => {
+    queue.ask(settleJobs, { worker: 'w', reports: reports.written, slots: 5 });
+    assert.is(queue.query('stats', {}).waiting, 5);
+  };
+  assert.is(largeReadsPerSlice(prepare, complete), 1);
+});
+
 test('the requests of one iteration share a slice', () => {
   const startSlice = () => {
     let checks = 0;
