@@ -58,7 +58,7 @@ async function withScrubber(run: (scene: Scene) => Promise<void>): Promise<void>
         scrubBytesPerSecond: 1,
         scrubIntervalMs: INTERVAL_MS,
       };
-      const corruptSegments = { isKnown: () => false } as unknown as CorruptSegments;
+      const corruptSegments = { isReported: () => false } as unknown as CorruptSegments;
       const tools = {
         root: path,
         background,
