@@ -121,7 +121,7 @@ test('a lost quorum is not blamed on the disk', () =>
     const waiting = Promise.allSettled([producer.send('t', { value: 'v' }), cluster.admin.createTopic('u')]);
     await sleep(STALL_MS);
     assert.equal(await stateOf(cluster), STALLED);
-    assert.not.match((await cluster.problems()).join(), /disk/);
+    assert.not.match((await cluster.problems()).map(({ message }) => message).join(), /disk/);
     await cluster.faults.reconnect();
     await waiting;
   }));
