@@ -126,11 +126,13 @@ function checkQueues({ queues = [] }: Facts, idleMs: number, add: Add): void {
     const has = (text: string, state: JobState, isMajor = false) =>
       add(isMajor ? 'major' : 'minor', `${name} ${text}.`, { name, state });
     const jobs = plural(waiting, 'waiting job');
-    if (waiting > 0 && counts.isPaused) has(`is paused, with ${jobs}`, 'waiting', true);
-    else if (waiting > 0 && counts.workers === 0) has(`has no workers for its ${jobs}`, 'waiting', true);
+    // A pause or a deployment is routine, so only the length of the wait makes it major.
+    const isLate = waitedMs >= idleMs;
+    if (waiting > 0 && counts.isPaused) has(`is paused, with ${jobs}`, 'waiting', isLate);
+    else if (waiting > 0 && counts.workers === 0) has(`has no workers for its ${jobs}`, 'waiting', isLate);
     else if (isGrowing) has(`has a growing backlog of ${jobs}`, 'waiting', true);
-    else if (waiting > 0 && waitedMs >= Math.min(LONG_WAIT_MS, idleMs))
-      has(`has ${jobs}, and the oldest has waited for ${minutes(waitedMs)}`, 'waiting', waitedMs >= idleMs);
+    else if (waiting > 0 && (isLate || waitedMs >= LONG_WAIT_MS))
+      has(`has ${jobs}, and the oldest has waited for ${minutes(waitedMs)}`, 'waiting', isLate);
     if (failed > 0) has(`has ${plural(failed, 'failed job')}`, 'failed');
     const next = counts.delayed > 0 ? 'delayed' : 'waiting';
     if (retrying > 0) has(`has at least ${plural(retrying, 'job')} with a failed attempt`, next);

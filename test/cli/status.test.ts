@@ -12,7 +12,7 @@ const dataDir = mkdtempSync(join(tmpdir(), 'tidemark-status-'));
 const { cluster, open } = await shareCluster({ dataDir, durability: 'os', listen: { port: 0 } });
 test.after(() => rmSync(dataDir, { recursive: true }));
 
-test('the status lists the problems of queues, and only a major one changes its exit code', async () => {
+test('the status lists the problems of queues, and minor ones do not change its exit code', async () => {
   const assertStatus = async (...expected: unknown[]) => {
     for (const place of [
       ['--data', dataDir],
@@ -30,7 +30,7 @@ test('the status lists the problems of queues, and only a major one changes its 
   await worker.close();
   await assertStatus(0, 'minor failed');
   await queue.send('b');
-  await assertStatus(1, 'major waiting', 'minor failed');
+  await assertStatus(0, 'minor waiting', 'minor failed');
 });
 
 test.run();

@@ -39,7 +39,7 @@ async function withHttp(options: ClusterOptions, run: (cluster: Cluster) => Prom
   }
 }
 
-test('a minor problem is listed, but only a major one fails the check', () =>
+test('a minor problem is listed, but does not fail the check', () =>
   withHttp({}, async (cluster) => {
     const check = async () => {
       const { status, body } = await ask(cluster, '/health/problems');
@@ -52,7 +52,9 @@ test('a minor problem is listed, but only a major one fails the check', () =>
     await worker.close();
     assert.equal(await check(), [200, 1]);
     await queue.send('b');
-    assert.equal(await check(), [503, 2]);
+    assert.equal(await check(), [200, 2]);
+    await cluster.stopBroker(1);
+    assert.is((await check())[0], 503);
   }));
 
 test('the server responds with the page, metrics and health, and only there', () =>

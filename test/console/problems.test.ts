@@ -28,7 +28,7 @@ test('a group that has stopped is a problem while its topic grows', async () => 
   await until('the lag is reported', isReported, 90_000);
 });
 
-test('a dead broker comes before a queue without workers, and that before failed jobs', async () => {
+test('a dead broker comes before its replicas, and those before the problems of queues', async () => {
   const [failing, idle] = [open({ attempts: 1 }, 'a').on('failed', ignore), open({}, 'b')];
   failing.process(() => Promise.reject(new Error('full')));
   await Promise.all([failing.send('x'), idle.send('x')]);
@@ -39,7 +39,7 @@ test('a dead broker comes before a queue without workers, and that before failed
     found = (await problems()).filter((each) => !each.includes('groups'));
     return found.length === 4;
   });
-  assert.equal(found, ['critical brokers', 'major replication', 'major queues/b', 'minor queues/a']);
+  assert.equal(found, ['critical brokers', 'major replication', 'minor queues/a', 'minor queues/b']);
 });
 
 test.run();

@@ -69,6 +69,17 @@ test('jobs behind a hung handler are a minor problem after a minute, and a major
     await queue.close({ timeoutMs: 0 });
   }));
 
+test('a pause, or a deployment without workers, is a major problem only after five minutes', () =>
+  withCluster({ brokers: 1 }, async (cluster) => {
+    const [paused, unserved] = [cluster.queue('paused'), cluster.queue('unserved')];
+    const found = async () => (await cluster.problems()).map(({ severity }) => severity);
+    await paused.pause();
+    await Promise.all([paused.send(1), unserved.send(1)]);
+    assert.equal(await found(), ['minor', 'minor']);
+    await sleep(301_000);
+    assert.equal(await found(), ['major', 'major']);
+  }));
+
 test('it is not ready while a partition has no leader, or rejects writes with acks all', () =>
   withCluster({ replicationFactor: 1, durability: 'os' }, async (cluster) => {
     const { leader } = partitionOf(cluster);
