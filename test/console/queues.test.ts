@@ -113,6 +113,22 @@ inBrowser('the headline leads to failed jobs, which can be read, retried, edited
   });
 });
 
+inBrowser('the second click of a double click does not retry a job that has just failed again', async () => {
+  const queue = await withFailedJobs('twice', 'a');
+  await withConsole(queue, async (page) => {
+    await visit(page, 'queues/twice/a');
+    await page.getByRole('button', { name: 'Retry' }).waitFor();
+    const requests = await page.evaluate(`(() => {
+      const [original, retry] = [fetch, [...document.querySelectorAll('button')].find((each) => each.textContent === 'Retry')];
+      let requests = 0;
+      window.fetch = (...given) => (requests++, original(...given));
+      retry.dispatchEvent(new MouseEvent('click', { detail: 2 }));
+      return requests;
+    })()`);
+    assert.is(requests, 0);
+  });
+});
+
 inBrowser('one cause, or selected jobs, can be retried', async () => {
   const queue = open<string>({ attempts: 1 }, 'mails').on('failed', ignore);
   const worker = queue.process(({ value }) =>

@@ -222,7 +222,8 @@ export function Action({ label, needs, question, isDestructive, run, children }:
       <button
         type="button"
         aria-busy={isBusy}
-        onClick={() => (question === undefined ? start({}) : setAsking(true))}
+        // By the second click of a double click, the page may show the result of the first.
+        onClick={({ detail }) => detail < 2 && (question === undefined ? start({}) : setAsking(true))}
       >
         {label}
         {question !== undefined && '…'}
