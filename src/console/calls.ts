@@ -176,9 +176,12 @@ export interface ShownSchedule {
   readonly nextAt?: number | undefined;
 }
 
-/** Names one job, several, or all that match a filter. `state` is what the page showed: a job that has left it is not changed. */
+/**
+ * Names one job, several, or all that match a filter. `state` is what the page showed: a job that has left it is not changed.
+ * With `cursor`, neither is one that has returned to it.
+ */
 export type JobChoice = { readonly queue: string } & (
-  | { readonly id: string; readonly state: JobState }
+  | { readonly id: string; readonly state: JobState; readonly cursor?: string | undefined }
   | { readonly ids: readonly string[]; readonly state: JobState }
   | { readonly filter: JobFilter }
 );

@@ -132,7 +132,8 @@ export class QueueApi {
         if ('filter' in choice && filterOf(choice.filter).cause === undefined)
           return queue.direct[action](choice.filter);
         const state = 'filter' in choice ? 'failed' : requireOneOf('state', choice.state, JOB_STATES);
-        const change = (id: string) => queue.change(action, requireId(id), state);
+        const cursor = 'id' in choice ? choice.cursor : undefined;
+        const change = (id: string) => queue.change(action, requireId(id), { state, cursor });
         return 'id' in choice ? Number(await change(choice.id)) : changeEach(queue, choice, state, change);
       },
     },

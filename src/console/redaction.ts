@@ -10,8 +10,8 @@ import type { StoredJob } from '../queue/client/backend.ts';
 import { requireId } from '../queue/client/options.ts';
 import type { Queue } from '../queue/client/queue.ts';
 import type { JobInfo } from '../queue/client/types.ts';
+import type { ExpectedJob, JobAction } from '../queue/core/actions.ts';
 import type { ErrorData } from '../queue/core/outcomes.ts';
-import type { JobAction, JobState } from './calls.ts';
 import { restoreDigits, stringifyExact } from './exact-json.ts';
 import { decodeAny, parseJson } from './handlers.ts';
 
@@ -30,8 +30,8 @@ export interface ConsoleQueue extends Pick<Queue, 'list' | 'schedules'> {
   /** The queue itself, with only those methods that return no content. */
   readonly direct: Pick<Queue, Management | 'settings' | 'on' | 'off'>;
   get(id: string): Promise<ConsoleJob | undefined>;
-  /** Rejects if the job is not in the `expected` state. */
-  change(action: JobAction, id: string, expected: JobState): Promise<boolean>;
+  /** Rejects if the job is not as `expected`. */
+  change(action: JobAction, id: string, expected: ExpectedJob): Promise<boolean>;
   /** Sends a job with the key and the options of another, and resolves to its id. */
   sendCopy(job: ConsoleJob, json: string): Promise<string>;
   /** Unlike the other reads, this one does not create a queue that was deleted. */

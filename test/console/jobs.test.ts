@@ -53,6 +53,18 @@ test('a job that has left the state that the page showed is neither retried nor 
   assert.equal([runs, await countsOf(jobs)], [2, { completed: 1 }]);
 });
 
+test('a job that has failed again since the page showed it is not retried', async () => {
+  const jobs = open({ attempts: 1 }).on('failed', ignore);
+  jobs.process(fail);
+  const [queue, id, call] = [jobs.name, await jobs.send('a'), consoleOf(jobs)];
+  await jobs.idle();
+  const { cursor } = (await call('job', { queue, id })) ?? {};
+  const retry = () => outcomeOf(call('changeJobs', { queue, id, state: 'failed', cursor, action: 'retry' }));
+  assert.is(await retry(), 1);
+  await jobs.idle();
+  assert.is(await retry(), 'INVALID_JOB_STATE');
+});
+
 test('a job that is sent again keeps its options, whatever the defaults of the queue are', async () => {
   const jobs = open({ timeoutMs: 5, expiresInMs: HOUR });
   const options = {

@@ -38,7 +38,12 @@ export function JobView({ queue, id }: JobLink) {
       >
         {job && (
           <JobActions
-            choice={{ queue, id, state: job.state }}
+            choice={{
+              queue,
+              id,
+              state: job.state,
+              cursor: job.times.finished === undefined ? undefined : job.cursor,
+            }}
             state={job.state}
             what="this job"
             steps={job.steps}

@@ -81,7 +81,7 @@ export function runCommand(queue: QueueStateMachine, command: Tagged<Commands>):
       return null;
     case 'change': {
       const { action, id, changes, expected } = command;
-      if (expected !== undefined) requireOneOf('state', expected, JOB_STATES);
+      if (expected !== undefined) requireOneOf('state', expected?.state, JOB_STATES);
       if (changes?.delayMs !== undefined) requireDelay(changes.delayMs);
       requireOneOf('action', action, JOB_ACTIONS);
       return queue.change(action, requireString('id', id), changes ?? {}, expected);

@@ -3,9 +3,9 @@
 
 import { show, TidemarkError } from '../../engine/common/errors.ts';
 import type { JobWriter } from '../../transactions/client/transaction.ts';
-import type { JobAction, JobChanges } from '../core/actions.ts';
+import type { ExpectedJob, JobAction, JobChanges } from '../core/actions.ts';
 import type { Body, NewBody } from '../core/codec.ts';
-import type { EventType, JobState } from '../core/job.ts';
+import type { EventType } from '../core/job.ts';
 import type { JobFilter } from '../core/job-index.ts';
 import type { JobOptions, NewJob } from '../core/job-options.ts';
 import type { Outcome, PastAttempts } from '../core/outcomes.ts';
@@ -159,10 +159,10 @@ export interface QueueBackend {
   stats(timeoutMs?: number): Promise<QueueStats>;
   workers(): Promise<WorkerInfo[]>;
   /**
-   * Rejects if the job is not in the `expected` state. A retry of a failed job also forgets the failure of the step that
+   * Rejects if the job is not as `expected`. A retry of a failed job also forgets the failure of the step that
    * its last error names.
    */
-  change(action: JobAction, id: string, changes?: JobChanges, expected?: JobState): Promise<boolean>;
+  change(action: JobAction, id: string, changes?: JobChanges, expected?: ExpectedJob): Promise<boolean>;
   /** Changes each job that exists now and still matches when it is reached. Resolves to how many it has changed. */
   changeAll(action: JobAction, filter: JobFilter): Promise<number>;
   /** Stores an event for an unfinished job. Resolves to false if the job has one of this name already. */

@@ -53,21 +53,28 @@ export function isAllowed(action: JobAction | 'signal', state: StoredState): boo
   return RULES[action].from.includes(state);
 }
 
+/** A job as its caller has seen it. A finished job gets a new `cursor` each time that it finishes. */
+export interface ExpectedJob {
+  readonly state: JobState;
+  readonly cursor?: string | undefined;
+}
+
 /**
  * Returns false if the job is already as the action would leave it. Throws if the action does not apply, or the job is
- * not in the `expected` state.
+ * not as `expected`.
  */
 export function isNeeded(
   action: JobAction | 'signal',
   id: string,
   state: StoredState | 'missing' = 'missing',
-  expected?: JobState,
+  expected?: ExpectedJob,
+  cursor?: string,
 ): boolean {
-  const isExpected = state === (expected ?? state);
+  const isExpected = state === (expected?.state ?? state) && cursor === (expected?.cursor ?? cursor);
   if (isExpected && state === RULES[action].doneIn) return false;
   if (state === 'missing') throw jobNotFound(id);
   if (isExpected && isAllowed(action, state)) return true;
-  const hint = isExpected ? RULES[action].hint : `It is no longer ${expected}.`;
+  const hint = isExpected ? RULES[action].hint : `It has changed since it was seen as ${expected?.state}.`;
   const message = `Cannot ${action} the job ${show(id)}, because it is ${state}. ${hint}`;
   throw new TidemarkError('INVALID_JOB_STATE', message);
 }

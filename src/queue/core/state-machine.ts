@@ -11,7 +11,14 @@
 
 import type { ErrorCode, TidemarkError } from '../../engine/common/errors.ts';
 import { MAX_JOB_DELAY_MS, MAX_JOB_ERRORS, MAX_JOB_SIGNALS, MAX_JOB_STEPS } from '../limits.ts';
-import { isAllowed, isNeeded, type JobAction, type JobChanges, tooManySignals } from './actions.ts';
+import {
+  type ExpectedJob,
+  isAllowed,
+  isNeeded,
+  type JobAction,
+  type JobChanges,
+  tooManySignals,
+} from './actions.ts';
 import { Children } from './children.ts';
 import { Decoder, Encoder, encodeBody, hasValue, NO_BODY, readNewJob, writeNewJob } from './codec.ts';
 import { DeadLetters } from './dead-letters.ts';
@@ -354,10 +361,11 @@ export class QueueStateMachine {
   }
 
   /** Returns false if the job was already as the action would leave it. */
-  change(action: JobAction, id: string, changes: JobChanges = {}, expected?: JobState): boolean {
+  change(action: JobAction, id: string, changes: JobChanges = {}, expected?: ExpectedJob): boolean {
     // A removal also frees an id that is only reserved.
     const job = action === 'remove' ? this.#jobs.get(id) : this.get(id);
-    if (!isNeeded(action, id, job?.state, expected) || job === undefined) return false;
+    if (!isNeeded(action, id, job?.state, expected, expected && `${job?.sequence}`) || job === undefined)
+      return false;
     if (action === 'remove') this.#delete(job, 'removed');
     else if (action === 'cancel') this.#cancel(job);
     else if (action === 'retry') this.#retry(job);

@@ -20,7 +20,7 @@ import {
   string,
 } from '../../rpc/protocol/schema/fields.ts';
 import { api } from '../../rpc/protocol/schema/message.ts';
-import type { JobAction, JobChanges } from '../core/actions.ts';
+import type { ExpectedJob, JobAction, JobChanges } from '../core/actions.ts';
 import type { ChildDelivery, NewChild } from '../core/children.ts';
 import { Decoder, type Encoder, readNewJob } from '../core/codec.ts';
 import type { Letters } from '../core/dead-letters.ts';
@@ -78,7 +78,7 @@ export interface Commands {
       readonly action: JobAction;
       readonly id: string;
       readonly changes?: JobChanges;
-      readonly expected?: JobState;
+      readonly expected?: ExpectedJob;
     },
     boolean,
   ];

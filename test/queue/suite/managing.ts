@@ -318,10 +318,16 @@ export const managing: Features = {
       await queue.result(await queue.send('a', { id: 'a' }));
       await worker.close();
       for (const action of ['retry', 'remove'] as const)
-        await assertRejected(queue.backend.change(action, 'a', {}, 'failed'), 'INVALID_JOB_STATE');
-      await assertRejected(queue.backend.change('remove', 'b', {}, 'failed'), 'JOB_NOT_FOUND');
+        await assertRejected(queue.backend.change(action, 'a', {}, { state: 'failed' }), 'INVALID_JOB_STATE');
+      await assertRejected(queue.backend.change('remove', 'b', {}, { state: 'failed' }), 'JOB_NOT_FOUND');
       assert.equal(await countsOf(queue), { completed: 1 });
-      assert.ok(await queue.backend.change('retry', 'a', {}, 'completed'));
+      const seen = { state: 'completed', cursor: (await queue.get('a'))?.cursor } as const;
+      queue.process(ignore);
+      // BullMQ's cursor is the millisecond in which the job has finished.
+      await sleep(2);
+      assert.ok(await queue.backend.change('retry', 'a', {}, seen));
+      await untilState(queue, 'a', 'completed');
+      await assertRejected(queue.backend.change('retry', 'a', {}, seen), 'INVALID_JOB_STATE');
     },
 
     'failed jobs are listed, retried and removed': everywhere(

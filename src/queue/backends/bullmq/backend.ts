@@ -14,6 +14,7 @@ import type {
 import { Sequencer } from '../../client/sequencer.ts';
 import type { QueueStats } from '../../client/types.ts';
 import {
+  type ExpectedJob,
   isAllowed,
   isNeeded,
   type JobAction,
@@ -302,7 +303,7 @@ export class BullMQBackend implements QueueBackend {
     }, timeoutMs);
   }
 
-  change(action: JobAction, id: string, changes: JobChanges = {}, expected?: JobState): Promise<boolean> {
+  change(action: JobAction, id: string, changes: JobChanges = {}, expected?: ExpectedJob): Promise<boolean> {
     return this.#sequencer.change({ id, action, apply: () => this.#apply(action, id, changes, expected) });
   }
 
@@ -324,7 +325,7 @@ export class BullMQBackend implements QueueBackend {
     action: JobAction,
     id: string,
     changes: JobChanges,
-    expected?: JobState,
+    expected?: ExpectedJob,
     listed?: Listed,
   ): Promise<boolean> {
     const deadlineMs = nowMs() + this.#store.timeoutMs / 2;
@@ -335,7 +336,11 @@ export class BullMQBackend implements QueueBackend {
       if (listed && !(stored && listed.matches(stored))) return false;
       if (job === undefined && action === 'remove' && expected === undefined)
         return (await this.#queue.removeDeduplicationKey(toBullId(id))) > 0;
-      if (!isNeeded(action, id, stored?.state, expected) || job === undefined || stored === undefined)
+      if (
+        !isNeeded(action, id, stored?.state, expected, stored?.cursor) ||
+        job === undefined ||
+        stored === undefined
+      )
         return false;
       // A change of this job would move or drop the schedule's next tick.
       if (stored.tiedTo === 'schedule') throw belongsToSchedule(action, id);

@@ -25,9 +25,9 @@ import {
 import { Sequencer } from '../../client/sequencer.ts';
 import { NO_ENTRIES, type StepEntries } from '../../client/step-entries.ts';
 import type { JobError, JobReference, QueueStats } from '../../client/types.ts';
-import { type JobAction, type JobChanges, leaseError } from '../../core/actions.ts';
+import { type ExpectedJob, type JobAction, type JobChanges, leaseError } from '../../core/actions.ts';
 import { Decoder, decodeBody, Encoder, estimateBody, writeNewJob } from '../../core/codec.ts';
-import { isFinished, type JobState, Part } from '../../core/job.ts';
+import { isFinished, Part } from '../../core/job.ts';
 import type { JobFilter, SequenceRange } from '../../core/job-index.ts';
 import { parseJobOptions } from '../../core/job-options.ts';
 import type { PastAttempts } from '../../core/outcomes.ts';
@@ -204,7 +204,7 @@ export class TidemarkBackend implements QueueBackend {
     return processes === undefined ? counts : { ...counts, processes };
   }
 
-  change(action: JobAction, id: string, changes?: JobChanges, expected?: JobState): Promise<boolean> {
+  change(action: JobAction, id: string, changes?: JobChanges, expected?: ExpectedJob): Promise<boolean> {
     return this.#sequencer.change({
       type: 'change',
       action,
