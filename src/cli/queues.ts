@@ -2,6 +2,7 @@ import { isUtf8 } from 'node:buffer';
 import { Command, Option } from 'commander';
 import type { Client } from '../cluster/client/client.ts';
 import { parseExact } from '../console/exact-json.ts';
+import { parseSignal } from '../console/handlers.ts';
 import type { Serializer } from '../engine/client/serializers.ts';
 import { isPlainObject, printable, show, TidemarkError } from '../engine/common/errors.ts';
 import type { Queue } from '../queue/client/queue.ts';
@@ -326,10 +327,7 @@ function signalCommand(terminal: Terminal): Command {
     .argument('<name>', 'the name that the job passes to waitFor')
     .argument('[body]', 'what waitFor resolves to, as JSON', 'null')
     .action(async (name: string, id: string, signal: string, text: string, options: Options) => {
-      const body = JSON.parse(`${requireJson(text)}`, (_, each) => {
-        if (typeof each !== 'number' || Math.abs(each) <= Number.MAX_SAFE_INTEGER) return each;
-        throw new CommandError('The body has a number that JavaScript would round. Pass it as a string.');
-      });
+      const body = parseSignal(`${requireJson(text)}`);
       const changed = await changeQueue(options, name, async (queue) => {
         const steps = (await queue.get(id))?.steps ?? [];
         const waits = steps.flatMap((step) =>

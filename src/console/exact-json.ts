@@ -32,6 +32,13 @@ export function parseExact(text: string): unknown {
   );
 }
 
+/** Whether JSON.parse() changes the value of a number, and not only its spelling. */
+export function isRounded(json: string): boolean {
+  const digitsOf = (number: string): string => number.replace(/e.*|\D/gi, '').replace(/^0+|0+$/g, '');
+  const numbers = json.match(STRING_OR_NUMBER)?.filter((token) => !token.startsWith('"')) ?? [];
+  return numbers.some((token) => digitsOf(token) !== digitsOf(`${Number(token)}`));
+}
+
 /** Like JSON.stringify(), but writes the numbers of parseExact() as they were read. */
 export function stringifyExact(value: unknown, indent?: number): string {
   function mark(this: Record<string, unknown>, name: string, converted: unknown): unknown {

@@ -4,7 +4,7 @@ import { isUint8Array } from 'node:util/types';
 import type { Role } from '../cluster/http-roles.ts';
 import { argumentError, messageOfThrown, TidemarkError } from '../engine/common/errors.ts';
 import type { Shown } from './calls.ts';
-import { stringifyExact } from './exact-json.ts';
+import { isRounded, stringifyExact } from './exact-json.ts';
 
 /** The arguments come from anyone, so a handler checks those that it does not pass to a public API. */
 export type Handlers<Calls> = {
@@ -66,4 +66,14 @@ export function parseJson(text: unknown): unknown {
   } catch (cause) {
     throw new TidemarkError('INVALID_ARGUMENT', `That is not JSON: ${messageOfThrown(cause)}.`);
   }
+}
+
+/** A signal's body reaches its handler as a JavaScript value, so a long number cannot keep its digits. */
+export function parseSignal(json: string): unknown {
+  const body = parseJson(json);
+  if (!isRounded(json)) return body;
+  throw new TidemarkError(
+    'INVALID_ARGUMENT',
+    'The body has a number that JavaScript would round. Pass it as a string.',
+  );
 }

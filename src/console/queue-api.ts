@@ -27,7 +27,7 @@ import type {
   ShownJob,
   Wait,
 } from './calls.ts';
-import { DETAIL_LENGTH, type Handlers, PREVIEW_LENGTH, parseJson, shown } from './handlers.ts';
+import { DETAIL_LENGTH, type Handlers, PREVIEW_LENGTH, parseSignal, shown } from './handlers.ts';
 import { errorText, findCauses, searchJobs, UNBOUNDED } from './job-search.ts';
 import { QueueRates, SAMPLE_MS } from './queue-rates.ts';
 import type { ConsoleJob, ConsoleQueue } from './redaction.ts';
@@ -140,7 +140,7 @@ export class QueueApi {
     signalJobs: {
       role: 'operate',
       run: async ({ name, json, ...choice }) => {
-        const [queue, body] = [await this.#queue(choice.queue), parseJson(json)];
+        const [queue, body] = [await this.#queue(choice.queue), parseSignal(json)];
         const signal = (id: string) => queue.direct.signal(id, name, body);
         return 'id' in choice
           ? Number(await signal(choice.id))

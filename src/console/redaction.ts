@@ -12,7 +12,7 @@ import type { Queue } from '../queue/client/queue.ts';
 import type { JobInfo } from '../queue/client/types.ts';
 import type { ExpectedJob, JobAction } from '../queue/core/actions.ts';
 import type { ErrorData } from '../queue/core/outcomes.ts';
-import { restoreDigits, stringifyExact } from './exact-json.ts';
+import { isRounded, restoreDigits, stringifyExact } from './exact-json.ts';
 import { decodeAny, parseJson } from './handlers.ts';
 
 const HIDDEN = '[hidden]';
@@ -58,10 +58,11 @@ export class Redactor {
       get: (id) => queue.backend.get(requireId(id), true).then((job) => job && read(job)),
       list: async (options) => (await queue.listStored(options)).map(read),
       schedules: async () =>
-        (await queue.schedules()).map((each) => ({
-          ...each,
-          value: this.#content(name, 'value', each.value),
-        })),
+        (await queue.backend.schedules()).map((stored) => {
+          const { value, ...schedule } = queue.decodeSchedule(stored);
+          const json = Buffer.from(stored.value ?? '', 'base64').toString();
+          return { ...schedule, value: restoreDigits(this.#content(name, 'value', value), json) };
+        }),
       change: (action, id, expected) => queue.backend.change(action, id, {}, expected),
       sendCopy: (job, json) => queue.sendCopy(job, parseJson(json), (text) => withDigitsOf(json, text)),
       stats: (timeoutMs) => queue.backend.stats(timeoutMs),
@@ -165,5 +166,5 @@ function withDigitsOf(json: string, text: string): string | Buffer {
   if (JSON.stringify(value) !== text) return text;
   const exact = stringifyExact(restoreDigits(value, json));
   // BullMQ parses text, which would round a long number. Bytes stay as they are, but plain BullMQ may not read them.
-  return /[\d.]{16}/.test(exact) ? Buffer.from(exact) : exact;
+  return isRounded(exact) ? Buffer.from(exact) : exact;
 }

@@ -113,7 +113,8 @@ test('a job keeps the digits of a number in each command, and a signal that woul
     for (const format of ['', ' --json'])
       assert.match((await run(`queues ${line}${format}`)).out, LONG, line + format);
   assert.is((await run(`queues signal digits a go ${LONG}`)).exitCode, 2);
-  assert.is((await run('queues signal digits a go 10.50')).exitCode, 0);
+  assert.is((await run('queues signal digits a go 0.1234567890123456789')).exitCode, 2);
+  assert.is((await run(`queues signal digits a go [10.50,1E+21,-0.0,"${'1'.repeat(19)}"]`)).exitCode, 0);
 });
 
 for (const [command, name, stored] of [

@@ -65,6 +65,16 @@ test('a job that has failed again since the page showed it is not retried', asyn
   assert.is(await retry(), 'INVALID_JOB_STATE');
 });
 
+test('a schedule is shown with all its digits, and a signal that would lose some is rejected', async () => {
+  const jobs = open({ value: { encode: (value: string) => value, decode: String } });
+  await jobs.schedule('s', { everyMs: 24 * HOUR }, BIG);
+  const [queue, id, call] = [jobs.name, await jobs.send('1'), consoleOf(cluster)];
+  assert.is((await call('schedules', { queue }))[0].value.text, BIG);
+  const signal = (json: string) =>
+    outcomeOf(call('signalJobs', { queue, id, state: 'waiting', name: 'go', json }));
+  assert.equal([await signal(BIG), await signal('10.50')], ['INVALID_ARGUMENT', 1]);
+});
+
 test('a job that is sent again keeps its options, whatever the defaults of the queue are', async () => {
   const jobs = open({ timeoutMs: 5, expiresInMs: HOUR });
   const options = {

@@ -250,6 +250,7 @@ test('the documentation mentions every public method', () => {
     'isWorking',
     'closeFully',
     'commitIn',
+    'decodeSchedule',
     'lagHistograms',
     'onClosed',
     'listStored',

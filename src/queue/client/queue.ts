@@ -31,7 +31,7 @@ import {
   SEND_OPTIONS,
   type SendOptions,
 } from '../core/job-options.ts';
-import { checkRule, type ScheduleRule } from '../core/schedules.ts';
+import { checkRule, type Schedule, type ScheduleRule } from '../core/schedules.ts';
 import type { QueueSettings, SettingChange, SettingsInput } from '../core/settings.ts';
 import type { StoredEvent } from '../core/steps.ts';
 import { MAX_JOB_SIGNAL_BYTES, MAX_JOB_VALUE_BYTES, MAX_SCHEDULE_NAME_BYTES } from '../limits.ts';
@@ -598,12 +598,17 @@ export class Queue<Value = unknown, Result = unknown, Input = Value> extends Eve
 
   /** Lists the schedules by name, whichever process has set them. */
   async schedules(): Promise<ScheduleInfo<Value>[]> {
-    return (await this.#call((backend) => backend.schedules())).map(({ name, rule, value, nextAt }) => ({
+    return (await this.#call((backend) => backend.schedules())).map((each) => this.decodeSchedule(each));
+  }
+
+  /** @internal */
+  decodeSchedule({ name, rule, value, nextAt }: Schedule): ScheduleInfo<Value> {
+    return {
       name,
       ...rule,
       value: this.#decodeValue(value === null ? null : Buffer.from(value, 'base64')),
       nextAt: nextAt ?? undefined,
-    }));
+    };
   }
 
   // Backups
