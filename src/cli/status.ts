@@ -31,7 +31,12 @@ export function statusCommand(context: CommandContext): Command {
 
 async function problemsOverTcp({ client }: RemoteCluster, status: ShownStatus): Promise<Problem[]> {
   // The queues close with the client.
-  return findProblems({ ...status, queues: await readQueues(await queuesOf(client, new Redactor()).list()) });
+  const all = await readQueues(await queuesOf(client, new Redactor()).list());
+  // A user who only monitors may lack the permission to read jobs.
+  const queues = all.filter(
+    (queue) => !('error' in queue && queue.error.code === 'TOPIC_AUTHORIZATION_FAILED'),
+  );
+  return findProblems({ ...status, queues });
 }
 
 function processesText({ host, connected }: Processes): string[] {

@@ -236,7 +236,7 @@ export function readQueues(
       const retrying = counts.retrying ?? (counts.delayed > 0 ? await inTime(sampleRetrying(queue)) : 0);
       return { name, counts: { ...counts, retrying }, isGrowing: isGrowing?.(queue, counts) };
     } catch (error) {
-      return { name, error: (error as Error).message };
+      return { name, error: error as TidemarkError };
     }
   };
   return Promise.all(Array.from(queues, read));

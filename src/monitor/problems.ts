@@ -1,6 +1,7 @@
 // Decides what needs attention, for problems(), the console and `tidemark status`. Each passes the facts that it can know.
 
 import type { TopicConfig } from '../engine/common/config.ts';
+import type { TidemarkError } from '../engine/common/errors.ts';
 import type { PartitionInfo } from '../engine/common/types.ts';
 import { isUnderMinIsr } from '../engine/core/replication/min-isr.ts';
 import type { JobState } from '../queue/core/job.ts';
@@ -26,7 +27,7 @@ type Partition = Pick<PartitionInfo, 'leader' | 'replicas' | 'isr' | 'adding' | 
 /** A queue's counts, or why they cannot be read. `isGrowing` is about its backlog. */
 export type QueueFacts = { readonly name: string } & (
   | { readonly counts: QueueCounts; readonly isGrowing?: boolean }
-  | { readonly error: string }
+  | { readonly error: TidemarkError }
 );
 
 export interface Facts {
@@ -120,7 +121,8 @@ function checkQueues({ queues = [] }: Facts, idleMs: number, add: Add): void {
   // Queues share their server, so its outage is one problem.
   const [unread, ...others] = queues.filter((queue) => 'error' in queue);
   const more = others.length === 0 ? '' : ` and ${plural(others.length, 'other queue')}`;
-  if (unread) add('critical', `${unread.name}${more} cannot be read. ${unread.error}`, { name: unread.name });
+  if (unread)
+    add('critical', `${unread.name}${more} cannot be read. ${unread.error.message}`, { name: unread.name });
   for (const { name, counts, isGrowing } of queues.filter((queue) => 'counts' in queue)) {
     const { waiting, failed, retrying = 0, heldDeadLetters: held, oldestWaitingMs: waitedMs } = counts;
     const has = (text: string, state: JobState, isMajor = false) =>

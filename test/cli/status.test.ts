@@ -6,6 +6,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Problem } from '../../src/index.ts';
 import { ignore, shareCluster } from '../queue/api-fixtures.ts';
+import { until } from '../threads/fixtures.ts';
 import { tidemark } from './fixtures.ts';
 
 const dataDir = mkdtempSync(join(tmpdir(), 'tidemark-status-'));
@@ -31,6 +32,21 @@ test('the status lists the problems of queues, and minor ones do not change its 
   await assertStatus(0, 'minor failed');
   await queue.send('b');
   await assertStatus(0, 'minor waiting', 'minor failed');
+});
+
+test('a queue that the user may not read is no problem', async () => {
+  const queue = open();
+  await queue.ready();
+  await cluster.admin.createAcls(
+    (['describe', 'describeConfigs'] as const).map((operation) => ({
+      ...{ operation, resourceType: 'topic', resourceName: queue.name, patternType: 'literal' },
+      ...{ principal: 'User:ANONYMOUS', host: '*', permission: 'allow' },
+    })),
+  );
+  const run = (...args: string[]) => tidemark(...args, '--bootstrap', cluster.addresses[0]);
+  await until('reading is denied', async () => (await run('queues', 'jobs', queue.name)).exitCode === 1);
+  const { exitCode, out } = await run('status');
+  assert.is(exitCode, 0, out);
 });
 
 test.run();
