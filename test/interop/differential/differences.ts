@@ -17,6 +17,8 @@ export interface Before {
 export interface Allowance {
   /** The options with which a data directory behaves as BullMQ does. */
   readonly options?: QueueOptions;
+  /** A statement after which PostgreSQL behaves as a data directory does. */
+  readonly sql?: string;
   /** Whether the backends would have different jobs after this operation. It is then left out. */
   avoids?(operation: Operation, before: Before): boolean;
   /** Hides the difference in what either side shows. */
@@ -107,6 +109,10 @@ export const ALLOWANCES: Readonly<Record<string, Allowance>> = {
     ),
   },
   'Not every value can be stored as it is.': OUT_OF_REACH,
+  '`stats().workers` counts connections by name.': OUT_OF_REACH,
+  'A job can be overtaken while it is being changed.': {
+    sql: `DO $$ BEGIN EXECUTE replace(pg_get_functiondef('move_to_active'::regproc), 'SKIP LOCKED', ''); END $$`,
+  },
   'Events can come a second late, and out of order.': { hideEvents: (events) => events.toSorted() },
   'Children can be cancelled late.': OUT_OF_REACH,
 };

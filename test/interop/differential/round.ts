@@ -3,12 +3,14 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { inspect, isDeepStrictEqual } from 'node:util';
+import type { PostgresQueueBackend } from 'bullmq';
 import { systemClock } from '../../../src/engine/platform/clock.ts';
 import { newShortId } from '../../../src/engine/platform/random.ts';
 import { withTimeout } from '../../../src/engine/platform/timers.ts';
 import { Cluster, openQueue, type Queue } from '../../../src/index.ts';
 import { bullmq } from '../../../src/queue/backends/bullmq/index.ts';
-import { eventsOf, HOUR, SILENT } from '../../queue/api-fixtures.ts';
+import { Store } from '../../../src/queue/backends/bullmq/store.ts';
+import { eventsOf, HOUR, ignore, SILENT } from '../../queue/api-fixtures.ts';
 import { Dice } from '../../sim/dice.ts';
 import { LONG_SESSION, until } from '../../threads/fixtures.ts';
 import { ALLOWANCES, type Allowance, type Backend } from './differences.ts';
@@ -38,6 +40,8 @@ export async function findDifference(
   targets: readonly Target[],
   seeds: readonly number[],
 ): Promise<string | undefined> {
+  for (const target of targets)
+    for (const { sql } of allowancesOf(target)) if (sql !== undefined) await execute(target, sql);
   const dataDir = mkdtempSync(join(tmpdir(), 'tidemark-differential-'));
   const cluster = await Cluster.start({ brokers: 1, dataDir, durability: 'os', config: LONG_SESSION });
   try {
@@ -63,6 +67,21 @@ export async function findDifference(
   } finally {
     await cluster.close();
     rmSync(dataDir, { recursive: true, force: true });
+  }
+}
+
+/** Runs a statement in PostgreSQL, once BullMQ has created its tables and functions. */
+async function execute({ url }: Target, sql: string): Promise<void> {
+  const store = new Store(
+    'setup',
+    { connection: url, prefix: undefined, timeoutMs: HANG_MS, name: url },
+    ignore,
+  );
+  try {
+    await store.connected;
+    await (store.backend as PostgresQueueBackend).connection.pool.query(sql);
+  } finally {
+    await store.close();
   }
 }
 
