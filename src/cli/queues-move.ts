@@ -257,7 +257,7 @@ class Move {
     const mustResume = !dryRun && (await this.#pauseSource());
     try {
       const schedules = await this.#planSchedules(target);
-      if (target !== undefined) await this.#removeRepeatedTicks(target);
+      if (target !== undefined) await this.#removeRepeatedTicks(target, schedules);
       await this.#moveJobs(target);
       for (const schedule of dryRun ? [] : schedules) {
         await target?.schedule(schedule);
@@ -329,7 +329,7 @@ class Move {
    * Producers that have switched may have set a schedule in the target, while the source's workers still ran its
    * ticks. A tick has the same id on both sides, so this removes the target's job wherever the source has one too.
    */
-  async #removeRepeatedTicks(target: QueueBackend): Promise<void> {
+  async #removeRepeatedTicks(target: QueueBackend, moving: readonly NewSchedule[]): Promise<void> {
     const { dryRun } = this.#options;
     const originals = await this.#source.schedules();
     for (const schedule of await target.schedules()) {
@@ -338,8 +338,10 @@ class Move {
       if (isBounded || original === undefined) continue;
       const hasPassed = (id: string): boolean => (parseTickId(id)?.time ?? 0) < (original.nextAt ?? 0);
       const doubtful: StoredJob[] = [];
-      // BullMQ cannot remove a due tick while its schedule exists. If the move stops here, the next one sets it again.
-      if (!dryRun) await target.unschedule(name);
+      // BullMQ cannot remove a due tick while its schedule exists. If the move stops here, the next one sets the
+      // schedule again, but only one that moves.
+      const isLifted = !dryRun && moving.some((each) => each.name === name);
+      if (isLifted) await target.unschedule(name);
       const filter = { state: 'waiting', name: parseJobOptions(options).name } as const;
       for await (const page of pagesOf(target, filter)) {
         const ticks = page.filter(
@@ -351,7 +353,7 @@ class Move {
         else await target.discard(repeated);
         doubtful.push(...ticks.filter(({ id }, at) => inSource[at] === undefined && hasPassed(id)));
       }
-      if (!dryRun) await target.schedule(schedule);
+      if (isLifted) await target.schedule(schedule);
       // These ticks may have run in the source, or an interrupted move may have brought them here. Only the user knows.
       if (doubtful.length > 0)
         this.#context.err(

@@ -696,6 +696,16 @@ test('other commands refuse the URL of a server, without printing its password',
     await assertRefused(['queues', option, 'redis://:secret@127.0.0.1'], 2, /^(?!.*secret).*queues move/s);
 });
 
+testStores("the target's own scheduler stays as it is, if a schedule has its name", async (places) => {
+  const [source, plain] = [await places.open(places.dataDir), places.plainQueue()];
+  await source.schedule('s', { cron: '0 0 1 1 *' }, null);
+  // Only BullMQ can parse this pattern.
+  await plain.upsertJobScheduler('s', { pattern: '0/30 0 29 2 *' }, { opts: { removeOnComplete: true } });
+  const before = await plain.getJobSchedulers();
+  await assertMove(places.move(places.dataDir), { problems: 1 });
+  assert.equal(await plain.getJobSchedulers(), before);
+});
+
 testStores('the schedulers of plain BullMQ move, unless they end or start later', async (places) => {
   const plain = places.plainQueue();
   const pattern = '0 0 1 1 *';
