@@ -706,6 +706,29 @@ testStores("the target's own scheduler stays as it is, if a schedule has its nam
   assert.equal(await plain.getJobSchedulers(), before);
 });
 
+testStores(
+  'a number of 19 digits moves unchanged, also from a producer in another language',
+  async (places) => {
+    const json = '[1234567890123456789]';
+    const { id = '' } = await places.plainQueue().add('plain', 0);
+    await withStore(places, async (store) =>
+      store.isPostgres
+        ? store.query('UPDATE job SET data = $2 WHERE queue = $1', json)
+        : store.runLua('setData', "redis.call('HSET', KEYS[1], 'data', ARGV[1])", [
+            store.queue.toKey(id),
+            json,
+          ]),
+    );
+    for (const [from, to] of [
+      [places.url, places.dataDir],
+      [places.dataDir, places.url],
+    ]) {
+      await assertMove(places.move(from), { waiting: 1 });
+      assert.is(String((await jobsOf(await places.open(to)))[0].value), json);
+    }
+  },
+);
+
 testStores('the schedulers of plain BullMQ move, unless they end or start later', async (places) => {
   const plain = places.plainQueue();
   const pattern = '0 0 1 1 *';

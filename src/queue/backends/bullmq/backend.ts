@@ -218,7 +218,7 @@ export class BullMQBackend implements QueueBackend {
       ]);
       const isSame = again?.finishedOn === job.finishedOn && again?.attemptsMade === job.attemptsMade;
       if (again !== undefined && isSame) {
-        const stored = await toStoredJob(again, position);
+        const stored = await toStoredJob(this.#store, again, position);
         return stored && [again, stored];
       }
       job = again;
@@ -257,7 +257,7 @@ export class BullMQBackend implements QueueBackend {
         const read = page.map(async (position) => {
           const job = await this.#queue.getJob(position.jobId);
           return job && isFinished === (job.finishedOn !== undefined)
-            ? toStoredJob(job, position)
+            ? toStoredJob(this.#store, job, position)
             : undefined;
         });
         yield (await Promise.all(read)).filter(

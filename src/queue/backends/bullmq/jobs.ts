@@ -318,7 +318,23 @@ export function explainStalls<T extends { readonly message: string }>(error: T):
     : error;
 }
 
-export async function toStoredJob(job: Bull.Job, position: IndexPosition): Promise<StoredJob | undefined> {
+/** BullMQ rounds the long integers that a producer in another language has stored, so such data is read again as text. */
+async function exactValueOf(store: Store, job: Bull.Job): Promise<Buffer | undefined> {
+  if ('tidemark' in job.opts || !hasUnsafeInteger(job.data)) return undefined;
+  const text = await store.runScript('data', { ...refOf(job) });
+  return text === undefined ? undefined : Buffer.from(text);
+}
+
+function hasUnsafeInteger(data: unknown): boolean {
+  if (typeof data === 'number') return Math.abs(data) > Number.MAX_SAFE_INTEGER;
+  return typeof data === 'object' && data !== null && Object.values(data).some(hasUnsafeInteger);
+}
+
+export async function toStoredJob(
+  store: Store,
+  job: Bull.Job,
+  position: IndexPosition,
+): Promise<StoredJob | undefined> {
   const { id = '', attemptsMade, processedOn: started, finishedOn: finished } = job;
   const due = dueTimeOf(position);
   const state = due !== undefined && due > epochMs() ? 'delayed' : INDEXES[position.type]?.[0];
@@ -335,7 +351,7 @@ export async function toStoredJob(job: Bull.Job, position: IndexPosition): Promi
     name: options.name,
     key: keyOf(job),
     state,
-    value,
+    value: (await exactValueOf(store, job)) ?? value,
     priority: options.priority,
     attempts: attemptsMade + Number(state === 'running'),
     maxAttempts: options.attempts,

@@ -3,6 +3,7 @@
 // there is a `token`, is locked with it. Otherwise it changes nothing, and has no result.
 //
 //   check     only has a result.
+//   data      has the job's data as its result, as the JSON text that is stored.
 //   step      appends a `row` to the job's log, and resets its stalls. With a `child`, also adds that job and its
 //             watcher, once. With `finished`, it applies only to a job that has finished at that time.
 //   event     appends a `row` unless the job has one of this `name`, and resumes the job if it is suspended. It is
@@ -20,6 +21,7 @@ import { StepEntry } from '../../core/job.ts';
 
 export type ScriptName =
   | 'check'
+  | 'data'
   | 'step'
   | 'event'
   | 'suspend'
@@ -72,7 +74,9 @@ local function watch(jobKey, id, data)
   call('HSET', jobKey, 'parentKey', watcher, 'parent', cjson.encode({ id = id, queueKey = a.prefix .. a.helper, idof = true }))
 end
 
-if a.script == 'step' then
+if a.script == 'data' then
+  return call('HGET', key, 'data')
+elseif a.script == 'step' then
   if a.finished and tonumber(call('HGET', key, 'finishedOn')) ~= a.finished then return end
   call('RPUSH', key .. ':logs', a.row)
   call('HDEL', key, 'stc')
@@ -158,6 +162,7 @@ const RESUME = 'move_parent_to_wait($queue, $jobId, $now)';
 
 export const SQL: Record<ScriptName | 'sweep' | 'writers', string> = {
   check: `SELECT 'done' AS result FROM job WHERE ${JOB}`,
+  data: `SELECT data::text AS result FROM job WHERE ${JOB}`,
   step: `WITH target AS (SELECT stalled_count, $row::text AS line FROM job WHERE ${JOB}
       AND ($finished::bigint IS NULL OR finished_at_ms = $finished) FOR UPDATE),
     reset AS (UPDATE job SET stalled_count = 0 FROM target WHERE ${JOB} AND target.stalled_count > 0),
