@@ -729,6 +729,17 @@ testStores(
   },
 );
 
+testStores('a failed job that has moved to it lines up last when it is retried', async (places) => {
+  await fill(await places.open(places.dataDir));
+  await assertMove(places.move(places.dataDir), { waiting: 1, delayed: 2, failed: 1 });
+  const target = await places.open(places.url);
+  await target.retry('failed');
+  assert.equal(
+    (await target.list({ state: 'waiting' })).map(({ id }) => id),
+    ['waiting', 'failed'],
+  );
+});
+
 testStores('the schedulers of plain BullMQ move, unless they end or start later', async (places) => {
   const plain = places.plainQueue();
   const pattern = '0 0 1 1 *';

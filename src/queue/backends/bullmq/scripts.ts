@@ -196,7 +196,8 @@ export const SQL: Record<ScriptName | 'sweep' | 'writers', string> = {
       ON CONFLICT (parent_queue, parent_id, child_key) DO UPDATE SET status = 'pending', value = NULL RETURNING 'done' AS result`,
   seal: `UPDATE job SET opts = opts || jsonb_build_object('tidemarkSealed', $until::bigint)
     WHERE ${JOB} AND ${EVENTS} <= $events RETURNING 'done' AS result`,
-  adopt: `UPDATE job SET attempts_made = $failures, attempts_started = $starts, processed_at_ms = $started,
+  // The option `lifo` of a parked copy would put each retry in front of all other jobs.
+  adopt: `UPDATE job SET opts = opts - 'lifo', attempts_made = $failures, attempts_started = $starts, processed_at_ms = $started,
     finished_at_ms = $finished, failed_reason = $reason, stacktrace = $stacks, priority = $priority, delay_ms = $delayMs,
     process_at_ms = $now::bigint + NULLIF($delayMs::bigint, 0), seq = nextval('job_seq'), state = CASE
       WHEN $finished::bigint IS NOT NULL THEN 'failed' WHEN $delayMs::bigint > 0 THEN 'delayed' ELSE 'waiting' END::job_state
