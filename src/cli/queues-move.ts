@@ -248,6 +248,10 @@ class Move {
       err("The source has limits. They do not move, so the target's own apply.\n");
     if (deadLetter !== null)
       err("The source has deadLetter. It does not move, so the target's own applies.\n");
+    if (stats.heldDeadLetters > 0)
+      err(
+        `The source holds dead letters, which do not move: ${stats.heldDeadLetters}. Keep it until they are delivered.\n`,
+      );
     return this.#total + stats.completed === 0 && (await this.#source.schedules()).length === 0;
   }
 

@@ -740,6 +740,18 @@ testStores('a failed job that has moved to it lines up last when it is retried',
   );
 });
 
+testStores(
+  'the move warns of dead letters that the source still holds',
+  async (places) => {
+    const source = await places.open(places.dataDir, { deadLetter: 'missing' });
+    await fill(source);
+    await source.configure({ deadLetter: null });
+    const err = await assertMove(places.move(places.dataDir), { waiting: 1, delayed: 2, failed: 1 });
+    assert.match(err, /dead letters.*: 1\b/);
+  },
+  ['Redis'],
+);
+
 testStores('the schedulers of plain BullMQ move, unless they end or start later', async (places) => {
   const plain = places.plainQueue();
   const pattern = '0 0 1 1 *';
