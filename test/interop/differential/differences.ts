@@ -101,6 +101,7 @@ export const ALLOWANCES: Readonly<Record<string, Allowance>> = {
   },
   'A dead letter is sent at least once.': OUT_OF_REACH,
   'Steps need a worker.': OUT_OF_REACH,
+  'BullMQ does not watch a parent once it has completed.': OUT_OF_REACH,
   'A slow listener loses events.': OUT_OF_REACH,
   'A page of running jobs can repeat earlier ones.': OUT_OF_REACH,
   '`retry()` forgets the errors of a job.': {
