@@ -3,6 +3,7 @@ import { deletedTopic } from '../engine/client/common-errors.ts';
 import { ReadOperation } from '../engine/client/read-operation.ts';
 import type { Isolation, ReadRecord } from '../engine/common/types.ts';
 import { OFFSETS_TOPIC } from '../engine/core/coordinator-partition.ts';
+import { GroupAdmin } from '../groups/client/group-admin.ts';
 import { positionOf } from '../groups/client/partition-fetcher.ts';
 import type { StartPosition } from '../groups/client/types.ts';
 import { POSITIONS_HELP, type Position, positionOrOffset, wholeNumber } from './arguments.ts';
@@ -182,8 +183,11 @@ async function printPartitions(
     while (!isDone()) {
       const { records, nextOffset } = await read(partition, start, READ_BYTES);
       const offset = records.at(await print(records))?.offset ?? nextOffset;
-      if (group !== undefined && offset !== resumed?.offset)
-        await admin.resetOffsets(group, { partitions: [{ topic, partition }], to: offset });
+      if (group !== undefined && offset !== resumed?.offset) {
+        // The topic may have been replaced while the records were printed. With its id, the new one ignores the offset.
+        await new GroupAdmin(session).commit(group, [{ topic, partition, offset, topicId }]);
+        if ((await session.metadata.find(topic))?.topicId !== topicId) throw deletedTopic(topic);
+      }
       if (!follow && offset >= ends[n].nextOffset) break;
       start = { offset };
     }

@@ -249,6 +249,19 @@ for (const isCreatedAgain of [false, true])
     assert.equal([exitCode, out], [2, 'v\n']);
   });
 
+test('consume --group commits nothing for a topic that was created again while it printed', async () => {
+  await run('produce replaced', ['old\n']);
+  const drained = async (): Promise<void> => {
+    await cluster.admin.deleteTopic('replaced');
+    await cluster.admin.createTopic('replaced');
+    await cluster.producer().sendBatch('replaced', [{ value: '1' }, { value: '2' }]);
+  };
+  let replaced: Promise<void> | undefined;
+  const first = await run('consume replaced --group slow', [], { drained: () => (replaced ??= drained()) });
+  const second = await run('consume replaced --group slow');
+  assert.equal([first.exitCode, first.out, second.out], [2, 'old\n', '1\n2\n']);
+});
+
 test('without a leader, lag and offsets are unknown, and status fails', () =>
   withCluster({ listen: { port: 0 } }, async (on) => {
     await on.admin.createTopic('half', { assignments: [[1], [3]] });

@@ -19,7 +19,13 @@ import type { ReadResult } from '../../engine/common/types.ts';
 import { CoordinatorClient, retryTransient } from '../../rpc/client/coordinator-client.ts';
 import { CONSUMER_PROTOCOL, decodeAssignment } from '../protocol/consumer-protocol.ts';
 import { consumerGroupDescribe, deleteGroups, describeGroups, listGroups } from '../protocol/groups.ts';
-import { commitOffsets, deleteCommitted, fetchOffsets, type OffsetsByTopic } from './offsets.ts';
+import {
+  commitOffsets,
+  deleteCommitted,
+  fetchOffsets,
+  type OffsetsByTopic,
+  type OffsetToCommit,
+} from './offsets.ts';
 import { positionOf } from './partition-fetcher.ts';
 import type {
   GroupDescription,
@@ -119,11 +125,18 @@ export class GroupAdmin {
       );
       const changes = (await Promise.all(resets)).filter((change) => change !== undefined);
       if (dryRun || changes.length === 0) return changes;
-      const error = await commitOffsets(client, changes);
-      // A member has joined in the meantime.
+      await this.commit(group, changes);
+      return changes;
+    });
+  }
+
+  /** Commits the offsets as they are. Rejects if the group has members. */
+  commit(group: string, offsets: readonly OffsetToCommit[]): Promise<void> {
+    return this.#keepAliveDuring(async () => {
+      const error = await commitOffsets(this.#client(group), offsets);
       if (error === 'UNKNOWN_MEMBER_ID') throw groupInUse(group, RESET_CONFLICT);
-      if (error === 'NONE') return changes;
-      throw new TidemarkError(error, `The offsets of group '${group}' were not changed: ${error}.`);
+      if (error !== 'NONE')
+        throw new TidemarkError(error, `The offsets of group '${group}' were not changed: ${error}.`);
     });
   }
 
