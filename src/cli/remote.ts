@@ -74,11 +74,16 @@ export async function withCluster<T>(
   const cluster = await (options.data === undefined
     ? connectOverTcp(options)
     : connectToDirectory(options.data));
+  let result: T;
   try {
-    return await use(cluster);
-  } finally {
-    await cluster.client.close();
+    result = await use(cluster);
+  } catch (error) {
+    // On a full disk the close fails too, but only the command's error says what was written.
+    await cluster.client.close().catch(() => undefined);
+    throw error;
   }
+  await cluster.client.close();
+  return result;
 }
 
 /**

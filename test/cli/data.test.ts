@@ -10,6 +10,7 @@ import { text } from 'node:stream/consumers';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { runCommandLine } from '../../src/cli/program.ts';
+import { withCluster as withRemoteCluster } from '../../src/cli/remote.ts';
 import { Cluster } from '../../src/index.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { until, withCluster } from '../threads/fixtures.ts';
@@ -275,6 +276,18 @@ test('without a leader, lag and offsets are unknown, and status fails', () =>
     assert.is(groups.exitCode, 1);
     assert.match(groups.out, /^g +empty +0 +unknown$/m);
   }));
+
+test('a close that fails, as on a full disk, does not hide the error of the command', async () => {
+  const [report, full] = [new Error('report'), new Error('full')];
+  const errorOf = (command: () => Promise<void>) =>
+    withRemoteCluster({ bootstrap: cluster.addresses[0] }, ({ client }) => {
+      const close = client.close.bind(client);
+      client.close = () => close().then(() => Promise.reject(full));
+      return command();
+    }).catch((error) => error);
+  assert.is(await errorOf(() => Promise.reject(report)), report);
+  assert.is(await errorOf(() => Promise.resolve()), full);
+});
 
 testWithPosix('ulimit')('a disk without space is a failure, and not an invalid argument', () =>
   withDirectory(async (root) => {
