@@ -3,6 +3,7 @@ import { Command, Option } from 'commander';
 import type { Client } from '../cluster/client/client.ts';
 import { parseExact } from '../console/exact-json.ts';
 import { parseSignal } from '../console/handlers.ts';
+import { deletedTopic } from '../engine/client/common-errors.ts';
 import type { Serializer } from '../engine/client/serializers.ts';
 import { isPlainObject, printable, show, TidemarkError } from '../engine/common/errors.ts';
 import type { Queue } from '../queue/client/queue.ts';
@@ -217,16 +218,28 @@ function sendCommand(context: CommandContext): Command {
         if (single !== undefined) return onWritten([await queue.send(single, sendOptions)]);
         if (context.keys !== undefined)
           context.err('Each line of JSON becomes a job. Ctrl-D ends the input.\n');
+        // A send creates a deleted queue again, which would hide that the earlier jobs are gone.
+        let topicId: string | undefined;
+        const requireSameQueue = (): void => {
+          const current = client.session.metadata.known(name)?.topicId;
+          topicId ??= current;
+          if (current !== topicId) throw deletedTopic(name);
+        };
         let jobs = 0;
         const write = (line: Buffer): Promise<string> | undefined => {
           if (line.toString().trim() === '') return undefined;
           if (id !== undefined && jobs++ > 0) throw new Error('It is a second job, but --id names only one.');
           if (!('value' in valueJson(line))) throw new Error('It is not JSON.');
+          requireSameQueue();
           return queue.send(Buffer.from(line.toString().trim()), sendOptions);
         };
         await writeLines({
           write,
-          onWritten,
+          onWritten: async (ids) => {
+            // Over TCP, only the send itself reveals the deletion.
+            if (ids.length > 0) requireSameQueue();
+            await onWritten(ids);
+          },
           mayBeWritten: ({ code }) => !NOT_SENT.test(code),
           // Without a listener, --wait would warn that its events have ended.
           abandon: (error) => queue.on('warning', () => undefined).backend.abandon?.(error),

@@ -32,15 +32,19 @@ interface RunOptions {
   readonly on?: Cluster;
   /** Called whenever the command waits for its output. */
   readonly drained?: () => Promise<void>;
+  readonly onOutput?: () => void;
 }
 
 async function run(line: string, input: Parameters<typeof withInput>[0] = [], options: RunOptions = {}) {
-  const { on = cluster, drained } = options;
+  const { on = cluster, drained, onOutput } = options;
   const printed: Buffer[] = [];
   let err = '';
   const exitCode = await withInput(input, () =>
     runCommandLine([...line.split(' '), '--bootstrap', on.addresses[0]], {
-      out: (data) => void printed.push(Buffer.from(data)),
+      out: (data) => {
+        printed.push(Buffer.from(data));
+        onOutput?.();
+      },
       err: (text) => {
         err += text;
       },
@@ -166,6 +170,21 @@ for (const [command, name, stored] of [
     assert.is(status, 2);
   });
 }
+
+test('queues send fails if its queue is deleted meanwhile', async () => {
+  const input = new Readable({ read: () => undefined });
+  let deleted: Promise<void> | undefined;
+  const onOutput = (): void => {
+    deleted ??= cluster.admin.deleteTopic('gone').then(() => {
+      input.push('2\n');
+      input.push(null);
+    });
+  };
+  input.push('1\n');
+  const { exitCode, err } = await run('queues send gone', input, { onOutput });
+  await deleted;
+  assert.equal([exitCode, reportOf(err).at(-1)?.endsWith('-end')], [2, true], err);
+});
 
 test('produce writes all lines before an invalid one, and none after it', async () => {
   for (const [topic, invalid] of [
