@@ -9,8 +9,10 @@ import { isDeepStrictEqual } from 'node:util';
 import { Command } from 'commander';
 import { openQueue } from '../cluster/open-queue.ts';
 import { printable, show, TidemarkError } from '../engine/common/errors.ts';
+import { requireUsable } from '../engine/data-directory/data-directory.ts';
 import { holdsCluster } from '../engine/data-directory/directory-layout.ts';
 import { DirectoryLock } from '../engine/data-directory/directory-lock.ts';
+import { epochMs } from '../engine/platform/clock.ts';
 import { bullmq } from '../queue/backends/bullmq/index.ts';
 import type { QueueBackend, StoredJob } from '../queue/client/backend.ts';
 import { openCalls, type StepEntries } from '../queue/client/step-entries.ts';
@@ -22,6 +24,7 @@ import { LargeMap } from '../queue/core/large-map.ts';
 import { bytesOf, checkSchedule, type NewSchedule, parseTickId } from '../queue/core/schedules.ts';
 import { parseObject, type StoredEvent, type StoredStep } from '../queue/core/steps.ts';
 import {
+  MAX_JOB_DELAY_MS,
   MAX_JOB_ERROR_BYTES,
   MAX_JOB_ERRORS,
   MAX_JOB_NAME_BYTES,
@@ -91,8 +94,8 @@ export function moveCommand(context: CommandContext): Command {
           `There is no cluster in ${options.from}. Set --from to the dataDir of your application.`,
         );
       return withPlace(name, options, 'from', false, async (source, cluster) => {
-        if (cluster !== undefined) await checkCalledQueues(context, name, cluster);
         const move = new Move(context, source as QueueBackend, options);
+        const checkCalls = async () => cluster && checkCalledQueues(context, name, cluster);
         const isUnused = await move.checkSource();
         await withPlace(name, options, 'to', !options.dryRun && !isUnused, (target) => {
           // BullMQ cannot distinguish an empty queue from a missing one.
@@ -100,7 +103,8 @@ export function moveCommand(context: CommandContext): Command {
             throw new CommandError(
               `The source has no jobs and no schedules in a queue '${name}'. Check the name and --prefix.`,
             );
-          return options.dryRun ? move.run(target) : exclusively(name, options, () => move.run(target));
+          const run = () => move.run(target, checkCalls);
+          return options.dryRun ? run() : exclusively(name, options, run);
         });
       });
     });
@@ -148,7 +152,10 @@ async function withPlace(
     };
     return changeCluster({ data: place, bootstrap: '', dryRun: options.dryRun }, useQueue, name);
   }
-  if (!isUrl(place) && !mayCreate) return use(undefined);
+  if (!isUrl(place) && !mayCreate) {
+    requireUsable(place);
+    return use(undefined);
+  }
   const where = isUrl(place)
     ? { backend: bullmq({ connection: withPassword(place), prefix: options.prefix }) }
     : { dataDir: place };
@@ -228,6 +235,8 @@ class Move {
   readonly #owners = new LargeMap<string>();
   /** The ticks that a dry run would have removed from the target. */
   readonly #repeatedTicks = new Set<string>();
+  /** Whether this move has paused the source, and has not seen it resumed since. */
+  #holdsPause = false;
   #total = 0;
   #seen = 0;
 
@@ -255,10 +264,29 @@ class Move {
     return this.#total + stats.completed === 0 && (await this.#source.schedules()).length === 0;
   }
 
-  async run(target: QueueBackend | undefined): Promise<void> {
+  async run(target: QueueBackend | undefined, checkCalls: () => Promise<void>): Promise<void> {
+    try {
+      const mustResume = !this.#options.dryRun && (await this.#pauseSource());
+      // A running job can still fail or call another queue, so only an idle source can be checked.
+      try {
+        await checkCalls();
+        if (target !== undefined) await this.#checkTarget(target);
+      } catch (error) {
+        if (mustResume) await this.#setPaused(false);
+        throw error;
+      }
+      await this.#moveAll(target, mustResume);
+    } catch (error) {
+      if (this.#holdsPause)
+        this.#context.err(
+          'tidemark: The move has failed, and the source stays paused. Run the move again, and resume the source once it is finished.\n',
+        );
+      throw error;
+    }
+  }
+
+  async #moveAll(target: QueueBackend | undefined, mustResume: boolean): Promise<void> {
     const { dryRun } = this.#options;
-    if (target !== undefined) await this.#checkTarget(target);
-    const mustResume = !dryRun && (await this.#pauseSource());
     try {
       const schedules = await this.#planSchedules(target);
       if (target !== undefined) await this.#removeRepeatedTicks(target, schedules);
@@ -273,7 +301,7 @@ class Move {
     } finally {
       this.#progress.clear();
     }
-    if (mustResume && this.#kept.size === 0) await this.#source.setPaused(false);
+    if (mustResume && this.#kept.size === 0) await this.#setPaused(false);
     else if (mustResume)
       this.#context.err('The source stays paused, because it still has jobs that were copied.\n');
     const { waiting, delayed, failed, schedules } = this.#moved;
@@ -299,7 +327,7 @@ class Move {
   /** Resolves once no job runs, to whether the source was not paused before. */
   async #pauseSource(): Promise<boolean> {
     const { isPaused } = await this.#source.stats();
-    await this.#source.setPaused(true);
+    await this.#setPaused(true);
     for (let round = 0; ; round++) {
       await this.#source.recover?.();
       const { running } = await this.#requirePause();
@@ -310,9 +338,15 @@ class Move {
     }
   }
 
+  async #setPaused(isPaused: boolean): Promise<void> {
+    await this.#source.setPaused(isPaused);
+    this.#holdsPause = isPaused;
+  }
+
   async #requirePause(): Promise<QueueStats> {
     const stats = await this.#source.stats();
     if (stats.isPaused) return stats;
+    this.#holdsPause = false;
     throw new CommandError('The source was resumed during the move. Run the move again.', ExitCode.FAILED);
   }
 
@@ -325,7 +359,14 @@ class Move {
     if (theirs.isPaused) this.#context.err('The target is paused. Its jobs run once it is resumed.\n');
     const { count } = keep.failed;
     if (ours.failed === 0 || count === null || ours.failed + theirs.failed <= count) return;
-    const message = `The target keeps only ${count} failed jobs, but would have ${ours.failed + theirs.failed}. Raise its keep.failed.count, or remove failed jobs.`;
+    // An interrupted move leaves jobs on both sides.
+    let total = theirs.failed;
+    for await (const page of pagesOf(this.#source, { state: 'failed' })) {
+      const copies = await Promise.all(page.map(({ id }) => target.get(id)));
+      total += copies.filter((copy) => copy?.state !== 'failed').length;
+    }
+    if (total <= count) return;
+    const message = `The target keeps only ${count} failed jobs, but would have ${total}. Raise its keep.failed.count, or remove failed jobs.`;
     throw new CommandError(message, ExitCode.FAILED);
   }
 
@@ -487,6 +528,8 @@ function problemOf(job: StoredJob, copy: StoredJob | undefined): string | undefi
   if (value === undefined) return 'its value is corrupt. Remove it';
   if ((value?.length ?? 0) > MAX_JOB_VALUE_BYTES || Buffer.byteLength(id) > MAX_JOB_NAME_BYTES)
     return 'its value or its id is too large';
+  if ((job.times.due ?? 0) - epochMs() > MAX_JOB_DELAY_MS)
+    return 'its delay is too long. Shorten it, or remove the job';
   // While both sides have a schedule, each sends its own job for a tick.
   const isNewTick = parseTickId(id) !== undefined && job.nonce === undefined && job.attempts === 0;
   const isCopy =

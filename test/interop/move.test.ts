@@ -3,14 +3,21 @@
 // time limit: 600 s
 import { spawn } from 'node:child_process';
 import { EventEmitter, once } from 'node:events';
-import { existsSync, mkdirSync, readdirSync } from 'node:fs';
+import { existsSync, mkdirSync, readdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { runCommandLine } from '../../src/cli/program.ts';
 import { DirectoryLock } from '../../src/engine/data-directory/directory-lock.ts';
-import { type Job, type JobInfo, openQueue, type Queue, UnrecoverableError } from '../../src/index.ts';
+import {
+  type Job,
+  type JobInfo,
+  openQueue,
+  type Queue,
+  TidemarkError,
+  UnrecoverableError,
+} from '../../src/index.ts';
 import { bullmq } from '../../src/queue/backends/bullmq/index.ts';
 import { restoreJobs } from '../../src/queue/backends/bullmq/restore.ts';
 import { Store } from '../../src/queue/backends/bullmq/store.ts';
@@ -468,6 +475,92 @@ testMoves('a target that would drop failed jobs is refused', async (places, from
   await assertRefused(places.move(from), 1, /keep\.failed/);
   assert.is((await statesOf(source)).length, 4);
 });
+
+/** Starts a move while a job runs, and lets `handler` end that job. Resolves to the move's exit code. */
+async function moveWhileRunning(source: Queue, args: string[], handler: (job: Job) => unknown) {
+  const gate = new EventEmitter();
+  const [hasStarted, isOpen] = [once(gate, 'start'), once(gate, 'open')];
+  source.process((job) => {
+    gate.emit('start');
+    return isOpen.then(() => handler(job));
+  });
+  await source.send(1, { id: 'running', attempts: 1 });
+  await hasStarted;
+  const { isWaiting, ended } = startMove(args);
+  await isWaiting;
+  gate.emit('open');
+  return (await ended)[0];
+}
+
+testMoves('the decision counts a job that fails during the wait', async (places, from, to) => {
+  const source = await places.open(from);
+  await places.open(to, { keep: { failed: { count: 0 } } });
+  assert.is(await moveWhileRunning(source, places.move(from), () => Promise.reject(new Error('no'))), 1);
+  assert.equal([await statesOf(source), (await source.stats()).isPaused], [['running failed'], false]);
+});
+
+testStores(
+  'the decision sees a queue that is first called during the wait',
+  async (places) => {
+    const source = await places.open(places.dataDir);
+    const printing = await openQueue('printing', { dataDir: places.dataDir, orderBy: 'key' });
+    try {
+      const call = (job: Job) => job.call('label', printing, 1);
+      assert.is(await moveWhileRunning(source, places.move(places.dataDir), call), 2);
+      assert.is((await source.stats()).isPaused, false);
+    } finally {
+      await printing.close();
+    }
+  },
+  ['Redis'],
+);
+
+testMoves('the decision counts a failed job and its copy as one', async (places, from, to) => {
+  const source = await places.open(from);
+  await fill(source);
+  const target = await places.open(to, { keep: { failed: { count: 1 } } });
+  await target.backend.restore((await jobsOf(source)).filter(({ state }) => state === 'failed'));
+  await assertMove(places.move(from), { waiting: 1, delayed: 2, failed: 1 });
+});
+
+testStores(
+  'an error after the decision says that the source stays paused',
+  async (places) => {
+    const source = await places.open(places.dataDir);
+    await source.send(1);
+    const backend = Object.getPrototypeOf((await places.open(places.url)).backend);
+    const { restore } = backend;
+    backend.restore = () => Promise.reject(new TidemarkError('UNSUPPORTED', 'On purpose.'));
+    await assertRefused(places.move(places.dataDir), 2, /stays paused/).finally(() => {
+      backend.restore = restore;
+    });
+    assert.is((await source.stats()).isPaused, true);
+  },
+  ['Redis'],
+);
+
+testStores(
+  'the decision of a dry run refuses a target that cannot become a data directory',
+  async (places) => {
+    await (await places.open(places.url)).send(1);
+    const file = join(places.dataDir, 'notes');
+    mkdirSync(places.dataDir);
+    writeFileSync(file, '');
+    for (const to of [places.dataDir, file, join(file, 'data')])
+      for (const flags of [['--dry-run'], []])
+        await assertRefused([...places.move(places.url).slice(0, -1), to, ...flags], 2, /notes/);
+  },
+  ['Redis'],
+);
+
+testStores(
+  'the decision names a job whose delay is too long',
+  async (places) => {
+    const { id } = await places.plainQueue().add('late', 1, { delay: 1e14 });
+    assert.match(await assertMove(places.move(places.url), { left: 1, problems: 1 }), `job '${id}'`);
+  },
+  ['Redis'],
+);
 
 testMoves("a target's worker runs each job once, even if it keeps none", async (places, from, to) => {
   const source = await places.open(from);

@@ -10,7 +10,7 @@ import {
   writeFileSync,
 } from 'node:fs';
 import { tmpdir } from 'node:os';
-import { join, resolve } from 'node:path';
+import { dirname, join, resolve } from 'node:path';
 import { TidemarkError } from '../common/errors.ts';
 import { LOCK_CHECK_INTERVAL_MS } from '../common/limits.ts';
 import type { Durability } from '../common/types.ts';
@@ -425,6 +425,16 @@ function onceAndAtExit(action: () => Promise<void>, onExit: () => void): () => P
 /** The directory's file mode decides who may use it, including processes that only connect. */
 export function requireAccess(path: string): void {
   guarded('used', path, () => accessSync(path, constants.R_OK | constants.W_OK | constants.X_OK));
+}
+
+/** Throws if no cluster could be started at this path. It creates nothing. */
+export function requireUsable(path: string): void {
+  let existing = path;
+  while (!existsSync(existing) && dirname(existing) !== existing) existing = dirname(existing);
+  guarded('used', path, () => {
+    makeDirectory(existing);
+    if (existing === path) rejectForeignContent(path);
+  });
 }
 
 /** Rejects a directory with foreign content, before a lock or any other file is created in it. */
