@@ -250,6 +250,9 @@ function sendCommand(context: CommandContext): Command {
 }
 
 function requireJson(text: string): Buffer {
+  // Node.js has already replaced the invalid bytes of an argument.
+  if (text.includes('\ufffd'))
+    throw new CommandError('The value is not valid UTF-8. For the character U+FFFD itself, write \\ufffd.');
   const value = Buffer.from(text);
   if ('value' in valueJson(value)) return value;
   throw new CommandError(`The value must be JSON, such as '{"to":"ada"}' or '"text"'; got ${show(text)}.`);

@@ -105,6 +105,11 @@ test('produce --json rejects what it would store as other bytes', async () => {
   }
 });
 
+test('queues send rejects an argument that was not UTF-8, but not the escape of U+FFFD', async () => {
+  assert.is((await run('queues send replacement "\ufffd"')).exitCode, 2);
+  assert.is((await run('queues send replacement "\\ufffd"')).exitCode, 0);
+});
+
 test('a job keeps the digits of a number in each command, and a signal that would not is rejected', async () => {
   await run(`queues send digits ${LONG} --id a`);
   await run('queues send digits --id b', [`${LONG}\r\n`]);
