@@ -92,7 +92,7 @@ export class QueueWorker<Value = unknown, Result = unknown> extends EventEmitter
   readonly #handler: (jobs: never) => unknown;
   readonly #settings: WorkerSettings;
   readonly #consumer: JobConsumer;
-  /** By the `callNumber` of their runs. Hashing an object for the first time would take a call into V8's runtime. */
+  /** The running calls by their number. Hashing an object for the first time would take a call into V8's runtime. */
   readonly #calls = new Map<number, HandlerCall<Value>>();
   #lastCall = 0;
   /** One timer serves all calls, because a timer for each would cost more than a quick job. */

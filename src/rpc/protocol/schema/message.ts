@@ -21,7 +21,7 @@ export class Schema<F extends Fields> {
   readonly minVersion: number;
   readonly maxVersion: number;
   readonly flexibleFrom: number;
-  /** By version. */
+  /** The index of a codec is its version. */
   readonly #codecs: (Codec<Message<F>> | undefined)[] = [];
 
   constructor(fields: F, { versions, flexibleFrom = Number.POSITIVE_INFINITY }: Versions) {
