@@ -231,7 +231,7 @@ class Move {
   readonly #problems = new Map<string, string>();
   /** Jobs that were copied, but that the source could not remove yet. They must not be copied again, even if the copy is gone. */
   readonly #kept = new Set<string>();
-  /** The identity of the job that has got each id. An id that BullMQ has generated can equal one that a user has chosen. */
+  /** Maps each id to the job that has it. An id that BullMQ has generated can equal one that a user has chosen. */
   readonly #owners = new LargeMap<string>();
   /** The ticks that a dry run would have removed from the target. */
   readonly #repeatedTicks = new Set<string>();
@@ -324,7 +324,7 @@ class Move {
     if (lines.length > 0) this.#context.setExitCode(ExitCode.FAILED);
   }
 
-  /** Resolves once no job runs, to whether the source was not paused before. */
+  /** Pauses the source, and waits until no job runs. Resolves to false if it was already paused. */
   async #pauseSource(): Promise<boolean> {
     const { isPaused } = await this.#source.stats();
     await this.#setPaused(true);

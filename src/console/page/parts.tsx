@@ -222,7 +222,7 @@ export function Action({ label, needs, question, isDestructive, run, children }:
       <button
         type="button"
         aria-busy={isBusy}
-        // By the second click of a double click, the page may show the result of the first.
+        // The second click of a double click is ignored, because the page may already show the result of the first.
         onClick={({ detail }) => detail < 2 && (question === undefined ? start({}) : setAsking(true))}
       >
         {label}
