@@ -13,7 +13,7 @@ import {
   UnsupportedCompressionError,
 } from '../engine/log/batch/record-batch.ts';
 import { readRecords } from '../engine/log/batch/record-batch-reader.ts';
-import { decodeChecked } from '../engine/log/quorum-store.ts';
+import { decodeChecked } from '../engine/log/files/checkpoint-files.ts';
 import type { Output } from './output.ts';
 
 interface Line {

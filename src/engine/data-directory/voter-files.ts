@@ -1,11 +1,15 @@
 import { randomBytes } from 'node:crypto';
 import { sinceEpochMs } from '../common/wall-time.ts';
 import type { Member } from '../core/raft/index.ts';
-import { readWhole, replaceFile, replaceFileNow } from '../log/files/checkpoint-files.ts';
-import type { Disk } from '../log/files/disk.ts';
 import {
   decodeChecked,
   encodeChecked,
+  readWhole,
+  replaceFile,
+  replaceFileNow,
+} from '../log/files/checkpoint-files.ts';
+import type { Disk } from '../log/files/disk.ts';
+import {
   QUORUM_DIRECTORY,
   QuorumStore,
   QuorumStoreError,

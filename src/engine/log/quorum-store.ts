@@ -31,7 +31,13 @@ import {
 } from './batch/record-batch.ts';
 import { readRecords } from './batch/record-batch-reader.ts';
 import { BatchWriter, type RecordData, singleRecordBatchBytes } from './batch/record-batch-writer.ts';
-import { readWhole, replaceFile, replaceFileNow } from './files/checkpoint-files.ts';
+import {
+  decodeChecked,
+  encodeChecked,
+  readWhole,
+  replaceFile,
+  replaceFileNow,
+} from './files/checkpoint-files.ts';
 import type { Disk } from './files/disk.ts';
 import { baseOffsetsIn, LOG_SUFFIX, partitionDirectory, segmentPath } from './files/file-names.ts';
 import { OpenFiles } from './files/open-files.ts';
@@ -487,17 +493,6 @@ function unknownEntryError(disk: Disk, index: number, kind: string): QuorumStore
     'foreign',
     `RaftEntry ${index} of the metadata log ${disk.locate(QUORUM_DIRECTORY)} has the kind '${kind}', which this version of Tidemark does not know. Use the newer version that wrote it.`,
   );
-}
-
-/** Encodes a line of text, followed by a line with its CRC-32C. */
-export function encodeChecked(line: string): Buffer {
-  return Buffer.from(`${line}\n${crc32c(Buffer.from(line)).toString(16)}\n`);
-}
-
-/** Decodes the result of encodeChecked(). Returns undefined if the checksum does not match. */
-export function decodeChecked(bytes: Uint8Array): string | undefined {
-  const [line] = Buffer.from(bytes).toString().split('\n', 1);
-  return encodeChecked(line).equals(bytes) ? line : undefined;
 }
 
 function encodeState({ hardState, lastIndex }: StateFile, { clusterId, self }: QuorumStoreSettings): Buffer {

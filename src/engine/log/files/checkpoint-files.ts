@@ -2,6 +2,7 @@
 // formats have no checksums, so corruption may produce well-formed text: callers check the values against the
 // log.
 import { Buffer } from 'node:buffer';
+import { crc32cByTable } from '../../../../native-free/crc32c/index.ts';
 import { type Disk, DiskError, type DiskFile } from './disk.ts';
 import { parentOf } from './file-names.ts';
 
@@ -282,6 +283,18 @@ export function decodeCleanShutdown(path: string, bytes: Uint8Array): number {
   if (version === undefined || brokerEpoch === undefined)
     throw corruptError(path, 1, `'{"version":0,"brokerEpoch":<number>}'`, text);
   return brokerEpoch;
+}
+
+/** Encodes text, followed by a line with its CRC-32C. */
+export function encodeChecked(text: string): Buffer {
+  return Buffer.from(`${text}\n${crc32cByTable(Buffer.from(text)).toString(16)}\n`);
+}
+
+/** Decodes the result of encodeChecked(). Returns undefined if the checksum does not match. */
+export function decodeChecked(bytes: Uint8Array): string | undefined {
+  const lines = Buffer.from(bytes).toString();
+  const text = lines.slice(0, lines.lastIndexOf('\n', lines.length - 2));
+  return encodeChecked(text).equals(bytes) ? text : undefined;
 }
 
 export function hasDirectory(disk: Disk, directory: string): boolean {
