@@ -284,6 +284,7 @@ export class Cluster extends EventEmitter<ClusterEvents> {
       directory,
       environment,
       tracksLoad: true,
+      onWarning: (message) => logWarning(monitoring.logger, message),
       topicPolicy: queueTopicPolicy,
     }).finally(endUnusedThreads);
     let cluster: Cluster;

@@ -7,7 +7,7 @@ import type { Coordinator } from '../engine/coordinator/coordinator.ts';
 import { queueMicrotask } from '../engine/platform/clock.ts';
 import { type Changes, type ClusterEvents, PartitionTracker, publish } from './changes.ts';
 import { ClusterReader } from './cluster-reader.ts';
-import { logChanges, logWarning } from './event-log.ts';
+import { logChanges } from './event-log.ts';
 import { Exposition } from './exposition.ts';
 import { type Health, type HealthOptions, healthOf, type ProblemsOptions, problemsOf } from './health.ts';
 import type { Problem } from './problems.ts';
@@ -46,7 +46,6 @@ export class Monitor {
       brokerChanged: (change) => this.#report({ broker: [change] }),
       corruptionFound: (report) => this.#report({ damage: [report] }),
       topicsChanged: (changed, removed) => this.#report(partitions.update(changed, removed)),
-      warned: (message) => logWarning(logger, message),
       // brokerChanged() reports starts and exits too.
       brokerStarted: () => undefined,
       brokerEnded: () => undefined,

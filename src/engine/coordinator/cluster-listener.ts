@@ -21,14 +21,13 @@ export interface ClusterListener {
   topicsChanged?(changed: readonly TopicInfo[], removed: readonly string[]): void;
   brokerChanged?(change: BrokerChange): void;
   corruptionFound?(report: RecoveryReport): void;
-  warned?(message: string): void;
 }
 
 /** Turns broker and topic events into notifications for other threads and processes. */
 export function clusterNotifications(
   coordinator: { readonly topicsVersion: number; readonly quorum: QuorumStatus },
   notify: (...notification: ClusterNotification) => void,
-): Required<Omit<ClusterListener, 'brokerChanged' | 'corruptionFound' | 'warned'>> {
+): Required<Omit<ClusterListener, 'brokerChanged' | 'corruptionFound'>> {
   /** The topics as they were last announced. */
   const announced = new Map<string, TopicInfo>();
   const changeOf = (topic: TopicInfo): TopicChange => {

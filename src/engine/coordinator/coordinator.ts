@@ -89,6 +89,7 @@ export interface CoordinatorOptions {
   readonly config: TopicConfig;
   readonly topicPolicy?: TopicPolicy | undefined;
   readonly onRecovery?: ((progress: RecoveryProgress) => void) | undefined;
+  readonly onWarning?: ((message: string) => void) | undefined;
   readonly maintenance?: Partial<MaintenanceSettings> | undefined;
   /** A broker without a heartbeat for this long is fenced. */
   readonly sessionMs?: number | undefined;
@@ -287,7 +288,7 @@ export class Coordinator {
   }
 
   warn(message: string): void {
-    for (const listener of this.#listeners) listener.warned?.(message);
+    this.#options.onWarning?.(message);
   }
 
   request<Request extends ControlRequest>(
