@@ -39,7 +39,7 @@ export function isSnapshotFile(name: string): boolean {
 
 /** Whether the file consists of one line of text and one with its checksum. */
 export function isChecksummedFile(name: string): boolean {
-  return name === 'quorum-state' || name === 'voter-id';
+  return name === 'quorum-state' || name === 'voter-id' || name.endsWith('.seal');
 }
 
 /**

@@ -155,7 +155,7 @@ function repairText({ action, bytes, toOffset }: RepairStep): string {
     case 'renumber':
       return "correct the number in the batch's header";
     case 'rebuild':
-      return 'rebuild this file from the batches';
+      return 'remove this file, which the next start rebuilds';
     case 'remove':
       return 'remove this file';
     case 'create':

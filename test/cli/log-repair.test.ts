@@ -33,7 +33,7 @@ test('repairs are shown, and made with --yes only', async () => {
     assert.is((await tidemark('log', 'verify', path)).exitCode, 0);
     assert.equal(
       disk.list('broker-1/t-0').filter((name) => !/\.(log|index|timeindex)$/.test(name)),
-      ['00000000000000000000.log.dropped-1', '00000000000000000036.log.dropped-1', 'leader-epoch-checkpoint'],
+      ['00000000000000000000.log.dropped-1', '00000000000000000036.log.dropped-1'],
     );
     const again = await tidemark('log', 'repair', path, '--yes');
     assert.is(again.exitCode, 0);

@@ -189,7 +189,6 @@ export class Broker implements BrokerServices {
       server: new FetchServer(context, { peers, ring, settings: data.replicaFetch, hasWork: this.hasWork }),
       serveMessage: this.serveMessage,
       saveLowered,
-      saveGaps: (replica) => this.logManager.saveGaps(replica),
       onLogStartMoved: () => this.logManager.followLogStarts(),
     });
     for (const [peer, port] of data.peers) catchUp.connect(peer, port);

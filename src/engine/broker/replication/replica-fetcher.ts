@@ -27,7 +27,6 @@ const MAX_PARTITIONS_PER_FETCH = 64;
 
 /** The checkpoints that a follower has to wait for. LogManager writes them. */
 export interface FollowerCheckpoints {
-  saveGaps(replica: Replica): Promise<void>;
   saveLowered(): Promise<boolean>;
 }
 
@@ -337,7 +336,6 @@ export class ReplicaFetcher {
    */
   async #reportCaughtUp(replica: Replica): Promise<void> {
     if (!replica.log.isSynced) await this.#context.logs.sync([replica]);
-    if (isCompacted(replica.config)) await this.#checkpoints.saveGaps(replica);
     if (replica.state === 'online') this.#context.notify({ type: 'caught-up', partition: replica.id });
   }
 

@@ -215,18 +215,6 @@ export class LogManager {
     return this.#state === 'open';
   }
 
-  /**
-   * Checkpoints the HWM of a synced follower that has copied a gap between two segments from a compacted log.
-   * Above that checkpoint, recovery would take the gap for lost batches.
-   */
-  async saveGaps(replica: Replica): Promise<void> {
-    const segments = segmentLogOf(replica)?.segments ?? [];
-    if (segments.every(({ baseOffset }, n) => n === 0 || segments[n - 1].nextOffset === baseOffset)) return;
-    if (this.#state !== 'open' || replica.state !== 'online') return;
-    this.#peers.refreshHwm(replica);
-    await this.#checkpoint().catch((error) => this.#handleError(error));
-  }
-
   /** Makes everything durable, and then writes the clean shutdown marker. Call this after the last append. */
   async close(): Promise<void> {
     this.#stopMaintenance();

@@ -4,7 +4,7 @@
 //   .cleaned   being written: the next start removes it
 //   .swap      complete and durable under this name: the next start finishes the swap
 //
-//   1  X.log.cleaned, X.index.cleaned, X.timeindex.cleaned, and X.txnindex.cleaned if it exists, are synced
+//   1  X.log.cleaned is synced, and so are its indexes, which include their seal
 //   2  the indexes are renamed to .swap, and the log last, so that a .log.swap always has its indexes
 //   3  the directory is synced: from now on the swap happens, even after a crash
 //   4  the replaced segments are removed, except for the one with the same name
@@ -200,8 +200,7 @@ export class HeldSegments implements SwapOwner {
     const replaced = this.#segmentsOf(group);
     const { files, directory, config } = this.#log;
     const cleaned = new Segment(files, directory, group.baseOffset, config);
-    // The segment's indexes are durable too.
-    cleaned.adopt(group.bytes, true, group.nextOffset);
+    cleaned.adopt(group);
     this.#log.replace(replaced, cleaned);
   }
 

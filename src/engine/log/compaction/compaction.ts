@@ -29,16 +29,10 @@ import {
 } from '../batch/record-batch.ts';
 import { isMarkerHeader } from '../batch/transaction-marker.ts';
 import type { Disk, DiskFile } from '../files/disk.ts';
-import {
-  INDEX_SUFFIX,
-  LOG_SUFFIX,
-  segmentFile,
-  segmentPath,
-  TIME_INDEX_SUFFIX,
-  TRANSACTION_INDEX_SUFFIX,
-} from '../files/file-names.ts';
+import { LOG_SUFFIX, segmentFile, segmentPath, TRANSACTION_INDEX_SUFFIX } from '../files/file-names.ts';
 import { encodeAborted } from '../segments/aborted-index.ts';
 import { type ScanResult, scan } from '../segments/scan.ts';
+import { encodeIndexFiles } from '../segments/seal.ts';
 import { MAX_OFFSETS_PER_SEGMENT, SegmentIndex } from '../segments/segment-index.ts';
 import { BatchCleaner, type CleaningSettings, CompactedTransactions } from './compaction-batch.ts';
 import { KeyOffsets } from './compaction-keys.ts';
@@ -429,16 +423,16 @@ class CleanedSegment {
    */
   finish(aborted: readonly AbortedTransaction[]): void {
     this.#flush();
-    this.#index.seal();
-    this.#store(INDEX_SUFFIX, this.#index.encodeOffsets(this.#baseOffset));
-    this.#store(TIME_INDEX_SUFFIX, this.#index.encodeTimes(this.#baseOffset));
     const ended = aborted.filter(
       ({ lastOffset }) => lastOffset >= this.#baseOffset && lastOffset < this.nextOffset,
     );
-    // An entry without its marker would make readers skip the later records of its producer. A replaced
-    // segment may have had the same name, so the file is written even if it is empty.
-    const left = ended.filter(({ lastOffset }) => this.#markers.has(lastOffset));
-    if (ended.length > 0) this.#store(TRANSACTION_INDEX_SUFFIX, encodeAborted(left));
+    // An entry without its marker would make readers skip the later records of its producer.
+    const left = encodeAborted(ended.filter(({ lastOffset }) => this.#markers.has(lastOffset)));
+    const segment = { baseOffset: this.#baseOffset, bytes: this.bytes, nextOffset: this.nextOffset };
+    const files = encodeIndexFiles(segment, this.#index, left);
+    // A replaced segment may have a file of this name, so it is written even if it is empty.
+    if (ended.length > 0) files.set(TRANSACTION_INDEX_SUFFIX, left);
+    for (const [suffix, bytes] of files) this.#store(suffix, bytes);
   }
 
   close(): void {

@@ -342,6 +342,22 @@ export function readWhole(disk: Disk, path: string): Buffer | undefined {
   }
 }
 
+/** Like readWhole(), for a file that can be rebuilt: one with an unreadable sector counts as missing. */
+export function readIfReadable(disk: Disk, path: string): Buffer | undefined {
+  try {
+    return readWhole(disk, path);
+  } catch (error) {
+    if (error instanceof DiskError && error.code === 'EIO') return undefined;
+    throw error;
+  }
+}
+
+/** Returns the text of a file with a checksum line, or undefined if it is missing, unreadable or corrupt. */
+export function readChecked(disk: Disk, path: string): string | undefined {
+  const bytes = readIfReadable(disk, path);
+  return bytes && decodeChecked(bytes);
+}
+
 /**
  * Replaces the contents of an open file. The file is not truncated first: ext4 would treat that as a
  * replacement, and flush the file when it is closed.

@@ -10,8 +10,15 @@ export const TIME_INDEX_SUFFIX = '.timeindex';
  * Lists the aborted transactions whose markers are in the segment. Most segments have none, and no such file.
  */
 export const TRANSACTION_INDEX_SUFFIX = '.txnindex';
+/** Holds the checksums of a segment's indexes. Kafka has no such file. */
+export const SEAL_SUFFIX = '.seal';
 /** The suffixes of all files that are built from a segment, and may be removed without loss. */
-export const INDEX_SUFFIXES = [INDEX_SUFFIX, TIME_INDEX_SUFFIX, TRANSACTION_INDEX_SUFFIX] as const;
+export const INDEX_SUFFIXES = [
+  SEAL_SUFFIX,
+  INDEX_SUFFIX,
+  TIME_INDEX_SUFFIX,
+  TRANSACTION_INDEX_SUFFIX,
+] as const;
 /** Holds the state of idempotent producers at the offset in its name. */
 export const SNAPSHOT_SUFFIX = '.snapshot';
 export const EPOCHS_FILE = 'leader-epoch-checkpoint';

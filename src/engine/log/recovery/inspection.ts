@@ -32,6 +32,7 @@ import {
   LOG_SUFFIX,
   nameOf,
   partitionDirectory,
+  SEAL_SUFFIX,
   SNAPSHOT_SUFFIX,
   segmentFile,
   segmentPath,
@@ -39,6 +40,7 @@ import {
 } from '../files/file-names.ts';
 import { IndexCheck } from '../segments/index-check.ts';
 import { decodeProducers } from '../segments/producer-snapshot.ts';
+import { readSeal, readSealedIndex } from '../segments/seal.ts';
 import { type CorruptRange, type WalkResult, walkSegment } from '../segments/segment-walk.ts';
 import { knownEnd } from './known-log.ts';
 
@@ -48,7 +50,7 @@ const END_FILES = [RECOVERY_POINTS_FILE, HIGH_WATERMARKS_FILE] as const;
 export interface FileProblem {
   readonly file: string;
   /** Undefined if the problem concerns the whole file. */
-  readonly position: number | undefined;
+  readonly position?: number | undefined;
   readonly message: string;
 }
 
@@ -313,15 +315,32 @@ function inspectSegment(
     // Epochs are compared with the checkpoint only if the walk has found nothing, so that none is reported twice.
     const corruptions = walked.corruptions.length === 0 ? wrongEpochs : walked.corruptions;
     const faults = corruptions.length === 0 ? indexCheck.finish(walked.nextOffset) : [];
-    const indexFaults = faults.map(({ kind, position, message }) => ({
-      file: path(kind === 'offsets' ? INDEX_SUFFIX : TIME_INDEX_SUFFIX),
-      position,
-      message: `The index is wrong: ${message}.`,
-    }));
+    const indexFaults = faults.map(
+      ({ kind, position, message }): FileProblem => ({
+        file: path(kind === 'offsets' ? INDEX_SUFFIX : TIME_INDEX_SUFFIX),
+        position,
+        message: `The index is wrong: ${message}.`,
+      }),
+    );
+    if (corruptions.length + faults.length === 0) indexFaults.push(...sealFaults(disk, path, file.size));
     return { ...walked, corruptions, file: path(LOG_SUFFIX), baseOffset, indexFaults };
   } finally {
     file.close();
   }
+}
+
+/** Checks a segment's indexes against its seal. Without a seal they are not used, so that is no fault. */
+function sealFaults(disk: Disk, path: (suffix: string) => string, segmentBytes: number): FileProblem[] {
+  const file = path(SEAL_SUFFIX);
+  if (readWhole(disk, file) === undefined) return [];
+  const seal = readSeal(disk, file, segmentBytes);
+  if (seal === undefined) return [{ file, message: 'The seal is corrupt, or its segment had another size.' }];
+  return Object.entries(seal.crcs)
+    .filter(([suffix, crc]) => readSealedIndex(disk, path(suffix), crc) === undefined)
+    .map(([suffix]) => ({
+      file: path(suffix),
+      message: 'The index is missing, or does not match its seal.',
+    }));
 }
 
 /** Compares the leader epochs of batches with the epoch checkpoint. */

@@ -64,7 +64,7 @@ export function resumeLog(
 ): SegmentLog {
   const segments = closed.map((known) => {
     const segment = new Segment(files, directory, known.baseOffset, config);
-    segment.resume(known);
+    segment.adopt(known);
     return segment;
   });
   return new SegmentLog(files, directory, config, {

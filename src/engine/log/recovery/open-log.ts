@@ -10,16 +10,16 @@ import {
   baseOffsetsIn,
   CORRUPT_SUFFIX,
   DELETED_SUFFIX,
-  INDEX_SUFFIX,
   INDEX_SUFFIXES,
   LOG_SUFFIX,
   nameOf,
+  SEAL_SUFFIX,
   segmentFile,
   segmentPath,
-  TIME_INDEX_SUFFIX,
 } from '../files/file-names.ts';
 import type { OpenFiles } from '../files/open-files.ts';
 import { isInvalidData } from '../segments/scan.ts';
+import { readSeal } from '../segments/seal.ts';
 import { CorruptSegmentError, Segment } from '../segments/segment.ts';
 import { SegmentLog } from '../segments/segment-log.ts';
 import {
@@ -192,7 +192,7 @@ class LogLoader {
     const missingStart = await this.#missingStart(bases[0]);
     if (missingStart !== undefined) return corruptLog(missingStart);
     const stored = readEpochs(this.#files, directory);
-    let firstScanned = stored === undefined ? 0 : this.#loadUnscanned(bases, names);
+    let firstScanned = stored === undefined ? 0 : this.#loadUnscanned(bases);
     if (!this.#matchBatches(stored ?? [])) firstScanned = 0;
     this.#segments.length = firstScanned;
     const scans = await Promise.all(
@@ -333,23 +333,15 @@ class LogLoader {
   }
 
   /** Loads the segments that need no scan, and returns their number. */
-  #loadUnscanned(bases: readonly number[], names: ReadonlySet<string>): number {
+  #loadUnscanned(bases: readonly number[]): number {
     const { isClean, recoveryPoint } = this.#settings;
     const holding = bases.findLastIndex((base) => base <= recoveryPoint);
     const count = isClean ? bases.length : Math.max(holding, 0);
     for (let index = 0; index < count; index++) {
       const segment = this.#segment(bases[index]);
-      const isIndexed = [INDEX_SUFFIX, TIME_INDEX_SUFFIX].every((suffix) =>
-        names.has(segmentFile(bases[index], suffix)),
-      );
-      try {
-        const next = bases[index + 1];
-        segment.adopt(this.#files.get(segment.path).size, isIndexed, next);
-      } catch (error) {
-        // A clean shutdown does not leave a segment like this, so it is scanned.
-        if (!(error instanceof CorruptSegmentError)) throw error;
-        return index;
-      }
+      const seal = readSeal(this.#files, segment.pathOf(SEAL_SUFFIX), this.#files.get(segment.path).size);
+      if (seal === undefined || seal.nextOffset !== (bases[index + 1] ?? seal.nextOffset)) return index;
+      segment.adopt(seal);
       this.#segments.push(segment);
     }
     return count;
@@ -397,7 +389,7 @@ class LogLoader {
       });
       if (following === undefined) {
         if (isLost || !isTail) return corruption(`had reached offset ${reached}`);
-      } else if (isInvalidData(fault) || this.#isGap(nextOffset, following)) {
+      } else if (isInvalidData(fault) || nextOffset !== following) {
         return corruption(`the next segment begins at ${following}`);
       }
     }
@@ -425,11 +417,6 @@ class LogLoader {
     return undefined;
   }
 
-  /** Even in a compacted log, a segment that was not synced and ends before the next has lost its last batches. */
-  #isGap(end: number, next: number): boolean {
-    return this.#gapsAllowed && end < this.#syncedEnd ? end > next : end !== next;
-  }
-
   /** Loads the valid part of the scanned segments, and removes the rest. */
   #loadScanned(scans: readonly SegmentScan[], names: ReadonlySet<string>): void {
     let isPastEnd = false;
@@ -440,7 +427,7 @@ class LogLoader {
       for (const suffix of INDEX_SUFFIXES)
         if (names.has(segmentFile(baseOffset, suffix))) this.#files.remove(segment.pathOf(suffix));
       const first = found.epochs[0]?.epoch ?? lastEpoch;
-      isPastEnd ||= index > 0 && this.#isGap(scans[index - 1].nextOffset, baseOffset);
+      isPastEnd ||= index > 0 && scans[index - 1].nextOffset !== baseOffset;
       // A power loss has undone the removal of a truncated segment, which now follows newer ones.
       isPastEnd ||= first < lastEpoch;
       lastEpoch = found.epochs.at(-1)?.epoch ?? lastEpoch;

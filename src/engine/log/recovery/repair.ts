@@ -15,30 +15,23 @@ import {
 import {
   CLOSED_LOGS_FILE,
   decodeOffsets,
-  type EpochStart,
   encodeOffsets,
   HIGH_WATERMARKS_FILE,
   LOG_STARTS_FILE,
   RECOVERY_POINTS_FILE,
   readDecoded,
   replaceFile,
-  syncFile,
-  writeWhole,
 } from '../files/checkpoint-files.ts';
 import type { Disk, DiskFile } from '../files/disk.ts';
-import { writeEpochs } from '../files/epoch-list.ts';
 import {
   EPOCHS_FILE,
-  INDEX_SUFFIX,
   INDEX_SUFFIXES,
   LOG_SUFFIX,
   nameOf,
   parentOf,
   partitionOf,
   segmentPath,
-  TIME_INDEX_SUFFIX,
 } from '../files/file-names.ts';
-import { type SegmentScan, scanSegment } from '../segments/segment-scan.ts';
 import type { CorruptRange } from '../segments/segment-walk.ts';
 import {
   brokerFilePath,
@@ -55,7 +48,7 @@ export interface RepairStep {
   readonly file: string;
   /**
    * 'cut': truncate the file. 'bridge': replace corrupt bytes with an empty batch. 'renumber': correct the
-   * offset or epoch in a batch header. 'rebuild': rewrite the file from the batches. 'remove': remove a
+   * offset or epoch in a batch header. 'rebuild': let the next start rebuild the file. 'remove': remove a
    * useless file. 'begin', 'shorten': move the log's start or end to its first or last record. 'create':
    * create an empty log in place of a missing directory. 'impossible': this tool cannot repair it.
    */
@@ -78,8 +71,6 @@ export interface RepairStep {
   readonly message: string;
 }
 
-/** Kafka's default for index.interval.bytes. */
-const INDEX_INTERVAL_BYTES = 4096;
 const COPY_BYTES = 1 << 20;
 const MAX_OFFSETS_PER_BATCH = 0x7fff_ffff;
 
@@ -151,8 +142,10 @@ export async function repairPartition(
   partition: InspectedPartition,
   { keepDropped }: { readonly keepDropped: boolean },
 ): Promise<string[]> {
+  const { directory } = partition;
+  const epochsFile = `${directory}/${EPOCHS_FILE}`;
   const kept: string[] = [];
-  if (partition.isMissing) disk.makeDirectory(partition.directory);
+  if (partition.isMissing) disk.makeDirectory(directory);
   let epoch = -1;
   for (const segment of partition.segments) {
     const { corruptions, file } = segment;
@@ -163,16 +156,21 @@ export async function repairPartition(
       }
     }
     const repairs = corruptions.filter(({ kind }) => kind !== 'overlap');
-    if (repairs.length > 0) await rewrite(disk, segment, repairs, isLast, epoch);
-    if (repairs.length > 0 || segment.indexFaults.length > 0) await rebuildIndexes(disk, partition, segment);
+    if (repairs.length > 0 || segment.indexFaults.length > 0)
+      for (const suffix of INDEX_SUFFIXES) disk.remove(segmentPath(directory, segment.baseOffset, suffix));
+    // The empty batches in place of lost ones may have other epochs than the file lists.
+    if (repairs.length > 0) {
+      disk.remove(epochsFile);
+      await rewrite(disk, segment, repairs, isLast, epoch);
+    }
     epoch = Math.max(epoch, segment.lastEpoch);
   }
-  if (partition.areEpochsCorrupt) await rebuildEpochs(disk, partition);
+  if (partition.areEpochsCorrupt) disk.remove(epochsFile);
   for (const { file } of partition.orphans) disk.remove(file);
   if (partition.knownStart < partition.startOffset) await raiseLogStart(disk, partition);
   if (partition.endOffset < partition.knownEnd) await lowerCheckpoints(disk, partition);
-  await disk.syncDirectory(partition.directory);
-  if (partition.isMissing) await disk.syncDirectory(parentOf(partition.directory));
+  await disk.syncDirectory(directory);
+  if (partition.isMissing) await disk.syncDirectory(parentOf(directory));
   return kept;
 }
 
@@ -296,57 +294,4 @@ function fillers({ fromOffset, toOffset }: CorruptRange, epoch: number): Buffer[
     from = to;
   }
   return batches;
-}
-
-/** Scans a repaired segment. Any corrupt batch that is still in it was meant to be kept. */
-function rescan(disk: Disk, { gapsAllowed }: InspectedPartition, segment: InspectedSegment): SegmentScan {
-  const file = disk.open(segment.file);
-  const found = scanSegment(file, {
-    baseOffset: segment.baseOffset,
-    intervalBytes: INDEX_INTERVAL_BYTES,
-    gapsAllowed,
-    keepCorrupt: { syncedEnd: Number.POSITIVE_INFINITY },
-  });
-  file.close();
-  return found;
-}
-
-async function rebuildIndexes(
-  disk: Disk,
-  partition: InspectedPartition,
-  segment: InspectedSegment,
-): Promise<void> {
-  const found = rescan(disk, partition, segment);
-  if (found.hasTransactions) {
-    // The segment's index of aborted transactions may be wrong too. Only the whole log shows where they
-    // start, so the indexes are removed, and rebuilt when the log is opened.
-    for (const suffix of INDEX_SUFFIXES) disk.remove(pathOf(partition, segment, suffix));
-    return;
-  }
-  await replace(disk, pathOf(partition, segment, INDEX_SUFFIX), found.offsets);
-  await replace(disk, pathOf(partition, segment, TIME_INDEX_SUFFIX), found.times);
-}
-
-async function replace(disk: Disk, path: string, bytes: Uint8Array): Promise<void> {
-  const file = disk.open(path, 'create');
-  try {
-    writeWhole(file, bytes);
-    await file.sync();
-  } finally {
-    file.close();
-  }
-}
-
-async function rebuildEpochs(disk: Disk, partition: InspectedPartition): Promise<void> {
-  const epochs: EpochStart[] = [];
-  for (const segment of partition.segments) {
-    const found = rescan(disk, partition, segment);
-    for (const start of found.epochs) if (start.epoch > (epochs.at(-1)?.epoch ?? -1)) epochs.push(start);
-  }
-  writeEpochs(disk, partition.directory, epochs);
-  await syncFile(disk, `${partition.directory}/${EPOCHS_FILE}`);
-}
-
-function pathOf({ directory }: InspectedPartition, { baseOffset }: InspectedSegment, suffix: string): string {
-  return segmentPath(directory, baseOffset, suffix);
 }

@@ -44,9 +44,7 @@ export function* scrub(disk: Disk, segment: ScrubbedSegment): Generator<number, 
       yield found.position - position;
       ({ position, nextOffset: offset, lastEpoch } = found);
     }
-    // After compaction the next segment may start after a gap.
-    const isEnd = gapsAllowed ? offset <= segment.nextOffset : offset === segment.nextOffset;
-    if (isEnd && position === bytes) return undefined;
+    if (offset === segment.nextOffset && position === bytes) return undefined;
     const message = `${path} ends at offset ${offset} and byte ${position}, but had ended at offset ${segment.nextOffset} and byte ${bytes}.`;
     return { path, position, offset, message };
   } finally {

@@ -8,42 +8,26 @@
 // only the entries that concern them, together with the records.
 import { Buffer } from 'node:buffer';
 import type { AbortedTransaction } from '../../common/types.ts';
-import { readWhole, writeWhole } from '../files/checkpoint-files.ts';
-import type { Disk, DiskFile } from '../files/disk.ts';
-import { baseOffsetsIn, TRANSACTION_INDEX_SUFFIX } from '../files/file-names.ts';
+import { TRANSACTION_INDEX_SUFFIX } from '../files/file-names.ts';
 import { indexOfSegment, type Segment } from './segment.ts';
 
 const VERSION = 0;
 const ENTRY_BYTES = 34;
 /** How many lists of stored segments are cached. Readers go from one segment to the next. */
 const MAX_CACHED_LISTS = 4;
-const NONE: readonly AbortedTransaction[] = [];
 
 export class AbortedIndex {
-  readonly #disk: Disk;
-  readonly #directory: string;
   /** Finds the aborted transactions of a segment in its batches. */
   readonly #find: (segment: Segment) => AbortedTransaction[];
   /**
-   * The lists of segments that have no file: the active one, and those that are not stored yet. A few other
-   * lists are kept too.
+   * The lists of segments that have no file: the active one, and those that are not stored yet. Empty lists
+   * and a few others are kept too.
    */
   readonly #lists = new WeakMap<Segment, AbortedTransaction[]>();
   readonly #loaded: Segment[] = [];
-  /** The base offsets in the names of the files; undefined if the directory has to be listed. */
-  #stored: Set<number> | undefined;
-  #unsynced: DiskFile[] = [];
 
-  constructor(
-    disk: Disk,
-    directory: string,
-    names: Iterable<string> | undefined,
-    find: (segment: Segment) => AbortedTransaction[],
-  ) {
-    this.#disk = disk;
-    this.#directory = directory;
+  constructor(find: (segment: Segment) => AbortedTransaction[]) {
     this.#find = find;
-    if (names !== undefined) this.#stored = basesIn(names);
   }
 
   /**
@@ -72,8 +56,7 @@ export class AbortedIndex {
    * if there is one.
    */
   reopen(segment: Segment): AbortedTransaction[] {
-    const list =
-      this.#lists.get(segment) ?? (segment.isIndexStored ? this.#load(segment) : this.#find(segment));
+    const list = this.#lists.get(segment) ?? this.#load(segment);
     this.#lists.set(segment, list);
     const index = this.#loaded.indexOf(segment);
     if (index !== -1) this.#loaded.splice(index, 1);
@@ -93,60 +76,28 @@ export class AbortedIndex {
     while (list !== undefined && list.length > 0 && list[list.length - 1].lastOffset >= end) list.pop();
   }
 
-  /** Invalidates the set of known files, because compaction has replaced segments and their files. */
-  invalidate(): void {
-    this.#stored = undefined;
-  }
-
-  /**
-   * Writes the file of a segment, if it needs one. Call it before the segment's other indexes are written.
-   */
+  /** Writes all index files of a segment, unless it has them. */
   store(segment: Segment): void {
-    const list = this.#listOf(segment);
+    if (segment.isIndexStored) return;
+    segment.storeIndex(encodeAborted(this.#listOf(segment)));
     this.#lists.delete(segment);
-    if (list.length === 0) {
-      this.#stored?.delete(segment.baseOffset);
-      return;
-    }
-    const file = this.#disk.open(segment.pathOf(TRANSACTION_INDEX_SUFFIX), 'create');
-    this.#unsynced.push(file);
-    writeWhole(file, encodeAborted(list));
-    this.#stored?.add(segment.baseOffset);
-  }
-
-  /** Syncs the files that were written since the last call. */
-  async sync(): Promise<void> {
-    const files = this.#unsynced;
-    this.#unsynced = [];
-    try {
-      if (this.#disk.isPersistent) await Promise.all(files.map((file) => file.sync()));
-    } finally {
-      for (const file of files) file.close();
-    }
   }
 
   #listOf(segment: Segment): readonly AbortedTransaction[] {
     const known = this.#lists.get(segment);
     if (known !== undefined) return known;
-    if (!segment.isIndexStored) {
-      const found = this.#find(segment);
-      this.#lists.set(segment, found);
-      return found;
-    }
-    this.#stored ??= basesIn(this.#disk.list(this.#directory));
-    if (!this.#stored.has(segment.baseOffset)) return NONE;
     const list = this.#load(segment);
     this.#lists.set(segment, list);
+    if (!segment.isIndexStored || list.length === 0) return list;
     this.#loaded.push(segment);
     const oldest = this.#loaded.length > MAX_CACHED_LISTS ? this.#loaded.shift() : undefined;
     if (oldest?.isIndexStored === true) this.#lists.delete(oldest);
     return list;
   }
 
-  /** Reads the list of a stored segment. A file that does not match the segment is ignored. */
   #load(segment: Segment): AbortedTransaction[] {
-    const bytes = readWhole(this.#disk, segment.pathOf(TRANSACTION_INDEX_SUFFIX));
-    return bytes === undefined ? [] : (decodeAborted(bytes, segment) ?? this.#find(segment));
+    const bytes = segment.readIndex(TRANSACTION_INDEX_SUFFIX);
+    return (bytes && decodeAborted(bytes, segment)) ?? this.#find(segment);
   }
 }
 
@@ -161,7 +112,7 @@ export function encodeAborted(list: readonly AbortedTransaction[]): Buffer {
   return bytes;
 }
 
-/** Returns undefined if the file does not match the segment: it has no checksum. */
+/** Returns undefined if the entries cannot belong to the segment. */
 export function decodeAborted(
   bytes: Buffer,
   segment: Pick<Segment, 'baseOffset' | 'nextOffset'>,
@@ -198,8 +149,4 @@ export function firstEndingAt(list: readonly AbortedTransaction[], offset: numbe
     else high = middle;
   }
   return low;
-}
-
-function basesIn(names: Iterable<string>): Set<number> {
-  return new Set(baseOffsetsIn(names, TRANSACTION_INDEX_SUFFIX));
 }

@@ -78,7 +78,7 @@ export class ProducerLog implements KnownProducers {
     this.#log = log;
     this.#scanned = new Map(scanned.map((segment) => [segment.baseOffset, segment]));
     this.#snapshots = new SnapshotFiles(disk, log.directory, names, (offset) => log.epochAt(offset));
-    this.abortedIndex = new AbortedIndex(disk, log.directory, names, (segment) => this.#abortedIn(segment));
+    this.abortedIndex = new AbortedIndex((segment) => this.#abortedIn(segment));
     for (const segment of log.segments)
       if (this.#scanned.get(segment.baseOffset)?.hasTransactions === false)
         this.abortedIndex.markEmpty(segment);
@@ -204,10 +204,7 @@ export class ProducerLog implements KnownProducers {
   async store(base: number, end: number): Promise<void> {
     if (this.#snapshots.newest() < base) this.#takeSnapshot(base);
     this.#removeUnneeded();
-    await Promise.all([
-      this.#snapshots.write((offset) => offset <= end || offset >= base),
-      this.abortedIndex.sync(),
-    ]);
+    await this.#snapshots.write((offset) => offset <= end || offset >= base);
     this.#snapshots.removeSpares('surplus');
   }
 
@@ -217,7 +214,7 @@ export class ProducerLog implements KnownProducers {
       this.#snapshots.add(this.#log.written, this.#states);
       this.#removeUnneeded();
     }
-    const [hasWritten] = await Promise.all([this.#snapshots.write(), this.abortedIndex.sync()]);
+    const hasWritten = await this.#snapshots.write();
     this.#snapshots.removeSpares('all');
     return hasWritten;
   }

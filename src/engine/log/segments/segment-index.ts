@@ -13,18 +13,8 @@ export const TIME_ENTRY_BYTES = 12;
 /** Index entries hold offsets as 32-bit deltas from the segment's base. */
 export const MAX_OFFSETS_PER_SEGMENT = 2 ** 31 - 1;
 
-export interface IndexEntry {
-  readonly position: number;
-  readonly lastOffset: number;
-  /**
-   * The batch's largest timestamp, in entries of the time index only. The batch is then at or after the
-   * position.
-   */
-  readonly timestamp?: number;
-}
-
 export class SegmentIndex {
-  readonly intervalBytes: number;
+  readonly #intervalBytes: number;
   readonly #offsets: number[] = [];
   readonly #positions: number[] = [];
   readonly #times: number[] = [];
@@ -36,7 +26,7 @@ export class SegmentIndex {
   #maxTimestampOffset = -1;
 
   constructor(intervalBytes: number) {
-    this.intervalBytes = intervalBytes;
+    this.#intervalBytes = intervalBytes;
   }
 
   get maxTimestamp(): number {
@@ -49,20 +39,16 @@ export class SegmentIndex {
       this.#maxTimestamp = maxTimestamp;
       this.#maxTimestampOffset = lastOffset;
     }
-    if (position - this.#indexedTo <= this.intervalBytes) return;
+    if (position - this.#indexedTo <= this.#intervalBytes) return;
     this.#indexedTo = position;
     this.#offsets.push(lastOffset);
     this.#positions.push(position);
     this.#addTime();
   }
 
-  /**
-   * Returns where to start the search for the batch that holds `offset`. Undefined for the start of the
-   * segment.
-   */
-  entryOf(offset: number): IndexEntry | undefined {
-    const entry = lastNotAbove(this.#offsets, offset);
-    return entry === -1 ? undefined : { position: this.#positions[entry], lastOffset: this.#offsets[entry] };
+  /** Returns where to start the search for the batch that holds `offset`. */
+  positionOf(offset: number): number {
+    return this.#positions[lastNotAbove(this.#offsets, offset)] ?? 0;
   }
 
   /** The position of the last batch that has an entry. The search for the segment's end starts there. */
@@ -71,23 +57,8 @@ export class SegmentIndex {
   }
 
   /** Returns where to start the search for the first batch with a timestamp of at least `timestamp`. */
-  entryOfTime(timestamp: number): IndexEntry | undefined {
-    return this.#timeEntry(lastNotAbove(this.#times, timestamp - 1));
-  }
-
-  /**
-   * The last entry of each index. If both match the segment, the largest timestamp and the last position are
-   * correct too.
-   */
-  get lastEntries(): readonly (IndexEntry | undefined)[] {
-    return [this.entryOf(Number.MAX_SAFE_INTEGER), this.#timeEntry(this.#times.length - 1)];
-  }
-
-  #timeEntry(entry: number): IndexEntry | undefined {
-    if (entry === -1) return undefined;
-    const lastOffset = this.#timeOffsets[entry];
-    const position = this.entryOf(lastOffset)?.position ?? 0;
-    return { position, lastOffset, timestamp: this.#times[entry] };
+  positionOfTime(timestamp: number): number {
+    return this.positionOf(this.#timeOffsets[lastNotAbove(this.#times, timestamp - 1)] ?? -1);
   }
 
   /** Completes the index: adds the segment's largest timestamp to the time index. */
@@ -119,18 +90,8 @@ export class SegmentIndex {
     return bytes;
   }
 
-  /**
-   * Decodes the two index files of a segment of `segmentBytes`. Returns undefined if they are inconsistent.
-   * Only the segment can show whether consistent ones are correct.
-   */
-  static decode(
-    intervalBytes: number,
-    baseOffset: number,
-    segmentBytes: number,
-    offsets: Buffer,
-    times: Buffer,
-  ): SegmentIndex | undefined {
-    if (offsets.length % OFFSET_ENTRY_BYTES !== 0 || times.length % TIME_ENTRY_BYTES !== 0) return undefined;
+  /** Decodes the two index files of a segment. The caller has checked them against its seal. */
+  static decode(intervalBytes: number, baseOffset: number, offsets: Buffer, times: Buffer): SegmentIndex {
     const index = new SegmentIndex(intervalBytes);
     for (let at = 0; at < offsets.length; at += OFFSET_ENTRY_BYTES) {
       index.#offsets.push(baseOffset + offsets.readInt32BE(at));
@@ -140,27 +101,11 @@ export class SegmentIndex {
       index.#times.push(Number(times.readBigInt64BE(at)));
       index.#timeOffsets.push(baseOffset + times.readInt32BE(at + 8));
     }
-    const isValid =
-      ascends(index.#offsets, baseOffset) &&
-      ascends(index.#positions, 0) &&
-      ascends(index.#times, 0) &&
-      ascends(index.#timeOffsets, baseOffset) &&
-      index.lastPosition < Math.max(segmentBytes, 1);
-    if (!isValid) return undefined;
     index.#indexedTo = index.lastPosition;
     index.#maxTimestamp = index.#times.at(-1) ?? -1;
     index.#maxTimestampOffset = index.#timeOffsets.at(-1) ?? -1;
     return index;
   }
-}
-
-function ascends(values: readonly number[], min: number): boolean {
-  let before = min - 1;
-  for (const value of values) {
-    if (value <= before) return false;
-    before = value;
-  }
-  return true;
 }
 
 /** Returns the index of the last of the ascending values that is not above `target`, or -1. */

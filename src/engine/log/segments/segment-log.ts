@@ -167,7 +167,7 @@ export class SegmentLog implements PartitionLog, ProducedLog {
       throw new Error(`append at ${baseOffset}, but the log ends at ${this.#leo}`);
     if (!this.#fits(length, next) || epoch > this.lastEpoch) {
       if (!this.flush()) return false;
-      if (!this.#fits(length, next)) this.#roll(baseOffset);
+      if (!this.#fits(length, next)) this.#roll();
       if (epoch > this.lastEpoch) this.#beginEpoch(epoch, baseOffset);
     }
     // A leader checks the producer's next batch against this one, even before the flush. A batch with a guard may
@@ -220,8 +220,7 @@ export class SegmentLog implements PartitionLog, ProducedLog {
       const segment = this.#segments[index];
       if (segment.baseOffset >= end) return undefined;
       if (!segment.isIndexLoaded) limitIndexes(this.#segments, segment);
-      // After compaction a segment may end before the offset, and the next one start after it.
-      const found = segment.nextOffset <= offset ? undefined : segment.read(offset, maxBytes, end);
+      const found = segment.read(offset, maxBytes, end);
       if (found !== undefined) return isChecked ? validPrefix(segment, found) : found;
     }
     return undefined;
@@ -309,7 +308,7 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     if (active !== undefined && active.bytes > 0) {
       const isPartlyDeleted = this.#logStart > active.baseOffset;
       if (this.#logStart === this.#leo || (isPartlyDeleted && !logPolicy(this.config).reusesFiles))
-        this.#roll(this.#leo);
+        this.#roll();
     }
     this.#dropDeleted();
     if (this.#epochs.startAt(this.#logStart)) this.#writeEpochs();
@@ -328,7 +327,7 @@ export class SegmentLog implements PartitionLog, ProducedLog {
       retentionMs >= 0 && maxTimestamp >= 0 && ageOf(maxTimestamp) > retentionMs;
     if (active !== undefined && active.bytes > 0 && (this.#isOld(active, nowMs) || isExpired(active))) {
       this.flush();
-      this.#roll(this.#leo);
+      this.#roll();
     }
     this.#dropDeleted();
     while (this.#mayDropOldest() && isExpired(this.#segments[0])) this.#dropOldest();
@@ -367,7 +366,7 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     const base = this.#segments.at(-1)?.baseOffset ?? this.#leo;
     if (sealed.length === 0 && !this.producers.needsSnapshot) return;
     if (this.#areEpochsUnwritten) this.#writeEpochs();
-    for (const segment of sealed) this.#storeIndex(segment);
+    for (const segment of sealed) this.producers.abortedIndex.store(segment);
     const last = sealed.at(-1);
     const end = last === undefined ? -1 : this.#segments[this.#segments.indexOf(last) + 1].baseOffset;
     const snapshots = this.producers.store(base, end);
@@ -386,7 +385,7 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     for (const segment of this.#segments) {
       segment.trim();
       if (segment.isStored) continue;
-      this.#storeIndex(segment);
+      this.producers.abortedIndex.store(segment);
       this.#unsynced.add(segment);
       this.#directory.markChanged();
     }
@@ -444,7 +443,6 @@ export class SegmentLog implements PartitionLog, ProducedLog {
       this.#unsynced.delete(segment);
     }
     this.#bytes += cleaned.bytes;
-    this.producers.abortedIndex.invalidate();
     this.#directory.markChanged();
   }
 
@@ -518,10 +516,12 @@ export class SegmentLog implements PartitionLog, ProducedLog {
 
   /**
    * Seals the active segment and starts a new one, in a spare file if there is one. Nothing may be staged.
+   * Each segment begins where the one before ends, even in a compacted log, so that a missing one is noticed.
    */
-  #roll(baseOffset: number): void {
+  #roll(): void {
+    const baseOffset = this.#leo;
     const last = this.#segments.at(-1);
-    if (last?.bytes === 0 && last.baseOffset === baseOffset) return;
+    if (last?.bytes === 0) return;
     last?.trim();
     const segment = new Segment(this.files, this.directory, baseOffset, this.config);
     this.producers.onRoll(baseOffset);
@@ -535,13 +535,6 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     this.#segments.push(segment);
     this.producers.abortedIndex.markEmpty(segment);
     while (this.#isTooLarge() && this.#mayDropOldest()) this.#dropOldest();
-  }
-
-  #storeIndex(segment: Segment): void {
-    // This index is stored first, because a segment that has the other indexes but not this one counts as
-    // having no aborted transactions.
-    if (!segment.isIndexStored) this.producers.abortedIndex.store(segment);
-    segment.storeIndex();
   }
 
   #isTooLarge(): boolean {

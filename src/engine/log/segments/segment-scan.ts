@@ -101,11 +101,11 @@ export function scanSegment(file: DiskFile, options: SegmentScanOptions): Segmen
 }
 
 /** Returns the index that a scan has built. */
-export function indexOfScan(found: SegmentScan, options: SegmentScanOptions): SegmentIndex | undefined {
+export function indexOfScan(found: SegmentScan, options: SegmentScanOptions): SegmentIndex {
   const { intervalBytes, baseOffset } = options;
   // Buffers from another thread arrive as Uint8Arrays.
   const [offsets, times] = [found.offsets, found.times].map((bytes) =>
     Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length),
   );
-  return SegmentIndex.decode(intervalBytes, baseOffset, found.bytes, offsets, times);
+  return SegmentIndex.decode(intervalBytes, baseOffset, offsets, times);
 }

@@ -43,6 +43,8 @@ export interface WalkOptions extends Pick<ScanOptions, 'gapsAllowed'> {
    * its batches.
    */
   readonly endOffset: number | undefined;
+  /** Whether the batches may end before `endOffset`, as in Kafka's compacted logs. Default: `gapsAllowed`. */
+  readonly mayEndEarly?: boolean;
   /** Whether a complete batch counts as valid even if it does not match its CRC. */
   readonly keepsCorruptBatches?: boolean | undefined;
   /** Called for every valid batch, as by scan(). */
@@ -348,10 +350,10 @@ class Walk implements WalkResult {
   }
 
   #checkNextSegment(): void {
-    const { endOffset, gapsAllowed } = this.#options;
+    const { endOffset, gapsAllowed, mayEndEarly = gapsAllowed } = this.#options;
     if (endOffset === undefined || this.nextOffset === endOffset) return;
     const [from, to] = [this.nextOffset, endOffset];
-    if (from < to && gapsAllowed) return;
+    if (from < to && mayEndEarly) return;
     this.#add({
       kind: from > to ? 'overlap' : 'lost',
       position: this.fileBytes,

@@ -18,11 +18,13 @@ import {
   INDEX_SUFFIX,
   INDEX_SUFFIXES,
   LOG_SUFFIX,
+  SEAL_SUFFIX,
   segmentPath,
   TIME_INDEX_SUFFIX,
 } from '../files/file-names.ts';
 import type { OpenFiles } from '../files/open-files.ts';
-import { type IndexEntry, SegmentIndex } from './segment-index.ts';
+import { encodeIndexFiles, readSeal, readSealedIndex, type Seal } from './seal.ts';
+import { SegmentIndex } from './segment-index.ts';
 
 /**
  * Written after the last batch if the file holds older bytes there. No batch starts with zeros, so those
@@ -82,7 +84,7 @@ export class Segment {
   nextOffset: number;
   /** The file may hold older bytes up to this position. */
   staleEnd = 0;
-  /** Whether the two index files are on the disk, so that the index in memory can be dropped. */
+  /** Whether the index files and their seal are on the disk, so that the index in memory can be dropped. */
   isIndexStored = false;
   /**
    * How many pool threads read the file by its name. While there are any, the file may be removed, but not
@@ -94,6 +96,10 @@ export class Segment {
   /** The first corruption that a read has found. Nothing from there on can be read. */
   corruption: CorruptSegmentError | undefined;
   #index: SegmentIndex | undefined;
+  /** Undefined until the seal was read. */
+  #seal: Seal | undefined;
+  /** The suffixes of the index files that this run has written, and so has to sync. */
+  #writtenIndexes: readonly string[] = [];
   #firstTimestamp: number | undefined;
   /** The largest timestamp. It is kept when the index is dropped from memory. */
   #maxTimestamp: number | undefined;
@@ -142,7 +148,7 @@ export class Segment {
    * is built from the segment.
    */
   get index(): SegmentIndex {
-    this.#index ??= (this.isIndexStored ? this.#loadIndex() : undefined) ?? this.#buildIndex();
+    this.#index ??= this.#loadIndex() ?? this.#buildIndex();
     return this.#index;
   }
 
@@ -227,7 +233,7 @@ export class Segment {
    */
   find(offset: number, maxBytes = 0): FoundBatch | undefined {
     const matches = (bytes: Buffer, at: number): boolean => nextOffset(bytes, at) > offset;
-    const from = offset === this.#readNext ? this.#readEnd : this.#position((index) => index.entryOf(offset));
+    const from = offset === this.#readNext ? this.#readEnd : this.index.positionOf(offset);
     const found = this.#search(from, maxBytes, matches);
     if (found === undefined) {
       if (offset < this.nextOffset && !this.#gapsAllowed)
@@ -251,7 +257,7 @@ export class Segment {
    * whole batches.
    */
   eachHeader(from: number, end: number, visit: (bytes: Uint8Array, at: number) => void): void {
-    const position = from <= this.baseOffset ? 0 : this.#position((index) => index.entryOf(from));
+    const position = from <= this.baseOffset ? 0 : this.index.positionOf(from);
     this.#search(position, 0, (bytes, at) => {
       if (readBaseOffset(bytes, at) >= end) return true;
       if (nextOffset(bytes, at) > from) visit(bytes, at);
@@ -262,16 +268,18 @@ export class Segment {
   /** Finds the first batch, from a position on, whose largest timestamp is at least `timestamp`. */
   findTime(timestamp: number, position?: number): FoundBatch | undefined {
     if (this.maxTimestamp < timestamp) return undefined;
-    const from = position ?? this.#position((index) => index.entryOfTime(timestamp));
+    const from = position ?? this.index.positionOfTime(timestamp);
     return this.#search(from, 0, (bytes, at) => readMaxTimestamp(bytes, at) >= timestamp);
   }
 
-  /** Loads a whole file without a scan. Throws a CorruptSegmentError if it cannot find the last batch. */
-  adopt(fileBytes: number, isIndexStored: boolean, next: number | undefined): void {
-    this.bytes = fileBytes;
-    this.#syncedBytes = fileBytes;
-    this.isIndexStored = isIndexStored;
-    this.nextOffset = next ?? this.#endOffset();
+  /** Loads a segment whose file and indexes are durable, without opening them. */
+  adopt({ bytes, nextOffset, firstTimestamp, maxTimestamp }: Omit<ClosedSegment, 'baseOffset'>): void {
+    this.bytes = bytes;
+    this.#syncedBytes = bytes;
+    this.nextOffset = nextOffset;
+    this.isIndexStored = true;
+    this.#firstTimestamp = firstTimestamp;
+    this.#maxTimestamp = maxTimestamp;
   }
 
   /** Describes the segment for the next start, after a clean shutdown. */
@@ -281,22 +289,10 @@ export class Segment {
     return { baseOffset, bytes, nextOffset, firstTimestamp: this.#firstTimestamp, maxTimestamp };
   }
 
-  /** Restores the state of a clean shutdown, without opening a file. */
-  resume({ bytes, nextOffset, firstTimestamp, maxTimestamp }: ClosedSegment): void {
-    this.adopt(bytes, true, nextOffset);
-    this.#firstTimestamp = firstTimestamp;
-    this.#maxTimestamp = maxTimestamp;
-  }
-
   /** Drops all batches that end beyond `offset`, and truncates the file. */
   truncateTo(offset: number): void {
     const position = this.find(offset)?.position;
-    if (position === undefined) {
-      // Compaction may have left a gap before the next segment, whose base offset was taken for the end of
-      // this one.
-      this.nextOffset = this.#endOffset();
-      return;
-    }
+    if (position === undefined) return;
     this.#truncations += 1;
     this.#readNext = -1;
     this.#removeIndexFiles();
@@ -333,20 +329,31 @@ export class Segment {
     return this.path;
   }
 
-  storeIndex(): void {
-    if (this.isIndexStored) return;
-    this.index.seal();
-    this.#store(INDEX_SUFFIX, this.index.encodeOffsets(this.baseOffset));
-    this.#store(TIME_INDEX_SUFFIX, this.index.encodeTimes(this.baseOffset));
+  /** Writes the index files and their seal. `aborted` is the encoded transaction index. */
+  storeIndex(aborted: Buffer): void {
+    const files = encodeIndexFiles(this, this.index, aborted);
+    for (const [suffix, bytes] of files) writeWhole(this.#files.create(this.pathOf(suffix)), bytes);
+    this.#writtenIndexes = [...files.keys()];
     this.isIndexStored = true;
+  }
+
+  /**
+   * Returns a stored index that matches the seal. Otherwise the caller builds it from the batches, and all index
+   * files are removed, so that the log stores them again.
+   */
+  readIndex(suffix: string): Buffer | undefined {
+    if (!this.isIndexStored) return undefined;
+    this.#seal ??= readSeal(this.#files, this.pathOf(SEAL_SUFFIX), this.bytes);
+    const bytes = this.#seal && readSealedIndex(this.#files, this.pathOf(suffix), this.#seal.crcs[suffix]);
+    if (bytes === undefined) this.#removeIndexFiles();
+    return bytes;
   }
 
   /** Syncs the segment and its index files. */
   async sync(): Promise<void> {
     const { bytes } = this;
     const truncations = this.#truncations;
-    const paths = [this.path];
-    if (this.isIndexStored) paths.push(this.pathOf(INDEX_SUFFIX), this.pathOf(TIME_INDEX_SUFFIX));
+    const paths = [this.path, ...this.#writtenIndexes.map((suffix) => this.pathOf(suffix))];
     try {
       await Promise.all(paths.map((path) => this.#files.get(path).sync()));
     } catch (error) {
@@ -384,8 +391,7 @@ export class Segment {
 
   /** Closes the segment's files, without removing them. */
   close(): void {
-    for (const suffix of [LOG_SUFFIX, INDEX_SUFFIX, TIME_INDEX_SUFFIX])
-      this.#files.close(this.pathOf(suffix));
+    for (const suffix of [LOG_SUFFIX, ...this.#writtenIndexes]) this.#files.close(this.pathOf(suffix));
   }
 
   /**
@@ -402,56 +408,14 @@ export class Segment {
     if (!this.isIndexStored) return;
     for (const suffix of INDEX_SUFFIXES) this.#files.remove(this.pathOf(suffix));
     this.isIndexStored = false;
-  }
-
-  #store(suffix: string, bytes: Buffer): void {
-    writeWhole(this.#files.create(this.pathOf(suffix)), bytes);
+    this.#seal = undefined;
+    this.#writtenIndexes = [];
   }
 
   #loadIndex(): SegmentIndex | undefined {
-    const [offsets, times] = [INDEX_SUFFIX, TIME_INDEX_SUFFIX].map((suffix) => {
-      const file = this.#files.get(this.pathOf(suffix));
-      return Buffer.from(file.read(0, file.size));
-    });
-    const index = SegmentIndex.decode(this.#intervalBytes, this.baseOffset, this.bytes, offsets, times);
-    const isValid = index?.lastEntries.every(
-      (entry) => entry === undefined || this.#isValidEntry(entry, index),
-    );
-    return isValid ? index : undefined;
-  }
-
-  /**
-   * Returns the position of an index entry. If the entry does not match the segment, the index is rebuilt.
-   */
-  #position(entryIn: (index: SegmentIndex) => IndexEntry | undefined): number {
-    const { index } = this;
-    const entry = entryIn(index);
-    if (entry === undefined) return 0;
-    if (this.isIndexStored && !this.#isValidEntry(entry, index)) {
-      this.#index = this.#buildIndex();
-      return entryIn(this.#index)?.position ?? 0;
-    }
-    return entry.position;
-  }
-
-  /** Whether an index entry matches the batch that it points to. */
-  #isValidEntry({ position, lastOffset, timestamp }: IndexEntry, index: SegmentIndex): boolean {
-    const file = this.#files.get(this.path);
-    const isBatch = (bytes: Buffer, at: number): boolean =>
-      checkBatch(bytes, 0, this.bytes - at, this.bytes - at) === 0;
-    if (position >= this.bytes) return false;
-    const header = file.read(position, BATCH_HEADER_BYTES);
-    if (!isBatch(header, position)) return false;
-    if (timestamp === undefined) return nextOffset(header, 0) - 1 === lastOffset;
-    // The batch of a time entry lies at the entry of its offset, or within an index interval after it.
-    const end = Math.min(this.bytes, position + index.intervalBytes + BATCH_HEADER_BYTES);
-    for (let at = position; at < end; ) {
-      const bytes = file.read(at, BATCH_HEADER_BYTES);
-      if (!isBatch(bytes, at)) return false;
-      if (nextOffset(bytes, 0) - 1 === lastOffset) return readMaxTimestamp(bytes, 0) === timestamp;
-      at += batchBytes(bytes, 0);
-    }
-    return false;
+    const offsets = this.readIndex(INDEX_SUFFIX);
+    const times = this.readIndex(TIME_INDEX_SUFFIX);
+    return offsets && times && SegmentIndex.decode(this.#intervalBytes, this.baseOffset, offsets, times);
   }
 
   /** Builds the index from the headers of the batches up to `end`. */

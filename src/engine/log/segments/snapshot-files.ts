@@ -1,5 +1,5 @@
 import type { ProducerStates } from '../../core/replication/producer-states.ts';
-import { readWhole, syncFile, writeWhole } from '../files/checkpoint-files.ts';
+import { readIfReadable, syncFile, writeWhole } from '../files/checkpoint-files.ts';
 import type { Disk, DiskFile } from '../files/disk.ts';
 import { baseOffsetsIn, SNAPSHOT_SUFFIX, segmentPath } from '../files/file-names.ts';
 import { decodeProducers, encodeProducers } from './producer-snapshot.ts';
@@ -151,7 +151,7 @@ export class SnapshotFiles {
   #read(offset: number): ProducerStates | undefined {
     const pending = this.#listed().get(offset);
     if (pending !== undefined) return pending.states.copy();
-    const bytes = readWhole(this.#disk, this.#path(offset));
+    const bytes = readIfReadable(this.#disk, this.#path(offset));
     const snapshot = bytes === undefined ? undefined : decodeProducers(bytes);
     const { states, id } = snapshot ?? {};
     const epoch = this.#epochAt(offset - 1);

@@ -10,11 +10,10 @@ import {
   MAX_SYNC_BACKLOG_BYTES,
   SYNC_INTERVAL_MS,
 } from '../../../../src/engine/common/limits.ts';
-import { HIGH_WATERMARKS_FILE } from '../../../../src/engine/log/files/checkpoint-files.ts';
 import type { SegmentLog } from '../../../../src/engine/log/segments/segment-log.ts';
 import { FakeClock } from '../../coordinator/environment-fixtures.ts';
 import { FaultyDisk } from '../../log/files/faulty-disk.ts';
-import { append, batchAt } from '../../log/log-fixtures.ts';
+import { append, batchAt, openTestLog } from '../../log/log-fixtures.ts';
 import { type Brokers, withBrokers } from '../broker-fixtures.ts';
 
 const CRASHES = 12;
@@ -220,7 +219,7 @@ test('a follower reports that it has caught up only after it has synced what it 
   });
 });
 
-test('a follower checkpoints a gap between the segments that it has copied before it joins the ISR', () => {
+test('a follower that has copied a compacted log keeps all of it through a power loss, without a checkpoint', () => {
   const disks = [new FaultyDisk(), new FaultyDisk()];
   const logDirOf = () => ({ path: '/unused', isTemporary: false });
   const diskOf = (id: number) => disks[id - 1];
@@ -235,8 +234,13 @@ test('a follower checkpoints a gap between the segments that it has copied befor
     await brokers.settle();
     await brokers.get(2).add([assignment]);
     while (!brokers.notifications.some(({ type }) => type === 'caught-up')) await brokers.settle();
-    const checkpoint = disks[1].crash().snapshot().get(HIGH_WATERMARKS_FILE);
-    assert.match(String(checkpoint), /^t 0 14$/m);
+    const copy = await openTestLog({
+      disk: disks[1].crash(),
+      directory: log.directory,
+      config: { 'cleanup.policy': 'compact' },
+      syncedEnd: 0,
+    });
+    assert.equal([copy.log.leo, copy.log.segments.length], [14, 2]);
   });
 });
 

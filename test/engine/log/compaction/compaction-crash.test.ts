@@ -131,7 +131,7 @@ class Scenario {
   check(): void {
     this.model.check(this.disk, RETENTION_MS);
     checkIndexes(this.disk);
-    for (const name of this.disk.list(DIRECTORY)) assert.match(name, /^\d{20}\.(log|index|timeindex)$/);
+    for (const name of this.disk.list(DIRECTORY)) assert.match(name, /^\d{20}\.(log|index|timeindex|seal)$/);
   }
 
   #observe(kind: OperationKind): void {

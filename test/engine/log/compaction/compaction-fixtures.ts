@@ -32,7 +32,12 @@ import {
   segmentFile,
   TIME_INDEX_SUFFIX,
 } from '../../../../src/engine/log/files/file-names.ts';
-import { type SegmentScan, scanSegment } from '../../../../src/engine/log/segments/segment-scan.ts';
+import { encodeIndexFiles } from '../../../../src/engine/log/segments/seal.ts';
+import {
+  indexOfScan,
+  type SegmentScan,
+  scanSegment,
+} from '../../../../src/engine/log/segments/segment-scan.ts';
 import { encodeBatch, readBatch } from '../batch/record-batch-fixtures.ts';
 
 export const DIRECTORY = 'topic-0';
@@ -97,9 +102,10 @@ export function writeSegments(disk: Disk, segments: readonly (readonly Buffer[])
     const file = disk.open(`${DIRECTORY}/${segmentFile(base, LOG_SUFFIX)}`, 'create');
     file.write(0, batches);
     file.close();
-    const { offsets, times } = scanned(disk, base);
-    writeFile(disk, base, INDEX_SUFFIX, offsets);
-    writeFile(disk, base, TIME_INDEX_SUFFIX, times);
+    const found = scanned(disk, base);
+    const index = indexOfScan(found, { baseOffset: base, intervalBytes: INTERVAL_BYTES, gapsAllowed: true });
+    for (const [suffix, bytes] of encodeIndexFiles(found, index, Buffer.alloc(0)))
+      writeFile(disk, base, suffix, bytes);
   }
 }
 

@@ -66,20 +66,20 @@ for (const asked of [1, 2, 3, 4]) {
     // The owner is asked twice for each group, and not again after it has rejected one.
     assert.equal([asks, swaps], [asked, asked > 2 ? 1 : 0]);
     assert.equal(offsets(disk), asked > 2 ? [1, 2, 3, 4, 5] : [0, 1, 2, 3, 4, 5]);
-    assert.is(disk.list(DIRECTORY).length, 9);
+    assert.is(disk.list(DIRECTORY).length, 12);
   });
 }
 
 test('incomplete output of a compaction is removed at the next start', () => {
   const { disk } = cleaned();
-  assert.is(disk.list(DIRECTORY).length, 15);
+  assert.is(disk.list(DIRECTORY).length, 20);
   assert.equal(finishSwaps(disk, DIRECTORY), []);
-  assert.equal([disk.list(DIRECTORY).length, offsets(disk).length], [9, 6]);
+  assert.equal([disk.list(DIRECTORY).length, offsets(disk).length], [12, 6]);
 });
 
 test('a complete swap is finished at the next start', () => {
   const { disk, groups } = cleaned();
-  for (const suffix of ['.index', '.timeindex', '.log']) {
+  for (const suffix of ['.seal', '.index', '.timeindex', '.log']) {
     const path = `${DIRECTORY}/${segmentFile(groups[1].baseOffset, suffix)}`;
     disk.rename(`${path}.cleaned`, `${path}.swap`);
   }
@@ -107,7 +107,7 @@ test('dropCleaned() ignores missing files', () => {
   const { disk } = cleaned();
   dropCleaned(disk, DIRECTORY, 0);
   dropCleaned(disk, DIRECTORY, 0);
-  assert.is(disk.list(DIRECTORY).length, 12);
+  assert.is(disk.list(DIRECTORY).length, 16);
 });
 
 test.run();

@@ -114,7 +114,7 @@ test('small neighbouring segments are merged, and the old ones removed', async (
   assert.equal(groups[0].replaced, [0, 2, 4, 5]);
   assert.equal(
     disk.list(DIRECTORY),
-    ['.index', '.log', '.timeindex'].map((suffix) => segmentFile(0, suffix)),
+    ['.index', '.log', '.seal', '.timeindex'].map((suffix) => segmentFile(0, suffix)),
   );
   assert.is(show(disk), '1:b=1 3:c=1 4:a=3 5:d=1');
 });

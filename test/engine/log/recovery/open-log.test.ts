@@ -100,8 +100,7 @@ test('after a crash a log is scanned from the recovery point, and its indexes ar
   const written = fill(log, 300);
   const names = segmentFiles(disk);
   const recoveryPoint = Number(names[2].slice(0, 20));
-  for (const name of names.slice(0, 2))
-    assert.not(disk.list(DIRECTORY).includes(name.replace('.log', '.index')));
+  await log.syncSealedSegments();
   const { log: again, opened } = await openTestLog({ disk, recoveryPoint: recoveryPoint + 1 });
   assert.equal(opened.cuts, []);
   assert.is(again.recoveryPoint, recoveryPoint);

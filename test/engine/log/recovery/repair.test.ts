@@ -13,12 +13,18 @@ import { inspectPartition } from '../../../../src/engine/log/recovery/inspection
 import { planRepair, repairPartition } from '../../../../src/engine/log/recovery/repair.ts';
 import { walkSegment } from '../../../../src/engine/log/segments/segment-walk.ts';
 import * as fc from '../../../tools/fast-check.ts';
+import { openTestLog } from '../log-fixtures.ts';
 import { flip, get, put, putCleanEnd, type WrittenSegment, writePartition } from '../partition-fixtures.ts';
 
 const strict = { gapsAllowed: false };
 
 async function repair(disk: MemoryDisk, gapsAllowed = false, keepDropped = true): Promise<string[]> {
   return repairPartition(disk, inspectPartition(disk, 't-0', { gapsAllowed }), { keepDropped });
+}
+
+/** Opens and closes the log, which rebuilds what a repair has removed. */
+async function reopen(disk: MemoryDisk): Promise<void> {
+  await (await openTestLog({ disk, config: { 'index.interval.bytes': 4096 } })).log.close();
 }
 
 /** All batches with records, by base offset. */
@@ -226,6 +232,7 @@ test('corrupt indexes and epochs are rebuilt', async () => {
     paths.map((file) => `rebuild ${file}`).sort(),
   );
   await repair(disk);
+  await reopen(disk);
   assert.equal(
     paths.map((path) => get(disk, path)),
     valid,
@@ -242,6 +249,7 @@ test('an outdated epoch file is rebuilt, and an epoch that the partition has not
     const found = inspectPartition(disk, 't-0', options);
     await repairPartition(disk, found, { keepDropped: false });
     assert.equal(inspectPartition(disk, 't-0', options).problems, []);
+    await reopen(disk);
     assert.equal([get(disk, path), get(disk, last.path)], [valid, last.bytes]);
     return planRepair(found).map(({ action, file }) => `${action} ${file}`);
   };

@@ -7,8 +7,9 @@ import { topicConfig } from '../../../../src/engine/common/config.ts';
 import type { ProducedBatch } from '../../../../src/engine/common/types.ts';
 import type { ProducerStates } from '../../../../src/engine/core/replication/producer-states.ts';
 import {
-  INDEX_SUFFIX,
+  LOG_SUFFIX,
   SNAPSHOT_SUFFIX,
+  segmentPath,
   TRANSACTION_INDEX_SUFFIX,
 } from '../../../../src/engine/log/files/file-names.ts';
 import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
@@ -16,6 +17,7 @@ import { OpenFiles } from '../../../../src/engine/log/files/open-files.ts';
 import { openLog } from '../../../../src/engine/log/recovery/open-log.ts';
 import { decodeAborted, encodeAborted } from '../../../../src/engine/log/segments/aborted-index.ts';
 import { decodeProducers, encodeProducers } from '../../../../src/engine/log/segments/producer-snapshot.ts';
+import { scan } from '../../../../src/engine/log/segments/scan.ts';
 import type { Segment } from '../../../../src/engine/log/segments/segment.ts';
 import type { SegmentLog } from '../../../../src/engine/log/segments/segment-log.ts';
 
@@ -49,20 +51,24 @@ function lastOfEach(
     .sort(([one], [other]) => one - other);
 }
 
-/** The partition as Kafka has left it, without the snapshots and the files that end so. */
-async function open(name: string, without: readonly string[] = []): Promise<SegmentLog> {
+/** The partition as Kafka has left it, without the snapshots. */
+async function open(name: string): Promise<SegmentLog> {
   const disk = new MemoryDisk();
   disk.makeDirectory(name);
+  let end = 0;
   for (const [path, bytes] of files) {
     if (!path.startsWith(`${name}/`) || path.endsWith(SNAPSHOT_SUFFIX)) continue;
-    if (without.some((suffix) => path.endsWith(suffix))) continue;
-    disk.open(path, 'create').write(0, [bytes]);
+    // Unlike Kafka, Tidemark names each segment after the end of the one before.
+    const isSegment = path.endsWith(LOG_SUFFIX);
+    const file = disk.open(isSegment && end > 0 ? segmentPath(name, end, LOG_SUFFIX) : path, 'create');
+    file.write(0, [bytes]);
+    if (isSegment) end = scan(file, { position: 0, offset: end, gapsAllowed: true }).nextOffset;
   }
   const policy = name === 'table-0' ? 'compact' : 'delete';
   const { log } = await openLog(new OpenFiles(disk, 100), {
     directory: name,
     isClean: true,
-    recoveryPoint: Number.MAX_SAFE_INTEGER,
+    recoveryPoint: 0,
     logStart: 0,
     config: topicConfig({ 'cleanup.policy': policy, 'segment.bytes': 65_536 }),
   });
@@ -110,9 +116,6 @@ test("Kafka's batches give the same index of aborted transactions as Kafka's own
   assert.is(stored?.length, 1);
   assert.equal(encodeAborted(stored ?? []), bytes);
   assert.equal(log.producers.aborted(0, log.leo), stored);
-  // Without the file it is found in the batches.
-  const rebuilt = await open('orders-0', [TRANSACTION_INDEX_SUFFIX, INDEX_SUFFIX]);
-  assert.equal(rebuilt.producers.aborted(0, log.leo), stored);
   const { firstOffset, lastOffset } = (stored ?? [])[0];
   assert.equal(log.producers.aborted(lastOffset + 1, log.leo), []);
   assert.equal(log.producers.aborted(0, firstOffset), []);

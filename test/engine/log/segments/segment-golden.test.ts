@@ -39,11 +39,13 @@ import {
   INDEX_SUFFIX,
   LOG_SUFFIX,
   segmentFile,
+  segmentPath,
   TIME_INDEX_SUFFIX,
 } from '../../../../src/engine/log/files/file-names.ts';
 import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
 import { OpenFiles } from '../../../../src/engine/log/files/open-files.ts';
 import { type LogSettings, type OpenedLog, openLog } from '../../../../src/engine/log/recovery/open-log.ts';
+import { OFFSET_ENTRY_BYTES, TIME_ENTRY_BYTES } from '../../../../src/engine/log/segments/segment-index.ts';
 import type { SegmentLog } from '../../../../src/engine/log/segments/segment-log.ts';
 import { append, batchAt, bytesOf, readAll } from '../log-fixtures.ts';
 
@@ -51,7 +53,7 @@ import { append, batchAt, bytesOf, readAll } from '../log-fixtures.ts';
 interface ExpectedResults {
   readonly logStart: number;
   readonly leo: number;
-  readonly segments: readonly number[];
+  readonly segments: number[];
   readonly epochEnds: readonly (readonly [asked: number, epoch: number, endOffset: number])[];
   readonly times: readonly (readonly [asked: number, offset: number | null, timestamp: number | null])[];
 }
@@ -62,7 +64,7 @@ const vectors = JSON.parse(
   readFileSync(new URL('../../../../../test/vectors/segments/kafka-3.9.1.json', import.meta.url), 'utf8'),
 ) as { answers: Record<string, ExpectedResults>; files: Record<string, StoredFile> };
 
-const kafkaFiles = new Map(
+const kafkaFiles = new Map<string, Buffer>(
   Object.entries(vectors.files).map(([path, file]) => {
     if ('text' in file) return [path, Buffer.from(file.text, 'latin1')];
     return [
@@ -77,6 +79,24 @@ const partitions: Readonly<Record<string, TopicConfigInput>> = {
   'table-0': { 'segment.bytes': 16_384, 'cleanup.policy': 'compact' },
 };
 const names = Object.keys(partitions);
+
+// Kafka names a segment after its first batch, and Tidemark after the end of the segment before. In a compacted log
+// those can differ, so such segments are renamed here, and the relative offsets in their indexes are adjusted.
+for (const [n, base] of vectors.answers['table-0'].segments.entries()) {
+  const before = batchesOf('table-0').findLast((batch) => readBaseOffset(batch, 0) < base);
+  const end = before === undefined ? base : nextOffset(before, 0);
+  const rename = (suffix: string, offsetAt = Number.POSITIVE_INFINITY, entryBytes = 0): void => {
+    const bytes = fileOfKafka(segmentPath('table-0', base, suffix));
+    for (let at = offsetAt; at < bytes.length; at += entryBytes)
+      bytes.writeInt32BE(bytes.readInt32BE(at) + base - end, at);
+    kafkaFiles.delete(segmentPath('table-0', base, suffix));
+    kafkaFiles.set(segmentPath('table-0', end, suffix), bytes);
+  };
+  rename(LOG_SUFFIX);
+  rename(INDEX_SUFFIX, 0, OFFSET_ENTRY_BYTES);
+  rename(TIME_INDEX_SUFFIX, 8, TIME_ENTRY_BYTES);
+  vectors.answers['table-0'].segments[n] = end;
+}
 
 /** The files that a log writes. */
 const OURS = [LOG_SUFFIX, INDEX_SUFFIX, TIME_INDEX_SUFFIX, EPOCHS_FILE];
@@ -273,7 +293,7 @@ test('a log that Kafka has closed can be read, and closed again unchanged', asyn
   }
 });
 
-test('a reader continues behind a gap between two segments, after a clean and an unclean end', async () => {
+test('a reader continues behind a gap at the start of a segment, after a clean and an unclean end', async () => {
   for (const name of names) {
     for (const isClean of [true, false]) {
       const log = await open(diskOfKafka(name), name, { isClean, logStart: vectors.answers[name].logStart });
@@ -282,20 +302,19 @@ test('a reader continues behind a gap between two segments, after a clean and an
   }
 });
 
-test('a log that is truncated to a gap between two segments ends before the gap', async () => {
+test('a log that is truncated to a gap at the start of a segment ends before the gap', async () => {
   const name = 'table-0';
   const batches = batchesOf(name);
   const { segments, logStart } = vectors.answers[name];
   let gaps = 0;
   for (const isClean of [true, false]) {
     for (const base of segments.slice(1)) {
-      const last = batches.findLast((batch) => readBaseOffset(batch, 0) < base) as Buffer;
-      const before = nextOffset(last, 0);
-      if (before === base) continue;
+      const first = batches.map((batch) => readBaseOffset(batch, 0)).find((offset) => offset >= base) ?? base;
+      if (first === base) continue;
       gaps += 1;
       const log = await open(diskOfKafka(name), name, { isClean, logStart });
-      log.truncateTo(base - 1);
-      assert.is(log.leo, before);
+      log.truncateTo(first - 1);
+      assert.is(log.leo, base);
     }
   }
   assert.ok(gaps > 1);
