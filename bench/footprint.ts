@@ -90,7 +90,7 @@ async function inDirectory(measure: (directory: string) => Promise<void>): Promi
 /** Deletes the recovery points, so that the next start scans every byte. */
 function deleteRecoveryPoints(directory: string): void {
   for (const broker of readdirSync(directory).filter((name) => name.startsWith('broker-')))
-    rmSync(join(directory, broker, 'recovery-point-offset-checkpoint'), { force: true });
+    rmSync(join(directory, broker, 'logs-checkpoint'), { force: true });
 }
 
 const startsMs: number[] = [];

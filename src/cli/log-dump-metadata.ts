@@ -14,6 +14,8 @@ import {
 } from '../engine/log/batch/record-batch.ts';
 import { readRecords } from '../engine/log/batch/record-batch-reader.ts';
 import { decodeChecked } from '../engine/log/files/checkpoint-files.ts';
+import { SEAL_SUFFIX } from '../engine/log/files/file-names.ts';
+import { CLOSED_LOGS_FILE } from '../engine/log/files/logs-checkpoint.ts';
 import type { Output } from './output.ts';
 
 interface Line {
@@ -39,7 +41,7 @@ export function isSnapshotFile(name: string): boolean {
 
 /** Whether the file consists of one line of text and one with its checksum. */
 export function isChecksummedFile(name: string): boolean {
-  return name === 'quorum-state' || name === 'voter-id' || name.endsWith('.seal');
+  return ['quorum-state', 'voter-id', CLOSED_LOGS_FILE].includes(name) || name.endsWith(SEAL_SUFFIX);
 }
 
 /**

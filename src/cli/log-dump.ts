@@ -25,18 +25,11 @@ import { readRecords } from '../engine/log/batch/record-batch-reader.ts';
 import { readMarker } from '../engine/log/batch/transaction-marker.ts';
 import {
   CheckpointError,
-  CLEAN_SHUTDOWN_FILE,
-  CLEANER_OFFSETS_FILE,
-  decodeCleanShutdown,
   decodeEpochs,
   decodeMetaProperties,
-  decodeOffsets,
   decodePartitionMetadata,
-  HIGH_WATERMARKS_FILE,
-  LOG_STARTS_FILE,
   META_PROPERTIES_FILE,
   PARTITION_METADATA_FILE,
-  RECOVERY_POINTS_FILE,
   readWhole,
 } from '../engine/log/files/checkpoint-files.ts';
 import type { Disk, DiskFile } from '../engine/log/files/disk.ts';
@@ -49,6 +42,7 @@ import {
   segmentFile,
   TRANSACTION_INDEX_SUFFIX,
 } from '../engine/log/files/file-names.ts';
+import { decodeLogsCheckpoint, LOGS_CHECKPOINT_FILE } from '../engine/log/files/logs-checkpoint.ts';
 import { segmentBases } from '../engine/log/recovery/inspection.ts';
 import { decodeAborted } from '../engine/log/segments/aborted-index.ts';
 import { offsetEntries, timeEntries } from '../engine/log/segments/index-check.ts';
@@ -303,13 +297,12 @@ type Decode = (path: string, bytes: Uint8Array) => unknown;
 
 const SMALL_FILES = new Map<string, Decode>([
   [EPOCHS_FILE, decodeEpochs],
-  [RECOVERY_POINTS_FILE, decodeOffsets],
-  [LOG_STARTS_FILE, decodeOffsets],
-  [HIGH_WATERMARKS_FILE, decodeOffsets],
-  [CLEANER_OFFSETS_FILE, decodeOffsets],
+  [
+    LOGS_CHECKPOINT_FILE,
+    (path, bytes) => [...decodeLogsCheckpoint(path, bytes).logs].map(([log, entry]) => ({ log, ...entry })),
+  ],
   [META_PROPERTIES_FILE, decodeMetaProperties],
   [PARTITION_METADATA_FILE, (path, bytes) => ({ topicId: decodePartitionMetadata(path, bytes) })],
-  [CLEAN_SHUTDOWN_FILE, (path, bytes) => ({ brokerEpoch: decodeCleanShutdown(path, bytes) })],
 ]);
 
 function dumpSmallFile(disk: Disk, name: string, output: Output): boolean {

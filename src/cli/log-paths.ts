@@ -8,9 +8,9 @@ import { ALL_BROKERS } from '../engine/core/metadata/records.ts';
 import { CLUSTER_FILE } from '../engine/data-directory/cluster-file.ts';
 import { isVoterDirectory } from '../engine/data-directory/voter-files.ts';
 import { META_PROPERTIES_FILE, PARTITION_METADATA_FILE } from '../engine/log/files/checkpoint-files.ts';
-import { EPOCHS_FILE, LOG_SUFFIX, partitionDirectory, partitionOf } from '../engine/log/files/file-names.ts';
+import { EPOCHS_FILE, LOG_SUFFIX, partitionOf } from '../engine/log/files/file-names.ts';
 import { QUORUM_DIRECTORY } from '../engine/log/quorum-store.ts';
-import { knownPartitions } from '../engine/log/recovery/inspection.ts';
+import { checkpointsIn } from '../engine/log/recovery/inspection.ts';
 import { keepsCorruptBatches } from '../engine/log/recovery/known-log.ts';
 import { FileDisk } from '../engine/platform/file-disk.ts';
 import { CommandError } from './command-line.ts';
@@ -113,8 +113,7 @@ function brokerIdOf(path: string): number {
 }
 
 function knownNames(root: string, broker: string): string[] {
-  const known = knownPartitions(new FileDisk(root), broker);
-  return known.map(({ topic, partition }) => partitionDirectory(topic, partition));
+  return [...(checkpointsIn(new FileDisk(root), broker)?.logs.keys() ?? [])];
 }
 
 function hasReplica(image: MetadataImage | undefined, directory: string, broker: number): boolean {

@@ -14,6 +14,7 @@ import {
   writeAttributes,
   writeCrc,
 } from '../../src/engine/log/batch/record-batch.ts';
+import { NO_CHECKPOINT } from '../../src/engine/log/files/logs-checkpoint.ts';
 import { encodeProducers } from '../../src/engine/log/segments/producer-snapshot.ts';
 import { FileDisk } from '../../src/engine/platform/file-disk.ts';
 import { encodeBody } from '../../src/queue/core/codec.ts';
@@ -27,7 +28,7 @@ import {
   persistOf,
 } from '../engine/data-directory/voter-fixtures.ts';
 import { encodeBatch, goldenBatches } from '../engine/log/batch/record-batch-fixtures.ts';
-import { flip, put } from '../engine/log/partition-fixtures.ts';
+import { flip, put, putCheckpoint } from '../engine/log/partition-fixtures.ts';
 import { CLUSTER_ID, linesOf, METADATA_LOG, tidemark, VOTER_ID, withDataDirectory } from './fixtures.ts';
 
 test('dump prints the batches of a partition in order, with the fields of their headers', async () => {
@@ -208,13 +209,13 @@ test('indexes and checkpoints are printed entry by entry', async () => {
     assert.equal(linesOf(times.out), [{ timestamp: 1_700_000_000_005, offset: 5 }]);
     const epochs = await tidemark('log', 'dump', at('broker-1/t-0/leader-epoch-checkpoint'));
     assert.is(epochs.out, 'epoch 0  start offset 0\nepoch 1  start offset 18\nepoch 2  start offset 36\n');
-    put(disk, 'broker-1/replication-offset-checkpoint', Buffer.from('0\n1\nt 0 54\n'));
-    const offsets = await tidemark('log', 'dump', at('broker-1/replication-offset-checkpoint'), '--json');
-    assert.equal(linesOf(offsets.out), [{ topic: 't', partition: 0, offset: 54 }]);
-    put(disk, 'broker-1/replication-offset-checkpoint', Buffer.from('0\n2\nt 0 54\n'));
-    const corrupted = await tidemark('log', 'dump', at('broker-1/replication-offset-checkpoint'));
+    putCheckpoint(disk, 'broker-1', { 't-0': { end: 54 } });
+    const offsets = await tidemark('log', 'dump', at('broker-1/logs-checkpoint'), '--json');
+    assert.equal(linesOf(offsets.out), [{ log: 't-0', ...NO_CHECKPOINT, end: 54 }]);
+    put(disk, 'broker-1/logs-checkpoint', Buffer.from('0\n2\nt 0 54\n'));
+    const corrupted = await tidemark('log', 'dump', at('broker-1/logs-checkpoint'));
     assert.is(corrupted.exitCode, 1);
-    assert.match(corrupted.out, /line 4 should be/);
+    assert.match(corrupted.out, /checksum/);
     flip(disk, path.replace('.log', '.index'), 0);
     put(disk, path.replace('.log', '.index'), Buffer.alloc(11, 1));
     const torn = await tidemark('log', 'dump', at(path.replace('.log', '.index')));

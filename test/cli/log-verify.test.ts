@@ -5,9 +5,8 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { DirectoryLock } from '../../src/engine/data-directory/directory-lock.ts';
 import { openVoterFiles } from '../../src/engine/data-directory/voter-files.ts';
-import { encodeOffsets } from '../../src/engine/log/files/checkpoint-files.ts';
 import { FileDisk } from '../../src/engine/platform/file-disk.ts';
-import { flip, get, put } from '../engine/log/partition-fixtures.ts';
+import { flip, get, put, putCheckpoint } from '../engine/log/partition-fixtures.ts';
 import { CLUSTER_ID, linesOf, METADATA_LOG, tidemark, withDataDirectory } from './fixtures.ts';
 
 test('an intact data directory, broker and partition have no problems', async () => {
@@ -33,9 +32,7 @@ test('an intact data directory, broker and partition have no problems', async ()
 
 test('a missing partition is a problem if the metadata and the checkpoints of its broker have it', async () => {
   await withDataDirectory({}, async ({ path, at, disk }) => {
-    const known = ['t', 'gone'].map((topic) => ({ topic, partition: 0, offset: 54 }));
-    for (const name of ['recovery-point', 'replication'])
-      put(disk, `broker-1/${name}-offset-checkpoint`, encodeOffsets(known));
+    putCheckpoint(disk, 'broker-1', { 't-0': { end: 54 }, 'gone-0': { end: 54 } });
     assert.match((await tidemark('log', 'verify', path)).out, /2 partitions: no problems/);
     rmSync(at('broker-1/t-0'), { recursive: true });
     const missing = `${at('broker-1/t-0')}: The directory is missing. Its log had reached offset 54.`;
@@ -53,7 +50,7 @@ test('problems are reported with file, byte and offsets, and the exit code is 1'
     const [first, second] = segments;
     flip(disk, first.path, first.positions[1] + 90);
     flip(disk, second.path.replace('.log', '.index'), 6);
-    put(disk, 'broker-1/recovery-point-offset-checkpoint', Buffer.from('0\n'));
+    put(disk, 'broker-1/logs-checkpoint', Buffer.from('0\n'));
     const { exitCode, out } = await tidemark('log', 'verify', path);
     assert.is(exitCode, 1);
     assert.ok(
@@ -62,7 +59,7 @@ test('problems are reported with file, byte and offsets, and the exit code is 1'
       ),
     );
     assert.match(out, /\.index, byte 0: The index is wrong: /);
-    assert.match(out, /recovery-point-offset-checkpoint: .*line 2 should be/);
+    assert.match(out, /logs-checkpoint: .*checksum/);
     assert.match(out, /t-0: 2 problems; /);
     assert.match(out, /\n2 partitions: 3 problems\.\n$/);
     const lines = linesOf((await tidemark('log', 'verify', path, '--json')).out);

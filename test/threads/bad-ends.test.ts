@@ -26,7 +26,7 @@ const start = (dataDir: string): Promise<Cluster> =>
   Cluster.start({ brokers: 3, dataDir, restartBrokers: false, config: LONG_SESSION });
 const logDirOf = (dataDir: string, broker: number): string => join(dataDir, `broker-${broker}`);
 const markerOf = (dataDir: string, broker: number): string =>
-  join(logDirOf(dataDir, broker), '.kafka_cleanshutdown');
+  join(logDirOf(dataDir, broker), 'closed-logs-checkpoint');
 
 function markers(dataDir: string): boolean[] {
   return BROKERS.map((broker) => existsSync(markerOf(dataDir, broker)));
@@ -48,7 +48,7 @@ async function killed(dataDir: string): Promise<void> {
 test('if a broker cannot open its checkpoints, only the others are marked as clean', () =>
   withDirectory(async (dataDir) => {
     await killed(dataDir);
-    const file = join(logDirOf(dataDir, 1), 'recovery-point-offset-checkpoint');
+    const file = join(logDirOf(dataDir, 1), 'logs-checkpoint');
     const text = readFileSync(file, 'utf8');
     rmSync(file);
     mkdirSync(file);

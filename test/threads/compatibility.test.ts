@@ -3,7 +3,7 @@ import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { CLEAN_SHUTDOWN_FILE } from '../../src/engine/log/files/checkpoint-files.ts';
+import { CLOSED_LOGS_FILE } from '../../src/engine/log/files/logs-checkpoint.ts';
 import { Cluster, type Isolation } from '../../src/index.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
@@ -71,7 +71,7 @@ for (const isClean of [true, false])
   test(`a directory of version 0.1 opens with all its contents ${isClean ? 'as it was closed' : 'through recovery'}`, () =>
     withDirectory(async (dataDir) => {
       restoreVector('0.1.json', dataDir);
-      if (!isClean) rmSync(join(dataDir, 'broker-1', CLEAN_SHUTDOWN_FILE));
+      if (!isClean) rmSync(join(dataDir, 'broker-1', CLOSED_LOGS_FILE));
       await using cluster = await Cluster.start({ dataDir, config: LONG_SESSION });
       await checkTopics(cluster);
       await checkQueue(cluster);

@@ -40,7 +40,6 @@ test('a group whose offset has survived a power failure reads the records that r
   withDirectory(async (root) => {
     const dataDir = join(root, 'data');
     const [log, synced] = [join(dataDir, 'broker-1', 't-0'), join(root, 'synced')];
-    const checkpoints = ['replication-offset-checkpoint', 'recovery-point-offset-checkpoint'];
     await withCluster({ brokers: 1, dataDir, durability: 'os', listen: { port: 0 } }, async (cluster) => {
       await cluster.producer().sendBatch('t', numbered(3));
       cpSync(log, synced, { recursive: true });
@@ -52,7 +51,7 @@ test('a group whose offset has survived a power failure reads the records that r
     });
     rmSync(log, { recursive: true });
     cpSync(synced, log, { recursive: true });
-    for (const name of [...checkpoints, '.kafka_cleanshutdown']) rmSync(join(dataDir, 'broker-1', name));
+    for (const name of ['logs-checkpoint', 'closed-logs-checkpoint']) rmSync(join(dataDir, 'broker-1', name));
     const cluster = await Cluster.start({ dataDir, config: LONG_SESSION, listen: { port: 0 } });
     try {
       await cluster.producer().sendBatch('t', numbered(5, 0, 100));

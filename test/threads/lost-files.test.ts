@@ -99,7 +99,7 @@ for (const brokers of [1, 3])
       assert.match(verified.out, /t-0: .*offset 10/);
       const reject = async (cluster: Cluster): Promise<void> => {
         assert.is(partitionOf(cluster).leader, -1);
-        assert.match(partitionOf(cluster).error ?? '', /begins at 10.* log repair /);
+        assert.match(partitionOf(cluster).error ?? '', /begins at offset 10.* log repair /);
       };
       for (let start = 0; start < 2; start++) await withKept(dataDir, reject, brokers);
       const shown = await tidemark('log', 'repair', dataDir);

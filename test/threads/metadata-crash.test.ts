@@ -5,7 +5,7 @@ import { cpSync, readdirSync, rmSync } from 'node:fs';
 import { basename, join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { CLEAN_SHUTDOWN_FILE } from '../../src/engine/log/files/checkpoint-files.ts';
+import { CLOSED_LOGS_FILE } from '../../src/engine/log/files/logs-checkpoint.ts';
 import { Cluster } from '../../src/index.ts';
 import { numbered, partitionOf } from '../cluster/helpers.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
@@ -101,7 +101,7 @@ for (const others of [['u'], []])
       await second.close();
       // The metadata has the deletion, but the brokers still have the old checkpoints.
       copyCheckpoints(before, dataDir);
-      for (const id of [1, 2, 3]) rmSync(join(dataDir, `broker-${id}`, CLEAN_SHUTDOWN_FILE));
+      for (const id of [1, 2, 3]) rmSync(join(dataDir, `broker-${id}`, CLOSED_LOGS_FILE));
       const third = await start();
       await whilePaused(third, () => cpSync(dataDir, between, { recursive: true, filter: isNoLock }));
       await third.admin.createTopic('t', { replicationFactor: 3 });

@@ -37,13 +37,13 @@ test('a cluster restarts with its topics and records', () =>
       await cluster.producer().sendBatch('t', numbered(1_000));
     });
     for (let broker = 1; broker <= 3; broker++)
-      assert.ok(existsSync(join(dataDir, `broker-${broker}`, '.kafka_cleanshutdown')));
+      assert.ok(existsSync(join(dataDir, `broker-${broker}`, 'closed-logs-checkpoint')));
     assert.not.ok(existsSync(join(dataDir, '.lock')));
     for (let round = 1; round <= 2; round++) {
       await withKept(dataDir, async (cluster) => {
         assert.is(cluster.status().clusterId, clusterId);
         assert.equal(cluster.recovery, []);
-        assert.not.ok(existsSync(join(dataDir, 'broker-1', '.kafka_cleanshutdown')));
+        assert.not.ok(existsSync(join(dataDir, 'broker-1', 'closed-logs-checkpoint')));
         const { hwm, epoch, isr } = partitionOf(cluster);
         assert.equal([hwm, epoch, isr.length], [values.length, round, 3]);
         assert.is(cluster.status().topics.find(({ name }) => name === 'other')?.partitions.length, 4);
@@ -119,8 +119,7 @@ test('a corrupt replica sets the segment aside, and copies it from the leader', 
     const bytes = readFileSync(file);
     bytes[5_000] ^= 1;
     writeFileSync(file, bytes);
-    rmSync(join(logDir, '.kafka_cleanshutdown'));
-    rmSync(join(logDir, 'recovery-point-offset-checkpoint'));
+    rmSync(join(logDir, 'closed-logs-checkpoint'));
     await withKept(dataDir, async (cluster) => {
       assert.is.not(partitionOf(cluster).leader, 1);
       const [report] = cluster.recovery;

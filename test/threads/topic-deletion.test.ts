@@ -78,8 +78,7 @@ test('a topic whose only replica is corrupt can be deleted and created again', (
     const bytes = readFileSync(file);
     bytes[5_000] ^= 1;
     writeFileSync(file, bytes);
-    for (const name of ['.kafka_cleanshutdown', 'recovery-point-offset-checkpoint'])
-      rmSync(join(logDir, name));
+    rmSync(join(logDir, 'closed-logs-checkpoint'));
     const cluster = await Cluster.start({ dataDir, config: LONG_SESSION });
     try {
       assert.is(partitionOf(cluster).leader, -1);
@@ -91,7 +90,7 @@ test('a topic whose only replica is corrupt can be deleted and created again', (
       await cluster.close();
     }
     assert.equal(directoriesOf(dataDir, 1), ['t-0']);
-    assert.ok(existsSync(join(logDir, '.kafka_cleanshutdown')));
+    assert.ok(existsSync(join(logDir, 'closed-logs-checkpoint')));
   }));
 
 test.run();

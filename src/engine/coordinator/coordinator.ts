@@ -555,6 +555,7 @@ export class Coordinator {
         break;
       }
       case 'warning':
+      case 'bad-file':
         this.warn(notification.message);
         break;
       case 'recovering': {

@@ -40,6 +40,7 @@ import {
 } from './files/checkpoint-files.ts';
 import type { Disk } from './files/disk.ts';
 import { baseOffsetsIn, LOG_SUFFIX, partitionDirectory, segmentPath } from './files/file-names.ts';
+import { NO_CHECKPOINT } from './files/logs-checkpoint.ts';
 import { OpenFiles } from './files/open-files.ts';
 import { openLog, type RecoveryCut } from './recovery/open-log.ts';
 import { findValidBatch } from './segments/scan.ts';
@@ -345,14 +346,12 @@ async function openEntries(
   const settings = {
     directory: QUORUM_DIRECTORY,
     config: topicConfig({ 'segment.bytes': segmentBytes, 'retention.bytes': -1 }, topicDefaults('os')),
-    isClean: false,
-    recoveryPoint: Math.max(applied, lastIndex) + 1,
-    logStart: FIRST_INDEX,
+    checkpoint: { ...NO_CHECKPOINT, start: FIRST_INDEX, end: Math.max(applied, lastIndex) + 1 },
   };
-  let opened = await openLog(files, settings);
+  let opened = await openLog(files, { ...settings, shutdown: 'kill' });
   const faultAt = opened.corruption?.fromOffset;
   if (faultAt !== undefined && !wasSynced(files, faultAt))
-    opened = await openLog(files, { ...settings, syncedEnd: faultAt });
+    opened = await openLog(files, { ...settings, shutdown: 'unknown' });
   const { log, corruption, cuts } = opened;
   if (log === undefined)
     throw corruptLogError(files, corruption.file, corruption.position, corruption.message);

@@ -1,13 +1,13 @@
 import { statSync } from 'node:fs';
 import { join } from 'node:path';
 import { PARTITION_METADATA_FILE } from '../log/files/checkpoint-files.ts';
-import type { ClosedLog, FileStamp, NamedClosedLog } from '../log/files/closed-logs.ts';
 import { EPOCHS_FILE, LOG_SUFFIX, segmentFile } from '../log/files/file-names.ts';
+import type { ClosedLog, FileStamp, NamedClosedLog } from '../log/files/logs-checkpoint.ts';
 
 /**
  * Returns a stamp of a log's files, which later shows whether they changed, without reading them: the inode,
  * size and ctime of each file. The system sets the ctime, so it cannot be forged. The directory's stamp shows
- * added and removed files. Indexes are left out, because they are checked against their segment anyway. A
+ * added and removed files. Indexes are left out, because they are checked against their seal anyway. A
  * change within the same clock tick that keeps the size is missed.
  *
  * Undefined if a file is missing or inaccessible. A copy of the files has another stamp.

@@ -15,10 +15,8 @@ const LAZY_MODULES = [
   'src/kafka/broker/listener.ts',
   'src/engine/log/compaction/compaction.ts',
   'src/engine/log/compaction/compaction-batch.ts',
-  'src/engine/log/files/closed-logs.ts',
   'src/engine/log/recovery/open-log.ts',
   'src/engine/log/segments/scan.ts',
-  'src/engine/platform/file-stamps.ts',
 ];
 /** Node.js has loaded these before the thread begins. */
 const BUILT_IN = new Set([

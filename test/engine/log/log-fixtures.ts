@@ -2,6 +2,7 @@
 import { type TopicConfigInput, topicConfig } from '../../../src/engine/common/config.ts';
 import { batchBytes, nextOffset } from '../../../src/engine/log/batch/record-batch.ts';
 import type { Disk } from '../../../src/engine/log/files/disk.ts';
+import { readEpochs } from '../../../src/engine/log/files/epoch-list.ts';
 import { MemoryDisk } from '../../../src/engine/log/files/memory-disk.ts';
 import { OpenFiles } from '../../../src/engine/log/files/open-files.ts';
 import { newLog } from '../../../src/engine/log/recovery/known-log.ts';
@@ -18,6 +19,13 @@ export interface TestLog {
 }
 
 export interface TestLogOptions extends Partial<Omit<LogSettings, 'config'>> {
+  /** Without `checkpoint`, it is made from these three offsets and the log's epoch file. */
+  readonly logStart?: number;
+  readonly recoveryPoint?: number;
+  /** Also means that the power may have failed. */
+  readonly syncedEnd?: number | undefined;
+  /** Default: the process was killed. */
+  readonly isClean?: boolean;
   readonly disk?: Disk;
   readonly config?: TopicConfigInput;
   readonly openFilesMax?: number;
@@ -32,11 +40,14 @@ const SMALL: TopicConfigInput = {
 
 export async function tryOpen(options: TestLogOptions = {}): Promise<OpenedLog> {
   const { disk = new MemoryDisk(), config, openFilesMax = 100, ...settings } = options;
+  const { directory = DIRECTORY, logStart: start = 0, recoveryPoint = 0, syncedEnd, isClean } = options;
+  const end = Math.max(recoveryPoint, syncedEnd ?? 0);
+  const epoch = end === 0 ? -1 : readEpochs(disk, directory).at(end - 1);
+  const crash = syncedEnd === undefined ? 'kill' : 'unknown';
   return openLog(new OpenFiles(disk, openFilesMax), {
-    directory: DIRECTORY,
-    isClean: false,
-    recoveryPoint: 0,
-    logStart: 0,
+    directory,
+    checkpoint: { start, end, epoch, recoveryPoint, cleanedTo: 0 },
+    shutdown: isClean ? 'clean' : crash,
     ...settings,
     config: topicConfig({ ...SMALL, ...config }),
   });

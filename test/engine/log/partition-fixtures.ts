@@ -1,9 +1,4 @@
-import {
-  CLEAN_SHUTDOWN_FILE,
-  CLOSED_LOGS_FILE,
-  encodeEpochs,
-} from '../../../src/engine/log/files/checkpoint-files.ts';
-import { encodeClosedLogs } from '../../../src/engine/log/files/closed-logs.ts';
+import { encodeEpochs } from '../../../src/engine/log/files/checkpoint-files.ts';
 import type { Disk } from '../../../src/engine/log/files/disk.ts';
 import {
   EPOCHS_FILE,
@@ -12,6 +7,13 @@ import {
   segmentFile,
   TIME_INDEX_SUFFIX,
 } from '../../../src/engine/log/files/file-names.ts';
+import {
+  encodeLogsCheckpoint,
+  LOGS_CHECKPOINT_FILE,
+  type LogCheckpoint,
+  NO_CHECKPOINT,
+} from '../../../src/engine/log/files/logs-checkpoint.ts';
+import { brokerFilePath } from '../../../src/engine/log/recovery/inspection.ts';
 import { scanSegment } from '../../../src/engine/log/segments/segment-scan.ts';
 import { type Segment, type SegmentOptions, segmentOf } from './segments/scan-fixtures.ts';
 
@@ -73,10 +75,25 @@ export function writePartition(disk: Disk, options: PartitionOptions = {}): Writ
   return written;
 }
 
-/** What a clean end leaves beside the partitions: the marker, and the description of a log that began at `baseOffset`. */
-export function putCleanEnd(disk: Disk, broker: string, baseOffset: number): void {
-  const segments = [{ baseOffset, bytes: 1, nextOffset: 18 }];
-  const log = { directory: 't-0', topicId: '', stamp: [], leo: 54, segments, epochs: [], spares: [] };
-  put(disk, `${broker}${CLOSED_LOGS_FILE}`, encodeClosedLogs([log]));
-  put(disk, `${broker}${CLEAN_SHUTDOWN_FILE}`, Buffer.from('x'));
+/** Writes a broker's checkpoint, with these logs by directory name. */
+export function putCheckpoint(
+  disk: Disk,
+  broker: string,
+  entries: Record<string, Partial<LogCheckpoint>>,
+): void {
+  const logs = new Map(
+    Object.entries(entries).map(([name, entry]) => [name, { ...NO_CHECKPOINT, ...entry }]),
+  );
+  put(disk, brokerFilePath(broker, LOGS_CHECKPOINT_FILE), encodeLogsCheckpoint({ directoryId: '', logs }));
+}
+
+/** Yields these bytes with each of their bits flipped, cut at each length, and doubled. */
+export function* corruptVersionsOf(intact: Buffer): Generator<Buffer> {
+  for (let bit = 0; bit < intact.length * 8; bit++) {
+    const bytes = Buffer.from(intact);
+    bytes[bit >> 3] ^= 1 << (bit & 7);
+    yield bytes;
+  }
+  for (let length = 0; length < intact.length; length++) yield intact.subarray(0, length);
+  yield Buffer.concat([intact, intact]);
 }

@@ -18,9 +18,9 @@ export const powerFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a checkpoint is ahead of what is synced',
-    module: 'engine/broker/storage/log-manager',
-    find: 'Math.min(replica.hwm, end)',
-    replace: 'replica.hwm',
+    module: 'engine/log/segments/segment-log',
+    find: 'Math.min(hwm, synced.end)',
+    replace: 'hwm',
   },
   {
     name: 'compaction removes records before their successors are synced',

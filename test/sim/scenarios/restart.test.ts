@@ -132,8 +132,7 @@ test('a partition whose only replica is corrupt has no leader, and its error nam
     const [file] = segmentsOf(disk());
     flip(disk(), file, 5_000);
     const bytes = readFile(disk(), file);
-    disk().remove('.kafka_cleanshutdown');
-    disk().remove('recovery-point-offset-checkpoint');
+    disk().remove('closed-logs-checkpoint');
     await withKept(simulation, async (cluster) => {
       const status = partitionOf(cluster);
       assert.equal([status.leader, status.hwm], [-1, -1]);
@@ -180,7 +179,7 @@ test('an offset without a leader epoch is lowered if a power cut has taken its r
     for (const [id, { length }] of synced) {
       const disk = diskOf(simulation, id);
       disk.open(segmentsOf(disk)[0]).truncate(length);
-      for (const name of disk.list('')) if (/checkpoint$|cleanshutdown/.test(name)) disk.remove(name);
+      for (const name of disk.list('')) if (/checkpoint$/.test(name)) disk.remove(name);
     }
     await withKept(simulation, (cluster) =>
       cluster
@@ -205,7 +204,7 @@ test('an offset without a leader epoch is lowered although its partition has no 
     });
     const disk = diskOf(simulation, 3);
     disk.open(segmentsOf(disk)[0]).truncate(syncedBytes);
-    for (const name of disk.list('')) if (/checkpoint$|cleanshutdown/.test(name)) disk.remove(name);
+    for (const name of disk.list('')) if (/checkpoint$/.test(name)) disk.remove(name);
     await withKept(simulation, async (cluster) => {
       await cluster.stopBroker(3);
       // The group does not wait for a partition that stays offline.

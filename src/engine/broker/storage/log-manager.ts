@@ -1,4 +1,4 @@
-import { isCompacted, logPolicy } from '../../common/config.ts';
+import { logPolicy } from '../../common/config.ts';
 import {
   CHECKPOINT_INTERVAL_MS,
   INDEX_THRESHOLD_BYTES,
@@ -8,8 +8,8 @@ import {
 import { wallTime } from '../../common/wall-time.ts';
 import type { Replica } from '../../core/replication/replica.ts';
 import { META_PROPERTIES_FILE, readWhole } from '../../log/files/checkpoint-files.ts';
-import type { ClosedLog } from '../../log/files/closed-logs.ts';
 import { type Disk, DiskError } from '../../log/files/disk.ts';
+import type { ClosedLog } from '../../log/files/logs-checkpoint.ts';
 import type { SegmentLog } from '../../log/segments/segment-log.ts';
 import { pause } from '../../platform/timers.ts';
 import type { BackgroundClient } from '../../pool/background-client.ts';
@@ -76,7 +76,7 @@ export class LogManager {
       root: logDir?.root ?? logDir?.path,
       background,
       settings: maintenance,
-      saveCleaned: () => this.#saveCleaned(),
+      saveCleaned: () => this.#checkpoint(),
     });
     this.#stopMaintenance = context.clock.every(CHECKPOINT_INTERVAL_MS, () => void this.maintain());
   }
@@ -205,17 +205,17 @@ export class LogManager {
    * whose log would then be reported as too short.
    */
   async saveRemovals(): Promise<void> {
-    await this.#loader.checkpoints.writeRemovals().catch((error) => this.#handleError(error));
+    await this.#loader.checkpoints.write().catch((error) => this.#handleError(error));
   }
 
   /** Writes the checkpoints that truncations wait for. Resolves to false if logs may no longer change. */
   async saveLowered(): Promise<boolean> {
     if (this.#state === 'open')
-      await this.#loader.checkpoints.writeLowered().catch((error) => this.#handleError(error));
+      await this.#loader.checkpoints.write().catch((error) => this.#handleError(error));
     return this.#state === 'open';
   }
 
-  /** Makes everything durable, and then writes the clean shutdown marker. Call this after the last append. */
+  /** Makes everything durable, and then marks the shutdown as clean. Call this after the last append. */
   async close(): Promise<void> {
     this.#stopMaintenance();
     await this.maintenance.close();
@@ -238,9 +238,8 @@ export class LogManager {
     await syncEach(persistent, async ({ replica, log }) => {
       const close = async (): Promise<void> => void closed.set(log.directory, await log.close());
       if (!(await this.#corruptSegments.guard(replica, close))) areIntact = false;
-      if (this.#recoveryPointOf(replica, log) < log.recoveryPoint) areIntact = false;
+      if (this.#corruptSegments.maxRecoveryPoint(replica) < log.recoveryPoint) areIntact = false;
     });
-    for (const { replica } of persistent) this.#peers.refreshHwm(replica);
     await this.#checkpoint();
     // A log that could not be opened, or is corrupt, must be checked by the next start.
     const { isSettled, hasFaults } = this.#loader;
@@ -359,8 +358,7 @@ export class LogManager {
     const { replicas } = this.#context;
     await this.#context.logs.sync(changed.filter((replica) => syncedStartOf(replica) < replica.log.logStart));
     const starts = replicas.map((replica) => ({ replica, logStart: replica ? syncedStartOf(replica) : 0 }));
-    this.#updateCheckpoints();
-    await this.#loader.checkpoints.write('logStarts');
+    await this.#checkpoint();
     for (const [id, { replica, logStart }] of starts.entries()) {
       if (replica === undefined || replica !== replicas[id] || replica.isLeader) continue;
       // The log may have been restarted at a lower offset meanwhile.
@@ -376,33 +374,19 @@ export class LogManager {
     });
   }
 
-  async #checkpoint(): Promise<void> {
-    this.#updateCheckpoints();
-    await this.#loader.checkpoints.writeAll();
-  }
-
-  async #saveCleaned(): Promise<void> {
-    this.#updateCheckpoints();
-    await this.#loader.checkpoints.write('cleanedOffsets');
-  }
-
-  /** Caps the recovery point at the first corrupt segment, so that the next start scans it. */
-  #recoveryPointOf(replica: Replica, log: SegmentLog): number {
-    return Math.min(log.recoveryPoint, this.#corruptSegments.maxRecoveryPoint(replica));
-  }
-
-  /** Copies the state of all open logs into the checkpoints. Other entries stay as they are. */
-  #updateCheckpoints(): void {
-    const { recoveryPoints, logStarts, highWatermarks, cleanedOffsets } = this.#loader.checkpoints;
+  /** Writes the checkpoints of all open logs. Those of other logs stay as they are. */
+  #checkpoint(): Promise<void> {
+    const { checkpoints } = this.#loader;
     for (const { replica, log } of this.#persistentLogs()) {
-      const { directory } = log;
-      recoveryPoints.set(directory, this.#recoveryPointOf(replica, log));
-      const { start, end } = log.synced;
-      highWatermarks.set(directory, Math.min(replica.hwm, end));
-      if (start > 0) logStarts.set(directory, start);
-      if (isCompacted(log.config)) cleanedOffsets.set(directory, log.cleanedTo);
-      if (log.checkpointLimit !== undefined) this.#loader.checkpoints.lower(directory, log.checkpointLimit);
+      this.#peers.refreshHwm(replica);
+      const checkpoint = log.checkpoint(replica.hwm);
+      const recoveryPoint = Math.min(
+        checkpoint.recoveryPoint,
+        this.#corruptSegments.maxRecoveryPoint(replica),
+      );
+      checkpoints.set(log.directory, { ...checkpoint, recoveryPoint });
     }
+    return checkpoints.write();
   }
 
   #handleError(error: unknown): void {

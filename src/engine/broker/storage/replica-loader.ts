@@ -13,8 +13,8 @@ import {
 } from '../../log/files/checkpoint-files.ts';
 import { baseOffsetsIn, LOG_SUFFIX, partitionDirectory } from '../../log/files/file-names.ts';
 import { OpenFiles } from '../../log/files/open-files.ts';
-import { keepsCorruptBatches, knownEnd, newLog, resumeLog } from '../../log/recovery/known-log.ts';
-import type { LogCorruption, RecoveryCut } from '../../log/recovery/open-log.ts';
+import { keepsCorruptBatches, newLog, resumeLog } from '../../log/recovery/known-log.ts';
+import type { LogCorruption, LogSettings, RecoveryCut } from '../../log/recovery/open-log.ts';
 import { SegmentLog } from '../../log/segments/segment-log.ts';
 import type { BackgroundClient } from '../../pool/background-client.ts';
 import type {
@@ -77,8 +77,10 @@ export class ReplicaLoader {
     this.#notify = notify;
     this.#background = background;
     this.disk = new OpenFiles(environment.openDisk(data.logDir), data.maxOpenFiles ?? MAX_OPEN_FILES);
-    this.checkpoints = new BrokerCheckpoints(this.disk, data.logDir);
+    this.checkpoints = new BrokerCheckpoints(this.disk, data.logDir, this.#warn);
   }
+
+  readonly #warn = (message: string): void => this.#notify({ type: 'bad-file', message });
 
   /** Sets the disk's condition until the next call, or until this thread exits. */
   async injectDiskFault(condition: DiskCondition): Promise<void> {
@@ -97,7 +99,7 @@ export class ReplicaLoader {
    * Whether every requested log is open or known to be faulty. Only then may a clean shutdown be recorded.
    */
   get isSettled(): boolean {
-    return this.checkpoints.isRead && this.#unsettled === 0;
+    return this.#unsettled === 0;
   }
 
   /** Announces that this many logs will be opened or repaired. settle() counts them down. */
@@ -122,14 +124,10 @@ export class ReplicaLoader {
     if (++this.#openCount % OPENS_PER_YIELD === 0) await this.environment.clock.yieldToEventLoop();
     const { info, isKept, topicId } = assignment;
     const directory = partitionDirectory(info.topic, info.partition);
-    checkpoints.topicIds.set(directory, topicId);
-    const closed = isKept ? await checkpoints.takeClosedLog(directory, topicId) : undefined;
-    if (closed?.isUnchanged === true) {
-      const logStart = checkpoints.logStarts.get(directory) ?? 0;
-      return this.#finishOpen(
-        assignment,
-        resumeLog(this.disk, directory, assignment.config, logStart, closed.log),
-      );
+    const closed = checkpoints.takeClosedLog(directory);
+    if (isKept && closed !== undefined && this.#readTopicId(directory, topicId) === topicId) {
+      const { start } = checkpoints.get(directory);
+      return this.#finishOpen(assignment, resumeLog(this.disk, directory, assignment.config, start, closed));
     }
     const writtenId = isKept ? this.#readTopicId(directory, topicId) : undefined;
     const fault = isKept ? this.#faultOf(assignment, directory, writtenId) : undefined;
@@ -142,7 +140,7 @@ export class ReplicaLoader {
     else if (isNew) await this.#moveFilesAside(directory);
     const result = await (isNew
       ? this.#finishOpen(assignment, newLog(this.disk, directory, assignment.config))
-      : this.#openLog(assignment, directory, [], closed?.log.segments[0]?.baseOffset));
+      : this.#openLog(assignment, directory, []));
     if (writtenId !== topicId && result.replica !== undefined) this.#writeTopicId(result.replica, topicId);
     return result;
   }
@@ -196,7 +194,7 @@ export class ReplicaLoader {
     else {
       const { setAside } = await import('../../log/recovery/open-log.ts');
       const bases = baseOffsetsIn(this.disk.list(directory), LOG_SUFFIX);
-      await this.#lowerCheckpoints(directory, bases.findLast((base) => base < corruption.baseOffset) ?? 0);
+      await this.#lowerCheckpoint(directory, bases.findLast((base) => base < corruption.baseOffset) ?? 0);
       cuts = setAside(this.disk, directory, corruption);
     }
     const result = await this.#openLog(assignment, directory, cuts);
@@ -253,15 +251,14 @@ export class ReplicaLoader {
    */
   #isUnsynced(directory: string): boolean {
     const hasSegments = baseOffsetsIn(this.disk.list(directory), LOG_SUFFIX).length > 0;
-    return hasSegments && !this.checkpoints.recoveryPoints.get(directory);
+    return hasSegments && this.checkpoints.get(directory).recoveryPoint === 0;
   }
 
   /** Renames a leftover directory that has the name of a new partition. */
   async #moveStrayAside(directory: string): Promise<void> {
     if (hasDirectory(this.disk, directory))
       this.disk.rename(directory, `${this.environment.newUuid()}-stray`);
-    this.checkpoints.remove(directory);
-    await this.#lowerCheckpoints(directory, 0, 0);
+    await this.#lowerCheckpoint(directory, 0);
   }
 
   /**
@@ -269,8 +266,7 @@ export class ReplicaLoader {
    * records. The segments go last, so that the next start repeats this if it is interrupted.
    */
   async #moveFilesAside(directory: string): Promise<void> {
-    this.checkpoints.remove(directory);
-    await this.#lowerCheckpoints(directory, 0, 0);
+    await this.#lowerCheckpoint(directory, 0);
     const stray = `${this.environment.newUuid()}-stray`;
     this.disk.makeDirectory(stray);
     for (const isSegment of [false, true]) {
@@ -281,9 +277,9 @@ export class ReplicaLoader {
     }
   }
 
-  /** Durably lowers the checkpoints of a closed log. Call this before its files lose batches. */
-  async #lowerCheckpoints(directory: string, end: number, start = Number.POSITIVE_INFINITY): Promise<void> {
-    if (!this.checkpoints.lower(directory, { start, end })) await this.checkpoints.writeLowered();
+  /** Durably lowers the checkpoint of a closed log. Call this before its files lose batches. */
+  async #lowerCheckpoint(directory: string, offset: number): Promise<void> {
+    if (!this.checkpoints.lower(directory, offset)) await this.checkpoints.write();
   }
 
   /** Recovers a log. The code for that is loaded lazily: a start after a clean shutdown does not need it. */
@@ -291,7 +287,6 @@ export class ReplicaLoader {
     assignment: PartitionAssignment,
     directory: string,
     before: readonly RecoveryCut[],
-    knownStart?: number,
   ): Promise<OpenResult> {
     const [{ openLog }, { LogScans }] = await Promise.all([
       import('../../log/recovery/open-log.ts'),
@@ -307,18 +302,14 @@ export class ReplicaLoader {
       (doneBytes, totalBytes) =>
         this.#notify({ type: 'recovering', topic, partition, doneBytes, totalBytes }),
     );
-    const { isClean, recoveryPoints, logStarts, highWatermarks } = this.checkpoints;
     // A kill of the process is treated like a power loss, because nothing tells them apart on every system.
-    const hasAllWrites = isClean || !this.disk.isPersistent || this.#logDir?.isRecovered === true;
-    const settings = {
+    const hasAllWrites = !this.disk.isPersistent || this.#logDir?.isRecovered === true;
+    const crash = hasAllWrites ? 'kill' : 'unknown';
+    const settings: LogSettings = {
       directory,
       config: assignment.config,
-      isClean,
-      syncedEnd: hasAllWrites ? undefined : (highWatermarks.get(directory) ?? 0),
-      recoveryPoint: recoveryPoints.get(directory) ?? 0,
-      logStart: logStarts.get(directory) ?? 0,
-      knownStart,
-      knownEnd: knownEnd(recoveryPoints.get(directory), highWatermarks.get(directory)),
+      checkpoint: this.checkpoints.get(directory),
+      shutdown: this.checkpoints.isClean ? 'clean' : crash,
       leaderEpoch: assignment.info.epoch,
       keepsCorruptBatches: keepsCorruptBatches(assignment.config, assignment.info, this.#brokerId),
     };
@@ -333,10 +324,10 @@ export class ReplicaLoader {
     log: SegmentLog,
     cuts: readonly RecoveryCut[] = [],
   ): Promise<OpenResult> {
-    const { isClean, cleanedOffsets } = this.checkpoints;
-    log.lowerCheckpoints = (limit) => this.checkpoints.lower(log.directory, limit);
+    const { isClean } = this.checkpoints;
+    log.lowerCheckpoint = (limit) => this.checkpoints.lower(log.directory, limit);
     // After an unclean shutdown the log may have been truncated and rewritten below its cleaner checkpoint.
-    if (isClean) log.cleanedTo = Math.min(cleanedOffsets.get(log.directory) ?? 0, log.leo);
+    if (isClean) log.cleanedTo = this.checkpoints.get(log.directory).cleanedTo;
     // Data that a killed process has written may still be in the page cache only, and is about to count as
     // durable.
     if (this.#durability === 'fsync' && !isClean) await log.sync();
@@ -350,10 +341,8 @@ export class ReplicaLoader {
   ): OpenResult {
     const replica = new Replica(info, config, log, this.#brokerId);
     const { leo, lastEpoch, logStart } = log;
-    const saved = this.checkpoints.highWatermarks.get(partitionDirectory(info.topic, info.partition)) ?? 0;
-    // The coordinator gets the HWM that was stored, even if this log has lost records below it: other
-    // replicas may have them.
-    const hwm = Math.max(saved, announced, logStart);
+    // The coordinator gets the announced HWM even if this log ends below it: other replicas may reach it.
+    const hwm = Math.max(this.checkpoints.get(log.directory).end, announced, logStart);
     replica.raiseHwm(Math.min(hwm, leo));
     return { replica, opened: { id: info.id, state: 'online', leo, lastEpoch, logStart, hwm, cuts } };
   }

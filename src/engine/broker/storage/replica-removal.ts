@@ -3,6 +3,7 @@ import {
   decodePartitionMetadata,
   PARTITION_METADATA_FILE,
   readDecoded,
+  renameIfExists,
 } from '../../log/files/checkpoint-files.ts';
 import { DiskError } from '../../log/files/disk.ts';
 import { partitionDirectory, partitionOf, REMOVED_SUFFIX } from '../../log/files/file-names.ts';
@@ -98,14 +99,7 @@ export class ReplicaRemoval {
     const { disk } = this.#loader;
     this.#loader.checkpoints.remove(directory);
     const removed = `${this.#loader.environment.newUuid()}${REMOVED_SUFFIX}`;
-    try {
-      disk.rename(directory, removed);
-    } catch (error) {
-      // A partition that was never written to may have no directory.
-      if (error instanceof DiskError && error.code === 'ENOENT') return;
-      throw error;
-    }
-    this.#empty(removed);
+    if (renameIfExists(disk, directory, removed)) this.#empty(removed);
   }
 
   #empty(directory: string): void {

@@ -1,15 +1,10 @@
+import { encodeMetaProperties, META_PROPERTIES_FILE, readWhole } from '../../log/files/checkpoint-files.ts';
+import { nameOf, partitionDirectory, startPath } from '../../log/files/file-names.ts';
 import {
-  encodeMetaProperties,
-  encodeOffsets,
-  encodePartitionMetadata,
-  HIGH_WATERMARKS_FILE,
-  LOG_STARTS_FILE,
-  META_PROPERTIES_FILE,
-  PARTITION_METADATA_FILE,
-  RECOVERY_POINTS_FILE,
-  readWhole,
-} from '../../log/files/checkpoint-files.ts';
-import { partitionDirectory } from '../../log/files/file-names.ts';
+  encodeLogsCheckpoint,
+  LOGS_CHECKPOINT_FILE,
+  type LogCheckpoint,
+} from '../../log/files/logs-checkpoint.ts';
 import { MemoryDisk } from '../../log/files/memory-disk.ts';
 import { QUORUM_DIRECTORY } from '../../log/quorum-store.ts';
 import type { ClusterCut, PartitionCut } from '../../shared/backup-cut.ts';
@@ -37,25 +32,15 @@ export async function* clusterFiles(
 ): AsyncGenerator<readonly [path: string, bytes: Uint8Array]> {
   for (const { id, directoryId } of brokers) {
     const led = logs.filter(({ cut }) => cut.leader === id);
-    const table = (offsetOf: (log: CopiedLog) => number): Uint8Array =>
-      encodeOffsets(led.map((log) => ({ ...log.cut, offset: offsetOf(log) })));
-    const ends = table(({ cut, segments }) => segments.at(-1)?.last.nextOffset ?? cut.logStart);
     const directory = brokerName(id);
     yield [
       `${directory}/${META_PROPERTIES_FILE}`,
       encodeMetaProperties({ clusterId, nodeId: id, directoryId }),
     ];
-    yield [`${directory}/${LOG_STARTS_FILE}`, table(({ cut }) => cut.logStart)];
-    // Recovery takes a fault below these two for corruption, and not for a torn write that it may cut off.
-    yield [`${directory}/${HIGH_WATERMARKS_FILE}`, ends];
-    yield [`${directory}/${RECOVERY_POINTS_FILE}`, ends];
+    const checkpoints = new Map(led.map((log) => [nameOf(directoryOf(log.cut, id)), checkpointOf(log)]));
+    yield [`${directory}/${LOGS_CHECKPOINT_FILE}`, encodeLogsCheckpoint({ directoryId, logs: checkpoints })];
+    for (const { cut } of led) yield [startPath(directoryOf(cut, id), cut.logStart), new Uint8Array(0)];
   }
-  // Without a file, the directory of an empty log would be missing, as if its records were lost.
-  for (const { cut } of logs.filter(({ segments }) => segments.length === 0))
-    yield [
-      `${directoryOf(cut, cut.leader)}/${PARTITION_METADATA_FILE}`,
-      encodePartitionMetadata(cut.topicId),
-    ];
   for (const { id: broker, directoryId } of voters) {
     const disk = new MemoryDisk();
     await createVoterFiles(disk, directoryId, false);
@@ -74,4 +59,10 @@ export async function* clusterFiles(
       yield [`${brokerName(broker)}/${path}`, readWhole(disk, path) as Buffer];
     }
   }
+}
+
+/** Recovery takes a fault below the checkpoint for corruption, and not for a torn write that it may cut off. */
+function checkpointOf({ cut, segments }: CopiedLog): LogCheckpoint {
+  const { nextOffset: end = cut.logStart, epoch = -1 } = segments.at(-1)?.last ?? {};
+  return { start: cut.logStart, end, epoch, recoveryPoint: end, cleanedTo: 0 };
 }

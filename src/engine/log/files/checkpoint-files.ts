@@ -1,6 +1,4 @@
-// The small text files next to the segments, in Apache Kafka's formats, and atomic file replacement. Kafka's
-// formats have no checksums, so corruption may produce well-formed text: callers check the values against the
-// log.
+// The small text files that have Apache Kafka's formats, checksum lines, and atomic file replacement.
 import { Buffer } from 'node:buffer';
 import { crc32cByTable } from '../../../../native-free/crc32c/index.ts';
 import { type Disk, DiskError, type DiskFile } from './disk.ts';
@@ -14,26 +12,10 @@ export const PARTITION_METADATA_FILE = 'partition.metadata';
 
 /** Identifies the broker directory that contains it. */
 export const META_PROPERTIES_FILE = 'meta.properties';
-export const CLEAN_SHUTDOWN_FILE = '.kafka_cleanshutdown';
-/**
- * Tidemark's own file, described in closed-logs.ts. It is written before the clean shutdown marker, and
- * removed with it.
- */
-export const CLOSED_LOGS_FILE = 'closed-logs-checkpoint';
-export const RECOVERY_POINTS_FILE = 'recovery-point-offset-checkpoint';
-export const LOG_STARTS_FILE = 'log-start-offset-checkpoint';
-export const HIGH_WATERMARKS_FILE = 'replication-offset-checkpoint';
-export const CLEANER_OFFSETS_FILE = 'cleaner-offset-checkpoint';
 
 export interface EpochStart {
   readonly epoch: number;
   readonly startOffset: number;
-}
-
-export interface PartitionOffset {
-  readonly topic: string;
-  readonly partition: number;
-  readonly offset: number;
 }
 
 export interface MetaProperties {
@@ -90,7 +72,7 @@ function requireVersion(path: string, line: number, expected: string, text: stri
   throw newerVersionError(path, version, known);
 }
 
-function newerVersionError(path: string, version: number, known: number): CheckpointError {
+export function newerVersionError(path: string, version: number, known: number): CheckpointError {
   return new CheckpointError(
     path,
     'newer',
@@ -120,88 +102,20 @@ function linesOf(bytes: Uint8Array): string[] {
   return lines;
 }
 
-function encodeTable(entries: readonly string[]): Buffer {
-  return Buffer.from(`0\n${entries.length}\n${entries.map((entry) => `${entry}\n`).join('')}`, 'latin1');
-}
-
-function decodeTable<T>(
-  path: string,
-  bytes: Uint8Array,
-  expected: string,
-  parse: (fields: readonly string[], before: T | undefined) => T | undefined,
-): T[] {
-  const lines = linesOf(bytes);
-  if (lines.length === 0) throw corruptError(path, 1, "the version, '0'", undefined);
-  requireVersion(path, 1, '0', lines[0], 0);
-  const count = parseUnsigned(lines[1], INT32_MAX);
-  if (count === undefined) throw corruptError(path, 2, 'the number of entries', lines[1]);
-  const entries: T[] = [];
-  for (let line = 2; line < lines.length && line < count + 2; line++) {
-    const entry = parse(lines[line].split(' '), entries.at(-1));
-    if (entry === undefined) throw corruptError(path, line + 1, expected, lines[line]);
-    entries.push(entry);
-  }
-  if (lines.length > count + 2)
-    throw corruptError(path, count + 3, `the end after ${count} entries`, lines[count + 2]);
-  if (entries.length < count)
-    throw corruptError(path, lines.length + 1, `${expected}, one of ${count} entries`, undefined);
-  return entries;
-}
-
+/** Encodes Kafka's table: its version, the number of entries, and a line for each. A checksum line follows. */
 export function encodeEpochs(entries: readonly EpochStart[]): Buffer {
-  return encodeTable(
-    entries.map(({ epoch, startOffset }) => {
-      requireUnsigned('epoch', epoch);
-      requireUnsigned('offset', startOffset);
-      return `${epoch} ${startOffset}`;
-    }),
-  );
+  const lines = entries.map(({ epoch, startOffset }) => `${epoch} ${startOffset}`);
+  return encodeChecked([0, lines.length, ...lines].join('\n'));
 }
 
+/** Also accepts Kafka's own file, which has no checksum line. */
 export function decodeEpochs(path: string, bytes: Uint8Array): EpochStart[] {
-  const expected = "'<epoch> <start offset>', both above those before";
-  return decodeTable<EpochStart>(path, bytes, expected, (fields, before) => {
-    const epoch = parseUnsigned(fields[0], INT32_MAX);
-    const startOffset = parseUnsigned(fields[1], Number.MAX_SAFE_INTEGER);
-    if (epoch === undefined || startOffset === undefined || fields.length !== 2) return undefined;
-    const ascends = before === undefined || (epoch > before.epoch && startOffset > before.startOffset);
-    return ascends ? { epoch, startOffset } : undefined;
-  });
-}
-
-/**
- * Encodes an offset checkpoint. Recovery points, log starts, high watermarks and cleaner offsets have this
- * format.
- */
-export function encodeOffsets(entries: readonly PartitionOffset[]): Buffer {
-  return encodeTable(
-    entries.map(({ topic, partition, offset }) => {
-      if (!isTopic(topic)) throw new Error(`'${topic}' is not a valid topic name`);
-      requireUnsigned('partition', partition);
-      requireUnsigned('offset', offset);
-      return `${topic} ${partition} ${offset}`;
-    }),
-  );
-}
-
-export function decodeOffsets(path: string, bytes: Uint8Array): PartitionOffset[] {
-  const seen = new Set<string>();
-  const expected = "'<topic> <partition> <offset>', each partition once";
-  return decodeTable<PartitionOffset>(path, bytes, expected, (fields) => {
-    const [topic] = fields;
-    const partition = parseUnsigned(fields[1], INT32_MAX);
-    const offset = parseUnsigned(fields[2], Number.MAX_SAFE_INTEGER);
-    if (!isTopic(topic) || partition === undefined || offset === undefined || fields.length !== 3)
-      return undefined;
-    const key = `${topic} ${partition}`;
-    if (seen.has(key)) return undefined;
-    seen.add(key);
-    return { topic, partition, offset };
-  });
-}
-
-function isTopic(text: string): boolean {
-  return /^[a-zA-Z0-9._-]{1,249}$/.test(text) && text !== '.' && text !== '..';
+  const [version, count, ...lines] = decodeChecked(bytes)?.split('\n') ?? linesOf(bytes);
+  if (version !== '0' || count !== `${lines.length}` || !lines.every((line) => /^\d+ \d+$/.test(line)))
+    throw new CheckpointError(path, 'corrupt', `${path} is corrupt.`);
+  return lines
+    .map((line) => line.split(' ').map(Number))
+    .map(([epoch, startOffset]) => ({ epoch, startOffset }));
 }
 
 /**
@@ -268,23 +182,6 @@ function isClusterId(text: string | undefined): text is string {
   return text !== undefined && /^[a-zA-Z0-9._-]{1,100}$/.test(text);
 }
 
-export function encodeCleanShutdown(brokerEpoch: number): Buffer {
-  requireUnsigned('broker epoch', brokerEpoch);
-  return Buffer.from(`{"version":0,"brokerEpoch":${brokerEpoch}}`, 'latin1');
-}
-
-/** Returns the epoch of the broker that shut down. */
-export function decodeCleanShutdown(path: string, bytes: Uint8Array): number {
-  const text = Buffer.from(bytes).toString('latin1');
-  const [, versionText, epochText] = /^\{"version":(\d+),"brokerEpoch":(\d+)\}$/.exec(text) ?? [];
-  const version = parseUnsigned(versionText, INT32_MAX);
-  const brokerEpoch = parseUnsigned(epochText, Number.MAX_SAFE_INTEGER);
-  if (version !== undefined && version > 0) throw newerVersionError(path, version, 0);
-  if (version === undefined || brokerEpoch === undefined)
-    throw corruptError(path, 1, `'{"version":0,"brokerEpoch":<number>}'`, text);
-  return brokerEpoch;
-}
-
 /** Encodes text, followed by a line with its CRC-32C. */
 export function encodeChecked(text: string): Buffer {
   return Buffer.from(`${text}\n${crc32cByTable(Buffer.from(text)).toString(16)}\n`);
@@ -300,6 +197,17 @@ export function decodeChecked(bytes: Uint8Array): string | undefined {
 export function hasDirectory(disk: Disk, directory: string): boolean {
   try {
     disk.list(directory);
+    return true;
+  } catch (error) {
+    if (error instanceof DiskError && error.code === 'ENOENT') return false;
+    throw error;
+  }
+}
+
+/** Returns false if there is nothing at `from`. */
+export function renameIfExists(disk: Disk, from: string, to: string): boolean {
+  try {
+    disk.rename(from, to);
     return true;
   } catch (error) {
     if (error instanceof DiskError && error.code === 'ENOENT') return false;

@@ -1,11 +1,11 @@
 import type { EpochEnd } from '../../common/types.ts';
 import {
-  CheckpointError,
+  decodeChecked,
   decodeEpochs,
   type EpochStart,
   encodeEpochs,
   overwriteFileNow,
-  readDecoded,
+  readIfReadable,
   replaceFileNow,
 } from './checkpoint-files.ts';
 import type { Disk } from './disk.ts';
@@ -79,23 +79,19 @@ export class EpochList {
   }
 }
 
-/**
- * Reads the epoch checkpoint of a partition. Returns an empty list if there is no file, and undefined if it
- * is corrupt. The epochs can be rebuilt from the batches.
- */
-export function readEpochs(disk: Disk, directory: string): EpochStart[] | undefined {
-  try {
-    return readDecoded(disk, `${directory}/${EPOCHS_FILE}`, decodeEpochs) ?? [];
-  } catch (error) {
-    if (error instanceof CheckpointError) return undefined;
-    throw error;
-  }
+/** Reads the epoch checkpoint of a partition. The list is empty if the file is missing or corrupt. */
+export function readEpochs(disk: Disk, directory: string): EpochList {
+  const path = `${directory}/${EPOCHS_FILE}`;
+  const bytes = readIfReadable(disk, path);
+  return new EpochList(
+    bytes !== undefined && decodeChecked(bytes) !== undefined ? decodeEpochs(path, bytes) : [],
+  );
 }
 
 /**
  * Writes the epoch checkpoint. The log's next sync covers it. If the list `isLonger` than the stored one, it
  * is overwritten in place, which is faster: a failover starts a new epoch in thousands of logs at once. The file's
- * entry count reveals a torn write.
+ * checksum reveals a torn write.
  */
 export function writeEpochs(
   disk: Disk,

@@ -1,5 +1,4 @@
-// The names of a partition's files, which are Kafka's. Those of a broker's directory are in
-// checkpoint-files.ts.
+// The names of a partition's files, most of which are Kafka's.
 
 const OFFSET_DIGITS = 20;
 
@@ -50,6 +49,17 @@ export function segmentFile(baseOffset: number, suffix: string): string {
 
 export function segmentPath(directory: string, baseOffset: number, suffix: string): string {
   return `${directory}/${segmentFile(baseOffset, suffix)}`;
+}
+
+/** Returns the path of a log's start file. The file is empty: no fault of its contents can move the start. */
+export function startPath(directory: string, start: number): string {
+  return `${directory}/start-${start}`;
+}
+
+/** Returns the offsets in the names of start files, the highest first. A log has one, unless files were copied into it. */
+export function startsIn(names: Iterable<string>): number[] {
+  const digits = [...names].flatMap((name) => /^start-(0|[1-9]\d*)$/.exec(name)?.[1] ?? []);
+  return digits.map(Number).sort((one, other) => other - one);
 }
 
 /** Returns the directory of a path on a Disk: '' for the disk's own. */

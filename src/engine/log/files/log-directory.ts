@@ -1,15 +1,15 @@
-import { type EpochStart, syncFile } from './checkpoint-files.ts';
+import { type EpochStart, renameIfExists, syncFile } from './checkpoint-files.ts';
 import type { Disk } from './disk.ts';
 import { writeEpochs } from './epoch-list.ts';
-import { DELETED_SUFFIX, EPOCHS_FILE, parentOf } from './file-names.ts';
+import { DELETED_SUFFIX, EPOCHS_FILE, parentOf, startPath } from './file-names.ts';
 
 /** The number of spare files that a log keeps while it rolls segments quickly, and while it is idle. */
 const MAX_SPARES = 16;
 const IDLE_SPARES = 2;
 
 /**
- * The directory of a log. Writes the epoch checkpoint, and tracks whether entries have changed since the last
- * sync.
+ * The directory of a log. Writes the start file and the epoch checkpoint, and tracks whether entries have changed
+ * since the last sync.
  */
 export class LogDirectory {
   readonly #disk: Disk;
@@ -19,12 +19,15 @@ export class LogDirectory {
   readonly #unsyncedFiles = new Set<string>();
   /** The number of entries in the epoch checkpoint, or 0 if it was not written yet. */
   #storedEpochs = 0;
+  /** The offset in the name of the start file, or -1 if there is none. */
+  #storedStart: number;
   /** Whether the directory is new, and its parent has not been synced since. */
   #isNew: boolean;
   /** The sync in progress. Later callers wait for it too. */
   #sync: Promise<void> = Promise.resolve();
 
-  constructor(disk: Disk, path: string, isNew: boolean) {
+  constructor(disk: Disk, path: string, isNew: boolean, storedStart = -1) {
+    this.#storedStart = storedStart;
     this.#disk = disk;
     this.#path = path;
     this.#isNew = isNew;
@@ -33,6 +36,28 @@ export class LogDirectory {
   /** Call it after a file was created, removed, or renamed. */
   markChanged(): void {
     this.#isUnsynced = true;
+  }
+
+  /**
+   * Renames the start file. Names reach the disk in order, so call this before the segments below a higher start are
+   * removed, and after those above a lower one. Then no crash leaves a first segment above the start.
+   */
+  writeStart(start: number): void {
+    if (start === this.#storedStart) return;
+    const path = startPath(this.#path, start);
+    if (!this.#renameStartFile(path)) this.#disk.open(path, 'create').close();
+    this.#storedStart = start;
+    this.markChanged();
+  }
+
+  raiseStart(start: number): void {
+    if (start > this.#storedStart) this.writeStart(start);
+  }
+
+  #renameStartFile(to: string): boolean {
+    return (
+      this.#storedStart !== -1 && renameIfExists(this.#disk, startPath(this.#path, this.#storedStart), to)
+    );
   }
 
   writeEpochs(epochs: readonly EpochStart[]): void {

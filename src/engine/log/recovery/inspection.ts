@@ -4,25 +4,15 @@
 import { nextOffset, readBaseOffset, readLeaderEpoch, readRecordCount } from '../batch/record-batch.ts';
 import {
   CheckpointError,
-  CLEAN_SHUTDOWN_FILE,
-  CLEANER_OFFSETS_FILE,
-  CLOSED_LOGS_FILE,
   decodeEpochs,
   decodeMetaProperties,
-  decodeOffsets,
   decodePartitionMetadata,
   type EpochStart,
-  HIGH_WATERMARKS_FILE,
   hasDirectory,
-  LOG_STARTS_FILE,
   META_PROPERTIES_FILE,
   PARTITION_METADATA_FILE,
-  type PartitionOffset,
-  RECOVERY_POINTS_FILE,
   readWhole,
-  sizeOf,
 } from '../files/checkpoint-files.ts';
-import { decodeClosedLogs } from '../files/closed-logs.ts';
 import type { Disk } from '../files/disk.ts';
 import {
   baseOffsetsIn,
@@ -31,21 +21,30 @@ import {
   INDEX_SUFFIXES,
   LOG_SUFFIX,
   nameOf,
-  partitionDirectory,
+  parentOf,
   SEAL_SUFFIX,
   SNAPSHOT_SUFFIX,
   segmentFile,
   segmentPath,
+  startsIn,
   TIME_INDEX_SUFFIX,
 } from '../files/file-names.ts';
+import {
+  decodeLogsCheckpoint,
+  LOGS_CHECKPOINT_FILE,
+  type LogsCheckpoint,
+  syncedEndOf,
+} from '../files/logs-checkpoint.ts';
 import { IndexCheck } from '../segments/index-check.ts';
 import { decodeProducers } from '../segments/producer-snapshot.ts';
 import { readSeal, readSealedIndex } from '../segments/seal.ts';
-import { type CorruptRange, type WalkResult, walkSegment } from '../segments/segment-walk.ts';
-import { knownEnd } from './known-log.ts';
-
-/** Checkpoints that hold an offset which each log is known to have reached. */
-const END_FILES = [RECOVERY_POINTS_FILE, HIGH_WATERMARKS_FILE] as const;
+import {
+  type CorruptRange,
+  type WalkOptions,
+  type WalkResult,
+  walkSegment,
+} from '../segments/segment-walk.ts';
+import { missingEndMessage, missingStartMessage } from './open-log.ts';
 
 export interface FileProblem {
   readonly file: string;
@@ -63,7 +62,6 @@ export interface InspectedSegment extends WalkResult {
 export interface InspectedPartition {
   readonly directory: string;
   readonly isMissing: boolean;
-  readonly gapsAllowed: boolean;
   /** In offset order. */
   readonly segments: readonly InspectedSegment[];
   /** Whether the epoch checkpoint exists, but cannot be read or does not match the batches. */
@@ -103,23 +101,27 @@ export function inspectPartition(
   directory: string,
   options: InspectionOptions,
 ): InspectedPartition {
-  if (!hasDirectory(disk, directory)) return missingPartition(disk, directory, options);
+  const isWhole = options.segment === undefined;
+  const checkpoint = checkpointsIn(disk, parentOf(directory))?.logs.get(nameOf(directory));
+  const isMissing = !hasDirectory(disk, directory);
+  const names = isMissing ? [] : disk.list(directory);
   const problems: FileProblem[] = [];
   const epochs = decoded(disk, `${directory}/${EPOCHS_FILE}`, decodeEpochs, problems);
   decoded(disk, `${directory}/${PARTITION_METADATA_FILE}`, decodePartitionMetadata, problems);
   const areEpochsUnreadable = problems.some(({ file }) => file.endsWith(EPOCHS_FILE));
   const epochCheck = new EpochCheck(epochs ?? [], options.leaderEpoch);
-  const { bases, startOffset, knownStart } = findStart(disk, directory, options);
-  if (knownStart < startOffset)
-    problems.push({
-      file: directory,
-      position: undefined,
-      message: missingStartMessage(startOffset, knownStart),
-    });
-  const wanted = bases.filter((base) => options.segment === undefined || base === options.segment);
+  const bases = baseOffsetsIn(names, LOG_SUFFIX);
+  const starts = [...startsIn(names), ...(checkpoint ? [checkpoint.start] : [])];
+  // Kafka's logs have no known start, and compaction leaves gaps between their segments.
+  const mayEndEarly = options.gapsAllowed && starts.length === 0;
+  const knownStart = starts.length > 0 ? Math.max(...starts) : (bases[0] ?? 0);
+  const startOffset = bases[0] ?? knownStart;
+  if (isWhole && knownStart < startOffset)
+    problems.push({ file: directory, message: missingStartMessage(startOffset, knownStart) });
+  const wanted = bases.filter((base) => isWhole || base === options.segment);
   const segments = wanted.map((base) => {
     const following = bases[bases.indexOf(base) + 1];
-    const segment = inspectSegment(disk, directory, base, following, options, epochCheck);
+    const segment = inspectSegment(disk, directory, base, following, { ...options, mayEndEarly }, epochCheck);
     for (const { position, message } of segment.corruptions) {
       problems.push({ file: segment.file, position, message });
     }
@@ -130,51 +132,27 @@ export function inspectPartition(
   const mismatch = segments.every(({ corruptions }) => corruptions.length === 0)
     ? epochCheck.mismatch
     : undefined;
-  if (mismatch !== undefined)
-    problems.push({ file: `${directory}/${EPOCHS_FILE}`, position: undefined, message: mismatch });
+  if (mismatch !== undefined) problems.push({ file: `${directory}/${EPOCHS_FILE}`, message: mismatch });
   // If all records were deleted, only the log's start is known.
-  const endOffset = segments.at(-1)?.nextOffset ?? checkpointed(disk, LOG_STARTS_FILE, directory) ?? 0;
-  const known = options.segment === undefined ? knownEndOf(disk, directory) : 0;
-  if (endOffset < known)
-    problems.push({ file: directory, position: undefined, message: missingEndMessage(endOffset, known) });
+  const endOffset = segments.at(-1)?.nextOffset ?? knownStart;
+  const knownEnd = isWhole ? syncedEndOf(checkpoint) : 0;
+  if (isMissing) problems.push({ file: directory, message: missingDirectoryMessage(knownEnd) });
+  else if (endOffset < knownEnd)
+    problems.push({ file: directory, message: missingEndMessage(endOffset, knownEnd) });
   const orphans =
-    options.segment === undefined ? [...orphansIn(disk, directory), ...badSnapshotsIn(disk, directory)] : [];
+    isWhole && !isMissing ? [...orphansIn(disk, directory), ...badSnapshotsIn(disk, directory)] : [];
   problems.push(...orphans);
   return {
     directory,
-    isMissing: false,
-    gapsAllowed: options.gapsAllowed,
+    isMissing,
     segments,
     areEpochsCorrupt: areEpochsUnreadable || mismatch !== undefined,
     orphans,
     startOffset,
     knownStart,
     endOffset,
-    knownEnd: known,
+    knownEnd,
     problems,
-  };
-}
-
-/** Describes a partition whose directory is missing. Only the broker's checkpoints still know of it. */
-function missingPartition(
-  disk: Disk,
-  directory: string,
-  { gapsAllowed }: InspectionOptions,
-): InspectedPartition {
-  const endOffset = checkpointed(disk, LOG_STARTS_FILE, directory) ?? 0;
-  const known = Math.max(endOffset, knownEndOf(disk, directory));
-  return {
-    directory,
-    isMissing: true,
-    gapsAllowed,
-    segments: [],
-    areEpochsCorrupt: false,
-    orphans: [],
-    startOffset: endOffset,
-    knownStart: endOffset,
-    endOffset,
-    knownEnd: known,
-    problems: [{ file: directory, position: undefined, message: missingDirectoryMessage(known) }],
   };
 }
 
@@ -182,75 +160,14 @@ export function missingDirectoryMessage(known: number): string {
   return `The directory is missing. Its log had reached offset ${known}.`;
 }
 
-function knownEndOf(disk: Disk, directory: string): number {
-  const [recoveryPoint, highWatermark] = END_FILES.map((name) => checkpointed(disk, name, directory));
-  return knownEnd(recoveryPoint, highWatermark);
+/** Returns the path of a file in a broker's directory, which may be the disk's own. */
+export function brokerFilePath(broker: string, name: string): string {
+  return broker === '' ? name : `${broker}/${name}`;
 }
 
-/** Returns the partitions in a broker's checkpoints. */
-export function knownPartitions(disk: Disk, broker: string): PartitionOffset[] {
-  const found = new Map<string, PartitionOffset>();
-  for (const name of END_FILES) {
-    const path = broker === '' ? name : `${broker}/${name}`;
-    for (const entry of decoded(disk, path, decodeOffsets, []) ?? [])
-      found.set(partitionDirectory(entry.topic, entry.partition), entry);
-  }
-  return [...found.values()];
-}
-
-/**
- * Returns the segments of a log, and where it should start. An empty first segment was created by a start
- * that had detected missing first records. Gaps are normal in compacted logs, so there this cannot be
- * checked.
- */
-function findStart(
-  disk: Disk,
-  directory: string,
-  { gapsAllowed, segment }: InspectionOptions,
-): { bases: readonly number[]; startOffset: number; knownStart: number } {
-  const bases = segmentBases(disk, directory);
-  const [first = 0] = bases;
-  if (gapsAllowed || segment !== undefined || bases.length === 0)
-    return { bases, startOffset: first, knownStart: first };
-  const isPlaceholder = sizeOf(disk, segmentPath(directory, first, LOG_SUFFIX)) === 0 && bases.length > 1;
-  if (isPlaceholder) bases.shift();
-  return { bases, startOffset: bases[0], knownStart: Math.min(first, cleanStart(disk, directory) ?? first) };
-}
-
-/**
- * Returns the log's start at the last clean shutdown. Undefined if it has been used since, or if Kafka wrote
- * it.
- */
-function cleanStart(disk: Disk, directory: string): number | undefined {
-  if (readWhole(disk, brokerFilePath(directory, CLEAN_SHUTDOWN_FILE)) === undefined) return undefined;
-  const closed = readWhole(disk, brokerFilePath(directory, CLOSED_LOGS_FILE));
-  const logs = closed === undefined ? [] : decodeClosedLogs(closed);
-  return logs.find((log) => log.directory === nameOf(directory))?.segments[0]?.baseOffset;
-}
-
-export function missingStartMessage(startOffset: number, known: number): string {
-  return `The log begins at offset ${startOffset}, but had begun at ${known}: the records between are missing.`;
-}
-
-export function missingEndMessage(endOffset: number, known: number): string {
-  return `The log ends at offset ${endOffset}, but had reached offset ${known}: the records between are missing.`;
-}
-
-/** Returns the offset of a partition in one of the broker's checkpoints. */
-function checkpointed(disk: Disk, name: string, directory: string): number | undefined {
-  // inspectBrokerFiles() reports corruption in this file.
-  const offsets = decoded(disk, brokerFilePath(directory, name), decodeOffsets, []) ?? [];
-  return offsets.find((entry) => isEntryOf(entry, directory))?.offset;
-}
-
-/** Returns the path of a broker's file, given the directory of one of its partitions. */
-export function brokerFilePath(directory: string, name: string): string {
-  return `${directory.slice(0, directory.lastIndexOf('/') + 1)}${name}`;
-}
-
-/** Whether an entry of a checkpoint belongs to the partition in this directory. */
-export function isEntryOf({ topic, partition }: PartitionOffset, directory: string): boolean {
-  return partitionDirectory(topic, partition) === nameOf(directory);
+/** Returns undefined if the broker's checkpoint is missing or corrupt. inspectBrokerFiles() reports corruption. */
+export function checkpointsIn(disk: Disk, broker: string): LogsCheckpoint | undefined {
+  return decoded(disk, brokerFilePath(broker, LOGS_CHECKPOINT_FILE), decodeLogsCheckpoint, []);
 }
 
 function orphansIn(disk: Disk, directory: string): FileProblem[] {
@@ -260,7 +177,7 @@ function orphansIn(disk: Disk, directory: string): FileProblem[] {
     for (const base of baseOffsetsIn(names, suffix)) {
       if (names.includes(segmentFile(base, LOG_SUFFIX))) continue;
       const message = `This index has no segment: ${segmentFile(base, LOG_SUFFIX)} is missing. Either it was lost, or the process was killed while it removed both. Nothing reads the index.`;
-      found.push({ file: segmentPath(directory, base, suffix), position: undefined, message });
+      found.push({ file: segmentPath(directory, base, suffix), message });
     }
   }
   return found;
@@ -276,7 +193,7 @@ function badSnapshotsIn(disk: Disk, directory: string): FileProblem[] {
     if (snapshot !== undefined && (snapshot.id?.offset ?? offset) === offset) continue;
     const message =
       'The snapshot of idempotent producers is corrupt, or was renamed. The producers are read from the batches instead.';
-    found.push({ file, position: undefined, message });
+    found.push({ file, message });
   }
   return found;
 }
@@ -286,7 +203,7 @@ function inspectSegment(
   directory: string,
   baseOffset: number,
   endOffset: number | undefined,
-  options: InspectionOptions,
+  options: InspectionOptions & Pick<WalkOptions, 'mayEndEarly'>,
   epochCheck: EpochCheck,
 ): InspectedSegment {
   const path = (suffix: string): string => segmentPath(directory, baseOffset, suffix);
@@ -301,6 +218,7 @@ function inspectSegment(
       baseOffset,
       endOffset,
       gapsAllowed: options.gapsAllowed,
+      mayEndEarly: options.mayEndEarly,
       keepsCorruptBatches: options.keepsCorruptBatches,
       onBatch: (bytes, at, position) => {
         indexCheck.add(bytes, at, position);
@@ -379,11 +297,8 @@ class EpochCheck {
 /** Returns the problems in a broker's checkpoints and meta.properties. */
 export function inspectBrokerFiles(disk: Disk, directory: string): FileProblem[] {
   const problems: FileProblem[] = [];
-  const path = (name: string): string => (directory === '' ? name : `${directory}/${name}`);
-  decoded(disk, path(META_PROPERTIES_FILE), decodeMetaProperties, problems);
-  for (const name of [RECOVERY_POINTS_FILE, LOG_STARTS_FILE, HIGH_WATERMARKS_FILE, CLEANER_OFFSETS_FILE]) {
-    decoded(disk, path(name), decodeOffsets, problems);
-  }
+  decoded(disk, brokerFilePath(directory, META_PROPERTIES_FILE), decodeMetaProperties, problems);
+  decoded(disk, brokerFilePath(directory, LOGS_CHECKPOINT_FILE), decodeLogsCheckpoint, problems);
   return problems;
 }
 
@@ -403,7 +318,7 @@ function decoded<T>(
     return decode(file, bytes);
   } catch (error) {
     if (!(error instanceof CheckpointError)) throw error;
-    problems.push({ file, position: undefined, message: error.message });
+    problems.push({ file, message: error.message });
     return undefined;
   }
 }

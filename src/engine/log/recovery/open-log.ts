@@ -1,6 +1,4 @@
 import { isCompacted, type TopicConfig } from '../../common/config.ts';
-import { MAX_LOST_EPOCHS } from '../../common/limits.ts';
-import { readBaseOffset, readLeaderEpoch } from '../batch/record-batch.ts';
 import { CLEANED_SUFFIX, finishSwaps, SWAP_SUFFIX } from '../compaction/compaction-swap.ts';
 import { type EpochStart, sizeOf } from '../files/checkpoint-files.ts';
 import { type Disk, DiskError } from '../files/disk.ts';
@@ -10,13 +8,17 @@ import {
   baseOffsetsIn,
   CORRUPT_SUFFIX,
   DELETED_SUFFIX,
+  EPOCHS_FILE,
   INDEX_SUFFIXES,
   LOG_SUFFIX,
   nameOf,
   SEAL_SUFFIX,
   segmentFile,
   segmentPath,
+  startPath,
+  startsIn,
 } from '../files/file-names.ts';
+import { type LogCheckpoint, syncedEndOf } from '../files/logs-checkpoint.ts';
 import type { OpenFiles } from '../files/open-files.ts';
 import { isInvalidData } from '../segments/scan.ts';
 import { readSeal } from '../segments/seal.ts';
@@ -28,7 +30,6 @@ import {
   type SegmentScanOptions,
   scanSegment,
 } from '../segments/segment-scan.ts';
-import { startOf } from './known-log.ts';
 
 // Recovery: opens a partition's log however the last run ended, and truncates a torn tail. A corrupt log is
 // left as it is.
@@ -37,25 +38,14 @@ export interface LogSettings {
   /** The partition's directory, relative to the broker's. */
   readonly directory: string;
   readonly config: TopicConfig;
-  /** Whether the last run has closed the log. Then nothing is scanned. */
-  readonly isClean: boolean;
+  readonly checkpoint: LogCheckpoint;
   /**
-   * The batches below this offset were synced, so a fault among them is corruption. Above it, a power loss may have
-   * lost some writes and kept later ones, and the log ends at the first fault. Default: no write can be missing.
+   * How the last run has ended. A kill tears only the last write. Any other end may have been a power loss, which
+   * loses some unsynced writes and keeps later ones. Then the log ends at its first fault above the checkpoint.
    */
-  readonly syncedEnd?: number | undefined;
-  /** Everything below this offset was durable. */
-  readonly recoveryPoint: number;
-  readonly logStart: number;
-  /**
-   * The log is known to have reached this offset. If it ends before, records are missing, even if all batches
-   * are valid.
-   */
-  readonly knownEnd?: number;
-  /** The partition's epoch in the metadata: no batch can have a later one. Default: no limit. */
+  readonly shutdown: 'clean' | 'kill' | 'unknown';
+  /** The partition's epoch in the metadata. Default: no limit. */
   readonly leaderEpoch?: number;
-  /** The log's start at a clean shutdown. If it starts later now, records are missing. */
-  readonly knownStart?: number | undefined;
   /** Whether a complete batch that does not match its CRC is kept and reported. Default: false. */
   readonly keepsCorruptBatches?: boolean;
 }
@@ -142,26 +132,24 @@ export function setAside(disk: Disk, directory: string, corruption: LogCorruptio
   return cuts;
 }
 
-/**
- * Returns the log's epochs: from the checkpoint below the first scanned offset, and from the batches above
- * it.
- */
-function epochsOf(
-  stored: readonly EpochStart[],
-  scannedFrom: number,
-  scans: readonly SegmentScan[],
-  leo: number,
-): EpochList {
-  const next = scans.find((scan) => scan.epochs.length > 0)?.epochs[0].epoch ?? Number.POSITIVE_INFINITY;
-  const epochs = new EpochList(
-    stored.filter(({ epoch, startOffset }) => startOffset < Math.min(scannedFrom, leo) && epoch <= next),
-  );
-  const last = stored.at(-1);
-  // An epoch that began at the end of the log has no batch yet, but counts.
-  const unwritten = last !== undefined && last.startOffset === leo ? [last] : [];
-  for (const { epoch, startOffset } of [...scans.flatMap((scan) => scan.epochs), ...unwritten])
-    if (epoch > epochs.last && startOffset <= leo) epochs.assign(epoch, startOffset);
-  return epochs;
+export function missingStartMessage(startOffset: number, known: number): string {
+  return `The log begins at offset ${startOffset}, but had begun at ${known}: the records between are missing.`;
+}
+
+export function missingEndMessage(endOffset: number, known: number): string {
+  return `The log ends at offset ${endOffset}, but had reached offset ${known}: the records between are missing.`;
+}
+
+/** Returns how many of the segments continue each other. The log ends in the last of those. */
+function countContinuous(scans: readonly SegmentScan[]): number {
+  const count = scans.findIndex(({ baseOffset, epochs }, index) => {
+    if (index === 0) return false;
+    const before = scans[index - 1];
+    // A power loss may undo the removal of a truncated segment, which then follows newer batches.
+    const isOlder = epochs.length > 0 && epochs[0].epoch < (before.epochs.at(-1)?.epoch ?? -1);
+    return isInvalidData(before.fault) || before.nextOffset !== baseOffset || isOlder;
+  });
+  return count === -1 ? scans.length : count;
 }
 
 function isSame(one: readonly EpochStart[], other: readonly EpochStart[]): boolean {
@@ -177,138 +165,112 @@ class LogLoader {
   readonly #scanFile: ScanFile;
   readonly #cuts: RecoveryCut[] = [];
   readonly #segments: Segment[] = [];
+  /** The contents of the epoch checkpoint. */
+  readonly #storedEpochs: EpochList;
   #isNew = false;
 
   constructor(files: OpenFiles, settings: LogSettings, scanFile: ScanFile) {
     this.#files = files;
     this.#settings = settings;
     this.#scanFile = scanFile;
+    this.#storedEpochs = readEpochs(files, settings.directory);
   }
 
   async run(): Promise<OpenedLog> {
-    const { directory, config } = this.#settings;
+    const { directory, config, checkpoint } = this.#settings;
     const names = this.#names();
     const bases = baseOffsetsIn(names, LOG_SUFFIX);
-    const missingStart = await this.#missingStart(bases[0]);
-    if (missingStart !== undefined) return corruptLog(missingStart);
-    const stored = readEpochs(this.#files, directory);
-    let firstScanned = stored === undefined ? 0 : this.#loadUnscanned(bases);
-    if (!this.#matchBatches(stored ?? [])) firstScanned = 0;
-    this.#segments.length = firstScanned;
-    const scans = await Promise.all(
-      bases.slice(firstScanned).map((base) => this.#scanFile(this.#path(base), this.#scanOptions(base))),
-    );
-    const corruption = this.#findCorruption(scans) ?? this.#unknownEpoch(stored ?? [], scans);
-    if (corruption !== undefined) return corruptLog(corruption);
-    this.#loadScanned(scans, names);
+    const [storedStart, ...lowerStarts] = startsIn(names);
+    const start = this.#findStart(storedStart, bases[0]);
+    if (bases[0] > start) return corruptLog(this.#missing(start, missingStartMessage(bases[0], start)));
 
-    const leo = this.#segments.at(-1)?.nextOffset ?? this.#settings.logStart;
-    const missingEnd = this.#missingEnd(leo);
-    if (missingEnd !== undefined) return corruptLog(missingEnd);
-    const { isClean, recoveryPoint, syncedEnd = 0, leaderEpoch = Number.POSITIVE_INFINITY } = this.#settings;
-    const logStart = startOf(this.#segments, leo, this.#settings.logStart);
-    const scannedFrom = bases[firstScanned] ?? leo;
-    const possible = (stored ?? []).filter(({ epoch }) => epoch <= leaderEpoch);
-    const epochs = epochsOf(possible, scannedFrom, scans, leo);
+    const unscanned = this.#loadSealed(bases);
+    const scans = await Promise.all(
+      bases.slice(unscanned).map((base) => this.#scanFile(this.#path(base), this.#scanOptions(base))),
+    );
+    const kept = scans.slice(0, countContinuous(scans));
+    const dropped = scans.slice(kept.length);
+    const leo = (kept.at(-1) ?? this.#segments.at(-1))?.nextOffset ?? start;
+    const corruption = this.#checkEpochs(kept) ?? this.#checkEnd(leo, kept.at(-1), dropped.at(0));
+    if (corruption !== undefined) return corruptLog(corruption);
+
+    for (const lower of lowerStarts) this.#files.remove(startPath(directory, lower));
+    for (const { baseOffset } of scans) this.#removeIndexes(baseOffset, names);
+    for (const scan of kept) this.#loadScanned(scan);
+    for (const scan of dropped) this.#remove(scan);
+    const scannedFrom = bases[unscanned] ?? leo;
+    const epochs = this.#epochsOf(kept, scannedFrom, leo);
     const log = new SegmentLog(this.#files, directory, config, {
       segments: this.#segments,
       epochs,
       // A power loss may have kept batches of an epoch, but lost its entry in the file.
-      areEpochsStale: !isSame(epochs.entries, stored ?? []),
-      logStart,
+      areEpochsStale: !isSame(epochs.entries, this.#storedEpochs.entries),
+      // A power loss may have kept a new start, but lost the batches up to it.
+      logStart: Math.min(start, leo),
+      storedStart,
       leo,
-      recoveryPoint: Math.min(scannedFrom, leo, isClean ? leo : recoveryPoint),
-      syncedEnd: Math.min(syncedEnd, leo),
+      recoveryPoint: Math.min(scannedFrom, checkpoint.recoveryPoint),
+      synced: { start: checkpoint.start, end: syncedEndOf(checkpoint) },
       isNew: this.#isNew,
       spares: [...names]
         .filter((name) => name.endsWith(DELETED_SUFFIX))
         .map((name) => `${directory}/${name}`),
       names,
       // Only these fields are copied, so that the log does not retain the scans' indexes.
-      scanned: scans
-        .slice(0, this.#segments.length - firstScanned)
-        .map(({ baseOffset, nextOffset, producers, hasTransactions }) => ({
-          baseOffset,
-          nextOffset,
-          producers,
-          hasTransactions,
-        })),
+      scanned: kept.map(({ baseOffset, nextOffset, producers, hasTransactions }) => ({
+        baseOffset,
+        nextOffset,
+        producers,
+        hasTransactions,
+      })),
     });
     // Closing raises the recovery point, so that a kept batch does not look torn after a later power loss. A closed
     // log reopens its files on demand.
-    if (this.#cuts.some(({ action }) => action === 'reported')) await log.close();
+    if (kept.some((scan) => scan.kept !== undefined)) await log.close();
     return { log, corruption: undefined, cuts: this.#cuts };
   }
 
   /**
-   * Finds missing or emptied files at the end of a log. They leave no corrupt batch, but the log does not
-   * reach its known end.
+   * Returns the higher of the two copies of the log's start. The checkpoint's can lag behind retention, so without
+   * the start file, only a clean shutdown shows that segments are missing before the first.
    */
-  #missingEnd(leo: number): LogCorruption | undefined {
-    const { knownEnd = 0 } = this.#settings;
-    if (leo >= knownEnd) return undefined;
-    const message = `The log ends there, but had reached offset ${knownEnd}.`;
-    return { file: this.#path(leo), baseOffset: leo, position: 0, fromOffset: leo, message };
+  #findStart(stored: number | undefined, firstBase = 0): number {
+    const { directory, checkpoint, shutdown } = this.#settings;
+    const start = Math.max(stored ?? 0, checkpoint.start);
+    if (stored !== undefined || shutdown === 'clean' || firstBase <= start) return start;
+    const reason = `The log's start file is missing, so it begins with its first segment, at offset ${firstBase}. Check the disk.`;
+    this.#cuts.push({
+      file: directory,
+      position: 0,
+      bytes: 0,
+      fromOffset: start,
+      action: 'reported',
+      reason,
+    });
+    return firstBase;
   }
 
-  /**
-   * Detects a missing first segment, which leaves no corrupt batch either. Where the log began is known only
-   * right after a clean shutdown. So an empty file is created for the missing segment, and later starts find the
-   * gap after it. A compacted log cannot be checked, because gaps are normal there.
-   */
-  async #missingStart(first: number | undefined): Promise<LogCorruption | undefined> {
-    const { directory, knownStart: start } = this.#settings;
-    if (start === undefined || first === undefined || first <= start || this.#gapsAllowed) return undefined;
-    const file = this.#path(start);
-    this.#files.open(file, 'create').close();
-    await this.#files.syncDirectory(directory);
-    const message = `The log had begun there, but its first segment begins at ${first}: the records before that are missing.`;
-    return { file, baseOffset: start, position: 0, fromOffset: start, message };
+  /** The epoch file is right below this offset. An older one does not have the checkpoint's epoch. */
+  get #epochsVerifiedTo(): number {
+    const { end, epoch } = this.#settings.checkpoint;
+    return epoch !== -1 && this.#storedEpochs.at(end - 1) === epoch ? end : 0;
   }
 
-  /** Whether the stored epochs match the batches. Their file has no checksum. */
-  #matchBatches(stored: readonly EpochStart[]): boolean {
-    const end = this.#segments.at(-1)?.nextOffset ?? 0;
-    const start = Math.max(this.#settings.logStart, this.#segments[0]?.baseOffset ?? 0);
-    try {
-      const lastBatch = end > start ? this.#batchAt(end - 1) : undefined;
-      const last = stored.findLast(({ startOffset }) => startOffset < end);
-      if (lastBatch !== undefined && (last?.epoch ?? -1) !== lastBatch.epoch) return false;
-      return stored.every(({ epoch, startOffset }, index) => {
-        const from = Math.max(startOffset, start);
-        // This epoch ended before the log starts, or has no batch.
-        if (from >= Math.min(end, stored[index + 1]?.startOffset ?? end)) return true;
-        const batch = this.#batchAt(from);
-        if (batch === undefined) return this.#gapsAllowed;
-        if (batch.epoch !== epoch) return false;
-        if (startOffset <= start || this.#gapsAllowed) return true;
-        const before = this.#batchAt(startOffset - 1);
-        return batch.baseOffset === startOffset && before !== undefined && before.epoch < epoch;
-      });
-    } catch (error) {
-      if (error instanceof CorruptSegmentError) return false;
-      throw error;
-    }
-  }
-
-  /** Returns the batch that holds `offset`, in a segment that was not scanned. */
-  #batchAt(offset: number): { baseOffset: number; epoch: number } | undefined {
-    const found = this.#segments.findLast(({ baseOffset }) => baseOffset <= offset)?.find(offset);
-    if (found === undefined) return undefined;
-    return {
-      baseOffset: readBaseOffset(found.bytes, found.at),
-      epoch: readLeaderEpoch(found.bytes, found.at),
-    };
-  }
-
-  /** A power loss cannot have taken batches below this offset. */
-  get #syncedEnd(): number {
-    const { recoveryPoint, syncedEnd = Number.POSITIVE_INFINITY } = this.#settings;
-    return Math.max(recoveryPoint, syncedEnd);
-  }
-
-  get #gapsAllowed(): boolean {
-    return isCompacted(this.#settings.config);
+  /** Returns the log's epochs: from their file as far as that is verified, and from the batches above. */
+  #epochsOf(scans: readonly SegmentScan[], scannedFrom: number, leo: number): EpochList {
+    const stored = this.#storedEpochs.entries;
+    const scanned = scans.flatMap((scan) => scan.epochs);
+    const verifiedTo = this.#epochsVerifiedTo;
+    // Only the file has the epochs of deleted batches, and an epoch that has no batch yet.
+    const isDeleted = ({ epoch, startOffset }: EpochStart): boolean =>
+      startOffset < scannedFrom && epoch <= (scanned.at(0)?.epoch ?? epoch);
+    const unwritten = stored.slice(-1).filter(({ startOffset }) => startOffset === leo);
+    const epochs = new EpochList(
+      stored.filter((entry) => entry.startOffset < verifiedTo || isDeleted(entry)),
+    );
+    for (const { epoch, startOffset } of [...scanned, ...unwritten])
+      if (epoch > epochs.last) epochs.assign(epoch, startOffset);
+    return epochs;
   }
 
   /**
@@ -333,27 +295,31 @@ class LogLoader {
   }
 
   /** Loads the segments that need no scan, and returns their number. */
-  #loadUnscanned(bases: readonly number[]): number {
-    const { isClean, recoveryPoint } = this.#settings;
-    const holding = bases.findLastIndex((base) => base <= recoveryPoint);
-    const count = isClean ? bases.length : Math.max(holding, 0);
-    for (let index = 0; index < count; index++) {
-      const segment = this.#segment(bases[index]);
+  #loadSealed(bases: readonly number[]): number {
+    const { checkpoint, shutdown } = this.#settings;
+    const limit = Math.min(checkpoint.recoveryPoint, this.#epochsVerifiedTo);
+    for (const [index, base] of bases.entries()) {
+      const end = bases[index + 1] ?? (shutdown === 'clean' ? checkpoint.end : Number.POSITIVE_INFINITY);
+      if (end > limit) break;
+      const segment = this.#segment(base);
       const seal = readSeal(this.#files, segment.pathOf(SEAL_SUFFIX), this.#files.get(segment.path).size);
-      if (seal === undefined || seal.nextOffset !== (bases[index + 1] ?? seal.nextOffset)) return index;
+      if (seal?.nextOffset !== end) break;
       segment.adopt(seal);
       this.#segments.push(segment);
     }
-    return count;
+    return this.#segments.length;
   }
 
   #scanOptions(baseOffset: number): SegmentScanOptions {
-    const { config, keepsCorruptBatches = false } = this.#settings;
+    const { config, checkpoint, shutdown, leaderEpoch = Number.POSITIVE_INFINITY } = this.#settings;
+    const syncedEnd = shutdown === 'unknown' ? syncedEndOf(checkpoint) : Number.POSITIVE_INFINITY;
     return {
       baseOffset,
       intervalBytes: config['index.interval.bytes'],
-      gapsAllowed: this.#gapsAllowed,
-      keepCorrupt: keepsCorruptBatches ? { syncedEnd: this.#syncedEnd } : undefined,
+      gapsAllowed: isCompacted(config),
+      // A power loss can take an election from the metadata, but a log is synced together with its epoch file.
+      maxEpoch: Math.max(leaderEpoch, this.#storedEpochs.last, checkpoint.epoch),
+      keepCorrupt: this.#settings.keepsCorruptBatches ? { syncedEnd } : undefined,
     };
   }
 
@@ -366,89 +332,64 @@ class LogLoader {
     return new Segment(this.#files, directory, base, config);
   }
 
-  /** Finds corruption in the middle of the scanned segments. A torn tail is not corruption. */
-  #findCorruption(scans: readonly SegmentScan[]): LogCorruption | undefined {
-    const { recoveryPoint, syncedEnd = Number.POSITIVE_INFINITY, knownEnd = recoveryPoint } = this.#settings;
-    for (const [index, { baseOffset, bytes, nextOffset, fault, nextValidPosition }] of scans.entries()) {
-      const following = scans.at(index + 1)?.baseOffset;
-      const isTail = following === undefined && nextValidPosition === undefined;
-      // The records below the recovery point must exist. But if no valid batch follows, the recovery point itself
-      // may be corrupt, so the high watermark has to confirm it.
-      const reached = isTail ? knownEnd : recoveryPoint;
-      const isLost = nextOffset < reached;
-      // After a power loss, the log simply ends at the first fault among the unsynced batches.
-      if (nextOffset >= syncedEnd && !isLost) return undefined;
-      const corruption = (contradiction: string): LogCorruption => ({
-        file: this.#path(baseOffset),
-        baseOffset,
-        position: bytes,
-        fromOffset: nextOffset,
-        message: isInvalidData(fault)
-          ? fault.message
-          : `It ends at offset ${nextOffset}, but ${contradiction}.`,
-      });
-      if (following === undefined) {
-        if (isLost || !isTail) return corruption(`had reached offset ${reached}`);
-      } else if (isInvalidData(fault) || nextOffset !== following) {
-        return corruption(`the next segment begins at ${following}`);
-      }
-    }
-    return undefined;
+  /** Describes the segment that should begin at this offset. */
+  #missing(offset: number, message: string): LogCorruption {
+    return { file: this.#path(offset), baseOffset: offset, position: 0, fromOffset: offset, message };
   }
 
-  /**
-   * Finds a batch whose leader epoch is corrupt, which its CRC does not show. An epoch is plausible if the metadata
-   * has reached it, or if the epoch checkpoint lists it. Unsynced batches may be further ahead, because a power loss
-   * can take their epochs from both.
-   */
-  #unknownEpoch(stored: readonly EpochStart[], scans: readonly SegmentScan[]): LogCorruption | undefined {
-    const { leaderEpoch = Number.POSITIVE_INFINITY } = this.#settings;
-    const known = new Set(stored.map(({ epoch }) => epoch));
+  /** Finds a batch whose leader epoch is corrupt, which its CRC does not show. */
+  #checkEpochs(scans: readonly SegmentScan[]): LogCorruption | undefined {
+    const verifiedTo = this.#epochsVerifiedTo;
     for (const { epochs, baseOffset } of scans) {
-      const unknown = epochs.find(({ epoch, startOffset }) => {
-        const lost = startOffset < this.#syncedEnd ? 0 : MAX_LOST_EPOCHS;
-        return epoch > leaderEpoch + lost && !known.has(epoch);
-      });
-      if (unknown === undefined) continue;
-      const { epoch, startOffset: fromOffset } = unknown;
-      const message = `The batch at offset ${fromOffset} has leader epoch ${epoch}, but the partition has only had ${leaderEpoch}.`;
-      return { file: this.#path(baseOffset), baseOffset, position: 0, fromOffset, message };
+      for (const { epoch, startOffset: fromOffset } of epochs) {
+        const expected = fromOffset < verifiedTo ? this.#storedEpochs.at(fromOffset) : -1;
+        if (expected === -1 || expected === epoch) continue;
+        const message = `The batch at offset ${fromOffset} has leader epoch ${epoch}, and ${EPOCHS_FILE} says ${expected}.`;
+        return { file: this.#path(baseOffset), baseOffset, position: 0, fromOffset, message };
+      }
     }
     return undefined;
   }
 
-  /** Loads the valid part of the scanned segments, and removes the rest. */
-  #loadScanned(scans: readonly SegmentScan[], names: ReadonlySet<string>): void {
-    let isPastEnd = false;
-    let lastEpoch = -1;
-    for (const [index, found] of scans.entries()) {
-      const { baseOffset } = found;
-      const segment = this.#segment(baseOffset);
-      for (const suffix of INDEX_SUFFIXES)
-        if (names.has(segmentFile(baseOffset, suffix))) this.#files.remove(segment.pathOf(suffix));
-      const first = found.epochs[0]?.epoch ?? lastEpoch;
-      isPastEnd ||= index > 0 && scans[index - 1].nextOffset !== baseOffset;
-      // A power loss has undone the removal of a truncated segment, which now follows newer ones.
-      isPastEnd ||= first < lastEpoch;
-      lastEpoch = found.epochs.at(-1)?.epoch ?? lastEpoch;
-      if (isPastEnd) {
-        this.#remove(segment, found);
-        continue;
-      }
-      segment.bytes = found.bytes;
-      segment.nextOffset = found.nextOffset;
-      segment.staleEnd = found.fileBytes;
-      const built = indexOfScan(found, this.#scanOptions(baseOffset));
-      if (built !== undefined) segment.adoptIndex(built);
-      segment.trim();
-      segment.markUnsynced();
-      this.#report(segment, found);
-      this.#segments.push(segment);
-      isPastEnd = isInvalidData(found.fault);
-    }
+  /** Returns undefined if a crash explains that the valid batches end at `leo`, in the segment `last`. */
+  #checkEnd(
+    leo: number,
+    last: SegmentScan | undefined,
+    next: SegmentScan | undefined,
+  ): LogCorruption | undefined {
+    const { checkpoint, shutdown } = this.#settings;
+    const syncedEnd = syncedEndOf(checkpoint);
+    const isTail = next === undefined && last?.nextValidPosition === undefined;
+    if (leo >= syncedEnd && (isTail || shutdown === 'unknown')) return undefined;
+    let message = missingEndMessage(leo, syncedEnd);
+    if (last === undefined) return this.#missing(leo, message);
+    const { baseOffset, bytes: position, fault } = last;
+    if (isInvalidData(fault)) message = fault.message;
+    else if (next?.baseOffset === leo) message = 'The next segment begins with an earlier leader epoch.';
+    else if (next) message = `It ends at offset ${leo}, but the next segment begins at ${next.baseOffset}.`;
+    return { file: this.#path(baseOffset), baseOffset, position, fromOffset: leo, message };
   }
 
-  #remove(segment: Segment, found: SegmentScan): void {
+  #removeIndexes(base: number, names: ReadonlySet<string>): void {
+    for (const name of INDEX_SUFFIXES.map((suffix) => segmentFile(base, suffix)))
+      if (names.has(name)) this.#files.remove(`${this.#settings.directory}/${name}`);
+  }
+
+  /** Loads the valid part of a scanned segment, and truncates the rest. */
+  #loadScanned(found: SegmentScan): void {
+    const segment = this.#segment(found.baseOffset);
+    segment.bytes = found.bytes;
+    segment.nextOffset = found.nextOffset;
+    segment.staleEnd = found.fileBytes;
+    segment.adoptIndex(indexOfScan(found, this.#scanOptions(found.baseOffset)));
+    segment.trim();
+    segment.markUnsynced();
+    this.#report(segment, found);
+    this.#segments.push(segment);
+  }
+
+  #remove(found: SegmentScan): void {
+    const segment = this.#segment(found.baseOffset);
     this.#files.remove(segment.path);
     if (found.fileBytes === 0) return;
     this.#cuts.push({

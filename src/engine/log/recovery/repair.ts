@@ -12,37 +12,33 @@ import {
   writeLastOffsetDelta,
   writeLeaderEpoch,
 } from '../batch/record-batch.ts';
-import {
-  CLOSED_LOGS_FILE,
-  decodeOffsets,
-  encodeOffsets,
-  HIGH_WATERMARKS_FILE,
-  LOG_STARTS_FILE,
-  RECOVERY_POINTS_FILE,
-  readDecoded,
-  replaceFile,
-} from '../files/checkpoint-files.ts';
+import { replaceFile } from '../files/checkpoint-files.ts';
 import type { Disk, DiskFile } from '../files/disk.ts';
 import {
   EPOCHS_FILE,
   INDEX_SUFFIXES,
-  LOG_SUFFIX,
   nameOf,
   parentOf,
-  partitionOf,
   segmentPath,
+  startPath,
 } from '../files/file-names.ts';
+import {
+  encodeLogsCheckpoint,
+  LOGS_CHECKPOINT_FILE,
+  type LogCheckpoint,
+  type LogsCheckpoint,
+  loweredTo,
+} from '../files/logs-checkpoint.ts';
 import type { CorruptRange } from '../segments/segment-walk.ts';
 import {
   brokerFilePath,
+  checkpointsIn,
   type FileProblem,
   type InspectedPartition,
   type InspectedSegment,
-  isEntryOf,
   missingDirectoryMessage,
-  missingEndMessage,
-  missingStartMessage,
 } from './inspection.ts';
+import { missingEndMessage, missingStartMessage } from './open-log.ts';
 
 export interface RepairStep {
   readonly file: string;
@@ -167,46 +163,20 @@ export async function repairPartition(
   }
   if (partition.areEpochsCorrupt) disk.remove(epochsFile);
   for (const { file } of partition.orphans) disk.remove(file);
-  if (partition.knownStart < partition.startOffset) await raiseLogStart(disk, partition);
-  if (partition.endOffset < partition.knownEnd) await lowerCheckpoints(disk, partition);
+  if (partition.knownStart < partition.startOffset)
+    disk.open(startPath(directory, partition.startOffset), 'create').close();
+  if (partition.endOffset < partition.knownEnd) await lowerCheckpoint(disk, partition);
   await disk.syncDirectory(directory);
   if (partition.isMissing) await disk.syncDirectory(parentOf(directory));
   return kept;
 }
 
-/**
- * Raises the start of the log to its first record, and then removes the empty segment that a start may have
- * created.
- */
-async function raiseLogStart(
-  disk: Disk,
-  { directory, startOffset, knownStart }: InspectedPartition,
-): Promise<void> {
-  // The checkpoint of closed logs still has the old start.
-  disk.remove(brokerFilePath(directory, CLOSED_LOGS_FILE));
-  const path = brokerFilePath(directory, LOG_STARTS_FILE);
-  const entries = readDecoded(disk, path, decodeOffsets) ?? [];
-  const others = entries.filter((entry) => !isEntryOf(entry, directory));
-  const before = entries.find((entry) => isEntryOf(entry, directory))?.offset ?? 0;
-  const raised = { ...partitionOf(nameOf(directory)), offset: Math.max(before, startOffset) };
-  await replaceFile(disk, path, encodeOffsets([...others, raised]));
-  for (const suffix of [...INDEX_SUFFIXES, LOG_SUFFIX])
-    disk.remove(segmentPath(directory, knownStart, suffix));
-}
-
-/**
- * Lowers the checkpoints to the end of the log. Otherwise the next start would report the missing records as
- * corruption.
- */
-async function lowerCheckpoints(disk: Disk, { directory, endOffset }: InspectedPartition): Promise<void> {
-  for (const name of [HIGH_WATERMARKS_FILE, RECOVERY_POINTS_FILE]) {
-    const path = brokerFilePath(directory, name);
-    const entries = readDecoded(disk, path, decodeOffsets) ?? [];
-    const lowered = entries.map((entry) =>
-      isEntryOf(entry, directory) ? { ...entry, offset: Math.min(entry.offset, endOffset) } : entry,
-    );
-    await replaceFile(disk, path, encodeOffsets(lowered));
-  }
+/** Lowers the checkpoint to the end of the log. Otherwise the next start would report the missing records again. */
+async function lowerCheckpoint(disk: Disk, { directory, endOffset }: InspectedPartition): Promise<void> {
+  const [broker, name] = [parentOf(directory), nameOf(directory)];
+  const checkpoint = checkpointsIn(disk, broker) as LogsCheckpoint;
+  checkpoint.logs.set(name, loweredTo(endOffset, checkpoint.logs.get(name) as LogCheckpoint));
+  await replaceFile(disk, brokerFilePath(broker, LOGS_CHECKPOINT_FILE), encodeLogsCheckpoint(checkpoint));
 }
 
 async function keepCopy(disk: Disk, path: string, { position, bytes }: CorruptRange): Promise<string> {

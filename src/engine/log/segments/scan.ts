@@ -35,6 +35,8 @@ export interface ScanOptions {
   readonly gapsAllowed: boolean;
   /** The leader epoch of the batch before the first one. Default: unknown. */
   readonly lastEpoch?: number;
+  /** The latest leader epoch that a batch can have. Default: no limit. */
+  readonly maxEpoch?: number | undefined;
   /** The scan stops after about this many bytes. */
   readonly maxBytes?: number;
   /** Called for every valid batch, in order. `bytes` may only be used during the call. */
@@ -55,7 +57,7 @@ export interface ScanResult {
 export interface ScanFault {
   /**
    * 'end-mark': zeros, which end the batches of a preallocated or reused file. 'torn': the file ends within
-   * the batch. 'epoch': the leader epoch is lower than that of the batch before.
+   * the batch. 'epoch': the leader epoch is lower than that of the batch before, or above `maxEpoch`.
    */
   readonly kind: 'end-mark' | 'torn' | 'crc' | 'header' | 'offset' | 'epoch';
   readonly position: number;
@@ -213,12 +215,12 @@ class Scanner implements ScanResult {
       return false;
     }
     const epoch = readLeaderEpoch(bytes, at);
-    if (epoch < this.lastEpoch) {
-      const message = `The batch at offset ${base} has leader epoch ${epoch}, after one of ${this.lastEpoch}.`;
-      this.#stop('epoch', message);
-      return false;
-    }
-    return true;
+    const { maxEpoch = epoch } = this.#options;
+    if (epoch >= this.lastEpoch && epoch <= maxEpoch) return true;
+    const conflict =
+      epoch > maxEpoch ? `but the partition has only had ${maxEpoch}` : `after one of ${this.lastEpoch}`;
+    this.#stop('epoch', `The batch at offset ${base} has leader epoch ${epoch}, ${conflict}.`);
+    return false;
   }
 
   #stopAtHeader(fault: BatchFault, header: Uint8Array): void {

@@ -10,10 +10,11 @@ import type {
 } from '../../common/types.ts';
 import { nextOffset, readBaseOffset, readLeaderEpoch, readMaxTimestamp } from '../batch/record-batch.ts';
 import { type EpochStart, PARTITION_METADATA_FILE } from '../files/checkpoint-files.ts';
-import type { ClosedLog } from '../files/closed-logs.ts';
 import type { EpochList } from '../files/epoch-list.ts';
 import { CORRUPT_SUFFIX, EPOCHS_FILE, INDEX_SUFFIXES, LOG_SUFFIX } from '../files/file-names.ts';
 import { LogDirectory, SpareFiles } from '../files/log-directory.ts';
+import type { ClosedLog } from '../files/logs-checkpoint.ts';
+import { type LogCheckpoint, loweredTo } from '../files/logs-checkpoint.ts';
 import type { OpenFiles } from '../files/open-files.ts';
 import { type ProducedLog, ProducerLog, producedBatch, type ScannedProducers } from './producer-log.ts';
 import { indexOfSegment, limitIndexes, Segment, validPrefix } from './segment.ts';
@@ -48,11 +49,12 @@ export class SegmentLog implements PartitionLog, ProducedLog {
    */
   cleanedTo = 0;
   /**
-   * Lowers the log's checkpoints to these offsets, and returns whether that is durable. Recovery takes a missing
-   * batch below a checkpoint for corruption, so the log drops batches from its end only once this returns true.
+   * Lowers the log's checkpoint to an offset, and returns whether that is durable. Recovery takes a missing batch
+   * below the checkpoint for corruption, so the log drops batches from its end only once this returns true.
    */
-  lowerCheckpoints: (limit: OffsetRange) => boolean = () => true;
-  #checkpointLimit: OffsetRange | undefined;
+  lowerCheckpoint: (offset: number) => boolean = () => true;
+  /** Set while a truncation waits for a lower checkpoint, which must not rise again meanwhile. */
+  #checkpointLimit: number | undefined;
 
   readonly #staged = new StagedBatches();
   readonly #spares: SpareFiles;
@@ -77,9 +79,9 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     this.#leo = state.leo;
     this.#written = state.leo;
     this.#recoveryPoint = state.recoveryPoint;
-    const end = Math.max(state.recoveryPoint, state.syncedEnd ?? 0);
-    this.#synced = { start: state.logStart, end };
-    this.#directory = new LogDirectory(files, directory, state.isNew);
+    this.#synced = state.synced;
+    this.#directory = new LogDirectory(files, directory, state.isNew, state.storedStart);
+    this.#directory.writeStart(state.logStart);
     this.#spares = new SpareFiles(files, directory, state.spares);
     this.producers = new ProducerLog(files, this, state.names, state.scanned);
     // A crash may have left producer snapshots beyond the log's end. They are removed.
@@ -136,9 +138,12 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     return this.files.isPersistent ? this.#synced : { start: this.#logStart, end: this.#written };
   }
 
-  /** Set while a truncation waits for lower checkpoints, which must not rise again meanwhile. */
-  get checkpointLimit(): Readonly<OffsetRange> | undefined {
-    return this.#checkpointLimit;
+  /** Returns what the next start may rely on, given that the batches below `hwm` are committed. */
+  checkpoint(hwm: number): LogCheckpoint {
+    const { synced, recoveryPoint, cleanedTo } = this;
+    const end = Math.min(hwm, synced.end);
+    const checkpoint = { start: synced.start, end, epoch: this.epochAt(end - 1), recoveryPoint, cleanedTo };
+    return this.#checkpointLimit === undefined ? checkpoint : loweredTo(this.#checkpointLimit, checkpoint);
   }
 
   get isSynced(): boolean {
@@ -246,7 +251,7 @@ export class SegmentLog implements PartitionLog, ProducedLog {
       this.#truncateEpochs(offset);
       return true;
     }
-    if (!this.#mayTruncate({ start: offset, end: this.#keptEnd(offset) })) return false;
+    if (!this.#mayTruncate(this.#keptEnd(offset))) return false;
     while (this.#segments.length > 0) {
       const segment = this.#segments.at(-1) as Segment;
       const { bytes } = segment;
@@ -266,14 +271,17 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     const last = this.#segments.at(-1);
     this.#setEnd(last === undefined ? offset : last.nextOffset);
     this.#logStart = Math.min(this.#logStart, this.#leo);
+    this.#directory.writeStart(this.#logStart);
     this.#truncateEpochs(this.#leo);
     return true;
   }
 
   restartAt(offset: number, producers?: Uint8Array): boolean {
     this.#unstage();
-    if (!this.#mayTruncate({ start: offset, end: 0 })) return false;
-    for (const segment of this.#segments) this.#remove(segment);
+    if (!this.#mayTruncate(0)) return false;
+    // The last segment goes first, so that a crash leaves no gap.
+    for (const segment of this.#segments.toReversed()) this.#remove(segment);
+    this.#directory.writeStart(offset);
     this.#segments.length = 0;
     this.#bytes = 0;
     // Nothing of the new log is durable yet.
@@ -311,6 +319,7 @@ export class SegmentLog implements PartitionLog, ProducedLog {
         this.#roll();
     }
     this.#dropDeleted();
+    this.#directory.raiseStart(this.#logStart);
     if (this.#epochs.startAt(this.#logStart)) this.#writeEpochs();
   }
 
@@ -419,8 +428,7 @@ export class SegmentLog implements PartitionLog, ProducedLog {
   setAside(corrupt: Segment): string | undefined {
     this.#unstage();
     const index = this.#segments.indexOf(corrupt);
-    const end = this.#segments[index - 1]?.baseOffset ?? 0;
-    if (!this.#mayTruncate({ start: this.#logStart, end })) return undefined;
+    if (!this.#mayTruncate(this.#segments[index - 1]?.baseOffset ?? 0)) return undefined;
     for (const segment of this.#segments.splice(index + 1).reverse()) {
       this.#bytes -= segment.bytes;
       this.#remove(segment);
@@ -456,9 +464,9 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     this.#leo = this.#written;
   }
 
-  /** Lowers the checkpoints to `limit`, and returns whether that is already durable. */
-  #mayTruncate(limit: OffsetRange): boolean {
-    const isLowered = this.lowerCheckpoints(limit);
+  /** Lowers the checkpoint to `limit`, and returns whether that is already durable. */
+  #mayTruncate(limit: number): boolean {
+    const isLowered = this.lowerCheckpoint(limit);
     this.#checkpointLimit = isLowered ? undefined : limit;
     return isLowered;
   }
@@ -550,9 +558,7 @@ export class SegmentLog implements PartitionLog, ProducedLog {
 
   /** Whether the oldest segment is sealed and fully committed. */
   #mayDropOldest(minRemaining = 1): boolean {
-    const first = this.#segments[0];
-    if (first === undefined || this.#segments.length <= minRemaining) return false;
-    return (this.#segments[1]?.baseOffset ?? first.nextOffset) <= this.committed;
+    return this.#segments.length > minRemaining && this.#segments[0].nextOffset <= this.committed;
   }
 
   /** Drops the sealed segments below the log start. */
@@ -567,15 +573,17 @@ export class SegmentLog implements PartitionLog, ProducedLog {
 
   /** Drops the oldest segment, and keeps its file as a spare if that may be reused. */
   #recycleOldest(): void {
-    this.producers.beforeDropBelow(this.#segments[1]?.baseOffset ?? this.#segments[0].nextOffset);
+    const start = this.#segments[0].nextOffset;
+    this.producers.beforeDropBelow(start);
+    this.#directory.raiseStart(start);
     const segment = this.#segments.shift() as Segment;
     this.#bytes -= segment.bytes;
     this.#unsynced.delete(segment);
     if (this.#spares.isFull || !logPolicy(this.config).reusesFiles || segment.isShared) this.#remove(segment);
     else this.#spares.add(segment.retire());
     this.#directory.markChanged();
-    this.#logStart = Math.max(this.#logStart, this.#segments[0]?.baseOffset ?? segment.nextOffset);
-    this.producers.dropBelow(this.#segments[0]?.baseOffset ?? segment.nextOffset);
+    this.#logStart = Math.max(this.#logStart, start);
+    this.producers.dropBelow(start);
   }
 
   #remove(segment: Segment): void {
@@ -613,7 +621,7 @@ export class SegmentLog implements PartitionLog, ProducedLog {
   }
 }
 
-export interface OffsetRange {
+interface OffsetRange {
   start: number;
   end: number;
 }
@@ -629,8 +637,10 @@ interface LogState {
   readonly leo: number;
   /** Everything below this offset is durable, with its indexes. */
   readonly recoveryPoint: number;
-  /** The batches below this offset are durable. Default: the recovery point. */
-  readonly syncedEnd?: number;
+  /** The start and the end that are known to be durable. */
+  readonly synced: OffsetRange;
+  /** The offset in the name of the start file, if there is one. */
+  readonly storedStart: number | undefined;
   /** Whether the directory was just created, so that a power loss may still remove it. */
   readonly isNew: boolean;
   /** The paths of spare files. */

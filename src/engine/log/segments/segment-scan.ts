@@ -24,7 +24,7 @@ export interface SegmentScan {
   /** Why the valid batches end before the file does. */
   readonly fault: ScanFault | undefined;
   /**
-   * The position of a valid batch after the fault. If there is one, the file is corrupt in the middle, and
+   * The position of a valid batch at or after the fault. If there is one, the file is corrupt in the middle, and
    * not just torn at its tail.
    */
   readonly nextValidPosition: number | undefined;
@@ -46,7 +46,7 @@ export interface KeptBatch {
   readonly baseOffset: number;
 }
 
-export interface SegmentScanOptions extends Pick<ScanOptions, 'gapsAllowed'> {
+export interface SegmentScanOptions extends Pick<ScanOptions, 'gapsAllowed' | 'maxEpoch'> {
   readonly baseOffset: number;
   readonly intervalBytes: number;
   /** If set, a complete batch that does not match its CRC is kept. Batches beyond `syncedEnd` may be torn. */
@@ -54,7 +54,7 @@ export interface SegmentScanOptions extends Pick<ScanOptions, 'gapsAllowed'> {
 }
 
 export function scanSegment(file: DiskFile, options: SegmentScanOptions): SegmentScan {
-  const { baseOffset, intervalBytes, gapsAllowed, keepCorrupt } = options;
+  const { baseOffset, intervalBytes, gapsAllowed, maxEpoch, keepCorrupt } = options;
   const index = new SegmentIndex(intervalBytes);
   const epochs: EpochStart[] = [];
   const producers = new ProducerStates();
@@ -68,7 +68,7 @@ export function scanSegment(file: DiskFile, options: SegmentScanOptions): Segmen
     producers.apply(produced);
     hasTransactions ||= produced.transaction !== undefined;
   };
-  let result = scan(file, { position: 0, offset: baseOffset, gapsAllowed, onBatch });
+  let result = scan(file, { position: 0, offset: baseOffset, gapsAllowed, maxEpoch, onBatch });
   let kept: KeptBatch | undefined;
   while (keepCorrupt !== undefined && result.fault !== undefined) {
     const batch = readKeepableBatch(file, result.fault, keepCorrupt.syncedEnd);
@@ -77,7 +77,7 @@ export function scanSegment(file: DiskFile, options: SegmentScanOptions): Segmen
     kept ??= { position, bytes: batch.length, baseOffset: readBaseOffset(batch, 0) };
     onBatch(batch, 0, position);
     const after = { position: position + batch.length, offset: nextOffset(batch, 0) };
-    result = scan(file, { ...after, lastEpoch: readLeaderEpoch(batch, 0), gapsAllowed, onBatch });
+    result = scan(file, { ...after, lastEpoch: readLeaderEpoch(batch, 0), gapsAllowed, maxEpoch, onBatch });
   }
   index.seal();
   const { fault, position, nextOffset: end } = result;
@@ -88,7 +88,7 @@ export function scanSegment(file: DiskFile, options: SegmentScanOptions): Segmen
     epochs,
     fileBytes: file.size,
     fault,
-    nextValidPosition: isInvalidData(fault) ? findValidBatch(file, position + 1, end) : undefined,
+    nextValidPosition: isInvalidData(fault) ? findValidBatch(file, position, end) : undefined,
     kept,
     offsets: index.encodeOffsets(baseOffset),
     times: index.encodeTimes(baseOffset),

@@ -13,7 +13,6 @@ import {
 } from '../batch/record-batch.ts';
 import { isMarkerHeader } from '../batch/transaction-marker.ts';
 import { writeWhole } from '../files/checkpoint-files.ts';
-import type { ClosedSegment } from '../files/closed-logs.ts';
 import {
   INDEX_SUFFIX,
   INDEX_SUFFIXES,
@@ -22,6 +21,7 @@ import {
   segmentPath,
   TIME_INDEX_SUFFIX,
 } from '../files/file-names.ts';
+import type { ClosedSegment } from '../files/logs-checkpoint.ts';
 import type { OpenFiles } from '../files/open-files.ts';
 import { encodeIndexFiles, readSeal, readSealedIndex, type Seal } from './seal.ts';
 import { SegmentIndex } from './segment-index.ts';

@@ -5,7 +5,6 @@ import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { topicConfig } from '../../../../src/engine/common/config.ts';
-import { LOG_STARTS_FILE } from '../../../../src/engine/log/files/checkpoint-files.ts';
 import { DiskError } from '../../../../src/engine/log/files/disk.ts';
 import { LOG_SUFFIX, segmentFile } from '../../../../src/engine/log/files/file-names.ts';
 import { FileDisk } from '../../../../src/engine/platform/file-disk.ts';
@@ -13,6 +12,7 @@ import { newUuid } from '../../../../src/engine/platform/random.ts';
 import type { PartitionAssignment } from '../../../../src/engine/shared/control-messages.ts';
 import type { Durability } from '../../../../src/index.ts';
 import { withDirectory } from '../../data-directory/directory-fixtures.ts';
+import { putCheckpoint } from '../../log/partition-fixtures.ts';
 import { type Brokers, withBrokers } from '../broker-fixtures.ts';
 
 const TOPIC_IDS = [newUuid(), newUuid()];
@@ -93,7 +93,7 @@ test('a start that is interrupted while it sets records aside leaves no checkpoi
   withDirectory(async (path) => {
     mkdirSync(join(path, 't-0'));
     writeFileSync(join(path, 't-0', segmentFile(0, LOG_SUFFIX)), '');
-    writeFileSync(join(path, LOG_STARTS_FILE), '0\n1\nt 0 7\n');
+    putCheckpoint(new FileDisk(path), '', { 't-0': { start: 7 } });
     await withDirectory(async (copy) => {
       await withBroker(path, 'os', async (brokers, disk) => {
         let isCopied = false;

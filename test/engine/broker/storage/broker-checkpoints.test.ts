@@ -4,6 +4,7 @@ import * as assert from 'uvu/assert';
 import { BrokerCheckpoints } from '../../../../src/engine/broker/storage/broker-checkpoints.ts';
 import { ReplicaLoader, segmentLogOf } from '../../../../src/engine/broker/storage/replica-loader.ts';
 import { topicConfig } from '../../../../src/engine/common/config.ts';
+import { NO_CHECKPOINT } from '../../../../src/engine/log/files/logs-checkpoint.ts';
 import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
 import { CorruptSegmentError } from '../../../../src/engine/log/segments/segment.ts';
 import type { SegmentLog } from '../../../../src/engine/log/segments/segment-log.ts';
@@ -114,22 +115,22 @@ test('a log whose corrupt segment was set aside at a start does not look corrupt
 
 test('a checkpoint that is being written counts as high, even if the durable one is low', async () => {
   const disk = new FaultyDisk();
-  const checkpoints = new BrokerCheckpoints(disk, logDir);
+  const checkpoints = new BrokerCheckpoints(disk, logDir, assert.unreachable);
   await checkpoints.read();
-  checkpoints.highWatermarks.set('t-0', 5);
-  await checkpoints.writeAll();
+  checkpoints.set('t-0', { ...NO_CHECKPOINT, end: 5 });
+  await checkpoints.write();
   disk.holdSyncs();
-  checkpoints.highWatermarks.set('t-0', 9);
-  void checkpoints.write('highWatermarks');
-  const limit = { start: 0, end: 5 };
-  assert.is(checkpoints.lower('t-0', limit), false);
-  const lowered = checkpoints.writeLowered();
+  checkpoints.set('t-0', { ...NO_CHECKPOINT, end: 9 });
+  void checkpoints.write();
+  while (disk.heldSyncs === 0) await Promise.resolve();
+  assert.is(checkpoints.lower('t-0', 5), false);
+  const lowered = checkpoints.write();
   disk.releaseSyncs();
   await lowered;
-  assert.is(checkpoints.lower('t-0', limit), true);
-  const next = new BrokerCheckpoints(disk.crash(), logDir);
+  assert.is(checkpoints.lower('t-0', 5), true);
+  const next = new BrokerCheckpoints(disk.crash(), logDir, assert.unreachable);
   await next.read();
-  assert.is(next.highWatermarks.get('t-0'), 5);
+  assert.is(next.get('t-0').end, 5);
 });
 
 test.run();

@@ -160,7 +160,7 @@ async function checkFiles(bench: Bench): Promise<void> {
   const { disk, log } = bench;
   const names = disk.list(DIRECTORY).filter((name) => !name.endsWith('.deleted'));
   for (const name of names)
-    assert.match(name, /^(\d{20}\.(log|index|timeindex|seal)|leader-epoch-checkpoint)$/);
+    assert.match(name, /^(\d{20}\.(log|index|timeindex|seal)|start-\d+|leader-epoch-checkpoint)$/);
   const before = recordsOf(log);
   const { leo, logStart, bytes } = log;
   await log.close();

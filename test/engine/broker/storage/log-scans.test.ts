@@ -5,6 +5,7 @@ import { LogScans } from '../../../../src/engine/broker/storage/log-scans.ts';
 import { topicConfig } from '../../../../src/engine/common/config.ts';
 import { MAX_INLINE_SCAN_BYTES } from '../../../../src/engine/common/limits.ts';
 import { DiskError } from '../../../../src/engine/log/files/disk.ts';
+import { NO_CHECKPOINT } from '../../../../src/engine/log/files/logs-checkpoint.ts';
 import { OpenFiles } from '../../../../src/engine/log/files/open-files.ts';
 import { newLog } from '../../../../src/engine/log/recovery/known-log.ts';
 import { type OpenedLog, openLog } from '../../../../src/engine/log/recovery/open-log.ts';
@@ -41,8 +42,8 @@ async function open(
 ): Promise<OpenedLog> {
   const files = new OpenFiles(new FileDisk(root), 10);
   const scans = new LogScans(files, background && { root, background }, systemClock, progress);
-  const settings = { directory: DIRECTORY, config, isClean: false };
-  return openLog(files, { ...settings, recoveryPoint: 0, logStart: 0 }, (...file) => scans.scan(...file));
+  const settings = { directory: DIRECTORY, config, checkpoint: NO_CHECKPOINT, shutdown: 'kill' } as const;
+  return openLog(files, settings, (...file) => scans.scan(...file));
 }
 
 /** Connects a client to the pool within this thread. Every message is added to `asked`. */

@@ -15,7 +15,6 @@ import {
   writeProducer,
 } from '../../../../src/engine/log/batch/record-batch.ts';
 import { encodeMarker } from '../../../../src/engine/log/batch/transaction-marker.ts';
-import { LOG_STARTS_FILE } from '../../../../src/engine/log/files/checkpoint-files.ts';
 import type { SegmentLog } from '../../../../src/engine/log/segments/segment-log.ts';
 import { FakeClock, threadEnvironment } from '../../coordinator/environment-fixtures.ts';
 import { withDirectory } from '../../data-directory/directory-fixtures.ts';
@@ -91,12 +90,6 @@ async function open(files: ReadonlyMap<string, Buffer>): Promise<string | Buffer
   return replica === undefined ? String(opened.error) : readAll(replica.log as SegmentLog);
 }
 
-/** Whether all records are there. Deleted ones may be there too. */
-function isWhole(found: Buffer, written: Buffer, hiddenMax: number): boolean {
-  const bytes = Math.min(found.length, written.length);
-  return bytes >= written.length - hiddenMax && found.subarray(-bytes).equals(written.subarray(-bytes));
-}
-
 test('no file beside the segments keeps a record from being read, whatever has become of it', () =>
   withDirectory(async (path) => {
     const clock = new FakeClock();
@@ -130,9 +123,7 @@ test('no file beside the segments keeps a record from being read, whatever has b
           if (contents === undefined) changed.delete(file);
           else changed.set(file, contents);
           const found = await open(changed).catch(String);
-          // Only this file says which records of the first segment were deleted.
-          const hiddenMax = file === LOG_STARTS_FILE ? SEGMENT_BYTES : 0;
-          if (typeof found !== 'string' && isWhole(found, written, hiddenMax)) continue;
+          if (typeof found !== 'string' && found.equals(written)) continue;
           wrong.push(`${state}, ${file} ${fate}: ${typeof found === 'string' ? found : found.length}`);
         }
       }

@@ -7,7 +7,6 @@ import {
   copyFileSync,
   cpSync,
   existsSync,
-  mkdirSync,
   openSync,
   readFileSync,
   renameSync,
@@ -28,14 +27,15 @@ import {
   segmentLogOf,
 } from '../../../../src/engine/broker/storage/replica-loader.ts';
 import { topicConfig } from '../../../../src/engine/common/config.ts';
+import { FileDisk } from '../../../../src/engine/platform/file-disk.ts';
 import type { PartitionAssignment } from '../../../../src/engine/shared/control-messages.ts';
 import { threadEnvironment } from '../../coordinator/environment-fixtures.ts';
 import { withDirectory } from '../../data-directory/directory-fixtures.ts';
+import { putCheckpoint } from '../../log/partition-fixtures.ts';
 import { withBrokers } from '../broker-fixtures.ts';
 
 const TOPIC_ID = 'AAAAAAAAAAAAAAAAAAAAAA';
 const OTHER_ID = 'BBBBBBBBBBBBBBBBBBBBBA';
-const MARKER = '.kafka_cleanshutdown';
 const CLOSED = 'closed-logs-checkpoint';
 const RECORDS = 40;
 /** Longer than a tick of the clock by which the system stamps files. */
@@ -61,7 +61,7 @@ async function runBroker(path: string, isKept = false): Promise<void> {
     await brokers.settle();
     await broker.close();
   });
-  assert.ok(existsSync(join(path, MARKER)));
+  assert.ok(existsSync(join(path, CLOSED)));
   await sleep(TICK_MS);
 }
 
@@ -99,32 +99,21 @@ test('after a clean end a log is resumed without opening its files', () =>
   withDirectory(async (path) => {
     await runBroker(path);
     for (const partition of [0, 1, 2]) {
-      cpSync(join(path, MARKER), join(path, 'kept-marker'));
       cpSync(join(path, CLOSED), join(path, 'kept-closed'));
       const { found, hasOpenedFiles } = await open(path, partition);
-      renameSync(join(path, 'kept-marker'), join(path, MARKER));
       const second = await open(path, partition);
       assert.equal([hasOpenedFiles, second.hasOpenedFiles], [false, partition < 2], `partition ${partition}`);
       assert.equal(found.opened, second.found.opened);
       assert.equal([found.opened.leo, found.opened.hwm], partition < 2 ? [RECORDS, RECORDS] : [0, 0]);
       renameSync(join(path, 'kept-closed'), join(path, CLOSED));
-      writeFileSync(join(path, MARKER), '{"version":0,"brokerEpoch":0}');
     }
   }));
 
-test('the first start removes the checkpoint and the marker', () =>
+test('the first start removes the mark of the clean end', () =>
   withDirectory(async (path) => {
     await runBroker(path);
     assert.ok(existsSync(join(path, CLOSED)));
     await open(path);
-    assert.equal([existsSync(join(path, CLOSED)), existsSync(join(path, MARKER))], [false, false]);
-  }));
-
-test('without the marker the checkpoint is ignored', () =>
-  withDirectory(async (path) => {
-    await runBroker(path);
-    rmSync(join(path, MARKER));
-    assert.ok((await open(path)).hasOpenedFiles);
     assert.not.ok(existsSync(join(path, CLOSED)));
   }));
 
@@ -138,18 +127,17 @@ test('a checkpoint of an earlier end is ignored for logs that were written to si
     assert.equal([hasOpenedFiles, found.opened.leo], [true, 2 * RECORDS]);
   }));
 
-test('a log is opened if the recovery points were restored from a copy', () =>
+test('a log is opened if the checkpoint was restored from a copy', () =>
   withDirectory(async (path) => {
     await runBroker(path);
-    const file = join(path, 'recovery-point-offset-checkpoint');
-    writeFileSync(file, readFileSync(file, 'utf8').replace(`t 0 ${RECORDS}`, 't 0 7'));
+    putCheckpoint(new FileDisk(path), '', { 't-0': { end: 7 } });
     assert.ok((await open(path)).hasOpenedFiles);
   }));
 
-test('a log is opened if the recovery points are corrupt', () =>
+test('a log is opened if the checkpoint is corrupt', () =>
   withDirectory(async (path) => {
     await runBroker(path);
-    writeFileSync(join(path, 'recovery-point-offset-checkpoint'), 'x');
+    writeFileSync(join(path, 'logs-checkpoint'), 'x');
     const { found, hasOpenedFiles } = await open(path);
     assert.equal([hasOpenedFiles, found.opened.leo], [true, RECORDS]);
   }));
@@ -219,30 +207,6 @@ test('a directory with the id of another topic is rejected', () =>
     const { found } = await open(path, 0, OTHER_ID);
     assert.is(found.opened.state, 'corrupt');
     assert.match(found.opened.error ?? '', /belongs to another topic 't'/);
-  }));
-
-test('a missing first segment is reported as corruption if the start of the log is known', () =>
-  withDirectory(async (path) => {
-    const table = join(path, 'log-start-offset-checkpoint');
-    const unsettling: readonly [state: string, change: () => void][] = [
-      ['corrupt', () => {}],
-      ['corrupt', () => rmSync(table)],
-      ['online', () => rmSync(join(path, CLOSED))],
-      ['online', () => rmSync(join(path, MARKER))],
-    ];
-    for (const [state, change] of unsettling) {
-      await runBroker(path);
-      rmSync(logFile(path));
-      change();
-      const { found } = await open(path);
-      assert.is(found.opened.state, state);
-      if (state === 'corrupt') {
-        assert.match(found.opened.error ?? '', /from offset 0 on: .* its first segment begins at \d+/);
-        assert.is((await open(path)).found.opened.state, 'corrupt');
-      } else assert.ok(found.opened.logStart > 0 && found.opened.leo === RECORDS);
-      rmSync(path, { recursive: true });
-      mkdirSync(path);
-    }
   }));
 
 test('a file that is removed after the start fails the first read, with its name', () =>

@@ -4,9 +4,7 @@ import * as assert from 'uvu/assert';
 import { readVerified } from '../../../../src/engine/broker/storage/corrupt-segments.ts';
 import { topicConfig } from '../../../../src/engine/common/config.ts';
 import {
-  encodeOffsets,
   encodePartitionMetadata,
-  HIGH_WATERMARKS_FILE,
   PARTITION_METADATA_FILE,
   replaceFile,
 } from '../../../../src/engine/log/files/checkpoint-files.ts';
@@ -14,6 +12,7 @@ import type { OpenedReplica } from '../../../../src/engine/shared/control-messag
 import { FakeClock } from '../../coordinator/environment-fixtures.ts';
 import { FaultyDisk } from '../../log/files/faulty-disk.ts';
 import { fill, openTestLog } from '../../log/log-fixtures.ts';
+import { putCheckpoint } from '../../log/partition-fixtures.ts';
 import { type Brokers, withBrokers } from '../broker-fixtures.ts';
 
 const info = { id: 0, topic: 't', partition: 0, replicas: [1, 2], isr: [1], leader: 1, epoch: 0 };
@@ -29,7 +28,7 @@ async function withCorruptLog(
   const disk = new FaultyDisk();
   const { log } = await openTestLog({ disk });
   const [first] = fill(log, 3);
-  await replaceFile(disk, HIGH_WATERMARKS_FILE, encodeOffsets([{ topic: 't', partition: 0, offset: 9 }]));
+  putCheckpoint(disk, '', { 't-0': { end: 9 } });
   await replaceFile(disk, `t-0/${PARTITION_METADATA_FILE}`, encodePartitionMetadata(assignment.topicId));
   disk.flipBit(log.segments[0].path, 8 * (first.bytes.length + 100));
   const clock = new FakeClock();

@@ -3,15 +3,11 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import {
   CheckpointError,
-  decodeCleanShutdown,
   decodeEpochs,
   decodeMetaProperties,
-  decodeOffsets,
   decodePartitionMetadata,
-  encodeCleanShutdown,
   encodeEpochs,
   encodeMetaProperties,
-  encodeOffsets,
   encodePartitionMetadata,
   overwriteFileNow,
   readDecoded,
@@ -21,8 +17,11 @@ import {
   writeWhole,
 } from '../../../../src/engine/log/files/checkpoint-files.ts';
 import { DiskError } from '../../../../src/engine/log/files/disk.ts';
+import { readEpochs } from '../../../../src/engine/log/files/epoch-list.ts';
+import { EPOCHS_FILE } from '../../../../src/engine/log/files/file-names.ts';
 import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
 import * as fc from '../../../tools/fast-check.ts';
+import { corruptVersionsOf, put } from '../partition-fixtures.ts';
 import { textOf } from './disk-contract.ts';
 import { FaultyDisk } from './faulty-disk.ts';
 
@@ -37,28 +36,6 @@ interface Format {
 
 /** Each format, with a value that covers its whole syntax. */
 const formats: Readonly<Record<string, Format>> = {
-  epochs: {
-    encode: () =>
-      encodeEpochs([
-        { epoch: 0, startOffset: 0 },
-        { epoch: 4, startOffset: 1907 },
-        { epoch: 15, startOffset: 2 ** 53 - 1 },
-      ]),
-    again: (bytes) => encodeEpochs(decodeEpochs('file', bytes)),
-  },
-  offsets: {
-    encode: () =>
-      encodeOffsets([
-        { topic: 'orders', partition: 0, offset: 12 },
-        { topic: 'a.b_c-1', partition: 10, offset: 0 },
-        { topic: 'orders', partition: 1, offset: 9_007_199_254 },
-      ]),
-    again: (bytes) => encodeOffsets(decodeOffsets('file', bytes)),
-  },
-  'no offsets': {
-    encode: () => encodeOffsets([]),
-    again: (bytes) => encodeOffsets(decodeOffsets('file', bytes)),
-  },
   'partition metadata': {
     encode: () => encodePartitionMetadata(TOPIC_ID),
     again: (bytes) => encodePartitionMetadata(decodePartitionMetadata('file', bytes)),
@@ -66,10 +43,6 @@ const formats: Readonly<Record<string, Format>> = {
   'meta properties': {
     encode: () => encodeMetaProperties(META),
     again: (bytes) => encodeMetaProperties(decodeMetaProperties('file', bytes)),
-  },
-  'clean shutdown': {
-    encode: () => encodeCleanShutdown(170),
-    again: (bytes) => encodeCleanShutdown(decodeCleanShutdown('file', bytes)),
   },
 };
 
@@ -84,15 +57,11 @@ function rejection(act: () => unknown): CheckpointError {
 }
 
 test("the files have the same text as Kafka's", () => {
-  assert.is(formats.epochs.encode().toString(), '0\n3\n0 0\n4 1907\n15 9007199254740991\n');
-  assert.is(formats.offsets.encode().toString(), '0\n3\norders 0 12\na.b_c-1 10 0\norders 1 9007199254\n');
-  assert.is(formats['no offsets'].encode().toString(), '0\n0\n');
   assert.is(formats['partition metadata'].encode().toString(), `version: 0\ntopic_id: ${TOPIC_ID}`);
   assert.is(
     formats['meta properties'].encode().toString(),
     `version=1\ncluster.id=${META.clusterId}\nnode.id=2\ndirectory.id=${META.directoryId}\n`,
   );
-  assert.is(formats['clean shutdown'].encode().toString(), '{"version":0,"brokerEpoch":170}');
 });
 
 test("meta.properties is read in Java's form, with comments and in any order", () => {
@@ -101,7 +70,6 @@ test("meta.properties is read in Java's form, with comments and in any order", (
 });
 
 test('encoded values are decoded again', () => {
-  const whole = fc.nat(2 ** 31 - 1);
   const steps = fc.array(fc.tuple(fc.integer({ min: 1, max: 99 }), fc.integer({ min: 1, max: 2 ** 40 })));
   fc.assert(
     fc.property(steps, (gaps) => {
@@ -114,10 +82,6 @@ test('encoded values are decoded again', () => {
       assert.equal(decodeEpochs('file', encodeEpochs(entries)), entries);
     }),
   );
-  const topic = fc.stringMatching(/^[a-zA-Z0-9._-]{1,249}$/).filter((name) => !/^\.{1,2}$/.test(name));
-  const entry = fc.record({ topic, partition: whole, offset: fc.maxSafeNat() }, { noNullPrototype: true });
-  const entries = fc.uniqueArray(entry, { selector: ({ topic, partition }) => `${topic} ${partition}` });
-  fc.assert(fc.property(entries, (list) => assert.equal(decodeOffsets('file', encodeOffsets(list)), list)));
   fc.assert(
     fc.property(fc.uint8Array({ minLength: 16, maxLength: 16 }), (id) => {
       const text = Buffer.from(id).toString('base64url');
@@ -179,11 +143,8 @@ test('random bytes throw a CheckpointError', () => {
 
 test('a newer version is not corruption, and the message names it', () => {
   const newer: [string, RegExp][] = [
-    ['epochs', /^0/],
-    ['offsets', /^0/],
     ['partition metadata', /0/],
     ['meta properties', /1/],
-    ['clean shutdown', /0/],
   ];
   for (const [name, version] of newer) {
     const text = formats[name].encode().toString().replace(version, '3');
@@ -197,31 +158,6 @@ test('the message names the line, the expected text and the actual one', () => {
   const messageOf = (decode: (path: string, bytes: Buffer) => unknown, text: string): string =>
     rejection(() => decode('/data/file', Buffer.from(text))).message;
   const start = '/data/file is corrupt: ';
-  assert.is(messageOf(decodeOffsets, 'zero\n'), `${start}line 1 should be '0', but is 'zero'.`);
-  assert.is(
-    messageOf(decodeOffsets, '0\n'),
-    `${start}line 2 should be the number of entries, but is missing.`,
-  );
-  const entry = "'<topic> <partition> <offset>', each partition once";
-  assert.is(messageOf(decodeOffsets, '0\n1\na 0\n'), `${start}line 3 should be ${entry}, but is 'a 0'.`);
-  assert.is(
-    messageOf(decodeOffsets, '0\n2\na 0 1\na 0 1\n'),
-    `${start}line 4 should be ${entry}, but is 'a 0 1'.`,
-  );
-  assert.is(
-    messageOf(decodeOffsets, '0\n2\na 0 1\n'),
-    `${start}line 4 should be ${entry}, one of 2 entries, but is missing.`,
-  );
-  assert.is(
-    messageOf(decodeOffsets, '0\n1\na 0 1\nb 0 1\n'),
-    `${start}line 4 should be the end after 1 entries, but is 'b 0 1'.`,
-  );
-  const epoch = "'<epoch> <start offset>', both above those before";
-  for (const line of ['2 50', '1 60', '3 40', '3', '3 60 1', '03 60', '3 +60', '3 9007199254740992'])
-    assert.is(
-      messageOf(decodeEpochs, `0\n2\n2 50\n${line}\n`),
-      `${start}line 4 should be ${epoch}, but is '${line}'.`,
-    );
   assert.is(messageOf(decodeMetaProperties, 'version=1\nnode.id=1\n'), `${start}cluster.id is missing.`);
   assert.is(
     messageOf(decodeMetaProperties, 'version=0\nbroker.id=1\n'),
@@ -232,13 +168,22 @@ test('the message names the line, the expected text and the actual one', () => {
 test('values that could not be read again are not written', () => {
   const isMisuse = (error: unknown): boolean => error instanceof Error && !(error instanceof CheckpointError);
   for (const number of [-1, 0.5, Number.NaN, 2 ** 53]) {
-    assert.throws(() => encodeEpochs([{ epoch: 0, startOffset: number }]), isMisuse);
-    assert.throws(() => encodeOffsets([{ topic: 'a', partition: 0, offset: number }]), isMisuse);
-    assert.throws(() => encodeCleanShutdown(number), isMisuse);
     assert.throws(() => encodeMetaProperties({ ...META, nodeId: number }), isMisuse);
   }
-  assert.throws(() => encodeOffsets([{ topic: 'a b', partition: 0, offset: 0 }]), isMisuse);
   assert.throws(() => encodePartitionMetadata('short'), isMisuse);
+});
+
+test("Kafka's epoch file can be decoded, but a log uses only one with a matching checksum", () => {
+  const disk = new MemoryDisk();
+  disk.makeDirectory('t');
+  const read = (bytes: Buffer): unknown => {
+    put(disk, `t/${EPOCHS_FILE}`, bytes);
+    return readEpochs(disk, 't').entries;
+  };
+  const entries = [{ epoch: 4, startOffset: 1907 }];
+  assert.equal(decodeEpochs('file', Buffer.from('0\n1\n4 1907\n')), entries);
+  assert.equal(read(encodeEpochs(entries)), entries);
+  for (const bytes of corruptVersionsOf(encodeEpochs(entries))) assert.equal(read(bytes), []);
 });
 
 test('readWhole() returns a copy of the file, or undefined if it is missing', () => {

@@ -67,7 +67,11 @@ test('a file that is reused at once is renamed only once', async () => {
     bases.add(log.segments.at(-1)?.baseOffset ?? -1);
   }
   assert.ok(log.logStart > logStart && bases.size > 5);
-  assert.ok(disk.count('rename') - before <= bases.size, `${disk.count('rename') - before} of ${bases.size}`);
+  // The other rename for each segment is that of the start file.
+  assert.ok(
+    disk.count('rename') - before <= 2 * bases.size,
+    `${disk.count('rename') - before} of ${bases.size}`,
+  );
 });
 
 test('a kill at any moment while files are reused leaves the log intact', async () => {

@@ -1,13 +1,9 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { encodeEpochs, encodeOffsets } from '../../../../src/engine/log/files/checkpoint-files.ts';
+import { encodeEpochs } from '../../../../src/engine/log/files/checkpoint-files.ts';
 import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
-import {
-  inspectBrokerFiles,
-  inspectPartition,
-  knownPartitions,
-} from '../../../../src/engine/log/recovery/inspection.ts';
-import { flip, get, put, putCleanEnd, writePartition } from '../partition-fixtures.ts';
+import { inspectBrokerFiles, inspectPartition } from '../../../../src/engine/log/recovery/inspection.ts';
+import { flip, get, put, putCheckpoint, writePartition } from '../partition-fixtures.ts';
 
 const strict = { gapsAllowed: false };
 
@@ -123,35 +119,25 @@ test('a torn end, a corrupt batch and a missing segment are reported with their 
   assert.equal(problemsOf(disk, true), []);
 });
 
-test('a missing first segment is reported after a clean end of Tidemark only', () => {
+test('a missing first segment is reported if either copy of the start is there', () => {
   const disk = new MemoryDisk();
   const [first] = writePartition(disk, { directory: 'broker-1/t-0' });
   for (const suffix of ['.log', '.index', '.timeindex']) disk.remove(first.path.replace('.log', suffix));
   const problems = (gapsAllowed = false): string[] =>
     inspectPartition(disk, 'broker-1/t-0', { gapsAllowed }).problems.map(({ message }) => message);
   assert.equal(problems(), []);
-  putCleanEnd(disk, 'broker-1/', 0);
+  putCheckpoint(disk, 'broker-1', { 't-0': {} });
   const late = 'The log begins at offset 18, but had begun at 0: the records between are missing.';
-  assert.equal([problems(), problems(true)], [[late], []]);
-  disk.remove('broker-1/.kafka_cleanshutdown');
-  assert.equal(problems(), []);
-  // A start that detects the missing segment creates this empty file.
-  disk.open(first.path, 'create').close();
+  assert.equal([problems(), problems(true)], [[late], [late]]);
+  disk.remove('broker-1/logs-checkpoint');
+  put(disk, 'broker-1/t-0/start-0', Buffer.alloc(0));
   assert.equal(problems(), [late]);
 });
 
 test('a missing directory is reported with the end of its log', () => {
   const disk = new MemoryDisk();
   disk.makeDirectory('broker-1');
-  const table = (offset: number): Buffer => encodeOffsets([{ topic: 't', partition: 0, offset }]);
-  assert.equal(knownPartitions(disk, 'broker-1'), []);
-  put(disk, 'broker-1/recovery-point-offset-checkpoint', table(60));
-  put(disk, 'broker-1/replication-offset-checkpoint', table(54));
-  put(disk, 'broker-1/log-start-offset-checkpoint', table(18));
-  assert.equal(
-    knownPartitions(disk, 'broker-1').map(({ topic, partition }) => [topic, partition]),
-    [['t', 0]],
-  );
+  putCheckpoint(disk, 'broker-1', { 't-0': { start: 18, end: 54 } });
   const found = inspectPartition(disk, 'broker-1/t-0', strict);
   assert.equal([found.isMissing, found.endOffset, found.knownEnd], [true, 18, 54]);
   assert.equal(
@@ -203,7 +189,7 @@ test('an epoch that the checkpoint does not know is reported once', () => {
   assert.is(problemsOf(disk).length, 1);
 });
 
-test('corrupt small files are reported with the expected text', () => {
+test('corrupt small files are reported', () => {
   const disk = new MemoryDisk();
   writePartition(disk);
   put(disk, 't-0/leader-epoch-checkpoint', Buffer.from('0\n1\nx 0\n'));
@@ -211,11 +197,10 @@ test('corrupt small files are reported with the expected text', () => {
   const found = inspectPartition(disk, 't-0', strict);
   assert.ok(found.areEpochsCorrupt);
   assert.is(found.problems.length, 2);
-  assert.match(found.problems[0].message, /line 3 should be/);
   put(disk, 'meta.properties', Buffer.from('version=9\n'));
-  put(disk, 'replication-offset-checkpoint', Buffer.from('0\n2\nt 0 5\n'));
+  put(disk, 'logs-checkpoint', Buffer.from('0\n2\nt 0 5\n'));
   const files = inspectBrokerFiles(disk, '').map(({ file }) => file);
-  assert.equal(files, ['meta.properties', 'replication-offset-checkpoint']);
+  assert.equal(files, ['meta.properties', 'logs-checkpoint']);
 });
 
 test('a single segment can be inspected', () => {

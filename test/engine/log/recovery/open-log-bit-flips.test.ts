@@ -7,6 +7,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { crc32c } from '../../../../native-free/crc32c/index.ts';
 import { CRC_FROM, readCrc } from '../../../../src/engine/log/batch/record-batch.ts';
+import { NO_CHECKPOINT } from '../../../../src/engine/log/files/logs-checkpoint.ts';
 import { CorruptSegmentError } from '../../../../src/engine/log/segments/segment.ts';
 import type { SegmentLog } from '../../../../src/engine/log/segments/segment-log.ts';
 import { FaultyDisk } from '../files/faulty-disk.ts';
@@ -43,7 +44,7 @@ test('no flipped bit leads to a wrong record', async () => {
   const epochs = [1, 4, 5].map((epoch) => log.endOfEpoch(epoch));
   await log.close();
   const random = seededRandom(7);
-  const files = disk.files();
+  const files = [...disk.snapshot()].flatMap(([path, bytes]) => (bytes.length > 0 ? [path] : []));
   const outcomes = new Map<string, number>();
   const count = (outcome: string): unknown => outcomes.set(outcome, (outcomes.get(outcome) ?? 0) + 1);
   for (let flip = 0; flip < FLIPS; flip++) {
@@ -53,7 +54,12 @@ test('no flipped bit leads to a wrong record', async () => {
     hit.flipBit(path, bit);
     const isClean = flip % 2 === 0;
     const label = `bit ${bit} of ${path}, ${isClean ? 'clean' : 'unclean'} start`;
-    const opened = await tryOpen({ disk: hit, isClean, leaderEpoch: 5 });
+    const opened = await tryOpen({
+      disk: hit,
+      isClean,
+      leaderEpoch: 5,
+      checkpoint: isClean ? log.checkpoint(log.leo) : NO_CHECKPOINT,
+    });
     if (opened.log === undefined) {
       assert.ok(opened.corruption?.file.startsWith(DIRECTORY), label);
       count('rejected');

@@ -2,9 +2,12 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { topicConfig } from '../../../../src/engine/common/config.ts';
+import { writeLeaderEpoch } from '../../../../src/engine/log/batch/record-batch.ts';
+import { startPath, startsIn } from '../../../../src/engine/log/files/file-names.ts';
+import { NO_CHECKPOINT } from '../../../../src/engine/log/files/logs-checkpoint.ts';
 import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
 import { OpenFiles } from '../../../../src/engine/log/files/open-files.ts';
-import { openLog, setAside } from '../../../../src/engine/log/recovery/open-log.ts';
+import { type LogSettings, openLog, setAside } from '../../../../src/engine/log/recovery/open-log.ts';
 import { isQuick } from '../../../tools/quick.ts';
 import { FaultyDisk } from '../files/faulty-disk.ts';
 import {
@@ -44,6 +47,9 @@ function diskOf(files: Files): MemoryDisk {
   return disk;
 }
 
+/** The checkpoint of closedLog(). */
+const CLOSED = { start: 0, end: 900, epoch: 0, recoveryPoint: 900, cleanedTo: 0 };
+
 async function closedLog(batches = 300): Promise<{ files: Files; written: ModelBatch[] }> {
   const disk = new MemoryDisk();
   const { log } = await openTestLog({ disk });
@@ -62,7 +68,7 @@ function lastLog(files: Files): string {
 test('a closed log is opened without a scan, and can be appended to', async () => {
   const { files, written } = await closedLog();
   let scans = 0;
-  const opened = await tryOpenWith(diskOf(files), true, () => scans++);
+  const opened = await tryOpenWith(diskOf(files), () => scans++);
   const log = opened.log as NonNullable<typeof opened.log>;
   assert.is(scans, 0);
   assert.is(log.leo, 900);
@@ -72,11 +78,7 @@ test('a closed log is opened without a scan, and can be appended to', async () =
   assert.ok(readAll(log).equals(bytesOf([...written, ...more])));
 });
 
-async function tryOpenWith(
-  disk: MemoryDisk,
-  isClean: boolean,
-  scanned: (path: string) => void,
-): ReturnType<typeof tryOpen> {
+async function tryOpenWith(disk: MemoryDisk, scanned: (path: string) => void): ReturnType<typeof tryOpen> {
   const { scanOnThisThread } = await import('../../../../src/engine/log/recovery/open-log.ts');
   const files = new OpenFiles(disk, 10);
   const scan = scanOnThisThread(files);
@@ -84,10 +86,9 @@ async function tryOpenWith(
   const settings = {
     directory: DIRECTORY,
     config,
-    isClean,
-    recoveryPoint: 0,
-    logStart: 0,
-  };
+    checkpoint: CLOSED,
+    shutdown: 'clean',
+  } as const;
   return openLog(files, settings, (path, options) => {
     scanned(path);
     return scan(path, options);
@@ -219,10 +220,9 @@ test('after a segment was set aside, new records are written to files with the r
   const settings = {
     directory: DIRECTORY,
     config,
-    isClean: false,
-    recoveryPoint: 0,
-    logStart: 0,
-  };
+    checkpoint: NO_CHECKPOINT,
+    shutdown: 'kill',
+  } as const;
   const { corruption } = await openLog(open, settings);
   if (corruption === undefined) throw new Error('the corruption was not seen');
   setAside(open, DIRECTORY, corruption);
@@ -250,9 +250,9 @@ test('a crash while the first segment is set aside does not leave a log that sta
   for (const after of left) assert.is((await tryOpen({ disk: after })).log?.logStart ?? 0, 0);
 });
 
-test('indexes that recovery has read and then discarded are written again', async () => {
+test('indexes that recovery has discarded are written again', async () => {
   const { files } = await closedLog();
-  // The indexes are read to compare this file with the batches. It does not match, so all segments are scanned.
+  // This file is corrupt, so all segments are scanned.
   const disk = diskOf(new Map([...files, ['leader-epoch-checkpoint', Buffer.from('0\n1\n7 0\n')]]));
   const { log } = await openTestLog({ disk, recoveryPoint: 900 });
   await log.close();
@@ -284,57 +284,92 @@ test('a missing segment between two others is corruption', async () => {
 });
 
 /** A closed log without its first segment, and the base offset of the second. */
-async function beheaded(withIndexes: boolean): Promise<{ disk: MemoryDisk; first: string; second: number }> {
+async function beheaded(): Promise<{ disk: MemoryDisk; first: string; second: number }> {
   const { files } = await closedLog();
   const [first, second] = [...files.keys()].filter((name) => name.endsWith('.log')).sort();
   files.delete(first);
-  for (const suffix of ['.index', '.timeindex'])
-    if (!withIndexes) files.delete(first.replace('.log', suffix));
   return { disk: diskOf(files), first: `${DIRECTORY}/${first}`, second: Number(second.slice(0, 20)) };
 }
 
-for (const withIndexes of [true, false])
-  test(`a log that begins later than at its clean end is corrupt, also for later starts, ${withIndexes ? 'with the indexes' : 'without indexes'}`, async () => {
-    const { disk, first, second } = await beheaded(withIndexes);
-    const known = { disk, recoveryPoint: 900, knownEnd: 900 };
-    const opened = await tryOpen({ ...known, isClean: true, knownStart: 0 });
-    assert.is(opened.log, undefined);
-    assert.equal(
-      [opened.corruption?.file, opened.corruption?.baseOffset, opened.corruption?.fromOffset],
-      [first, 0, 0],
-    );
-    assert.match(opened.corruption?.message ?? '', `its first segment begins at ${second}`);
-    for (const syncedEnd of [undefined, 0]) {
-      const again = await tryOpen({ ...known, syncedEnd });
-      assert.equal([again.corruption?.file, again.corruption?.fromOffset], [first, 0]);
-      assert.match(again.corruption?.message ?? '', `the next segment begins at ${second}`);
-    }
-  });
+test('a missing first segment is corruption, however the last run ended, and also in a compacted log', async () => {
+  const { disk, first } = await beheaded();
+  for (const shutdown of ['clean', 'kill', 'unknown'] as const)
+    for (const checkpoint of [CLOSED, NO_CHECKPOINT])
+      for (const policy of ['delete', 'compact'] as const) {
+        const { corruption } = await tryOpen({
+          disk,
+          shutdown,
+          checkpoint,
+          config: { 'cleanup.policy': policy },
+        });
+        assert.equal([corruption?.file, corruption?.fromOffset], [first, 0]);
+      }
+});
 
 test('after the corruption was set aside, such a log is empty and keeps its start', async () => {
-  const { disk } = await beheaded(true);
-  const files = new OpenFiles(disk, 100);
-  const { corruption } = await tryOpen({ disk, isClean: true, knownStart: 0 });
-  const cuts = setAside(files, DIRECTORY, corruption as NonNullable<typeof corruption>);
-  assert.equal(
-    cuts.map(({ action }) => action),
-    ['set aside', ...cuts.slice(1).map(() => 'removed' as const)],
-  );
-  const { log } = await openTestLog({ disk, isClean: true, knownStart: 0 });
+  const { disk } = await beheaded();
+  const { corruption } = await tryOpen({ disk });
+  setAside(disk, DIRECTORY, corruption as NonNullable<typeof corruption>);
+  const { log } = await openTestLog({ disk });
   assert.equal([log.logStart, log.leo, segmentFiles(disk)], [0, 0, []]);
 });
 
-test('a log may begin later than its checkpoint if the last end was unclean, or the checkpoint is missing', async () => {
-  const { disk, second } = await beheaded(false);
-  // Without the marker or the table the start is unknown. In the last case it is known and correct.
-  for (const knownStart of [undefined, second, second + 1]) {
-    const logStart = knownStart ?? 0;
-    const { log } = await openTestLog({ disk, isClean: true, logStart, knownStart });
-    assert.is(log.logStart, Math.max(second, logStart));
+test('without its start file, a log that begins late is corrupt after a clean end, and otherwise reported', async () => {
+  const { disk, second } = await beheaded();
+  disk.remove(startPath(DIRECTORY, 0));
+  assert.is((await tryOpen({ disk, checkpoint: CLOSED, isClean: true })).corruption?.fromOffset, 0);
+  const { log, cuts } = await tryOpen({ disk, checkpoint: CLOSED });
+  assert.equal([log?.logStart, cuts.map(({ action }) => action)], [second, ['reported']]);
+});
+
+test('either copy of the start keeps deleted records deleted', async () => {
+  const { disk, log } = await openTestLog();
+  fill(log, 10);
+  log.deleteBefore(7);
+  assert.is((await openTestLog({ disk })).log.logStart, 7);
+  disk.remove(startPath(DIRECTORY, 7));
+  assert.is((await openTestLog({ disk, logStart: 7 })).log.logStart, 7);
+  assert.equal(startsIn(disk.list(DIRECTORY)), [7]);
+});
+
+test('no crash while a log moves its start, in either direction, looks like corruption', async () => {
+  const left: [FaultyDisk, LogSettings['shutdown']][] = [];
+  const disk: FaultyDisk = new FaultyDisk({
+    observe: (kind) => {
+      if (kind === 'rename' || kind === 'remove') left.push([disk.kill(), 'kill'], [disk.crash(), 'unknown']);
+    },
+  });
+  const { log } = await openTestLog({ disk });
+  for (const move of [
+    () => log.deleteBefore(20),
+    () => log.restartAt(3),
+    () => log.restartAt(90),
+    () => log.truncateTo(50),
+  ]) {
+    fill(log, 8, { valueBytes: 2_000 });
+    await log.syncSealedSegments();
+    move();
   }
-  const config = { 'cleanup.policy': 'compact' } as const;
-  const { log } = await openTestLog({ disk, isClean: true, knownStart: 0, config });
-  assert.is(log.logStart, second);
+  for (const [after, shutdown] of left)
+    assert.is((await tryOpen({ disk: after, shutdown })).corruption, undefined);
+});
+
+test('an only segment that is missing or short is corruption below the end, without a recovery point', async () => {
+  const { files, written } = await closedLog(20);
+  const name = lastLog(files);
+  const disk = diskOf(new Map([...files, [name, bytesOf(written.slice(0, 10))]]));
+  assert.is((await tryOpen({ disk, syncedEnd: 60 })).corruption?.fromOffset, 30);
+  disk.remove(`${DIRECTORY}/${name}`);
+  assert.is((await tryOpen({ disk, syncedEnd: 60 })).corruption?.fromOffset, 0);
+});
+
+test('a batch below the end must have the epoch that the epoch file lists', async () => {
+  const { files, written } = await closedLog(20);
+  writeLeaderEpoch(files.get(lastLog(files)) as Buffer, bytesOf(written.slice(0, 19)).length, 1);
+  assert.is(
+    (await tryOpen({ disk: diskOf(files), syncedEnd: 60, leaderEpoch: 5 })).corruption?.fromOffset,
+    57,
+  );
 });
 
 test('after a power cut the log ends at its first gap above the recovery point', async () => {
@@ -405,7 +440,11 @@ test('corrupt indexes do not lead to wrong reads', async () => {
     const name = names[random(names.length)];
     const bytes = Buffer.from(files.get(name) as Buffer);
     bytes[random(bytes.length)] ^= 1 << random(8);
-    const { log } = await openTestLog({ disk: diskOf(new Map([...files, [name, bytes]])), isClean: true });
+    const { log } = await openTestLog({
+      disk: diskOf(new Map([...files, [name, bytes]])),
+      isClean: true,
+      checkpoint: CLOSED,
+    });
     for (const offset of [0, random(900), random(900), 899]) {
       const first = written.findIndex(({ next }) => next > offset);
       const extent = log.read(offset, 1, log.leo);
@@ -447,7 +486,12 @@ test('an outdated epoch file is built again from the batches, unless an epoch ca
   for (const isClean of [true, false]) {
     for (const bytes of older.slice(0, 2)) {
       const files = new Map([...filesOf(disk), ['leader-epoch-checkpoint', bytes]]);
-      const { log: again } = await openTestLog({ disk: diskOf(files), isClean, leaderEpoch: 9 });
+      const { log: again } = await openTestLog({
+        disk: diskOf(files),
+        isClean,
+        leaderEpoch: 9,
+        checkpoint: { ...CLOSED, end: 180, epoch: 9, recoveryPoint: 180 },
+      });
       assert.equal(again.endOfEpoch(8), { epoch: 4, endOffset: 120 });
       assert.is(again.lastEpoch, 9);
       const rejected = await tryOpen({ disk: diskOf(files), isClean, leaderEpoch: 8 });

@@ -7,14 +7,15 @@ import {
   readBaseOffset,
   readRecordCount,
 } from '../../../../src/engine/log/batch/record-batch.ts';
-import { decodeOffsets, encodeOffsets } from '../../../../src/engine/log/files/checkpoint-files.ts';
+import { startPath, startsIn } from '../../../../src/engine/log/files/file-names.ts';
+import { NO_CHECKPOINT } from '../../../../src/engine/log/files/logs-checkpoint.ts';
 import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
-import { inspectPartition } from '../../../../src/engine/log/recovery/inspection.ts';
+import { checkpointsIn, inspectPartition } from '../../../../src/engine/log/recovery/inspection.ts';
 import { planRepair, repairPartition } from '../../../../src/engine/log/recovery/repair.ts';
 import { walkSegment } from '../../../../src/engine/log/segments/segment-walk.ts';
 import * as fc from '../../../tools/fast-check.ts';
-import { openTestLog } from '../log-fixtures.ts';
-import { flip, get, put, putCleanEnd, type WrittenSegment, writePartition } from '../partition-fixtures.ts';
+import { openTestLog, tryOpen } from '../log-fixtures.ts';
+import { flip, get, put, putCheckpoint, type WrittenSegment, writePartition } from '../partition-fixtures.ts';
 
 const strict = { gapsAllowed: false };
 
@@ -161,39 +162,36 @@ test('the offsets of a missing segment are covered by the one before it', async 
   assert.is(found.segments[0].nextOffset, 36);
 });
 
-for (const wasStarted of [false, true])
-  test(`a log without its first segment begins with the next one, ${wasStarted ? 'also after a start has detected it' : 'after a clean end'}`, async () => {
-    const disk = new MemoryDisk();
-    const [first, second] = writePartition(disk);
-    const starts = 'log-start-offset-checkpoint';
-    const other = { topic: 'u', partition: 0, offset: 7 };
-    put(disk, 'recovery-point-offset-checkpoint', encodeOffsets([{ topic: 't', partition: 0, offset: 54 }]));
-    put(disk, starts, encodeOffsets([other, { topic: 't', partition: 0, offset: 4 }]));
-    if (!wasStarted) putCleanEnd(disk, '', 4);
-    disk.remove(first.path);
-    if (wasStarted) disk.open('t-0/00000000000000000004.log', 'create').close();
-    const steps = planRepair(inspectPartition(disk, 't-0', strict));
-    assert.equal(
-      steps
-        .filter(({ action }) => action !== 'remove')
-        .map(({ action, fromOffset, toOffset }) => [action, fromOffset, toOffset]),
-      [['begin', 4, 18]],
-    );
-    await repair(disk);
-    assert.equal(inspectPartition(disk, 't-0', strict).problems, []);
-    assert.equal(decodeOffsets(starts, get(disk, starts)), [other, { topic: 't', partition: 0, offset: 18 }]);
-    assert.equal(
-      disk.list('t-0').filter((name) => name < second.path.slice(4, 24)),
-      [],
-    );
-  });
+test('a log without its first segment begins with the next one', async () => {
+  const disk = new MemoryDisk();
+  const [first] = writePartition(disk);
+  put(disk, startPath('t-0', 4), Buffer.alloc(0));
+  disk.remove(first.path);
+  const steps = planRepair(inspectPartition(disk, 't-0', strict)).filter(({ action }) => action !== 'remove');
+  assert.equal(
+    steps.map(({ action, fromOffset, toOffset }) => [action, fromOffset, toOffset]),
+    [['begin', 4, 18]],
+  );
+  await repair(disk);
+  assert.equal(inspectPartition(disk, 't-0', strict).problems, []);
+  await reopen(disk);
+  assert.equal(startsIn(disk.list('t-0')), [18]);
+});
+
+test('a compacted log opens again after its missing segment was covered', async () => {
+  const disk = new MemoryDisk();
+  const [, second] = writePartition(disk);
+  put(disk, startPath('t-0', 0), Buffer.alloc(0));
+  disk.remove(second.path);
+  const options = { disk, config: { 'cleanup.policy': 'compact' } } as const;
+  assert.is((await tryOpen(options)).corruption?.fromOffset, 18);
+  await repair(disk, true);
+  assert.is((await tryOpen(options)).log?.leo, 54);
+});
 
 test('a missing directory is replaced by an empty log with the same start', async () => {
   const disk = new MemoryDisk();
-  const table = (offset: number): Buffer => encodeOffsets([{ topic: 't', partition: 0, offset }]);
-  const ends = ['recovery-point-offset-checkpoint', 'replication-offset-checkpoint'];
-  for (const name of ends) put(disk, name, table(54));
-  put(disk, 'log-start-offset-checkpoint', table(18));
+  putCheckpoint(disk, '', { 't-0': { start: 18, end: 54 } });
   const steps = planRepair(inspectPartition(disk, 't-0', strict));
   assert.equal(
     steps.map(({ action, fromOffset, toOffset }) => [action, fromOffset, toOffset]),
@@ -201,7 +199,7 @@ test('a missing directory is replaced by an empty log with the same start', asyn
   );
   await repair(disk);
   assert.equal(disk.list('t-0'), []);
-  for (const name of ends) assert.equal(get(disk, name), table(18));
+  assert.equal(checkpointsIn(disk, '')?.logs.get('t-0'), { ...NO_CHECKPOINT, start: 18, end: 18 });
   assert.equal(planRepair(inspectPartition(disk, 't-0', strict)), []);
 });
 

@@ -12,6 +12,7 @@ import {
   segmentPath,
   TRANSACTION_INDEX_SUFFIX,
 } from '../../../../src/engine/log/files/file-names.ts';
+import { NO_CHECKPOINT } from '../../../../src/engine/log/files/logs-checkpoint.ts';
 import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
 import { OpenFiles } from '../../../../src/engine/log/files/open-files.ts';
 import { openLog } from '../../../../src/engine/log/recovery/open-log.ts';
@@ -67,9 +68,8 @@ async function open(name: string): Promise<SegmentLog> {
   const policy = name === 'table-0' ? 'compact' : 'delete';
   const { log } = await openLog(new OpenFiles(disk, 100), {
     directory: name,
-    isClean: true,
-    recoveryPoint: 0,
-    logStart: 0,
+    checkpoint: NO_CHECKPOINT,
+    shutdown: 'kill',
     config: topicConfig({ 'cleanup.policy': policy, 'segment.bytes': 65_536 }),
   });
   return log as SegmentLog;

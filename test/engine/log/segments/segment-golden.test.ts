@@ -6,7 +6,7 @@ import { readFileSync } from 'node:fs';
 import { gunzipSync } from 'node:zlib';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { type TopicConfigInput, topicConfig } from '../../../../src/engine/common/config.ts';
+import type { TopicConfigInput } from '../../../../src/engine/common/config.ts';
 import {
   batchBytes,
   codecOf,
@@ -17,21 +17,13 @@ import {
   readMaxTimestamp,
 } from '../../../../src/engine/log/batch/record-batch.ts';
 import {
-  CLEAN_SHUTDOWN_FILE,
-  CLEANER_OFFSETS_FILE,
-  decodeCleanShutdown,
   decodeMetaProperties,
-  decodeOffsets,
   decodePartitionMetadata,
-  encodeCleanShutdown,
+  encodeChecked,
   encodeMetaProperties,
-  encodeOffsets,
   encodePartitionMetadata,
-  HIGH_WATERMARKS_FILE,
-  LOG_STARTS_FILE,
   META_PROPERTIES_FILE,
   PARTITION_METADATA_FILE,
-  RECOVERY_POINTS_FILE,
 } from '../../../../src/engine/log/files/checkpoint-files.ts';
 import type { Disk } from '../../../../src/engine/log/files/disk.ts';
 import {
@@ -43,11 +35,17 @@ import {
   TIME_INDEX_SUFFIX,
 } from '../../../../src/engine/log/files/file-names.ts';
 import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
-import { OpenFiles } from '../../../../src/engine/log/files/open-files.ts';
-import { type LogSettings, type OpenedLog, openLog } from '../../../../src/engine/log/recovery/open-log.ts';
+import type { OpenedLog } from '../../../../src/engine/log/recovery/open-log.ts';
 import { OFFSET_ENTRY_BYTES, TIME_ENTRY_BYTES } from '../../../../src/engine/log/segments/segment-index.ts';
 import type { SegmentLog } from '../../../../src/engine/log/segments/segment-log.ts';
-import { append, batchAt, bytesOf, readAll } from '../log-fixtures.ts';
+import {
+  append,
+  batchAt,
+  bytesOf,
+  readAll,
+  type TestLogOptions,
+  tryOpen as tryOpenTestLog,
+} from '../log-fixtures.ts';
 
 /** Kafka's own description of a partition. test/vectors/segments/README.md explains the fields. */
 interface ExpectedResults {
@@ -66,6 +64,8 @@ const vectors = JSON.parse(
 
 const kafkaFiles = new Map<string, Buffer>(
   Object.entries(vectors.files).map(([path, file]) => {
+    // Tidemark adds a checksum line to the epochs.
+    if ('text' in file && path.endsWith(EPOCHS_FILE)) return [path, encodeChecked(file.text.trimEnd())];
     if ('text' in file) return [path, Buffer.from(file.text, 'latin1')];
     return [
       path,
@@ -154,23 +154,18 @@ function batchesOf(name: string): Buffer[] {
   return batches;
 }
 
-async function tryOpen(disk: Disk, name: string, settings: Partial<LogSettings> = {}): Promise<OpenedLog> {
-  return openLog(new OpenFiles(disk, 100), {
+function tryOpen(disk: Disk, name: string, settings: TestLogOptions = {}): Promise<OpenedLog> {
+  const config = { ...partitions[name], 'index.interval.bytes': 4096, 'retention.ms': -1 };
+  return tryOpenTestLog({
+    disk,
     directory: name,
-    isClean: false,
-    recoveryPoint: 0,
-    logStart: 0,
+    logStart: vectors.answers[name].logStart,
     ...settings,
-    config: topicConfig({
-      ...partitions[name],
-      'index.interval.bytes': 4096,
-      'retention.bytes': -1,
-      'retention.ms': -1,
-    }),
+    config,
   });
 }
 
-async function open(disk: Disk, name: string, settings: Partial<LogSettings> = {}): Promise<SegmentLog> {
+async function open(disk: Disk, name: string, settings: TestLogOptions = {}): Promise<SegmentLog> {
   const { log, corruption, cuts } = await tryOpen(disk, name, settings);
   assert.equal(cuts, []);
   if (log === undefined) throw new Error(`the log is corrupt: ${corruption?.message}`);
@@ -387,7 +382,7 @@ test('a log of Kafka that is continued has complete indexes', async () => {
     for (const batch of appended) append(log, batch);
     await log.close();
     const clean = filesOn(disk, name);
-    const again = await open(disk, name, { isClean: true, logStart });
+    const again = await open(disk, name, { isClean: true, recoveryPoint: log.leo });
     assert.is(again.leo, leo + 24);
     assert.ok(readAll(again, leo).equals(bytesOf(appended)));
     assert.equal(again.offsetForTimestamp(young.timestamp, again.leo), {
@@ -404,24 +399,6 @@ test('a log of Kafka that is continued has complete indexes', async () => {
       else assert.ok(clean.get(path)?.equals(bytes), path);
     }
   }
-});
-
-test("Kafka's checkpoints can be read, and written again unchanged", () => {
-  const offsets = (path: string): Record<string, number> => {
-    const entries = decodeOffsets(path, fileOfKafka(path));
-    assert.ok(encodeOffsets(entries).equals(fileOfKafka(path)), path);
-    return Object.fromEntries(
-      entries.map(({ topic, partition, offset }) => [`${topic}-${partition}`, offset]),
-    );
-  };
-  const [orders, table] = names.map((name) => vectors.answers[name].leo);
-  assert.equal(offsets(RECOVERY_POINTS_FILE), { 'orders-0': orders, 'table-0': table });
-  assert.equal(offsets(HIGH_WATERMARKS_FILE), { 'orders-0': orders, 'table-0': table - 5 });
-  assert.equal(offsets(LOG_STARTS_FILE), { 'table-0': 1000 });
-  assert.equal(offsets(CLEANER_OFFSETS_FILE), { 'table-0': 1100 });
-  const shutdown = fileOfKafka(CLEAN_SHUTDOWN_FILE);
-  assert.is(decodeCleanShutdown(CLEAN_SHUTDOWN_FILE, shutdown), 17);
-  assert.ok(encodeCleanShutdown(17).equals(shutdown));
 });
 
 test("Kafka's partition.metadata and meta.properties can be read, and written again unchanged", () => {

@@ -234,9 +234,10 @@ for (const code of ['ENOSPC', 'EIO']) {
       const disk = new FaultyDisk({ seed: nth, syncIterations: 1 });
       disk.fail({ kind: 'any', nth, code, always: nth % 2 === 0 });
       const error = await run(disk, 21, 60, model);
-      if (error === undefined) break;
+      if (disk.count('any') < nth) break;
       failures++;
-      assert.is(error.code, code);
+      // A small file that cannot be read is rebuilt.
+      if (error !== undefined || code !== 'EIO' || nth % 2 === 0) assert.is(error?.code, code);
       disk.heal();
       await verify(disk.kill(), model, 'killed', `operation ${nth}`);
     }

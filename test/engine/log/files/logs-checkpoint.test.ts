@@ -1,16 +1,21 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { type TopicConfigInput, topicConfig } from '../../../../src/engine/common/config.ts';
+import { type CheckpointError, encodeChecked } from '../../../../src/engine/log/files/checkpoint-files.ts';
 import {
-  decodeClosedLogs,
+  CLOSED_LOGS_FILE,
+  decodeLogsCheckpoint,
   encodeClosedLogs,
+  encodeLogsCheckpoint,
   type NamedClosedLog,
-} from '../../../../src/engine/log/files/closed-logs.ts';
+  readClosedLogs,
+} from '../../../../src/engine/log/files/logs-checkpoint.ts';
 import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
 import { OpenFiles } from '../../../../src/engine/log/files/open-files.ts';
 import { resumeLog } from '../../../../src/engine/log/recovery/known-log.ts';
 import type { SegmentLog } from '../../../../src/engine/log/segments/segment-log.ts';
 import { append, batchAt, bytesOf, DIRECTORY, fill, openTestLog, readAll, tryOpen } from '../log-fixtures.ts';
+import { corruptVersionsOf, put } from '../partition-fixtures.ts';
 
 const SMALL: TopicConfigInput = {
   'segment.bytes': 16_384,
@@ -21,7 +26,6 @@ const SMALL: TopicConfigInput = {
 function named(count: number): NamedClosedLog[] {
   return Array.from({ length: count }, (_, n) => ({
     directory: `t-${n}`,
-    topicId: 'AAAAAAAAAAAAAAAAAAAAAA',
     stamp: [1, 2, 1_795_271_723_241.4348, 4, 5, 6.5],
     leo: 100 + n,
     segments: [
@@ -33,26 +37,37 @@ function named(count: number): NamedClosedLog[] {
   }));
 }
 
-test('descriptions of closed logs can be written and read again', () => {
+const TEXT = '{"version":1,"directoryId":"d","logs":[["t-0",100,1000,7,200,50]]}';
+const CHECKPOINT = encodeChecked(TEXT);
+
+function decodeClosed(bytes: Buffer, checkpoint = CHECKPOINT): NamedClosedLog[] | undefined {
+  const disk = new MemoryDisk();
+  put(disk, CLOSED_LOGS_FILE, bytes);
+  return readClosedLogs(disk, checkpoint);
+}
+
+test('a checkpoint lists start, end, epoch, recovery point and compaction progress', () => {
+  const logs = new Map([['t-0', { start: 100, end: 1000, epoch: 7, recoveryPoint: 200, cleanedTo: 50 }]]);
+  assert.equal(decodeLogsCheckpoint('file', CHECKPOINT), { directoryId: 'd', logs });
+  assert.equal(encodeLogsCheckpoint({ directoryId: 'd', logs }), CHECKPOINT);
+});
+
+test('a changed checkpoint is corrupt, and only an intact one can be newer', () => {
+  const rejects = (bytes: Buffer, expected: string): void =>
+    assert.throws(
+      () => decodeLogsCheckpoint('file', bytes),
+      ({ reason }: CheckpointError) => reason === expected,
+    );
+  for (const bytes of corruptVersionsOf(CHECKPOINT)) rejects(bytes, 'corrupt');
+  rejects(encodeChecked('{"version":2}'), 'newer');
+});
+
+test('descriptions of closed logs count only if they are intact, and beside their own checkpoint', () => {
   for (const count of [0, 1, 50])
-    assert.equal(decodeClosedLogs(encodeClosedLogs(named(count))), named(count));
-});
-
-test('a checkpoint with a flipped bit, or cut anywhere, counts as empty', () => {
-  const whole = encodeClosedLogs(named(2));
-  for (let bit = 0; bit < whole.length * 8; bit++) {
-    const bytes = Buffer.from(whole);
-    bytes[bit >> 3] ^= 1 << (bit & 7);
-    assert.equal(decodeClosedLogs(bytes), [], `bit ${bit}`);
-  }
-  for (let length = 0; length < whole.length; length++)
-    assert.equal(decodeClosedLogs(whole.subarray(0, length)), [], `${length} bytes`);
-  assert.equal(decodeClosedLogs(Buffer.concat([whole, whole])), []);
-});
-
-test('a checkpoint of another version counts as empty, even if its checksum matches', () => {
-  const bytes = encodeClosedLogs(named(1)).toString().replace('"version":1', '"version":2');
-  assert.equal(decodeClosedLogs(Buffer.from(bytes)), []);
+    assert.equal(decodeClosed(encodeClosedLogs(named(count), CHECKPOINT)), named(count));
+  const intact = encodeClosedLogs([], CHECKPOINT);
+  for (const bytes of corruptVersionsOf(intact)) assert.is(decodeClosed(bytes), undefined);
+  assert.is(decodeClosed(intact, encodeChecked(TEXT.replace('1000', '900'))), undefined);
 });
 
 interface Closed {
@@ -70,7 +85,8 @@ async function closedLog(): Promise<Closed> {
     ...fill(log, 30, { epoch: 0, valueBytes: 500 }),
     ...fill(log, 30, { epoch: 2, valueBytes: 500 }),
   ];
-  const [closed] = decodeClosedLogs(encodeClosedLogs([{ ...named(1)[0], ...(await log.close()) }]));
+  const [closed] =
+    decodeClosed(encodeClosedLogs([{ ...named(1)[0], ...(await log.close()) }], CHECKPOINT)) ?? [];
   const files = new OpenFiles(disk, 100);
   const resumed = resumeLog(files, DIRECTORY, topicConfig(SMALL), 0, closed);
   return { disk, files, resumed, written: bytesOf(batches) };

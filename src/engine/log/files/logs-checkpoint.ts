@@ -1,0 +1,123 @@
+// The two files in which a broker describes its logs. Each is a line of JSON, and a line with its CRC-32C.
+//
+//   logs-checkpoint          what each log is known to hold, written every few seconds:
+//                            {"version":1,"directoryId":"…","logs":[["orders-0.…",100,1000,7,100,0]]}
+//   closed-logs-checkpoint   marks a clean shutdown, and lets the next start resume the logs without opening them
+import type { Buffer } from 'node:buffer';
+import { crc32cByTable } from '../../../../native-free/crc32c/index.ts';
+import {
+  CheckpointError,
+  decodeChecked,
+  type EpochStart,
+  encodeChecked,
+  newerVersionError,
+  readChecked,
+} from './checkpoint-files.ts';
+import type { Disk } from './disk.ts';
+
+export const LOGS_CHECKPOINT_FILE = 'logs-checkpoint';
+export const CLOSED_LOGS_FILE = 'closed-logs-checkpoint';
+
+const VERSION = 1;
+
+/** No offset in it is ahead of what the log has synced, so a log that ends below one of them has lost records. */
+export interface LogCheckpoint {
+  /** A second copy of the name of the log's start file. Retention may have raised that since. */
+  readonly start: number;
+  /** The batches below this offset are committed. */
+  readonly end: number;
+  /** The leader epoch of the batch before `end`, or -1 if it is unknown. */
+  readonly epoch: number;
+  /** The segments below this offset have their indexes, and need no scan. */
+  readonly recoveryPoint: number;
+  /** Below this offset, each key of a compacted log occurs once. */
+  readonly cleanedTo: number;
+}
+
+export const NO_CHECKPOINT: LogCheckpoint = { start: 0, end: 0, epoch: -1, recoveryPoint: 0, cleanedTo: 0 };
+
+/** Returns the offset that a log must reach. */
+export function syncedEndOf({ start, end, recoveryPoint }: LogCheckpoint = NO_CHECKPOINT): number {
+  return Math.max(start, end, recoveryPoint);
+}
+
+/** Returns a checkpoint that still holds once its log has dropped the batches from `offset` on. */
+export function loweredTo(offset: number, checkpoint: LogCheckpoint): LogCheckpoint {
+  return {
+    start: Math.min(checkpoint.start, offset),
+    end: Math.min(checkpoint.end, offset),
+    epoch: checkpoint.end > offset ? -1 : checkpoint.epoch,
+    recoveryPoint: Math.min(checkpoint.recoveryPoint, offset),
+    cleanedTo: Math.min(checkpoint.cleanedTo, offset),
+  };
+}
+
+export interface LogsCheckpoint {
+  /** A second copy of the id in `meta.properties`. */
+  readonly directoryId: string;
+  /** Keyed by the name of the log's directory. */
+  readonly logs: Map<string, LogCheckpoint>;
+}
+
+export function encodeLogsCheckpoint({ directoryId, logs }: LogsCheckpoint): Buffer {
+  const rows = [...logs].map(([name, log]) => [
+    name,
+    log.start,
+    log.end,
+    log.epoch,
+    log.recoveryPoint,
+    log.cleanedTo,
+  ]);
+  return encodeChecked(JSON.stringify({ version: VERSION, directoryId, logs: rows }));
+}
+
+/** Throws a CheckpointError. */
+export function decodeLogsCheckpoint(path: string, bytes: Uint8Array): LogsCheckpoint {
+  const text = decodeChecked(bytes);
+  if (text === undefined)
+    throw new CheckpointError(path, 'corrupt', `${path} is corrupt: its checksum does not match.`);
+  const { version, directoryId, logs: rows } = JSON.parse(text);
+  if (version !== VERSION) throw newerVersionError(path, version, VERSION);
+  const logs = new Map<string, LogCheckpoint>();
+  for (const [name, start, end, epoch, recoveryPoint, cleanedTo] of rows)
+    logs.set(name, { start, end, epoch, recoveryPoint, cleanedTo });
+  return { directoryId, logs };
+}
+
+export interface ClosedSegment {
+  readonly baseOffset: number;
+  readonly bytes: number;
+  readonly nextOffset: number;
+  /** Undefined if the last run had not read the timestamps. */
+  readonly firstTimestamp?: number | undefined;
+  readonly maxTimestamp?: number | undefined;
+}
+
+/** A closed log: everything is durable, and its files are trimmed and indexed. */
+export interface ClosedLog {
+  readonly leo: number;
+  readonly segments: readonly ClosedSegment[];
+  readonly epochs: readonly EpochStart[];
+  /** The paths of spare files, relative to the broker's directory. */
+  readonly spares: readonly string[];
+}
+
+/** Identifies the state of some files: while their stamp is the same, they are unchanged. */
+export type FileStamp = readonly number[];
+
+export interface NamedClosedLog extends ClosedLog {
+  /** The partition's directory, relative to the broker's. */
+  readonly directory: string;
+  readonly stamp: FileStamp;
+}
+
+/** `checkpoint` is the encoded `logs-checkpoint` of the same shutdown. */
+export function encodeClosedLogs(logs: readonly NamedClosedLog[], checkpoint: Uint8Array): Buffer {
+  return encodeChecked(JSON.stringify({ version: VERSION, checkpointCrc: crc32cByTable(checkpoint), logs }));
+}
+
+/** Returns undefined if the file is missing or corrupt, or was written with another `logs-checkpoint`. */
+export function readClosedLogs(disk: Disk, checkpoint: Uint8Array): NamedClosedLog[] | undefined {
+  const { version, checkpointCrc, logs } = JSON.parse(readChecked(disk, CLOSED_LOGS_FILE) ?? '{}');
+  return version === VERSION && checkpointCrc === crc32cByTable(checkpoint) ? logs : undefined;
+}
