@@ -27,9 +27,7 @@ import {
   CheckpointError,
   decodeEpochs,
   decodeMetaProperties,
-  decodePartitionMetadata,
   META_PROPERTIES_FILE,
-  PARTITION_METADATA_FILE,
   readWhole,
 } from '../engine/log/files/checkpoint-files.ts';
 import type { Disk, DiskFile } from '../engine/log/files/disk.ts';
@@ -302,7 +300,6 @@ const SMALL_FILES = new Map<string, Decode>([
     (path, bytes) => [...decodeLogsCheckpoint(path, bytes).logs].map(([log, entry]) => ({ log, ...entry })),
   ],
   [META_PROPERTIES_FILE, decodeMetaProperties],
-  [PARTITION_METADATA_FILE, (path, bytes) => ({ topicId: decodePartitionMetadata(path, bytes) })],
 ]);
 
 function dumpSmallFile(disk: Disk, name: string, output: Output): boolean {

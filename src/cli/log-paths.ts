@@ -3,12 +3,12 @@
 import { type Dirent, readdirSync, statSync } from 'node:fs';
 import { basename, dirname, join, resolve } from 'node:path';
 import { type PropertyValues, topicConfig } from '../engine/common/config.ts';
-import type { MetadataImage } from '../engine/core/metadata/image.ts';
+import type { MetadataImage, MetadataPartition } from '../engine/core/metadata/image.ts';
 import { ALL_BROKERS } from '../engine/core/metadata/records.ts';
 import { CLUSTER_FILE } from '../engine/data-directory/cluster-file.ts';
 import { isVoterDirectory } from '../engine/data-directory/voter-files.ts';
-import { META_PROPERTIES_FILE, PARTITION_METADATA_FILE } from '../engine/log/files/checkpoint-files.ts';
-import { EPOCHS_FILE, LOG_SUFFIX, partitionOf } from '../engine/log/files/file-names.ts';
+import { META_PROPERTIES_FILE } from '../engine/log/files/checkpoint-files.ts';
+import { EPOCHS_FILE, LOG_SUFFIX, partitionOf, startsIn } from '../engine/log/files/file-names.ts';
 import { QUORUM_DIRECTORY } from '../engine/log/quorum-store.ts';
 import { checkpointsIn } from '../engine/log/recovery/inspection.ts';
 import { keepsCorruptBatches } from '../engine/log/recovery/known-log.ts';
@@ -17,7 +17,8 @@ import { CommandError } from './command-line.ts';
 
 /** The name of a segment or index file, optionally with a suffix such as `.damaged`. */
 const SEGMENT_NAME = /^(\d{20})(\.log|\.index|\.timeindex)(\.[\w.-]+)?$/;
-const PARTITION_NAME = /^(.+)-(\d+)$/;
+/** Kafka's partitions and the metadata log have no topic id in their names. */
+const NAME_WITHOUT_ID = /.-\d+$/;
 
 export interface FilePath {
   readonly kind: 'file';
@@ -102,7 +103,7 @@ export function partitionsAt(
   const lost = brokers.flatMap((broker) => {
     const id = brokerIdOf(join(root, broker));
     return knownNames(root, broker)
-      .filter((name) => hasReplica(image, name, id))
+      .filter((name) => partitionIn(image, name)?.replicas.includes(id))
       .map((name) => (broker === '' ? name : `${broker}/${name}`));
   });
   return [...new Set([...partitions, ...lost])].sort();
@@ -116,9 +117,10 @@ function knownNames(root: string, broker: string): string[] {
   return [...(checkpointsIn(new FileDisk(root), broker)?.logs.keys() ?? [])];
 }
 
-function hasReplica(image: MetadataImage | undefined, directory: string, broker: number): boolean {
-  const { topic, partition } = partitionOf(directory);
-  return image?.partitionOf(topic, partition)?.replicas.includes(broker) === true;
+/** Returns the partition whose log is in this directory. */
+function partitionIn(image: MetadataImage | undefined, directory: string): MetadataPartition | undefined {
+  const { topicId = '', partition = -1 } = partitionOf(basename(directory)) ?? {};
+  return image?.partitionOf(image.fields.namesById.get(topicId) ?? '', partition);
 }
 
 function classifyFile(absolute: string): FilePath {
@@ -148,7 +150,7 @@ function isPartition(entries: readonly Dirent[]): boolean {
   return entries.some(
     (entry) =>
       entry.isFile() &&
-      (SEGMENT_NAME.test(entry.name) || entry.name === PARTITION_METADATA_FILE || entry.name === EPOCHS_FILE),
+      (SEGMENT_NAME.test(entry.name) || startsIn([entry.name]).length > 0 || entry.name === EPOCHS_FILE),
   );
 }
 
@@ -160,7 +162,7 @@ function isBroker(directory: string): boolean {
 function partitionsOf(directory: string): string[] {
   return (
     list(directory)
-      .filter((entry) => entry.isDirectory() && PARTITION_NAME.test(entry.name))
+      .filter((entry) => entry.isDirectory() && (partitionOf(entry.name) || NAME_WITHOUT_ID.test(entry.name)))
       // Voter directories that were renamed aside are no longer in use, and may be corrupt.
       .filter(({ name }) => name === QUORUM_DIRECTORY || !isVoterDirectory(name))
       .filter(({ name }) => isPartition(list(join(directory, name))))
@@ -180,7 +182,7 @@ export function isCompacted(
   defaults: PropertyValues | undefined,
   partition: string,
 ): boolean {
-  const [, topic] = PARTITION_NAME.exec(basename(partition)) ?? [];
+  const topic = partitionIn(image, partition)?.topic;
   const configs = [image?.topic(topic ?? '')?.config, image?.brokerConfig(ALL_BROKERS), defaults];
   const policy = configs.map((config) => config?.['cleanup.policy']).find((each) => each !== undefined);
   return policy !== undefined && String(policy).includes('compact');
@@ -188,16 +190,14 @@ export function isCompacted(
 
 /** Whether a start opens the log at this absolute path even if batches do not match their CRC. */
 export function opensWithCorruptBatches(image: MetadataImage | undefined, path: string): boolean {
-  const { topic, partition } = partitionOf(basename(path));
-  const config = image?.topic(topic)?.config;
-  const info = image?.partitionOf(topic, partition);
+  const info = partitionIn(image, path);
+  const config = info && image?.topic(info.topic)?.config;
   if (config === undefined || info === undefined) return false;
   return keepsCorruptBatches(topicConfig(config), info, brokerIdOf(dirname(path)));
 }
 
 export function leaderEpochOf(image: MetadataImage | undefined, directory: string): number | undefined {
-  const { topic, partition } = partitionOf(basename(directory));
-  return image?.partitionOf(topic, partition)?.epoch;
+  return partitionIn(image, directory)?.epoch;
 }
 
 export function isMetadataLog(partition: string): boolean {

@@ -108,7 +108,7 @@ function corruptionProblems({ brokers, image, logDirOf }: Coordinator): string[]
   return brokers.all.flatMap(({ handle: { id, hasEnded }, metrics }) => {
     const info = hasEnded ? undefined : image.partition(metrics.loadCorruptPartition());
     if (info === undefined) return [];
-    const directory = join(logDirOf(id), partitionDirectory(info.topic, info.partition));
+    const directory = join(logDirOf(id), partitionDirectory(info, info.topicId));
     const hint = info.isr.some((other) => other !== id)
       ? 'It is re-replicated, at the latest when that broker restarts.'
       : `No other replica is in sync. With the cluster stopped, \`npx tidemark log repair ${directory}\` shows what a repair would drop.`;

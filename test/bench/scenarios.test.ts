@@ -14,7 +14,7 @@ import { Progress } from '../../bench/progress.ts';
 import { realEnvironment, runPlan } from '../../bench/run.ts';
 import { replicasEqual } from '../../bench/verify.ts';
 import { Cluster } from '../../src/index.ts';
-import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
+import { logPath, withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { until } from '../threads/fixtures.ts';
 import { sampleOf } from '../tools/quick.ts';
 
@@ -98,7 +98,7 @@ test('the check of a single broker finds a record that is damaged on the disk', 
       await cluster.admin.createTopic('t');
       await cluster.producer().send('t', { value: 'a value' });
       assert.ok(await replicasEqual(cluster, 't', 1));
-      const directory = join(dataDir, 'broker-1', 't-0');
+      const directory = logPath(join(dataDir, 'broker-1'));
       const file = join(directory, readdirSync(directory).find((name) => name.endsWith('.log')) as string);
       const descriptor = openSync(file, 'r+');
       writeSync(descriptor, 'A', readFileSync(file).indexOf('a value'));

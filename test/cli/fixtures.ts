@@ -85,6 +85,8 @@ export interface TestDirectory {
 
 export const CLUSTER_ID = 'test';
 export const VOTER_ID = 'V'.repeat(22);
+export const LOG_NAME = 't-0.AAAAAAAAAAAAAAAAAAAAA0';
+export const TOPIC_LOG = `broker-1/${LOG_NAME}`;
 export const METADATA_LOG = 'broker-1/__cluster_metadata-0';
 
 /**
@@ -106,7 +108,7 @@ export async function withDataDirectory(
     await writeClusterFile(join(path, 'cluster.json'), origin, false);
     await writeMetadata(join(path, 'broker-1'), options.config ?? {});
     const disk = new FileDisk(path);
-    const segments = writePartition(disk, { ...options, directory: 'broker-1/t-0' });
+    const segments = writePartition(disk, { ...options, directory: TOPIC_LOG });
     await work({ path, disk, segments, at: (name) => join(path, name) });
   } finally {
     rmSync(path, { recursive: true, force: true });

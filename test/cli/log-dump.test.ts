@@ -29,17 +29,26 @@ import {
 } from '../engine/data-directory/voter-fixtures.ts';
 import { encodeBatch, goldenBatches } from '../engine/log/batch/record-batch-fixtures.ts';
 import { flip, put, putCheckpoint } from '../engine/log/partition-fixtures.ts';
-import { CLUSTER_ID, linesOf, METADATA_LOG, tidemark, VOTER_ID, withDataDirectory } from './fixtures.ts';
+import {
+  CLUSTER_ID,
+  LOG_NAME,
+  linesOf,
+  METADATA_LOG,
+  TOPIC_LOG,
+  tidemark,
+  VOTER_ID,
+  withDataDirectory,
+} from './fixtures.ts';
 
 test('dump prints the batches of a partition in order, with the fields of their headers', async () => {
   await withDataDirectory({ batches: 2, segments: 2 }, async ({ at, segments }) => {
-    const { exitCode, out } = await tidemark('log', 'dump', at('broker-1/t-0'));
+    const { exitCode, out } = await tidemark('log', 'dump', at(TOPIC_LOG));
     assert.is(exitCode, 0);
     assert.equal(out.split('\n').slice(0, 2), [
-      't-0/00000000000000000000.log',
+      `${LOG_NAME}/00000000000000000000.log`,
       `position 0  offsets 0 to 2  records 3  epoch 0  CreateTime 2023-11-14T22:13:20.000Z to 2023-11-14T22:13:20.002Z  codec none  ${segments[0].positions[1]} bytes  crc ok`,
     ]);
-    const lines = linesOf((await tidemark('log', 'dump', at('broker-1/t-0'), '--json')).out);
+    const lines = linesOf((await tidemark('log', 'dump', at(TOPIC_LOG), '--json')).out);
     assert.equal(
       lines.map(({ segment, baseOffset, position }) => [segment, baseOffset, position]),
       segments.flatMap(({ path, baseOffset, offsets, positions }) => [
@@ -58,10 +67,10 @@ test('--from and --limit choose the batches', async () => {
       assert.is(exitCode, 0);
       return linesOf(out).map(({ baseOffset }) => baseOffset);
     };
-    assert.equal(await dump('broker-1/t-0', '--from', '25', '--limit', '5'), [18, 24, 27, 30, 33, 36, 36]);
+    assert.equal(await dump(TOPIC_LOG, '--from', '25', '--limit', '5'), [18, 24, 27, 30, 33, 36, 36]);
     assert.equal(await dump(segments[1].path, '--limit', '2'), [18, 21]);
-    assert.equal(await dump('broker-1/t-0', '--from', '53'), [36, 51]);
-    for (const path of ['broker-1/t-0', segments.at(-1)?.path ?? '']) {
+    assert.equal(await dump(TOPIC_LOG, '--from', '53'), [36, 51]);
+    for (const path of [TOPIC_LOG, segments.at(-1)?.path ?? '']) {
       const { out } = await tidemark('log', 'dump', at(path), '--from', '54');
       assert.match(out, /the log ends at 54 \(exclusive\)\.\n$/);
       assert.not.match((await tidemark('log', 'dump', at(path), '--from', '53')).out, /the log ends/);
@@ -164,7 +173,7 @@ function producersAt(offset: number): Buffer {
 
 test('snapshots of producers are printed, and corrupt ones are reported and removed by a repair', async () => {
   await withDataDirectory({}, async ({ at, path, disk }) => {
-    const file = 'broker-1/t-0/00000000000000000054.snapshot';
+    const file = `${TOPIC_LOG}/00000000000000000054.snapshot`;
     put(disk, file, producersAt(54));
     const { exitCode, out } = await tidemark('log', 'dump', at(file));
     assert.is(exitCode, 0);
@@ -207,7 +216,7 @@ test('indexes and checkpoints are printed entry by entry', async () => {
       '1',
     );
     assert.equal(linesOf(times.out), [{ timestamp: 1_700_000_000_005, offset: 5 }]);
-    const epochs = await tidemark('log', 'dump', at('broker-1/t-0/leader-epoch-checkpoint'));
+    const epochs = await tidemark('log', 'dump', at(`${TOPIC_LOG}/leader-epoch-checkpoint`));
     assert.is(epochs.out, 'epoch 0  start offset 0\nepoch 1  start offset 18\nepoch 2  start offset 36\n');
     putCheckpoint(disk, 'broker-1', { 't-0': { end: 54 } });
     const offsets = await tidemark('log', 'dump', at('broker-1/logs-checkpoint'), '--json');
@@ -367,11 +376,7 @@ test("a queue's corrupt batch is printed with its damaged and its intact entries
 test('a partition without a segment is reported as empty', async () => {
   await withDataDirectory({}, async ({ at, disk }) => {
     disk.makeDirectory('broker-1/empty-0');
-    put(
-      disk,
-      'broker-1/empty-0/partition.metadata',
-      Buffer.from(`version: 0\ntopic_id: ${'V'.repeat(22)}\n`),
-    );
+    put(disk, 'broker-1/empty-0/start-0', Buffer.alloc(0));
     const { exitCode, out } = await tidemark('log', 'dump', at('broker-1/empty-0'));
     assert.is(exitCode, 0);
     assert.is(out, 'empty-0 is empty: it has no segment yet.\n');
@@ -385,7 +390,7 @@ test('dump rejects a directory with several logs, and suggests one of them', asy
   await withDataDirectory({}, async ({ at, path }) => {
     const { exitCode, err } = await tidemark('log', 'dump', path);
     assert.is(exitCode, 2);
-    assert.ok(err.includes(` such as ${at('broker-1/t-0')}.`));
+    assert.ok(err.includes(` such as ${at(TOPIC_LOG)}.`));
   });
 });
 

@@ -6,7 +6,7 @@ import { DirectoryLock } from '../../src/engine/data-directory/directory-lock.ts
 import { storeSettings } from '../../src/engine/data-directory/host-settings.ts';
 import { flip, get, put } from '../engine/log/partition-fixtures.ts';
 import { testWithPosix } from '../tools/platform.ts';
-import { METADATA_LOG, tidemark, withDataDirectory } from './fixtures.ts';
+import { METADATA_LOG, TOPIC_LOG, tidemark, withDataDirectory } from './fixtures.ts';
 
 test('repairs are shown, and made with --yes only', async () => {
   await withDataDirectory({}, async ({ at, path, disk, segments }) => {
@@ -24,7 +24,7 @@ test('repairs are shown, and made with --yes only', async () => {
       '2 repairs to make. Nothing was changed. Add --yes to make them.',
     ]);
     assert.equal(get(disk, first.path), corrupted);
-    assert.not(disk.list('broker-1/t-0').some((name) => name.includes('dropped')));
+    assert.not(disk.list(TOPIC_LOG).some((name) => name.includes('dropped')));
 
     const made = await tidemark('log', 'repair', path, '--yes');
     assert.is(made.exitCode, 0, made.out);
@@ -32,7 +32,7 @@ test('repairs are shown, and made with --yes only', async () => {
     assert.match(made.out, /\n2 repairs made\.\n$/);
     assert.is((await tidemark('log', 'verify', path)).exitCode, 0);
     assert.equal(
-      disk.list('broker-1/t-0').filter((name) => !/\.(log|index|timeindex)$/.test(name)),
+      disk.list(TOPIC_LOG).filter((name) => !/\.(log|index|timeindex)$/.test(name)),
       ['00000000000000000000.log.dropped-1', '00000000000000000036.log.dropped-1'],
     );
     const again = await tidemark('log', 'repair', path, '--yes');
@@ -57,9 +57,9 @@ test("a corrupt batch in a queue's only replica is kept, also when its segment i
 test('with --discard the dropped bytes are not kept', async () => {
   await withDataDirectory({}, async ({ at, disk, segments }) => {
     flip(disk, segments[0].path, 90);
-    const { exitCode } = await tidemark('log', 'repair', at('broker-1/t-0'), '--yes', '--discard');
+    const { exitCode } = await tidemark('log', 'repair', at(TOPIC_LOG), '--yes', '--discard');
     assert.is(exitCode, 0);
-    assert.not(disk.list('broker-1/t-0').some((name) => name.includes('dropped')));
+    assert.not(disk.list(TOPIC_LOG).some((name) => name.includes('dropped')));
   });
 });
 
@@ -79,7 +79,7 @@ test('a directory in use is not repaired, and the message names the process', as
     const corrupted = get(disk, segments[0].path);
     const lock = await DirectoryLock.acquire(path);
     try {
-      for (const level of ['', 'broker-1', 'broker-1/t-0']) {
+      for (const level of ['', 'broker-1', TOPIC_LOG]) {
         const { exitCode, err } = await tidemark('log', 'repair', at(level), '--yes');
         assert.is(exitCode, 1);
         assert.match(err, new RegExp(`is in use by this process \\(pid ${process.pid}\\)`));
@@ -156,7 +156,7 @@ test('a single segment cannot be repaired', async () => {
   await withDataDirectory({}, async ({ at, segments }) => {
     const { exitCode, err } = await tidemark('log', 'repair', at(segments[0].path));
     assert.is(exitCode, 2);
-    assert.match(err, /is a single segment.*t-0\.\n$/);
+    assert.match(err, /is a single segment.*t-0\S+\.\n$/);
   });
 });
 

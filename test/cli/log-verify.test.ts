@@ -7,18 +7,26 @@ import { DirectoryLock } from '../../src/engine/data-directory/directory-lock.ts
 import { openVoterFiles } from '../../src/engine/data-directory/voter-files.ts';
 import { FileDisk } from '../../src/engine/platform/file-disk.ts';
 import { flip, get, put, putCheckpoint } from '../engine/log/partition-fixtures.ts';
-import { CLUSTER_ID, linesOf, METADATA_LOG, tidemark, withDataDirectory } from './fixtures.ts';
+import {
+  CLUSTER_ID,
+  LOG_NAME,
+  linesOf,
+  METADATA_LOG,
+  TOPIC_LOG,
+  tidemark,
+  withDataDirectory,
+} from './fixtures.ts';
 
 test('an intact data directory, broker and partition have no problems', async () => {
   await withDataDirectory({}, async ({ at, segments }) => {
-    for (const path of ['', 'broker-1', 'broker-1/t-0']) {
+    for (const path of ['', 'broker-1', TOPIC_LOG]) {
       const { exitCode, out } = await tidemark('log', 'verify', at(path));
       assert.is(exitCode, 0, out);
       assert.match(
         out,
-        /t-0: ok; offsets 0 to 54 \(exclusive\), 3 segments, 18 batches, 54 records, \d+ bytes\n/,
+        /t-0\S+: ok; offsets 0 to 54 \(exclusive\), 3 segments, 18 batches, 54 records, \d+ bytes\n/,
       );
-      const [count, log] = path === 'broker-1/t-0' ? ['1 partition', ''] : ['2 partitions', METADATA_LOG];
+      const [count, log] = path === TOPIC_LOG ? ['1 partition', ''] : ['2 partitions', METADATA_LOG];
       assert.ok(out.endsWith(`\n${count}: no problems.\n`), out);
       assert.is(
         log !== '',
@@ -26,17 +34,17 @@ test('an intact data directory, broker and partition have no problems', async ()
       );
     }
     const one = await tidemark('log', 'verify', at(segments[1].path));
-    assert.match(one.out, /t-0: ok; offsets 18 to 36 \(exclusive\), 1 segment, /);
+    assert.match(one.out, /t-0\S+: ok; offsets 18 to 36 \(exclusive\), 1 segment, /);
   });
 });
 
 test('a missing partition is a problem if the metadata and the checkpoints of its broker have it', async () => {
   await withDataDirectory({}, async ({ path, at, disk }) => {
-    putCheckpoint(disk, 'broker-1', { 't-0': { end: 54 }, 'gone-0': { end: 54 } });
+    putCheckpoint(disk, 'broker-1', { [LOG_NAME]: { end: 54 }, 'gone-0': { end: 54 } });
     assert.match((await tidemark('log', 'verify', path)).out, /2 partitions: no problems/);
-    rmSync(at('broker-1/t-0'), { recursive: true });
-    const missing = `${at('broker-1/t-0')}: The directory is missing. Its log had reached offset 54.`;
-    for (const level of ['', 'broker-1', 'broker-1/t-0']) {
+    rmSync(at(TOPIC_LOG), { recursive: true });
+    const missing = `${at(TOPIC_LOG)}: The directory is missing. Its log had reached offset 54.`;
+    for (const level of ['', 'broker-1', TOPIC_LOG]) {
       const { out, exitCode } = await tidemark('log', 'verify', at(level));
       assert.is(exitCode, 1);
       assert.ok(out.includes(missing) && out.includes(': 1 problem.'), out);
@@ -60,7 +68,7 @@ test('problems are reported with file, byte and offsets, and the exit code is 1'
     );
     assert.match(out, /\.index, byte 0: The index is wrong: /);
     assert.match(out, /logs-checkpoint: .*checksum/);
-    assert.match(out, /t-0: 2 problems; /);
+    assert.match(out, /t-0\S+: 2 problems; /);
     assert.match(out, /\n2 partitions: 3 problems\.\n$/);
     const lines = linesOf((await tidemark('log', 'verify', path, '--json')).out);
     assert.is(lines.length, 5);
@@ -96,7 +104,7 @@ test('gaps are no problem in a topic that the metadata or --compacted declare as
   const gap = (batch: number): number => (batch === 1 ? 4 : 0);
   await withDataDirectory({ gap, config: { 'cleanup.policy': 'compact,delete' } }, async ({ path, at }) => {
     assert.is((await tidemark('log', 'verify', path)).exitCode, 0);
-    assert.is((await tidemark('log', 'verify', at('broker-1/t-0'))).exitCode, 0);
+    assert.is((await tidemark('log', 'verify', at(TOPIC_LOG))).exitCode, 0);
   });
   await withDataDirectory({ gap }, async ({ path }) => {
     assert.is((await tidemark('log', 'verify', path)).exitCode, 1);
@@ -110,7 +118,7 @@ test('a corrupt cluster.json is a problem, and the logs are still checked', asyn
     const { exitCode, out } = await tidemark('log', 'verify', path);
     assert.is(exitCode, 1);
     assert.match(out, /cluster\.json: .*is corrupt: it is not JSON/);
-    assert.match(out, /t-0: ok/);
+    assert.match(out, /t-0\S+: ok/);
   });
 });
 
@@ -125,9 +133,9 @@ test("a voter's corrupt files are reported once, and the logs are still checked"
       out.includes(`  ${at(METADATA_LOG)}: The file ${at(`${METADATA_LOG}/quorum-state`)} is corrupt: `),
       out,
     );
-    assert.match(out, /t-0: ok/);
+    assert.match(out, /t-0\S+: ok/);
     assert.match(out, /\n2 partitions: 2 problems\.\n$/);
-    assert.match((await tidemark('log', 'verify', at('broker-1/t-0'))).out, /\n1 partition: 1 problem\.\n$/);
+    assert.match((await tidemark('log', 'verify', at(TOPIC_LOG))).out, /\n1 partition: 1 problem\.\n$/);
     flip(disk, `${METADATA_LOG}/quorum-state`, 20);
     flip(disk, `${METADATA_LOG}/00000000000000000001.log`, 100);
     const torn = await tidemark('log', 'verify', path);

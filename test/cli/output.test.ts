@@ -15,7 +15,7 @@ import { numbered } from '../cluster/helpers.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { withCluster } from '../threads/fixtures.ts';
 import { testWithLinux } from '../tools/platform.ts';
-import { allCommands, tidemark, withDataDirectory, withInput } from './fixtures.ts';
+import { allCommands, TOPIC_LOG, tidemark, withDataDirectory, withInput } from './fixtures.ts';
 import { program } from './program-fixtures.ts';
 
 const EXIT_CODES = { EPIPE: 141, ENOSPC: 1 } as const;
@@ -118,7 +118,7 @@ const COMMANDS: readonly (readonly [command: string, args: string, ...flags: str
   ['backup', 'ROOT/backup --data ROOT/data', 'local'],
   ['log verify', 'ROOT/backup', 'local'],
   ['log repair', 'ROOT/backup --yes', 'local'],
-  ['log dump', 'ROOT/backup/broker-1/t-0', 'local'],
+  ['log dump', 'ROOT/backup/broker-1/logs-checkpoint', 'local'],
 ];
 /** It needs Redis or PostgreSQL, so interop/move.test.ts runs it with a failing output. */
 const MOVE = 'queues move';
@@ -262,8 +262,8 @@ test('queues send sends all of its input after its output has failed', () =>
 
 test('a log is verified and repaired to the end, although stdout and stderr are closed', () =>
   withDataDirectory({ batches: 4, segments: 1 }, async ({ path, at }) => {
-    const segment = readdirSync(at('broker-1/t-0')).findLast((name) => name.endsWith('.log'));
-    appendFileSync(at(`broker-1/t-0/${segment}`), 'torn');
+    const segment = readdirSync(at(TOPIC_LOG)).findLast((name) => name.endsWith('.log'));
+    appendFileSync(at(`${TOPIC_LOG}/${segment}`), 'torn');
     const run = async (line: string): Promise<number> =>
       (await runWith({ ...failing('EPIPE'), err: failing('EPIPE').out }, line)).exitCode;
     assert.is(await run(`log verify ${path}`), 1);

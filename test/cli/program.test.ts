@@ -10,7 +10,7 @@ import * as assert from 'uvu/assert';
 import { BOOTSTRAP } from '../../src/cli/remote.ts';
 import { describeProperties } from '../../src/engine/common/config.ts';
 import { pattern, testWithPosix } from '../tools/platform.ts';
-import { tidemark, withDataDirectory } from './fixtures.ts';
+import { TOPIC_LOG, tidemark, withDataDirectory } from './fixtures.ts';
 
 const main = fileURLToPath(new URL('../../package/cli.js', import.meta.url));
 
@@ -111,7 +111,7 @@ testWithPosix('bash')(
       assert.is(verified.status, 0, verified.stderr);
       assert.match(verified.stdout, /2 partitions: no problems\./);
       assert.is(run('log', 'dump', at('')).status, 2);
-      const script = `"${process.execPath}" "${main}" log dump --records "${at('broker-1/t-0')}" | head -n 1; exit $\{PIPESTATUS[0]}`;
+      const script = `"${process.execPath}" "${main}" log dump --records "${at(TOPIC_LOG)}" | head -n 1; exit $\{PIPESTATUS[0]}`;
       const { status, stdout, stderr } = spawnSync('bash', ['-c', script], {
         encoding: 'utf8',
         timeout: 20_000,

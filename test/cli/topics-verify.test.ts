@@ -8,7 +8,7 @@ import { compareReplicas, type ReadReplicas } from '../../src/cli/replica-compar
 import { nextOffset, writeLeaderEpoch, writeProducer } from '../../src/engine/log/batch/record-batch.ts';
 import type { Cluster, TopicConfigInput } from '../../src/index.ts';
 import { numbered, partitionOf } from '../cluster/helpers.ts';
-import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
+import { logPath, withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { encodeBatch } from '../engine/log/batch/record-batch-fixtures.ts';
 import { sleep, until, withCluster } from '../threads/fixtures.ts';
 import { linesOf, tidemark } from './fixtures.ts';
@@ -134,7 +134,7 @@ test('a byte that was changed in a file is found, and a replica that is down is 
         });
 
         const follower = replicas[2];
-        const path = join(dataDir, `broker-${follower}`, 't-0', `${'0'.repeat(20)}.log`);
+        const path = join(logPath(join(dataDir, `broker-${follower}`)), `${'0'.repeat(20)}.log`);
         const bytes = readFileSync(path);
         bytes.write('!', bytes.indexOf('123....') + 5);
         writeFileSync(path, bytes, { flag: 'r+' });

@@ -96,7 +96,7 @@ function contentsOf(path: string): Record<string, string> {
   return Object.fromEntries(filesIn(path).map((name) => [name, describe(readFileSync(join(path, name)))]));
 }
 
-const segmentsIn = (path: string): string[] => filesIn(path).filter((name) => /t-\d.\d+\.log$/.test(name));
+const segmentsIn = (path: string): string[] => filesIn(path).filter((name) => /t-\d\S+\.log$/.test(name));
 
 function corruptRecord(logDir: string, number: number): void {
   const segment = join(logDir, segmentsIn(logDir)[0]);
@@ -229,7 +229,7 @@ test('a topic that was created again replaces its old records, and a deleted one
     for (const topic of ['t', 'other']) await cluster.admin.deleteTopic(topic);
     await send(cluster, 10, 13);
     await cluster.backup(target);
-    assert.not.ok(existsSync(join(target, 'broker-1', 'other-0')));
+    assert.not.ok(readdirSync(join(target, 'broker-1')).some((name) => name.startsWith('other-0')));
     assert.equal(await restored(target, numbersOf), range(10, 13));
   }));
 

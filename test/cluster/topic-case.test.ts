@@ -1,4 +1,3 @@
-// The usual disks of macOS and Windows ignore case, so `Orders-0` and `orders-0` are one directory there.
 // real threads
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';

@@ -9,6 +9,7 @@ import { ProducerStates } from '../../src/engine/core/replication/producer-state
 import { encodeProducers } from '../../src/engine/log/segments/producer-snapshot.ts';
 import { FileDisk } from '../../src/engine/platform/file-disk.ts';
 import { Cluster, type Producer } from '../../src/index.ts';
+import { logPath } from '../engine/data-directory/directory-fixtures.ts';
 import {
   batchOf,
   compactNow,
@@ -179,7 +180,7 @@ class ClusterFiles {
   }
 
   #directory(broker: number, topic: string): string {
-    return join(this.#dataDir, `broker-${broker}`, `${topic}-0`);
+    return logPath(join(this.#dataDir, `broker-${broker}`), `${topic}-0`);
   }
 
   async #checkSealed(broker: number, kept: Sent): Promise<void> {

@@ -12,7 +12,7 @@ import { Cluster, openQueue, type Queue } from '../../src/index.ts';
 import { QUEUE_FORMAT } from '../../src/queue/core/topic-policy.ts';
 import { partitionOf, valuesOf } from '../cluster/helpers.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
-import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
+import { logPath, withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { allInSync, assertReplicated, LONG_SESSION, until } from '../threads/fixtures.ts';
 import { countsOf, fieldsOf, HOUR } from './api-fixtures.ts';
 
@@ -52,7 +52,7 @@ async function workOff(queue: Queue<string>): Promise<string[]> {
 }
 
 function flip(dataDir: string, broker: number, topic: string, find: (log: Buffer) => number): void {
-  const directory = join(dataDir, `broker-${broker}`, `${topic}-0`);
+  const directory = logPath(join(dataDir, `broker-${broker}`), `${topic}-0`);
   const path = join(directory, readdirSync(directory).find((name) => name.endsWith('.log')) as string);
   const bytes = readFileSync(path);
   const at = find(bytes);
@@ -146,7 +146,7 @@ test('what is removed leaves the disk within max.compaction.lag.ms, and the rest
     queue.process(() => 'returned secret');
     await queue.idle();
     await cluster.admin.alterTopicConfig(queue.name, { set: { 'max.compaction.lag.ms': 100 } });
-    const directory = join(dataDir, 'broker-1', `${queue.name}-0`);
+    const directory = logPath(join(dataDir, 'broker-1'), `${queue.name}-0`);
     const isOnDisk = (): boolean => {
       try {
         return readdirSync(directory).some((name) => readFileSync(join(directory, name)).includes('secret'));
@@ -180,7 +180,7 @@ async function writeNextFormat(dataDir: string): Promise<void> {
 test('a queue in another format is rejected, its files stay, and other topics work', () =>
   withDirectory(async (dataDir) => {
     await writeNextFormat(dataDir);
-    const directory = join(dataDir, 'broker-1', 'jobs-0');
+    const directory = logPath(join(dataDir, 'broker-1'), 'jobs-0');
     // Each start elects a leader for each partition, which adds a line to that file.
     const files = () =>
       readdirSync(directory)

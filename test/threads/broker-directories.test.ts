@@ -9,7 +9,7 @@ import { Cluster } from '../../src/index.ts';
 import { numbered, partitionOf, stateOf } from '../cluster/helpers.ts';
 import { Load } from '../cluster/load.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
-import { removeWhileInUse, withDirectory } from '../engine/data-directory/directory-fixtures.ts';
+import { logPath, removeWhileInUse, withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { allInSync, assertReplicated, LONG_SESSION, sleep, until, withCluster } from './fixtures.ts';
 
 /** Deletes the directories of brokers. */
@@ -89,7 +89,7 @@ test('a running broker that loses its directory comes back by itself, and nothin
       removeWhileInUse(logDir);
       await until('the broker runs again', () => hasFailed && stateOf(cluster, 2) === 'running');
       await allInSync(cluster);
-      assert.ok(existsSync(join(logDir, 't-0')));
+      assert.ok(existsSync(logPath(logDir)));
       await load.more();
       await load.end();
       await assertReplicated(cluster, await load.assertKept());
@@ -153,7 +153,7 @@ test('a broker whose disk was wiped gets all records again, and its errors name 
     await cluster.stopBroker(2);
     for (const broker of [1, 3]) await cluster.faults.disk(broker, 'full');
     const sent = producer.send('t', { value: 'v' });
-    await assertRejected(sent, 'KAFKA_STORAGE_ERROR', /broker-\d.t-0.\d+\.log: ENOSPC/);
+    await assertRejected(sent, 'KAFKA_STORAGE_ERROR', /broker-\d.t-0\S+\.log: ENOSPC/);
   }));
 
 test.run();

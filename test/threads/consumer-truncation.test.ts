@@ -6,7 +6,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { Cluster, type Consumer, connect } from '../../src/index.ts';
 import { numbered, partitionOf } from '../cluster/helpers.ts';
-import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
+import { logPath, withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { newKafka } from '../tools/kafkajs.ts';
 import { GROUP, take, texts } from './consumer-fixtures.ts';
 import { LONG_SESSION, until, withCluster } from './fixtures.ts';
@@ -39,16 +39,17 @@ async function withKafkaJs(cluster: Cluster, run: (admin: Admin) => Promise<void
 test('a group whose offset has survived a power failure reads the records that replace the lost ones', () =>
   withDirectory(async (root) => {
     const dataDir = join(root, 'data');
-    const [log, synced] = [join(dataDir, 'broker-1', 't-0'), join(root, 'synced')];
+    const [logDir, synced] = [join(dataDir, 'broker-1'), join(root, 'synced')];
     await withCluster({ brokers: 1, dataDir, durability: 'os', listen: { port: 0 } }, async (cluster) => {
       await cluster.producer().sendBatch('t', numbered(3));
-      cpSync(log, synced, { recursive: true });
+      cpSync(logPath(logDir), synced, { recursive: true });
       await cluster.producer().sendBatch('t', numbered(3, 0, 3));
       await commitSix(cluster);
       await cluster.admin.resetOffsets('kafkajs', { topics: 't', to: 0 });
       const partitions = [{ partition: 0, offset: '6' }];
       await withKafkaJs(cluster, (admin) => admin.setOffsets({ groupId: 'kafkajs', topic: 't', partitions }));
     });
+    const log = logPath(logDir);
     rmSync(log, { recursive: true });
     cpSync(synced, log, { recursive: true });
     for (const name of ['logs-checkpoint', 'closed-logs-checkpoint']) rmSync(join(dataDir, 'broker-1', name));

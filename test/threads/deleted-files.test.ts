@@ -8,7 +8,7 @@ import * as assert from 'uvu/assert';
 import { Cluster, type ClusterOptions } from '../../src/index.ts';
 import { numbered, partitionOf, stateOf } from '../cluster/helpers.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
-import { removeWhileInUse, withDirectory } from '../engine/data-directory/directory-fixtures.ts';
+import { logPath, removeWhileInUse, withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { allInSync, assertReplicated, LONG_SESSION, until } from './fixtures.ts';
 
 const RECORDS = 50;
@@ -131,8 +131,8 @@ test('a cluster writes nothing into a directory that takes the place of its own,
 const losses: Record<string, (logDir: string) => void> = {
   'its directory': removeWhileInUse,
   'the segments of a partition': (logDir) => {
-    for (const name of readdirSync(join(logDir, 't-0')))
-      if (name.endsWith('.log')) rmSync(join(logDir, 't-0', name));
+    for (const name of readdirSync(logPath(logDir)))
+      if (name.endsWith('.log')) rmSync(join(logPath(logDir), name));
   },
 };
 

@@ -3,14 +3,14 @@
 // These are the losses that concern a real directory, the stamps of its files, or the command line.
 
 import { mkdirSync, readdirSync, rmSync, truncateSync } from 'node:fs';
-import { join } from 'node:path';
+import { basename, join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { Cluster } from '../../src/index.ts';
 import { tidemark } from '../cli/fixtures.ts';
 import { numbered, partitionOf } from '../cluster/helpers.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
-import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
+import { logPath, withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { sampleOf } from '../tools/quick.ts';
 import { allInSync, assertReplicated, LONG_SESSION, whilePaused } from './fixtures.ts';
 
@@ -66,8 +66,9 @@ async function filledSegments(dataDir: string, brokers = 3): Promise<number> {
 /** Deletes the first segment, with or without its indexes. */
 function loseFirstSegment(logDir: string, withIndexes = true): void {
   const first = '0'.repeat(20);
-  for (const name of readdirSync(join(logDir, 't-0')))
-    if (name === `${first}.log` || (withIndexes && name.startsWith(first))) rmSync(join(logDir, 't-0', name));
+  for (const name of readdirSync(logPath(logDir)))
+    if (name === `${first}.log` || (withIndexes && name.startsWith(first)))
+      rmSync(join(logPath(logDir), name));
 }
 
 for (const withIndexes of sampleOf([true, false], 1))
@@ -96,7 +97,7 @@ for (const brokers of [1, 3])
       for (let id = 1; id <= brokers; id++) loseFirstSegment(join(dataDir, `broker-${id}`));
       const verified = await tidemark('log', 'verify', dataDir);
       assert.is(verified.exitCode, 1);
-      assert.match(verified.out, /t-0: .*offset 10/);
+      assert.match(verified.out, /t-0\S+: .*offset 10/);
       const reject = async (cluster: Cluster): Promise<void> => {
         assert.is(partitionOf(cluster).leader, -1);
         assert.match(partitionOf(cluster).error ?? '', /begins at offset 10.* log repair /);
@@ -167,25 +168,26 @@ for (const brokers of [1, 3])
       withDirectory(async (dataDir) => {
         await filledSegments(dataDir, brokers);
         const logDirs = BROKERS.slice(0, brokers).map((id) => join(dataDir, `broker-${id}`));
+        const name = basename(logPath(logDirs[0]));
         for (const logDir of logDirs) {
-          rmSync(join(logDir, 't-0'), { recursive: true });
-          if (what === 'all files') mkdirSync(join(logDir, 't-0'));
+          rmSync(join(logDir, name), { recursive: true });
+          if (what === 'all files') mkdirSync(join(logDir, name));
         }
         const reject = async (cluster: Cluster): Promise<void> => {
           assert.is(partitionOf(cluster).leader, -1);
-          assert.match(partitionOf(cluster).error ?? '', ` log repair ${join(logDirs[0], 't-0')}\``);
+          assert.match(partitionOf(cluster).error ?? '', ` log repair ${join(logDirs[0], name)}\``);
         };
         await withKept(dataDir, reject, brokers);
-        for (const path of [dataDir, logDirs[0], join(logDirs[0], 't-0')]) {
+        for (const path of [dataDir, logDirs[0], join(logDirs[0], name)]) {
           const { out, exitCode } = await tidemark('log', 'verify', path);
           assert.is(exitCode, 1);
-          assert.match(out, /t-0: .*had reached offset 50/);
+          assert.match(out, /t-0\S+: .*had reached offset 50/);
           const shown = await tidemark('log', 'repair', path);
           assert.match(shown.out, /; lost: offsets 0 to 49\./);
         }
         await withKept(dataDir, reject, brokers);
         for (const logDir of logDirs)
-          assert.is((await tidemark('log', 'repair', join(logDir, 't-0'), '--yes')).exitCode, 0);
+          assert.is((await tidemark('log', 'repair', join(logDir, name), '--yes')).exitCode, 0);
         assert.is((await tidemark('log', 'verify', dataDir)).exitCode, 0);
         const goOn = async (cluster: Cluster): Promise<void> => {
           await cluster.producer().sendBatch('t', numbered(RECORDS));
@@ -197,7 +199,7 @@ for (const brokers of [1, 3])
 test('log verify reports missing records, and log repair accepts their loss', () =>
   withDirectory(async (dataDir) => {
     await filled(dataDir);
-    const directories = BROKERS.map((id) => join(dataDir, `broker-${id}`, 't-0'));
+    const directories = BROKERS.map((id) => logPath(join(dataDir, `broker-${id}`)));
     for (const directory of directories) truncateSync(join(directory, `${'0'.repeat(20)}.log`), 0);
     const verified = await tidemark('log', 'verify', dataDir);
     assert.is(verified.exitCode, 1);

@@ -9,7 +9,7 @@ import { readMetadata } from '../../src/engine/data-directory/metadata-reader.ts
 import { Cluster, type ClusterOptions } from '../../src/index.ts';
 import { numbered, partitionOf, valuesOf } from '../cluster/helpers.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
-import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
+import { logPath, withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { allInSync, assertReplicated, isBrokerThread, LONG_SESSION, until } from './fixtures.ts';
 
 async function withKept(
@@ -115,7 +115,7 @@ test('a corrupt replica sets the segment aside, and copies it from the leader', 
       for (let n = 0; n < 20; n++) await cluster.producer().send('t', { value: 'x'.repeat(1_000) });
     });
     const logDir = join(dataDir, 'broker-1');
-    const file = join(logDir, 't-0', '00000000000000000000.log');
+    const file = join(logPath(logDir), '00000000000000000000.log');
     const bytes = readFileSync(file);
     bytes[5_000] ^= 1;
     writeFileSync(file, bytes);

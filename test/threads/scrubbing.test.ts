@@ -8,7 +8,7 @@ import * as assert from 'uvu/assert';
 import { Cluster, type ClusterOptions, connect } from '../../src/index.ts';
 import { numbered, partitionOf, text } from '../cluster/helpers.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
-import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
+import { logPath, withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { allInSync, assertReplicated, LONG_SESSION, until } from './fixtures.ts';
 
 const RECORDS = 2_000;
@@ -36,7 +36,7 @@ async function createTopic(cluster: Cluster): Promise<void> {
 }
 
 function segmentsOf(dataDir: string, broker: number): string[] {
-  const directory = join(dataDir, `broker-${broker}`, 't-0');
+  const directory = logPath(join(dataDir, `broker-${broker}`));
   const names = readdirSync(directory).filter((name) => name.endsWith('.log'));
   return names.sort().map((name) => join(directory, name));
 }
@@ -96,7 +96,7 @@ for (const [what, corrupt] of [
           1,
         );
         assert.is(cluster.recovery.length, 1);
-        const names = readdirSync(join(dataDir, `broker-${follower}`, 't-0'));
+        const names = readdirSync(logPath(join(dataDir, `broker-${follower}`)));
         assert.is(names.filter((name) => name.endsWith('.damaged')).length, 1);
       }),
     ));
@@ -111,7 +111,7 @@ test('a single broker reports corruption once, and other offsets can still be re
       await until('the corruption is reported', () => cluster.recovery.length > 0);
       const [{ action, file, fromOffset, reason }] = cluster.recovery;
       assert.equal([action, file], ['reported', paths[2]]);
-      assert.ok(reason.includes(`tidemark log repair ${join(dataDir, 'broker-1', 't-0')}`), reason);
+      assert.ok(reason.includes(`tidemark log repair ${logPath(join(dataDir, 'broker-1'))}`), reason);
       const corrupted = cluster.read('t', { partition: 0, offset: fromOffset });
       await assertRejected(corrupted, 'CORRUPT_MESSAGE', new RegExp(`offset ${fromOffset}`));
       const { records } = await cluster.read('t', { partition: 0, offset: 0 });

@@ -7,14 +7,14 @@ import * as assert from 'uvu/assert';
 import { Cluster, connect } from '../../src/index.ts';
 import { numbered, partitionOf } from '../cluster/helpers.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
-import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
+import { logPath, withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { assertReplicated, LONG_SESSION, until, withCluster } from './fixtures.ts';
 
-/** The partition directories of a broker. */
+/** The partition directories of a broker, without their topic ids. */
 function directoriesOf(path: string, broker: number): string[] {
   return readdirSync(join(path, `broker-${broker}`), { withFileTypes: true })
     .filter((entry) => entry.isDirectory() && entry.name !== '__cluster_metadata-0')
-    .map(({ name }) => name);
+    .map(({ name }) => name.split('.')[0]);
 }
 
 test('a deleted topic is gone for all clients, with its files, and its name can be used again', () =>
@@ -74,7 +74,7 @@ test('a topic whose only replica is corrupt can be deleted and created again', (
       for (let n = 0; n < 20; n++) await cluster.producer().send('t', { value: 'x'.repeat(1_000) });
     });
     const logDir = join(dataDir, 'broker-1');
-    const file = join(logDir, 't-0', '00000000000000000000.log');
+    const file = join(logPath(logDir), '00000000000000000000.log');
     const bytes = readFileSync(file);
     bytes[5_000] ^= 1;
     writeFileSync(file, bytes);

@@ -399,9 +399,7 @@ export class Broker implements BrokerServices {
   ): Promise<OpenedReplica[]> {
     for (const [brokerId, addresses] of chunks) this.peers.tableOf(brokerId).extendTo(addresses);
     if (partitions.some(({ info }) => isInternalTopic(info.topic))) void this.messages.loadExtension();
-    const opened = await this.#roles
-      .assign(partitions, isComplete)
-      .finally(() => this.logManager.saveRemovals());
+    const opened = await this.#roles.assign(partitions, isComplete);
     this.#corruptSegments.addKept(opened);
     return opened;
   }
@@ -430,10 +428,9 @@ export class Broker implements BrokerServices {
   }
 
   add(partitions: readonly PartitionAssignment[]): Promise<OpenedReplica[]> {
-    return this.#roles.add(partitions).finally(() => this.logManager.saveRemovals());
+    return this.#roles.add(partitions);
   }
 
-  /** Resolves when a topic of the same name can be created. */
   remove(partitions: readonly number[], haveMoved: boolean): Promise<void> {
     const reason = haveMoved ? 'NOT_LEADER_OR_FOLLOWER' : 'UNKNOWN_TOPIC_OR_PARTITION';
     return this.#roles.remove(partitions, reason, (...args) => this.#removal.remove(...args));

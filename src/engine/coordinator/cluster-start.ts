@@ -4,6 +4,7 @@ import { join } from 'node:path';
 import type { RecoveryReport } from '../common/status-types.ts';
 import type { PartitionInfo } from '../common/types.ts';
 import type { BrokerIdentity } from '../core/metadata/commands.ts';
+import type { MetadataPartition } from '../core/metadata/image.ts';
 import type { LogEnd, RecoveredReplica } from '../core/metadata/startup-election.ts';
 import { partitionDirectory } from '../log/files/file-names.ts';
 import type { LeaderAssignment, OpenedReplica, PartitionAssignment } from '../shared/control-messages.ts';
@@ -32,6 +33,7 @@ interface ClusterStartDeps
 /** Opens all logs, elects leaders, commits the result, and announces it to the brokers. */
 export async function reopenTopics(deps: ClusterStartDeps): Promise<void> {
   const { metadata, topics, brokers, availability, identities, recovery, logDirOf } = deps;
+  const imageBefore = metadata.image;
   const before = new Map<number, PartitionInfo>();
   const assignments: PartitionAssignment[] = [];
   for (const { topicId, config, partitions } of topics.committed) {
@@ -54,7 +56,7 @@ export async function reopenTopics(deps: ClusterStartDeps): Promise<void> {
   for (const [id, opened] of openedByBroker) availability.opened(id, opened.values());
   if (before.size === 0) return;
   for (const id of leaderless) {
-    const info = before.get(id) as PartitionInfo;
+    const info = imageBefore.partition(id) as MetadataPartition;
     // If all logs are intact, the reason lies in the metadata, and TopicRegistry explains it.
     if (info.isr.every((broker) => openedByBroker.get(broker)?.get(id)?.state === 'online')) continue;
     topics.setLeaderlessReason(id, leaderlessReason(info, openedByBroker, logDirOf));
@@ -73,7 +75,7 @@ export async function reopenTopics(deps: ClusterStartDeps): Promise<void> {
  */
 export function discardObsolete(handle: BrokerHandle, topics: TopicRegistry): void {
   const logs = topics.obsoleteOn(handle.id);
-  if (logs.directories.size + logs.topics.length > 0)
+  if (logs.directories.size + logs.topicIds.size > 0)
     handle.request({ type: 'discard', logs }).catch(() => undefined);
 }
 
@@ -122,7 +124,7 @@ function leaderAssignmentOf(info: PartitionInfo, openedByBroker: OpenedByBroker)
 
 /** Explains why no in-sync replica can lead a partition, and what to do. */
 export function leaderlessReason(
-  info: PartitionInfo,
+  info: MetadataPartition,
   openedByBroker: OpenedByBroker,
   logDirOf: (broker: number) => string,
 ): string {
@@ -132,7 +134,7 @@ export function leaderlessReason(
     const opened = openedByBroker.get(broker)?.get(info.id);
     reasons.push(`broker ${broker}: ${openFailureReason(opened)}`);
     if (opened?.state !== 'corrupt') continue;
-    const path = join(logDirOf(broker), partitionDirectory(info.topic, info.partition));
+    const path = join(logDirOf(broker), partitionDirectory(info, info.topicId));
     repair ||= ` Restore the files from a copy, or run \`npx tidemark log repair ${path}\` to see what a repair would drop. Then start again.`;
   }
   const hint = repair === '' ? ' Fix this, and start again.' : repair;

@@ -1,7 +1,7 @@
 import { join } from 'node:path';
 import type { RecoveryReport } from '../common/status-types.ts';
 import type { PartitionInfo } from '../common/types.ts';
-import { partitionDirectory } from '../log/files/file-names.ts';
+import { parentOf } from '../log/files/file-names.ts';
 import { pause } from '../platform/timers.ts';
 import type { BrokerNotification, SetAsideSegment } from '../shared/control-messages.ts';
 import type { CoordinatorContext } from './context.ts';
@@ -99,8 +99,8 @@ export class CorruptionReports {
     await this.#deps.changes.submit(command, ELECTION_TIMEOUT_MS);
   }
 
-  #hintFor(broker: number, { topic, partition }: CorruptSegment): string {
-    const directory = join(this.#deps.logDirOf(broker), partitionDirectory(topic, partition));
+  #hintFor(broker: number, { file }: CorruptSegment): string {
+    const directory = join(this.#deps.logDirOf(broker), parentOf(file));
     return `No other replica is in sync. With the cluster stopped, \`npx tidemark log repair ${directory}\` shows what a repair would drop.`;
   }
 }

@@ -121,10 +121,11 @@ export class TopicRegistry {
 
   /** Returns the logs that a starting broker must delete. It may have been down when they were moved or deleted. */
   obsoleteOn(broker: number): ObsoleteLogs {
-    const directories = new Map<string, string>();
-    for (const { topic, topicId, partition, replicas } of this.#image.partitions())
-      if (!replicas.includes(broker)) directories.set(partitionDirectory(topic, partition), topicId);
-    return { directories, topics: this.#image.fields.deletedTopics };
+    const elsewhere = this.#image.partitions().filter(({ replicas }) => !replicas.includes(broker));
+    return {
+      directories: new Set(elsewhere.map((info) => partitionDirectory(info, info.topicId))),
+      topicIds: new Set(this.#image.fields.deletedTopics.map(({ topicId }) => topicId)),
+    };
   }
 
   /** Records why a partition has no leader. The reason is cleared once it has one. */

@@ -39,7 +39,7 @@ import {
   replaceFileNow,
 } from './files/checkpoint-files.ts';
 import type { Disk } from './files/disk.ts';
-import { baseOffsetsIn, LOG_SUFFIX, partitionDirectory, segmentPath } from './files/file-names.ts';
+import { baseOffsetsIn, LOG_SUFFIX, segmentPath } from './files/file-names.ts';
 import { NO_CHECKPOINT } from './files/logs-checkpoint.ts';
 import { OpenFiles } from './files/open-files.ts';
 import { openLog, type RecoveryCut } from './recovery/open-log.ts';
@@ -47,7 +47,7 @@ import { findValidBatch } from './segments/scan.ts';
 import { CorruptSegmentError } from './segments/segment.ts';
 import type { SegmentLog } from './segments/segment-log.ts';
 
-export const QUORUM_DIRECTORY = partitionDirectory(METADATA_TOPIC, 0);
+export const QUORUM_DIRECTORY = `${METADATA_TOPIC}-0`;
 const STATE_FILE = 'quorum-state';
 const CHECKPOINT_SUFFIX = '.checkpoint';
 /** Marks a snapshot of this voter's own state. Other snapshots come from the leader. */

@@ -1,6 +1,5 @@
 import { statSync } from 'node:fs';
 import { join } from 'node:path';
-import { PARTITION_METADATA_FILE } from '../log/files/checkpoint-files.ts';
 import { EPOCHS_FILE, LOG_SUFFIX, segmentFile } from '../log/files/file-names.ts';
 import type { ClosedLog, FileStamp, NamedClosedLog } from '../log/files/logs-checkpoint.ts';
 
@@ -21,7 +20,6 @@ export function stampOf(
   const stamp: number[] = [];
   try {
     addStat(stamp, path);
-    addStat(stamp, `${path}/${PARTITION_METADATA_FILE}`);
     if (epochs.length > 0) addStat(stamp, `${path}/${EPOCHS_FILE}`);
     for (const { baseOffset } of segments) addStat(stamp, `${path}/${segmentFile(baseOffset, LOG_SUFFIX)}`);
   } catch {

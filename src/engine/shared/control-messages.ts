@@ -13,7 +13,6 @@ import type {
   ScramMechanism,
   TransactionSettings,
 } from '../common/types.ts';
-import type { DeletedTopic } from '../core/metadata/image.ts';
 import type { LogEnd } from '../core/metadata/startup-election.ts';
 import type { RecoveryCut } from '../log/recovery/open-log.ts';
 import type { LockFile } from '../platform/held-lock.ts';
@@ -100,11 +99,10 @@ export interface PartitionAssignment {
   readonly hwm?: number;
 }
 
-/** Logs to delete. A directory with another topic id stays. */
+/** Logs to delete: those in these directories, and all logs of these topics. */
 export interface ObsoleteLogs {
-  /** Maps the directories of single partitions to their topic ids. */
-  readonly directories: ReadonlyMap<string, string>;
-  readonly topics: readonly DeletedTopic[];
+  readonly directories: ReadonlySet<string>;
+  readonly topicIds: ReadonlySet<string>;
 }
 
 /** A broker's log directory, and how the last run ended. */

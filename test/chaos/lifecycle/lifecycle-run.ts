@@ -18,6 +18,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { type Client, connect } from '../../../src/index.ts';
+import { logPath } from '../../engine/data-directory/directory-fixtures.ts';
 import type { Random } from '../../engine/log/seeded-random.ts';
 import { freePorts } from '../../threads/fixtures.ts';
 import { type CallName, calls, describeError, type Place } from './calls.ts';
@@ -292,7 +293,7 @@ export class LifecycleRun {
     const places = [...topic.places];
     const [value, { partition }] = places[b % places.length];
     const leader = await this.own('leaderOf', name, partition);
-    const directory = join(this.#directory, 'data', `broker-${leader}`, `${name}-${partition}`);
+    const directory = logPath(join(this.#directory, 'data', `broker-${leader}`), `${name}-${partition}`);
     for (const file of readdirSync(directory)) {
       const path = join(directory, file);
       const at = file.endsWith('.log') ? readFileSync(path).indexOf(value) : -1;

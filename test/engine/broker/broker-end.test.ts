@@ -12,7 +12,7 @@ import type { OpenedReplica, PartitionAssignment } from '../../../src/engine/sha
 import { testWithPosix } from '../../tools/platform.ts';
 import { withDirectory } from '../data-directory/directory-fixtures.ts';
 import { putCheckpoint } from '../log/partition-fixtures.ts';
-import { withBrokers } from './broker-fixtures.ts';
+import { directoryOfT, withBrokers } from './broker-fixtures.ts';
 
 const TOPIC_ID = 'AAAAAAAAAAAAAAAAAAAAAA';
 const MARKER = 'closed-logs-checkpoint';
@@ -50,7 +50,7 @@ async function killed(path: string): Promise<void> {
   assert.ok(hasMarker(path), 'a broker that has opened all its logs closes cleanly');
   rmSync(join(path, MARKER));
   // Bytes that no broker would write, so that any write shows.
-  putCheckpoint(new FileDisk(path), '', { 't-0': { epoch: 7 } });
+  putCheckpoint(new FileDisk(path), '', { [directoryOfT()]: { epoch: 7 } });
 }
 
 function hasMarker(path: string): boolean {
@@ -94,8 +94,8 @@ testWithPosix('symbolic links for all users')(
 test('a broker that could not open a log does not close cleanly', () =>
   withDirectory(async (path) => {
     await killed(path);
-    rmSync(join(path, 't-0'), { recursive: true });
-    mkdirSync(join(path, 't-0', 'leader-epoch-checkpoint'), { recursive: true });
+    rmSync(join(path, directoryOfT()), { recursive: true });
+    mkdirSync(join(path, directoryOfT(), 'leader-epoch-checkpoint'), { recursive: true });
     const before = checkpointOf(path);
     await withBroker(path, async (broker) => {
       const [opened] = await broker.assign(assignments(1, true), new Map());
@@ -115,7 +115,7 @@ test('a broker that closes while it opens its logs finishes only the current one
       assert.is(broker.replicas.filter(Boolean).length, 1, 'only the current log is opened');
     });
     assert.not.ok(hasMarker(path));
-    assert.match(checkpointOf(path) ?? '', /^t 0 /m);
+    assert.match(checkpointOf(path), directoryOfT());
     let opened: readonly OpenedReplica[] = [];
     await withBroker(path, async (broker) => {
       opened = await broker.assign(assignments(3, true), new Map());

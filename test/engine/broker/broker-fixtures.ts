@@ -312,3 +312,8 @@ export async function withBrokers(
     brokers.close();
   }
 }
+
+/** The directory of a partition of 't', with the topic id that most tests use. */
+export function directoryOfT(partition = 0): string {
+  return `t-${partition}.${'A'.repeat(22)}`;
+}

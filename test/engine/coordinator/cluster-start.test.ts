@@ -37,7 +37,7 @@ test('the reason names each broker of the ISR, with its error or that it is not 
 
 test('the reason for a corrupt log names the command that shows what a repair would drop', () => {
   const reason = reasonOf({ state: 'corrupt', error: 'It is damaged.' });
-  assert.match(reason, /It is damaged\. .*`npx tidemark log repair \/data\/broker-2\/t-0`/);
+  assert.match(reason, /It is damaged\. .*`npx tidemark log repair \/data\/broker-2\/t-0\.\S{22}`/);
 });
 
 test('a broker that opened its log in another directory is not reported as not running', () => {

@@ -86,8 +86,8 @@ test('a broker that was down gets the directories of deleted topics and of repli
   metadata.run({ type: 'delete-topic', name: 'deleted' });
   const moved = topics.known('moved') as KnownTopic;
   assert.equal(topics.obsoleteOn(2), {
-    directories: new Map([['moved-0', moved.topicId]]),
-    topics: [{ name: 'deleted', topicId: deleted.topicId }],
+    directories: new Set([`moved-0.${moved.topicId}`]),
+    topicIds: new Set([deleted.topicId]),
   });
 });
 

@@ -1,4 +1,4 @@
-import { mkdtempSync, rmSync } from 'node:fs';
+import { mkdtempSync, readdirSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 
@@ -29,4 +29,11 @@ export function removeWhileInUse(path: string): void {
     if ((error as NodeJS.ErrnoException).code !== 'ENOTEMPTY') throw error;
     removeWhileInUse(path);
   }
+}
+
+/** Returns the path of a log such as 't-0' in a broker's directory. Its name ends with the topic's id. */
+export function logPath(logDir: string, log = 't-0'): string {
+  const name = readdirSync(logDir).find((each) => each.startsWith(`${log}.`));
+  if (name === undefined) throw new Error(`${logDir} has no log ${log}`);
+  return join(logDir, name);
 }

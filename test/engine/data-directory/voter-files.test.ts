@@ -191,7 +191,7 @@ test('a partition of a topic is never taken for voter files, whatever the topic 
     '__cluster_metadata-0.damaged',
     '__cluster_metadata-0.damaged-1',
   ])
-    assert.not(isVoterDirectory(partitionDirectory(topic, 9_999)), topic);
+    assert.not(isVoterDirectory(partitionDirectory({ topic, partition: 9_999 }, 'A'.repeat(22))), topic);
 });
 
 test('files of another cluster or another broker are rejected', async () => {

@@ -78,7 +78,7 @@ for (const brokers of [1, 3]) {
           assertRejected(
             producer.send('t', { value: 'lost' }),
             'KAFKA_STORAGE_ERROR',
-            /t-0.\d+\.log: ENOSPC.*16 MiB/,
+            /t-0\S+\.log: ENOSPC.*16 MiB/,
           ),
         );
       for (const id of ids) await cluster.faults.disk(id, 'healthy');

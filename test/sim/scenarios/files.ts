@@ -1,5 +1,6 @@
 // The files of simulated brokers, for scenarios that corrupt or delete them.
 import type { Disk } from '../../../src/engine/log/files/disk.ts';
+import { partitionDirectoriesIn } from '../../../src/engine/log/files/file-names.ts';
 import type { Cluster, ClusterOptions } from '../../../src/index.ts';
 import type { Simulation } from './fixtures.ts';
 
@@ -18,10 +19,19 @@ export function diskOf({ host, strand }: Simulation, broker: number): Disk {
   return host.storage.diskOf(broker, strand);
 }
 
+/** The directory of partition 0 of 't'. */
+export function logDirectoryOf(disk: Disk): string {
+  return partitionDirectoriesIn(disk.list('')).find((name) => name.startsWith('t-0.')) as string;
+}
+
+export function removeLog(disk: Disk): void {
+  disk.remove(logDirectoryOf(disk));
+}
+
 /** The paths of the segments of partition 0 of 't', oldest first. */
 export function segmentsOf(disk: Disk): string[] {
-  const names = disk.list('t-0').filter((name) => name.endsWith('.log'));
-  return names.map((name) => `t-0/${name}`);
+  const names = disk.list(logDirectoryOf(disk)).filter((name) => name.endsWith('.log'));
+  return names.map((name) => `${logDirectoryOf(disk)}/${name}`);
 }
 
 export function readFile(disk: Disk, path: string): Buffer {

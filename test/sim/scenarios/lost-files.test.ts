@@ -3,7 +3,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Disk } from '../../../src/engine/log/files/disk.ts';
 import { numbered, partitionOf } from '../../cluster/helpers.ts';
-import { diskOf, segmentsOf, withKept } from './files.ts';
+import { diskOf, logDirectoryOf, removeLog, segmentsOf, withKept } from './files.ts';
 import { allInSync, assertReplicated, type Simulation, simulate, until } from './fixtures.ts';
 
 const RECORDS = 50;
@@ -12,14 +12,15 @@ const BROKERS = [1, 2, 3];
 /** Ways to lose partition t-0 from the disk of a broker. */
 const losses: Record<string, (disk: Disk) => void> = {
   "all of a partition's segments": (disk) => {
-    for (const name of disk.list('t-0')) if (name.startsWith('0000')) disk.remove(`t-0/${name}`);
+    for (const name of disk.list(logDirectoryOf(disk)))
+      if (name.startsWith('0000')) disk.remove(`${logDirectoryOf(disk)}/${name}`);
   },
   'the content of a segment': (disk) => {
     const file = disk.open(segmentsOf(disk)[0]);
     file.truncate(0);
     file.close();
   },
-  'the directory of a partition': (disk) => disk.remove('t-0'),
+  'the directory of a partition': removeLog,
   'everything but the metadata': (disk) => {
     for (const name of disk.list(''))
       if (!name.startsWith('__cluster_metadata')) disk.remove(name.replace(/\/$/, ''));
@@ -64,7 +65,7 @@ for (const moves of [false, true])
       await withKept(simulation, async (cluster) => {
         lost = partitionOf(cluster).replicas[0];
       });
-      diskOf(simulation, lost).remove('t-0');
+      removeLog(diskOf(simulation, lost));
       await withKept(simulation, async (cluster) => {
         assert.is.not(partitionOf(cluster).leader, lost);
         await allInSync(cluster);
@@ -85,7 +86,7 @@ for (const [what, lose] of Object.entries(losses)) {
         await withKept(simulation, async (cluster) => {
           const { leader, isr, error = '' } = partitionOf(cluster);
           assert.is(leader, -1);
-          const missing = /t-0 is missing|had reached offset 50/;
+          const missing = /t-0\S+ is missing|had reached offset 50/;
           for (const id of isr) assert.match(error.split(`broker ${id}:`)[1], missing);
         });
       }

@@ -28,7 +28,9 @@ export function countersOf(cluster: Cluster, broker: number): Readonly<Record<st
 
 export function partitionDirectoriesOf({ host, strand }: Simulation, broker: number): string[] {
   const names = host.storage.diskOf(broker, strand).list('');
-  return names.filter((name) => /^(?!__cluster_metadata).*\/$/.test(name)).map((name) => name.slice(0, -1));
+  return names
+    .filter((name) => /^(?!__cluster_metadata).*\/$/.test(name))
+    .map((name) => name.split(/[./]/)[0]);
 }
 
 /** Waits until all reassignments are complete, and all replicas in sync. */

@@ -5,7 +5,7 @@ import type { Disk } from '../../../src/engine/log/files/disk.ts';
 import type { Cluster } from '../../../src/index.ts';
 import { numbered, partitionOf, valuesOf } from '../../cluster/helpers.ts';
 import { assertRejected } from '../../engine/client/error-assertions.ts';
-import { diskOf, flip, readFile, segmentsOf, withKept } from './files.ts';
+import { diskOf, flip, readFile, removeLog, segmentsOf, withKept } from './files.ts';
 import { allInSync, assertReplicated, connect, simulate, sleep, takes, until } from './fixtures.ts';
 
 test('a topic keeps its own configuration, and takes the rest from the cluster', () =>
@@ -67,7 +67,7 @@ test('a replica whose directory is gone does not lead, and copies all records fr
       await cluster.producer().sendBatch('t', numbered(500, 100));
       leader = partitionOf(cluster).leader;
     });
-    diskOf(simulation, leader).remove('t-0');
+    removeLog(diskOf(simulation, leader));
     await withKept(simulation, async (cluster) => {
       assert.is.not(partitionOf(cluster).leader, leader);
       assert.is(partitionOf(cluster).hwm, 500);
@@ -83,7 +83,7 @@ test('a broker whose disk failed returns to the running cluster after a restart'
     await withKept(simulation, async (cluster) => {
       await cluster.admin.createTopic('t', { config: { 'segment.bytes': 16_384 } });
       const { leader } = partitionOf(cluster);
-      diskOf(simulation, leader).remove('t-0');
+      removeLog(diskOf(simulation, leader));
       const large = numbered(40, 1_000);
       // Creating the next segment fails.
       await cluster.producer().sendBatch('t', large);
@@ -107,7 +107,7 @@ test('when the disk of the only replica fails, sends name its broker, in every t
       const client = await connect(cluster.handle);
       await client.producer().send('t', { value: 'v' });
       const { leader } = partitionOf(cluster);
-      diskOf(simulation, leader).remove('t-0');
+      removeLog(diskOf(simulation, leader));
       const records = Array.from({ length: 40 }, () => ({ value: 'x'.repeat(1_000) }));
       const sent = [cluster, client].map((each) =>
         each.producer({ deliveryTimeoutMs: 2_000 }).sendBatch('t', records),
@@ -232,7 +232,7 @@ test('a start completes a creation that a power cut has interrupted after a lead
       for (const partition of [0, 1, 2]) assert.is(partitionOf(cluster, partition).error, undefined);
       await cluster.producer().sendBatch('t', numbered(3));
     });
-    for (const id of [1, 2, 3]) diskOf(simulation, id).remove('t-0');
+    for (const id of [1, 2, 3]) removeLog(diskOf(simulation, id));
     await withKept(simulation, async (cluster) =>
       assert.is(partitionOf(cluster).leader, -1, 'this is a loss'),
     );

@@ -1,4 +1,5 @@
 // Topics are created, deleted, grown and reconfigured while clients use them and brokers fail.
+import { once } from 'node:events';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { Cluster } from '../../../src/index.ts';
@@ -50,11 +51,14 @@ test('a broker that stays down until the cluster restarts deletes the files of d
       for (const name of ['gone', 'again']) await cluster.admin.deleteTopic(name);
       await cluster.admin.createTopic('again', { replicationFactor: 2 });
     });
-    diskOf(simulation, 2).makeDirectory('unknown-0');
+    const unknown = `unknown-0.${'A'.repeat(22)}`;
+    diskOf(simulation, 2).makeDirectory(unknown);
+    const warned = once(process, 'warning');
     await withKept(simulation, async () => {
       const left = (): string => partitionDirectoriesOf(simulation, 2).join(' ');
       await until('the files are gone', () => left() === 'kept-0 kept-1 unknown-0');
     });
+    assert.match((await warned)[0].message, unknown);
   }));
 
 test('all clients use the new partitions of a topic', () =>

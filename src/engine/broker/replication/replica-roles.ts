@@ -4,7 +4,6 @@ import type { PartitionInfo } from '../../common/types.ts';
 import { roleChange } from '../../core/replication/partition-follower.ts';
 import { admitFollower, hwmAtStart } from '../../core/replication/partition-leader.ts';
 import type { Replica } from '../../core/replication/replica.ts';
-import { partitionDirectory } from '../../log/files/file-names.ts';
 import type { LeaderAssignment, OpenedReplica, PartitionAssignment } from '../../shared/control-messages.ts';
 import type { PartitionTable } from '../../shared/partition-table.ts';
 import type { BrokerContext } from '../broker-services.ts';
@@ -43,8 +42,8 @@ export class ReplicaRoles {
   readonly #commits: Commits;
   readonly #catchUp: CatchUp;
   readonly #onChange: () => void;
-  /** Keyed by directory name. */
-  readonly #byDirectory = new Map<string, Replica>();
+  /** Keyed by topic and partition. */
+  readonly #byName = new Map<string, Replica>();
   /** The latest announced state of each partition whose log is being opened or repaired. */
   readonly #pending = new Map<number, PartitionInfo>();
   readonly #removing = new Set<number>();
@@ -67,7 +66,7 @@ export class ReplicaRoles {
   }
 
   find(topic: string, partition: number): Replica | undefined {
-    return this.#byDirectory.get(partitionDirectory(topic, partition));
+    return this.#byName.get(`${topic}-${partition}`);
   }
 
   /**
@@ -272,8 +271,8 @@ export class ReplicaRoles {
   }
 
   /**
-   * Removes replicas left over from a topic whose creation failed on another broker, if new partitions use
-   * the same directories. Two replicas in one directory would write, truncate and recycle each other's files.
+   * Removes replicas left over from partitions whose creation failed on another broker, if new ones have the same
+   * names. Within one topic they would also share a directory.
    */
   #removeLeftovers(created: readonly PartitionAssignment[]): void {
     for (const { info } of created) {
@@ -286,7 +285,7 @@ export class ReplicaRoles {
   remove(
     partitions: readonly number[],
     reason: ErrorCode,
-    removeFiles: (removed: readonly Replica[], faulty: ReadonlyMap<string, string>) => Promise<void>,
+    removeFiles: (removed: readonly Replica[], faulty: readonly string[]) => Promise<void>,
   ): Promise<void> {
     const before = [...this.#inProgress];
     for (const id of partitions) this.#removing.add(id);
@@ -294,11 +293,11 @@ export class ReplicaRoles {
       // Replicas that are still being opened are removed too.
       await Promise.allSettled(before);
       const uninstalled: Replica[] = [];
-      const faulty = new Map<string, string>();
+      const faulty: string[] = [];
       for (const id of partitions) {
         const replica = this.#replicas[id];
         this.#removing.delete(id);
-        this.#loader.clearFault(id, faulty);
+        faulty.push(...this.#loader.clearFault(id));
         if (replica === undefined) continue;
         this.#commits.failRequests(replica, reason);
         this.#uninstall(replica);
@@ -351,7 +350,7 @@ export class ReplicaRoles {
     const { info } = replica;
     if (this.#context.logs.isDiskFailed) replica.becomeOffline();
     this.#replicas[info.id] = replica;
-    this.#byDirectory.set(partitionDirectory(info.topic, info.partition), replica);
+    this.#byName.set(`${info.topic}-${info.partition}`, replica);
     this.#peers.connectReplicas(info);
     // This LEO does not count for commits yet, but an unclean election uses it to find the replica with the
     // most records.
@@ -367,7 +366,7 @@ export class ReplicaRoles {
     replica.becomeOffline();
     this.#catchUp.remove(replica);
     this.#replicas[id] = undefined;
-    this.#byDirectory.delete(partitionDirectory(topic, partition));
+    this.#byName.delete(`${topic}-${partition}`);
   }
 
   #applyRole(replica: Replica, info: PartitionInfo): void {

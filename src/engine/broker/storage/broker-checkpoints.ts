@@ -8,6 +8,7 @@ import {
   replaceFile,
 } from '../../log/files/checkpoint-files.ts';
 import type { Disk } from '../../log/files/disk.ts';
+import { partitionDirectoriesIn } from '../../log/files/file-names.ts';
 import {
   CLOSED_LOGS_FILE,
   type ClosedLog,
@@ -87,7 +88,7 @@ export class BrokerCheckpoints {
       return;
     }
     // The file is written before the first log, so a crash cannot explain logs without it.
-    if (disk.list('').some((name) => /^(?!__cluster_metadata).*-\d+\/$/.test(name)))
+    if (partitionDirectoriesIn(disk.list('')).length > 0)
       this.#warn(
         `${path} is missing or corrupt. All logs beside it are scanned, but records that are missing from their ends cannot be noticed. Check the disk.`,
       );

@@ -200,14 +200,6 @@ export class LogManager {
       });
   }
 
-  /**
-   * Removes deleted logs from the checkpoints. A stale entry would apply to the next topic of that name,
-   * whose log would then be reported as too short.
-   */
-  async saveRemovals(): Promise<void> {
-    await this.#loader.checkpoints.write().catch((error) => this.#handleError(error));
-  }
-
   /** Writes the checkpoints that truncations wait for. Resolves to false if logs may no longer change. */
   async saveLowered(): Promise<boolean> {
     if (this.#state === 'open')

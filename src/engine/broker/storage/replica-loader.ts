@@ -2,16 +2,13 @@ import { MAX_OPEN_FILES } from '../../common/limits.ts';
 import type { DiskCondition } from '../../common/status-types.ts';
 import type { Durability } from '../../common/types.ts';
 import { Replica } from '../../core/replication/replica.ts';
+import { hasDirectory } from '../../log/files/checkpoint-files.ts';
 import {
-  CheckpointError,
-  decodePartitionMetadata,
-  encodePartitionMetadata,
-  hasDirectory,
-  PARTITION_METADATA_FILE,
-  readDecoded,
-  replaceFileNow,
-} from '../../log/files/checkpoint-files.ts';
-import { baseOffsetsIn, LOG_SUFFIX, partitionDirectory } from '../../log/files/file-names.ts';
+  baseOffsetsIn,
+  LOG_SUFFIX,
+  partitionDirectoriesIn,
+  partitionDirectory,
+} from '../../log/files/file-names.ts';
 import { OpenFiles } from '../../log/files/open-files.ts';
 import { keepsCorruptBatches, newLog, resumeLog } from '../../log/recovery/known-log.ts';
 import type { LogCorruption, LogSettings, RecoveryCut } from '../../log/recovery/open-log.ts';
@@ -31,7 +28,7 @@ import { BrokerCheckpoints } from './broker-checkpoints.ts';
 interface Fault {
   readonly assignment: PartitionAssignment;
   readonly message: string;
-  /** Undefined if the whole directory is missing, or belongs to another topic. */
+  /** Undefined if the whole directory is missing. */
   readonly corruption: LogCorruption | undefined;
 }
 
@@ -110,9 +107,7 @@ export class ReplicaLoader {
   /** Opens an in-memory log, which is always new. Returns undefined if the disk is persistent. */
   openInMemory(assignment: PartitionAssignment): OpenResult | undefined {
     if (!this.disk.isVolatile) return undefined;
-    const { info, config } = assignment;
-    const directory = partitionDirectory(info.topic, info.partition);
-    return this.#createReplica(assignment, newLog(this.disk, directory, config), []);
+    return this.#createReplica(assignment, newLog(this.disk, directoryOf(assignment), assignment.config), []);
   }
 
   /** Recovers a log and opens it. A corrupt log is left as it is, and reported. Throws a DiskError. */
@@ -122,27 +117,22 @@ export class ReplicaLoader {
     // Creating files may take a millisecond each. A thread that creates thousands has to send heartbeats
     // meanwhile.
     if (++this.#openCount % OPENS_PER_YIELD === 0) await this.environment.clock.yieldToEventLoop();
-    const { info, isKept, topicId } = assignment;
-    const directory = partitionDirectory(info.topic, info.partition);
+    const { info, config, isKept } = assignment;
+    const directory = directoryOf(assignment);
     const closed = checkpoints.takeClosedLog(directory);
-    if (isKept && closed !== undefined && this.#readTopicId(directory, topicId) === topicId) {
+    if (!isKept) return this.#create(assignment);
+    if (closed !== undefined) {
       const { start } = checkpoints.get(directory);
-      return this.#finishOpen(assignment, resumeLog(this.disk, directory, assignment.config, start, closed));
+      return this.#finishOpen(assignment, resumeLog(this.disk, directory, config, start, closed));
     }
-    const writtenId = isKept ? this.#readTopicId(directory, topicId) : undefined;
-    const fault = isKept ? this.#faultOf(assignment, directory, writtenId) : undefined;
+    if (hasDirectory(this.disk, directory)) return this.#openLog(assignment, directory, []);
     // A crash may have interrupted the creation of a new partition.
-    if (fault !== undefined && info.isNew !== true)
-      return this.#reject({ assignment, message: fault, corruption: undefined });
-    const isForeign = !isKept || fault !== undefined;
-    const isNew = isForeign || (writtenId === undefined && this.#isUnsynced(directory));
-    if (isForeign) await this.#moveStrayAside(directory);
-    else if (isNew) await this.#moveFilesAside(directory);
-    const result = await (isNew
-      ? this.#finishOpen(assignment, newLog(this.disk, directory, assignment.config))
-      : this.#openLog(assignment, directory, []));
-    if (writtenId !== topicId && result.replica !== undefined) this.#writeTopicId(result.replica, topicId);
-    return result;
+    if (info.isNew === true) return this.#create(assignment);
+    return this.#reject({
+      assignment,
+      message: `${this.disk.locate(directory)} is missing.`,
+      corruption: undefined,
+    });
   }
 
   /**
@@ -162,22 +152,25 @@ export class ReplicaLoader {
     return this.#faults.has(id);
   }
 
-  /** Clears the fault of a deleted replica, and adds its directory and topic id to `directories`. */
-  clearFault(id: number, directories: Map<string, string>): void {
+  /** Clears the fault of a deleted replica. Returns its directory if it had one. */
+  clearFault(id: number): string[] {
     const fault = this.#faults.get(id);
-    if (fault === undefined) return;
     this.#faults.delete(id);
-    const { info, topicId } = fault.assignment;
-    directories.set(partitionDirectory(info.topic, info.partition), topicId);
+    return fault === undefined ? [] : [directoryOf(fault.assignment)];
   }
 
-  /**
-   * Removes the checkpoints of all partitions that are not in `held`, which lists everything that the broker
-   * holds.
-   */
-  retainOnly(held: readonly PartitionAssignment[]): Promise<void> {
-    const directories = held.map(({ info }) => partitionDirectory(info.topic, info.partition));
-    return this.checkpoints.retainOnly(new Set(directories));
+  /** Warns of logs that are not in `held`, which lists everything that the broker holds, and drops their checkpoints. */
+  async retainOnly(held: readonly PartitionAssignment[]): Promise<void> {
+    const directories = new Set(held.map(directoryOf));
+    await this.checkpoints.retainOnly(directories);
+    const [first, ...others] = partitionDirectoriesIn(this.disk.list('')).filter(
+      (name) => !directories.has(name),
+    );
+    if (first === undefined) return;
+    const more = others.length > 0 ? ` and ${others.length} more beside it` : '';
+    this.#warn(
+      `The cluster's metadata does not know the log ${this.disk.locate(first)}${more}. Such logs are kept, but not used. Check them with \`npx tidemark log dump\`, and then delete them.`,
+    );
   }
 
   /**
@@ -186,95 +179,23 @@ export class ReplicaLoader {
    */
   async repair(id: number): Promise<OpenResult> {
     const { assignment, corruption } = this.#faults.get(id) as Fault;
-    const { info } = assignment;
-    const directory = partitionDirectory(info.topic, info.partition);
     this.#faults.delete(id);
-    let cuts: RecoveryCut[] = [];
-    if (corruption === undefined) await this.#moveStrayAside(directory);
-    else {
-      const { setAside } = await import('../../log/recovery/open-log.ts');
-      const bases = baseOffsetsIn(this.disk.list(directory), LOG_SUFFIX);
-      await this.#lowerCheckpoint(directory, bases.findLast((base) => base < corruption.baseOffset) ?? 0);
-      cuts = setAside(this.disk, directory, corruption);
-    }
-    const result = await this.#openLog(assignment, directory, cuts);
-    if (result.replica !== undefined) this.#writeTopicId(result.replica, assignment.topicId);
-    return result;
+    if (corruption === undefined) return this.#create(assignment);
+    const directory = directoryOf(assignment);
+    const { setAside } = await import('../../log/recovery/open-log.ts');
+    const bases = baseOffsetsIn(this.disk.list(directory), LOG_SUFFIX);
+    await this.#lowerCheckpoint(directory, bases.findLast((base) => base < corruption.baseOffset) ?? 0);
+    return this.#openLog(assignment, directory, setAside(this.disk, directory, corruption));
   }
 
-  /** Reads the topic id in a partition's directory. Returns undefined if it is missing or corrupt. */
-  #readTopicId(directory: string, topicId: string): string | undefined {
-    try {
-      const path = `${directory}/${PARTITION_METADATA_FILE}`;
-      const found = readDecoded(this.disk, path, decodePartitionMetadata);
-      // Ids are random, so one that differs in a single character has a flipped bit, and is not another
-      // topic's.
-      const differing = [...topicId].filter((character, index) => character !== found?.[index]);
-      return differing.length === 1 ? undefined : found;
-    } catch (error) {
-      // The cluster metadata has the id too, and a corrupt file does not contradict it.
-      if (error instanceof CheckpointError) return undefined;
-      throw error;
-    }
-  }
-
-  /**
-   * Writes the topic id, which the log's next sync covers. The directory may be new too, so settle() syncs its
-   * parent.
-   */
-  #writeTopicId(replica: Replica, topicId: string): void {
-    const log = segmentLogOf(replica) as SegmentLog;
-    replaceFileNow(
-      this.disk,
-      `${log.directory}/${PARTITION_METADATA_FILE}`,
-      encodePartitionMetadata(topicId),
-    );
-    log.markWritten(PARTITION_METADATA_FILE);
-    this.#hasNewDirectories = true;
-  }
-
-  /** Returns a fault if the directory belongs to another topic, or is missing. */
-  #faultOf(
-    { info, topicId }: PartitionAssignment,
-    directory: string,
-    found: string | undefined,
-  ): string | undefined {
-    const path = this.disk.locate(directory);
-    if (found === undefined) return hasDirectory(this.disk, directory) ? undefined : `${path} is missing.`;
-    if (found === topicId) return undefined;
-    return `${path} belongs to another topic '${info.topic}', with the id ${found} instead of ${topicId}.`;
-  }
-
-  /**
-   * Whether a log has segments but no recovery point. If it has no topic id either, a power loss may have brought
-   * back the segments of a deleted topic with the same name.
-   */
-  #isUnsynced(directory: string): boolean {
-    const hasSegments = baseOffsetsIn(this.disk.list(directory), LOG_SUFFIX).length > 0;
-    return hasSegments && this.checkpoints.get(directory).recoveryPoint === 0;
-  }
-
-  /** Renames a leftover directory that has the name of a new partition. */
-  async #moveStrayAside(directory: string): Promise<void> {
+  /** Creates an empty log. An earlier replica of the same partition may have left its checkpoint or its directory. */
+  async #create(assignment: PartitionAssignment): Promise<OpenResult> {
+    const directory = directoryOf(assignment);
+    await this.#lowerCheckpoint(directory, 0);
     if (hasDirectory(this.disk, directory))
       this.disk.rename(directory, `${this.environment.newUuid()}-stray`);
-    await this.#lowerCheckpoint(directory, 0);
-  }
-
-  /**
-   * Empties a partition's directory, but leaves it in place: after a power loss, a missing one would count as lost
-   * records. The segments go last, so that the next start repeats this if it is interrupted.
-   */
-  async #moveFilesAside(directory: string): Promise<void> {
-    await this.#lowerCheckpoint(directory, 0);
-    const stray = `${this.environment.newUuid()}-stray`;
-    this.disk.makeDirectory(stray);
-    for (const isSegment of [false, true]) {
-      for (const name of this.disk.list(directory).map((each) => each.replace(/\/$/, '')))
-        if (name.endsWith(LOG_SUFFIX) === isSegment)
-          this.disk.rename(`${directory}/${name}`, `${stray}/${name}`);
-      await this.disk.syncDirectory(directory);
-    }
+    this.#hasNewDirectories = true;
+    return this.#finishOpen(assignment, newLog(this.disk, directory, assignment.config));
   }
 
   /** Durably lowers the checkpoint of a closed log. Call this before its files lose batches. */
@@ -352,6 +273,10 @@ export class ReplicaLoader {
     this.#faults.set(id, fault);
     return { replica: undefined, opened: unopened(id, 'corrupt', fault.message) };
   }
+}
+
+function directoryOf({ info, topicId }: PartitionAssignment): string {
+  return partitionDirectory(info, topicId);
 }
 
 /** Returns the result for a replica whose log could not be opened because of a disk error. */

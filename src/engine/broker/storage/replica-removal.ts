@@ -1,20 +1,15 @@
 import type { Replica } from '../../core/replication/replica.ts';
-import {
-  decodePartitionMetadata,
-  PARTITION_METADATA_FILE,
-  readDecoded,
-  renameIfExists,
-} from '../../log/files/checkpoint-files.ts';
+import { renameIfExists } from '../../log/files/checkpoint-files.ts';
 import { DiskError } from '../../log/files/disk.ts';
-import { partitionDirectory, partitionOf, REMOVED_SUFFIX } from '../../log/files/file-names.ts';
+import { partitionDirectoriesIn, partitionOf, REMOVED_SUFFIX } from '../../log/files/file-names.ts';
 import type { ObsoleteLogs } from '../../shared/control-messages.ts';
 import type { DurableLogs } from './durable-logs.ts';
 import type { LogManager } from './log-manager.ts';
 import { type ReplicaLoader, segmentLogOf } from './replica-loader.ts';
 
 /**
- * Removes the files of deleted replicas. The directory is renamed to `...-delete` at once, so that a new
- * topic can use the name, and is emptied in the background. After a crash, the next start empties it.
+ * Removes the files of deleted replicas. The directory is renamed to `...-delete` at once, in case the replica
+ * comes back, and is emptied in the background. After a crash, the next start empties it.
  */
 export class ReplicaRemoval {
   readonly #logs: DurableLogs;
@@ -48,42 +43,29 @@ export class ReplicaRemoval {
    * Removes the directories of topics that were deleted, or of partitions that have moved to other brokers. One that
    * the metadata does not know at all stays, because the metadata may have been restored from an older copy.
    */
-  discard({ directories, topics }: ObsoleteLogs): void {
+  discard({ directories, topicIds }: ObsoleteLogs): void {
     const { disk } = this.#loader;
     if (disk.isVolatile) return;
-    const names = new Set(topics.map(({ name }) => name));
-    const ids = new Set(topics.map(({ topicId }) => topicId));
-    for (const directory of disk.list('').flatMap((name) => (name.endsWith('/') ? name.slice(0, -1) : []))) {
-      if (!directories.has(directory) && !names.has(partitionOf(directory).topic)) continue;
-      try {
-        const id = readDecoded(disk, `${directory}/${PARTITION_METADATA_FILE}`, decodePartitionMetadata);
-        if (id !== undefined && (ids.has(id) || id === directories.get(directory))) this.#rename(directory);
-      } catch {
-        // The next start tries again, and a new partition of that name renames the directory to `...-stray`.
-      }
-    }
+    for (const directory of partitionDirectoriesIn(disk.list('')))
+      if (directories.has(directory) || topicIds.has(partitionOf(directory)?.topicId ?? ''))
+        this.#rename(directory);
   }
 
   /**
-   * Removes the files of replicas that are offline. Resolves when their directories are renamed and no
-   * checkpoint names them. `faulty` maps the directories of replicas that could not be opened to their
-   * topic ids.
+   * Removes the files of replicas that are offline. Resolves when their directories are renamed. `faulty` has the
+   * directories of replicas that could not be opened.
    */
-  async remove(replicas: readonly Replica[], faulty: ReadonlyMap<string, string>): Promise<void> {
+  async remove(replicas: readonly Replica[], faulty: readonly string[]): Promise<void> {
     // First stop everything that works on the files: a missing file would be mistaken for a disk failure.
-    for (const replica of replicas) {
-      const log = segmentLogOf(replica);
-      if (log !== undefined) await this.#logManager.maintenance.release(log);
-    }
+    const logs = replicas.flatMap((replica) => segmentLogOf(replica) ?? []);
+    for (const log of logs) await this.#logManager.maintenance.release(log);
     await this.#logManager.whenIdle();
     await this.#logs.whenIdle();
     if (this.#logs.isDiskFailed) return;
     try {
-      if (faulty.size > 0) this.discard({ directories: faulty, topics: [] });
-      for (const { info } of replicas) this.#rename(partitionDirectory(info.topic, info.partition));
-      // A power loss must not bring the records back under the name of a new topic.
+      for (const directory of [...faulty, ...logs.map((log) => log.directory)]) this.#rename(directory);
+      // A power loss must not leave half of the old files to a replica that comes back.
       if (this.#loader.disk.isPersistent) await this.#loader.disk.syncDirectory('');
-      await this.#logManager.saveRemovals();
     } catch (error) {
       this.#logs.handleError(error);
     }

@@ -23,7 +23,7 @@ export interface MetadataTopic {
   readonly partitions: readonly number[];
 }
 
-export type DeletedTopic = Pick<MetadataTopic, 'name' | 'topicId'>;
+type DeletedTopic = Pick<MetadataTopic, 'name' | 'topicId'>;
 
 /**
  * `epoch` is the leader epoch. Without a leader, the ISR holds the replicas that had all committed records.

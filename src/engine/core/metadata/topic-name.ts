@@ -29,10 +29,9 @@ export function checkNewTopicName(name: unknown, what = 'topic'): asserts name i
   );
 }
 
-/** Names that differ only in case are rejected on every file system, so that data can move between systems. */
 export function caseCollisionError(name: string, existing: string): TidemarkError {
   return new TidemarkError(
     'INVALID_TOPIC_EXCEPTION',
-    `The name '${name}' differs only in case from the topic '${existing}', and the two would share their files on macOS and Windows. Use '${existing}', or choose another name.`,
+    `The name '${name}' differs only in case from the topic '${existing}'. Use '${existing}', or choose another name.`,
   );
 }

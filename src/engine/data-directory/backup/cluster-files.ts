@@ -17,8 +17,8 @@ export interface CopiedLog {
   readonly segments: readonly BackupSegment[];
 }
 
-export function directoryOf({ topic, partition }: PartitionCut, broker: number): string {
-  return `${brokerName(broker)}/${partitionDirectory(topic, partition)}`;
+export function directoryOf(cut: PartitionCut, broker: number): string {
+  return `${brokerName(broker)}/${partitionDirectory(cut, cut.topicId)}`;
 }
 
 /**

@@ -4,12 +4,6 @@ import { crc32cByTable } from '../../../../native-free/crc32c/index.ts';
 import { type Disk, DiskError, type DiskFile } from './disk.ts';
 import { parentOf } from './file-names.ts';
 
-/**
- * Holds the topic's id, in each partition's directory. The names of the other files there are in
- * file-names.ts.
- */
-export const PARTITION_METADATA_FILE = 'partition.metadata';
-
 /** Identifies the broker directory that contains it. */
 export const META_PROPERTIES_FILE = 'meta.properties';
 
@@ -64,14 +58,6 @@ function quote(text: string | undefined): string {
   return text === undefined ? 'missing' : `'${text.replace(/[^ -~]/g, '?').slice(0, MAX_QUOTED_LENGTH)}'`;
 }
 
-function requireVersion(path: string, line: number, expected: string, text: string, known: number): void {
-  const prefix = expected.slice(0, -String(known).length);
-  const version = text.startsWith(prefix) ? parseUnsigned(text.slice(prefix.length), INT32_MAX) : undefined;
-  if (version === known) return;
-  if (version === undefined || version < known) throw corruptError(path, line, `'${expected}'`, text);
-  throw newerVersionError(path, version, known);
-}
-
 export function newerVersionError(path: string, version: number, known: number): CheckpointError {
   return new CheckpointError(
     path,
@@ -124,24 +110,6 @@ export function decodeEpochs(path: string, bytes: Uint8Array): EpochStart[] {
  */
 function isUuid(text: string | undefined): text is string {
   return text !== undefined && /^[a-zA-Z0-9_-]{21}[AQgw]$/.test(text);
-}
-
-/** `topicId` is a uuid in Kafka's form. */
-export function encodePartitionMetadata(topicId: string): Buffer {
-  if (!isUuid(topicId)) throw new Error(`'${topicId}' is not a valid topic id`);
-  return Buffer.from(`version: 0\ntopic_id: ${topicId}`, 'latin1');
-}
-
-/** Returns the topic's id. */
-export function decodePartitionMetadata(path: string, bytes: Uint8Array): string {
-  // Kafka writes no newline after the last line. All files have the same length, so truncation is still
-  // detected.
-  const [version, second, ...more] = Buffer.from(bytes).toString('latin1').split('\n');
-  requireVersion(path, 1, 'version: 0', version, 0);
-  const topicId = second?.startsWith('topic_id: ') ? second.slice('topic_id: '.length) : undefined;
-  if (!isUuid(topicId)) throw corruptError(path, 2, "'topic_id: <22 characters of base64url>'", second);
-  if (more.length > 0) throw corruptError(path, 3, 'the end of the file', more[0]);
-  return topicId;
 }
 
 export function encodeMetaProperties({ clusterId, nodeId, directoryId }: MetaProperties): Buffer {

@@ -32,14 +32,29 @@ export const REMOVED_SUFFIX = '-delete';
 /** Marks a directory with hard links to the segments that a backup is copying. */
 export const BACKUP_LINKS_SUFFIX = '.backup-links';
 
-export function partitionDirectory(topic: string, partition: number): string {
-  return `${topic}-${partition}`;
+/** File systems allow names of 255 bytes, and the partition and the id need some of them. */
+const MAX_TOPIC_PREFIX_LENGTH = 200;
+
+/**
+ * Returns the name of a log's directory. It has the topic's id, so a topic that is created again shares neither files
+ * nor checkpoints with the deleted one.
+ */
+export function partitionDirectory(
+  { topic, partition }: { readonly topic: string; readonly partition: number },
+  topicId: string,
+): string {
+  return `${topic.slice(0, MAX_TOPIC_PREFIX_LENGTH)}-${partition}.${topicId}`;
 }
 
-/** Returns the partition whose directory has this name. */
-export function partitionOf(name: string): { topic: string; partition: number } {
-  const dash = name.lastIndexOf('-');
-  return { topic: name.slice(0, dash), partition: Number(name.slice(dash + 1)) };
+/** Returns the partition whose directory has this name, or undefined for other names. */
+export function partitionOf(name: string): { topicId: string; partition: number } | undefined {
+  const [, partition, topicId] = /-(\d+)\.([\w-]{22})$/.exec(name) ?? [];
+  return topicId === undefined ? undefined : { topicId, partition: Number(partition) };
+}
+
+/** Returns the directories of partitions in a listing of a broker's directory. */
+export function partitionDirectoriesIn(names: readonly string[]): string[] {
+  return names.flatMap((name) => (name.endsWith('/') ? name.slice(0, -1) : [])).filter(partitionOf);
 }
 
 /** Returns the name of a segment's file: its base offset in twenty digits, so that names sort by offset. */

@@ -15,8 +15,7 @@ export class LogDirectory {
   readonly #disk: Disk;
   readonly #path: string;
   #isUnsynced = true;
-  /** The names of the small files that were written since the last sync. */
-  readonly #unsyncedFiles = new Set<string>();
+  #areEpochsUnsynced = false;
   /** The number of entries in the epoch checkpoint, or 0 if it was not written yet. */
   #storedEpochs = 0;
   /** The offset in the name of the start file, or -1 if there is none. */
@@ -64,12 +63,12 @@ export class LogDirectory {
     const isLonger = this.#storedEpochs > 0 && epochs.length > this.#storedEpochs;
     writeEpochs(this.#disk, this.#path, epochs, isLonger);
     this.#storedEpochs = epochs.length;
-    this.markWritten(EPOCHS_FILE);
+    this.markEpochsWritten();
   }
 
-  /** Includes a file of this directory in the next sync. */
-  markWritten(name: string): void {
-    this.#unsyncedFiles.add(name);
+  /** Includes the epoch checkpoint in the next sync. */
+  markEpochsWritten(): void {
+    this.#areEpochsUnsynced = true;
     this.#isUnsynced = true;
   }
 
@@ -83,9 +82,9 @@ export class LogDirectory {
   }
 
   async #syncNames(): Promise<void> {
-    for (const name of [...this.#unsyncedFiles]) {
-      this.#unsyncedFiles.delete(name);
-      await syncFile(this.#disk, `${this.#path}/${name}`);
+    if (this.#areEpochsUnsynced) {
+      this.#areEpochsUnsynced = false;
+      await syncFile(this.#disk, `${this.#path}/${EPOCHS_FILE}`);
     }
     await this.#disk.syncDirectory(this.#path);
     if (!this.#isNew) return;

@@ -6,11 +6,9 @@ import {
   CheckpointError,
   decodeEpochs,
   decodeMetaProperties,
-  decodePartitionMetadata,
   type EpochStart,
   hasDirectory,
   META_PROPERTIES_FILE,
-  PARTITION_METADATA_FILE,
   readWhole,
 } from '../files/checkpoint-files.ts';
 import type { Disk } from '../files/disk.ts';
@@ -107,7 +105,6 @@ export function inspectPartition(
   const names = isMissing ? [] : disk.list(directory);
   const problems: FileProblem[] = [];
   const epochs = decoded(disk, `${directory}/${EPOCHS_FILE}`, decodeEpochs, problems);
-  decoded(disk, `${directory}/${PARTITION_METADATA_FILE}`, decodePartitionMetadata, problems);
   const areEpochsUnreadable = problems.some(({ file }) => file.endsWith(EPOCHS_FILE));
   const epochCheck = new EpochCheck(epochs ?? [], options.leaderEpoch);
   const bases = baseOffsetsIn(names, LOG_SUFFIX);

@@ -9,7 +9,7 @@ import type {
   TimestampedOffset,
 } from '../../common/types.ts';
 import { nextOffset, readBaseOffset, readLeaderEpoch, readMaxTimestamp } from '../batch/record-batch.ts';
-import { type EpochStart, PARTITION_METADATA_FILE } from '../files/checkpoint-files.ts';
+import type { EpochStart } from '../files/checkpoint-files.ts';
 import type { EpochList } from '../files/epoch-list.ts';
 import { CORRUPT_SUFFIX, EPOCHS_FILE, INDEX_SUFFIXES, LOG_SUFFIX } from '../files/file-names.ts';
 import { LogDirectory, SpareFiles } from '../files/log-directory.ts';
@@ -87,9 +87,8 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     // A crash may have left producer snapshots beyond the log's end. They are removed.
     if (state.names !== undefined) this.producers.onTruncated(state.leo);
     if (state.areEpochsStale) this.#writeEpochs();
-    // A killed process may have written these files without a sync, even if the log has no records yet.
-    for (const name of state.names ?? [])
-      if (name === EPOCHS_FILE || name === PARTITION_METADATA_FILE) this.markWritten(name);
+    // A killed process may have written this file without a sync, even if the log has no records yet.
+    if ([...(state.names ?? [])].includes(EPOCHS_FILE)) this.#directory.markEpochsWritten();
     for (const segment of state.segments) {
       this.#bytes += segment.bytes;
       if (!segment.isSynced) this.#unsynced.add(segment);
@@ -211,11 +210,6 @@ export class SegmentLog implements PartitionLog, ProducedLog {
 
   sync(): Promise<number> {
     return this.#syncTo(this.#written, [...this.#unsynced]);
-  }
-
-  /** Includes another file of the log's directory in the next sync. */
-  markWritten(name: string): void {
-    this.#directory.markWritten(name);
   }
 
   read(offset: number, maxBytes: number, endOffset: number, isChecked = false): Extent | undefined {

@@ -1,23 +1,21 @@
 // Creating a partition again after another broker failed to create it, and changes that arrive while logs are
 // opened.
-import { cpSync, mkdirSync, readdirSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { topicConfig } from '../../../../src/engine/common/config.ts';
 import { DiskError } from '../../../../src/engine/log/files/disk.ts';
-import { LOG_SUFFIX, segmentFile } from '../../../../src/engine/log/files/file-names.ts';
 import { FileDisk } from '../../../../src/engine/platform/file-disk.ts';
 import { newUuid } from '../../../../src/engine/platform/random.ts';
 import type { PartitionAssignment } from '../../../../src/engine/shared/control-messages.ts';
 import type { Durability } from '../../../../src/index.ts';
 import { withDirectory } from '../../data-directory/directory-fixtures.ts';
-import { putCheckpoint } from '../../log/partition-fixtures.ts';
 import { type Brokers, withBrokers } from '../broker-fixtures.ts';
 
-const TOPIC_IDS = [newUuid(), newUuid()];
+const TOPIC_ID = newUuid();
 
-/** Partition 0 of topic 't', as the given attempt to create it assigns it. Each attempt uses new ids. */
+/** Partition 0 of topic 't', as the given attempt to create it assigns it. Each attempt uses a new partition id. */
 function attempt(id: number, isKept = false): PartitionAssignment {
   const info = {
     id,
@@ -28,7 +26,7 @@ function attempt(id: number, isKept = false): PartitionAssignment {
     leader: 1,
     epoch: isKept ? 1 : 0,
   };
-  return { info, config: topicConfig({}), topicId: TOPIC_IDS[id], isKept };
+  return { info, config: topicConfig({}), topicId: TOPIC_ID, isKept };
 }
 
 /** A real disk whose directory syncs the test can count, hold and fail. */
@@ -66,53 +64,6 @@ async function createTwice(brokers: Brokers): Promise<void> {
   for (let n = 0; n < 3; n++) brokers.append(1);
   assert.equal([brokers.replica(1, 1).log.written, first.log.written], [3, 1]);
 }
-
-for (const wasSynced of [true, false])
-  test(`records without a topic id ${wasSynced ? 'count if a checkpoint says that they were synced' : 'that were never synced may be those of a deleted topic, and are set aside'}`, () =>
-    withDirectory(async (path) => {
-      await withBroker(path, 'os', async (brokers) => {
-        await brokers.get(1).assign([attempt(0)], new Map());
-        brokers.append(0);
-        await brokers.get(1).close();
-      });
-      rmSync(join(path, 't-0/partition.metadata'));
-      // A power cut can leave the records alone.
-      for (const name of wasSynced ? [] : readdirSync(path).filter((each) => each !== 't-0'))
-        rmSync(join(path, name), { recursive: true });
-      const { ino } = statSync(join(path, 't-0'));
-      await withBroker(path, 'os', async (brokers) => {
-        const [opened] = await brokers.get(1).assign([attempt(wasSynced ? 0 : 1, true)], new Map());
-        assert.equal([opened.state, opened.leo], ['online', Number(wasSynced)]);
-        await brokers.get(1).close();
-      });
-      // If the directory were replaced, another power cut could leave the partition without one.
-      assert.is(statSync(join(path, 't-0')).ino, ino);
-    }));
-
-test('a start that is interrupted while it sets records aside leaves no checkpoint of theirs to the empty log', () =>
-  withDirectory(async (path) => {
-    mkdirSync(join(path, 't-0'));
-    writeFileSync(join(path, 't-0', segmentFile(0, LOG_SUFFIX)), '');
-    putCheckpoint(new FileDisk(path), '', { 't-0': { start: 7 } });
-    await withDirectory(async (copy) => {
-      await withBroker(path, 'os', async (brokers, disk) => {
-        let isCopied = false;
-        disk.instead = async () => {
-          if (isCopied || readdirSync(join(path, 't-0')).length > 0) return;
-          cpSync(path, copy, { recursive: true });
-          isCopied = true;
-        };
-        await brokers.get(1).assign([attempt(0, true)], new Map());
-        await brokers.get(1).close();
-        assert.ok(isCopied);
-      });
-      await withBroker(copy, 'os', async (brokers) => {
-        const [opened] = await brokers.get(1).assign([attempt(0, true)], new Map());
-        assert.equal([opened.state, opened.leo], ['online', 0]);
-        await brokers.get(1).close();
-      });
-    });
-  }));
 
 for (const durability of ['os', 'fsync'] as const) {
   test(`a partition that is created again has its directory to itself, with durability ${durability}`, () =>

@@ -14,7 +14,7 @@ import type { SegmentLog } from '../../../../src/engine/log/segments/segment-log
 import { FakeClock } from '../../coordinator/environment-fixtures.ts';
 import { FaultyDisk } from '../../log/files/faulty-disk.ts';
 import { append, batchAt, openTestLog } from '../../log/log-fixtures.ts';
-import { type Brokers, withBrokers } from '../broker-fixtures.ts';
+import { type Brokers, directoryOfT, withBrokers } from '../broker-fixtures.ts';
 
 const CRASHES = 12;
 
@@ -64,8 +64,11 @@ test('the last write before idleness is synced after a second, with the small fi
     await assertSurvives(disk, 1);
     for (let n = 0; n < CRASHES; n++) {
       const files = disk.crash().snapshot();
-      for (const name of ['partition.metadata', 'leader-epoch-checkpoint'])
-        assert.equal(files.get(`t-0/${name}`), disk.snapshot().get(`t-0/${name}`));
+      for (const name of ['start-0', 'leader-epoch-checkpoint'])
+        assert.equal(
+          files.get(`${directoryOfT()}/${name}`),
+          disk.snapshot().get(`${directoryOfT()}/${name}`),
+        );
     }
     await brokers.keepHouse();
     const operations = [disk.count('sync'), disk.count('syncDirectory')];

@@ -10,7 +10,7 @@ import { CorruptSegmentError } from '../../../../src/engine/log/segments/segment
 import type { SegmentLog } from '../../../../src/engine/log/segments/segment-log.ts';
 import { threadEnvironment } from '../../coordinator/environment-fixtures.ts';
 import { FaultyDisk } from '../../log/files/faulty-disk.ts';
-import { type Brokers, withBrokers } from '../broker-fixtures.ts';
+import { type Brokers, directoryOfT, withBrokers } from '../broker-fixtures.ts';
 
 const logDir = { path: '/none', isTemporary: false };
 const info = { id: 0, topic: 't', partition: 0, replicas: [1, 2], isr: [1, 2], leader: 1, epoch: 0 };
@@ -105,8 +105,8 @@ test('a log whose corrupt segment was set aside at a start does not look corrupt
     },
   );
   const restarted = disk.kill();
-  restarted.remove('t-0/00000000000000000016.log');
-  restarted.remove('t-0/00000000000000000012.log');
+  restarted.remove(`${directoryOfT()}/00000000000000000016.log`);
+  restarted.remove(`${directoryOfT()}/00000000000000000012.log`);
   const loader = loaderOf(restarted);
   assert.is((await loader.open(kept)).opened.state, 'corrupt');
   assert.is((await loader.repair(0)).opened.leo, 8);

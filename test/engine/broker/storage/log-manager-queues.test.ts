@@ -6,7 +6,7 @@ import { CHECKPOINT_INTERVAL_MS } from '../../../../src/engine/common/limits.ts'
 import { FakeClock } from '../../coordinator/environment-fixtures.ts';
 import { FaultyDisk } from '../../log/files/faulty-disk.ts';
 import { openTestLog } from '../../log/log-fixtures.ts';
-import { type Brokers, withBrokers } from '../broker-fixtures.ts';
+import { type Brokers, directoryOfT, withBrokers } from '../broker-fixtures.ts';
 
 /** No broker serves this format, so only the test writes to the log. */
 const config = { 'cleanup.policy': 'queue', 'queue.format': 99, 'segment.bytes': 16_384 } as const;
@@ -77,7 +77,7 @@ test('a power loss at any moment of a deletion leaves each replica the originals
     crash,
   );
   for (const disk of crashed) {
-    const { log } = await openTestLog({ disk, config, syncedEnd: 0 });
+    const { log } = await openTestLog({ disk, directory: directoryOfT(), config, syncedEnd: 0 });
     const { logStart, leo } = log;
     assert.ok(logStart === 0 ? leo >= ORIGINALS : leo === ORIGINALS + COPIES, `${logStart} to ${leo}`);
   }

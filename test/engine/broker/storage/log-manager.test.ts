@@ -10,7 +10,7 @@ import { encodeProducers } from '../../../../src/engine/log/segments/producer-sn
 import { yieldToEventLoop } from '../../../../src/engine/platform/clock.ts';
 import { FakeClock } from '../../coordinator/environment-fixtures.ts';
 import { withDirectory } from '../../data-directory/directory-fixtures.ts';
-import { withBrokers } from '../broker-fixtures.ts';
+import { directoryOfT, withBrokers } from '../broker-fixtures.ts';
 
 const assigned = {
   info: { id: 0, topic: 't', partition: 0, replicas: [1], isr: [1], leader: 1, epoch: 0 },
@@ -37,7 +37,7 @@ async function indexFiles({ config, rounds, batches, valueBytes }: Written): Pro
         for (let n = 0; n < batches; n++) brokers.append(0, 1, valueBytes);
         await brokers.settle();
         await brokers.keepHouse();
-        found.push(readdirSync(join(path, 't-0')).filter((name) => name.endsWith('.index')).length);
+        found.push(readdirSync(join(path, directoryOfT())).filter((name) => name.endsWith('.index')).length);
       }
     });
   });
@@ -195,7 +195,7 @@ test('storing many segments of one log lets the broker work in between', () =>
       /** The number of index files at each iteration of the broker. */
       const seen: number[] = [];
       clock.yieldToEventLoop = () => {
-        seen.push(readdirSync(join(path, 't-0')).filter((name) => name.endsWith('.index')).length);
+        seen.push(readdirSync(join(path, directoryOfT())).filter((name) => name.endsWith('.index')).length);
         return yieldToEventLoop();
       };
       await brokers.keepHouse();

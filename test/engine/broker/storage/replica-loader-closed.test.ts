@@ -32,19 +32,18 @@ import type { PartitionAssignment } from '../../../../src/engine/shared/control-
 import { threadEnvironment } from '../../coordinator/environment-fixtures.ts';
 import { withDirectory } from '../../data-directory/directory-fixtures.ts';
 import { putCheckpoint } from '../../log/partition-fixtures.ts';
-import { withBrokers } from '../broker-fixtures.ts';
+import { directoryOfT, withBrokers } from '../broker-fixtures.ts';
 
 const TOPIC_ID = 'AAAAAAAAAAAAAAAAAAAAAA';
-const OTHER_ID = 'BBBBBBBBBBBBBBBBBBBBBA';
 const CLOSED = 'closed-logs-checkpoint';
 const RECORDS = 40;
 /** Longer than a tick of the clock by which the system stamps files. */
 const TICK_MS = 25;
 
-function assignment(partition: number, isKept: boolean, topicId = TOPIC_ID): PartitionAssignment {
+function assignment(partition: number, isKept: boolean): PartitionAssignment {
   const info = { id: partition, topic: 't', partition, replicas: [1], isr: [1], leader: 1 };
   const config = topicConfig({ 'segment.bytes': 16_384, 'retention.bytes': -1 });
-  return { info: { ...info, epoch: isKept ? 1 : 0 }, config, topicId, isKept };
+  return { info: { ...info, epoch: isKept ? 1 : 0 }, config, topicId: TOPIC_ID, isKept };
 }
 
 const logDirOf = (path: string) => ({ path, isTemporary: false });
@@ -72,7 +71,7 @@ interface Start {
   readonly hasOpenedFiles: boolean;
 }
 
-async function open(path: string, partition = 0, topicId = TOPIC_ID): Promise<Start> {
+async function open(path: string, partition = 0): Promise<Start> {
   const opening = new ReplicaLoader(
     { id: 1, durability: 'os', logDir: logDirOf(path) },
     threadEnvironment,
@@ -80,14 +79,14 @@ async function open(path: string, partition = 0, topicId = TOPIC_ID): Promise<St
     undefined,
   );
   opening.expect(1);
-  const found = await opening.open(assignment(partition, true, topicId));
+  const found = await opening.open(assignment(partition, true));
   const hasOpenedFiles = opening.disk.size > 0;
   opening.disk.closeAll();
   return { opening, found, hasOpenedFiles };
 }
 
 const logFile = (path: string, partition = 0): string =>
-  join(path, `t-${partition}`, '00000000000000000000.log');
+  join(path, directoryOfT(partition), '00000000000000000000.log');
 
 function flipByte(file: string, position: number): void {
   const descriptor = openSync(file, 'r+');
@@ -130,7 +129,7 @@ test('a checkpoint of an earlier end is ignored for logs that were written to si
 test('a log is opened if the checkpoint was restored from a copy', () =>
   withDirectory(async (path) => {
     await runBroker(path);
-    putCheckpoint(new FileDisk(path), '', { 't-0': { end: 7 } });
+    putCheckpoint(new FileDisk(path), '', { [directoryOfT()]: { end: 7 } });
     assert.ok((await open(path)).hasOpenedFiles);
   }));
 
@@ -155,18 +154,18 @@ const touches: Readonly<Record<string, (path: string) => void>> = {
     copyFileSync(logFile(path), join(path, 'copy'));
     renameSync(join(path, 'copy'), logFile(path));
   },
-  'a file was added': (path) => writeFileSync(join(path, 't-0', 'new'), ''),
+  'a file was added': (path) => writeFileSync(join(path, directoryOfT(), 'new'), ''),
   'an index was removed': (path) => rmSync(logFile(path).replace('.log', '.index')),
   'its epochs were rewritten': (path) =>
-    writeFileSync(join(path, 't-0', 'leader-epoch-checkpoint'), '0\n1\n7 3\n'),
+    writeFileSync(join(path, directoryOfT(), 'leader-epoch-checkpoint'), '0\n1\n7 3\n'),
   'its directory was replaced by another log': (path) => {
-    renameSync(join(path, 't-0'), join(path, 't-9'));
-    renameSync(join(path, 't-1'), join(path, 't-0'));
+    renameSync(join(path, directoryOfT()), join(path, directoryOfT(9)));
+    renameSync(join(path, directoryOfT(1)), join(path, directoryOfT()));
   },
   'all of it was copied': (path) => {
-    cpSync(join(path, 't-0'), join(path, 't-9'), { recursive: true });
-    rmSync(join(path, 't-0'), { recursive: true });
-    renameSync(join(path, 't-9'), join(path, 't-0'));
+    cpSync(join(path, directoryOfT()), join(path, directoryOfT(9)), { recursive: true });
+    rmSync(join(path, directoryOfT()), { recursive: true });
+    renameSync(join(path, directoryOfT(9)), join(path, directoryOfT()));
   },
 };
 
@@ -182,7 +181,7 @@ for (const [what, touch] of Object.entries(touches)) {
         undefined,
       );
       opening.expect(2);
-      if (existsSync(join(path, 't-1'))) {
+      if (existsSync(join(path, directoryOfT(1)))) {
         await opening.open(assignment(1, true));
         assert.is(opening.disk.size, 0, 'this log is unchanged');
       }
@@ -195,18 +194,10 @@ for (const [what, touch] of Object.entries(touches)) {
 test('a missing log is reported as corrupt', () =>
   withDirectory(async (path) => {
     await runBroker(path);
-    rmSync(join(path, 't-0'), { recursive: true });
+    rmSync(join(path, directoryOfT()), { recursive: true });
     const { found } = await open(path);
     assert.is(found.opened.state, 'corrupt');
-    assert.match(found.opened.error ?? '', /t-0 is missing/);
-  }));
-
-test('a directory with the id of another topic is rejected', () =>
-  withDirectory(async (path) => {
-    await runBroker(path);
-    const { found } = await open(path, 0, OTHER_ID);
-    assert.is(found.opened.state, 'corrupt');
-    assert.match(found.opened.error ?? '', /belongs to another topic 't'/);
+    assert.match(found.opened.error ?? '', /t-0\S+ is missing/);
   }));
 
 test('a file that is removed after the start fails the first read, with its name', () =>
@@ -217,7 +208,7 @@ test('a file that is removed after the start fails the first read, with its name
     const log = found.replica === undefined ? undefined : segmentLogOf(found.replica);
     assert.throws(
       () => log?.read(0, 100, RECORDS),
-      (error: Error) => /open .*t-0\/00000000000000000000\.log: ENOENT/.test(error.message),
+      (error: Error) => /open .*t-0\S+\/00000000000000000000\.log: ENOENT/.test(error.message),
     );
   }));
 

@@ -3,17 +3,12 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { readVerified } from '../../../../src/engine/broker/storage/corrupt-segments.ts';
 import { topicConfig } from '../../../../src/engine/common/config.ts';
-import {
-  encodePartitionMetadata,
-  PARTITION_METADATA_FILE,
-  replaceFile,
-} from '../../../../src/engine/log/files/checkpoint-files.ts';
 import type { OpenedReplica } from '../../../../src/engine/shared/control-messages.ts';
 import { FakeClock } from '../../coordinator/environment-fixtures.ts';
 import { FaultyDisk } from '../../log/files/faulty-disk.ts';
 import { fill, openTestLog } from '../../log/log-fixtures.ts';
 import { putCheckpoint } from '../../log/partition-fixtures.ts';
-import { type Brokers, withBrokers } from '../broker-fixtures.ts';
+import { type Brokers, directoryOfT, withBrokers } from '../broker-fixtures.ts';
 
 const info = { id: 0, topic: 't', partition: 0, replicas: [1, 2], isr: [1], leader: 1, epoch: 0 };
 /** No broker serves this format, so only the test writes to the log. */
@@ -26,10 +21,9 @@ async function withCorruptLog(
   run: (opened: OpenedReplica, brokers: Brokers, clock: FakeClock) => Promise<void> | void,
 ): Promise<void> {
   const disk = new FaultyDisk();
-  const { log } = await openTestLog({ disk });
+  const { log } = await openTestLog({ disk, directory: directoryOfT() });
   const [first] = fill(log, 3);
-  putCheckpoint(disk, '', { 't-0': { end: 9 } });
-  await replaceFile(disk, `t-0/${PARTITION_METADATA_FILE}`, encodePartitionMetadata(assignment.topicId));
+  putCheckpoint(disk, '', { [directoryOfT()]: { end: 9 } });
   disk.flipBit(log.segments[0].path, 8 * (first.bytes.length + 100));
   const clock = new FakeClock();
   const logDirOf = () => ({ path: '/unused', isTemporary: false });

@@ -5,8 +5,10 @@ import * as assert from 'uvu/assert';
 import { ReplicaLoader } from '../../../../src/engine/broker/storage/replica-loader.ts';
 import { topicConfig } from '../../../../src/engine/common/config.ts';
 import type { PartitionInfo } from '../../../../src/engine/common/types.ts';
+import { partitionDirectoriesIn, partitionOf } from '../../../../src/engine/log/files/file-names.ts';
 import { threadEnvironment } from '../../coordinator/environment-fixtures.ts';
 import { withDirectory } from '../../data-directory/directory-fixtures.ts';
+import { directoryOfT } from '../broker-fixtures.ts';
 
 /** The state of a replica that the metadata know of, and whose directory is missing. */
 async function openMissing(epoch: number, others: Partial<PartitionInfo>): Promise<string> {
@@ -20,7 +22,7 @@ async function openMissing(epoch: number, others: Partial<PartitionInfo>): Promi
     const topic = { config: topicConfig({}), topicId: 'AAAAAAAAAAAAAAAAAAAAAA' };
     const { opened } = await opening.open({ info: { ...info, ...others }, ...topic, isKept: true });
     opening.disk.closeAll();
-    assert.is(existsSync(join(path, 't-0')), opened.state === 'online');
+    assert.is(existsSync(join(path, directoryOfT())), opened.state === 'online');
     state = opened.state;
   });
   return state;
@@ -33,23 +35,25 @@ test('a missing directory is a loss unless the partition is new, whatever its le
   }
 });
 
-test('the directory of another topic is moved aside for a new partition', () =>
+test('topics of one name have their own directories, however long the name is', () =>
   withDirectory(async (path) => {
     const data = { id: 1, durability: 'os', logDir: { path, isTemporary: false } } as const;
-    const info = { id: 0, topic: 't', partition: 0, replicas: [1], isr: [1], leader: -1, epoch: 1 };
-    const states: string[] = [];
-    for (const [letter, others] of [
-      ['A', { isNew: true }],
-      ['B', {}],
-      ['B', { isNew: true }],
-      ['B', {}],
-    ] as const) {
-      const opening = new ReplicaLoader(data, threadEnvironment, () => {}, undefined);
-      const topic = { config: topicConfig({}), topicId: `${letter.repeat(21)}A`, isKept: true };
-      states.push((await opening.open({ info: { ...info, ...others }, ...topic })).opened.state);
-      opening.disk.closeAll();
-    }
-    assert.equal(states, ['online', 'corrupt', 'online', 'online']);
+    const loader = new ReplicaLoader(data, threadEnvironment, () => {}, undefined);
+    const info = {
+      id: 0,
+      topic: 't'.repeat(249),
+      partition: 9_999,
+      replicas: [1],
+      isr: [1],
+      leader: -1,
+      epoch: 1,
+    };
+    const ids = ['A', 'B'].map((letter) => letter.repeat(22));
+    for (const topicId of ids) await loader.open({ info, config: topicConfig({}), topicId, isKept: false });
+    assert.equal(
+      partitionDirectoriesIn(loader.disk.list('')).map(partitionOf),
+      ids.map((topicId) => ({ topicId, partition: 9_999 })),
+    );
   }));
 
 test.run();

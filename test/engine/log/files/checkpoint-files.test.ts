@@ -5,10 +5,8 @@ import {
   CheckpointError,
   decodeEpochs,
   decodeMetaProperties,
-  decodePartitionMetadata,
   encodeEpochs,
   encodeMetaProperties,
-  encodePartitionMetadata,
   overwriteFileNow,
   readDecoded,
   readWhole,
@@ -25,7 +23,6 @@ import { corruptVersionsOf, put } from '../partition-fixtures.ts';
 import { textOf } from './disk-contract.ts';
 import { FaultyDisk } from './faulty-disk.ts';
 
-const TOPIC_ID = 'MZYAyzXvR1-X6jOKCmaLOQ';
 const META = { clusterId: 'mkU3OEVBNTcwNTJENDM2Qg', nodeId: 2, directoryId: 'T0k3rRRWQWaSSQ9K1D2R3w' };
 
 interface Format {
@@ -36,10 +33,6 @@ interface Format {
 
 /** Each format, with a value that covers its whole syntax. */
 const formats: Readonly<Record<string, Format>> = {
-  'partition metadata': {
-    encode: () => encodePartitionMetadata(TOPIC_ID),
-    again: (bytes) => encodePartitionMetadata(decodePartitionMetadata('file', bytes)),
-  },
   'meta properties': {
     encode: () => encodeMetaProperties(META),
     again: (bytes) => encodeMetaProperties(decodeMetaProperties('file', bytes)),
@@ -57,7 +50,6 @@ function rejection(act: () => unknown): CheckpointError {
 }
 
 test("the files have the same text as Kafka's", () => {
-  assert.is(formats['partition metadata'].encode().toString(), `version: 0\ntopic_id: ${TOPIC_ID}`);
   assert.is(
     formats['meta properties'].encode().toString(),
     `version=1\ncluster.id=${META.clusterId}\nnode.id=2\ndirectory.id=${META.directoryId}\n`,
@@ -80,12 +72,6 @@ test('encoded values are decoded again', () => {
         return { epoch, startOffset };
       });
       assert.equal(decodeEpochs('file', encodeEpochs(entries)), entries);
-    }),
-  );
-  fc.assert(
-    fc.property(fc.uint8Array({ minLength: 16, maxLength: 16 }), (id) => {
-      const text = Buffer.from(id).toString('base64url');
-      assert.is(decodePartitionMetadata('file', encodePartitionMetadata(text)), text);
     }),
   );
 });
@@ -142,10 +128,7 @@ test('random bytes throw a CheckpointError', () => {
 });
 
 test('a newer version is not corruption, and the message names it', () => {
-  const newer: [string, RegExp][] = [
-    ['partition metadata', /0/],
-    ['meta properties', /1/],
-  ];
+  const newer: [string, RegExp][] = [['meta properties', /1/]];
   for (const [name, version] of newer) {
     const text = formats[name].encode().toString().replace(version, '3');
     const error = rejection(() => formats[name].again(Buffer.from(text)));
@@ -170,7 +153,6 @@ test('values that could not be read again are not written', () => {
   for (const number of [-1, 0.5, Number.NaN, 2 ** 53]) {
     assert.throws(() => encodeMetaProperties({ ...META, nodeId: number }), isMisuse);
   }
-  assert.throws(() => encodePartitionMetadata('short'), isMisuse);
 });
 
 test("Kafka's epoch file can be decoded, but a log uses only one with a matching checksum", () => {

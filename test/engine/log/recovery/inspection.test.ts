@@ -193,10 +193,9 @@ test('corrupt small files are reported', () => {
   const disk = new MemoryDisk();
   writePartition(disk);
   put(disk, 't-0/leader-epoch-checkpoint', Buffer.from('0\n1\nx 0\n'));
-  put(disk, 't-0/partition.metadata', Buffer.from('version: 0\n'));
   const found = inspectPartition(disk, 't-0', strict);
   assert.ok(found.areEpochsCorrupt);
-  assert.is(found.problems.length, 2);
+  assert.is(found.problems.length, 1);
   put(disk, 'meta.properties', Buffer.from('version=9\n'));
   put(disk, 'logs-checkpoint', Buffer.from('0\n2\nt 0 5\n'));
   const files = inspectBrokerFiles(disk, '').map(({ file }) => file);

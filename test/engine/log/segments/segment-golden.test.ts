@@ -18,12 +18,9 @@ import {
 } from '../../../../src/engine/log/batch/record-batch.ts';
 import {
   decodeMetaProperties,
-  decodePartitionMetadata,
   encodeChecked,
   encodeMetaProperties,
-  encodePartitionMetadata,
   META_PROPERTIES_FILE,
-  PARTITION_METADATA_FILE,
 } from '../../../../src/engine/log/files/checkpoint-files.ts';
 import type { Disk } from '../../../../src/engine/log/files/disk.ts';
 import {
@@ -401,15 +398,7 @@ test('a log of Kafka that is continued has complete indexes', async () => {
   }
 });
 
-test("Kafka's partition.metadata and meta.properties can be read, and written again unchanged", () => {
-  for (const [name, topicId] of [
-    ['orders-0', 'tZk1mVqCSpWfV3n0aQeXyA'],
-    ['table-0', '9m-3hFf0QPuT_B2xJwLk4g'],
-  ]) {
-    const path = `${name}/${PARTITION_METADATA_FILE}`;
-    assert.is(decodePartitionMetadata(path, fileOfKafka(path)), topicId);
-    assert.ok(encodePartitionMetadata(topicId).equals(fileOfKafka(path)));
-  }
+test("Kafka's meta.properties can be read, and written again unchanged", () => {
   const properties = {
     clusterId: 'WqZ3kJm1RPyO5c7x2tVn8Q',
     nodeId: 2,
