@@ -17,6 +17,7 @@ import { CommandError } from './command-line.ts';
 
 /** The name of a segment or index file, optionally with a suffix such as `.damaged`. */
 const SEGMENT_NAME = /^(\d{20})(\.log|\.index|\.timeindex)(\.[\w.-]+)?$/;
+const CUT_NAME = /\.(\d+)-\d+\.cut$/;
 /** Kafka's partitions and the metadata log have no topic id in their names. */
 const NAME_WITHOUT_ID = /.-\d+$/;
 
@@ -125,9 +126,9 @@ function partitionIn(image: MetadataImage | undefined, directory: string): Metad
 
 function classifyFile(absolute: string): FilePath {
   const name = basename(absolute);
-  const [, digits, suffix] = SEGMENT_NAME.exec(name) ?? [];
+  const [, digits, suffix = LOG_SUFFIX] = SEGMENT_NAME.exec(name) ?? CUT_NAME.exec(name) ?? [];
   const baseOffset = Number(digits);
-  const isSegment = suffix !== undefined && Number.isSafeInteger(baseOffset);
+  const isSegment = Number.isSafeInteger(baseOffset);
   return {
     kind: 'file',
     directory: dirname(absolute),

@@ -6,7 +6,7 @@ import { Command, Option } from 'commander';
 import { TidemarkError } from '../engine/common/errors.ts';
 import type { Logger } from '../engine/common/observers.ts';
 import { packageVersion } from '../engine/common/package-files.ts';
-import type { RecoveryProgress, RecoveryReport, TopicStatus } from '../engine/common/status-types.ts';
+import type { RecoveryProgress, TopicStatus } from '../engine/common/status-types.ts';
 import type { Durability } from '../engine/common/types.ts';
 import { CLUSTER_FILE } from '../engine/data-directory/cluster-file.ts';
 import { Cluster } from '../index.ts';
@@ -125,9 +125,6 @@ async function start(options: StartOptions, terminal: Terminal): Promise<void> {
   const stopProfiling = profile === undefined ? undefined : await recordProfiles(profile);
   const cluster = await startCluster(options, terminal, logger);
   try {
-    // A logger has already received these reports.
-    for (const report of logger === undefined ? cluster.recovery : [])
-      terminal.err(`${recoveryText(report)}\n`);
     await createTopics(cluster, topics);
     terminal.out(options.json ? addressesJson(cluster) : banner(cluster, options, terminal));
     if (logger === undefined) await runUntil(signals, cluster, terminal);
@@ -231,10 +228,6 @@ function checkedBytes(add: (bytes: number) => void): (progress: RecoveryProgress
     add(doneBytes - (done.get(log) ?? 0));
     done.set(log, doneBytes);
   };
-}
-
-function recoveryText({ broker, topic, partition, file, bytes, action, reason }: RecoveryReport): string {
-  return `Broker ${broker}, ${topic}-${partition}: ${bytes} bytes of ${file} were ${action}. ${reason}`;
 }
 
 async function createTopics({ admin, config }: Cluster, topics: readonly TopicArgument[]): Promise<void> {

@@ -1,15 +1,12 @@
 import type { Logger } from '../engine/common/observers.ts';
-import type { BrokerChange } from '../engine/common/status-types.ts';
+import type { BrokerChange, RecoveryReport } from '../engine/common/status-types.ts';
 import type { Changes, IsrChange, LeaderChange } from './changes.ts';
 
 /** How many partitions a log line names. The others are only counted. */
 const MAX_NAMED_PARTITIONS = 10;
 
 /** Logs one line per event, however many partitions it affects. */
-export function logChanges(
-  logger: Logger,
-  { broker = [], leader = [], isr = [], damage = [] }: Changes,
-): void {
+export function logChanges(logger: Logger, { broker = [], leader = [], isr = [] }: Changes): void {
   for (const change of broker) logBroker(logger, change);
   const lost = leader.filter((change) => change.leader === -1);
   const moved = leader.filter((change) => change.leader !== -1);
@@ -24,12 +21,22 @@ export function logChanges(
   if (moved.length > 0) logger.info(fieldsOf('leader', moved), `${countOf(moved)} another leader.`);
   if (shrunk.length > 0) logger.warn(fieldsOf('isr', shrunk), `${countOf(shrunk)} fewer in-sync replicas.`);
   if (grown.length > 0) logger.info(fieldsOf('isr', grown), `${countOf(grown)} more in-sync replicas.`);
-  for (const report of damage) logger.warn({ event: 'damage', ...report }, report.reason);
 }
 
-export function logWarning(logger: Logger | undefined, message: string): void {
+/** Warns of what recovery has found, unless that is only an incomplete write, which any crash can leave. */
+export function logRecovery(logger: Logger | undefined, report: RecoveryReport): void {
+  const { file, bytes, fromOffset, action, reason, savedTo } = report;
+  const what = action === 'reported' ? '' : ` ${bytes} bytes were ${action}, from offset ${fromOffset} on.`;
+  const saved = savedTo === undefined ? '' : ` The valid batches among them are kept in ${savedTo}.`;
+  const message = `${file}: ${reason}${what}${saved}`;
+  const fields = { event: 'damage', ...report };
+  if ((action === 'cut' || action === 'removed') && savedTo === undefined) logger?.info(fields, message);
+  else logWarning(logger, message, fields);
+}
+
+export function logWarning(logger: Logger | undefined, message: string, fields = { event: 'warning' }): void {
   if (logger === undefined) process.emitWarning(message);
-  else logger.warn({ event: 'warning' }, message);
+  else logger.warn(fields, message);
 }
 
 function logBroker(logger: Logger, { broker, state, previous, reason }: BrokerChange): void {

@@ -7,7 +7,7 @@ import type { Coordinator } from '../engine/coordinator/coordinator.ts';
 import { queueMicrotask } from '../engine/platform/clock.ts';
 import { type Changes, type ClusterEvents, PartitionTracker, publish } from './changes.ts';
 import { ClusterReader } from './cluster-reader.ts';
-import { logChanges } from './event-log.ts';
+import { logChanges, logRecovery } from './event-log.ts';
 import { Exposition } from './exposition.ts';
 import { type Health, type HealthOptions, healthOf, type ProblemsOptions, problemsOf } from './health.ts';
 import type { Problem } from './problems.ts';
@@ -39,8 +39,7 @@ export class Monitor {
     this.#reader = new ClusterReader(coordinator, status);
     this.#exposition = new Exposition(this.#reader, registry);
     // Recovery has run before there was a listener for its reports.
-    if (logger !== undefined && coordinator.recovery.length > 0)
-      logChanges(logger, { damage: coordinator.recovery });
+    for (const report of coordinator.recovery) logRecovery(logger, report);
     const partitions = new PartitionTracker(coordinator.topics);
     coordinator.addListener({
       brokerChanged: (change) => this.#report({ broker: [change] }),
@@ -79,6 +78,7 @@ export class Monitor {
   #report(changes: Changes | undefined): void {
     if (changes === undefined) return;
     queueMicrotask(() => {
+      for (const report of changes.damage ?? []) logRecovery(this.#logger, report);
       if (!this.#isOpen) return;
       if (this.#logger !== undefined) logChanges(this.#logger, changes);
       publish(this.#coordinator.clusterId, changes, this.#events);

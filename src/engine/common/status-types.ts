@@ -102,6 +102,8 @@ export interface RecoveryReport {
   /** With 'reported' nothing was changed, and `reason` says what to do. */
   readonly action: 'cut' | 'removed' | 'set aside' | 'reported';
   readonly reason: string;
+  /** The file that keeps the valid batches among the dropped bytes. Undefined if there were none. */
+  readonly savedTo?: string | undefined;
 }
 
 /** What a broker holds, and how busy it is. */

@@ -158,7 +158,15 @@ export function recoveryReportsOf(
   const reports: RecoveryReport[] = [];
   for (const { id, cuts } of opened) {
     const { topic, partition } = infos.get(id) as PartitionInfo;
-    for (const cut of cuts) reports.push({ broker, topic, partition, ...cut, file: join(logDir, cut.file) });
+    for (const cut of cuts)
+      reports.push({
+        broker,
+        topic,
+        partition,
+        ...cut,
+        file: join(logDir, cut.file),
+        savedTo: cut.savedTo && join(logDir, cut.savedTo),
+      });
   }
   return reports;
 }

@@ -31,6 +31,8 @@ export interface WorldOptions {
   readonly isChecked?: boolean;
   readonly maintenance?: Partial<MaintenanceSettings>;
   readonly topicCreation?: CoordinatorOptions['topicCreation'];
+  /** Whether a warning is a violation: kills and power cuts alone never make a file look bad. */
+  readonly forbidsWarnings?: boolean;
   /** The disks that another world has left. */
   readonly disks?: ReadonlyMap<number, FaultyDisk>;
 }
@@ -114,6 +116,7 @@ export class World extends Host implements WorldView {
       sessionMs: plan.sessionMs,
       maintenance: this.#options.maintenance,
       topicCreation: this.#options.topicCreation,
+      onWarning: (message) => this.#options.forbidsWarnings && this.violate('No file looks bad', message),
       environment,
     });
     if (process.main.isDead) return;

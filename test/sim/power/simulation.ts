@@ -17,6 +17,7 @@ const SLICE_MS = 20;
 const RECOVERY_LIMIT_MS = 10_000;
 const OPTIONS = {
   isChecked: false,
+  forbidsWarnings: true,
   maintenance: { intervalMs: 300 },
   topicCreation: { ...clusterConfig(undefined).topicCreation, transactionsPartitions: 1 },
 };
@@ -104,8 +105,10 @@ async function recover(first: World, workload: Workload, { atMs, disks }: Cut, d
         return leader !== undefined && leader.hwm === leader.log.leo && isr.length === replicas.length;
       }),
     );
-    const setAside = session.coordinator.recovery.find(({ action }) => action === 'set aside');
-    if (setAside !== undefined) world.violate('No log looks corrupt', JSON.stringify(setAside));
+    const corrupt = session.coordinator.recovery.find(
+      ({ action }) => action === 'set aside' || action === 'reported',
+    );
+    if (corrupt !== undefined) world.violate('No log looks corrupt', JSON.stringify(corrupt));
     if (topics.has(TRANSACTIONS_TOPIC)) {
       state.awaited = 'A transactional id works at its first use';
       await session.transact(

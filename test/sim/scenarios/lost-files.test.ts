@@ -1,10 +1,13 @@
 // Files that disappear between a clean shutdown and the next start. The next start must detect it.
+import { once } from 'node:events';
+import { basename } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { CHECKPOINT_INTERVAL_MS } from '../../../src/engine/common/limits.ts';
 import type { Disk } from '../../../src/engine/log/files/disk.ts';
 import { numbered, partitionOf } from '../../cluster/helpers.ts';
-import { diskOf, logDirectoryOf, removeLog, segmentsOf, withKept } from './files.ts';
-import { allInSync, assertReplicated, type Simulation, simulate, until } from './fixtures.ts';
+import { diskOf, flip, logDirectoryOf, removeLog, segmentsOf, withKept } from './files.ts';
+import { allInSync, assertReplicated, type Simulation, simulate, sleep, until } from './fixtures.ts';
 
 const RECORDS = 50;
 const BROKERS = [1, 2, 3];
@@ -92,6 +95,31 @@ for (const [what, lose] of Object.entries(losses)) {
       }
     }));
 }
+
+for (const deletes of ['its records', 'its topic'])
+  test(`a cut of valid batches causes a warning without a logger, and is kept until a deletion of ${deletes}`, () =>
+    simulate(async (simulation) => {
+      const { storage } = simulation.host;
+      const first = await simulation.start({ durability: 'fsync' });
+      const producer = first.producer();
+      for (const record of numbered(3)) await producer.send('t', record);
+      const crashed = storage.crashed();
+      await first.close();
+      storage.restore(crashed);
+      flip(diskOf(simulation, 1), segmentsOf(diskOf(simulation, 1))[0], 64);
+
+      const warned = once(process, 'warning');
+      const cluster = await simulation.start({});
+      const [{ action, fromOffset, savedTo = 'nowhere' }] = cluster.recovery;
+      assert.equal([action, fromOffset], ['cut', 0]);
+      assert.match((await warned)[0].message, savedTo);
+      await cluster.producer().sendBatch('t', numbered(3));
+      await sleep(2 * CHECKPOINT_INTERVAL_MS);
+      assert.equal(diskOf(simulation, 1).list('corrupt'), [basename(savedTo)]);
+      if (deletes === 'its topic') await cluster.admin.deleteTopic('t');
+      else await cluster.admin.deleteRecords('t', { 0: 3 });
+      await until('the cut is gone', () => diskOf(simulation, 1).list('corrupt').length === 0);
+    }));
 
 test('a partition without records is not taken for a loss', () =>
   simulate(async (simulation) => {

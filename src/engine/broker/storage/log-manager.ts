@@ -10,6 +10,7 @@ import type { Replica } from '../../core/replication/replica.ts';
 import { META_PROPERTIES_FILE, readWhole } from '../../log/files/checkpoint-files.ts';
 import { type Disk, DiskError } from '../../log/files/disk.ts';
 import type { ClosedLog } from '../../log/files/logs-checkpoint.ts';
+import { removeCuts } from '../../log/recovery/cut-files.ts';
 import type { SegmentLog } from '../../log/segments/segment-log.ts';
 import { pause } from '../../platform/timers.ts';
 import type { BackgroundClient } from '../../pool/background-client.ts';
@@ -257,6 +258,10 @@ export class LogManager {
     }
     for (const { log, replica } of this.#persistentLogs())
       await this.#corruptSegments.guard(replica, () => this.#storeSealed(replica, log));
+    removeCuts(
+      this.#loader.disk,
+      this.#persistentLogs().map(({ log }) => log),
+    );
     await this.#context.logs.syncUnscheduled(this.#persistentLogs().map(({ replica }) => replica));
     await this.#checkpoint();
   }

@@ -271,6 +271,9 @@ export class ReplicaLoader {
   #reject(fault: Fault): OpenResult {
     const { id } = fault.assignment.info;
     this.#faults.set(id, fault);
+    // A broker that was down when a partition was created has no directory for it, and has lost nothing.
+    if (fault.corruption !== undefined || this.checkpoints.get(directoryOf(fault.assignment)).end > 0)
+      this.#warn(`${fault.message} This replica is offline until it can fetch the records from another one.`);
     return { replica: undefined, opened: unopened(id, 'corrupt', fault.message) };
   }
 }

@@ -2,6 +2,7 @@ import type { Replica } from '../../core/replication/replica.ts';
 import { renameIfExists } from '../../log/files/checkpoint-files.ts';
 import { DiskError } from '../../log/files/disk.ts';
 import { partitionDirectoriesIn, partitionOf, REMOVED_SUFFIX } from '../../log/files/file-names.ts';
+import { removeCuts } from '../../log/recovery/cut-files.ts';
 import type { ObsoleteLogs } from '../../shared/control-messages.ts';
 import type { DurableLogs } from './durable-logs.ts';
 import type { LogManager } from './log-manager.ts';
@@ -80,6 +81,7 @@ export class ReplicaRemoval {
   #rename(directory: string): void {
     const { disk } = this.#loader;
     this.#loader.checkpoints.remove(directory);
+    removeCuts(disk, [{ directory, logStart: Number.POSITIVE_INFINITY }]);
     const removed = `${this.#loader.environment.newUuid()}${REMOVED_SUFFIX}`;
     if (renameIfExists(disk, directory, removed)) this.#empty(removed);
   }

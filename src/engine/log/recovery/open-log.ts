@@ -1,4 +1,5 @@
 import { isCompacted, type TopicConfig } from '../../common/config.ts';
+import type { RecoveryReport } from '../../common/status-types.ts';
 import { CLEANED_SUFFIX, finishSwaps, SWAP_SUFFIX } from '../compaction/compaction-swap.ts';
 import { type EpochStart, sizeOf } from '../files/checkpoint-files.ts';
 import { type Disk, DiskError } from '../files/disk.ts';
@@ -30,6 +31,7 @@ import {
   type SegmentScanOptions,
   scanSegment,
 } from '../segments/segment-scan.ts';
+import { saveCut } from './cut-files.ts';
 
 // Recovery: opens a partition's log however the last run ended, and truncates a torn tail. A corrupt log is
 // left as it is.
@@ -51,15 +53,7 @@ export interface LogSettings {
 }
 
 /** Bytes that were removed from a log when it was opened, or with 'reported' a corrupt batch that was kept. */
-export interface RecoveryCut {
-  readonly file: string;
-  readonly position: number;
-  readonly bytes: number;
-  /** The first missing offset. The last one may be unknown. */
-  readonly fromOffset: number;
-  readonly action: 'cut' | 'removed' | 'set aside' | 'reported';
-  readonly reason: string;
-}
+export type RecoveryCut = Omit<RecoveryReport, 'broker' | 'topic' | 'partition'>;
 
 /** Corruption in the middle of a log, which was left as it is. */
 export interface LogCorruption {
@@ -194,10 +188,13 @@ class LogLoader {
     const corruption = this.#checkEpochs(kept) ?? this.#checkEnd(leo, kept.at(-1), dropped.at(0));
     if (corruption !== undefined) return corruptLog(corruption);
 
+    for (const scan of kept) this.#reportKeptBatch(scan);
+    for (const scan of kept.slice(-1)) await this.#saveTail(scan);
+    for (const scan of dropped) await this.#saveSegment(scan);
     for (const lower of lowerStarts) this.#files.remove(startPath(directory, lower));
     for (const { baseOffset } of scans) this.#removeIndexes(baseOffset, names);
     for (const scan of kept) this.#loadScanned(scan);
-    for (const scan of dropped) this.#remove(scan);
+    for (const scan of dropped) this.#files.remove(this.#path(scan.baseOffset));
     const scannedFrom = bases[unscanned] ?? leo;
     const epochs = this.#epochsOf(kept, scannedFrom, leo);
     const log = new SegmentLog(this.#files, directory, config, {
@@ -227,6 +224,8 @@ class LogLoader {
     // Closing raises the recovery point, so that a kept batch does not look torn after a later power loss. A closed
     // log reopens its files on demand.
     if (kept.some((scan) => scan.kept !== undefined)) await log.close();
+    // Cut batches may have an epoch that the next leader uses again, so no power loss may bring them back.
+    else if (this.#cuts.some(({ savedTo }) => savedTo !== undefined)) await log.sync();
     return { log, corruption: undefined, cuts: this.#cuts };
   }
 
@@ -359,7 +358,7 @@ class LogLoader {
   ): LogCorruption | undefined {
     const { checkpoint, shutdown } = this.#settings;
     const syncedEnd = syncedEndOf(checkpoint);
-    const isTail = next === undefined && last?.nextValidPosition === undefined;
+    const isTail = next === undefined && !(isInvalidData(last?.fault) && last.laterBatchesEnd);
     if (leo >= syncedEnd && (isTail || shutdown === 'unknown')) return undefined;
     let message = missingEndMessage(leo, syncedEnd);
     if (last === undefined) return this.#missing(leo, message);
@@ -384,40 +383,52 @@ class LogLoader {
     segment.adoptIndex(indexOfScan(found, this.#scanOptions(found.baseOffset)));
     segment.trim();
     segment.markUnsynced();
-    this.#report(segment, found);
     this.#segments.push(segment);
   }
 
-  #remove(found: SegmentScan): void {
-    const segment = this.#segment(found.baseOffset);
-    this.#files.remove(segment.path);
-    if (found.fileBytes === 0) return;
+  /** Reports the bytes after the log's last batch, and saves the valid batches among them. */
+  async #saveTail(scan: SegmentScan): Promise<void> {
+    const { fault, laterBatchesEnd: end, bytes: position, nextOffset: offset } = scan;
+    // A reused file holds older bytes, which are no loss.
+    const isStale = fault?.kind === 'end-mark' || fault?.kind === 'offset';
+    if (fault === undefined || (isStale && end === undefined)) return;
+    const file = this.#path(scan.baseOffset);
+    const savedTo = end && (await saveCut(this.#files, file, { position, offset }, end));
+    const bytes = scan.fileBytes - position;
     this.#cuts.push({
-      file: segment.path,
-      position: 0,
-      bytes: found.fileBytes,
-      fromOffset: segment.baseOffset,
-      action: 'removed',
-      reason: 'The records before it are missing.',
+      file,
+      position,
+      bytes,
+      fromOffset: offset,
+      action: 'cut',
+      reason: fault.reason,
+      savedTo,
     });
   }
 
-  #report(segment: Segment, { fault, fileBytes, nextValidPosition, kept }: SegmentScan): void {
-    if (kept !== undefined) {
-      const { position, bytes, baseOffset: fromOffset } = kept;
-      const reason = `The batch at offset ${fromOffset} does not match its checksum, and no other replica is in sync. It was kept, so only its corrupt records are lost. Check the disk.`;
-      this.#cuts.push({ file: segment.path, position, bytes, fromOffset, action: 'reported', reason });
-    }
-    if (!isInvalidData(fault)) return;
-    // A reused file holds older bytes, which are no loss.
-    if (fault.kind === 'offset' && nextValidPosition === undefined) return;
+  /** Like #saveTail(), for a segment after the end of the log. */
+  async #saveSegment(scan: SegmentScan): Promise<void> {
+    const { baseOffset: offset, fileBytes: bytes } = scan;
+    if (bytes === 0) return;
+    const file = this.#path(offset);
+    const end = scan.laterBatchesEnd ?? { position: scan.bytes, offset: scan.nextOffset };
+    const savedTo =
+      end.position > 0 ? await saveCut(this.#files, file, { position: 0, offset }, end) : undefined;
+    const reason = 'The records before it are missing.';
+    this.#cuts.push({ file, position: 0, bytes, fromOffset: offset, action: 'removed', reason, savedTo });
+  }
+
+  #reportKeptBatch({ baseOffset, kept }: SegmentScan): void {
+    if (kept === undefined) return;
+    const { position, bytes, baseOffset: fromOffset } = kept;
+    const reason = `The batch at offset ${fromOffset} does not match its checksum, and no other replica is in sync. It was kept, so only its corrupt records are lost. Check the disk.`;
     this.#cuts.push({
-      file: segment.path,
-      position: segment.bytes,
-      bytes: fileBytes - segment.bytes,
-      fromOffset: segment.nextOffset,
-      action: 'cut',
-      reason: fault.message,
+      file: this.#path(baseOffset),
+      position,
+      bytes,
+      fromOffset,
+      action: 'reported',
+      reason,
     });
   }
 }

@@ -30,6 +30,7 @@ import {
   loweredTo,
 } from '../files/logs-checkpoint.ts';
 import type { CorruptRange } from '../segments/segment-walk.ts';
+import { copyRange } from './cut-files.ts';
 import {
   brokerFilePath,
   checkpointsIn,
@@ -67,7 +68,6 @@ export interface RepairStep {
   readonly message: string;
 }
 
-const COPY_BYTES = 1 << 20;
 const MAX_OFFSETS_PER_BATCH = 0x7fff_ffff;
 
 export function planRepair(partition: InspectedPartition): RepairStep[] {
@@ -239,14 +239,6 @@ function copyHeader(file: DiskFile, { kind, position, correctValue }: CorruptRan
   else writeLeaderEpoch(header, 0, correctValue);
   to.write(to.size, [header]);
   return header.length;
-}
-
-function copyRange(from: DiskFile, start: number, end: number, to: DiskFile): void {
-  for (let at = start; at < end; at += COPY_BYTES) {
-    // The bytes are copied, because those of a read are valid only until the next write.
-    const piece = Buffer.from(from.read(at, Math.min(COPY_BYTES, end - at)));
-    to.write(to.size, [piece]);
-  }
 }
 
 /** Encodes empty batches that replace lost offsets. Compaction leaves such batches too. */

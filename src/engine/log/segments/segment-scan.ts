@@ -6,7 +6,7 @@ import type { DiskFile } from '../files/disk.ts';
 import { readKeepableBatch } from './corrupt-batch.ts';
 import { producedBatch } from './producer-log.ts';
 import { encodeProducers } from './producer-snapshot.ts';
-import { findValidBatch, isInvalidData, type ScanFault, type ScanOptions, scan } from './scan.ts';
+import { findValidBatch, type ScanFault, type ScanOptions, scan } from './scan.ts';
 import { SegmentIndex } from './segment-index.ts';
 
 /**
@@ -23,11 +23,8 @@ export interface SegmentScan {
   readonly fileBytes: number;
   /** Why the valid batches end before the file does. */
   readonly fault: ScanFault | undefined;
-  /**
-   * The position of a valid batch at or after the fault. If there is one, the file is corrupt in the middle, and
-   * not just torn at its tail.
-   */
-  readonly nextValidPosition: number | undefined;
+  /** Where the valid batches at or after the fault end. Undefined if there are none, as after a torn write. */
+  readonly laterBatchesEnd: SegmentPoint | undefined;
   /** The first batch that was kept although it does not match its CRC. */
   readonly kept: KeptBatch | undefined;
   /** The indexes in their stored form. */
@@ -38,6 +35,12 @@ export interface SegmentScan {
    */
   readonly producers: Uint8Array | undefined;
   readonly hasTransactions: boolean;
+}
+
+/** A place between two batches of a segment. */
+export interface SegmentPoint {
+  readonly position: number;
+  readonly offset: number;
 }
 
 export interface KeptBatch {
@@ -88,7 +91,7 @@ export function scanSegment(file: DiskFile, options: SegmentScanOptions): Segmen
     epochs,
     fileBytes: file.size,
     fault,
-    nextValidPosition: isInvalidData(fault) ? findValidBatch(file, position, end) : undefined,
+    laterBatchesEnd: endOfLaterBatches(file, position, end),
     kept,
     offsets: index.encodeOffsets(baseOffset),
     times: index.encodeTimes(baseOffset),
@@ -98,6 +101,21 @@ export function scanSegment(file: DiskFile, options: SegmentScanOptions): Segmen
         : encodeProducers(producers, { offset: end, leaderEpoch: result.lastEpoch }),
     hasTransactions,
   };
+}
+
+/** Searches for valid batches from `offset` on. It looks past zeros, which may be a lost sector and not the end mark. */
+function endOfLaterBatches(file: DiskFile, position: number, offset: number): SegmentPoint | undefined {
+  let end: SegmentPoint | undefined;
+  for (;;) {
+    const at = findValidBatch(file, end?.position ?? position, offset);
+    if (at === undefined) return end;
+    const found = scan(file, { position: at, offset, gapsAllowed: true });
+    // If the search has given up, any of the remaining bytes may be a batch.
+    end = {
+      position: found.batches > 0 ? found.position : file.size,
+      offset: Math.max(found.nextOffset, end?.offset ?? offset + 1),
+    };
+  }
 }
 
 /** Returns the index that a scan has built. */

@@ -178,7 +178,7 @@ export class Segment {
 
   /**
    * Writes batches after the last one. The caller then extends the segment. Returns false if the guard
-   * reports that the source was overwritten during the write. An end mark then hides the written bytes.
+   * reports that the source was overwritten during the write. The written bytes are then truncated.
    */
   write(pieces: Uint8Array[], length: number, guard: Guard | undefined, guardFrom: number): boolean {
     if (this.isIndexStored) this.#reopenIndex();
@@ -187,8 +187,8 @@ export class Segment {
     if (this.staleEnd > end) pieces.push(END_MARK);
     file.write(this.bytes, pieces);
     if (guard === undefined || guard.intactSince(guardFrom)) return true;
-    file.write(this.bytes, [END_MARK]);
     this.staleEnd = Math.max(this.staleEnd, end);
+    this.trim();
     return false;
   }
 

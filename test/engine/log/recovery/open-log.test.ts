@@ -3,10 +3,12 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { topicConfig } from '../../../../src/engine/common/config.ts';
 import { writeLeaderEpoch } from '../../../../src/engine/log/batch/record-batch.ts';
-import { startPath, startsIn } from '../../../../src/engine/log/files/file-names.ts';
+import { replaceFile } from '../../../../src/engine/log/files/checkpoint-files.ts';
+import { LOG_SUFFIX, segmentFile, startPath, startsIn } from '../../../../src/engine/log/files/file-names.ts';
 import { NO_CHECKPOINT } from '../../../../src/engine/log/files/logs-checkpoint.ts';
 import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
 import { OpenFiles } from '../../../../src/engine/log/files/open-files.ts';
+import { removeCuts } from '../../../../src/engine/log/recovery/cut-files.ts';
 import { type LogSettings, openLog, setAside } from '../../../../src/engine/log/recovery/open-log.ts';
 import { isQuick } from '../../../tools/quick.ts';
 import { FaultyDisk } from '../files/faulty-disk.ts';
@@ -386,6 +388,35 @@ test('after a power cut the log ends at its first gap above the recovery point',
     opened.cuts.map(({ action }) => action),
     ['cut', ...names.slice(2).map(() => 'removed')],
   );
+});
+
+test('valid batches after a lost sector are saved before they are cut, whenever the power fails again', async () => {
+  const { files, written } = await closedLog(100);
+  const left: FaultyDisk[] = [];
+  let isWatched = false;
+  const disk: FaultyDisk = new FaultyDisk({
+    observe: (kind) => isWatched && kind !== 'read' && left.push(disk.crash()),
+  });
+  // Zeros at the start of a batch look like the end mark.
+  const { length } = written[0].bytes;
+  files.get(segmentFile(0, LOG_SUFFIX))?.fill(0, length, 2 * length);
+  disk.makeDirectory(DIRECTORY);
+  await disk.syncDirectory('');
+  for (const [name, bytes] of files) await replaceFile(disk, `${DIRECTORY}/${name}`, bytes);
+  isWatched = true;
+  const { log, cuts } = await tryOpen({ disk, syncedEnd: 0 });
+  isWatched = false;
+  assert.is(log?.leo, 3);
+  assert.equal(
+    cuts.map(({ savedTo }) => savedTo),
+    ['corrupt/t-0.3-284.cut', 'corrupt/t-0.285-299.cut'],
+  );
+  for (const after of [...left, disk.crash()]) {
+    const all = Buffer.concat([...after.snapshot().values()]);
+    assert.ok(written.slice(2).every(({ bytes }) => all.includes(Buffer.from(bytes))));
+  }
+  removeCuts(disk, [{ directory: DIRECTORY, logStart: 299 }]);
+  assert.equal(disk.list('corrupt'), ['t-0.285-299.cut']);
 });
 
 test('after a power cut, corruption below the recovery point does not cut the log', async () => {
