@@ -4,7 +4,7 @@ import * as assert from 'uvu/assert';
 import { DiskError, type DiskFile } from '../../../../src/engine/log/files/disk.ts';
 import { testDiskContract, textOf } from './disk-contract.ts';
 import { FaultyDisk, type OperationKind } from './faulty-disk.ts';
-import { PAGE_BYTES } from './faulty-inode.ts';
+import { PAGE_BYTES, SECTOR_BYTES } from './faulty-inode.ts';
 
 const SEEDS = 300;
 
@@ -388,6 +388,29 @@ test('a test can inspect the disk before every operation', () => {
   write(disk, 'a', 'text').close();
   disk.rename('a', 'b');
   assert.equal(seen, ['open a ', 'write a a', 'rename a a']);
+});
+
+const isEio = (error: unknown): boolean => error instanceof DiskError && error.code === 'EIO';
+
+test('an unreadable sector survives a kill, and fails reads until it is overwritten or cut off', () => {
+  const disk = new FaultyDisk();
+  write(disk, 'a', 'x'.repeat(3 * SECTOR_BYTES)).close();
+  for (const sector of [1, 2]) disk.makeUnreadable('a', sector);
+  const file = disk.kill().open('a');
+  assert.is(file.read(0, SECTOR_BYTES).length, SECTOR_BYTES);
+  file.write(SECTOR_BYTES, [Buffer.alloc(SECTOR_BYTES - 1)]);
+  assert.throws(() => file.read(0, SECTOR_BYTES + 1), isEio);
+  file.write(SECTOR_BYTES, [Buffer.alloc(SECTOR_BYTES)]);
+  file.truncate(2 * SECTOR_BYTES);
+  file.truncate(3 * SECTOR_BYTES);
+  assert.is(file.read(0, file.size).length, 3 * SECTOR_BYTES);
+});
+
+test('a dead disk stays dead after a kill', () => {
+  const disk = new FaultyDisk();
+  disk.die();
+  assert.throws(() => disk.kill().list(''), isEio);
+  assert.throws(() => disk.kill().open('a', 'create'), isEio);
 });
 
 test.run();

@@ -59,6 +59,7 @@ export class FaultyDisk implements Disk {
   readonly #handles = new Set<FaultyFile>();
   readonly #counts = new Map<string, number>();
   #faults: { fault: Fault; left: number }[] = [];
+  #isDead = false;
   #held: (() => void)[] | undefined;
   #lastRead: { inode: Inode; bytes: Buffer } | undefined;
   #lastWrite: LastWrite | undefined;
@@ -79,7 +80,12 @@ export class FaultyDisk implements Disk {
     this.#faults.push({ fault, left: fault.nth });
   }
 
-  /** Removes all faults. */
+  /** From now on every operation fails with EIO, also on copies of this disk. */
+  die(): void {
+    this.#isDead = true;
+  }
+
+  /** Removes the faults that fail() has added. */
   heal(): void {
     this.#faults = [];
   }
@@ -137,9 +143,12 @@ export class FaultyDisk implements Disk {
 
   /** Flips a bit, in the cache and on the device. */
   flipBit(path: string, bit: number): void {
-    const entry = this.#names.find(path.split('/'));
-    if (!(entry instanceof Inode)) throw new Error(`there is no file ${path}`);
-    entry.flipBit(bit);
+    this.#inode(path).flipBit(bit);
+  }
+
+  /** Reads of this sector of a file fail with EIO, until all of it is overwritten or cut off. */
+  makeUnreadable(path: string, sector: number): void {
+    this.#inode(path).makeUnreadable(sector);
   }
 
   // The Disk interface.
@@ -256,6 +265,7 @@ export class FaultyDisk implements Disk {
 
   readFrom(file: FaultyFile, inode: Inode, position: number, length: number): Buffer {
     this.#reject('read', file.path);
+    if (!inode.isReadable(position, position + length)) throw new DiskError('read', file.path, 'EIO');
     this.#invalidate();
     const bytes = Buffer.from(inode.bytes.subarray(position, position + length));
     this.#lastRead = { inode, bytes };
@@ -284,7 +294,15 @@ export class FaultyDisk implements Disk {
 
   #successor(): FaultyDisk {
     // The observer is not copied: a test that recovers a copy at every operation would never end.
-    return new FaultyDisk({ ...this.#options, observe: undefined, seed: this.#random(2 ** 31) });
+    const after = new FaultyDisk({ ...this.#options, observe: undefined, seed: this.#random(2 ** 31) });
+    after.#isDead = this.#isDead;
+    return after;
+  }
+
+  #inode(path: string): Inode {
+    const entry = this.#names.find(path.split('/'));
+    if (!(entry instanceof Inode)) throw new Error(`there is no file ${path}`);
+    return entry;
   }
 
   #cutLastWrite({ position, before, sizeBefore, end }: LastWrite, inode: Inode): void {
@@ -326,7 +344,7 @@ export class FaultyDisk implements Disk {
     const changes = kind !== 'read' && kind !== 'list';
     for (const name of changes ? [kind, 'any'] : [kind])
       this.#counts.set(name, (this.#counts.get(name) ?? 0) + 1);
-    let code: string | undefined;
+    let code = this.#isDead ? 'EIO' : undefined;
     for (const waiting of this.#faults) {
       const { fault } = waiting;
       if (fault.kind !== kind && !(fault.kind === 'any' && changes)) continue;

@@ -4,7 +4,7 @@ import { Buffer } from 'node:buffer';
 import type { Random } from '../seeded-random.ts';
 
 export const PAGE_BYTES = 4096;
-const SECTOR_BYTES = 512;
+export const SECTOR_BYTES = 512;
 const SECTORS = PAGE_BYTES / SECTOR_BYTES;
 
 /**
@@ -32,6 +32,8 @@ export class Inode {
   /** All sizes since the durable one, in order. */
   #sizes: { size: number; stamp: number }[] = [];
   #stamp = 0;
+  /** The positions of the sectors that cannot be read. */
+  #unreadable: readonly number[] = [];
 
   get size(): number {
     return this.#size;
@@ -48,6 +50,9 @@ export class Inode {
     this.#data.set(bytes, position);
     this.#touch(Math.min(position, this.#size), end);
     if (end > this.#size) this.#resize(end);
+    this.#unreadable = this.#unreadable.filter(
+      (at) => at < position || Math.min(at + SECTOR_BYTES, this.#size) > end,
+    );
   }
 
   truncate(size: number): void {
@@ -56,6 +61,7 @@ export class Inode {
     this.#data.fill(0, size);
     this.#touch(Math.min(size, this.#size), Math.max(size, this.#size));
     this.#resize(size);
+    this.#unreadable = this.#unreadable.filter((at) => at < size);
   }
 
   capture(): Capture {
@@ -100,6 +106,7 @@ export class Inode {
       this.#crashedPage(page, loss, random).copy(after.#data, page * PAGE_BYTES);
     after.#data.fill(0, size);
     after.#size = size;
+    after.#unreadable = this.#unreadable.filter((at) => at < size);
     after.#settleAll();
     return after;
   }
@@ -114,6 +121,7 @@ export class Inode {
     copy.#dirty = new Map(this.#dirty);
     copy.#sizes = [...this.#sizes];
     copy.#stamp = this.#stamp;
+    copy.#unreadable = this.#unreadable;
     return copy;
   }
 
@@ -126,6 +134,14 @@ export class Inode {
     const durable = this.#durablePage(page);
     durable[at % PAGE_BYTES] ^= 1 << (bit & 7);
     this.#durable.set(page, { bytes: durable, stamp: this.#durable.get(page)?.stamp ?? 0 });
+  }
+
+  makeUnreadable(sector: number): void {
+    this.#unreadable = [...this.#unreadable, sector * SECTOR_BYTES];
+  }
+
+  isReadable(from: number, to: number): boolean {
+    return this.#unreadable.every((at) => Math.max(from, at) >= Math.min(to, at + SECTOR_BYTES, this.#size));
   }
 
   #reach(end: number): void {
