@@ -153,6 +153,11 @@ export class Storage implements Device {
     return new Map([...this.#disks].map(([id, disk]) => [id, disk.crash()]));
   }
 
+  /** Copies of the disks after a kill at this moment. */
+  killed(): Map<number, FaultyDisk> {
+    return new Map([...this.#disks].map(([id, disk]) => [id, disk.kill()]));
+  }
+
   /** Replaces the disks by such copies, while no cluster runs. */
   restore(disks: ReadonlyMap<number, FaultyDisk>): void {
     for (const [id, disk] of disks) this.#disks.set(id, held(disk));

@@ -9,6 +9,7 @@ import { brokerIds } from '../../../src/engine/data-directory/data-directory.ts'
 import { pause } from '../../../src/engine/platform/timers.ts';
 import { Cluster, type ClusterHandle, type ClusterOptions } from '../../../src/index.ts';
 import { isInSync, type TopicOptions } from '../../cluster/helpers.ts';
+import type { FaultyDisk } from '../../engine/log/files/faulty-disk.ts';
 import { SEED } from '../../tools/seed.ts';
 import { Host } from '../cluster/host.ts';
 import type { Hardware } from '../cluster/plan.ts';
@@ -32,6 +33,14 @@ const HARDWARE: Hardware = {
   meanwhilePercent: 0,
 };
 
+export interface SimulationOptions {
+  readonly hardware?: Partial<Hardware>;
+  /** The disks that another simulation has left. A start works on copies of them. */
+  readonly disks?: ReadonlyMap<number, FaultyDisk>;
+  /** The simulated time at which the scenario begins. */
+  readonly startMs?: number;
+}
+
 /** Tests run one after another, so the functions below can find their simulation here. */
 let current: Simulation;
 
@@ -43,9 +52,10 @@ export class Simulation {
   waits = 0;
   readonly #opened: Pick<Cluster, 'close'>[] = [];
 
-  constructor() {
+  constructor({ hardware, disks, startMs = 0 }: SimulationOptions = {}) {
     const scheduler = new Scheduler(process.env.TRACE === '1' ? console.log : undefined);
-    this.host = new Host(HARDWARE, new Dice(SEED), scheduler);
+    scheduler.nowMs = startMs;
+    this.host = new Host({ ...HARDWARE, ...hardware }, new Dice(SEED), scheduler, disks);
     this.strand = this.host.newClientThread('test');
   }
 
@@ -115,8 +125,11 @@ export class Simulation {
 }
 
 /** Runs a scenario that starts its clusters itself. */
-export async function simulate(scenario: (simulation: Simulation) => Promise<void>): Promise<void> {
-  const simulation = new Simulation();
+export async function simulate(
+  scenario: (simulation: Simulation) => Promise<void>,
+  options?: SimulationOptions,
+): Promise<void> {
+  const simulation = new Simulation(options);
   current = simulation;
   try {
     await simulation.run(() => scenario(simulation));
