@@ -5,10 +5,16 @@ import { basename, dirname, join, resolve } from 'node:path';
 import { type PropertyValues, topicConfig } from '../engine/common/config.ts';
 import type { MetadataImage, MetadataPartition } from '../engine/core/metadata/image.ts';
 import { ALL_BROKERS } from '../engine/core/metadata/records.ts';
-import { CLUSTER_FILE } from '../engine/data-directory/cluster-file.ts';
+import { holdsCluster } from '../engine/data-directory/directory-layout.ts';
 import { isVoterDirectory } from '../engine/data-directory/voter-files.ts';
 import { META_PROPERTIES_FILE } from '../engine/log/files/checkpoint-files.ts';
-import { EPOCHS_FILE, LOG_SUFFIX, partitionOf, startsIn } from '../engine/log/files/file-names.ts';
+import {
+  CLUSTER_FILE,
+  EPOCHS_FILE,
+  LOG_SUFFIX,
+  partitionOf,
+  startsIn,
+} from '../engine/log/files/file-names.ts';
 import { QUORUM_DIRECTORY } from '../engine/log/quorum-store.ts';
 import { checkpointsIn } from '../engine/log/recovery/inspection.ts';
 import { keepsCorruptBatches } from '../engine/log/recovery/known-log.ts';
@@ -172,9 +178,7 @@ function partitionsOf(directory: string): string[] {
 }
 
 function dataDirectoryOf(candidate: string): string | undefined {
-  return statSync(join(candidate, CLUSTER_FILE), { throwIfNoEntry: false }) === undefined
-    ? undefined
-    : candidate;
+  return holdsCluster(candidate) ? candidate : undefined;
 }
 
 /** A compacted topic may have offset gaps between its batches. `defaults` are those of the last start. */

@@ -5,10 +5,10 @@ import type { PropertyValues } from '../engine/common/config.ts';
 import { TidemarkError } from '../engine/common/errors.ts';
 import type { MetadataImage } from '../engine/core/metadata/image.ts';
 import { missingFiles } from '../engine/data-directory/backup/backup-files.ts';
-import { CLUSTER_FILE } from '../engine/data-directory/cluster-file.ts';
+import { readClusterFile } from '../engine/data-directory/cluster-file.ts';
 import { lockHolder } from '../engine/data-directory/directory-lock.ts';
-import { readSettings } from '../engine/data-directory/host-settings.ts';
 import { readMetadata } from '../engine/data-directory/metadata-reader.ts';
+import { CLUSTER_FILE } from '../engine/log/files/file-names.ts';
 import {
   type FileProblem,
   type InspectedPartition,
@@ -137,7 +137,7 @@ export async function metadataOf({
       const isSelected = kind === 'partition' ? partitions.includes(relativePath) : isInside;
       if (isSelected) voterProblems.set(relativePath, message);
     });
-    const defaults = clusterConfig(readSettings(dataDirectory).config).values;
+    const defaults = clusterConfig(readClusterFile(dataDirectory)?.settings.config).values;
     if (image !== undefined || messages.length === 0) return { image, defaults, voterProblems };
     const message = `The cluster's metadata cannot be read, so it is unknown which topics are compacted. ${messages[0]}`;
     return { problem: { file: relative(root, dataDirectory), position: undefined, message }, voterProblems };

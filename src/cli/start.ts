@@ -1,6 +1,5 @@
-import { existsSync } from 'node:fs';
 import { hostname } from 'node:os';
-import { join, resolve } from 'node:path';
+import { resolve } from 'node:path';
 import type { ReadStream } from 'node:tty';
 import { Command, Option } from 'commander';
 import { TidemarkError } from '../engine/common/errors.ts';
@@ -8,7 +7,7 @@ import type { Logger } from '../engine/common/observers.ts';
 import { packageVersion } from '../engine/common/package-files.ts';
 import type { RecoveryProgress, TopicStatus } from '../engine/common/status-types.ts';
 import type { Durability } from '../engine/common/types.ts';
-import { CLUSTER_FILE } from '../engine/data-directory/cluster-file.ts';
+import { holdsCluster } from '../engine/data-directory/directory-layout.ts';
 import { Cluster } from '../index.ts';
 import { list, listenAddress, type TopicArgument, topic, wholeNumber, wholeNumbers } from './arguments.ts';
 import { CommandError, examples, exitCodeOf, inCommandLineTerms, type Terminal } from './command-line.ts';
@@ -152,7 +151,7 @@ async function startCluster(
   const { brokers = brokerIds?.length ?? DEFAULT_BROKERS } = options;
   const advertise = options.advertise?.includes(',') ? list(options.advertise) : options.advertise;
   const security = listenSecurity(options);
-  const isNew = data === undefined || !existsSync(join(data, CLUSTER_FILE));
+  const isNew = data === undefined || !holdsCluster(data);
   try {
     const cluster = await Cluster.start({
       durability,

@@ -234,7 +234,7 @@ export type ClusterSettings = Awaited<ReturnType<typeof settingsIn>>;
  */
 export async function settingsIn(directory: DataDirectory, options: CheckedOptions) {
   const { path, isKept, durability } = directory;
-  const before = directory.readSettings();
+  const before = directory.settings;
   const config = mergeProperties(before.config, options.config);
   const controllers = options.controllers ?? before.controllers;
   const checked = checkConfig(config, durability);
@@ -260,6 +260,6 @@ async function requireOwnPolicies(path: string): Promise<void> {
   if (topic === undefined) return;
   throw new TidemarkError(
     'INVALID_CONFIG',
-    `The default cleanup.policy of ${path} cannot change between 'delete' and 'compact', because the topic '${topic.name}' uses it. Start without this setting, and give the policy to new topics instead. If settings.json was lost, write the old policy into its "config".`,
+    `The default cleanup.policy of ${path} cannot change between 'delete' and 'compact', because the topic '${topic.name}' uses it. Start without this setting, and give the policy to new topics instead.`,
   );
 }

@@ -1,9 +1,9 @@
-import { mkdirSync, mkdtempSync, rmSync } from 'node:fs';
+import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { Readable } from 'node:stream';
 import { runCommandLine } from '../../src/cli/program.ts';
-import { writeClusterFile } from '../../src/engine/data-directory/cluster-file.ts';
+import { encodeClusterFile } from '../../src/engine/data-directory/cluster-file.ts';
 import { createVoterFiles, openVoterFiles } from '../../src/engine/data-directory/voter-files.ts';
 import { FileDisk } from '../../src/engine/platform/file-disk.ts';
 import { clusterRecords, topicRecords, writeEntries } from '../engine/data-directory/voter-fixtures.ts';
@@ -104,8 +104,10 @@ export async function withDataDirectory(
       clusterId: CLUSTER_ID,
       initialVoters: [{ id: 1, directoryId: VOTER_ID }],
       isBootstrapping: false,
+      revision: 1,
+      settings: {},
     };
-    await writeClusterFile(join(path, 'cluster.json'), origin, false);
+    writeFileSync(join(path, 'cluster.json'), encodeClusterFile(origin));
     await writeMetadata(join(path, 'broker-1'), options.config ?? {});
     const disk = new FileDisk(path);
     const segments = writePartition(disk, { ...options, directory: TOPIC_LOG });

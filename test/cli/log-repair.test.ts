@@ -1,9 +1,13 @@
 // real threads
-import { symlinkSync } from 'node:fs';
+import { symlinkSync, writeFileSync } from 'node:fs';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import {
+  type ClusterFile,
+  encodeClusterFile,
+  readClusterFile,
+} from '../../src/engine/data-directory/cluster-file.ts';
 import { DirectoryLock } from '../../src/engine/data-directory/directory-lock.ts';
-import { storeSettings } from '../../src/engine/data-directory/host-settings.ts';
 import { flip, get, put } from '../engine/log/partition-fixtures.ts';
 import { testWithPosix } from '../tools/platform.ts';
 import { METADATA_LOG, TOPIC_LOG, tidemark, withDataDirectory } from './fixtures.ts';
@@ -122,7 +126,11 @@ test('gaps in a compacted topic are not repaired', async () => {
 test('gaps are not repaired if the cluster was started with compaction as its default', async () => {
   const gap = (batch: number): number => (batch === 1 ? 4 : 0);
   await withDataDirectory({ gap }, async ({ path, disk, segments }) => {
-    await storeSettings(path, { config: { 'log.cleanup.policy': 'compact' } });
+    const settings = { config: { 'log.cleanup.policy': 'compact' } };
+    writeFileSync(
+      `${path}/cluster.json`,
+      encodeClusterFile({ ...(readClusterFile(path) as ClusterFile), settings }),
+    );
     const before = segments.map((segment) => get(disk, segment.path));
     assert.is((await tidemark('log', 'verify', path)).exitCode, 0);
     assert.is((await tidemark('log', 'repair', path, '--yes')).exitCode, 0);

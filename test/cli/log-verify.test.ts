@@ -117,7 +117,7 @@ test('a corrupt cluster.json is a problem, and the logs are still checked', asyn
     put(disk, 'cluster.json', Buffer.from('{ "version": 2'));
     const { exitCode, out } = await tidemark('log', 'verify', path);
     assert.is(exitCode, 1);
-    assert.match(out, /cluster\.json: .*is corrupt: it is not JSON/);
+    assert.match(out, /cluster\.json: .*is corrupt/);
     assert.match(out, /t-0\S+: ok/);
   });
 });

@@ -65,7 +65,7 @@ test('ignored settings are stored and shown, apart from passwords', () =>
       assert.is(await alter(cluster, BROKER, { 'num.io.threads': '9', [jaas]: 'secret' }), 'NONE');
       assert.is(await alter(cluster, ALL_BROKERS, { 'compression.type': 'lz4' }), 'NONE');
     }
-    assert.not.match(readFileSync(join(dataDir, 'settings.json'), 'utf8'), 'secret');
+    assert.not.match(readFileSync(join(dataDir, 'cluster.json'), 'utf8'), 'secret');
     await using cluster = await Cluster.start({ dataDir, listen, logger });
     for (const [resource, name, value, source] of [
       [TOPIC, 'preallocate', 'true', 'topic'],

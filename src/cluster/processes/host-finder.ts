@@ -7,8 +7,8 @@ import { TidemarkError } from '../../engine/common/errors.ts';
 import type { Processes } from '../../engine/common/status-types.ts';
 import type { Durability } from '../../engine/common/types.ts';
 import { isInternalTopic } from '../../engine/core/coordinator-partition.ts';
-import { NotOwnerError } from '../../engine/data-directory/cluster-file.ts';
-import { readClusterFile, requireAccess } from '../../engine/data-directory/data-directory.ts';
+import { readClusterFile } from '../../engine/data-directory/cluster-file.ts';
+import { requireAccess } from '../../engine/data-directory/data-directory.ts';
 import {
   directoryError,
   invalidDirectoryError,
@@ -19,6 +19,7 @@ import {
   describeHolder,
   type HolderConnection,
   LockTakenError,
+  NotOwnerError,
   readHolder,
   unreachableReason,
 } from '../../engine/data-directory/directory-lock.ts';

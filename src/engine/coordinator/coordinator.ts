@@ -140,6 +140,7 @@ export class Coordinator {
     this.#options = options;
     this.platform = environment;
     this.#directory = directory;
+    directory.onWarning = (message) => this.warn(message);
     this.clusterId = directory.clusterId;
     this.handle = newClusterHandle(directory.clusterId);
     this.arena = environment.newArena();

@@ -1,16 +1,33 @@
-import { statSync } from 'node:fs';
-import { dirname, join } from 'node:path';
-import { show, TidemarkError } from '../common/errors.ts';
-import { CLUSTER_ID } from '../core/metadata/records.ts';
+import { join, resolve } from 'node:path';
+import type { TidemarkError } from '../common/errors.ts';
 import type { Member } from '../core/raft/index.ts';
-import { FileDisk, PRIVATE_FILE } from '../platform/file-disk.ts';
-import { writeFile } from '../platform/io-threads.ts';
-import { rename } from '../platform/rename.ts';
+import { decodeChecked, encodeChecked, readWhole } from '../log/files/checkpoint-files.ts';
+import { type Disk, isDiskFault } from '../log/files/disk.ts';
+import { CLUSTER_FILE } from '../log/files/file-names.ts';
+import { leadsTo } from '../platform/open-directory.ts';
+import {
+  brokerName,
+  type DirectoryLayout,
+  guarded,
+  invalidDirectoryError,
+  layoutAt,
+  replaceIn,
+} from './directory-layout.ts';
 
-export const CLUSTER_FILE = 'cluster.json';
+/**
+ * The options with which the directory was last hosted, except for defaults. A host that omits an option gets the
+ * stored one. Otherwise a command that runs with the defaults could delete records that the application retains.
+ */
+export interface HostSettings {
+  readonly durability?: 'fsync';
+  readonly controllers?: number;
+  readonly config?: object;
+}
 
-/** The initial state of a cluster. All later changes are in its metadata log. */
+/** The initial state of a cluster, and its settings. All other changes are in its metadata log. */
 export interface ClusterFile {
+  /** Rises with each change. The valid copy with the highest revision counts. */
+  readonly revision: number;
   /** Names one history: each restore of a backup draws a new id. */
   readonly clusterId: string;
   /** Set after a restore: the id with which the cluster was created, which the files of brokers and voters keep. */
@@ -23,145 +40,110 @@ export interface ClusterFile {
    * Whether the creation is incomplete: some initial voters may not have their files yet, and none has voted.
    */
   readonly isBootstrapping: boolean;
+  readonly settings: HostSettings;
+  /** The data directory whose host has written this copy. A backup names none. */
+  readonly dataDir?: string;
 }
 
-/** The format version. A newer one is rejected rather than misread. */
-const VERSION = 1;
+/** The format version of the whole data directory. Any other is rejected rather than misread. */
+const VERSION = 2;
 
-/** Thrown if a process may connect to the host of a directory, but must not write there itself. */
-export class NotOwnerError extends TidemarkError {}
-
-/**
- * Only its creator can read a file of the cluster, so a file of any other user would lock the owner out. The
- * owner is that of cluster.json, or else that of the directory. Root cannot be locked out.
- */
-export function requireOwner(directory: string): void {
-  const user = process.geteuid?.();
-  const { uid } = statSync(join(directory, CLUSTER_FILE), { throwIfNoEntry: false }) ?? statSync(directory);
-  if (user === undefined || uid === user || uid === 0) return;
-  throw new NotOwnerError(
-    'DATA_DIRECTORY_INVALID',
-    `The data directory ${directory} belongs to the user with uid ${uid}, who could not use files that this process (uid ${user}) creates there. Run this process as its owner, or change the owner with chown -R.`,
-  );
+export function encodeClusterFile(cluster: ClusterFile): Buffer {
+  return encodeChecked(JSON.stringify({ version: VERSION, ...cluster }));
 }
 
-export function writeClusterFile(path: string, cluster: ClusterFile, isDurable: boolean): Promise<void> {
-  return writeFileAtomically(path, encodeClusterFile(cluster), isDurable, 'the cluster was not created');
-}
-
-/** Replaces a file atomically: a reader finds either the old content or the new. */
-export async function writeFileAtomically(
-  path: string,
-  text: string,
-  isDurable: boolean,
-  consequence: string,
-): Promise<void> {
-  const temporary = `${path}.tmp`;
+/** Returns a valid copy, or else what is wrong with the file. Throws if it has another version. */
+function readCopy(disk: Disk): ClusterFile | 'missing' | 'corrupt' | 'unreadable' {
+  const path = disk.locate(CLUSTER_FILE);
   try {
-    await writeFile(temporary, text, { flags: 'w', mode: PRIVATE_FILE, isDurable });
-    await rename(temporary, path);
-    if (isDurable) await new FileDisk(dirname(path)).syncDirectory('');
-  } catch (cause) {
-    throw new TidemarkError(
-      'KAFKA_STORAGE_ERROR',
-      `The file ${path} could not be written (${(cause as Error).message}), so ${consequence}. Free some disk space, or restore the permission, and try again.`,
-      { cause },
+    const bytes = readWhole(disk, CLUSTER_FILE);
+    if (bytes === undefined) return 'missing';
+    const text = decodeChecked(bytes);
+    // Version 1 had no CRC line. With that line, a corrupt file is not JSON, so it cannot pass for another version.
+    const { version = VERSION, ...cluster } = JSON.parse(text ?? bytes.toString()) ?? {};
+    if (version === VERSION) return text === undefined ? 'corrupt' : cluster;
+    throw invalidDirectoryError(
+      `The file ${path} has version ${version}, ${version < VERSION ? 'an older' : 'a newer'} format; this version of Tidemark reads ${VERSION}. Nothing was changed. Use the version that wrote it, or another directory.`,
     );
+  } catch (error) {
+    if (error instanceof SyntaxError) return 'corrupt';
+    if (isDiskFault(error)) return 'unreadable';
+    throw error;
   }
 }
 
-export function encodeClusterFile(cluster: ClusterFile): string {
-  const { clusterId, originId, isBackup, initialVoters, isBootstrapping } = cluster;
-  // One line per voter, because people read this file too.
-  const voters = initialVoters.map(({ id, directoryId }) => `    ${JSON.stringify({ id, directoryId })}`);
-  const fields = { version: VERSION, clusterId, originId, backup: isBackup, bootstrapping: isBootstrapping };
-  const lines = Object.entries(fields).map(([name, value]) =>
-    value ? `  "${name}": ${JSON.stringify(value)},\n` : '',
-  );
-  return `{\n${lines.join('')}  "voters": [\n${voters.join(',\n')}\n  ]\n}\n`;
+/** Returns the valid copy with the highest revision, or undefined if no cluster was created in the directory. */
+export function bestCopy(layout: DirectoryLayout): ClusterFile | undefined {
+  const copies = disksOf(layout).map(readCopy);
+  const [best] = copies
+    .filter((copy) => typeof copy === 'object')
+    .sort((one, other) => other.revision - one.revision);
+  if (best !== undefined || copies.every((copy) => copy === 'missing')) return best;
+  // The error of the read says more, for example that this user has no permission.
+  guarded('read', join(layout.path, CLUSTER_FILE), () => readWhole(layout.ownDisk, CLUSTER_FILE));
+  throw noCopyError(layout.path, `${copies[0]}`);
 }
 
-/** Decodes the text of the file, which may be corrupt in any way. */
-export function decodeClusterFile(text: string, path: string): ClusterFile {
-  let parsed: unknown;
-  try {
-    parsed = JSON.parse(text);
-  } catch (cause) {
-    throw corruptFileError(path, `it is not JSON: ${(cause as Error).message}`, cause);
-  }
-  const file = new Validator(path);
-  const root = file.object('the file', parsed);
-  const version = file.integer('version', root.version, 1);
-  if (version > VERSION)
-    throw new TidemarkError(
-      'DATA_DIRECTORY_INVALID',
-      `The file ${path} has version ${version}, but this version of Tidemark reads only up to ${VERSION}. Use the newer Tidemark that has written it, or another directory.`,
-    );
-  const initialVoters = file.list('voters', root.voters).map((entry, n): Member => {
-    const voter = file.object(`voters[${n}]`, entry);
-    return {
-      id: file.integer(`voters[${n}].id`, voter.id, 1),
-      directoryId: file.text(`voters[${n}].directoryId`, voter.directoryId, /^[\w-]{22}$/),
-    };
-  });
-  const ids = initialVoters.map(({ id }) => id);
-  if (ids.length === 0 || ids.some((id, n) => n > 0 && id <= ids[n - 1]))
-    file.fail('voters', 'different brokers in ascending order', `[${ids.join(', ')}]`);
-  const isBootstrapping = file.flag('bootstrapping', root.bootstrapping);
-  const clusterId = file.text('clusterId', root.clusterId, CLUSTER_ID);
-  return {
-    clusterId,
-    ...(root.originId !== undefined && { originId: file.text('originId', root.originId, CLUSTER_ID) }),
-    ...(file.flag('backup', root.backup) && { isBackup: true }),
-    initialVoters,
-    isBootstrapping,
-  };
+/** Like bestCopy(), for a directory that another process may hold. */
+export function readClusterFile(path: string): ClusterFile | undefined {
+  return guarded('read', path, () => bestCopy(layoutAt(resolve(path))));
 }
 
-function corruptFileError(path: string, what: string, cause?: unknown): TidemarkError {
-  return new TidemarkError(
-    'DATA_DIRECTORY_INVALID',
-    `The file ${path} is corrupt: ${what}. Restore it from a copy. The records next to it are not affected.`,
-    { cause },
+export function noCopyError(directory: string, problem = 'missing'): TidemarkError {
+  return invalidDirectoryError(
+    `The file ${join(directory, CLUSTER_FILE)} is ${problem}, and no broker's directory has a valid copy. Put it back, or restore a backup.`,
   );
 }
 
-class Validator {
-  readonly #path: string;
-
-  constructor(path: string) {
-    this.#path = path;
+/** Throws if a copy shows that a broker's directory belongs to another cluster, or to another data directory. */
+export function requireOwnCopies(
+  layout: DirectoryLayout,
+  cluster: ClusterFile,
+  disks = disksOf(layout),
+): void {
+  const { path } = layout;
+  for (const disk of disks) {
+    const copy = readCopy(disk);
+    if (typeof copy === 'string') continue;
+    // A restore gives its new id to one copy first.
+    if (copy.isBackup ? originOf(copy) !== originOf(cluster) : copy.clusterId !== cluster.clusterId)
+      throw invalidDirectoryError(
+        `The directory ${disk.locate('')} belongs to cluster ${copy.clusterId}, but other files in ${path} belong to ${cluster.clusterId}. Put back the right directories.`,
+      );
+    // The lock does not cover a linked directory. A data directory that was moved, or copied in full, shares none.
+    const { dataDir = path } = copy;
+    if (dataDir === path || leadsTo(dataDir, path)) continue;
+    const shared = layout
+      .brokers()
+      .map(brokerName)
+      .find((name) => leadsTo(join(dataDir, name), join(path, name)));
+    if (shared !== undefined)
+      throw invalidDirectoryError(
+        `The directory ${join(path, shared)} also belongs to the data directory ${dataDir}. Give this one a copy of it, or remove the link in the other.`,
+      );
   }
+}
 
-  fail(at: string, expected: string, value: unknown): never {
-    throw corruptFileError(this.#path, `${at} must be ${expected}; it is ${show(value)}`);
-  }
+/** Writes a copy, unless it is up to date. Returns what was wrong with it, given the `expected` revision. */
+export async function storeCopy(
+  layout: DirectoryLayout,
+  disk: Disk,
+  cluster: ClusterFile,
+  expected = cluster.revision,
+): Promise<string | undefined> {
+  const found = readCopy(disk);
+  const bytes = encodeClusterFile({ ...cluster, dataDir: layout.path });
+  if (typeof found === 'object' && encodeClusterFile(found).equals(bytes)) return undefined;
+  await replaceIn(layout, disk, CLUSTER_FILE, bytes);
+  if (typeof found === 'string') return found;
+  return found.revision < expected && !found.isBackup ? 'outdated' : undefined;
+}
 
-  object(at: string, value: unknown): Record<string, unknown> {
-    if (value === null || typeof value !== 'object' || Array.isArray(value))
-      this.fail(at, 'an object', value);
-    return value as Record<string, unknown>;
-  }
+/** The id in the files of brokers and voters. */
+export function originOf({ clusterId, originId = clusterId }: ClusterFile): string {
+  return originId;
+}
 
-  list(at: string, value: unknown): unknown[] {
-    if (!Array.isArray(value)) this.fail(at, 'a list', value);
-    return value;
-  }
-
-  integer(at: string, value: unknown, min: number): number {
-    if (typeof value !== 'number' || !Number.isSafeInteger(value) || value < min)
-      this.fail(at, `a whole number of at least ${min}`, value);
-    return value;
-  }
-
-  flag(at: string, value: unknown = false): boolean {
-    if (typeof value !== 'boolean') this.fail(at, 'true, or left out', value);
-    return value;
-  }
-
-  text(at: string, value: unknown, pattern: RegExp): string {
-    if (typeof value !== 'string' || !pattern.test(value))
-      this.fail(at, `a string that matches ${pattern}`, value);
-    return value;
-  }
+function disksOf(layout: DirectoryLayout): Disk[] {
+  return [layout.ownDisk, ...layout.brokers().map(layout.disk)];
 }

@@ -16,7 +16,8 @@ import { LOCK_CHECK_INTERVAL_MS } from '../common/limits.ts';
 import type { Durability } from '../common/types.ts';
 import { votersFor } from '../core/metadata/voter-set.ts';
 import type { Member } from '../core/raft/index.ts';
-import type { Disk } from '../log/files/disk.ts';
+import { type Disk, DiskError, diskErrorHint } from '../log/files/disk.ts';
+import { CLUSTER_FILE } from '../log/files/file-names.ts';
 import { MemoryDisk } from '../log/files/memory-disk.ts';
 import { systemClock } from '../platform/clock.ts';
 import { callFs, useIoThreads } from '../platform/io-threads.ts';
@@ -27,8 +28,18 @@ import { newUuid } from '../platform/random.ts';
 import type { BrokerLogDir } from '../shared/control-messages.ts';
 import { isBackup, requireCompleteBackup, restoreBackup } from './backup/backup-files.ts';
 import { recordCut } from './backup/cut-history.ts';
-import { CLUSTER_FILE, type ClusterFile, decodeClusterFile, writeClusterFile } from './cluster-file.ts';
 import {
+  bestCopy,
+  type ClusterFile,
+  type HostSettings,
+  noCopyError,
+  originOf,
+  readClusterFile,
+  requireOwnCopies,
+  storeCopy,
+} from './cluster-file.ts';
+import {
+  BROKER_NAME,
   brokerName,
   type DirectoryLayout,
   directoryError,
@@ -40,11 +51,9 @@ import {
   layoutAt,
   listSome,
   makeDirectory,
-  readIfExists,
   removeBackupLinks,
 } from './directory-layout.ts';
 import { DirectoryLock, type HostSocket, isLockFile } from './directory-lock.ts';
-import { type HostSettings, readSettings, storeSettings } from './host-settings.ts';
 import {
   createVoterFiles,
   hasVoterFiles,
@@ -68,21 +77,27 @@ export class DataDirectory {
   readonly durability: Durability;
   /** Whether this start has turned a backup into this directory. */
   isRestored = false;
+  /** Called for each file that was repaired, or could not be. */
+  onWarning: (message: string) => void = () => undefined;
   readonly #layout: DirectoryLayout | undefined;
   /** Maps a broker to the in-memory disk with its voter's files. */
   readonly #disks: Map<number, Disk>;
+  /** The brokers whose copies of cluster.json are kept up to date. */
+  readonly #prepared = new Set<number>();
+  #cluster: ClusterFile;
   #isRecovered = false;
 
   constructor(
-    { clusterId, originId = clusterId, initialVoters }: ClusterFile,
+    cluster: ClusterFile,
     isNew: boolean,
     layout: DirectoryLayout | undefined,
     durability: Durability,
     disks = new Map<number, Disk>(),
   ) {
-    this.clusterId = clusterId;
-    this.originId = originId;
-    this.initialVoters = initialVoters;
+    this.#cluster = cluster;
+    this.clusterId = cluster.clusterId;
+    this.originId = originOf(cluster);
+    this.initialVoters = cluster.initialVoters;
     this.isNew = isNew;
     this.#layout = layout;
     this.durability = durability;
@@ -162,7 +177,13 @@ export class DataDirectory {
   async prepare(broker: number): Promise<string> {
     if (this.#layout === undefined) return newUuid();
     await this.#layout.makeLogDir(broker);
-    return identify(this.#layout, this.originId, broker);
+    const disk = this.#layout.disk(broker);
+    requireOwnCopies(this.#layout, this.#cluster, [disk]);
+    const isNew = !disk.list('').includes('meta.properties');
+    const directoryId = await identify(this.#layout, this.originId, broker);
+    await this.#storeCopy(disk, this.#cluster, isNew);
+    this.#prepared.add(broker);
+    return directoryId;
   }
 
   /** Deletes all data of a broker and its voter, which must not be running, as if the disk was replaced. */
@@ -201,12 +222,46 @@ export class DataDirectory {
   }
 
   /** The options with which the directory was last hosted. */
-  readSettings(): HostSettings {
-    return this.isKept ? readSettings(this.path as string) : {};
+  get settings(): HostSettings {
+    return this.#cluster.settings;
   }
 
+  /** Stores the settings in every copy of cluster.json. Writes only the copies that differ. */
   async storeSettings(settings: HostSettings): Promise<void> {
-    if (this.isKept) await storeSettings(this.path as string, settings);
+    const layout = this.#layout;
+    if (layout?.lock === undefined) return;
+    const isChanged = JSON.stringify(settings) !== JSON.stringify(this.settings);
+    const cluster = { ...this.#cluster, settings, revision: this.#cluster.revision + Number(isChanged) };
+    // Another data directory with links to the same brokers may have started at the same time.
+    requireOwnCopies(layout, cluster);
+    const disks = [layout.ownDisk, ...[...this.#prepared].map(layout.disk)];
+    const errors = (await Promise.all(disks.map((disk) => this.#storeCopy(disk, cluster)))).filter(
+      (error) => error !== undefined,
+    );
+    // New settings need two copies, so that the loss of one file cannot bring the old ones back.
+    if (isChanged && errors.length > 0 && disks.length - errors.length < 2)
+      throw new TidemarkError(
+        'KAFKA_STORAGE_ERROR',
+        `The cluster was not started, because its settings could not be stored: ${errors[0].message}. ${diskErrorHint(errors[0])}, and try again.`,
+        { cause: errors[0] },
+      );
+    this.#cluster = cluster;
+  }
+
+  /** Returns the error of a failed write, because the other copies may be enough. */
+  async #storeCopy(disk: Disk, cluster: ClusterFile, isNew = false): Promise<DiskError | undefined> {
+    if (this.#layout?.lock === undefined) return undefined;
+    const path = disk.locate(CLUSTER_FILE);
+    try {
+      const problem = await storeCopy(this.#layout, disk, cluster, this.#cluster.revision);
+      if (problem !== undefined && !isNew)
+        this.onWarning(`The file ${path} was ${problem}, and was restored from another copy.`);
+      return undefined;
+    } catch (error) {
+      if (!(error instanceof DiskError)) throw error;
+      this.onWarning(`The file ${path} could not be updated: ${error.message}.`);
+      return error;
+    }
   }
 
   /** Adds a warning to the error of a failed start, if that start has turned a backup into a data directory. */
@@ -287,13 +342,9 @@ export function requireBrokerCount(path: string, existing: readonly number[], wa
   );
 }
 
-/** Reuses the ids of an interrupted creation, if there was one. */
-function newClusterFile(voterIds: readonly number[], interrupted?: ClusterFile): ClusterFile {
-  const initialVoters = voterIds.map(
-    (id): Member =>
-      interrupted?.initialVoters.find((voter) => voter.id === id) ?? { id, directoryId: newUuid() },
-  );
-  return { clusterId: interrupted?.clusterId ?? newUuid(), initialVoters, isBootstrapping: true };
+function newClusterFile(voterIds: readonly number[]): ClusterFile {
+  const initialVoters = voterIds.map((id) => ({ id, directoryId: newUuid() }));
+  return { revision: 0, clusterId: newUuid(), initialVoters, isBootstrapping: true, settings: {} };
 }
 
 async function openMemory(voterIds: readonly number[]): Promise<DataDirectory> {
@@ -315,15 +366,13 @@ async function openTemporary(
   const path = guarded('created', join(tmpdir(), 'tidemark-...'), makeTemporaryDirectory);
   const releaseIoThreads = useIoThreads();
   void sweepTemporaryDirectories().catch(() => undefined);
-  const cluster = newClusterFile(voterIds);
   const close = onceAndAtExit(
     () => removeTemporaryDirectory(path).finally(releaseIoThreads),
     () => removeTemporaryDirectoryNow(path),
   );
   const layout = layoutAt(path, undefined, close);
   try {
-    await bootstrap(layout, cluster);
-    return new DataDirectory(cluster, true, layout, durability ?? 'os');
+    return await openLayout(layout, durability, newClusterFile(voterIds));
   } catch (error) {
     await layout.close();
     throw error;
@@ -339,7 +388,7 @@ async function openPersistent(
   requireAccess(path);
   if (isBackup(path)) requireCompleteBackup(path);
   else rejectForeignContent(path);
-  // A directory of a newer version is rejected before a lock is written to it.
+  // A directory of another version is rejected before a lock is written to it.
   readClusterFile(path);
   const lock = await DirectoryLock.acquire(path).catch((cause) => {
     throw directoryError('locked', path, cause);
@@ -352,54 +401,85 @@ async function openPersistent(
   try {
     const isRestored = isBackup(path);
     if (isRestored) await restoreBackup(path);
-    await removeBackupLinks(lock.root);
-    let known = readClusterFile(path);
-    if (known?.isBackup) known = await beginHistory(path, known);
-    const durability = given ?? readSettings(path).durability ?? 'os';
     // If the lock was taken from a process that is still running, that process detects it during this wait.
     // Timers and clocks may each be off by a millisecond.
-    if (known !== undefined)
+    if (holdsCluster(path))
       await new Promise<void>((wake) => systemClock.scheduleKeepAlive(LOCK_CHECK_INTERVAL_MS + 2, wake));
-    if (known?.isBootstrapping === false)
-      return Object.assign(new DataDirectory(known, false, layout, durability), { isRestored });
-    const cluster = newClusterFile(voterIds, known);
-    await bootstrap(layout, cluster);
-    return new DataDirectory(cluster, true, layout, durability);
+    const directory = await openLayout(layout, given, newClusterFile(voterIds));
+    await removeBackupLinks(lock.root);
+    return Object.assign(directory, { isRestored });
   } catch (error) {
     await layout.close();
     throw error;
   }
 }
 
-/** Gives a backup an id of its own. One write does it, so a start after a crash finds either the backup or the id. */
-async function beginHistory(path: string, { isBackup: _, ...source }: ClusterFile): Promise<ClusterFile> {
-  const cluster = { ...source, clusterId: newUuid(), originId: source.originId ?? source.clusterId };
-  await writeClusterFile(join(path, CLUSTER_FILE), cluster, true);
+/** Opens the cluster on the disks of a locked directory, or creates `fresh` there. */
+export async function openLayout(
+  layout: DirectoryLayout,
+  durability: Durability | undefined,
+  fresh: ClusterFile,
+): Promise<DataDirectory> {
+  try {
+    let cluster = bestCopy(layout);
+    const hasFiles = (id: number): boolean =>
+      layout
+        .disk(id)
+        .list('')
+        .some((name) => !IGNORED_FILES.has(name.replace('/', '')));
+    if (cluster === undefined && layout.brokers().some(hasFiles)) throw noCopyError(layout.path);
+    cluster ??= fresh;
+    requireOwnCopies(layout, cluster);
+    const isNew = cluster.isBootstrapping;
+    if (isNew) cluster = await bootstrap(layout, cluster, fresh.initialVoters);
+    else if (cluster.isBackup) cluster = await beginHistory(layout, cluster);
+    return new DataDirectory(cluster, isNew, layout, durability ?? cluster.settings.durability ?? 'os');
+  } catch (cause) {
+    throw cause instanceof DiskError ? unusableDiskError(cause) : cause;
+  }
+}
+
+function unusableDiskError(cause: DiskError): TidemarkError {
+  const message = `The data directory cannot be used: ${cause.message}. ${diskErrorHint(cause)}, and start again.`;
+  return new TidemarkError('DATA_DIRECTORY_INVALID', message, { cause });
+}
+
+/** Writes the next revision of cluster.json, in the data directory only. Each broker gets it when it starts. */
+async function revise(layout: DirectoryLayout, changed: ClusterFile): Promise<ClusterFile> {
+  const cluster = { ...changed, revision: changed.revision + 1 };
+  await storeCopy(layout, layout.ownDisk, cluster);
   return cluster;
 }
 
+/** Gives a backup an id of its own. One write does it, so a start after a crash finds either the backup or the id. */
+function beginHistory(
+  layout: DirectoryLayout,
+  { isBackup: _, ...source }: ClusterFile,
+): Promise<ClusterFile> {
+  return revise(layout, { ...source, clusterId: newUuid(), originId: originOf(source) });
+}
+
 /**
- * Creates a cluster. While cluster.json says `bootstrapping`, no voter has voted, and a start after a
- * crash repeats all of this. After that, an initial voter whose files are missing has lost them.
+ * Creates a cluster. While cluster.json says `isBootstrapping`, no voter has voted, and a start after a
+ * crash repeats all of this with the same ids. After that, an initial voter whose files are missing has lost them.
+ * No broker's copy ever says so, or an older one could make a start create the cluster again.
  */
-async function bootstrap(layout: DirectoryLayout, cluster: ClusterFile): Promise<void> {
-  const file = join(layout.path, CLUSTER_FILE);
+async function bootstrap(
+  layout: DirectoryLayout,
+  begun: ClusterFile,
+  voters: readonly Member[],
+): Promise<ClusterFile> {
+  const initialVoters = voters.map((voter) => begun.initialVoters.find(({ id }) => id === voter.id) ?? voter);
+  const cluster = await revise(layout, { ...begun, initialVoters });
+  for (const { id } of initialVoters) await layout.makeLogDir(id);
+  // An interrupted creation with more brokers may have left voter files that are not needed now.
+  for (const id of layout.brokers())
+    if (!initialVoters.some((voter) => voter.id === id)) removeUnusedVoterFiles(layout.disk(id));
   const isDurable = layout.lock !== undefined;
-  await writeClusterFile(file, cluster, isDurable);
-  for (const { id } of cluster.initialVoters) await layout.makeLogDir(id);
-  try {
-    // An interrupted creation with more brokers may have left voter files that are not needed now.
-    for (const id of layout.brokers())
-      if (!cluster.initialVoters.some((voter) => voter.id === id)) removeUnusedVoterFiles(layout.disk(id));
-    await Promise.all(
-      cluster.initialVoters.map(({ id, directoryId }) =>
-        createVoterFiles(layout.disk(id), directoryId, isDurable),
-      ),
-    );
-  } catch (cause) {
-    throw directoryError('created', layout.path, cause);
-  }
-  await writeClusterFile(file, { ...cluster, isBootstrapping: false }, isDurable);
+  await Promise.all(
+    initialVoters.map(({ id, directoryId }) => createVoterFiles(layout.disk(id), directoryId, isDurable)),
+  );
+  return revise(layout, { ...cluster, isBootstrapping: false });
 }
 
 /** Functions that run when the process exits. All clusters share one listener. */
@@ -440,22 +520,12 @@ export function requireUsable(path: string): void {
 /** Rejects a directory with foreign content, before a lock or any other file is created in it. */
 function rejectForeignContent(path: string): void {
   const names = readdirSync(path).filter((name) => !IGNORED_FILES.has(name) && !isLockFile(name));
-  if (names.length === 0 || names.includes(CLUSTER_FILE)) return;
-  // A first start that was killed while writing this file leaves nothing else.
-  if (names.every((name) => name === `${CLUSTER_FILE}.tmp`)) return;
-  const hint = names.some((name) => /^broker-\d+$/.test(name))
-    ? `${CLUSTER_FILE} is missing: restore it from a copy, or use an empty directory`
-    : 'use an empty directory, or one that Tidemark has created';
+  // Brokers may have their disks before the first start, which may be killed while it writes cluster.json.
+  if (names.every((name) => BROKER_NAME.test(name) || name === `${CLUSTER_FILE}.tmp`) || holdsCluster(path))
+    return;
   throw invalidDirectoryError(
-    `The directory ${path} is not a data directory of Tidemark, because it contains ${listSome(names)}; ${hint}.`,
+    `The directory ${path} is not a data directory of Tidemark, because it contains ${listSome(names)}; use an empty directory, or one that Tidemark has created.`,
   );
-}
-
-/** Returns undefined if no cluster was created in the directory. */
-export function readClusterFile(path: string): ClusterFile | undefined {
-  const file = join(path, CLUSTER_FILE);
-  const text = guarded('read', file, () => readIfExists(file));
-  return text === undefined ? undefined : decodeClusterFile(text, file);
 }
 
 /**

@@ -12,14 +12,13 @@ import {
   replaceFileNow,
 } from '../log/files/checkpoint-files.ts';
 import { type Disk, DiskError, diskErrorHint } from '../log/files/disk.ts';
-import { BACKUP_LINKS_SUFFIX } from '../log/files/file-names.ts';
+import { BACKUP_LINKS_SUFFIX, CLUSTER_FILE } from '../log/files/file-names.ts';
 import { QUORUM_DIRECTORY } from '../log/quorum-store.ts';
 import { DeferredDisk } from '../platform/deferred-disk.ts';
 import { FileDisk, PRIVATE_DIRECTORY } from '../platform/file-disk.ts';
 import { callFs } from '../platform/io-threads.ts';
 import { leadsTo, OpenDirectory } from '../platform/open-directory.ts';
 import { newUuid } from '../platform/random.ts';
-import { CLUSTER_FILE } from './cluster-file.ts';
 import type { DirectoryLock } from './directory-lock.ts';
 
 /** Files that file systems and file managers create. A directory with only these counts as empty. */
@@ -31,13 +30,15 @@ const IDENTITY_HINT =
 /** How many files an error message lists. */
 const MAX_LISTED_FILES = 3;
 
-const BROKER_NAME = /^broker-([1-9]\d*)$/;
+export const BROKER_NAME = /^broker-([1-9]\d*)$/;
 
 export interface DirectoryLayout {
   readonly path: string;
   /** A path to the directory that works even if another volume is mounted over it. */
   readonly root: string;
-  /** The brokers that have a directory. */
+  /** The disk with the data directory's own files. */
+  readonly ownDisk: Disk;
+  /** The brokers that have a directory, or a link that may be dangling. */
   brokers(): number[];
   /** Like `root`, for a broker's directory. */
   rootOf(broker: number): string;
@@ -64,11 +65,12 @@ export function brokerName(id: number): string {
 
 export function layoutAt(
   path: string,
-  lock: DirectoryLock | undefined,
-  close: () => Promise<void>,
+  lock?: DirectoryLock,
+  close = (): Promise<void> => Promise.resolve(),
 ): DirectoryLayout {
   const root = lock?.root ?? path;
   const requireLock = lock?.require;
+  const ownDisk = new FileDisk(path, { root, requireLock });
   const displayPath = (id: number): string => join(path, brokerName(id));
   const logDirs = new Map<number, { readonly root: string; readonly disk: FileDisk }>();
   /** All directories that were opened, even those that were replaced since: threads may still use them. */
@@ -88,6 +90,7 @@ export function layoutAt(
     path,
     root,
     lock,
+    ownDisk,
     close: async () => {
       try {
         await close();
@@ -116,6 +119,16 @@ export function layoutAt(
         throw directoryError('emptied', displayPath(id), cause);
       }),
   };
+}
+
+/** Replaces a file atomically, and durably unless the directory is temporary. */
+export async function replaceIn(
+  { lock }: DirectoryLayout,
+  disk: Disk,
+  path: string,
+  bytes: Uint8Array,
+): Promise<void> {
+  await (lock === undefined ? replaceFileNow : replaceFile)(disk, path, bytes);
 }
 
 /** Returns the id in a broker's meta.properties, and creates that file if it is missing. */
@@ -245,7 +258,12 @@ export function readIfExists(path: string): string | undefined {
 
 /** Whether a cluster has been started in this directory. */
 export function holdsCluster(path: string): boolean {
-  return existsSync(join(path, CLUSTER_FILE));
+  const hasCopy = (directory: string): boolean => existsSync(join(path, directory, CLUSTER_FILE));
+  try {
+    return hasCopy('') || brokersIn(path).map(brokerName).some(hasCopy);
+  } catch {
+    return false;
+  }
 }
 
 const reasons: Readonly<Record<string, string>> = {

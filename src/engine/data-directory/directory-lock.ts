@@ -6,6 +6,7 @@ import { basename, dirname, join, resolve } from 'node:path';
 import { TidemarkError } from '../common/errors.ts';
 import { LOCK_STALE_MS } from '../common/limits.ts';
 import { sinceEpochMs } from '../common/wall-time.ts';
+import { CLUSTER_FILE } from '../log/files/file-names.ts';
 import { wallClock } from '../platform/clock.ts';
 import { PRIVATE_FILE } from '../platform/file-disk.ts';
 import { HeldLock, type LockFile } from '../platform/held-lock.ts';
@@ -14,7 +15,6 @@ import { isPipe } from '../platform/local-socket.ts';
 import { OpenDirectory } from '../platform/open-directory.ts';
 import { thisProcess } from '../platform/process-identity.ts';
 import { rename } from '../platform/rename.ts';
-import { requireOwner } from './cluster-file.ts';
 import {
   brokerSocket,
   decodeHolder,
@@ -401,4 +401,21 @@ export function describeHolder(holder: Holder): string {
 /** Whether the file is the lock, or belongs to an attempt to acquire it. */
 export function isLockFile(name: string): boolean {
   return name === LOCK_NAME || name.startsWith(`${LOCK_NAME}.`);
+}
+
+/** Thrown if a process may connect to the host of a directory, but must not write there itself. */
+export class NotOwnerError extends TidemarkError {}
+
+/**
+ * Only its creator can read a file of the cluster, so a file of any other user would lock the owner out. The
+ * owner is that of cluster.json, or else that of the directory. Root cannot be locked out.
+ */
+function requireOwner(directory: string): void {
+  const user = process.geteuid?.();
+  const { uid } = statSync(join(directory, CLUSTER_FILE), { throwIfNoEntry: false }) ?? statSync(directory);
+  if (user === undefined || uid === user || uid === 0) return;
+  throw new NotOwnerError(
+    'DATA_DIRECTORY_INVALID',
+    `The data directory ${directory} belongs to the user with uid ${uid}, who could not use files that this process (uid ${user}) creates there. Run this process as its owner, or change the owner with chown -R.`,
+  );
 }

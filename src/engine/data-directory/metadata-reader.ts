@@ -8,7 +8,7 @@ import type { MetadataRecord } from '../core/metadata/records.ts';
 import { isProposal, type RaftEntry } from '../core/raft/index.ts';
 import { MemoryDisk } from '../log/files/memory-disk.ts';
 import { QUORUM_DIRECTORY, type QuorumState, QuorumStoreError } from '../log/quorum-store.ts';
-import { CLUSTER_FILE, decodeClusterFile } from './cluster-file.ts';
+import { noCopyError, originOf, readClusterFile } from './cluster-file.ts';
 import { brokerName, brokersIn } from './directory-layout.ts';
 import { openVoterFiles } from './voter-files.ts';
 
@@ -28,14 +28,14 @@ export async function readMetadata(
   dataDirectory: string,
   onUnreadable: UnreadableVoterListener,
 ): Promise<MetadataImage | undefined> {
-  const file = join(dataDirectory, CLUSTER_FILE);
-  const { clusterId, originId = clusterId } = decodeClusterFile(readFileSync(file, 'utf8'), file);
+  const cluster = readClusterFile(dataDirectory);
+  if (cluster === undefined) throw noCopyError(dataDirectory);
   let best: { readonly state: QuorumState; readonly directory: string } | undefined;
   for (const broker of brokersIn(dataDirectory).sort((one, other) => one - other)) {
     const directory = join(dataDirectory, brokerName(broker), QUORUM_DIRECTORY);
     if (!statSync(directory, { throwIfNoEntry: false })?.isDirectory()) continue;
     try {
-      const state = await readVoterFiles(directory, originId, broker);
+      const state = await readVoterFiles(directory, originOf(cluster), broker);
       if (best === undefined || reachesFurther(state, best.state)) best = { state, directory };
     } catch (error) {
       const reason = readFailureReason(error, directory);

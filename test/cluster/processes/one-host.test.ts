@@ -190,7 +190,7 @@ test('a directory of a newer version, or one that is missing, is rejected, and n
     writeFileSync(join(dataDir, 'cluster.json'), '{ "version": 99 }');
     const before = writesIn(dataDir);
     for (const host of [true, false])
-      await assertRejected(open({ host }), 'DATA_DIRECTORY_INVALID', /newer Tidemark/);
+      await assertRejected(open({ host }), 'DATA_DIRECTORY_INVALID', /newer format/);
     assert.equal(writesIn(dataDir), before);
   }));
 

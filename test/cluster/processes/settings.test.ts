@@ -1,9 +1,10 @@
 // The settings that a directory stores, with each way to open it.
 // real threads
-import { readFileSync, writeFileSync } from 'node:fs';
+import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { readClusterFile } from '../../../src/engine/data-directory/cluster-file.ts';
 import { Cluster, type ClusterOptions, openQueue } from '../../../src/index.ts';
 import { tidemark } from '../../cli/fixtures.ts';
 import { launch } from '../../cli/program-fixtures.ts';
@@ -17,7 +18,7 @@ const STORED = {
 } as const;
 
 function storedIn(dataDir: string): unknown {
-  return JSON.parse(readFileSync(join(dataDir, 'settings.json'), 'utf8'));
+  return readClusterFile(dataDir)?.settings;
 }
 
 async function startAndClose(options: ClusterOptions): Promise<void> {
@@ -77,7 +78,7 @@ test('settings that cannot be used fail the start, and leave the directory unloc
       'INVALID_CONFIG',
     );
     await startAndClose({ dataDir });
-    writeFileSync(join(dataDir, 'settings.json'), '{');
+    for (const copy of ['', 'broker-1']) writeFileSync(join(dataDir, copy, 'cluster.json'), '{');
     await assertRejected(Cluster.start({ dataDir }), 'DATA_DIRECTORY_INVALID');
   }));
 

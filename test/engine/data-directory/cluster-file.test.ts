@@ -1,127 +1,175 @@
-import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
-import { join } from 'node:path';
+// The copies of cluster.json, on disks that fail and lose power.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { TidemarkError } from '../../../src/engine/common/errors.ts';
-import {
-  type ClusterFile,
-  decodeClusterFile,
-  encodeClusterFile,
-  writeClusterFile,
-} from '../../../src/engine/data-directory/cluster-file.ts';
+import { bestCopy, type HostSettings } from '../../../src/engine/data-directory/cluster-file.ts';
+import { openLayout } from '../../../src/engine/data-directory/data-directory.ts';
+import type { DirectoryLayout } from '../../../src/engine/data-directory/directory-layout.ts';
+import { encodeChecked, readWhole, replaceFileNow } from '../../../src/engine/log/files/checkpoint-files.ts';
+import { CLUSTER_FILE } from '../../../src/engine/log/files/file-names.ts';
 import { newUuid } from '../../../src/engine/platform/random.ts';
-import * as fc from '../../tools/fast-check.ts';
 import { assertRejected } from '../client/error-assertions.ts';
-import { withDirectory } from './directory-fixtures.ts';
+import { FaultyDisk } from '../log/files/faulty-disk.ts';
 
-const PATH = '/data/cluster.json';
+const OLD: HostSettings = { config: { 'retention.ms': 1 } };
+const NEW: HostSettings = { durability: 'fsync', config: { 'retention.ms': -1 } };
 
-function originOf(initialVoters: number, isBootstrapping = false): ClusterFile {
-  const members = Array.from({ length: initialVoters }, (_, n) => ({ id: n + 1, directoryId: newUuid() }));
-  return { clusterId: newUuid(), initialVoters: members, isBootstrapping };
+/** The disk of the data directory, followed by those of the brokers. */
+function newDisks(brokers = 3, observe?: () => void): FaultyDisk[] {
+  return Array.from({ length: brokers + 1 }, (_, n) => new FaultyDisk({ seed: n + 1, observe }));
 }
 
-function rejectionOf(text: string): TidemarkError {
-  try {
-    decodeClusterFile(text, PATH);
-  } catch (error) {
-    if (error instanceof TidemarkError && error.code === 'DATA_DIRECTORY_INVALID') return error;
-    throw error;
-  }
-  throw new Error(`taken: ${text}`);
+function layoutOf(disks: FaultyDisk[]): DirectoryLayout {
+  const nothing = async (): Promise<void> => undefined;
+  return {
+    path: '/data',
+    root: '/data',
+    lock: {},
+    ownDisk: disks[0],
+    brokers: () => [...disks.keys()].slice(1),
+    rootOf: () => '/data',
+    disk: (id) => disks[id],
+    voterDisk: (id) => disks[id],
+    isOurs: () => true,
+    makeLogDir: nothing,
+    wipe: nothing,
+    close: nothing,
+  };
 }
 
-test('the file is read as it was written', () => {
-  for (const isBootstrapping of [false, true]) {
-    for (const initialVoters of [1, 3, 5]) {
-      const origin = originOf(initialVoters, isBootstrapping);
-      assert.equal(decodeClusterFile(encodeClusterFile(origin), PATH), origin);
-    }
-  }
+/** Uses the directory as the start of a cluster does. */
+async function start(disks: FaultyDisk[], settings?: HostSettings) {
+  const layout = layoutOf(disks);
+  const initialVoters = layout.brokers().map((id) => ({ id, directoryId: newUuid() }));
+  const fresh = { revision: 0, clusterId: newUuid(), initialVoters, isBootstrapping: true, settings: {} };
+  const directory = await openLayout(layout, undefined, fresh);
+  const warnings: string[] = [];
+  directory.onWarning = (message) => warnings.push(message);
+  for (const id of layout.brokers()) await directory.prepare(id);
+  await directory.storeSettings(settings ?? directory.settings);
+  return { directory, warnings };
+}
+
+const copyOn = (disk: FaultyDisk): Buffer => readWhole(disk, CLUSTER_FILE) as Buffer;
+const put = (disk: FaultyDisk, bytes: Uint8Array): void => replaceFileNow(disk, CLUSTER_FILE, bytes);
+
+async function assertRejectedUnchanged(disks: FaultyDisk[], message: RegExp): Promise<void> {
+  const contents = () => disks.map((disk) => [...disk.snapshot()]);
+  const before = contents();
+  await assertRejected(start(disks), 'DATA_DIRECTORY_INVALID', message);
+  assert.equal(contents(), before);
+}
+
+test('a first start warns of nothing, and a restart writes nothing', async () => {
+  const disks = newDisks();
+  assert.equal((await start(disks, NEW)).warnings, []);
+  for (const disk of disks)
+    for (const kind of ['write', 'sync', 'syncDirectory'] as const) disk.fail({ kind, nth: 1, code: 'EIO' });
+  assert.equal((await start(disks, NEW)).warnings, []);
 });
 
-test('the file is readable for people: the version, the cluster, and a line for each voter', () => {
-  const directoryId = 'AAAAAAAAAAAAAAAAAAAAAA';
-  const initialVoters = [
-    { id: 1, directoryId },
-    { id: 2, directoryId },
-  ];
-  assert.is(
-    encodeClusterFile({ clusterId: 'c', initialVoters, isBootstrapping: false }),
-    `{\n  "version": 1,\n  "clusterId": "c",\n  "voters": [\n    {"id":1,"directoryId":"${directoryId}"},\n    {"id":2,"directoryId":"${directoryId}"}\n  ]\n}\n`,
-  );
-});
-
-test('an invalid value is named by its place', () => {
-  const wrong: [string, RegExp, RegExp][] = [
-    ['"clusterId": 5', /"clusterId": "[\w-]+"/, /clusterId must be a string/],
-    ['"version": "1"', /"version": 1/, /version must be a whole number/],
-    ['"version": 0', /"version": 1/, /version must be a whole number of at least 1/],
-    ['"voters": {}', /"voters": \[[\s\S]*\]/, /voters must be a list/],
-    ['"voters": []', /"voters": \[[\s\S]*\]/, /voters must be different brokers in ascending order/],
-    ['"voters": [1]', /"voters": \[[\s\S]*\]/, /voters\[0\] must be an object/],
-    ['"id":2', /"id":1/, /voters must be different brokers in ascending order; it is '\[2, 2, 3\]'/],
-    ['"id":0', /"id":1/, /voters\[0\]\.id must be a whole number of at least 1/],
-    ['"directoryId":"x"', /"directoryId":"[\w-]{22}"/, /voters\[0\]\.directoryId must be a string/],
-    ['"bootstrapping": 1', /"bootstrapping": true/, /bootstrapping must be true, or left out/],
-  ];
-  const text = encodeClusterFile(originOf(3, true));
-  for (const [replacement, pattern, expectedMessage] of wrong) {
-    assert.match(text, pattern);
-    const { message } = rejectionOf(text.replace(pattern, replacement));
-    assert.match(message, expectedMessage);
-    assert.ok(message.startsWith(`The file ${PATH} is corrupt: `), message);
-  }
-  assert.match(rejectionOf('null').message, /the file must be an object/);
-});
-
-test('a newer version is rejected', () => {
-  const text = encodeClusterFile(originOf(1)).replace('"version": 1', '"version": 2');
-  assert.match(rejectionOf(text).message, /has version 2/);
-});
-
-test('a corrupt file gives an error or another valid state, never a crash', () => {
-  const bytes = Buffer.from(encodeClusterFile(originOf(3, true)));
-  fc.assert(
-    fc.property(fc.integer({ min: 0, max: bytes.length * 8 - 1 }), fc.boolean(), (bit, cut) => {
-      const corrupted = Buffer.from(cut ? bytes.subarray(0, bit >> 3) : bytes);
-      if (!cut) corrupted[bit >> 3] ^= 1 << (bit & 7);
-      try {
-        // If it gives another state, that can be written and read.
-        const origin = decodeClusterFile(corrupted.toString(), PATH);
-        assert.equal(decodeClusterFile(encodeClusterFile(origin), PATH), origin);
-      } catch (error) {
-        assert.ok(error instanceof TidemarkError, String(error));
+test('any one copy that is missing, corrupt or older is replaced, with a warning', async () => {
+  for (const disks of [newDisks(1), newDisks(3)]) {
+    await start(disks, OLD);
+    const older = copyOn(disks[0]);
+    await start(disks, NEW);
+    const latest = copyOn(disks[0]);
+    for (const disk of disks) {
+      for (const spoil of [
+        () => disk.remove(CLUSTER_FILE),
+        () => disk.flipBit(CLUSTER_FILE, 88),
+        () => put(disk, older),
+      ]) {
+        spoil();
+        const { directory, warnings } = await start(disks);
+        assert.equal([directory.settings, directory.durability, warnings.length], [NEW, 'fsync', 1]);
+        assert.equal(copyOn(disk), latest);
       }
-    }),
-    { numRuns: 2_000 },
-  );
+    }
+  }
 });
 
-test('a new file replaces the old one, and no temporary file is left', () =>
-  withDirectory(async (root) => {
-    const path = join(root, 'cluster.json');
-    writeFileSync(`${path}.tmp`, 'x'.repeat(10_000));
-    for (const isDurable of [true, false]) {
-      const origin = originOf(3, isDurable);
-      await writeClusterFile(path, origin, isDurable);
-      assert.equal(decodeClusterFile(readFileSync(path, 'utf8'), path), origin);
-      assert.equal(readdirSync(root), ['cluster.json']);
-    }
-  }));
+test('no flipped bit, truncation or read error in a copy changes what is read', async () => {
+  const disks = newDisks(1);
+  await start(disks, NEW);
+  const [bytes, expected] = [copyOn(disks[0]), bestCopy(layoutOf(disks))];
+  const assertSame = (): void => assert.equal(bestCopy(layoutOf(disks)), expected);
+  disks[0].fail({ kind: 'read', nth: 1, code: 'EIO' });
+  assertSame();
+  for (let bit = 0; bit < bytes.length * 8; bit++) {
+    disks[0].flipBit(CLUSTER_FILE, bit);
+    assertSame();
+    disks[0].flipBit(CLUSTER_FILE, bit);
+  }
+  for (let length = 0; length < bytes.length; length++) {
+    put(disks[0], bytes.subarray(0, length));
+    assertSame();
+  }
+});
 
-test('a failed write is reported, and can be repeated', () =>
-  withDirectory(async (root) => {
-    const directory = join(root, 'd');
-    const path = join(directory, 'cluster.json');
-    await assertRejected(
-      writeClusterFile(path, originOf(1), true),
-      'KAFKA_STORAGE_ERROR',
-      /cluster\.json could not be written/,
-    );
-    mkdirSync(directory);
-    await writeClusterFile(path, originOf(1), true);
-    assert.ok(existsSync(path));
-  }));
+test('without a valid copy the start is rejected', async () => {
+  const disks = newDisks();
+  await start(disks);
+  for (const disk of disks) disk.flipBit(CLUSTER_FILE, 200);
+  await assertRejectedUnchanged(disks, /is corrupt/);
+  for (const disk of disks) disk.remove(CLUSTER_FILE);
+  await assertRejectedUnchanged(disks, /is missing/);
+});
+
+test('a copy of another version or another cluster rejects the start', async () => {
+  const other = newDisks();
+  await start(other, NEW);
+  for (const [bytes, message] of [
+    [Buffer.from('{\n  "version": 1\n}\n'), /older format/],
+    [encodeChecked('{"version":3}'), /newer format/],
+    [copyOn(other[0]), /belongs to cluster/],
+  ] as const) {
+    for (const id of [0, 3]) {
+      const disks = newDisks();
+      await start(disks);
+      disks[1].remove(CLUSTER_FILE);
+      put(disks[id], bytes);
+      await assertRejectedUnchanged(disks, message);
+    }
+  }
+});
+
+test('new settings must reach two copies', async () => {
+  const disks = newDisks(2);
+  await start(disks);
+  disks[0].fail({ kind: 'write', nth: 1, code: 'ENOSPC', always: true });
+  assert.is((await start(disks, OLD)).warnings.length, 1);
+  disks[1].fail({ kind: 'write', nth: 1, code: 'ENOSPC', always: true });
+  assert.equal((await start(disks)).directory.settings, OLD);
+  await assertRejected(start(disks, NEW), 'KAFKA_STORAGE_ERROR');
+});
+
+test('a kill or power cut at any step leaves the old settings or the new, and then equal copies', async () => {
+  const outcomes: FaultyDisk[][] = [];
+  let isRecording = false;
+  const record = (): void => {
+    if (isRecording)
+      outcomes.push(
+        disks.map((disk) => disk.kill()),
+        disks.map((disk) => disk.crash()),
+      );
+  };
+  const disks = newDisks(3, record);
+  for (const [before, after] of [
+    [{}, OLD],
+    [OLD, NEW],
+  ]) {
+    isRecording = true;
+    const { clusterId } = (await start(disks, after)).directory;
+    isRecording = false;
+    assert.ok(outcomes.length > 50);
+    for (const outcome of outcomes.splice(0)) {
+      const { directory } = await start(outcome);
+      assert.ok([before, after].some((each) => JSON.stringify(each) === JSON.stringify(directory.settings)));
+      assert.ok(directory.isNew ? after === OLD : directory.clusterId === clusterId);
+      for (const disk of outcome) assert.equal(copyOn(disk), copyOn(outcome[0]));
+    }
+    for (const disk of disks) assert.equal(bestCopy(layoutOf([disk.crash()]))?.settings, after);
+  }
+});
 
 test.run();

@@ -14,7 +14,11 @@ import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { TidemarkError } from '../../../src/engine/common/errors.ts';
-import { decodeClusterFile, encodeClusterFile } from '../../../src/engine/data-directory/cluster-file.ts';
+import {
+  type ClusterFile,
+  encodeClusterFile,
+  readClusterFile,
+} from '../../../src/engine/data-directory/cluster-file.ts';
 import {
   type DataDirectory,
   openDataDirectory,
@@ -43,8 +47,8 @@ async function openAll(path: string | undefined, brokers = 3): Promise<DataDirec
 }
 
 function originIn(root: string) {
-  const file = join(root, 'cluster.json');
-  return decodeClusterFile(readFileSync(file, 'utf8'), file);
+  const { dataDir: _, ...cluster } = readClusterFile(root) as ClusterFile;
+  return { ...cluster, revision: 1 };
 }
 
 test('a missing directory is created, and reopened later', () =>
@@ -82,7 +86,7 @@ test('a directory with other content is rejected and not changed', () =>
 
 test('broker directories without cluster.json are not taken for a new cluster', () =>
   withDirectory(async (root) => {
-    mkdirSync(join(root, 'broker-1'));
+    mkdirSync(join(root, 'broker-1', QUORUM_DIRECTORY), { recursive: true });
     await assertRejected(open(root), 'DATA_DIRECTORY_INVALID', /cluster\.json is missing/);
   }));
 
@@ -107,20 +111,6 @@ test('a start with another number of brokers is rejected', () => {
   assert.match(rejectionOf(1), /leave out broker-2, broker-5/);
   assert.match(rejectionOf(4), /addBroker\(\)/);
 });
-
-test('a newer or corrupt cluster.json is rejected, and the lock is released', () =>
-  withDirectory(async (root) => {
-    await (await open(root)).close();
-    const file = join(root, 'cluster.json');
-    const text = readFileSync(file, 'utf8');
-    writeFileSync(file, text.replace('"version": 1', '"version": 2'));
-    await assertRejected(open(root), 'DATA_DIRECTORY_INVALID', /cluster\.json has version 2/);
-    writeFileSync(file, text.slice(0, 40));
-    await assertRejected(open(root), 'DATA_DIRECTORY_INVALID', /cluster\.json is corrupt: it is not JSON/);
-    assert.equal(readFileSync(file, 'utf8'), text.slice(0, 40));
-    writeFileSync(file, text);
-    await (await open(root)).close();
-  }));
 
 test('a cluster in memory has no directory, and one without dataDir a temporary one', async () => {
   const none = await openDataDirectory(undefined, 'memory', 1);

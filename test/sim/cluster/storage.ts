@@ -1,8 +1,7 @@
 // The disks of a simulated cluster, which outlive its brokers, and their faults.
 import type { Durability } from '../../../src/engine/common/types.ts';
-import { DataDirectory } from '../../../src/engine/data-directory/data-directory.ts';
+import { DataDirectory, openLayout } from '../../../src/engine/data-directory/data-directory.ts';
 import type { DirectoryLayout } from '../../../src/engine/data-directory/directory-layout.ts';
-import type { HostSettings } from '../../../src/engine/data-directory/host-settings.ts';
 import { createVoterFiles } from '../../../src/engine/data-directory/voter-files.ts';
 import type { Disk } from '../../../src/engine/log/files/disk.ts';
 import { MemoryDisk } from '../../../src/engine/log/files/memory-disk.ts';
@@ -16,6 +15,8 @@ import type { Strand } from './strand.ts';
 import { type Device, StrandDisk } from './strand-disk.ts';
 
 const CLUSTER_ID = 'simulated';
+/** The key of the disk with the data directory's own files. */
+const DATA_DIRECTORY = 0;
 
 export type End = 'kill' | 'power loss';
 
@@ -35,9 +36,8 @@ export class Storage implements Device {
   readonly #dice: Dice;
   readonly #scheduler: Scheduler;
   readonly #users: StorageUsers;
-  /** Maps each broker to its files. */
+  /** Maps each broker, and DATA_DIRECTORY, to its files. */
   readonly #disks = new Map<number, FaultyDisk>();
-  #settings: HostSettings = {};
   /** Maps each thread to the number of disk calls until it dies. */
   readonly #doomed = new Map<Strand, { calls: number; readonly die: () => void }>();
   /** Maps each broker to how many times slower its syncs are. */
@@ -76,11 +76,11 @@ export class Storage implements Device {
   /** Creates a cluster with these voters, unless the disks have one. */
   async openDirectory(
     main: Strand,
-    durability: Durability,
+    durability: Durability | undefined,
     voters: readonly number[],
   ): Promise<DataDirectory> {
     const initialVoters = voters.map((id) => ({ id, directoryId: uuidOf(-id) }));
-    const origin = { clusterId: CLUSTER_ID, initialVoters, isBootstrapping: false };
+    const origin = { revision: 0, clusterId: CLUSTER_ID, initialVoters, isBootstrapping: true, settings: {} };
     const isNew = !this.#isMade;
     if (durability === 'memory') {
       const disks = new Map(voters.map((id) => [id, new MemoryDisk()]));
@@ -88,27 +88,23 @@ export class Storage implements Device {
       this.#isMade = true;
       return new DataDirectory(origin, isNew, undefined, 'memory', disks);
     }
-    if (isNew) for (const id of voters) await createVoterFiles(this.diskOf(id, main), uuidOf(-id), true);
-    this.#isMade = true;
     const layout: DirectoryLayout = {
       path: '/simulated',
       root: '/simulated',
       lock: {},
       close: async () => undefined,
       isOurs: () => true,
-      brokers: () => [...this.#disks.keys()],
+      ownDisk: this.diskOf(DATA_DIRECTORY, main),
+      brokers: () => [...this.#disks.keys()].filter((id) => id !== DATA_DIRECTORY),
       rootOf: () => '/simulated',
       disk: (id) => this.diskOf(id, main),
       voterDisk: (id) => this.diskOf(id, main),
       makeLogDir: () => Promise.resolve(),
       wipe: async (id) => this.wipe(id),
     };
-    return Object.assign(new DataDirectory(origin, isNew, layout, durability), {
-      readSettings: () => this.#settings,
-      storeSettings: async (settings: HostSettings) => {
-        this.#settings = settings;
-      },
-    });
+    const directory = await openLayout(layout, durability, origin);
+    this.#isMade = true;
+    return directory;
   }
 
   touch(strand: Strand): void {

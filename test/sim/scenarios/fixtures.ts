@@ -68,7 +68,7 @@ export class Simulation {
     host.endProcess('kill');
     const { process, environment } = host.startProcess();
     const cluster = await Cluster.startIn(environment, checked, () =>
-      host.storage.openDirectory(process.main, checked.durability ?? 'os', voters),
+      host.storage.openDirectory(process.main, checked.durability, voters),
     );
     this.#opened.push(cluster);
     return cluster;

@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { TidemarkError } from '../../common/errors.ts';
 import type { BackupOptions, BackupResult } from '../../common/status-types.ts';
 import { diskErrorHint } from '../../log/files/disk.ts';
-import { LOG_SUFFIX, segmentPath } from '../../log/files/file-names.ts';
+import { CLUSTER_FILE, LOG_SUFFIX, segmentPath } from '../../log/files/file-names.ts';
 import { newUuid } from '../../platform/random.ts';
 import { abortable } from '../../platform/timers.ts';
 import {
@@ -13,9 +13,8 @@ import {
   type PartitionCut,
   type SuspectBatch,
 } from '../../shared/backup-cut.ts';
-import { CLUSTER_FILE, decodeClusterFile, encodeClusterFile } from '../cluster-file.ts';
+import { encodeClusterFile, noCopyError, originOf, readClusterFile } from '../cluster-file.ts';
 import { brokerName, readIfExists } from '../directory-layout.ts';
-import { SETTINGS_FILE } from '../host-settings.ts';
 import { type BackupSegment, filesOf, MANIFEST_VERSION } from './backup-files.ts';
 import { BackupTarget } from './backup-target.ts';
 import { type CopiedLog, clusterFiles, directoryOf } from './cluster-files.ts';
@@ -112,13 +111,15 @@ class BackupRun {
       this.#options.signal,
     );
     const logs = await this.#copyLogs(cut.partitions);
-    const file = join(this.#source.path, CLUSTER_FILE);
-    const cluster = decodeClusterFile(readIfExists(file) ?? throwLostFile(file), file);
-    const marked = encodeClusterFile({ ...cluster, isBackup: true });
-    const files = [await target.write(CLUSTER_FILE, Buffer.from(marked))];
-    for await (const [path, bytes] of clusterFiles(cluster.originId ?? cluster.clusterId, cut, logs))
+    const cluster = readClusterFile(this.#source.path);
+    if (cluster === undefined) throw noCopyError(this.#source.path);
+    const marked = encodeClusterFile({ ...cluster, isBackup: true, dataDir: undefined });
+    const files = [await target.write(CLUSTER_FILE, marked)];
+    for (const { id } of cut.brokers)
+      files.push(await target.write(`${brokerName(id)}/${CLUSTER_FILE}`, marked));
+    for await (const [path, bytes] of clusterFiles(originOf(cluster), cut, logs))
       files.push(await target.write(path, bytes));
-    for (const path of [SETTINGS_FILE, ...this.#source.files]) {
+    for (const path of this.#source.files) {
       const text = readIfExists(join(this.#source.path, path));
       if (text !== undefined) files.push(await target.write(path, Buffer.from(text)));
     }
@@ -203,9 +204,4 @@ function finalOf(segments: readonly BackupSegment[]): readonly BackupSegment[] {
 
 function pathOf(log: PartitionCut, baseOffset: number): string {
   return segmentPath(directoryOf(log, log.leader), baseOffset, LOG_SUFFIX);
-}
-
-function throwLostFile(path: string): never {
-  const message = `Nothing was backed up, because ${path} was deleted or moved. Put it back.`;
-  throw new TidemarkError('DATA_DIRECTORY_INVALID', message);
 }

@@ -116,6 +116,11 @@ export function isFileLimitError(error: unknown): boolean {
   return code === 'EMFILE' || code === 'ENFILE';
 }
 
+/** Whether the error says something about a disk or file, and not about this process. */
+export function isDiskFault(error: unknown): error is DiskError {
+  return error instanceof DiskError && !isFileLimitError(error);
+}
+
 /** Says what the user can do about a DiskError. The result is the start of a message. */
 export function diskErrorHint({ code }: { readonly code: string }): string {
   switch (code) {

@@ -2,6 +2,9 @@
 
 const OFFSET_DIGITS = 20;
 
+/** In the data directory, and in each broker's. */
+export const CLUSTER_FILE = 'cluster.json';
+
 export const LOG_SUFFIX = '.log';
 export const INDEX_SUFFIX = '.index';
 export const TIME_INDEX_SUFFIX = '.timeindex';
