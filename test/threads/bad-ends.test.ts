@@ -97,7 +97,7 @@ test('a start fails with the path of a file or directory that cannot be opened',
   }));
 
 for (const remedy of ['the file is restored', 'an unclean election']) {
-  test(`a partition has no leader after the loss of its broker's meta.properties, until ${remedy}`, () =>
+  test(`a partition has no leader after the loss of its broker's meta.properties and checkpoint, until ${remedy}`, () =>
     withDirectory(async (dataDir) => {
       const alone = async (run: (cluster: Cluster) => Promise<void>): Promise<void> => {
         await using cluster = await Cluster.start({ brokers: 1, dataDir, config: LONG_SESSION });
@@ -111,6 +111,7 @@ for (const remedy of ['the file is restored', 'an unclean election']) {
       const text = readFileSync(file, 'utf8');
       const id = /directory\.id=(.*)/.exec(text)?.[1] as string;
       rmSync(file);
+      rmSync(join(logDirOf(dataDir, 1), 'logs-checkpoint'));
       // The first start finds the loss, and the second one reads it from the metadata.
       for (let round = 1; round <= 2; round++)
         await alone(async (cluster) => {

@@ -16,7 +16,8 @@ import { LOCK_CHECK_INTERVAL_MS } from '../common/limits.ts';
 import type { Durability } from '../common/types.ts';
 import { votersFor } from '../core/metadata/voter-set.ts';
 import type { Member } from '../core/raft/index.ts';
-import { type Disk, DiskError, diskErrorHint } from '../log/files/disk.ts';
+import { encodeMetaProperties, META_PROPERTIES_FILE } from '../log/files/checkpoint-files.ts';
+import { type Disk, DiskError, diskErrorHint, isDiskFault } from '../log/files/disk.ts';
 import { CLUSTER_FILE } from '../log/files/file-names.ts';
 import { MemoryDisk } from '../log/files/memory-disk.ts';
 import { systemClock } from '../platform/clock.ts';
@@ -28,6 +29,7 @@ import { newUuid } from '../platform/random.ts';
 import type { BrokerLogDir } from '../shared/control-messages.ts';
 import { isBackup, requireCompleteBackup, restoreBackup } from './backup/backup-files.ts';
 import { recordCut } from './backup/cut-history.ts';
+import { checkpointedDirectoryId, readDirectoryId, requireKnownVersions } from './broker-identity.ts';
 import {
   bestCopy,
   type ClusterFile,
@@ -46,12 +48,12 @@ import {
   guarded,
   holdsCluster,
   IGNORED_FILES,
-  identify,
   invalidDirectoryError,
   layoutAt,
   listSome,
   makeDirectory,
   removeBackupLinks,
+  replaceIn,
 } from './directory-layout.ts';
 import { DirectoryLock, type HostSocket, isLockFile } from './directory-lock.ts';
 import {
@@ -77,6 +79,8 @@ export class DataDirectory {
   readonly durability: Durability;
   /** Whether this start has turned a backup into this directory. */
   isRestored = false;
+  /** Maps a broker to the error for which this start cannot use its directory. */
+  readonly faultsAtStart = new Map<number, DiskError>();
   /** Called for each file that was repaired, or could not be. */
   onWarning: (message: string) => void = () => undefined;
   readonly #layout: DirectoryLayout | undefined;
@@ -176,13 +180,53 @@ export class DataDirectory {
    */
   async prepare(broker: number): Promise<string> {
     if (this.#layout === undefined) return newUuid();
-    await this.#layout.makeLogDir(broker);
+    try {
+      const fault = this.checkBroker(broker);
+      if (fault !== undefined) throw fault;
+      await this.#layout.makeLogDir(broker);
+      return await this.#identify(this.#layout, broker);
+    } catch (cause) {
+      throw cause instanceof DiskError ? unusableDiskError(cause) : cause;
+    }
+  }
+
+  /**
+   * Returns why a broker's directory cannot be read, if it has one. Throws if it belongs to another cluster, broker
+   * or version. Changes nothing.
+   */
+  checkBroker(broker: number): DiskError | undefined {
+    if (this.#layout?.brokers().includes(broker) !== true) return undefined;
     const disk = this.#layout.disk(broker);
-    requireOwnCopies(this.#layout, this.#cluster, [disk]);
-    const isNew = !disk.list('').includes('meta.properties');
-    const directoryId = await identify(this.#layout, this.originId, broker);
-    await this.#storeCopy(disk, this.#cluster, isNew);
-    this.#prepared.add(broker);
+    try {
+      requireKnownVersions(disk);
+      // Behind a dangling link every file is missing, as in a new directory. Only a listing fails.
+      disk.list('');
+      if (readDirectoryId(disk, this.originId, broker) === undefined) checkpointedDirectoryId(disk);
+      return undefined;
+    } catch (error) {
+      if (isDiskFault(error)) return error;
+      throw error;
+    }
+  }
+
+  /** Returns the directory id, and writes the broker's meta.properties and cluster.json unless they are valid. */
+  async #identify(layout: DirectoryLayout, nodeId: number): Promise<string> {
+    const disk = layout.disk(nodeId);
+    requireOwnCopies(layout, this.#cluster, [disk]);
+    const stored = readDirectoryId(disk, this.originId, nodeId);
+    const known = stored ?? checkpointedDirectoryId(disk);
+    const directoryId = known ?? newUuid();
+    const properties = encodeMetaProperties({ clusterId: this.originId, nodeId, directoryId });
+    // Both files are synced at the same time, so that the copy does not delay a first start.
+    const copied = this.#storeCopy(disk, this.#cluster, known === undefined);
+    if (stored === undefined)
+      await replaceIn(layout, disk, META_PROPERTIES_FILE, properties).finally(() => copied);
+    await copied;
+    if (known !== stored)
+      this.onWarning(
+        `The file ${disk.locate(META_PROPERTIES_FILE)} was missing or corrupt, and was written again.`,
+      );
+    this.#prepared.add(nodeId);
     return directoryId;
   }
 
@@ -433,7 +477,17 @@ export async function openLayout(
     const isNew = cluster.isBootstrapping;
     if (isNew) cluster = await bootstrap(layout, cluster, fresh.initialVoters);
     else if (cluster.isBackup) cluster = await beginHistory(layout, cluster);
-    return new DataDirectory(cluster, isNew, layout, durability ?? cluster.settings.durability ?? 'os');
+    const directory = new DataDirectory(
+      cluster,
+      isNew,
+      layout,
+      durability ?? cluster.settings.durability ?? 'os',
+    );
+    for (const id of layout.brokers()) {
+      const fault = directory.checkBroker(id);
+      if (fault !== undefined) directory.faultsAtStart.set(id, fault);
+    }
+    return directory;
   } catch (cause) {
     throw cause instanceof DiskError ? unusableDiskError(cause) : cause;
   }

@@ -2,30 +2,18 @@
 import { existsSync, lstatSync, mkdirSync, readdirSync, readFileSync, realpathSync, statSync } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
 import { show, TidemarkError } from '../common/errors.ts';
-import {
-  CheckpointError,
-  decodeMetaProperties,
-  encodeMetaProperties,
-  META_PROPERTIES_FILE,
-  readDecoded,
-  replaceFile,
-  replaceFileNow,
-} from '../log/files/checkpoint-files.ts';
-import { type Disk, DiskError, diskErrorHint } from '../log/files/disk.ts';
+import { replaceFile, replaceFileNow } from '../log/files/checkpoint-files.ts';
+import type { Disk } from '../log/files/disk.ts';
 import { BACKUP_LINKS_SUFFIX, CLUSTER_FILE } from '../log/files/file-names.ts';
 import { QUORUM_DIRECTORY } from '../log/quorum-store.ts';
 import { DeferredDisk } from '../platform/deferred-disk.ts';
 import { FileDisk, PRIVATE_DIRECTORY } from '../platform/file-disk.ts';
 import { callFs } from '../platform/io-threads.ts';
 import { leadsTo, OpenDirectory } from '../platform/open-directory.ts';
-import { newUuid } from '../platform/random.ts';
 import type { DirectoryLock } from './directory-lock.ts';
 
 /** Files that file systems and file managers create. A directory with only these counts as empty. */
 export const IGNORED_FILES = new Set(['lost+found', '.DS_Store', 'desktop.ini', 'Thumbs.db']);
-
-const IDENTITY_HINT =
-  " Restore that file from a copy. If there is none, remove it: the next start creates a new one, and treats the broker as one that has lost its data. It then copies its partitions from other brokers. Partitions that only this broker has get no leader until you call cluster.admin.electLeaders({ type: 'unclean' }), which keeps their records.";
 
 /** How many files an error message lists. */
 const MAX_LISTED_FILES = 3;
@@ -75,8 +63,9 @@ export function layoutAt(
   const logDirs = new Map<number, { readonly root: string; readonly disk: FileDisk }>();
   /** All directories that were opened, even those that were replaced since: threads may still use them. */
   const opened: OpenDirectory[] = [];
+  const isOpen = (id: number): boolean => leadsTo(join(root, brokerName(id)), logDirs.get(id)?.root ?? '');
   const open = (id: number): void => {
-    if (leadsTo(join(root, brokerName(id)), logDirs.get(id)?.root ?? '')) return;
+    if (isOpen(id)) return;
     const directory = new OpenDirectory(join(root, brokerName(id)));
     opened.push(directory);
     logDirs.set(id, {
@@ -85,7 +74,8 @@ export function layoutAt(
     });
   };
   const disk = (id: number): FileDisk =>
-    logDirs.get(id)?.disk ?? new FileDisk(displayPath(id), { root: join(root, brokerName(id)), requireLock });
+    (isOpen(id) ? logDirs.get(id)?.disk : undefined) ??
+    new FileDisk(displayPath(id), { root: join(root, brokerName(id)), requireLock });
   return {
     path,
     root,
@@ -129,42 +119,6 @@ export async function replaceIn(
   bytes: Uint8Array,
 ): Promise<void> {
   await (lock === undefined ? replaceFileNow : replaceFile)(disk, path, bytes);
-}
-
-/** Returns the id in a broker's meta.properties, and creates that file if it is missing. */
-export async function identify(layout: DirectoryLayout, clusterId: string, nodeId: number): Promise<string> {
-  const disk = layout.disk(nodeId);
-  try {
-    const found = readDecoded(disk, META_PROPERTIES_FILE, decodeMetaProperties);
-    if (found === undefined) {
-      const directoryId = newUuid();
-      const properties = encodeMetaProperties({ clusterId, nodeId, directoryId });
-      if (layout.lock === undefined) replaceFileNow(disk, META_PROPERTIES_FILE, properties);
-      else await replaceFile(disk, META_PROPERTIES_FILE, properties);
-      return directoryId;
-    }
-    if (found.clusterId !== clusterId) {
-      throw invalidDirectoryError(
-        `The directory ${disk.locate('')} belongs to cluster ${found.clusterId}, not to ${clusterId}. Put back the right directory, or the right ${CLUSTER_FILE} if that was replaced.`,
-      );
-    }
-    if (found.nodeId !== nodeId) {
-      throw invalidDirectoryError(
-        `The directory ${disk.locate('')} belongs to broker ${found.nodeId}, not to broker ${nodeId}. Put the directories back as they were.`,
-      );
-    }
-    return found.directoryId;
-  } catch (cause) {
-    if (cause instanceof TidemarkError) throw cause;
-    const help = cause instanceof DiskError ? ` ${diskErrorHint(cause)}, and start again.` : '';
-    const hint = cause instanceof CheckpointError && cause.reason === 'corrupt' ? IDENTITY_HINT : help;
-    const message = (cause as Error).message.replace(/\.?$/, '.');
-    throw new TidemarkError(
-      'DATA_DIRECTORY_INVALID',
-      `The directory of broker ${nodeId} cannot be used: ${message}${hint}`,
-      { cause },
-    );
-  }
 }
 
 /**

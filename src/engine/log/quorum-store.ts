@@ -49,6 +49,7 @@ import type { SegmentLog } from './segments/segment-log.ts';
 
 export const QUORUM_DIRECTORY = `${METADATA_TOPIC}-0`;
 const STATE_FILE = 'quorum-state';
+export const QUORUM_STATE_PATH = `${QUORUM_DIRECTORY}/${STATE_FILE}`;
 const CHECKPOINT_SUFFIX = '.checkpoint';
 /** Marks a snapshot of this voter's own state. Other snapshots come from the leader. */
 const OWN = 'self';
@@ -500,10 +501,9 @@ function encodeState({ hardState, lastIndex }: StateFile, { clusterId, self }: Q
 }
 
 function readState(disk: Disk, { clusterId, self }: QuorumStoreSettings): StateFile | undefined {
-  const path = `${QUORUM_DIRECTORY}/${STATE_FILE}`;
-  const bytes = readWhole(disk, path);
+  const bytes = readWhole(disk, QUORUM_STATE_PATH);
   if (bytes === undefined) return undefined;
-  const location = disk.locate(path);
+  const location = disk.locate(QUORUM_STATE_PATH);
   const line = decodeChecked(bytes);
   if (line === undefined)
     throw new QuorumStoreError('corrupt', `The file ${location} is corrupt: its checksum does not match.`);

@@ -7,7 +7,7 @@ import {
 } from '../../common/limits.ts';
 import { wallTime } from '../../common/wall-time.ts';
 import type { Replica } from '../../core/replication/replica.ts';
-import { META_PROPERTIES_FILE, readWhole } from '../../log/files/checkpoint-files.ts';
+import { META_PROPERTIES_FILE, readChecked } from '../../log/files/checkpoint-files.ts';
 import { type Disk, DiskError } from '../../log/files/disk.ts';
 import type { ClosedLog } from '../../log/files/logs-checkpoint.ts';
 import { removeCuts } from '../../log/recovery/cut-files.ts';
@@ -447,7 +447,8 @@ export class LostFiles {
   }
 
   #requireFiles(logs: readonly Pick<SegmentLog, 'directory' | 'segments'>[]): void {
-    if (this.#identity !== undefined && this.#readIdentity() !== this.#identity)
+    // A missing or corrupt file is no loss, because the broker's next start writes it again.
+    if (this.#identity !== undefined && (this.#readIdentity() ?? this.#identity) !== this.#identity)
       throw this.#missing(META_PROPERTIES_FILE);
     for (let left = Math.min(LOGS_PER_CHECK, logs.length); left > 0; left--) {
       const { directory, segments } = logs[this.#next++ % logs.length];
@@ -458,7 +459,7 @@ export class LostFiles {
   }
 
   #readIdentity(): string | undefined {
-    return readWhole(this.#disk, META_PROPERTIES_FILE)?.toString('latin1');
+    return readChecked(this.#disk, META_PROPERTIES_FILE);
   }
 
   #missing(path: string): DiskError {

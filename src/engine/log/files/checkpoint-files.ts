@@ -116,16 +116,13 @@ export function encodeMetaProperties({ clusterId, nodeId, directoryId }: MetaPro
   requireUnsigned('node id', nodeId);
   if (!isClusterId(clusterId) || !isUuid(directoryId))
     throw new Error(`'${clusterId}', '${directoryId}' are not valid ids`);
-  return Buffer.from(
-    `version=1\ncluster.id=${clusterId}\nnode.id=${nodeId}\ndirectory.id=${directoryId}\n`,
-    'latin1',
-  );
+  return encodeChecked(`version=1\ncluster.id=${clusterId}\nnode.id=${nodeId}\ndirectory.id=${directoryId}`);
 }
 
-/** Accepts any order, and the comments that Kafka writes, but no unknown properties. */
+/** Also accepts Kafka's file, with comments, in any order and without the CRC line, but no unknown properties. */
 export function decodeMetaProperties(path: string, bytes: Uint8Array): MetaProperties {
   const values = new Map<string, string>();
-  linesOf(bytes).forEach((line, index) => {
+  (decodeChecked(bytes)?.split('\n') ?? linesOf(bytes)).forEach((line, index) => {
     if (line.startsWith('#') || line === '') return;
     const [, key, value] = /^(version|cluster\.id|node\.id|directory\.id)=(.*)$/.exec(line) ?? [];
     if (key === undefined || values.has(key))

@@ -121,6 +121,11 @@ export function isDiskFault(error: unknown): error is DiskError {
   return error instanceof DiskError && !isFileLimitError(error);
 }
 
+/** Whether a file could be opened, but has a sector that cannot be read. The rest of its disk may be fine. */
+export function isBadSector(error: unknown): error is DiskError {
+  return error instanceof DiskError && error.code === 'EIO' && error.operation === 'read';
+}
+
 /** Says what the user can do about a DiskError. The result is the start of a message. */
 export function diskErrorHint({ code }: { readonly code: string }): string {
   switch (code) {
@@ -163,12 +168,14 @@ export function isRestartable(code: string | undefined): boolean {
 /** A failed file system call. `code` is the operating system's: ENOSPC, EIO, EACCES, EMFILE, ... */
 export class DiskError extends Error {
   override readonly name = 'DiskError';
+  readonly operation: string;
   readonly code: string;
   readonly path: string;
 
   constructor(operation: string, path: string, code: string, cause?: unknown) {
     const description = DESCRIPTIONS.get(code);
     super(`${operation} ${path}: ${code}${description === undefined ? '' : `, ${description}`}`, { cause });
+    this.operation = operation;
     this.code = code;
     this.path = path;
   }

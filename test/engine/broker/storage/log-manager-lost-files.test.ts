@@ -1,7 +1,11 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { LostFiles } from '../../../../src/engine/broker/storage/log-manager.ts';
-import { META_PROPERTIES_FILE } from '../../../../src/engine/log/files/checkpoint-files.ts';
+import {
+  encodeChecked,
+  META_PROPERTIES_FILE,
+  replaceFileNow,
+} from '../../../../src/engine/log/files/checkpoint-files.ts';
 import { DiskError } from '../../../../src/engine/log/files/disk.ts';
 import type { SegmentLog } from '../../../../src/engine/log/segments/segment-log.ts';
 import { FaultyDisk } from '../../log/files/faulty-disk.ts';
@@ -12,18 +16,28 @@ const isMissing = (error: unknown): boolean => error instanceof DiskError && err
 function diskWithLog(): FaultyDisk {
   const disk = new FaultyDisk();
   disk.makeDirectory('t-0');
-  for (const path of [META_PROPERTIES_FILE, 't-0/0.log']) disk.open(path, 'create').close();
+  disk.open('t-0/0.log', 'create').close();
+  replaceFileNow(disk, META_PROPERTIES_FILE, encodeChecked('one'));
   return disk;
 }
 
-test('the files of a broker are missed once they are deleted', () => {
-  for (const path of [META_PROPERTIES_FILE, 't-0/0.log']) {
-    const disk = diskWithLog();
-    const files = new LostFiles(disk);
-    files.check(logs);
-    disk.remove(path);
-    assert.throws(() => files.check(logs), isMissing);
-  }
+test('a segment is missed once it is deleted', () => {
+  const disk = diskWithLog();
+  const files = new LostFiles(disk);
+  files.check(logs);
+  disk.remove('t-0/0.log');
+  assert.throws(() => files.check(logs), isMissing);
+});
+
+test('the meta.properties of another directory is a loss, but a corrupt or missing one is not', () => {
+  const disk = diskWithLog();
+  const files = new LostFiles(disk);
+  disk.flipBit(META_PROPERTIES_FILE, 1);
+  files.check(logs);
+  disk.remove(META_PROPERTIES_FILE);
+  files.check(logs);
+  replaceFileNow(disk, META_PROPERTIES_FILE, encodeChecked('other'));
+  assert.throws(() => files.check(logs), isMissing);
 });
 
 test('a disk that will not list or open a file has not lost it', () => {

@@ -34,10 +34,15 @@ interface Format {
 /** Each format, with a value that covers its whole syntax. */
 const formats: Readonly<Record<string, Format>> = {
   'meta properties': {
-    encode: () => encodeMetaProperties(META),
-    again: (bytes) => encodeMetaProperties(decodeMetaProperties('file', bytes)),
+    encode: () => withoutCrc(encodeMetaProperties(META)),
+    again: (bytes) => withoutCrc(encodeMetaProperties(decodeMetaProperties('file', bytes))),
   },
 };
+
+/** Kafka's form of the file, which the `log` commands read too. */
+function withoutCrc(bytes: Buffer): Buffer {
+  return bytes.subarray(0, bytes.lastIndexOf('\n', -2) + 1);
+}
 
 function rejection(act: () => unknown): CheckpointError {
   try {

@@ -411,7 +411,7 @@ test("Kafka's meta.properties can be read, and written again unchanged", () => {
     text
       .toString('latin1')
       .split('\n')
-      .filter((line) => !line.startsWith('#'))
+      .filter((line) => line.includes('='))
       .sort();
   assert.equal(lines(encodeMetaProperties(properties)), lines(bytes));
 });
