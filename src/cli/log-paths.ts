@@ -63,12 +63,9 @@ export function classify(path: string): FilePath | DirectoryPath {
     };
   }
   const brokers = entries
-    .filter((entry) => entry.isDirectory() && /^broker-\d+$/.test(entry.name))
+    .filter((entry) => !entry.isFile() && /^broker-\d+$/.test(entry.name))
     .map(({ name }) => name);
-  if (
-    entries.some(({ name }) => name === CLUSTER_FILE) ||
-    brokers.some((name) => isBroker(join(absolute, name)))
-  ) {
+  if (holdsCluster(absolute) || brokers.some((name) => isBroker(join(absolute, name)))) {
     const partitions = brokers.flatMap((broker) =>
       partitionsOf(join(absolute, broker)).map((name) => `${broker}/${name}`),
     );

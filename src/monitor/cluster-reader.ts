@@ -78,7 +78,7 @@ export interface ClusterReading {
   /** The same moment on the monotonic clock. */
   readonly nowMs: number;
   readonly controller: number | undefined;
-  /** The free bytes on the disk of the data directory. Undefined if there is no directory. */
+  /** The free bytes on the fullest disk of any broker. Undefined if there is no directory. */
   readonly diskFreeBytes: number | undefined;
   readonly partitions: readonly PartitionReading[];
   /** Maps the id that brokers use for a partition to the partition. */
@@ -130,8 +130,7 @@ export class ClusterReader {
 
   async #read(): Promise<ClusterReading> {
     const { brokers: registry, topics } = this.#coordinator;
-    // All brokers keep their files in one directory.
-    const { freeBytes } = registry.diskSpaceOf(registry.ids[0]);
+    const freeBytes = Math.min(...registry.ids.map((id) => registry.diskSpaceOf(id).freeBytes));
     const diskFreeBytes = Number.isFinite(freeBytes) ? freeBytes : undefined;
     const brokers = await Promise.all(
       registry.all.map(async ({ handle, metrics }): Promise<BrokerReading> => {

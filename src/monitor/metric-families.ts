@@ -205,7 +205,7 @@ export const metricFamilies: readonly MetricFamily[] = [
   },
   clusterMetric(
     'tidemark_disk_free_bytes',
-    'Free bytes on the disk of the data directory.',
+    'Free bytes on the fullest disk of any broker.',
     ({ diskFreeBytes }) => diskFreeBytes,
   ),
   brokerMetric(

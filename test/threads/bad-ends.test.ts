@@ -14,7 +14,6 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { Cluster } from '../../src/index.ts';
 import { numbered, partitionOf } from '../cluster/helpers.ts';
-import { assertRejected } from '../engine/client/error-assertions.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { assertReplicated, LONG_SESSION, until, withCluster } from './fixtures.ts';
 
@@ -81,7 +80,7 @@ test('after the loss of a broker its marker is missing, until the next clean shu
     assert.not.ok(existsSync(join(dataDir, '.lock')));
   }));
 
-test('a start fails with the path of a file or directory that cannot be opened', () =>
+test('a broker stays offline if its directory, or a file that identifies it, cannot be opened', () =>
   withDirectory(async (dataDir) => {
     await (await start(dataDir)).close();
     for (const name of ['', 'meta.properties', '__cluster_metadata-0/voter-id']) {
@@ -89,7 +88,14 @@ test('a start fails with the path of a file or directory that cannot be opened',
       renameSync(path, `${dataDir}-aside`);
       // A link to itself cannot be opened, not even by root.
       symlinkSync(path, path);
-      await assertRejected(start(dataDir), 'DATA_DIRECTORY_INVALID', /ELOOP/);
+      const cluster = await start(dataDir);
+      const { brokers } = cluster.status();
+      await cluster.close();
+      assert.equal(
+        brokers.map(({ state }) => state),
+        ['offline', 'running', 'running'],
+      );
+      assert.match(brokers[0].error ?? '', /ELOOP/);
       rmSync(path);
       renameSync(`${dataDir}-aside`, path);
     }

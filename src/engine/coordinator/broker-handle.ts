@@ -175,6 +175,14 @@ export class BrokerHandle {
     this.#transition('joined', this.#error);
   }
 
+  /** Takes the broker offline. Only the first error is shown, because later ones follow from it. */
+  markOffline(error: { readonly code: string; readonly message: string }): void {
+    if (this.#diskError !== undefined) return;
+    this.#error = `${error.message} ${offlineBrokerHint(error)}`;
+    this.#diskError = error.code;
+    this.#transition('disk failed', this.#error);
+  }
+
   /** Marks the broker as stopping: it gets no new replicas and transfers its leaderships. */
   markStopping(): void {
     this.#transition('stop', this.#error);
@@ -307,11 +315,7 @@ export class BrokerHandle {
   }
 
   #handleNotification(notification: BrokerNotification): void {
-    if (notification.type === 'disk-failed') {
-      this.#error = `${notification.message} ${offlineBrokerHint(notification)}`;
-      this.#diskError = notification.code;
-      this.#transition('disk failed', this.#error);
-    }
+    if (notification.type === 'disk-failed') this.markOffline(notification);
     this.#owner.onNotification(this, notification);
   }
 

@@ -109,6 +109,8 @@ export class BrokerLifecycle {
     const { handle } = this.#brokers.get(id);
     this.#requireConnected(id);
     this.#requireFiles(id);
+    // An offline broker keeps its thread, and the reason in its status, until its directory can be read.
+    if (handle.state === 'offline') this.#directory.requireReadable(id);
     await this.#startAfter(id, handle.hasEnded ? undefined : this.#kill(id, 'up'));
   }
 

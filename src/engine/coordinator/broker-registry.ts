@@ -10,6 +10,7 @@ import type {
   TransactionSettings,
 } from '../common/types.ts';
 import type { LogEnd } from '../core/metadata/startup-election.ts';
+import type { DiskError } from '../log/files/disk.ts';
 import type { DiskSpace } from '../platform/disk-space.ts';
 import type { Port } from '../platform/ports.ts';
 import { withTimeout } from '../platform/timers.ts';
@@ -177,11 +178,29 @@ export class BrokerRegistry {
     return offline.length > 0 && this.diskSpaceOf(id).freeBytes < MIN_RESTART_FREE_BYTES;
   }
 
-  /** Starts these brokers together, so that each is connected to all others from the beginning. */
-  async startAll(ids: readonly number[]): Promise<void> {
+  /**
+   * Starts these brokers together, so that each is connected to all others from the beginning. One with a fault
+   * is offline, and gets a failing disk, so that it cannot touch a directory that was never checked.
+   */
+  async startAll(ids: readonly number[], faults?: ReadonlyMap<number, DiskError>): Promise<void> {
     const ports = connectPeers(ids, this.#options.environment.connect);
     const all = ids.map((id) => this.#allocate(id));
-    for (const addresses of all) this.#spawn(addresses, all, ports.get(addresses.id) as Map<number, Port>);
+    for (const addresses of all) {
+      const { id } = addresses;
+      const fault = faults?.get(id);
+      const { handle } = this.#spawn(
+        addresses,
+        all,
+        ports.get(id) as Map<number, Port>,
+        undefined,
+        fault && 'failing',
+      );
+      if (fault !== undefined)
+        handle.markOffline({
+          code: fault.code,
+          message: `Broker ${id} is offline, because its directory cannot be used: ${fault.message}.`,
+        });
+    }
     await Promise.all(this.all.map(({ handle }) => handle.started()));
   }
 
@@ -359,6 +378,7 @@ export class BrokerRegistry {
     brokers: readonly BrokerAddresses[],
     peers: Map<number, Port>,
     logDir = this.#options.logDirOf(addresses.id),
+    disk = this.#diskFaults.get(addresses.id),
   ): BrokerIncarnation {
     const { arena, module, durability, background, owner, maintenance, environment } = this.#options;
     const { groups, transactions, replicaFetch, cluster } = this.#options;
@@ -372,7 +392,6 @@ export class BrokerRegistry {
       network: this.#networkAt,
       heartbeat: heartbeatAt,
     };
-    const disk = this.#diskFaults.get(id);
     const startId = this.#startId;
     const settings = { durability, groups, transactions, replicaFetch, cluster, maintenance };
     const data = { ...memory, ...settings, logDir, disk, id, brokers, peers: [...peers], startId };

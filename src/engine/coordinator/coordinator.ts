@@ -28,7 +28,9 @@ import {
   type DataDirectory,
   otherBrokersError,
   requireBrokerCount,
+  unusableDiskError,
 } from '../data-directory/data-directory.ts';
+import { isDiskFault } from '../log/files/disk.ts';
 import type { Platform } from '../platform/ports.ts';
 import { Background } from '../pool/background.ts';
 import type { Arena } from '../shared/arena.ts';
@@ -366,12 +368,13 @@ export class Coordinator {
     const { brokers } = this;
     await this.#metadata.start();
     const ids = this.#brokersToStart();
-    const identities: BrokerIdentity[] = [];
-    for (const id of ids) {
-      const rack = this.#options.racks?.get(id) ?? this.rackOf(id);
-      identities.push({ broker: id, directoryId: await this.#directory.prepare(id), rack });
+    const identities = await this.#prepareDirectories(ids);
+    const faults = this.#directory.faultsAtStart;
+    await brokers.startAll(ids, faults);
+    for (const { id, epoch } of this.image.brokers().filter(({ id }) => faults.has(id))) {
+      this.#context.availability.registered(id, epoch);
+      this.warn(brokers.get(id).handle.error as string);
     }
-    await brokers.startAll(ids);
     for (const { handle } of brokers.all) handle.markReady();
     const hasRunBefore = this.#directory.isKept && !this.#directory.isNew;
     await reopenTopics({ ...this.#context, recovery: this.recovery, identities, hasRunBefore });
@@ -387,6 +390,30 @@ export class Coordinator {
     if (this.#options.tracksLoad === true) this.#context.loads.start();
     if (rebalanceIntervalMs !== undefined)
       this.#stopBalancing = this.platform.clock.every(rebalanceIntervalMs, () => this.#balanceLeaders());
+  }
+
+  /** Returns the brokers whose directories can be used. A new cluster needs all of them, and any other one. */
+  async #prepareDirectories(ids: readonly number[]): Promise<BrokerIdentity[]> {
+    const { faultsAtStart: faults, isKept } = this.#directory;
+    const identities: BrokerIdentity[] = [];
+    for (const id of ids.filter((each) => !faults.has(each))) {
+      try {
+        const directoryId = await this.#directory.prepare(id);
+        identities.push({ broker: id, directoryId, rack: this.#options.racks?.get(id) ?? this.rackOf(id) });
+        if (isKept && directoryId !== (this.image.broker(id)?.directoryId ?? directoryId))
+          this.warn(
+            `The directory ${this.logDirOf(id)} is not the one that broker ${id} had, so it counts as a new disk.`,
+          );
+      } catch (error) {
+        const { cause } = error as Error;
+        if (!isDiskFault(cause)) throw error;
+        faults.set(id, cause);
+      }
+    }
+    for (const [id, fault] of faults)
+      if (ids.includes(id) && (identities.length === 0 || this.image.broker(id) === undefined))
+        throw unusableDiskError(fault);
+    return identities;
   }
 
   #newBrokers(): BrokerRegistry {

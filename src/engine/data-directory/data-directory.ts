@@ -123,10 +123,12 @@ export class DataDirectory {
     return this.#layout?.lock?.hostSocket;
   }
 
-  /** Brokers that have a voter, by ascending id. */
+  /** Brokers that have a voter, or may have one in a directory that cannot be read, by ascending id. */
   get voters(): readonly number[] {
     const ids = this.#layout === undefined ? [...this.#disks.keys()] : this.#layout.brokers();
-    return ids.filter((id) => hasVoterFiles(this.#disk(id))).sort((one, other) => one - other);
+    return ids
+      .filter((id) => this.faultsAtStart.has(id) || hasVoterFiles(this.#disk(id)))
+      .sort((one, other) => one - other);
   }
 
   /** Initial voters whose files are missing. */
@@ -181,13 +183,17 @@ export class DataDirectory {
   async prepare(broker: number): Promise<string> {
     if (this.#layout === undefined) return newUuid();
     try {
-      const fault = this.checkBroker(broker);
-      if (fault !== undefined) throw fault;
+      this.requireReadable(broker);
       await this.#layout.makeLogDir(broker);
       return await this.#identify(this.#layout, broker);
     } catch (cause) {
       throw cause instanceof DiskError ? unusableDiskError(cause) : cause;
     }
+  }
+
+  requireReadable(broker: number): void {
+    const fault = this.checkBroker(broker);
+    if (fault !== undefined) throw unusableDiskError(fault);
   }
 
   /**
@@ -493,7 +499,7 @@ export async function openLayout(
   }
 }
 
-function unusableDiskError(cause: DiskError): TidemarkError {
+export function unusableDiskError(cause: DiskError): TidemarkError {
   const message = `The data directory cannot be used: ${cause.message}. ${diskErrorHint(cause)}, and start again.`;
   return new TidemarkError('DATA_DIRECTORY_INVALID', message, { cause });
 }

@@ -2,7 +2,7 @@
 import { existsSync, lstatSync, mkdirSync, readdirSync, readFileSync, realpathSync, statSync } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
 import { show, TidemarkError } from '../common/errors.ts';
-import { replaceFile, replaceFileNow } from '../log/files/checkpoint-files.ts';
+import { META_PROPERTIES_FILE, replaceFile, replaceFileNow } from '../log/files/checkpoint-files.ts';
 import type { Disk } from '../log/files/disk.ts';
 import { BACKUP_LINKS_SUFFIX, CLUSTER_FILE } from '../log/files/file-names.ts';
 import { QUORUM_DIRECTORY } from '../log/quorum-store.ts';
@@ -35,7 +35,7 @@ export interface DirectoryLayout {
   voterDisk(broker: number): Disk;
   /** Creates a broker's directory, if there is none. */
   makeLogDir(broker: number): Promise<void>;
-  /** Deletes a broker's directory with everything in it. */
+  /** Empties a broker's directory. The directory stays, because it may be a link or a mount point. */
   wipe(broker: number): Promise<void>;
   /** Undefined for a temporary directory, which no other process uses. */
   readonly lock: Partial<Pick<DirectoryLock, 'file' | 'hostSocket'>> | undefined;
@@ -97,17 +97,23 @@ export function layoutAt(
     disk,
     voterDisk: (id) => new DeferredDisk(disk(id), QUORUM_DIRECTORY),
     makeLogDir: async (id) => {
+      if (!existsSync(join(root, brokerName(id), '/'))) {
+        ownDisk.makeDirectory(brokerName(id));
+        // Otherwise a power loss could remove the directory, with synced files in it.
+        if (lock !== undefined) await ownDisk.syncDirectory('');
+      }
+      open(id);
+    },
+    wipe: async (id) => {
+      const directory = join(root, brokerName(id));
       try {
-        await makeBrokerDirectory(root, lock !== undefined, id);
-        open(id);
+        for (const name of existsSync(directory) ? readdirSync(directory) : [])
+          if (!IGNORED_FILES.has(name))
+            await callFs('rm', join(directory, name), { recursive: true, force: true });
       } catch (cause) {
-        throw directoryError('created', displayPath(id), cause);
+        throw directoryError('emptied', displayPath(id), cause);
       }
     },
-    wipe: (id) =>
-      callFs('rm', join(root, brokerName(id)), { recursive: true, force: true }).catch((cause) => {
-        throw directoryError('emptied', displayPath(id), cause);
-      }),
   };
 }
 
@@ -167,14 +173,6 @@ export function makeDirectory(path: string): void {
   }
 }
 
-/** Syncs the parent too. Otherwise a power loss could remove the directory, with synced files in it. */
-async function makeBrokerDirectory(path: string, isDurable: boolean, id: number): Promise<void> {
-  const directory = join(path, brokerName(id));
-  if (statSync(directory, { throwIfNoEntry: false })?.isDirectory() === true) return;
-  mkdirSync(directory, PRIVATE_DIRECTORY);
-  if (isDurable) await new FileDisk(path).syncDirectory('');
-}
-
 export function brokersIn(path: string): number[] {
   return readdirSync(path, { withFileTypes: true })
     .filter((entry) => !entry.isFile())
@@ -212,6 +210,8 @@ export function readIfExists(path: string): string | undefined {
 
 /** Whether a cluster has been started in this directory. */
 export function holdsCluster(path: string): boolean {
+  // A broker's directory has a copy too.
+  if (existsSync(join(path, META_PROPERTIES_FILE))) return false;
   const hasCopy = (directory: string): boolean => existsSync(join(path, directory, CLUSTER_FILE));
   try {
     return hasCopy('') || brokersIn(path).map(brokerName).some(hasCopy);

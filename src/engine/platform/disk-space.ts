@@ -1,4 +1,4 @@
-import { existsSync, statfsSync, statSync } from 'node:fs';
+import { lstatSync, statfsSync, statSync } from 'node:fs';
 import { dirname } from 'node:path';
 
 export interface DiskSpace {
@@ -8,12 +8,12 @@ export interface DiskSpace {
 }
 
 /**
- * Measures the disk of a directory, which may not exist yet. An inaccessible one counts as a separate disk
- * without free space.
+ * Measures the disk of a directory, which may not exist yet. An inaccessible one, or a dangling link, counts
+ * as a separate disk without free space.
  */
 export function diskSpaceOf(path: string): DiskSpace {
   try {
-    const directory = existsSync(path) ? path : dirname(path);
+    const directory = lstatSync(path, { throwIfNoEntry: false }) ? path : dirname(path);
     const { bavail, bsize } = statfsSync(directory);
     return { disk: String(statSync(directory).dev), freeBytes: bavail * bsize };
   } catch {

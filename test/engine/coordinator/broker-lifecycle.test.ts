@@ -189,9 +189,9 @@ test('a broker that was stopped or killed on purpose stays down, and so does one
     await advance(20);
     assert.equal([1, 2, 3, 4].map(stateOf), ['closed', 'failed', 'offline', 'failed']);
     await brokers.injectDiskFault(4, 'healthy');
-    threads[2].emit('message', { type: 'disk-failed', code: 'ENOSPC', message: 'The disk is full.' });
+    threads[4].emit('message', { type: 'disk-failed', code: 'ENOSPC', message: 'The disk is full.' });
     await advance(1);
-    while (stateOf(3) !== 'running' || stateOf(4) !== 'running') await settled();
+    while (stateOf(5) !== 'running' || stateOf(4) !== 'running') await settled();
   }));
 
 /** Has the state of a BrokerHandle. */

@@ -90,6 +90,12 @@ test('broker directories without cluster.json are not taken for a new cluster', 
     await assertRejected(open(root), 'DATA_DIRECTORY_INVALID', /cluster\.json is missing/);
   }));
 
+test("a broker's directory is not taken for a data directory", () =>
+  withDirectory(async (root) => {
+    await (await openAll(root)).close();
+    await assertRejected(open(join(root, 'broker-1')), 'DATA_DIRECTORY_INVALID', /not a data directory/);
+  }));
+
 test('a directory that holds only files of the file system counts as empty', () =>
   withDirectory(async (root) => {
     mkdirSync(join(root, 'lost+found'));

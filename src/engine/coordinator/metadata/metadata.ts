@@ -7,7 +7,7 @@ import { nextQuorumChange, type VoterCandidate } from '../../core/metadata/voter
 import type { Member } from '../../core/raft/index.ts';
 import type { DataDirectory } from '../../data-directory/data-directory.ts';
 import type { OpenedVoter } from '../../data-directory/voter-files.ts';
-import { DiskError, diskErrorHint } from '../../log/files/disk.ts';
+import { DiskError, diskErrorHint, isBadSector, isDiskFault } from '../../log/files/disk.ts';
 import { QuorumStoreError } from '../../log/quorum-store.ts';
 import type { Clock } from '../../platform/ports.ts';
 import { MAX_TIMER_MS, pause, withTimeout } from '../../platform/timers.ts';
@@ -148,31 +148,45 @@ export class Metadata {
   /** Starts the voters, and creates the cluster if it is new. Throws if too few voters can be used. */
   async start(): Promise<void> {
     const { directory } = this.#options;
-    const corruptionMessages: string[] = [];
-    const corruptVoters: number[] = [];
-    const { voters, lostVoters } = votersIn(directory);
-    for (const broker of voters) {
+    const faults = directory.faultsAtStart;
+    const corrupt = new Map<number, Error>();
+    const attempt = async (broker: number, open: () => Promise<void>): Promise<void> => {
       try {
-        await this.#open(broker);
+        if (!faults.has(broker)) await open();
       } catch (error) {
-        if (!(error instanceof QuorumStoreError) || error.reason !== 'corrupt') throw unusableError(error);
-        corruptionMessages.push(error.message);
-        corruptVoters.push(broker);
+        if (isCorruption(error)) corrupt.set(broker, error);
+        else if (isDiskFault(error)) faults.set(broker, error);
+        else throw unusableError(error);
       }
-    }
+    };
+    const { voters, lostVoters } = votersIn(directory);
+    for (const broker of voters) await attempt(broker, () => this.#open(broker));
     // All voters that exist are running now. Without a majority, the start fails before it changes any file.
-    if (!this.hasQuorum)
-      throw unusableError(new Error([...corruptionMessages, this.#noMajorityMessage()].join(' ')));
-    // A majority has the whole log, so a broker with corrupt files can get a new, empty voter.
-    for (const [n, broker] of corruptVoters.entries()) {
-      const aside = await directory.setVoterFilesAside(broker);
-      this.#notes.push(
-        `${corruptionMessages[n]} The files were moved to ${aside}, and broker ${broker} has a new voter.`,
-      );
+    if (!this.hasQuorum) {
+      const errors = [...faults.values(), ...corrupt.values(), new Error(this.#noMajorityMessage())];
+      throw unusableError(...errors);
     }
-    for (const broker of [...corruptVoters, ...lostVoters]) await this.#open(broker);
+    // A majority has the whole log, so a broker with corrupt or missing files can get a new, empty voter.
+    const missing = this.#quorum.countVoters().absent.filter((id) => !corrupt.has(id) && !faults.has(id));
+    for (const [broker, error] of corrupt) await attempt(broker, () => this.#replace(broker, error));
+    for (const broker of new Set([...missing, ...lostVoters]))
+      if (!this.#voters.has(broker)) await attempt(broker, () => this.#open(broker));
+    for (const broker of missing)
+      this.#warn(`Broker ${broker} gets a new voter, because the files of its old one are missing.`);
     this.#quorum.elect();
     await this.#create(directory);
+  }
+
+  /** Sets a voter's corrupt files aside, and starts a new voter. The others must be a majority. */
+  async #replace(broker: number, error: Error): Promise<void> {
+    const aside = this.#options.directory.setVoterFilesAside(broker);
+    this.#warn(`${messageOf(error)} The files were moved to ${aside}, and broker ${broker} has a new voter.`);
+    await this.#open(broker);
+  }
+
+  #warn(message: string): void {
+    this.#notes.push(message);
+    this.#options.directory.onWarning(message);
   }
 
   /** Resolves when the change is committed. A rejected command changes nothing. */
@@ -217,7 +231,10 @@ export class Metadata {
     if (this.#voters.has(broker)) return;
     this.#cancelRetry(broker);
     await this.#busyFiles.get(broker);
-    await this.#open(broker);
+    await this.#open(broker).catch((error) => {
+      if (!isCorruption(error) || !this.hasQuorum) throw error;
+      return this.#replace(broker, error);
+    });
     this.#quorum.elect();
   }
 
@@ -426,9 +443,18 @@ function votersIn(directory: DataDirectory): Pick<DataDirectory, 'voters' | 'los
   }
 }
 
-function unusableError(cause: unknown): TidemarkError {
-  const message = (cause as Error).message.replace(/\.?$/, '.');
-  const hint = cause instanceof DiskError ? diskErrorHint(cause) : 'Restore the directories from a copy';
+function isCorruption(error: unknown): error is Error {
+  return error instanceof QuorumStoreError ? error.reason === 'corrupt' : isBadSector(error);
+}
+
+function messageOf(error: unknown): string {
+  return (error as Error).message.replace(/\.?$/, '.');
+}
+
+function unusableError(...causes: unknown[]): TidemarkError {
+  const [cause] = causes;
+  const message = causes.map(messageOf).join(' ');
+  const hint = cause instanceof DiskError && !isBadSector(cause) ? diskErrorHint(cause) : 'Restore a backup';
   return new TidemarkError(
     'DATA_DIRECTORY_INVALID',
     `The metadata of the cluster cannot be used: ${message} Nothing was changed. ${hint}, and start again.`,
