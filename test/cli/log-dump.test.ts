@@ -285,7 +285,7 @@ test('the other files of a voter are printed too, and corruption in them is repo
     );
     assert.is((await dump(`${METADATA_LOG}/voter-id`)).out, `${VOTER_ID}\n`);
     assert.equal(linesOf((await dump(`${METADATA_LOG}/quorum-state`, '--json')).out), [
-      { version: 1, clusterId: CLUSTER_ID, id: 1, directoryId: VOTER_ID, term: 1, lastIndex: 4 },
+      { version: 1, clusterId: CLUSTER_ID, id: 1, directoryId: VOTER_ID, term: 1, end: 5, epoch: 1 },
     ]);
     assert.is((await tidemark('log', 'verify', path)).exitCode, 0);
     for (const name of [snapshot, `${METADATA_LOG}/voter-id`, `${METADATA_LOG}/quorum-state`]) {

@@ -71,6 +71,10 @@ export class ObservedStore implements VoterStore {
     this.#persisted(persist);
   }
 
+  async checkpoint(): Promise<boolean> {
+    return this.#store.checkpoint?.() ?? true;
+  }
+
   close(): Promise<void> {
     return this.#store.close();
   }

@@ -72,7 +72,14 @@ for (const isClean of [true, false])
     withDirectory(async (dataDir) => {
       restoreVector('0.1.json', dataDir);
       if (!isClean) rmSync(join(dataDir, 'broker-1', CLOSED_LOGS_FILE));
-      await using cluster = await Cluster.start({ dataDir, config: LONG_SESSION });
+      const warnings: unknown[] = [];
+      const logger = {
+        info: () => undefined,
+        warn: (...line: unknown[]) => warnings.push(line),
+        error: () => undefined,
+      };
+      await using cluster = await Cluster.start({ dataDir, config: LONG_SESSION, logger });
+      assert.equal(warnings, []);
       await checkTopics(cluster);
       await checkQueue(cluster);
     }));

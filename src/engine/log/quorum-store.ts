@@ -3,7 +3,7 @@
 //    00000000000000000001.log    the entries, one batch each: offset = index, leader epoch = term,
 //                                key = kind, term, and the index below which the log was synced then
 //    00000000000000000051-0000000003.checkpoint    a snapshot: the next index and its term, named as in Kafka
-//    quorum-state                term, vote and the voter's ids: a line of JSON, and a line with its CRC-32C
+//    quorum-state                term, vote, the log's end and the voter's ids: a line of JSON, and its CRC-32C
 //
 // The log has the format of a partition's log. No checksum covers the offset and leader epoch of a batch, so
 // the term is in the key too, and a snapshot's index and term are in its file's name.
@@ -99,14 +99,13 @@ export class QuorumStoreError extends Error {
 /** The contents of `quorum-state`. */
 interface StateFile {
   readonly hardState: HardState;
-  /**
-   * The last index of the log at a clean shutdown, otherwise undefined. If the log ends before it, entries
-   * are missing.
-   */
-  readonly lastIndex: number | undefined;
+  /** The log is synced below this index, so a shorter one has lost entries. It is lowered before a truncation. */
+  readonly end: number;
+  /** The term of the entry before `end`, or -1 if the log has none. */
+  readonly epoch: number;
 }
 
-/** A voter's files. Calls must not overlap. */
+/** A voter's files. Calls must not overlap, except as checkpoint() says. */
 export class QuorumStore {
   /** The state when the files were opened. */
   readonly state: QuorumState;
@@ -144,7 +143,7 @@ export class QuorumStore {
     const found = readSnapshot(disk);
     const files = new OpenFiles(disk, MAX_OPEN_FILES);
     try {
-      const { log, cuts } = await openEntries(files, settings, found, stored?.lastIndex ?? 0);
+      const { log, cuts } = await openEntries(files, settings, found, stored);
       const { snapshot } = found;
       const state = {
         hardState: stored?.hardState,
@@ -152,7 +151,7 @@ export class QuorumStore {
         entries: entriesOf(disk, log, snapshot),
         cuts,
       };
-      requireConsistent(disk, state, log.leo - 1, stored?.lastIndex ?? 0);
+      requireConsistent(disk, state, log.leo - 1, (stored?.end ?? FIRST_INDEX) - 1);
       if (settings.isDurable) await log.sync();
       return new QuorumStore(files, log, state, stored, settings);
     } catch (error) {
@@ -178,10 +177,9 @@ export class QuorumStore {
     if (this.#failure !== undefined) throw this.#failure;
     const log = this.#log;
     const { isDurable, mayLoseUrgent = false } = this.#settings;
-    const latest = hardState ?? this.#stored?.hardState;
-    // The `lastIndex` of the last clean shutdown must leave the file before the log changes.
-    const isStale = hardState !== undefined || this.#stored?.lastIndex !== undefined;
-    if (latest !== undefined && isStale) await this.#writeState({ hardState: latest, lastIndex: undefined });
+    const knownEnd = this.#stored?.end ?? FIRST_INDEX;
+    const end = restartAt === undefined ? Math.min(knownEnd, truncateFrom ?? knownEnd) : FIRST_INDEX;
+    if (hardState !== undefined || end < knownEnd) await this.#writeState(end, hardState);
     const isOwn = restartAt === undefined;
     // The log must reach as far as a snapshot of this voter's own state.
     if (snapshot !== undefined && isOwn && mayLoseUrgent) await log.sync();
@@ -204,13 +202,23 @@ export class QuorumStore {
       });
   }
 
+  /**
+   * Records how far the log is synced, and returns whether that is all of it. It must not begin during persist(),
+   * but persist() need not wait for it, because the writes of `quorum-state` keep their order.
+   */
+  async checkpoint(): Promise<boolean> {
+    if (!this.#settings.isDurable) return true;
+    if (this.#failure !== undefined) throw this.#failure;
+    const { end } = this.#log.synced;
+    if (end !== this.#stored?.end) await this.#writeState(end);
+    return (this.#stored?.end ?? end) === this.#log.leo;
+  }
+
   /** Closes the log, and records where it ends, so that the next start detects missing entries. */
   async close(): Promise<void> {
     try {
       await this.#log.close();
-      const lastIndex = this.#log.leo - 1;
-      const { hardState, lastIndex: known } = this.#stored ?? {};
-      if (hardState !== undefined && known !== lastIndex) await this.#writeState({ hardState, lastIndex });
+      if (this.#log.leo !== this.#stored?.end) await this.#writeState(this.#log.leo);
     } finally {
       this.release();
     }
@@ -234,7 +242,9 @@ export class QuorumStore {
     } while (log.leo > from);
   }
 
-  async #writeState(stored: StateFile): Promise<void> {
+  async #writeState(end: number, hardState = this.#stored?.hardState): Promise<void> {
+    if (hardState === undefined) return;
+    const stored = { hardState, end, epoch: end > this.#log.logStart ? this.#log.epochAt(end - 1) : -1 };
     this.#stored = stored;
     await this.#replace(STATE_FILE, encodeState(stored, this.#settings));
   }
@@ -334,12 +344,12 @@ function readSnapshot(disk: Disk): FoundSnapshot {
   return { snapshot, isOwn: Buffer.from(origin).toString() === OWN };
 }
 
-/** Opens the log. It must reach `lastIndex`, which is 0 if unknown. */
+/** Opens the log. It must reach the `end` in `quorum-state`. */
 async function openEntries(
   files: OpenFiles,
   { segmentBytes = SEGMENT_BYTES }: QuorumStoreSettings,
   { snapshot, isOwn }: FoundSnapshot,
-  lastIndex: number,
+  { end = FIRST_INDEX, epoch = -1 }: Partial<StateFile> = {},
 ): Promise<{ readonly log: SegmentLog; readonly cuts: readonly RecoveryCut[] }> {
   // A voter applies entries only after they are durable. A snapshot from the leader says nothing about this
   // log.
@@ -347,7 +357,11 @@ async function openEntries(
   const settings = {
     directory: QUORUM_DIRECTORY,
     config: topicConfig({ 'segment.bytes': segmentBytes, 'retention.bytes': -1 }, topicDefaults('os')),
-    checkpoint: { ...NO_CHECKPOINT, start: FIRST_INDEX, end: Math.max(applied, lastIndex) + 1 },
+    checkpoint: {
+      ...NO_CHECKPOINT,
+      start: FIRST_INDEX,
+      ...(applied < end ? { end, epoch } : { end: applied + 1 }),
+    },
   };
   let opened = await openLog(files, { ...settings, shutdown: 'kill' });
   const faultAt = opened.corruption?.fromOffset;
@@ -495,9 +509,9 @@ function unknownEntryError(disk: Disk, index: number, kind: string): QuorumStore
   );
 }
 
-function encodeState({ hardState, lastIndex }: StateFile, { clusterId, self }: QuorumStoreSettings): Buffer {
+function encodeState({ hardState, end, epoch }: StateFile, { clusterId, self }: QuorumStoreSettings): Buffer {
   const { id, directoryId } = self;
-  return encodeChecked(JSON.stringify({ version: 1, clusterId, id, directoryId, ...hardState, lastIndex }));
+  return encodeChecked(JSON.stringify({ version: 1, clusterId, id, directoryId, ...hardState, end, epoch }));
 }
 
 function readState(disk: Disk, { clusterId, self }: QuorumStoreSettings): StateFile | undefined {
@@ -520,6 +534,6 @@ function readState(disk: Disk, { clusterId, self }: QuorumStoreSettings): StateF
       `The file ${location} belongs to voter ${state.id} (${state.directoryId}) of cluster ${state.clusterId}, not to voter ${self.id} (${self.directoryId}) of cluster ${clusterId}.`,
     );
   }
-  const { term, vote, lastIndex } = state;
-  return { hardState: { term, vote }, lastIndex };
+  const { term, vote, end, epoch } = state;
+  return { hardState: { term, vote }, end, epoch };
 }

@@ -147,7 +147,10 @@ test('a topic whose logs a broker cannot create is a problem, but many partition
       await sleep(10_000);
       host.storage.slowDown(1, HUNG);
       const created = cluster.admin.createTopic('u', { partitions }).catch(String);
-      await sleep(7_000);
+      await sleep(500);
+      // The voter soon records its end, and a quick sync of that would complete the broker's.
+      host.storage.slowDownVoters(HUNG);
+      await sleep(6_500);
       assert.is(cluster.health().ready.ok, isReady);
       await heal(cluster, host);
       await created;

@@ -96,6 +96,7 @@ export class Quorum<M extends StateMachine = StateMachine> {
       bootstrap: isInitialVoter ? bootstrap : undefined,
       options: this.#options,
       random,
+      clock: this.#setup.clock,
       nowMs: () => this.#readClock(),
       send: this.#setup.send ?? ((message) => this.receive(message)),
       snapshotIntervalEntries,

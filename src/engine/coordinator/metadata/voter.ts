@@ -16,11 +16,14 @@ import {
   type Snapshot,
 } from '../../core/raft/index.ts';
 import type { QuorumState } from '../../log/quorum-store.ts';
+import type { Clock } from '../../platform/ports.ts';
 import { throwLater } from '../../platform/timers.ts';
 
 /** A snapshot is taken after this many entries or bytes, whichever comes first. */
 const SNAPSHOT_INTERVAL_ENTRIES = 10_000;
 const SNAPSHOT_INTERVAL_BYTES = 8 << 20;
+/** The log's end is recorded this long after a write, so that many entries share the syncs of that. */
+const CHECKPOINT_DELAY_MS = 1_000;
 
 /** The state machine to which committed entries are applied. */
 export interface StateMachine {
@@ -34,6 +37,8 @@ export interface StateMachine {
 export interface VoterStore {
   readonly state: QuorumState;
   persist(persist: Persist): Promise<void>;
+  /** See QuorumStore. */
+  checkpoint?(): Promise<boolean>;
   close(): Promise<void>;
   /** Closes the files without writing to them. */
   release(): void;
@@ -48,6 +53,7 @@ export interface VoterSetup {
   readonly snapshotIntervalEntries?: number | undefined;
   readonly random: () => number;
   readonly nowMs: () => number;
+  readonly clock: Pick<Clock, 'schedule'>;
   readonly send: (message: RaftMessage) => void;
   /** Called when the role, term or leader may have changed, and with them the time of the next tick. */
   readonly onStep: (voter: Voter) => void;
@@ -110,6 +116,11 @@ export class Voter {
   #state: 'running' | 'closing' | 'ended' = 'running';
   #pumping: Promise<void> | undefined;
   #closing: Promise<void> | undefined;
+  /** Set from a write until its checkpoint is complete, so that an idle voter has no timer. */
+  #cancelCheckpoint: (() => void) | undefined;
+  #checkpointing: Promise<void> | undefined;
+  /** Runs before the next step, when no write is in progress. If it throws, the voter fails. */
+  #beforeStep: (() => void) | undefined;
 
   constructor(setup: VoterSetup) {
     const { self, store, machine, bootstrap, options = {}, random, nowMs } = setup;
@@ -179,6 +190,7 @@ export class Voter {
   async kill(): Promise<void> {
     this.#stop('NOT_LEADER', 'LEADERSHIP_LOST');
     await this.#pumping;
+    await this.#checkpointing;
     // A close() in progress still uses the files, and reports its errors itself.
     await this.#closing?.catch(() => undefined);
     this.#setup.store.release();
@@ -197,6 +209,7 @@ export class Voter {
     // The voter was killed or has failed meanwhile, so its files are closed already.
     if (!this.#isClosing) return;
     this.#stop('SHUTTING_DOWN', 'SHUTTING_DOWN');
+    await this.#checkpointing;
     await this.#setup.store.close();
   }
 
@@ -222,6 +235,8 @@ export class Voter {
         this.#notify(() => this.#setup.onStep(this));
       }
     } catch (cause) {
+      // A late checkpoint would overwrite the vote of this voter's successor.
+      if (this.#checkpointing !== undefined) await this.#checkpointing;
       const wasRunning = this.#state !== 'ended';
       this.#stop('NOT_LEADER', 'LEADERSHIP_LOST');
       this.#setup.store.release();
@@ -242,6 +257,8 @@ export class Voter {
 
   async #step(): Promise<void> {
     const out = this.#out;
+    this.#beforeStep?.();
+    this.#beforeStep = undefined;
     // The time is read before the events are taken, because reading it may put a 'resumed' event in front of
     // them.
     const nowMs = this.#setup.nowMs();
@@ -250,6 +267,7 @@ export class Voter {
       await this.#setup.store.persist(out.persist);
       if (this.#state === 'ended') return;
       this.node.onPersisted(this.#setup.nowMs() - nowMs);
+      this.#scheduleCheckpoint();
     }
     for (const message of out.messages) this.#setup.send(message);
     this.#trackAppended(out);
@@ -258,6 +276,30 @@ export class Voter {
     this.#rejectLostProposals();
     clearOutput(out);
     this.#compact();
+  }
+
+  /** Steps continue during a checkpoint, so that no failover waits for its syncs. */
+  #scheduleCheckpoint(): void {
+    const beforeStep = (action: () => void): void => {
+      this.#beforeStep = action;
+      this.handle({ kind: 'tick' });
+    };
+    const checkpoint = async (): Promise<void> => {
+      try {
+        const isComplete = await this.#setup.store.checkpoint?.();
+        this.#cancelCheckpoint = undefined;
+        if (isComplete === false && this.isRunning) this.#scheduleCheckpoint();
+      } catch (error) {
+        beforeStep(() => {
+          throw error;
+        });
+      }
+    };
+    this.#cancelCheckpoint ??= this.#setup.clock.schedule(CHECKPOINT_DELAY_MS, () =>
+      beforeStep(() => {
+        this.#checkpointing = checkpoint();
+      }),
+    );
   }
 
   #drainQueue(): QueuedEvent[] {
@@ -350,6 +392,7 @@ export class Voter {
   /** Rejects queued requests with `queued`, and all others, whose outcome is unknown, with `inFlight`. */
   #stop(queued: RaftError, inFlight: RaftError): void {
     this.#state = 'ended';
+    this.#cancelCheckpoint?.();
     for (const event of this.#queue)
       if ('id' in event) this.#takeRequest(event.id)?.reject(new ProposalError(queued, false));
     this.#queue = [];

@@ -55,6 +55,7 @@ class TestVoter {
   constructor(voters: readonly number[] = [1], setup: Partial<VoterSetup> = {}) {
     const bootstrap: Configuration = { voters: voters.map(member) };
     this.voter = new Voter({
+      clock: { schedule: () => () => undefined },
       self: member(1),
       store: this.store,
       machine: this.machine,
