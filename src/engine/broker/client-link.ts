@@ -52,8 +52,6 @@ export class ClientLink implements ClientConnection, FetchClient {
   readonly #backlog: (() => boolean)[] = [];
   /** Once the link is closed, the memory of its channels may belong to another one. */
   #isClosed = false;
-  /** Maps a partition id to the offset of the last fetch with records. Fetching it again suggests corruption. */
-  readonly #lastFetchOffsets = new Map<number, number>();
   #needsFlush = false;
 
   constructor(broker: BrokerServices, client: number, pipe: FramePipe) {
@@ -200,9 +198,8 @@ export class ClientLink implements ClientConnection, FetchClient {
 
   /** Reads the records again on every attempt, because those of an earlier read are no longer valid. */
   #writeFetched(correlation: number, partition: FetchedPartition): boolean {
-    const { partitionId, offset, maxBytes } = partition.request;
-    const isRefetch = this.#lastFetchOffsets.get(partitionId) === offset;
-    const response = readRecords(this.#broker, partition, maxBytes, isRefetch);
+    const { maxBytes, verifiesCrc } = partition.request;
+    const response = readRecords(this.#broker, partition, maxBytes, verifiesCrc);
     const { bytes, from, to } = response;
     const headerBytes = fetchHeaderBytes(response);
     if (headerBytes + to - from > this.#responses.maxMessageBytes) {
@@ -213,19 +210,14 @@ export class ClientLink implements ClientConnection, FetchClient {
         from: 0,
         to: copy.length,
       });
-      if (isStarted) this.#count(partition, response);
+      if (isStarted) countServed(partition.replica, response);
       return isStarted;
     }
     const at = this.#responses.reserve(headerBytes + to - from, RESPONSE_FETCH);
     if (at === -1) return false;
     encodeFetchResponse(this.#pipe.outgoing, at, correlation, response);
-    this.#count(partition, response);
+    countServed(partition.replica, response);
     return this.#commit();
-  }
-
-  #count({ request, replica }: FetchedPartition, response: FetchResponse): void {
-    if (response.to > response.from) this.#lastFetchOffsets.set(request.partitionId, request.offset);
-    countServed(replica, response);
   }
 
   /**

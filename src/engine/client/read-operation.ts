@@ -222,6 +222,7 @@ export class ReadOperation implements SessionListener {
       partitionId: info.id,
       offset,
       maxBytes: this.#request.maxBytes,
+      verifiesCrc: offset === this.#corruptOffset,
       waitMs: Math.max(0, Math.ceil(this.#waitUntilMs - this.#session.clock.nowMs())),
       ...this.#requestFields(info),
     };
@@ -269,8 +270,8 @@ export class ReadOperation implements SessionListener {
   }
 
   /**
-   * Retries once after a corrupt batch. Brokers normally send batches unverified. A broker that gets the same
-   * request again verifies the checksums, and lets another replica lead.
+   * Retries once after a corrupt batch. Brokers normally send batches unverified. For the retry the
+   * broker verifies the checksums, and lets another replica lead.
    */
   #handleCorruptBatch(offset: number): void {
     if (this.#corruptOffset === offset) this.#handleErrorCode('CORRUPT_MESSAGE', offset);

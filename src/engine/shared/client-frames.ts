@@ -48,9 +48,10 @@ const ABORTED_BYTES = 16;
 export const LIST_OFFSETS_RESPONSE_BYTES = 32;
 export const MESSAGE_HEADER_BYTES = 16;
 
-/** Bits of the flags field: whether followers may serve the request, and the isolation level. */
+/** Bits of the flags field: whether followers may serve the request, the isolation level, and `verifiesCrc`. */
 const ANY_REPLICA = 1;
 const READ_COMMITTED = 2;
+const VERIFY_CRC = 4;
 
 const TWO_32 = 2 ** 32;
 
@@ -135,7 +136,7 @@ export function encodeFetch(
   int32[word + 2] = request.maxBytes;
   int32[word + 3] = request.waitMs;
   putInt64(int32, word + 4, request.offset);
-  int32[word + 6] = encodeFlags(request);
+  int32[word + 6] = encodeFlags(request) | (request.verifiesCrc ? VERIFY_CRC : 0);
   int32[word + 7] = request.epoch;
 }
 
@@ -148,6 +149,7 @@ export function decodeFetch({ int32 }: FrameMemory, at: number): FetchRequest {
     offset: getInt64(int32, word + 4),
     ...decodeFlags(int32[word + 6]),
     epoch: int32[word + 7],
+    ...((int32[word + 6] & VERIFY_CRC) !== 0 && { verifiesCrc: true }),
   };
 }
 

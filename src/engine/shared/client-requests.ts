@@ -47,6 +47,8 @@ export interface PartitionFetch {
   /** The leader epoch that the client knows, or ANY_EPOCH. */
   readonly epoch: number;
   readonly isolation: Isolation;
+  /** Whether the broker checks the batches, because the client has got corrupt ones from this offset. */
+  readonly verifiesCrc?: boolean;
 }
 
 export interface FetchRequest extends PartitionFetch {

@@ -46,6 +46,17 @@ test('corruption in a log that begins in the middle of a batch is re-replicated'
     await until('no problem is left', async () => (await cluster.problems()).length === 0, 1_000);
   }));
 
+test('concurrent reads of a corrupt batch all get it from another replica', () =>
+  withBrokers({}, async (cluster, disk) => {
+    await cluster.producer().sendBatch('t', numbered(50, 150));
+    flipValue(disk(partitionOf(cluster).leader));
+    const reads = await Promise.all([0, 1].map((offset) => cluster.read('t', { partition: 0, offset })));
+    assert.equal(
+      reads.map(({ records }) => records.length),
+      [50, 49],
+    );
+  }));
+
 test('corruption of an only replica is a problem until its last corrupt segment is gone', () =>
   withBrokers({ brokers: 1 }, async (cluster, disk) => {
     await cluster.admin.createTopic('t', { config: { 'segment.bytes': 16_384 } });
