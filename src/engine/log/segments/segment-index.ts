@@ -56,9 +56,13 @@ export class SegmentIndex {
     return this.#positions.at(-1) ?? 0;
   }
 
-  /** Returns where to start the search for the first batch with a timestamp of at least `timestamp`. */
+  /**
+   * Returns where to start the search for the first batch with a timestamp of at least `timestamp`. That batch lies
+   * between the same two entries of the offset index as the first time entry that reaches the timestamp.
+   */
   positionOfTime(timestamp: number): number {
-    return this.positionOf(this.#timeOffsets[lastNotAbove(this.#times, timestamp - 1)] ?? -1);
+    const offset = this.#timeOffsets.at(lastNotAbove(this.#times, timestamp - 1) + 1);
+    return offset === undefined ? this.lastPosition : this.positionOf(offset - 1);
   }
 
   /** Completes the index: adds the segment's largest timestamp to the time index. */

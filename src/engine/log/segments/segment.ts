@@ -265,11 +265,30 @@ export class Segment {
     });
   }
 
-  /** Finds the first batch, from a position on, whose largest timestamp is at least `timestamp`. */
-  findTime(timestamp: number, position?: number): FoundBatch | undefined {
-    if (this.maxTimestamp < timestamp) return undefined;
-    const from = position ?? this.index.positionOfTime(timestamp);
-    return this.#search(from, 0, (bytes, at) => readMaxTimestamp(bytes, at) >= timestamp);
+  /**
+   * Yields the batches whose largest timestamp is at least `timestamp`. No client sees the batches that decide the
+   * result, so this checks each one that it passes.
+   */
+  *batchesSince(timestamp: number): Generator<FoundBatch, void> {
+    if (this.maxTimestamp < timestamp) return;
+    let from = this.index.positionOfTime(timestamp);
+    let expected = from === 0 ? this.baseOffset : undefined;
+    const isWanted = (bytes: Buffer, at: number, position: number): boolean => {
+      this.#checkOrder(bytes, at, position, expected ?? Math.max(this.baseOffset, readBaseOffset(bytes, at)));
+      expected = nextOffset(bytes, at);
+      const isChecked = at + batchBytes(bytes, at) <= bytes.length && matchesCrc(bytes, at);
+      return !isChecked || readMaxTimestamp(bytes, at) >= timestamp;
+    };
+    for (
+      let found = this.#search(from, 0, isWanted);
+      found !== undefined;
+      found = this.#search(from, 0, isWanted)
+    ) {
+      const { bytes, at, position } = found;
+      from = position + batchBytes(bytes, at);
+      validPrefix(this, { bytes, from: at, to: at + batchBytes(bytes, at) });
+      if (readMaxTimestamp(bytes, at) >= timestamp) yield found;
+    }
   }
 
   /** Loads a segment whose file and indexes are durable, without opening them. */

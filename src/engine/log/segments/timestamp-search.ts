@@ -2,7 +2,6 @@ import type { TimestampedOffset } from '../../common/types.ts';
 import { decompress } from '../batch/codecs.ts';
 import {
   BatchAttribute,
-  batchBytes,
   CorruptBatchError,
   nextOffset,
   readAttributes,
@@ -36,9 +35,8 @@ export function firstRecordSince(
 ): TimestampedOffset | undefined {
   for (const segment of segments) {
     if (!segment.isIndexLoaded) limitIndexes(segments, segment);
-    for (let found = segment.findTime(timestamp); found !== undefined; ) {
-      const { bytes, at, position } = found;
-      const after = at + batchBytes(bytes, at);
+    // A batch may have its timestamp from a record that compaction has removed, so the search goes on after it.
+    for (const { bytes, at } of segment.batchesSince(timestamp)) {
       // Deleted records do not count, even those in the first batch that is left.
       const isRetained = nextOffset(bytes, at) > logStart;
       if (isRetained && budget.batches-- <= 0) {
@@ -48,8 +46,6 @@ export function firstRecordSince(
       }
       const record = isRetained ? firstRecordIn(bytes, at, timestamp, logStart) : undefined;
       if (record !== undefined) return record.offset < end ? record : undefined;
-      // The batch may have its timestamp from a record that compaction has removed.
-      found = segment.findTime(timestamp, position + after - at);
     }
   }
   return undefined;

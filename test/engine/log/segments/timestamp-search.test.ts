@@ -1,15 +1,20 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { crc32c } from '../../../../native-free/crc32c/index.ts';
 import {
+  CRC_FROM,
   readMaxTimestamp,
   writeAppendTime,
   writeAttributes,
   writeBaseOffset,
+  writeCrc,
 } from '../../../../src/engine/log/batch/record-batch.ts';
+import { CorruptSegmentError } from '../../../../src/engine/log/segments/segment.ts';
 import { firstRecordIn } from '../../../../src/engine/log/segments/timestamp-search.ts';
 import * as fc from '../../../tools/fast-check.ts';
 import { encodeBatch } from '../batch/record-batch-fixtures.ts';
-import { newTestLog } from '../log-fixtures.ts';
+import { append, batchAt, newTestLog } from '../log-fixtures.ts';
+import { flip } from '../partition-fixtures.ts';
 
 /** Where a batch has its largest timestamp. */
 const MAX_TIMESTAMP_AT = 35;
@@ -55,6 +60,7 @@ test('a search does not go through a whole log whose batches promise newer recor
   for (let n = 0; n < 100; n++) {
     const batch = batchOf(log.leo, [100]);
     new DataView(batch.buffer, batch.byteOffset).setBigInt64(MAX_TIMESTAMP_AT, 900n);
+    writeCrc(batch, 0, crc32c(batch.subarray(CRC_FROM)));
     log.append(batch, 0, batch.length);
   }
   log.flush();
@@ -93,6 +99,23 @@ test('the search agrees with a check of every record that is left, below the giv
       },
     ),
   );
+});
+
+test('a flipped bit never makes a search return another record', () => {
+  const batches = [0, 3, 6, 9, 12].map((base) => batchAt(base));
+  const { length } = batches[0].bytes;
+  for (let position = 0; position < 5 * length; position++) {
+    const log = newTestLog();
+    for (const batch of batches) append(log, batch);
+    log.flush();
+    flip(log.files, log.segments[0].path, position, 8);
+    const { base: offset, timestamp } = batches[Math.floor(position / length)];
+    try {
+      assert.equal(log.offsetForTimestamp(timestamp, log.leo), { offset, timestamp }, `byte ${position}`);
+    } catch (error) {
+      if (!(error instanceof CorruptSegmentError)) throw error;
+    }
+  }
 });
 
 test.run();
