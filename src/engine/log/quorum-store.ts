@@ -217,7 +217,8 @@ export class QuorumStore {
   /** Closes the log, and records where it ends, so that the next start detects missing entries. */
   async close(): Promise<void> {
     try {
-      await this.#log.close();
+      // Each start reads all entries, so the log stores no indexes.
+      await this.#log.sync();
       if (this.#log.leo !== this.#stored?.end) await this.#writeState(this.#log.leo);
     } finally {
       this.release();

@@ -228,6 +228,8 @@ test('close waits for every voter, even if one fails, and no voter can start aft
   const disks = [1, 2, 3].map((seed) => new FaultyDisk({ seed }));
   for (const [n, disk] of disks.entries()) test.disks.set(n + 1, disk);
   await test.startAll();
+  // The voters have a new end to record when they close.
+  await test.propose('last');
   disks[0].fail({ kind: 'any', nth: 1, code: 'EIO', always: true });
   for (const disk of disks) disk.holdSyncs();
   let isClosed = false;
