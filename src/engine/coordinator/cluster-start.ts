@@ -7,6 +7,7 @@ import type { BrokerIdentity } from '../core/metadata/commands.ts';
 import type { MetadataPartition } from '../core/metadata/image.ts';
 import type { LogEnd, RecoveredReplica } from '../core/metadata/startup-election.ts';
 import { partitionDirectory } from '../log/files/file-names.ts';
+import type { RecoveryCut } from '../log/recovery/open-log.ts';
 import type { LeaderAssignment, OpenedReplica, PartitionAssignment } from '../shared/control-messages.ts';
 import type { BrokerHandle } from './broker-handle.ts';
 import type { CoordinatorContext } from './context.ts';
@@ -155,18 +156,17 @@ export function recoveryReportsOf(
   infos: ReadonlyMap<number, PartitionInfo>,
   logDir: string,
 ): RecoveryReport[] {
-  const reports: RecoveryReport[] = [];
-  for (const { id, cuts } of opened) {
-    const { topic, partition } = infos.get(id) as PartitionInfo;
-    for (const cut of cuts)
-      reports.push({
-        broker,
-        topic,
-        partition,
-        ...cut,
-        file: join(logDir, cut.file),
-        savedTo: cut.savedTo && join(logDir, cut.savedTo),
-      });
-  }
-  return reports;
+  return [...opened].flatMap(({ id, cuts }) =>
+    cuts.map((cut) => reportOf(cut, broker, infos.get(id) as PartitionInfo, logDir)),
+  );
+}
+
+export function reportOf(
+  cut: RecoveryCut,
+  broker: number,
+  { topic, partition }: Pick<PartitionInfo, 'topic' | 'partition'>,
+  logDir: string,
+): RecoveryReport {
+  const paths = { file: join(logDir, cut.file), savedTo: cut.savedTo && join(logDir, cut.savedTo) };
+  return { broker, topic, partition, ...cut, ...paths };
 }

@@ -23,6 +23,7 @@ import type {
   TopicPolicy,
 } from '../core/metadata/commands.ts';
 import { isReassigning } from '../core/metadata/decide-reassignment.ts';
+import { METADATA_TOPIC } from '../core/metadata/topic-name.ts';
 import {
   brokerIds,
   type DataDirectory,
@@ -50,7 +51,7 @@ import type { BrokerHandle } from './broker-handle.ts';
 import { BrokerLifecycle } from './broker-lifecycle.ts';
 import { BrokerRegistry } from './broker-registry.ts';
 import type { ClusterListener } from './cluster-listener.ts';
-import { recoveryReportsOf, reopenTopics } from './cluster-start.ts';
+import { recoveryReportsOf, reopenTopics, reportOf } from './cluster-start.ts';
 import type { CoordinatorContext } from './context.ts';
 import { CorruptionReports } from './corruption-reports.ts';
 import type { ClusterEnvironment } from './environment.ts';
@@ -452,6 +453,8 @@ export class Coordinator {
       random,
       directory,
       voters: controllers,
+      onCut: (id, cut) =>
+        this.#report(reportOf(cut, id, { topic: METADATA_TOPIC, partition: 0 }, this.logDirOf(id))),
       context: {
         isAlive: (id, epoch) => availability.epochOf(id) === epoch && availability.isLive(id),
         isStopping: (id) => brokers.find(id)?.handle.state === 'stopping',
