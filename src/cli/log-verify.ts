@@ -71,7 +71,10 @@ async function verify(path: string, options: VerifyOptions, terminal: Terminal):
       position: undefined,
       message: 'This file of the backup is missing, or has another size.',
     });
-  for (const broker of target.brokers) for (const found of inspectBrokerFiles(disk, broker)) report(found);
+  // If no copy of cluster.json is valid, `problem` has said so.
+  const own = target.kind === 'cluster' && problem === undefined ? [''] : [];
+  for (const directory of [...own, ...target.brokers])
+    for (const found of inspectBrokerFiles(disk, directory)) report(found);
   const all = partitionsAt(target, image);
   for (const directory of all) {
     const gapsAllowed = options.compacted === true || isCompacted(image, defaults, directory);

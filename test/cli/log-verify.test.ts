@@ -184,4 +184,14 @@ test('a directory in use is verified with a warning that names the process', asy
   });
 });
 
+test('one corrupt copy of cluster.json is a problem', async () => {
+  for (const file of ['cluster.json', 'broker-1/cluster.json'])
+    await withDataDirectory({}, async ({ path, at, disk }) => {
+      put(disk, 'broker-1/cluster.json', get(disk, 'cluster.json'));
+      flip(disk, file, 30);
+      const { exitCode, out } = await tidemark('log', 'verify', path, '--json');
+      assert.equal([exitCode, linesOf(out).flatMap((line) => line.file ?? [])], [1, [at(file)]]);
+    });
+});
+
 test.run();

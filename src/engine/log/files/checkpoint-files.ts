@@ -159,6 +159,13 @@ export function decodeChecked(bytes: Uint8Array): string | undefined {
   return encodeChecked(text).equals(bytes) ? text : undefined;
 }
 
+/** Like decodeChecked(), but throws a CheckpointError. */
+export function requireChecked(path: string, bytes: Uint8Array): string {
+  const text = decodeChecked(bytes);
+  if (text !== undefined) return text;
+  throw new CheckpointError(path, 'corrupt', `${path} is corrupt: its checksum does not match.`);
+}
+
 export function hasDirectory(disk: Disk, directory: string): boolean {
   try {
     disk.list(directory);

@@ -6,12 +6,11 @@
 import type { Buffer } from 'node:buffer';
 import { crc32cByTable } from '../../../../native-free/crc32c/index.ts';
 import {
-  CheckpointError,
-  decodeChecked,
   type EpochStart,
   encodeChecked,
   newerVersionError,
   readChecked,
+  requireChecked,
 } from './checkpoint-files.ts';
 import type { Disk } from './disk.ts';
 
@@ -73,10 +72,7 @@ export function encodeLogsCheckpoint({ directoryId, logs }: LogsCheckpoint): Buf
 
 /** Throws a CheckpointError. */
 export function decodeLogsCheckpoint(path: string, bytes: Uint8Array): LogsCheckpoint {
-  const text = decodeChecked(bytes);
-  if (text === undefined)
-    throw new CheckpointError(path, 'corrupt', `${path} is corrupt: its checksum does not match.`);
-  const { version, directoryId, logs: rows } = JSON.parse(text);
+  const { version, directoryId, logs: rows } = JSON.parse(requireChecked(path, bytes));
   if (version !== VERSION) throw newerVersionError(path, version, VERSION);
   const logs = new Map<string, LogCheckpoint>();
   for (const [name, start, end, epoch, recoveryPoint, cleanedTo] of rows)

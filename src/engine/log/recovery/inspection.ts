@@ -10,10 +10,12 @@ import {
   hasDirectory,
   META_PROPERTIES_FILE,
   readWhole,
+  requireChecked,
 } from '../files/checkpoint-files.ts';
 import type { Disk } from '../files/disk.ts';
 import {
   baseOffsetsIn,
+  CLUSTER_FILE,
   EPOCHS_FILE,
   INDEX_SUFFIX,
   INDEX_SUFFIXES,
@@ -28,6 +30,7 @@ import {
   TIME_INDEX_SUFFIX,
 } from '../files/file-names.ts';
 import {
+  CLOSED_LOGS_FILE,
   decodeLogsCheckpoint,
   LOGS_CHECKPOINT_FILE,
   type LogsCheckpoint,
@@ -291,11 +294,13 @@ class EpochCheck {
   }
 }
 
-/** Returns the problems in a broker's checkpoints and meta.properties. */
+/** Returns the problems in the small files of a broker's directory, or of the data directory. */
 export function inspectBrokerFiles(disk: Disk, directory: string): FileProblem[] {
   const problems: FileProblem[] = [];
   decoded(disk, brokerFilePath(directory, META_PROPERTIES_FILE), decodeMetaProperties, problems);
   decoded(disk, brokerFilePath(directory, LOGS_CHECKPOINT_FILE), decodeLogsCheckpoint, problems);
+  for (const name of [CLUSTER_FILE, CLOSED_LOGS_FILE])
+    decoded(disk, brokerFilePath(directory, name), requireChecked, problems);
   return problems;
 }
 
