@@ -8,6 +8,7 @@ import {
   promises,
   readdirSync,
   readFileSync,
+  renameSync,
   rmSync,
   statSync,
   symlinkSync,
@@ -20,9 +21,11 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { restoreBackup } from '../../src/engine/data-directory/backup/backup-files.ts';
 import { openDataDirectory } from '../../src/engine/data-directory/data-directory.ts';
+import { FileDisk } from '../../src/engine/platform/file-disk.ts';
 import { type BackupProgress, Cluster, type ClusterOptions, connect, openQueue } from '../../src/index.ts';
 import { linesOf, tidemark } from '../cli/fixtures.ts';
-import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
+import { logPath, withDirectory } from '../engine/data-directory/directory-fixtures.ts';
+import { putCheckpoint } from '../engine/log/partition-fixtures.ts';
 import {
   allInSync,
   assertReplicated,
@@ -207,6 +210,24 @@ test('an earlier backup gets only what is new, also from another leader, and los
       await allInSync(copy);
       await assertReplicated(copy, 10);
     });
+  }));
+
+test('a backup that is continued from a log with an earlier start keeps its own', () =>
+  withSource({ topicConfig: { 'segment.bytes': MIB } }, async (cluster, { root, dataDir, target }) => {
+    const logDir = join(dataDir, 'broker-1');
+    const log = logPath(logDir);
+    await send(cluster, 0, 3);
+    cpSync(log, join(root, 'log'), { recursive: true });
+    await cluster.admin.deleteRecords('t', { 0: 1 });
+    await cluster.backup(target);
+    // The broker returns like a follower that has not applied retention yet.
+    await cluster.stopBroker(1);
+    rmSync(log, { recursive: true });
+    renameSync(join(root, 'log'), log);
+    putCheckpoint(new FileDisk(logDir), '', {});
+    await cluster.startBroker(1);
+    await cluster.backup(target);
+    assert.equal(await restored(target, numbersOf), [1, 2]);
   }));
 
 test('frequent backups of few records leave few files', () =>

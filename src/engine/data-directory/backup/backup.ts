@@ -164,7 +164,9 @@ class BackupRun {
       const kept = cut.isContinued ? finalOf(this.#earlier.get(logKey(cut)) ?? []) : [];
       const retained = kept.filter(({ last }) => last.nextOffset > cut.logStart);
       const added = cut.ranges.map(() => copied[next++]);
-      return { cut, segments: [...retained.map((segment) => this.#keep(cut, segment)), ...added] };
+      const segments = [...retained.map((segment) => this.#keep(cut, segment)), ...added];
+      // The earlier backup may be from a leader whose retention was ahead of this one's.
+      return { cut: { ...cut, logStart: Math.max(cut.logStart, segments.at(0)?.baseOffset ?? 0) }, segments };
     });
   }
 
