@@ -96,6 +96,25 @@ for (const [what, lose] of Object.entries(losses)) {
     }));
 }
 
+for (const policy of ['delete', 'compact,delete'] as const)
+  test(`a replica copies its lost first batch although the log starts within it, with policy ${policy}`, () =>
+    simulate(async (simulation) => {
+      await withKept(simulation, async (cluster) => {
+        await cluster.admin.createTopic('t', { config: { 'cleanup.policy': policy } });
+        for (const keys of ['abc', 'def'])
+          await cluster.producer().sendBatch(
+            't',
+            [...keys].map((key) => ({ key, value: key })),
+          );
+        await cluster.admin.deleteRecords('t', { 0: 1 });
+      });
+      losses['the content of a segment'](diskOf(simulation, 2));
+      await withKept(simulation, async (cluster) => {
+        await allInSync(cluster);
+        assert.is((await cluster.read('t', { partition: 0, offset: 1, broker: 2 })).records.length, 5);
+      });
+    }));
+
 for (const deletes of ['its records', 'its topic'])
   test(`a cut of valid batches causes a warning without a logger, and is kept until a deletion of ${deletes}`, () =>
     simulate(async (simulation) => {

@@ -42,9 +42,10 @@ export function removeCuts(
   disk: Disk,
   logs: readonly { readonly directory: string; readonly logStart: number }[],
 ): void {
-  const starts = new Map(logs.map((log) => [log.directory.slice(-MAX_LOG_NAME_LENGTH), log.logStart]));
   try {
-    for (const name of disk.list(DIRECTORY)) {
+    const names = disk.list(DIRECTORY);
+    const starts = new Map(logs.map((log) => [log.directory.slice(-MAX_LOG_NAME_LENGTH), log.logStart]));
+    for (const name of names) {
       const [, log, last] = /^(.+)\.\d+-(\d+)\.cut$/.exec(name) ?? [];
       if ((starts.get(log) ?? 0) > Number(last)) disk.remove(`${DIRECTORY}/${name}`);
     }

@@ -45,7 +45,7 @@ import {
   type WalkResult,
   walkSegment,
 } from '../segments/segment-walk.ts';
-import { missingEndMessage, missingStartMessage } from './open-log.ts';
+import { basesFrom, missingEndMessage, missingStartMessage } from './open-log.ts';
 
 export interface FileProblem {
   readonly file: string;
@@ -110,8 +110,8 @@ export function inspectPartition(
   const epochs = decoded(disk, `${directory}/${EPOCHS_FILE}`, decodeEpochs, problems);
   const areEpochsUnreadable = problems.some(({ file }) => file.endsWith(EPOCHS_FILE));
   const epochCheck = new EpochCheck(epochs ?? [], options.leaderEpoch);
-  const bases = baseOffsetsIn(names, LOG_SUFFIX);
   const starts = [...startsIn(names), ...(checkpoint ? [checkpoint.start] : [])];
+  const bases = basesFrom(Math.max(0, ...starts), baseOffsetsIn(names, LOG_SUFFIX));
   // Kafka's logs have no known start, and compaction leaves gaps between their segments.
   const mayEndEarly = options.gapsAllowed && starts.length === 0;
   const knownStart = starts.length > 0 ? Math.max(...starts) : (bases[0] ?? 0);

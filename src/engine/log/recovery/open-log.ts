@@ -1,4 +1,5 @@
 import { isCompacted, type TopicConfig } from '../../common/config.ts';
+import { MAX_LOST_EPOCHS } from '../../common/limits.ts';
 import type { RecoveryReport } from '../../common/status-types.ts';
 import { CLEANED_SUFFIX, finishSwaps, SWAP_SUFFIX } from '../compaction/compaction-swap.ts';
 import { type EpochStart, sizeOf } from '../files/checkpoint-files.ts';
@@ -134,6 +135,11 @@ export function missingEndMessage(endOffset: number, known: number): string {
   return `The log ends at offset ${endOffset}, but had reached offset ${known}: the records between are missing.`;
 }
 
+/** Leaves out the segments below a log's start. A crash can leave any of them, because the start moves first. */
+export function basesFrom(start: number, bases: readonly number[]): number[] {
+  return bases.filter((_, index) => index === bases.length - 1 || bases[index + 1] > start);
+}
+
 /** Returns how many of the segments continue each other. The log ends in the last of those. */
 function countContinuous(scans: readonly SegmentScan[]): number {
   const count = scans.findIndex(({ baseOffset, epochs }, index) => {
@@ -173,9 +179,10 @@ class LogLoader {
   async run(): Promise<OpenedLog> {
     const { directory, config, checkpoint } = this.#settings;
     const names = this.#names();
-    const bases = baseOffsetsIn(names, LOG_SUFFIX);
+    const allBases = baseOffsetsIn(names, LOG_SUFFIX);
     const [storedStart, ...lowerStarts] = startsIn(names);
-    const start = this.#findStart(storedStart, bases[0]);
+    const start = this.#findStart(storedStart, allBases[0]);
+    const bases = basesFrom(start, allBases);
     if (bases[0] > start) return corruptLog(this.#missing(start, missingStartMessage(bases[0], start)));
 
     const unscanned = this.#loadSealed(bases);
@@ -192,9 +199,10 @@ class LogLoader {
     for (const scan of kept.slice(-1)) await this.#saveTail(scan);
     for (const scan of dropped) await this.#saveSegment(scan);
     for (const lower of lowerStarts) this.#files.remove(startPath(directory, lower));
-    for (const { baseOffset } of scans) this.#removeIndexes(baseOffset, names);
+    const unused = [...allBases.filter((base) => base < bases[0]), ...dropped.map((scan) => scan.baseOffset)];
+    for (const { baseOffset } of kept) this.#removeFiles(baseOffset, INDEX_SUFFIXES, names);
     for (const scan of kept) this.#loadScanned(scan);
-    for (const scan of dropped) this.#files.remove(this.#path(scan.baseOffset));
+    for (const base of unused) this.#removeFiles(base, [...INDEX_SUFFIXES, LOG_SUFFIX], names);
     const scannedFrom = bases[unscanned] ?? leo;
     const epochs = this.#epochsOf(kept, scannedFrom, leo);
     const log = new SegmentLog(this.#files, directory, config, {
@@ -257,6 +265,8 @@ class LogLoader {
 
   /** Returns the log's epochs: from their file as far as that is verified, and from the batches above. */
   #epochsOf(scans: readonly SegmentScan[], scannedFrom: number, leo: number): EpochList {
+    // The start may lie within a batch. Without epochs, a follower restarts where that batch begins.
+    if (this.#segments.length === 0 && leo > 0) return new EpochList();
     const stored = this.#storedEpochs.entries;
     const scanned = scans.flatMap((scan) => scan.epochs);
     const verifiedTo = this.#epochsVerifiedTo;
@@ -312,12 +322,13 @@ class LogLoader {
   #scanOptions(baseOffset: number): SegmentScanOptions {
     const { config, checkpoint, shutdown, leaderEpoch = Number.POSITIVE_INFINITY } = this.#settings;
     const syncedEnd = shutdown === 'unknown' ? syncedEndOf(checkpoint) : Number.POSITIVE_INFINITY;
+    // A power loss can take elections from the metadata. The epoch file has those of synced batches, unless it is torn.
+    const lostEpochs = shutdown === 'unknown' && this.#storedEpochs.last === -1 ? MAX_LOST_EPOCHS : 0;
     return {
       baseOffset,
       intervalBytes: config['index.interval.bytes'],
       gapsAllowed: isCompacted(config),
-      // A power loss can take an election from the metadata, but a log is synced together with its epoch file.
-      maxEpoch: Math.max(leaderEpoch, this.#storedEpochs.last, checkpoint.epoch),
+      maxEpoch: Math.max(leaderEpoch + lostEpochs, this.#storedEpochs.last),
       keepCorrupt: this.#settings.keepsCorruptBatches ? { syncedEnd } : undefined,
     };
   }
@@ -369,8 +380,8 @@ class LogLoader {
     return { file: this.#path(baseOffset), baseOffset, position, fromOffset: leo, message };
   }
 
-  #removeIndexes(base: number, names: ReadonlySet<string>): void {
-    for (const name of INDEX_SUFFIXES.map((suffix) => segmentFile(base, suffix)))
+  #removeFiles(base: number, suffixes: readonly string[], names: ReadonlySet<string>): void {
+    for (const name of suffixes.map((suffix) => segmentFile(base, suffix)))
       if (names.has(name)) this.#files.remove(`${this.#settings.directory}/${name}`);
   }
 

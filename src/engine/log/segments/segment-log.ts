@@ -13,8 +13,7 @@ import type { EpochStart } from '../files/checkpoint-files.ts';
 import type { EpochList } from '../files/epoch-list.ts';
 import { CORRUPT_SUFFIX, EPOCHS_FILE, INDEX_SUFFIXES, LOG_SUFFIX } from '../files/file-names.ts';
 import { LogDirectory, SpareFiles } from '../files/log-directory.ts';
-import type { ClosedLog } from '../files/logs-checkpoint.ts';
-import { type LogCheckpoint, loweredTo } from '../files/logs-checkpoint.ts';
+import { type ClosedLog, type LogCheckpoint, loweredTo } from '../files/logs-checkpoint.ts';
 import type { OpenFiles } from '../files/open-files.ts';
 import { type ProducedLog, ProducerLog, producedBatch, type ScannedProducers } from './producer-log.ts';
 import { indexOfSegment, limitIndexes, Segment, validPrefix } from './segment.ts';
@@ -433,7 +432,8 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     this.#bytes -= corrupt.bytes;
     this.#remove(corrupt);
     this.#setEnd(Math.max(corrupt.baseOffset, this.#logStart));
-    this.#truncateEpochs(this.#leo);
+    // The start may lie within a batch. Without epochs, a follower restarts where that batch begins.
+    this.#truncateEpochs(index === 0 ? 0 : this.#leo);
     return keptPath;
   }
 

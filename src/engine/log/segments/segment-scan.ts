@@ -7,7 +7,7 @@ import { readKeepableBatch } from './corrupt-batch.ts';
 import { producedBatch } from './producer-log.ts';
 import { encodeProducers } from './producer-snapshot.ts';
 import { findValidBatch, type ScanFault, type ScanOptions, scan } from './scan.ts';
-import { SegmentIndex } from './segment-index.ts';
+import { MAX_OFFSETS_PER_SEGMENT, SegmentIndex } from './segment-index.ts';
 
 /**
  * The contents of a segment file, found by checking every byte. It is plain data, because another thread may
@@ -106,16 +106,17 @@ export function scanSegment(file: DiskFile, options: SegmentScanOptions): Segmen
 /** Searches for valid batches from `offset` on. It looks past zeros, which may be a lost sector and not the end mark. */
 function endOfLaterBatches(file: DiskFile, position: number, offset: number): SegmentPoint | undefined {
   let end: SegmentPoint | undefined;
-  for (;;) {
-    const at = findValidBatch(file, end?.position ?? position, offset);
-    if (at === undefined) return end;
-    const found = scan(file, { position: at, offset, gapsAllowed: true });
-    // If the search has given up, any of the remaining bytes may be a batch.
-    end = {
-      position: found.batches > 0 ? found.position : file.size,
-      offset: Math.max(found.nextOffset, end?.offset ?? offset + 1),
-    };
+  // The older batches of a reused file are found too. Skipping them whole is faster, and their values cannot mislead.
+  const lowest = Math.max(0, offset - (MAX_OFFSETS_PER_SEGMENT >> 1));
+  for (let at = findValidBatch(file, position, lowest); at !== undefined; ) {
+    const found = scan(file, { position: at, offset: lowest, gapsAllowed: true });
+    // The search has given up, so any of the remaining bytes may be a batch.
+    if (found.batches === 0) return { position: file.size, offset: end?.offset ?? offset + 1 };
+    if (found.nextOffset > offset)
+      end = { position: found.position, offset: Math.max(found.nextOffset, end?.offset ?? 0) };
+    at = findValidBatch(file, found.position, lowest);
   }
+  return end;
 }
 
 /** Returns the index that a scan has built. */

@@ -2,15 +2,22 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { topicConfig } from '../../../../src/engine/common/config.ts';
-import { writeLeaderEpoch } from '../../../../src/engine/log/batch/record-batch.ts';
+import { BATCH_HEADER_BYTES, writeLeaderEpoch } from '../../../../src/engine/log/batch/record-batch.ts';
 import { replaceFile } from '../../../../src/engine/log/files/checkpoint-files.ts';
-import { LOG_SUFFIX, segmentFile, startPath, startsIn } from '../../../../src/engine/log/files/file-names.ts';
+import {
+  EPOCHS_FILE,
+  LOG_SUFFIX,
+  segmentFile,
+  startPath,
+  startsIn,
+} from '../../../../src/engine/log/files/file-names.ts';
 import { NO_CHECKPOINT } from '../../../../src/engine/log/files/logs-checkpoint.ts';
 import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
 import { OpenFiles } from '../../../../src/engine/log/files/open-files.ts';
 import { removeCuts } from '../../../../src/engine/log/recovery/cut-files.ts';
 import { type LogSettings, openLog, setAside } from '../../../../src/engine/log/recovery/open-log.ts';
 import { isQuick } from '../../../tools/quick.ts';
+import { encodeBatch } from '../batch/record-batch-fixtures.ts';
 import { FaultyDisk } from '../files/faulty-disk.ts';
 import {
   append,
@@ -24,6 +31,7 @@ import {
   segmentFiles,
   tryOpen,
 } from '../log-fixtures.ts';
+import { put } from '../partition-fixtures.ts';
 
 /** The files in the partition's directory. */
 type Files = Map<string, Buffer>;
@@ -354,6 +362,39 @@ test('no crash while a log moves its start, in either direction, looks like corr
   }
   for (const [after, shutdown] of left)
     assert.is((await tryOpen({ disk: after, shutdown })).corruption, undefined);
+});
+
+test('a segment below the start is removed, even if the one after it is already gone', async () => {
+  const { files, written } = await closedLog();
+  const disk = diskOf(files);
+  (await openTestLog({ disk })).log.deleteBefore(600);
+  const [name, remaining] = [
+    segmentFile(0, LOG_SUFFIX),
+    [570, 855].map((base) => segmentFile(base, LOG_SUFFIX)),
+  ];
+  // A compaction of that segment was about to be swapped in.
+  put(disk, `${DIRECTORY}/${name}.swap`, files.get(name) as Buffer);
+  const { log, opened } = await openTestLog({ disk, syncedEnd: 0 });
+  assert.equal([opened.cuts, segmentFiles(disk)], [[], remaining]);
+  assert.equal(readAll(log), bytesOf(written.slice(200)));
+});
+
+test('a power cut may take the epoch of synced batches from both the metadata and the epoch file', async () => {
+  const { disk, log } = await openTestLog();
+  for (const epoch of [0, 1]) fill(log, 2, { epoch });
+  put(disk, `${DIRECTORY}/${EPOCHS_FILE}`, Buffer.alloc(0));
+  const checkpoint = { ...CLOSED, end: 6, recoveryPoint: 12 };
+  assert.is((await tryOpen({ disk, checkpoint, shutdown: 'unknown', leaderEpoch: 0 })).log?.leo, 12);
+});
+
+test('a batch in a value among the older bytes of a reused file is not taken for a cut one', async () => {
+  const stale = encodeBatch([{ value: Buffer.from(batchAt(5_000).bytes) }]);
+  const bytes = Buffer.concat([batchAt(100).bytes, Buffer.alloc(BATCH_HEADER_BYTES), stale]);
+  const { log, cuts } = await tryOpen({
+    disk: diskOf(new Map([[segmentFile(100, LOG_SUFFIX), bytes]])),
+    logStart: 100,
+  });
+  assert.equal([log?.leo, cuts], [103, []]);
 });
 
 test('an only segment that is missing or short is corruption below the end, without a recovery point', async () => {
