@@ -393,7 +393,7 @@ export class Coordinator {
       this.#stopBalancing = this.platform.clock.every(rebalanceIntervalMs, () => this.#balanceLeaders());
   }
 
-  /** Returns the brokers whose directories can be used. A new cluster needs all of them, and any other one. */
+  /** Returns the brokers whose directories can be used. A new cluster needs all of them, an existing one at least one. */
   async #prepareDirectories(ids: readonly number[]): Promise<BrokerIdentity[]> {
     const { faultsAtStart: faults, isKept } = this.#directory;
     const identities: BrokerIdentity[] = [];

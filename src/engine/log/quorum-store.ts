@@ -151,7 +151,7 @@ export class QuorumStore {
         entries: entriesOf(disk, log, snapshot),
         cuts,
       };
-      requireConsistent(disk, state, log.leo - 1, (stored?.end ?? FIRST_INDEX) - 1);
+      requireConsistent(disk, state, log.leo - 1);
       if (settings.isDurable) await log.sync();
       return new QuorumStore(files, log, state, stored, settings);
     } catch (error) {
@@ -438,7 +438,7 @@ function entriesOf(disk: Disk, log: SegmentLog, snapshot: Snapshot | undefined):
   return entries;
 }
 
-/** Decodes an entry and checks it: opening the log has not scanned the batches below its recovery point. */
+/** Decodes an entry and checks its term against the copy in its key. */
 function entryAt(disk: Disk, bytes: Uint8Array, at: number, index: number): RaftEntry {
   const end = at + batchBytes(bytes, at);
   const term = readLeaderEpoch(bytes, at);
@@ -461,13 +461,8 @@ function entryAt(disk: Disk, bytes: Uint8Array, at: number, index: number): Raft
  * Throws if entries are missing, or if one has a term that is lower than the one before, or unknown to
  * `quorum-state`.
  */
-function requireConsistent(
-  disk: Disk,
-  { hardState, snapshot, entries }: QuorumState,
-  end: number,
-  lastIndex: number,
-): void {
-  const needed = Math.max(snapshot?.index ?? 0, lastIndex);
+function requireConsistent(disk: Disk, { hardState, snapshot, entries }: QuorumState, end: number): void {
+  const needed = snapshot?.index ?? 0;
   if (end < needed) throw gapError(disk, end + 1, needed + 1);
   const known = hardState?.term ?? 0;
   let term = 0;

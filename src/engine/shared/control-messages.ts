@@ -324,7 +324,7 @@ export type BrokerNotification =
   | { readonly type: 'client-disconnected'; readonly client: number; readonly reason: string }
   /** A warning for the user, about a client that was disconnected or a request that could not be served. */
   | { readonly type: 'warning'; readonly message: string }
-  /** A start has found a file that is corrupt, missing or unknown. */
+  /** A start has found a file that is corrupt, missing or unknown. Unlike 'warning', this never points to a bug. */
   | { readonly type: 'bad-file'; readonly message: string }
   /** Bytes of a segment have changed since they were written, starting at `position` as far as is known. */
   | ({ readonly type: 'corrupt-segment'; readonly id: number; readonly bytes: number } & SegmentFault)
