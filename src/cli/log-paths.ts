@@ -1,6 +1,6 @@
 // Classifies a path argument: a segment, another log file, or the directory of a partition, broker or
 // cluster. Accepts the files of both Tidemark and Apache Kafka.
-import { type Dirent, readdirSync, statSync } from 'node:fs';
+import { type Dirent, existsSync, readdirSync, statSync } from 'node:fs';
 import { basename, dirname, join, resolve } from 'node:path';
 import { type PropertyValues, topicConfig } from '../engine/common/config.ts';
 import type { MetadataImage, MetadataPartition } from '../engine/core/metadata/image.ts';
@@ -164,6 +164,8 @@ function isBroker(directory: string): boolean {
 }
 
 function partitionsOf(directory: string): string[] {
+  // A dangling link must not keep the other brokers from being checked.
+  if (!existsSync(directory)) return [];
   return (
     list(directory)
       .filter((entry) => entry.isDirectory() && (partitionOf(entry.name) || NAME_WITHOUT_ID.test(entry.name)))

@@ -1,5 +1,5 @@
 // real threads
-import { rmSync } from 'node:fs';
+import { rmSync, symlinkSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
@@ -193,5 +193,13 @@ test('one corrupt copy of cluster.json is a problem', async () => {
       assert.equal([exitCode, linesOf(out).flatMap((line) => line.file ?? [])], [1, [at(file)]]);
     });
 });
+
+test('a dangling link to a broker is a problem, and the others are checked', () =>
+  withDataDirectory({}, async ({ path, at }) => {
+    symlinkSync(at('nowhere'), at('broker-2'), 'junction');
+    const { exitCode, out } = await tidemark('log', 'verify', path, '--json');
+    const named = linesOf(out).map(({ file, partition }) => file ?? partition);
+    assert.equal([exitCode, named], [1, [at('broker-2'), METADATA_LOG, TOPIC_LOG]]);
+  }));
 
 test.run();

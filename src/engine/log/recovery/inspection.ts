@@ -296,6 +296,8 @@ class EpochCheck {
 
 /** Returns the problems in the small files of a broker's directory, or of the data directory. */
 export function inspectBrokerFiles(disk: Disk, directory: string): FileProblem[] {
+  if (!hasDirectory(disk, directory))
+    return [{ file: directory, message: 'The link leads to no directory.' }];
   const problems: FileProblem[] = [];
   decoded(disk, brokerFilePath(directory, META_PROPERTIES_FILE), decodeMetaProperties, problems);
   decoded(disk, brokerFilePath(directory, LOGS_CHECKPOINT_FILE), decodeLogsCheckpoint, problems);
