@@ -159,11 +159,11 @@ function repairText({ action, bytes, toOffset }: RepairStep): string {
     case 'remove':
       return 'remove this file';
     case 'create':
-      return 'create an empty log';
+      return 'create an empty log, whose new records get these offsets';
     case 'begin':
       return `start the log at offset ${toOffset}`;
     case 'shorten':
-      return 'end the log there';
+      return 'end the log there, so that new records get these offsets';
     case 'impossible':
       return 'none is known';
   }

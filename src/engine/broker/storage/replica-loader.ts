@@ -273,7 +273,9 @@ export class ReplicaLoader {
     this.#faults.set(id, fault);
     // A broker that was down when a partition was created has no directory for it, and has lost nothing.
     if (fault.corruption !== undefined || this.checkpoints.get(directoryOf(fault.assignment)).end > 0)
-      this.#warn(`${fault.message} This replica is offline until it can fetch the records from another one.`);
+      this.#warn(
+        `${fault.message} This replica is offline. If another one has the records, it fetches them again. Otherwise see \`npx tidemark log repair --help\`.`,
+      );
     return { replica: undefined, opened: unopened(id, 'corrupt', fault.message) };
   }
 }

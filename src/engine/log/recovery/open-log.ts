@@ -374,7 +374,7 @@ class LogLoader {
     let message = missingEndMessage(leo, syncedEnd);
     if (last === undefined) return this.#missing(leo, message);
     const { baseOffset, bytes: position, fault } = last;
-    if (isInvalidData(fault)) message = fault.message;
+    if (isInvalidData(fault)) message = fault.reason;
     else if (next?.baseOffset === leo) message = 'The next segment begins with an earlier leader epoch.';
     else if (next) message = `It ends at offset ${leo}, but the next segment begins at ${next.baseOffset}.`;
     return { file: this.#path(baseOffset), baseOffset, position, fromOffset: leo, message };
