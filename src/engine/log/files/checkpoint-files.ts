@@ -194,8 +194,9 @@ export function sizeOf(disk: Disk, path: string): number {
   return size;
 }
 
-export async function syncFile(disk: Disk, path: string): Promise<void> {
-  const file = disk.open(path);
+/** Pass 'create' for a file that can be rebuilt, so that its loss does not count as a failed disk. */
+export async function syncFile(disk: Disk, path: string, mode?: 'create'): Promise<void> {
+  const file = disk.open(path, mode);
   try {
     await file.sync();
   } finally {

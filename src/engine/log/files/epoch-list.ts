@@ -79,12 +79,12 @@ export class EpochList {
   }
 }
 
-/** Reads the epoch checkpoint of a partition. The list is empty if the file is missing or corrupt. */
+/** Reads the epoch checkpoint of a partition. The list is empty unless the file is intact and has version 0. */
 export function readEpochs(disk: Disk, directory: string): EpochList {
   const path = `${directory}/${EPOCHS_FILE}`;
   const bytes = readIfReadable(disk, path);
   return new EpochList(
-    bytes !== undefined && decodeChecked(bytes) !== undefined ? decodeEpochs(path, bytes) : [],
+    bytes !== undefined && decodeChecked(bytes)?.startsWith('0\n') ? decodeEpochs(path, bytes) : [],
   );
 }
 

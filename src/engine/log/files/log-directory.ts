@@ -84,7 +84,7 @@ export class LogDirectory {
   async #syncNames(): Promise<void> {
     if (this.#areEpochsUnsynced) {
       this.#areEpochsUnsynced = false;
-      await syncFile(this.#disk, `${this.#path}/${EPOCHS_FILE}`);
+      await syncFile(this.#disk, `${this.#path}/${EPOCHS_FILE}`, 'create');
     }
     await this.#disk.syncDirectory(this.#path);
     if (!this.#isNew) return;

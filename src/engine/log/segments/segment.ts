@@ -12,7 +12,7 @@ import {
   readMaxTimestamp,
 } from '../batch/record-batch.ts';
 import { isMarkerHeader } from '../batch/transaction-marker.ts';
-import { writeWhole } from '../files/checkpoint-files.ts';
+import { renameIfExists, writeWhole } from '../files/checkpoint-files.ts';
 import {
   INDEX_SUFFIX,
   INDEX_SUFFIXES,
@@ -334,12 +334,9 @@ export class Segment {
   /** Creates the segment in a new file, or in a spare one. */
   create(spare: string | undefined, expectedBytes: number): void {
     this.isRecent = true;
-    if (spare === undefined) {
-      this.#files.create(this.path).expect?.(expectedBytes);
-      return;
-    }
-    this.#files.rename(spare, this.path);
-    this.staleEnd = this.#files.get(this.path).size;
+    if (spare !== undefined && renameIfExists(this.#files, spare, this.path))
+      this.staleEnd = this.#files.get(this.path).size;
+    else this.#files.create(this.path).expect?.(expectedBytes);
   }
 
   /** Removes the segment's indexes, and returns the path of its file for reuse. */
@@ -372,9 +369,10 @@ export class Segment {
   async sync(): Promise<void> {
     const { bytes } = this;
     const truncations = this.#truncations;
-    const paths = [this.path, ...this.#writtenIndexes.map((suffix) => this.pathOf(suffix))];
+    // An index that has vanished is created empty, fails its seal, and is then rebuilt.
+    const syncIndex = async (suffix: string): Promise<void> => this.#files.create(this.pathOf(suffix)).sync();
     try {
-      await Promise.all(paths.map((path) => this.#files.get(path).sync()));
+      await Promise.all([this.#files.get(this.path).sync(), ...this.#writtenIndexes.map(syncIndex)]);
     } catch (error) {
       this.#rewriteUnsynced();
       throw error;

@@ -1,5 +1,5 @@
 import type { ProducerStates } from '../../core/replication/producer-states.ts';
-import { readIfReadable, syncFile, writeWhole } from '../files/checkpoint-files.ts';
+import { readIfReadable, renameIfExists, syncFile, writeWhole } from '../files/checkpoint-files.ts';
 import type { Disk, DiskFile } from '../files/disk.ts';
 import { baseOffsetsIn, SNAPSHOT_SUFFIX, segmentPath } from '../files/file-names.ts';
 import { decodeProducers, encodeProducers } from './producer-snapshot.ts';
@@ -178,7 +178,7 @@ export class SnapshotFiles {
     // The snapshot may have been removed since.
     const listed = this.#listed();
     if (listed.has(offset) && listed.get(offset)?.mayHaveFile !== false)
-      await syncFile(this.#disk, this.#path(offset));
+      await syncFile(this.#disk, this.#path(offset), 'create');
     this.#synced(offset, pending);
   }
 
@@ -193,7 +193,7 @@ export class SnapshotFiles {
     pending.mayHaveFile = true;
     const { states, leaderEpoch } = pending;
     const spare = this.#spares.pop();
-    if (spare !== undefined) this.#disk.rename(this.#path(spare), this.#path(offset));
+    if (spare !== undefined) renameIfExists(this.#disk, this.#path(spare), this.#path(offset));
     const file = this.#disk.open(this.#path(offset), 'create');
     try {
       writeWhole(file, encodeProducers(states, { offset, leaderEpoch }));

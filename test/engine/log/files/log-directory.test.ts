@@ -101,4 +101,17 @@ test('a kill at any moment while files are reused leaves the log intact', async 
   }
 });
 
+test('a log goes on if all its files but the segments vanish', async () => {
+  const disk = new FaultyDisk();
+  const { log } = await openTestLog({ disk, config: { 'retention.bytes': 32_768 } });
+  log.committed = COMMITTED;
+  for (let epoch = 0; epoch < 6; epoch++) {
+    fill(log, 200, { epoch, producer: [epoch, 0, 0] });
+    for (const path of disk.files()) if (!path.endsWith('.log')) disk.remove(path);
+    await log.syncSealedSegments();
+  }
+  await log.close();
+  assert.equal(readAll((await openTestLog({ disk, checkpoint: log.checkpoint(log.leo) })).log), readAll(log));
+});
+
 test.run();
