@@ -69,6 +69,8 @@ export interface PartitionInfo {
   /** The id of the leader, or -1 if no replica can lead the partition. */
   readonly leader: number;
   readonly epoch: number;
+  /** Rises with every change of the partition. Clients over TCP do not get it. */
+  readonly partitionEpoch?: number;
   /**
    * Replicas outside the ISR that have every committed record, because they left when the ISR was already too
    * small to commit. While there are any, nothing is committed.

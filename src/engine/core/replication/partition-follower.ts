@@ -5,7 +5,7 @@ import type { Replica } from './replica.ts';
 // A follower's decisions: its role, what it fetches, how a response changes its log, and which frames of the
 // leader's ring it appends. The caller provides ports, rings and timers.
 
-/** 'outdated': the metadata has an earlier leader epoch. 'leaves': the broker has lost its replica. */
+/** 'outdated': the metadata is older than the replica's. 'leaves': the broker has lost its replica. */
 export type RoleChange = 'outdated' | 'same epoch' | 'leads' | 'follows' | 'leaves';
 
 /**
@@ -18,7 +18,8 @@ export function roleChange(before: PartitionInfo, after: PartitionInfo, broker: 
   // A broker that was removed and added again before its replica was deleted has missed the changes in
   // between.
   if (!before.replicas.includes(broker)) return 'follows';
-  if (after.epoch === before.epoch && after.leader === before.leader) return 'same epoch';
+  if (after.epoch === before.epoch && after.leader === before.leader)
+    return (after.partitionEpoch ?? 0) < (before.partitionEpoch ?? 0) ? 'outdated' : 'same epoch';
   return after.leader === broker ? 'leads' : 'follows';
 }
 

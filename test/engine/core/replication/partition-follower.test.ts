@@ -56,6 +56,12 @@ test('an announcement of an earlier leader epoch changes nothing', () => {
   assert.is(roleChange({ ...info, leader: -1 }, info, 2), 'follows');
 });
 
+test('an older ISR does not replace a newer one', () => {
+  const newer = { ...info, isr: [1], partitionEpoch: 4 };
+  assert.is(roleChange(newer, { ...info, partitionEpoch: 3 }, 1), 'outdated');
+  assert.is(roleChange(newer, newer, 1), 'same epoch');
+});
+
 test('a broker that leaves a partition and returns follows anew', () => {
   const away = { ...info, replicas: [1] };
   assert.is(roleChange(info, away, 2), 'leaves');
