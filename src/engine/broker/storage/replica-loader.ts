@@ -269,10 +269,12 @@ export class ReplicaLoader {
   }
 
   #reject(fault: Fault): OpenResult {
-    const { id } = fault.assignment.info;
+    const { id, adding } = fault.assignment.info;
     this.#faults.set(id, fault);
-    // A broker that was down when a partition was created has no directory for it, and has lost nothing.
-    if (fault.corruption !== undefined || this.checkpoints.get(directoryOf(fault.assignment)).end > 0)
+    // A missing directory is no loss if this replica never had records. One that is being added may still have the
+    // checkpoint of an earlier replica, which was moved away.
+    const { end } = this.checkpoints.get(directoryOf(fault.assignment));
+    if (fault.corruption !== undefined || (end > 0 && !adding?.includes(this.#brokerId)))
       this.#warn(
         `${fault.message} This replica is offline. If another one has the records, it fetches them again. Otherwise see \`npx tidemark log repair --help\`.`,
       );

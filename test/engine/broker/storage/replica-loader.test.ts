@@ -8,6 +8,7 @@ import type { PartitionInfo } from '../../../../src/engine/common/types.ts';
 import { partitionDirectoriesIn, partitionOf } from '../../../../src/engine/log/files/file-names.ts';
 import { threadEnvironment } from '../../coordinator/environment-fixtures.ts';
 import { withDirectory } from '../../data-directory/directory-fixtures.ts';
+import { putCheckpoint } from '../../log/partition-fixtures.ts';
 import { directoryOfT } from '../broker-fixtures.ts';
 
 /** The state of a replica that the metadata know of, and whose directory is missing. */
@@ -33,6 +34,32 @@ test('a missing directory is a loss unless the partition is new, whatever its le
     assert.is(await openMissing(epoch, {}), 'corrupt');
     assert.is(await openMissing(epoch, { isNew: true }), 'online');
   }
+});
+
+test('a missing directory causes a warning if it had records, unless its replica is being added again', async () => {
+  for (const [end, adding, expected] of [
+    [5, [], ['bad-file']],
+    [0, [], []],
+    [5, [1], []],
+  ] as const)
+    await withDirectory(async (path) => {
+      const types: string[] = [];
+      const data = { id: 1, durability: 'os', logDir: { path, isTemporary: false } } as const;
+      const loader = new ReplicaLoader(data, threadEnvironment, ({ type }) => types.push(type), undefined);
+      putCheckpoint(loader.disk, '', { [directoryOfT()]: { end } });
+      const info = {
+        id: 0,
+        topic: 't',
+        partition: 0,
+        replicas: [1, 2],
+        isr: [2],
+        leader: -1,
+        epoch: 1,
+        adding,
+      };
+      await loader.open({ info, config: topicConfig({}), topicId: 'A'.repeat(22), isKept: true });
+      assert.equal(types, expected);
+    });
 });
 
 test('topics of one name have their own directories, however long the name is', () =>
