@@ -62,6 +62,8 @@ export class Cron {
   readonly #isDay: Test<CalendarDay>;
   readonly #months: readonly number[];
   readonly #isYear: Test<number>;
+  /** There are only 28 kinds: a month starts on one of seven weekdays, and has one of four lengths. */
+  readonly #daysByKindOfMonth = new Map<number, readonly number[]>();
 
   /** Throws if the expression is invalid. */
   constructor(expression: string) {
@@ -132,14 +134,35 @@ export class Cron {
       if (!this.#isYear(year)) continue;
       const calendar = 7 * daysIn(year, 2) + weekdayOf(Date.UTC(year, 0));
       if (calendarsWithoutMatch.has(calendar)) continue;
-      for (const month of this.#months) {
-        const lastDay = daysIn(year, month);
-        for (let day = 1, at = Date.UTC(year, month - 1); day <= lastDay; day++, at += DAY_MS)
-          if (at >= from && this.#isDay({ day, weekday: weekdayOf(at), lastDay })) return at;
-      }
+      const day = this.#firstDayOfYear(year, from);
+      if (day !== undefined) return day;
       if (year > firstYear) calendarsWithoutMatch.add(calendar);
     }
     return null;
+  }
+
+  #firstDayOfYear(year: number, from: number): number | undefined {
+    for (const month of this.#months) {
+      if (Date.UTC(year, month) <= from) continue;
+      const start = Date.UTC(year, month - 1);
+      for (const day of this.#daysOfMonth(weekdayOf(start), daysIn(year, month))) {
+        const midnight = start + (day - 1) * DAY_MS;
+        if (midnight >= from) return midnight;
+      }
+    }
+    return undefined;
+  }
+
+  /** Returns the matching days of a month. */
+  #daysOfMonth(firstWeekday: number, lastDay: number): readonly number[] {
+    const kind = 7 * lastDay + firstWeekday;
+    const known = this.#daysByKindOfMonth.get(kind);
+    if (known !== undefined) return known;
+    const days: number[] = [];
+    for (let day = 1; day <= lastDay; day++)
+      if (this.#isDay({ day, weekday: (firstWeekday + day - 1) % 7, lastDay })) days.push(day);
+    this.#daysByKindOfMonth.set(kind, days);
+    return days;
   }
 }
 
@@ -150,7 +173,7 @@ const weekdayOf = (time: number): number => new Date(time).getUTCDay();
 // Parsing
 
 function parseList<T>(text: string, parseItem: (item: string) => Test<T>): Test<T> {
-  const tests = text.split(',').map(parseItem);
+  const tests = [...new Set(text.split(','))].map(parseItem);
   return (value) => tests.some((matches) => matches(value));
 }
 

@@ -121,8 +121,8 @@ test('the search for an expression that never matches takes little time', () => 
     `* * * ${'1W,'.repeat(150)}1 * +1#2`,
   ];
   for (const expression of expressions) {
-    const cron = new Cron(expression);
     const durationsMs = Array.from({ length: 5 }, () => {
+      const cron = new Cron(expression);
       const startMs = cpuMs();
       assert.is(cron.next(0, 'Europe/Berlin'), null);
       return cpuMs() - startMs;
