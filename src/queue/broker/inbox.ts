@@ -22,10 +22,14 @@ import { OPTIONS_HEADER, TRACE_HEADER } from '../protocol/requests.ts';
 import type { QueueLog } from './queue-log.ts';
 
 const MAX_RECORDS_PER_CALL = 10_000;
+/** Decoding cannot be paused, so a large batch is read in parts. */
+const MAX_RECORDS_PER_READ = 1_000;
 const W3C_TRACE_HEADERS = ['traceparent', 'tracestate', 'baggage'];
 
 /** Orders records: by the offset at which they became visible, and then by their own. */
 type InboxPosition = readonly [visibleAt: number, offset: number];
+
+type RecordOrError = Parameters<RecordVisitor> | TidemarkError;
 
 /** One batch of a producer, or all batches of a committed transaction. */
 interface Visible {
@@ -88,18 +92,10 @@ export class Inbox {
       const [visibleAt, offset] = (this.#log.get('inbox')?.value as InboxPosition) ?? [-1, 0];
       const base = next.offsets[next.done];
       const from = next.visibleAt === visibleAt ? Math.max(offset, base) : base;
-      if (next.visibleAt >= visibleAt) {
-        const records = this.#read(base, from, left);
-        for (const [index, record] of records.entries()) {
-          const id = `record-${from + index}`;
-          if (record instanceof TidemarkError) queue.addFailed(plainJob(id), record);
-          else addRecord(queue, id, record);
-          this.#log.put('inbox', [next.visibleAt, from + index + 1] satisfies InboxPosition);
-          yield;
-        }
-        left -= records.length;
-      }
-      if (left > 0 && ++next.done === next.offsets.length) {
+      const records = next.visibleAt >= visibleAt ? this.#read(base, from) : [];
+      yield* this.#addJobs(queue, records, [next.visibleAt, from]);
+      left -= records.length;
+      if (records.length < MAX_RECORDS_PER_READ && ++next.done === next.offsets.length) {
         this.#pending.delete(next);
         this.#starts.delete(next.offsets[0]);
       }
@@ -107,19 +103,37 @@ export class Inbox {
     }
   }
 
-  /** Returns up to `max` records of the batch at `base`, or for each why it cannot be read. */
-  #read(base: number, from: number, max: number): (Parameters<RecordVisitor> | TidemarkError)[] {
+  *#addJobs(
+    queue: QueueStateMachine,
+    records: readonly RecordOrError[],
+    [visibleAt, from]: InboxPosition,
+  ): Task {
+    let offset = from;
+    for (const record of records) {
+      if (record instanceof TidemarkError) queue.addFailed(plainJob(`record-${offset}`), record);
+      else {
+        [offset] = record;
+        addRecord(queue, `record-${offset}`, record);
+      }
+      this.#log.put('inbox', [visibleAt, ++offset] satisfies InboxPosition);
+      yield;
+    }
+  }
+
+  /** Returns some records of the batch at `base`, or for each why it cannot be read. */
+  #read(base: number, from: number): RecordOrError[] {
     const [batch] = this.#log.batches(base, this.#log.scannedTo, 1);
-    const records: (Parameters<RecordVisitor> | TidemarkError)[] = [];
-    const add: RecordVisitor = (...record) => void (records.length < max && records.push(record));
+    const records: RecordOrError[] = [];
+    const add: RecordVisitor = (...record) => void records.push(record);
+    const maxRecords = MAX_RECORDS_PER_READ;
     try {
       if (!matchesCrc(batch, 0)) this.#log.reportCorruption(base);
       if (!matchesCrc(batch, 0)) throw new CorruptBatchError('Its batch does not match its checksum.');
-      readRecords(batch, 0, batch.length, add, { decompress: decompressAny, fromOffset: from });
+      readRecords(batch, 0, batch.length, add, { decompress: decompressAny, fromOffset: from, maxRecords });
     } catch (cause) {
       if (!(cause instanceof CorruptBatchError || cause instanceof UnsupportedCompressionError)) throw cause;
       const error = new TidemarkError('CORRUPT_MESSAGE', `The record cannot be read. ${cause.message}`);
-      while (records.length < Math.min(nextOffset(batch, 0) - from, max)) records.push(error);
+      while (records.length < Math.min(nextOffset(batch, 0) - from, maxRecords)) records.push(error);
     }
     return records;
   }

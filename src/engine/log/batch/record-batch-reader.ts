@@ -44,6 +44,8 @@ export type Decompress = (codec: number, bytes: Uint8Array, limitBytes: number) 
 export interface BatchReadOptions {
   /** Records below this offset are skipped: a fetch may start in the middle of a batch. */
   readonly fromOffset?: number;
+  /** The rest of the batch is neither visited nor checked. */
+  readonly maxRecords?: number;
   readonly decompress?: Decompress;
   readonly maxDecompressedBytes?: number;
   /** Control records are skipped by default. */
@@ -98,7 +100,7 @@ export function readRecords(
 
   const codec = codecOf(attributes);
   const section = bytes.subarray(at + BATCH_HEADER_BYTES, at + batchBytes(header, 0));
-  visitSection(codec === 0 ? section : decompressSection(codec, section, options), header, from, visit);
+  visitSection(codec === 0 ? section : decompressSection(codec, section, options), header, visit, options);
   return next;
 }
 
@@ -122,8 +124,14 @@ function decompressSection(codec: number, section: Uint8Array, options: BatchRea
   throw new CorruptBatchError(`The records decompress to more than ${maxDecompressedBytes} bytes.`);
 }
 
-function visitSection(section: Uint8Array, header: Uint8Array, from: number, visit: RecordVisitor): void {
+function visitSection(
+  section: Uint8Array,
+  header: Uint8Array,
+  visit: RecordVisitor,
+  options: BatchReadOptions,
+): void {
   const count = readRecordCount(header, 0);
+  const { fromOffset = 0, maxRecords = count } = options;
   const baseOffset = readBaseOffset(header, 0);
   const lastDelta = readLastOffsetDelta(header, 0);
   const baseTimestamp = readBaseTimestamp(header, 0);
@@ -135,7 +143,7 @@ function visitSection(section: Uint8Array, header: Uint8Array, from: number, vis
   const source = new VarintReader(section, 0, section.length);
   const slab = new Slab(section);
   let previousDelta = -1;
-  for (let index = 0; index < count; index++) {
+  for (let index = 0, visited = 0; index < count; index++) {
     source.end = section.length;
     const length = source.readVarint();
     const end = source.at + length;
@@ -150,7 +158,8 @@ function visitSection(section: Uint8Array, header: Uint8Array, from: number, vis
       throw new CorruptBatchError('The offsets of the records are out of order, or beyond the batch.');
     }
     previousDelta = offsetDelta;
-    if (baseOffset + offsetDelta >= from) {
+    if (baseOffset + offsetDelta >= fromOffset) {
+      if (visited++ === maxRecords) return;
       slab.moveTo(source.at, end);
       const key = slab.readField();
       const value = slab.readField();
