@@ -221,7 +221,8 @@ export class Dispatcher {
 
   *#join(request: SettleRequest, { clientHost }: RequestClient): Task<Map<number, LeaseLoss>> {
     const { epoch } = request;
-    const { batchSize, nextLease, held, ...identity } = parsed(() => checkJoin(request.join));
+    const { batchSize, nextLease, held: pairs, ...identity } = parsed(() => checkJoin(request.join));
+    const held = yield* checkHeld(pairs);
     const id = requireName('The id of a worker', request.worker);
     const known = this.#queue.workers.get(id);
     const before = known && this.#sessions.get(known);
@@ -317,6 +318,15 @@ function checkJoin(encoded: Uint8Array) {
     leaseMs: requireInteger('leaseMs', leaseMs, MIN_JOB_LEASE_MS, MAX_JOB_TIMEOUT_MS),
     batchSize: requireInteger('size', batchSize, 1, MAX_JOBS_PER_WORKER),
     nextLease: requireInteger('nextLease', nextLease, 0, 2 ** 50),
-    held: new Map(held.map(([lease, id]) => [requireInteger('A lease', lease, 0), requireName('id', id)])),
+    held: [...held],
   };
+}
+
+function* checkHeld(pairs: Join['held']): Task<Map<number, string>> {
+  const held = new Map<number, string>();
+  for (const pair of pairs) {
+    yield;
+    parsed(() => held.set(requireInteger('A lease', pair[0], 0), requireName('id', pair[1])));
+  }
+  return held;
 }
