@@ -5,7 +5,7 @@ import { SortedSet } from './sorted-set.ts';
 import { compareText, type Task } from './task.ts';
 
 /** A page of changes is atomic, so it cannot be paused. These bounds keep it to a few milliseconds. */
-export const MAX_CHANGED_PER_PAGE = 250;
+export const MAX_CHANGED_PER_PAGE = 100;
 const MAX_SCANNED_PER_PAGE = 10_000;
 export const MAX_PAGE_BYTES = 1 << 20;
 
