@@ -55,7 +55,8 @@ class Measured {
       startSlice: () => startSlice({ nowMs: () => performance.now() }),
       iterate: this.iterate,
     };
-    return new ServedQueue({ 'segment.bytes': 16 << 20, 'max.compaction.lag.ms': HOUR }, slicing);
+    // The log is in memory, where a file that grows is copied. Larger segments would measure that.
+    return new ServedQueue({ 'segment.bytes': 4 << 20, 'max.compaction.lag.ms': HOUR }, slicing);
   }
 
   begin(operation: string): void {
@@ -89,6 +90,12 @@ class Measured {
     this.#longest.withGcMs = Math.max(this.#longest.withGcMs, ms);
   };
 }
+
+const keyedOptions = (index: number): SendOptions => ({
+  delayMs: 1_000,
+  key: `key ${index % 1_000}`,
+  priority: index % 3,
+});
 
 function fill(
   queue: ServedQueue,
@@ -154,12 +161,16 @@ function finishAll(queue: ServedQueue, outcome: Report): void {
   }
 }
 
+// The first request of a process also compiles the queue's code and the CRC kernel. That takes several times as long as
+// the request itself, and does not depend on what a queue contains.
+test.before(() => fill(new ServedQueue(), 5 * MAX_JOBS_PER_SEND, keyedOptions));
+
 testWithProc(`${COUNT} jobs are sent, indexed, listed, changed and cleaned in slices`, async () => {
   const measured = new Measured();
   const queue = measured.newQueue();
   const configure = (settings: object) => queue.command({ type: 'configure', settings });
   measured.begin('send');
-  fill(queue, COUNT, (index) => ({ delayMs: 1_000, key: `key ${index % 1_000}`, priority: index % 3 }));
+  fill(queue, COUNT, keyedOptions);
   measured.begin('become due');
   await queue.pass(1_100);
   assert.is(queue.query('stats', {}).waiting, COUNT);
