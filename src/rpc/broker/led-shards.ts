@@ -1,6 +1,5 @@
 import { crc32c } from '../../../native-free/crc32c/index.ts';
 import type { BrokerServices } from '../../engine/broker/broker-services.ts';
-import { readVerified } from '../../engine/broker/storage/corrupt-segments.ts';
 import type { ErrorCode } from '../../engine/common/errors.ts';
 import { DEFAULT_MESSAGE_BYTES, MAX_READ_BYTES, RESTORE_EPOCH_GAP } from '../../engine/common/limits.ts';
 import { sinceEpochMs } from '../../engine/common/wall-time.ts';
@@ -10,11 +9,11 @@ import {
   BatchAttribute,
   batchBytes,
   isTransactional,
-  matchesCrc,
   nextOffset,
   readAttributes,
   readLeaderEpoch,
   readProducerId,
+  readRecordCount,
 } from '../../engine/log/batch/record-batch.ts';
 import { readRecords } from '../../engine/log/batch/record-batch-reader.ts';
 import { BatchWriter } from '../../engine/log/batch/record-batch-writer.ts';
@@ -240,16 +239,15 @@ export class LedShards<S extends Shard> {
   /** Returns the offset after the records that were read. */
   #replay(led: LedShard<S>, offset: number): number {
     const { replica, shard } = led;
-    const extent = readVerified(this.#broker, replica, offset, MAX_READ_BYTES, replica.log.written);
+    const extent = replica.log.read(offset, MAX_READ_BYTES, replica.log.written, true);
     // The end of the log may be staged, and not written yet.
     if (extent === undefined) return offset;
     const { bytes, from, to } = extent;
     let next = offset;
     for (let at = from; at < to; at += batchBytes(bytes, at)) {
       next = nextOffset(bytes, at);
-      // The batch is corrupt, and no other replica has it either. Skip it, so that the other records are not
-      // lost too.
-      if (!matchesCrc(bytes, at)) continue;
+      // A filler can have a new leader's epoch, and says nothing about the origin of the last record.
+      if (readRecordCount(bytes, at) === 0) continue;
       const producerId = readProducerId(bytes, at);
       const marker = readMarker(bytes, at);
       if (marker !== undefined) this.#kind.transactionEnded?.(shard, producerId, marker.isCommit);

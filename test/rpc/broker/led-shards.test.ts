@@ -1,0 +1,77 @@
+// The replay of a shard whose log has fillers, holes or corruption.
+import { setImmediate } from 'node:timers/promises';
+import { test } from 'uvu';
+import * as assert from 'uvu/assert';
+import { crc32c } from '../../../native-free/crc32c/index.ts';
+import type { BrokerServices } from '../../../src/engine/broker/broker-services.ts';
+import { topicConfig } from '../../../src/engine/common/config.ts';
+import { RESTORE_EPOCH_GAP } from '../../../src/engine/common/limits.ts';
+import { wallTime } from '../../../src/engine/common/wall-time.ts';
+import { Replica } from '../../../src/engine/core/replication/replica.ts';
+import { encodeEmptyBatch, HOLE_TIMESTAMP } from '../../../src/engine/log/batch/empty-batch.ts';
+import { writeBaseOffset, writeLeaderEpoch } from '../../../src/engine/log/batch/record-batch.ts';
+import { BatchWriter } from '../../../src/engine/log/batch/record-batch-writer.ts';
+import { encodeMarker } from '../../../src/engine/log/batch/transaction-marker.ts';
+import type { CorruptSegmentError } from '../../../src/engine/log/segments/segment.ts';
+import { LedShards } from '../../../src/rpc/broker/led-shards.ts';
+import { newTestLog } from '../../engine/log/log-fixtures.ts';
+
+const EPOCH = RESTORE_EPOCH_GAP;
+
+function placed(batch: Uint8Array, offset: number, epoch = 0): Uint8Array {
+  writeBaseOffset(batch, 0, offset);
+  writeLeaderEpoch(batch, 0, epoch);
+  return batch;
+}
+
+function recordAt(offset: number): Uint8Array {
+  const writer = new BatchWriter(256);
+  writer.tryAppend(1, `key ${offset}`, 'value');
+  writer.finishWithCrc(crc32c);
+  return placed(writer.bytesView(), offset);
+}
+
+/** Loads a shard in the first epoch after a restore. Returns the calls that its kind and its broker have got. */
+async function load(batches: readonly Uint8Array[]): Promise<unknown[]> {
+  const calls: unknown[] = [];
+  const log = newTestLog();
+  for (const batch of batches) log.append(batch, 0, batch.length);
+  log.flush();
+  const info = { id: 0, topic: 't', partition: 0, replicas: [1], isr: [1], leader: 1, epoch: EPOCH };
+  const replica = new Replica(info, topicConfig({ 'min.insync.replicas': 1 }), log, 1);
+  replica.beginLeaderEpoch(log.leo);
+  const broker = {
+    replicas: [replica],
+    steadyClock: { nowMs: () => 0 },
+    clock: { yieldToEventLoop: async () => undefined },
+    handleReadError: (_: Replica, error: CorruptSegmentError) => calls.push({ corruptAt: error.fromOffset }),
+  };
+  new LedShards(broker as unknown as BrokerServices, {
+    topic: 't',
+    create: () => ({ end: () => undefined, tick: () => false, expire: () => undefined }),
+    begin: (_shard, _nowMs, isFromBackup) => calls.push({ isFromBackup }),
+    replay: (_shard, key) => calls.push(`${key}`),
+    transactionEnded: (_shard, producerId, isCommit) => calls.push({ producerId, isCommit }),
+  }).of(0);
+  await setImmediate();
+  return calls;
+}
+
+test('a shard replays across fillers and holes, which do not hide that it is from a backup', async () => {
+  const abort = encodeMarker(7, 0, { isCommit: false, coordinatorEpoch: 0 }, wallTime(HOLE_TIMESTAMP));
+  const calls = await load([
+    encodeEmptyBatch('filler', 0, 3, 0),
+    recordAt(3),
+    encodeEmptyBatch('hole', 4, 9, 0),
+    recordAt(9),
+    placed(abort, 10, EPOCH),
+    encodeEmptyBatch('filler', 11, 20, EPOCH),
+  ]);
+  assert.equal(calls, ['key 3', 'key 9', { producerId: 7, isCommit: false }, { isFromBackup: true }]);
+});
+
+test('a shard reports a corrupt batch, and does not begin without it', async () => {
+  assert.equal(await load([recordAt(0), recordAt(1).with(-2, 0), recordAt(2)]), ['key 0', { corruptAt: 1 }]);
+});
+
+test.run();
