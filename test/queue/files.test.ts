@@ -62,7 +62,7 @@ function flip(dataDir: string, broker: number, topic: string, find: (log: Buffer
 }
 
 /** Fills a queue for each target, stops the brokers, flips a bit on each queue's leader, and starts them again. */
-function withDamage(
+function withCorruption(
   brokers: number,
   stop: string,
   check: (cluster: Cluster) => Promise<void>,
@@ -90,8 +90,8 @@ function withDamage(
 const allValues = Array.from({ length: JOBS + 1 }, (_, n) => label('value', n));
 
 for (const stop of ['a clean close', 'a kill'])
-  test(`after ${stop}, a damaged value, head or result costs its own job, and its neighbours run`, () =>
-    withDamage(1, stop, async (cluster) => {
+  test(`after ${stop}, a corrupt value, head or result costs its own job, and its neighbours run`, () =>
+    withCorruption(1, stop, async (cluster) => {
       for (const [name, victim] of Object.entries({ value: 7, head: 9 })) {
         const queue = cluster.queue<string>(name);
         assert.equal(
@@ -102,7 +102,7 @@ for (const stop of ['a clean close', 'a kill'])
         const [{ id, value, errors }] = await queue.list({ state: 'failed' });
         assert.equal([value, errors.map(({ code }) => code)], [undefined, ['CORRUPT_MESSAGE']]);
         // The id is in the head.
-        assert.match(id, name === 'value' ? 'id 07' : /^damaged-/);
+        assert.match(id, name === 'value' ? 'id 07' : /^corrupt-/);
       }
       assert.equal(await workOff(cluster.queue('flag')), allValues);
       const queue = cluster.queue<string>('result');
@@ -116,8 +116,8 @@ for (const stop of ['a clean close', 'a kill'])
     }));
 
 for (const stop of ['a clean close', 'a kill'])
-  test(`after ${stop}, damage to one of three replicas costs no job`, () =>
-    withDamage(3, stop, async (cluster) => {
+  test(`after ${stop}, corruption of one of three replicas costs no job`, () =>
+    withCorruption(3, stop, async (cluster) => {
       for (const name of Object.keys(TARGETS)) {
         const queue = cluster.queue<string>(name);
         assert.equal(await workOff(queue), name === 'result' ? allValues.slice(-1) : allValues);
@@ -125,10 +125,10 @@ for (const stop of ['a clean close', 'a kill'])
           (await queue.list()).map(({ result }) => result),
           allValues.map((_, n) => label('result', n)),
         );
-        // No entry is damaged there, so the repair is left to the scrubber.
+        // No entry is corrupt there, so the repair is left to the scrubber.
         if (name === 'flag') continue;
-        // The damaged replica first hands over the leadership, and is in the ISR until its repair begins.
-        await until('the damaged segment is set aside', () =>
+        // The corrupt replica first hands over the leadership, and is in the ISR until its repair begins.
+        await until('the corrupt segment is set aside', () =>
           cluster.recovery.some(({ topic, action }) => topic === name && action === 'set aside'),
         );
         await allInSync(cluster, name);

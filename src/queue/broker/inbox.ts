@@ -3,7 +3,6 @@ import { decompressAny } from '../../engine/log/batch/codecs.ts';
 import {
   CorruptBatchError,
   isTransactional,
-  matchesCrc,
   nextOffset,
   readAttributes,
   readBaseOffset,
@@ -127,8 +126,6 @@ export class Inbox {
     const add: RecordVisitor = (...record) => void records.push(record);
     const maxRecords = MAX_RECORDS_PER_READ;
     try {
-      if (!matchesCrc(batch, 0)) this.#log.reportCorruption(base);
-      if (!matchesCrc(batch, 0)) throw new CorruptBatchError('Its batch does not match its checksum.');
       readRecords(batch, 0, batch.length, add, { decompress: decompressAny, fromOffset: from, maxRecords });
     } catch (cause) {
       if (!(cause instanceof CorruptBatchError || cause instanceof UnsupportedCompressionError)) throw cause;

@@ -68,7 +68,14 @@ export interface QueueLoop {
   readonly broker: QueueLogServices &
     Pick<
       BrokerServices,
-      'clock' | 'mayHaveBeenReplaced' | 'handleRequestError' | 'metadata' | 'peerMessages' | 'sync' | 'warn'
+      | 'clock'
+      | 'mayHaveBeenReplaced'
+      | 'handleReadError'
+      | 'handleRequestError'
+      | 'metadata'
+      | 'peerMessages'
+      | 'sync'
+      | 'warn'
     >;
   /** Whether a client was a thread of an earlier start of the process. */
   isStale(client: string): boolean;
@@ -378,6 +385,7 @@ export class PartitionQueue {
       if (jobs.isDue) yield* jobs.advance();
       if (log.hasUnscanned) yield* log.scan(false, this.#inbox.add);
       if (!this.#inbox.isEmpty) yield* this.#inbox.drain(jobs);
+      if (log.hasLosses) yield* reportLosses(log, jobs);
     }
     try {
       response = yield* work(loaded, nowMs);
@@ -456,12 +464,12 @@ export class PartitionQueue {
     const replica = this.#replica;
     let dueMs = this.#watchers.dueMs;
     if (this.#writeError === undefined) {
-      const hasRecords = !this.#inbox.isEmpty || log.hasUnscanned;
+      const hasNewJobs = !this.#inbox.isEmpty || log.hasUnscanned || log.hasLosses;
       // The queue also runs shortly before a lease expires. So a stall of the broker that lasts until then is noticed.
       const checkMs = jobs.workers.dueMs - STALL_MS - 1;
       const stallCheckMs = checkMs > nowMs ? checkMs : Number.POSITIVE_INFINITY;
       this.#dueMs = Math.max(nowMs, Math.min(jobs.dueMs, dispatcher.dueMs, stallCheckMs));
-      dueMs = Math.min(dueMs, hasRecords ? nowMs : this.#dueMs, Math.max(log.cleanDueMs, this.#cleanAfterMs));
+      dueMs = Math.min(dueMs, hasNewJobs ? nowMs : this.#dueMs, Math.max(log.cleanDueMs, this.#cleanAfterMs));
       this.#nextRecord.offset = log.scannedTo;
       replica.reads.add(this.#nextRecord);
     } else dueMs = Math.min(dueMs, nowMs + RETRY_MS);
@@ -490,6 +498,13 @@ export class PartitionQueue {
 function* waiting(start: () => void): Task<typeof WAITING> {
   start();
   return WAITING;
+}
+
+function* reportLosses(log: QueueLog, jobs: QueueStateMachine): Task {
+  for (const id of log.takeLosses()) {
+    jobs.addCorrupt(id);
+    yield;
+  }
 }
 
 function ignore(): void {}

@@ -1,15 +1,16 @@
 import type { BrokerServices } from '../../engine/broker/broker-services.ts';
-import { readVerified } from '../../engine/broker/storage/corrupt-segments.ts';
 import { DEFAULT_REQUEST_TIMEOUT_MS } from '../../engine/common/limits.ts';
 import { sinceEpochMs, wallTime } from '../../engine/common/wall-time.ts';
 import type { Replica } from '../../engine/core/replication/replica.ts';
+import { isHole } from '../../engine/log/batch/empty-batch.ts';
 import {
   batchBytes,
   copyBytes,
-  matchesCrc,
   nextOffset,
   readBaseOffset,
+  readRecordCount,
 } from '../../engine/log/batch/record-batch.ts';
+import { isMarkerHeader } from '../../engine/log/batch/transaction-marker.ts';
 import {
   type EventType,
   IndexedJob,
@@ -32,10 +33,7 @@ const STRIDE_BYTES = 64 << 10;
 /** How much of the log is read at a time. */
 export const READ_BYTES = 1 << 20;
 
-export type QueueLogServices = Pick<
-  BrokerServices,
-  'steadyClock' | 'appendOwn' | 'flush' | 'handleReadError' | 'deleteRecords'
->;
+export type QueueLogServices = Pick<BrokerServices, 'steadyClock' | 'appendOwn' | 'flush' | 'deleteRecords'>;
 
 interface LocatedRecord extends StoredRecord, Location {}
 
@@ -44,8 +42,9 @@ const IN_LOG: StoredRecord = { value: null, untilMs: Number.POSITIVE_INFINITY };
 
 /**
  * A queue's journal in its partition. It knows which entries are still needed, and frees the start of the log
- * by copying those to the end. Any method may throw an error of the disk, after which the queue must be loaded
- * again.
+ * by copying those to the end. Any method may throw an error of the disk or a CorruptSegmentError, after which the
+ * queue must be loaded again. An entry counts as lost only if its batch has a valid CRC, which a repair gives it if no
+ * replica has a copy.
  */
 export class QueueLog implements Journal {
   /** The replay fills this index, and then QueueStateMachine owns it. */
@@ -63,6 +62,9 @@ export class QueueLog implements Journal {
   #cached: EntryReader | undefined;
   #cache = NO_CONTENT;
   #strideBytes = 0;
+  /** Nothing tells which jobs a hole or a corrupt entry affects, so a failed job reports each. These are their ids. */
+  readonly #knownLosses = new Set<string>();
+  readonly #unreportedLosses: string[] = [];
   /** Counts the live bytes by region. The log before the first region is no longer needed. */
   readonly #usage: LogUsage;
   /** The steps and events of removed jobs, which `#usage` still counts. A job may have tens of thousands. */
@@ -158,11 +160,11 @@ export class QueueLog implements Journal {
     this.#setRecord(name, undefined);
   }
 
-  read({ offset, position }: Location): Buffer | undefined {
-    const reader = this.#readerOf(offset);
-    const content = reader?.seek(position) === true ? reader.content() : undefined;
-    if (content === undefined) this.reportCorruption(offset);
-    else this.#strideBytes += content.length;
+  read(location: Location): Buffer | undefined {
+    // An entry has its own checksums, so its whole batch is checked only if those fail.
+    const content =
+      contentAt(this.#readerOf(location.offset), location.position) ?? this.#readChecked(location);
+    this.#strideBytes += content?.length ?? 0;
     return content;
   }
 
@@ -210,11 +212,12 @@ export class QueueLog implements Journal {
 
   // Reading
 
-  /** Returns copies of some of the batches from `offset` on, at least one. They are in `buffer` if they fit. */
+  /** Returns checked copies of some of the batches from `offset` on, at least one. They are in `buffer` if they fit. */
   batches(offset: number, end: number, maxBytes: number, buffer: Buffer = NO_CONTENT): Buffer[] {
     const { log } = this.#replica;
     if (end > log.written) this.#broker.flush();
-    const extent = log.read(offset, maxBytes, end);
+    // A hole or a filler may reach beyond `end`.
+    const extent = log.read(offset, maxBytes, end, true) ?? log.read(offset, 1, log.written, true);
     if (extent === undefined) throw new Error(`The log of the queue has no batch at offset ${offset}.`);
     // The next read from any log may overwrite the bytes of this one.
     const size = extent.to - extent.from;
@@ -223,6 +226,7 @@ export class QueueLog implements Journal {
     const batches: Buffer[] = [];
     for (let at = 0; at < bytes.length; at += batchBytes(bytes, at))
       batches.push(bytes.subarray(at, at + batchBytes(bytes, at)));
+    for (const batch of batches) if (isHole(batch, 0)) this.#noteHole(batch);
     return batches;
   }
 
@@ -243,8 +247,8 @@ export class QueueLog implements Journal {
       const offset = readBaseOffset(batch, 0);
       if (isReplay) this.#usage.cut(offset, this.#regionBytes);
       if (isReplay || !isOwn) this.#usage.addBatch(offset, batch.length);
-      if (!isOwn) onProduced(batch);
-      else if (isReplay) for (const reader = new EntryReader(batch, 0); reader.next(); ) this.#replay(reader);
+      if (!isOwn && readRecordCount(batch, 0) > 0) onProduced(batch);
+      if (isReplay) this.#replayBatch(batch);
       this.scannedTo = nextOffset(batch, 0);
       yield;
     }
@@ -266,31 +270,57 @@ export class QueueLog implements Journal {
     return this.#cached;
   }
 
-  /**
-   * Reports a corrupt batch. Throws if another replica can take over, so that no job fails while an intact copy exists.
-   */
-  reportCorruption(offset: number): void {
+  #readChecked({ offset, position }: Location): Buffer | undefined {
+    if (offset < this.#replica.log.logStart) return undefined;
+    // The batch may have been repaired since it was cached.
+    this.#cached = undefined;
+    const [batch] = this.batches(offset, offset + 1, 1, this.#cache);
+    return contentAt(new EntryReader(batch, 0), position);
+  }
+
+  // Losses
+
+  get hasLosses(): boolean {
+    return this.#unreportedLosses.length > 0;
+  }
+
+  /** Returns the ids of the failed jobs that have to be added. */
+  takeLosses(): string[] {
+    return this.#unreportedLosses.splice(0);
+  }
+
+  #noteHole(batch: Uint8Array): void {
     const { log } = this.#replica;
-    const batch =
-      offset < log.logStart ? undefined : readVerified(this.#broker, this.#replica, offset, 1, log.written);
-    // A new follower cannot copy a batch whose checksum is wrong, so the batch has to go soon.
-    if (batch !== undefined && !matchesCrc(batch.bytes, batch.from) && offset >= this.#purgeTo)
-      this.#removedAtMs = Number.NEGATIVE_INFINITY;
+    // A hole may begin with abort markers. Only its last batch counts.
+    const next = isMarkerHeader(batch, 0) ? log.read(nextOffset(batch, 0), 1, log.written, true) : undefined;
+    if (next === undefined || !isHole(next.bytes, next.from)) this.#noteLoss(readBaseOffset(batch, 0), 0);
+  }
+
+  #noteLoss(offset: number, position: number): void {
+    const id = `corrupt-${offset}-${position}`;
+    if (!this.#knownLosses.has(id)) this.#unreportedLosses.push(id);
+    this.#knownLosses.add(id);
+  }
+
+  // Replay
+
+  #replayBatch(batch: Uint8Array): void {
+    if (hasEntries(batch, 0))
+      for (const reader = new EntryReader(batch, 0); reader.next(); ) this.#replay(reader);
+    // A job without a body fails. If the loss was reported before, later entries replace or remove this job.
+    if (this.hasLosses) for (const id of this.takeLosses()) this.#jobOf(id, 0);
   }
 
   #replay(reader: EntryReader): void {
     const { kind, offset, position, bytes, contentBytes } = reader;
     if (kind === 'corrupt') {
-      // The entry's job is unknown. A job without a body stands in for it, and fails.
-      this.reportCorruption(offset);
-      this.#jobOf(`damaged-${offset}-${position}`, 0);
+      this.#noteLoss(offset, position);
       return;
     }
     const name = reader.name();
     const writtenMs = this.#timeOf(reader);
     if (kind === 'put') {
       const content = reader.content();
-      if (content === undefined) this.reportCorruption(offset);
       const value = content?.length ? JSON.parse(content.toString()) : undefined;
       const untilMs = writtenMs + reader.lifetimeMs();
       if (content !== undefined) this.#setRecord(name, { value, untilMs, offset, position, bytes });
@@ -439,7 +469,8 @@ export class QueueLog implements Journal {
           offset = nextOffset(batch, 0);
         }
       this.append();
-      usage.dropFirst();
+      // The region is the only trace of a loss until its failed job is stored.
+      if (!this.hasLosses) usage.dropFirst();
     }
     this.#deleteCleaned();
     return usage.first.from > from;
@@ -466,7 +497,7 @@ export class QueueLog implements Journal {
     const offset = readBaseOffset(batch, 0);
     for (const reader = new EntryReader(batch, 0); reader.next(); yield) {
       const { kind, position, contentBytes } = reader;
-      if (kind === 'corrupt') this.reportCorruption(offset);
+      if (kind === 'corrupt') this.#noteLoss(offset, position);
       if (contentBytes === 0) continue;
       const name = reader.name();
       const isHere = (location: Location | undefined) =>
@@ -474,17 +505,14 @@ export class QueueLog implements Journal {
       if (kind === 'put' || kind === 'bytes') {
         const record = this.records.get(name);
         if (record === undefined || !isHere(record)) continue;
-        if (kind === 'bytes') {
-          if (reader.content() === undefined) this.reportCorruption(offset);
-          this.putBytes(name, reader.rawContent, reader.contentCrc);
-        } else if (record.untilMs > this.nowMs()) this.put(name, record.value, record.untilMs);
+        if (kind === 'bytes') this.putBytes(name, reader.rawContent, reader.contentCrc);
+        else if (record.untilMs > this.nowMs()) this.put(name, record.value, record.untilMs);
         else this.expire(name);
         continue;
       }
       const job = this.jobs.get(name);
       const part = kind === 'update' ? job?.part(reader.job().part as string) : undefined;
       if (job === undefined || !isHere(part ?? job)) continue;
-      if (reader.content() === undefined) this.reportCorruption(offset);
       if (part === undefined) this.add(job, reader.rawContent, reader.contentCrc);
       else this.update(job, undefined, part.name, reader.rawContent, reader.contentCrc);
     }
@@ -505,4 +533,8 @@ export class QueueLog implements Journal {
       if (deleted.error === 'NONE') this.#deleteCleaned();
     });
   }
+}
+
+function contentAt(reader: EntryReader | undefined, position: number): Buffer | undefined {
+  return reader?.seek(position) === true ? reader.content() : undefined;
 }

@@ -132,7 +132,7 @@ export class Watchers {
   *#read(watcher: Watcher, types: number, end: number): Task<Uint8Array> {
     const out = new Encoder();
     for (const batch of this.#log.batches(watcher.offset, end, READ_BYTES)) {
-      watcher.offset = nextOffset(batch, 0);
+      watcher.offset = Math.min(nextOffset(batch, 0), end);
       if (!hasEntries(batch, 0)) continue;
       for (const reader = new EntryReader(batch, 0); reader.next(); ) {
         const type = reader.event === undefined ? -1 : EVENT_TYPES.indexOf(reader.event);

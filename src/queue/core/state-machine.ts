@@ -47,7 +47,14 @@ import {
   matches,
   type SequenceRange,
 } from './job-index.ts';
-import { backoffMs, jobOptions, type NewJob, parseJobOptions, stallDelayMs } from './job-options.ts';
+import {
+  backoffMs,
+  DEFAULT_JOB_OPTIONS,
+  jobOptions,
+  type NewJob,
+  parseJobOptions,
+  stallDelayMs,
+} from './job-options.ts';
 import {
   type ErrorData,
   expiredError,
@@ -355,6 +362,14 @@ export class QueueStateMachine {
     this.#finish(job, 'failed', ...this.#errorPart(job, queueError(code, message)));
   }
 
+  /** Adds a failed job that stands for one that corruption has cost. */
+  addCorrupt(id: string, key?: string, options = DEFAULT_JOB_OPTIONS): void {
+    if (this.#jobs.get(id) !== undefined) return;
+    const job = new IndexedJob(id, key, options);
+    this.#add(job, 'waiting', this.#nowMs, NO_BODY);
+    this.rejectCorrupt(job);
+  }
+
   rejectCorrupt(job: IndexedJob): void {
     const message = 'The stored job is corrupt: it does not match its checksum. Send it again.';
     this.reject(job, 'CORRUPT_MESSAGE', message);
@@ -654,8 +669,7 @@ export class QueueStateMachine {
     const bytes = this.#journal.read(successor);
     this.#delete(job);
     if (bytes === undefined) {
-      this.#add(new IndexedJob(job.id, job.key, job.options), 'waiting', this.#nowMs, NO_BODY);
-      this.rejectCorrupt(this.#jobs.get(job.id) as IndexedJob);
+      this.addCorrupt(job.id, job.key, job.options);
       return;
     }
     const decoder = new Decoder(bytes);
@@ -724,7 +738,7 @@ export class QueueStateMachine {
       if (job.history?.entries?.calls) parents.add(job);
       if (++count % STRIDE === 0) yield;
     }
-    // The placeholder job for a corrupt entry has no sequence number yet.
+    // The placeholder job for a hole or a corrupt entry has no sequence number yet.
     for (const job of corrupt.filter(({ sequence }) => sequence === 0)) {
       this.#jobs.delete(job);
       job.sequence = ++this.#sequence;

@@ -25,7 +25,6 @@ import {
   CRC_FROM,
   isControl,
   isTransactional,
-  matchesCrc,
   readAttributes,
   readBaseOffset,
   readInt32,
@@ -75,22 +74,16 @@ const STATES: readonly StoredState[] = [...JOB_STATES, 'reserved'];
 
 export type EntryKind = (typeof KINDS)[number];
 
-/** Whether the leader has written this batch. Others come from producers, or end their transactions. */
+/** Whether the leader has written this batch. Others come from producers, end their transactions, or are empty. */
 export function hasEntries(bytes: Uint8Array, at: number): boolean {
   const attributes = readAttributes(bytes, at);
-  if (isControl(attributes)) return !isTransactional(attributes);
-  // A flipped bit may have cleared the control flag, which must not cost all entries of the batch.
-  return hasRecordFields(bytes, at) && !matchesCrc(bytes, at);
+  return isControl(attributes) && !isTransactional(attributes);
 }
 
 /** Tells a queue's batch from the control batches of other logs, such as those of Kafka's metadata log. */
 export function isQueueBatch(bytes: Uint8Array, at: number): boolean {
-  return hasEntries(bytes, at) && hasRecordFields(bytes, at);
-}
-
-function hasRecordFields(bytes: Uint8Array, at: number): boolean {
   const fields = at + BATCH_HEADER_BYTES + LENGTH_BYTES;
-  return RECORD_FIELDS.every((byte, index) => bytes[fields + index] === byte);
+  return hasEntries(bytes, at) && RECORD_FIELDS.every((byte, index) => bytes[fields + index] === byte);
 }
 
 /** Builds a batch of entries. The times of jobs are stored relative to the time of writing. */
@@ -288,6 +281,8 @@ export class EntryReader {
     decoder.at = at + FIELDS_FROM;
     this.#contentFrom = end;
     this.contentBytes = decoder.number();
+    // The batch's length may be corrupt.
+    if (end + this.contentBytes > this.#end) return false;
     this.position = position;
     this.bytes = headBytes + this.contentBytes;
     this.kind = KINDS[decoder.number()];

@@ -1,4 +1,4 @@
-// Dead letters in the logs of two queues: replay, cleaning, repeated requests, lost tails and damage.
+// Dead letters in the logs of two queues: replay, cleaning, repeated requests, lost tails and corruption.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { alterQueue, decodeJson } from '../../../src/queue/protocol/requests.ts';
@@ -107,7 +107,7 @@ test('letters keep different numbers in the highest leader epochs', async () => 
   assert.is((await pair.arrived()).length, 3);
 });
 
-test('a damaged letter arrives as a failed job, and does not hold up the others', async () => {
+test('a corrupt letter arrives as a failed job, and does not hold up the others', async () => {
   const pair = new Pair();
   pair.source.isCutOff = true;
   pair.fail('a', 'b');
@@ -116,7 +116,7 @@ test('a damaged letter arrives as a failed job, and does not hold up the others'
   assert.equal([await pair.arrived(), pair.held], [['failed CORRUPT_MESSAGE', 'waiting'], 0]);
 });
 
-test('the letter of a job whose value is damaged has its origin, and cannot run', async () => {
+test('the letter of a job whose value is corrupt has its origin, and cannot run', async () => {
   const pair = new Pair();
   pair.source.send('a', 'value of a');
   pair.source.restart('value of a');

@@ -1,16 +1,24 @@
-// Damage to a queue's log, and its cleaning.
+// Corruption of a queue's log, and its cleaning.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { wallTime } from '../../../src/engine/common/wall-time.ts';
-import { matchesCrc } from '../../../src/engine/log/batch/record-batch.ts';
+import { encodeEmptyBatch, HOLE_TIMESTAMP } from '../../../src/engine/log/batch/empty-batch.ts';
+import {
+  BatchAttribute,
+  CRC_FROM,
+  writeBaseOffset,
+  writeLeaderEpoch,
+} from '../../../src/engine/log/batch/record-batch.ts';
 import { encodeMarker } from '../../../src/engine/log/batch/transaction-marker.ts';
 import { QueueLog, READ_BYTES } from '../../../src/queue/broker/queue-log.ts';
 import { encodeJson, sendJobs, settleJobs, watchJobs } from '../../../src/queue/protocol/requests.ts';
 import { finish } from '../core/test-queue.ts';
 import { readEntries } from '../protocol/read-entries.ts';
 import { codeOf, encodeJob, JOIN, ServedQueue } from './served-queue.ts';
-import { newClient, producedBatch, SEGMENT_BYTES, TOPIC } from './test-leader.ts';
+import { newClient, producedBatch, SEGMENT_BYTES, TOPIC, withLostBit } from './test-leader.ts';
 
+/** The last byte of a batch's max timestamp. */
+const MAX_TIMESTAMP_BYTE = 42;
 const LAG_MS = 2_000;
 /** A purge has two rounds, and each may wait for a timer. */
 const PURGE_MS = LAG_MS + 1_000;
@@ -29,7 +37,116 @@ function sendAndRemove(queue: ServedQueue, value: string): void {
   queue.command({ type: 'change', action: 'remove', id: 'removed' });
 }
 
-test('a damaged value fails its own job, and its neighbours run', () => {
+/** Lets cleaning replace the whole log. */
+async function purge(queue: ServedQueue): Promise<void> {
+  const { leo } = queue.leader.log;
+  sendAndRemove(queue, '');
+  await queue.pass(PURGE_MS);
+  assert.ok(queue.leader.log.logStart >= leo);
+}
+
+/** Sends the jobs a to d in a batch each. Returns the batches with others in place of those at the offsets 1 and 2. */
+function sendAround(queue: ServedQueue, ...replacements: Uint8Array[]): Uint8Array[] {
+  for (const id of ['a', 'b', 'c', 'd']) queue.send(id);
+  return queue.leader.copy().batches.toSpliced(1, 2, ...replacements);
+}
+
+function flipText(batch: Uint8Array, text: string): Uint8Array {
+  const at = Buffer.from(batch).indexOf(text);
+  return at === -1 ? batch : batch.with(at, batch[at] ^ 1);
+}
+
+const askForJobs = (queue: ServedQueue): string =>
+  codeOf(queue.ask(settleJobs, { worker: 'w', join: encodeJson(JOIN), slots: 9 }));
+
+test('a replay waits for the repair, if attributes, a timestamp or a record are corrupt', () => {
+  const queue = new ServedQueue({}, { startSlice: () => () => false, iterate: (work) => work() });
+  queue.send('a');
+  queue.leader.append(producedBatch([{ value: '' }], 1));
+  queue.leader.append(encodeMarker(1, 0, { isCommit: true, coordinatorEpoch: 0 }, wallTime(1)));
+  const copy = queue.leader.copy();
+  for (const [index, batch] of copy.batches.entries())
+    for (const at of [CRC_FROM + 1, MAX_TIMESTAMP_BYTE, batch.length - 2]) {
+      const flipped = batch.with(at, batch[at] ^ BatchAttribute.TRANSACTIONAL);
+      queue.restartWith({ ...copy, batches: copy.batches.with(index, flipped) });
+      assert.equal([askForJobs(queue), queue.leader.log.leo], ['NOT_LEADER_OR_FOLLOWER', 3]);
+      queue.leader.replaceBatches(copy.batches);
+      assert.equal([queue.work(), queue.errors], [['a', 'record-1'], []]);
+    }
+});
+
+test('a loaded queue waits for the repair of a value or a record, and no job fails', async () => {
+  for (const text of ['value of a', 'produced']) {
+    const queue = new ServedQueue();
+    sendTogether(queue, ['a']);
+    queue.leader.append(producedBatch([{ value: 'produced' }]));
+    const { batches } = queue.leader.copy();
+    queue.leader.replaceBatches(batches.map((batch) => flipText(batch, text)));
+    assert.is(askForJobs(queue), 'NOT_LEADER_OR_FOLLOWER');
+    queue.leader.replaceBatches(batches);
+    queue.leader.queues.tick();
+    await queue.pass(1);
+    assert.equal(queue.work(), ['a', 'record-1']);
+  }
+});
+
+test('a job does not fail because its batch was cached before a repair', () => {
+  const queue = new ServedQueue();
+  sendTogether(queue, ['a', 'b']);
+  const [intact] = queue.leader.copy().batches;
+  queue.leader.replaceBatches([flipText(intact, 'value of b')]);
+  assert.equal(queue.work(1), ['a']);
+  queue.leader.replaceBatches(queue.leader.copy().batches.with(0, intact));
+  assert.equal(queue.work(), ['b']);
+});
+
+test('a replay adds one failed job for a hole, and none for a filler', async () => {
+  const abort = encodeMarker(1, 0, { isCommit: false, coordinatorEpoch: 0 }, wallTime(HOLE_TIMESTAMP));
+  writeBaseOffset(abort, 0, 1);
+  writeLeaderEpoch(abort, 0, 0);
+  for (const [replacements, ids] of [
+    [[encodeEmptyBatch('filler', 1, 3, 0)], []],
+    [[encodeEmptyBatch('hole', 1, 3, 0)], ['corrupt-1-0']],
+    [[abort, encodeEmptyBatch('hole', 2, 3, 0)], ['corrupt-2-0']],
+    [[abort, encodeEmptyBatch('filler', 2, 3, 0)], ['corrupt-1-0']],
+  ] as const) {
+    const queue = purging();
+    queue.leader.replaceBatches(sendAround(queue, ...replacements));
+    queue.restart();
+    queue.restart();
+    assert.equal(queue.describe(), [
+      'a waiting',
+      'd waiting',
+      ...ids.map((id) => `${id} failed CORRUPT_MESSAGE`),
+    ]);
+    for (const id of ids) queue.command({ type: 'change', action: 'remove', id });
+    queue.restart();
+    await purge(queue);
+    assert.equal([queue.describe(), queue.errors], [['a waiting', 'd waiting'], []]);
+  }
+});
+
+test('the jobs in a new hole fail, and the others run', () => {
+  const queue = new ServedQueue();
+  queue.leader.replaceBatches(sendAround(queue, encodeEmptyBatch('hole', 1, 3, 0)));
+  assert.equal(queue.work(), ['a', 'd']);
+  const failed = () => queue.describe().filter((job) => job.includes('failed'));
+  const expected = ['b', 'c', 'corrupt-1-0'].map((id) => `${id} failed CORRUPT_MESSAGE`);
+  assert.equal(failed(), expected);
+  queue.restart();
+  assert.equal(failed(), expected);
+});
+
+test('cleaning reports a new hole before it deletes it, also one that spans regions', async () => {
+  const queue = purging();
+  for (const id of ['a', 'b', 'c']) queue.send(id, 'x'.repeat(SEGMENT_BYTES / 2));
+  queue.leader.replaceBatches(queue.leader.copy().batches.toSpliced(0, 2, encodeEmptyBatch('hole', 0, 2, 0)));
+  await purge(queue);
+  queue.restart();
+  assert.equal([queue.describe(), queue.errors], [['c waiting', 'corrupt-0-0 failed CORRUPT_MESSAGE'], []]);
+});
+
+test('a corrupt value fails its own job, and its neighbours run', () => {
   const queue = new ServedQueue();
   sendTogether(queue, ['a', 'b', 'c']);
   queue.restart('value of b');
@@ -37,19 +154,19 @@ test('a damaged value fails its own job, and its neighbours run', () => {
   assert.equal(queue.describe(), ['b failed CORRUPT_MESSAGE', 'a completed', 'c completed']);
 });
 
-test('a job whose id is damaged is listed as failed once, however often the log is replayed', async () => {
-  const queue = new ServedQueue();
+test('a job whose id is corrupt is listed as failed once, however often the log is replayed', async () => {
+  const queue = purging();
   sendTogether(queue, ['a', 'victim', 'c']);
   queue.restart('victim', -'value of '.length - 9);
   queue.restart();
   const described = queue.describe();
-  assert.match(described.join(), /^a waiting,c waiting,damaged-\S+ failed CORRUPT_MESSAGE$/);
-  await queue.pass(1_000);
+  assert.match(described.join(), /^a waiting,c waiting,corrupt-\S+ failed CORRUPT_MESSAGE$/);
+  await purge(queue);
   queue.restart();
   assert.equal(queue.describe(), described);
 });
 
-test('whichever entry is damaged, the other jobs complete and no slot stays held', async () => {
+test('whichever entry is corrupt, the other jobs complete and no slot stays held', async () => {
   const queue = new ServedQueue();
   queue.send('done');
   queue.work();
@@ -64,31 +181,29 @@ test('whichever entry is damaged, the other jobs complete and no slot stays held
   for (const [index, batch] of copy.batches.entries())
     for (const { name, position, bytes } of readEntries(batch))
       for (const at of [position, position + bytes - 1]) {
-        const damaged = batch.map((byte, each) => (each === at ? byte ^ 1 : byte));
-        queue.restartWith({ ...copy, batches: copy.batches.with(index, damaged) });
+        queue.restartWith({ ...copy, batches: copy.batches.with(index, withLostBit(batch, at)) });
         await queue.pass(1_100);
         while (queue.work().length > 0);
         const others = (jobs: string[]) =>
-          jobs.filter((job) => !job.startsWith(name) && !job.startsWith('damaged-')).sort();
+          jobs.filter((job) => !job.startsWith(name) && !job.startsWith('corrupt-')).sort();
         const expected = ['done completed', 'cancelled cancelled', 'replaced completed', 'waiting completed'];
         assert.equal([others(queue.describe()), queue.errors], [others(expected), []], `${name} at ${index}`);
       }
 });
 
-test('damaged content stays damaged in its copy, and the damaged batch leaves the log', async () => {
-  const queue = new ServedQueue();
+test('corrupt content stays corrupt in its copy', async () => {
+  const queue = purging();
   queue.send('done');
   queue.work(1, '"the result"');
   queue.send('late', 'the value', { delayMs: 1e6 });
   queue.restart('the result');
   queue.restart('the value');
-  assert.equal(queue.describe(), ['done completed damaged', 'late failed CORRUPT_MESSAGE']);
-  await queue.pass(1_000);
-  assert.ok(queue.leader.copy().batches.every((batch) => matchesCrc(batch, 0)));
+  assert.equal(queue.describe(), ['done completed corrupt', 'late failed CORRUPT_MESSAGE']);
+  await purge(queue);
   queue.restart();
   queue.command({ type: 'change', action: 'retry', id: 'late' });
   assert.equal(queue.work(), []);
-  assert.equal(queue.describe(), ['done completed damaged', 'late failed CORRUPT_MESSAGE CORRUPT_MESSAGE']);
+  assert.equal(queue.describe(), ['done completed corrupt', 'late failed CORRUPT_MESSAGE CORRUPT_MESSAGE']);
 });
 
 test('a removed value leaves the disk within max.compaction.lag.ms, also across a restart', async () => {

@@ -23,7 +23,7 @@ import type { Api } from '../../../src/rpc/protocol/schema/message.ts';
 import type { Fields, Message, Partially } from '../../../src/rpc/protocol/schema/types.ts';
 import { clockOf } from '../../sim/component-run.ts';
 import { Scheduler } from '../../sim/scheduler.ts';
-import { EMPTY_LOG, type LogCopy, newClient, TestLeader, TOPIC } from './test-leader.ts';
+import { EMPTY_LOG, type LogCopy, newClient, TestLeader, TOPIC, withLostBit } from './test-leader.ts';
 
 export const JOIN = { process: 'p', concurrency: 1, leaseMs: 1e9, batchSize: 1, nextLease: 0, held: [] };
 
@@ -103,12 +103,12 @@ export class ServedQueue {
     this.leader.queues.tick();
   }
 
-  /** Starts the broker again. With `damage`, a bit flips at this distance from the last occurrence of that text. */
-  restart(damage?: string, distance = 0): void {
+  /** Starts the broker again. With `target`, a bit is lost at this distance from the last occurrence of that text. */
+  restart(target?: string, distance = 0): void {
     const copy = this.leader.copy();
-    if (damage !== undefined) {
-      const batch = copy.batches.findLast((bytes) => Buffer.from(bytes).includes(damage)) as Uint8Array;
-      batch[Buffer.from(batch).lastIndexOf(damage) + distance] ^= 1;
+    if (target !== undefined) {
+      const batch = copy.batches.findLast((bytes) => Buffer.from(bytes).includes(target)) as Uint8Array;
+      batch.set(withLostBit(batch, Buffer.from(batch).lastIndexOf(target) + distance));
     }
     this.restartWith(copy);
   }
@@ -174,13 +174,13 @@ export class ServedQueue {
   /** Returns the id and the state of each job, and the code of each of its errors. */
   describe(): string[] {
     const query = encodeJson({ type: 'list', filter: {}, after: 0, limit: 1_000 });
-    // The first list fails the jobs whose damage it finds.
+    // The first list fails the jobs whose corruption it finds.
     this.ask(readQueue, { query });
     const { result, data } = requireSuccess(this.ask(readQueue, { query }));
     const contents = new Decoder(data);
     return decodeJson<Queries['list'][1]>(result).jobs.map(({ id, state, parts }) => {
       contents.data();
-      const codes = parts.map(() => JSON.parse(contents.text() ?? '{"code":"damaged"}').code ?? '');
+      const codes = parts.map(() => JSON.parse(contents.text() ?? '{"code":"corrupt"}').code ?? '');
       return [id, state, ...codes].join(' ').trim();
     });
   }
@@ -210,7 +210,7 @@ export class ServedQueue {
     requireSuccess(this.ask(settleJobs, { worker, reports: encoder.written, isLeaving: true }));
   }
 
-  /** Returns a job's steps and events by name. Damaged ones are undefined. */
+  /** Returns a job's steps and events by name. Corrupt ones are undefined. */
   entries(id: string): Record<string, string | undefined> {
     const query = encodeJson({ type: 'entries', id, after: '' });
     const { result, data } = requireSuccess(this.ask(readQueue, { query }));

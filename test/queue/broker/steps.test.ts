@@ -1,4 +1,4 @@
-// Steps, events and calls in the logs of two queues: replay, cleaning, repeated messages, lost tails and damage.
+// Steps, events and calls in the logs of two queues: replay, cleaning, repeated messages, lost tails and corruption.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { topicConfig } from '../../../src/engine/common/config.ts';
@@ -16,7 +16,7 @@ import {
 import { finish } from '../core/test-queue.ts';
 import { readEntries } from '../protocol/read-entries.ts';
 import { callReport, codeOf, JOIN, ServedQueue, stepReport } from './served-queue.ts';
-import { EMPTY_LOG, type LogCopy } from './test-leader.ts';
+import { EMPTY_LOG, type LogCopy, withLostBit } from './test-leader.ts';
 
 const LAG_MS = 2_000;
 const HOUR = 3_600_000;
@@ -77,7 +77,7 @@ function signal(queue: ServedQueue, id: string, name: string): unknown {
 }
 
 /** Flips a bit in the head or in the content of the last entry with content that has this name or part. */
-function damaged(copy: LogCopy, what: string, where: 'head' | 'content', kind = 'update'): LogCopy {
+function corrupted(copy: LogCopy, what: string, where: 'head' | 'content', kind = 'update'): LogCopy {
   const found = copy.batches.flatMap((batch, index) =>
     readEntries(batch)
       .filter(
@@ -86,7 +86,7 @@ function damaged(copy: LogCopy, what: string, where: 'head' | 'content', kind = 
       .map(({ position, bytes }) => [index, where === 'head' ? position : position + bytes - 1]),
   );
   const [index, at] = found[found.length - 1];
-  const batch = copy.batches[index].map((byte, each) => (each === at ? byte ^ 1 : byte));
+  const batch = withLostBit(copy.batches[index], at);
   return { ...copy, batches: copy.batches.with(index, batch) };
 }
 
@@ -447,12 +447,12 @@ test('a sleep is at most as long again if the wall clock is set back before a re
   assert.equal(queue.describe(), ['p waiting']);
 });
 
-test('a step or an event with damaged content is read as damaged, also after cleaning', async () => {
+test('a step or an event with corrupt content is read as corrupt, also after cleaning', async () => {
   const queue = new ServedQueue();
   queue.send('p');
   queue.run(stepReport('a'), stepReport('b'), SUSPENDED);
   signal(queue, 'p', 'go');
-  queue.restartWith(damaged(damaged(queue.leader.copy(), 'step a', 'content'), 'signal go', 'content'));
+  queue.restartWith(corrupted(corrupted(queue.leader.copy(), 'step a', 'content'), 'signal go', 'content'));
   const expected = { 'step a': undefined, 'step b': '{"result":"of b"}', 'signal go': undefined };
   assert.equal(queue.entries('p'), expected);
   await queue.pass(1_000);
@@ -460,13 +460,13 @@ test('a step or an event with damaged content is read as damaged, also after cle
   assert.equal([queue.entries('p'), queue.describe()], [expected, ['p waiting']]);
 });
 
-test('a job fails if damage has cost it a whole step or event', async () => {
+test('a job fails if corruption has cost it a whole step or event', async () => {
   for (const name of ['step a', 'step b', 'signal go']) {
     const queue = new ServedQueue();
     queue.send('p');
     queue.run(stepReport('a'), stepReport('b'), SUSPENDED);
     signal(queue, 'p', 'go');
-    queue.restartWith(damaged(queue.leader.copy(), name, 'head'));
+    queue.restartWith(corrupted(queue.leader.copy(), name, 'head'));
     await queue.pass(1_000);
     queue.restart();
     assert.ok(queue.describe().includes('p failed CORRUPT_MESSAGE'), name);
@@ -475,7 +475,7 @@ test('a job fails if damage has cost it a whole step or event', async () => {
   }
 });
 
-test('whichever part of a call is damaged, the call or its job fails', async () => {
+test('whichever part of a call is corrupt, the call or its job fails', async () => {
   for (const isDelivered of [false, true])
     for (const kind of ['update', 'put'])
       for (const where of ['head', 'content'] as const) {
@@ -484,7 +484,7 @@ test('whichever part of a call is damaged, the call or its job fails', async () 
         parents.isCutOff = !isDelivered;
         family.call('p', 'c');
         await family.pass(1);
-        parents.restartWith(damaged(parents.leader.copy(), 'call c', where, kind));
+        parents.restartWith(corrupted(parents.leader.copy(), 'call c', where, kind));
         parents.isCutOff = false;
         await family.pass();
         const isLost = kind === 'update' && where === 'head';
@@ -496,7 +496,7 @@ test('whichever part of a call is damaged, the call or its job fails', async () 
       }
 });
 
-test('a damaged result fails its call with that reason', async () => {
+test('a corrupt result fails its call with that reason', async () => {
   const family = new Family();
   const { children } = family;
   children.isCutOff = true;
@@ -504,7 +504,7 @@ test('a damaged result fails its call with that reason', async () => {
   await family.pass(1);
   children.work();
   children.restartWith(
-    damaged(damaged(children.leader.copy(), 'result', 'content'), 'outcome c', 'content', 'put'),
+    corrupted(corrupted(children.leader.copy(), 'result', 'content'), 'outcome c', 'content', 'put'),
   );
   children.isCutOff = false;
   await family.pass();
@@ -537,12 +537,12 @@ test('repeated calls of children with large results do not become one huge batch
   );
 });
 
-test("a child whose parent's name is damaged still reports to it", async () => {
+test("a child whose parent's name is corrupt still reports to it", async () => {
   const family = new Family();
   const { children } = family;
   family.call('p', 'c');
   await family.pass(1);
-  children.restartWith(damaged(children.leader.copy(), 'parent', 'content'));
+  children.restartWith(corrupted(children.leader.copy(), 'parent', 'content'));
   await family.pass();
   assert.equal(children.work(), ['c']);
   await family.pass();
@@ -581,7 +581,7 @@ test('messages for a topic that is no longer a queue are given up', async () => 
   assert.equal(family.messages, ['call c']);
 });
 
-test('whichever entry of either log is damaged, the parent fails or gets all its outcomes', async () => {
+test('whichever entry of either log is corrupt, the parent fails or gets all its outcomes', async () => {
   const family = new Family();
   const { parents, children } = family;
   family.call('p', 'c1', 'c2', 'c3');
@@ -593,7 +593,7 @@ test('whichever entry of either log is damaged, the parent fails or gets all its
   for (const [side, { batches }] of copies.entries())
     for (const [index, batch] of batches.entries())
       for (const { name, job, position, content } of readEntries(batch)) {
-        const flipped = batches.with(index, batch.with(position, 0));
+        const flipped = batches.with(index, withLostBit(batch, position));
         for (const [each, queue] of [parents, children].entries())
           queue.restartWith(each === side ? { ...copies[side], batches: flipped } : copies[each]);
         await family.pass(1);

@@ -10,9 +10,11 @@ import { Replica } from '../../../src/engine/core/replication/replica.ts';
 import {
   BatchAttribute,
   batchBytes,
+  CRC_FROM,
   nextOffset,
   readBaseOffset,
   writeBaseOffset,
+  writeCrc,
   writeLeaderEpoch,
 } from '../../../src/engine/log/batch/record-batch.ts';
 import { BatchWriter } from '../../../src/engine/log/batch/record-batch-writer.ts';
@@ -98,7 +100,7 @@ export class TestLeader {
       flush: () => log.flush(),
       sync: async () => undefined,
       mayHaveBeenReplaced: () => false,
-      handleReadError: () => 'CORRUPT_MESSAGE',
+      handleReadError: () => 'NOT_LEADER_OR_FOLLOWER',
       handleRequestError: (_api, error) => options.onError(error),
       deleteRecords: async (_partition, offset) => {
         if (offset > replica.hwm) options.onError(new Error(`Offset ${offset} is not committed.`));
@@ -164,6 +166,13 @@ export class TestLeader {
     this.queues.tick();
   }
 
+  /** Replaces all batches behind the queue's back, as a fault of the disk or a repair does. */
+  replaceBatches(batches: readonly Uint8Array[]): void {
+    this.log.truncateTo(this.log.logStart);
+    for (const batch of batches) this.log.append(batch, 0, batch.length);
+    this.log.flush();
+  }
+
   /** Copies what is still in the segments from `from` to `end`. */
   copy(from = this.log.logStart, end = this.log.leo): LogCopy {
     const { log } = this;
@@ -181,6 +190,13 @@ export class TestLeader {
     }
     return { start, hwm: this.replica.hwm, batches };
   }
+}
+
+/** Returns a batch with a flipped bit and a new CRC, as a repair leaves it if no replica has a copy. */
+export function withLostBit(batch: Uint8Array, at: number): Uint8Array {
+  const flipped = batch.with(at, batch[at] ^ 1);
+  writeCrc(flipped, 0, crc32cByTable(flipped.subarray(CRC_FROM)));
+  return flipped;
 }
 
 /** Encodes jobs as a producer writes them. With a producer id, they belong to its transaction. */

@@ -97,8 +97,8 @@ test('the format of entries has not changed', () => {
   assert.equal(entries, GOLDEN);
 });
 
-/** Flips each bit of each entry, and checks that exactly that entry or its content is reported as damaged. */
-function assertDamageIsContained(batch: Buffer): void {
+/** Flips each bit of each entry, and checks that exactly that entry or its content is reported as corrupt. */
+function assertCorruptionIsContained(batch: Buffer): void {
   const intact = readEntries(batch);
   for (const [index, hit] of intact.entries())
     for (let bit = 8 * hit.position; bit < 8 * (hit.position + hit.bytes); bit++) {
@@ -115,12 +115,12 @@ function assertDamageIsContained(batch: Buffer): void {
     }
 }
 
-test('a flipped bit costs only the entry that it hits', () => assertDamageIsContained(sample()));
+test('a flipped bit costs only the entry that it hits', () => assertCorruptionIsContained(sample()));
 
 test("a job's value that contains a valid entry is not taken for one", () => {
   const forged = batchOf((writer) => writer.remove('victim', 'removed'));
   const [{ position, bytes }] = readEntries(forged);
-  assertDamageIsContained(sample(forged.subarray(position, position + bytes)));
+  assertCorruptionIsContained(sample(forged.subarray(position, position + bytes)));
 });
 
 test.run();

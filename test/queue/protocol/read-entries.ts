@@ -10,10 +10,10 @@ export interface Entry {
   readonly position: number;
   readonly bytes: number;
   readonly event: EventType | undefined;
-  /** Empty if the entry is damaged. */
+  /** Empty if the entry is corrupt. */
   readonly name: string;
   readonly writtenAt: number | undefined;
-  /** Undefined if it is damaged. */
+  /** Undefined if it is corrupt. */
   readonly content: Buffer | undefined;
   readonly job: JobFields | undefined;
   readonly lifetimeMs: number | undefined;
