@@ -159,7 +159,8 @@ class HeldLease implements Lease {
     if (!this.#hasEntries) return NO_ENTRIES;
     const lease = { worker: this.#owner.worker, number: this.number };
     return this.#owner.readEntries(this.id, lease).catch((error: TidemarkError) => {
-      if (error.code !== 'JOB_STALLED' && error.code !== 'JOB_CANCELLED') throw error;
+      // A log that waits for its repair must not cost the job an attempt.
+      if (!['JOB_STALLED', 'JOB_CANCELLED', 'CORRUPT_MESSAGE'].includes(error.code)) throw error;
       // The worker's next request may get the lease back, if no other worker has had the job.
       this.settle({ type: 'released' });
       this.listener?.onAbort(error);
