@@ -10,7 +10,7 @@ import { TICK_INTERVAL_MS } from '../../src/engine/common/limits.ts';
 import { Cluster } from '../../src/index.ts';
 import { rejection } from '../engine/client/error-assertions.ts';
 import { sleep, until, withCluster } from '../threads/fixtures.ts';
-import { cpuMs } from '../tools/cpu-time.ts';
+import { assertCpuBelow } from '../tools/cpu-time.ts';
 import { Scrape } from './samples.ts';
 
 const isRejected = rejection('INVALID_ARGUMENT');
@@ -56,15 +56,8 @@ test('what is no registry is rejected before any broker starts, and so is the re
 
 test('a scrape of 1,000 partitions takes little processor time', () =>
   withCluster({ partitions: 1000 }, async (cluster) => {
-    await cluster.metricsText();
-    const times: number[] = [];
-    for (let n = 0; n < 9; n++) {
-      const before = cpuMs();
-      await cluster.metricsText();
-      times.push(cpuMs() - before);
-    }
-    // Usually about 20 ms. Other threads count too, and may still be busy with the new partitions.
-    assert.ok(Math.min(...times) < 100, `${times} ms`);
+    // Usually about 20 ms. The brokers may still be busy with the new partitions.
+    await assertCpuBelow(100, () => cluster.metricsText());
   }));
 
 test.run();

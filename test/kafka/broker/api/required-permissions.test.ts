@@ -16,13 +16,13 @@ import { MAX_STRING_BYTES } from '../../../../src/rpc/protocol/schema/reader.ts'
 import type { Fields } from '../../../../src/rpc/protocol/schema/types.ts';
 import { Writer } from '../../../../src/rpc/protocol/schema/writer.ts';
 import { apis, versionsOf } from '../../../rpc/protocol/wire-fixtures.ts';
-import { cpuMs } from '../../../tools/cpu-time.ts';
+import { assertCpuBelow } from '../../../tools/cpu-time.ts';
 
 /** Comparing each part with each other took several seconds. */
 const CPU_MAX_MS = 1_000;
 const LONGEST = 'x'.repeat(MAX_STRING_BYTES);
 
-test('the time for rejections does not grow with the square of what a request names', () => {
+test('the time for rejections does not grow with the square of what a request names', async () => {
   const acl = {
     resourceType: 'topic',
     resourceName: 'mine',
@@ -39,14 +39,12 @@ test('the time for rejections does not grow with the square of what a request na
     name: `${n % 2 === 0 ? 'mine' : 'other'}-${n}`,
     partitions: [],
   }));
-  for (const api of ['ListOffsets', 'Metadata']) {
-    const before = cpuMs();
-    const { request, isRestricted } = authorize(api, 1, { topics }, { permissions, cluster });
-    const tookMs = cpuMs() - before;
-    assert.is((request.topics as unknown[]).length, MAX_REQUEST_ELEMENTS / 2);
-    assert.ok(isRestricted);
-    assert.ok(tookMs < CPU_MAX_MS, `${api} took ${tookMs} ms`);
-  }
+  for (const api of ['ListOffsets', 'Metadata'])
+    await assertCpuBelow(CPU_MAX_MS, () => {
+      const { request, isRestricted } = authorize(api, 1, { topics }, { permissions, cluster });
+      assert.is((request.topics as unknown[]).length, MAX_REQUEST_ELEMENTS / 2);
+      assert.ok(isRestricted);
+    });
 });
 
 /** A request in which every string is as long as the protocol allows. */
