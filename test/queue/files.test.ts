@@ -115,7 +115,7 @@ for (const stop of ['a clean close', 'a kill'])
       );
     }));
 
-for (const stop of ['a clean close', 'a kill'])
+for (const stop of ['a clean close', 'a kill', 'no stop'])
   test(`after ${stop}, corruption of one of three replicas costs no job`, () =>
     withCorruption(3, stop, async (cluster) => {
       for (const name of Object.keys(TARGETS)) {
@@ -126,10 +126,9 @@ for (const stop of ['a clean close', 'a kill'])
           allValues.map((_, n) => label('result', n)),
         );
         // No entry is corrupt there, so the repair is left to the scrubber.
-        if (name === 'flag') continue;
-        // The corrupt replica first hands over the leadership, and is in the ISR until its repair begins.
-        await until('the corrupt segment is set aside', () =>
-          cluster.recovery.some(({ topic, action }) => topic === name && action === 'set aside'),
+        if (name === 'flag' && stop === 'no stop') continue;
+        await until('the corrupt segment is repaired', () =>
+          cluster.recovery.some(({ topic, action }) => topic === name && action === 'repaired'),
         );
         await allInSync(cluster, name);
         await assertReplicated(cluster, partitionOf(cluster, 0, name).hwm, name);
