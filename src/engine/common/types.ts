@@ -247,6 +247,8 @@ export interface PartitionLog {
    * checksums, which is slower; it is for readers that have received corrupt batches, or do not verify them.
    */
   read(offset: number, maxBytes: number, endOffset: number, isChecked?: boolean): Extent | undefined;
+  /** Returns the size of the written batch that holds `offset`, or 0. Reads only headers. */
+  batchBytesAt(offset: number): number;
   /** The largest timestamp of a written batch, or -1. */
   readonly maxTimestamp: number;
   /**

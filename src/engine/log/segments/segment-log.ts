@@ -8,7 +8,13 @@ import type {
   ProducedBatch,
   TimestampedOffset,
 } from '../../common/types.ts';
-import { nextOffset, readBaseOffset, readLeaderEpoch, readMaxTimestamp } from '../batch/record-batch.ts';
+import {
+  batchBytes,
+  nextOffset,
+  readBaseOffset,
+  readLeaderEpoch,
+  readMaxTimestamp,
+} from '../batch/record-batch.ts';
 import type { EpochStart } from '../files/checkpoint-files.ts';
 import type { EpochList } from '../files/epoch-list.ts';
 import { CORRUPT_SUFFIX, EPOCHS_FILE, INDEX_SUFFIXES, LOG_SUFFIX } from '../files/file-names.ts';
@@ -16,7 +22,7 @@ import { LogDirectory, SpareFiles } from '../files/log-directory.ts';
 import { type ClosedLog, type LogCheckpoint, loweredTo } from '../files/logs-checkpoint.ts';
 import type { OpenFiles } from '../files/open-files.ts';
 import { type ProducedLog, ProducerLog, producedBatch, type ScannedProducers } from './producer-log.ts';
-import { indexOfSegment, limitIndexes, Segment, validPrefix } from './segment.ts';
+import { HEADER_ONLY, indexOfSegment, limitIndexes, Segment, validPrefix } from './segment.ts';
 import { MAX_OFFSETS_PER_SEGMENT } from './segment-index.ts';
 import { firstRecordSince, type SearchBudget } from './timestamp-search.ts';
 
@@ -222,6 +228,14 @@ export class SegmentLog implements PartitionLog, ProducedLog {
       if (found !== undefined) return isChecked ? validPrefix(segment, found) : found;
     }
     return undefined;
+  }
+
+  batchBytesAt(offset: number): number {
+    if (offset < this.#logStart || offset >= this.#written) return 0;
+    const segment = this.#segments[indexOfSegment(this.#segments, offset)];
+    if (!segment.isIndexLoaded) limitIndexes(this.#segments, segment);
+    const found = segment.find(offset, HEADER_ONLY);
+    return found === undefined ? 0 : batchBytes(found.bytes, found.at);
   }
 
   get maxTimestamp(): number {

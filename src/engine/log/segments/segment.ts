@@ -38,6 +38,9 @@ const SEARCH_BYTES = 8192;
 /** The pieces grow up to this size during a search. */
 const MAX_SEARCH_BYTES = 256 << 10;
 
+/** As `maxBytes`, lets a search return a batch of which only the header was read. */
+export const HEADER_ONLY = -1;
+
 /** A segment's bytes are no longer what was written. */
 export class CorruptSegmentError extends Error {
   override readonly name = 'CorruptSegmentError';
@@ -487,7 +490,7 @@ export class Segment {
         continue;
       }
       const wanted = Math.max(length, Math.min(maxBytes, left));
-      if (at + wanted <= bytes.length) return { bytes, at, position };
+      if (maxBytes === HEADER_ONLY || at + wanted <= bytes.length) return { bytes, at, position };
       bytes = file.read(position, wanted);
       if (bytes.length < length) this.#throwCorrupt(position, 'The file ends before the batch does.');
       return { bytes, at: 0, position };

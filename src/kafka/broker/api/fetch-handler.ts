@@ -8,7 +8,7 @@ import {
 import { type ErrorCode, errorNumber } from '../../../engine/common/errors.ts';
 import type { EpochEnd } from '../../../engine/common/types.ts';
 import { ANY_EPOCH } from '../../../engine/core/replication/partition-leader.ts';
-import { copyBytes } from '../../../engine/log/batch/record-batch.ts';
+import { BATCH_HEADER_BYTES, copyBytes } from '../../../engine/log/batch/record-batch.ts';
 import type { PartitionFetch } from '../../../engine/shared/client-requests.ts';
 import { epochEndOf } from '../../../groups/broker/offset-bounds.ts';
 import { handler } from '../../../rpc/broker/context.ts';
@@ -18,6 +18,7 @@ import type { Partially } from '../../../rpc/protocol/schema/types.ts';
 import { FETCH_RESPONSE_BYTES } from '../../limits.ts';
 import { fetch as fetchApi } from '../../protocol/records.ts';
 import type { ConnectionContext } from '../connection.ts';
+import { EmptyBatchSkipper, hasRecords, type LocatedPartition } from './empty-batches.ts';
 import type { CachedPartition, FetchMessage, FetchSession } from './fetch-session.ts';
 import { currentLeaderOf, endpointsOf, partitionIdOf } from './metadata.ts';
 
@@ -78,6 +79,8 @@ class PendingFetch {
   readonly #maxBytes: number;
   readonly #deadlineMs: number;
   #targets: readonly FetchTarget[] = [];
+  /** The fetches of the targets, without the empty batches that were skipped so far. */
+  #fetches: readonly PartitionFetch[] = [];
   /** When the wait for a deleted topic to be recreated ends. */
   #graceEndMs: number | undefined;
 
@@ -100,6 +103,7 @@ class PendingFetch {
     const context = this.#context;
     const targets = this.#wanted.map((from) => targetOf(context, this.#request, from));
     this.#targets = targets;
+    this.#fetches = targets.map((each) => each.fetch);
     const waitMs = this.#deadlineMs - context.broker.clock.nowMs();
     if (waitMs <= 0 || targets.length === 0 || targets.some(mustRedirect))
       this.#fetch(0, (partitions) => this.#respond(partitions));
@@ -113,18 +117,25 @@ class PendingFetch {
       });
   }
 
-  #fetch(waitMs: number, done: (partitions: readonly FetchedPartition[]) => void): void {
-    const requests = this.#targets.map((each) => each.fetch);
-    fetch(this.#context.broker, this.#context.client, requests, waitMs, done);
+  #fetch(waitMs: number, done: (partitions: readonly LocatedPartition[]) => void): void {
+    const { broker, client } = this.#context;
+    fetch(broker, client, this.#fetches, waitMs, (fetched) => {
+      const skipper = new EmptyBatchSkipper(broker);
+      const partitions = fetched.map((each) => skipper.skip(each));
+      this.#fetches = partitions.map(({ request }) => request);
+      if (skipper.isExhausted) serveLater(this.#context, () => this.#fetch(0, done));
+      else done(partitions);
+    });
   }
 
-  /** Waits for more records until there are `minBytes` or the deadline passes. */
-  #waitForMinBytes(partitions: readonly FetchedPartition[]): void {
+  /** Waits for more records until there are `minBytes` or the deadline passes. Empty batches do not count. */
+  #waitForMinBytes(partitions: readonly LocatedPartition[]): void {
     const { broker, client } = this.#context;
     const { minBytes } = this.#request;
     const remainingMs = this.#deadlineMs - broker.clock.nowMs();
+    const isAtEmptyBatch = partitions.some(({ firstBatchBytes }) => firstBatchBytes === BATCH_HEADER_BYTES);
     if (
-      minBytes <= 1 ||
+      (minBytes <= 1 && !isAtEmptyBatch) ||
       remainingMs <= 0 ||
       hasEnough(this.#context, partitions, Math.min(minBytes, this.#maxBytes))
     ) {
@@ -142,7 +153,7 @@ class PendingFetch {
     });
   }
 
-  #respond(partitions: readonly FetchedPartition[]): void {
+  #respond(partitions: readonly LocatedPartition[]): void {
     const context = this.#context;
     const targets = this.#targets;
     const { session } = context.client;
@@ -287,14 +298,17 @@ function divergenceOf(
   return isDiverging ? end : undefined;
 }
 
-/** Whether the response would have this many bytes, or an error to report. */
+/** Whether the response would have records of this many bytes, or an error to report. */
 function hasEnough(
   { broker }: ConnectionContext,
-  partitions: readonly FetchedPartition[],
+  partitions: readonly LocatedPartition[],
   bytes: number,
 ): boolean {
   let found = 0;
   for (const partition of partitions) {
+    if (partition.error !== 'NONE') return true;
+    if (!hasRecords(partition.firstBatchBytes)) continue;
+    if (found + partition.firstBatchBytes >= bytes) return true;
     const { error, from, to } = readRecords(broker, partition);
     found += to - from;
     if (error !== 'NONE' || found >= bytes) return true;
@@ -303,13 +317,13 @@ function hasEnough(
 }
 
 /**
- * Returns a function that reads partition after partition within a shared size limit. The first batch may
- * exceed the limit, because a large batch could never be read otherwise.
+ * Returns a function that reads partition after partition within a shared size limit. The first batch with
+ * records may exceed the limit, because a large batch could never be read otherwise.
  */
 function limitedReader(
   context: ConnectionContext,
   targets: readonly FetchTarget[],
-  partitions: readonly FetchedPartition[],
+  partitions: readonly LocatedPartition[],
   maxBytes: number,
 ) {
   const { session } = context.client;
@@ -319,7 +333,7 @@ function limitedReader(
     const { from: wanted, topic, partition, preferredReplica, divergence } = targets[n];
     const { request, replica } = partitions[n];
     const limit = Math.min(request.maxBytes, remainingBytes);
-    const wasServed = session.positions.wasServed(request.partitionId, request.offset);
+    const wasServed = session.positions.wasServed(request.partitionId, targets[n].fetch.offset);
     const found = readRecords(context.broker, partitions[n], limit, wasServed);
     const { error, logStart: logStartOffset, bytes, from, to } = found;
     const hwm = replica?.hwm ?? -1;
@@ -331,8 +345,8 @@ function limitedReader(
       logStartOffset,
       abortedTransactions: isIsolated ? found.aborted : null,
     };
-    const hasRecords = error === 'NONE' && to > from && (isEmpty || to - from <= limit);
-    session.recordSent(wanted, error === 'NONE' ? hwm : -1, logStartOffset, hasRecords);
+    const isSent = error === 'NONE' && to > from && (isEmpty || to - from <= limit);
+    session.recordSent(wanted, error === 'NONE' ? hwm : -1, logStartOffset, isSent);
     if (divergence !== undefined && (error === 'NONE' || error === 'OFFSET_OUT_OF_RANGE'))
       return { ...bounds, divergingEpoch: divergence };
     if (error !== 'NONE') {
@@ -341,10 +355,10 @@ function limitedReader(
       return { ...bounds, errorCode, currentLeader: currentLeaderOf(context, topic, partition, error) };
     }
     if (preferredReplica !== undefined) return { ...bounds, preferredReadReplica: preferredReplica };
-    if (!hasRecords) return { ...bounds, records: NO_BYTES };
-    session.positions.served(request.partitionId, request.offset, countServed(replica, found));
+    if (!isSent) return { ...bounds, records: NO_BYTES };
+    session.positions.served(request.partitionId, targets[n].fetch.offset, countServed(replica, found));
     remainingBytes = Math.max(0, remainingBytes - (to - from));
-    isEmpty = false;
+    isEmpty &&= !hasRecords(to - from);
     // The next read may overwrite these bytes in the log's memory.
     const records = context.client.bufferFor(to - from);
     copyBytes(records, 0, bytes.subarray(from, to));

@@ -125,6 +125,11 @@ export class StagedLog implements PartitionLog {
     return this.disk.offsetForTimestamp(timestamp, endOffset);
   }
 
+  batchBytesAt(offset: number): number {
+    const extent = this.read(offset, 1, this.written);
+    return extent === undefined ? 0 : extent.to - extent.from;
+  }
+
   truncateTo(offset: number): boolean {
     this.disk.truncateTo(offset);
     this.#unstage();

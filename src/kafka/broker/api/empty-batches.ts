@@ -1,0 +1,69 @@
+// KafkaJS takes its next offset from the records of a response. If that has only empty batches, it repeats its fetch
+// for ever. So a fetch begins at the first batch with records. If there is none, it gets the last empty batch, which
+// takes the position of other clients to the end.
+import { endOfRecords, type FetchedPartition, readLog } from '../../../engine/broker/api/fetch.ts';
+import type { LogServices } from '../../../engine/broker/api/log-services.ts';
+import type { Extent, PartitionLog } from '../../../engine/common/types.ts';
+import { BATCH_HEADER_BYTES, batchBytes, nextOffset } from '../../../engine/log/batch/record-batch.ts';
+
+const READ_BYTES = 64 * BATCH_HEADER_BYTES;
+/** This many reads block the broker for a few milliseconds. */
+const MAX_READS = 128;
+
+export interface LocatedPartition extends FetchedPartition {
+  /** The size of the batch at the request's offset, or 0 if there is nothing to read. */
+  readonly firstBatchBytes: number;
+}
+
+/** Whether a batch of this size has records. */
+export function hasRecords(bytes: number): boolean {
+  return bytes > BATCH_HEADER_BYTES;
+}
+
+/** Moves the offsets of one fetch past empty batches, with a limit on the work for all its partitions. */
+export class EmptyBatchSkipper {
+  readonly #broker: LogServices;
+  #readsLeft = MAX_READS;
+
+  constructor(broker: LogServices) {
+    this.#broker = broker;
+  }
+
+  /** If so, another skipper has to continue from the new offsets. */
+  get isExhausted(): boolean {
+    return this.#readsLeft === 0;
+  }
+
+  skip(partition: FetchedPartition): LocatedPartition {
+    const { request, replica } = partition;
+    const end = partition.error === 'NONE' ? endOfRecords(this.#broker, partition) : request.offset;
+    if (replica === undefined || request.offset >= end) return { ...partition, firstBatchBytes: 0 };
+    let first = { offset: request.offset, bytes: 0 };
+    const error = readLog(this.#broker, replica, (log) => {
+      first = this.#firstBatch(log, request.offset, end);
+    });
+    return { request: { ...request, offset: first.offset }, replica, error, firstBatchBytes: first.bytes };
+  }
+
+  #firstBatch(log: PartitionLog, from: number, end: number): { offset: number; bytes: number } {
+    for (let offset = from; ; this.#readsLeft--) {
+      const bytes = log.batchBytesAt(offset);
+      if (bytes !== BATCH_HEADER_BYTES || this.isExhausted) return { offset, bytes };
+      // The CRCs are checked, because a corrupt header could skip records.
+      const extent = log.read(offset, READ_BYTES, end, true);
+      const next = extent && offsetAfterEmpty(extent, end);
+      if (next === undefined) return { offset, bytes };
+      offset = next;
+    }
+  }
+}
+
+/** Returns the offset after the leading empty batches that end below `end`, if there are any. */
+function offsetAfterEmpty({ bytes, from, to }: Extent, end: number): number | undefined {
+  let offset: number | undefined;
+  for (let at = from; at < to; at += BATCH_HEADER_BYTES) {
+    if (hasRecords(batchBytes(bytes, at)) || nextOffset(bytes, at) >= end) break;
+    offset = nextOffset(bytes, at);
+  }
+  return offset;
+}

@@ -1,0 +1,115 @@
+// real threads
+import { test } from 'uvu';
+import * as assert from 'uvu/assert';
+import { errorCode } from '../../../../src/engine/common/errors.ts';
+import { batchBytes, readBaseOffset } from '../../../../src/engine/log/batch/record-batch.ts';
+import { connect } from '../../../../src/index.ts';
+import { fetch } from '../../../../src/kafka/protocol/records.ts';
+import { until } from '../../../threads/fixtures.ts';
+import { WireClient } from '../../../threads/wire-client.ts';
+import { ENDLESS_MS, untilServed } from '../long-polls.ts';
+import { startWithLogs, type WrittenLogs } from './written-logs.ts';
+
+let logs: WrittenLogs;
+let client: WireClient;
+
+test.before(async () => {
+  logs = await startWithLogs({
+    mixed: 'fh|f|hrfr|fh',
+    long: `${'f'.repeat(20_000)}r`,
+    growing: 'fh',
+    transactions: 'tf|tafhtr',
+  });
+  client = await WireClient.connect(logs.cluster.addresses[0]);
+});
+
+test.after(async () => {
+  await client.close();
+  await logs.close();
+});
+
+interface FetchOptions {
+  readonly maxWaitMs?: number;
+  readonly maxBytes?: number;
+  readonly isolationLevel?: number;
+}
+
+/** `offsets` is keyed by topic. */
+async function fetchFrom(offsets: Record<string, number>, options: FetchOptions = {}) {
+  const topics = Object.entries(offsets).map(([topic, fetchOffset]) => ({
+    topic,
+    partitions: [{ partition: 0, fetchOffset, partitionMaxBytes: 1 << 20 }],
+  }));
+  const { responses } = await client.ask(fetch, 12, {
+    maxWaitMs: ENDLESS_MS,
+    minBytes: 1,
+    ...options,
+    topics,
+  });
+  return responses.map(({ partitions }) => partitions[0]);
+}
+
+/** Returns each topic's error, or the base offsets of its batches. */
+async function batchesFrom(offsets: Record<string, number>, options?: FetchOptions) {
+  return (await fetchFrom(offsets, options)).map(({ errorCode: number, records }) => {
+    const bases: number[] = [];
+    for (let at = 0; records !== null && at < records.length; at += batchBytes(records, at))
+      bases.push(readBaseOffset(records, at));
+    return number === 0 ? bases : errorCode(number);
+  });
+}
+
+test('a fetch begins at the first batch with records, also in a later segment', async () => {
+  for (const mixed of [0, 15, 39, 40]) assert.equal(await batchesFrom({ mixed }), [[40, 41, 51]]);
+  assert.equal(await batchesFrom({ mixed: 41 }, { maxBytes: 1 }), [[51]]);
+});
+
+test('one fetch gets past a long run of empty batches, even if it does not wait', async () => {
+  assert.equal(await batchesFrom({ long: 0, mixed: 41 }, { maxWaitMs: 0 }), [[200_000], [51]]);
+});
+
+test('if only empty batches are left, the last one is returned when the wait is over', async () => {
+  const startMs = performance.now();
+  assert.equal(await batchesFrom({ mixed: 52 }, { maxWaitMs: 50 }), [[62]]);
+  assert.ok(performance.now() - startMs >= 49);
+});
+
+test('a new record ends the wait at empty batches', async () => {
+  const fetched = batchesFrom({ growing: 0 });
+  await untilServed(client);
+  await logs.cluster.producer().send('growing', { value: 'new' });
+  assert.equal(await fetched, [[20]]);
+});
+
+test("an empty batch neither delays another partition's records, nor keeps them from exceeding the limit", async () => {
+  assert.equal(await batchesFrom({ mixed: 52, transactions: 0 }, { maxBytes: 1 }), [[62], [0]]);
+});
+
+test('a read_committed fetch skips only up to the last stable offset, and learns of aborted records', async () => {
+  const committed = { isolationLevel: 1, maxWaitMs: 0 };
+  const [{ abortedTransactions }] = await fetchFrom({ transactions: 1 }, committed);
+  assert.equal(abortedTransactions, [{ producerId: 7, firstOffset: 0 }]);
+  assert.equal(await batchesFrom({ transactions: 13 }, committed), [[23]]);
+  assert.equal(await batchesFrom({ transactions: 13 }), [[33, 34]]);
+});
+
+test("Tidemark's readers get past empty batches, in the process and over TCP", async () => {
+  const remote = await connect({ brokers: logs.cluster.addresses });
+  try {
+    for (const reader of [logs.cluster, remote]) {
+      const offsets: number[] = [];
+      let offset = 0;
+      await until('the reader is at the end', async () => {
+        const { records, nextOffset } = await reader.read('mixed', { partition: 0, offset });
+        offsets.push(...records.map((record) => record.offset));
+        offset = nextOffset;
+        return offset === 72;
+      });
+      assert.equal(offsets, [40, 51]);
+    }
+  } finally {
+    await remote.close();
+  }
+});
+
+test.run();
