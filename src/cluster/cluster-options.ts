@@ -250,8 +250,8 @@ export async function settingsIn(directory: DataDirectory, options: CheckedOptio
 }
 
 /**
- * Rejects a new default cleanup.policy if a topic inherits it. That topic would suddenly be compacted, or the offset
- * gaps from earlier compactions would count as corruption.
+ * Rejects a new default cleanup.policy if a topic inherits it. That topic would suddenly be compacted, or
+ * retention would delete the last records of its keys.
  */
 async function requireOwnPolicies(path: string): Promise<void> {
   const image = await readMetadata(path, () => undefined);

@@ -247,7 +247,7 @@ function memoryDefaultOf(property: Property): number | string {
   return property.kind === 'whole number' ? (property.memoryDefault ?? property.default) : property.default;
 }
 
-/** A compacted topic needs record keys, and its offsets have gaps. */
+/** A compacted topic needs record keys, and keeps only the last record of each. */
 export function isCompacted(config: TopicConfig): boolean {
   return config['cleanup.policy'].includes('compact');
 }

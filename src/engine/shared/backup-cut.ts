@@ -64,8 +64,6 @@ export interface LogCut {
   readonly isContinued: boolean;
   readonly ranges: readonly SegmentRange[];
   readonly epochs: readonly EpochStart[];
-  readonly gapsAllowed: boolean;
-  readonly keepsCorruptBatches: boolean;
 }
 
 export interface PartitionCut extends LogCut {

@@ -1,5 +1,6 @@
+import { isCompacted } from '../../common/config.ts';
 import { CATCH_UP_BYTES } from '../../common/limits.ts';
-import type { Extent, PartitionLog, ReplicaFetchSettings } from '../../common/types.ts';
+import type { EpochEnd, Extent, PartitionLog, ReplicaFetchSettings } from '../../common/types.ts';
 import type { LogResponse } from '../../core/replication/partition-follower.ts';
 import {
   handleReplicaFetch,
@@ -7,7 +8,9 @@ import {
   type ReplicaFetch,
   type ReplicaFetchResponse,
 } from '../../core/replication/partition-leader.ts';
-import { batchBytes, nextOffset, readBaseOffset } from '../../log/batch/record-batch.ts';
+import type { Replica } from '../../core/replication/replica.ts';
+import { isFillerOrHole } from '../../log/batch/empty-batch.ts';
+import { batchBytes, nextOffset, readBaseOffset, readLeaderEpoch } from '../../log/batch/record-batch.ts';
 import type { Port } from '../../platform/ports.ts';
 import type { BrokerContext } from '../broker-services.ts';
 import type { PeerRequest, PeerResponse } from '../peer-messages.ts';
@@ -172,6 +175,8 @@ export class FetchServer {
       return { ...response, error: 'NOT_READABLE' };
     }
     const { bytes, end } = copy;
+    const epochEnd = startOfSplitBatch(replica, peer, leo, copy);
+    if (epochEnd !== undefined) return { ...response, error: 'DIVERGED', epochEnd };
     // Producers depend on a replica if nothing can be committed without it.
     const isNeeded = replica.isAwaited(peer) || !replica.hasMinIsr;
     // If the response reaches the log end, all later batches are in the ring from this position on.
@@ -207,6 +212,22 @@ function firstBatchOf(log: PartitionLog): number {
   const { logStart } = log;
   const first = log.read(logStart, 1, log.written);
   return first === undefined ? logStart : Math.min(logStart, readBaseOffset(first.bytes, first.from));
+}
+
+/**
+ * Compaction can split a batch. A follower that got only its first part from an earlier leader has to drop that part
+ * if this leader has the batch in one piece. Returns where it must truncate then.
+ */
+function startOfSplitBatch(
+  replica: Replica,
+  peer: number,
+  leo: number,
+  { bytes }: LogCopy,
+): EpochEnd | undefined {
+  if (bytes === undefined || !isCompacted(replica.config) || replica.isAwaited(peer)) return undefined;
+  const endOffset = readBaseOffset(bytes, 0);
+  const isSplit = Math.max(endOffset, replica.log.logStart) < leo && !isFillerOrHole(bytes, 0);
+  return isSplit ? { epoch: readLeaderEpoch(bytes, 0), endOffset } : undefined;
 }
 
 interface LogCopy {

@@ -1,4 +1,3 @@
-import { isCompacted } from '../../common/config.ts';
 import { CATCH_UP_BYTES } from '../../common/limits.ts';
 import {
   handleFetchResponse,
@@ -7,7 +6,14 @@ import {
 } from '../../core/replication/partition-follower.ts';
 import type { ReplicaFetch } from '../../core/replication/partition-leader.ts';
 import type { Replica } from '../../core/replication/replica.ts';
-import { batchBytes, checkBatch, matchesCrc, readBaseOffset } from '../../log/batch/record-batch.ts';
+import { isFillerOrHole, shortenEmptyBatch } from '../../log/batch/empty-batch.ts';
+import {
+  batchBytes,
+  checkBatch,
+  matchesCrc,
+  nextOffset,
+  readBaseOffset,
+} from '../../log/batch/record-batch.ts';
 import type { Port } from '../../platform/ports.ts';
 import type { BrokerContext } from '../broker-services.ts';
 import type { CatchUpRequest, CatchUpResponse, CatchUpResult, Joined } from './fetch-server.ts';
@@ -295,20 +301,15 @@ export class ReplicaFetcher {
     const rate = throttleOf(replica);
     if (rate !== undefined) this.#group.chargeThrottle(rate, bytes.length);
     const { log } = replica;
-    for (let at = 0; at < bytes.length; ) {
-      const isWellFormed = checkBatch(bytes, at, bytes.length - at, bytes.length) === 0;
-      const leavesGap = isWellFormed && readBaseOffset(bytes, at) > log.leo && !isCompacted(replica.config);
-      if (!isWellFormed || leavesGap || !matchesCrc(bytes, at)) {
+    for (let at = 0; at < bytes.length; at += batchBytes(bytes, at)) {
+      if (!continuesLog(bytes, at, log.leo)) {
         this.#context.metrics.count('corruptFrames');
         return false;
       }
       const length = batchBytes(bytes, at);
-      // A batch that begins below the LEO was requested from its middle: the replica already has all of it.
-      if (readBaseOffset(bytes, at) >= log.leo) {
-        this.#context.logs.add(replica, length);
-        log.append(bytes, at, length);
-      }
-      at += length;
+      this.#context.logs.add(replica, length);
+      if (readBaseOffset(bytes, at) === log.leo) log.append(bytes, at, length);
+      else log.append(shortenEmptyBatch(bytes, at, log.leo), 0, length);
     }
     return true;
   }
@@ -362,6 +363,13 @@ export class ReplicaFetcher {
     this.#suspended.get(replica)?.();
     this.#suspended.delete(replica);
   }
+}
+
+/** Whether a batch is valid and begins at the LEO. The first may be a filler or hole over batches that the log has. */
+function continuesLog(bytes: Uint8Array, at: number, leo: number): boolean {
+  if (checkBatch(bytes, at, bytes.length - at) !== 0 || !matchesCrc(bytes, at)) return false;
+  const base = readBaseOffset(bytes, at);
+  return base === leo || (at === 0 && isFillerOrHole(bytes, at) && base < leo && leo < nextOffset(bytes, at));
 }
 
 /** Returns a rate in bytes per second. Only replicas that are being added have one: commits wait for the others. */

@@ -3,7 +3,6 @@ import type { ErrorCode } from '../../common/errors.ts';
 import type { Replica } from '../../core/replication/replica.ts';
 import { batchBytes, nextOffset, readCrc, readLeaderEpoch } from '../../log/batch/record-batch.ts';
 import { type Disk, type DiskError, diskErrorHint } from '../../log/files/disk.ts';
-import { keepsCorruptBatches } from '../../log/recovery/known-log.ts';
 import { indexOfSegment, limitIndexes, type Segment } from '../../log/segments/segment.ts';
 import type { SegmentLog } from '../../log/segments/segment-log.ts';
 import type { LastBatch, LedPartition, LogCut } from '../../shared/backup-cut.ts';
@@ -110,7 +109,7 @@ export class BackupLinks {
     return this.#cut?.logs;
   }
 
-  /** Reads a batch as for a client. If it is corrupt, that is reported, and another in-sync replica takes over. */
+  /** Reads a batch as for a client. If it is corrupt, that starts its repair. */
   #check(replica: Replica, offset: number): ErrorCode {
     try {
       // The first segment is copied whole, even if the log starts later. Retention may have deleted it since.
@@ -136,8 +135,6 @@ export class BackupLinks {
       isContinued: from !== undefined && segments[0] === from.segment,
       ranges: ranges.filter(({ bytes }) => bytes > 0),
       epochs: log.epochs,
-      gapsAllowed: isCompacted(log.config),
-      keepsCorruptBatches: keepsCorruptBatches(log.config, replica.info, replica.brokerId),
     };
   }
 

@@ -283,6 +283,7 @@ function taskOf(
   return {
     directory,
     segments: plan.segments,
+    epochs: log.epochs,
     firstDirtyOffset: plan.firstDirtyOffset,
     uncleanableFrom: plan.uncleanableFrom,
     deleteRetentionMs: config['delete.retention.ms'],

@@ -111,17 +111,15 @@ class BatchCheck {
 
   /** Checks the whole batches at the start of a chunk, and returns their size. The range has `left` more bytes. */
   wholeBatches(chunk: Buffer, left: number): number {
-    const { gapsAllowed, keepsCorruptBatches } = this.#log;
     let at = 0;
     while (at < left && at + Math.min(BATCH_HEADER_BYTES, left - at) <= chunk.length) {
       const fault = checkBatch(chunk, at, left - at, left - at);
       if (fault !== 0) throw this.error(batchFaultMessage(fault));
       const bytes = batchBytes(chunk, at);
       if (at + bytes > chunk.length) break;
-      const gap = readBaseOffset(chunk, at) - this.#nextOffset;
-      if (gap < 0 || (gap > 0 && !gapsAllowed)) throw this.error('The batch there has another offset.');
-      if (!keepsCorruptBatches && !matchesCrc(chunk, at))
-        throw this.error('The batch does not match its checksum.');
+      if (readBaseOffset(chunk, at) !== this.#nextOffset)
+        throw this.error('The batch there has another offset.');
+      if (!matchesCrc(chunk, at)) throw this.error('The batch does not match its checksum.');
       this.#nextOffset = nextOffset(chunk, at);
       this.#epoch = readLeaderEpoch(chunk, at);
       this.#crc = readCrc(chunk, at);

@@ -5,7 +5,9 @@ import { crc32c } from '../../../../native-free/crc32c/index.ts';
 import {
   BATCH_HEADER_BYTES,
   CRC_FROM,
+  nextOffset,
   readBaseTimestamp,
+  readLeaderEpoch,
   readProducerId,
   readRecordCount,
   writeBaseOffset,
@@ -27,6 +29,17 @@ export function encodeEmptyBatch(kind: 'filler' | 'hole', from: number, to: numb
   writeLastOffsetDelta(batch, 0, to - from - 1);
   writeCrc(batch, 0, crc32c(batch.subarray(CRC_FROM)));
   return batch;
+}
+
+/** False for the empty batch that keeps a producer's sequence. */
+export function isFillerOrHole(bytes: Uint8Array, at: number): boolean {
+  return readRecordCount(bytes, at) === 0 && readProducerId(bytes, at) < 0;
+}
+
+/** Returns the part of a filler or hole that begins at offset `from`. */
+export function shortenEmptyBatch(bytes: Uint8Array, at: number, from: number): Buffer {
+  const kind = isHole(bytes, at) ? 'hole' : 'filler';
+  return encodeEmptyBatch(kind, from, nextOffset(bytes, at), readLeaderEpoch(bytes, at));
 }
 
 /** Whether the batch is a hole, or one of the abort markers with which a repair begins a hole. */

@@ -3,6 +3,7 @@ import { crc32c } from '../../../../native-free/crc32c/index.ts';
 import type { AbortedTransaction } from '../../common/types.ts';
 import { sequenceAfter } from '../../core/replication/producer-states.ts';
 import { compress, decompress } from '../batch/codecs.ts';
+import { isHole } from '../batch/empty-batch.ts';
 import {
   BATCH_HEADER_BYTES,
   BatchAttribute,
@@ -103,7 +104,7 @@ export class BatchCleaner {
   filter(bytes: Uint8Array, at: number): BatchRetention {
     const attributes = readAttributes(bytes, at);
     if (isMarkerHeader(bytes, at)) return this.#filterMarker(bytes, at);
-    if (isControl(attributes)) return 'all';
+    if (isControl(attributes) || isHole(bytes, at)) return 'all';
     const { transactions } = this.#rules;
     if (nextOffset(bytes, at) > this.#rules.cleanedTo) {
       transactions.onBatchKept(bytes, at);
@@ -148,7 +149,7 @@ export class BatchCleaner {
   #filterMarker(bytes: Uint8Array, at: number): BatchRetention {
     const { transactions, cleanedTo, dropsMarkers } = this.#rules;
     const hasRecords = transactions.onMarker(bytes, at);
-    if (hasRecords || !dropsMarkers || nextOffset(bytes, at) > cleanedTo) return 'all';
+    if (hasRecords || !dropsMarkers || isHole(bytes, at) || nextOffset(bytes, at) > cleanedTo) return 'all';
     const baseTimestamp = readBaseTimestamp(bytes, at);
     if ((readAttributes(bytes, at) & BatchAttribute.DELETE_HORIZON) !== 0)
       return this.#isPastHorizon(baseTimestamp) ? 'none' : 'all';

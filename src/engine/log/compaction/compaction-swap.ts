@@ -136,17 +136,14 @@ function replaceSegments(disk: Disk, directory: string, baseOffset: number, next
   }
 }
 
-/**
- * Returns the end offset of the replaced segments. The new segment ends there too, because compaction keeps
- * the last batch of a group.
- */
+/** Returns the end offset of the new segment, which is also that of the replaced ones. */
 function endOfSwap(disk: Disk, path: string, baseOffset: number): number {
   const file = disk.open(path);
   try {
     const { fault, batches, position, nextOffset } = scan(file, {
       position: 0,
       offset: baseOffset,
-      gapsAllowed: true,
+      gapsAllowed: false,
     });
     if (fault === undefined && batches > 0) return nextOffset;
     throw new CorruptSegmentError(path, position, fault?.message ?? 'The file holds no batch.');

@@ -2,6 +2,7 @@
 // since the last compaction, and collects the last offset of each key. Then it reads the whole log up to
 // there, oldest first, and writes it again without the superseded records. Records keep their offsets.
 // Batches that lose nothing are copied byte by byte, and segments that lose nothing are not written at all.
+// One filler replaces each run of dropped batches within a leader epoch, so that any gap in a log is a fault.
 //
 // A tombstone is a record without a value, which deletes its key. Once all earlier records of the key are
 // gone, the tombstone is kept for another `delete.retention.ms`, so that slow readers see it. Its batch
@@ -15,6 +16,7 @@
 import { Buffer } from 'node:buffer';
 import type { AbortedTransaction } from '../../common/types.ts';
 import { decompress } from '../batch/codecs.ts';
+import { encodeEmptyBatch, isFillerOrHole } from '../batch/empty-batch.ts';
 import {
   batchBytes,
   CorruptBatchError,
@@ -23,12 +25,15 @@ import {
   nextOffset,
   readAttributes,
   readBaseOffset,
+  readLeaderEpoch,
   readMaxTimestamp,
   readRecordCount,
   UnsupportedCompressionError,
 } from '../batch/record-batch.ts';
 import { isMarkerHeader } from '../batch/transaction-marker.ts';
+import type { EpochStart } from '../files/checkpoint-files.ts';
 import type { Disk, DiskFile } from '../files/disk.ts';
+import { EpochList } from '../files/epoch-list.ts';
 import { LOG_SUFFIX, segmentFile, segmentPath, TRANSACTION_INDEX_SUFFIX } from '../files/file-names.ts';
 import { encodeAborted } from '../segments/aborted-index.ts';
 import { type ScanResult, scan } from '../segments/scan.ts';
@@ -46,6 +51,7 @@ export interface CompactionTask extends CleaningSettings {
   readonly directory: string;
   /** The sealed segments from the log start on. None of them is empty. */
   readonly segments: readonly SealedSegment[];
+  readonly epochs: readonly EpochStart[];
   /** The cleaner's checkpoint: below it each key occurs once. */
   readonly firstDirtyOffset: number;
   /** Batches that end beyond this offset are not compacted: they are uncommitted, or too recent. */
@@ -95,13 +101,14 @@ export function* compact(disk: Disk, task: CompactionTask): Generator<number, Co
   }
 }
 
-type Visit = (bytes: Uint8Array, at: number, position: number) => void;
+type Visit = (bytes: Uint8Array, at: number) => void;
 
 class Compaction {
   readonly #disk: Disk;
   readonly #task: CompactionTask;
   readonly groups: CleanedGroup[] = [];
   readonly #keys: KeyOffsets;
+  readonly #epochs: EpochList;
   readonly #transactions: CompactedTransactions;
   #fault: CompactionFault | undefined;
   #shouldStop = false;
@@ -110,6 +117,7 @@ class Compaction {
     this.#disk = disk;
     this.#task = task;
     this.#keys = new KeyOffsets(task.maxMapBytes);
+    this.#epochs = new EpochList(task.epochs);
     this.#transactions = new CompactedTransactions(task.aborted);
   }
 
@@ -203,15 +211,12 @@ class Compaction {
       if (result !== 'changes') return result === 'unchanged';
     }
     const { directory, indexIntervalBytes } = this.#task;
-    const last = group[group.length - 1];
     let isDone = false;
     let output: CleanedSegment | undefined;
     try {
       output = new CleanedSegment(this.#disk, directory, first.baseOffset, indexIntervalBytes);
-      for (const segment of group) {
-        const visit = copyTo(output, cleaner, segment === last ? segment.bytes : -1);
-        if (!(yield* this.#walk(segment, visit))) return false;
-      }
+      const visit = copyTo(output, cleaner);
+      for (const segment of group) if (!(yield* this.#walk(segment, visit))) return false;
       output.finish(this.#task.aborted);
       const { nextOffset: next, bytes } = output;
       const replaced = group.map(({ baseOffset }) => baseOffset);
@@ -232,10 +237,14 @@ class Compaction {
     const { recordsDropped } = cleaner;
     const { ongoing } = this.#transactions;
     let changes = false;
-    const isReadable = yield* this.#walk(segment, (bytes, at, position) => {
-      const isLast = position + batchBytes(bytes, at) === segment.bytes;
-      const isUnchanged = isLast && staysAtEnd(bytes, at);
-      changes = !isUnchanged && cleaner.filter(bytes, at) !== 'all';
+    let previousFillerEpoch: number | undefined;
+    const isReadable = yield* this.#walk(segment, (bytes, at) => {
+      const retention = cleaner.filter(bytes, at);
+      const fillerEpoch =
+        retention === 'none' && isFillerOrHole(bytes, at) ? readLeaderEpoch(bytes, at) : undefined;
+      // A filler would only be written again, unless it merges with the one before.
+      changes = fillerEpoch === undefined ? retention !== 'all' : fillerEpoch === previousFillerEpoch;
+      previousFillerEpoch = fillerEpoch;
       this.#shouldStop = changes;
     });
     // The batches are filtered again when they are written, and their dropped records would count twice.
@@ -283,26 +292,41 @@ class Compaction {
     const result = scan(file, {
       position,
       offset,
-      gapsAllowed: true,
+      gapsAllowed: false,
       maxBytes,
       onBatch: (bytes, at, batchPosition) => {
         if (this.#shouldStop || fault !== undefined) return;
-        try {
-          visit(bytes, at, batchPosition);
-        } catch (error) {
-          // A producer may have written anything under a matching CRC.
-          if (!(error instanceof CorruptBatchError) && !(error instanceof UnsupportedCompressionError))
-            throw error;
-          const batchOffset = readBaseOffset(bytes, at);
-          const message = `${path}, byte ${batchPosition}, offset ${batchOffset}: ${error.message}`;
-          fault = { path, position: batchPosition, offset: batchOffset, message, isCorruption: false };
-        }
+        const problem = this.#tryVisit(bytes, at, visit);
+        if (problem === undefined) return;
+        const batchOffset = readBaseOffset(bytes, at);
+        const message = `${path}, byte ${batchPosition}, offset ${batchOffset}: ${problem.message}`;
+        fault = { ...problem, path, position: batchPosition, offset: batchOffset, message };
       },
     });
     if (!this.#shouldStop) fault ??= corruptionOf(file, result, end);
     if (fault === undefined) return result;
     this.#fault = fault;
     return undefined;
+  }
+
+  #tryVisit(
+    bytes: Uint8Array,
+    at: number,
+    visit: Visit,
+  ): Pick<CompactionFault, 'message' | 'isCorruption'> | undefined {
+    // No CRC covers the epoch, and a wrong one could vanish in the filler of a neighbouring epoch.
+    const epoch = readLeaderEpoch(bytes, at);
+    const expected = this.#epochs.at(nextOffset(bytes, at) - 1);
+    if (expected !== -1 && epoch !== expected)
+      return { message: `The batch has leader epoch ${epoch} instead of ${expected}.`, isCorruption: true };
+    try {
+      visit(bytes, at);
+      return undefined;
+    } catch (error) {
+      // A producer may have written anything under a matching CRC.
+      if (!(error instanceof CorruptBatchError || error instanceof UnsupportedCompressionError)) throw error;
+      return { message: error.message, isCorruption: false };
+    }
   }
 }
 
@@ -318,31 +342,16 @@ function corruptionOf(
   return { path, position, offset: result.nextOffset, message, isCorruption: true };
 }
 
-/**
- * Copies what compaction keeps of each batch to the output. The last batch of a group, which ends at position
- * `end`, keeps at least its header: the end offset of the new segment is read from there.
- */
-function copyTo(output: CleanedSegment, cleaner: BatchCleaner, end: number): Visit {
+/** Copies what compaction keeps of each batch to the output. */
+function copyTo(output: CleanedSegment, cleaner: BatchCleaner): Visit {
   const append = (bytes: Uint8Array, length: number): void => output.append(bytes, 0, length);
-  return (bytes, at, position) => {
-    const length = batchBytes(bytes, at);
+  return (bytes, at) => {
     const retention = cleaner.filter(bytes, at);
     if (retention === 'some') cleaner.encode(bytes, at, append);
-    else if (retention === 'all') output.append(bytes, at, length);
+    else if (retention === 'all') output.append(bytes, at, batchBytes(bytes, at));
     else if (retention === 'header') cleaner.encodeEmpty(bytes, at, append);
-    else if (position + length === end) {
-      if (staysAtEnd(bytes, at)) output.append(bytes, at, length);
-      else cleaner.encodeEmpty(bytes, at, append);
-    }
+    else output.drop(bytes, at);
   };
-}
-
-/**
- * Whether a batch stays as it is when it is the last one of a segment: it has no records, or only control
- * records.
- */
-function staysAtEnd(bytes: Uint8Array, at: number): boolean {
-  return readRecordCount(bytes, at) === 0 || isControl(readAttributes(bytes, at));
 }
 
 /** Groups adjacent segments that fit into one. */
@@ -386,6 +395,8 @@ class CleanedSegment {
   readonly #staging = Buffer.allocUnsafeSlow(STAGING_BYTES);
   #staged = 0;
   #written = 0;
+  /** The run of dropped batches from `nextOffset` on, which has no filler yet. */
+  #dropped: { readonly to: number; readonly epoch: number } | undefined;
   nextOffset: number;
 
   constructor(disk: Disk, directory: string, baseOffset: number, intervalBytes: number) {
@@ -401,7 +412,14 @@ class CleanedSegment {
     return this.#written + this.#staged;
   }
 
+  drop(bytes: Uint8Array, at: number): void {
+    const epoch = readLeaderEpoch(bytes, at);
+    if (epoch !== this.#dropped?.epoch) this.#fillDropped();
+    this.#dropped = { to: nextOffset(bytes, at), epoch };
+  }
+
   append(bytes: Uint8Array, at: number, length: number): void {
+    this.#fillDropped();
     const next = nextOffset(bytes, at);
     this.#index.add(this.bytes, next - 1, readMaxTimestamp(bytes, at));
     this.nextOffset = next;
@@ -422,6 +440,7 @@ class CleanedSegment {
    * the replaced segments.
    */
   finish(aborted: readonly AbortedTransaction[]): void {
+    this.#fillDropped();
     this.#flush();
     const ended = aborted.filter(
       ({ lastOffset }) => lastOffset >= this.#baseOffset && lastOffset < this.nextOffset,
@@ -437,6 +456,13 @@ class CleanedSegment {
 
   close(): void {
     this.#file.close();
+  }
+
+  #fillDropped(): void {
+    if (this.#dropped === undefined) return;
+    const filler = encodeEmptyBatch('filler', this.nextOffset, this.#dropped.to, this.#dropped.epoch);
+    this.#dropped = undefined;
+    this.append(filler, 0, filler.length);
   }
 
   #flush(): void {

@@ -40,7 +40,6 @@ export class SegmentLog implements PartitionLog, ProducedLog {
    * of that epoch.
    */
   #areEpochsUnwritten = false;
-  readonly #gapsAllowed: boolean;
   #logStart: number;
   #leo: number;
   #written: number;
@@ -77,7 +76,6 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     this.files = files;
     this.directory = directory;
     this.config = config;
-    this.#gapsAllowed = isCompacted(config);
     this.#segments = state.segments;
     this.#epochs = state.epochs;
     this.#logStart = state.logStart;
@@ -172,7 +170,7 @@ export class SegmentLog implements PartitionLog, ProducedLog {
       this.#unstage();
       return false;
     }
-    if (baseOffset !== this.#leo && !(this.#gapsAllowed && baseOffset > this.#leo))
+    if (baseOffset !== this.#leo)
       throw new Error(`append at ${baseOffset}, but the log ends at ${this.#leo}`);
     if (!this.#fits(length, next) || epoch > this.lastEpoch) {
       if (!this.flush()) return false;
@@ -346,7 +344,8 @@ export class SegmentLog implements PartitionLog, ProducedLog {
       this.#roll();
     }
     this.#dropDeleted();
-    while (this.#mayDropOldest() && isExpired(this.#segments[0])) this.#dropOldest();
+    while (retentionMs >= 0 && this.#mayDropOldest() && isExpired(this.#oldestWithRecords))
+      this.#dropOldest();
     while (this.#isTooLarge() && this.#mayDropOldest()) this.#dropOldest();
     this.#spares.trim();
     if (!logPolicy(config).reusesFiles) {
@@ -367,7 +366,7 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     const { firstTimestamp, maxTimestamp } = active;
     const recordsMs = firstTimestamp < 0 ? 0 : maxTimestamp - firstTimestamp;
     // Only sealed segments are compacted, so a segment must be sealed by the time its compaction is due.
-    const lagMs = this.#gapsAllowed ? this.config['max.compaction.lag.ms'] : Number.POSITIVE_INFINITY;
+    const lagMs = isCompacted(this.config) ? this.config['max.compaction.lag.ms'] : Number.POSITIVE_INFINITY;
     const rollMs = Math.min(this.config['segment.ms'], lagMs);
     return Math.max(recordsMs, nowMs - this.#activeSince.atMs) >= rollMs;
   }
@@ -466,6 +465,13 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     return this.config['cleanup.policy'].includes('delete');
   }
 
+  /** Empty batches have no timestamp, so a segment that has only those expires with the next one. */
+  get #oldestWithRecords(): Segment {
+    return (
+      this.#segments.find((segment) => segment.maxTimestamp >= 0 || segment.hasRecords) ?? this.#segments[0]
+    );
+  }
+
   #unstage(): void {
     this.#staged.clear();
     this.producers.onUnstaged(this.#written);
@@ -530,10 +536,7 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     return (end <= this.config['segment.bytes'] && fitsIndex) || active.bytes + this.#staged.bytes === 0;
   }
 
-  /**
-   * Seals the active segment and starts a new one, in a spare file if there is one. Nothing may be staged.
-   * Each segment begins where the one before ends, even in a compacted log, so that a missing one is noticed.
-   */
+  /** Seals the active segment and starts a new one, in a spare file if there is one. Nothing may be staged. */
   #roll(): void {
     const baseOffset = this.#leo;
     const last = this.#segments.at(-1);

@@ -169,6 +169,12 @@ export class Segment {
     return this.#firstTimestamp;
   }
 
+  get hasRecords(): boolean {
+    return (
+      this.#search(0, HEADER_ONLY, (bytes, at) => batchBytes(bytes, at) > BATCH_HEADER_BYTES) !== undefined
+    );
+  }
+
   evictIndex(): void {
     if (!this.isIndexStored || this.#index === undefined) return;
     this.#maxTimestamp = this.#index.maxTimestamp;

@@ -2,8 +2,10 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { inspectReplica } from '../../../../src/engine/broker/broker-control.ts';
 import { CATCH_UP_BYTES, MAX_THROTTLE_MS } from '../../../../src/engine/common/limits.ts';
+import { encodeEmptyBatch } from '../../../../src/engine/log/batch/empty-batch.ts';
 import { yieldToEventLoop } from '../../../../src/engine/platform/clock.ts';
 import { FakeClock } from '../../coordinator/environment-fixtures.ts';
+import { batchAt } from '../../log/log-fixtures.ts';
 import { type Brokers, withBrokers } from '../broker-fixtures.ts';
 
 /** Makes the follower read the leader's log, as if it had been lapped. */
@@ -217,9 +219,41 @@ test('batches that pass in the ring while a response is on its way are read agai
     assert.ok(brokers.isEqual(partition));
   }));
 
-test('a batch that leaves a gap is rejected like a corrupt one', () =>
+/** Lets a follower outside the ISR catch up, when it and its leader have one batch each. Returns its log. */
+async function catchUpFrom(brokers: Brokers, ofLeader: Uint8Array, ofFollower: Uint8Array): Promise<Buffer> {
+  const partition = brokers.addPartition(
+    { 'cleanup.policy': 'compact' },
+    { 1: { isr: [1] }, 2: { isr: [1] } },
+  );
+  for (const [n, batch] of [ofLeader, ofFollower].entries()) {
+    const { log } = brokers.replica(n + 1, partition);
+    log.append(batch, 0, batch.length);
+    log.flush();
+  }
+  readLeaderLog(brokers, partition);
+  await brokers.settle();
+  assert.is(brokers.replica(2, partition).source, 'ring');
+  return brokers.bytes(2, partition);
+}
+
+for (const kind of ['filler', 'hole'] as const) {
+  test(`a follower whose log ends within a ${kind} shortens it`, () =>
+    withBrokers({}, async (brokers) => {
+      const { bytes, next } = batchAt(0);
+      const log = await catchUpFrom(brokers, encodeEmptyBatch(kind, 0, 10, 0), bytes);
+      assert.equal(log, Buffer.concat([bytes, encodeEmptyBatch(kind, next, 10, 0)]));
+    }));
+}
+
+test("a follower replaces the first part of a split batch with the leader's whole one", () =>
   withBrokers({}, async (brokers) => {
-    const partition = brokers.addPartition();
+    const whole = batchAt(0, { records: 4 }).bytes;
+    assert.equal(await catchUpFrom(brokers, whole, batchAt(0, { records: 2 }).bytes), Buffer.from(whole));
+  }));
+
+test('a batch that leaves a gap is rejected like a corrupt one, even in a compacted log', () =>
+  withBrokers({}, async (brokers) => {
+    const partition = brokers.addPartition({ 'cleanup.policy': 'compact' });
     for (let n = 0; n < 3; n++) brokers.append(partition, 2);
     const { log } = brokers.replica(1, partition);
     const read = log.read.bind(log);
@@ -325,7 +359,7 @@ test('a response for a log that has been truncated since is ignored', () =>
     brokers.append(partition);
     while (brokers.get(2).runOnce());
     readLeaderLog(brokers, partition);
-    // The log is truncated before the response arrives. A compacted log would not detect the gap.
+    // The log is truncated before the response arrives.
     replica.log.truncateTo(4);
     brokers.get(2).logs.republish(replica);
     await brokers.settle();

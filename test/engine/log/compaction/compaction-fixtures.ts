@@ -66,6 +66,7 @@ export interface StoredBatch {
 }
 
 export interface BatchShape {
+  readonly epoch?: number;
   readonly codec?: number;
   readonly attributes?: number;
   readonly producer?: readonly [id: number, epoch: number, sequence: number];
@@ -73,14 +74,14 @@ export interface BatchShape {
 
 /** A batch as it is stored in a log. */
 export function batchOf(base: number, puts: readonly Put[], shape: BatchShape = {}): Buffer {
-  const { codec = 0, attributes = 0, producer } = shape;
+  const { epoch = 3, codec = 0, attributes = 0, producer } = shape;
   const records = puts.map(({ key, value }, index) => ({
     timestamp: NOW_MS + base + index,
     key: key === null ? null : Buffer.from(key),
     value: value === null ? null : Buffer.from(value),
     headers: base % 3 === 0 ? ([['h', Buffer.from([index])]] as const) : [],
   }));
-  const plain = encodeBatch(records, { baseOffset: base, leaderEpoch: 3, attributes, producer });
+  const plain = encodeBatch(records, { baseOffset: base, leaderEpoch: epoch, attributes, producer });
   if (codec === 0) return Buffer.from(plain);
   const packed = compress(codec, plain.subarray(BATCH_HEADER_BYTES));
   const bytes = Buffer.concat([plain.subarray(0, BATCH_HEADER_BYTES), packed]);
@@ -103,7 +104,7 @@ export function writeSegments(disk: Disk, segments: readonly (readonly Buffer[])
     file.write(0, batches);
     file.close();
     const found = scanned(disk, base);
-    const index = indexOfScan(found, { baseOffset: base, intervalBytes: INTERVAL_BYTES, gapsAllowed: true });
+    const index = indexOfScan(found, { baseOffset: base, intervalBytes: INTERVAL_BYTES, gapsAllowed: false });
     for (const [suffix, bytes] of encodeIndexFiles(found, index, Buffer.alloc(0)))
       writeFile(disk, base, suffix, bytes);
   }
@@ -124,7 +125,7 @@ function readFile(disk: Disk, base: number, suffix: string): Buffer {
 
 function scanned(disk: Disk, baseOffset: number): SegmentScan {
   const file = disk.open(`${DIRECTORY}/${segmentFile(baseOffset, LOG_SUFFIX)}`);
-  const found = scanSegment(file, { baseOffset, intervalBytes: INTERVAL_BYTES, gapsAllowed: true });
+  const found = scanSegment(file, { baseOffset, intervalBytes: INTERVAL_BYTES, gapsAllowed: false });
   file.close();
   assert.is(found.fault?.message, undefined);
   return found;
@@ -196,6 +197,7 @@ export function taskOf(disk: Disk, given: Partial<CompactionTask> = {}): Compact
   return {
     directory: DIRECTORY,
     segments: sealedSegments(disk),
+    epochs: [{ epoch: 3, startOffset: 0 }],
     firstDirtyOffset: 0,
     uncleanableFrom: Number.MAX_SAFE_INTEGER,
     deleteRetentionMs: 1000,

@@ -2,6 +2,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { AbortedTransaction } from '../../../../src/engine/common/types.ts';
 import { wallTime } from '../../../../src/engine/common/wall-time.ts';
+import { encodeEmptyBatch, HOLE_TIMESTAMP } from '../../../../src/engine/log/batch/empty-batch.ts';
 import {
   BatchAttribute,
   checkBatch,
@@ -126,16 +127,53 @@ test('a segment that loses nothing is not written', async () => {
   assert.equal(basesOf(disk), [0, 2]);
 });
 
-test('a segment without remaining records keeps an empty batch with its end offset', async () => {
-  const disk = logOf(['a=1 | a=2 b=1', 'a=3 b=2']);
+const bytesIn = (disk: Disk): Buffer[] => readLog(disk).map(({ bytes }) => bytes);
+const filler = (from: number, to: number, epoch = 3): Buffer => encodeEmptyBatch('filler', from, to, epoch);
+
+test('one filler replaces each run of dropped batches in a segment, and merges with earlier ones', async () => {
+  const disk = logOf(['a=1 | a=2 b=1 | c=1 | a=3', 'a=4 | a=5 b=2']);
+  const [, , c, , , last] = bytesIn(disk);
   await compactNow(disk, { segmentBytes: 0 });
-  const [empty, full] = readLog(disk);
-  assert.equal([empty.baseOffset, empty.nextOffset, readRecordCount(empty.bytes, 0)], [1, 3, 0]);
-  assert.is(full.records.length, 2);
-  const again = await compactNow(disk, { segmentBytes: 0, firstDirtyOffset: 5 });
-  assert.is(again.groups.length, 0);
-  await compactNow(disk, { firstDirtyOffset: 5 });
-  assert.equal([readLog(disk).length, show(disk)], [1, '3:a=3 4:b=2']);
+  assert.equal(bytesIn(disk), [filler(0, 3), c, filler(4, 5), filler(5, 6), last]);
+  assert.equal((await compactNow(disk, { segmentBytes: 0 })).groups, []);
+  const newer = batchOf(8, puts('c=2'));
+  writeSegments(disk, [[newer]]);
+  await compactNow(disk, { firstDirtyOffset: 8 });
+  assert.equal(bytesIn(disk), [filler(0, 6), last, newer]);
+  checkIndexes(disk);
+});
+
+test('holes and their abort markers stay, and adjacent fillers merge', async () => {
+  const disk = new MemoryDisk();
+  const kept = [markerOf(4, 5, false, HOLE_TIMESTAMP), encodeEmptyBatch('hole', 5, 9, 3), filler(9, 11)];
+  writeSegments(disk, [[filler(0, 2), filler(2, 4), ...kept]]);
+  await compactNow(disk);
+  assert.equal(bytesIn(disk), [filler(0, 4), ...kept]);
+});
+
+test('a filler stays within its leader epoch, and hides no batch with a wrong one', async () => {
+  const disk = new MemoryDisk();
+  const batches = [2, 3, 3, 3].map((epoch, base) => batchOf(base, puts('a=1'), { epoch }));
+  writeSegments(disk, [batches]);
+  const changingAt = (startOffset: number) => ({
+    epochs: [
+      { epoch: 2, startOffset: 0 },
+      { epoch: 3, startOffset },
+    ],
+  });
+  const { groups, fault } = await compactNow(disk, changingAt(2));
+  assert.equal([groups, fault?.offset, fault?.isCorruption], [[], 1, true]);
+  await compactNow(disk, changingAt(1));
+  assert.equal(bytesIn(disk), [filler(0, 1, 2), filler(1, 3), batches[3]]);
+});
+
+test('a gap is corruption, and gets no filler', () => {
+  const disk = logOf(['a=1 | a=2']);
+  const task = taskOf(disk);
+  const position = bytesIn(disk)[0].length;
+  disk.open(`${DIRECTORY}/${segmentFile(0, LOG_SUFFIX)}`).write(position, [batchOf(5, puts('a=2'))]);
+  const { groups, fault } = drain(disk, task);
+  assert.equal([groups, fault?.position, fault?.isCorruption], [[], position, true]);
 });
 
 test("each producer's last batch keeps its header, which has the sequence, until there is a newer one", async () => {
@@ -159,6 +197,7 @@ test("each producer's last batch keeps its header, which has the sequence, until
   ]);
   assert.equal(found, [
     [7, 40, 0, 2, 0],
+    [-1, -1, 2, 3, 0],
     [8, 1, 3, 4, 0],
     [-1, -1, 4, 7, 3],
   ]);
@@ -168,7 +207,7 @@ test("each producer's last batch keeps its header, which has the sequence, until
   await compactNow(disk, { producerEnds: new Map([[8, 4]]) });
   assert.equal(
     readLog(disk).map(({ bytes }) => readProducerId(bytes, 0)),
-    [8, -1],
+    [-1, 8, -1],
   );
 });
 
@@ -262,8 +301,10 @@ const inTransaction = (producerId: number): BatchShape => ({
   producer: [producerId, 0, 0],
 });
 
-function markerOf(base: number, producerId: number, isCommit: boolean): Buffer {
-  const bytes = Buffer.from(encodeMarker(producerId, 0, { isCommit, coordinatorEpoch: 0 }, wallTime(NOW_MS)));
+function markerOf(base: number, producerId: number, isCommit: boolean, timestamp = NOW_MS): Buffer {
+  const bytes = Buffer.from(
+    encodeMarker(producerId, 0, { isCommit, coordinatorEpoch: 0 }, wallTime(timestamp)),
+  );
   writeBaseOffset(bytes, 0, base);
   writeLeaderEpoch(bytes, 0, 3);
   return bytes;

@@ -28,12 +28,10 @@ import {
   INDEX_SUFFIX,
   LOG_SUFFIX,
   segmentFile,
-  segmentPath,
   TIME_INDEX_SUFFIX,
 } from '../../../../src/engine/log/files/file-names.ts';
 import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
 import type { OpenedLog } from '../../../../src/engine/log/recovery/open-log.ts';
-import { OFFSET_ENTRY_BYTES, TIME_ENTRY_BYTES } from '../../../../src/engine/log/segments/segment-index.ts';
 import type { SegmentLog } from '../../../../src/engine/log/segments/segment-log.ts';
 import {
   append,
@@ -71,29 +69,11 @@ const kafkaFiles = new Map<string, Buffer>(
   }),
 );
 
+/** Kafka's compacted log has gaps, so only the `log` commands read it. */
 const partitions: Readonly<Record<string, TopicConfigInput>> = {
   'orders-0': { 'segment.bytes': 65_536, 'cleanup.policy': 'delete' },
-  'table-0': { 'segment.bytes': 16_384, 'cleanup.policy': 'compact' },
 };
 const names = Object.keys(partitions);
-
-// Kafka names a segment after its first batch, and Tidemark after the end of the segment before. In a compacted log
-// those can differ, so such segments are renamed here, and the relative offsets in their indexes are adjusted.
-for (const [n, base] of vectors.answers['table-0'].segments.entries()) {
-  const before = batchesOf('table-0').findLast((batch) => readBaseOffset(batch, 0) < base);
-  const end = before === undefined ? base : nextOffset(before, 0);
-  const rename = (suffix: string, offsetAt = Number.POSITIVE_INFINITY, entryBytes = 0): void => {
-    const bytes = fileOfKafka(segmentPath('table-0', base, suffix));
-    for (let at = offsetAt; at < bytes.length; at += entryBytes)
-      bytes.writeInt32BE(bytes.readInt32BE(at) + base - end, at);
-    kafkaFiles.delete(segmentPath('table-0', base, suffix));
-    kafkaFiles.set(segmentPath('table-0', end, suffix), bytes);
-  };
-  rename(LOG_SUFFIX);
-  rename(INDEX_SUFFIX, 0, OFFSET_ENTRY_BYTES);
-  rename(TIME_INDEX_SUFFIX, 8, TIME_ENTRY_BYTES);
-  vectors.answers['table-0'].segments[n] = end;
-}
 
 /** The files that a log writes. */
 const OURS = [LOG_SUFFIX, INDEX_SUFFIX, TIME_INDEX_SUFFIX, EPOCHS_FILE];
@@ -234,16 +214,13 @@ function checkResults(log: SegmentLog, name: string): void {
 
 test('the vectors have all cases that this file needs', () => {
   const all = names.flatMap(batchesOf);
-  assert.ok(all.length > 500);
+  assert.ok(all.length > 400);
   const codecs = new Set(all.map((batch) => codecOf(readAttributes(batch, 0))));
   assert.equal([...codecs].sort(), [0, 1, 2, 3, 4]);
   assert.ok(new Set(all.map((batch) => readLeaderEpoch(batch, 0))).size > 5);
   const times = all.map((batch) => readMaxTimestamp(batch, 0));
   assert.ok(times.includes(-1));
   assert.ok(times.some((time, index) => time >= 0 && time < times[index - 1] - 100_000));
-  assert.ok(
-    all.some((batch, index) => index > 0 && readBaseOffset(batch, 0) > nextOffset(all[index - 1], 0)),
-  );
 });
 
 for (const flushEvery of [1, 7, Number.MAX_SAFE_INTEGER]) {
@@ -285,31 +262,13 @@ test('a log that Kafka has closed can be read, and closed again unchanged', asyn
   }
 });
 
-test('a reader continues behind a gap at the start of a segment, after a clean and an unclean end', async () => {
+test('a reader gets all batches, after a clean and an unclean end', async () => {
   for (const name of names) {
     for (const isClean of [true, false]) {
       const log = await open(diskOfKafka(name), name, { isClean, logStart: vectors.answers[name].logStart });
       assert.ok(readAll(log).equals(logBytes(name)), `${name}, ${isClean ? 'closed' : 'not closed'}`);
     }
   }
-});
-
-test('a log that is truncated to a gap at the start of a segment ends before the gap', async () => {
-  const name = 'table-0';
-  const batches = batchesOf(name);
-  const { segments, logStart } = vectors.answers[name];
-  let gaps = 0;
-  for (const isClean of [true, false]) {
-    for (const base of segments.slice(1)) {
-      const first = batches.map((batch) => readBaseOffset(batch, 0)).find((offset) => offset >= base) ?? base;
-      if (first === base) continue;
-      gaps += 1;
-      const log = await open(diskOfKafka(name), name, { isClean, logStart });
-      log.truncateTo(first - 1);
-      assert.is(log.leo, base);
-    }
-  }
-  assert.ok(gaps > 1);
 });
 
 test('a log that Kafka has not closed is scanned, and gets the same indexes', async () => {

@@ -2,6 +2,8 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { topicConfig } from '../../../../src/engine/common/config.ts';
+import { encodeEmptyBatch } from '../../../../src/engine/log/batch/empty-batch.ts';
+import type { SegmentLog } from '../../../../src/engine/log/segments/segment-log.ts';
 import { yieldToEventLoop } from '../../../../src/engine/platform/clock.ts';
 import { FaultyDisk } from '../files/faulty-disk.ts';
 import {
@@ -78,17 +80,44 @@ test("a deletion within a queue's active segment seals it, so that the next dele
   assert.is(log.segments.length, 1);
 });
 
-test('a compacted log keeps a gap between synced segments, but ends at one between unsynced segments', async () => {
-  const config = { 'cleanup.policy': 'compact' } as const;
+const COMPACTED = { 'cleanup.policy': 'compact,delete', 'retention.ms': 1_000 } as const;
+
+function appendFiller(log: SegmentLog, to: number): Buffer {
+  const filler = encodeEmptyBatch('filler', log.leo, to, 0);
+  log.append(filler, 0, filler.length);
+  return filler;
+}
+
+test('a segment of empty batches expires with the next one, but records without a timestamp never do', async () => {
+  const { log } = await openTestLog({ config: COMPACTED });
+  appendFiller(log, 10);
+  for (const timestamp of [NOW_MS, -1, NOW_MS]) fill(log, 1, { valueBytes: 6_000, timestamp });
+  assert.is(log.segments.length, 4);
+  log.committed = log.leo;
+  log.applyRetention(NOW_MS + 1_000);
+  assert.is(log.logStart, 0);
+  log.applyRetention(NOW_MS + 1_001);
+  assert.is(log.logStart, 13);
+});
+
+test('a log can start within a filler, also after a kill', async () => {
   const disk = new FaultyDisk();
-  const { log } = await openTestLog({ disk, config });
-  const batches = [0, 10, 20, 30].map((base) => batchAt(base, { valueBytes: 2_500 }));
-  for (const batch of batches) append(log, batch);
-  log.flush();
-  assert.is(log.segments.length, 2);
-  assert.is((await openTestLog({ disk: disk.kill(), config, syncedEnd: 33 })).log.leo, log.leo);
-  disk.open(log.segments[0].path).truncate(batches[0].bytes.length);
-  assert.is((await openTestLog({ disk: disk.kill(), config, syncedEnd: 0 })).log.leo, batches[0].next);
+  const { log } = await openTestLog({ disk, config: COMPACTED });
+  const expected = Buffer.concat([appendFiller(log, 10), bytesOf(fill(log, 1))]);
+  log.deleteBefore(4);
+  const { log: reopened } = await openTestLog({ disk: disk.kill(), config: COMPACTED });
+  assert.equal([reopened.logStart, readAll(reopened)], [4, expected]);
+  assert.is(reopened.offsetForTimestamp(0, 13)?.offset, 10);
+});
+
+test('a truncation into a filler drops all of it, and no append may leave a gap there', async () => {
+  const { log } = await openTestLog({ config: COMPACTED });
+  fill(log, 1);
+  appendFiller(log, 10);
+  fill(log, 1);
+  log.truncateTo(7);
+  assert.is(log.leo, 3);
+  assert.throws(() => append(log, batchAt(7)));
 });
 
 test.run();
