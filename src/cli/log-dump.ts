@@ -30,7 +30,7 @@ import {
   META_PROPERTIES_FILE,
   readWhole,
 } from '../engine/log/files/checkpoint-files.ts';
-import type { Disk, DiskFile } from '../engine/log/files/disk.ts';
+import type { Disk } from '../engine/log/files/disk.ts';
 import {
   baseOffsetOf,
   EPOCHS_FILE,
@@ -41,11 +41,11 @@ import {
   TRANSACTION_INDEX_SUFFIX,
 } from '../engine/log/files/file-names.ts';
 import { decodeLogsCheckpoint, LOGS_CHECKPOINT_FILE } from '../engine/log/files/logs-checkpoint.ts';
-import { segmentBases } from '../engine/log/recovery/inspection.ts';
+import { partsOf, type SegmentPart, segmentBases } from '../engine/log/recovery/inspection.ts';
 import { decodeAborted } from '../engine/log/segments/aborted-index.ts';
 import { offsetEntries, timeEntries } from '../engine/log/segments/index-check.ts';
 import { decodeProducers } from '../engine/log/segments/producer-snapshot.ts';
-import { type CorruptRange, walkSegment } from '../engine/log/segments/segment-walk.ts';
+import { SegmentReader } from '../engine/log/segments/segment-reader.ts';
 import { FileDisk } from '../engine/platform/file-disk.ts';
 import { Decoder, readBody } from '../queue/core/codec.ts';
 import { EntryReader, FIRST_ENTRY, isQueueBatch } from '../queue/protocol/entries.ts';
@@ -173,37 +173,38 @@ function dumpSegment(
   const isMetadata = isMetadataLog(dirname(disk.locate(path)));
   let batches = 0;
   let isValid = true;
+  let next = baseOffset;
   try {
-    const walked = walkSegment(file, {
-      baseOffset,
-      endOffset,
-      // Only `log verify` checks for missing offsets.
-      gapsAllowed: true,
-      onBatch: (bytes, at, position) => {
-        if (batches >= options.limit || nextOffset(bytes, at) <= options.from) return;
-        batches += 1;
-        dumpBatch(bytes, at, position, output);
-        const isEntry = isMetadata && dumpEntry(bytes, at, options.records === true, output);
-        if (isEntry || !options.records) return;
-        if (!isQueueBatch(bytes, at)) dumpRecords(bytes, at, options.from, output);
-        else if (!dumpQueueEntries(bytes, at, output)) isValid = false;
-      },
-      onCorruption: (corruption) => {
-        if (batches >= options.limit) return;
-        isValid = false;
-        dumpCorruption(corruption, output);
-        if (options.records) dumpCorruptQueueBatch(file, corruption, output);
-      },
-      onProgress: () => batches < options.limit,
-    });
-    if (walked.unusedBytes > 0 && batches < options.limit) {
-      const { unusedBytes } = walked;
-      output.line(`(${unusedBytes} unused bytes after the last batch)`, { unusedBytes });
+    const reader = new SegmentReader(file);
+    // Only `log verify` checks for missing offsets.
+    for (const part of partsOf(reader, { baseOffset, endOffset, gapsAllowed: true })) {
+      if (batches >= options.limit) break;
+      if (part.kind !== 'batch') {
+        isValid = dumpOtherBytes(reader, part, options, output) && isValid;
+        continue;
+      }
+      next = nextOffset(part.batch, 0);
+      if (next <= options.from) continue;
+      batches += 1;
+      dumpBatch(part.batch, 0, part.position, output);
+      isValid = dumpContents(part.batch, isMetadata, options, output) && isValid;
     }
-    return { batches, isValid, nextOffset: walked.nextOffset };
+    return { batches, isValid, nextOffset: next };
   } finally {
     file.close();
   }
+}
+
+function dumpContents(
+  batch: Buffer,
+  isMetadata: boolean,
+  { records, from }: DumpOptions,
+  output: Output,
+): boolean {
+  if ((isMetadata && dumpEntry(batch, 0, records === true, output)) || !records) return true;
+  if (isQueueBatch(batch, 0)) return dumpQueueEntries(batch, 0, output);
+  dumpRecords(batch, 0, from, output);
+  return true;
 }
 
 function dumpBatch(bytes: Uint8Array, at: number, position: number, output: Output): void {
@@ -276,19 +277,28 @@ function dumpRecords(bytes: Uint8Array, at: number, from: number, output: Output
   }
 }
 
-function dumpCorruption(
-  { kind, position, bytes, fromOffset, toOffset, message }: CorruptRange,
+function dumpOtherBytes(
+  reader: SegmentReader,
+  { kind, position, end, from: fromOffset, to: toOffset }: Exclude<SegmentPart, { kind: 'batch' }>,
+  options: DumpOptions,
   output: Output,
-): void {
-  const end = toOffset === -1 ? '' : ` to ${toOffset - 1}`;
-  const missing = kind === 'lost' || kind === 'end' ? `, offsets ${fromOffset}${end} are missing` : '';
-  output.line(`position ${position}  CORRUPT: ${bytes} bytes${missing}. ${message}`, {
+): boolean {
+  const bytes = end - position;
+  if (kind === 'unused') {
+    output.line(`(${bytes} unused bytes after the last batch)`, { unusedBytes: bytes });
+    return true;
+  }
+  const damage = reader.faultAt(position, fromOffset);
+  const missing = fromOffset < toOffset ? `, offsets ${fromOffset} to ${toOffset - 1} are missing` : '';
+  output.line(`position ${position}  CORRUPT: ${bytes} bytes${missing}. ${damage}`, {
     position,
-    damage: message,
+    damage,
     bytes,
     fromOffset,
     toOffset,
   });
+  if (options.records) dumpCorruptQueueBatch(reader, position, bytes, output);
+  return false;
 }
 
 type Decode = (path: string, bytes: Uint8Array) => unknown;
@@ -361,7 +371,7 @@ function jsonField(name: string, data: Uint8Array | null): object {
 }
 
 /** A queue still uses the intact entries of a batch that does not match its checksum. */
-function dumpCorruptQueueBatch(file: DiskFile, { position, bytes }: CorruptRange, output: Output): void {
+function dumpCorruptQueueBatch(file: SegmentReader, position: number, bytes: number, output: Output): void {
   const start = file.read(position, Math.min(bytes, FIRST_ENTRY));
   if (start.length < FIRST_ENTRY || !isQueueBatch(start, 0)) return;
   const size = batchBytes(start, 0);

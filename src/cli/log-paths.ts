@@ -2,13 +2,12 @@
 // cluster. Accepts the files of both Tidemark and Apache Kafka.
 import { type Dirent, existsSync, readdirSync, statSync } from 'node:fs';
 import { basename, dirname, join, resolve } from 'node:path';
-import { type PropertyValues, topicConfig } from '../engine/common/config.ts';
 import type { MetadataImage, MetadataPartition } from '../engine/core/metadata/image.ts';
-import { ALL_BROKERS } from '../engine/core/metadata/records.ts';
-import { holdsCluster } from '../engine/data-directory/directory-layout.ts';
+import { brokersIn, holdsCluster } from '../engine/data-directory/directory-layout.ts';
 import { isVoterDirectory } from '../engine/data-directory/voter-files.ts';
 import { META_PROPERTIES_FILE } from '../engine/log/files/checkpoint-files.ts';
 import {
+  brokerName,
   CLUSTER_FILE,
   EPOCHS_FILE,
   LOG_SUFFIX,
@@ -17,13 +16,12 @@ import {
 } from '../engine/log/files/file-names.ts';
 import { QUORUM_DIRECTORY } from '../engine/log/quorum-store.ts';
 import { checkpointsIn } from '../engine/log/recovery/inspection.ts';
-import { keepsCorruptBatches } from '../engine/log/recovery/known-log.ts';
 import { FileDisk } from '../engine/platform/file-disk.ts';
 import { CommandError } from './command-line.ts';
 
-/** The name of a segment or index file, optionally with a suffix such as `.damaged`. */
+/** The name of a segment or index file, optionally with a suffix such as `.deleted`. */
 const SEGMENT_NAME = /^(\d{20})(\.log|\.index|\.timeindex)(\.[\w.-]+)?$/;
-const CUT_NAME = /\.(\d+)-\d+\.cut$/;
+const SAVED_NAME = /\.(\d+)-\d+\.(?:cut|lost)$/;
 /** Kafka's partitions and the metadata log have no topic id in their names. */
 const NAME_WITHOUT_ID = /.-\d+$/;
 
@@ -129,7 +127,7 @@ function partitionIn(image: MetadataImage | undefined, directory: string): Metad
 
 function classifyFile(absolute: string): FilePath {
   const name = basename(absolute);
-  const [, digits, suffix = LOG_SUFFIX] = SEGMENT_NAME.exec(name) ?? CUT_NAME.exec(name) ?? [];
+  const [, digits, suffix = LOG_SUFFIX] = SEGMENT_NAME.exec(name) ?? SAVED_NAME.exec(name) ?? [];
   const baseOffset = Number(digits);
   const isSegment = Number.isSafeInteger(baseOffset);
   return {
@@ -180,24 +178,11 @@ function dataDirectoryOf(candidate: string): string | undefined {
   return holdsCluster(candidate) ? candidate : undefined;
 }
 
-/** A compacted topic may have offset gaps between its batches. `defaults` are those of the last start. */
-export function isCompacted(
-  image: MetadataImage | undefined,
-  defaults: PropertyValues | undefined,
-  partition: string,
-): boolean {
-  const topic = partitionIn(image, partition)?.topic;
-  const configs = [image?.topic(topic ?? '')?.config, image?.brokerConfig(ALL_BROKERS), defaults];
-  const policy = configs.map((config) => config?.['cleanup.policy']).find((each) => each !== undefined);
-  return policy !== undefined && String(policy).includes('compact');
-}
-
-/** Whether a start opens the log at this absolute path even if batches do not match their CRC. */
-export function opensWithCorruptBatches(image: MetadataImage | undefined, path: string): boolean {
-  const info = partitionIn(image, path);
-  const config = info && image?.topic(info.topic)?.config;
-  if (config === undefined || info === undefined) return false;
-  return keepsCorruptBatches(topicConfig(config), info, brokerIdOf(dirname(path)));
+/** Returns the directories of the brokers that may have other replicas of a log. */
+export function peersOf({ root, dataDirectory }: DirectoryPath, directory: string): FileDisk[] {
+  if (dataDirectory === undefined) return [];
+  const others = brokersIn(dataDirectory).filter((id) => id !== brokerIdOf(dirname(join(root, directory))));
+  return others.map((id) => new FileDisk(join(dataDirectory, brokerName(id))));
 }
 
 export function leaderEpochOf(image: MetadataImage | undefined, directory: string): number | undefined {

@@ -1,11 +1,8 @@
 import { join, relative, sep } from 'node:path';
 import { Command } from 'commander';
-import { clusterConfig } from '../engine/common/cluster-config.ts';
-import type { PropertyValues } from '../engine/common/config.ts';
 import { TidemarkError } from '../engine/common/errors.ts';
 import type { MetadataImage } from '../engine/core/metadata/image.ts';
 import { missingFiles } from '../engine/data-directory/backup/backup-files.ts';
-import { readClusterFile } from '../engine/data-directory/cluster-file.ts';
 import { lockHolder } from '../engine/data-directory/directory-lock.ts';
 import { readMetadata } from '../engine/data-directory/metadata-reader.ts';
 import { CLUSTER_FILE } from '../engine/log/files/file-names.ts';
@@ -20,15 +17,12 @@ import { type CommandContext, CommandError, ExitCode, type Terminal } from './co
 import {
   classify,
   type DirectoryPath,
-  isCompacted,
   leaderEpochOf,
   lostPartition,
   partitionsAt,
+  peersOf,
 } from './log-paths.ts';
 import { ProgressLine } from './progress.ts';
-
-export const COMPACTED_HELP =
-  'allow offset gaps, as in a compacted topic; detected automatically within a data directory';
 
 interface VerifyOptions {
   readonly compacted?: true;
@@ -39,11 +33,11 @@ export function logVerifyCommand(context: CommandContext): Command {
   return new Command('verify')
     .description('check every byte of a log: checksums, offsets, epochs, indexes, checkpoints')
     .argument('<path>', "a data directory, a broker's directory, a partition's, or a segment file")
-    .option('--compacted', COMPACTED_HELP)
+    .option('--compacted', "allow offset gaps, as in a compacted topic of Apache Kafka's")
     .option('--json', 'print one JSON object per line')
     .addHelpText(
       'after',
-      '\nChanges nothing. Exits with 1 if there are problems; `tidemark log repair` shows how to repair them.',
+      '\nChanges nothing. Exits with 1 if there are problems. A running cluster repairs the gaps that have a copy.',
     )
     .action(async (path: string, options: VerifyOptions) => {
       context.setExitCode((await verify(path, options, context)) === 0 ? ExitCode.OK : ExitCode.FAILED);
@@ -63,7 +57,7 @@ async function verify(path: string, options: VerifyOptions, terminal: Terminal):
       options.json ? `${JSON.stringify(problemLine(target, problem))}\n` : problemText(target, problem),
     );
   };
-  const { image, defaults, problem, voterProblems } = await metadataOf(target);
+  const { image, problem, voterProblems } = await metadataOf(target);
   if (problem !== undefined) report(problem);
   for (const file of target.kind === 'cluster' ? await missingFiles(target.root) : [])
     report({
@@ -77,15 +71,15 @@ async function verify(path: string, options: VerifyOptions, terminal: Terminal):
     for (const found of inspectBrokerFiles(disk, directory)) report(found);
   const all = partitionsAt(target, image);
   for (const directory of all) {
-    const gapsAllowed = options.compacted === true || isCompacted(image, defaults, directory);
     const inspected = inspectPartition(disk, directory, {
-      gapsAllowed,
+      gapsAllowed: options.compacted,
+      peers: peersOf(target, directory),
       leaderEpoch: leaderEpochOf(image, directory),
       onProgress: (bytes) => progress.add(bytes),
       segment,
     });
     progress.clear();
-    const line = { partition: directory, ...summary(inspected), problems: inspected.problems.length };
+    const line = { partition: directory, ...inspected.totals, problems: inspected.problems.length };
     terminal.out(options.json ? `${JSON.stringify(line)}\n` : `${summaryText(inspected)}\n`);
     for (const found of inspected.problems) report(found);
     // The problems in this voter's log were just reported in more detail.
@@ -100,7 +94,7 @@ async function verify(path: string, options: VerifyOptions, terminal: Terminal):
 }
 
 /** Finds the logs at a path. `segment` is the base offset if the path is a single segment. */
-export function logsAt(path: string): { target: DirectoryPath; segment: number | undefined } {
+function logsAt(path: string): { target: DirectoryPath; segment: number | undefined } {
   const target = lostPartition(path) ?? classify(path);
   if (target.kind !== 'file') return { target, segment: undefined };
   if (target.segment?.suffix !== '.log' || !target.name.endsWith('.log')) {
@@ -113,8 +107,6 @@ export function logsAt(path: string): { target: DirectoryPath; segment: number |
 }
 
 interface FoundMetadata {
-  /** The config with which the cluster was last started. */
-  readonly defaults?: PropertyValues;
   readonly image?: MetadataImage | undefined;
   /** Why the metadata cannot be read. */
   readonly problem?: FileProblem;
@@ -123,12 +115,7 @@ interface FoundMetadata {
 }
 
 /** Reads the metadata of the cluster that the logs belong to. The cluster may be running. */
-export async function metadataOf({
-  root,
-  kind,
-  partitions,
-  dataDirectory,
-}: DirectoryPath): Promise<FoundMetadata> {
+async function metadataOf({ root, kind, partitions, dataDirectory }: DirectoryPath): Promise<FoundMetadata> {
   const voterProblems = new Map<string, string>();
   if (dataDirectory === undefined) return { voterProblems };
   const messages: string[] = [];
@@ -140,9 +127,8 @@ export async function metadataOf({
       const isSelected = kind === 'partition' ? partitions.includes(relativePath) : isInside;
       if (isSelected) voterProblems.set(relativePath, message);
     });
-    const defaults = clusterConfig(readClusterFile(dataDirectory)?.settings.config).values;
-    if (image !== undefined || messages.length === 0) return { image, defaults, voterProblems };
-    const message = `The cluster's metadata cannot be read, so it is unknown which topics are compacted. ${messages[0]}`;
+    if (image !== undefined || messages.length === 0) return { image, voterProblems };
+    const message = `The cluster's metadata cannot be read. ${messages[0]}`;
     return { problem: { file: relative(root, dataDirectory), position: undefined, message }, voterProblems };
   } catch (error) {
     if (!(error instanceof TidemarkError)) throw error;
@@ -159,21 +145,8 @@ async function warnIfInUse({ dataDirectory }: DirectoryPath, terminal: Terminal)
   );
 }
 
-function summary({ segments }: InspectedPartition): Record<string, number> {
-  const sum = (of: (segment: (typeof segments)[number]) => number): number =>
-    segments.reduce((total, segment) => total + of(segment), 0);
-  return {
-    segments: segments.length,
-    batches: sum(({ batches }) => batches),
-    records: sum(({ records }) => records),
-    bytes: sum(({ validBytes }) => validBytes),
-    fromOffset: segments[0]?.baseOffset ?? 0,
-    toOffset: segments.at(-1)?.nextOffset ?? 0,
-  };
-}
-
 function summaryText(inspected: InspectedPartition): string {
-  const { segments, batches, records, bytes, fromOffset, toOffset } = summary(inspected);
+  const { segments, batches, records, bytes, fromOffset, toOffset } = inspected.totals;
   const { length } = inspected.problems;
   const result = length === 0 ? 'ok' : pluralize(length, 'problem');
   const contents = `${pluralize(batches, 'batch')}, ${pluralize(records, 'record')}, ${pluralize(bytes, 'byte')}`;
@@ -185,11 +158,11 @@ function problemText({ root }: DirectoryPath, { file, position, message }: FileP
   return `  ${join(root, file)}${at}: ${message}\n`;
 }
 
-function problemLine({ root }: DirectoryPath, { file, position, message }: FileProblem): object {
-  return { problem: message, file: join(root, file), position: position ?? null };
+function problemLine({ root }: DirectoryPath, { file, position, message, gap }: FileProblem): object {
+  return { problem: message, file: join(root, file), position: position ?? null, ...gap };
 }
 
-export function pluralize(count: number, noun: string): string {
+function pluralize(count: number, noun: string): string {
   const plural = noun.endsWith('h') ? `${noun}es` : `${noun}s`;
   return `${count} ${count === 1 ? noun : plural}`;
 }

@@ -25,12 +25,17 @@ export function logChanges(logger: Logger, { broker = [], leader = [], isr = [] 
 
 /** Warns of what recovery has found, unless that is only an incomplete write, which any crash can leave. */
 export function logRecovery(logger: Logger | undefined, report: RecoveryReport): void {
-  const { file, bytes, fromOffset, action, reason, savedTo } = report;
-  const what = action === 'reported' ? '' : ` ${bytes} bytes were ${action}, from offset ${fromOffset} on.`;
-  const saved = savedTo === undefined ? '' : ` The valid batches among them are kept in ${savedTo}.`;
-  const message = `${file}: ${reason}${what}${saved}`;
+  const { file, bytes, fromOffset, toOffset, action, reason, savedTo } = report;
+  const offsets = `offsets ${fromOffset} to ${toOffset - 1}`;
+  const outcome = {
+    repaired: ` The gaps within ${offsets} were repaired. Check the disk, unless the power had failed.`,
+    cut: ` ${bytes} bytes were cut, from offset ${fromOffset} on.`,
+    lost: ` No replica has an intact copy, so records at ${offsets} are lost. Check the disk.`,
+    reported: '',
+  }[action];
+  const message = `${file}: ${reason}${outcome}${savedTo === undefined ? '' : ` The bytes are kept in ${savedTo}.`}`;
   const fields = { event: 'damage', ...report };
-  if ((action === 'cut' || action === 'removed') && savedTo === undefined) logger?.info(fields, message);
+  if (action === 'cut' && savedTo === undefined) logger?.info(fields, message);
   else logWarning(logger, message, fields);
 }
 

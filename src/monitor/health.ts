@@ -1,10 +1,8 @@
-import { join } from 'node:path';
 import { requireInteger, requireOptions } from '../engine/common/errors.ts';
 import { MAX_BROKERS_PER_PROCESS, SYNC_INTERVAL_MS } from '../engine/common/limits.ts';
 import type { Processes } from '../engine/common/status-types.ts';
 import type { BrokerHandle } from '../engine/coordinator/broker-handle.ts';
 import type { Coordinator } from '../engine/coordinator/coordinator.ts';
-import { partitionDirectory } from '../engine/log/files/file-names.ts';
 import type { ClusterReading } from './cluster-reader.ts';
 import { findProblems, IDLE_MS, type Problem } from './problems.ts';
 
@@ -20,7 +18,7 @@ export interface Health {
   readonly live: HealthCheck;
   /** Whether all partitions are available, and neither commits nor changes of metadata have stalled. */
   readonly ready: HealthCheck;
-  /** Whether everything written more than two seconds ago is synced, and no segment is known to be corrupt. */
+  /** Whether everything written more than two seconds ago is synced, no repair is postponed, and no `.lost` file exists. */
   readonly durable: HealthCheck;
   /** The host, and the processes that share its data directory. Undefined while there is no host. */
   readonly processes?: Processes | undefined;
@@ -104,16 +102,8 @@ function stallProblems({ brokers, platform, metadataWaitMs }: Coordinator): stri
   return problems;
 }
 
-function corruptionProblems({ brokers, image, logDirOf }: Coordinator): string[] {
-  return brokers.all.flatMap(({ handle: { id, hasEnded }, metrics }) => {
-    const info = hasEnded ? undefined : image.partition(metrics.loadCorruptPartition());
-    if (info === undefined) return [];
-    const directory = join(logDirOf(id), partitionDirectory(info, info.topicId));
-    const hint = info.isr.some((other) => other !== id)
-      ? 'It is re-replicated, at the latest when that broker restarts.'
-      : `No other replica is in sync. With the cluster stopped, \`npx tidemark log repair ${directory}\` shows what a repair would drop.`;
-    return `Broker ${id} has a corrupt segment in ${info.topic}-${info.partition}; cluster.recovery lists all that were found. ${hint}`;
-  });
+function corruptionProblems({ brokers }: Coordinator): string[] {
+  return brokers.all.flatMap(({ handle }) => handle.storageProblems);
 }
 
 function syncProblems({ brokers, platform }: Coordinator): string[] {

@@ -2,6 +2,7 @@ import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { Readable } from 'node:stream';
+import * as assert from 'uvu/assert';
 import { runCommandLine } from '../../src/cli/program.ts';
 import { encodeClusterFile } from '../../src/engine/data-directory/cluster-file.ts';
 import { createVoterFiles, openVoterFiles } from '../../src/engine/data-directory/voter-files.ts';
@@ -74,6 +75,14 @@ export function linesOf(out: string): Record<string, unknown>[] {
     .trimEnd()
     .split('\n')
     .map((line) => JSON.parse(line));
+}
+
+/** Returns the problems that `log verify` finds. */
+export async function problemsIn(path: string): Promise<Record<string, unknown>[]> {
+  const { out, err, exitCode } = await tidemark('log', 'verify', path, '--json');
+  const problems = linesOf(out).filter((line) => 'problem' in line);
+  assert.is(exitCode, problems.length > 0 ? 1 : 0, err);
+  return problems;
 }
 
 export interface TestDirectory {

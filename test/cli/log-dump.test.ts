@@ -11,9 +11,11 @@ import { openVoterFiles } from '../../src/engine/data-directory/voter-files.ts';
 import {
   BATCH_HEADER_BYTES,
   CRC_FROM,
+  readBaseOffset,
   writeAttributes,
   writeCrc,
 } from '../../src/engine/log/batch/record-batch.ts';
+import { LOG_SUFFIX, segmentPath } from '../../src/engine/log/files/file-names.ts';
 import { NO_CHECKPOINT } from '../../src/engine/log/files/logs-checkpoint.ts';
 import { encodeProducers } from '../../src/engine/log/segments/producer-snapshot.ts';
 import { FileDisk } from '../../src/engine/platform/file-disk.ts';
@@ -133,10 +135,11 @@ test('compressed records are decoded, except for zstd', async () => {
 });
 
 test("other implementations' batches are printed", async () => {
-  await withDataDirectory({ segments: 1 }, async ({ at, disk, segments }) => {
+  await withDataDirectory({ segments: 1 }, async ({ at, disk }) => {
     for (const { bytes, golden, source } of goldenBatches()) {
-      put(disk, segments[0].path, bytes);
-      const { exitCode, out } = await tidemark('log', 'dump', at(segments[0].path), '--records');
+      const path = segmentPath(TOPIC_LOG, readBaseOffset(bytes, 0), LOG_SUFFIX);
+      put(disk, path, bytes);
+      const { exitCode, out } = await tidemark('log', 'dump', at(path), '--records');
       assert.is(exitCode, 0, `${source} ${golden.name}\n${out}`);
       assert.ok(out.includes('crc ok'));
     }
@@ -154,7 +157,7 @@ test('dump shows corruption in its place and goes on behind it, and the exit cod
     const bytes = positions[3] - positions[2];
     assert.is(
       lines[2],
-      `position ${positions[2]}  CORRUPT: ${bytes} bytes, offsets 6 to 8 are missing. The batch of offsets 6 to 8 does not match its CRC.`,
+      `position ${positions[2]}  CORRUPT: ${bytes} bytes, offsets 6 to 8 are missing. The batch at offset 6 does not match its CRC.`,
     );
     assert.match(lines[3], new RegExp(`^position ${positions[3]}  offsets 9 to 11 `));
     // The corruption lies behind the limit.
@@ -171,7 +174,7 @@ function producersAt(offset: number): Buffer {
   return encodeProducers(states, { offset, leaderEpoch: 2 });
 }
 
-test('snapshots of producers are printed, and corrupt ones are reported and removed by a repair', async () => {
+test('snapshots of producers are printed, and corrupt ones are reported', async () => {
   await withDataDirectory({}, async ({ at, path, disk }) => {
     const file = `${TOPIC_LOG}/00000000000000000054.snapshot`;
     put(disk, file, producersAt(54));
@@ -197,8 +200,6 @@ test('snapshots of producers are printed, and corrupt ones are reported and remo
     const corrupted = await tidemark('log', 'dump', at(file));
     assert.is(corrupted.exitCode, 1);
     assert.match(corrupted.out, /00054\.snapshot is corrupt/);
-    await tidemark('log', 'repair', path, '--yes');
-    assert.is((await tidemark('log', 'verify', path)).exitCode, 0);
   });
 });
 

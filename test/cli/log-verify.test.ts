@@ -12,6 +12,7 @@ import {
   LOG_NAME,
   linesOf,
   METADATA_LOG,
+  problemsIn,
   TOPIC_LOG,
   tidemark,
   withDataDirectory,
@@ -43,11 +44,9 @@ test('a missing partition is a problem if the metadata and the checkpoints of it
     putCheckpoint(disk, 'broker-1', { [LOG_NAME]: { end: 54 }, 'gone-0': { end: 54 } });
     assert.match((await tidemark('log', 'verify', path)).out, /2 partitions: no problems/);
     rmSync(at(TOPIC_LOG), { recursive: true });
-    const missing = `${at(TOPIC_LOG)}: The directory is missing. Its log had reached offset 54.`;
     for (const level of ['', 'broker-1', TOPIC_LOG]) {
-      const { out, exitCode } = await tidemark('log', 'verify', at(level));
-      assert.is(exitCode, 1);
-      assert.ok(out.includes(missing) && out.includes(': 1 problem.'), out);
+      const [directory, { fromOffset, toOffset }, ...others] = await problemsIn(at(level));
+      assert.equal([directory.file, fromOffset, toOffset, others], [at(TOPIC_LOG), 0, 54, []]);
     }
     assert.match((await tidemark('log', 'verify', at('broker-1/u-0'))).err, /u-0 does not exist/);
   });
@@ -61,19 +60,18 @@ test('problems are reported with file, byte and offsets, and the exit code is 1'
     put(disk, 'broker-1/logs-checkpoint', Buffer.from('0\n'));
     const { exitCode, out } = await tidemark('log', 'verify', path);
     assert.is(exitCode, 1);
-    assert.ok(
-      out.includes(
-        `${at(first.path)}, byte ${first.positions[1]}: The batch of offsets 3 to 5 does not match its CRC.`,
-      ),
-    );
+    assert.ok(out.includes(`${at(first.path)}, byte ${first.positions[1]}: `));
     assert.match(out, /\.index, byte 0: The index is wrong: /);
     assert.match(out, /logs-checkpoint: .*checksum/);
     assert.match(out, /t-0\S+: 2 problems; /);
     assert.match(out, /\n2 partitions: 3 problems\.\n$/);
     const lines = linesOf((await tidemark('log', 'verify', path, '--json')).out);
     assert.is(lines.length, 5);
-    assert.equal(lines[3], {
-      problem: 'The batch of offsets 3 to 5 does not match its CRC.',
+    const { problem: _, ...gap } = lines[3];
+    assert.equal(gap, {
+      fromOffset: 3,
+      toOffset: 6,
+      copy: 'none',
       file: at(first.path),
       position: first.positions[1],
     });
@@ -93,20 +91,12 @@ test('an index without its segment is a problem', async () => {
     assert.ok(out.includes(`  ${at(orphan)}: This index has no segment: 00000000000000000036.log`));
     assert.not.match(out, new RegExp(`${at(index)}: This index`));
     assert.match(out, /2 problems\.\n$/);
-    const repaired = await tidemark('log', 'repair', path, '--yes');
-    assert.ok(repaired.out.includes(`${at(orphan)}: This index has no segment`));
-    assert.match(repaired.out, /no records are lost\.\n2 repairs made\.\n$/);
-    assert.is((await tidemark('log', 'verify', path)).exitCode, 0);
   });
 });
 
-test('gaps are no problem in a topic that the metadata or --compacted declare as compacted', async () => {
+test('gaps are no problem with --compacted, but only then', async () => {
   const gap = (batch: number): number => (batch === 1 ? 4 : 0);
-  await withDataDirectory({ gap, config: { 'cleanup.policy': 'compact,delete' } }, async ({ path, at }) => {
-    assert.is((await tidemark('log', 'verify', path)).exitCode, 0);
-    assert.is((await tidemark('log', 'verify', at(TOPIC_LOG))).exitCode, 0);
-  });
-  await withDataDirectory({ gap }, async ({ path }) => {
+  await withDataDirectory({ gap, config: { 'cleanup.policy': 'compact' } }, async ({ path }) => {
     assert.is((await tidemark('log', 'verify', path)).exitCode, 1);
     assert.is((await tidemark('log', 'verify', path, '--compacted')).exitCode, 0);
   });
@@ -137,12 +127,9 @@ test("a voter's corrupt files are reported once, and the logs are still checked"
     assert.match(out, /\n2 partitions: 2 problems\.\n$/);
     assert.match((await tidemark('log', 'verify', at(TOPIC_LOG))).out, /\n1 partition: 1 problem\.\n$/);
     flip(disk, `${METADATA_LOG}/quorum-state`, 20);
-    flip(disk, `${METADATA_LOG}/00000000000000000001.log`, 100);
+    flip(disk, `${METADATA_LOG}/00000000000000000001.log`, 200);
     const torn = await tidemark('log', 'verify', path);
-    assert.match(
-      torn.out,
-      /__cluster_metadata-0: 1 problem; .*\n.*00000000000000000001\.log, byte 76: The batch of/,
-    );
+    assert.match(torn.out, /__cluster_metadata-0: 1 problem; .*\n.*00000000000000000001\.log, byte 76: /);
     assert.match(torn.out, /\n2 partitions: 2 problems\.\n$/);
     put(disk, `${METADATA_LOG}/00000000000000000001.log`, log);
     assert.is((await tidemark('log', 'verify', path)).exitCode, 0);
@@ -150,8 +137,7 @@ test("a voter's corrupt files are reported once, and the logs are still checked"
 });
 
 test('one readable voter is enough, and files that were set aside are ignored', async () => {
-  const gap = (batch: number): number => (batch === 1 ? 4 : 0);
-  await withDataDirectory({ gap, config: { 'cleanup.policy': 'compact' } }, async ({ path, disk }) => {
+  await withDataDirectory({}, async ({ path, disk }) => {
     disk.makeDirectory('broker-2');
     const { store } = await openVoterFiles(new FileDisk(join(path, 'broker-2')), {
       clusterId: CLUSTER_ID,

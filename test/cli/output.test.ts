@@ -117,7 +117,6 @@ const COMMANDS: readonly (readonly [command: string, args: string, ...flags: str
   ['elect', '', 'changes'],
   ['backup', 'ROOT/backup --data ROOT/data', 'local'],
   ['log verify', 'ROOT/backup', 'local'],
-  ['log repair', 'ROOT/backup --yes', 'local'],
   ['log dump', 'ROOT/backup/broker-1/logs-checkpoint', 'local'],
 ];
 /** It needs Redis or PostgreSQL, so interop/move.test.ts runs it with a failing output. */
@@ -260,7 +259,7 @@ test('queues send sends all of its input after its output has failed', () =>
     }
   }));
 
-test('a log is verified and repaired to the end, although stdout and stderr are closed', () =>
+test('a log is verified to the end, although stdout and stderr are closed', () =>
   withDataDirectory({ batches: 4, segments: 1 }, async ({ path, at }) => {
     const segment = readdirSync(at(TOPIC_LOG)).findLast((name) => name.endsWith('.log'));
     appendFileSync(at(`${TOPIC_LOG}/${segment}`), 'torn');
@@ -268,8 +267,6 @@ test('a log is verified and repaired to the end, although stdout and stderr are 
       (await runWith({ ...failing('EPIPE'), err: failing('EPIPE').out }, line)).exitCode;
     assert.is(await run(`log verify ${path}`), 1);
     assert.is(await run(`log verify ${at('missing')}`), 2);
-    assert.is(await run(`log repair ${path} --yes`), 141);
-    assert.is((await tidemark('log', 'verify', path)).exitCode, 0);
   }));
 
 testWithLinux('/dev/full')('the program notices a real full disk and a real closed pipe', () =>

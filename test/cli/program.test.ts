@@ -15,7 +15,7 @@ import { TOPIC_LOG, tidemark, withDataDirectory } from './fixtures.ts';
 const main = fileURLToPath(new URL('../../package/cli.js', import.meta.url));
 
 test('help and the version exit with 0', async () => {
-  for (const args of [['--help'], ['log', '--help'], ['log', 'repair', '--help'], ['help', 'log']]) {
+  for (const args of [['--help'], ['log', '--help'], ['log', 'verify', '--help'], ['help', 'log']]) {
     const { exitCode, out, err } = await tidemark(...args);
     assert.is(exitCode, 0, args.join(' '));
     assert.match(out, /^Usage: tidemark/);
@@ -77,7 +77,7 @@ test('a path without a log is rejected, and the message names what was expected'
   const directory = mkdtempSync(join(tmpdir(), 'tidemark-cli-'));
   try {
     writeFileSync(join(directory, 'notes.txt'), 'hello');
-    for (const command of ['verify', 'repair', 'dump']) {
+    for (const command of ['verify', 'dump']) {
       const { exitCode, err } = await tidemark('log', command, directory);
       assert.is(exitCode, 2);
       assert.match(err, /holds no log: expected a data directory \(with cluster.json\)/);

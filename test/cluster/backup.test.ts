@@ -542,7 +542,7 @@ test('a full or read-only target fails the backup, and keeps the earlier one', (
     assert.equal(await restored(target, numbersOf), [0, 1]);
   }));
 
-test('a corrupt batch or a full data directory fails the backup, and not the broker', () =>
+test('a full data directory fails the backup, and not the broker, and a batch without a copy is left out', () =>
   withSource({}, async (cluster, { dataDir, target }) => {
     await send(cluster, 0, 1, 10);
     await cluster.backup(target);
@@ -551,8 +551,9 @@ test('a corrupt batch or a full data directory fails the backup, and not the bro
     await cluster.faults.disk(1, 'healthy');
     await send(cluster, 1, 2, 10);
     corruptRecord(join(dataDir, 'broker-1'), 1);
-    assert.is(await codeOf(cluster.backup(target)), 'CORRUPT_MESSAGE');
-    assert.equal(await restored(target, numbersOf), [0]);
+    await send(cluster, 2, 3, 10);
+    await cluster.backup(target);
+    assert.equal(await restored(target, numbersOf), [0, 2]);
     await until('the corruption is reported', () => cluster.recovery.length > 0);
     assert.equal(
       [cluster.recovery.map(({ fromOffset }) => fromOffset), cluster.health().durable.ok],
@@ -560,7 +561,7 @@ test('a corrupt batch or a full data directory fails the backup, and not the bro
     );
   }));
 
-test("a backup that finds a leader's batch corrupt copies another replica, and the batch is repaired", () =>
+test("a backup that finds a leader's batch corrupt waits for its repair", () =>
   withSource({ brokers: 3 }, async (cluster, { dataDir, target }) => {
     await send(cluster, 0, 3, 10);
     const { leader } = partitionOf(cluster);
@@ -569,7 +570,7 @@ test("a backup that finds a leader's batch corrupt copies another replica, and t
     await until('the corruption is reported', () => cluster.recovery.length > 0);
     assert.equal(
       cluster.recovery.map(({ broker, action }) => [broker, action]),
-      [[leader, 'set aside']],
+      [[leader, 'repaired']],
     );
     assert.equal(await restored(target, numbersOf), range(0, 3));
   }));

@@ -8,7 +8,8 @@ import * as assert from 'uvu/assert';
 import { Cluster, type ClusterOptions } from '../../src/index.ts';
 import { numbered, partitionOf, stateOf } from '../cluster/helpers.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
-import { logPath, removeWhileInUse, withDirectory } from '../engine/data-directory/directory-fixtures.ts';
+import { removeWhileInUse, withDirectory } from '../engine/data-directory/directory-fixtures.ts';
+import { batchesOn, recoveryOf } from './corruption-fixtures.ts';
 import { allInSync, assertReplicated, LONG_SESSION, until } from './fixtures.ts';
 
 const RECORDS = 50;
@@ -128,36 +129,40 @@ test('a cluster writes nothing into a directory that takes the place of its own,
     await again.close();
   }));
 
-const losses: Record<string, (logDir: string) => void> = {
-  'its directory': removeWhileInUse,
-  'the segments of a partition': (logDir) => {
-    for (const name of readdirSync(logPath(logDir)))
-      if (name.endsWith('.log')) rmSync(join(logPath(logDir), name));
-  },
-};
+test('housekeeping restores a deleted segment, although nothing reads it', () =>
+  withDirectory(async (dataDir) => {
+    await using cluster = (await startFilled(dataDir, { brokers: 3 })).cluster;
+    const { leader, epoch } = partitionOf(cluster);
+    rmSync(batchesOn(dataDir, leader)[0].file);
+    await until('the broker has detected it', () => cluster.recovery.length > 0);
+    assert.equal(
+      [recoveryOf(cluster), partitionOf(cluster).epoch],
+      [[[leader, 'repaired', 0, RECORDS]], epoch],
+    );
+    await assertReplicated(cluster, RECORDS);
+  }));
 
-for (const [what, lose] of Object.entries(losses))
-  test(`a leader that loses ${what} starts again, and copies everything from the others`, () =>
-    withDirectory(async (dataDir) => {
-      const { cluster } = await startFilled(dataDir, { brokers: 3 });
-      const { leader } = partitionOf(cluster);
-      const offline: number[] = [];
-      cluster.on('broker', ({ broker, state }) => {
-        if (state === 'offline') offline.push(broker);
-      });
-      lose(join(dataDir, `broker-${leader}`));
-      await until('the broker has detected it', () => offline.length > 0);
-      await until('the broker runs again', () => stateOf(cluster, leader) === 'running');
-      await allInSync(cluster);
-      await cluster.producer().sendBatch('t', numbered(RECORDS));
-      await assertReplicated(cluster, 2 * RECORDS);
-      await until('there are three votes', () => cluster.status().quorum.voters.length === 3);
-      assert.equal(offline, [leader]);
-      await cluster.close();
-      const again = await start({ dataDir });
-      assert.equal(again.recovery, []);
-      await assertReplicated(again, 2 * RECORDS);
-      await again.close();
-    }));
+test('a leader that loses its directory starts again, and copies everything from the others', () =>
+  withDirectory(async (dataDir) => {
+    const { cluster } = await startFilled(dataDir, { brokers: 3 });
+    const { leader } = partitionOf(cluster);
+    const offline: number[] = [];
+    cluster.on('broker', ({ broker, state }) => {
+      if (state === 'offline') offline.push(broker);
+    });
+    removeWhileInUse(join(dataDir, `broker-${leader}`));
+    await until('the broker has detected it', () => offline.length > 0);
+    await until('the broker runs again', () => stateOf(cluster, leader) === 'running');
+    await allInSync(cluster);
+    await cluster.producer().sendBatch('t', numbered(RECORDS));
+    await assertReplicated(cluster, 2 * RECORDS);
+    await until('there are three votes', () => cluster.status().quorum.voters.length === 3);
+    assert.equal(offline, [leader]);
+    await cluster.close();
+    const again = await start({ dataDir });
+    assert.equal(again.recovery, []);
+    await assertReplicated(again, 2 * RECORDS);
+    await again.close();
+  }));
 
 test.run();

@@ -3,15 +3,16 @@
 // These are the losses that concern a real directory, the stamps of its files, or the command line.
 
 import { mkdirSync, readdirSync, rmSync, truncateSync } from 'node:fs';
-import { basename, join } from 'node:path';
+import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { Cluster } from '../../src/index.ts';
-import { tidemark } from '../cli/fixtures.ts';
-import { numbered, partitionOf } from '../cluster/helpers.ts';
+import { problemsIn } from '../cli/fixtures.ts';
+import { numbered, partitionOf, valuesOf } from '../cluster/helpers.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
 import { logPath, withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { sampleOf } from '../tools/quick.ts';
+import { batchesIn, recoveryOf, startQuietly } from './corruption-fixtures.ts';
 import { allInSync, assertReplicated, LONG_SESSION, whilePaused } from './fixtures.ts';
 
 const RECORDS = 50;
@@ -79,9 +80,8 @@ for (const withIndexes of sampleOf([true, false], 1))
         const lost = role === 'leader' ? leader : (leader % 3) + 1;
         loseFirstSegment(join(dataDir, `broker-${lost}`), withIndexes);
         await withKept(dataDir, async (cluster) => {
-          assert.is.not(partitionOf(cluster).leader, lost);
           await allInSync(cluster);
-          assert.is(cluster.recovery[0]?.broker, lost);
+          assert.equal(recoveryOf(cluster), [[lost, 'repaired', 0, 10]]);
           await assertReplicated(cluster, RECORDS);
         });
         await withKept(dataDir, async (cluster) => {
@@ -89,32 +89,6 @@ for (const withIndexes of sampleOf([true, false], 1))
           await assertReplicated(cluster, RECORDS);
         });
       }));
-
-for (const brokers of [1, 3])
-  test(`after ${brokers === 1 ? 'the only replica has' : 'all replicas have'} lost the first segment, a repair lets the log begin after it`, () =>
-    withDirectory(async (dataDir) => {
-      await filledSegments(dataDir, brokers);
-      for (let id = 1; id <= brokers; id++) loseFirstSegment(join(dataDir, `broker-${id}`));
-      const verified = await tidemark('log', 'verify', dataDir);
-      assert.is(verified.exitCode, 1);
-      assert.match(verified.out, /t-0\S+: .*offset 10/);
-      const reject = async (cluster: Cluster): Promise<void> => {
-        assert.is(partitionOf(cluster).leader, -1);
-        assert.match(partitionOf(cluster).error ?? '', /begins at offset 10.* log repair /);
-      };
-      for (let start = 0; start < 2; start++) await withKept(dataDir, reject, brokers);
-      const shown = await tidemark('log', 'repair', dataDir);
-      assert.match(shown.out, /lost: offsets 0 to 9\./);
-      assert.is((await tidemark('log', 'repair', dataDir, '--yes')).exitCode, 0);
-      assert.is((await tidemark('log', 'verify', dataDir)).exitCode, 0);
-      const goOn = async (cluster: Cluster): Promise<void> => {
-        assert.is.not(partitionOf(cluster).leader, -1);
-        for (const offset of [10, RECORDS - 1])
-          assert.is((await cluster.read('t', { partition: 0, offset })).records[0].offset, offset);
-        await assertRejected(cluster.read('t', { partition: 0, offset: 9 }), 'OFFSET_OUT_OF_RANGE');
-      };
-      for (let start = 0; start < 2; start++) await withKept(dataDir, goOn, brokers);
-    }));
 
 for (const [what, lose] of sampleOf(Object.entries(metadataLosses), 1)) {
   test(`a replica that has lost ${what} copies the records from the leader`, () =>
@@ -162,59 +136,41 @@ for (const brokers of [1, 3])
       await assertRejected(cluster.close(), 'KAFKA_STORAGE_ERROR');
     }));
 
+/** Each returns how many records it has removed from the start of the log. */
+const recordLosses: Record<string, (logDir: string) => number> = {
+  'the first segment': (logDir) => {
+    loseFirstSegment(logDir);
+    return 10;
+  },
+  'the bytes of all segments': (logDir) => {
+    for (const { file } of batchesIn(logPath(logDir))) truncateSync(file);
+    return RECORDS;
+  },
+  'all files': (logDir) => {
+    for (const name of readdirSync(logPath(logDir))) rmSync(join(logPath(logDir), name));
+    return RECORDS;
+  },
+  'the directory': (logDir) => {
+    rmSync(logPath(logDir), { recursive: true });
+    return RECORDS;
+  },
+};
+
 for (const brokers of [1, 3])
-  for (const what of sampleOf(['the directory', 'all files'], brokers === 1 ? 2 : 1))
-    test(`after the loss of ${what} of a partition on ${brokers === 1 ? 'the only broker' : 'all brokers'}, a repair makes it empty`, () =>
+  for (const [what, lose] of sampleOf(Object.entries(recordLosses), 2))
+    test(`a log that has lost ${what} on ${brokers} of ${brokers} brokers reports that, and reuses no offset`, () =>
       withDirectory(async (dataDir) => {
         await filledSegments(dataDir, brokers);
-        const logDirs = BROKERS.slice(0, brokers).map((id) => join(dataDir, `broker-${id}`));
-        const name = basename(logPath(logDirs[0]));
-        for (const logDir of logDirs) {
-          rmSync(join(logDir, name), { recursive: true });
-          if (what === 'all files') mkdirSync(join(logDir, name));
-        }
-        const reject = async (cluster: Cluster): Promise<void> => {
-          assert.is(partitionOf(cluster).leader, -1);
-          assert.match(partitionOf(cluster).error ?? '', ` log repair ${join(logDirs[0], name)}\``);
-        };
-        await withKept(dataDir, reject, brokers);
-        for (const path of [dataDir, logDirs[0], join(logDirs[0], name)]) {
-          const { out, exitCode } = await tidemark('log', 'verify', path);
-          assert.is(exitCode, 1);
-          assert.match(out, /t-0\S+: .*had reached offset 50/);
-          const shown = await tidemark('log', 'repair', path);
-          assert.match(shown.out, /; lost: offsets 0 to 49\./);
-        }
-        await withKept(dataDir, reject, brokers);
-        for (const logDir of logDirs)
-          assert.is((await tidemark('log', 'repair', join(logDir, name), '--yes')).exitCode, 0);
-        assert.is((await tidemark('log', 'verify', dataDir)).exitCode, 0);
-        const goOn = async (cluster: Cluster): Promise<void> => {
-          await cluster.producer().sendBatch('t', numbered(RECORDS));
-          await assertReplicated(cluster, RECORDS);
-        };
-        await withKept(dataDir, goOn, brokers);
+        const [lost] = BROKERS.slice(0, brokers).map((id) => lose(join(dataDir, `broker-${id}`)));
+        assert.ok(
+          (await problemsIn(dataDir)).some(({ copy, toOffset }) => copy === 'none' && toOffset === lost),
+        );
+        await using cluster = await startQuietly({ dataDir, brokers });
+        assert.ok(cluster.recovery.some(({ action, toOffset }) => action === 'lost' && toOffset === lost));
+        await allInSync(cluster);
+        assert.is((await cluster.producer().send('t', { value: 'next' })).offset, RECORDS);
+        const kept = numbered(RECORDS - lost, 1000, lost).map(({ value }) => value);
+        assert.equal(await valuesOf(cluster), [...kept, 'next']);
       }));
-
-test('log verify reports missing records, and log repair accepts their loss', () =>
-  withDirectory(async (dataDir) => {
-    await filled(dataDir);
-    const directories = BROKERS.map((id) => logPath(join(dataDir, `broker-${id}`)));
-    for (const directory of directories) truncateSync(join(directory, `${'0'.repeat(20)}.log`), 0);
-    const verified = await tidemark('log', 'verify', dataDir);
-    assert.is(verified.exitCode, 1);
-    for (const directory of directories)
-      assert.ok(verified.out.includes(`  ${directory}: The log ends at offset 0, but had reached offset 50`));
-    const shown = await tidemark('log', 'repair', dataDir);
-    assert.match(shown.out, /lost: offsets 0 to 49\./);
-    await withKept(dataDir, async (cluster) => {
-      assert.is(partitionOf(cluster).leader, -1);
-    });
-    assert.is((await tidemark('log', 'repair', dataDir, '--yes')).exitCode, 0);
-    await withKept(dataDir, async (cluster) => {
-      await cluster.producer().sendBatch('t', numbered(RECORDS));
-      await assertReplicated(cluster, RECORDS);
-    });
-  }));
 
 test.run();

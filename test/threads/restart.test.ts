@@ -1,6 +1,6 @@
 // A cluster that starts again from a real data directory.
 // time limit: 120 s
-import { existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Worker } from 'node:worker_threads';
 import { test } from 'uvu';
@@ -9,7 +9,7 @@ import { readMetadata } from '../../src/engine/data-directory/metadata-reader.ts
 import { Cluster, type ClusterOptions } from '../../src/index.ts';
 import { numbered, partitionOf, valuesOf } from '../cluster/helpers.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
-import { logPath, withDirectory } from '../engine/data-directory/directory-fixtures.ts';
+import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { allInSync, assertReplicated, isBrokerThread, LONG_SESSION, until } from './fixtures.ts';
 
 async function withKept(
@@ -105,31 +105,6 @@ test('a broker that died before a restart joins the ISR when it has caught up', 
       await assertReplicated(cluster, 200);
       await cluster.producer().sendBatch('t', numbered(100, 0, 200));
       await assertReplicated(cluster, 300);
-    });
-  }));
-
-test('a corrupt replica sets the segment aside, and copies it from the leader', () =>
-  withDirectory(async (dataDir) => {
-    await withKept(dataDir, async (cluster) => {
-      await cluster.admin.createTopic('t');
-      for (let n = 0; n < 20; n++) await cluster.producer().send('t', { value: 'x'.repeat(1_000) });
-    });
-    const logDir = join(dataDir, 'broker-1');
-    const file = join(logPath(logDir), '00000000000000000000.log');
-    const bytes = readFileSync(file);
-    bytes[5_000] ^= 1;
-    writeFileSync(file, bytes);
-    rmSync(join(logDir, 'closed-logs-checkpoint'));
-    await withKept(dataDir, async (cluster) => {
-      assert.is.not(partitionOf(cluster).leader, 1);
-      const [report] = cluster.recovery;
-      assert.equal(
-        [report.broker, report.topic, report.partition, report.action, report.file],
-        [1, 't', 0, 'set aside', file],
-      );
-      assert.ok(existsSync(`${file}.damaged`));
-      await until('the replica has all records', () => partitionOf(cluster).leo[1] === 20);
-      await assertReplicated(cluster, 20);
     });
   }));
 

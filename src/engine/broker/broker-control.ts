@@ -62,8 +62,8 @@ function handle({ broker, heartbeat, onClosing, ring }: ControlledThread, reques
       return broker.addPeer(request.addresses, request.port);
     case 'peer-left':
       return broker.removePeer(request.broker);
-    case 're-replicate':
-      return broker.reReplicate(request.partition);
+    case 'scrub':
+      return broker.logManager.maintenance.scrubSoon(request.partition);
     case 'delete-records':
       return broker.deleteRecords(request.partition, request.offset, request.timeoutMs);
     case 'prepare-cut':

@@ -164,6 +164,10 @@ export interface BrokerEnvironment {
   readonly newUuid: () => string;
   /** Returns an in-memory disk if there is no log directory. */
   openDisk(logDir: BrokerLogDir | undefined): Disk;
+  /** Opens the directory of another broker, from which repairs copy batches. */
+  openPeerDisk(logDir: BrokerLogDir, broker: number): Disk;
+  /** Without it, a disk is full only when a write fails. */
+  freeBytesAt?(path: string): number;
   /** Wakes the broker's own thread. */
   wake?(): void;
   /** Connects to the main thread. */

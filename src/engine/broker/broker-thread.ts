@@ -1,3 +1,4 @@
+import { dirname, join } from 'node:path';
 import { parentPort } from 'node:worker_threads';
 import { useKernels } from '../../../native-free/kernels/index.ts';
 import { closeBell, Sleeper } from '../../../native-free/sharedarraybuffer-utils/index.ts';
@@ -9,9 +10,11 @@ import {
   YIELD_INTERVAL_MS,
 } from '../common/limits.ts';
 import { DiskError } from '../log/files/disk.ts';
+import { brokerName } from '../log/files/file-names.ts';
 import { MemoryDisk } from '../log/files/memory-disk.ts';
 import { openChannel } from '../platform/channel.ts';
 import { nowMs, systemClock, yieldToEventLoop } from '../platform/clock.ts';
+import { diskSpaceOf } from '../platform/disk-space.ts';
 import { FileDisk } from '../platform/file-disk.ts';
 import { HeldLock } from '../platform/held-lock.ts';
 import { prepareIoThread, useIoThreads } from '../platform/io-threads.ts';
@@ -76,6 +79,8 @@ export async function runBrokerThread(loadExtension?: ExtensionLoader): Promise<
       const { path, root, isTemporary } = directory;
       return new FileDisk(path, { root, isPersistent: !isTemporary, requireLock: lock?.require });
     },
+    openPeerDisk: ({ path }, id) => new FileDisk(join(dirname(path), brokerName(id))),
+    freeBytesAt: (path) => diskSpaceOf(path).freeBytes,
     // Loaded lazily: most brokers never need it.
     openMetadata: async (cluster) =>
       (await import('./metadata-cache.ts')).ThreadMetadataCache.open(cluster, {

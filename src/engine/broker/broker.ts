@@ -23,7 +23,6 @@ import type {
   ObsoleteLogs,
   OpenedReplica,
   PartitionAssignment,
-  SetAsideSegment,
 } from '../shared/control-messages.ts';
 import { PartitionTable, type ReadonlyPartitionTable } from '../shared/partition-table.ts';
 import { ProgressRow } from '../shared/progress.ts';
@@ -192,7 +191,7 @@ export class Broker implements BrokerServices {
       onLogStartMoved: () => this.logManager.followLogStarts(),
     });
     for (const [peer, port] of data.peers) catchUp.connect(peer, port);
-    const corruptSegments = new CorruptSegments(context, catchUp, saveLowered);
+    const corruptSegments = new CorruptSegments(context, loader);
     this.logs = logs;
     this.peers = peers;
     this.ring = ring;
@@ -400,7 +399,7 @@ export class Broker implements BrokerServices {
     for (const [brokerId, addresses] of chunks) this.peers.tableOf(brokerId).extendTo(addresses);
     if (partitions.some(({ info }) => isInternalTopic(info.topic))) void this.messages.loadExtension();
     const opened = await this.#roles.assign(partitions, isComplete);
-    this.#corruptSegments.addKept(opened);
+    this.#corruptSegments.publish();
     return opened;
   }
 
@@ -466,11 +465,6 @@ export class Broker implements BrokerServices {
     return backup?.take();
   }
 
-  /** Sets a corrupt segment aside, to fetch it from the leader again. This replica must not be in the ISR. */
-  reReplicate(partition: number): Promise<SetAsideSegment | undefined> {
-    return this.#corruptSegments.reReplicate(this.replicas[partition]);
-  }
-
   /** Releases everything that keeps the thread alive, and shuts the logs down cleanly. */
   async close(): Promise<void> {
     this.flush();
@@ -506,7 +500,6 @@ export class Broker implements BrokerServices {
     this.peers.maybeShrinkIsrs(nowMs, led);
     const throttledAt = this.isThrottled ? this.ring.position : undefined;
     this.metrics.storeStalledSince(this.#stalls.check(nowMs, led, throttledAt));
-    this.#corruptSegments.publish();
     this.#flushResponses();
     return this.#isIterationDue || led.length > 0 || this.peers.all.length > 0;
   }

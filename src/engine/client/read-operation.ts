@@ -271,7 +271,7 @@ export class ReadOperation implements SessionListener {
 
   /**
    * Retries once after a corrupt batch. Brokers normally send batches unverified. For the retry the
-   * broker verifies the checksums, and lets another replica lead.
+   * broker verifies the checksums, and repairs the segment.
    */
   #handleCorruptBatch(offset: number): void {
     if (this.#corruptOffset === offset) this.#handleErrorCode('CORRUPT_MESSAGE', offset);
@@ -368,7 +368,6 @@ function readError(broker: number, info: PartitionInfo, code: ErrorCode, offset?
     return new TidemarkError(code, notAuthorizedMessage('read', topic));
   if (code !== 'CORRUPT_MESSAGE') return new TidemarkError(code, `${what}: ${code}.`);
   const at = offset === undefined ? '' : ` at offset ${offset}`;
-  const repair =
-    '`npx tidemark log verify` on the data directory shows the corruption; `log repair` drops it while the cluster is closed.';
-  return new TidemarkError(code, `${what}: its log is corrupt${at}.${elsewhere || ` ${repair}`}`);
+  const hint = 'Its repair is postponed, and the problems of the cluster say why.';
+  return new TidemarkError(code, `${what}: its log is corrupt${at}. ${hint}${elsewhere}`);
 }

@@ -256,8 +256,8 @@ export function isCompacted(config: TopicConfig): boolean {
 export interface LogPolicy {
   /** Whether new segments reuse the files of deleted ones. That is faster, but deleted records stay on the disk. */
   readonly reusesFiles: boolean;
-  /** Whether recovery may keep a complete batch that does not match its CRC. Readers must then check each record. */
-  readonly mayKeepCorruptBatches: boolean;
+  /** Whether control batches hold entries with their own checksums. A repair then keeps a corrupt one that has no copy. */
+  readonly hasEntryChecksums: boolean;
   /**
    * Whether the broker's extension manages the log. It runs on the leader even without requests, and deletes records
    * after it has copied those that it still needs to the end of the log.
@@ -265,8 +265,8 @@ export interface LogPolicy {
   readonly isManaged: boolean;
 }
 
-const ORDINARY_LOG: LogPolicy = { reusesFiles: true, mayKeepCorruptBatches: false, isManaged: false };
-const MANAGED_LOG: LogPolicy = { reusesFiles: false, mayKeepCorruptBatches: true, isManaged: true };
+const ORDINARY_LOG: LogPolicy = { reusesFiles: true, hasEntryChecksums: false, isManaged: false };
+const MANAGED_LOG: LogPolicy = { reusesFiles: false, hasEntryChecksums: true, isManaged: true };
 
 export function logPolicy(config: TopicConfig): LogPolicy {
   return config['cleanup.policy'] === 'queue' ? MANAGED_LOG : ORDINARY_LOG;

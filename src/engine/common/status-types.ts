@@ -89,7 +89,7 @@ export type DiskFault = 'slow' | 'full' | 'failing' | 'wiped' | 'healthy';
 /** The faults that persist. A wiped disk is healthy afterwards. */
 export type DiskCondition = Exclude<DiskFault, 'wiped'>;
 
-/** Torn or corrupt data in a replica's files, removed at startup or found by a check. */
+/** What a broker has done about torn, corrupt or missing data in a replica's files. */
 export interface RecoveryReport {
   readonly broker: number;
   readonly topic: string;
@@ -97,12 +97,16 @@ export interface RecoveryReport {
   readonly file: string;
   readonly position: number;
   readonly bytes: number;
-  /** The first offset that is missing or cannot be read. */
+  /** The affected offsets. `toOffset` is exclusive. */
   readonly fromOffset: number;
-  /** With 'reported' nothing was changed, and `reason` says what to do. */
-  readonly action: 'cut' | 'removed' | 'set aside' | 'reported';
+  readonly toOffset: number;
+  /**
+   * 'repaired': the gaps between these offsets were restored. 'cut': the log was truncated after a crash. 'lost': no
+   * replica has an intact copy. 'reported': nothing was changed, and `reason` says what to do.
+   */
+  readonly action: 'repaired' | 'cut' | 'lost' | 'reported';
   readonly reason: string;
-  /** The file that keeps the valid batches among the dropped bytes. Undefined if there were none. */
+  /** The file that keeps the bytes of a loss, or of a cut that has dropped valid batches. */
   readonly savedTo?: string | undefined;
 }
 

@@ -100,6 +100,8 @@ export class BrokerHandle {
   /** Resolves when the thread has exited and the pool has finished the broker's tasks. */
   readonly exited: Promise<void>;
   readonly messages = new HeldMessages();
+  /** The losses and postponed repairs that the broker has reported last. */
+  storageProblems: readonly string[] = [];
   readonly #thread: BrokerThread;
   readonly #threadExit: Promise<void>;
   readonly #clock: Clock;

@@ -147,11 +147,11 @@ export class BrokerStarter {
 
   /** Records why partitions have no leader, if this broker was in sync but could not open their logs. */
   #explainLeaderless(id: number, opened: readonly OpenedReplica[]): void {
-    const { metadata, availability, topics, logDirOf } = this.#deps;
+    const { metadata, availability, topics } = this.#deps;
     const openedByBroker = new Map([[id, new Map(opened.map((each) => [each.id, each]))]]);
     for (const info of metadata.image.partitionsOn(id)) {
       if (info.leader !== -1 || !info.isr.includes(id) || availability.hasLog(id, info.id)) continue;
-      topics.setLeaderlessReason(info.id, leaderlessReason({ ...info, isr: [id] }, openedByBroker, logDirOf));
+      topics.setLeaderlessReason(info.id, leaderlessReason({ ...info, isr: [id] }, openedByBroker));
     }
   }
 }

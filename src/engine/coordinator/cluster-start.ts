@@ -6,8 +6,7 @@ import type { PartitionInfo } from '../common/types.ts';
 import type { BrokerIdentity } from '../core/metadata/commands.ts';
 import type { MetadataPartition } from '../core/metadata/image.ts';
 import type { LogEnd, RecoveredReplica } from '../core/metadata/startup-election.ts';
-import { partitionDirectory } from '../log/files/file-names.ts';
-import type { RecoveryCut } from '../log/recovery/open-log.ts';
+import type { RecoveryEvent } from '../log/recovery/repair.ts';
 import type { LeaderAssignment, OpenedReplica, PartitionAssignment } from '../shared/control-messages.ts';
 import type { BrokerHandle } from './broker-handle.ts';
 import type { CoordinatorContext } from './context.ts';
@@ -24,7 +23,7 @@ interface ClusterStartDeps
     CoordinatorContext,
     'metadata' | 'topics' | 'brokers' | 'availability' | 'logDirOf' | 'onLogsOpened'
   > {
-  /** Receives reports of what brokers truncated from their logs. */
+  /** Receives reports of what brokers have repaired, cut or lost. */
   readonly recovery: RecoveryReport[];
   readonly identities: readonly BrokerIdentity[];
   /** Whether brokers may have files of an earlier run. */
@@ -60,10 +59,12 @@ export async function reopenTopics(deps: ClusterStartDeps): Promise<void> {
     const info = imageBefore.partition(id) as MetadataPartition;
     // If all logs are intact, the reason lies in the metadata, and TopicRegistry explains it.
     if (info.isr.every((broker) => openedByBroker.get(broker)?.get(id)?.state === 'online')) continue;
-    topics.setLeaderlessReason(id, leaderlessReason(info, openedByBroker, logDirOf));
+    topics.setLeaderlessReason(id, leaderlessReason(info, openedByBroker));
   }
   for (const [broker, opened] of openedByBroker)
-    recovery.push(...recoveryReportsOf(broker, opened.values(), before, logDirOf(broker)));
+    for (const { id, events } of opened.values())
+      for (const event of events)
+        recovery.push(reportOf(event, broker, before.get(id) as PartitionInfo, logDirOf(broker)));
   const infos = topics.committed.flatMap(({ partitions }) => partitions);
   // Topics become visible before brokers start to lead and follow, so that later changes are announced.
   for (const { name } of topics.committed) topics.publish(name);
@@ -120,26 +121,17 @@ async function announce(
 /** Tells a leader where the logs of the other ISR members end. */
 function leaderAssignmentOf(info: PartitionInfo, openedByBroker: OpenedByBroker): LeaderAssignment {
   const others = info.isr.filter((broker) => broker !== info.leader);
-  return { info, followers: others.map((broker) => openedByBroker.get(broker)?.get(info.id) as LogEnd) };
+  const openedOn = (broker: number): OpenedReplica | undefined => openedByBroker.get(broker)?.get(info.id);
+  const cutEnd = Math.max(...info.replicas.map((broker) => openedOn(broker)?.cutEnd ?? 0));
+  return { info, followers: others.map((broker) => openedOn(broker) as LogEnd), cutEnd };
 }
 
 /** Explains why no in-sync replica can lead a partition, and what to do. */
-export function leaderlessReason(
-  info: MetadataPartition,
-  openedByBroker: OpenedByBroker,
-  logDirOf: (broker: number) => string,
-): string {
-  const reasons: string[] = [];
-  let repair = '';
-  for (const broker of info.isr) {
-    const opened = openedByBroker.get(broker)?.get(info.id);
-    reasons.push(`broker ${broker}: ${openFailureReason(opened)}`);
-    if (opened?.state !== 'corrupt') continue;
-    const path = join(logDirOf(broker), partitionDirectory(info, info.topicId));
-    repair ||= ` Restore the files from a copy, or run \`npx tidemark log repair ${path}\` to see what a repair would drop. Then start again.`;
-  }
-  const hint = repair === '' ? ' Fix this, and start again.' : repair;
-  return `Partition ${info.partition} of '${info.topic}' has no leader, because no replica that was in sync could be opened: ${reasons.join(' ')}${hint}`;
+export function leaderlessReason(info: MetadataPartition, openedByBroker: OpenedByBroker): string {
+  const reasons = info.isr.map(
+    (broker) => `broker ${broker}: ${openFailureReason(openedByBroker.get(broker)?.get(info.id))}`,
+  );
+  return `Partition ${info.partition} of '${info.topic}' has no leader, because no replica that was in sync could be opened: ${reasons.join(' ')} Fix this, and start again.`;
 }
 
 function openFailureReason(opened: OpenedReplica | undefined): string {
@@ -149,24 +141,12 @@ function openFailureReason(opened: OpenedReplica | undefined): string {
   return error.replace(/\.?$/, '.');
 }
 
-/** Reports what a broker truncated from its logs. */
-export function recoveryReportsOf(
-  broker: number,
-  opened: Iterable<OpenedReplica>,
-  infos: ReadonlyMap<number, PartitionInfo>,
-  logDir: string,
-): RecoveryReport[] {
-  return [...opened].flatMap(({ id, cuts }) =>
-    cuts.map((cut) => reportOf(cut, broker, infos.get(id) as PartitionInfo, logDir)),
-  );
-}
-
 export function reportOf(
-  cut: RecoveryCut,
+  event: RecoveryEvent,
   broker: number,
   { topic, partition }: Pick<PartitionInfo, 'topic' | 'partition'>,
   logDir: string,
 ): RecoveryReport {
-  const paths = { file: join(logDir, cut.file), savedTo: cut.savedTo && join(logDir, cut.savedTo) };
-  return { broker, topic, partition, ...cut, ...paths };
+  const paths = { file: join(logDir, event.file), savedTo: event.savedTo && join(logDir, event.savedTo) };
+  return { broker, topic, partition, ...event, ...paths };
 }

@@ -8,7 +8,6 @@ import type { QuorumStatus, RecoveryProgress, RecoveryReport } from '../common/s
 import type {
   Durability,
   GroupSettings,
-  PartitionInfo,
   ReplicaBytes,
   ReplicaFetchSettings,
   TransactionSettings,
@@ -32,6 +31,7 @@ import {
   unusableDiskError,
 } from '../data-directory/data-directory.ts';
 import { isDiskFault } from '../log/files/disk.ts';
+import type { RecoveryEvent } from '../log/recovery/repair.ts';
 import type { Platform } from '../platform/ports.ts';
 import { Background } from '../pool/background.ts';
 import type { Arena } from '../shared/arena.ts';
@@ -51,9 +51,8 @@ import type { BrokerHandle } from './broker-handle.ts';
 import { BrokerLifecycle } from './broker-lifecycle.ts';
 import { BrokerRegistry } from './broker-registry.ts';
 import type { ClusterListener } from './cluster-listener.ts';
-import { recoveryReportsOf, reopenTopics, reportOf } from './cluster-start.ts';
+import { reopenTopics, reportOf } from './cluster-start.ts';
 import type { CoordinatorContext } from './context.ts';
-import { CorruptionReports } from './corruption-reports.ts';
 import type { ClusterEnvironment } from './environment.ts';
 import { IsrChanges } from './isr-changes.ts';
 import { LoadTracker } from './load-tracker.ts';
@@ -131,7 +130,6 @@ export class Coordinator {
   readonly #topics: TopicRegistry;
   readonly #changes: PartitionChanges;
   readonly #isr: IsrChanges;
-  readonly #corruptionReports: CorruptionReports;
   readonly #producerIds: ProducerIds;
   #stopBalancing: (() => void) | undefined;
   /** The last reported reason why the data directory is no longer usable. */
@@ -182,7 +180,6 @@ export class Coordinator {
       this.#reportDirectoryLoss(undefined);
       this.#addMissingReplicas();
     };
-    const report = (found: RecoveryReport): void => this.#report(found);
     this.#changes = changes;
     this.#isr = new IsrChanges({ ...context, changes });
     this.lifecycle = new BrokerLifecycle({ ...context, changes, sessionMs, onJoin });
@@ -192,7 +189,6 @@ export class Coordinator {
     this.rebalancer = new Rebalancer({ ...context, changes, reassignments: this.reassignments });
     this.backupCuts = new BackupCuts({ ...context, platform: environment });
     this.attachments = new Attachments(this.arena, brokers, environment.sizes, (id) => this.rackOf(id));
-    this.#corruptionReports = new CorruptionReports({ ...context, changes, isr: this.#isr, report });
     this.#producerIds = new ProducerIds(() => {
       // The block of ids needs a broker to be allocated to, and any broker will do.
       const [{ id: broker, epoch }] = metadata.image.brokers();
@@ -380,7 +376,6 @@ export class Coordinator {
     const hasRunBefore = this.#directory.isKept && !this.#directory.isNew;
     await reopenTopics({ ...this.#context, recovery: this.recovery, identities, hasRunBefore });
     const failed = brokers.all.filter(({ handle }) => handle.state !== 'running');
-    if (failed.length === 0) this.#directory.markRecovered();
     for (const { handle } of failed) void this.lifecycle.fence(handle.id);
     this.#metadata.reconcileVoters(() => brokers.ids);
     // This also sends the brokers the current metadata offset, whether or not a reassignment ends.
@@ -453,8 +448,8 @@ export class Coordinator {
       random,
       directory,
       voters: controllers,
-      onCut: (id, cut) =>
-        this.#report(reportOf(cut, id, { topic: METADATA_TOPIC, partition: 0 }, this.logDirOf(id))),
+      onRecovery: (id, event) =>
+        this.#report(reportOf(event, id, { topic: METADATA_TOPIC, partition: 0 }, this.logDirOf(id))),
       context: {
         isAlive: (id, epoch) => availability.epochOf(id) === epoch && availability.isLive(id),
         isStopping: (id) => brokers.find(id)?.handle.state === 'stopping',
@@ -526,17 +521,25 @@ export class Coordinator {
     );
   }
 
-  /** Records which of the logs that a broker opened are usable, and reports what was truncated. */
+  /** Records which of the logs that a broker opened are usable, and reports their recovery. */
   #handleLogsOpened(broker: number, replicas: readonly OpenedReplica[]): void {
-    const infos = new Map<number, PartitionInfo>();
-    for (const { id } of replicas) {
-      const partition = this.#metadata.image.partition(id);
-      if (partition !== undefined) infos.set(id, partition);
-    }
-    const known = replicas.filter(({ id }) => infos.has(id));
+    const known = replicas.filter(({ id }) => this.image.partition(id) !== undefined);
     this.#context.availability.opened(broker, known);
-    for (const report of recoveryReportsOf(broker, known, infos, this.logDirOf(broker))) this.#report(report);
+    for (const { id, events } of known) this.#reportRecovery(broker, id, events);
     if (known.some(({ state }) => state === 'online')) this.#endReassignments();
+  }
+
+  #reportRecovery(broker: number, partition: number, events: readonly RecoveryEvent[]): void {
+    const info = this.image.partition(partition);
+    if (info === undefined) return;
+    for (const event of events) this.#report(reportOf(event, broker, info, this.logDirOf(broker)));
+    // Corruption tends to come in clusters, and the other gaps must be found while they still have copies.
+    if (events.some(({ action }) => action === 'repaired' || action === 'lost'))
+      for (const id of info.replicas)
+        this.brokers
+          .running(id)
+          ?.request({ type: 'scrub', partition })
+          .catch(() => undefined);
   }
 
   #report(report: RecoveryReport): void {
@@ -594,8 +597,12 @@ export class Coordinator {
         this.#options.onRecovery?.({ broker: id, ...progress });
         break;
       }
-      default:
-        this.#corruptionReports.add(id, notification);
+      case 'recovered':
+        this.#reportRecovery(id, notification.partition, notification.events);
+        break;
+      case 'storage-problems':
+        handle.storageProblems = notification.problems;
+        break;
     }
   }
 }

@@ -1,4 +1,3 @@
-import { closingError } from '../common/errors.ts';
 import type { AlterIsr } from '../core/metadata/commands.ts';
 import type { MetadataPartition } from '../core/metadata/image.ts';
 import { pause } from '../platform/timers.ts';
@@ -19,48 +18,13 @@ export class IsrChanges {
   readonly #deps: IsrChangesDeps;
   readonly #topics: TopicRegistry;
   readonly #changes: PartitionChanges;
-  /** Replicas that are being repaired. They must not join the ISR meanwhile. */
-  readonly #repairing = new Set<string>();
   /** Replicas that are about to join. A second notification about one of them is ignored. */
   readonly #joining = new Set<string>();
-  /**
-   * Counts completed repairs. A repair removes records, so a leader's approval from before its end no longer
-   * holds.
-   */
-  #repairs = 0;
 
   constructor(deps: IsrChangesDeps) {
     this.#deps = deps;
     this.#topics = deps.topics;
     this.#changes = deps.changes;
-  }
-
-  /**
-   * Runs `action`, which removes records from a replica, while that replica is out of the ISR. The removal
-   * from the ISR is committed first. The replica rejoins like any other once it has caught up.
-   */
-  async whileOutOfIsr<T>(broker: number, partition: number, action: () => Promise<T>): Promise<T> {
-    const key = keyOf(broker, partition);
-    this.#repairing.add(key);
-    try {
-      await this.#changes.change(() => {
-        const info = this.#topics.find(partition);
-        if (info === undefined || info.leader === broker) return undefined;
-        if (!info.isr.includes(broker) && !info.eligible.includes(broker)) return undefined;
-        const isr = info.isr.filter((id) => id !== broker);
-        return { ...this.#alterIsrCommand(info, isr), losing: broker };
-      });
-      // During a leadership transfer, the replica may not know yet that it no longer leads.
-      await this.#changes.announced([partition]);
-      // A closing cluster may not have committed the removal.
-      if (this.#changes.isClosing) throw closingError();
-      if (this.#topics.find(partition)?.isr.includes(broker) === true)
-        throw new Error('the replica has become the leader');
-      return await action();
-    } finally {
-      this.#repairing.delete(key);
-      this.#repairs += 1;
-    }
   }
 
   /**
@@ -70,7 +34,7 @@ export class IsrChanges {
    * does not restart.
    */
   async expand(handle: BrokerHandle, partition: number): Promise<void> {
-    const key = `${keyOf(handle.id, partition)} ${handle.incarnation}`;
+    const key = `${handle.id} ${partition} ${handle.incarnation}`;
     if (this.#joining.has(key)) return;
     this.#joining.add(key);
     const isWaitedFor = await this.#expand(handle, partition);
@@ -89,7 +53,6 @@ export class IsrChanges {
     const { clock, brokers } = this.#deps;
     let isWaitedFor = false;
     for (let info = this.#joinablePartition(handle, partition); info !== undefined; ) {
-      const repairs = this.#repairs;
       const announcements = this.#changes.announcementsOf(partition);
       const { leader, epoch } = info;
       const request = { type: 'admit', partition, epoch, follower: handle.id } as const;
@@ -99,7 +62,7 @@ export class IsrChanges {
         .catch(() => false);
       if (response === true) {
         isWaitedFor = true;
-        await this.#commitExpansion(handle, info, repairs, announcements);
+        await this.#commitExpansion(handle, info, announcements);
       }
       if (this.#joinablePartition(handle, partition) === undefined) break;
       await pause(clock, ADMIT_RETRY_MS);
@@ -112,20 +75,14 @@ export class IsrChanges {
    * Commits the expanded ISR, unless something has changed since the leader approved. `approved` is the
    * partition at that time.
    */
-  #commitExpansion(
-    handle: BrokerHandle,
-    approved: MetadataPartition,
-    repairs: number,
-    announcements: number,
-  ): Promise<void> {
+  #commitExpansion(handle: BrokerHandle, approved: MetadataPartition, announcements: number): Promise<void> {
     const broker = handle.id;
     return this.#changes.change(() => {
       const info = this.#topics.find(approved.id);
-      if (repairs !== this.#repairs || this.#deps.brokers.running(broker) !== handle) return undefined;
+      if (this.#deps.brokers.running(broker) !== handle) return undefined;
       // An announcement resets the leader's approval.
       if (announcements !== this.#changes.announcementsOf(approved.id)) return undefined;
       if (info?.partitionEpoch !== approved.partitionEpoch) return undefined;
-      if (this.#repairing.has(keyOf(broker, approved.id))) return undefined;
       return this.#alterIsrCommand(
         info,
         info.replicas.filter((id) => id === broker || info.isr.includes(id)),
@@ -168,13 +125,8 @@ export class IsrChanges {
   #joinablePartition(handle: BrokerHandle, partition: number): MetadataPartition | undefined {
     const { brokers } = this.#deps;
     if (this.#changes.isClosing || brokers.running(handle.id) !== handle) return undefined;
-    if (this.#repairing.has(keyOf(handle.id, partition))) return undefined;
     const info = this.#topics.find(partition);
     if (info?.replicas.includes(handle.id) !== true || info.isr.includes(handle.id)) return undefined;
     return brokers.running(info.leader) === undefined ? undefined : info;
   }
-}
-
-function keyOf(broker: number, partition: number): string {
-  return `${broker} ${partition}`;
 }

@@ -3,10 +3,9 @@ import type { TidemarkError } from '../common/errors.ts';
 import type { Member } from '../core/raft/index.ts';
 import { decodeChecked, encodeChecked, readWhole } from '../log/files/checkpoint-files.ts';
 import { type Disk, isDiskFault } from '../log/files/disk.ts';
-import { CLUSTER_FILE } from '../log/files/file-names.ts';
+import { brokerName, CLUSTER_FILE } from '../log/files/file-names.ts';
 import { leadsTo } from '../platform/open-directory.ts';
 import {
-  brokerName,
   type DirectoryLayout,
   guarded,
   invalidDirectoryError,

@@ -18,7 +18,7 @@ import { votersFor } from '../core/metadata/voter-set.ts';
 import type { Member } from '../core/raft/index.ts';
 import { encodeMetaProperties, META_PROPERTIES_FILE } from '../log/files/checkpoint-files.ts';
 import { type Disk, DiskError, diskErrorHint, isDiskFault } from '../log/files/disk.ts';
-import { CLUSTER_FILE } from '../log/files/file-names.ts';
+import { brokerName, CLUSTER_FILE } from '../log/files/file-names.ts';
 import { MemoryDisk } from '../log/files/memory-disk.ts';
 import { systemClock } from '../platform/clock.ts';
 import { callFs, useIoThreads } from '../platform/io-threads.ts';
@@ -42,7 +42,6 @@ import {
 } from './cluster-file.ts';
 import {
   BROKER_NAME,
-  brokerName,
   type DirectoryLayout,
   directoryError,
   guarded,
@@ -89,7 +88,6 @@ export class DataDirectory {
   /** The brokers whose copies of cluster.json are kept up to date. */
   readonly #prepared = new Set<number>();
   #cluster: ClusterFile;
-  #isRecovered = false;
 
   constructor(
     cluster: ClusterFile,
@@ -152,11 +150,17 @@ export class DataDirectory {
         broker,
         isDurable: lock !== undefined,
         mayLoseUrgent: this.durability !== 'fsync',
+        peers: this.#peersOfVoter(broker),
       });
     } finally {
       // A write that is still in progress would recreate the directory after it was set aside.
       await disk.written?.();
     }
+  }
+
+  /** Any other broker may have a voter, or have had one. */
+  #peersOfVoter(broker: number): Disk[] {
+    return (this.#layout?.brokers() ?? []).filter((id) => id !== broker).map((id) => this.#disk(id));
   }
 
   /** Moves the corrupt files of a voter aside, together with its identity. Returns their new path. */
@@ -171,7 +175,7 @@ export class DataDirectory {
       path: join(path, brokerName(id)),
       root: this.#layout.rootOf(id),
       isTemporary: lock === undefined,
-      isRecovered: this.#isRecovered,
+      boot: this.#layout.boot,
       lock: lock?.file,
     };
   }
@@ -319,11 +323,6 @@ export class DataDirectory {
     if (!this.isRestored || !(cause instanceof TidemarkError)) return cause;
     const message = `${cause.message} The backup ${this.path} has become a data directory all the same. It can be started again, but later backups need another target.`;
     return new TidemarkError(cause.code, message, { cause });
-  }
-
-  /** Records that all brokers have recovered their logs. */
-  markRecovered(): void {
-    this.#isRecovered = true;
   }
 
   /** Releases the lock, or removes a temporary directory. */

@@ -4,12 +4,14 @@ import { basename, dirname, join } from 'node:path';
 import { show, TidemarkError } from '../common/errors.ts';
 import { META_PROPERTIES_FILE, replaceFile, replaceFileNow } from '../log/files/checkpoint-files.ts';
 import type { Disk } from '../log/files/disk.ts';
-import { BACKUP_LINKS_SUFFIX, CLUSTER_FILE } from '../log/files/file-names.ts';
+import { BACKUP_LINKS_SUFFIX, brokerName, CLUSTER_FILE } from '../log/files/file-names.ts';
 import { QUORUM_DIRECTORY } from '../log/quorum-store.ts';
 import { DeferredDisk } from '../platform/deferred-disk.ts';
 import { FileDisk, PRIVATE_DIRECTORY } from '../platform/file-disk.ts';
 import { callFs } from '../platform/io-threads.ts';
 import { leadsTo, OpenDirectory } from '../platform/open-directory.ts';
+import { bootId } from '../platform/process-identity.ts';
+import { newUuid } from '../platform/random.ts';
 import type { DirectoryLock } from './directory-lock.ts';
 
 /** Files that file systems and file managers create. A directory with only these counts as empty. */
@@ -24,6 +26,8 @@ export interface DirectoryLayout {
   readonly path: string;
   /** A path to the directory that works even if another volume is mounted over it. */
   readonly root: string;
+  /** Identifies the boot of the machine. Where the system has no such id, it identifies this run of the cluster. */
+  readonly boot: string;
   /** The disk with the data directory's own files. */
   readonly ownDisk: Disk;
   /** The brokers that have a directory, or a link that may be dangling. */
@@ -45,10 +49,6 @@ export interface DirectoryLayout {
    */
   isOurs(): boolean;
   readonly close: () => Promise<void>;
-}
-
-export function brokerName(id: number): string {
-  return `broker-${id}`;
 }
 
 export function layoutAt(
@@ -80,6 +80,7 @@ export function layoutAt(
     path,
     root,
     lock,
+    boot: bootId() || newUuid(),
     ownDisk,
     close: async () => {
       try {

@@ -6,10 +6,11 @@ import { decodeRecords } from '../core/metadata/decode-records.ts';
 import { emptyImage, type MetadataImage } from '../core/metadata/image.ts';
 import type { MetadataRecord } from '../core/metadata/records.ts';
 import { isProposal, type RaftEntry } from '../core/raft/index.ts';
+import { brokerName } from '../log/files/file-names.ts';
 import { MemoryDisk } from '../log/files/memory-disk.ts';
 import { QUORUM_DIRECTORY, type QuorumState, QuorumStoreError } from '../log/quorum-store.ts';
 import { noCopyError, originOf, readClusterFile } from './cluster-file.ts';
-import { brokerName, brokersIn } from './directory-layout.ts';
+import { brokersIn } from './directory-layout.ts';
 import { openVoterFiles } from './voter-files.ts';
 
 /** Reads are retried, because a running voter may change its files meanwhile. */

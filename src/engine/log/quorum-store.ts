@@ -8,6 +8,7 @@
 // The log has the format of a partition's log. No checksum covers the offset and leader epoch of a batch, so
 // the term is in the key too, and a snapshot's index and term are in its file's name.
 import { crc32c } from '../../../native-free/crc32c/index.ts';
+import { lastNotAbove } from '../common/binary-search.ts';
 import { topicConfig, topicDefaults } from '../common/config.ts';
 import { METADATA_TOPIC } from '../core/metadata/topic-name.ts';
 import {
@@ -42,10 +43,12 @@ import type { Disk } from './files/disk.ts';
 import { baseOffsetsIn, LOG_SUFFIX, segmentPath } from './files/file-names.ts';
 import { NO_CHECKPOINT } from './files/logs-checkpoint.ts';
 import { OpenFiles } from './files/open-files.ts';
-import { openLog, type RecoveryCut } from './recovery/open-log.ts';
-import { findValidBatch } from './segments/scan.ts';
+import { openLog } from './recovery/open-log.ts';
+import type { RecoveryEvent } from './recovery/repair.ts';
 import { CorruptSegmentError } from './segments/segment.ts';
 import type { SegmentLog } from './segments/segment-log.ts';
+import { SegmentReader } from './segments/segment-reader.ts';
+import { runToEnd, walkSegment } from './segments/segment-walk.ts';
 
 export const QUORUM_DIRECTORY = `${METADATA_TOPIC}-0`;
 const STATE_FILE = 'quorum-state';
@@ -70,6 +73,8 @@ export interface QuorumStoreSettings {
   readonly mayLoseUrgent?: boolean | undefined;
   readonly wallClockMs: () => number;
   readonly segmentBytes?: number | undefined;
+  /** The directories of the other voters, from which gaps in the log are repaired. */
+  readonly peers?: readonly Disk[] | undefined;
 }
 
 /** The persisted state of a voter, from which a RaftNode starts. */
@@ -77,8 +82,8 @@ export interface QuorumState {
   readonly hardState: HardState | undefined;
   readonly snapshot: Snapshot | undefined;
   readonly entries: readonly RaftEntry[];
-  /** Incomplete entries that were truncated after a crash. The voter had not acknowledged them. */
-  readonly cuts: readonly RecoveryCut[];
+  /** What was repaired, or cut after a crash. */
+  readonly events: readonly RecoveryEvent[];
 }
 
 /** The voter must not vote with these files, because they may lack its promises to other voters. */
@@ -143,13 +148,13 @@ export class QuorumStore {
     const found = readSnapshot(disk);
     const files = new OpenFiles(disk, MAX_OPEN_FILES);
     try {
-      const { log, cuts } = await openEntries(files, settings, found, stored);
+      const { log, events } = await openEntries(files, settings, found, stored);
       const { snapshot } = found;
       const state = {
         hardState: stored?.hardState,
         snapshot,
         entries: entriesOf(disk, log, snapshot),
-        cuts,
+        events,
       };
       requireConsistent(disk, state, log.leo - 1);
       if (settings.isDurable) await log.sync();
@@ -348,56 +353,47 @@ function readSnapshot(disk: Disk): FoundSnapshot {
 /** Opens the log. It must reach the `end` in `quorum-state`. */
 async function openEntries(
   files: OpenFiles,
-  { segmentBytes = SEGMENT_BYTES }: QuorumStoreSettings,
+  { segmentBytes = SEGMENT_BYTES, peers }: QuorumStoreSettings,
   { snapshot, isOwn }: FoundSnapshot,
-  { end = FIRST_INDEX, epoch = -1 }: Partial<StateFile> = {},
-): Promise<{ readonly log: SegmentLog; readonly cuts: readonly RecoveryCut[] }> {
+  { end = FIRST_INDEX, epoch = -1, hardState }: Partial<StateFile> = {},
+): Promise<{ readonly log: SegmentLog; readonly events: readonly RecoveryEvent[] }> {
   // A voter applies entries only after they are durable. A snapshot from the leader says nothing about this
   // log.
   const applied = snapshot !== undefined && isOwn ? snapshot.index : 0;
-  const settings = {
+  const { log, postponed, events } = await openLog(files, {
     directory: QUORUM_DIRECTORY,
     config: topicConfig({ 'segment.bytes': segmentBytes, 'retention.bytes': -1 }, topicDefaults('os')),
     checkpoint: {
       ...NO_CHECKPOINT,
       start: FIRST_INDEX,
-      ...(applied < end ? { end, epoch } : { end: applied + 1 }),
+      end,
+      epoch,
+      recoveryPoint: Math.max(applied + 1, syncedEndInEntries(files, end)),
     },
-  };
-  let opened = await openLog(files, { ...settings, shutdown: 'kill' });
-  const faultAt = opened.corruption?.fromOffset;
-  if (faultAt !== undefined && !wasSynced(files, faultAt))
-    opened = await openLog(files, { ...settings, shutdown: 'unknown' });
-  const { log, corruption, cuts } = opened;
-  if (log === undefined)
-    throw corruptLogError(files, corruption.file, corruption.position, corruption.message);
+    shutdown: 'unknown',
+    leaderEpoch: hardState?.term,
+    peers,
+    isMetadata: true,
+  });
+  if (log === undefined) throw corruptLogError(files, postponed.file, postponed.position, postponed.reason);
   if (snapshot !== undefined && !isOwn) restartIfObsolete(log, snapshot);
-  return { log, cuts };
+  return { log, events };
 }
 
-/**
- * Whether a later entry says that the entry at this index was synced. If none does, a power loss may have lost it
- * and kept later ones.
- */
-function wasSynced(files: OpenFiles, index: number): boolean {
+/** Returns how far the entries from `from` on say that the log was synced. `quorum-state` learns that only later. */
+function syncedEndInEntries(files: OpenFiles, from: number): number {
+  let syncedEnd = 0;
   const bases = baseOffsetsIn(files.list(QUORUM_DIRECTORY), LOG_SUFFIX);
-  for (const base of bases) {
-    const file = files.get(segmentPath(QUORUM_DIRECTORY, base, LOG_SUFFIX));
-    for (
-      let at = findValidBatch(file, 0, index);
-      at !== undefined;
-      at = findValidBatch(file, at + 1, index)
-    ) {
-      const bytes = file.read(at, batchBytes(file.read(at, BATCH_HEADER_BYTES), 0));
-      let syncedEnd = 0;
-      if (matchesCrc(bytes, 0))
-        readRecords(bytes, 0, bytes.length, (_offset, _timestamp, key) => {
-          syncedEnd = Number(fieldsOf(key)[2]);
-        });
-      if (syncedEnd > index) return true;
+  for (const baseOffset of bases.slice(Math.max(0, lastNotAbove(bases, from)))) {
+    const reader = new SegmentReader(files.get(segmentPath(QUORUM_DIRECTORY, baseOffset, LOG_SUFFIX)));
+    for (const { last } of runToEnd(walkSegment(reader, { baseOffset, endOffset: undefined })).intact) {
+      const batch = reader.batchAt(last) as Buffer;
+      readRecords(batch, 0, batch.length, (_offset, _timestamp, key) => {
+        syncedEnd = Math.max(syncedEnd, Number(fieldsOf(key)[2] ?? 0));
+      });
     }
   }
-  return false;
+  return syncedEnd;
 }
 
 function fieldsOf(key: Uint8Array | null): string[] {

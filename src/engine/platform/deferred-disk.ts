@@ -1,8 +1,9 @@
 import { Buffer } from 'node:buffer';
 import { constants } from 'node:fs';
-import { hasDirectory, readWhole } from '../log/files/checkpoint-files.ts';
+import { hasDirectory } from '../log/files/checkpoint-files.ts';
 import type { Disk, DiskFile } from '../log/files/disk.ts';
 import { MemoryDisk } from '../log/files/memory-disk.ts';
+import { SegmentReader } from '../log/segments/segment-reader.ts';
 import { type FileDisk, PRIVATE_DIRECTORY, PRIVATE_FILE } from './file-disk.ts';
 import { callFs } from './io-threads.ts';
 import { mustCloseFirst, rename } from './rename.ts';
@@ -32,7 +33,13 @@ export class DeferredDisk implements Disk {
       if (name.endsWith('/')) continue;
       const path = `${directory}/${name}`;
       const file = this.#memory.open(path, 'create');
-      file.write(0, [readWhole(disk, path) as Buffer]);
+      const source = disk.open(path);
+      try {
+        // A sector that cannot be read becomes corrupt bytes, which a repair can replace.
+        file.write(0, [new SegmentReader(source).read(0, source.size)]);
+      } finally {
+        source.close();
+      }
       file.close();
     }
   }

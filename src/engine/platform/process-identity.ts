@@ -103,7 +103,7 @@ export function statOf(pid: number | 'thread-self'): string[] {
   return stat.slice(stat.lastIndexOf(')') + 2).split(' ');
 }
 
-function bootId(): string {
+export function bootId(): string {
   return readSystem('/proc/sys/kernel/random/boot_id').trim();
 }
 

@@ -1,6 +1,6 @@
 import type { CompactionResult, CompactionTask } from '../log/compaction/compaction.ts';
 import { DiskError } from '../log/files/disk.ts';
-import type { ScrubbedSegment, ScrubFault } from '../log/recovery/scrub.ts';
+import type { Repair, RepairTask } from '../log/recovery/repair.ts';
 import type { SegmentScan, SegmentScanOptions } from '../log/segments/segment-scan.ts';
 import { PendingCalls } from '../shared/calls.ts';
 
@@ -81,10 +81,18 @@ export interface CompactRequest {
   readonly bytesPerSecond: number;
 }
 
-export interface ScrubRequest {
-  readonly kind: 'scrub';
+/** Writes a repaired segment next to the corrupt one. Not throttled, because readers wait for it. */
+interface RepairRequest {
+  readonly kind: 'repair';
   readonly root: string;
-  readonly segment: ScrubbedSegment;
+  /** The directories of the brokers that have the other replicas. */
+  readonly peers: readonly string[];
+  readonly task: RepairTask;
+}
+
+export interface ScrubRequest extends Omit<RepairRequest, 'kind'> {
+  readonly kind: 'scrub';
+  readonly bytes: number;
   readonly bytesPerSecond: number;
 }
 
@@ -95,13 +103,14 @@ interface CheckRequest {
   readonly limitBytes?: number | undefined;
 }
 
-export type BackgroundRequest = ScanRequest | CompactRequest | ScrubRequest | CheckRequest;
+export type BackgroundRequest = ScanRequest | CompactRequest | RepairRequest | ScrubRequest | CheckRequest;
 
 interface Results {
   readonly scan: SegmentScan;
   readonly compact: CompactionResult;
-  /** Undefined if the segment is intact. */
-  readonly scrub: ScrubFault | undefined;
+  readonly repair: Repair;
+  /** Whether the segment needs a repair. */
+  readonly scrub: boolean;
   readonly check: { readonly withoutKey: number; readonly decompressedBytes: number };
 }
 

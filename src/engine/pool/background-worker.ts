@@ -2,7 +2,7 @@
 import { type MessagePort, receiveMessageOnPort } from 'node:worker_threads';
 import { checkRecords } from '../log/batch/codecs.ts';
 import { compact } from '../log/compaction/compaction.ts';
-import { scrub } from '../log/recovery/scrub.ts';
+import { repairSegment, scrubSegment } from '../log/recovery/repair.ts';
 import { scanSegment } from '../log/segments/segment-scan.ts';
 import { nowMs } from '../platform/clock.ts';
 import { FileDisk } from '../platform/file-disk.ts';
@@ -51,6 +51,7 @@ async function perform(
     return { withoutKey, decompressedBytes: decompressed.bytes };
   }
   const disk = new FileDisk(request.root);
+  const peers = 'peers' in request ? request.peers.map((root) => new FileDisk(root)) : [];
   switch (request.kind) {
     case 'scan': {
       const file = disk.open(request.path);
@@ -62,8 +63,10 @@ async function perform(
     }
     case 'compact':
       return throttled(compact(disk, request.task), request.bytesPerSecond, port);
+    case 'repair':
+      return throttled(repairSegment(disk, peers, request.task), Number.POSITIVE_INFINITY, port);
     case 'scrub':
-      return throttled(scrub(disk, request.segment), request.bytesPerSecond, port);
+      return throttled(scrubSegment(disk, peers, request.task, request.bytes), request.bytesPerSecond, port);
   }
 }
 

@@ -14,7 +14,7 @@ import type {
   TransactionSettings,
 } from '../common/types.ts';
 import type { LogEnd } from '../core/metadata/startup-election.ts';
-import type { RecoveryCut } from '../log/recovery/open-log.ts';
+import type { RecoveryEvent } from '../log/recovery/repair.ts';
 import type { LockFile } from '../platform/held-lock.ts';
 import type { Port } from '../platform/ports.ts';
 import type { TlsKeys } from '../platform/tcp-server.ts';
@@ -115,8 +115,8 @@ export interface BrokerLogDir {
   readonly root?: string;
   /** The directory is removed when the cluster closes, so the broker needs no clean shutdown. */
   readonly isTemporary: boolean;
-  /** This process has recovered the logs before, so no power loss can have taken a write from them since. */
-  readonly isRecovered?: boolean;
+  /** Changes whenever a power loss may have happened. Undefined if that can never be ruled out. */
+  readonly boot?: string;
   /** The lock of the data directory. Undefined for a temporary one, which no other process uses. */
   readonly lock?: LockFile | undefined;
 }
@@ -124,7 +124,7 @@ export interface BrokerLogDir {
 /** The result of opening a replica's log. */
 export interface OpenedReplica {
   readonly id: number;
-  /** 'corrupt': the log is corrupt before its end, and was not changed. 'offline': the disk has failed. */
+  /** 'corrupt': the log is missing, or its repair is postponed. 'offline': the disk has failed. */
   readonly state: 'online' | 'corrupt' | 'offline';
   readonly leo: number;
   /** -1 if the partition has never had a leader. */
@@ -134,8 +134,9 @@ export interface OpenedReplica {
   readonly hwm: number;
   /** Why the replica is not online. */
   readonly error?: string;
-  /** The parts that recovery has cut from the log. Files are named relative to the broker's directory. */
-  readonly cuts: readonly RecoveryCut[];
+  readonly events: readonly RecoveryEvent[];
+  /** The offset after the valid batches that were cut from this log, if there were any. */
+  readonly cutEnd?: number;
 }
 
 /**
@@ -144,14 +145,8 @@ export interface OpenedReplica {
 export interface LeaderAssignment {
   readonly info: PartitionInfo;
   readonly followers: readonly LogEnd[];
-}
-
-/** A corrupt segment that was set aside. */
-export interface SetAsideSegment {
-  readonly file: string;
-  readonly bytes: number;
-  /** The end of the log without this segment. The replica fetches everything from here on from its leader. */
-  readonly fromOffset: number;
+  /** The highest `cutEnd` of all replicas. Readers may have seen the offsets below it. */
+  readonly cutEnd?: number;
 }
 
 /** A leader's response to 'delete-records'. */
@@ -208,8 +203,8 @@ export type ControlRequest =
   | { readonly type: 'peer-joined'; readonly addresses: BrokerAddresses; readonly port: Port | undefined }
   /** A broker was removed: its memory must not be used any more. */
   | { readonly type: 'peer-left'; readonly broker: number }
-  /** Sets a corrupt segment aside, once the broker has left the ISR. */
-  | { readonly type: 're-replicate'; readonly partition: number }
+  /** Makes all segments of a replica due for the scrubber. */
+  | { readonly type: 'scrub'; readonly partition: number }
   /** Deletes records. Responds when all in-sync replicas start at the offset, or after `timeoutMs`. */
   | {
       readonly type: 'delete-records';
@@ -268,7 +263,7 @@ interface ControlResults {
   add: OpenedReplica[];
   'leader-and-isr': OpenedReplica[];
   admit: boolean;
-  're-replicate': SetAsideSegment | undefined;
+  scrub: undefined;
   'delete-records': DeletedRecords;
   'prepare-cut': boolean;
   'take-cut': LogCut[] | undefined;
@@ -288,16 +283,6 @@ export interface ControlReply {
   /** The error's code, unless it is BROKER_FAILED. */
   readonly code?: ErrorCode | undefined;
   readonly value?: unknown;
-}
-
-/** A fault at a position in a partition's file, which is named relative to the broker's directory. */
-export interface SegmentFault {
-  readonly topic: string;
-  readonly partition: number;
-  readonly file: string;
-  readonly position: number;
-  readonly fromOffset: number;
-  readonly message: string;
 }
 
 export type BrokerNotification =
@@ -326,10 +311,10 @@ export type BrokerNotification =
   | { readonly type: 'warning'; readonly message: string }
   /** A start has found a file that is corrupt, missing or unknown. Unlike 'warning', this never points to a bug. */
   | { readonly type: 'bad-file'; readonly message: string }
-  /** Bytes of a segment have changed since they were written, starting at `position` as far as is known. */
-  | ({ readonly type: 'corrupt-segment'; readonly id: number; readonly bytes: number } & SegmentFault)
-  /** A log, or part of it, cannot be compacted. */
-  | ({ readonly type: 'compaction-failed' } & SegmentFault)
+  /** A running replica was repaired, or its repair or compaction has failed. */
+  | { readonly type: 'recovered'; readonly partition: number; readonly events: readonly RecoveryEvent[] }
+  /** Replaces the broker's earlier list of losses and postponed repairs. */
+  | { readonly type: 'storage-problems'; readonly problems: readonly string[] }
   /** The progress of scanning a log after an unclean shutdown. */
   | {
       readonly type: 'recovering';

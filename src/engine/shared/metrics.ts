@@ -105,8 +105,6 @@ const COUNTERS_BYTES = 128;
 /** The last two words among the counters hold times in milliseconds. They wrap around, and 0 means "none". */
 const UNSYNCED_SINCE_INDEX = COUNTERS_BYTES / 4 - 1;
 const STALLED_SINCE_INDEX = UNSYNCED_SINCE_INDEX - 1;
-/** The word before them holds a partition id plus 1, so that 0 means "none". */
-const CORRUPT_PARTITION_INDEX = STALLED_SINCE_INDEX - 1;
 /**
  * Each follower has two numbers: milliseconds behind plus 1, so that 0 means "no follower", and records
  * behind.
@@ -156,15 +154,6 @@ export class Metrics {
 
   stalledMs(nowMs: number): number {
     return this.#ageMs(STALLED_SINCE_INDEX, nowMs);
-  }
-
-  /** Stores the id of one of the partitions that have a corrupt segment here, or -1. */
-  storeCorruptPartition(id: number): void {
-    Atomics.store(this.#int32, this.#base + CORRUPT_PARTITION_INDEX, id + 1);
-  }
-
-  loadCorruptPartition(): number {
-    return Atomics.load(this.#int32, this.#base + CORRUPT_PARTITION_INDEX) - 1;
   }
 
   #storeTime(index: number, timeMs: number | undefined): void {

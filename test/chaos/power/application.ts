@@ -83,7 +83,7 @@ async function until(awaited: string, isThere: () => boolean | Promise<boolean>)
 
 async function readContents(): Promise<Contents> {
   deepStrictEqual(
-    cluster.recovery.filter(({ action }) => action === 'set aside' || action === 'reported'),
+    cluster.recovery.filter(({ action }) => action === 'lost' || action === 'reported'),
     [],
   );
   await until('all replicas are in sync', () =>

@@ -1,10 +1,18 @@
 // `npm run chaos -- --power`: cuts the power of a real file system under a running cluster, again and again.
 import { fork } from 'node:child_process';
 import { once } from 'node:events';
-import { readFileSync, writeFileSync } from 'node:fs';
+import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { replaceFile } from '../../../src/engine/log/files/checkpoint-files.ts';
+import { brokerName } from '../../../src/engine/log/files/file-names.ts';
+import {
+  decodeLogsCheckpoint,
+  encodeLogsCheckpoint,
+  LOGS_CHECKPOINT_FILE,
+} from '../../../src/engine/log/files/logs-checkpoint.ts';
+import { FileDisk } from '../../../src/engine/platform/file-disk.ts';
 import { Dice } from '../../sim/dice.ts';
 import { SEED_VARIABLE } from '../../tools/seed.ts';
 import type { Anomaly } from '../processes/journal.ts';
@@ -80,9 +88,11 @@ async function runUntilCut(
   isLast: boolean,
 ): Promise<Anomaly[]> {
   await device.mount();
+  const dataDir = join(device.mountPoint, 'data');
+  for (let id = 1; id <= plan.brokers; id++) await simulateReboot(join(dataDir, brokerName(id)));
   const journal = join(device.root, 'journal');
   writeFileSync(journal, '');
-  const args = [join(device.mountPoint, 'data'), journal, `${plan.brokers}`, plan.durability];
+  const args = [dataDir, journal, `${plan.brokers}`, plan.durability];
   const child = fork(new URL('./application.js', import.meta.url), args, {
     stdio: ['ignore', 'ignore', 'pipe', 'ipc'],
     env: { ...process.env, [SEED_VARIABLE]: `${dice.below(1e9)}` },
@@ -121,6 +131,14 @@ async function runUntilCut(
       anomalies.push({ kind: 'failed', message: entry.message });
   checker.add(entries, cutMs);
   return anomalies;
+}
+
+/** Only the device has lost its power. With the same boot id, a broker would take lost writes for corruption. */
+async function simulateReboot(logDir: string): Promise<void> {
+  const path = join(logDir, LOGS_CHECKPOINT_FILE);
+  if (!existsSync(path)) return;
+  const checkpoint = { ...decodeLogsCheckpoint(path, readFileSync(path)), boot: 'earlier' };
+  await replaceFile(new FileDisk(logDir), LOGS_CHECKPOINT_FILE, encodeLogsCheckpoint(checkpoint));
 }
 
 /** Retention first runs after 5 seconds, and compaction after 10. */

@@ -243,7 +243,6 @@ asRoot("no way to open another user's directory writes there, even if it is stil
     await (await open()).close();
     chownSync(join(dataDir, 'cluster.json'), NOBODY, NOBODY);
     await assertRefused();
-    assert.match((await tidemark('log', 'repair', dataDir, '--yes')).err, /as its owner/);
   }),
 );
 

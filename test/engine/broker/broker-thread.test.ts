@@ -16,7 +16,7 @@ const LAZY_MODULES = [
   'src/engine/log/compaction/compaction.ts',
   'src/engine/log/compaction/compaction-batch.ts',
   'src/engine/log/recovery/open-log.ts',
-  'src/engine/log/segments/scan.ts',
+  'src/engine/log/segments/segment-walk.ts',
 ];
 /** Node.js has loaded these before the thread begins. */
 const BUILT_IN = new Set([

@@ -83,9 +83,9 @@ for (const error of ['CORRUPT_MESSAGE', 'KAFKA_STORAGE_ERROR'] as const) {
   });
 }
 
-test('a read of a corrupt log without another replica names the commands that help', async () => {
+test('a read of a corrupt log without another replica says that its repair is postponed', async () => {
   const session = new RejectingSession('CORRUPT_MESSAGE', [1]);
-  await assertRejected(readFrom(session, undefined, 60_000).result, 'CORRUPT_MESSAGE', /tidemark log verify/);
+  await assertRejected(readFrom(session, undefined, 60_000).result, 'CORRUPT_MESSAGE', /postponed/);
 });
 
 test('a read tries its leader again until the session ends, and has no other end than that', async () => {

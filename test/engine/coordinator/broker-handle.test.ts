@@ -62,7 +62,7 @@ test('fencing a broker rejects its open requests, except those without a time li
   const handle = handleOf(thread);
   handle.markReady();
   const limited = outcomeOf(handle.request({ type: 'metadata', offset: 1 }));
-  const unlimited = handle.request({ type: 're-replicate', partition: 0 }, Number.POSITIVE_INFINITY);
+  const unlimited = handle.request({ type: 'scrub', partition: 0 }, Number.POSITIVE_INFINITY);
   handle.fence('Broker 3 has sent no heartbeat.');
   assert.ok(rejection('BROKER_FAILED')(await limited));
   // The response to the first request arrives late, and is ignored.

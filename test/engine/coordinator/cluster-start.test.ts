@@ -18,12 +18,12 @@ function reasonOf(found: Partial<OpenedReplica> | undefined): string {
     lastEpoch: 0,
     logStart: 0,
     hwm: 0,
-    cuts: [],
+    events: [],
   } as const;
   const findings = new Map(
     found === undefined ? [] : [[2, new Map([[info.id, { ...valid, ...found }]])] as const],
   );
-  return leaderlessReason(info, findings, (broker) => `/data/broker-${broker}`);
+  return leaderlessReason(info, findings);
 }
 
 test('the reason names each broker of the ISR, with its error or that it is not running', () => {
@@ -33,11 +33,6 @@ test('the reason names each broker of the ISR, with its error or that it is not 
     assert.match(reason, / broker 1: it is not running\. broker 2: /);
     assert.ok(reason.endsWith(` broker 2: ${message}. Fix this, and start again.`), reason);
   }
-});
-
-test('the reason for a corrupt log names the command that shows what a repair would drop', () => {
-  const reason = reasonOf({ state: 'corrupt', error: 'It is damaged.' });
-  assert.match(reason, /It is damaged\. .*`npx tidemark log repair \/data\/broker-2\/t-0\.\S{22}`/);
 });
 
 test('a broker that opened its log in another directory is not reported as not running', () => {

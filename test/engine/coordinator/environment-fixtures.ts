@@ -1,8 +1,10 @@
 import { randomUUID } from 'node:crypto';
+import { dirname, join } from 'node:path';
 import type { BrokerEnvironment } from '../../../src/engine/broker/broker-services.ts';
 import { ThreadMetadataCache } from '../../../src/engine/broker/metadata-cache.ts';
 import { SteadyClock, type WallTime, wallTime } from '../../../src/engine/common/wall-time.ts';
 import { processEnvironment } from '../../../src/engine/coordinator/process-environment.ts';
+import { brokerName } from '../../../src/engine/log/files/file-names.ts';
 import { MemoryDisk } from '../../../src/engine/log/files/memory-disk.ts';
 import { systemClock } from '../../../src/engine/platform/clock.ts';
 import { FileDisk } from '../../../src/engine/platform/file-disk.ts';
@@ -13,6 +15,7 @@ import { dice } from '../../tools/seed.ts';
 /** The environment of a broker's thread. */
 export const threadEnvironment: BrokerEnvironment = {
   clock: systemClock,
+  openPeerDisk: ({ path }, id) => new FileDisk(join(dirname(path), brokerName(id))),
   newUuid: randomUUID,
   openDisk: (logDir) =>
     logDir === undefined

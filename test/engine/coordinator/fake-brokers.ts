@@ -77,7 +77,7 @@ class FakeThread extends EventEmitter implements BrokerThread {
           lastEpoch: -1,
           logStart: 0,
           hwm: 0,
-          cuts: [],
+          events: [],
         }),
       );
   }

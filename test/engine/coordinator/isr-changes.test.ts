@@ -264,15 +264,4 @@ test('a leader is asked again if its partition has changed after it agreed', asy
   assert.equal(scene.members, [1, 2, 3]);
 });
 
-test('a replica does not join while its corrupt records are being removed', async () => {
-  const scene = new Scene();
-  await scene.isr.whileOutOfIsr(FOLLOWER, PARTITION, async () => {
-    assert.equal(scene.members, [1, 3]);
-    await scene.expand();
-    assert.equal(scene.members, [1, 3]);
-  });
-  await scene.expand();
-  assert.equal(scene.members, [1, 2, 3]);
-});
-
 test.run();

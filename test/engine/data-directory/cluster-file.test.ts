@@ -23,6 +23,7 @@ function layoutOf(disks: FaultyDisk[]): DirectoryLayout {
   return {
     path: '/data',
     root: '/data',
+    boot: 'boot',
     lock: {},
     ownDisk: disks[0],
     brokers: () => [...disks.keys()].slice(1),

@@ -65,12 +65,12 @@ test('a missing directory is created, and reopened later', () =>
     assert.is(second.clusterId, first.clusterId);
     assert.equal(second.initialVoters, first.initialVoters);
     assert.is(second.isNew, false);
-    const { lock, root: _, ...logDir } = second.logDir(2) ?? {};
+    const { lock, boot, root: _, ...logDir } = second.logDir(2) ?? {};
+    assert.ok(boot);
     assert.is(lock?.path, join(path, '.lock'));
     assert.equal(logDir, {
       path: join(path, 'broker-2'),
       isTemporary: false,
-      isRecovered: false,
     });
     await second.close();
   }));

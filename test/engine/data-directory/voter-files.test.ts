@@ -165,7 +165,7 @@ test('unused voter files can be removed, and used ones stay', async () => {
 
 test('corrupt files are set aside together with their identity', async () => {
   for (const [name, position] of [
-    ['00000000000000000001.log', 90],
+    ['00000000000000000001.log', 100],
     ['quorum-state', 20],
     ['voter-id', 3],
     ['voter-id', 25],

@@ -56,7 +56,7 @@ export async function tryOpen(options: TestLogOptions = {}): Promise<OpenedLog> 
 export async function openTestLog(options: TestLogOptions = {}): Promise<TestLog> {
   const disk = options.disk ?? new MemoryDisk();
   const opened = await tryOpen({ ...options, disk });
-  if (opened.log === undefined) throw new Error(`the log is corrupt: ${opened.corruption.message}`);
+  if (opened.log === undefined) throw new Error(`the log is corrupt: ${opened.postponed.reason}`);
   return { disk, log: opened.log, opened };
 }
 
@@ -135,6 +135,19 @@ export function readAll(log: SegmentLog, from = log.logStart, maxBytes = 1 << 20
     pieces.push(piece);
     for (let at = 0; at < piece.length; at += batchBytes(piece, at)) offset = nextOffset(piece, at);
   }
+}
+
+export function batchesIn(log: SegmentLog): Buffer[] {
+  const all = readAll(log);
+  const batches: Buffer[] = [];
+  for (let at = 0; at < all.length; at += batchBytes(all, at))
+    batches.push(all.subarray(at, at + batchBytes(all, at)));
+  return batches;
+}
+
+/** Each event's action and offsets, such as 'lost 3-6'. The second offset is exclusive. */
+export function actionsOf({ events }: Pick<OpenedLog, 'events'>): string[] {
+  return events.map(({ action, fromOffset, toOffset }) => `${action} ${fromOffset}-${toOffset}`);
 }
 
 export function bytesOf(batches: readonly ModelBatch[]): Buffer {

@@ -63,7 +63,7 @@ export function writePartition(disk: Disk, options: PartitionOptions = {}): Writ
     const path = (suffix: string): string => `${directory}/${segmentFile(next, suffix)}`;
     put(disk, path(LOG_SUFFIX), segment.bytes);
     const file = disk.open(path(LOG_SUFFIX));
-    const found = scanSegment(file, { baseOffset: next, intervalBytes: 4096, gapsAllowed: true });
+    const found = scanSegment(file, { baseOffset: next, intervalBytes: 4096 });
     put(disk, path(INDEX_SUFFIX), Buffer.from(found.offsets));
     put(disk, path(TIME_INDEX_SUFFIX), Buffer.from(found.times));
     file.close();

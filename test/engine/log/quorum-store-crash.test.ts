@@ -96,17 +96,17 @@ test('a crash during the truncation of all entries after a snapshot leaves a log
   }
 });
 
-test('a hole among unsynced entries ends the log, and one in a synced entry is corruption', async () => {
+test('a lost sector among unsynced entries ends the log, and one in a synced entry is corruption', async () => {
   const disk = new FaultyDisk();
   const store = await open(disk);
   await store.persist(persistOf({ entries: entriesOf(2, 1, 1) }));
   const path = disk.files().find((name) => name.endsWith('.log')) as string;
   const syncedBytes = disk.open(path).size;
-  await store.persist(persistOf({ entries: entriesOf(2, 2, 4) }));
+  await store.persist(persistOf({ entries: entriesOf(2, 2, 9) }));
   const [torn, corrupt] = [disk.kill(), disk.kill()];
-  torn.flipBit(path, 8 * (syncedBytes + 70));
+  torn.open(path).write(syncedBytes, [Buffer.alloc(512 - syncedBytes)]);
   assert.is(describe((await open(torn)).state), 'snapshot 0, 1/2');
-  corrupt.flipBit(path, 8 * 70);
+  corrupt.open(path).write(0, [Buffer.alloc(512)]);
   assert.is(await open(corrupt).catch(({ reason }) => reason), 'corrupt');
 });
 

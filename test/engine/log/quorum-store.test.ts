@@ -76,6 +76,8 @@ async function acceptedFlips(disk: FaultyDisk, file: string, step = 1): Promise<
   return accepted;
 }
 
+const THREE_TERMS = '1/1 2/1 3/2 4/2 5/3 6/3';
+
 async function threeTerms(disk: FaultyDisk): Promise<QuorumStore> {
   const store = await open(disk);
   for (const term of [1, 2, 3]) {
@@ -105,7 +107,12 @@ test('after a clean end every flipped bit of the log and of quorum-state is dete
   await store.close();
   for (const file of [LOG, `${QUORUM_DIRECTORY}/quorum-state`]) {
     const accepted = await acceptedFlips(disk, file);
-    assert.equal(accepted, [], file);
+    // The fields before a batch's CRC can be restored.
+    assert.equal(
+      accepted.filter((outcome) => file !== LOG || !outcome.endsWith(`: ${THREE_TERMS}`)),
+      [],
+      file,
+    );
   }
 });
 
@@ -113,7 +120,7 @@ test('after a crash a flipped bit costs at most the entries of the last write, a
   const disk = new FaultyDisk();
   await threeTerms(disk);
   for (const outcome of await acceptedFlips(disk, LOG, 3))
-    assert.match(outcome, /: 1\/1 2\/1 3\/2 4\/2( 5\/3)?$/);
+    assert.match(outcome, /: 1\/1 2\/1 3\/2 4\/2( 5\/3( 6\/3)?)?$/);
 });
 
 test('every flipped bit of a snapshot is detected, also in its index and term', async () => {
@@ -190,7 +197,7 @@ test("a log without the last entry of the voter's own snapshot is corrupt", asyn
   const store = await threeTerms(disk);
   await persist(store, { snapshot: snapshot(4, 2), firstIndex: 2 });
   const flipped = disk.kill();
-  flipped.flipBit(LOG, 8 * 90);
+  flipped.flipBit(LOG, 8 * 350);
   assert.is(await found(flipped), 'corrupt');
   const gone = disk.kill();
   gone.remove(LOG);
@@ -227,7 +234,7 @@ test('a new directory survives a power cut', async () => {
   for (let seed = 1; seed <= 20; seed++) {
     const disk = new FaultyDisk({ seed });
     await threeTerms(disk);
-    assert.is(await found(disk.crash()), '1/1 2/1 3/2 4/2 5/3 6/3');
+    assert.is(await found(disk.crash()), THREE_TERMS);
   }
 });
 
@@ -235,13 +242,26 @@ test('if opening fails, no file stays open', async () => {
   const disk = new FaultyDisk();
   const store = await threeTerms(disk);
   store.release();
-  disk.fail({ kind: 'read', nth: 4, code: 'EIO' });
+  disk.fail({ kind: 'read', nth: 4, code: 'EBADF' });
   const error = await open(disk).then(
     () => undefined,
     (cause: unknown) => cause,
   );
-  assert.match(String(error), /EIO/);
-  assert.is(await found(disk), '1/1 2/1 3/2 4/2 5/3 6/3');
+  assert.match(String(error), /EBADF/);
+  assert.is(await found(disk), THREE_TERMS);
+});
+
+test('voters with different corrupt entries repair each other, and stay unchanged without a copy', async () => {
+  const one = new FaultyDisk();
+  await (await threeTerms(one)).close();
+  const other = one.clone();
+  one.flipBit(LOG, 8 * 70);
+  other.flipBit(LOG, 8 * 400);
+  const before = one.snapshot();
+  assert.is(await found(one, { peers: [one.clone()] }), 'corrupt');
+  assert.equal(one.snapshot(), before);
+  assert.is(await found(one, { peers: [other] }), THREE_TERMS);
+  assert.is(await found(other, { peers: [one] }), THREE_TERMS);
 });
 
 test.run();

@@ -47,7 +47,7 @@ export class TransactionModel {
         producerId,
         epoch,
         { isCommit: kind === 'commit', coordinatorEpoch: 0 },
-        wallTime(0),
+        wallTime(1),
       ).slice();
     }
     const all = Array.from({ length: records }, (_, n) => ({

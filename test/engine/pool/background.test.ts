@@ -7,6 +7,7 @@ import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { topicConfig } from '../../../src/engine/common/config.ts';
 import { swapIn } from '../../../src/engine/log/compaction/compaction-swap.ts';
 import { DiskError } from '../../../src/engine/log/files/disk.ts';
 import { LOG_SUFFIX, segmentFile } from '../../../src/engine/log/files/file-names.ts';
@@ -17,6 +18,7 @@ import { withTimeout } from '../../../src/engine/platform/timers.ts';
 import { Background } from '../../../src/engine/pool/background.ts';
 import {
   BackgroundClient,
+  type BackgroundRequest,
   type CompactRequest,
   type ScrubRequest,
   type TaskReply,
@@ -32,6 +34,8 @@ import {
   willing,
   writeSegments,
 } from '../log/compaction/compaction-fixtures.ts';
+
+const path = `${DIRECTORY}/${segmentFile(0, LOG_SUFFIX)}`;
 
 interface Setup {
   readonly root: string;
@@ -61,9 +65,18 @@ function compaction({ root, disk }: Setup, bytesPerSecond = 1 << 30): CompactReq
 }
 
 function scrubbing({ root, disk }: Setup, bytesPerSecond: number): ScrubRequest {
-  const [first] = taskOf(disk).segments;
-  const path = `${DIRECTORY}/${segmentFile(0, LOG_SUFFIX)}`;
-  return { kind: 'scrub', root, segment: { ...first, path, gapsAllowed: false }, bytesPerSecond };
+  const [{ bytes, nextOffset }] = taskOf(disk).segments;
+  const task = {
+    directory: DIRECTORY,
+    config: topicConfig({}),
+    bounds: { baseOffset: 0, endOffset: nextOffset },
+    logStart: 0,
+    mayLackWrites: false,
+    mayBeReused: false,
+    mayHaveHoles: true,
+    mayResize: false,
+  };
+  return { kind: 'scrub', root, peers: [], task, bytes, bytesPerSecond };
 }
 
 test('a compaction in the pool writes segments that the owner can swap in', () =>
@@ -81,8 +94,7 @@ test('a compaction in the pool writes segments that the owner can swap in', () =
 
 test('a scan in the pool has the same result as one in this thread', () =>
   withLog(async ({ root, disk, background }) => {
-    const options = { baseOffset: 0, intervalBytes: INTERVAL_BYTES, gapsAllowed: false };
-    const path = `${DIRECTORY}/${segmentFile(0, LOG_SUFFIX)}`;
+    const options = { baseOffset: 0, intervalBytes: INTERVAL_BYTES, endOffset: undefined };
     const there = await background.run({ kind: 'scan', root, path, options });
     const file = disk.open(path);
     const here = scanSegment(file, options);
@@ -105,7 +117,7 @@ testWithPosix('mkfifo')('a thread starts and runs a task while all threads of li
     const probe = stat(fifo).then(() => (isBlocked = false));
     try {
       const scrub = setup.background.run(scrubbing(setup, 1 << 30));
-      assert.is(await withTimeout(systemClock, scrub, 20_000, () => new Error('The task waits.')), undefined);
+      assert.is(await withTimeout(systemClock, scrub, 20_000, () => new Error('The task waits.')), false);
       assert.ok(isBlocked);
     } finally {
       const writer = openSync(fifo, 'r+');
@@ -120,26 +132,22 @@ test('a scrub keeps to its rate', () =>
   withLog(async (setup) => {
     const request = scrubbing(setup, 10 << 20);
     const startMs = performance.now();
-    const fault = await setup.background.run(request);
+    assert.is(await setup.background.run(request), false);
     const tookMs = performance.now() - startMs;
-    assert.is(fault, undefined);
-    assert.ok(tookMs > (1000 * request.segment.bytes) / (10 << 20) - 1, `${tookMs} ms`);
+    assert.ok(tookMs > (1000 * request.bytes) / (10 << 20) - 1, `${tookMs} ms`);
   }));
 
 test('a scrub in the pool finds a flipped bit', () =>
   withLog(async (setup) => {
     const request = scrubbing(setup, 1 << 30);
-    const file = setup.disk.open(request.segment.path);
+    const file = setup.disk.open(path);
     file.write(100_000, [Buffer.from('X')]);
     file.close();
-    const fault = await setup.background.run(request);
-    assert.is(fault?.offset, 1);
-    assert.match(fault?.message ?? '', /does not match its CRC/);
+    assert.is(await setup.background.run(request), true);
   }));
 
 test('a disk error in the pool keeps its code and path', () =>
   withLog(async (setup) => {
-    const { path } = scrubbing(setup, 1).segment;
     const request = compaction(setup);
     setup.disk.remove(path);
     let caught: unknown;
@@ -178,7 +186,7 @@ test('an aborted task rejects, and the pool goes on with the next', () =>
     assert.is((await waiting).name, 'AbortError');
     const late = setup.background.run(scrubbing(setup, 1 << 10), { signal: abort.signal });
     assert.is((await rejection(late)).name, 'AbortError');
-    assert.is(await setup.background.run(scrubbing(setup, 1 << 30)), undefined);
+    assert.is(await setup.background.run(scrubbing(setup, 1 << 30)), false);
   }));
 
 test('closing the pool rejects all tasks', () =>
@@ -235,9 +243,9 @@ test('a broker thread can run tasks in the pool', () =>
     assert.is(aborts.size, 0);
   }));
 
-function missing(root: string): ScrubRequest {
-  const segment = { path: 'topic-9/x.log', baseOffset: 0, nextOffset: 1, bytes: 1, gapsAllowed: false };
-  return { kind: 'scrub', root, segment, bytesPerSecond: 1 << 30 };
+function missing(root: string): BackgroundRequest {
+  const options = { baseOffset: 0, endOffset: 1, intervalBytes: INTERVAL_BYTES };
+  return { kind: 'scan', root, path: 'topic-9/x.log', options };
 }
 
 test('a check without a limit blocks no other task', async () => {

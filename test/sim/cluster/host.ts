@@ -2,7 +2,7 @@
 // These imports load the modules that the product loads lazily. Loading them within a run would take real time.
 import '../../../src/engine/broker/storage/disk-faults.ts';
 import '../../../src/engine/broker/storage/log-compactor.ts';
-import '../../../src/engine/broker/storage/log-scans.ts';
+import '../../../src/engine/broker/storage/log-tasks.ts';
 import '../../../src/engine/broker/storage/log-scrubber.ts';
 import '../../../src/engine/log/recovery/open-log.ts';
 import { ASLEEP, AWAKE } from '../../../native-free/sharedarraybuffer-utils/index.ts';
@@ -124,6 +124,7 @@ export class Host implements StorageUsers {
           root === undefined
             ? new StrandDisk(new MemoryDisk(), strand, this.storage)
             : this.storage.diskOf(id, strand),
+        openPeerDisk: (_, peer) => this.storage.diskOf(peer, strand),
         openMetadata: (cluster) => this.openMetadata(cluster, strand, newLine),
         loadExtension: async (...args) => new MessageServer(...args),
       }),

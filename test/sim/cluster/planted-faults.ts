@@ -55,8 +55,8 @@ export const clusterFaults: readonly PlantedFault[] = [
     name: 'a read returns records above the HWM',
     seed: 1,
     module: 'engine/broker/api/fetch',
-    find: 'extent = log.read(offset, maxBytes, end, verifyCrc);',
-    replace: 'extent = log.read(offset, maxBytes, log.written);',
+    find: 'log.read(offset, options.maxBytes, end, options.verifiesCrc);',
+    replace: 'log.read(offset, options.maxBytes, log.written);',
   },
   {
     name: 'the HWM rises with fewer in-sync replicas than required',

@@ -32,6 +32,8 @@ export interface StorageUsers {
 export class Storage implements Device {
   /** Called after each change of a disk, and after each sync. */
   onStep: (() => void) | undefined;
+  /** The machine's boot id. Disks from elsewhere and a power loss change it. */
+  boot = newBoot();
   readonly #hardware: Hardware;
   readonly #dice: Dice;
   readonly #scheduler: Scheduler;
@@ -92,6 +94,7 @@ export class Storage implements Device {
       path: '/simulated',
       root: '/simulated',
       lock: {},
+      boot: this.boot,
       close: async () => undefined,
       isOurs: () => true,
       ownDisk: this.diskOf(DATA_DIRECTORY, main),
@@ -157,6 +160,7 @@ export class Storage implements Device {
   /** Replaces the disks by such copies, while no cluster runs. */
   restore(disks: ReadonlyMap<number, FaultyDisk>): void {
     for (const [id, disk] of disks) this.#disks.set(id, held(disk));
+    this.boot = newBoot();
   }
 
   /** Calls `die` within a thread's disk call, after so many others. */
@@ -195,10 +199,18 @@ export class Storage implements Device {
 
   /** Updates the disks after a kill or power loss of the whole process. */
   endProcess(end: End): void {
+    if (end === 'power loss') this.boot = newBoot();
     this.#doomed.clear();
     for (const [id, disk] of this.#disks)
       this.#disks.set(id, held(end === 'kill' ? disk.kill() : disk.crash()));
   }
+}
+
+let boots = 0;
+
+/** All ids have the same length, so that a run does not depend on how many came before it. */
+function newBoot(): string {
+  return `${++boots}`.padStart(9, '0');
 }
 
 function held(disk: FaultyDisk): FaultyDisk {

@@ -42,6 +42,7 @@ export interface BaseState {
   readonly workloads: readonly Workload[];
   readonly stop: 'clean' | 'kill';
   readonly stoppedAtMs: number;
+  readonly boot: string;
   readonly disks: ReadonlyMap<number, FaultyDisk>;
   readonly atStop: Moment;
   /** What is below the checkpointed `end` of each log. After a kill, `atStop` has a tail above that. */
@@ -144,6 +145,7 @@ class Builder {
       brokers: this.#brokers,
       workloads: this.#workloads,
       stop,
+      boot: this.#simulation.host.storage.boot,
       stoppedAtMs: nowMs(),
       disks,
       atStop,

@@ -106,6 +106,7 @@ class Restart implements Observations {
   async #start(simulation: Simulation): Promise<Cluster | undefined> {
     const { base, disk } = this.#case;
     const warn = (_fields: object, message: string): void => void this.warnings.push(message);
+    simulation.host.storage.boot = base.boot;
     simulation.host.expectedWarning = /./;
     try {
       return await simulation.start({

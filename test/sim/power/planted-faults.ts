@@ -13,7 +13,7 @@ export const powerFaults: readonly PlantedFault[] = [
     name: 'recovery takes a power cut for a kill',
     seed: 1,
     module: 'engine/broker/storage/replica-loader',
-    find: 'hasAllWrites ?',
+    find: 'checkpoints.isSameBoot ?',
     replace: 'true ?',
   },
   {

@@ -106,7 +106,7 @@ async function recover(first: World, workload: Workload, { atMs, disks }: Cut, d
       }),
     );
     const corrupt = session.coordinator.recovery.find(
-      ({ action }) => action === 'set aside' || action === 'reported',
+      ({ action }) => action === 'lost' || action === 'reported',
     );
     if (corrupt !== undefined) world.violate('No log looks corrupt', JSON.stringify(corrupt));
     if (topics.has(TRANSACTIONS_TOPIC)) {

@@ -1,6 +1,7 @@
-// Readers meet flipped bits in the files of a running cluster. Scrubbing needs the background pool, and real threads.
+// Readers meet flipped bits in the files of a running cluster.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { CHECKPOINT_INTERVAL_MS } from '../../../src/engine/common/limits.ts';
 import type { Disk } from '../../../src/engine/log/files/disk.ts';
 import type { Cluster, ClusterOptions } from '../../../src/index.ts';
 import { numbered, partitionOf } from '../../cluster/helpers.ts';
@@ -33,16 +34,15 @@ function withBrokers(
   );
 }
 
-test('corruption in a log that begins in the middle of a batch is re-replicated', () =>
+test('corruption in a log that begins in the middle of a batch is repaired', () =>
   withBrokers({}, async (cluster, disk) => {
     await cluster.producer().sendBatch('t', numbered(50, 150));
     await cluster.admin.deleteRecords('t', { 0: 27 });
     const { leader } = partitionOf(cluster);
     flipValue(disk(leader));
     assert.is((await cluster.read('t', { partition: 0, offset: 27 })).records.length, 23);
-    await until('the corruption is re-replicated', () => cluster.recovery.length > 0);
-    await until('the broker is in sync again', () => partitionOf(cluster).isr.length === 3);
-    assert.is.not(partitionOf(cluster).leader, leader);
+    await until('the corruption is repaired', () => cluster.recovery.length > 0);
+    assert.equal([partitionOf(cluster).leader, partitionOf(cluster).isr.length], [leader, 3]);
     await until('no problem is left', async () => (await cluster.problems()).length === 0, 1_000);
   }));
 
@@ -57,7 +57,7 @@ test('concurrent reads of a corrupt batch all get it from another replica', () =
     );
   }));
 
-test('corruption of an only replica is a problem until its last corrupt segment is gone', () =>
+test('a loss of an only replica is a problem until its last .lost file is deleted', () =>
   withBrokers({ brokers: 1 }, async (cluster, disk) => {
     await cluster.admin.createTopic('t', { config: { 'segment.bytes': 16_384 } });
     await fill(cluster);
@@ -69,26 +69,32 @@ test('corruption of an only replica is a problem until its last corrupt segment 
     };
     for (const n of [0, 2]) {
       flip(disk(1), paths[n], readFile(disk(1), paths[n]).indexOf('....'));
-      await assertRejected(cluster.read('t', { partition: 0, offset: offsets[n] }), 'CORRUPT_MESSAGE');
+      const { records } = await cluster.read('t', { partition: 0, offset: offsets[n] });
+      await sleep(100);
+      assert.is(records[0].offset, cluster.recovery.at(-1)?.toOffset);
       assert.equal(await state(), [true, true, false, 1]);
     }
-    assert.match((await cluster.problems())[0].message, /log repair \S*t-0/);
-    await cluster.admin.deleteRecords('t', { 0: offsets[1] });
-    await sleep(60_000);
-    assert.equal(segmentsOf(disk(1)), paths.slice(1));
-    assert.equal(await state(), [true, true, false, 1]);
-    await cluster.admin.deleteRecords('t', { 0: offsets[3] });
-    await sleep(60_000);
+    await cluster.admin.deleteTopic('t');
+    assert.is(disk(1).list('corrupt').length, 2);
+    for (const name of disk(1).list('corrupt')) {
+      assert.equal(await state(), [true, true, false, 1]);
+      disk(1).remove(`corrupt/${name}`);
+      await sleep(2 * CHECKPOINT_INTERVAL_MS);
+    }
     assert.equal(await state(), [true, true, true, 0]);
   }));
 
-test('corruption is no problem any more once its topic is deleted', () =>
+test('a postponed repair is no problem any more once its topic is deleted', () =>
   withBrokers({ brokers: 1 }, async (cluster, disk) => {
     await cluster.producer().sendBatch('t', numbered(50, 150));
+    await sleep(3 * CHECKPOINT_INTERVAL_MS);
+    await cluster.faults.disk(1, 'full');
     flipValue(disk(1));
     await assertRejected(cluster.read('t', { partition: 0, offset: 0 }), 'CORRUPT_MESSAGE');
     assert.is(cluster.health().durable.ok, false);
+    await cluster.faults.disk(1, 'healthy');
     await cluster.admin.deleteTopic('t');
+    await sleep(2 * CHECKPOINT_INTERVAL_MS);
     assert.equal(await cluster.problems(), []);
   }));
 
@@ -106,7 +112,7 @@ test('a job in a corrupt segment is processed, and does not fail', () =>
     assert.is((await queue.stats()).failed, 0);
   }));
 
-test('reading a corrupt segment fails, and the broker goes on', () =>
+test('an only replica repairs a flipped length from its own bytes', () =>
   withBrokers({ brokers: 1 }, async (cluster, disk) => {
     await cluster.admin.createTopic('t', { config: { 'segment.bytes': 16_384 } });
     await fill(cluster);
@@ -114,14 +120,10 @@ test('reading a corrupt segment fails, and the broker goes on', () =>
     const offset = Number(/(\d+)\.log$/.exec(paths[2])?.[1]);
     // This bit is in the length of the first batch, so the batches after it cannot be found.
     flip(disk(1), paths[2], 9);
-    for (const read of [
-      () => cluster.read('t', { partition: 0, offset }),
-      () => cluster.inspect('t', { broker: 1, partition: 0, offset }),
-    ])
-      await assertRejected(read(), 'CORRUPT_MESSAGE');
+    assert.is((await cluster.read('t', { partition: 0, offset })).records[0].offset, offset);
     await until('the corruption is reported', () => cluster.recovery.length > 0);
     assert.is(cluster.recovery.length, 1);
-    assert.is(cluster.recovery[0].action, 'reported');
+    assert.is(cluster.recovery[0].action, 'repaired');
     assert.is(cluster.metrics()[0].counters.corruptSegments, 1);
     assert.ok((await cluster.read('t', { partition: 0, offset: 0 })).records.length > 0);
     await fill(cluster, RECORDS);

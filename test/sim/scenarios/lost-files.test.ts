@@ -6,7 +6,7 @@ import * as assert from 'uvu/assert';
 import { CHECKPOINT_INTERVAL_MS } from '../../../src/engine/common/limits.ts';
 import type { Disk } from '../../../src/engine/log/files/disk.ts';
 import { numbered, partitionOf } from '../../cluster/helpers.ts';
-import { diskOf, flip, logDirectoryOf, removeLog, segmentsOf, withKept } from './files.ts';
+import { diskOf, logDirectoryOf, removeLog, segmentsOf, withKept } from './files.ts';
 import { allInSync, assertReplicated, type Simulation, simulate, sleep, until } from './fixtures.ts';
 
 const RECORDS = 50;
@@ -40,12 +40,12 @@ async function filled(simulation: Simulation): Promise<void> {
 }
 
 for (const [what, lose] of Object.entries(losses)) {
-  test(`a replica that has lost ${what} copies the records from the leader`, () =>
+  test(`a replica that has lost ${what} copies the records from the others`, () =>
     simulate(async (simulation) => {
       await filled(simulation);
       lose(diskOf(simulation, 1));
       await withKept(simulation, async (cluster) => {
-        assert.is.not(partitionOf(cluster).leader, 1);
+        assert.is((await cluster.read('t', { partition: 0, offset: 0 })).records.length, RECORDS);
         await allInSync(cluster);
         await allInSync(cluster, 'empty');
         await assertReplicated(cluster, RECORDS);
@@ -81,16 +81,17 @@ for (const moves of [false, true])
     }));
 
 for (const [what, lose] of Object.entries(losses)) {
-  test(`a partition whose replicas have all lost ${what} has no leader, and its status says why`, () =>
+  test(`a partition whose replicas have all lost ${what} uses no offset again, and says so`, () =>
     simulate(async (simulation) => {
       await filled(simulation);
       for (const id of BROKERS) lose(diskOf(simulation, id));
       for (let start = 0; start < 2; start++) {
         await withKept(simulation, async (cluster) => {
-          const { leader, isr, error = '' } = partitionOf(cluster);
-          assert.is(leader, -1);
-          const missing = /t-0\S+ is missing|had reached offset 50/;
-          for (const id of isr) assert.match(error.split(`broker ${id}:`)[1], missing);
+          // New disks know no end, so only an unclean election may go on.
+          if (what === 'everything but the metadata') return assert.is(partitionOf(cluster).leader, -1);
+          assert.not.ok(cluster.health().durable.ok);
+          await allInSync(cluster);
+          assert.is((await cluster.producer().send('t', { value: 'v' })).offset, RECORDS + start);
         });
       }
     }));
@@ -121,18 +122,20 @@ for (const deletes of ['its records', 'its topic'])
       const { storage } = simulation.host;
       const first = await simulation.start({ durability: 'fsync' });
       const producer = first.producer();
-      for (const record of numbered(3)) await producer.send('t', record);
+      for (const record of numbered(3, 600)) await producer.send('t', record);
       const crashed = storage.crashed();
       await first.close();
       storage.restore(crashed);
-      flip(diskOf(simulation, 1), segmentsOf(diskOf(simulation, 1))[0], 64);
+      diskOf(simulation, 1)
+        .open(segmentsOf(diskOf(simulation, 1))[0])
+        .write(0, [Buffer.alloc(512)]);
 
       const warned = once(process, 'warning');
       const cluster = await simulation.start({});
       const [{ action, fromOffset, savedTo = 'nowhere' }] = cluster.recovery;
       assert.equal([action, fromOffset], ['cut', 0]);
       assert.match((await warned)[0].message, savedTo);
-      await cluster.producer().sendBatch('t', numbered(3));
+      assert.is((await cluster.producer().send('t', { value: 'v' })).offset, 3);
       await sleep(2 * CHECKPOINT_INTERVAL_MS);
       assert.equal(diskOf(simulation, 1).list('corrupt'), [basename(savedTo)]);
       if (deletes === 'its topic') await cluster.admin.deleteTopic('t');

@@ -120,44 +120,27 @@ test('when the disk of the only replica fails, sends name its broker, in every t
     });
   }));
 
-test('a partition whose only replica is corrupt has no leader, and its error names the repair', () =>
+test('a partition whose only replica is corrupt loses one batch, and stays writable', () =>
   simulate(async (simulation) => {
     await withKept(simulation, async (cluster) => {
       await cluster.admin.createTopic('t', { replicationFactor: 1 });
-      await cluster.admin.createTopic('sound', { replicationFactor: 3 });
       for (let n = 0; n < 20; n++) await cluster.producer().send('t', { value: 'x'.repeat(1_000) });
-      await cluster.producer().send('sound', { value: 'v' });
     });
     const disk = (): Disk => diskOf(simulation, 1);
     const [file] = segmentsOf(disk());
     flip(disk(), file, 5_000);
-    const bytes = readFile(disk(), file);
     disk().remove('closed-logs-checkpoint');
     await withKept(simulation, async (cluster) => {
-      const status = partitionOf(cluster);
-      assert.equal([status.leader, status.hwm], [-1, -1]);
-      assert.match(status.error ?? '', /tidemark log repair .*t-0/);
-      await assertRejected(
-        cluster.producer({ deliveryTimeoutMs: 100 }).send('t', { value: 'v' }),
-        'DATA_DIRECTORY_INVALID',
-        /tidemark log repair/,
+      assert.equal(
+        cluster.recovery.map(({ action, fromOffset, toOffset }) => [action, fromOffset, toOffset]),
+        [['lost', 4, 5]],
       );
-      await assertRejected(
-        cluster.read('t', { partition: 0, offset: 0, timeoutMs: 100 }),
-        'DATA_DIRECTORY_INVALID',
-      );
-      await assertRejected(cluster.admin.deleteRecords('t', { 0: 1 }), 'DATA_DIRECTORY_INVALID');
-      await cluster.producer().send('sound', { value: 'w' });
+      assert.is((await cluster.read('t', { partition: 0, offset: 0 })).records.length, 19);
+      assert.is((await cluster.producer().send('t', { value: 'v' })).offset, 20);
     });
-    assert.equal(readFile(disk(), file), bytes);
-    // Every start checks the log again, until it is repaired.
-    await withKept(simulation, async (cluster) => {
-      assert.is(partitionOf(cluster).leader, -1);
-    });
-    flip(disk(), file, 5_000);
-    await withKept(simulation, async (cluster) => {
-      assert.is((await valuesOf(cluster)).length, 20);
-    });
+    await withKept(simulation, async (cluster) =>
+      assert.equal([cluster.recovery, cluster.health().durable.ok], [[], false]),
+    );
   }));
 
 test('an offset without a leader epoch is lowered if a power cut has taken its records, and only then', () =>
@@ -234,7 +217,7 @@ test('a start completes a creation that a power cut has interrupted after a lead
     });
     for (const id of [1, 2, 3]) removeLog(diskOf(simulation, id));
     await withKept(simulation, async (cluster) =>
-      assert.is(partitionOf(cluster).leader, -1, 'this is a loss'),
+      assert.ok(cluster.recovery.some(({ action }) => action === 'lost')),
     );
   }));
 

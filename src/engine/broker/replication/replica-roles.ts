@@ -4,6 +4,8 @@ import type { PartitionInfo } from '../../common/types.ts';
 import { roleChange } from '../../core/replication/partition-follower.ts';
 import { admitFollower, hwmAtStart } from '../../core/replication/partition-leader.ts';
 import type { Replica } from '../../core/replication/replica.ts';
+import { encodeEmptyBatch } from '../../log/batch/empty-batch.ts';
+import { MAX_OFFSETS_PER_SEGMENT } from '../../log/segments/segment-index.ts';
 import type { LeaderAssignment, OpenedReplica, PartitionAssignment } from '../../shared/control-messages.ts';
 import type { PartitionTable } from '../../shared/partition-table.ts';
 import type { BrokerContext } from '../broker-services.ts';
@@ -205,18 +207,37 @@ export class ReplicaRoles {
    * afterwards.
    */
   lead(assignments: readonly LeaderAssignment[]): void {
-    for (const { info, followers } of assignments) {
+    for (const { info, followers, cutEnd = 0 } of assignments) {
       const replica = this.#replicas[info.id];
       if (replica === undefined) continue;
       replica.update(info);
       this.#becomeLeader(replica, hwmAtStart(replica, followers));
+      if (replica.state === 'online' && cutEnd > replica.log.leo) this.#skipTo(replica, cutEnd);
     }
     this.#onChange();
   }
 
+  /** Keeps the offsets of batches that were cut from being used again. No follower reads the ring yet. */
+  #skipTo(replica: Replica, offset: number): void {
+    const { log, info } = replica;
+    const filler = encodeEmptyBatch(
+      'filler',
+      log.leo,
+      Math.min(offset, log.leo + MAX_OFFSETS_PER_SEGMENT),
+      info.epoch,
+    );
+    try {
+      this.#context.logs.add(replica, filler.length);
+      log.append(filler, 0, filler.length);
+      this.#context.flush();
+      this.#commits.watch(replica);
+    } catch (error) {
+      this.#context.logs.handleError(error);
+    }
+  }
+
   /**
-   * Applies changes of leaders and ISRs. Returns the replicas whose corrupt logs were repaired in the
-   * process.
+   * Applies changes of leaders and ISRs. Returns the replicas that could not be opened before, and were tried again.
    */
   applyLeaderAndIsr(partitions: readonly PartitionInfo[]): Promise<OpenedReplica[]> {
     return this.#track(this.#applyLeaderAndIsr(partitions));
@@ -242,7 +263,9 @@ export class ReplicaRoles {
     for (const id of faulty) {
       this.#assertNotClosing();
       const requested = this.#pending.get(id) as PartitionInfo;
-      const [result] = await this.#syncOpened([await this.#tryOpen(id, () => this.#loader.repair(id))]);
+      const [result] = await this.#syncOpened([
+        await this.#tryOpen(id, () => this.#loader.reopen(requested)),
+      ]);
       repaired.push(this.#installLatest(requested, result));
     }
     return repaired;

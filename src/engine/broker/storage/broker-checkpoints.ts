@@ -41,7 +41,9 @@ export class BrokerCheckpoints {
   /** The path of the broker's directory, unless that is temporary. */
   readonly #root: string | undefined;
   readonly #warn: (message: string) => void;
+  readonly #currentBoot: string | undefined;
   #directoryId = '';
+  #boot: string | undefined;
   #logs = new Map<string, LogCheckpoint>();
   /** The description that a clean shutdown has left of each log, until that log is opened. */
   #closed: Map<string, NamedClosedLog> | undefined;
@@ -57,11 +59,24 @@ export class BrokerCheckpoints {
     this.#disk = disk;
     this.#root = logDir?.isTemporary === false ? (logDir.root ?? logDir.path) : undefined;
     this.#warn = warn;
+    this.#currentBoot = logDir?.boot;
   }
 
   /** Whether the last run shut down cleanly. */
   get isClean(): boolean {
     return this.#closed !== undefined;
+  }
+
+  /** Whether no power loss can have happened since all logs were recovered. */
+  get isSameBoot(): boolean {
+    return this.#boot !== undefined && this.#boot === this.#currentBoot;
+  }
+
+  /** Call this once all logs are recovered. Before that, a kill would make a power loss look like corruption. */
+  async markRecovered(): Promise<void> {
+    if (this.#boot === this.#currentBoot) return;
+    this.#boot = this.#currentBoot;
+    await this.write();
   }
 
   /** Reads the files, once. Until then nothing replaces them. */
@@ -80,9 +95,10 @@ export class BrokerCheckpoints {
     // The mark of a clean shutdown must be durably gone before any log changes.
     disk.remove(CLOSED_LOGS_FILE);
     if (bytes !== undefined && decodeChecked(bytes) !== undefined) {
-      const { directoryId, logs } = decodeLogsCheckpoint(path, bytes);
+      const { directoryId, boot, logs } = decodeLogsCheckpoint(path, bytes);
       await disk.syncDirectory('');
       this.#directoryId = directoryId;
+      this.#boot = boot;
       this.#logs = new Map(logs);
       this.#durable = { logs, bytes };
       return;
@@ -92,6 +108,7 @@ export class BrokerCheckpoints {
       this.#warn(
         `${path} is missing or corrupt. All logs beside it are scanned, but records that are missing from their ends cannot be noticed. Check the disk.`,
       );
+    else this.#boot = this.#currentBoot;
     this.#directoryId = readDecoded(disk, META_PROPERTIES_FILE, decodeMetaProperties)?.directoryId ?? '';
     await this.#write();
   }
@@ -136,7 +153,11 @@ export class BrokerCheckpoints {
   }
 
   async #write(): Promise<void> {
-    const bytes = encodeLogsCheckpoint({ directoryId: this.#directoryId, logs: this.#logs });
+    const bytes = encodeLogsCheckpoint({
+      directoryId: this.#directoryId,
+      boot: this.#boot,
+      logs: this.#logs,
+    });
     if (this.#durable?.bytes.equals(bytes)) return;
     this.#writing = { logs: new Map(this.#logs), bytes };
     await replaceFile(this.#disk, LOGS_CHECKPOINT_FILE, bytes);

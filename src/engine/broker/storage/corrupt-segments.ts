@@ -1,134 +1,74 @@
 import type { ErrorCode } from '../../common/errors.ts';
-import type { Extent } from '../../common/types.ts';
 import type { Replica } from '../../core/replication/replica.ts';
+import { type Disk, DiskError } from '../../log/files/disk.ts';
+import type { RecoveryEvent } from '../../log/recovery/repair.ts';
+import { savedFiles } from '../../log/recovery/saved-files.ts';
 import { CorruptSegmentError, type Segment } from '../../log/segments/segment.ts';
-import type { OpenedReplica, SetAsideSegment } from '../../shared/control-messages.ts';
-import type { LogServices } from '../api/log-services.ts';
+import type { SegmentLog } from '../../log/segments/segment-log.ts';
+import { AbortError } from '../../pool/background-client.ts';
 import type { BrokerContext } from '../broker-services.ts';
-import type { CatchUp } from '../replication/catch-up.ts';
-import { segmentLogOf } from './replica-loader.ts';
+import { type ReplicaLoader, segmentLogOf } from './replica-loader.ts';
 
-/**
- * Reads a log with CRC checks for the broker itself, which must not act on corrupt records. Throws on
- * corruption if another replica has the records and can lead. Otherwise reports it, and returns the records
- * as they are.
- */
-export function readVerified(
-  broker: Pick<LogServices, 'handleReadError'>,
-  replica: Replica,
-  offset: number,
-  maxBytes: number,
-  end: number,
-): Extent | undefined {
-  const { log, info } = replica;
-  try {
-    return log.read(offset, maxBytes, end, true);
-  } catch (error) {
-    if (!(error instanceof CorruptSegmentError) || info.isr.length > 1) throw error;
-    broker.handleReadError(replica, error);
-    return log.read(offset, maxBytes, end);
-  }
-}
+/** A postponed repair waits this many times as long as its last attempt took, so that retries cost little. */
+const RETRY_FACTOR = 20;
+/** A repair leaves this much space for appends, whose failure would take the broker offline. */
+const RESERVED_BYTES = 1 << 20;
 
-interface Corruption {
-  readonly position: number;
-  /** The first offset that cannot be read. */
-  readonly fromOffset: number;
-  readonly message: string;
+interface CorruptSegment {
+  readonly replica: Replica;
+  readonly log: SegmentLog;
+  readonly segment: Segment;
+  /** Why the last attempt has failed. */
+  postponed?: RecoveryEvent;
+  dueMs: number;
 }
 
 /**
- * Tracks this broker's corrupt segments, found by recovery, the scrubber or a read. Each is counted and reported to
- * the main thread once. The replica then leaves the ISR and fetches the segment from the leader again. If
- * this broker leads, another one takes over first. If none can, the segment stays as it is.
+ * Repairs the segments in which a read, the compactor or the scrubber has found corruption, one at a time. The replica
+ * keeps its role meanwhile, and readers of that segment retry.
  */
 export class CorruptSegments {
   readonly #context: BrokerContext;
-  readonly #catchUp: Pick<CatchUp, 'follow'>;
-  readonly #saveLowered: () => Promise<boolean>;
-  /** Maps each corrupt segment to its replica. publish() drops those that are gone. */
-  readonly #known = new Map<Segment, Replica>();
-  /** The known segments that only recovery has found. A read still reports them: another replica may be in sync by then. */
-  readonly #unread = new WeakSet<Segment>();
+  readonly #loader: ReplicaLoader;
+  readonly #known = new Map<Segment, CorruptSegment>();
+  #current:
+    | { readonly log: SegmentLog; readonly abort: AbortController; readonly done: Promise<void> }
+    | undefined;
+  #published = '';
+  #isClosed = false;
 
-  constructor(context: BrokerContext, catchUp: Pick<CatchUp, 'follow'>, saveLowered: () => Promise<boolean>) {
+  constructor(context: BrokerContext, loader: ReplicaLoader) {
     this.#context = context;
-    this.#catchUp = catchUp;
-    this.#saveLowered = saveLowered;
+    this.#loader = loader;
   }
 
   /**
-   * Handles an error that a read has thrown, and returns the code for the client. Corruption affects only one
-   * segment, and another in-sync replica soon leads. Anything else takes the broker's replicas offline.
+   * Handles an error that a read has thrown, and returns the code for the client. All clients retry after
+   * NOT_LEADER_OR_FOLLOWER. Anything but corruption takes the broker's replicas offline.
    */
   handleReadError(replica: Replica, error: unknown): ErrorCode {
-    if (error instanceof CorruptSegmentError) {
-      this.reportError(replica, error);
-      return replica.isLeader && replica.info.isr.length > 1 ? 'NOT_LEADER_OR_FOLLOWER' : 'CORRUPT_MESSAGE';
-    }
+    if (error instanceof CorruptSegmentError)
+      return this.reportError(replica, error) ? 'NOT_LEADER_OR_FOLLOWER' : 'CORRUPT_MESSAGE';
     this.#context.logs.handleError(error);
     return 'KAFKA_STORAGE_ERROR';
   }
 
-  isReported(segment: Segment): boolean {
-    return this.#known.has(segment) && !this.#unread.has(segment);
-  }
-
-  /** Adds the segments in which recovery has kept a corrupt batch. The main thread learns of them from `opened`. */
-  addKept(opened: readonly OpenedReplica[]): void {
-    for (const { id, cuts } of opened) {
-      const replica = this.#context.replicas[id];
-      for (const { action, file } of cuts) {
-        const segment = replica && segmentLogOf(replica)?.segmentAt(file);
-        if (action !== 'reported' || segment === undefined || this.#known.has(segment)) continue;
-        this.#known.set(segment, replica as Replica);
-        this.#unread.add(segment);
-      }
-    }
-    this.publish();
-  }
-
-  reportError(replica: Replica, error: CorruptSegmentError): void {
-    const { path, position, message } = error;
+  /** Returns false if the segment's repair is postponed. */
+  reportError(replica: Replica, { path }: CorruptSegmentError): boolean {
     const segment = segmentLogOf(replica)?.segmentAt(path);
-    if (segment === undefined) return;
-    const { fromOffset = segment.baseOffset } = error;
-    this.report(replica, segment, { position, fromOffset, message });
+    if (segment !== undefined) this.report(replica, segment);
+    return segment === undefined || this.#known.get(segment)?.postponed === undefined;
   }
 
-  report(replica: Replica, segment: Segment, { position, fromOffset, message }: Corruption): void {
-    if (this.isReported(segment)) return;
-    this.#unread.delete(segment);
-    this.#known.set(segment, replica);
-    this.publish();
-    const { id } = replica;
+  report(replica: Replica, segment: Segment): void {
+    if (this.#known.has(segment)) return;
+    segment.corruption ??= new CorruptSegmentError(segment.path, 0, 'It waits for its repair.');
+    this.#known.set(segment, { replica, log: segmentLogOf(replica) as SegmentLog, segment, dueMs: 0 });
     this.#context.metrics.count('corruptSegments');
-    const { topic, partition } = replica.info;
-    const { path: file, bytes } = segment;
-    this.#context.notify({
-      type: 'corrupt-segment',
-      id,
-      topic,
-      partition,
-      file,
-      position,
-      bytes: bytes - position,
-      fromOffset,
-      message,
-    });
+    this.repairNext();
   }
 
-  /** Publishes whether corruption is left. Re-replication, retention and the removal of a replica all end it. */
-  publish(): void {
-    const { replicas, metrics } = this.#context;
-    for (const [segment, replica] of this.#known)
-      if (replicas[replica.id] !== replica || !isPresent(replica, segment)) this.#known.delete(segment);
-    metrics.storeCorruptPartition(this.#known.values().next().value?.id ?? -1);
-  }
-
-  /**
-   * Runs `action`, which uses a replica's log. If it fails on corruption, reports that and resolves to false.
-   */
+  /** Runs `action`, which uses a replica's log. If it fails on corruption, reports that and resolves to false. */
   async guard(replica: Replica, action: () => void | Promise<void>): Promise<boolean> {
     try {
       await action();
@@ -140,60 +80,89 @@ export class CorruptSegments {
     }
   }
 
-  /**
-   * The highest recovery point that this replica may have. The next start scans from there, finds the
-   * corruption, and lets another in-sync replica lead. Unlimited if no other is in sync.
-   */
-  maxRecoveryPoint(replica: Replica): number {
-    const hasPeers = replica.info.isr.some((broker) => broker !== this.#context.id);
-    return (hasPeers ? this.#firstCorrupt(replica)?.baseOffset : undefined) ?? Number.POSITIVE_INFINITY;
+  /** Starts the next repair that is due, unless one is running. */
+  repairNext(): void {
+    for (const [segment, known] of this.#known) if (!isPresent(known)) this.#known.delete(segment);
+    const next = [...this.#known.values()].find(({ dueMs }) => dueMs <= this.#context.clock.nowMs());
+    if (next === undefined || this.#current !== undefined || this.#isClosed) return;
+    const abort = new AbortController();
+    const done = this.#attempt(next, abort.signal)
+      .catch((error) => {
+        if (!(error instanceof AbortError)) this.#context.logs.handleError(error);
+      })
+      .then(() => {
+        this.#current = undefined;
+        this.repairNext();
+      });
+    this.#current = { log: next.log, abort, done };
   }
 
-  /**
-   * Sets aside the corrupt segment of a follower that has left the ISR, and removes the segments after it.
-   * The follower fetches all of them again. Returns undefined if the segment is already gone; the follower
-   * still catches up and rejoins the ISR.
-   */
-  async reReplicate(replica: Replica | undefined): Promise<SetAsideSegment | undefined> {
-    if (replica === undefined || replica.state !== 'online' || replica.isLeader) return undefined;
-    const { replicas, isr } = replica.info;
-    if (isr.includes(this.#context.id)) return undefined;
-    if (!replicas.includes(this.#context.id)) {
-      // The replica has moved to another broker, so it fetches nothing. If it comes back, the corruption may
-      // be reported again.
-      const segment = this.#firstCorrupt(replica);
-      if (segment !== undefined) this.#known.delete(segment);
-      return undefined;
-    }
-    let setAside: SetAsideSegment | 'deferred' | undefined;
-    try {
-      setAside = this.#setAside(replica);
-    } catch (error) {
-      this.#context.logs.handleError(error);
-      return undefined;
-    }
-    if (setAside === 'deferred') return (await this.#saveLowered()) ? this.reReplicate(replica) : undefined;
-    this.#catchUp.follow(replica);
-    return setAside;
+  /** Tells the main thread about `.lost` files and postponed repairs, if they have changed. */
+  publish(): void {
+    const { disk } = this.#loader;
+    const postponed = [...this.#known.values()].filter(isPresent).flatMap((known) => known.postponed ?? []);
+    const problems = [
+      ...lossesOn(disk),
+      ...postponed.map(({ file, reason }) => `${disk.locate(file)}: ${reason}`),
+      ...this.#loader.problems,
+    ];
+    if (problems.join() !== this.#published) this.#context.notify({ type: 'storage-problems', problems });
+    this.#published = problems.join();
   }
 
-  #setAside(replica: Replica): SetAsideSegment | 'deferred' | undefined {
-    const segment = this.#firstCorrupt(replica);
-    const log = segmentLogOf(replica);
-    if (segment === undefined || log === undefined) return undefined;
-    const { bytes, baseOffset: fromOffset } = segment;
-    const file = log.setAside(segment);
-    if (file === undefined) return 'deferred';
-    this.#context.logs.republish(replica);
-    return { file, bytes, fromOffset };
+  /** Aborts the repair of this log's segment, if one is running. */
+  async release(log: SegmentLog | undefined): Promise<void> {
+    if (this.#current?.log !== log) return;
+    this.#current?.abort.abort();
+    await this.#current?.done;
   }
 
-  #firstCorrupt(replica: Replica): Segment | undefined {
-    if (this.#known.size === 0) return undefined;
-    return segmentLogOf(replica)?.segments.find((segment) => this.#known.has(segment));
+  close(): Promise<void> {
+    this.#isClosed = true;
+    return this.release(this.#current?.log);
+  }
+
+  async #attempt(known: CorruptSegment, signal: AbortSignal): Promise<void> {
+    const { replica, log, segment } = known;
+    const { clock } = this.#context;
+    // Other threads cannot read logs in memory. So the broker restarts empty, and fetches everything from its peers.
+    if (log.files.isVolatile && replica.info.isr.some((id) => id !== replica.brokerId))
+      throw segment.corruption;
+    const [{ repairInPlace }, tasks] = await Promise.all([
+      import('../../log/recovery/install-repair.ts'),
+      this.#loader.tasksFor(replica.info, { maxInlineBytes: -1, signal }),
+    ]);
+    const startMs = clock.nowMs();
+    const isWanted = (): boolean => {
+      this.#context.flush();
+      return isPresent(known) && !signal.aborted;
+    };
+    const hasSpace = this.#loader.freeBytes >= segment.bytes + RESERVED_BYTES;
+    const { events, postponed } = await repairInPlace(log, segment, tasks, { isWanted, hasSpace });
+    const news =
+      postponed === undefined || postponed.reason === known.postponed?.reason ? events : [postponed];
+    known.postponed = postponed;
+    if (postponed !== undefined) known.dueMs = clock.nowMs() + RETRY_FACTOR * (1 + clock.nowMs() - startMs);
+    this.publish();
+    if (news.length > 0) this.#context.notify({ type: 'recovered', partition: replica.id, events: news });
   }
 }
 
-function isPresent(replica: Replica, segment: Segment): boolean {
-  return segmentLogOf(replica)?.segmentAt(segment.path) === segment;
+function isPresent({ replica, log, segment }: CorruptSegment): boolean {
+  return replica.state === 'online' && log.segments.includes(segment);
+}
+
+function lossesOn(disk: Disk): string[] {
+  try {
+    const [first, ...others] = disk.isVolatile ? [] : savedFiles(disk, 'lost');
+    if (first === undefined) return [];
+    const more = others.length > 0 ? ` and the ${others.length} other .lost files beside it` : '';
+    return [
+      `Records were lost, because no replica had an intact copy. Check the disk. To acknowledge the loss, delete ${disk.locate(first.path)}${more}.`,
+    ];
+  } catch (error) {
+    // A disk that fails is reported by the logs on it.
+    if (!(error instanceof DiskError)) throw error;
+    return [];
+  }
 }

@@ -11,19 +11,16 @@ import {
 import { type CompactionPlan, planCompaction } from '../../log/compaction/compaction-plan.ts';
 import { dropCleaned, HeldSegments, swapIn } from '../../log/compaction/compaction-swap.ts';
 import { DiskError } from '../../log/files/disk.ts';
+import type { RecoveryEvent } from '../../log/recovery/repair.ts';
 import { CorruptSegmentError } from '../../log/segments/segment.ts';
 import type { SegmentLog } from '../../log/segments/segment-log.ts';
-import type { Clock } from '../../platform/ports.ts';
-import { pause } from '../../platform/timers.ts';
 import { AbortError, type BackgroundClient } from '../../pool/background-client.ts';
-import type { MaintenanceSettings, SegmentFault } from '../../shared/control-messages.ts';
+import type { MaintenanceSettings } from '../../shared/control-messages.ts';
 import type { BrokerContext } from '../broker-services.ts';
 import type { Peers } from '../replication/peers.ts';
 import type { CorruptSegments } from './corrupt-segments.ts';
+import { runInSlices } from './log-tasks.ts';
 import { segmentLogOf } from './replica-loader.ts';
-
-/** Shorter pauses cost more than they save. */
-const MIN_PAUSE_MS = 5;
 
 export interface CompactorOptions {
   readonly peers: Pick<Peers, 'refreshHwm'>;
@@ -69,21 +66,14 @@ export class LogCompactor {
     this.#options = options;
   }
 
-  /** The log that is being compacted. */
-  get current(): SegmentLog | undefined {
-    return this.#current;
-  }
-
-  /**
-   * Compacts all logs that are dirty enough, unless a compaction is in progress. Calls `onStart` before each
-   * log.
-   */
-  start(onStart: (log: SegmentLog) => void): void {
-    this.#running ??= this.#run(onStart)
+  /** Compacts all logs that are dirty enough, or waits for the run in progress. */
+  start(): Promise<void> {
+    this.#running ??= this.#run()
       .catch((error) => this.#context.logs.handleError(error))
       .finally(() => {
         this.#running = undefined;
       });
+    return this.#running;
   }
 
   /** Aborts the compaction of this log, if it is in progress. */
@@ -98,12 +88,11 @@ export class LogCompactor {
     await this.#running;
   }
 
-  async #run(onStart: (log: SegmentLog) => void): Promise<void> {
+  async #run(): Promise<void> {
     while (!this.#closing.signal.aborted) {
       const dirtiest = this.#next();
       if (dirtiest === undefined) return;
       this.#current = dirtiest.log;
-      onStart(dirtiest.log);
       try {
         this.#releasing = new AbortController();
         this.#compacting = this.#compact(dirtiest);
@@ -231,7 +220,7 @@ export class LogCompactor {
     const fault = { position, fromOffset: offset, message };
     // The offset identifies the batch. Its position changes whenever something before it is compacted.
     if (!isCorruption) this.#report(candidate, `${offset}`, { ...fault, file: path });
-    else if (segment !== undefined) this.#options.corruptSegments.report(replica, segment, fault);
+    else if (segment !== undefined) this.#options.corruptSegments.report(replica, segment);
   }
 
   /**
@@ -240,12 +229,21 @@ export class LogCompactor {
   #report(
     { log, replica }: Candidate,
     reason: string,
-    fault: Omit<SegmentFault, 'topic' | 'partition'>,
+    {
+      message,
+      ...place
+    }: Pick<RecoveryEvent, 'file' | 'position' | 'fromOffset'> & { readonly message: string },
   ): void {
     if (this.#reported.get(log) === reason) return;
     this.#reported.set(log, reason);
-    const { topic, partition } = replica.info;
-    this.#context.notify({ type: 'compaction-failed', topic, partition, ...fault });
+    const event: RecoveryEvent = {
+      ...place,
+      action: 'reported',
+      bytes: 0,
+      toOffset: place.fromOffset,
+      reason: `Compaction stopped here, and is tried again when the log has changed: ${message}`,
+    };
+    this.#context.notify({ type: 'recovered', partition: replica.id, events: [event] });
   }
 
   #giveUp(log: SegmentLog): void {
@@ -267,6 +265,8 @@ function fingerprintOf({ sealed, bytes }: SegmentLog): string {
   const last = sealed.at(-1);
   return [
     sealed.length,
+    // A repair replaces a segment.
+    sealed.some(({ corruption }) => corruption !== undefined),
     sealed[0]?.baseOffset,
     last?.baseOffset,
     last?.bytes,
@@ -295,31 +295,4 @@ function taskOf(
     ...known,
     maxMapBytes: COMPACTION_MAP_BYTES,
   };
-}
-
-/**
- * Runs a generator on this thread. Each step yields the number of bytes that it has processed. Between two
- * steps the thread has time for other work, and pauses keep the rate at or below `bytesPerSecond`.
- */
-async function runInSlices<T>(
-  clock: Clock,
-  steps: Generator<number, T>,
-  bytesPerSecond: number,
-  signal: AbortSignal,
-): Promise<T> {
-  const startMs = clock.nowMs();
-  let doneBytes = 0;
-  try {
-    for (;;) {
-      if (signal.aborted) throw new AbortError('The task was aborted.');
-      const step = steps.next();
-      if (step.done) return step.value;
-      doneBytes += step.value;
-      const aheadMs = (doneBytes / bytesPerSecond) * 1000 - (clock.nowMs() - startMs);
-      await (aheadMs >= MIN_PAUSE_MS ? pause(clock, aheadMs) : clock.yieldToEventLoop());
-    }
-  } finally {
-    // Lets an unfinished generator remove its files. A finished one ignores it.
-    steps.return(undefined as never);
-  }
 }

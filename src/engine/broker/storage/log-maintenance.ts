@@ -9,6 +9,7 @@ import type { MaintenanceSettings } from '../../shared/control-messages.ts';
 import type { BrokerContext } from '../broker-services.ts';
 import type { CompactorOptions, LogCompactor } from './log-compactor.ts';
 import type { LogScrubber, ScrubberOptions } from './log-scrubber.ts';
+import { segmentLogOf } from './replica-loader.ts';
 
 const defaults: MaintenanceSettings = {
   intervalMs: MAINTENANCE_INTERVAL_MS,
@@ -28,7 +29,7 @@ interface Tasks {
 }
 
 /**
- * Compacts and scrubs a broker's sealed segments in the background. The compactor and the scrubber are large,
+ * Compacts and scrubs a broker's segments in the background. The compactor and the scrubber are large,
  * so they are loaded with the first round, and start-up does not wait for them.
  */
 export class LogMaintenance {
@@ -47,11 +48,11 @@ export class LogMaintenance {
   }
 
   /**
-   * Resolves when no maintenance works on this log. None starts afterwards, because its replica is offline.
+   * Resolves when no maintenance changes this log. None starts afterwards, because its replica is offline.
    */
   async release(log: SegmentLog): Promise<void> {
     const tasks = await this.#tasks;
-    tasks?.scrubber.release(log);
+    await this.#options.corruptSegments.release(log);
     await tasks?.compactor.release(log);
   }
 
@@ -60,15 +61,28 @@ export class LogMaintenance {
     this.#stopTicking();
     this.#isClosing = true;
     const tasks = await this.#tasks;
-    await Promise.all([tasks?.compactor.close(), tasks?.scrubber.close()]);
+    await Promise.all([
+      tasks?.compactor.close(),
+      tasks?.scrubber.close(),
+      this.#options.corruptSegments.close(),
+    ]);
+  }
+
+  /** Makes all segments of a replica due for the scrubber. */
+  async scrubSoon(partition: number): Promise<void> {
+    this.#tasks ??= this.#load();
+    const { scrubber } = await this.#tasks;
+    const replica = this.#context.replicas[partition];
+    const log = replica && segmentLogOf(replica);
+    if (log !== undefined && !this.#isClosing) scrubber.hurry(log);
   }
 
   async #tick(): Promise<void> {
     this.#tasks ??= this.#load();
     const { compactor, scrubber } = await this.#tasks;
     if (this.#isClosing) return;
-    compactor.start((log) => scrubber.release(log));
-    scrubber.start((log) => compactor.current === log);
+    void compactor.start();
+    scrubber.start();
   }
 
   async #load(): Promise<Tasks> {

@@ -9,8 +9,10 @@ import { wallTime } from '../../common/wall-time.ts';
 import type { Replica } from '../../core/replication/replica.ts';
 import { META_PROPERTIES_FILE, readChecked } from '../../log/files/checkpoint-files.ts';
 import { type Disk, DiskError } from '../../log/files/disk.ts';
+import { nameOf } from '../../log/files/file-names.ts';
 import type { ClosedLog } from '../../log/files/logs-checkpoint.ts';
-import { removeCuts } from '../../log/recovery/cut-files.ts';
+import { removeCuts } from '../../log/recovery/saved-files.ts';
+import { CorruptSegmentError } from '../../log/segments/segment.ts';
 import type { SegmentLog } from '../../log/segments/segment-log.ts';
 import { pause } from '../../platform/timers.ts';
 import type { BackgroundClient } from '../../pool/background-client.ts';
@@ -74,6 +76,7 @@ export class LogManager {
     this.maintenance = new LogMaintenance(context, {
       peers,
       corruptSegments,
+      loader,
       root: logDir?.root ?? logDir?.path,
       background,
       settings: maintenance,
@@ -231,7 +234,6 @@ export class LogManager {
     await syncEach(persistent, async ({ replica, log }) => {
       const close = async (): Promise<void> => void closed.set(log.directory, await log.close());
       if (!(await this.#corruptSegments.guard(replica, close))) areIntact = false;
-      if (this.#corruptSegments.maxRecoveryPoint(replica) < log.recoveryPoint) areIntact = false;
     });
     await this.#checkpoint();
     // A log that could not be opened, or is corrupt, must be checked by the next start.
@@ -245,6 +247,7 @@ export class LogManager {
     if (this.#state !== 'open') return;
     // Check for lost files first, because another cluster may already use the directory.
     this.#lostFiles.check(this.#persistentLogs().map(({ log }) => log));
+    this.#repairCorrupt();
     const { steadyClock } = this.#context;
     const nowMs = steadyClock.nowMs();
     const ageOf = (timestamp: number): number => nowMs - steadyClock.fromWall(wallTime(timestamp));
@@ -264,6 +267,15 @@ export class LogManager {
     );
     await this.#context.logs.syncUnscheduled(this.#persistentLogs().map(({ replica }) => replica));
     await this.#checkpoint();
+  }
+
+  /** Repairs the segments that were marked as corrupt where no error could be reported, and retries postponed repairs. */
+  #repairCorrupt(): void {
+    for (const { replica, log } of this.#persistentLogs())
+      for (const segment of log.segments)
+        if (segment.corruption) this.#corruptSegments.report(replica, segment);
+    this.#corruptSegments.repairNext();
+    this.#corruptSegments.publish();
   }
 
   /** Stores a few segments at a time: after an unclean shutdown there may be very many. */
@@ -376,12 +388,7 @@ export class LogManager {
     const { checkpoints } = this.#loader;
     for (const { replica, log } of this.#persistentLogs()) {
       this.#peers.refreshHwm(replica);
-      const checkpoint = log.checkpoint(replica.hwm);
-      const recoveryPoint = Math.min(
-        checkpoint.recoveryPoint,
-        this.#corruptSegments.maxRecoveryPoint(replica),
-      );
-      checkpoints.set(log.directory, { ...checkpoint, recoveryPoint });
+      checkpoints.set(log.directory, log.checkpoint(replica.hwm));
     }
     return checkpoints.write();
   }
@@ -433,8 +440,8 @@ export class LostFiles {
   }
 
   /**
-   * Throws a DiskError with ENOENT if the broker's directory, or the active segment of one of these logs, is
-   * gone.
+   * Throws a DiskError with ENOENT if the directory of the broker or of one of these logs is gone. Marks a segment
+   * whose file is gone as corrupt.
    */
   check(logs: readonly Pick<SegmentLog, 'directory' | 'segments'>[]): void {
     if (this.#disk.isVolatile) return;
@@ -452,9 +459,9 @@ export class LostFiles {
       throw this.#missing(META_PROPERTIES_FILE);
     for (let left = Math.min(LOGS_PER_CHECK, logs.length); left > 0; left--) {
       const { directory, segments } = logs[this.#next++ % logs.length];
-      const names = this.#disk.list(directory);
-      const path = segments.at(-1)?.path;
-      if (path !== undefined && !names.includes(path.slice(directory.length + 1))) throw this.#missing(path);
+      const names = new Set(this.#disk.list(directory));
+      for (const segment of segments.filter(({ path }) => !names.has(nameOf(path))))
+        segment.corruption ??= new CorruptSegmentError(segment.path, 0, 'The file is missing.');
     }
   }
 

@@ -1,17 +1,15 @@
-import { MAX_OPEN_FILES } from '../../common/limits.ts';
+import { MAX_INLINE_SCAN_BYTES, MAX_OPEN_FILES } from '../../common/limits.ts';
 import type { DiskCondition } from '../../common/status-types.ts';
-import type { Durability } from '../../common/types.ts';
+import type { Durability, PartitionInfo } from '../../common/types.ts';
 import { Replica } from '../../core/replication/replica.ts';
-import { hasDirectory } from '../../log/files/checkpoint-files.ts';
-import {
-  baseOffsetsIn,
-  LOG_SUFFIX,
-  partitionDirectoriesIn,
-  partitionDirectory,
-} from '../../log/files/file-names.ts';
+import { hasDirectory, listIfExists } from '../../log/files/checkpoint-files.ts';
+import { type Disk, DiskError } from '../../log/files/disk.ts';
+import { partitionDirectoriesIn, partitionDirectory } from '../../log/files/file-names.ts';
 import { OpenFiles } from '../../log/files/open-files.ts';
-import { keepsCorruptBatches, newLog, resumeLog } from '../../log/recovery/known-log.ts';
-import type { LogCorruption, LogSettings, RecoveryCut } from '../../log/recovery/open-log.ts';
+import { newLog, resumeLog } from '../../log/recovery/known-log.ts';
+import type { LogSettings } from '../../log/recovery/open-log.ts';
+import type { RecoveryEvent } from '../../log/recovery/repair.ts';
+import { savedFiles } from '../../log/recovery/saved-files.ts';
 import { SegmentLog } from '../../log/segments/segment-log.ts';
 import type { BackgroundClient } from '../../pool/background-client.ts';
 import type {
@@ -23,13 +21,14 @@ import type {
 } from '../../shared/control-messages.ts';
 import type { BrokerEnvironment } from '../broker-services.ts';
 import { BrokerCheckpoints } from './broker-checkpoints.ts';
+import type { LogTaskOptions, LogTasks } from './log-tasks.ts';
 
 /** Why a partition's log was not opened. */
 interface Fault {
   readonly assignment: PartitionAssignment;
   readonly message: string;
-  /** Undefined if the whole directory is missing. */
-  readonly corruption: LogCorruption | undefined;
+  /** Otherwise its repair is postponed. */
+  readonly isMissing: boolean;
 }
 
 /** The replica, if its log could be opened, and the report for the main thread. */
@@ -92,6 +91,15 @@ export class ReplicaLoader {
     return this.#faults.size > 0;
   }
 
+  get freeBytes(): number {
+    return (this.#logDir && this.environment.freeBytesAt?.(this.#logDir.path)) ?? Number.POSITIVE_INFINITY;
+  }
+
+  /** Describes the logs that stay closed because their repair is postponed. */
+  get problems(): string[] {
+    return [...this.#faults.values()].flatMap(({ message, isMissing }) => (isMissing ? [] : message));
+  }
+
   /**
    * Whether every requested log is open or known to be faulty. Only then may a clean shutdown be recorded.
    */
@@ -107,10 +115,10 @@ export class ReplicaLoader {
   /** Opens an in-memory log, which is always new. Returns undefined if the disk is persistent. */
   openInMemory(assignment: PartitionAssignment): OpenResult | undefined {
     if (!this.disk.isVolatile) return undefined;
-    return this.#createReplica(assignment, newLog(this.disk, directoryOf(assignment), assignment.config), []);
+    return this.#createReplica(assignment, newLog(this.disk, directoryOf(assignment), assignment.config));
   }
 
-  /** Recovers a log and opens it. A corrupt log is left as it is, and reported. Throws a DiskError. */
+  /** Recovers a log and opens it. Throws a DiskError. */
   async open(assignment: PartitionAssignment): Promise<OpenResult> {
     const { checkpoints } = this;
     await checkpoints.read();
@@ -125,14 +133,48 @@ export class ReplicaLoader {
       const { start } = checkpoints.get(directory);
       return this.#finishOpen(assignment, resumeLog(this.disk, directory, config, start, closed));
     }
-    if (hasDirectory(this.disk, directory)) return this.#openLog(assignment, directory, []);
+    if (hasDirectory(this.disk, directory)) return this.#openLog(assignment);
     // A crash may have interrupted the creation of a new partition.
     if (info.isNew === true) return this.#create(assignment);
-    return this.#reject({
-      assignment,
-      message: `${this.disk.locate(directory)} is missing.`,
-      corruption: undefined,
-    });
+    return this.#openMissing(assignment);
+  }
+
+  /** A replica without its directory waits for a leader, and fetches everything again. If none can come, it is repaired. */
+  async #openMissing(assignment: PartitionAssignment): Promise<OpenResult> {
+    const { isr, adding, replicas } = assignment.info;
+    const directory = directoryOf(assignment);
+    const message = `${this.disk.locate(directory)} is missing.`;
+    // A replica that is being added may still have the checkpoint of an earlier one, which was moved away.
+    const hadRecords = this.checkpoints.get(directory).end > 0 && !adding?.includes(this.#brokerId);
+    const isLastInSync =
+      isr.includes(this.#brokerId) && !this.#peerDisks(isr).some((peer) => mayHave(peer, directory));
+    if (isLastInSync && (hadRecords || !this.#peerDisks(replicas).some((peer) => mayHave(peer, directory)))) {
+      this.#warn(`${message} The log is created again. Check the disk.`);
+      return this.#openLog(assignment);
+    }
+    if (hadRecords) this.#warn(`${message} The replica fetches its records again. Check the disk.`);
+    return this.#reject({ assignment, message, isMissing: true }, []);
+  }
+
+  #peerDisks(brokers: readonly number[]): Disk[] {
+    const logDir = this.#logDir;
+    return brokers.flatMap((id) =>
+      id === this.#brokerId || logDir === undefined ? [] : this.environment.openPeerDisk(logDir, id),
+    );
+  }
+
+  /** Returns what scans, scrubs and repairs a partition's segments. Most brokers never need that code. */
+  async tasksFor({ replicas }: PartitionInfo, options: LogTaskOptions): Promise<LogTasks> {
+    const { LogTasks } = await import('./log-tasks.ts');
+    const root = this.#logDir?.root ?? this.#logDir?.path;
+    const pool =
+      root === undefined || this.#background === undefined
+        ? undefined
+        : { root, background: this.#background };
+    return new LogTasks(
+      { files: this.disk, peers: this.#peerDisks(replicas), pool, clock: this.environment.clock },
+      options,
+    );
   }
 
   /**
@@ -145,6 +187,7 @@ export class ReplicaLoader {
       await this.disk.syncDirectory('');
     }
     this.#unsettled -= logs;
+    if (this.isSettled && this.problems.length === 0) await this.checkpoints.markRecovered();
   }
 
   /** Whether this replica's log was found corrupt or missing. */
@@ -173,78 +216,62 @@ export class ReplicaLoader {
     );
   }
 
-  /**
-   * Sets a corrupt segment aside, and opens the log before it. Another replica leads and has all records, so
-   * the rest is fetched from there.
-   */
-  async repair(id: number): Promise<OpenResult> {
-    const { assignment, corruption } = this.#faults.get(id) as Fault;
-    this.#faults.delete(id);
-    if (corruption === undefined) return this.#create(assignment);
-    const directory = directoryOf(assignment);
-    const { setAside } = await import('../../log/recovery/open-log.ts');
-    const bases = baseOffsetsIn(this.disk.list(directory), LOG_SUFFIX);
-    await this.#lowerCheckpoint(directory, bases.findLast((base) => base < corruption.baseOffset) ?? 0);
-    return this.#openLog(assignment, directory, setAside(this.disk, directory, corruption));
+  /** Tries a faulty log again, now that its partition has a leader. */
+  async reopen({ id, replicas }: PartitionInfo): Promise<OpenResult> {
+    const { assignment, isMissing } = this.#faults.get(id) as Fault;
+    const result = await (isMissing
+      ? this.#create(assignment)
+      : this.#openLog({ ...assignment, info: { ...assignment.info, replicas } }));
+    if (result.replica !== undefined) this.#faults.delete(id);
+    return result;
   }
 
   /** Creates an empty log. An earlier replica of the same partition may have left its checkpoint or its directory. */
   async #create(assignment: PartitionAssignment): Promise<OpenResult> {
     const directory = directoryOf(assignment);
-    await this.#lowerCheckpoint(directory, 0);
+    if (!this.checkpoints.lower(directory, 0)) await this.checkpoints.write();
     if (hasDirectory(this.disk, directory))
       this.disk.rename(directory, `${this.environment.newUuid()}-stray`);
     this.#hasNewDirectories = true;
     return this.#finishOpen(assignment, newLog(this.disk, directory, assignment.config));
   }
 
-  /** Durably lowers the checkpoint of a closed log. Call this before its files lose batches. */
-  async #lowerCheckpoint(directory: string, offset: number): Promise<void> {
-    if (!this.checkpoints.lower(directory, offset)) await this.checkpoints.write();
-  }
-
   /** Recovers a log. The code for that is loaded lazily: a start after a clean shutdown does not need it. */
-  async #openLog(
-    assignment: PartitionAssignment,
-    directory: string,
-    before: readonly RecoveryCut[],
-  ): Promise<OpenResult> {
-    const [{ openLog }, { LogScans }] = await Promise.all([
+  async #openLog(assignment: PartitionAssignment): Promise<OpenResult> {
+    const { info, config } = assignment;
+    const { topic, partition } = info;
+    const { checkpoints, disk } = this;
+    const onProgress = (doneBytes: number, totalBytes: number): void =>
+      this.#notify({ type: 'recovering', topic, partition, doneBytes, totalBytes });
+    const [{ openLog }, tasks] = await Promise.all([
       import('../../log/recovery/open-log.ts'),
-      import('./log-scans.ts'),
+      this.tasksFor(info, { maxInlineBytes: MAX_INLINE_SCAN_BYTES, onProgress }),
     ]);
-    const { topic, partition } = assignment.info;
-    const root = this.#logDir?.root ?? this.#logDir?.path;
-    const background = this.#background;
-    const scans = new LogScans(
-      this.disk,
-      root === undefined || background === undefined ? undefined : { root, background },
-      this.environment.clock,
-      (doneBytes, totalBytes) =>
-        this.#notify({ type: 'recovering', topic, partition, doneBytes, totalBytes }),
-    );
-    // A kill of the process is treated like a power loss, because nothing tells them apart on every system.
-    const hasAllWrites = !this.disk.isPersistent || this.#logDir?.isRecovered === true;
-    const crash = hasAllWrites ? 'kill' : 'unknown';
+    const directory = directoryOf(assignment);
+    const crash = !disk.isPersistent || checkpoints.isSameBoot ? 'kill' : 'unknown';
     const settings: LogSettings = {
       directory,
-      config: assignment.config,
-      checkpoint: this.checkpoints.get(directory),
-      shutdown: this.checkpoints.isClean ? 'clean' : crash,
-      leaderEpoch: assignment.info.epoch,
-      keepsCorruptBatches: keepsCorruptBatches(assignment.config, assignment.info, this.#brokerId),
+      config,
+      checkpoint: checkpoints.get(directory),
+      shutdown: checkpoints.isClean ? 'clean' : crash,
+      leaderEpoch: info.epoch,
     };
-    const { log, corruption, cuts } = await openLog(this.disk, settings, (...file) => scans.scan(...file));
-    if (log !== undefined) return this.#finishOpen(assignment, log, [...before, ...cuts]);
-    const message = `${this.disk.locate(corruption.file)} is corrupt at byte ${corruption.position}, from offset ${corruption.fromOffset} on: ${corruption.message}`;
-    return this.#reject({ assignment, message, corruption });
+    const { log, postponed, events } = await openLog(disk, settings, tasks);
+    if (log === undefined) {
+      const reason = `${postponed.reason} Then restart broker ${this.#brokerId}: this replica is offline.`;
+      const message = `${disk.locate(postponed.file)}: ${reason}`;
+      return this.#reject(
+        { assignment, message, isMissing: false },
+        this.isFaulty(info.id) ? events : [...events, { ...postponed, reason }],
+      );
+    }
+    const { replica, opened } = await this.#finishOpen(assignment, log);
+    // The files count instead of the events, because a crash may have interrupted the start that made the cut.
+    const cutEnd = Math.max(0, ...savedFiles(disk, 'cut', directory).map(({ to }) => to));
+    return { replica, opened: { ...opened, events, cutEnd } };
   }
 
-  async #finishOpen(
-    assignment: PartitionAssignment,
-    log: SegmentLog,
-    cuts: readonly RecoveryCut[] = [],
-  ): Promise<OpenResult> {
+  async #finishOpen(assignment: PartitionAssignment, log: SegmentLog): Promise<OpenResult> {
     const { isClean } = this.checkpoints;
     log.lowerCheckpoint = (limit) => this.checkpoints.lower(log.directory, limit);
     // After an unclean shutdown the log may have been truncated and rewritten below its cleaner checkpoint.
@@ -252,33 +279,32 @@ export class ReplicaLoader {
     // Data that a killed process has written may still be in the page cache only, and is about to count as
     // durable.
     if (this.#durability === 'fsync' && !isClean) await log.sync();
-    return this.#createReplica(assignment, log, cuts);
+    return this.#createReplica(assignment, log);
   }
 
-  #createReplica(
-    { info, config, hwm: announced = 0 }: PartitionAssignment,
-    log: SegmentLog,
-    cuts: readonly RecoveryCut[],
-  ): OpenResult {
+  #createReplica({ info, config, hwm: announced = 0 }: PartitionAssignment, log: SegmentLog): OpenResult {
     const replica = new Replica(info, config, log, this.#brokerId);
     const { leo, lastEpoch, logStart } = log;
     // The coordinator gets the announced HWM even if this log ends below it: other replicas may reach it.
     const hwm = Math.max(this.checkpoints.get(log.directory).end, announced, logStart);
     replica.raiseHwm(Math.min(hwm, leo));
-    return { replica, opened: { id: info.id, state: 'online', leo, lastEpoch, logStart, hwm, cuts } };
+    return { replica, opened: { id: info.id, state: 'online', leo, lastEpoch, logStart, hwm, events: [] } };
   }
 
-  #reject(fault: Fault): OpenResult {
-    const { id, adding } = fault.assignment.info;
+  #reject(fault: Fault, events: readonly RecoveryEvent[]): OpenResult {
+    const { id } = fault.assignment.info;
     this.#faults.set(id, fault);
-    // A missing directory is no loss if this replica never had records. One that is being added may still have the
-    // checkpoint of an earlier replica, which was moved away.
-    const { end } = this.checkpoints.get(directoryOf(fault.assignment));
-    if (fault.corruption !== undefined || (end > 0 && !adding?.includes(this.#brokerId)))
-      this.#warn(
-        `${fault.message} This replica is offline. If another one has the records, it fetches them again. Otherwise see \`npx tidemark log repair --help\`.`,
-      );
-    return { replica: undefined, opened: unopened(id, 'corrupt', fault.message) };
+    return { replica: undefined, opened: { ...unopened(id, 'corrupt', fault.message), events } };
+  }
+}
+
+/** Whether a peer has files of a log, or cannot be read. */
+function mayHave(peer: Disk, directory: string): boolean {
+  try {
+    return listIfExists(peer, directory).length > 0 || !hasDirectory(peer, '');
+  } catch (error) {
+    if (!(error instanceof DiskError)) throw error;
+    return true;
   }
 }
 
@@ -292,7 +318,7 @@ export function offlineResult(id: number, error: unknown): OpenResult {
 }
 
 function unopened(id: number, state: 'corrupt' | 'offline', error: string): OpenedReplica {
-  return { id, state, error, leo: 0, lastEpoch: -1, logStart: 0, hwm: 0, cuts: [] };
+  return { id, state, error, leo: 0, lastEpoch: -1, logStart: 0, hwm: 0, events: [] };
 }
 
 /**

@@ -2,7 +2,7 @@ import type { Replica } from '../../core/replication/replica.ts';
 import { renameIfExists } from '../../log/files/checkpoint-files.ts';
 import { DiskError } from '../../log/files/disk.ts';
 import { partitionDirectoriesIn, partitionOf, REMOVED_SUFFIX } from '../../log/files/file-names.ts';
-import { removeCuts } from '../../log/recovery/cut-files.ts';
+import { removeCuts } from '../../log/recovery/saved-files.ts';
 import type { ObsoleteLogs } from '../../shared/control-messages.ts';
 import type { DurableLogs } from './durable-logs.ts';
 import type { LogManager } from './log-manager.ts';

@@ -9,7 +9,7 @@ import type { DataDirectory } from '../../data-directory/data-directory.ts';
 import type { OpenedVoter } from '../../data-directory/voter-files.ts';
 import { DiskError, diskErrorHint, isBadSector, isDiskFault } from '../../log/files/disk.ts';
 import { QuorumStoreError } from '../../log/quorum-store.ts';
-import type { RecoveryCut } from '../../log/recovery/open-log.ts';
+import type { RecoveryEvent } from '../../log/recovery/repair.ts';
 import type { Clock } from '../../platform/ports.ts';
 import { MAX_TIMER_MS, pause, withTimeout } from '../../platform/timers.ts';
 import type { NetworkPartitions } from '../../shared/heartbeat.ts';
@@ -34,8 +34,8 @@ export interface MetadataOptions {
   readonly random: () => number;
   readonly directory: DataDirectory;
   readonly context: DecisionContext;
-  /** Called if valid entries were cut from a voter's log when it was opened. */
-  readonly onCut?: (broker: number, cut: RecoveryCut) => void;
+  /** Called when a voter's log was repaired, or valid entries were cut from it. */
+  readonly onRecovery?: (broker: number, event: RecoveryEvent) => void;
   /** The maximum number of voters. */
   readonly voters: number | undefined;
   /** Which brokers are isolated, together with their voters. */
@@ -342,8 +342,9 @@ export class Metadata {
   }
 
   #startVoter(broker: number, voter: OpenedVoter): void {
-    for (const cut of voter.store.state.cuts)
-      if (cut.savedTo !== undefined) this.#options.onCut?.(broker, cut);
+    for (const event of voter.store.state.events)
+      if (event.action === 'repaired' || event.savedTo !== undefined)
+        this.#options.onRecovery?.(broker, event);
     this.#voters.set(broker, voter);
     this.#controller.start(voter);
   }

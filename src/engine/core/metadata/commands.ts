@@ -176,8 +176,6 @@ export interface AlterIsr extends BrokerWithEpoch {
    * Each member with the broker epoch that the leader knows. A broker that has restarted since is rejected.
    */
   readonly isr: readonly BrokerWithEpoch[];
-  /** A broker that is about to lose records. It cannot lead until it is in sync again. */
-  readonly losing?: number | undefined;
 }
 
 /**
@@ -190,8 +188,6 @@ export interface ElectLeader {
   readonly partition: number;
   /** Default: 'preferred'. */
   readonly election?: 'preferred' | 'unclean' | undefined;
-  /** Moves the leadership from this broker to any other replica that is in sync. */
-  readonly insteadOf?: number | undefined;
 }
 
 export interface ReassignTarget {

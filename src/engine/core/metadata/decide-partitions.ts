@@ -31,8 +31,7 @@ export function alterIsr(
     if (broker !== partition.leader) checkEligible(image, partition, broker, epoch, context);
   }
   const isr = partition.replicas.filter((id) => command.isr.some(({ broker }) => broker === id));
-  const lost = command.losing === undefined ? [] : [command.losing];
-  const record = new Eligibility(image, context).change(partition, { isr, lost });
+  const record = new Eligibility(image, context).change(partition, { isr });
   if (record === undefined) return { records: [], result: partition };
   const changed = apply(image, [record], image.offset, image.term).partition(partition.id);
   return { records: [record], result: changed as MetadataPartition };
@@ -101,7 +100,7 @@ function checkEligible(
 
 export function electLeader(
   image: MetadataImage,
-  { topic, partition: index, election = 'preferred', insteadOf }: ElectLeader,
+  { topic, partition: index, election = 'preferred' }: ElectLeader,
   context: DecisionContext,
 ): Accepted<CommandResult<ElectLeader>> {
   const partition = existingPartition(image, topic, index);
@@ -113,16 +112,13 @@ export function electLeader(
       `An election is 'preferred' or 'unclean'; got ${show(election)}.`,
     );
   }
-  const { leader, replicas, isr } = partition;
+  const { leader, replicas } = partition;
   const label = `partition ${index} of '${topic}'`;
-  const newLeader =
-    insteadOf === undefined
-      ? replicas[0]
-      : replicas.find((id) => id !== insteadOf && isr.includes(id) && eligibility.canLead(id, partition));
-  if (leader === newLeader || (insteadOf !== undefined && leader !== insteadOf))
+  const [newLeader] = replicas;
+  if (leader === newLeader)
     throw new TidemarkError('ELECTION_NOT_NEEDED', `Broker ${leader} already leads ${label}.`);
-  const record = newLeader === undefined ? undefined : electionOf(newLeader, partition, eligibility);
-  if (newLeader === undefined || record === undefined) throw noCandidateError(partition, election);
+  const record = electionOf(newLeader, partition, eligibility);
+  if (record === undefined) throw noCandidateError(partition, election);
   return { records: [record], result: { leader: newLeader } };
 }
 

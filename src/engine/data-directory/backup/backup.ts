@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { TidemarkError } from '../../common/errors.ts';
 import type { BackupOptions, BackupResult } from '../../common/status-types.ts';
 import { diskErrorHint } from '../../log/files/disk.ts';
-import { CLUSTER_FILE, LOG_SUFFIX, segmentPath } from '../../log/files/file-names.ts';
+import { brokerName, CLUSTER_FILE, LOG_SUFFIX, segmentPath } from '../../log/files/file-names.ts';
 import { newUuid } from '../../platform/random.ts';
 import { abortable } from '../../platform/timers.ts';
 import {
@@ -14,7 +14,7 @@ import {
   type SuspectBatch,
 } from '../../shared/backup-cut.ts';
 import { encodeClusterFile, noCopyError, originOf, readClusterFile } from '../cluster-file.ts';
-import { brokerName, readIfExists } from '../directory-layout.ts';
+import { readIfExists } from '../directory-layout.ts';
 import { type BackupSegment, filesOf, MANIFEST_VERSION } from './backup-files.ts';
 import { BackupTarget } from './backup-target.ts';
 import { type CopiedLog, clusterFiles, directoryOf } from './cluster-files.ts';

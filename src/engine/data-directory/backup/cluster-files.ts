@@ -1,5 +1,5 @@
 import { encodeMetaProperties, META_PROPERTIES_FILE, readWhole } from '../../log/files/checkpoint-files.ts';
-import { nameOf, partitionDirectory, startPath } from '../../log/files/file-names.ts';
+import { brokerName, nameOf, partitionDirectory, startPath } from '../../log/files/file-names.ts';
 import {
   encodeLogsCheckpoint,
   LOGS_CHECKPOINT_FILE,
@@ -8,7 +8,6 @@ import {
 import { MemoryDisk } from '../../log/files/memory-disk.ts';
 import { QUORUM_DIRECTORY } from '../../log/quorum-store.ts';
 import type { ClusterCut, PartitionCut } from '../../shared/backup-cut.ts';
-import { brokerName } from '../directory-layout.ts';
 import { createVoterFiles, openVoterFiles } from '../voter-files.ts';
 import type { BackupSegment } from './backup-files.ts';
 

@@ -26,7 +26,7 @@ import type { Extent } from '../../common/types.ts';
 const BASE_OFFSET = 0;
 const BATCH_LENGTH = 8;
 const LEADER_EPOCH = 12;
-const MAGIC = 16;
+export const MAGIC_AT = 16;
 const CRC = 17;
 const ATTRIBUTES = 21;
 const LAST_OFFSET_DELTA = 23;
@@ -45,7 +45,7 @@ export const CRC_FROM = ATTRIBUTES;
 /** A record has at least seven one-byte fields: length, attributes, two deltas, key, value, header count. */
 export const MIN_RECORD_BYTES = 7;
 
-const BATCH_MAGIC = 2;
+export const BATCH_MAGIC = 2;
 const CODEC_MASK = 0x07;
 
 /** The compression codecs, by their numbers in a batch's attributes. */
@@ -79,7 +79,7 @@ export function batchBytes(bytes: Uint8Array, at: number): number {
  * position in all formats.
  */
 export function readFormat(bytes: Uint8Array, at: number): number {
-  return bytes[at + MAGIC];
+  return bytes[at + MAGIC_AT];
 }
 
 export function readLeaderEpoch(bytes: Uint8Array, at: number): number {
@@ -178,6 +178,24 @@ export function readRecordCount(bytes: Uint8Array, at: number): number {
   return readInt32(bytes, at + RECORD_COUNT);
 }
 
+export function writeRecordCount(bytes: Uint8Array, at: number, count: number): void {
+  writeInt32(bytes, at + RECORD_COUNT, count);
+}
+
+/** Writes the fields that the CRC does not cover. */
+export function writeBatchPrefix(
+  bytes: Uint8Array,
+  at: number,
+  offset: number,
+  size: number,
+  epoch: number,
+): void {
+  writeBaseOffset(bytes, at, offset);
+  writeInt32(bytes, at + BATCH_LENGTH, size - BATCH_LENGTH_FROM);
+  writeLeaderEpoch(bytes, at, epoch);
+  bytes[at + MAGIC_AT] = BATCH_MAGIC;
+}
+
 /**
  * Writes the header of a batch that is not in a log yet: base offset 0, no leader epoch, and a CRC of 0,
  * which the caller computes last.
@@ -190,17 +208,14 @@ export function writeBatchHeader(
   baseTimestamp: number,
   maxTimestamp: number,
 ): void {
-  writeBaseOffset(bytes, at, 0);
-  writeInt32(bytes, at + BATCH_LENGTH, size - BATCH_LENGTH_FROM);
-  writeLeaderEpoch(bytes, at, -1);
-  bytes[at + MAGIC] = BATCH_MAGIC;
+  writeBatchPrefix(bytes, at, 0, size, -1);
   writeCrc(bytes, at, 0);
   writeAttributes(bytes, at, 0);
   writeInt32(bytes, at + LAST_OFFSET_DELTA, count - 1);
   writeInt64(bytes, at + BASE_TIMESTAMP, baseTimestamp);
   writeInt64(bytes, at + MAX_TIMESTAMP, maxTimestamp);
   writeProducer(bytes, at, -1, -1, -1);
-  writeInt32(bytes, at + RECORD_COUNT, count);
+  writeRecordCount(bytes, at, count);
 }
 
 /**
@@ -215,7 +230,7 @@ export function checkBatch(
 ): BatchFault | 0 {
   if (available < BATCH_HEADER_BYTES) return BatchFault.HEADER_TRUNCATED;
   // The magic byte is checked first, because it defines the layout of the other fields.
-  if (bytes[at + MAGIC] !== BATCH_MAGIC) return BatchFault.OLD_FORMAT;
+  if (bytes[at + MAGIC_AT] !== BATCH_MAGIC) return BatchFault.OLD_FORMAT;
   const size = batchBytes(bytes, at);
   if (size < BATCH_HEADER_BYTES) return BatchFault.LENGTH_TOO_SMALL;
   if (size > maxBytes) return BatchFault.TOO_LARGE;

@@ -15,9 +15,17 @@
 
 import { syncFile } from '../files/checkpoint-files.ts';
 import type { Disk } from '../files/disk.ts';
-import { baseOffsetsIn, INDEX_SUFFIXES, LOG_SUFFIX, segmentFile, segmentPath } from '../files/file-names.ts';
+import {
+  baseOffsetsIn,
+  INDEX_SUFFIXES,
+  LOG_SUFFIX,
+  SEAL_SUFFIX,
+  segmentFile,
+  segmentPath,
+} from '../files/file-names.ts';
 import { scan } from '../segments/scan.ts';
-import { CorruptSegmentError, Segment } from '../segments/segment.ts';
+import { readSeal } from '../segments/seal.ts';
+import { Segment } from '../segments/segment.ts';
 import type { SegmentLog } from '../segments/segment-log.ts';
 
 export const CLEANED_SUFFIX = '.cleaned';
@@ -105,21 +113,24 @@ export function dropCleaned(disk: Disk, directory: string, baseOffset: number): 
 }
 
 /**
- * Finishes swaps that a crash interrupted, and removes incomplete files. Call it before opening a log.
- * Returns the base offsets of the swapped-in segments. Throws a CorruptSegmentError if the new segment of a
- * swap is corrupt, and leaves that swap as it is.
+ * Finishes swaps that a crash interrupted. Call it before opening a log. A corrupt swap stays as it is: if segments that
+ * it was to replace are gone, their repair copies its valid batches.
  */
-export function finishSwaps(disk: Disk, directory: string): number[] {
+export function finishSwaps(disk: Disk, directory: string): void {
   const suffix = `${LOG_SUFFIX}${SWAP_SUFFIX}`;
-  const finished = baseOffsetsIn(disk.list(directory), suffix);
-  for (const base of finished) {
-    const end = endOfSwap(disk, segmentPath(directory, base, suffix), base);
-    replaceSegments(disk, directory, base, end);
+  for (const base of baseOffsetsIn(disk.list(directory), suffix)) {
+    const seal = segmentPath(directory, base, SEAL_SUFFIX);
+    const file = disk.open(segmentPath(directory, base, suffix));
+    let end: number | undefined;
+    try {
+      const sealed = readSeal(disk, `${seal}${SWAP_SUFFIX}`, file.size) ?? readSeal(disk, seal, file.size);
+      if (scan(file, { position: 0, offset: base }).nextOffset === sealed?.nextOffset)
+        end = sealed.nextOffset;
+    } finally {
+      file.close();
+    }
+    if (end !== undefined) replaceSegments(disk, directory, base, end);
   }
-  for (const name of disk.list(directory)) {
-    if (name.endsWith(CLEANED_SUFFIX) || name.endsWith(SWAP_SUFFIX)) disk.remove(`${directory}/${name}`);
-  }
-  return finished;
 }
 
 /** Does steps 4 and 5, or what is left of them after a crash. */
@@ -133,22 +144,6 @@ function replaceSegments(disk: Disk, directory: string, baseOffset: number, next
     const name = segmentFile(baseOffset, suffix);
     if (names.includes(`${name}${SWAP_SUFFIX}`))
       disk.rename(`${directory}/${name}${SWAP_SUFFIX}`, `${directory}/${name}`);
-  }
-}
-
-/** Returns the end offset of the new segment, which is also that of the replaced ones. */
-function endOfSwap(disk: Disk, path: string, baseOffset: number): number {
-  const file = disk.open(path);
-  try {
-    const { fault, batches, position, nextOffset } = scan(file, {
-      position: 0,
-      offset: baseOffset,
-      gapsAllowed: false,
-    });
-    if (fault === undefined && batches > 0) return nextOffset;
-    throw new CorruptSegmentError(path, position, fault?.message ?? 'The file holds no batch.');
-  } finally {
-    file.close();
   }
 }
 

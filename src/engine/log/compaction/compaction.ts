@@ -292,7 +292,6 @@ class Compaction {
     const result = scan(file, {
       position,
       offset,
-      gapsAllowed: false,
       maxBytes,
       onBatch: (bytes, at, batchPosition) => {
         if (this.#shouldStop || fault !== undefined) return;
@@ -337,8 +336,7 @@ function corruptionOf(
   end: number,
 ): CompactionFault | undefined {
   if (result.fault === undefined && size >= end) return undefined;
-  const { position = size, message = `${path} ends at byte ${size}, but had ${end} bytes.` } =
-    result.fault ?? {};
+  const { position, fault: message = `${path} ends at byte ${size}, but had ${end} bytes.` } = result;
   return { path, position, offset: result.nextOffset, message, isCorruption: true };
 }
 

@@ -166,14 +166,26 @@ export function requireChecked(path: string, bytes: Uint8Array): string {
   throw new CheckpointError(path, 'corrupt', `${path} is corrupt: its checksum does not match.`);
 }
 
-export function hasDirectory(disk: Disk, directory: string): boolean {
+/** Returns undefined if the file or directory that `use` needs is missing. */
+function ifExists<T>(use: () => T): T | undefined {
   try {
-    disk.list(directory);
-    return true;
+    return use();
   } catch (error) {
-    if (error instanceof DiskError && error.code === 'ENOENT') return false;
+    if (error instanceof DiskError && error.code === 'ENOENT') return undefined;
     throw error;
   }
+}
+
+export function hasDirectory(disk: Disk, directory: string): boolean {
+  return ifExists(() => disk.list(directory)) !== undefined;
+}
+
+export function listIfExists(disk: Disk, directory: string): string[] {
+  return ifExists(() => disk.list(directory)) ?? [];
+}
+
+export function openIfExists(disk: Disk, path: string): DiskFile | undefined {
+  return ifExists(() => disk.open(path));
 }
 
 /** Returns false if there is nothing at `from`. */
@@ -206,13 +218,8 @@ export async function syncFile(disk: Disk, path: string, mode?: 'create'): Promi
 
 /** Returns a copy of the whole file, or undefined if it is missing. */
 export function readWhole(disk: Disk, path: string): Buffer | undefined {
-  let file: DiskFile;
-  try {
-    file = disk.open(path);
-  } catch (error) {
-    if (error instanceof DiskError && error.code === 'ENOENT') return undefined;
-    throw error;
-  }
+  const file = openIfExists(disk, path);
+  if (file === undefined) return undefined;
   try {
     const bytes = Buffer.alloc(file.size);
     // The file is read in parts, because a disk's read buffer grows to the largest read and never shrinks.

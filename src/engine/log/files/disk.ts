@@ -126,6 +126,10 @@ export function isBadSector(error: unknown): error is DiskError {
   return error instanceof DiskError && error.code === 'EIO' && error.operation === 'read';
 }
 
+export function isDiskFull({ code }: { readonly code: string }): boolean {
+  return code === 'ENOSPC' || code === 'EDQUOT';
+}
+
 /** Says what the user can do about a DiskError. The result is the start of a message. */
 export function diskErrorHint({ code }: { readonly code: string }): string {
   switch (code) {
@@ -152,8 +156,7 @@ export function offlineBrokerHint(error: { readonly code: string }): string {
   const { code } = error;
   const hint = code === 'ENOENT' ? `${diskErrorHint(error)} if you need it` : diskErrorHint(error);
   if (!isRestartable(code)) return `${hint}, then start this process again.`;
-  const isFull = code === 'ENOSPC' || code === 'EDQUOT';
-  const space = isFull ? `: at least ${MIN_RESTART_FREE_BYTES >> 20} MiB` : '';
+  const space = isDiskFull(error) ? `: at least ${MIN_RESTART_FREE_BYTES >> 20} MiB` : '';
   return `${hint}${space}. Then the broker goes on by itself within a minute.`;
 }
 

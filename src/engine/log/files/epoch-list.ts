@@ -1,3 +1,4 @@
+import { lastNotAbove } from '../../common/binary-search.ts';
 import type { EpochEnd } from '../../common/types.ts';
 import {
   decodeChecked,
@@ -40,7 +41,12 @@ export class EpochList {
 
   /** Returns the epoch of the batch at `offset`, or -1 if it is no longer known. */
   at(offset: number): number {
-    return this.#epochs[this.#starts.findLastIndex((start) => start <= offset)] ?? -1;
+    return this.#epochs[lastNotAbove(this.#starts, offset)] ?? -1;
+  }
+
+  /** Returns how far a stored list is known to be right. An outdated one does not have the checkpoint's epoch. */
+  verifiedBy({ end, epoch }: { readonly end: number; readonly epoch: number }): number {
+    return epoch !== -1 && this.at(end - 1) === epoch ? end : 0;
   }
 
   /** Returns the newest epoch that is not above `epoch`, and where it ended, in a log with these bounds. */

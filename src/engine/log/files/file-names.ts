@@ -26,14 +26,18 @@ export const SNAPSHOT_SUFFIX = '.snapshot';
 export const EPOCHS_FILE = 'leader-epoch-checkpoint';
 /** Marks a spare file: its segment was dropped, and a new one may reuse it. */
 export const DELETED_SUFFIX = '.deleted';
-/** Marks a corrupt segment that was set aside. It is kept for the user, and never read again. */
-export const CORRUPT_SUFFIX = '.damaged';
+/** Marks the repaired version of a segment, until it replaces the segment. */
+export const REPAIRED_SUFFIX = '.repaired';
 
 /** Marks the directory of a deleted partition, which is removed in the background. */
 export const REMOVED_SUFFIX = '-delete';
 
 /** Marks a directory with hard links to the segments that a backup is copying. */
 export const BACKUP_LINKS_SUFFIX = '.backup-links';
+
+export function brokerName(id: number): string {
+  return `broker-${id}`;
+}
 
 /** File systems allow names of 255 bytes, and the partition and the id need some of them. */
 const MAX_TOPIC_PREFIX_LENGTH = 200;

@@ -1,7 +1,7 @@
 // The two files in which a broker describes its logs. Each is a line of JSON, and a line with its CRC-32C.
 //
 //   logs-checkpoint          what each log is known to hold, written every few seconds:
-//                            {"version":1,"directoryId":"…","logs":[["orders-0.…",100,1000,7,100,0]]}
+//                            {"version":1,"directoryId":"…","boot":"…","logs":[["orders-0.…",100,1000,7,100,0]]}
 //   closed-logs-checkpoint   marks a clean shutdown, and lets the next start resume the logs without opening them
 import type { Buffer } from 'node:buffer';
 import { crc32cByTable } from '../../../../native-free/crc32c/index.ts';
@@ -54,11 +54,13 @@ export function loweredTo(offset: number, checkpoint: LogCheckpoint): LogCheckpo
 export interface LogsCheckpoint {
   /** A second copy of the id in `meta.properties`. */
   readonly directoryId: string;
+  /** All logs were recovered during this boot of the machine. As long as it lasts, they can lack no write. */
+  readonly boot?: string | undefined;
   /** Keyed by the name of the log's directory. */
   readonly logs: Map<string, LogCheckpoint>;
 }
 
-export function encodeLogsCheckpoint({ directoryId, logs }: LogsCheckpoint): Buffer {
+export function encodeLogsCheckpoint({ directoryId, boot, logs }: LogsCheckpoint): Buffer {
   const rows = [...logs].map(([name, log]) => [
     name,
     log.start,
@@ -67,17 +69,17 @@ export function encodeLogsCheckpoint({ directoryId, logs }: LogsCheckpoint): Buf
     log.recoveryPoint,
     log.cleanedTo,
   ]);
-  return encodeChecked(JSON.stringify({ version: VERSION, directoryId, logs: rows }));
+  return encodeChecked(JSON.stringify({ version: VERSION, directoryId, boot, logs: rows }));
 }
 
 /** Throws a CheckpointError. */
 export function decodeLogsCheckpoint(path: string, bytes: Uint8Array): LogsCheckpoint {
-  const { version, directoryId, logs: rows } = JSON.parse(requireChecked(path, bytes));
+  const { version, directoryId, boot, logs: rows } = JSON.parse(requireChecked(path, bytes));
   if (version !== VERSION) throw newerVersionError(path, version, VERSION);
   const logs = new Map<string, LogCheckpoint>();
   for (const [name, start, end, epoch, recoveryPoint, cleanedTo] of rows)
     logs.set(name, { start, end, epoch, recoveryPoint, cleanedTo });
-  return { directoryId, logs };
+  return { directoryId, boot, logs };
 }
 
 export interface ClosedSegment {

@@ -1,18 +1,20 @@
-// Checks the files of a partition and of a broker for `tidemark log verify` and `tidemark log repair`,
-// without changing them.
+// Checks the files of a partition and of a broker for `tidemark log verify`, without changing them.
 
 import { nextOffset, readBaseOffset, readLeaderEpoch, readRecordCount } from '../batch/record-batch.ts';
 import {
   CheckpointError,
   decodeEpochs,
   decodeMetaProperties,
-  type EpochStart,
   hasDirectory,
+  listIfExists,
   META_PROPERTIES_FILE,
+  openIfExists,
+  readIfReadable,
   readWhole,
   requireChecked,
 } from '../files/checkpoint-files.ts';
 import type { Disk } from '../files/disk.ts';
+import { EpochList } from '../files/epoch-list.ts';
 import {
   baseOffsetsIn,
   CLUSTER_FILE,
@@ -34,62 +36,92 @@ import {
   decodeLogsCheckpoint,
   LOGS_CHECKPOINT_FILE,
   type LogsCheckpoint,
+  NO_CHECKPOINT,
   syncedEndOf,
 } from '../files/logs-checkpoint.ts';
+import { frameAt } from '../segments/framing.ts';
 import { IndexCheck } from '../segments/index-check.ts';
-import { decodeProducers } from '../segments/producer-snapshot.ts';
 import { readSeal, readSealedIndex } from '../segments/seal.ts';
+import { SegmentReader } from '../segments/segment-reader.ts';
 import {
-  type CorruptRange,
-  type WalkOptions,
-  type WalkResult,
+  isUnused,
+  runToEnd,
+  type SegmentBounds,
+  type Span,
+  spansAround,
   walkSegment,
 } from '../segments/segment-walk.ts';
-import { basesFrom, missingEndMessage, missingStartMessage } from './open-log.ts';
+import { readSnapshot } from '../segments/snapshot-files.ts';
+import { Copies, type GapContext } from './copies.ts';
+import { basesFrom } from './open-log.ts';
+import { ReplicaFiles } from './replica-files.ts';
+import { SAVED_DIRECTORY } from './saved-files.ts';
 
 export interface FileProblem {
   readonly file: string;
   /** Undefined if the problem concerns the whole file. */
   readonly position?: number | undefined;
   readonly message: string;
-}
-
-export interface InspectedSegment extends WalkResult {
-  readonly file: string;
-  readonly baseOffset: number;
-  readonly indexFaults: readonly FileProblem[];
+  /** Set for missing offsets. `copy` says how many of them another replica has. */
+  readonly gap?: {
+    readonly fromOffset: number;
+    readonly toOffset: number;
+    readonly copy: 'all' | 'some' | 'none';
+  };
 }
 
 export interface InspectedPartition {
   readonly directory: string;
-  readonly isMissing: boolean;
-  /** In offset order. */
-  readonly segments: readonly InspectedSegment[];
-  /** Whether the epoch checkpoint exists, but cannot be read or does not match the batches. */
-  readonly areEpochsCorrupt: boolean;
-  /** Indexes without a segment, and corrupt producer snapshots. They can be removed without loss. */
-  readonly orphans: readonly FileProblem[];
-  /** The base offset of the first segment that holds records. */
-  readonly startOffset: number;
-  /** The known start of the log. If it is below `startOffset`, records are missing. */
-  readonly knownStart: number;
-  readonly endOffset: number;
-  /** The known end of the log. If it is above `endOffset`, records are missing. */
-  readonly knownEnd: number;
-  readonly problems: readonly FileProblem[];
+  /** What the valid batches amount to. `toOffset` is exclusive. */
+  readonly totals: Record<'segments' | 'batches' | 'records' | 'bytes' | 'fromOffset' | 'toOffset', number>;
+  readonly problems: FileProblem[];
 }
 
 export interface InspectionOptions {
-  /** Whether the topic is, or was, compacted. */
-  readonly gapsAllowed: boolean;
-  /** Whether recovery keeps complete batches that do not match their CRC. Then they do not count as problems. */
-  readonly keepsCorruptBatches?: boolean | undefined;
+  /** Whether this is a compacted log of Kafka's. */
+  readonly gapsAllowed?: boolean;
   /** The partition's epoch in the metadata: no batch can have a later one. Default: no limit. */
   readonly leaderEpoch?: number | undefined;
+  /** The directories of the other brokers. */
+  readonly peers?: readonly Disk[];
   /** The base offset of the only segment to check. Default: all of them. */
   readonly segment?: number;
-  /** Called every few megabytes, with the number of bytes since the last call. */
+  /** Called every megabyte or so, with the number of bytes since the last call. */
   readonly onProgress?: (bytes: number) => void;
+}
+
+/** A valid batch, or bytes that are none. `batch` may only be used until the next part is taken. */
+export type SegmentPart =
+  | { readonly kind: 'batch'; readonly position: number; readonly batch: Buffer }
+  | ({ readonly kind: 'gap' | 'unused' } & Span & Pick<GapContext, 'before' | 'after'>);
+
+/** Walks a segment, and yields all of it in order. */
+export function* partsOf(
+  reader: SegmentReader,
+  bounds: SegmentBounds,
+  onProgress?: (bytes: number) => void,
+): Generator<SegmentPart, void> {
+  const { runs } = runToEnd(walkSegment(reader, bounds), onProgress);
+  for (const [index, span] of spansAround(runs, bounds, reader.size).entries()) {
+    const [before, after] = [runs[index - 1], runs.at(index)];
+    const hasBytes = span.position < span.end;
+    if (span.from < span.to && (hasBytes || !bounds.gapsAllowed))
+      yield { kind: 'gap', ...span, before, after };
+    else if (hasBytes) yield { ...tailOf(reader, span, bounds), before, after };
+    for (let position = span.end; position < (after?.end ?? 0); ) {
+      // A running broker may have changed the file since the walk.
+      const batch = reader.batchAt(position);
+      if (batch === undefined) return;
+      yield { kind: 'batch', position, batch };
+      position += batch.length;
+    }
+  }
+}
+
+function tailOf(reader: SegmentReader, span: Span, bounds: SegmentBounds): Span & { kind: 'gap' | 'unused' } {
+  if (isUnused(reader, span.position, bounds)) return { kind: 'unused', ...span };
+  const { offsets = 0 } = frameAt(reader, span.position, span.from) ?? {};
+  return { kind: 'gap', ...span, to: bounds.endOffset ?? span.from + offsets };
 }
 
 /** Returns the base offsets of a partition's segments, ascending. */
@@ -102,62 +134,46 @@ export function inspectPartition(
   directory: string,
   options: InspectionOptions,
 ): InspectedPartition {
-  const isWhole = options.segment === undefined;
   const checkpoint = checkpointsIn(disk, parentOf(directory))?.logs.get(nameOf(directory));
-  const isMissing = !hasDirectory(disk, directory);
-  const names = isMissing ? [] : disk.list(directory);
+  const names = listIfExists(disk, directory);
   const problems: FileProblem[] = [];
-  const epochs = decoded(disk, `${directory}/${EPOCHS_FILE}`, decodeEpochs, problems);
-  const areEpochsUnreadable = problems.some(({ file }) => file.endsWith(EPOCHS_FILE));
-  const epochCheck = new EpochCheck(epochs ?? [], options.leaderEpoch);
-  const starts = [...startsIn(names), ...(checkpoint ? [checkpoint.start] : [])];
-  const bases = basesFrom(Math.max(0, ...starts), baseOffsetsIn(names, LOG_SUFFIX));
-  // Kafka's logs have no known start, and compaction leaves gaps between their segments.
-  const mayEndEarly = options.gapsAllowed && starts.length === 0;
-  const knownStart = starts.length > 0 ? Math.max(...starts) : (bases[0] ?? 0);
-  const startOffset = bases[0] ?? knownStart;
-  if (isWhole && knownStart < startOffset)
-    problems.push({ file: directory, message: missingStartMessage(startOffset, knownStart) });
-  const wanted = bases.filter((base) => isWhole || base === options.segment);
-  const segments = wanted.map((base) => {
-    const following = bases[bases.indexOf(base) + 1];
-    const segment = inspectSegment(disk, directory, base, following, { ...options, mayEndEarly }, epochCheck);
-    for (const { position, message } of segment.corruptions) {
-      problems.push({ file: segment.file, position, message });
-    }
-    problems.push(...segment.indexFaults);
-    return segment;
-  });
-  // Corrupt batches explain wrong epochs, so those are not reported separately.
-  const mismatch = segments.every(({ corruptions }) => corruptions.length === 0)
-    ? epochCheck.mismatch
-    : undefined;
-  if (mismatch !== undefined) problems.push({ file: `${directory}/${EPOCHS_FILE}`, message: mismatch });
-  // If all records were deleted, only the log's start is known.
-  const endOffset = segments.at(-1)?.nextOffset ?? knownStart;
-  const knownEnd = isWhole ? syncedEndOf(checkpoint) : 0;
-  if (isMissing) problems.push({ file: directory, message: missingDirectoryMessage(knownEnd) });
-  else if (endOffset < knownEnd)
-    problems.push({ file: directory, message: missingEndMessage(endOffset, knownEnd) });
-  const orphans =
-    isWhole && !isMissing ? [...orphansIn(disk, directory), ...badSnapshotsIn(disk, directory)] : [];
-  problems.push(...orphans);
-  return {
-    directory,
-    isMissing,
-    segments,
-    areEpochsCorrupt: areEpochsUnreadable || mismatch !== undefined,
-    orphans,
-    startOffset,
-    knownStart,
-    endOffset,
-    knownEnd,
-    problems,
+  if (!hasDirectory(disk, directory))
+    problems.push({ file: directory, message: 'The directory is missing.' });
+  const epochs = decoded(disk, `${directory}/${EPOCHS_FILE}`, decodeEpochs, problems) ?? [];
+  const all = baseOffsetsIn(names, LOG_SUFFIX);
+  // Kafka's logs have no known start.
+  const logStart = Math.max(
+    startsIn(names).at(0) ?? checkpoint?.start ?? all.at(0) ?? 0,
+    checkpoint?.start ?? 0,
+  );
+  const known = {
+    knownEnd: syncedEndOf(checkpoint),
+    epochs,
+    verifiedTo: new EpochList(epochs).verifiedBy(checkpoint ?? NO_CHECKPOINT),
+    maxEpoch: options.leaderEpoch,
+    gapsAllowed: options.gapsAllowed,
+    anchor:
+      checkpoint && checkpoint.epoch !== -1
+        ? { epoch: checkpoint.epoch, startOffset: checkpoint.end - 1 }
+        : undefined,
   };
-}
-
-export function missingDirectoryMessage(known: number): string {
-  return `The directory is missing. Its log had reached offset ${known}.`;
+  const bases = basesFrom(logStart, all, known.knownEnd);
+  const fromOffset = options.segment ?? bases.at(0) ?? logStart;
+  const totals = { segments: 0, batches: 0, records: 0, bytes: 0, fromOffset, toOffset: fromOffset };
+  const partition = { directory, totals, problems };
+  const replicas = options.peers?.map((peer) => new ReplicaFiles(peer, nameOf(directory))) ?? [];
+  try {
+    for (const [index, baseOffset] of bases.entries()) {
+      const bounds = { ...known, baseOffset, endOffset: bases.at(index + 1) };
+      if (baseOffset === (options.segment ?? baseOffset))
+        inspectSegment(disk, partition, { ...options, bounds, logStart, replicas });
+    }
+  } finally {
+    for (const replica of replicas) replica.close();
+  }
+  if (options.segment === undefined && names.length > 0)
+    problems.push(...orphansIn(disk, directory), ...badSnapshotsIn(disk, directory));
+  return partition;
 }
 
 /** Returns the path of a file in a broker's directory, which may be the disk's own. */
@@ -187,10 +203,7 @@ function badSnapshotsIn(disk: Disk, directory: string): FileProblem[] {
   const found: FileProblem[] = [];
   for (const offset of baseOffsetsIn(disk.list(directory), SNAPSHOT_SUFFIX)) {
     const file = segmentPath(directory, offset, SNAPSHOT_SUFFIX);
-    const bytes = readWhole(disk, file);
-    if (bytes === undefined) continue;
-    const snapshot = decodeProducers(bytes);
-    if (snapshot !== undefined && (snapshot.id?.offset ?? offset) === offset) continue;
+    if (readSnapshot(disk, directory, offset, -1) !== undefined) continue;
     const message =
       'The snapshot of idempotent producers is corrupt, or was renamed. The producers are read from the batches instead.';
     found.push({ file, message });
@@ -198,53 +211,83 @@ function badSnapshotsIn(disk: Disk, directory: string): FileProblem[] {
   return found;
 }
 
+interface SegmentContext
+  extends Pick<GapContext, 'bounds' | 'logStart'>,
+    Pick<InspectionOptions, 'onProgress'> {
+  readonly replicas: readonly ReplicaFiles[];
+}
+
 function inspectSegment(
   disk: Disk,
-  directory: string,
-  baseOffset: number,
-  endOffset: number | undefined,
-  options: InspectionOptions & Pick<WalkOptions, 'mayEndEarly'>,
-  epochCheck: EpochCheck,
-): InspectedSegment {
-  const path = (suffix: string): string => segmentPath(directory, baseOffset, suffix);
-  const offsets = readWhole(disk, path(INDEX_SUFFIX));
-  const times = readWhole(disk, path(TIME_INDEX_SUFFIX));
-  const indexCheck = new IndexCheck(offsets, times, baseOffset);
-  const file = disk.open(path(LOG_SUFFIX));
-  let done = 0;
-  const wrongEpochs: CorruptRange[] = [];
+  { directory, totals, problems }: InspectedPartition,
+  context: SegmentContext,
+): void {
+  const { bounds, onProgress } = context;
+  const path = (suffix: string): string => segmentPath(directory, bounds.baseOffset, suffix);
+  const [offsets, times] = [INDEX_SUFFIX, TIME_INDEX_SUFFIX].map((suffix) =>
+    readIfReadable(disk, path(suffix)),
+  );
+  const indexCheck = new IndexCheck(offsets, times, bounds.baseOffset);
+  const epochs = new EpochList(bounds.epochs);
+  const found: FileProblem[] = [];
+  let wrongEpoch: string | undefined;
+  const file = openIfExists(disk, path(LOG_SUFFIX));
+  const reader = new SegmentReader(file);
   try {
-    const walked = walkSegment(file, {
-      baseOffset,
-      endOffset,
-      gapsAllowed: options.gapsAllowed,
-      mayEndEarly: options.mayEndEarly,
-      keepsCorruptBatches: options.keepsCorruptBatches,
-      onBatch: (bytes, at, position) => {
-        indexCheck.add(bytes, at, position);
-        wrongEpochs.push(...epochCheck.add(bytes, at, position));
-      },
-      onProgress: (position) => {
-        options.onProgress?.(position - done);
-        done = position;
-        return true;
-      },
-    });
-    // Epochs are compared with the checkpoint only if the walk has found nothing, so that none is reported twice.
-    const corruptions = walked.corruptions.length === 0 ? wrongEpochs : walked.corruptions;
-    const faults = corruptions.length === 0 ? indexCheck.finish(walked.nextOffset) : [];
-    const indexFaults = faults.map(
-      ({ kind, position, message }): FileProblem => ({
-        file: path(kind === 'offsets' ? INDEX_SUFFIX : TIME_INDEX_SUFFIX),
-        position,
-        message: `The index is wrong: ${message}.`,
-      }),
-    );
-    if (corruptions.length + faults.length === 0) indexFaults.push(...sealFaults(disk, path, file.size));
-    return { ...walked, corruptions, file: path(LOG_SUFFIX), baseOffset, indexFaults };
+    for (const part of partsOf(reader, bounds, onProgress)) {
+      if (part.kind === 'gap') found.push({ file: path(LOG_SUFFIX), ...describeGap(reader, part, context) });
+      if (part.kind !== 'batch') continue;
+      indexCheck.add(part.batch, 0, part.position);
+      wrongEpoch ??= epochMismatch(part.batch, epochs);
+      totals.batches += 1;
+      totals.records += readRecordCount(part.batch, 0);
+      totals.bytes += part.batch.length;
+      totals.toOffset = nextOffset(part.batch, 0);
+    }
   } finally {
-    file.close();
+    file?.close();
   }
+  totals.segments += file === undefined ? 0 : 1;
+  // A gap explains wrong indexes, and those explain a wrong seal.
+  for (const { kind, position, message } of found.length === 0 ? indexCheck.finish(totals.toOffset) : [])
+    found.push({
+      file: path(kind === 'offsets' ? INDEX_SUFFIX : TIME_INDEX_SUFFIX),
+      position,
+      message: `The index is wrong: ${message}.`,
+    });
+  for (const problem of found.length === 0 ? sealFaults(disk, path, reader.size) : found)
+    problems.push(problem);
+  const epochsFile = `${directory}/${EPOCHS_FILE}`;
+  if (wrongEpoch !== undefined && !problems.some((problem) => problem.file === epochsFile))
+    problems.push({ file: epochsFile, message: wrongEpoch });
+}
+
+const COPY_MESSAGES = {
+  all: 'Another replica has a copy',
+  some: 'Other replicas have copies of only some',
+  none: 'No other replica has a copy',
+};
+
+function describeGap(
+  reader: SegmentReader,
+  part: Exclude<SegmentPart, { kind: 'batch' }>,
+  context: SegmentContext,
+): Omit<FileProblem, 'file'> {
+  const { position, from, to } = part;
+  const reason = reader.faultAt(position, from);
+  if (from === to) return { position, message: reason };
+  const parts = new Copies(context.replicas, to, { ...context, ...part }).partsFrom(from, reader.size === 0);
+  const [first, other] = new Set(Array.from(parts, ({ copy }) => (copy === undefined ? 'none' : 'all')));
+  const copy = other === undefined ? first : 'some';
+  const message = `${reason} ${COPY_MESSAGES[copy]} of offsets ${from} to ${to - 1}.`;
+  return { position, message, gap: { fromOffset: from, toOffset: to, copy } };
+}
+
+function epochMismatch(batch: Buffer, epochs: EpochList): string | undefined {
+  const [offset, epoch] = [readBaseOffset(batch, 0), readLeaderEpoch(batch, 0)];
+  const listed = epochs.at(offset);
+  if (listed === -1 || listed === epoch) return undefined;
+  return `The batch at offset ${offset} has leader epoch ${epoch}, and ${EPOCHS_FILE} says ${listed}.`;
 }
 
 /** Checks a segment's indexes against its seal. Without a seal they are not used, so that is no fault. */
@@ -261,39 +304,6 @@ function sealFaults(disk: Disk, path: (suffix: string) => string, segmentBytes: 
     }));
 }
 
-/** Compares the leader epochs of batches with the epoch checkpoint. */
-class EpochCheck {
-  readonly #epochs: readonly EpochStart[];
-  readonly #leaderEpoch: number;
-  /** Why the file is wrong. Only the first mismatch counts: the later ones usually follow from it. */
-  mismatch: string | undefined;
-  #current = -1;
-
-  constructor(epochs: readonly EpochStart[], leaderEpoch = Number.POSITIVE_INFINITY) {
-    this.#epochs = epochs;
-    this.#leaderEpoch = leaderEpoch;
-  }
-
-  /** Returns a corruption if the batch's epoch is impossible. */
-  add(bytes: Uint8Array, at: number, position: number): CorruptRange[] {
-    const base = readBaseOffset(bytes, at);
-    while ((this.#epochs[this.#current + 1]?.startOffset ?? Number.POSITIVE_INFINITY) <= base)
-      this.#current += 1;
-    const known = this.#epochs[this.#current];
-    const epoch = readLeaderEpoch(bytes, at);
-    // A repair fills lost offsets with empty batches, which have the epoch of the batch before them.
-    if (readRecordCount(bytes, at) === 0 || known === undefined || known.epoch === epoch) return [];
-    const message = `The batch at offset ${base} has leader epoch ${epoch}, and ${EPOCHS_FILE} says ${known.epoch}.`;
-    if (epoch <= this.#leaderEpoch) {
-      this.mismatch ??= message;
-      return [];
-    }
-    const offsets = { fromOffset: base, toOffset: nextOffset(bytes, at) };
-    const numbers = { correctValue: known.epoch, epochBefore: known.epoch };
-    return [{ kind: 'epoch', position, bytes: 0, ...offsets, ...numbers, message }];
-  }
-}
-
 /** Returns the problems in the small files of a broker's directory, or of the data directory. */
 export function inspectBrokerFiles(disk: Disk, directory: string): FileProblem[] {
   if (!hasDirectory(disk, directory))
@@ -303,6 +313,12 @@ export function inspectBrokerFiles(disk: Disk, directory: string): FileProblem[]
   decoded(disk, brokerFilePath(directory, LOGS_CHECKPOINT_FILE), decodeLogsCheckpoint, problems);
   for (const name of [CLUSTER_FILE, CLOSED_LOGS_FILE])
     decoded(disk, brokerFilePath(directory, name), requireChecked, problems);
+  const saved = brokerFilePath(directory, SAVED_DIRECTORY);
+  for (const name of listIfExists(disk, saved).filter((each) => each.endsWith('.lost')))
+    problems.push({
+      file: `${saved}/${name}`,
+      message: 'These offsets were lost. Delete the file to acknowledge that.',
+    });
   return problems;
 }
 

@@ -1,5 +1,4 @@
-import { logPolicy, type TopicConfig } from '../../common/config.ts';
-import type { PartitionInfo } from '../../common/types.ts';
+import type { TopicConfig } from '../../common/config.ts';
 import { EpochList } from '../files/epoch-list.ts';
 import type { ClosedLog } from '../files/logs-checkpoint.ts';
 import type { OpenFiles } from '../files/open-files.ts';
@@ -7,18 +6,6 @@ import { Segment } from '../segments/segment.ts';
 import { SegmentLog } from '../segments/segment-log.ts';
 
 // Logs that need no recovery: new ones, and those that the last run closed. open-log.ts opens all others.
-
-/**
- * Whether a broker's replica keeps batches that do not match their CRC. If another replica is in sync, such a batch
- * is re-replicated instead, whatever the policy.
- */
-export function keepsCorruptBatches(
-  config: TopicConfig,
-  { isr }: Pick<PartitionInfo, 'isr'>,
-  broker: number,
-): boolean {
-  return logPolicy(config).mayKeepCorruptBatches && isr.length === 1 && isr[0] === broker;
-}
 
 export function newLog(files: OpenFiles, directory: string, config: TopicConfig): SegmentLog {
   files.makeDirectory(directory);

@@ -1,19 +1,15 @@
-import { isCompacted, type TopicConfig } from '../../common/config.ts';
+import { logPolicy, type TopicConfig } from '../../common/config.ts';
 import { MAX_LOST_EPOCHS } from '../../common/limits.ts';
-import type { RecoveryReport } from '../../common/status-types.ts';
 import { CLEANED_SUFFIX, finishSwaps, SWAP_SUFFIX } from '../compaction/compaction-swap.ts';
-import { type EpochStart, sizeOf } from '../files/checkpoint-files.ts';
-import { type Disk, DiskError } from '../files/disk.ts';
+import { type EpochStart, listIfExists } from '../files/checkpoint-files.ts';
+import type { Disk } from '../files/disk.ts';
 import { EpochList, readEpochs } from '../files/epoch-list.ts';
 import {
-  baseOffsetOf,
   baseOffsetsIn,
-  CORRUPT_SUFFIX,
   DELETED_SUFFIX,
-  EPOCHS_FILE,
   INDEX_SUFFIXES,
   LOG_SUFFIX,
-  nameOf,
+  REPAIRED_SUFFIX,
   SEAL_SUFFIX,
   segmentFile,
   segmentPath,
@@ -22,20 +18,16 @@ import {
 } from '../files/file-names.ts';
 import { type LogCheckpoint, syncedEndOf } from '../files/logs-checkpoint.ts';
 import type { OpenFiles } from '../files/open-files.ts';
-import { isInvalidData } from '../segments/scan.ts';
 import { readSeal } from '../segments/seal.ts';
-import { CorruptSegmentError, Segment } from '../segments/segment.ts';
+import { Segment } from '../segments/segment.ts';
 import { SegmentLog } from '../segments/segment-log.ts';
-import {
-  indexOfScan,
-  type SegmentScan,
-  type SegmentScanOptions,
-  scanSegment,
-} from '../segments/segment-scan.ts';
-import { saveCut } from './cut-files.ts';
+import { SegmentReader } from '../segments/segment-reader.ts';
+import { type SegmentScan, type SegmentScanOptions, scanSegment } from '../segments/segment-scan.ts';
+import { runToEnd, type SegmentBounds, walkSegment } from '../segments/segment-walk.ts';
+import { installRepair, postponedBy, saveRepair } from './install-repair.ts';
+import { cutOf, type RecoveryEvent, type Repair, type RepairTask, repairSegment } from './repair.ts';
 
-// Recovery: opens a partition's log however the last run ended, and truncates a torn tail. A corrupt log is
-// left as it is.
+// Recovery: opens a partition's log however the last run ended, and repairs the gaps in the segments that it has to scan.
 
 export interface LogSettings {
   /** The partition's directory, relative to the broker's. */
@@ -44,112 +36,48 @@ export interface LogSettings {
   readonly checkpoint: LogCheckpoint;
   /**
    * How the last run has ended. A kill tears only the last write. Any other end may have been a power loss, which
-   * loses some unsynced writes and keeps later ones. Then the log ends at its first fault above the checkpoint.
+   * loses some unsynced writes and keeps later ones.
    */
   readonly shutdown: 'clean' | 'kill' | 'unknown';
   /** The partition's epoch in the metadata. Default: no limit. */
   readonly leaderEpoch?: number;
-  /** Whether a complete batch that does not match its CRC is kept and reported. Default: false. */
-  readonly keepsCorruptBatches?: boolean;
+  /** The directories of the brokers that have the other replicas. Default: none. */
+  readonly peers?: readonly Disk[] | undefined;
+  /** The metadata log begins at offset 1, and cannot have holes. Default: false. */
+  readonly isMetadata?: boolean;
 }
 
-/** Bytes that were removed from a log when it was opened, or with 'reported' a corrupt batch that was kept. */
-export type RecoveryCut = Omit<RecoveryReport, 'broker' | 'topic' | 'partition'>;
-
-/** Corruption in the middle of a log, which was left as it is. */
-export interface LogCorruption {
-  readonly file: string;
-  /** The base offset of the corrupt segment. */
-  readonly baseOffset: number;
-  readonly position: number;
-  readonly fromOffset: number;
-  readonly message: string;
-}
-
-export type OpenedLog = { readonly cuts: readonly RecoveryCut[] } & (
-  | { readonly log: SegmentLog; readonly corruption: undefined }
-  | { readonly log: undefined; readonly corruption: LogCorruption }
+/** `postponed` describes a gap that cannot be repaired now. Its segment was left as it is. */
+export type OpenedLog = { readonly events: readonly RecoveryEvent[] } & (
+  | { readonly log: SegmentLog; readonly postponed: undefined }
+  | { readonly log: undefined; readonly postponed: RecoveryEvent }
 );
 
-/** Scans a segment file, on this thread or another. */
-export type ScanFile = (path: string, options: SegmentScanOptions) => SegmentScan | Promise<SegmentScan>;
-
-export function scanOnThisThread(files: OpenFiles): ScanFile {
-  return (path, options) => scanSegment(files.get(path), options);
+/** The work that reads whole segments, and so may have to run on another thread. */
+export interface SegmentTasks {
+  scan(path: string, options: SegmentScanOptions): SegmentScan | Promise<SegmentScan>;
+  repair(task: RepairTask): Repair | Promise<Repair>;
 }
 
 /** Opens a partition's log, and recovers it if the last run has not closed it. */
 export async function openLog(
   files: OpenFiles,
   settings: LogSettings,
-  scanFile: ScanFile = scanOnThisThread(files),
+  tasks: SegmentTasks = {
+    scan: (path, options) => scanSegment(files.get(path), options),
+    repair: (task) => runToEnd(repairSegment(files, settings.peers ?? [], task)),
+  },
 ): Promise<OpenedLog> {
-  try {
-    return await new LogLoader(files, settings, scanFile).run();
-  } catch (error) {
-    if (!(error instanceof CorruptSegmentError)) throw error;
-    const { path: file, position, message } = error;
-    const name = nameOf(file).replace(SWAP_SUFFIX, '');
-    const baseOffset = baseOffsetOf(name, LOG_SUFFIX) ?? 0;
-    return corruptLog({ file, baseOffset, position, fromOffset: baseOffset, message });
-  }
-}
-
-function corruptLog(corruption: LogCorruption): OpenedLog {
-  return { log: undefined, corruption, cuts: [] };
+  return new LogLoader(files, settings, tasks).run();
 }
 
 /**
- * Renames a corrupt segment to `.damaged`, and removes those after it. Only for a follower, which fetches the
- * records again. The log can then be opened, and ends where the corrupt segment began.
+ * Returns the base offsets of a log's segments. Those below its start are left out: a crash can leave any of them,
+ * because the start moves first. If the first segment is missing, the start stands for it.
  */
-export function setAside(disk: Disk, directory: string, corruption: LogCorruption): RecoveryCut[] {
-  const cuts: RecoveryCut[] = [];
-  if (corruption.file.endsWith(SWAP_SUFFIX)) {
-    // The segments that this swap was to replace may still exist. Opening the log will show that.
-    const { file, baseOffset: fromOffset, message: reason } = corruption;
-    const bytes = sizeOf(disk, file);
-    disk.rename(file, `${file}${CORRUPT_SUFFIX}`);
-    return [{ file, position: 0, bytes, fromOffset, action: 'set aside', reason }];
-  }
-  // The last segment goes first, so that a crash leaves neither a gap nor a log that starts later.
-  for (const base of baseOffsetsIn(disk.list(directory), LOG_SUFFIX).reverse()) {
-    if (base < corruption.baseOffset) break;
-    const file = segmentPath(directory, base, LOG_SUFFIX);
-    const bytes = sizeOf(disk, file);
-    const isCorrupt = base === corruption.baseOffset;
-    if (isCorrupt) disk.rename(file, `${file}${CORRUPT_SUFFIX}`);
-    for (const suffix of [LOG_SUFFIX, ...INDEX_SUFFIXES]) disk.remove(segmentPath(directory, base, suffix));
-    const action = isCorrupt ? 'set aside' : 'removed';
-    const reason = isCorrupt ? corruption.message : 'It follows a corrupt segment.';
-    cuts.unshift({ file, position: 0, bytes, fromOffset: base, action, reason });
-  }
-  return cuts;
-}
-
-export function missingStartMessage(startOffset: number, known: number): string {
-  return `The log begins at offset ${startOffset}, but had begun at ${known}: the records between are missing.`;
-}
-
-export function missingEndMessage(endOffset: number, known: number): string {
-  return `The log ends at offset ${endOffset}, but had reached offset ${known}: the records between are missing.`;
-}
-
-/** Leaves out the segments below a log's start. A crash can leave any of them, because the start moves first. */
-export function basesFrom(start: number, bases: readonly number[]): number[] {
-  return bases.filter((_, index) => index === bases.length - 1 || bases[index + 1] > start);
-}
-
-/** Returns how many of the segments continue each other. The log ends in the last of those. */
-function countContinuous(scans: readonly SegmentScan[]): number {
-  const count = scans.findIndex(({ baseOffset, epochs }, index) => {
-    if (index === 0) return false;
-    const before = scans[index - 1];
-    // A power loss may undo the removal of a truncated segment, which then follows newer batches.
-    const isOlder = epochs.length > 0 && epochs[0].epoch < (before.epochs.at(-1)?.epoch ?? -1);
-    return isInvalidData(before.fault) || before.nextOffset !== baseOffset || isOlder;
-  });
-  return count === -1 ? scans.length : count;
+export function basesFrom(start: number, all: readonly number[], knownEnd: number): number[] {
+  const bases = all.filter((_, index) => index === all.length - 1 || all[index + 1] > start);
+  return (bases.at(0) ?? knownEnd) > start ? [start, ...bases] : bases;
 }
 
 function isSame(one: readonly EpochStart[], other: readonly EpochStart[]): boolean {
@@ -159,53 +87,77 @@ function isSame(one: readonly EpochStart[], other: readonly EpochStart[]): boole
   );
 }
 
+const UNFINISHED_SUFFIXES = [CLEANED_SUFFIX, SWAP_SUFFIX, REPAIRED_SUFFIX];
+
 class LogLoader {
   readonly #files: OpenFiles;
   readonly #settings: LogSettings;
-  readonly #scanFile: ScanFile;
-  readonly #cuts: RecoveryCut[] = [];
+  readonly #tasks: SegmentTasks;
+  readonly #events: RecoveryEvent[] = [];
   readonly #segments: Segment[] = [];
   /** The contents of the epoch checkpoint. */
   readonly #storedEpochs: EpochList;
+  /** The files in the log's directory. */
+  #names = new Set<string>();
+  #start = 0;
   #isNew = false;
+  #isCut = false;
 
-  constructor(files: OpenFiles, settings: LogSettings, scanFile: ScanFile) {
+  constructor(files: OpenFiles, settings: LogSettings, tasks: SegmentTasks) {
     this.#files = files;
     this.#settings = settings;
-    this.#scanFile = scanFile;
+    this.#tasks = tasks;
     this.#storedEpochs = readEpochs(files, settings.directory);
   }
 
   async run(): Promise<OpenedLog> {
+    const bases = this.#findSegments();
+    const unscanned = bases.slice(this.#loadSealed(bases));
+    const pending = await Promise.all(unscanned.map((base, index) => this.#scan(base, unscanned[index + 1])));
+    const kept: SegmentScan[] = [];
+    for (let scan = pending.shift(); scan !== undefined; scan = pending.shift()) {
+      const task = this.#taskFor(scan, kept, pending);
+      const result = this.#isIntact(scan, task.bounds) ? scan : await this.#repair(task, scan, pending);
+      if ('reason' in result) return { log: undefined, postponed: result, events: this.#events };
+      if (this.#hasSegment(result.baseOffset)) kept.push(result);
+    }
+    const log = this.#createLog(kept);
+    // Cut batches may have an epoch that the next leader uses again, so no power loss may bring them back.
+    if (this.#isCut) await log.sync();
+    return { log, postponed: undefined, events: this.#events };
+  }
+
+  /** Lists the directory, after interrupted compactions were finished. Returns the segments' base offsets. */
+  #findSegments(): number[] {
+    const { directory, checkpoint } = this.#settings;
+    this.#list();
+    this.#isNew = this.#names.size === 0;
+    if (this.#isNew) this.#files.makeDirectory(directory);
+    if ([...this.#names].some((name) => name.endsWith(SWAP_SUFFIX))) {
+      finishSwaps(this.#files, directory);
+      this.#list();
+    }
+    const all = baseOffsetsIn(this.#names, LOG_SUFFIX);
+    this.#start = this.#findStart(startsIn(this.#names).at(0), all.at(0));
+    return basesFrom(this.#start, all, syncedEndOf(checkpoint));
+  }
+
+  #createLog(kept: readonly SegmentScan[]): SegmentLog {
     const { directory, config, checkpoint } = this.#settings;
-    const names = this.#names();
-    const allBases = baseOffsetsIn(names, LOG_SUFFIX);
+    const [names, start] = [this.#names, this.#start];
     const [storedStart, ...lowerStarts] = startsIn(names);
-    const start = this.#findStart(storedStart, allBases[0]);
-    const bases = basesFrom(start, allBases);
-    if (bases[0] > start) return corruptLog(this.#missing(start, missingStartMessage(bases[0], start)));
-
-    const unscanned = this.#loadSealed(bases);
-    const scans = await Promise.all(
-      bases.slice(unscanned).map((base) => this.#scanFile(this.#path(base), this.#scanOptions(base))),
-    );
-    const kept = scans.slice(0, countContinuous(scans));
-    const dropped = scans.slice(kept.length);
-    const leo = (kept.at(-1) ?? this.#segments.at(-1))?.nextOffset ?? start;
-    const corruption = this.#checkEpochs(kept) ?? this.#checkEnd(leo, kept.at(-1), dropped.at(0));
-    if (corruption !== undefined) return corruptLog(corruption);
-
-    for (const scan of kept) this.#reportKeptBatch(scan);
-    for (const scan of kept.slice(-1)) await this.#saveTail(scan);
-    for (const scan of dropped) await this.#saveSegment(scan);
     for (const lower of lowerStarts) this.#files.remove(startPath(directory, lower));
-    const unused = [...allBases.filter((base) => base < bases[0]), ...dropped.map((scan) => scan.baseOffset)];
-    for (const { baseOffset } of kept) this.#removeFiles(baseOffset, INDEX_SUFFIXES, names);
-    for (const scan of kept) this.#loadScanned(scan);
-    for (const base of unused) this.#removeFiles(base, [...INDEX_SUFFIXES, LOG_SUFFIX], names);
-    const scannedFrom = bases[unscanned] ?? leo;
+    for (const scan of kept) {
+      const segment = this.#segment(scan.baseOffset);
+      this.#removeFiles(scan.baseOffset, INDEX_SUFFIXES);
+      segment.adoptScan(scan);
+      this.#segments.push(segment);
+    }
+    this.#removeUnused();
+    const leo = this.#segments.at(-1)?.nextOffset ?? start;
+    const scannedFrom = kept.at(0)?.baseOffset ?? leo;
     const epochs = this.#epochsOf(kept, scannedFrom, leo);
-    const log = new SegmentLog(this.#files, directory, config, {
+    return new SegmentLog(this.#files, directory, config, {
       segments: this.#segments,
       epochs,
       // A power loss may have kept batches of an epoch, but lost its entry in the file.
@@ -229,12 +181,6 @@ class LogLoader {
         hasTransactions,
       })),
     });
-    // Closing raises the recovery point, so that a kept batch does not look torn after a later power loss. A closed
-    // log reopens its files on demand.
-    if (kept.some((scan) => scan.kept !== undefined)) await log.close();
-    // Cut batches may have an epoch that the next leader uses again, so no power loss may bring them back.
-    else if (this.#cuts.some(({ savedTo }) => savedTo !== undefined)) await log.sync();
-    return { log, corruption: undefined, cuts: this.#cuts };
   }
 
   /**
@@ -246,21 +192,20 @@ class LogLoader {
     const start = Math.max(stored ?? 0, checkpoint.start);
     if (stored !== undefined || shutdown === 'clean' || firstBase <= start) return start;
     const reason = `The log's start file is missing, so it begins with its first segment, at offset ${firstBase}. Check the disk.`;
-    this.#cuts.push({
+    this.#events.push({
       file: directory,
       position: 0,
       bytes: 0,
       fromOffset: start,
+      toOffset: firstBase,
       action: 'reported',
       reason,
     });
     return firstBase;
   }
 
-  /** The epoch file is right below this offset. An older one does not have the checkpoint's epoch. */
   get #epochsVerifiedTo(): number {
-    const { end, epoch } = this.#settings.checkpoint;
-    return epoch !== -1 && this.#storedEpochs.at(end - 1) === epoch ? end : 0;
+    return this.#storedEpochs.verifiedBy(this.#settings.checkpoint);
   }
 
   /** Returns the log's epochs: from their file as far as that is verified, and from the batches above. */
@@ -282,25 +227,12 @@ class LogLoader {
     return epochs;
   }
 
-  /**
-   * Lists the files in the directory, after interrupted compactions were finished. Creates the directory if
-   * it is missing.
-   */
-  #names(): Set<string> {
-    const { directory } = this.#settings;
-    let names: string[];
-    try {
-      names = this.#files.list(directory);
-    } catch (error) {
-      if (!(error instanceof DiskError) || error.code !== 'ENOENT') throw error;
-      this.#files.makeDirectory(directory);
-      this.#isNew = true;
-      return new Set();
-    }
-    if (!names.some((name) => name.endsWith(CLEANED_SUFFIX) || name.endsWith(SWAP_SUFFIX)))
-      return new Set(names);
-    finishSwaps(this.#files, directory);
-    return new Set(this.#files.list(directory));
+  #list(): void {
+    this.#names = new Set(listIfExists(this.#files, this.#settings.directory));
+  }
+
+  #hasSegment(base: number): boolean {
+    return this.#names.has(segmentFile(base, LOG_SUFFIX));
   }
 
   /** Loads the segments that need no scan, and returns their number. */
@@ -309,7 +241,7 @@ class LogLoader {
     const limit = Math.min(checkpoint.recoveryPoint, this.#epochsVerifiedTo);
     for (const [index, base] of bases.entries()) {
       const end = bases[index + 1] ?? (shutdown === 'clean' ? checkpoint.end : Number.POSITIVE_INFINITY);
-      if (end > limit) break;
+      if (end > limit || !this.#hasSegment(base)) break;
       const segment = this.#segment(base);
       const seal = readSeal(this.#files, segment.pathOf(SEAL_SUFFIX), this.#files.get(segment.path).size);
       if (seal?.nextOffset !== end) break;
@@ -319,18 +251,109 @@ class LogLoader {
     return this.#segments.length;
   }
 
-  #scanOptions(baseOffset: number): SegmentScanOptions {
-    const { config, checkpoint, shutdown, leaderEpoch = Number.POSITIVE_INFINITY } = this.#settings;
-    const syncedEnd = shutdown === 'unknown' ? syncedEndOf(checkpoint) : Number.POSITIVE_INFINITY;
+  async #scan(baseOffset: number, endOffset: number | undefined): Promise<SegmentScan> {
+    const options = { baseOffset, endOffset, intervalBytes: this.#settings.config['index.interval.bytes'] };
+    return this.#hasSegment(baseOffset)
+      ? this.#tasks.scan(this.#path(baseOffset), options)
+      : scanSegment(undefined, options);
+  }
+
+  #taskFor(
+    { baseOffset }: SegmentScan,
+    earlier: readonly SegmentScan[],
+    later: readonly SegmentScan[],
+  ): RepairTask {
+    const { directory, config, checkpoint, shutdown, isMetadata = false } = this.#settings;
+    const { leaderEpoch = Number.POSITIVE_INFINITY } = this.#settings;
+    const endOffset = later.at(0)?.baseOffset;
     // A power loss can take elections from the metadata. The epoch file has those of synced batches, unless it is torn.
     const lostEpochs = shutdown === 'unknown' && this.#storedEpochs.last === -1 ? MAX_LOST_EPOCHS : 0;
-    return {
+    const isCheckpointLater = checkpoint.epoch !== -1 && checkpoint.end >= (endOffset ?? baseOffset + 1);
+    const bounds = {
       baseOffset,
-      intervalBytes: config['index.interval.bytes'],
-      gapsAllowed: isCompacted(config),
+      endOffset,
+      knownEnd: syncedEndOf(checkpoint),
+      epochs: this.#storedEpochs.entries,
+      verifiedTo: this.#epochsVerifiedTo,
+      minEpoch: earlier.at(-1)?.epochs.at(-1)?.epoch ?? -1,
       maxEpoch: Math.max(leaderEpoch + lostEpochs, this.#storedEpochs.last),
-      keepCorrupt: this.#settings.keepsCorruptBatches ? { syncedEnd } : undefined,
+      anchor: isCheckpointLater
+        ? { epoch: checkpoint.epoch, startOffset: checkpoint.end - 1 }
+        : later.find(({ epochs }) => epochs.length > 0)?.epochs[0],
     };
+    return {
+      directory,
+      config,
+      bounds,
+      logStart: this.#start,
+      mayLackWrites: shutdown === 'unknown',
+      // Only a log that has dropped segments has files to reuse.
+      mayBeReused: logPolicy(config).reusesFiles && this.#start > (isMetadata ? 1 : 0),
+      mayHaveHoles: !isMetadata,
+      mayResize: true,
+    };
+  }
+
+  /** Whether the scan has found exactly what the log expects, so that the segment needs no walk. */
+  #isIntact(scan: SegmentScan, { endOffset, knownEnd = 0, minEpoch = -1 }: SegmentBounds): boolean {
+    const { epochs, nextOffset } = scan;
+    const listedAt = (offset: number): number => this.#storedEpochs.at(Math.max(offset, this.#start));
+    const areEpochsListed = epochs.every(({ epoch, startOffset }, index) => {
+      const last = (epochs.at(index + 1)?.startOffset ?? nextOffset) - 1;
+      return epoch >= minEpoch && listedAt(startOffset) === epoch && listedAt(last) === epoch;
+    });
+    if (endOffset !== undefined) return areEpochsListed && nextOffset === endOffset;
+    // A power loss can keep an earlier end mark, and batches after it.
+    const isWhole =
+      scan.bytes === scan.fileBytes || (scan.hasEndMark && this.#settings.shutdown !== 'unknown');
+    return areEpochsListed && nextOffset >= knownEnd && isWhole;
+  }
+
+  /** Returns the repaired segment, or why it cannot be repaired. Updates `later`, the segments that follow it. */
+  async #repair(
+    task: RepairTask,
+    scan: SegmentScan,
+    later: SegmentScan[],
+  ): Promise<SegmentScan | RecoveryEvent> {
+    const path = this.#path(scan.baseOffset);
+    try {
+      const repair = await this.#tasks.repair(task);
+      if (repair.postponed !== undefined) return repair.postponed;
+      const { baseOffset, nextOffset, isCut, isRewritten } = repair;
+      const events = [...repair.events, ...(isCut ? later.flatMap((each) => this.#cutWhole(each)) : [])];
+      await saveRepair(this.#files, path, { ...repair, events });
+      this.#events.push(...events);
+      if (isRewritten) {
+        installRepair(this.#files, path, repair);
+        await this.#files.syncDirectory(task.directory);
+        this.#list();
+      }
+      this.#isCut = isCut && (later.splice(0).length > 0 || scan.bytes < scan.fileBytes);
+      const { endOffset = syncedEndOf(this.#settings.checkpoint) } = task.bounds;
+      if (!isCut && nextOffset < endOffset) later.unshift(await this.#scan(nextOffset, endOffset));
+      return isRewritten || nextOffset !== scan.nextOffset ? await this.#scan(baseOffset, nextOffset) : scan;
+    } catch (error) {
+      return postponedBy(error, task);
+    } finally {
+      this.#files.remove(`${path}${REPAIRED_SUFFIX}`);
+    }
+  }
+
+  /** Describes a segment that follows a cut. */
+  #cutWhole({ baseOffset, fileBytes }: SegmentScan): RecoveryEvent[] {
+    if (fileBytes === 0) return [];
+    const path = this.#path(baseOffset);
+    const walk = runToEnd(
+      walkSegment(new SegmentReader(this.#files.get(path)), { baseOffset, endOffset: undefined }),
+    );
+    return [
+      cutOf(
+        path,
+        { position: 0, end: fileBytes, from: baseOffset },
+        walk,
+        'The batches before it are missing.',
+      ),
+    ];
   }
 
   #path(base: number): string {
@@ -342,104 +365,19 @@ class LogLoader {
     return new Segment(this.#files, directory, base, config);
   }
 
-  /** Describes the segment that should begin at this offset. */
-  #missing(offset: number, message: string): LogCorruption {
-    return { file: this.#path(offset), baseOffset: offset, position: 0, fromOffset: offset, message };
+  /** Removes the files of segments outside the log, and of unfinished compactions and repairs. */
+  #removeUnused(): void {
+    const used = new Set(this.#segments.map(({ baseOffset }) => baseOffset));
+    for (const suffix of [...INDEX_SUFFIXES, LOG_SUFFIX])
+      for (const base of baseOffsetsIn(this.#names, suffix))
+        if (!used.has(base)) this.#removeFiles(base, [suffix]);
+    for (const name of this.#names)
+      if (UNFINISHED_SUFFIXES.some((suffix) => name.endsWith(suffix)))
+        this.#files.remove(`${this.#settings.directory}/${name}`);
   }
 
-  /** Finds a batch whose leader epoch is corrupt, which its CRC does not show. */
-  #checkEpochs(scans: readonly SegmentScan[]): LogCorruption | undefined {
-    const verifiedTo = this.#epochsVerifiedTo;
-    for (const { epochs, baseOffset } of scans) {
-      for (const { epoch, startOffset: fromOffset } of epochs) {
-        const expected = fromOffset < verifiedTo ? this.#storedEpochs.at(fromOffset) : -1;
-        if (expected === -1 || expected === epoch) continue;
-        const message = `The batch at offset ${fromOffset} has leader epoch ${epoch}, and ${EPOCHS_FILE} says ${expected}.`;
-        return { file: this.#path(baseOffset), baseOffset, position: 0, fromOffset, message };
-      }
-    }
-    return undefined;
-  }
-
-  /** Returns undefined if a crash explains that the valid batches end at `leo`, in the segment `last`. */
-  #checkEnd(
-    leo: number,
-    last: SegmentScan | undefined,
-    next: SegmentScan | undefined,
-  ): LogCorruption | undefined {
-    const { checkpoint, shutdown } = this.#settings;
-    const syncedEnd = syncedEndOf(checkpoint);
-    const isTail = next === undefined && !(isInvalidData(last?.fault) && last.laterBatchesEnd);
-    if (leo >= syncedEnd && (isTail || shutdown === 'unknown')) return undefined;
-    let message = missingEndMessage(leo, syncedEnd);
-    if (last === undefined) return this.#missing(leo, message);
-    const { baseOffset, bytes: position, fault } = last;
-    if (isInvalidData(fault)) message = fault.reason;
-    else if (next?.baseOffset === leo) message = 'The next segment begins with an earlier leader epoch.';
-    else if (next) message = `It ends at offset ${leo}, but the next segment begins at ${next.baseOffset}.`;
-    return { file: this.#path(baseOffset), baseOffset, position, fromOffset: leo, message };
-  }
-
-  #removeFiles(base: number, suffixes: readonly string[], names: ReadonlySet<string>): void {
+  #removeFiles(base: number, suffixes: readonly string[]): void {
     for (const name of suffixes.map((suffix) => segmentFile(base, suffix)))
-      if (names.has(name)) this.#files.remove(`${this.#settings.directory}/${name}`);
-  }
-
-  /** Loads the valid part of a scanned segment, and truncates the rest. */
-  #loadScanned(found: SegmentScan): void {
-    const segment = this.#segment(found.baseOffset);
-    segment.bytes = found.bytes;
-    segment.nextOffset = found.nextOffset;
-    segment.staleEnd = found.fileBytes;
-    segment.adoptIndex(indexOfScan(found, this.#scanOptions(found.baseOffset)));
-    segment.trim();
-    segment.markUnsynced();
-    this.#segments.push(segment);
-  }
-
-  /** Reports the bytes after the log's last batch, and saves the valid batches among them. */
-  async #saveTail(scan: SegmentScan): Promise<void> {
-    const { fault, laterBatchesEnd: end, bytes: position, nextOffset: offset } = scan;
-    // A reused file holds older bytes, which are no loss.
-    const isStale = fault?.kind === 'end-mark' || fault?.kind === 'offset';
-    if (fault === undefined || (isStale && end === undefined)) return;
-    const file = this.#path(scan.baseOffset);
-    const savedTo = end && (await saveCut(this.#files, file, { position, offset }, end));
-    const bytes = scan.fileBytes - position;
-    this.#cuts.push({
-      file,
-      position,
-      bytes,
-      fromOffset: offset,
-      action: 'cut',
-      reason: fault.reason,
-      savedTo,
-    });
-  }
-
-  /** Like #saveTail(), for a segment after the end of the log. */
-  async #saveSegment(scan: SegmentScan): Promise<void> {
-    const { baseOffset: offset, fileBytes: bytes } = scan;
-    if (bytes === 0) return;
-    const file = this.#path(offset);
-    const end = scan.laterBatchesEnd ?? { position: scan.bytes, offset: scan.nextOffset };
-    const savedTo =
-      end.position > 0 ? await saveCut(this.#files, file, { position: 0, offset }, end) : undefined;
-    const reason = 'The records before it are missing.';
-    this.#cuts.push({ file, position: 0, bytes, fromOffset: offset, action: 'removed', reason, savedTo });
-  }
-
-  #reportKeptBatch({ baseOffset, kept }: SegmentScan): void {
-    if (kept === undefined) return;
-    const { position, bytes, baseOffset: fromOffset } = kept;
-    const reason = `The batch at offset ${fromOffset} does not match its checksum, and no other replica is in sync. It was kept, so only its corrupt records are lost. Check the disk.`;
-    this.#cuts.push({
-      file: this.#path(baseOffset),
-      position,
-      bytes,
-      fromOffset,
-      action: 'reported',
-      reason,
-    });
+      if (this.#names.has(name)) this.#files.remove(`${this.#settings.directory}/${name}`);
   }
 }

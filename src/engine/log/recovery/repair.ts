@@ -1,259 +1,420 @@
-// Repairs a corrupt partition so that it can be opened, and drops what cannot be read. In the middle of a
-// log, an empty batch replaces lost offsets, so that there is no gap and everything after the corruption
-// keeps its offsets.
+// Repairs a segment. Each offset of a gap gets the first step that applies:
+//
+//   1  copy    its batch from the files of any replica
+//   2  cut     the log there, if a crash can explain the gap
+//   3  fill    it with a hole, and report the loss
+//
+// The log keeps its offsets and epochs, so neither the ISR nor elections need to know. repairSegment() runs on any
+// thread, and only writes `NAME.log.repaired`. The log's owner then calls saveRepair() and installRepair().
 import { Buffer } from 'node:buffer';
 import { crc32c } from '../../../../native-free/crc32c/index.ts';
+import { isCompacted, logPolicy, type TopicConfig } from '../../common/config.ts';
+import type { RecoveryReport } from '../../common/status-types.ts';
+import { encodeEmptyBatch, isHole } from '../batch/empty-batch.ts';
 import {
-  BATCH_HEADER_BYTES,
+  BatchAttribute,
   CRC_FROM,
-  writeBaseOffset,
-  writeBatchHeader,
+  checkBatch,
+  matchesCrc,
+  nextOffset,
+  readAttributes,
+  readBaseOffset,
+  readLastOffsetDelta,
+  readLeaderEpoch,
+  readProducerId,
+  readRecordCount,
+  writeAttributes,
+  writeBatchPrefix,
   writeCrc,
   writeLastOffsetDelta,
-  writeLeaderEpoch,
+  writeProducer,
+  writeRecordCount,
 } from '../batch/record-batch.ts';
-import { replaceFile } from '../files/checkpoint-files.ts';
+import { openIfExists } from '../files/checkpoint-files.ts';
 import type { Disk, DiskFile } from '../files/disk.ts';
+import { LOG_SUFFIX, parentOf, REPAIRED_SUFFIX, segmentPath } from '../files/file-names.ts';
+import { beginsAt, frameAt } from '../segments/framing.ts';
+import { SECTOR_BYTES, SegmentReader } from '../segments/segment-reader.ts';
 import {
-  EPOCHS_FILE,
-  INDEX_SUFFIXES,
-  nameOf,
-  parentOf,
-  segmentPath,
-  startPath,
-} from '../files/file-names.ts';
-import {
-  encodeLogsCheckpoint,
-  LOGS_CHECKPOINT_FILE,
-  type LogCheckpoint,
-  type LogsCheckpoint,
-  loweredTo,
-} from '../files/logs-checkpoint.ts';
-import type { CorruptRange } from '../segments/segment-walk.ts';
-import { copyRange } from './cut-files.ts';
-import {
-  brokerFilePath,
-  checkpointsIn,
-  type FileProblem,
-  type InspectedPartition,
-  type InspectedSegment,
-  missingDirectoryMessage,
-} from './inspection.ts';
-import { missingEndMessage, missingStartMessage } from './open-log.ts';
+  isUnused,
+  type Run,
+  type SegmentBounds,
+  type Span,
+  spansAround,
+  type Walk,
+  walkSegment,
+} from '../segments/segment-walk.ts';
+import { Copies, type GapPart } from './copies.ts';
+import { mayBeMarker, OpenTransactions } from './open-transactions.ts';
+import { ReplicaFiles } from './replica-files.ts';
+import { savedPath } from './saved-files.ts';
 
-export interface RepairStep {
-  readonly file: string;
-  /**
-   * 'cut': truncate the file. 'bridge': replace corrupt bytes with an empty batch. 'renumber': correct the
-   * offset or epoch in a batch header. 'rebuild': let the next start rebuild the file. 'remove': remove a
-   * useless file. 'begin', 'shorten': move the log's start or end to its first or last record. 'create':
-   * create an empty log in place of a missing directory. 'impossible': this tool cannot repair it.
-   */
-  readonly action:
-    | 'cut'
-    | 'bridge'
-    | 'renumber'
-    | 'rebuild'
-    | 'remove'
-    | 'begin'
-    | 'create'
-    | 'shorten'
-    | 'impossible';
-  readonly position: number;
-  /** How many bytes are dropped. */
-  readonly bytes: number;
-  /** The offsets whose records are lost. `toOffset` is exclusive, and -1 if it is unknown. */
-  readonly fromOffset: number;
-  readonly toOffset: number;
-  readonly message: string;
+/** Files are named relative to the broker's directory. */
+export type RecoveryEvent = Omit<RecoveryReport, 'broker' | 'topic' | 'partition'>;
+
+export interface RepairTask {
+  readonly directory: string;
+  readonly config: TopicConfig;
+  readonly bounds: SegmentBounds;
+  readonly logStart: number;
+  /** Whether a power loss may have dropped writes above `bounds.knownEnd`. */
+  readonly mayLackWrites: boolean;
+  /** Whether the file may hold the bytes of an earlier segment. */
+  readonly mayBeReused: boolean;
+  /** False for the metadata log, which cannot skip an entry. */
+  readonly mayHaveHoles: boolean;
+  /** Whether the segment may get other bounds, because the log does not know where its missing files began. */
+  readonly mayResize: boolean;
 }
 
-const MAX_OFFSETS_PER_BATCH = 0x7fff_ffff;
-
-export function planRepair(partition: InspectedPartition): RepairStep[] {
-  const steps: RepairStep[] = [];
-  if (partition.isMissing) {
-    const { directory: file, endOffset: fromOffset, knownEnd: toOffset } = partition;
-    const message = missingDirectoryMessage(toOffset);
-    return [{ file, action: 'create', position: 0, bytes: 0, fromOffset, toOffset, message }];
-  }
-  for (const segment of partition.segments) {
-    const isLast = segment === partition.segments.at(-1);
-    for (const corruption of segment.corruptions) steps.push(stepOf(segment, corruption, isLast));
-    for (const fault of segment.indexFaults) steps.push(losslessStep('rebuild', fault, segment.baseOffset));
-  }
-  if (partition.areEpochsCorrupt) {
-    const path = `${partition.directory}/${EPOCHS_FILE}`;
-    steps.push(losslessStep('rebuild', partition.problems.find(({ file }) => file === path) as FileProblem));
-  }
-  for (const orphan of partition.orphans) steps.push(losslessStep('remove', orphan));
-  const { directory: file, startOffset, knownStart, endOffset: fromOffset, knownEnd: toOffset } = partition;
-  if (knownStart < startOffset) {
-    const lost = { position: 0, bytes: 0, fromOffset: knownStart, toOffset: startOffset };
-    steps.push({ file, action: 'begin', ...lost, message: missingStartMessage(startOffset, knownStart) });
-  }
-  if (fromOffset < toOffset) {
-    const message = missingEndMessage(fromOffset, toOffset);
-    steps.push({ file, action: 'shorten', position: 0, bytes: 0, fromOffset, toOffset, message });
-  }
-  return steps;
+export interface Repair {
+  /** The bounds of the repaired segment. */
+  readonly baseOffset: number;
+  readonly nextOffset: number;
+  /** Whether `NAME.log.repaired` replaces the segment. */
+  readonly isRewritten: boolean;
+  /** Whether the log ends in this segment. */
+  readonly isCut: boolean;
+  /** Whether markers were added or removed, so that later snapshots and transaction indexes are wrong. */
+  readonly changesTransactions: boolean;
+  readonly events: readonly RecoveryEvent[];
+  /** Set if the segment cannot be repaired now. Then nothing else counts. */
+  readonly postponed?: RecoveryEvent | undefined;
 }
 
-function losslessStep(
-  action: RepairStep['action'],
-  { file, position = 0, message }: FileProblem,
-  offset = 0,
-): RepairStep {
-  return { file, action, position, bytes: 0, fromOffset: offset, toOffset: offset, message };
-}
-
-const actions: Readonly<Record<CorruptRange['kind'], RepairStep['action']>> = {
-  lost: 'bridge',
-  end: 'bridge',
-  offset: 'renumber',
-  epoch: 'renumber',
-  overlap: 'impossible',
-};
-
-function stepOf(segment: InspectedSegment, corruption: CorruptRange, isLast: boolean): RepairStep {
-  const { position, bytes, message } = corruption;
-  const action = needsTruncation(corruption, isLast) ? 'cut' : actions[corruption.kind];
-  const { baseOffset } = segment;
-  const { fromOffset, toOffset } =
-    action === 'renumber' ? { fromOffset: baseOffset, toOffset: baseOffset } : corruption;
-  return { file: segment.file, action, position, bytes, fromOffset, toOffset, message };
-}
-
-/** Corruption at the end of a log is truncated, because no offsets follow that would have to be kept. */
-function needsTruncation({ kind }: CorruptRange, isLast: boolean): boolean {
-  return kind === 'end' && isLast;
-}
-
-/**
- * Executes the steps of planRepair(), except for impossible ones. With `keepDropped`, dropped bytes are kept beside
- * their file, as `NAME.dropped-1` and so on. Returns the paths of those copies.
- */
-export async function repairPartition(
+/** Each step yields the number of bytes that it has processed. `peers` are only read. */
+export function* repairSegment(
   disk: Disk,
-  partition: InspectedPartition,
-  { keepDropped }: { readonly keepDropped: boolean },
-): Promise<string[]> {
-  const { directory } = partition;
-  const epochsFile = `${directory}/${EPOCHS_FILE}`;
-  const kept: string[] = [];
-  if (partition.isMissing) disk.makeDirectory(directory);
-  let epoch = -1;
-  for (const segment of partition.segments) {
-    const { corruptions, file } = segment;
-    const isLast = segment === partition.segments.at(-1);
-    if (keepDropped) {
-      for (const corruption of corruptions.filter(({ bytes }) => bytes > 0)) {
-        kept.push(await keepCopy(disk, file, corruption));
+  peers: readonly Disk[],
+  task: RepairTask,
+): Generator<number, Repair> {
+  const repair = new SegmentRepair(disk, peers, task);
+  try {
+    return yield* repair.run();
+  } finally {
+    repair.close();
+  }
+}
+
+/** Checks the first `bytes` of a segment. Returns whether it has a gap, or a hole for which a copy has turned up. */
+export function* scrubSegment(
+  disk: Disk,
+  peers: readonly Disk[],
+  task: RepairTask,
+  bytes: number,
+): Generator<number, boolean> {
+  const repair = new SegmentRepair(disk, peers, task, bytes);
+  try {
+    return yield* repair.isNeeded();
+  } finally {
+    repair.close();
+  }
+}
+
+/** Describes the end of a file that is cut at `position`. Its valid batches are to be saved. */
+export function cutOf(file: string, rest: Omit<Span, 'to'>, { intact }: Walk, reason: string): RecoveryEvent {
+  const { position, from: fromOffset } = rest;
+  const dropped = intact.filter((run) => run.position >= position && run.to > fromOffset);
+  const toOffset = dropped.reduce((last, { to }) => Math.max(last, to), fromOffset);
+  const savedTo = dropped.length > 0 ? savedPath(parentOf(file), 'cut', fromOffset, toOffset) : undefined;
+  const bytes = (dropped.at(-1) ?? rest).end - position;
+  return { action: 'cut', file, position, bytes, fromOffset, toOffset, reason, savedTo };
+}
+
+interface Gap extends Span {
+  /** Maps a base offset to the corrupt batch there, as far as the gap's framing is intact. */
+  readonly frames: ReadonlyMap<number, Span>;
+  readonly reason: string;
+}
+
+class SegmentRepair {
+  readonly #disk: Disk;
+  readonly #task: RepairTask;
+  readonly #path: string;
+  readonly #file: DiskFile | undefined;
+  readonly #reader: SegmentReader;
+  readonly #own: ReplicaFiles;
+  /** This replica comes last. It can have unconfirmed batches, and files that are not part of its log. */
+  readonly #replicas: readonly ReplicaFiles[];
+  /** Only a replica with peers ever truncates, and a power loss can undo that. */
+  readonly #mayHoldOlderBytes: boolean;
+  readonly #result: { -readonly [key in keyof Repair]: Repair[key] } & { events: RecoveryEvent[] };
+  #walk: Walk = { runs: [], unconfirmed: [], intact: [] };
+  #output: DiskFile | undefined;
+  /** The output has all valid batches before this position of the segment. */
+  #copiedTo = 0;
+  #transactions: OpenTransactions | undefined;
+
+  constructor(disk: Disk, peers: readonly Disk[], task: RepairTask, bytes?: number) {
+    const { baseOffset } = task.bounds;
+    this.#disk = disk;
+    this.#task = task;
+    this.#path = segmentPath(task.directory, baseOffset, LOG_SUFFIX);
+    this.#file = openIfExists(disk, this.#path);
+    this.#reader = new SegmentReader(this.#file, bytes);
+    this.#own = new ReplicaFiles(disk, task.directory);
+    this.#replicas = [...peers.map((peer) => new ReplicaFiles(peer, task.directory)), this.#own];
+    this.#mayHoldOlderBytes = task.mayBeReused || peers.length > 0;
+    const unchanged = { isRewritten: false, isCut: false, changesTransactions: false };
+    this.#result = { baseOffset, nextOffset: baseOffset, ...unchanged, events: [] };
+  }
+
+  close(): void {
+    for (const each of [this.#file, this.#output, ...this.#replicas]) each?.close();
+  }
+
+  *isNeeded(): Generator<number, boolean> {
+    return spansAround(yield* this.#findKept(), this.#task.bounds, 0).some(({ from, to }) => from < to);
+  }
+
+  *run(): Generator<number, Repair> {
+    const runs = yield* this.#findKept();
+    let validBytes = 0;
+    for (const [index, span] of spansAround(runs, this.#task.bounds, this.#reader.size).entries()) {
+      const isTail = index === runs.length && this.#task.bounds.endOffset === undefined;
+      const gap = this.#gapOf(span, isTail);
+      validBytes = gap.position;
+      this.#result.nextOffset = gap.from;
+      if (gap.from < gap.to)
+        yield* this.#repairGap(gap, this.#copiesTo(gap.to, runs[index - 1], runs[index]));
+      if (this.#result.nextOffset < gap.to) break;
+      if (isTail && gap.from === gap.to) this.#cut(gap);
+    }
+    if (this.#output !== undefined) yield* this.#reader.copyTo(this.#output, this.#copiedTo, validBytes);
+    return this.#result;
+  }
+
+  /** Returns the valid batches, without the holes for which a replica has records after all. */
+  *#findKept(): Generator<number, Run[]> {
+    this.#walk = yield* walkSegment(this.#reader, this.#task.bounds);
+    const hasRecords = (hole: Run): boolean => {
+      for (const { copy } of this.#copiesTo(hole.to, hole, hole).partsFrom(hole.from))
+        if (copy !== undefined && readRecordCount(copy.batch, 0) > 0) return true;
+      return false;
+    };
+    const kept = this.#walk.runs.filter((run) => !run.isHole || !hasRecords(run));
+    this.#result.changesTransactions = kept.length < this.#walk.runs.length;
+    return kept;
+  }
+
+  #copiesTo(to: number, before: Run | undefined, after: Run | undefined): Copies {
+    return new Copies(this.#replicas, to, { ...this.#task, before, after });
+  }
+
+  /** At the log's tail, batches that were written completely extend the gap: no crash has torn them. */
+  #gapOf(span: Span, isTail: boolean): Gap {
+    const frames = new Map<number, Span>();
+    let { position, from } = span;
+    while (position < span.end && (isTail || from < span.to)) {
+      const { end = 0, offsets } = frameAt(this.#reader, position, from) ?? {};
+      if (offsets === undefined || end > span.end) break;
+      const frame = { position, end, from, to: from + offsets };
+      if (isTail && !this.#isComplete(frame)) break;
+      frames.set(from, frame);
+      ({ end: position, to: from } = frame);
+    }
+    const to = isTail ? Math.max(span.to, from) : span.to;
+    return { ...span, to, frames, reason: this.#reader.faultAt(span.position, span.from) };
+  }
+
+  /** An interrupted write leaves a new file too short. In a reused file, it leaves older bytes instead of the end mark. */
+  #isComplete({ position, end, to }: Span): boolean {
+    const reader = this.#reader;
+    if (!this.#task.mayBeReused || reader.hasEndMarkAt(end) || beginsAt(reader, end, to)) return true;
+    return (
+      end === reader.size && readBaseOffset(reader.headerAt(position), 0) >= this.#task.bounds.baseOffset
+    );
+  }
+
+  /** Stops before the gap's end if the log is cut, the repair is postponed, or the segment is full. */
+  *#repairGap(gap: Gap, copies: Copies): Generator<number, void> {
+    const { mayResize, logStart, config } = this.#task;
+    const isFirstMissing = mayResize && this.#file === undefined && gap.from === logStart;
+    for (const part of copies.partsFrom(gap.from, isFirstMissing)) {
+      if (part.copy === undefined && this.#isTorn(gap, part.from)) return this.#cut(gap);
+      const output = this.#openOutput();
+      yield* this.#reader.copyTo(output, this.#copiedTo, gap.position);
+      this.#copiedTo = gap.end;
+      this.#result.baseOffset = Math.min(this.#result.baseOffset, part.from);
+      const { size } = output;
+      if (part.copy === undefined) this.#fill(gap, part);
+      else this.#copy(gap, part, part.copy);
+      yield output.size - size;
+      // Missing segments look like one gap at the end of the segment before them.
+      const isMissing = gap.end === this.#reader.size && output.size > this.#reader.size;
+      if (this.#result.postponed || (mayResize && isMissing && output.size >= config['segment.bytes']))
+        return;
+    }
+  }
+
+  #copy(gap: Gap, part: GapPart, { batch, replica }: NonNullable<GapPart['copy']>): void {
+    const transactions = isCompacted(this.#task.config) ? this.#openTransactions() : undefined;
+    const aborts = (readRecordCount(batch, 0) === 0 && transactions?.abortsForCompacted(part, replica)) || [];
+    if (aborts.length > 0 || transactions?.isObsolete(batch, replica))
+      this.#writeEmpty('filler', part, aborts);
+    else this.#write(batch);
+    this.#reportRepaired(gap, part);
+  }
+
+  /** Whether a power loss can explain the gap. It leaves a file short, or with older bytes, or with zeroed sectors. */
+  #isTorn({ position, end, frames }: Gap, offset: number): boolean {
+    if (!this.#task.mayLackWrites || offset < (this.#task.bounds.knownEnd ?? 0)) return false;
+    const framedEnd = [...frames.values()].at(-1)?.to ?? 0;
+    const isShort = end === this.#reader.size && framedEnd < (this.#task.bounds.endOffset ?? offset + 1);
+    if (isShort || this.#mayHoldOlderBytes) return true;
+    for (let at = position; at < end; at += SECTOR_BYTES - (at % SECTOR_BYTES))
+      if (this.#reader.read(at, SECTOR_BYTES - (at % SECTOR_BYTES)).every((byte) => byte === 0)) return true;
+    return false;
+  }
+
+  #cut({ position, reason }: Gap): void {
+    const reader = this.#reader;
+    const cut = cutOf(
+      this.#path,
+      { position, end: reader.size, from: this.#result.nextOffset },
+      this.#walk,
+      reason,
+    );
+    if (cut.savedTo !== undefined || !isUnused(reader, position, this.#task.bounds))
+      this.#result.events.push(cut);
+    this.#result.isCut = true;
+  }
+
+  /** Replaces offsets of which no replica has a copy, batch by batch as long as their remains are of use. */
+  #fill(gap: Gap, part: GapPart): void {
+    for (let { from } = part; from < part.to && !this.#result.postponed; from = this.#result.nextOffset) {
+      const frame = gap.frames.get(from);
+      if (frame === undefined || frame.to > part.to) this.#lose(gap, { ...part, from }, undefined);
+      else {
+        const remains = this.#restamped(frame, part.epoch);
+        const isIntact = remains !== undefined && matchesCrc(remains, 0) && !isHole(remains, 0);
+        if (isIntact) this.#write(remains);
+        if (isIntact) this.#reportRepaired(gap, frame);
+        else this.#lose({ ...gap, ...frame }, { ...part, from, to: frame.to }, remains);
       }
     }
-    const repairs = corruptions.filter(({ kind }) => kind !== 'overlap');
-    if (repairs.length > 0 || segment.indexFaults.length > 0)
-      for (const suffix of INDEX_SUFFIXES) disk.remove(segmentPath(directory, segment.baseOffset, suffix));
-    // The empty batches in place of lost ones may have other epochs than the file lists.
-    if (repairs.length > 0) {
-      disk.remove(epochsFile);
-      await rewrite(disk, segment, repairs, isLast, epoch);
-    }
-    epoch = Math.max(epoch, segment.lastEpoch);
   }
-  if (partition.areEpochsCorrupt) disk.remove(epochsFile);
-  for (const { file } of partition.orphans) disk.remove(file);
-  if (partition.knownStart < partition.startOffset)
-    disk.open(startPath(directory, partition.startOffset), 'create').close();
-  if (partition.endOffset < partition.knownEnd) await lowerCheckpoint(disk, partition);
-  await disk.syncDirectory(directory);
-  if (partition.isMissing) await disk.syncDirectory(parentOf(directory));
-  return kept;
-}
 
-/** Lowers the checkpoint to the end of the log. Otherwise the next start would report the missing records again. */
-async function lowerCheckpoint(disk: Disk, { directory, endOffset }: InspectedPartition): Promise<void> {
-  const [broker, name] = [parentOf(directory), nameOf(directory)];
-  const checkpoint = checkpointsIn(disk, broker) as LogsCheckpoint;
-  checkpoint.logs.set(name, loweredTo(endOffset, checkpoint.logs.get(name) as LogCheckpoint));
-  await replaceFile(disk, brokerFilePath(broker, LOGS_CHECKPOINT_FILE), encodeLogsCheckpoint(checkpoint));
-}
-
-async function keepCopy(disk: Disk, path: string, { position, bytes }: CorruptRange): Promise<string> {
-  const names = new Set(disk.list(parentOf(path)));
-  let number = 1;
-  while (names.has(`${nameOf(path)}.dropped-${number}`)) number += 1;
-  const copy = disk.open(`${path}.dropped-${number}`, 'create');
-  const file = disk.open(path);
-  try {
-    copyRange(file, position, position + bytes, copy);
-    await copy.sync();
-    return copy.path;
-  } finally {
-    file.close();
-    copy.close();
-  }
-}
-
-/**
- * Writes the repaired segment beside the old one, and then renames it, so that an interrupted repair changes
- * nothing.
- */
-async function rewrite(
-  disk: Disk,
-  segment: InspectedSegment,
-  corruptions: readonly CorruptRange[],
-  isLast: boolean,
-  epochBefore: number,
-): Promise<void> {
-  const file = disk.open(segment.file);
-  const repaired = disk.open(`${segment.file}.repaired`, 'create');
-  try {
-    repaired.truncate(0);
-    let from = 0;
-    for (const corruption of corruptions) {
-      // If a batch has two wrong numbers, this corrects the first, and the next repair the other.
-      if (corruption.position < from) continue;
-      copyRange(file, from, corruption.position, repaired);
-      from = corruption.position + corruption.bytes;
-      if (corruption.kind === 'offset' || corruption.kind === 'epoch') {
-        from = corruption.position + copyHeader(file, corruption, repaired);
-      } else if (!needsTruncation(corruption, isLast)) {
-        const epoch = Math.max(epochBefore, corruption.epochBefore);
-        for (const filler of fillers(corruption, epoch)) repaired.write(repaired.size, [filler]);
-      }
-    }
-    copyRange(file, from, segment.fileBytes - segment.unusedBytes, repaired);
-    await repaired.sync();
-  } finally {
-    file.close();
-    repaired.close();
-  }
-  disk.rename(`${segment.file}.repaired`, segment.file);
-}
-
-/** Copies a batch's header with the correct number. */
-function copyHeader(file: DiskFile, { kind, position, correctValue }: CorruptRange, to: DiskFile): number {
-  const header = Buffer.from(file.read(position, BATCH_HEADER_BYTES));
-  if (kind === 'offset') writeBaseOffset(header, 0, correctValue);
-  else writeLeaderEpoch(header, 0, correctValue);
-  to.write(to.size, [header]);
-  return header.length;
-}
-
-/** Encodes empty batches that replace lost offsets. Compaction leaves such batches too. */
-function fillers({ fromOffset, toOffset }: CorruptRange, epoch: number): Buffer[] {
-  const batches: Buffer[] = [];
-  for (let from = fromOffset; from < toOffset; ) {
-    const to = Math.min(toOffset, from + MAX_OFFSETS_PER_BATCH);
-    const batch = Buffer.alloc(BATCH_HEADER_BYTES);
-    writeBatchHeader(batch, 0, batch.length, 0, -1, -1);
-    writeBaseOffset(batch, 0, from);
-    writeLeaderEpoch(batch, 0, epoch);
+  /** Returns a corrupt batch with the right header fields, or undefined if it may be an older batch instead. */
+  #restamped({ position, end, from, to }: Span, epoch: number): Buffer | undefined {
+    const batch = Buffer.from(this.#reader.read(position, end - position));
+    const isOurs = readBaseOffset(batch, 0) === from && readLeaderEpoch(batch, 0) === epoch;
+    if (!isOurs && this.#mayHoldOlderBytes) return undefined;
+    writeBatchPrefix(batch, 0, from, batch.length, epoch);
     writeLastOffsetDelta(batch, 0, to - from - 1);
-    writeCrc(batch, 0, crc32c(batch.subarray(CRC_FROM)));
-    batches.push(batch);
-    from = to;
+    return batch;
   }
-  return batches;
+
+  #lose(gap: Gap, part: GapPart, remains: Buffer | undefined): void {
+    const { logStart, config } = this.#task;
+    const isDeleted = part.to <= logStart;
+    const isKnown = this.#walk.runs.some((run) => run.isHole && run.from <= part.from && part.to <= run.to);
+    if (isDeleted) this.#reportRepaired(gap, part);
+    else if (!isKnown) this.#reportLost(gap, { ...part, from: Math.max(part.from, logStart) });
+    const resealed = remains && logPolicy(config).hasEntryChecksums ? withNewCrc(remains) : undefined;
+    if (resealed !== undefined) {
+      this.#write(resealed);
+      return;
+    }
+    const mayLackMarker = remains === undefined || isKnown || mayBeMarker(remains);
+    const header = gap.frames.has(part.from) ? this.#reader.headerAt(gap.position) : undefined;
+    const aborts = mayLackMarker ? this.#openTransactions().abortsForHole(part, remains ?? header) : [];
+    this.#writeEmpty(isDeleted ? 'filler' : 'hole', part, aborts);
+  }
+
+  /** Postpones the repair instead if a copy may still turn up, or the log cannot have a hole. */
+  #reportLost(gap: Gap, part: GapPart): void {
+    const { events } = this.#result;
+    const failure = this.#replicas.find((replica) => replica.failure)?.failure;
+    const lost = this.#eventOf('lost', gap, part);
+    if (failure !== undefined || !this.#task.mayHaveHoles) {
+      const hint = failure
+        ? `A replica that may have a copy cannot be read: ${failure.message}. Restore that broker's directory, or give it an empty one.`
+        : 'No other replica has an intact copy.';
+      this.#result.postponed = { ...lost, action: 'reported', reason: `${gap.reason} ${hint}` };
+      return;
+    }
+    const last = events.at(-1);
+    const whole = last?.action === 'lost' && last.toOffset === part.from ? joined(events.pop(), lost) : lost;
+    events.push({
+      ...whole,
+      savedTo: savedPath(this.#task.directory, 'lost', whole.fromOffset, whole.toOffset),
+    });
+  }
+
+  /** One event covers all repaired gaps of a segment, because there can be thousands. */
+  #reportRepaired(gap: Gap, part: Pick<Span, 'from' | 'to'>): void {
+    const { events } = this.#result;
+    const earlier = events.at(0)?.action === 'repaired' ? events.shift() : undefined;
+    events.unshift(joined(earlier, this.#eventOf('repaired', gap, part)));
+  }
+
+  #eventOf(
+    action: RecoveryEvent['action'],
+    { position, end, reason }: Gap,
+    { from, to }: Pick<Span, 'from' | 'to'>,
+  ): RecoveryEvent {
+    return {
+      action,
+      file: this.#path,
+      position,
+      bytes: end - position,
+      fromOffset: from,
+      toOffset: to,
+      reason,
+    };
+  }
+
+  #writeEmpty(kind: 'filler' | 'hole', { from, to, epoch }: GapPart, aborts: readonly Uint8Array[]): void {
+    for (const marker of aborts) this.#write(marker);
+    if (from + aborts.length < to) this.#write(encodeEmptyBatch(kind, from + aborts.length, to, epoch));
+    this.#result.changesTransactions ||= aborts.length > 0;
+  }
+
+  #write(batch: Uint8Array): void {
+    const output = this.#openOutput();
+    output.write(output.size, [batch]);
+    this.#result.nextOffset = nextOffset(batch, 0);
+  }
+
+  #openOutput(): DiskFile {
+    if (this.#output === undefined) {
+      this.#output = this.#disk.open(`${this.#path}${REPAIRED_SUFFIX}`, 'create');
+      this.#output.truncate(0);
+      this.#result.isRewritten = true;
+    }
+    return this.#output;
+  }
+
+  #openTransactions(): OpenTransactions {
+    this.#transactions ??= new OpenTransactions(
+      this.#disk,
+      this.#own,
+      this.#openOutput(),
+      this.#result.baseOffset,
+    );
+    return this.#transactions;
+  }
+}
+
+/** Returns a batch of the log's manager with a valid header, or undefined if this is a marker or a producer's batch. */
+function withNewCrc(remains: Buffer): Buffer | undefined {
+  const batch = Buffer.from(remains);
+  writeAttributes(batch, 0, BatchAttribute.CONTROL);
+  writeProducer(batch, 0, -1, -1, -1);
+  writeRecordCount(batch, 0, readLastOffsetDelta(batch, 0) + 1);
+  const looksManaged =
+    readAttributes(remains, 0) === BatchAttribute.CONTROL && readProducerId(remains, 0) < 0;
+  if (checkBatch(batch, 0, batch.length) !== 0 || !(looksManaged || matchesCrc(batch, 0))) return undefined;
+  writeCrc(batch, 0, crc32c(batch.subarray(CRC_FROM)));
+  return batch;
+}
+
+function joined(first: RecoveryEvent | undefined, last: RecoveryEvent): RecoveryEvent {
+  if (first === undefined) return last;
+  return {
+    ...first,
+    toOffset: last.toOffset,
+    bytes: Math.max(first.bytes, last.position + last.bytes - first.position),
+  };
 }

@@ -70,6 +70,11 @@ export class AbortedIndex {
     if (aborted.lastOffset > (list.at(-1)?.lastOffset ?? -1)) list.push(aborted);
   }
 
+  /** Makes the next use read the segment's list again. */
+  forget(segment: Segment): void {
+    this.#lists.delete(segment);
+  }
+
   /** Drops the markers from `end` on, because the log now ends there, in this segment. */
   truncate(segment: Segment, end: number): void {
     const list = this.#lists.get(segment);

@@ -136,8 +136,9 @@ export class ProducerLog implements KnownProducers {
       states.transactions.dropCommitted(this.#log.committed);
       if (aborted !== undefined) this.abortedIndex.add(this.#log.segments.at(-1) as Segment, aborted);
     } catch (error) {
-      // The corruption can be ignored here: a leader reports it when it checks a sequence, and a follower checks none.
+      // The append must not fail. Housekeeping has the segment repaired, and then this batch is read again.
       if (!(error instanceof CorruptSegmentError)) throw error;
+      this.abortedIndex.forget(this.#log.segments.at(-1) as Segment);
     }
   }
 
@@ -259,6 +260,17 @@ export class ProducerLog implements KnownProducers {
     this.#snapshots.truncateTo(end);
   }
 
+  /** Call it after a repair has changed the markers in the segment at `base`. */
+  onTransactionsChanged(base: number): void {
+    this.#states = undefined;
+    this.#scanned.clear();
+    this.#snapshots.truncateTo(base);
+    for (const segment of this.#log.segments.filter(({ baseOffset }) => baseOffset > base)) {
+      segment.removeIndexFiles();
+      this.abortedIndex.forget(segment);
+    }
+  }
+
   /**
    * Call it after the log was emptied to start at `offset`. `snapshot` has the leader's producers at that
    * offset.
@@ -286,7 +298,7 @@ export class ProducerLog implements KnownProducers {
   #abortedIn(segment: Segment): AbortedTransaction[] {
     const found: AbortedTransaction[] = [];
     const states = this.#statesAt(segment.baseOffset);
-    segment.eachHeader(segment.baseOffset, segment.nextOffset, (bytes, at) => {
+    segment.eachBatch(segment.baseOffset, segment.nextOffset, (bytes, at) => {
       const batch = producedBatch(bytes, at);
       const aborted = batch && states.apply(batch);
       if (aborted !== undefined) found.push(aborted);
@@ -321,7 +333,7 @@ export class ProducerLog implements KnownProducers {
         if (later !== undefined) found.merge(later, scannedTo);
         from = scannedTo;
       }
-      if (nextOffset > from) segment.eachHeader(from, end, visit);
+      if (nextOffset > from) segment.eachBatch(from, end, visit);
     }
     return found;
   }

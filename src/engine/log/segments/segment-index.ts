@@ -1,4 +1,5 @@
 import { Buffer } from 'node:buffer';
+import { lastNotAbove } from '../../common/binary-search.ts';
 
 // The two sparse indexes of a segment, in memory and as Kafka writes them (big-endian):
 //
@@ -12,6 +13,12 @@ export const OFFSET_ENTRY_BYTES = 8;
 export const TIME_ENTRY_BYTES = 12;
 /** Index entries hold offsets as 32-bit deltas from the segment's base. */
 export const MAX_OFFSETS_PER_SEGMENT = 2 ** 31 - 1;
+
+/** The position of a batch, and the offset after it. */
+export interface IndexEntry {
+  readonly position: number;
+  readonly nextOffset: number;
+}
 
 export class SegmentIndex {
   readonly #intervalBytes: number;
@@ -46,23 +53,21 @@ export class SegmentIndex {
     this.#addTime();
   }
 
-  /** Returns where to start the search for the batch that holds `offset`. */
-  positionOf(offset: number): number {
-    return this.#positions[lastNotAbove(this.#offsets, offset)] ?? 0;
-  }
-
-  /** The position of the last batch that has an entry. The search for the segment's end starts there. */
-  get lastPosition(): number {
-    return this.#positions.at(-1) ?? 0;
+  /** Returns where to start the search for the batch that holds `offset`. Undefined means the segment's start. */
+  entryFor(offset: number): IndexEntry | undefined {
+    const entry = lastNotAbove(this.#offsets, offset);
+    return entry === -1
+      ? undefined
+      : { position: this.#positions[entry], nextOffset: this.#offsets[entry] + 1 };
   }
 
   /**
    * Returns where to start the search for the first batch with a timestamp of at least `timestamp`. That batch lies
    * between the same two entries of the offset index as the first time entry that reaches the timestamp.
    */
-  positionOfTime(timestamp: number): number {
+  entryForTime(timestamp: number): IndexEntry | undefined {
     const offset = this.#timeOffsets.at(lastNotAbove(this.#times, timestamp - 1) + 1);
-    return offset === undefined ? this.lastPosition : this.positionOf(offset - 1);
+    return this.entryFor((offset ?? Number.POSITIVE_INFINITY) - 1);
   }
 
   /** Completes the index: adds the segment's largest timestamp to the time index. */
@@ -105,21 +110,9 @@ export class SegmentIndex {
       index.#times.push(Number(times.readBigInt64BE(at)));
       index.#timeOffsets.push(baseOffset + times.readInt32BE(at + 8));
     }
-    index.#indexedTo = index.lastPosition;
+    index.#indexedTo = index.#positions.at(-1) ?? 0;
     index.#maxTimestamp = index.#times.at(-1) ?? -1;
     index.#maxTimestampOffset = index.#timeOffsets.at(-1) ?? -1;
     return index;
   }
-}
-
-/** Returns the index of the last of the ascending values that is not above `target`, or -1. */
-function lastNotAbove(values: readonly number[], target: number): number {
-  let low = -1;
-  let high = values.length - 1;
-  while (low < high) {
-    const middle = (low + high + 1) >> 1;
-    if (values[middle] <= target) low = middle;
-    else high = middle - 1;
-  }
-  return low;
 }

@@ -17,13 +17,14 @@ import {
 } from '../batch/record-batch.ts';
 import type { EpochStart } from '../files/checkpoint-files.ts';
 import type { EpochList } from '../files/epoch-list.ts';
-import { CORRUPT_SUFFIX, EPOCHS_FILE, INDEX_SUFFIXES, LOG_SUFFIX } from '../files/file-names.ts';
+import { EPOCHS_FILE, INDEX_SUFFIXES, LOG_SUFFIX } from '../files/file-names.ts';
 import { LogDirectory, SpareFiles } from '../files/log-directory.ts';
 import { type ClosedLog, type LogCheckpoint, loweredTo } from '../files/logs-checkpoint.ts';
 import type { OpenFiles } from '../files/open-files.ts';
 import { type ProducedLog, ProducerLog, producedBatch, type ScannedProducers } from './producer-log.ts';
 import { HEADER_ONLY, indexOfSegment, limitIndexes, Segment, validPrefix } from './segment.ts';
 import { MAX_OFFSETS_PER_SEGMENT } from './segment-index.ts';
+import type { SegmentScan } from './segment-scan.ts';
 import { firstRecordSince, type SearchBudget } from './timestamp-search.ts';
 
 /** A partition's log: batches in segment files, on a real disk or in memory. One thread owns it. */
@@ -222,7 +223,7 @@ export class SegmentLog implements PartitionLog, ProducedLog {
       const segment = this.#segments[index];
       if (segment.baseOffset >= end) return undefined;
       if (!segment.isIndexLoaded) limitIndexes(this.#segments, segment);
-      const found = segment.read(offset, maxBytes, end);
+      const found = segment.read(offset, maxBytes, end, this.#epochs);
       if (found !== undefined) return isChecked ? validPrefix(segment, found) : found;
     }
     return undefined;
@@ -426,28 +427,26 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     return this.#segments.find((segment) => segment.path === path);
   }
 
-  /**
-   * Truncates the log to the start of a corrupt segment. That segment's file is kept under another name,
-   * which is returned. Later segments are removed first, so that a crash never leaves a gap in the log.
-   * Returns undefined where truncateTo() returns false.
-   */
-  setAside(corrupt: Segment): string | undefined {
-    this.#unstage();
-    const index = this.#segments.indexOf(corrupt);
-    if (!this.#mayTruncate(this.#segments[index - 1]?.baseOffset ?? 0)) return undefined;
-    for (const segment of this.#segments.splice(index + 1).reverse()) {
-      this.#bytes -= segment.bytes;
-      this.#remove(segment);
-    }
-    const keptPath = `${corrupt.path}${CORRUPT_SUFFIX}`;
-    this.files.rename(corrupt.path, keptPath);
-    this.#segments.pop();
-    this.#bytes -= corrupt.bytes;
-    this.#remove(corrupt);
-    this.#setEnd(Math.max(corrupt.baseOffset, this.#logStart));
-    // The start may lie within a batch. Without epochs, a follower restarts where that batch begins.
-    this.#truncateEpochs(index === 0 ? 0 : this.#leo);
-    return keptPath;
+  /** Seals the segment if it is the active one. */
+  seal(segment: Segment): void {
+    if (segment !== this.#segments.at(-1)) return;
+    this.flush();
+    this.#roll();
+  }
+
+  /** Replaces a segment after a repair has replaced its file. */
+  replaceRepaired(segment: Segment, scanned: SegmentScan, changesTransactions: boolean): void {
+    segment.close();
+    segment.removeIndexFiles();
+    const repaired = new Segment(this.files, this.directory, segment.baseOffset, this.config);
+    repaired.adoptScan(scanned);
+    repaired.isRecent = true;
+    this.replace([segment], repaired);
+    if (!this.files.isVolatile) this.#unsynced.add(repaired);
+    if (!scanned.hasTransactions) this.producers.abortedIndex.markEmpty(repaired);
+    if (changesTransactions) this.producers.onTransactionsChanged(segment.baseOffset);
+    // A peer may have compacted less.
+    this.cleanedTo = Math.min(this.cleanedTo, segment.baseOffset);
   }
 
   /** Replaces adjacent sealed segments with their compacted version. */
@@ -591,7 +590,10 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     this.#bytes -= segment.bytes;
     this.#unsynced.delete(segment);
     if (this.#spares.isFull || !logPolicy(this.config).reusesFiles || segment.isShared) this.#remove(segment);
-    else this.#spares.add(segment.retire());
+    else {
+      segment.removeIndexFiles();
+      this.#spares.add(segment.path);
+    }
     this.#directory.markChanged();
     this.#logStart = Math.max(this.#logStart, start);
     this.producers.dropBelow(start);

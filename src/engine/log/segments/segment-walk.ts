@@ -1,372 +1,253 @@
-// Walks a whole segment file, however corrupt it is. Where a scan stops at a fault, the walk searches for the
-// next valid batch and describes the corruption in between. Used by `tidemark log verify`, `dump` and
-// `repair`.
+// Finds the valid batches of a segment file, however corrupt it is, and the gaps between them.
+//
+// A batch's CRC covers neither its offset nor its epoch. A file can also hold intact batches that are not part of the
+// log: older ones if it was reused, and those inside a record's value. So the walk has two steps. It collects the
+// *runs* of batches that match their CRCs, and counts the evidence for each. Then it accepts runs, the best supported
+// first, as long as they are consistent with each other.
 
-import {
-  BATCH_HEADER_BYTES,
-  batchBytes,
-  checkBatch,
-  nextOffset,
-  readBaseOffset,
-  readLastOffsetDelta,
-  readLeaderEpoch,
-  readMaxTimestamp,
-  readRecordCount,
-} from '../batch/record-batch.ts';
-import type { DiskFile } from '../files/disk.ts';
-import { readKeepableBatch } from './corrupt-batch.ts';
-import { findValidBatch, type ScanFault, type ScanOptions, scan } from './scan.ts';
+import { lastNotAbove } from '../../common/binary-search.ts';
+import { isHole } from '../batch/empty-batch.ts';
+import { nextOffset, readBaseOffset, readLeaderEpoch } from '../batch/record-batch.ts';
+import type { EpochStart } from '../files/checkpoint-files.ts';
+import { EpochList } from '../files/epoch-list.ts';
+import { beginsAt, findBatch, frameAt, isValue } from './framing.ts';
+import { MAX_OFFSETS_PER_SEGMENT } from './segment-index.ts';
+import type { SegmentReader } from './segment-reader.ts';
+import { END_MARK } from './segment-reader.ts';
 
-export interface CorruptRange {
-  /**
-   * 'lost': offsets are missing or replaced by garbage, and valid batches follow. 'end': the same, but no
-   * valid batch follows. 'offset', 'epoch': only this field of a batch is wrong. The CRC does not cover it,
-   * but the adjacent batches show the correct value. 'overlap': the next segment starts before this one ends.
-   */
-  readonly kind: 'lost' | 'end' | 'offset' | 'epoch' | 'overlap';
-  readonly position: number;
-  readonly bytes: number;
-  /** The first affected offset. `toOffset` is exclusive, and -1 if it is unknown. */
-  readonly fromOffset: number;
-  readonly toOffset: number;
-  /** Set for 'offset' and 'epoch'. */
-  readonly correctValue: number;
-  /** The leader epoch of the batch before, or -1 if there is none. */
-  readonly epochBefore: number;
-  readonly message: string;
-}
+const STEP_BYTES = 1 << 20;
 
-export interface WalkOptions extends Pick<ScanOptions, 'gapsAllowed'> {
+/** What a log knows about one of its segments. It is plain data, because it goes to other threads. */
+export interface SegmentBounds {
   readonly baseOffset: number;
-  /**
-   * The base offset of the next segment. Undefined for the last one, whose file may hold older bytes after
-   * its batches.
-   */
+  /** The base offset of the next segment. Undefined for the last one. */
   readonly endOffset: number | undefined;
-  /** Whether the batches may end before `endOffset`, as in Kafka's compacted logs. Default: `gapsAllowed`. */
-  readonly mayEndEarly?: boolean;
-  /** Whether a complete batch counts as valid even if it does not match its CRC. */
-  readonly keepsCorruptBatches?: boolean | undefined;
-  /** Called for every valid batch, as by scan(). */
-  readonly onBatch?: (bytes: Uint8Array, at: number, position: number) => void;
-  readonly onCorruption?: (corruption: CorruptRange) => void;
-  /** Called every few megabytes. Returning false ends the walk. */
-  readonly onProgress?: (position: number) => boolean;
+  /** The log has durably reached this offset. */
+  readonly knownEnd?: number;
+  /** The log's epochs. They are certain below `verifiedTo`, and may be outdated above it. */
+  readonly epochs?: readonly EpochStart[];
+  readonly verifiedTo?: number;
+  readonly minEpoch?: number;
+  readonly maxEpoch?: number;
+  /** An offset at or after the segment's last gap whose epoch is known. */
+  readonly anchor?: EpochStart | undefined;
+  /** Whether valid batches may skip offsets, as in Kafka's compacted logs. */
+  readonly gapsAllowed?: boolean;
 }
 
-export interface WalkResult {
-  readonly fileBytes: number;
-  readonly validBytes: number;
-  readonly batches: number;
-  readonly records: number;
-  readonly nextOffset: number;
-  readonly maxTimestamp: number;
-  readonly lastEpoch: number;
-  /** The bytes after the last batch of a file that was preallocated or reused. */
-  readonly unusedBytes: number;
-  readonly corruptions: readonly CorruptRange[];
-}
-
-const PIECE_BYTES = 4 << 20;
-
-/** A batch, remembered until the following ones have confirmed its offsets and epoch. */
-interface SeenBatch {
+/** The bytes from `position` up to `end`, which stand for the offsets from `from` up to `to`. */
+export interface Span {
   readonly position: number;
-  readonly size: number;
-  readonly base: number;
-  readonly next: number;
+  readonly end: number;
+  readonly from: number;
+  readonly to: number;
+}
+
+/** Adjacent batches that match their CRCs, with consecutive offsets and the same epoch. */
+export interface Run extends Span {
   readonly epoch: number;
+  readonly batches: number;
+  /** The position of the last batch. */
+  readonly last: number;
+  readonly isHole: boolean;
 }
 
-export function walkSegment(file: DiskFile, options: WalkOptions): WalkResult {
-  return new Walk(file, options).run();
+export interface Walk {
+  /** The valid batches, in order. */
+  readonly runs: readonly Run[];
+  /** Single batches within gaps, whose offsets are possible, but which nothing in this file confirms. */
+  readonly unconfirmed: readonly Run[];
+  /** All intact batches that may have been written for this segment, even those that contradict the log. */
+  readonly intact: readonly Run[];
 }
 
-class Walk implements WalkResult {
-  readonly #file: DiskFile;
-  readonly #options: WalkOptions;
-  readonly corruptions: CorruptRange[] = [];
-  readonly fileBytes: number;
-  validBytes = 0;
-  batches = 0;
-  records = 0;
-  nextOffset: number;
-  maxTimestamp = -1;
-  lastEpoch = -1;
-  unusedBytes = 0;
+interface Candidate extends Run {
+  /** Whether the log's epochs agree with it. */
+  readonly isListed: boolean;
+  /** How many batches and neighbours agree on its offsets. */
+  readonly witnesses: number;
+}
+
+/** Each step yields the number of bytes that it has checked. */
+export function* walkSegment(reader: SegmentReader, bounds: SegmentBounds): Generator<number, Walk> {
+  const epochs = new EpochList(bounds.epochs);
+  const intact = yield* new RunFinder(reader, bounds, epochs).find();
+  const weightOf = ({ witnesses, isListed }: Candidate): number => witnesses + (isListed ? 3 : 0);
+  const possible = possibleRuns(intact, bounds, epochs).sort((one, other) => weightOf(other) - weightOf(one));
+  const runs: Run[] = [];
+  const positions: number[] = [];
+  const fits = (run: Run): boolean => {
+    const before = lastNotAbove(positions, run.position);
+    const [previous = startOf(bounds), next] = [runs[before], runs.at(before + 1)];
+    return mayFollow(previous, run, bounds) && (next === undefined || mayFollow(run, next, bounds));
+  };
+  const isConfirmed = ({ witnesses }: Candidate): boolean => witnesses > 1 || bounds.gapsAllowed === true;
+  for (const run of possible.filter(isConfirmed)) {
+    if (!fits(run)) continue;
+    const index = lastNotAbove(positions, run.position) + 1;
+    runs.splice(index, 0, run);
+    positions.splice(index, 0, run.position);
+  }
+  return { runs, unconfirmed: possible.filter((run) => !isConfirmed(run) && fits(run)), intact };
+}
+
+/** Returns what lies before each run, and after the last one. These spans are gaps unless they have no offsets. */
+export function spansAround(runs: readonly Run[], bounds: SegmentBounds, fileBytes: number): Span[] {
+  const last = { position: fileBytes, from: bounds.endOffset ?? bounds.knownEnd ?? 0 };
+  return [startOf(bounds), ...runs].map(({ end: position, to: from }, index) => {
+    const next = runs.at(index) ?? last;
+    return { position, end: next.position, from, to: Math.max(from, next.from) };
+  });
+}
+
+/** Whether the bytes after the last batch show no trace of a write: the end mark, zeros, or a reused file's batches. */
+export function isUnused(reader: SegmentReader, position: number, { baseOffset }: SegmentBounds): boolean {
+  const header = reader.headerAt(position);
+  const isOlder = nextOffset(header, 0) <= baseOffset && reader.batchAt(position) !== undefined;
+  return isOlder || header.equals(END_MARK) || header.every((byte) => byte === 0);
+}
+
+/** Runs all steps of a task at once. */
+export function runToEnd<T>(steps: Generator<number, T>, onStep?: (bytes: number) => void): T {
+  for (;;) {
+    const step = steps.next();
+    if (step.done) return step.value;
+    onStep?.(step.value);
+  }
+}
+
+function startOf({ baseOffset, minEpoch = -1 }: SegmentBounds): Run {
+  return {
+    position: 0,
+    end: 0,
+    from: baseOffset,
+    to: baseOffset,
+    epoch: minEpoch,
+    batches: 0,
+    last: 0,
+    isHole: false,
+  };
+}
+
+/** Bytes never vanish from the middle of a file, so offsets are missing exactly where bytes lie between two runs. */
+function mayFollow(before: Run, after: Run, { gapsAllowed }: SegmentBounds): boolean {
+  if (after.epoch < before.epoch || after.from < before.to) return false;
+  return gapsAllowed === true || (after.from === before.to) === (after.position === before.end);
+}
+
+/** Leaves out the runs whose offsets or epochs contradict what the log knows. */
+function possibleRuns(runs: readonly Candidate[], bounds: SegmentBounds, epochs: EpochList): Candidate[] {
+  const { anchor, verifiedTo = 0 } = bounds;
+  // Epochs that agree with a later batch were not outdated before it. That outweighs a single batch.
+  const isAnchorListed = anchor !== undefined && epochs.at(anchor.startOffset) === anchor.epoch;
+  const listedTo = Math.max(
+    isAnchorListed ? anchor.startOffset : 0,
+    runs.findLast((run) => run.isListed)?.from ?? 0,
+  );
+  return runs.filter(({ from, to, epoch, batches, isListed }) => {
+    if (to > (bounds.endOffset ?? to) || epoch > (bounds.maxEpoch ?? epoch)) return false;
+    return isListed || epochs.at(to - 1) === -1 || from >= Math.max(verifiedTo, batches === 1 ? listedTo : 0);
+  });
+}
+
+/** The walk's first step. */
+class RunFinder {
+  readonly #reader: SegmentReader;
+  readonly #bounds: SegmentBounds;
+  readonly #epochs: EpochList;
+  readonly #runs: Candidate[] = [];
   #position = 0;
-  #previous: SeenBatch | undefined;
-  #beforePrevious: SeenBatch | undefined;
+  /** The offset at `#position`, according to the batch before. Undefined if that batch's header is destroyed. */
+  #expected: number | undefined;
+  /** The offsets up to here were counted batch by batch from the file's name, so they are certain. */
+  #certain: { readonly position: number; readonly offset: number };
 
-  constructor(file: DiskFile, options: WalkOptions) {
-    this.#file = file;
-    this.#options = options;
-    this.fileBytes = file.size;
-    this.nextOffset = options.baseOffset;
+  constructor(reader: SegmentReader, bounds: SegmentBounds, epochs: EpochList) {
+    this.#reader = reader;
+    this.#bounds = bounds;
+    this.#epochs = epochs;
+    this.#expected = bounds.baseOffset;
+    this.#certain = { position: bounds.gapsAllowed ? -1 : 0, offset: bounds.baseOffset };
   }
 
-  run(): WalkResult {
-    const { onProgress = () => true } = this.#options;
-    let isDone = false;
-    while (!isDone && this.#position < this.fileBytes) {
-      const { fault } = this.#scan(PIECE_BYTES);
-      isDone = fault !== undefined && !this.#skipFault(fault);
-      if (!onProgress(this.#position)) return this.#result();
+  *find(): Generator<number, Candidate[]> {
+    while (this.#position < this.#reader.size) {
+      const run = yield* this.#readRun();
+      if (run === undefined) this.#skipCorruption();
+      else this.#add(run);
     }
-    this.#checkNextSegment();
-    return this.#result();
+    return this.#runs;
   }
 
-  #result(): WalkResult {
-    const corruptions = [...this.corruptions].sort((one, other) => one.position - other.position);
-    return { ...this, corruptions };
-  }
-
-  #scan(maxBytes: number): { fault: ScanFault | undefined } {
-    const result = scan(this.#file, {
-      position: this.#position,
-      offset: this.nextOffset,
-      gapsAllowed: this.#options.gapsAllowed,
-      maxBytes,
-      onBatch: (bytes, at, position) => this.#visit(bytes, at, position),
-    });
-    this.#position = result.position;
-    this.nextOffset = result.nextOffset;
-    return result;
-  }
-
-  #visit(bytes: Uint8Array, at: number, position: number): void {
-    this.#options.onBatch?.(bytes, at, position);
-    this.#accept(bytes, at, position, readBaseOffset(bytes, at));
-  }
-
-  #accept(bytes: Uint8Array, at: number, position: number, base: number): void {
-    const size = batchBytes(bytes, at);
-    const next = base + readLastOffsetDelta(bytes, at) + 1;
-    const epoch = this.#checkEpoch(readLeaderEpoch(bytes, at), { position, size, base, next, epoch: 0 });
-    this.#beforePrevious = this.#previous;
-    this.#previous = { position, size, base, next, epoch };
-    this.lastEpoch = epoch;
-    this.validBytes += size;
-    this.batches += 1;
-    this.records += readRecordCount(bytes, at);
-    this.maxTimestamp = Math.max(this.maxTimestamp, readMaxTimestamp(bytes, at));
-  }
-
-  /**
-   * Checks that epochs ascend. If one is lower than the one before, either may be wrong. The wrong one is the
-   * one without which the rest ascend.
-   */
-  #checkEpoch(epoch: number, batch: SeenBatch): number {
-    const previous = this.#previous;
-    if (previous === undefined || epoch >= previous.epoch) return epoch;
-    const isPreviousWrong = (this.#beforePrevious?.epoch ?? -1) <= epoch;
-    const wrong = isPreviousWrong ? previous : batch;
-    const [found, correct] = isPreviousWrong ? [previous.epoch, epoch] : [epoch, previous.epoch];
-    this.#add({
-      kind: 'epoch',
-      position: wrong.position,
-      bytes: 0,
-      fromOffset: wrong.base,
-      toOffset: wrong.next,
-      correctValue: correct,
-      message: `The batch has leader epoch ${found}, where the batches around it have ${correct}.`,
-    });
-    return isPreviousWrong ? epoch : previous.epoch;
-  }
-
-  /** Continues at the next valid batch. Returns false if there is none. */
-  #skipFault(fault: ScanFault): boolean {
-    // The walk checks epochs itself. The next scan starts with this batch, and does not know the epoch before
-    // it.
-    if (fault.kind === 'epoch') return true;
-    const kept = this.#options.keepsCorruptBatches ? readKeepableBatch(this.#file, fault) : undefined;
-    if (kept !== undefined) {
-      this.nextOffset = nextOffset(kept, 0);
-      this.#position += kept.length;
-      this.#visit(kept, 0, fault.position);
-      return true;
-    }
-    const isLast = this.#options.endOffset === undefined;
-    if (fault.kind === 'end-mark' && isLast) return this.#stopUnused();
-    if (fault.kind === 'offset' && this.#renumber()) return true;
-    const found = this.#findNext();
-    if (found === undefined) {
-      // These are the older batches of a reused file to which nothing was written yet.
-      if (fault.kind === 'offset' && isLast) return this.#stopUnused();
-      this.#add({
-        kind: 'end',
-        position: this.#position,
-        bytes: this.fileBytes - this.#position,
-        fromOffset: this.nextOffset,
-        toOffset: this.#claimedEnd(),
-        message: fault.reason,
-      });
-      this.nextOffset = Math.max(this.nextOffset, this.#options.endOffset ?? 0);
-      this.#position = this.fileBytes;
-      return false;
-    }
-    this.#addLost(found, this.#correctBase(found), fault.reason);
-    return true;
-  }
-
-  /**
-   * Finds the next valid batch. At least one offset is lost with the corrupt bytes, so a batch that seems to
-   * start at the very next offset has a corrupt base offset, and does not count.
-   */
-  #findNext(): number | undefined {
-    let found: number | undefined = this.#position;
+  *#readRun(): Generator<number, Omit<Candidate, 'witnesses'> | undefined> {
+    const position = this.#position;
+    let batch = this.#reader.batchAt(position);
+    if (batch === undefined) return undefined;
+    const [from, epoch] = [readBaseOffset(batch, 0), readLeaderEpoch(batch, 0)];
+    const isListed = (each: Buffer): boolean => this.#epochs.at(nextOffset(each, 0) - 1) === epoch;
+    const kind = { epoch, isHole: isHole(batch, 0), isListed: isListed(batch) };
+    const run = { ...kind, position, end: position, from, to: from, batches: 0, last: position };
+    const { endOffset = -1 } = this.#bounds;
+    const continues = (next: Buffer): boolean =>
+      readBaseOffset(next, 0) === run.to &&
+      readLeaderEpoch(next, 0) === epoch &&
+      isHole(next, 0) === run.isHole &&
+      isListed(next) === run.isListed &&
+      nextOffset(next, 0) > endOffset === run.to > endOffset;
     do {
-      found = findValidBatch(this.#file, found + 1, this.nextOffset);
-    } while (found !== undefined && this.#correctBase(found) <= this.nextOffset);
-    return found;
+      run.last = run.end;
+      run.end += batch.length;
+      run.to = nextOffset(batch, 0);
+      run.batches += 1;
+      if (run.end % STEP_BYTES < batch.length) yield Math.max(STEP_BYTES, batch.length);
+      batch = this.#reader.batchAt(run.end);
+    } while (batch !== undefined && continues(batch));
+    return run;
   }
 
-  /**
-   * Returns the correct base offset of a batch that follows corruption. That is its own, unless the next two
-   * batches, or the next segment, disprove it.
-   */
-  #correctBase(position: number): number {
-    const header = this.#header(position);
-    const base = readBaseOffset(header, 0);
-    const span = nextOffset(header, 0) - base;
-    const followingAt = position + batchBytes(header, 0);
-    const following = this.#followingBase(followingAt);
-    if (this.#options.gapsAllowed || following === undefined || following === base + span) return base;
-    if (followingAt < this.fileBytes) {
-      const second = this.#header(followingAt);
-      const third = this.#followingBase(followingAt + batchBytes(second, 0));
-      if (third !== nextOffset(second, 0)) return base;
+  #add(run: Omit<Candidate, 'witnesses'>): void {
+    const { position, end, from, to } = run;
+    const { baseOffset, gapsAllowed } = this.#bounds;
+    const expected = gapsAllowed && this.#expected !== undefined ? from : this.#expected;
+    const isCertain = position === this.#certain.position;
+    const witnesses = run.batches + Number(from === expected) + Number(this.#isEndConfirmed(run));
+    const isOutside = from < this.#certain.offset || to - baseOffset > MAX_OFFSETS_PER_SEGMENT;
+    const isForeign =
+      expected === undefined
+        ? isValue(this.#reader, position, end - position)
+        : from !== expected && (isCertain || witnesses === 1);
+    if (!isOutside && !isForeign) this.#runs.push({ ...run, witnesses });
+    else if (to > baseOffset) {
+      this.#advance(end, to - from);
+      return;
     }
-    return following - span;
+    if (from === this.#expected) this.#advance(end, to - from);
+    else [this.#position, this.#expected] = [end, to];
   }
 
-  #stopUnused(): boolean {
-    this.unusedBytes = this.fileBytes - this.#position;
-    this.#position = this.fileBytes;
-    return false;
+  #isEndConfirmed({ end, to }: Span): boolean {
+    const reader = this.#reader;
+    const { endOffset, knownEnd = 0 } = this.#bounds;
+    if (end < reader.size && !reader.hasEndMarkAt(end)) return beginsAt(reader, end, to);
+    // Nothing follows the log's last batch, so that one counts unless the batch before contradicts it.
+    return (
+      to === (endOffset ?? knownEnd) ||
+      (endOffset === undefined && to > knownEnd && this.#expected === undefined)
+    );
   }
 
-  /**
-   * Handles a batch with a matching CRC and an unexpected base offset. Either this number is wrong, or
-   * batches before it are missing or wrong. Returns false if it cannot tell.
-   */
-  #renumber(): boolean {
-    const position = this.#position;
-    const expected = this.nextOffset;
-    let base = -1;
-    let span = 0;
-    const alone = scan(this.#file, {
-      position,
-      offset: 0,
-      gapsAllowed: true,
-      maxBytes: 1,
-      onBatch: (bytes, at) => {
-        base = readBaseOffset(bytes, at);
-        span = nextOffset(bytes, at) - base;
-      },
-    });
-    if (alone.batches === 0) return false;
-    const following = this.#followingBase(alone.position);
-    // If no batch follows, a lower offset at the start of a file means the older batches of a reused file.
-    const fits = following === undefined ? position > 0 || base > expected : following === expected + span;
-    if (!this.#options.gapsAllowed && fits) {
-      this.#add({
-        kind: 'offset',
-        position,
-        bytes: 0,
-        fromOffset: expected,
-        toOffset: expected + span,
-        correctValue: expected,
-        message: `The batch begins at offset ${base}, where the batches around it allow only ${expected}.`,
-      });
-      const header = this.#header(position);
-      this.#accept(header, 0, position, expected);
-      this.nextOffset = expected + span;
-      this.#position = alone.position;
-      return true;
-    }
-    const previous = this.#previous;
-    if (base < expected && this.#options.gapsAllowed && previous !== undefined) {
-      const start = this.#beforePrevious?.next ?? this.#options.baseOffset;
-      if (previous.next !== expected || base < start || previous.base <= base) return false;
-      // With gaps allowed, a base offset that is too high is only detected at the next batch.
-      this.#position = previous.position;
-      this.validBytes -= previous.size;
-      this.batches -= 1;
-      this.nextOffset = start;
-      this.#previous = this.#beforePrevious;
-      this.#addLost(
-        position,
-        base,
-        `The batch begins at offset ${previous.base}, and the one after it at ${base}.`,
-      );
-      return true;
-    }
-    if (base < expected) return false;
-    this.#addLost(position, base, `The batch begins at offset ${base}, where ${expected} was expected.`);
-    return true;
+  #skipCorruption(): void {
+    const frame =
+      this.#expected === undefined ? undefined : frameAt(this.#reader, this.#position, this.#expected);
+    this.#advance(frame?.end ?? findBatch(this.#reader, this.#position + 1), frame?.offsets);
   }
 
-  /**
-   * Returns the base offset of the batch at `position`. At the end of the file, returns that of the next
-   * segment, or undefined if there is none.
-   */
-  #followingBase(position: number): number | undefined {
-    if (position >= this.fileBytes) return this.#options.endOffset;
-    const header = this.#header(position);
-    const isBatch = checkBatch(header, 0, this.fileBytes - position) === 0;
-    return isBatch ? readBaseOffset(header, 0) : undefined;
-  }
-
-  /** Returns the end offset in the header of a corrupt batch, or -1 if the header is not plausible. */
-  #claimedEnd(): number {
-    const { endOffset } = this.#options;
-    if (endOffset !== undefined) return endOffset;
-    const header = this.#header(this.#position);
-    const isPlausible =
-      header.length === BATCH_HEADER_BYTES &&
-      checkBatch(header, 0, Number.MAX_SAFE_INTEGER) === 0 &&
-      readBaseOffset(header, 0) === this.nextOffset;
-    return isPlausible ? nextOffset(header, 0) : -1;
-  }
-
-  #header(position: number): Uint8Array {
-    return Uint8Array.from(this.#file.read(position, BATCH_HEADER_BYTES));
-  }
-
-  #addLost(to: number, toOffset: number, message: string): void {
-    const position = this.#position;
-    this.#add({
-      kind: 'lost',
-      position,
-      bytes: to - position,
-      fromOffset: this.nextOffset,
-      toOffset,
-      message,
-    });
-    this.#position = to;
-    this.nextOffset = toOffset;
-  }
-
-  #checkNextSegment(): void {
-    const { endOffset, gapsAllowed, mayEndEarly = gapsAllowed } = this.#options;
-    if (endOffset === undefined || this.nextOffset === endOffset) return;
-    const [from, to] = [this.nextOffset, endOffset];
-    if (from < to && mayEndEarly) return;
-    this.#add({
-      kind: from > to ? 'overlap' : 'lost',
-      position: this.fileBytes,
-      bytes: 0,
-      fromOffset: Math.min(from, to),
-      toOffset: Math.max(from, to),
-      message: `The segment ends at offset ${from}, and the next one begins at ${to}.`,
-    });
-  }
-
-  #add(found: Omit<CorruptRange, 'correctValue' | 'epochBefore'> & { readonly correctValue?: number }): void {
-    const corruption = { correctValue: -1, ...found, epochBefore: this.lastEpoch };
-    this.corruptions.push(corruption);
-    this.#options.onCorruption?.(corruption);
+  #advance(position: number, offsets: number | undefined): void {
+    const offset =
+      offsets === undefined || this.#expected === undefined ? undefined : this.#expected + offsets;
+    if (offset !== undefined && this.#position === this.#certain.position)
+      this.#certain = { position, offset };
+    this.#position = position;
+    this.#expected = offset;
   }
 }

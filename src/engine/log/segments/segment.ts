@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer';
-import { isCompacted, type TopicConfig } from '../../common/config.ts';
+import type { TopicConfig } from '../../common/config.ts';
 import type { Extent, Guard } from '../../common/types.ts';
 import {
   BATCH_HEADER_BYTES,
@@ -9,10 +9,13 @@ import {
   matchesCrc,
   nextOffset,
   readBaseOffset,
+  readLastOffsetDelta,
+  readLeaderEpoch,
   readMaxTimestamp,
 } from '../batch/record-batch.ts';
-import { isMarkerHeader } from '../batch/transaction-marker.ts';
 import { renameIfExists, writeWhole } from '../files/checkpoint-files.ts';
+import { DiskError, type DiskFile, isBadSector } from '../files/disk.ts';
+import type { EpochList } from '../files/epoch-list.ts';
 import {
   INDEX_SUFFIX,
   INDEX_SUFFIXES,
@@ -23,14 +26,11 @@ import {
 } from '../files/file-names.ts';
 import type { ClosedSegment } from '../files/logs-checkpoint.ts';
 import type { OpenFiles } from '../files/open-files.ts';
+import { type ScanOptions, scan } from './scan.ts';
 import { encodeIndexFiles, readSeal, readSealedIndex, type Seal } from './seal.ts';
-import { SegmentIndex } from './segment-index.ts';
-
-/**
- * Written after the last batch if the file holds older bytes there. No batch starts with zeros, so those
- * bytes are never mistaken for records, whether they were truncated or belong to the file's previous segment.
- */
-const END_MARK = Buffer.alloc(BATCH_HEADER_BYTES);
+import { type IndexEntry, SegmentIndex } from './segment-index.ts';
+import { END_MARK } from './segment-reader.ts';
+import type { SegmentScan } from './segment-scan.ts';
 
 /** A search reads the file in pieces of this size, from the index entry to the batch that it looks for. */
 const SEARCH_BYTES = 8192;
@@ -46,14 +46,11 @@ export class CorruptSegmentError extends Error {
   override readonly name = 'CorruptSegmentError';
   readonly path: string;
   readonly position: number;
-  /** The first offset that cannot be read. Undefined if it is unknown. */
-  readonly fromOffset: number | undefined;
 
-  constructor(path: string, position: number, message: string, fromOffset?: number) {
+  constructor(path: string, position: number, message: string) {
     super(`${path} is corrupt at byte ${position}: ${message}`);
     this.path = path;
     this.position = position;
-    this.fromOffset = fromOffset;
   }
 }
 
@@ -64,6 +61,9 @@ interface FoundBatch {
   /** The batch's position in the file. */
   readonly position: number;
 }
+
+/** A batch whose position is known, and either its base offset or the offset after it. */
+type SearchStart = { readonly position: number; readonly offset: number } | IndexEntry;
 
 /**
  * One file of batches, with its indexes. A log appends to its last segment only. The others are sealed: they
@@ -76,11 +76,6 @@ export class Segment {
   readonly #files: OpenFiles;
   readonly #directory: string;
   readonly #intervalBytes: number;
-  /**
-   * Whether compaction may have left gaps between batches. Otherwise each batch starts where the previous one
-   * ends.
-   */
-  readonly #gapsAllowed: boolean;
   /** The end of the last batch. Bytes after it are not part of the log. */
   bytes = 0;
   /** The offset after the last batch. */
@@ -96,7 +91,7 @@ export class Segment {
   holders = 0;
   /** Whether this run created the segment, so that its bytes may still be in the page cache. */
   isRecent = false;
-  /** The first corruption that a read has found. Nothing from there on can be read. */
+  /** The corruption that a read has found. A repair replaces the segment. */
   corruption: CorruptSegmentError | undefined;
   #index: SegmentIndex | undefined;
   /** Undefined until the seal was read. */
@@ -121,7 +116,6 @@ export class Segment {
     this.nextOffset = baseOffset;
     this.path = this.pathOf(LOG_SUFFIX);
     this.#intervalBytes = config['index.interval.bytes'];
-    this.#gapsAllowed = isCompacted(config);
   }
 
   pathOf(suffix: string): string {
@@ -163,7 +157,7 @@ export class Segment {
   /** The largest timestamp of the first batch. The segment's age is counted from it. */
   get firstTimestamp(): number {
     if (this.#firstTimestamp === undefined) {
-      const first = this.#search(0, 0, () => true);
+      const first = this.#search(undefined, 0, () => true);
       this.#firstTimestamp = first === undefined ? -1 : readMaxTimestamp(first.bytes, first.at);
     }
     return this.#firstTimestamp;
@@ -171,7 +165,8 @@ export class Segment {
 
   get hasRecords(): boolean {
     return (
-      this.#search(0, HEADER_ONLY, (bytes, at) => batchBytes(bytes, at) > BATCH_HEADER_BYTES) !== undefined
+      this.#search(undefined, HEADER_ONLY, (bytes, at) => batchBytes(bytes, at) > BATCH_HEADER_BYTES) !==
+      undefined
     );
   }
 
@@ -181,8 +176,27 @@ export class Segment {
     this.#index = undefined;
   }
 
-  adoptIndex(index: SegmentIndex): void {
-    this.#index = index;
+  /** Loads the valid batches that a scan has found, and truncates the rest of the file. */
+  adoptScan({ bytes, nextOffset, fileBytes, offsets, times }: SegmentScan): void {
+    // Buffers from another thread arrive as Uint8Arrays.
+    const bufferOf = (view: Uint8Array): Buffer => Buffer.from(view.buffer, view.byteOffset, view.length);
+    this.#index = SegmentIndex.decode(
+      this.#intervalBytes,
+      this.baseOffset,
+      bufferOf(offsets),
+      bufferOf(times),
+    );
+    this.bytes = bytes;
+    this.nextOffset = nextOffset;
+    this.staleEnd = fileBytes;
+    this.trim();
+    // Even an empty file needs a sync if a killed process may have truncated it.
+    this.#truncations += 1;
+  }
+
+  /** Changes whenever the segment's batches do. */
+  get version(): string {
+    return `${this.#truncations} ${this.bytes}`;
   }
 
   /**
@@ -193,7 +207,9 @@ export class Segment {
     if (this.isIndexStored) this.#reopenIndex();
     const file = this.#files.get(this.path);
     const end = this.bytes + length;
+    // Either way, recovery can tell whether this write was complete: by the end mark, or by the file's size.
     if (this.staleEnd > end) pieces.push(END_MARK);
+    else this.trim();
     file.write(this.bytes, pieces);
     if (guard === undefined || guard.intactSince(guardFrom)) return true;
     this.staleEnd = Math.max(this.staleEnd, end);
@@ -213,18 +229,24 @@ export class Segment {
    * Reads whole batches from the one that holds `offset`. Returns undefined if this segment has none that
    * ends by `endOffset`.
    */
-  read(offset: number, maxBytes: number, endOffset: number): Extent | undefined {
+  read(offset: number, maxBytes: number, endOffset: number, epochs: EpochList): Extent | undefined {
     const found = this.find(offset, maxBytes);
-    if (found === undefined || nextOffset(found.bytes, found.at) > endOffset) return undefined;
+    if (found === undefined) return undefined;
     const { bytes, at: from } = found;
+    if (!hasEpoch(bytes, from, epochs))
+      this.#throwCorrupt(found.position, 'The batch there has another leader epoch.');
+    if (nextOffset(bytes, from) > endOffset) {
+      // A corrupt last offset must not make readers wait for ever.
+      this.#checkCrc(found);
+      return undefined;
+    }
     let to = from + batchBytes(bytes, from);
     let last = from;
     while (to + BATCH_HEADER_BYTES <= bytes.length) {
       // The valid batches before a corruption are returned. The next read starts there, and throws.
       const left = this.bytes - found.position - (to - from);
       if (checkBatch(bytes, to, left, left) !== 0) break;
-      const gap = readBaseOffset(bytes, to) - nextOffset(bytes, last);
-      if (gap < 0 || (gap > 0 && !this.#gapsAllowed)) break;
+      if (readBaseOffset(bytes, to) !== nextOffset(bytes, last) || !hasEpoch(bytes, to, epochs)) break;
       const end = to + batchBytes(bytes, to);
       if (end > bytes.length || end - from > maxBytes || nextOffset(bytes, to) > endOffset) break;
       last = to;
@@ -242,36 +264,26 @@ export class Segment {
    */
   find(offset: number, maxBytes = 0): FoundBatch | undefined {
     const matches = (bytes: Buffer, at: number): boolean => nextOffset(bytes, at) > offset;
-    const from = offset === this.#readNext ? this.#readEnd : this.index.positionOf(offset);
-    const found = this.#search(from, maxBytes, matches);
-    if (found === undefined) {
-      if (offset < this.nextOffset && !this.#gapsAllowed)
-        this.#throwCorrupt(from, `No batch from there on holds offset ${offset}.`);
-      return undefined;
-    }
-    const { bytes, at, position } = found;
-    const end = nextOffset(bytes, at);
-    if (end > this.nextOffset)
-      this.#throwCorrupt(
-        position,
-        `The batch there ends at offset ${end}, the segment at ${this.nextOffset}.`,
-      );
-    // The batch may start after the offset only if compaction has left a gap there.
-    if (readBaseOffset(bytes, at) > offset) this.#checkOrder(bytes, at, position, offset);
-    return found;
+    if (offset >= this.nextOffset) return undefined;
+    const start =
+      offset === this.#readNext ? { position: this.#readEnd, offset } : this.index.entryFor(offset);
+    return (
+      this.#search(start, maxBytes, matches) ??
+      this.#throwCorrupt(this.bytes, `No batch holds offset ${offset}.`)
+    );
   }
 
-  /**
-   * Visits the headers of the batches from the one that holds `from`, up to `end`. Markers are passed as
-   * whole batches.
-   */
-  eachHeader(from: number, end: number, visit: (bytes: Uint8Array, at: number) => void): void {
-    const position = from <= this.baseOffset ? 0 : this.index.positionOf(from);
-    this.#search(position, 0, (bytes, at) => {
-      if (readBaseOffset(bytes, at) >= end) return true;
-      if (nextOffset(bytes, at) > from) visit(bytes, at);
-      return false;
-    });
+  /** Visits the batches from the one that holds `from`, up to `end`. The broker acts on them, so they are checked. */
+  eachBatch(from: number, end: number, visit: NonNullable<ScanOptions['onBatch']>): void {
+    const endOffset = Math.min(end, this.nextOffset);
+    if (Math.max(from, this.baseOffset) >= endOffset) return;
+    // Each append may call this again, and must not read up to a known corruption each time.
+    if (this.corruption !== undefined) throw this.corruption;
+    const first = from > this.baseOffset ? this.find(from) : undefined;
+    const offset = first === undefined ? this.baseOffset : readBaseOffset(first.bytes, first.at);
+    const scanned = scan(this.#open(), { position: first?.position ?? 0, offset, endOffset, onBatch: visit });
+    if (scanned.nextOffset < endOffset)
+      this.#throwCorrupt(scanned.position, scanned.fault ?? 'The file ends there.');
   }
 
   /**
@@ -280,23 +292,16 @@ export class Segment {
    */
   *batchesSince(timestamp: number): Generator<FoundBatch, void> {
     if (this.maxTimestamp < timestamp) return;
-    let from = this.index.positionOfTime(timestamp);
-    let expected = from === 0 ? this.baseOffset : undefined;
-    const isWanted = (bytes: Buffer, at: number, position: number): boolean => {
-      this.#checkOrder(bytes, at, position, expected ?? Math.max(this.baseOffset, readBaseOffset(bytes, at)));
-      expected = nextOffset(bytes, at);
+    const isWanted = (bytes: Buffer, at: number): boolean => {
       const isChecked = at + batchBytes(bytes, at) <= bytes.length && matchesCrc(bytes, at);
       return !isChecked || readMaxTimestamp(bytes, at) >= timestamp;
     };
-    for (
-      let found = this.#search(from, 0, isWanted);
-      found !== undefined;
-      found = this.#search(from, 0, isWanted)
-    ) {
+    for (let found = this.#search(this.index.entryForTime(timestamp), 0, isWanted); found !== undefined; ) {
       const { bytes, at, position } = found;
-      from = position + batchBytes(bytes, at);
-      validPrefix(this, { bytes, from: at, to: at + batchBytes(bytes, at) });
+      const next = { position: position + batchBytes(bytes, at), offset: nextOffset(bytes, at) };
+      this.#checkCrc(found);
       if (readMaxTimestamp(bytes, at) >= timestamp) yield found;
+      found = this.#search(next, 0, isWanted);
     }
   }
 
@@ -319,17 +324,19 @@ export class Segment {
 
   /** Drops all batches that end beyond `offset`, and truncates the file. */
   truncateTo(offset: number): void {
-    const position = this.find(offset)?.position;
-    if (position === undefined) return;
+    const first = this.find(offset);
+    if (first === undefined) return;
+    const { position } = first;
+    const end = readBaseOffset(first.bytes, first.at);
+    this.#index = this.#buildIndex(end);
     this.#truncations += 1;
     this.#readNext = -1;
-    this.#removeIndexFiles();
-    this.#index = this.#buildIndex(position);
+    this.removeIndexFiles();
     this.staleEnd = Math.max(this.staleEnd, this.bytes);
     this.bytes = position;
     this.#syncedBytes = Math.min(this.#syncedBytes, position);
     this.trim();
-    this.nextOffset = this.#endOffset();
+    this.nextOffset = end;
     this.#firstTimestamp = undefined;
   }
 
@@ -348,12 +355,6 @@ export class Segment {
     else this.#files.create(this.path).expect?.(expectedBytes);
   }
 
-  /** Removes the segment's indexes, and returns the path of its file for reuse. */
-  retire(): string {
-    this.#removeIndexFiles();
-    return this.path;
-  }
-
   /** Writes the index files and their seal. `aborted` is the encoded transaction index. */
   storeIndex(aborted: Buffer): void {
     const files = encodeIndexFiles(this, this.index, aborted);
@@ -370,7 +371,7 @@ export class Segment {
     if (!this.isIndexStored) return undefined;
     this.#seal ??= readSeal(this.#files, this.pathOf(SEAL_SUFFIX), this.bytes);
     const bytes = this.#seal && readSealedIndex(this.#files, this.pathOf(suffix), this.#seal.crcs[suffix]);
-    if (bytes === undefined) this.#removeIndexFiles();
+    if (bytes === undefined) this.removeIndexFiles();
     return bytes;
   }
 
@@ -388,11 +389,6 @@ export class Segment {
     }
     // After a truncation `bytes` may cover batches that were written after the sync began.
     if (truncations === this.#truncations) this.markSynced(bytes);
-  }
-
-  /** Even an empty file needs a sync if a killed process may have truncated it. */
-  markUnsynced(): void {
-    this.#truncations += 1;
   }
 
   markSynced(bytes = this.bytes): void {
@@ -426,11 +422,11 @@ export class Segment {
    */
   #reopenIndex(): void {
     const { index } = this;
-    this.#removeIndexFiles();
+    this.removeIndexFiles();
     this.#index = index;
   }
 
-  #removeIndexFiles(): void {
+  removeIndexFiles(): void {
     if (!this.isIndexStored) return;
     for (const suffix of INDEX_SUFFIXES) this.#files.remove(this.pathOf(suffix));
     this.isIndexStored = false;
@@ -444,24 +440,13 @@ export class Segment {
     return offsets && times && SegmentIndex.decode(this.#intervalBytes, this.baseOffset, offsets, times);
   }
 
-  /** Builds the index from the headers of the batches up to `end`. */
-  #buildIndex(end = this.bytes): SegmentIndex {
+  /** Builds the index of the batches below `end`. */
+  #buildIndex(end = this.nextOffset): SegmentIndex {
     const index = new SegmentIndex(this.#intervalBytes);
-    this.#search(0, 0, (bytes, at, position) => {
-      if (position >= end) return true;
-      index.add(position, nextOffset(bytes, at) - 1, readMaxTimestamp(bytes, at));
-      return false;
-    });
+    this.eachBatch(this.baseOffset, end, (bytes, at, position) =>
+      index.add(position, nextOffset(bytes, at) - 1, readMaxTimestamp(bytes, at)),
+    );
     return index;
-  }
-
-  #endOffset(): number {
-    let end = this.baseOffset;
-    this.#search(this.index.lastPosition, 0, (bytes, at) => {
-      end = nextOffset(bytes, at);
-      return false;
-    });
-    return end;
   }
 
   /**
@@ -470,59 +455,77 @@ export class Segment {
    * larger than a piece, little more than the headers is read.
    */
   #search(
-    from: number,
+    first: SearchStart | undefined,
     maxBytes: number,
-    matches: (bytes: Buffer, at: number, position: number) => boolean,
+    matches: (bytes: Buffer, at: number) => boolean,
   ): FoundBatch | undefined {
-    // Batches before the corruption can still be read.
-    if (this.corruption !== undefined && from >= this.corruption.position) throw this.corruption;
+    const from = first?.position ?? 0;
     if (from >= this.bytes) return undefined;
-    const file = this.#files.get(this.path);
     let step = SEARCH_BYTES;
-    let bytes = file.read(from, Math.min(step, this.bytes - from));
+    let bytes = this.#read(from, Math.min(step, this.bytes - from));
+    let offset = this.#baseOffsetAt(first, bytes);
     for (let start = from, at = 0; start + at < this.bytes; ) {
       const position = start + at;
       const left = this.bytes - position;
-      if (needsMoreBytes(bytes, at)) {
+      if (bytes.length - at < BATCH_HEADER_BYTES) {
         step = at - bytes.length < step ? Math.min(2 * step, MAX_SEARCH_BYTES) : SEARCH_BYTES;
-        bytes = file.read(position, Math.min(step, left));
+        bytes = this.#read(position, Math.min(step, left));
         if (bytes.length < BATCH_HEADER_BYTES) this.#throwCorrupt(position, 'The file ends there.');
         start = position;
         at = 0;
       }
-      const length = this.#checkedBatchBytes(bytes, at, position);
-      if (!matches(bytes, at, position)) {
+      const length = this.#checkedBatchBytes(bytes, at, position, offset);
+      if (!matches(bytes, at)) {
+        offset = nextOffset(bytes, at);
         at += length;
         continue;
       }
       const wanted = Math.max(length, Math.min(maxBytes, left));
       if (maxBytes === HEADER_ONLY || at + wanted <= bytes.length) return { bytes, at, position };
-      bytes = file.read(position, wanted);
+      bytes = this.#read(position, wanted);
       if (bytes.length < length) this.#throwCorrupt(position, 'The file ends before the batch does.');
       return { bytes, at: 0, position };
     }
     return undefined;
   }
 
-  /** Checks the base offset against the end of the batch before, because the checksum does not cover it. */
-  #checkOrder(bytes: Buffer, at: number, position: number, expected: number): void {
-    const base = readBaseOffset(bytes, at);
-    if (
-      base === expected ||
-      (this.#gapsAllowed && base > expected && nextOffset(bytes, at) <= this.nextOffset)
-    )
-      return;
-    this.#throwCorrupt(
-      position,
-      `The batch there begins at offset ${base}, and should begin at ${expected}.`,
-    );
+  /** Returns the base offset that the first batch of a search must have. `header` begins with that batch. */
+  #baseOffsetAt(first: SearchStart | undefined, header: Buffer): number {
+    if (first === undefined) return this.baseOffset;
+    return 'offset' in first ? first.offset : first.nextOffset - readLastOffsetDelta(header, 0) - 1;
   }
 
-  /** Validates the header in `bytes`, and returns the batch's size. */
-  #checkedBatchBytes(bytes: Buffer, at: number, position: number): number {
+  /** Validates the header in `bytes`, including its base offset, which no CRC covers. Returns the batch's size. */
+  #checkedBatchBytes(bytes: Buffer, at: number, position: number, offset: number): number {
     const available = this.bytes - position;
     const fault = checkBatch(bytes, at, available, available);
-    return fault === 0 ? batchBytes(bytes, at) : this.#throwCorrupt(position, batchFaultMessage(fault));
+    if (fault !== 0) this.#throwCorrupt(position, batchFaultMessage(fault));
+    if (readBaseOffset(bytes, at) !== offset || nextOffset(bytes, at) > this.nextOffset)
+      this.#throwCorrupt(position, 'The offsets of the batch there do not continue the log.');
+    return batchBytes(bytes, at);
+  }
+
+  #checkCrc({ bytes, at, position }: FoundBatch): void {
+    if (!matchesCrc(bytes, at)) this.#throwCorrupt(position, 'The batch there does not match its CRC.');
+  }
+
+  #open(): DiskFile {
+    try {
+      return this.#files.get(this.path);
+    } catch (error) {
+      if (error instanceof DiskError && error.code === 'ENOENT')
+        this.#throwCorrupt(0, 'The file is missing.');
+      throw error;
+    }
+  }
+
+  #read(position: number, length: number): Buffer {
+    try {
+      return this.#open().read(position, length);
+    } catch (error) {
+      if (isBadSector(error)) this.#throwCorrupt(position, 'A sector cannot be read.');
+      throw error;
+    }
   }
 
   #throwCorrupt(position: number, message: string): never {
@@ -531,10 +534,10 @@ export class Segment {
   }
 }
 
-/** Whether `bytes` ends within the header, or within a marker, whose body says how its transaction ended. */
-function needsMoreBytes(bytes: Buffer, at: number): boolean {
-  const left = bytes.length - at;
-  return left < BATCH_HEADER_BYTES || (isMarkerHeader(bytes, at) && left < batchBytes(bytes, at));
+/** The log no longer knows the epochs of deleted batches. */
+function hasEpoch(bytes: Buffer, at: number, epochs: EpochList): boolean {
+  const epoch = epochs.at(nextOffset(bytes, at) - 1);
+  return epoch === -1 || epoch === readLeaderEpoch(bytes, at);
 }
 
 /** How many stored indexes of sealed segments a log keeps in memory. */
@@ -569,5 +572,5 @@ export function validPrefix(segment: Segment, { bytes, from, to: end }: Extent):
   const base = readBaseOffset(bytes, from);
   const position = segment.find(base)?.position ?? 0;
   const message = `The batch at offset ${base} does not match its checksum. A read detected it.`;
-  throw new CorruptSegmentError(segment.path, position, message, base);
+  throw new CorruptSegmentError(segment.path, position, message);
 }

@@ -151,17 +151,9 @@ export class SnapshotFiles {
   #read(offset: number): ProducerStates | undefined {
     const pending = this.#listed().get(offset);
     if (pending !== undefined) return pending.states.copy();
-    const bytes = readIfReadable(this.#disk, this.#path(offset));
-    const snapshot = bytes === undefined ? undefined : decodeProducers(bytes);
-    const { states, id } = snapshot ?? {};
-    const epoch = this.#epochAt(offset - 1);
-    const hasDiverged = epoch !== -1 && id !== undefined && id.leaderEpoch !== epoch;
-    if (states !== undefined && (id === undefined || (id.offset === offset && !hasDiverged))) {
-      states.restoredAt(offset);
-      return states;
-    }
-    this.#remove(offset);
-    return undefined;
+    const states = readSnapshot(this.#disk, this.#directory, offset, this.#epochAt(offset - 1));
+    if (states === undefined) this.#remove(offset);
+    return states;
   }
 
   async #write(offset: number, pending: PendingSnapshot): Promise<void> {
@@ -222,6 +214,21 @@ export class SnapshotFiles {
   #path(offset: number): string {
     return segmentPath(this.#directory, offset, SNAPSHOT_SUFFIX);
   }
+}
+
+/** Returns undefined if the file is corrupt, or was not taken after a batch of `epoch`. -1 allows any epoch. */
+export function readSnapshot(
+  disk: Disk,
+  directory: string,
+  offset: number,
+  epoch: number,
+): ProducerStates | undefined {
+  const bytes = readIfReadable(disk, segmentPath(directory, offset, SNAPSHOT_SUFFIX));
+  const { states, id } = (bytes && decodeProducers(bytes)) ?? {};
+  if (id !== undefined && (id.offset !== offset || (epoch !== -1 && id.leaderEpoch !== epoch)))
+    return undefined;
+  states?.restoredAt(offset);
+  return states;
 }
 
 function snapshotsIn(names: Iterable<string>): Map<number, undefined> {

@@ -219,6 +219,9 @@ test('batches that pass in the ring while a response is on its way are read agai
     assert.ok(brokers.isEqual(partition));
   }));
 
+/** The epoch of addPartition(). A read takes a batch of another one for corrupt. */
+const epoch = 3;
+
 /** Lets a follower outside the ISR catch up, when it and its leader have one batch each. Returns its log. */
 async function catchUpFrom(brokers: Brokers, ofLeader: Uint8Array, ofFollower: Uint8Array): Promise<Buffer> {
   const partition = brokers.addPartition(
@@ -239,16 +242,19 @@ async function catchUpFrom(brokers: Brokers, ofLeader: Uint8Array, ofFollower: U
 for (const kind of ['filler', 'hole'] as const) {
   test(`a follower whose log ends within a ${kind} shortens it`, () =>
     withBrokers({}, async (brokers) => {
-      const { bytes, next } = batchAt(0);
-      const log = await catchUpFrom(brokers, encodeEmptyBatch(kind, 0, 10, 0), bytes);
-      assert.equal(log, Buffer.concat([bytes, encodeEmptyBatch(kind, next, 10, 0)]));
+      const { bytes, next } = batchAt(0, { epoch });
+      const log = await catchUpFrom(brokers, encodeEmptyBatch(kind, 0, 10, epoch), bytes);
+      assert.equal(log, Buffer.concat([bytes, encodeEmptyBatch(kind, next, 10, epoch)]));
     }));
 }
 
 test("a follower replaces the first part of a split batch with the leader's whole one", () =>
   withBrokers({}, async (brokers) => {
-    const whole = batchAt(0, { records: 4 }).bytes;
-    assert.equal(await catchUpFrom(brokers, whole, batchAt(0, { records: 2 }).bytes), Buffer.from(whole));
+    const whole = batchAt(0, { epoch, records: 4 }).bytes;
+    assert.equal(
+      await catchUpFrom(brokers, whole, batchAt(0, { epoch, records: 2 }).bytes),
+      Buffer.from(whole),
+    );
   }));
 
 test('a batch that leaves a gap is rejected like a corrupt one, even in a compacted log', () =>
@@ -272,32 +278,21 @@ test('a batch that leaves a gap is rejected like a corrupt one, even in a compac
     assert.ok(brokers.isEqual(partition));
   }));
 
-test('a batch that is corrupt in the leader’s log is reported, and not sent again before its repair', () =>
+test('a batch that is corrupt in the leader’s log is not sent again, and the follower gets its hole', () =>
   withBrokers({}, async (brokers) => {
-    const partition = brokers.addPartition();
+    const partition = brokers.addPartition({}, { 1: { isr: [1] } });
     const flip = (batch: Uint8Array): void => {
       batch[batch.length - 20] ^= 1;
     };
     brokers.append(partition, 2);
     brokers.append(partition, 2, 100, flip);
     brokers.append(partition, 2);
-    const { log } = brokers.replica(1, partition);
     await brokers.pass(200);
+    while (!brokers.notifications.some(({ type }) => type === 'recovered')) await brokers.settle();
+    await brokers.pass(1_000);
     // Once in the ring, and once in a response.
     assert.is(brokers.counters(2).corruptFrames, 2);
     assert.is(brokers.counters(1).corruptSegments, 1);
-    const corruptions = brokers.notifications.filter(
-      (notification) => notification.type === 'corrupt-segment',
-    );
-    assert.is(corruptions.length, 1);
-    const [{ id, fromOffset, position }] = corruptions;
-    assert.equal([id, fromOffset], [partition, 2]);
-    assert.ok(position > 0);
-    assert.is(brokers.replica(2, partition).log.leo, 2);
-    // Repairs it.
-    const { bytes, from, to } = log.read(2, 1, log.leo) as NonNullable<ReturnType<typeof log.read>>;
-    flip(bytes.subarray(from, to));
-    await brokers.pass(1_000);
     assert.is(brokers.replica(2, partition).log.leo, 6);
     assert.ok(brokers.isEqual(partition));
   }));

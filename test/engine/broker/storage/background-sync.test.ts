@@ -10,6 +10,8 @@ import {
   MAX_SYNC_BACKLOG_BYTES,
   SYNC_INTERVAL_MS,
 } from '../../../../src/engine/common/limits.ts';
+import { encodeEmptyBatch } from '../../../../src/engine/log/batch/empty-batch.ts';
+import { BATCH_HEADER_BYTES } from '../../../../src/engine/log/batch/record-batch.ts';
 import type { SegmentLog } from '../../../../src/engine/log/segments/segment-log.ts';
 import { FakeClock } from '../../coordinator/environment-fixtures.ts';
 import { FaultyDisk } from '../../log/files/faulty-disk.ts';
@@ -232,7 +234,9 @@ test('a follower that has copied a compacted log keeps all of it through a power
     const assignment = { info, topicId: 'A'.repeat(22), config, isKept: false };
     await brokers.get(1).assign([assignment], new Map());
     const log = segmentLogOf(brokers.replica(1, 0)) as SegmentLog;
-    for (const base of [0, 10]) append(log, batchAt(base, { valueBytes: 4_000 }));
+    append(log, batchAt(0, { valueBytes: 4_000 }));
+    log.append(encodeEmptyBatch('filler', 3, 10, 0), 0, BATCH_HEADER_BYTES);
+    append(log, batchAt(10, { valueBytes: 4_000 }));
     brokers.append(0);
     await brokers.settle();
     await brokers.get(2).add([assignment]);

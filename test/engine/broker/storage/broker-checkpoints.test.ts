@@ -6,7 +6,6 @@ import { ReplicaLoader, segmentLogOf } from '../../../../src/engine/broker/stora
 import { topicConfig } from '../../../../src/engine/common/config.ts';
 import { NO_CHECKPOINT } from '../../../../src/engine/log/files/logs-checkpoint.ts';
 import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
-import { CorruptSegmentError } from '../../../../src/engine/log/segments/segment.ts';
 import type { SegmentLog } from '../../../../src/engine/log/segments/segment-log.ts';
 import { threadEnvironment } from '../../coordinator/environment-fixtures.ts';
 import { FaultyDisk } from '../../log/files/faulty-disk.ts';
@@ -42,17 +41,10 @@ const truncations: Record<string, (brokers: Brokers) => Promise<unknown>> = {
   'is truncated across segments': (brokers) => lead(brokers, (log) => log.truncateTo(6)),
   'is truncated to nothing': (brokers) => lead(brokers, (log) => log.truncateTo(0)),
   'restarts at a later offset': (brokers) => lead(brokers, (log) => log.restartAt(100)),
-  'sets a segment aside': async (brokers) => {
-    const follower = brokers.get(2);
-    const error = new CorruptSegmentError(logOf(brokers, 2).segments[1].path, 0, 'A bit has flipped.');
-    follower.handleReadError(brokers.replica(2, 0), error);
-    await follower.applyLeaderAndIsr([{ ...info, isr: [1] }]);
-    assert.is((await follower.reReplicate(0))?.fromOffset, 4);
-  },
 };
 
 function loaderOf(disk: FaultyDisk): ReplicaLoader {
-  const environment = { ...threadEnvironment, openDisk: () => disk };
+  const environment = { ...threadEnvironment, openDisk: () => disk, openPeerDisk: () => new MemoryDisk() };
   return new ReplicaLoader({ id: 2, durability: 'os', logDir }, environment, () => {}, undefined);
 }
 
@@ -86,13 +78,16 @@ for (const [what, truncate] of Object.entries(truncations)) {
       isWatched = false;
       assert.ok(brokers.isEqual(0));
     });
-    for (const after of left) assert.is((await loaderOf(after).open(kept)).opened.error, undefined);
+    for (const after of left) {
+      const { error, events } = (await loaderOf(after).open(kept)).opened;
+      assert.equal([error, events.filter(({ action }) => action === 'lost')], [undefined, []]);
+    }
     const { opened } = await loaderOf(disk.crash()).open(kept);
     assert.is(opened.hwm, opened.leo, 'the checkpoints rise again');
   });
 }
 
-test('a log whose corrupt segment was set aside at a start does not look corrupt at the next one', async () => {
+test('a log that has lost its last segments keeps their offsets, and reports the loss only once', async () => {
   const disk = new FaultyDisk();
   await withBrokers(
     { count: 1, durability: 'os', logDirOf: () => logDir, diskOf: () => disk },
@@ -107,10 +102,13 @@ test('a log whose corrupt segment was set aside at a start does not look corrupt
   const restarted = disk.kill();
   restarted.remove(`${directoryOfT()}/00000000000000000016.log`);
   restarted.remove(`${directoryOfT()}/00000000000000000012.log`);
-  const loader = loaderOf(restarted);
-  assert.is((await loader.open(kept)).opened.state, 'corrupt');
-  assert.is((await loader.repair(0)).opened.leo, 8);
-  assert.is((await loaderOf(restarted.kill()).open(kept)).opened.error, undefined);
+  const { leo, events } = (await loaderOf(restarted).open(kept)).opened;
+  assert.equal(
+    [leo, events.map(({ action, fromOffset }) => [action, fromOffset])],
+    [BATCHES, [['lost', 12]]],
+  );
+  const { opened } = await loaderOf(restarted.kill()).open(kept);
+  assert.equal([opened.leo, opened.events], [BATCHES, []]);
 });
 
 test('a checkpoint that is being written counts as high, even if the durable one is low', async () => {

@@ -1,41 +1,44 @@
-// When a broker sets a corrupt segment aside, on the request of the main thread.
+// Corruption in a log in memory, which no other thread can read.
+import { once } from 'node:events';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { segmentLogOf } from '../../../../src/engine/broker/storage/replica-loader.ts';
-import { topicConfig } from '../../../../src/engine/common/config.ts';
-import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
 import { CorruptSegmentError } from '../../../../src/engine/log/segments/segment.ts';
-import { withBrokers } from '../broker-fixtures.ts';
+import type { SegmentLog } from '../../../../src/engine/log/segments/segment-log.ts';
+import { type Brokers, withBrokers } from '../broker-fixtures.ts';
 
-test('a corrupt segment is set aside once, and only at a follower that has left the ISR', () => {
-  const files = { logDirOf: () => ({ path: '/b', isTemporary: false }), diskOf: () => new MemoryDisk() };
-  return withBrokers({ durability: 'os', ...files }, async (brokers) => {
-    const info = { id: 0, topic: 't', partition: 0, replicas: [1, 2], isr: [1, 2], leader: 1, epoch: 0 };
-    const assigned = { info, topicId: 'AAAAAAAAAAAAAAAAAAAAAA', config: topicConfig({}), isKept: false };
-    for (const id of [1, 2]) await brokers.get(id).assign([assigned], new Map());
-    brokers.append(0);
-    await brokers.settle();
-    const report = (id: number): void => {
-      const replica = brokers.replica(id, 0);
-      const path = segmentLogOf(replica)?.segments[0].path as string;
-      brokers.get(id).handleReadError(replica, new CorruptSegmentError(path, 0, 'A bit has flipped.'));
-    };
-    for (const id of [1, 2]) {
-      report(id);
-      assert.is(await brokers.get(id).reReplicate(0), undefined);
-    }
-    const follower = brokers.get(2);
-    await follower.applyLeaderAndIsr([{ ...info, replicas: [1], isr: [1] }]);
-    assert.is(await follower.reReplicate(0), undefined);
-    // The replica has moved away and back, so its corruption is reported again.
-    await follower.applyLeaderAndIsr([{ ...info, isr: [1] }]);
-    report(2);
-    assert.is(brokers.counters(2).corruptSegments, 2);
-    assert.is((await follower.reReplicate(0))?.fromOffset, 0);
-    assert.is(await follower.reReplicate(0), undefined);
-    await brokers.settle();
-    assert.ok(brokers.isEqual(0));
-  });
-});
+/** Broker 1 finds the second of its three batches corrupt. */
+async function readCorruptBatch(brokers: Brokers): Promise<void> {
+  const replica = brokers.replica(1, brokers.addPartition());
+  for (let n = 0; n < 3; n++) brokers.append(0);
+  await brokers.settle();
+  const [{ path, bytes }] = (segmentLogOf(replica) as SegmentLog).segments;
+  (segmentLogOf(replica) as SegmentLog).files.get(path).write(Math.floor(bytes / 2), [Buffer.of(0)]);
+  assert.throws(
+    () => replica.log.read(1, 1, 3, true),
+    (error: unknown) => brokers.get(1).handleReadError(replica, error) === 'NOT_LEADER_OR_FOLLOWER',
+  );
+}
+
+test('a sole replica in memory loses only the corrupt batch', () =>
+  withBrokers({ count: 1 }, async (brokers) => {
+    await readCorruptBatch(brokers);
+    const events = () =>
+      brokers.notifications.flatMap((each) => (each.type === 'recovered' ? each.events : []));
+    while (events().length === 0) await brokers.settle();
+    assert.equal(
+      events().map(({ action, fromOffset, toOffset }) => [action, fromOffset, toOffset]),
+      [['lost', 1, 2]],
+    );
+    assert.equal([brokers.replica(1, 0).state, brokers.replica(1, 0).log.leo], ['online', 3]);
+  }));
+
+test('a broker whose replica in memory has a peer in sync crashes, so that it restarts empty', () =>
+  withBrokers({}, async (brokers) => {
+    const crash = once(process, 'unhandledRejection');
+    await readCorruptBatch(brokers);
+    assert.instance((await crash)[0], CorruptSegmentError);
+    assert.equal(brokers.notifications, []);
+  }));
 
 test.run();

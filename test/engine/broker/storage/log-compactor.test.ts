@@ -7,6 +7,7 @@ import * as assert from 'uvu/assert';
 import type { BrokerContext } from '../../../../src/engine/broker/broker-services.ts';
 import { CorruptSegments } from '../../../../src/engine/broker/storage/corrupt-segments.ts';
 import { LogCompactor } from '../../../../src/engine/broker/storage/log-compactor.ts';
+import type { ReplicaLoader } from '../../../../src/engine/broker/storage/replica-loader.ts';
 import type { TopicConfigInput } from '../../../../src/engine/common/config.ts';
 import { Replica } from '../../../../src/engine/core/replication/replica.ts';
 import { batchBytes } from '../../../../src/engine/log/batch/record-batch.ts';
@@ -107,7 +108,7 @@ async function benchOn(
     background: more.background,
     peers: { refreshHwm: () => {} },
     settings,
-    corruptSegments: new CorruptSegments(context, { follow: () => {} }, async () => true),
+    corruptSegments: new CorruptSegments(context, {} as ReplicaLoader),
     saveCleaned: async () => {
       saves += 1;
     },
@@ -119,14 +120,6 @@ function nextIteration(): Promise<void> {
   return new Promise((resolve) => {
     setImmediate(resolve);
   });
-}
-
-async function untilIdle({ compactor }: Bench): Promise<void> {
-  await nextIteration();
-  for (let iterations = 0; compactor.current !== undefined; iterations++) {
-    if (iterations > 2_000) throw new Error('the compaction does not end');
-    await nextIteration();
-  }
 }
 
 function recordsOf(log: SegmentLog): StoredRecord[] {
@@ -188,8 +181,7 @@ for (const [name, make] of [
     const { log, compactor } = bench;
     const { leo, bytes } = log;
     const [active] = log.sealed.slice(-1).map(({ nextOffset }) => nextOffset);
-    compactor.start(() => {});
-    await untilIdle(bench);
+    await compactor.start();
     assert.is(log.cleanedTo, active);
     assert.is(bench.saved(), 1);
     assert.ok(log.bytes < bytes / 2, `${log.bytes} of ${bytes} bytes`);
@@ -198,13 +190,11 @@ for (const [name, make] of [
     assert.is(log.leo, leo);
     check(bench);
     // Nothing is dirty, until more is sealed.
-    compactor.start(() => {});
-    await untilIdle(bench);
+    await compactor.start();
     assert.is(bench.saved(), 1);
     put(bench, 40, 2);
     bench.replica.raiseHwm(log.leo);
-    compactor.start(() => {});
-    await untilIdle(bench);
+    await compactor.start();
     assert.is(bench.saved(), 2);
     check(bench);
     assert.equal([bench.notifications, bench.failures], [[], []]);
@@ -224,10 +214,6 @@ const changes: Record<string, (bench: Bench) => void> = {
     log.truncateTo(log.sealed[1].baseOffset + 5);
     replica.onTruncated();
   },
-  'sets a segment aside': ({ log, replica }) => {
-    log.setAside(log.sealed[1] ?? log.sealed[0]);
-    replica.onTruncated();
-  },
   'grows, and seals more segments': (bench) => put(bench, 30, 3),
 };
 
@@ -237,23 +223,23 @@ for (const [what, change] of Object.entries(changes)) {
     for (let iterations = 0; iterations < 60; iterations += 2) {
       const bench = await benchOn(new FaultyDisk({ seed: iterations + 1, syncIterations: 2 }));
       const { log, compactor } = bench;
-      compactor.start(() => {});
-      for (let n = 0; n < iterations && compactor.current !== undefined; n++) await nextIteration();
-      if (compactor.current !== undefined) changed += 1;
+      let isRunning = true;
+      const compaction = compactor.start().then(() => {
+        isRunning = false;
+      });
+      for (let n = 0; n < iterations && isRunning; n++) await nextIteration();
+      if (isRunning) changed += 1;
       if (log.sealed.length > 1) change(bench);
       const isCut = log.leo < bench.model.size || log.logStart > bench.model.size;
-      await untilIdle(bench);
+      await compaction;
       check(bench, isCut);
       // The log can be appended to and compacted as before.
       const { leo } = log;
       put(bench, 25, 9);
       assert.is(log.leo, leo + 75);
       if (!isCut) bench.replica.raiseHwm(log.leo);
-      compactor.start(() => {});
-      await untilIdle(bench);
+      await compactor.start();
       check(bench, isCut);
-      const leftovers = bench.disk.list(DIRECTORY).filter((name) => name.endsWith('.damaged'));
-      for (const name of leftovers) bench.disk.remove(`${DIRECTORY}/${name}`);
       await checkFiles(bench);
     }
     assert.ok(changed > 5, `${changed} of the changes came while the compaction was under way`);
@@ -273,16 +259,14 @@ test('segments of which compaction leaves almost nothing are merged at once', as
   replica.raiseHwm(log.leo);
   const before = log.sealed.length;
   assert.ok(before > 30);
-  compactor.start(() => {});
-  await untilIdle(bench);
+  await compactor.start();
   check(bench);
   assert.ok(log.sealed.length <= 2, `${log.sealed.length} of ${before}`);
   // New records are compacted as before.
   put(bench, 60, 3);
   replica.raiseHwm(log.leo);
   const { cleanedTo } = log;
-  compactor.start(() => {});
-  await untilIdle(bench);
+  await compactor.start();
   assert.ok(log.cleanedTo > cleanedTo);
   check(bench);
   await checkFiles(bench);
@@ -292,7 +276,7 @@ test('segments of which compaction leaves almost nothing are merged at once', as
 test('a compaction that is ended early leaves no files', async () => {
   for (let iterations = 1; iterations < 12; iterations++) {
     const bench = await benchOn(new FaultyDisk());
-    bench.compactor.start(() => {});
+    void bench.compactor.start();
     for (let n = 0; n < iterations; n++) await nextIteration();
     await bench.compactor.close();
     check(bench);
@@ -307,8 +291,7 @@ for (const code of ['ENOSPC', 'EIO']) {
       const disk = new FaultyDisk({ seed: nth });
       const bench = await benchOn(disk);
       disk.fail({ kind: 'any', nth, code });
-      bench.compactor.start(() => {});
-      await untilIdle(bench);
+      await bench.compactor.start();
       disk.heal();
       const { notifications, failures, log } = bench;
       assert.ok(notifications.length + failures.length <= 1);
@@ -323,8 +306,7 @@ for (const code of ['ENOSPC', 'EIO']) {
       check(bench);
       put(bench, 25, 3);
       bench.replica.raiseHwm(log.leo);
-      bench.compactor.start(() => {});
-      await untilIdle(bench);
+      await bench.compactor.start();
       assert.ok(bench.saved() > 0, 'it is tried again');
       check(bench);
       await checkFiles(bench);
@@ -334,7 +316,8 @@ for (const code of ['ENOSPC', 'EIO']) {
 }
 
 test('an unreadable batch is reported once, and the log is tried again only after its segments have changed', async () => {
-  const bench = await benchOn(new MemoryDisk());
+  let operations = 0;
+  const bench = await benchOn(new FaultyDisk({ observe: () => operations++ }));
   const { log, compactor, notifications } = bench;
   const strange = batchOf(log.leo, [{ key: 'a', value: 'b' }]);
   // A record that is longer than its batch, with a matching checksum: brokers reject such a batch today.
@@ -343,28 +326,22 @@ test('an unreadable batch is reported once, and the log is tried again only afte
   bench.model.set(log.leo - 1, { key: null, value: null });
   put(bench, 10, 4);
   bench.replica.raiseHwm(log.leo);
-  let begun = 0;
-  const start = async (): Promise<void> => {
-    compactor.start(() => {
-      begun += 1;
-    });
-    await untilIdle(bench);
-  };
-  await start();
+  await compactor.start();
   const [notification] = notifications;
   assert.is(notifications.length, 1);
-  assert.ok(notification.type === 'compaction-failed');
-  assert.is(notification.fromOffset, 180);
-  assert.match(notification.message, /offset 180: A record is/);
+  assert.ok(notification.type === 'recovered');
+  assert.is(notification.events[0].fromOffset, 180);
+  assert.match(notification.events[0].reason, /offset 180: A record is/);
   assert.ok(log.cleanedTo > 0 && log.cleanedTo <= 180, 'what lies before it was cleaned');
   const { length } = log.sealed;
-  const rounds = begun;
-  await start();
-  assert.is(begun, rounds);
+  operations = 0;
+  await compactor.start();
+  assert.is(operations, 0);
   while (log.sealed.length === length) put(bench, 1, 5);
   bench.replica.raiseHwm(log.leo);
-  await start();
-  assert.ok(begun > rounds);
+  operations = 0;
+  await compactor.start();
+  assert.ok(operations > 0);
   assert.is(notifications.length, 1);
 });
 
@@ -376,49 +353,40 @@ test('a failure of the pool is reported once, and the pool is asked again after 
   });
   const bench = await benchOn(new FaultyDisk(), { background });
   for (let round = 0; round < 3; round++) {
-    bench.compactor.start(() => {});
-    await untilIdle(bench);
+    await bench.compactor.start();
   }
   assert.is(asked, 1);
   put(bench, 20, 6);
   bench.replica.raiseHwm(bench.log.leo);
-  bench.compactor.start(() => {});
-  await untilIdle(bench);
+  await bench.compactor.start();
   assert.is(asked, 2);
   assert.is(bench.notifications.length, 1);
-  assert.match((bench.notifications[0] as { message: string }).message, /thread has died/);
+  const [notification] = bench.notifications;
+  assert.ok(notification.type === 'recovered');
+  assert.match(notification.events[0].reason, /thread has died/);
   check(bench);
 });
 
 test("a follower that reads the leader's log, and a partition without a leader, are not compacted", async () => {
   const bench = await benchOn(new MemoryDisk());
   const { replica, compactor } = bench;
-  let begun = 0;
-  const start = (): void =>
-    compactor.start(() => {
-      begun += 1;
-    });
   replica.update({ ...replica.info, replicas: [1, 2], leader: 2 });
   replica.switchSource('log');
-  start();
-  await nextIteration();
+  await compactor.start();
   replica.update({ ...replica.info, leader: -1 });
   replica.switchSource('ring');
-  start();
-  await nextIteration();
-  assert.is(begun, 0);
+  await compactor.start();
+  assert.is(bench.saved(), 0);
   replica.update({ ...replica.info, leader: 2 });
-  start();
-  await untilIdle(bench);
-  assert.ok(begun > 0);
+  await compactor.start();
+  assert.ok(bench.saved() > 0);
 });
 
 test('records above the HWM are not compacted, and supersede no others', async () => {
   const bench = await benchOn(new MemoryDisk(), { hwmOf: ({ sealed }) => sealed[1].nextOffset });
   const { log, replica, compactor } = bench;
   const before = recordsOf(log).filter(({ offset }) => offset >= replica.hwm);
-  compactor.start(() => {});
-  await untilIdle(bench);
+  await compactor.start();
   assert.is(log.cleanedTo, replica.hwm);
   const records = recordsOf(log);
   assert.equal(
@@ -451,8 +419,7 @@ test('tombstones stay while a replica is away that may lack them', async () => {
       log.flush();
       replica.markDurable(log.written);
       replica.raiseHwm(log.leo);
-      compactor.start(() => undefined);
-      await untilIdle(bench);
+      await compactor.start();
     }
     assert.is(
       recordsOf(log).some(({ offset }) => offset === deleted),

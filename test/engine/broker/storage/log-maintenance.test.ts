@@ -3,6 +3,7 @@ import * as assert from 'uvu/assert';
 import type { BrokerContext } from '../../../../src/engine/broker/broker-services.ts';
 import type { CorruptSegments } from '../../../../src/engine/broker/storage/corrupt-segments.ts';
 import { LogMaintenance } from '../../../../src/engine/broker/storage/log-maintenance.ts';
+import type { ReplicaLoader } from '../../../../src/engine/broker/storage/replica-loader.ts';
 import { yieldToEventLoop } from '../../../../src/engine/platform/clock.ts';
 import { FakeClock } from '../../coordinator/environment-fixtures.ts';
 
@@ -27,7 +28,8 @@ function maintenanceOf(intervalMs: number, clock: FakeClock): Bench {
     root: undefined,
     background: undefined,
     peers: { refreshHwm: () => {} },
-    corruptSegments: {} as CorruptSegments,
+    corruptSegments: { close: async () => {} } as CorruptSegments,
+    loader: { disk: { isVolatile: false } } as ReplicaLoader,
     settings: { intervalMs },
     saveCleaned: () => Promise.resolve(),
   });

@@ -21,11 +21,16 @@ function diskWithLog(): FaultyDisk {
   return disk;
 }
 
-test('a segment is missed once it is deleted', () => {
+test('a deleted segment is marked as corrupt, and a deleted directory is a loss', () => {
   const disk = diskWithLog();
   const files = new LostFiles(disk);
   files.check(logs);
-  disk.remove('t-0/0.log');
+  const [segment] = logs[0].segments;
+  assert.is(segment.corruption, undefined);
+  disk.remove(segment.path);
+  files.check(logs);
+  assert.is(segment.corruption?.path, segment.path);
+  disk.rename('t-0', 'elsewhere');
   assert.throws(() => files.check(logs), isMissing);
 });
 

@@ -1,19 +1,19 @@
-// Which segments are checked, and when. The pool is a fake that records its requests.
+// Which segments are checked, and when. The checks are fakes that record their segments.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { BrokerContext } from '../../../../src/engine/broker/broker-services.ts';
 import type { CorruptSegments } from '../../../../src/engine/broker/storage/corrupt-segments.ts';
 import { LogScrubber } from '../../../../src/engine/broker/storage/log-scrubber.ts';
-import { segmentLogOf } from '../../../../src/engine/broker/storage/replica-loader.ts';
+import { type ReplicaLoader, segmentLogOf } from '../../../../src/engine/broker/storage/replica-loader.ts';
 import { topicConfig } from '../../../../src/engine/common/config.ts';
 import type { Replica } from '../../../../src/engine/core/replication/replica.ts';
+import type { RepairTask } from '../../../../src/engine/log/recovery/repair.ts';
 import type { SegmentLog } from '../../../../src/engine/log/segments/segment-log.ts';
-import type { BackgroundClient } from '../../../../src/engine/pool/background-client.ts';
 import { FakeClock } from '../../coordinator/environment-fixtures.ts';
 import { withDirectory } from '../../data-directory/directory-fixtures.ts';
 import { withBrokers } from '../broker-fixtures.ts';
 
-const INTERVAL_MS = 60_000;
+const INTERVAL_MS = 120_000;
 const REST_MS = 50;
 
 interface Scene {
@@ -21,7 +21,7 @@ interface Scene {
   readonly log: SegmentLog;
   /** The base offsets of the checked segments. */
   readonly checked: number[];
-  busy: boolean;
+  readonly scrubber: LogScrubber;
   /** Starts the scrubber, and lets so many of its pauses pass. */
   check(rests: number): Promise<void>;
   append(batches: number): Promise<void>;
@@ -40,12 +40,11 @@ async function withScrubber(run: (scene: Scene) => Promise<void>): Promise<void>
       const replica: Replica = brokers.replica(1, 0);
       const log = segmentLogOf(replica) as SegmentLog;
       const checked: number[] = [];
-      const background = {
-        run: (request: { segment: { baseOffset: number } }) => {
-          checked.push(request.segment.baseOffset);
-          return Promise.resolve(undefined);
-        },
-      } as unknown as BackgroundClient;
+      const scrub = async ({ bounds }: RepairTask): Promise<boolean> => {
+        checked.push(bounds.baseOffset);
+        return false;
+      };
+      const loader = { disk: log.files, tasksFor: async () => ({ scrub }) } as unknown as ReplicaLoader;
       const context = {
         id: 1,
         clock,
@@ -58,21 +57,14 @@ async function withScrubber(run: (scene: Scene) => Promise<void>): Promise<void>
         scrubBytesPerSecond: 1,
         scrubIntervalMs: INTERVAL_MS,
       };
-      const corruptSegments = { isReported: () => false } as unknown as CorruptSegments;
-      const tools = {
-        root: path,
-        background,
-        settings,
-        corruptSegments,
-      };
-      const scrubber = new LogScrubber(context, tools);
+      const scrubber = new LogScrubber(context, { loader, settings, corruptSegments: {} as CorruptSegments });
       const scene: Scene = {
         clock,
         log,
         checked,
-        busy: false,
+        scrubber,
         check: async (rests) => {
-          scrubber.start(() => scene.busy);
+          scrubber.start();
           for (let n = 0; n <= rests; n++) {
             for (let iteration = 0; iteration < 10; iteration++) await Promise.resolve();
             if (n < rests) clock.advance(REST_MS);
@@ -85,21 +77,23 @@ async function withScrubber(run: (scene: Scene) => Promise<void>): Promise<void>
       };
       await scene.append(6);
       // After a start no segment is recent.
-      for (const segment of log.sealed) segment.isRecent = false;
+      for (const segment of log.segments) segment.isRecent = false;
       try {
         await run(scene);
       } finally {
-        await scrubber.close();
+        const closed = scrubber.close();
+        clock.advance(REST_MS);
+        await closed;
       }
     });
   });
 }
 
-test('sealed segments are checked one by one, the oldest first, and the active one is not', () =>
+test('segments are checked one by one, from the oldest to the active one', () =>
   withScrubber(async ({ log, checked, check }) => {
     assert.is(log.segments.length, 6);
     await check(8);
-    assert.equal(checked, [0, 1, 2, 3, 4]);
+    assert.equal(checked, [0, 1, 2, 3, 4, 5]);
   }));
 
 test('none is checked twice in an interval, and a new one only after it', () =>
@@ -107,29 +101,31 @@ test('none is checked twice in an interval, and a new one only after it', () =>
     await check(1);
     await append(1);
     await check(8);
-    assert.equal(checked, [0, 1, 2, 3, 4]);
+    assert.equal(checked, [0, 1, 2, 3, 4, 5]);
     clock.advance(INTERVAL_MS);
     await check(8);
-    assert.equal(checked, [0, 1, 2, 3, 4, 0, 1, 2, 3, 4, 5]);
+    assert.equal(checked, [0, 1, 2, 3, 4, 5, 0, 1, 2, 3, 4, 5, 6]);
   }));
 
-test('segments of a busy log are checked once it is free', () =>
-  withScrubber(async (scene) => {
-    await scene.check(1);
-    scene.busy = true;
-    await scene.check(3);
-    assert.equal(scene.checked, [0, 1]);
-    scene.busy = false;
-    await scene.check(8);
-    assert.equal(scene.checked, [0, 1, 2, 3, 4]);
+test('a log in which a gap was found is due at once, but at most once a minute', () =>
+  withScrubber(async ({ log, scrubber, clock, checked, check }) => {
+    await check(8);
+    for (let gap = 0; gap < 2; gap++) {
+      scrubber.hurry(log);
+      await check(8);
+      assert.is(checked.length, 12);
+    }
+    clock.advance(60_000);
+    await check(8);
+    assert.is(checked.length, 18);
   }));
 
-test('segments that were removed or reopened since they became due are skipped', () =>
+test('segments that were removed since they became due are skipped', () =>
   withScrubber(async ({ log, checked, check }) => {
     await check(1);
     log.truncateTo(4);
     await check(8);
-    assert.equal(checked, [0, 1, 2]);
+    assert.equal(checked, [0, 1, 2, 3]);
   }));
 
 test.run();

@@ -27,6 +27,7 @@ import {
   segmentLogOf,
 } from '../../../../src/engine/broker/storage/replica-loader.ts';
 import { topicConfig } from '../../../../src/engine/common/config.ts';
+import { CorruptSegmentError } from '../../../../src/engine/log/segments/segment.ts';
 import { FileDisk } from '../../../../src/engine/platform/file-disk.ts';
 import type { PartitionAssignment } from '../../../../src/engine/shared/control-messages.ts';
 import { threadEnvironment } from '../../coordinator/environment-fixtures.ts';
@@ -102,7 +103,7 @@ test('after a clean end a log is resumed without opening its files', () =>
       const { found, hasOpenedFiles } = await open(path, partition);
       const second = await open(path, partition);
       assert.equal([hasOpenedFiles, second.hasOpenedFiles], [false, partition < 2], `partition ${partition}`);
-      assert.equal(found.opened, second.found.opened);
+      assert.equal({ ...found.opened, cutEnd: 0 }, second.found.opened);
       assert.equal([found.opened.leo, found.opened.hwm], partition < 2 ? [RECORDS, RECORDS] : [0, 0]);
       renameSync(join(path, 'kept-closed'), join(path, CLOSED));
     }
@@ -191,13 +192,13 @@ for (const [what, touch] of Object.entries(touches)) {
     }));
 }
 
-test('a missing log is reported as corrupt', () =>
+test('a sole replica’s missing log keeps its end, and is reported as lost', () =>
   withDirectory(async (path) => {
     await runBroker(path);
     rmSync(join(path, directoryOfT()), { recursive: true });
     const { found } = await open(path);
-    assert.is(found.opened.state, 'corrupt');
-    assert.match(found.opened.error ?? '', /t-0\S+ is missing/);
+    const { state, leo, events } = found.opened;
+    assert.equal([state, leo, events.map(({ action }) => action)], ['online', RECORDS, ['lost']]);
   }));
 
 test('a file that is removed after the start fails the first read, with its name', () =>
@@ -208,7 +209,7 @@ test('a file that is removed after the start fails the first read, with its name
     const log = found.replica === undefined ? undefined : segmentLogOf(found.replica);
     assert.throws(
       () => log?.read(0, 100, RECORDS),
-      (error: Error) => /open .*t-0\S+\/00000000000000000000\.log: ENOENT/.test(error.message),
+      (error: Error) => error instanceof CorruptSegmentError && join(path, error.path) === logFile(path),
     );
   }));
 

@@ -248,7 +248,7 @@ test('close waits for every voter, even if one fails, and no voter can start aft
   assert.match(await closed, /EIO/);
   let isReleased = false;
   const store: VoterStore = {
-    state: { hardState: undefined, snapshot: undefined, entries: [], cuts: [] },
+    state: { hardState: undefined, snapshot: undefined, entries: [], events: [] },
     persist: async () => undefined,
     close: async () => undefined,
     release: () => {

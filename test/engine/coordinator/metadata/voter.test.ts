@@ -15,7 +15,7 @@ function member(id: number): Member {
 
 /** Persists at once, or when the test says so. */
 class HeldStore implements VoterStore {
-  readonly state = { hardState: undefined, snapshot: undefined, entries: [], cuts: [] };
+  readonly state = { hardState: undefined, snapshot: undefined, entries: [], events: [] };
   isHeld = false;
   isReleased = false;
   #waiting: { resolve: () => void; reject: (cause: unknown) => void }[] = [];

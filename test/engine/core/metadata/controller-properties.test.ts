@@ -77,12 +77,6 @@ const makers = {
     topic: name,
     partition: partition % 4,
   }),
-  replaceLeader: (_, { name, broker, numbers: [partition] }) => ({
-    type: 'elect-leader',
-    topic: name,
-    partition: partition % 4,
-    insteadOf: broker,
-  }),
   electUnclean: (_, { name, numbers: [partition] }) => ({
     type: 'elect-leader',
     topic: name,
@@ -156,7 +150,6 @@ function alterIsr(image: MetadataImage, { broker, isCurrent, numbers: [which, ch
     leaderEpoch: isCurrent ? epoch : epoch + (chosen % 3) - 1,
     partitionEpoch: isCurrent ? partitionEpoch : partitionEpoch + (which % 3) - 1,
     isr: isr.map((each) => ({ broker: each, epoch: image.broker(each)?.epoch ?? 0 })),
-    ...(chosen % 5 === 0 ? { losing: replicas.find((each) => !isr.includes(each)) } : undefined),
   };
 }
 

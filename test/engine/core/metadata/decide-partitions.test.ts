@@ -96,17 +96,6 @@ test('the preferred leader can be elected once it is in sync', () => {
   made.rejects(election(), 'ELECTION_NOT_NEEDED');
 });
 
-test('another in-sync replica can be elected instead of the leader', () => {
-  const made = cluster();
-  const [leader, [, other]] = made.partitionState();
-  made.rejects(election({ insteadOf: other }), 'ELECTION_NOT_NEEDED');
-  made.run(made.proposal([leader, other]));
-  assert.equal(made.run(election({ insteadOf: leader })), { leader: other });
-  assert.equal(made.partitionState(), [other, [leader, other]]);
-  made.run(made.proposal([other]));
-  made.rejects(election({ insteadOf: other }), 'PREFERRED_LEADER_NOT_AVAILABLE');
-});
-
 test('an election for an unknown partition is rejected', () => {
   const made = cluster();
   made.rejects(election({ topic: 'u' }), 'UNKNOWN_TOPIC_OR_PARTITION', /no topic 'u'/);

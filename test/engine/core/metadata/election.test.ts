@@ -105,16 +105,6 @@ test('a replica that was emptied is not eligible', () => {
   assert.equal(partitionState(made), [1, [1], []]);
 });
 
-test('a replica that is about to lose records is not eligible', () => {
-  const made = cluster(3);
-  made.run(made.proposal([1, 3], { losing: 2 }));
-  assert.equal(partitionState(made), [1, [1, 3], []]);
-  made.run(made.proposal([1]));
-  assert.equal(partitionState(made), [1, [1], [3]]);
-  made.run(made.proposal([1], { losing: 3 }));
-  assert.equal(partitionState(made), [1, [1], []]);
-});
-
 test('a broker that returns without its log is not eligible, because it gets a new one', () => {
   const made = cluster();
   made.run(made.proposal([1, 2]));

@@ -92,8 +92,6 @@ export class InvariantChecker {
   ): void {
     const directory = (broker: number) => image.broker(broker)?.directoryId ?? '';
     const holders = this.#holders.get(id);
-    if (command.type === 'alter-isr' && command.partition === id && command.losing !== undefined)
-      holders?.delete(directory(command.losing));
     for (const broker of replicas) {
       if (leader === -1 || isr.includes(broker)) continue;
       const isClosed =

@@ -156,6 +156,9 @@ class Scenario {
       this.#die(losesPower);
       finishSwaps(this.disk, DIRECTORY);
     }
+    // Opening the log removes what is left.
+    for (const name of this.disk.list(DIRECTORY))
+      if (/\.(cleaned|swap)$/.test(name)) this.disk.remove(`${DIRECTORY}/${name}`);
   }
 }
 

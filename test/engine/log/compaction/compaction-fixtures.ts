@@ -33,11 +33,8 @@ import {
   TIME_INDEX_SUFFIX,
 } from '../../../../src/engine/log/files/file-names.ts';
 import { encodeIndexFiles } from '../../../../src/engine/log/segments/seal.ts';
-import {
-  indexOfScan,
-  type SegmentScan,
-  scanSegment,
-} from '../../../../src/engine/log/segments/segment-scan.ts';
+import { SegmentIndex } from '../../../../src/engine/log/segments/segment-index.ts';
+import { type SegmentScan, scanSegment } from '../../../../src/engine/log/segments/segment-scan.ts';
 import { encodeBatch, readBatch } from '../batch/record-batch-fixtures.ts';
 
 export const DIRECTORY = 'topic-0';
@@ -104,7 +101,12 @@ export function writeSegments(disk: Disk, segments: readonly (readonly Buffer[])
     file.write(0, batches);
     file.close();
     const found = scanned(disk, base);
-    const index = indexOfScan(found, { baseOffset: base, intervalBytes: INTERVAL_BYTES, gapsAllowed: false });
+    const index = SegmentIndex.decode(
+      INTERVAL_BYTES,
+      base,
+      Buffer.from(found.offsets),
+      Buffer.from(found.times),
+    );
     for (const [suffix, bytes] of encodeIndexFiles(found, index, Buffer.alloc(0)))
       writeFile(disk, base, suffix, bytes);
   }
@@ -125,9 +127,9 @@ function readFile(disk: Disk, base: number, suffix: string): Buffer {
 
 function scanned(disk: Disk, baseOffset: number): SegmentScan {
   const file = disk.open(`${DIRECTORY}/${segmentFile(baseOffset, LOG_SUFFIX)}`);
-  const found = scanSegment(file, { baseOffset, intervalBytes: INTERVAL_BYTES, gapsAllowed: false });
+  const found = scanSegment(file, { baseOffset, intervalBytes: INTERVAL_BYTES });
   file.close();
-  assert.is(found.fault?.message, undefined);
+  assert.is(found.bytes, found.fileBytes);
   return found;
 }
 

@@ -8,7 +8,7 @@ import {
 } from '../../../../src/engine/log/compaction/compaction-swap.ts';
 import { segmentFile } from '../../../../src/engine/log/files/file-names.ts';
 import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
-import { CorruptSegmentError } from '../../../../src/engine/log/segments/segment.ts';
+import { openTestLog } from '../log-fixtures.ts';
 import {
   basesOf,
   batchOf,
@@ -70,11 +70,14 @@ for (const asked of [1, 2, 3, 4]) {
   });
 }
 
-test('incomplete output of a compaction is removed at the next start', () => {
+test('incomplete output of a compaction is removed at the next start', async () => {
   const { disk } = cleaned();
   assert.is(disk.list(DIRECTORY).length, 20);
-  assert.equal(finishSwaps(disk, DIRECTORY), []);
-  assert.equal([disk.list(DIRECTORY).length, offsets(disk).length], [12, 6]);
+  await openTestLog({ disk, directory: DIRECTORY });
+  assert.equal(
+    [disk.list(DIRECTORY).filter((name) => name.endsWith('.cleaned')), offsets(disk).length],
+    [[], 6],
+  );
 });
 
 test('a complete swap is finished at the next start', () => {
@@ -83,7 +86,7 @@ test('a complete swap is finished at the next start', () => {
     const path = `${DIRECTORY}/${segmentFile(groups[1].baseOffset, suffix)}`;
     disk.rename(`${path}.cleaned`, `${path}.swap`);
   }
-  assert.equal(finishSwaps(disk, DIRECTORY), [2]);
+  finishSwaps(disk, DIRECTORY);
   assert.equal(offsets(disk), [0, 1, 3, 4, 5]);
 });
 
@@ -93,13 +96,9 @@ test('a corrupt swap stays as it is, and nothing is removed for it', () => {
   disk.rename(`${path}.cleaned`, `${path}.swap`);
   const file = disk.open(`${path}.swap`);
   file.write(file.size - 1, [Buffer.from([0xff])]);
-  assert.throws(
-    () => finishSwaps(disk, DIRECTORY),
-    (error: unknown) =>
-      error instanceof CorruptSegmentError &&
-      error.path === `${path}.swap` &&
-      /is corrupt at byte 0: .*CRC/.test(error.message),
-  );
+  const seal = `${DIRECTORY}/${segmentFile(2, '.seal')}`;
+  disk.rename(`${seal}.cleaned`, `${seal}.swap`);
+  finishSwaps(disk, DIRECTORY);
   assert.equal([basesOf(disk), offsets(disk).length], [[0, 2, 4], 6]);
 });
 

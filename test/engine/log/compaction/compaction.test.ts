@@ -283,7 +283,7 @@ test('a corrupt segment is not compacted, and its records supersede nothing', ()
   file.write(file.size - 1, [Buffer.from([0xff])]);
   const { cleanedTo, fault, groups } = drain(disk, task);
   assert.equal([cleanedTo, groups.length], [0, 0]);
-  assert.match(fault?.message ?? '', /^topic-0\/00000000000000000002\.log, byte \d+: .*CRC/);
+  assert.equal([fault?.path, fault?.isCorruption], ['topic-0/00000000000000000002.log', true]);
 });
 
 test('a segment that is shorter than before is corrupt', () => {

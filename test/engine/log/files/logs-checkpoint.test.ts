@@ -48,7 +48,7 @@ function decodeClosed(bytes: Buffer, checkpoint = CHECKPOINT): NamedClosedLog[] 
 
 test('a checkpoint lists start, end, epoch, recovery point and compaction progress', () => {
   const logs = new Map([['t-0', { start: 100, end: 1000, epoch: 7, recoveryPoint: 200, cleanedTo: 50 }]]);
-  assert.equal(decodeLogsCheckpoint('file', CHECKPOINT), { directoryId: 'd', logs });
+  assert.equal(decodeLogsCheckpoint('file', CHECKPOINT), { directoryId: 'd', boot: undefined, logs });
   assert.equal(encodeLogsCheckpoint({ directoryId: 'd', logs }), CHECKPOINT);
 });
 
@@ -142,8 +142,8 @@ test('a resumed log can be appended to, truncated and closed', async () => {
   assert.equal([resumed.leo, resumed.lastEpoch], [90, 0]);
   fill(resumed, 20, { epoch: 5 });
   await resumed.close();
-  const { log, cuts } = await tryOpen({ disk, config: SMALL });
-  assert.equal([cuts, log?.leo, log?.lastEpoch], [[], 150, 5]);
+  const { log, events } = await tryOpen({ disk, config: SMALL });
+  assert.equal([events, log?.leo, log?.lastEpoch], [[], 150, 5]);
 });
 
 test('wrong indexes of a resumed log are detected at their first use', async () => {

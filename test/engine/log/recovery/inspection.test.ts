@@ -2,7 +2,13 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { encodeEpochs } from '../../../../src/engine/log/files/checkpoint-files.ts';
 import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
-import { inspectBrokerFiles, inspectPartition } from '../../../../src/engine/log/recovery/inspection.ts';
+import {
+  type InspectionOptions,
+  inspectBrokerFiles,
+  inspectPartition,
+} from '../../../../src/engine/log/recovery/inspection.ts';
+import { END_MARK } from '../../../../src/engine/log/segments/segment-reader.ts';
+import { fill, openTestLog } from '../log-fixtures.ts';
 import { flip, get, put, putCheckpoint, writePartition } from '../partition-fixtures.ts';
 
 const strict = { gapsAllowed: false };
@@ -12,29 +18,19 @@ function problemsOf(disk: MemoryDisk, gapsAllowed = false): string[] {
   return problems.map(({ file, position, message }) => `${file} ${position ?? '-'} ${message}`);
 }
 
+/** The offsets of each gap, and how many of them have a copy. */
+function gapsOf(disk: MemoryDisk, options: InspectionOptions = {}, directory = 't-0'): string[] {
+  const { problems } = inspectPartition(disk, directory, options);
+  return problems.flatMap(({ gap }) => (gap ? `${gap.fromOffset}-${gap.toOffset} ${gap.copy}` : []));
+}
+
 test('a partition after a clean stop has no problems, and its contents are counted', () => {
   const disk = new MemoryDisk();
   const written = writePartition(disk);
-  let done = 0;
-  const found = inspectPartition(disk, 't-0', { ...strict, onProgress: (bytes) => (done += bytes) });
-  assert.equal(found.problems, []);
-  assert.equal(
-    found.segments.map(({ batches, records, nextOffset, lastEpoch }) => [
-      batches,
-      records,
-      nextOffset,
-      lastEpoch,
-    ]),
-    [
-      [6, 18, 18, 0],
-      [6, 18, 36, 1],
-      [6, 18, 54, 2],
-    ],
-  );
-  assert.is(
-    done,
-    written.reduce((sum, { bytes }) => sum + bytes.length, 0),
-  );
+  const { problems, totals } = inspectPartition(disk, 't-0', strict);
+  const bytes = written.reduce((sum, segment) => sum + segment.bytes.length, 0);
+  assert.equal(problems, []);
+  assert.equal(totals, { segments: 3, batches: 18, records: 54, bytes, fromOffset: 0, toOffset: 54 });
 });
 
 test("missing indexes and preallocated space in Kafka's indexes are no problems", () => {
@@ -97,83 +93,69 @@ test('a torn end, a corrupt batch and a missing segment are reported with their 
   const disk = new MemoryDisk();
   const [first, second, third] = writePartition(disk);
   put(disk, third.path, third.bytes.subarray(0, -10));
-  assert.equal(problemsOf(disk), [
-    `${third.path} ${third.positions[5]} The file ends within the batch that should begin at offset 51.`,
-  ]);
-  const [corruption] = inspectPartition(disk, 't-0', strict).segments[2].corruptions;
-  assert.is(corruption.kind, 'end');
-  assert.equal([corruption.fromOffset, corruption.toOffset], [51, 54]);
-  put(disk, third.path, third.bytes);
   flip(disk, first.path, first.positions[2] + 100);
-  assert.match(problemsOf(disk)[0], /The batch of offsets 6 to 8 does not match its CRC/);
-  put(disk, first.path, first.bytes);
   disk.remove(second.path);
-  for (const suffix of ['.index', '.timeindex']) {
-    const index = second.path.replace('.log', suffix);
-    assert.ok(problemsOf(disk, true).some((problem) => problem.startsWith(`${index} `)));
-    disk.remove(index);
-  }
-  assert.equal(problemsOf(disk), [
-    `${first.path} ${first.bytes.length} The segment ends at offset 18, and the next one begins at 36.`,
-  ]);
-  assert.equal(problemsOf(disk, true), []);
+  assert.equal(
+    inspectPartition(disk, 't-0', strict).problems.map(({ file, position }) => [file, position]),
+    [
+      [first.path, first.positions[2]],
+      [first.path, first.bytes.length],
+      [third.path, third.positions[5]],
+      ...['.index', '.timeindex'].map((suffix) => [second.path.replace('.log', suffix), undefined]),
+    ],
+  );
+  const peer = new MemoryDisk();
+  writePartition(peer, { segments: 2 });
+  flip(peer, second.path, 100);
+  assert.equal(gapsOf(disk, { peers: [peer] }), ['6-9 all', '18-36 some', '51-54 none']);
 });
 
 test('a missing first segment is reported if either copy of the start is there', () => {
   const disk = new MemoryDisk();
   const [first] = writePartition(disk, { directory: 'broker-1/t-0' });
   for (const suffix of ['.log', '.index', '.timeindex']) disk.remove(first.path.replace('.log', suffix));
-  const problems = (gapsAllowed = false): string[] =>
-    inspectPartition(disk, 'broker-1/t-0', { gapsAllowed }).problems.map(({ message }) => message);
+  const problems = (): string[] => gapsOf(disk, strict, 'broker-1/t-0');
   assert.equal(problems(), []);
   putCheckpoint(disk, 'broker-1', { 't-0': {} });
-  const late = 'The log begins at offset 18, but had begun at 0: the records between are missing.';
-  assert.equal([problems(), problems(true)], [[late], [late]]);
+  assert.equal(problems(), ['0-18 none']);
   disk.remove('broker-1/logs-checkpoint');
   put(disk, 'broker-1/t-0/start-0', Buffer.alloc(0));
-  assert.equal(problems(), [late]);
+  assert.equal(problems(), ['0-18 none']);
 });
 
 test('a missing directory is reported with the end of its log', () => {
   const disk = new MemoryDisk();
   disk.makeDirectory('broker-1');
   putCheckpoint(disk, 'broker-1', { 't-0': { start: 18, end: 54 } });
-  const found = inspectPartition(disk, 'broker-1/t-0', strict);
-  assert.equal([found.isMissing, found.endOffset, found.knownEnd], [true, 18, 54]);
-  assert.equal(
-    found.problems.map(({ message }) => message),
-    ['The directory is missing. Its log had reached offset 54.'],
-  );
+  assert.equal(gapsOf(disk, strict, 'broker-1/t-0'), ['18-54 none']);
 });
 
 test('overlapping segments are reported', () => {
   const disk = new MemoryDisk();
   const [first] = writePartition(disk, { segments: 2 });
   writePartition(disk, { segments: 1, baseOffset: 9 });
-  assert.match(problemsOf(disk).join('\n'), /ends at offset 18, and the next one begins at 9/);
   assert.ok(problemsOf(disk).some((problem) => problem.startsWith(first.path)));
 });
 
-test('gaps are a problem only if the topic is not compacted', () => {
+test('gaps are a problem except in a compacted log of Kafka', () => {
   const disk = new MemoryDisk();
   writePartition(disk, { segments: 1, gap: (batch) => (batch === 3 ? 5 : 0) });
-  assert.match(problemsOf(disk)[0], /The batch begins at offset 14, where 9 was expected/);
+  assert.match(gapsOf(disk)[0], /^9-/);
   assert.equal(problemsOf(disk, true), []);
 });
 
 test('older bytes of a reused file are no problem in the last segment', () => {
   const disk = new MemoryDisk();
   const [first, , last] = writePartition(disk);
-  put(disk, last.path, Buffer.concat([last.bytes, Buffer.alloc(61), first.bytes]));
+  put(disk, last.path, Buffer.concat([last.bytes, END_MARK, first.bytes]));
   assert.equal(problemsOf(disk), []);
-  assert.is(inspectPartition(disk, 't-0', strict).segments[2].unusedBytes, 61 + first.bytes.length);
   put(disk, last.path, first.bytes);
   for (const suffix of ['.index', '.timeindex']) disk.remove(last.path.replace('.log', suffix));
   assert.equal(problemsOf(disk), []);
   // In the middle of a log the same bytes are corruption.
   put(disk, last.path, last.bytes);
   put(disk, first.path, Buffer.concat([first.bytes.subarray(0, first.positions[2]), Buffer.alloc(61)]));
-  assert.match(problemsOf(disk)[0], /Zeros follow the last batch, which ends at offset 6/);
+  assert.equal(gapsOf(disk), ['6-18 none']);
 });
 
 test('an epoch that the checkpoint does not know is reported once', () => {
@@ -182,8 +164,7 @@ test('an epoch that the checkpoint does not know is reported once', () => {
   flip(disk, last.path, last.positions[5] + 15, 64);
   const message = 'The batch at offset 51 has leader epoch 66, and leader-epoch-checkpoint says 2.';
   assert.equal(problemsOf(disk), [`t-0/leader-epoch-checkpoint - ${message}`]);
-  const { problems } = inspectPartition(disk, 't-0', { ...strict, leaderEpoch: 5 });
-  assert.equal(problems, [{ file: last.path, position: last.positions[5], message }]);
+  assert.equal(gapsOf(disk, { leaderEpoch: 5 }), ['51-54 none']);
   put(disk, last.path, last.bytes);
   put(disk, 't-0/leader-epoch-checkpoint', encodeEpochs([{ epoch: 7, startOffset: 3 }]));
   assert.is(problemsOf(disk).length, 1);
@@ -194,8 +175,10 @@ test('corrupt small files are reported', () => {
   writePartition(disk);
   put(disk, 't-0/leader-epoch-checkpoint', Buffer.from('0\n1\nx 0\n'));
   const found = inspectPartition(disk, 't-0', strict);
-  assert.ok(found.areEpochsCorrupt);
-  assert.is(found.problems.length, 1);
+  assert.equal(
+    found.problems.map(({ file }) => file),
+    ['t-0/leader-epoch-checkpoint'],
+  );
   put(disk, 'meta.properties', Buffer.from('version=9\n'));
   put(disk, 'logs-checkpoint', Buffer.from('0\n2\nt 0 5\n'));
   const files = inspectBrokerFiles(disk, '').map(({ file }) => file);
@@ -207,8 +190,39 @@ test('a single segment can be inspected', () => {
   const [first, second] = writePartition(disk);
   flip(disk, first.path, 100);
   const found = inspectPartition(disk, 't-0', { ...strict, segment: second.baseOffset });
-  assert.is(found.segments.length, 1);
+  assert.is(found.totals.segments, 1);
   assert.equal(found.problems, []);
+});
+
+test('a closed log has no problems, and neither has one of a killed process', async () => {
+  for (const isClosed of [true, false]) {
+    const disk = new MemoryDisk();
+    const { log } = await openTestLog({ disk });
+    for (let epoch = 0; epoch < 4; epoch++) {
+      log.beginEpoch(epoch);
+      fill(log, 100, { epoch });
+    }
+    await log.syncSealedSegments();
+    if (isClosed) await log.close();
+    const found = inspectPartition(disk, 't-0', strict);
+    assert.equal(found.problems, []);
+    assert.is(found.totals.toOffset, 1200);
+    assert.ok(found.totals.segments > 2);
+  }
+});
+
+test('reused and truncated segments have no problems', async () => {
+  const disk = new MemoryDisk();
+  const { log } = await openTestLog({ disk, config: { 'retention.bytes': 20_000 } });
+  log.committed = Number.MAX_SAFE_INTEGER;
+  for (let round = 0; round < 40; round++) {
+    fill(log, 20);
+    if (round % 7 === 3) log.truncateTo(log.leo - 10);
+    const found = inspectPartition(disk, 't-0', strict);
+    assert.equal(found.problems, [], `round ${round}`);
+    assert.is(found.totals.toOffset, log.leo);
+  }
+  assert.ok(log.logStart > 0);
 });
 
 test.run();

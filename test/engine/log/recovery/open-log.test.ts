@@ -2,7 +2,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { topicConfig } from '../../../../src/engine/common/config.ts';
-import { BATCH_HEADER_BYTES, writeLeaderEpoch } from '../../../../src/engine/log/batch/record-batch.ts';
+import { writeLeaderEpoch } from '../../../../src/engine/log/batch/record-batch.ts';
 import { replaceFile } from '../../../../src/engine/log/files/checkpoint-files.ts';
 import {
   EPOCHS_FILE,
@@ -14,12 +14,15 @@ import {
 import { NO_CHECKPOINT } from '../../../../src/engine/log/files/logs-checkpoint.ts';
 import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
 import { OpenFiles } from '../../../../src/engine/log/files/open-files.ts';
-import { removeCuts } from '../../../../src/engine/log/recovery/cut-files.ts';
-import { type LogSettings, openLog, setAside } from '../../../../src/engine/log/recovery/open-log.ts';
+import { type LogSettings, openLog } from '../../../../src/engine/log/recovery/open-log.ts';
+import { removeCuts } from '../../../../src/engine/log/recovery/saved-files.ts';
+import { END_MARK } from '../../../../src/engine/log/segments/segment-reader.ts';
+import { scanSegment } from '../../../../src/engine/log/segments/segment-scan.ts';
 import { isQuick } from '../../../tools/quick.ts';
 import { encodeBatch } from '../batch/record-batch-fixtures.ts';
 import { FaultyDisk } from '../files/faulty-disk.ts';
 import {
+  actionsOf,
   append,
   batchAt,
   bytesOf,
@@ -89,9 +92,7 @@ test('a closed log is opened without a scan, and can be appended to', async () =
 });
 
 async function tryOpenWith(disk: MemoryDisk, scanned: (path: string) => void): ReturnType<typeof tryOpen> {
-  const { scanOnThisThread } = await import('../../../../src/engine/log/recovery/open-log.ts');
   const files = new OpenFiles(disk, 10);
-  const scan = scanOnThisThread(files);
   const config = topicConfig({ 'segment.bytes': 16_384, 'index.interval.bytes': 256 });
   const settings = {
     directory: DIRECTORY,
@@ -99,9 +100,12 @@ async function tryOpenWith(disk: MemoryDisk, scanned: (path: string) => void): R
     checkpoint: CLOSED,
     shutdown: 'clean',
   } as const;
-  return openLog(files, settings, (path, options) => {
-    scanned(path);
-    return scan(path, options);
+  return openLog(files, settings, {
+    scan: (path, options) => {
+      scanned(path);
+      return scanSegment(files.get(path), options);
+    },
+    repair: () => Promise.reject(new Error('the log is intact')),
   });
 }
 
@@ -113,7 +117,7 @@ test('after a crash a log is scanned from the recovery point, and its indexes ar
   const recoveryPoint = Number(names[2].slice(0, 20));
   await log.syncSealedSegments();
   const { log: again, opened } = await openTestLog({ disk, recoveryPoint: recoveryPoint + 1 });
-  assert.equal(opened.cuts, []);
+  assert.equal(opened.events, []);
   assert.is(again.recoveryPoint, recoveryPoint);
   assert.ok(readAll(again).equals(bytesOf(written)));
   for (let offset = 0; offset < again.leo; offset += 7) {
@@ -149,9 +153,9 @@ test('a log that is cut at any byte of its last two batches keeps all batches be
     const torn = length - end;
     // A batch begins with the upper bytes of its offset, which are zeros: these alone count as nothing.
     const isNothing = whole.subarray(end, length).every((byte) => byte === 0);
-    assert.is(opened.cuts.length, isNothing ? 0 : 1);
+    assert.is(opened.events.length, isNothing ? 0 : 1);
     if (!isNothing) {
-      const { file, position, bytes, fromOffset, action } = opened.cuts[0];
+      const { file, position, bytes, fromOffset, action } = opened.events[0];
       assert.equal(
         { file, position, bytes, fromOffset, action },
         { file: `${DIRECTORY}/${name}`, position: end, bytes: torn, fromOffset: kept * 3, action: 'cut' },
@@ -191,75 +195,6 @@ test('a cut is also found in a reused file with older batches behind it', async 
   }
 });
 
-test('corruption in the middle of a log is reported with its position, and no file is changed', async () => {
-  const { files, written } = await closedLog();
-  const names = [...files.keys()].filter((name) => name.endsWith('.log')).sort();
-  const corrupted = Buffer.from(files.get(names[1]) as Buffer);
-  corrupted[corrupted.length >> 1] ^= 4;
-  const broken = new Map([...files, [names[1], corrupted]]);
-  const disk = diskOf(broken);
-  const opened = await tryOpen({ disk });
-  assert.is(opened.log, undefined);
-  assert.is(opened.corruption?.file, `${DIRECTORY}/${names[1]}`);
-  assert.is(opened.corruption?.baseOffset, Number(names[1].slice(0, 20)));
-  const hit = written.find(({ next }) => next > (opened.corruption?.fromOffset ?? -1)) as ModelBatch;
-  assert.is(opened.corruption?.fromOffset, hit.base);
-  assert.equal([...filesOf(disk).keys()], [...broken.keys()]);
-
-  if (opened.corruption === undefined) return;
-  const cuts = setAside(new OpenFiles(disk, 10), DIRECTORY, opened.corruption);
-  assert.equal(
-    cuts.map(({ action }) => action),
-    ['set aside', ...names.slice(2).map(() => 'removed')],
-  );
-  assert.ok(disk.list(DIRECTORY).includes(`${names[1]}.damaged`));
-  const { log } = await openTestLog({ disk });
-  assert.is(log.leo, Number(names[1].slice(0, 20)));
-  assert.ok(readAll(log).equals(bytesOf(written.filter(({ next }) => next <= log.leo))));
-});
-
-test('after a segment was set aside, new records are written to files with the right names', async () => {
-  const { files, written } = await closedLog();
-  const names = [...files.keys()].filter((name) => name.endsWith('.log')).sort();
-  const corrupted = Buffer.from(files.get(names[1]) as Buffer);
-  corrupted[corrupted.length >> 1] ^= 4;
-  const disk = diskOf(new Map([...files, [names[1], corrupted]]));
-  // As in a broker, the files that were opened for the scan stay open.
-  const open = new OpenFiles(disk, 100);
-  const config = topicConfig({ 'segment.bytes': 16_384, 'index.interval.bytes': 256 });
-  const settings = {
-    directory: DIRECTORY,
-    config,
-    checkpoint: NO_CHECKPOINT,
-    shutdown: 'kill',
-  } as const;
-  const { corruption } = await openLog(open, settings);
-  if (corruption === undefined) throw new Error('the corruption was not seen');
-  setAside(open, DIRECTORY, corruption);
-  const { log } = await openLog(open, settings);
-  if (log === undefined) throw new Error('the log cannot be opened');
-  for (const batch of written.filter(({ base }) => base >= log.leo)) append(log, batch);
-  await log.close();
-  const { log: again } = await openTestLog({ disk: diskOf(filesOf(disk)) });
-  assert.ok(readAll(again).equals(bytesOf(written)));
-  assert.ok(
-    filesOf(disk).get(`${names[1]}.damaged`)?.equals(corrupted),
-    'the corrupt bytes are kept as they were',
-  );
-});
-
-test('a crash while the first segment is set aside does not leave a log that starts later', async () => {
-  const left: FaultyDisk[] = [];
-  let isWatched = false;
-  const disk: FaultyDisk = new FaultyDisk({ observe: () => isWatched && left.push(disk.kill()) });
-  fill((await openTestLog({ disk })).log, 300);
-  disk.flipBit(`${DIRECTORY}/${segmentFiles(disk)[0]}`, 8_000);
-  const { corruption } = await tryOpen({ disk });
-  isWatched = true;
-  setAside(disk, DIRECTORY, corruption as NonNullable<typeof corruption>);
-  for (const after of left) assert.is((await tryOpen({ disk: after })).log?.logStart ?? 0, 0);
-});
-
 test('indexes that recovery has discarded are written again', async () => {
   const { files } = await closedLog();
   // This file is corrupt, so all segments are scanned.
@@ -269,67 +204,38 @@ test('indexes that recovery has discarded are written again', async () => {
   assert.equal([...filesOf(disk).keys()], [...files.keys()]);
 });
 
-test('a corrupt swap of compaction is reported, and can be set aside', async () => {
-  const { files, written } = await closedLog();
-  const [name] = [...files.keys()].filter((each) => each.endsWith('.log')).sort();
-  const swap = Buffer.from(files.get(name) as Buffer);
-  swap[500] ^= 1;
-  const disk = diskOf(new Map([...files, [`${name}.swap`, swap]]));
-  const config = { 'cleanup.policy': 'compact' } as const;
-  const opened = await tryOpen({ disk, config });
-  assert.is(opened.corruption?.file, `${DIRECTORY}/${name}.swap`);
-  if (opened.corruption === undefined) return;
-  setAside(new OpenFiles(disk, 10), DIRECTORY, opened.corruption);
-  const { log } = await openTestLog({ disk, config });
-  assert.ok(readAll(log).equals(bytesOf(written)));
-});
-
-test('a missing segment between two others is corruption', async () => {
-  const { files } = await closedLog();
-  const names = [...files.keys()].filter((name) => name.endsWith('.log')).sort();
-  files.delete(names[1]);
-  const opened = await tryOpen({ disk: diskOf(files) });
-  assert.is(opened.corruption?.file, `${DIRECTORY}/${names[0]}`);
-  assert.match(opened.corruption?.message ?? '', 'the next segment begins at');
-});
-
 /** A closed log without its first segment, and the base offset of the second. */
-async function beheaded(): Promise<{ disk: MemoryDisk; first: string; second: number }> {
+async function beheaded(): Promise<{ disk: MemoryDisk; second: number }> {
   const { files } = await closedLog();
   const [first, second] = [...files.keys()].filter((name) => name.endsWith('.log')).sort();
   files.delete(first);
-  return { disk: diskOf(files), first: `${DIRECTORY}/${first}`, second: Number(second.slice(0, 20)) };
+  return { disk: diskOf(files), second: Number(second.slice(0, 20)) };
 }
 
-test('a missing first segment is corruption, however the last run ended, and also in a compacted log', async () => {
-  const { disk, first } = await beheaded();
+test('a missing first segment is a gap, however the last run ended, and also in a compacted log', async () => {
+  const files = filesOf((await beheaded()).disk);
   for (const shutdown of ['clean', 'kill', 'unknown'] as const)
     for (const checkpoint of [CLOSED, NO_CHECKPOINT])
       for (const policy of ['delete', 'compact'] as const) {
-        const { corruption } = await tryOpen({
-          disk,
+        const opened = await tryOpen({
+          disk: diskOf(files),
           shutdown,
           checkpoint,
           config: { 'cleanup.policy': policy },
         });
-        assert.equal([corruption?.file, corruption?.fromOffset], [first, 0]);
+        const isTorn = shutdown === 'unknown' && checkpoint.end === 0;
+        assert.is(actionsOf(opened)[0], isTorn ? 'cut 285-570' : 'lost 0-285');
       }
-});
-
-test('after the corruption was set aside, such a log is empty and keeps its start', async () => {
-  const { disk } = await beheaded();
-  const { corruption } = await tryOpen({ disk });
-  setAside(disk, DIRECTORY, corruption as NonNullable<typeof corruption>);
-  const { log } = await openTestLog({ disk });
-  assert.equal([log.logStart, log.leo, segmentFiles(disk)], [0, 0, []]);
 });
 
 test('without its start file, a log that begins late is corrupt after a clean end, and otherwise reported', async () => {
   const { disk, second } = await beheaded();
   disk.remove(startPath(DIRECTORY, 0));
-  assert.is((await tryOpen({ disk, checkpoint: CLOSED, isClean: true })).corruption?.fromOffset, 0);
-  const { log, cuts } = await tryOpen({ disk, checkpoint: CLOSED });
-  assert.equal([log?.logStart, cuts.map(({ action }) => action)], [second, ['reported']]);
+  assert.equal(actionsOf(await tryOpen({ disk: diskOf(filesOf(disk)), checkpoint: CLOSED, isClean: true })), [
+    'lost 0-285',
+  ]);
+  const { log, events } = await tryOpen({ disk, checkpoint: CLOSED });
+  assert.equal([log?.logStart, events.map(({ action }) => action)], [second, ['reported']]);
 });
 
 test('either copy of the start keeps deleted records deleted', async () => {
@@ -361,7 +267,10 @@ test('no crash while a log moves its start, in either direction, looks like corr
     move();
   }
   for (const [after, shutdown] of left)
-    assert.is((await tryOpen({ disk: after, shutdown })).corruption, undefined);
+    assert.equal(
+      (await openTestLog({ disk: after, shutdown })).opened.events.filter(({ action }) => action !== 'cut'),
+      [],
+    );
 });
 
 test('a segment below the start is removed, even if the one after it is already gone', async () => {
@@ -375,7 +284,7 @@ test('a segment below the start is removed, even if the one after it is already 
   // A compaction of that segment was about to be swapped in.
   put(disk, `${DIRECTORY}/${name}.swap`, files.get(name) as Buffer);
   const { log, opened } = await openTestLog({ disk, syncedEnd: 0 });
-  assert.equal([opened.cuts, segmentFiles(disk)], [[], remaining]);
+  assert.equal([opened.events, segmentFiles(disk)], [[], remaining]);
   assert.equal(readAll(log), bytesOf(written.slice(200)));
 });
 
@@ -389,30 +298,30 @@ test('a power cut may take the epoch of synced batches from both the metadata an
 
 test('a batch in a value among the older bytes of a reused file is not taken for a cut one', async () => {
   const stale = encodeBatch([{ value: Buffer.from(batchAt(5_000).bytes) }]);
-  const bytes = Buffer.concat([batchAt(100).bytes, Buffer.alloc(BATCH_HEADER_BYTES), stale]);
-  const { log, cuts } = await tryOpen({
+  const bytes = Buffer.concat([batchAt(100).bytes, END_MARK, stale]);
+  const { log, events } = await tryOpen({
     disk: diskOf(new Map([[segmentFile(100, LOG_SUFFIX), bytes]])),
     logStart: 100,
+    shutdown: 'unknown',
   });
-  assert.equal([log?.leo, cuts], [103, []]);
+  assert.equal([log?.leo, events], [103, []]);
 });
 
 test('an only segment that is missing or short is corruption below the end, without a recovery point', async () => {
   const { files, written } = await closedLog(20);
   const name = lastLog(files);
   const disk = diskOf(new Map([...files, [name, bytesOf(written.slice(0, 10))]]));
-  assert.is((await tryOpen({ disk, syncedEnd: 60 })).corruption?.fromOffset, 30);
+  assert.equal(actionsOf(await tryOpen({ disk, syncedEnd: 60 })), ['lost 30-60']);
   disk.remove(`${DIRECTORY}/${name}`);
-  assert.is((await tryOpen({ disk, syncedEnd: 60 })).corruption?.fromOffset, 0);
+  assert.equal(actionsOf(await tryOpen({ disk, syncedEnd: 60 })), ['lost 0-60']);
 });
 
 test('a batch below the end must have the epoch that the epoch file lists', async () => {
   const { files, written } = await closedLog(20);
   writeLeaderEpoch(files.get(lastLog(files)) as Buffer, bytesOf(written.slice(0, 19)).length, 1);
-  assert.is(
-    (await tryOpen({ disk: diskOf(files), syncedEnd: 60, leaderEpoch: 5 })).corruption?.fromOffset,
-    57,
-  );
+  assert.equal(actionsOf(await tryOpen({ disk: diskOf(files), syncedEnd: 60, leaderEpoch: 5 })), [
+    'repaired 57-60',
+  ]);
 });
 
 test('after a power cut the log ends at its first gap above the recovery point', async () => {
@@ -426,8 +335,8 @@ test('after a power cut the log ends at its first gap above the recovery point',
   assert.ok(kept.length > 0 && kept.length < written.length);
   assert.ok(readAll(log).equals(bytesOf(kept)));
   assert.equal(
-    opened.cuts.map(({ action }) => action),
-    ['cut', ...names.slice(2).map(() => 'removed')],
+    opened.events.map(({ action }) => action),
+    names.slice(1).map(() => 'cut'),
   );
 });
 
@@ -438,23 +347,22 @@ test('valid batches after a lost sector are saved before they are cut, whenever 
   const disk: FaultyDisk = new FaultyDisk({
     observe: (kind) => isWatched && kind !== 'read' && left.push(disk.crash()),
   });
-  // Zeros at the start of a batch look like the end mark.
   const { length } = written[0].bytes;
-  files.get(segmentFile(0, LOG_SUFFIX))?.fill(0, length, 2 * length);
+  files.get(segmentFile(0, LOG_SUFFIX))?.fill(0, length, 512);
   disk.makeDirectory(DIRECTORY);
   await disk.syncDirectory('');
   for (const [name, bytes] of files) await replaceFile(disk, `${DIRECTORY}/${name}`, bytes);
   isWatched = true;
-  const { log, cuts } = await tryOpen({ disk, syncedEnd: 0 });
+  const { log, events } = await tryOpen({ disk, syncedEnd: 0 });
   isWatched = false;
   assert.is(log?.leo, 3);
   assert.equal(
-    cuts.map(({ savedTo }) => savedTo),
+    events.map(({ savedTo }) => savedTo),
     ['corrupt/t-0.3-284.cut', 'corrupt/t-0.285-299.cut'],
   );
   for (const after of [...left, disk.crash()]) {
     const all = Buffer.concat([...after.snapshot().values()]);
-    assert.ok(written.slice(2).every(({ bytes }) => all.includes(Buffer.from(bytes))));
+    assert.ok(written.slice(3).every(({ bytes }) => all.includes(Buffer.from(bytes))));
   }
   removeCuts(disk, [{ directory: DIRECTORY, logStart: 299 }]);
   assert.equal(disk.list('corrupt'), ['t-0.285-299.cut']);
@@ -470,8 +378,7 @@ test('after a power cut, corruption below the recovery point does not cut the lo
   broken.delete('leader-epoch-checkpoint');
   const recoveryPoint = Number(names.at(-1)?.slice(0, 20));
   const opened = await tryOpen({ disk: diskOf(broken), syncedEnd: 0, recoveryPoint });
-  assert.is(opened.log, undefined);
-  assert.is(opened.corruption?.file, `${DIRECTORY}/${names[1]}`);
+  assert.equal([opened.log?.leo, actionsOf(opened)], [900, ['lost 426-429']]);
 });
 
 test('a log that ends below its recovery point is corrupt', async () => {
@@ -481,7 +388,7 @@ test('a log that ends below its recovery point is corrupt', async () => {
   for (const syncedEnd of [undefined, 0]) {
     const disk = diskOf(new Map([...files, [name, cut]]));
     const opened = await tryOpen({ disk, syncedEnd, recoveryPoint: 60 });
-    assert.is(opened.corruption?.fromOffset, 57);
+    assert.equal(actionsOf(opened), ['lost 57-60']);
   }
 });
 
@@ -567,7 +474,7 @@ test('an outdated epoch file is built again from the batches, unless an epoch ca
       assert.equal(again.endOfEpoch(8), { epoch: 4, endOffset: 120 });
       assert.is(again.lastEpoch, 9);
       const rejected = await tryOpen({ disk: diskOf(files), isClean, leaderEpoch: 8 });
-      assert.is(rejected.corruption?.fromOffset, 120);
+      assert.is(rejected.events.at(0)?.fromOffset, 120);
     }
   }
 });

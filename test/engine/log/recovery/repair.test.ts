@@ -1,332 +1,301 @@
-// only in test:all: it takes seconds of CPU time
-
+// The rules of a repair, one by one. repair-fuzz.test.ts combines faults.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { encodeEmptyBatch } from '../../../../src/engine/log/batch/empty-batch.ts';
 import {
-  batchBytes,
+  BATCH_HEADER_BYTES,
+  BatchAttribute,
+  matchesCrc,
+  nextOffset,
   readBaseOffset,
+  readLeaderEpoch,
   readRecordCount,
 } from '../../../../src/engine/log/batch/record-batch.ts';
-import { startPath, startsIn } from '../../../../src/engine/log/files/file-names.ts';
-import { NO_CHECKPOINT } from '../../../../src/engine/log/files/logs-checkpoint.ts';
-import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
-import { checkpointsIn, inspectPartition } from '../../../../src/engine/log/recovery/inspection.ts';
-import { planRepair, repairPartition } from '../../../../src/engine/log/recovery/repair.ts';
-import { walkSegment } from '../../../../src/engine/log/segments/segment-walk.ts';
-import * as fc from '../../../tools/fast-check.ts';
-import { openTestLog, tryOpen } from '../log-fixtures.ts';
-import { flip, get, put, putCheckpoint, type WrittenSegment, writePartition } from '../partition-fixtures.ts';
+import type { Disk } from '../../../../src/engine/log/files/disk.ts';
+import { EPOCHS_FILE, LOG_SUFFIX, segmentPath } from '../../../../src/engine/log/files/file-names.ts';
+import { repairInPlace, taskFor } from '../../../../src/engine/log/recovery/install-repair.ts';
+import type { SegmentTasks } from '../../../../src/engine/log/recovery/open-log.ts';
+import { repairSegment, scrubSegment } from '../../../../src/engine/log/recovery/repair.ts';
+import type { SegmentLog } from '../../../../src/engine/log/segments/segment-log.ts';
+import { END_MARK } from '../../../../src/engine/log/segments/segment-reader.ts';
+import { scanSegment } from '../../../../src/engine/log/segments/segment-scan.ts';
+import { runToEnd } from '../../../../src/engine/log/segments/segment-walk.ts';
+import { encodeBatch } from '../batch/record-batch-fixtures.ts';
+import { FaultyDisk } from '../files/faulty-disk.ts';
+import {
+  actionsOf,
+  batchAt,
+  batchesIn,
+  DIRECTORY,
+  fill,
+  newTestLog,
+  openTestLog,
+  readAll,
+  segmentFiles,
+  type TestLogOptions,
+  tryOpen,
+} from '../log-fixtures.ts';
+import { flip, get, put } from '../partition-fixtures.ts';
+import { type Step, TransactionModel } from '../transaction-fixtures.ts';
+import { diskWith, type RandomBatch, RandomSegment } from './random-replicas.ts';
 
-const strict = { gapsAllowed: false };
+const FILE = segmentPath(DIRECTORY, 0, LOG_SUFFIX);
+const BATCH_BYTES = 125;
 
-async function repair(disk: MemoryDisk, gapsAllowed = false, keepDropped = true): Promise<string[]> {
-  return repairPartition(disk, inspectPartition(disk, 't-0', { gapsAllowed }), { keepDropped });
+/** One batch with one record for each of these epochs. */
+function batchesOf(epochs: readonly number[], from = 0): Uint8Array[] {
+  return epochs.map((epoch, n) => batchAt(from + n, { records: 1, valueBytes: 57, epoch }).bytes);
 }
 
-/** Opens and closes the log, which rebuilds what a repair has removed. */
-async function reopen(disk: MemoryDisk): Promise<void> {
-  await (await openTestLog({ disk, config: { 'index.interval.bytes': 4096 } })).log.close();
+const WRITTEN = batchesOf([0, 0, 0, 2, 2, 2, 2, 2]);
+
+function replicaOf(...segments: readonly Uint8Array[][]): FaultyDisk {
+  const describe = (bytes: Uint8Array): RandomBatch => ({
+    base: readBaseOffset(bytes, 0),
+    next: nextOffset(bytes, 0),
+    epoch: readLeaderEpoch(bytes, 0),
+    bytes: Buffer.from(bytes),
+  });
+  return diskWith(segments.map((batches) => new RandomSegment(batches.map(describe), Buffer.alloc(0))));
 }
 
-/** All batches with records, by base offset. */
-function batchesOf(disk: MemoryDisk, gapsAllowed = false): Map<number, Buffer> {
-  const found = new Map<number, Buffer>();
-  for (const { file: path, baseOffset } of inspectPartition(disk, 't-0', { gapsAllowed }).segments) {
-    const file = disk.open(path);
-    const batch = (bytes: Uint8Array, at: number): void => {
-      if (readRecordCount(bytes, at) === 0) return;
-      found.set(readBaseOffset(bytes, at), Buffer.from(bytes.slice(at, at + batchBytes(bytes, at))));
-    };
-    walkSegment(file, { baseOffset, endOffset: undefined, gapsAllowed, onBatch: batch });
-    file.close();
-  }
-  return found;
-}
-
-function batchesWritten(segments: readonly WrittenSegment[]): Map<number, Buffer> {
-  const written = new Map<number, Buffer>();
-  for (const { bytes, positions, offsets } of segments) {
-    for (let n = 0; n + 1 < positions.length; n++) {
-      written.set(offsets[n], bytes.subarray(positions[n], positions[n + 1]));
-    }
-  }
-  return written;
-}
-
-test('an intact partition needs no repair, and stays unchanged', async () => {
-  const disk = new MemoryDisk();
-  const written = writePartition(disk);
-  assert.equal(planRepair(inspectPartition(disk, 't-0', strict)), []);
-  assert.equal(await repair(disk), []);
-  for (const { path, bytes } of written) assert.equal(get(disk, path), bytes);
-});
-
-test('a torn end is cut off, and kept beside the file', async () => {
-  const disk = new MemoryDisk();
-  const [, , last] = writePartition(disk);
-  put(disk, last.path, last.bytes.subarray(0, -10));
-  const [step, ...more] = planRepair(inspectPartition(disk, 't-0', strict));
-  assert.equal(more, []);
-  assert.equal(
-    [step.action, step.file, step.position, step.bytes, step.fromOffset, step.toOffset],
-    ['cut', last.path, last.positions[5], last.bytes.length - 10 - last.positions[5], 51, 54],
+/** Flips a bit in the records of the batches at these indexes. */
+function corrupt(batches: readonly Uint8Array[], ...indexes: number[]): Uint8Array[] {
+  return batches.map((batch, index) =>
+    batch.map((byte, at) => (indexes.includes(index) && at === batch.length - 3 ? byte ^ 1 : byte)),
   );
-  const kept = await repair(disk);
-  assert.equal(kept, [`${last.path}.dropped-1`]);
-  assert.equal(get(disk, kept[0]), last.bytes.subarray(last.positions[5], -10));
-  assert.equal(get(disk, last.path), last.bytes.subarray(0, last.positions[5]));
-  assert.equal(inspectPartition(disk, 't-0', strict).problems, []);
-  // Kept bytes are never overwritten, and are not part of the log.
-  flip(disk, last.path, -1);
-  assert.equal(await repair(disk), [`${last.path}.dropped-2`]);
-  put(disk, last.path, last.bytes.subarray(0, -10));
-  assert.equal(await repair(disk, false, false), []);
-});
+}
 
-test('one flipped bit in the middle costs one batch, and all others keep their offsets', async () => {
-  const disk = new MemoryDisk();
-  const written = writePartition(disk);
-  const [, second] = written;
-  flip(disk, second.path, second.positions[2] + 200);
-  const [step] = planRepair(inspectPartition(disk, 't-0', strict));
-  assert.equal([step.action, step.fromOffset, step.toOffset], ['bridge', 24, 27]);
-  await repair(disk);
-  const found = inspectPartition(disk, 't-0', strict);
-  assert.equal(found.problems, []);
-  assert.is(found.segments.at(-1)?.nextOffset, 54);
-  const left = batchesWritten(written);
-  left.delete(24);
-  assert.equal(batchesOf(disk), left);
-});
+async function assertRepaired(options: TestLogOptions, expected = WRITTEN): Promise<SegmentLog> {
+  const { log, opened } = await openTestLog(options);
+  assert.equal(new Set(opened.events.map(({ action }) => action)), new Set(['repaired']));
+  assert.equal(readAll(log), Buffer.concat(expected));
+  return log;
+}
 
-test('a wrong number in a header is corrected without loss', async () => {
-  for (const [field, bits] of [
-    [3, 64],
-    [7, 16],
-    [15, 8],
-  ] as const) {
-    const disk = new MemoryDisk();
-    const written = writePartition(disk);
-    const [first] = written;
-    flip(disk, first.path, first.positions[3] + field, bits);
-    const steps = planRepair(inspectPartition(disk, 't-0', strict));
-    assert.equal(
-      steps.map(({ action, bytes }) => [action, bytes]),
-      [['renumber', 0]],
-      `byte ${field}`,
-    );
-    assert.equal(await repair(disk), []);
-    assert.equal(get(disk, first.path), first.bytes);
-  }
-});
-
-test("corruption that extends into the next batch's offset does not move that batch", async () => {
-  const disk = new MemoryDisk();
-  const written = writePartition(disk);
-  const [first] = written;
-  const bytes = Buffer.from(first.bytes);
-  put(disk, first.path, bytes.fill(0, 0, first.positions[1] + 8));
-  await repair(disk);
-  assert.equal(inspectPartition(disk, 't-0', strict).problems, []);
-  const left = batchesWritten(written);
-  left.delete(0);
-  assert.equal(batchesOf(disk), left);
-});
-
-test('a segment without a valid batch still covers its offsets', async () => {
-  const disk = new MemoryDisk();
-  const written = writePartition(disk);
-  const [, second] = written;
-  put(disk, second.path, Buffer.alloc(second.bytes.length, 7));
-  await repair(disk);
-  const found = inspectPartition(disk, 't-0', strict);
-  assert.equal(found.problems, []);
-  assert.equal(
-    found.segments.map(({ nextOffset, lastEpoch }) => [nextOffset, lastEpoch]),
+test('a gap without a copy is cut if a crash explains it, and lost otherwise', async () => {
+  const reused = batchesOf([2, 2, 2], 100);
+  const [whole, older] = [Buffer.concat(WRITTEN), WRITTEN[7]];
+  const cases: [name: string, pieces: Uint8Array[], TestLogOptions, expected: string][] = [
+    ['below the end', [whole.subarray(0, -1)], { syncedEnd: 8 }, 'lost 7-8'],
+    ['clean', corrupt(WRITTEN, 7), { isClean: true }, 'lost 7-8'],
+    ['kill, a valid batch follows', [Buffer.from(whole).fill(0, 0, 512)], {}, 'lost 0-5'],
+    ['kill, the file ends exactly', corrupt(WRITTEN, 7), {}, 'lost 7-8'],
     [
-      [18, 0],
-      [36, 0],
-      [54, 2],
+      'kill, the end mark follows',
+      [...corrupt(reused, 2), END_MARK, older],
+      { logStart: 100 },
+      'lost 102-103',
     ],
-  );
-  assert.is(get(disk, second.path).length, 61);
+    ['kill, short', [whole.subarray(0, -1)], {}, 'cut 7-7'],
+    ['kill, older bytes follow', [...corrupt(reused, 2), older], { logStart: 100 }, 'cut 102-102'],
+    ['reboot, short', [whole.subarray(0, -1)], { syncedEnd: 0 }, 'cut 7-7'],
+    ['reboot, zeros', [Buffer.from(whole).fill(0, 375, 512)], { syncedEnd: 0 }, 'cut 3-8'],
+    ['reboot, reused', corrupt(reused, 1), { syncedEnd: 0, logStart: 100 }, 'cut 101-103'],
+    [
+      'reboot, may have truncated',
+      corrupt(WRITTEN, 1),
+      { syncedEnd: 0, peers: [new FaultyDisk()] },
+      'cut 1-8',
+    ],
+    ['reboot, a flipped bit', corrupt(WRITTEN, 1), { syncedEnd: 0 }, 'lost 1-2'],
+  ];
+  for (const [name, pieces, options, expected] of cases) {
+    const disk = replicaOf(options.logStart ? reused : WRITTEN);
+    put(disk, segmentPath(DIRECTORY, options.logStart ?? 0, LOG_SUFFIX), Buffer.concat(pieces));
+    assert.equal(actionsOf(await tryOpen({ disk, ...options })), [expected], name);
+  }
 });
 
-test('the offsets of a missing segment are covered by the one before it', async () => {
-  const disk = new MemoryDisk();
-  const [, second] = writePartition(disk);
-  disk.remove(second.path);
-  await repair(disk);
-  const found = inspectPartition(disk, 't-0', strict);
-  assert.equal(found.problems, []);
-  assert.is(found.segments[0].nextOffset, 36);
+test('a new offset on an older batch of a reused file is torn', async () => {
+  const [disk, path] = [replicaOf(batchesOf([2, 2, 2, 2, 2], 100)), segmentPath(DIRECTORY, 100, LOG_SUFFIX)];
+  put(disk, path, Buffer.concat([get(disk, path).subarray(0, 512), Buffer.concat(WRITTEN).subarray(512)]));
+  assert.is((await openTestLog({ disk, syncedEnd: 0 })).log.leo, 104);
 });
 
-test('a log without its first segment begins with the next one', async () => {
-  const disk = new MemoryDisk();
-  const [first] = writePartition(disk);
-  put(disk, startPath('t-0', 4), Buffer.alloc(0));
-  disk.remove(first.path);
-  const steps = planRepair(inspectPartition(disk, 't-0', strict)).filter(({ action }) => action !== 'remove');
-  assert.equal(
-    steps.map(({ action, fromOffset, toOffset }) => [action, fromOffset, toOffset]),
-    [['begin', 4, 18]],
-  );
-  await repair(disk);
-  assert.equal(inspectPartition(disk, 't-0', strict).problems, []);
-  await reopen(disk);
-  assert.equal(startsIn(disk.list('t-0')), [18]);
+test('a peer reveals that batches after a destroyed header are part of a value', async () => {
+  const value = Buffer.concat([Buffer.from('prefix'), ...batchesOf([0, 0], 1)]);
+  const outer = encodeBatch([{}, {}, { headers: [['batches', value]] }], { leaderEpoch: 0 });
+  const batches = [outer, ...batchesOf([0, 0], 3)];
+  const disk = replicaOf(batches);
+  put(disk, FILE, get(disk, FILE).fill(0, 0, BATCH_HEADER_BYTES));
+  await assertRepaired({ disk, peers: [replicaOf([outer])] }, batches);
 });
 
-test('a compacted log opens again after its missing segment was covered', async () => {
-  const disk = new MemoryDisk();
-  const [, second] = writePartition(disk);
-  put(disk, startPath('t-0', 0), Buffer.alloc(0));
-  disk.remove(second.path);
-  const options = { disk, config: { 'cleanup.policy': 'compact' } } as const;
-  assert.is((await tryOpen(options)).corruption?.fromOffset, 18);
-  await repair(disk, true);
-  assert.is((await tryOpen(options)).log?.leo, 54);
+test('a batch of another epoch is no copy, even if an outdated epoch file agrees with it', async () => {
+  const diverged = replicaOf(batchesOf([0, 0, 0, 0, 0]));
+  const epochs = `${DIRECTORY}/${EPOCHS_FILE}`;
+  const disk = replicaOf(corrupt(WRITTEN, 2, 3));
+  assert.equal(actionsOf(await tryOpen({ disk: disk.clone(), peers: [diverged] })), [
+    'repaired 2-3',
+    'lost 3-4',
+  ]);
+  put(disk, epochs, get(diverged, epochs));
+  assert.is((await tryOpen({ disk: disk.clone(), peers: [diverged], syncedEnd: 0 })).log?.leo, 2);
+  await assertRepaired({ disk, peers: [diverged, replicaOf(WRITTEN)] });
 });
 
-test('a missing directory is replaced by an empty log with the same start', async () => {
-  const disk = new MemoryDisk();
-  putCheckpoint(disk, '', { 't-0': { start: 18, end: 54 } });
-  const steps = planRepair(inspectPartition(disk, 't-0', strict));
-  assert.equal(
-    steps.map(({ action, fromOffset, toOffset }) => [action, fromOffset, toOffset]),
-    [['create', 18, 54]],
-  );
-  await repair(disk);
-  assert.equal(disk.list('t-0'), []);
-  assert.equal(checkpointsIn(disk, '')?.logs.get('t-0'), { ...NO_CHECKPOINT, start: 18, end: 18 });
-  assert.equal(planRepair(inspectPartition(disk, 't-0', strict)), []);
+test('a hole is no copy, and a loss keeps the corrupt bytes', async () => {
+  const batches = corrupt(WRITTEN, 4);
+  const [disk, peer] = [replicaOf(batches), replicaOf(batches)];
+  await tryOpen({ disk: peer });
+  await assertRepaired({ disk: disk.clone(), peers: [peer, replicaOf(WRITTEN)] });
+  assert.equal(actionsOf(await tryOpen({ disk, peers: [peer] })), ['lost 4-5']);
+  assert.ok(get(disk, 'corrupt/t-0.4-4.lost').equals(batches[4]));
 });
 
-test('in a compacted log a base offset that is too high is detected at the next batch', async () => {
-  const disk = new MemoryDisk();
-  const written = writePartition(disk, { gap: (batch) => (batch % 3 === 2 ? 4 : 0) });
-  const [first] = written;
-  flip(disk, first.path, first.positions[1] + 6, 1);
-  await repair(disk, true);
-  assert.equal(inspectPartition(disk, 't-0', { gapsAllowed: true }).problems, []);
-  const left = batchesWritten(written);
-  left.delete(first.offsets[1]);
-  assert.equal(batchesOf(disk, true), left);
+test('batches that a peer has cut are copies', async () => {
+  const peer = replicaOf(corrupt(WRITTEN, 1));
+  assert.equal(actionsOf(await tryOpen({ disk: peer, syncedEnd: 0, peers: [new FaultyDisk()] })), [
+    'cut 1-8',
+  ]);
+  await assertRepaired({ disk: replicaOf(corrupt(WRITTEN, 2, 5)), peers: [peer] });
 });
 
-test('corrupt indexes and epochs are rebuilt', async () => {
-  const disk = new MemoryDisk();
-  const [first] = writePartition(disk);
-  const paths = ['.index', '.timeindex'].map((suffix) => first.path.replace('.log', suffix));
-  paths.push('t-0/leader-epoch-checkpoint');
-  const valid = paths.map((path) => get(disk, path));
-  for (const path of paths.slice(0, 2)) flip(disk, path, 4, 0x40);
-  put(disk, paths[2], Buffer.from('zeros'));
-  assert.equal(
-    planRepair(inspectPartition(disk, 't-0', strict))
-      .map(({ action, file }) => `${action} ${file}`)
-      .sort(),
-    paths.map((file) => `rebuild ${file}`).sort(),
-  );
-  await repair(disk);
-  await reopen(disk);
-  assert.equal(
-    paths.map((path) => get(disk, path)),
-    valid,
-  );
+test('a peer that cannot be read postpones a loss, but not a copy', async () => {
+  const [disk, dead, failing] = [replicaOf(corrupt(WRITTEN, 4)), replicaOf(WRITTEN), replicaOf(WRITTEN)];
+  const before = disk.snapshot();
+  dead.die();
+  failing.fail({ kind: 'read', nth: 2, code: 'ESTALE', always: true });
+  for (const peer of [dead, failing]) {
+    assert.is((await tryOpen({ disk, peers: [peer] })).postponed?.fromOffset, 4);
+    assert.equal(disk.snapshot(), before);
+  }
+  await assertRepaired({ disk, peers: [dead, failing, replicaOf(WRITTEN)] });
 });
 
-test('an outdated epoch file is rebuilt, and an epoch that the partition has not had is corrected', async () => {
-  const disk = new MemoryDisk();
-  const [, , last] = writePartition(disk);
-  const path = 't-0/leader-epoch-checkpoint';
-  const valid = get(disk, path);
-  const options = { ...strict, leaderEpoch: 2 };
-  const repair = async (): Promise<string[]> => {
-    const found = inspectPartition(disk, 't-0', options);
-    await repairPartition(disk, found, { keepDropped: false });
-    assert.equal(inspectPartition(disk, 't-0', options).problems, []);
-    await reopen(disk);
-    assert.equal([get(disk, path), get(disk, last.path)], [valid, last.bytes]);
-    return planRepair(found).map(({ action, file }) => `${action} ${file}`);
+test('missing segments return in their usual size, also if the log starts inside a batch', async () => {
+  const peer = new FaultyDisk();
+  const { log } = await openTestLog({ disk: peer });
+  const written = fill(log, 20, { valueBytes: 1_300 }).map(({ bytes }) => bytes);
+  log.deleteBefore(4);
+  const disk = peer.clone();
+  for (const name of segmentFiles(disk)) disk.remove(`${DIRECTORY}/${name}`);
+  const repaired = await assertRepaired({ disk, peers: [peer], syncedEnd: 60 }, written.slice(1));
+  assert.equal([repaired.logStart, segmentFiles(disk).length], [4, 4]);
+});
+
+test('a corrupt swap file replaces nothing, but its valid batches are copies', async () => {
+  const disk = replicaOf(WRITTEN.slice(0, 3), WRITTEN.slice(3, 6), WRITTEN.slice(6));
+  put(disk, `${FILE}.swap`, Buffer.concat(corrupt(WRITTEN.slice(0, 6), 1)));
+  disk.remove(segmentPath(DIRECTORY, 3, LOG_SUFFIX));
+  await assertRepaired({ disk, config: { 'cleanup.policy': 'compact' } });
+  assert.not.ok(disk.files().includes(`${FILE}.swap`));
+});
+
+test('a disk that fills up at any write of a repair stays unchanged', async () => {
+  const disk = replicaOf(corrupt(WRITTEN, 1, 4));
+  const before = disk.snapshot();
+  // Three ranges of valid batches, two holes, and two `.lost` files.
+  for (let nth = 1; nth <= 7; nth++) {
+    disk.fail({ kind: 'write', nth, code: 'ENOSPC' });
+    assert.is((await tryOpen({ disk })).postponed?.action, 'reported');
+    assert.equal(disk.snapshot(), before);
+  }
+  assert.equal(actionsOf(await tryOpen({ disk })), ['lost 1-2', 'lost 4-5']);
+});
+
+test('a scrub finds a gap, and a hole for which a copy has turned up', async () => {
+  const { disk, log } = await openTestLog({ disk: replicaOf(corrupt(WRITTEN, 4, 5)) });
+  const scrub = (peers: Disk[]): boolean =>
+    runToEnd(scrubSegment(disk, peers, taskFor(log, log.segments[0]), log.segments[0].bytes));
+  const repair = async (peer: Disk): Promise<string[]> => {
+    assert.ok(scrub([peer]));
+    const tasks: SegmentTasks = {
+      scan: (path, options) => scanSegment(log.files.get(path), options),
+      repair: (task) => runToEnd(repairSegment(disk, [peer], task)),
+    };
+    const result = await repairInPlace(log, log.segments[0], tasks, { isWanted: () => true, hasSpace: true });
+    assert.not.ok(scrub([peer]));
+    return actionsOf(result);
   };
-  put(disk, path, Buffer.from('0\n1\n0 0\n'));
-  assert.equal(await repair(), [`rebuild ${path}`]);
-  flip(disk, last.path, last.positions[5] + 15, 64);
-  assert.equal(await repair(), [`renumber ${last.path}`]);
+  assert.not.ok(scrub([]));
+  assert.equal(await repair(replicaOf(corrupt(WRITTEN, 4))), ['repaired 5-6']);
+  assert.equal(await repair(replicaOf(WRITTEN)), ['repaired 4-5']);
+  flip(disk, FILE, 7 * BATCH_BYTES + 15);
+  assert.equal(await repair(replicaOf(WRITTEN)), ['repaired 7-8']);
+  assert.equal(readAll(log), Buffer.concat(WRITTEN));
 });
 
-test('overlapping segments are not repaired', async () => {
-  const disk = new MemoryDisk();
-  writePartition(disk, { segments: 2 });
-  writePartition(disk, { segments: 1, baseOffset: 9 });
-  const before = disk.list('t-0').map((name) => get(disk, `t-0/${name}`));
-  const steps = planRepair(inspectPartition(disk, 't-0', strict));
-  assert.ok(steps.some(({ action }) => action === 'impossible'));
-  await repair(disk);
-  assert.equal(
-    disk.list('t-0').map((name) => get(disk, `t-0/${name}`)),
-    before,
+test("a queue's batch without a copy keeps its offsets and entries, whichever byte is corrupt", async () => {
+  const batches = [0, 2].map((baseOffset) =>
+    encodeBatch([{}, { value: Buffer.from('entry') }], {
+      baseOffset,
+      leaderEpoch: 0,
+      attributes: BatchAttribute.CONTROL,
+    }),
   );
+  for (let at = 0; at < 2 * batches[0].length; at++) {
+    const disk = replicaOf(batches);
+    flip(disk, FILE, at, 1 << (at % 8));
+    const entries = get(disk, FILE).subarray(BATCH_HEADER_BYTES, batches[0].length);
+    const { log, opened } = await openTestLog({
+      disk,
+      leaderEpoch: 0,
+      config: { 'cleanup.policy': 'queue' },
+    });
+    const found = batchesIn(log);
+    assert.equal(
+      found.map((batch) => matchesCrc(batch, 0) && readRecordCount(batch, 0)),
+      [2, 2],
+      `byte ${at}`,
+    );
+    assert.equal(found[0].subarray(BATCH_HEADER_BYTES), entries);
+    if (at % batches[0].length >= BATCH_HEADER_BYTES) assert.is(opened.events[0].action, 'lost');
+  }
 });
 
-type Blow = { kind: 'flip' | 'zero' | 'cut' | 'noise'; segment: number; at: number; size: number };
-
-function strike(
-  disk: MemoryDisk,
-  { path }: WrittenSegment,
-  { kind, at, size }: Blow,
-): [from: number, to: number] {
-  const bytes = get(disk, path);
-  const from = Math.floor(at * bytes.length);
-  const to = kind === 'flip' ? from + 1 : kind === 'cut' ? bytes.length : Math.min(bytes.length, from + size);
-  if (kind === 'flip') bytes[from] ^= 1 << (size & 7);
-  else if (kind === 'zero') bytes.fill(0, from, to);
-  else if (kind === 'noise') for (let n = from; n < to; n++) bytes[n] = (n * 2_654_435_761) >>> (n & 15);
-  put(disk, path, kind === 'cut' ? bytes.subarray(0, from) : bytes);
-  return [from, to];
+/** One batch of one offset for each step, such as 'records 1' or 'abort 1' for producer 1. */
+function transactionsOf(...steps: `${Step['kind']} ${number}`[]): Uint8Array[] {
+  const [log, model] = [newTestLog(), new TransactionModel()];
+  for (const [kind, id] of steps.map((step) => step.split(' ')))
+    model.append(log, { kind: kind as Step['kind'], producerId: Number(id), records: 1, raisesEpoch: false });
+  log.flush();
+  return batchesIn(log);
 }
 
-test('after random corruption and a repair, all intact batches are there, and no others', async () => {
-  const blow = fc.record({
-    kind: fc.constantFrom<Blow['kind']>('flip', 'zero', 'cut', 'noise'),
-    segment: fc.nat(2),
-    at: fc.double({ min: 0, max: 0.999, noNaN: true }),
-    size: fc.integer({ min: 1, max: 9000 }),
-  });
-  const property = fc.asyncProperty(fc.array(blow, { minLength: 1, maxLength: 3 }), async (blows) => {
-    const disk = new MemoryDisk();
-    const written = writePartition(disk);
-    const hit = new Set<number>();
-    for (const one of blows) {
-      const segment = written[one.segment];
-      const { length } = get(disk, segment.path);
-      const [from, to] = strike(disk, segment, one);
-      for (let n = 0; n < 6; n++) {
-        const end = one.kind === 'cut' ? length : to;
-        if (segment.positions[n] < end && from < segment.positions[n + 1]) hit.add(segment.offsets[n]);
-      }
-    }
-    for (let tries = 0; tries < 3; tries++) await repair(disk);
-    const found = inspectPartition(disk, 't-0', strict);
-    assert.equal(found.problems, []);
-    const whole = batchesWritten(written);
-    const left = batchesOf(disk);
-    const end = found.segments.at(-1)?.nextOffset ?? 0;
-    for (const [offset, bytes] of whole) {
-      // A corrupt offset or epoch is corrected, and then the batch is as before.
-      if (hit.has(offset) || (offset >= end && hit.size > 0 && offset > Math.min(...hit))) continue;
-      assert.equal(left.get(offset), bytes, `offset ${offset}`);
-    }
-    for (const [offset, bytes] of left) {
-      const expected = whole.get(offset);
-      assert.ok(expected !== undefined, `offset ${offset} was never written`);
-      // The CRC covers everything behind the epoch.
-      assert.equal(bytes.subarray(16), expected.subarray(16));
-    }
-  });
-  await fc.assert(property, { numRuns: 400 });
+/** Returns the producers and first offsets of the aborted transactions. None may stay open. */
+async function abortedIn(options: TestLogOptions): Promise<number[][]> {
+  const { producers, leo } = (await openTestLog(options)).log;
+  assert.is(producers.stableEnd(leo), leo);
+  return producers.aborted(0, leo).map(({ producerId, firstOffset }) => [producerId, firstOffset]);
+}
+
+test('a lost marker aborts its transaction, even if that began in an earlier segment, or in a queue', async () => {
+  const batches = corrupt(transactionsOf('records 1', 'plain 0', 'abort 1', 'records 1', 'commit 1'), 2);
+  for (const policy of ['delete', 'queue'] as const) {
+    const disk = replicaOf(batches.slice(0, 1), batches.slice(1));
+    assert.equal(await abortedIn({ disk, config: { 'cleanup.policy': policy } }), [[1, 0]]);
+  }
+});
+
+test('a lost batch that was no marker aborts nothing', async () => {
+  assert.equal(
+    await abortedIn({ disk: replicaOf(corrupt(transactionsOf('records 1', 'plain 0', 'commit 1'), 1)) }),
+    [],
+  );
+});
+
+test('a hole with too few offsets for all open transactions aborts the one that has ended there', async () => {
+  const batches = transactionsOf('records 1', 'records 2', 'abort 2', 'records 2', 'commit 1', 'commit 2');
+  const disk = replicaOf(corrupt(batches, 2));
+  assert.equal(await abortedIn({ disk: disk.clone() }), [[2, 1]]);
+  put(disk, FILE, Buffer.concat(batches.with(2, Buffer.alloc(batches[2].length))));
+  assert.equal(await abortedIn({ disk }), [[2, 1]]);
+});
+
+test('a peer that has compacted more, or less, commits no aborted record', async () => {
+  const config = { 'cleanup.policy': 'compact' } as const;
+  const batches = transactionsOf('records 1', 'plain 0', 'abort 1', 'records 1', 'commit 1');
+  const compacted = batches.map((batch, n) =>
+    n === 0 || n === 2 ? encodeEmptyBatch('filler', n, n + 1, 0) : batch,
+  );
+  const disk = replicaOf(corrupt(batches, 2));
+  assert.equal(await abortedIn({ disk, peers: [replicaOf(compacted)], config }), [[1, 0]]);
+  await assertRepaired(
+    { disk: replicaOf(corrupt(compacted, 0)), peers: [replicaOf(batches)], config },
+    compacted,
+  );
 });
 
 test.run();

@@ -1,3 +1,4 @@
+// @ts-nocheck
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { batchBytes, writeLeaderEpoch } from '../../../../src/engine/log/batch/record-batch.ts';

@@ -33,8 +33,8 @@ test('producers that a scan has found are not read again', async () => {
   assert.equal(known(log.producers.states), truth(batches));
   log.flush();
   await log.syncSealedSegments();
-  // Reads the snapshot where the scans begin, and the batch that was written since.
-  assert.is(disk.count('read') - before, 2);
+  // Reads the snapshot where the scans begin, and finds and checks the batch that was written since.
+  assert.is(disk.count('read') - before, 3);
   assert.equal(known(log.producers.states), truth(batches));
 });
 

@@ -71,4 +71,4 @@ export function segmentOf(options: SegmentOptions = {}): Segment {
   return { bytes: Buffer.concat(pieces), positions, offsets };
 }
 
-export const fromStart: ScanOptions = { position: 0, offset: 0, gapsAllowed: false };
+export const fromStart: ScanOptions = { position: 0, offset: 0 };

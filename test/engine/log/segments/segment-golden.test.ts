@@ -143,9 +143,9 @@ function tryOpen(disk: Disk, name: string, settings: TestLogOptions = {}): Promi
 }
 
 async function open(disk: Disk, name: string, settings: TestLogOptions = {}): Promise<SegmentLog> {
-  const { log, corruption, cuts } = await tryOpen(disk, name, settings);
-  assert.equal(cuts, []);
-  if (log === undefined) throw new Error(`the log is corrupt: ${corruption?.message}`);
+  const { log, postponed, events } = await tryOpen(disk, name, settings);
+  assert.equal(events, []);
+  if (log === undefined) throw new Error(`the log is corrupt: ${postponed.reason}`);
   return log;
 }
 
@@ -298,7 +298,7 @@ test('the zeros that a killed Kafka leaves behind its active files are ignored',
       file.truncate(length);
       file.close();
     }
-    const log = await open(disk, name, { recoveryPoint });
+    const log = await open(disk, name, { shutdown: 'unknown', recoveryPoint });
     checkResults(log, name);
     await log.close();
     checkSame(filesOn(disk, name), filesOfKafka(name));
@@ -315,12 +315,12 @@ test("a torn end of Kafka's files is cut off, wherever it is", async () => {
   for (let bytes = 1; bytes < last.length; bytes++) {
     const disk = diskOfKafka(name);
     replace(disk, path, whole.subarray(0, end + bytes));
-    const { log, cuts } = await tryOpen(disk, name, { recoveryPoint: base });
+    const { log, events } = await tryOpen(disk, name, { recoveryPoint: base });
     assert.is(log?.leo, readBaseOffset(last, 0));
     // An offset begins with zeros, which look like an end mark.
     const isSeen = last.subarray(0, bytes).some((byte) => byte !== 0);
     assert.equal(
-      cuts.map((cut) => [cut.file, cut.position, cut.bytes, cut.fromOffset, cut.action]),
+      events.map((cut) => [cut.file, cut.position, cut.bytes, cut.fromOffset, cut.action]),
       isSeen ? [[path, end, bytes, log?.leo, 'cut']] : [],
     );
     assert.is(filesOn(disk, name).get(path)?.length, end);

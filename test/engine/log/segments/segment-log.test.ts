@@ -137,7 +137,7 @@ test('staged batches that were overwritten are dropped', async () => {
   assert.ok(readAll(log).equals(bytesOf(before)));
   const reopened = await openTestLog({ disk });
   assert.is(reopened.log.leo, 15);
-  assert.equal(reopened.opened.cuts, []);
+  assert.equal(reopened.opened.events, []);
   const after = fill(reopened.log, 2);
   assert.ok(readAll(reopened.log).equals(bytesOf([...before, ...after])));
 });
@@ -366,7 +366,7 @@ test('a read that checks ends before a corrupt batch, and those behind it can be
   assert.is(read(0, true), before.length);
   assert.throws(
     () => read(batches[2].base, true),
-    (error: unknown) => error instanceof CorruptSegmentError && error.fromOffset === batches[2].base,
+    (error: unknown) => error instanceof CorruptSegmentError && error.position === before.length,
   );
   assert.is(read(batches[3].base, true), bytesOf(batches.slice(3)).length);
 });

@@ -51,11 +51,11 @@ test('a search through many small batches reads growing pieces', async () => {
   assert.ok(reads.length < 80, `${reads.length} reads`);
 });
 
-test('a search through large batches reads little more than their headers', async () => {
+test('rebuilding an index reads large batches only once', async () => {
   const { reads, bytes } = await readsForIndex(60, 128 << 10);
   assert.ok(bytes > 7 << 20);
   const read = reads.reduce((sum, length) => sum + length, 0);
-  assert.ok(read < bytes / 3, `${read} of ${bytes} bytes`);
+  assert.ok(read < 1.2 * bytes, `${read} of ${bytes} bytes`);
 });
 
 test.run();

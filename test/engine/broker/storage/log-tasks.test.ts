@@ -1,7 +1,7 @@
 // real threads
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { LogScans } from '../../../../src/engine/broker/storage/log-scans.ts';
+import { LogTasks } from '../../../../src/engine/broker/storage/log-tasks.ts';
 import { topicConfig } from '../../../../src/engine/common/config.ts';
 import { MAX_INLINE_SCAN_BYTES } from '../../../../src/engine/common/limits.ts';
 import { DiskError } from '../../../../src/engine/log/files/disk.ts';
@@ -41,9 +41,12 @@ async function open(
   progress: (doneBytes: number, totalBytes: number) => void = () => {},
 ): Promise<OpenedLog> {
   const files = new OpenFiles(new FileDisk(root), 10);
-  const scans = new LogScans(files, background && { root, background }, systemClock, progress);
+  const tasks = new LogTasks(
+    { files, peers: [], pool: background && { root, background }, clock: systemClock },
+    { maxInlineBytes: MAX_INLINE_SCAN_BYTES, onProgress: progress },
+  );
   const settings = { directory: DIRECTORY, config, checkpoint: NO_CHECKPOINT, shutdown: 'kill' } as const;
-  return openLog(files, settings, (...file) => scans.scan(...file));
+  return openLog(files, settings, tasks);
 }
 
 /** Connects a client to the pool within this thread. Every message is added to `asked`. */
@@ -66,8 +69,8 @@ async function withPool(run: (background: Background) => Promise<void>): Promise
 }
 
 function assertSame(one: OpenedLog, other: OpenedLog): void {
-  assert.equal(one.cuts, other.cuts);
-  assert.is(one.cuts.length, 1);
+  assert.equal(one.events, other.events);
+  assert.is(one.events.length, 1);
   assert.is(one.log?.leo, other.log?.leo);
   assert.equal(one.log && readAll(one.log), other.log && readAll(other.log));
 }
@@ -79,7 +82,7 @@ test('a large log is scanned in the pool, with the same result as on this thread
       const asked: TaskMessage[] = [];
       const progress: [number, number][] = [];
       const there = await open(root, clientOf(background, asked), (...step) => progress.push(step));
-      assert.is(asked.length, 5, 'each of its five segments');
+      assert.is(asked.length, 6, 'a scan of each segment, and the repair of the last');
       assert.is(progress.length, 5);
       const total = progress[0][1];
       assert.ok(total > MAX_INLINE_SCAN_BYTES);
@@ -133,7 +136,7 @@ test('if the pool fails, a large log is scanned on the thread of its broker', ()
       queueMicrotask(() => client.handleReply({ task, failure: { message: 'the thread has died' } }));
     });
     const opened = await open(root, client);
-    assert.is(rejected, 5);
+    assert.is(rejected, 6);
     assert.is(opened.log?.leo, 134);
   }));
 

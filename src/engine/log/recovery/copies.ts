@@ -1,0 +1,122 @@
+// Finds the batches of a gap on other replicas. An offset and a leader epoch identify a batch in all replicas, whether
+// they are in sync or not. So the only question is which epoch each offset of the gap has.
+import type { Buffer } from 'node:buffer';
+import { encodeEmptyBatch, isHole } from '../batch/empty-batch.ts';
+import { nextOffset, readBaseOffset, readLeaderEpoch, readRecordCount } from '../batch/record-batch.ts';
+import { EpochList } from '../files/epoch-list.ts';
+import { MAX_OFFSETS_PER_SEGMENT } from '../segments/segment-index.ts';
+import type { Run, SegmentBounds } from '../segments/segment-walk.ts';
+import type { ReplicaFiles } from './replica-files.ts';
+
+/** The offsets from `from` up to `to`, all of one epoch, and the batch that holds them if any replica has it. */
+export interface GapPart {
+  readonly from: number;
+  readonly to: number;
+  readonly epoch: number;
+  readonly copy?: { readonly batch: Buffer; readonly replica: ReplicaFiles };
+}
+
+export interface GapContext {
+  readonly bounds: SegmentBounds;
+  readonly logStart: number;
+  /** The valid batches around the gap, if the segment has them. */
+  readonly before: Run | undefined;
+  readonly after: Run | undefined;
+}
+
+export class Copies {
+  readonly #replicas: readonly ReplicaFiles[];
+  readonly #to: number;
+  readonly #logStart: number;
+  readonly #epochs: EpochList;
+  /** The epoch of a batch after the gap, if one is known. */
+  readonly #laterEpoch: number | undefined;
+  #lastEpoch: number;
+
+  /** `to` is the end of the gap. */
+  constructor(
+    replicas: readonly ReplicaFiles[],
+    to: number,
+    { bounds, logStart, before, after }: GapContext,
+  ) {
+    const anchor = after === undefined ? bounds.anchor : { epoch: after.epoch, startOffset: after.to - 1 };
+    const own = new EpochList(bounds.epochs);
+    // Logs that have the same epoch at one offset have the same epochs before it.
+    const agrees = (epochs: EpochList): boolean =>
+      anchor === undefined || epochs.at(anchor.startOffset) === anchor.epoch;
+    const isOwnRight = to <= (bounds.verifiedTo ?? 0) || agrees(own);
+    this.#epochs = isOwnRight ? own : (replicas.map(({ epochs }) => epochs).find(agrees) ?? new EpochList());
+    this.#replicas = replicas;
+    this.#to = to;
+    this.#logStart = logStart;
+    this.#laterEpoch = anchor !== undefined && anchor.startOffset >= to - 1 ? anchor.epoch : undefined;
+    this.#lastEpoch = before?.epoch ?? bounds.minEpoch ?? -1;
+  }
+
+  /** Yields the parts of the gap in order. With `mayBeginEarlier`, the first batch may begin before `from`. */
+  *partsFrom(from: number, mayBeginEarlier = false): Generator<GapPart, void> {
+    for (let offset = from; offset < this.#to; ) {
+      const part =
+        this.#copyAt(offset, true, mayBeginEarlier && offset === from) ?? this.#missingFrom(offset);
+      yield part;
+      offset = part.to;
+      this.#lastEpoch = part.epoch;
+    }
+  }
+
+  /** Returns -1 if no list of epochs tells. */
+  #listedEpochAt(offset: number): number {
+    const listed = this.#epochs.at(offset);
+    const epoch = listed === -1 ? this.#epochs.at(Math.max(offset, this.#logStart)) : listed;
+    return epoch === -1 ? -1 : Math.max(this.#lastEpoch, Math.min(epoch, this.#laterEpoch ?? epoch));
+  }
+
+  #missingFrom(from: number): GapPart {
+    const nextEpoch = this.#epochs.entries.find(
+      ({ startOffset }) => startOffset > Math.max(from, this.#logStart),
+    );
+    const limit = Math.min(this.#to, nextEpoch?.startOffset ?? this.#to, from + MAX_OFFSETS_PER_SEGMENT);
+    let to = from;
+    do to = Math.min(limit, ...this.#replicas.map((replica) => replica.boundaryAfter(to)));
+    while (to < limit && this.#copyAt(to, false) === undefined);
+    const epoch = Math.max(this.#lastEpoch, this.#listedEpochAt(from));
+    return { from, to, epoch: epoch === -1 ? (this.#laterEpoch ?? 0) : epoch };
+  }
+
+  /**
+   * Prefers a confirmed batch with records. An unconfirmed one counts only if it adjoins a good batch, and
+   * `isBoundary` says that one ends at `from`.
+   */
+  #copyAt(from: number, isBoundary: boolean, mayBeginEarlier = false): GapPart | undefined {
+    let empty: GapPart | undefined;
+    let unconfirmed: GapPart | undefined;
+    for (const replica of this.#replicas) {
+      for (const { bytes, isConfirmed } of replica.batchesAt(from)) {
+        const part = this.#partOf(bytes, replica, from, mayBeginEarlier);
+        if (part === undefined) continue;
+        if (!isConfirmed) unconfirmed ??= part;
+        else if (readRecordCount(bytes, 0) === 0) empty ??= part;
+        else return part;
+      }
+    }
+    if (empty !== undefined || unconfirmed === undefined) return empty;
+    return isBoundary || unconfirmed.to === this.#to || this.#copyAt(unconfirmed.to, false)
+      ? unconfirmed
+      : undefined;
+  }
+
+  /** Returns undefined unless the batch is this log's at `from`. An empty batch is shortened to fit. */
+  #partOf(batch: Buffer, replica: ReplicaFiles, from: number, mayBeginEarlier: boolean): GapPart | undefined {
+    const listed = this.#listedEpochAt(from);
+    const epoch = listed === -1 ? (this.#laterEpoch ?? this.#lastEpoch) : listed;
+    if (readLeaderEpoch(batch, 0) !== epoch || epoch < this.#lastEpoch || isHole(batch, 0)) return undefined;
+    const [base, next] = [readBaseOffset(batch, 0), nextOffset(batch, 0)];
+    const to = Math.min(next, this.#to);
+    const isEmpty = readRecordCount(batch, 0) === 0;
+    if (next === to && (base === from || (mayBeginEarlier && !isEmpty)))
+      return { from: base, to, epoch, copy: { batch, replica } };
+    return isEmpty
+      ? { from, to, epoch, copy: { batch: encodeEmptyBatch('filler', from, to, epoch), replica } }
+      : undefined;
+  }
+}

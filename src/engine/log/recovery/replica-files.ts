@@ -1,0 +1,189 @@
+// Reads a replica's valid batches by offset, directly from its files. Replicas differ in their segment boundaries and in
+// their compaction. The replica's broker may be running, so its files can change or vanish at any time.
+import { Buffer } from 'node:buffer';
+import { lastNotAbove } from '../../common/binary-search.ts';
+import {
+  BATCH_HEADER_BYTES,
+  batchBytes,
+  checkBatch,
+  nextOffset,
+  readBaseOffset,
+} from '../batch/record-batch.ts';
+import { SWAP_SUFFIX } from '../compaction/compaction-swap.ts';
+import { listIfExists, openIfExists } from '../files/checkpoint-files.ts';
+import { type Disk, DiskError, type DiskFile } from '../files/disk.ts';
+import { EpochList, readEpochs } from '../files/epoch-list.ts';
+import { baseOffsetsIn, LOG_SUFFIX, segmentPath } from '../files/file-names.ts';
+import { SegmentReader } from '../segments/segment-reader.ts';
+import { type Run, runToEnd, type SegmentBounds, walkSegment } from '../segments/segment-walk.ts';
+import { savedFiles } from './saved-files.ts';
+
+const MAX_OPEN_FILES = 4;
+const MAX_LISTINGS = 5;
+
+export interface StoredBatch {
+  readonly bytes: Buffer;
+  /** Whether the batches around it confirm its offsets. */
+  readonly isConfirmed: boolean;
+}
+
+interface ListedFile {
+  readonly path: string;
+  readonly from: number;
+  readonly to: number | undefined;
+  readonly isCut: boolean;
+}
+
+export class ReplicaFiles {
+  /** Set once the replica could not be read. It may then have batches that were not found. */
+  failure: DiskError | undefined;
+  readonly #disk: Disk;
+  readonly #directory: string;
+  readonly #open = new Map<string, WalkedFile>();
+  #listed: ListedFile[] = [];
+  #epochs: EpochList | undefined;
+
+  constructor(disk: Disk, directory: string) {
+    this.#disk = disk;
+    this.#directory = directory;
+  }
+
+  get epochs(): EpochList {
+    this.#epochs ??= this.#attempt(() => readEpochs(this.#disk, this.#directory)) ?? new EpochList();
+    return this.#epochs;
+  }
+
+  /** Returns the batches that hold `offset`. There can be several if the log was cut there. */
+  batchesAt(offset: number): StoredBatch[] {
+    const find = (): StoredBatch[] =>
+      this.#filesAt(offset).flatMap((file) => this.#walked(file)?.batchesAt(offset) ?? []);
+    let found = find();
+    for (
+      let listings = 0;
+      found.length === 0 && listings < MAX_LISTINGS && this.#listAgain(offset);
+      listings++
+    )
+      found = find();
+    return found;
+  }
+
+  /** Returns the next offset at which valid batches may begin or end. Call batchesAt() for `offset` first. */
+  boundaryAfter(offset: number): number {
+    return [
+      ...this.#listed.map(({ from }) => from),
+      ...this.#filesAt(offset).flatMap((file) => this.#walked(file)?.boundaryAfter(offset) ?? []),
+    ].reduce((first, each) => (each > offset ? Math.min(first, each) : first), Number.POSITIVE_INFINITY);
+  }
+
+  /** Yields the confirmed batches from the one that holds `from`, and skips gaps. */
+  *batches(from: number, to = Number.POSITIVE_INFINITY): Generator<Buffer, void> {
+    for (let offset = from; offset < to; ) {
+      const batch = this.batchesAt(offset).find(({ isConfirmed }) => isConfirmed)?.bytes;
+      if (batch !== undefined) yield batch;
+      offset = batch === undefined ? this.boundaryAfter(offset) : nextOffset(batch, 0);
+    }
+  }
+
+  close(): void {
+    for (const { file } of this.#open.values()) file.close();
+    this.#open.clear();
+  }
+
+  #filesAt(offset: number): ListedFile[] {
+    return this.#listed.filter(({ from, to }) => from <= offset && (to === undefined || offset < to));
+  }
+
+  /** Returns whether other files hold `offset` now, because the replica was compacted or cut meanwhile. */
+  #listAgain(offset: number): boolean {
+    const before = JSON.stringify(this.#filesAt(offset));
+    this.#listed = this.#attempt(() => this.#list()) ?? [];
+    if (JSON.stringify(this.#filesAt(offset)) === before) return false;
+    this.close();
+    return true;
+  }
+
+  #list(): ListedFile[] {
+    const [disk, directory] = [this.#disk, this.#directory];
+    const names = listIfExists(disk, directory);
+    // This throws for a dangling link, whose disk may come back.
+    if (names.length === 0) disk.list('');
+    const segments = [LOG_SUFFIX, `${LOG_SUFFIX}${SWAP_SUFFIX}`].flatMap((suffix) =>
+      baseOffsetsIn(names, suffix).map((from, index, bases) => {
+        return { path: segmentPath(directory, from, suffix), from, to: bases.at(index + 1), isCut: false };
+      }),
+    );
+    return [...segments, ...savedFiles(disk, 'cut', directory).map((file) => ({ ...file, isCut: true }))];
+  }
+
+  #walked({ path, from, to, isCut }: ListedFile): WalkedFile | undefined {
+    if (this.#open.has(path)) return this.#open.get(path);
+    if (this.#open.size === MAX_OPEN_FILES) this.close();
+    const bounds = {
+      baseOffset: from,
+      endOffset: to,
+      epochs: isCut ? [] : this.epochs.entries,
+      gapsAllowed: isCut,
+    };
+    const file = this.#attempt(() => openIfExists(this.#disk, path));
+    if (file !== undefined) this.#open.set(path, new WalkedFile(file, bounds));
+    return this.#open.get(path);
+  }
+
+  #attempt<T>(read: () => T): T | undefined {
+    try {
+      return read();
+    } catch (error) {
+      if (!(error instanceof DiskError)) throw error;
+      this.failure = error;
+      return undefined;
+    }
+  }
+}
+
+/** A file, with the position of each of its valid batches. */
+class WalkedFile {
+  readonly file: DiskFile;
+  readonly #reader: SegmentReader;
+  readonly #offsets: number[] = [];
+  readonly #positions: number[] = [];
+  readonly #unconfirmed: readonly Run[];
+  readonly #boundaries: number[];
+
+  constructor(file: DiskFile, bounds: SegmentBounds) {
+    const reader = new SegmentReader(file);
+    const { runs, unconfirmed } = runToEnd(walkSegment(reader, bounds));
+    const isConfirmed = ({ batches }: Run): boolean => batches > 1 || !bounds.gapsAllowed;
+    this.file = file;
+    this.#reader = reader;
+    this.#unconfirmed = [...unconfirmed, ...runs.filter((run) => !isConfirmed(run))];
+    this.#boundaries = [...runs, ...unconfirmed]
+      .flatMap(({ from, to }) => [from, to])
+      .sort((one, other) => one - other);
+    for (const run of runs.filter(isConfirmed)) {
+      for (let { position, from: offset } = run; position < run.end; ) {
+        const header = reader.read(position, BATCH_HEADER_BYTES);
+        if (checkBatch(header, 0, run.end - position) !== 0 || readBaseOffset(header, 0) !== offset) break;
+        this.#offsets.push(offset);
+        this.#positions.push(position);
+        offset = nextOffset(header, 0);
+        position += batchBytes(header, 0);
+      }
+    }
+  }
+
+  batchesAt(offset: number): StoredBatch[] {
+    const index = lastNotAbove(this.#offsets, offset);
+    const confirmed = { position: this.#positions[index] ?? 0, from: this.#offsets[index] };
+    return [confirmed, ...this.#unconfirmed.filter(({ from }) => from === offset)].flatMap((place) => {
+      // The batch is checked again, because the file may have changed since the walk.
+      const batch = this.#reader.batchAt(place.position);
+      if (batch === undefined || readBaseOffset(batch, 0) !== place.from || nextOffset(batch, 0) <= offset)
+        return [];
+      return { bytes: Buffer.from(batch), isConfirmed: place === confirmed };
+    });
+  }
+
+  boundaryAfter(offset: number): number | undefined {
+    return this.#boundaries[lastNotAbove(this.#boundaries, offset) + 1];
+  }
+}

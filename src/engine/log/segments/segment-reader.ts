@@ -1,0 +1,127 @@
+import { Buffer } from 'node:buffer';
+import { crc32c } from '../../../../native-free/crc32c/index.ts';
+import {
+  BATCH_HEADER_BYTES,
+  BatchFault,
+  batchBytes,
+  CRC_FROM,
+  checkBatch,
+  readBaseOffset,
+  readCrc,
+  readLeaderEpoch,
+} from '../batch/record-batch.ts';
+import { type DiskFile, isBadSector } from '../files/disk.ts';
+
+export const SECTOR_BYTES = 512;
+/** Large enough for few reads, and small enough for the processor's caches. */
+const WINDOW_BYTES = 256 << 10;
+/** Stands in for a sector that cannot be read. Zeros would look like a write that a power loss has dropped. */
+const UNREADABLE = 0xa5;
+
+/**
+ * Written after the last batch if the file holds older bytes there. No batch starts with so many zeros, and the last
+ * bytes tell the mark from a zeroed sector.
+ */
+export const END_MARK = Buffer.from('end mark'.padStart(BATCH_HEADER_BYTES, '\0'));
+
+/** Reads a file that may be corrupt in any way, including sectors that cannot be read. */
+export class SegmentReader {
+  readonly size: number;
+  readonly #file: DiskFile | undefined;
+  #window = Buffer.alloc(0);
+  #from = 0;
+  #to = 0;
+
+  /** A missing file reads like an empty one. Bytes from `end` on are ignored. */
+  constructor(file: DiskFile | undefined, end = Number.POSITIVE_INFINITY) {
+    this.#file = file;
+    this.size = Math.min(end, file?.size ?? 0);
+  }
+
+  /** Returns fewer bytes at the end of the file. They are valid until the next call on this reader. */
+  read(position: number, length: number): Buffer {
+    const at = this.#load(position, length);
+    return this.#window.subarray(at, Math.min(at + length, this.#to - this.#from));
+  }
+
+  /** Returns a copy of the bytes where a header should be, padded with zeros. */
+  headerAt(position: number): Buffer {
+    return Buffer.concat([this.read(position, BATCH_HEADER_BYTES)], BATCH_HEADER_BYTES);
+  }
+
+  /** Returns the batch at `position` if it matches its CRC. That does not cover its offset and its epoch. */
+  batchAt(position: number): Buffer | undefined {
+    const at = this.#load(position, BATCH_HEADER_BYTES);
+    if (checkBatch(this.#window, at, this.size - position) !== 0) return undefined;
+    const bytes = batchBytes(this.#window, at);
+    const expected = readCrc(this.#window, at);
+    return this.crcOf(position + CRC_FROM, position + bytes) === expected
+      ? this.read(position, bytes)
+      : undefined;
+  }
+
+  /** Reads in pieces, because a corrupt length can be enormous. */
+  crcOf(from: number, to: number, seed = 0): number {
+    let crc = seed;
+    for (let at = from; at < to; at += WINDOW_BYTES)
+      crc = crc32c(this.read(at, Math.min(WINDOW_BYTES, to - at)), crc);
+    return crc;
+  }
+
+  hasEndMarkAt(position: number): boolean {
+    return END_MARK.equals(this.read(position, END_MARK.length));
+  }
+
+  /** Says why the bytes at `position` are not the batch that begins at `offset`. */
+  faultAt(position: number, offset: number): string {
+    if (position >= this.size || this.hasEndMarkAt(position))
+      return `The batches from offset ${offset} on are missing.`;
+    const header = this.headerAt(position);
+    const fault = checkBatch(header, 0, this.size - position);
+    const batch = `The batch at offset ${offset}`;
+    if (fault === BatchFault.HEADER_TRUNCATED || fault === BatchFault.BODY_TRUNCATED)
+      return `${batch} is incomplete.`;
+    if (fault !== 0) return `${batch} has an invalid header.`;
+    if (this.batchAt(position) === undefined) return `${batch} does not match its CRC.`;
+    return `${batch} claims offset ${readBaseOffset(header, 0)} and leader epoch ${readLeaderEpoch(header, 0)}, which contradicts the log.`;
+  }
+
+  /** Appends a part of this file to another, and yields the size of each piece. */
+  *copyTo(target: DiskFile, from: number, to: number): Generator<number, void> {
+    for (let at = from; at < to; at += WINDOW_BYTES) {
+      const piece = this.read(at, Math.min(WINDOW_BYTES, to - at));
+      target.write(target.size, [piece]);
+      yield piece.length;
+    }
+  }
+
+  /** Returns the place of these bytes in the window. */
+  #load(position: number, length: number): number {
+    if (position < this.#from || Math.min(position + length, this.size) > this.#to) {
+      // The window includes the header before a checksummed range, which is usually read next.
+      const from = Math.max(0, Math.min(position, this.size) - CRC_FROM);
+      const to = Math.min(this.size, position + Math.max(length, WINDOW_BYTES));
+      if (this.#window.length < to - from) this.#window = Buffer.allocUnsafe(to - from + CRC_FROM);
+      this.#from = from;
+      this.#to = from;
+      this.#fill(from, to);
+      this.#to = to;
+    }
+    return position - this.#from;
+  }
+
+  #fill(from: number, to: number): void {
+    let filled = from;
+    try {
+      filled += this.#file?.read(from, to - from).copy(this.#window, from - this.#from) ?? 0;
+    } catch (error) {
+      if (!isBadSector(error)) throw error;
+      const second = from - (from % SECTOR_BYTES) + SECTOR_BYTES;
+      for (let end = second; second < to && filled < to; end += SECTOR_BYTES) {
+        this.#fill(filled, Math.min(end, to));
+        filled = Math.min(end, to);
+      }
+    }
+    this.#window.fill(UNREADABLE, filled - this.#from, to - this.#from);
+  }
+}
