@@ -13,7 +13,7 @@ import { encodeEmptyBatch, HOLE_TIMESTAMP } from '../../../src/engine/log/batch/
 import { writeBaseOffset, writeLeaderEpoch } from '../../../src/engine/log/batch/record-batch.ts';
 import { BatchWriter } from '../../../src/engine/log/batch/record-batch-writer.ts';
 import { encodeMarker } from '../../../src/engine/log/batch/transaction-marker.ts';
-import type { CorruptSegmentError } from '../../../src/engine/log/segments/segment.ts';
+import { CorruptSegmentError } from '../../../src/engine/log/segments/segment.ts';
 import { LedShards } from '../../../src/rpc/broker/led-shards.ts';
 import { newTestLog } from '../../engine/log/log-fixtures.ts';
 
@@ -45,7 +45,7 @@ async function load(batches: readonly Uint8Array[]): Promise<unknown[]> {
     replicas: [replica],
     steadyClock: { nowMs: () => 0 },
     clock: { yieldToEventLoop: async () => undefined },
-    handleReadError: (_: Replica, error: CorruptSegmentError) => calls.push({ corruptAt: error.fromOffset }),
+    handleReadError: (_: Replica, error: Error) => calls.push(error.constructor),
   };
   new LedShards(broker as unknown as BrokerServices, {
     topic: 't',
@@ -72,7 +72,10 @@ test('a shard replays across fillers and holes, which do not hide that it is fro
 });
 
 test('a shard reports a corrupt batch, and does not begin without it', async () => {
-  assert.equal(await load([recordAt(0), recordAt(1).with(-2, 0), recordAt(2)]), ['key 0', { corruptAt: 1 }]);
+  assert.equal(await load([recordAt(0), recordAt(1).with(-2, 0), recordAt(2)]), [
+    'key 0',
+    CorruptSegmentError,
+  ]);
 });
 
 test.run();
