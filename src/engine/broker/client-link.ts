@@ -198,8 +198,7 @@ export class ClientLink implements ClientConnection, FetchClient {
 
   /** Reads the records again on every attempt, because those of an earlier read are no longer valid. */
   #writeFetched(correlation: number, partition: FetchedPartition): boolean {
-    const { maxBytes, verifiesCrc } = partition.request;
-    const response = readRecords(this.#broker, partition, maxBytes, verifiesCrc);
+    const response = readRecords(this.#broker, partition);
     const { bytes, from, to } = response;
     const headerBytes = fetchHeaderBytes(response);
     if (headerBytes + to - from > this.#responses.maxMessageBytes) {

@@ -10,6 +10,7 @@ import { ANY_EPOCH, isEpochMismatch, leadershipError } from '../../core/replicat
 import type { Replica } from '../../core/replication/replica.ts';
 import {
   batchBytes,
+  copyBytes,
   isControl,
   isTransactional,
   nextOffset,
@@ -53,16 +54,21 @@ export function fetch(
   else waitForRecords(broker, client, partitions, waitMs, respond);
 }
 
+interface RecordReadOptions {
+  readonly maxBytes: number;
+  readonly verifiesCrc?: boolean;
+  /** Returns the memory to which the records are copied. */
+  readonly allocate?: (bytes: number) => Buffer;
+}
+
 /**
- * Reads the records of one partition. The bytes point into the log's memory and are valid only until this
- * broker next reads or writes any log, so the caller has to copy them at once. `verifyCrc` is for a client
- * that fetches the same offset again because the records were corrupt.
+ * Reads the records of one partition. Without `allocate`, the bytes point into the log's memory and are valid only
+ * until this broker next reads or writes any log, so the caller has to copy them at once.
  */
 export function readRecords(
   broker: LogServices,
   { request, replica, error }: FetchedPartition,
-  maxBytes = request.maxBytes,
-  verifyCrc = false,
+  options: RecordReadOptions = request,
 ): FetchResponse {
   let extent: Extent | undefined;
   let aborted = NONE_ABORTED;
@@ -74,8 +80,8 @@ export function readRecords(
       end = readableEnd(replica, isolation);
       // The log start offset may have advanced since the request was validated.
       if (offset < log.logStart) return;
-      if (isolation === 'read_uncommitted') extent = log.read(offset, maxBytes, end, verifyCrc);
-      else ({ extent, aborted } = readCommitted(log, offset, maxBytes, end, verifyCrc));
+      if (isolation === 'read_uncommitted') extent = readExtent(log, offset, end, options);
+      else ({ extent, aborted } = readCommitted(log, offset, end, options));
     });
   }
   return {
@@ -107,21 +113,34 @@ export function countServed(
   return next;
 }
 
+function readExtent(
+  log: PartitionLog,
+  offset: number,
+  end: number,
+  options: RecordReadOptions,
+): Extent | undefined {
+  const extent = log.read(offset, options.maxBytes, end, options.verifiesCrc);
+  if (extent === undefined || options.allocate === undefined) return extent;
+  const bytes = options.allocate(extent.to - extent.from);
+  copyBytes(bytes, 0, extent.bytes.subarray(extent.from, extent.to));
+  return { bytes, from: 0, to: bytes.length };
+}
+
 /** Reads below the last stable offset, and finds the aborted transactions that have records there. */
 function readCommitted(
   log: PartitionLog,
   offset: number,
-  maxBytes: number,
   stableEnd: number,
-  verifyCrc: boolean,
+  options: RecordReadOptions,
 ): { readonly extent: Extent | undefined; readonly aborted: readonly AbortedRecords[] } {
-  const extent = log.read(offset, maxBytes, stableEnd, verifyCrc);
+  const extent = readExtent(log, offset, stableEnd, options);
   if (extent === undefined) return { extent, aborted: NONE_ABORTED };
   const { producers, to } = transactionsIn(extent);
   if (producers.size === 0) return { extent, aborted: NONE_ABORTED };
   const aborted = log.producers.aborted(offset, to).filter(({ producerId }) => producers.has(producerId));
+  if (options.allocate !== undefined) return { extent, aborted };
   // The lookup may have reused the read buffer, so read the records again.
-  return { extent: log.read(offset, maxBytes, to), aborted };
+  return { extent: readExtent(log, offset, to, options), aborted };
 }
 
 /**

@@ -8,8 +8,8 @@ import {
 import { type ErrorCode, errorNumber } from '../../../engine/common/errors.ts';
 import type { EpochEnd } from '../../../engine/common/types.ts';
 import { ANY_EPOCH } from '../../../engine/core/replication/partition-leader.ts';
-import { BATCH_HEADER_BYTES, copyBytes } from '../../../engine/log/batch/record-batch.ts';
-import type { PartitionFetch } from '../../../engine/shared/client-requests.ts';
+import { BATCH_HEADER_BYTES } from '../../../engine/log/batch/record-batch.ts';
+import type { FetchResponse, PartitionFetch } from '../../../engine/shared/client-requests.ts';
 import { epochEndOf } from '../../../groups/broker/offset-bounds.ts';
 import { handler } from '../../../rpc/broker/context.ts';
 import { isolationOf } from '../../../rpc/protocol/numbers.ts';
@@ -331,10 +331,12 @@ function limitedReader(
   let isEmpty = true;
   return (n: number) => {
     const { from: wanted, topic, partition, preferredReplica, divergence } = targets[n];
-    const { request, replica } = partitions[n];
+    const { request, replica, firstBatchBytes } = partitions[n];
     const limit = Math.min(request.maxBytes, remainingBytes);
-    const wasServed = session.positions.wasServed(request.partitionId, targets[n].fetch.offset);
-    const found = readRecords(context.broker, partitions[n], limit, wasServed);
+    const isWanted = !mustRedirect(targets[n]) && (isEmpty || firstBatchBytes <= limit);
+    const found = isWanted
+      ? readChecked(context, partitions[n], limit)
+      : withoutRecords(context, partitions[n]);
     const { error, logStart: logStartOffset, bytes, from, to } = found;
     const hwm = replica?.hwm ?? -1;
     const isIsolated = request.isolation === 'read_committed';
@@ -345,7 +347,7 @@ function limitedReader(
       logStartOffset,
       abortedTransactions: isIsolated ? found.aborted : null,
     };
-    const isSent = error === 'NONE' && to > from && (isEmpty || to - from <= limit);
+    const isSent = error === 'NONE' && to > from;
     session.recordSent(wanted, error === 'NONE' ? hwm : -1, logStartOffset, isSent);
     if (divergence !== undefined && (error === 'NONE' || error === 'OFFSET_OUT_OF_RANGE'))
       return { ...bounds, divergingEpoch: divergence };
@@ -359,9 +361,25 @@ function limitedReader(
     session.positions.served(request.partitionId, targets[n].fetch.offset, countServed(replica, found));
     remainingBytes = Math.max(0, remainingBytes - (to - from));
     isEmpty &&= !hasRecords(to - from);
-    // The next read may overwrite these bytes in the log's memory.
-    const records = context.client.bufferFor(to - from);
-    copyBytes(records, 0, bytes.subarray(from, to));
-    return { ...bounds, records };
+    return { ...bounds, records: bytes as Buffer };
   };
+}
+
+/** Reads records into a buffer of the response. Their CRCs are checked here, because KafkaJS checks none. */
+function readChecked(
+  { broker, client }: ConnectionContext,
+  partition: FetchedPartition,
+  maxBytes: number,
+): FetchResponse {
+  return readRecords(broker, partition, {
+    maxBytes,
+    verifiesCrc: true,
+    allocate: (bytes) => client.bufferFor(bytes),
+  });
+}
+
+function withoutRecords({ broker }: ConnectionContext, partition: FetchedPartition): FetchResponse {
+  const { error, replica } = partition;
+  const hwm = error === 'NONE' ? endOfRecords(broker, partition) : -1;
+  return { error, hwm, logStart: replica?.log.logStart ?? -1, aborted: [], bytes: NO_BYTES, from: 0, to: 0 };
 }

@@ -99,12 +99,6 @@ class ReadPositions {
     this.topics.delete(topic);
   }
 
-  /** Whether the client has already received records from this offset. */
-  wasServed(id: number, offset: number): boolean {
-    const known = this.#positions.get(id);
-    return known?.from === offset && known.to > offset;
-  }
-
   served(id: number, from: number, to: number): void {
     const known = this.#positions.get(id);
     if (known !== undefined) Object.assign(known, { from, to });

@@ -1,8 +1,11 @@
 // real threads
+import { readFileSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { errorCode } from '../../../../src/engine/common/errors.ts';
 import { batchBytes, readBaseOffset } from '../../../../src/engine/log/batch/record-batch.ts';
+import { LOG_SUFFIX, segmentFile } from '../../../../src/engine/log/files/file-names.ts';
 import { connect } from '../../../../src/index.ts';
 import { fetch } from '../../../../src/kafka/protocol/records.ts';
 import { until } from '../../../threads/fixtures.ts';
@@ -17,6 +20,9 @@ test.before(async () => {
   logs = await startWithLogs({
     mixed: 'fh|f|hrfr|fh',
     long: `${'f'.repeat(20_000)}r`,
+    corrupt: 'rr|r',
+    corruptTransaction: 'rt|a',
+    corruptFiller: 'f|rr',
     growing: 'fh',
     transactions: 'tf|tafhtr',
   });
@@ -110,6 +116,34 @@ test("Tidemark's readers get past empty batches, in the process and over TCP", a
   } finally {
     await remote.close();
   }
+});
+
+/** Flips a bit in the first segment. */
+function flip(topic: string, bytesFromEnd: number): void {
+  const path = join(logs.directoryOf(topic), segmentFile(0, LOG_SUFFIX));
+  const bytes = readFileSync(path);
+  bytes[bytes.length - bytesFromEnd] ^= 1;
+  writeFileSync(path, bytes, { flag: 'r+' });
+}
+
+/** The code depends on whether the client should retry at once. */
+async function assertUnreadable(topic: string, offset: number, options?: FetchOptions): Promise<void> {
+  const [result] = await batchesFrom({ [topic]: offset }, options);
+  assert.match(`${result}`, /^(CORRUPT_MESSAGE|NOT_LEADER_OR_FOLLOWER)$/);
+}
+
+for (const [isolationLevel, topic] of ['corrupt', 'corruptTransaction'].entries()) {
+  test(`a corrupt value is never sent, and checked only if it would be, at isolation level ${isolationLevel}`, async () => {
+    flip(topic, 2);
+    assert.equal(await batchesFrom({ [topic]: 0 }, { isolationLevel }), [[0]]);
+    assert.equal(await batchesFrom({ mixed: 0, [topic]: 1 }, { isolationLevel, maxBytes: 1 }), [[40], []]);
+    await assertUnreadable(topic, 1, { isolationLevel });
+  });
+}
+
+test('a corrupt empty batch is not skipped', async () => {
+  flip('corruptFiller', 5);
+  await assertUnreadable('corruptFiller', 0);
 });
 
 test.run();
