@@ -9,6 +9,7 @@ import { apiVersionChecks } from './api-versions.ts';
 import { Checks } from './checks.ts';
 import { documentFeatures } from './client-features.ts';
 import { dumpLogChecks } from './dump-log.ts';
+import { emptyBatchChecks } from './empty-batches.ts';
 import { findKafkaTools } from './kafka-tools.ts';
 import { loginChecks } from './logins.ts';
 import { settingChecks } from './settings.ts';
@@ -24,6 +25,7 @@ const LIMIT_MS = 3_600_000;
 const SUITES: Readonly<Record<string, (checks: Checks, print: Print) => Promise<void>>> = {
   'client-features': documentFeatures,
   logins: loginChecks,
+  'empty-batches': emptyBatchChecks,
   async 'dump-log'(checks, print) {
     const tools = await findKafkaTools(print);
     if (typeof tools === 'string') checks.skip("Kafka's DumpLogSegments over our files", tools);
@@ -75,6 +77,7 @@ Runs these suites, and then the test files that start real servers. With a PART,
 
   client-features  tries what Kafka clients can do, and writes the table in src/docs/kafka/compatibility.md
   logins           lets them log in in each way, and with each mistake
+  empty-batches    lets them read across the fillers of compaction, and across holes
   dump-log         lets Kafka's own tool read files that Tidemark has written
   api-versions     compares the recorded ApiVersions response of Apache Kafka with that of a running one
   recipes          runs the test suites in Java, Python and Go that the documentation shows
