@@ -2,7 +2,7 @@ import { compileKernels } from '../../../native-free/kernels/index.ts';
 import { clusterConfig, type TopicCreation } from '../common/cluster-config.ts';
 import type { TopicConfig } from '../common/config.ts';
 import { TidemarkError } from '../common/errors.ts';
-import { BROKER_SESSION_MS } from '../common/limits.ts';
+import { BROKER_SESSION_MS, SCRUB_INTERVAL_MS } from '../common/limits.ts';
 import { retry } from '../common/retry.ts';
 import type { QuorumStatus, RecoveryProgress, RecoveryReport } from '../common/status-types.ts';
 import type {
@@ -131,6 +131,7 @@ export class Coordinator {
   readonly #changes: PartitionChanges;
   readonly #isr: IsrChanges;
   readonly #producerIds: ProducerIds;
+  #stopScrubbing: (() => void) | undefined;
   #stopBalancing: (() => void) | undefined;
   /** The last reported reason why the data directory is no longer usable. */
   #directoryLoss: string | undefined;
@@ -338,6 +339,7 @@ export class Coordinator {
 
   async #close(): Promise<void> {
     this.lifecycle.stopWatching();
+    this.#stopScrubbing?.();
     this.#stopBalancing?.();
     this.#context.loads.stop();
     this.#changes.close();
@@ -384,6 +386,9 @@ export class Coordinator {
     const { rebalanceIntervalMs, restartsBrokers } = this.#options;
     this.lifecycle.watch(restartsBrokers);
     if (this.#options.tracksLoad === true) this.#context.loads.start();
+    const { scrubIntervalMs = SCRUB_INTERVAL_MS } = this.#options.maintenance ?? {};
+    if (this.#directory.isKept)
+      this.#stopScrubbing = this.platform.clock.every(scrubIntervalMs, () => this.#metadata.scrub());
     if (rebalanceIntervalMs !== undefined)
       this.#stopBalancing = this.platform.clock.every(rebalanceIntervalMs, () => this.#balanceLeaders());
   }

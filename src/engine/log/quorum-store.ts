@@ -219,6 +219,18 @@ export class QuorumStore {
     return (this.#stored?.end ?? end) === this.#log.leo;
   }
 
+  /** Repairs the files of a running voter, which has all of them in memory. It may overlap with any other call. */
+  async scrub(): Promise<RecoveryEvent[]> {
+    const whole = { position: 0, bytes: 0, fromOffset: this.#log.logStart, toOffset: this.#log.leo };
+    const reason = 'The file was missing or corrupt, and was written again from memory.';
+    return (await this.#files.restore(QUORUM_DIRECTORY)).map((file) => ({
+      action: 'repaired',
+      file,
+      ...whole,
+      reason,
+    }));
+  }
+
   /** Closes the log, and records where it ends, so that the next start detects missing entries. */
   async close(): Promise<void> {
     try {

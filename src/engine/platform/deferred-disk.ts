@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer';
 import { constants } from 'node:fs';
-import { hasDirectory } from '../log/files/checkpoint-files.ts';
+import { hasDirectory, readWhole } from '../log/files/checkpoint-files.ts';
 import type { Disk, DiskFile } from '../log/files/disk.ts';
 import { MemoryDisk } from '../log/files/memory-disk.ts';
 import { SegmentReader } from '../log/segments/segment-reader.ts';
@@ -95,6 +95,18 @@ export class DeferredDisk implements Disk {
 
   locate(path: string): string {
     return this.#disk.locate(path);
+  }
+
+  async restore(directory: string): Promise<string[]> {
+    const paths = this.list(directory).map((name) => `${directory}/${name}`);
+    const areRestored = await Promise.all(
+      paths.map((path) => {
+        const bytes = readWhole(this.#memory, path) as Buffer;
+        return this.#enqueue('write', path, (location) => restoreFile(location, bytes));
+      }),
+    );
+    if (areRestored.includes(true)) await this.syncDirectory(directory);
+    return paths.filter((_, index) => areRestored[index]);
   }
 
   /** Closes the files that would block a rename or removal on Windows. Each close waits for the file's sync. */
@@ -204,6 +216,21 @@ class DeferredFile implements DiskFile {
     );
     return this.#opened;
   }
+}
+
+/** Returns false if the file has these bytes already. It is overwritten in place, which changes only its corrupt bytes. */
+async function restoreFile(location: string, bytes: Buffer): Promise<boolean> {
+  if ((await callFs('readFile', location, 'latin1').catch(() => undefined)) === bytes.toString('latin1'))
+    return false;
+  const descriptor = await callFs('open', location, constants.O_RDWR | constants.O_CREAT, PRIVATE_FILE);
+  try {
+    await writeAll(descriptor, bytes, 0);
+    await callFs('ftruncate', descriptor, bytes.length);
+    await callFs('fdatasync', descriptor);
+  } finally {
+    await callFs('close', descriptor);
+  }
+  return true;
 }
 
 async function writeAll(descriptor: number, bytes: Buffer, position: number): Promise<void> {

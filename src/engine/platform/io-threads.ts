@@ -14,7 +14,7 @@ interface Calls {
   close(descriptor: number): void;
   write(descriptor: number, bytes: Uint8Array, offset: number, length: number, position: number): number;
   writeFile(descriptor: number, text: string): void;
-  readFile(path: string, encoding: 'utf8'): string;
+  readFile(path: string, encoding: 'utf8' | 'latin1'): string;
   ftruncate(descriptor: number, size: number): void;
   fdatasync(descriptor: number): void;
   fsync(descriptor: number): void;

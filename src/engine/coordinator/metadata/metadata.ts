@@ -67,6 +67,8 @@ export class Metadata {
   readonly #notes: string[] = [];
   /** The first error of a voter that could not write its files. */
   #firstError: unknown;
+  /** No voter's files are opened again during a scrub, which could write older bytes over them. */
+  #scrubbing: Promise<void> | undefined;
   #reconciling: Promise<void> | undefined;
   #isClosed = false;
 
@@ -241,6 +243,21 @@ export class Metadata {
     this.#quorum.elect();
   }
 
+  /** Checks and repairs the files of all running voters. */
+  scrub(): void {
+    this.#scrubbing ??= this.#scrub().finally(() => {
+      this.#scrubbing = undefined;
+    });
+  }
+
+  async #scrub(): Promise<void> {
+    for (const [broker, { store }] of this.#voters) {
+      // A disk error also fails the voter's next write, which reports it.
+      const events = this.#isClosed ? [] : await store.scrub().catch(() => []);
+      for (const event of events) this.#options.onRecovery?.(broker, event);
+    }
+  }
+
   /** Call this when brokers were isolated, because the quorum may be lost with their voters. */
   brokersIsolated(): void {
     this.#quorum.wake();
@@ -334,7 +351,11 @@ export class Metadata {
   #retire(broker: number): void {
     this.#retiring.delete(broker);
     this.#cancelRetry(broker);
-    if (this.#voters.delete(broker)) this.#busyFiles.set(broker, this.#quorum.kill(broker));
+    if (this.#voters.delete(broker))
+      this.#busyFiles.set(
+        broker,
+        this.#quorum.kill(broker).then(() => this.#scrubbing),
+      );
   }
 
   async #open(broker: number): Promise<void> {
@@ -422,6 +443,7 @@ export class Metadata {
   }
 
   async #retry(broker: number): Promise<void> {
+    await this.#scrubbing;
     const { directory } = this.#options;
     // Opening would create a deleted directory again, which another cluster may use by now.
     const isLost = directory.describeLoss(broker) !== undefined;

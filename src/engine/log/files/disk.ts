@@ -44,6 +44,8 @@ export interface Disk {
    * call returns.
    */
   written?(): Promise<void>;
+  /** For a disk that also holds its files in memory: writes those again that differ, and returns their paths. */
+  restore?(directory: string): Promise<string[]>;
   /** Returns the full path, for messages. */
   locate(path: string): string;
   /**

@@ -109,6 +109,12 @@ export class OpenFiles implements Disk {
     await this.#disk.written?.();
   }
 
+  async restore(directory: string): Promise<string[]> {
+    // An open file may have lost its name.
+    this.close(directory);
+    return (await this.#disk.restore?.(directory)) ?? [];
+  }
+
   locate(path: string): string {
     return this.#disk.locate(path);
   }
