@@ -39,7 +39,7 @@ const RECORD_COUNT = 57;
 
 export const BATCH_HEADER_BYTES = 61;
 /** The batch length excludes the base offset and itself. */
-const BATCH_LENGTH_FROM = 12;
+export const BATCH_LENGTH_FROM = 12;
 /** The CRC covers a batch from here to its end, which excludes the fields that a broker assigns. */
 export const CRC_FROM = ATTRIBUTES;
 /** A record has at least seven one-byte fields: length, attributes, two deltas, key, value, header count. */

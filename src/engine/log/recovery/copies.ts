@@ -5,8 +5,8 @@ import { encodeEmptyBatch, isHole } from '../batch/empty-batch.ts';
 import { nextOffset, readBaseOffset, readLeaderEpoch, readRecordCount } from '../batch/record-batch.ts';
 import { EpochList } from '../files/epoch-list.ts';
 import { MAX_OFFSETS_PER_SEGMENT } from '../segments/segment-index.ts';
-import type { Run, SegmentBounds } from '../segments/segment-walk.ts';
-import type { ReplicaFiles } from './replica-files.ts';
+import { CERTAIN, type Run, type SegmentBounds } from '../segments/segment-walk.ts';
+import type { ReplicaFiles, StoredBatch } from './replica-files.ts';
 
 /** The offsets from `from` up to `to`, all of one epoch, and the batch that holds them if any replica has it. */
 export interface GapPart {
@@ -19,6 +19,8 @@ export interface GapPart {
 export interface GapContext {
   readonly bounds: SegmentBounds;
   readonly logStart: number;
+  /** Whether a power loss may have left the epoch file outdated. */
+  readonly mayLackWrites?: boolean;
   /** The valid batches around the gap, if the segment has them. */
   readonly before: Run | undefined;
   readonly after: Run | undefined;
@@ -29,6 +31,8 @@ export class Copies {
   readonly #to: number;
   readonly #logStart: number;
   readonly #epochs: EpochList;
+  /** `#epochs` is right below this offset. */
+  readonly #listedTo: number;
   /** The epoch of a batch after the gap, if one is known. */
   readonly #laterEpoch: number | undefined;
   #lastEpoch: number;
@@ -37,15 +41,19 @@ export class Copies {
   constructor(
     replicas: readonly ReplicaFiles[],
     to: number,
-    { bounds, logStart, before, after }: GapContext,
+    { bounds, logStart, mayLackWrites, before, after }: GapContext,
   ) {
     const anchor = after === undefined ? bounds.anchor : { epoch: after.epoch, startOffset: after.to - 1 };
     const own = new EpochList(bounds.epochs);
     // Logs that have the same epoch at one offset have the same epochs before it.
+    const known = anchor ?? (before && { epoch: before.epoch, startOffset: before.to - 1 });
     const agrees = (epochs: EpochList): boolean =>
-      anchor === undefined || epochs.at(anchor.startOffset) === anchor.epoch;
-    const isOwnRight = to <= (bounds.verifiedTo ?? 0) || agrees(own);
-    this.#epochs = isOwnRight ? own : (replicas.map(({ epochs }) => epochs).find(agrees) ?? new EpochList());
+      known === undefined ? epochs.last !== -1 : epochs.at(known.startOffset) === known.epoch;
+    const { verifiedTo = 0 } = bounds;
+    const right = to <= verifiedTo || agrees(own) ? own : replicas.map(({ epochs }) => epochs).find(agrees);
+    this.#epochs = right ?? own;
+    // If no list agrees, either a power loss explains that, or the later batch has a flipped epoch.
+    this.#listedTo = right === undefined && mayLackWrites ? verifiedTo : to;
     this.#replicas = replicas;
     this.#to = to;
     this.#logStart = logStart;
@@ -66,6 +74,7 @@ export class Copies {
 
   /** Returns -1 if no list of epochs tells. */
   #listedEpochAt(offset: number): number {
+    if (offset >= this.#listedTo) return -1;
     const listed = this.#epochs.at(offset);
     const epoch = listed === -1 ? this.#epochs.at(Math.max(offset, this.#logStart)) : listed;
     return epoch === -1 ? -1 : Math.max(this.#lastEpoch, Math.min(epoch, this.#laterEpoch ?? epoch));
@@ -79,27 +88,26 @@ export class Copies {
     let to = from;
     do to = Math.min(limit, ...this.#replicas.map((replica) => replica.boundaryAfter(to)));
     while (to < limit && this.#copyAt(to, false) === undefined);
-    const epoch = Math.max(this.#lastEpoch, this.#listedEpochAt(from));
-    return { from, to, epoch: epoch === -1 ? (this.#laterEpoch ?? 0) : epoch };
+    // A guess that is too high would make the batches after the hole invalid.
+    return { from, to, epoch: Math.max(0, this.#lastEpoch, this.#listedEpochAt(from)) };
   }
 
   /**
-   * Prefers a confirmed batch with records. An unconfirmed one counts only if it adjoins a good batch, and
+   * Returns the best copy. An unconfirmed one counts only if it adjoins a good batch, and
    * `isBoundary` says that one ends at `from`.
    */
   #copyAt(from: number, isBoundary: boolean, mayBeginEarlier = false): GapPart | undefined {
-    let empty: GapPart | undefined;
-    let unconfirmed: GapPart | undefined;
+    let best: { readonly part: GapPart; readonly rank: number } | undefined;
     for (const replica of this.#replicas) {
-      for (const { bytes, isConfirmed } of replica.batchesAt(from)) {
-        const part = this.#partOf(bytes, replica, from, mayBeginEarlier);
-        if (part === undefined) continue;
-        if (!isConfirmed) unconfirmed ??= part;
-        else if (readRecordCount(bytes, 0) === 0) empty ??= part;
-        else return part;
+      for (const stored of replica.batchesAt(from)) {
+        const part = this.#partOf(stored.bytes, replica, from, mayBeginEarlier);
+        const rank = rankOf(stored);
+        if (part !== undefined && rank > (best?.rank ?? -1)) best = { part, rank };
       }
+      if (best?.rank === CERTAIN) break;
     }
-    if (empty !== undefined || unconfirmed === undefined) return empty;
+    if (best?.rank !== 0) return best?.part;
+    const unconfirmed = best.part;
     return isBoundary || unconfirmed.to === this.#to || this.#copyAt(unconfirmed.to, false)
       ? unconfirmed
       : undefined;
@@ -119,4 +127,10 @@ export class Copies {
       ? { from, to, epoch, copy: { batch: encodeEmptyBatch('filler', from, to, epoch), replica } }
       : undefined;
   }
+}
+
+/** Unconfirmed batches have rank 0. Empty ones come next, because another replica may not have compacted their records. */
+function rankOf({ bytes, witnesses }: StoredBatch): number {
+  if (witnesses === 1) return 0;
+  return readRecordCount(bytes, 0) === 0 ? 1 : witnesses;
 }

@@ -23,7 +23,7 @@ import { Segment } from '../segments/segment.ts';
 import { SegmentLog } from '../segments/segment-log.ts';
 import { SegmentReader } from '../segments/segment-reader.ts';
 import { type SegmentScan, type SegmentScanOptions, scanSegment } from '../segments/segment-scan.ts';
-import { runToEnd, type SegmentBounds, walkSegment } from '../segments/segment-walk.ts';
+import { runToEnd, type SegmentBounds, type Walk, walkSegment } from '../segments/segment-walk.ts';
 import { installRepair, postponedBy, saveRepair } from './install-repair.ts';
 import { cutOf, type RecoveryEvent, type Repair, type RepairTask, repairSegment } from './repair.ts';
 
@@ -277,9 +277,7 @@ class LogLoader {
       verifiedTo: this.#epochsVerifiedTo,
       minEpoch: earlier.at(-1)?.epochs.at(-1)?.epoch ?? -1,
       maxEpoch: Math.max(leaderEpoch + lostEpochs, this.#storedEpochs.last),
-      anchor: isCheckpointLater
-        ? { epoch: checkpoint.epoch, startOffset: checkpoint.end - 1 }
-        : later.find(({ epochs }) => epochs.length > 0)?.epochs[0],
+      anchor: isCheckpointLater ? { epoch: checkpoint.epoch, startOffset: checkpoint.end - 1 } : undefined,
     };
     return {
       directory,
@@ -317,7 +315,8 @@ class LogLoader {
   ): Promise<SegmentScan | RecoveryEvent> {
     const path = this.#path(scan.baseOffset);
     try {
-      const repair = await this.#tasks.repair(task);
+      const anchor = task.bounds.anchor ?? this.#anchorIn(later, task.bounds);
+      const repair = await this.#tasks.repair({ ...task, bounds: { ...task.bounds, anchor } });
       if (repair.postponed !== undefined) return repair.postponed;
       const { baseOffset, nextOffset, isCut, isRewritten } = repair;
       const events = [...repair.events, ...(isCut ? later.flatMap((each) => this.#cutWhole(each)) : [])];
@@ -339,21 +338,30 @@ class LogLoader {
     }
   }
 
+  /** Returns an offset of these segments and its epoch. A scan alone cannot tell a flipped epoch from a new one. */
+  #anchorIn(scans: readonly SegmentScan[], bounds: SegmentBounds): EpochStart | undefined {
+    const listed = scans
+      .flatMap(({ epochs }) => epochs)
+      .find(({ epoch, startOffset }) => this.#storedEpochs.at(startOffset) === epoch);
+    if (listed !== undefined) return listed;
+    for (const { baseOffset } of scans) {
+      const run = this.#walk({ ...bounds, baseOffset, endOffset: undefined }).runs.at(0);
+      if (run !== undefined) return { epoch: run.epoch, startOffset: run.from };
+    }
+    return undefined;
+  }
+
+  #walk(bounds: SegmentBounds): Walk {
+    return runToEnd(walkSegment(new SegmentReader(this.#files.get(this.#path(bounds.baseOffset))), bounds));
+  }
+
   /** Describes a segment that follows a cut. */
   #cutWhole({ baseOffset, fileBytes }: SegmentScan): RecoveryEvent[] {
     if (fileBytes === 0) return [];
     const path = this.#path(baseOffset);
-    const walk = runToEnd(
-      walkSegment(new SegmentReader(this.#files.get(path)), { baseOffset, endOffset: undefined }),
-    );
-    return [
-      cutOf(
-        path,
-        { position: 0, end: fileBytes, from: baseOffset },
-        walk,
-        'The batches before it are missing.',
-      ),
-    ];
+    const walk = this.#walk({ baseOffset, endOffset: undefined });
+    const whole = { position: 0, end: fileBytes, from: baseOffset };
+    return [cutOf(path, whole, walk, 'The batches before it are missing.')];
   }
 
   #path(base: number): string {

@@ -33,9 +33,10 @@ import {
 import { openIfExists } from '../files/checkpoint-files.ts';
 import type { Disk, DiskFile } from '../files/disk.ts';
 import { LOG_SUFFIX, parentOf, REPAIRED_SUFFIX, segmentPath } from '../files/file-names.ts';
-import { beginsAt, frameAt } from '../segments/framing.ts';
+import { beginsAt, endsAt, frameAt, isSpliced } from '../segments/framing.ts';
 import { SECTOR_BYTES, SegmentReader } from '../segments/segment-reader.ts';
 import {
+  CERTAIN,
   isUnused,
   type Run,
   type SegmentBounds,
@@ -124,6 +125,8 @@ export function cutOf(file: string, rest: Omit<Span, 'to'>, { intact }: Walk, re
 interface Gap extends Span {
   /** Maps a base offset to the corrupt batch there, as far as the gap's framing is intact. */
   readonly frames: ReadonlyMap<number, Span>;
+  /** The log has certainly had the offsets below this one. */
+  readonly writtenTo: number;
   readonly reason: string;
 }
 
@@ -178,7 +181,7 @@ class SegmentRepair {
       if (gap.from < gap.to)
         yield* this.#repairGap(gap, this.#copiesTo(gap.to, runs[index - 1], runs[index]));
       if (this.#result.nextOffset < gap.to) break;
-      if (isTail && gap.from === gap.to) this.#cut(gap);
+      if (isTail && (gap.from === gap.to || this.#walk.intact.some(({ to }) => to > gap.to))) this.#cut(gap);
     }
     if (this.#output !== undefined) yield* this.#reader.copyTo(this.#output, this.#copiedTo, validBytes);
     return this.#result;
@@ -194,36 +197,59 @@ class SegmentRepair {
     };
     const kept = this.#walk.runs.filter((run) => !run.isHole || !hasRecords(run));
     this.#result.changesTransactions = kept.length < this.#walk.runs.length;
-    return kept;
+    return kept.filter((run) => !this.#isRefuted(run));
+  }
+
+  /** What follows a destroyed header may be part of a record's value, however well it fits. A peer can tell. */
+  #isRefuted({ position, from, epoch, witnesses, isHole: isOwnHole }: Run): boolean {
+    if (witnesses === CERTAIN || isOwnHole || isCompacted(this.#task.config)) return false;
+    const header = this.#reader.headerAt(position);
+    const differs = (batch: Buffer): boolean =>
+      readLeaderEpoch(batch, 0) === epoch &&
+      !isHole(batch, 0) &&
+      !header.equals(batch.subarray(0, header.length));
+    return this.#replicas.some((replica) =>
+      replica.batchesAt(from).some((copy) => copy.witnesses === CERTAIN && differs(copy.bytes)),
+    );
   }
 
   #copiesTo(to: number, before: Run | undefined, after: Run | undefined): Copies {
     return new Copies(this.#replicas, to, { ...this.#task, before, after });
   }
 
-  /** At the log's tail, batches that were written completely extend the gap: no crash has torn them. */
+  /**
+   * At the log's tail, batches that were written completely extend the gap: no crash has torn them. So do
+   * doubtful ones, but only as far as there are copies.
+   */
   #gapOf(span: Span, isTail: boolean): Gap {
     const frames = new Map<number, Span>();
     let { position, from } = span;
     while (position < span.end && (isTail || from < span.to)) {
       const { end = 0, offsets } = frameAt(this.#reader, position, from) ?? {};
-      if (offsets === undefined || end > span.end) break;
+      if (offsets === undefined || end > span.end || this.#isOlderAt(position, end)) break;
       const frame = { position, end, from, to: from + offsets };
       if (isTail && !this.#isComplete(frame)) break;
       frames.set(from, frame);
       ({ end: position, to: from } = frame);
     }
-    const to = isTail ? Math.max(span.to, from) : span.to;
-    return { ...span, to, frames, reason: this.#reader.faultAt(span.position, span.from) };
+    const writtenTo = isTail ? Math.max(span.to, from) : span.to;
+    const doubtful = isTail ? [...this.#walk.runs, ...this.#walk.unconfirmed] : [];
+    const to = doubtful.reduce((last, run) => Math.max(last, run.to), writtenTo);
+    return { ...span, to, writtenTo, frames, reason: this.#reader.faultAt(span.position, span.from) };
   }
 
   /** An interrupted write leaves a new file too short. In a reused file, it leaves older bytes instead of the end mark. */
-  #isComplete({ position, end, to }: Span): boolean {
-    const reader = this.#reader;
-    if (!this.#task.mayBeReused || reader.hasEndMarkAt(end) || beginsAt(reader, end, to)) return true;
-    return (
-      end === reader.size && readBaseOffset(reader.headerAt(position), 0) >= this.#task.bounds.baseOffset
-    );
+  #isComplete({ end, to }: Span): boolean {
+    return !this.#task.mayBeReused || endsAt(this.#reader, end) || beginsAt(this.#reader, end, to);
+  }
+
+  #isOlderAt(position: number, end: number): boolean {
+    const { mayBeReused, bounds } = this.#task;
+    // Only the end mark can show that a lower offset is a flipped one.
+    const isOlderHeader =
+      readBaseOffset(this.#reader.headerAt(position), 0) < bounds.baseOffset &&
+      !this.#reader.hasEndMarkAt(end);
+    return mayBeReused && (isOlderHeader || isSpliced(this.#reader, position, bounds.baseOffset));
   }
 
   /** Stops before the gap's end if the log is cut, the repair is postponed, or the segment is full. */
@@ -237,13 +263,13 @@ class SegmentRepair {
       this.#copiedTo = gap.end;
       this.#result.baseOffset = Math.min(this.#result.baseOffset, part.from);
       const { size } = output;
-      if (part.copy === undefined) this.#fill(gap, part);
+      if (part.copy === undefined) this.#fill(gap, { ...part, to: Math.min(part.to, gap.writtenTo) });
       else this.#copy(gap, part, part.copy);
       yield output.size - size;
+      if (this.#result.nextOffset < part.to) return this.#cut(gap);
       // Missing segments look like one gap at the end of the segment before them.
       const isMissing = gap.end === this.#reader.size && output.size > this.#reader.size;
-      if (this.#result.postponed || (mayResize && isMissing && output.size >= config['segment.bytes']))
-        return;
+      if (mayResize && isMissing && output.size >= config['segment.bytes'] && part.to < gap.writtenTo) return;
     }
   }
 
@@ -257,7 +283,8 @@ class SegmentRepair {
   }
 
   /** Whether a power loss can explain the gap. It leaves a file short, or with older bytes, or with zeroed sectors. */
-  #isTorn({ position, end, frames }: Gap, offset: number): boolean {
+  #isTorn({ position, end, frames, writtenTo }: Gap, offset: number): boolean {
+    if (offset >= writtenTo) return true;
     if (!this.#task.mayLackWrites || offset < (this.#task.bounds.knownEnd ?? 0)) return false;
     const framedEnd = [...frames.values()].at(-1)?.to ?? 0;
     const isShort = end === this.#reader.size && framedEnd < (this.#task.bounds.endOffset ?? offset + 1);

@@ -23,8 +23,8 @@ const MAX_LISTINGS = 5;
 
 export interface StoredBatch {
   readonly bytes: Buffer;
-  /** Whether the batches around it confirm its offsets. */
-  readonly isConfirmed: boolean;
+  /** As in `Run`. A single one is the batch itself, so nothing confirms its offsets. */
+  readonly witnesses: number;
 }
 
 interface ListedFile {
@@ -56,7 +56,9 @@ export class ReplicaFiles {
   /** Returns the batches that hold `offset`. There can be several if the log was cut there. */
   batchesAt(offset: number): StoredBatch[] {
     const find = (): StoredBatch[] =>
-      this.#filesAt(offset).flatMap((file) => this.#walked(file)?.batchesAt(offset) ?? []);
+      this.#filesAt(offset).flatMap(
+        (file) => this.#attempt(() => this.#walked(file)?.batchesAt(offset)) ?? [],
+      );
     let found = find();
     for (
       let listings = 0;
@@ -78,7 +80,7 @@ export class ReplicaFiles {
   /** Yields the confirmed batches from the one that holds `from`, and skips gaps. */
   *batches(from: number, to = Number.POSITIVE_INFINITY): Generator<Buffer, void> {
     for (let offset = from; offset < to; ) {
-      const batch = this.batchesAt(offset).find(({ isConfirmed }) => isConfirmed)?.bytes;
+      const batch = this.batchesAt(offset).find(({ witnesses }) => witnesses > 1)?.bytes;
       if (batch !== undefined) yield batch;
       offset = batch === undefined ? this.boundaryAfter(offset) : nextOffset(batch, 0);
     }
@@ -121,12 +123,16 @@ export class ReplicaFiles {
     const bounds = {
       baseOffset: from,
       endOffset: to,
+      // A copy needs more evidence than that it is the last batch.
+      knownEnd: Number.POSITIVE_INFINITY,
       epochs: isCut ? [] : this.epochs.entries,
       gapsAllowed: isCut,
     };
     const file = this.#attempt(() => openIfExists(this.#disk, path));
-    if (file !== undefined) this.#open.set(path, new WalkedFile(file, bounds));
-    return this.#open.get(path);
+    const walked = file && this.#attempt(() => new WalkedFile(file, bounds));
+    if (walked === undefined) file?.close();
+    else this.#open.set(path, walked);
+    return walked;
   }
 
   #attempt<T>(read: () => T): T | undefined {
@@ -146,40 +152,45 @@ class WalkedFile {
   readonly #reader: SegmentReader;
   readonly #offsets: number[] = [];
   readonly #positions: number[] = [];
-  readonly #unconfirmed: readonly Run[];
+  readonly #witnesses: number[] = [];
+  /** Maps a base offset to a position, unless several batches claim it. */
+  readonly #unconfirmed = new Map<number, number | undefined>();
   readonly #boundaries: number[];
 
   constructor(file: DiskFile, bounds: SegmentBounds) {
-    const reader = new SegmentReader(file);
-    const { runs, unconfirmed } = runToEnd(walkSegment(reader, bounds));
-    const isConfirmed = ({ batches }: Run): boolean => batches > 1 || !bounds.gapsAllowed;
     this.file = file;
-    this.#reader = reader;
-    this.#unconfirmed = [...unconfirmed, ...runs.filter((run) => !isConfirmed(run))];
-    this.#boundaries = [...runs, ...unconfirmed]
-      .flatMap(({ from, to }) => [from, to])
-      .sort((one, other) => one - other);
-    for (const run of runs.filter(isConfirmed)) {
-      for (let { position, from: offset } = run; position < run.end; ) {
-        const header = reader.read(position, BATCH_HEADER_BYTES);
-        if (checkBatch(header, 0, run.end - position) !== 0 || readBaseOffset(header, 0) !== offset) break;
-        this.#offsets.push(offset);
+    this.#reader = new SegmentReader(file);
+    const { runs, unconfirmed } = runToEnd(walkSegment(this.#reader, bounds));
+    const all = [...runs, ...unconfirmed];
+    this.#boundaries = all.flatMap(({ from, to }) => [from, to]).sort((one, other) => one - other);
+    for (const run of all) this.#index(run);
+  }
+
+  #index({ position, end, from, witnesses }: Run): void {
+    while (position < end) {
+      const header = this.#reader.read(position, BATCH_HEADER_BYTES);
+      if (checkBatch(header, 0, end - position) !== 0 || readBaseOffset(header, 0) !== from) return;
+      if (witnesses > 1) {
+        this.#offsets.push(from);
         this.#positions.push(position);
-        offset = nextOffset(header, 0);
-        position += batchBytes(header, 0);
-      }
+        this.#witnesses.push(witnesses);
+      } else this.#unconfirmed.set(from, this.#unconfirmed.has(from) ? undefined : position);
+      from = nextOffset(header, 0);
+      position += batchBytes(header, 0);
     }
   }
 
   batchesAt(offset: number): StoredBatch[] {
     const index = lastNotAbove(this.#offsets, offset);
-    const confirmed = { position: this.#positions[index] ?? 0, from: this.#offsets[index] };
-    return [confirmed, ...this.#unconfirmed.filter(({ from }) => from === offset)].flatMap((place) => {
+    return [
+      { position: this.#positions[index], from: this.#offsets[index], witnesses: this.#witnesses[index] },
+      { position: this.#unconfirmed.get(offset), from: offset, witnesses: 1 },
+    ].flatMap(({ position, from, witnesses }) => {
       // The batch is checked again, because the file may have changed since the walk.
-      const batch = this.#reader.batchAt(place.position);
-      if (batch === undefined || readBaseOffset(batch, 0) !== place.from || nextOffset(batch, 0) <= offset)
+      const batch = position === undefined ? undefined : this.#reader.batchAt(position);
+      if (batch === undefined || readBaseOffset(batch, 0) !== from || nextOffset(batch, 0) <= offset)
         return [];
-      return { bytes: Buffer.from(batch), isConfirmed: place === confirmed };
+      return { bytes: Buffer.from(batch), witnesses };
     });
   }
 

@@ -4,11 +4,15 @@ import { Buffer } from 'node:buffer';
 import { crc32c } from '../../../../native-free/crc32c/index.ts';
 import {
   BATCH_HEADER_BYTES,
+  BATCH_LENGTH_FROM,
   BATCH_MAGIC,
   batchBytes,
   CRC_FROM,
   checkBatch,
+  codecOf,
   MAGIC_AT,
+  nextOffset,
+  readAttributes,
   readBaseOffset,
   readCrc,
   readFormat,
@@ -18,13 +22,13 @@ import {
   writeRecordCount,
 } from '../batch/record-batch.ts';
 import { varintBytes, writeVarint } from '../batch/varint.ts';
-import type { SegmentReader } from './segment-reader.ts';
+import { SECTOR_BYTES, type SegmentReader } from './segment-reader.ts';
 
 const SEARCH_BYTES = 16 << 10;
 /** Once a search has checksummed this much in vain, it tries only small batches. So crafted values cannot stall it. */
 const MAX_SEARCH_EFFORT_BYTES = 1 << 30;
-/** Trying each possible length is slow, and a false match gets likelier with every byte. */
-const MAX_MEASURED_BYTES = 4 << 20;
+const LENGTH_BITS = 32;
+const MAX_VARINT_BYTES = 5;
 
 /** The extent of a batch that may be corrupt. */
 export interface Frame {
@@ -32,6 +36,8 @@ export interface Frame {
   readonly end: number;
   /** How many offsets it has. Undefined if its header contradicts itself. */
   readonly offsets: number | undefined;
+  /** False if nothing but its own length field says where it ends. */
+  readonly isConfirmed: boolean;
 }
 
 /** Measures the batch that should begin at `position` and `offset`. Returns undefined if its header is destroyed. */
@@ -39,18 +45,15 @@ export function frameAt(reader: SegmentReader, position: number, offset: number)
   const header = reader.headerAt(position);
   const hasOffset = readBaseOffset(header, 0) === offset;
   const hasMagic = readFormat(header, 0) === BATCH_MAGIC;
-  const end = position + batchBytes(header, 0);
-  const hasLength = end >= position + BATCH_HEADER_BYTES;
-  if (!hasMagic && !(hasOffset && hasLength)) return undefined;
-  const claimed = (): Frame => ({ end, offsets: countOffsets(reader, position, end, header) });
-  const next = offset + readLastOffsetDelta(header, 0) + 1;
-  if (hasLength && (beginsAt(reader, end, next) || reader.batchAt(position))) return claimed();
-
-  const found = findBatch(reader, position + BATCH_HEADER_BYTES);
-  const measured = endByCrc(reader, position, found, readCrc(header, 0));
-  if (measured !== undefined) return { end: measured, offsets: next - offset };
-  const isDisproved = found < end && beginsAt(reader, found, next);
-  return hasOffset && hasMagic && hasLength && !isDisproved ? claimed() : undefined;
+  if (!hasMagic && !hasOffset) return undefined;
+  const confirmed = confirmedEnd(reader, position, header, offset);
+  const end = confirmed ?? position + batchBytes(header, 0);
+  const isPlausible = hasOffset && hasMagic && end >= position + BATCH_HEADER_BYTES;
+  if (confirmed === undefined && (!isPlausible || isOverrun(reader, position, end, offset))) return undefined;
+  const claimed = readLastOffsetDelta(header, 0) + 1;
+  const isContinued = claimed > 0 && beginsAt(reader, end, offset + claimed);
+  const offsets = countOffsets(reader, position, end, header) ?? (isContinued ? claimed : undefined);
+  return { end, offsets, isConfirmed: confirmed !== undefined };
 }
 
 /** Whether the bytes at `position` begin like a batch with this base offset. */
@@ -58,46 +61,130 @@ export function beginsAt(reader: SegmentReader, position: number, offset: number
   return offset > 0 && position < reader.size && readBaseOffset(reader.headerAt(position), 0) === offset;
 }
 
-/** Returns the position of the next batch that matches its CRC, or the end of the file. */
-export function findBatch(reader: SegmentReader, from: number): number {
+/** Whether no write went beyond `position`. */
+export function endsAt(reader: SegmentReader, position: number): boolean {
+  return position === reader.size || reader.hasEndMarkAt(position);
+}
+
+/** Returns the position of the next batch whose length its records or its CRC confirm, or else `limit`. */
+export function findBatch(reader: SegmentReader, from: number, limit = reader.size): number {
   let effortBytes = 0;
-  for (let position = from; position + BATCH_HEADER_BYTES <= reader.size; position++) {
+  for (let position = from; position < limit; position++) {
     const distance = reader.read(position + MAGIC_AT, SEARCH_BYTES).indexOf(BATCH_MAGIC);
     position += distance === -1 ? SEARCH_BYTES - 1 : distance;
-    const header = reader.read(position, BATCH_HEADER_BYTES);
-    const maxBytes = effortBytes < MAX_SEARCH_EFFORT_BYTES ? reader.size : SEARCH_BYTES;
-    if (checkBatch(header, 0, reader.size - position, maxBytes) !== 0) continue;
-    const bytes = batchBytes(header, 0);
-    if (reader.batchAt(position) !== undefined && !isValue(reader, position, bytes)) return position;
+    const bytes = claimedBytes(reader, position);
+    if (bytes === 0 || (effortBytes > MAX_SEARCH_EFFORT_BYTES && bytes > SEARCH_BYTES)) continue;
     effortBytes += bytes;
+    if (endOfRecords(reader, position) !== position + bytes && !reader.batchAt(position)) continue;
+    const valueEnd = endOfValue(reader, position);
+    if (valueEnd === undefined) return Math.min(position, limit);
+    if (reader.batchAt(position)) position = valueEnd - 1;
   }
-  return reader.size;
+  return limit;
 }
 
-/** Whether these bytes follow their own length as a varint, like a record's key or value. */
-export function isValue(reader: SegmentReader, position: number, bytes: number): boolean {
-  const length = Buffer.alloc(varintBytes(bytes));
-  writeVarint(length, 0, bytes);
-  return position >= length.length && length.equals(reader.read(position - length.length, length.length));
+/**
+ * If a write to a reused file is lost from a sector that begins before the CRC, the new offset can end up on an older
+ * batch. Another older one then follows it, where a complete write leaves the end mark or the next offset.
+ */
+export function isSpliced(reader: SegmentReader, position: number, baseOffset: number): boolean {
+  const batch = SECTOR_BYTES - (position % SECTOR_BYTES) < CRC_FROM ? reader.batchAt(position) : undefined;
+  if (batch === undefined) return false;
+  const expected = nextOffset(batch, 0);
+  const header = reader.headerAt(position + batch.length);
+  return readFormat(header, 0) === BATCH_MAGIC && isOlder(readBaseOffset(header, 0), baseOffset, expected);
 }
 
-/** If only the length of a batch is corrupt, its CRC matches where it really ends. */
-function endByCrc(
+/** Whether an offset is left over in a reused file, rather than the expected one with a flipped bit. */
+export function isOlder(offset: number, baseOffset: number, expected = baseOffset): boolean {
+  return offset >= 0 && offset < baseOffset && !isWithinOneBit(offset, expected);
+}
+
+function isWithinOneBit(one: number, other: number): boolean {
+  const flipped = BigInt(one) ^ BigInt(other);
+  return (flipped & (flipped - 1n)) === 0n;
+}
+
+/** Returns the size of the batch at `position`, or 0 if its header is invalid. */
+function claimedBytes(reader: SegmentReader, position: number): number {
+  const header = reader.read(position, BATCH_HEADER_BYTES);
+  return checkBatch(header, 0, reader.size - position) === 0 ? batchBytes(header, 0) : 0;
+}
+
+/** If the batches at `position` follow their own length as a varint, like a record's key or value, returns their end. */
+function endOfValue(reader: SegmentReader, position: number): number | undefined {
+  const before = Buffer.from(reader.read(Math.max(0, position - MAX_VARINT_BYTES), MAX_VARINT_BYTES));
+  const length = Buffer.alloc(MAX_VARINT_BYTES);
+  let end = position;
+  for (let bytes = claimedBytes(reader, end); bytes > 0; bytes = claimedBytes(reader, end)) {
+    end += bytes;
+    const at = MAX_VARINT_BYTES - varintBytes(end - position);
+    writeVarint(length, at, end - position);
+    if (length.compare(before, at, before.length, at) === 0) return end;
+  }
+  return undefined;
+}
+
+/** Returns an end on which two of these agree: the length field, the records, the CRC, and the next batch's offset. */
+function confirmedEnd(
   reader: SegmentReader,
   position: number,
-  limit: number,
-  expected: number,
+  header: Buffer,
+  offset: number,
 ): number | undefined {
+  const bytes = batchBytes(header, 0);
+  const [byLength, byRecords] = [position + bytes, endOfRecords(reader, position)];
+  if (byLength === byRecords) return byLength;
+  const isInFile = (end: number): boolean => end >= position + BATCH_HEADER_BYTES && end <= reader.size;
+  const matchesCrc = (end: number): boolean => reader.crcOf(position + CRC_FROM, end) === readCrc(header, 0);
+  const next = offset + readLastOffsetDelta(header, 0) + 1;
+  const isContinued = (end: number): boolean =>
+    beginsAt(reader, end, next) || beginsAt(reader, end, offset + readRecordCount(header, 0));
+  const hasMagic = (end: number): boolean => readFormat(reader.headerAt(end), 0) === BATCH_MAGIC;
+  const isWorthCrc = (end: number): boolean =>
+    end - position < SEARCH_BYTES || isContinued(end) || endsAt(reader, end) || hasMagic(end);
+  const isNearlyContinued = (end: number): boolean =>
+    hasMagic(end) && isWithinOneBit(readBaseOffset(reader.headerAt(end), 0), next);
+  const ends = [byRecords, byLength].filter(isInFile);
+  // Compressed records cannot be measured, but one flipped bit of the length can be guessed.
+  const guesses = Array.from(
+    { length: LENGTH_BITS },
+    (_, bit) => position + BATCH_LENGTH_FROM + ((bytes - BATCH_LENGTH_FROM) ^ (1 << bit)),
+  );
+  return (
+    ends.find(matchesCrc) ??
+    ends.findLast(isContinued) ??
+    guesses.find((end) => isInFile(end) && isWorthCrc(end) && matchesCrc(end)) ??
+    ends.find(isNearlyContinued)
+  );
+}
+
+/** Follows the lengths of a batch's records, up to the first beyond the file. Returns NaN if they make no sense. */
+function endOfRecords(reader: SegmentReader, position: number): number {
+  const header = reader.headerAt(position);
+  if (codecOf(readAttributes(header, 0)) !== 0) return Number.NaN;
   let end = position + BATCH_HEADER_BYTES;
-  let crc = reader.crcOf(position + CRC_FROM, end);
-  const byte = new Uint8Array(1);
-  for (const value of reader.read(end, Math.max(0, Math.min(MAX_MEASURED_BYTES, limit - end)))) {
-    if (crc === expected) break;
-    byte[0] = value;
-    crc = crc32c(byte, crc);
-    end += 1;
+  for (let left = readRecordCount(header, 0); left > 0 && end < reader.size; left--) {
+    const bytes = reader.read(end, MAX_VARINT_BYTES);
+    const varint = bytes.subarray(0, bytes.findIndex((byte) => byte < 0x80) + 1);
+    const zigzag = varint.reduceRight((value, byte) => value * 0x80 + (byte & 0x7f), 0);
+    if (zigzag === 0 || zigzag % 2 === 1) return Number.NaN;
+    end += varint.length + zigzag / 2;
   }
-  return crc === expected ? end : undefined;
+  return end;
+}
+
+/** Whether a later batch disproves the claimed `end` of this one: it lies across it, or is the last before it. */
+function isOverrun(reader: SegmentReader, position: number, end: number, offset: number): boolean {
+  const isIncomplete = end > reader.size && endOfRecords(reader, position) >= reader.size;
+  const limit = isIncomplete ? 0 : Math.min(end, reader.size);
+  for (let at = findBatch(reader, position + 1, limit); at < limit; ) {
+    const isLater = readBaseOffset(reader.headerAt(at), 0) > offset;
+    at += claimedBytes(reader, at);
+    if (isLater && (at > end || (at < end && endsAt(reader, at)))) return true;
+    if (claimedBytes(reader, at) === 0) at = findBatch(reader, at, limit);
+  }
+  return false;
 }
 
 /** Until compaction, a batch has as many offsets as records. If the two differ, the CRC shows which one is right. */
@@ -113,7 +200,11 @@ function countOffsets(
     writeLastOffsetDelta(header, 0, offsetCount - 1);
     writeRecordCount(header, 0, recordCount);
     const seed = crc32c(header.subarray(CRC_FROM));
-    return end <= reader.size && reader.crcOf(position + header.length, end, seed) === readCrc(header, 0);
+    return (
+      offsetCount > 0 &&
+      end <= reader.size &&
+      reader.crcOf(position + header.length, end, seed) === readCrc(header, 0)
+    );
   };
   return matchesWith(offsets, records)
     ? offsets

@@ -2,20 +2,21 @@
 //
 // A batch's CRC covers neither its offset nor its epoch. A file can also hold intact batches that are not part of the
 // log: older ones if it was reused, and those inside a record's value. So the walk has two steps. It collects the
-// *runs* of batches that match their CRCs, and counts the evidence for each. Then it accepts runs, the best supported
-// first, as long as they are consistent with each other.
+// *runs* of batches that match their CRCs, and lets the headers around each vote on its offsets. Then it accepts runs,
+// the best supported first, as long as they are consistent with each other.
 
 import { lastNotAbove } from '../../common/binary-search.ts';
 import { isHole } from '../batch/empty-batch.ts';
 import { nextOffset, readBaseOffset, readLeaderEpoch } from '../batch/record-batch.ts';
 import type { EpochStart } from '../files/checkpoint-files.ts';
 import { EpochList } from '../files/epoch-list.ts';
-import { beginsAt, findBatch, frameAt, isValue } from './framing.ts';
+import { endsAt, findBatch, frameAt, isOlder, isSpliced } from './framing.ts';
 import { MAX_OFFSETS_PER_SEGMENT } from './segment-index.ts';
-import type { SegmentReader } from './segment-reader.ts';
-import { END_MARK } from './segment-reader.ts';
+import { END_MARK, type SegmentReader } from './segment-reader.ts';
 
 const STEP_BYTES = 1 << 20;
+/** The witnesses of offsets that were counted batch by batch from the file's name. */
+export const CERTAIN = Number.MAX_SAFE_INTEGER;
 
 /** What a log knows about one of its segments. It is plain data, because it goes to other threads. */
 export interface SegmentBounds {
@@ -50,12 +51,14 @@ export interface Run extends Span {
   /** The position of the last batch. */
   readonly last: number;
   readonly isHole: boolean;
+  /** How many headers agree on its offsets. */
+  readonly witnesses: number;
 }
 
 export interface Walk {
   /** The valid batches, in order. */
   readonly runs: readonly Run[];
-  /** Single batches within gaps, whose offsets are possible, but which nothing in this file confirms. */
+  /** Batches within gaps, whose offsets are possible, but which nothing in this file confirms. */
   readonly unconfirmed: readonly Run[];
   /** All intact batches that may have been written for this segment, even those that contradict the log. */
   readonly intact: readonly Run[];
@@ -64,16 +67,17 @@ export interface Walk {
 interface Candidate extends Run {
   /** Whether the log's epochs agree with it. */
   readonly isListed: boolean;
-  /** How many batches and neighbours agree on its offsets. */
-  readonly witnesses: number;
 }
 
 /** Each step yields the number of bytes that it has checked. */
 export function* walkSegment(reader: SegmentReader, bounds: SegmentBounds): Generator<number, Walk> {
   const epochs = new EpochList(bounds.epochs);
   const intact = yield* new RunFinder(reader, bounds, epochs).find();
-  const weightOf = ({ witnesses, isListed }: Candidate): number => witnesses + (isListed ? 3 : 0);
-  const possible = possibleRuns(intact, bounds, epochs).sort((one, other) => weightOf(other) - weightOf(one));
+  // Runs that agree on their offsets can still disagree on their epochs.
+  const weightOf = ({ batches, isListed }: Candidate): number => batches + (isListed ? 3 : 0);
+  const possible = possibleRuns(intact, bounds, epochs).sort(
+    (one, other) => other.witnesses - one.witnesses || weightOf(other) - weightOf(one),
+  );
   const runs: Run[] = [];
   const positions: number[] = [];
   const fits = (run: Run): boolean => {
@@ -103,8 +107,8 @@ export function spansAround(runs: readonly Run[], bounds: SegmentBounds, fileByt
 /** Whether the bytes after the last batch show no trace of a write: the end mark, zeros, or a reused file's batches. */
 export function isUnused(reader: SegmentReader, position: number, { baseOffset }: SegmentBounds): boolean {
   const header = reader.headerAt(position);
-  const isOlder = nextOffset(header, 0) <= baseOffset && reader.batchAt(position) !== undefined;
-  return isOlder || header.equals(END_MARK) || header.every((byte) => byte === 0);
+  const isLeftOver = nextOffset(header, 0) <= baseOffset && reader.batchAt(position) !== undefined;
+  return isLeftOver || header.equals(END_MARK) || header.every((byte) => byte === 0);
 }
 
 /** Runs all steps of a task at once. */
@@ -126,6 +130,7 @@ function startOf({ baseOffset, minEpoch = -1 }: SegmentBounds): Run {
     batches: 0,
     last: 0,
     isHole: false,
+    witnesses: CERTAIN,
   };
 }
 
@@ -138,16 +143,65 @@ function mayFollow(before: Run, after: Run, { gapsAllowed }: SegmentBounds): boo
 /** Leaves out the runs whose offsets or epochs contradict what the log knows. */
 function possibleRuns(runs: readonly Candidate[], bounds: SegmentBounds, epochs: EpochList): Candidate[] {
   const { anchor, verifiedTo = 0 } = bounds;
-  // Epochs that agree with a later batch were not outdated before it. That outweighs a single batch.
+  // Epochs that agree with a later batch were not outdated before it.
   const isAnchorListed = anchor !== undefined && epochs.at(anchor.startOffset) === anchor.epoch;
   const listedTo = Math.max(
     isAnchorListed ? anchor.startOffset : 0,
-    runs.findLast((run) => run.isListed)?.from ?? 0,
+    runs.findLast((run) => run.isListed && run.witnesses > 1)?.from ?? 0,
   );
-  return runs.filter(({ from, to, epoch, batches, isListed }) => {
+  return runs.filter(({ from, to, epoch, isListed }) => {
     if (to > (bounds.endOffset ?? to) || epoch > (bounds.maxEpoch ?? epoch)) return false;
-    return isListed || epochs.at(to - 1) === -1 || from >= Math.max(verifiedTo, batches === 1 ? listedTo : 0);
+    if (from >= verifiedTo && epoch < epochs.at(verifiedTo - 1)) return false;
+    return isListed || epochs.at(to - 1) === -1 || from >= Math.max(verifiedTo, listedTo);
   });
+}
+
+/** Adjacent batches, valid or not, whose numbers of offsets are known. So each header implies where the first begins. */
+class Chain {
+  /** How many offsets the batches have. */
+  offsets = 0;
+  /** The first offset that has the most votes. */
+  first: number | undefined;
+  readonly #votes = new Map<number | undefined, number>();
+  readonly #runs: { readonly run: Candidate; readonly first: number }[] = [];
+
+  get next(): number | undefined {
+    return this.first === undefined ? undefined : this.first + this.offsets;
+  }
+
+  /** Counts witnesses that `offset` comes next. */
+  vote(offset: number, witnesses: number): void {
+    const first = offset - this.offsets;
+    this.#votes.set(first, Math.min(CERTAIN, this.#votesFor(first) + witnesses));
+    if (this.#votesFor(first) > this.#votesFor(this.first)) this.first = first;
+  }
+
+  /** Like vote(), for a witness that may well be wrong, and so cannot contradict a header. */
+  confirm(offset: number): void {
+    if (this.#votes.has(offset - this.offsets)) this.vote(offset, 2);
+  }
+
+  add(run: Candidate): void {
+    this.#runs.push({ run, first: run.from - this.offsets });
+    this.vote(run.from, run.batches);
+  }
+
+  get isTied(): boolean {
+    return [...this.#votes.values()].filter((votes) => votes === this.#votesFor(this.first)).length > 1;
+  }
+
+  /** Returns the runs that were not outvoted. */
+  winners(): Candidate[] {
+    const most = this.#votesFor(this.first);
+    const witnesses = this.isTied ? 1 : most;
+    return this.#runs.flatMap(({ run, first }) =>
+      this.#votesFor(first) === most ? { ...run, witnesses } : [],
+    );
+  }
+
+  #votesFor(first: number | undefined): number {
+    return this.#votes.get(first) ?? 0;
+  }
 }
 
 /** The walk's first step. */
@@ -157,17 +211,14 @@ class RunFinder {
   readonly #epochs: EpochList;
   readonly #runs: Candidate[] = [];
   #position = 0;
-  /** The offset at `#position`, according to the batch before. Undefined if that batch's header is destroyed. */
-  #expected: number | undefined;
-  /** The offsets up to here were counted batch by batch from the file's name, so they are certain. */
-  #certain: { readonly position: number; readonly offset: number };
+  /** The batches that end at `#position`. */
+  #chain = new Chain();
 
   constructor(reader: SegmentReader, bounds: SegmentBounds, epochs: EpochList) {
     this.#reader = reader;
     this.#bounds = bounds;
     this.#epochs = epochs;
-    this.#expected = bounds.baseOffset;
-    this.#certain = { position: bounds.gapsAllowed ? -1 : 0, offset: bounds.baseOffset };
+    if (!bounds.gapsAllowed) this.#chain.vote(bounds.baseOffset, CERTAIN);
   }
 
   *find(): Generator<number, Candidate[]> {
@@ -176,17 +227,28 @@ class RunFinder {
       if (run === undefined) this.#skipCorruption();
       else this.#add(run);
     }
+    this.#restartAt(this.#position);
     return this.#runs;
   }
 
-  *#readRun(): Generator<number, Omit<Candidate, 'witnesses'> | undefined> {
+  *#readRun(): Generator<number, Candidate | undefined> {
     const position = this.#position;
-    let batch = this.#reader.batchAt(position);
+    let batch = this.#batchAt(position);
     if (batch === undefined) return undefined;
     const [from, epoch] = [readBaseOffset(batch, 0), readLeaderEpoch(batch, 0)];
     const isListed = (each: Buffer): boolean => this.#epochs.at(nextOffset(each, 0) - 1) === epoch;
-    const kind = { epoch, isHole: isHole(batch, 0), isListed: isListed(batch) };
-    const run = { ...kind, position, end: position, from, to: from, batches: 0, last: position };
+    const run = {
+      position,
+      end: position,
+      from,
+      to: from,
+      epoch,
+      batches: 0,
+      last: position,
+      witnesses: 0,
+      isHole: isHole(batch, 0),
+      isListed: isListed(batch),
+    };
     const { endOffset = -1 } = this.#bounds;
     const continues = (next: Buffer): boolean =>
       readBaseOffset(next, 0) === run.to &&
@@ -200,54 +262,59 @@ class RunFinder {
       run.to = nextOffset(batch, 0);
       run.batches += 1;
       if (run.end % STEP_BYTES < batch.length) yield Math.max(STEP_BYTES, batch.length);
-      batch = this.#reader.batchAt(run.end);
+      batch = this.#batchAt(run.end);
     } while (batch !== undefined && continues(batch));
     return run;
   }
 
-  #add(run: Omit<Candidate, 'witnesses'>): void {
-    const { position, end, from, to } = run;
-    const { baseOffset, gapsAllowed } = this.#bounds;
-    const expected = gapsAllowed && this.#expected !== undefined ? from : this.#expected;
-    const isCertain = position === this.#certain.position;
-    const witnesses = run.batches + Number(from === expected) + Number(this.#isEndConfirmed(run));
-    const isOutside = from < this.#certain.offset || to - baseOffset > MAX_OFFSETS_PER_SEGMENT;
-    const isForeign =
-      expected === undefined
-        ? isValue(this.#reader, position, end - position)
-        : from !== expected && (isCertain || witnesses === 1);
-    if (!isOutside && !isForeign) this.#runs.push({ ...run, witnesses });
-    else if (to > baseOffset) {
-      this.#advance(end, to - from);
-      return;
-    }
-    if (from === this.#expected) this.#advance(end, to - from);
-    else [this.#position, this.#expected] = [end, to];
+  #batchAt(position: number): Buffer | undefined {
+    return isSpliced(this.#reader, position, this.#bounds.baseOffset)
+      ? undefined
+      : this.#reader.batchAt(position);
   }
 
-  #isEndConfirmed({ end, to }: Span): boolean {
-    const reader = this.#reader;
-    const { endOffset, knownEnd = 0 } = this.#bounds;
-    if (end < reader.size && !reader.hasEndMarkAt(end)) return beginsAt(reader, end, to);
-    // Nothing follows the log's last batch, so that one counts unless the batch before contradicts it.
-    return (
-      to === (endOffset ?? knownEnd) ||
-      (endOffset === undefined && to > knownEnd && this.#expected === undefined)
-    );
+  #add(run: Candidate): void {
+    const { baseOffset, gapsAllowed } = this.#bounds;
+    if (this.#isInSegment(run.from) && this.#isInSegment(run.to)) this.#chain.add(run);
+    // A reused file's batch says nothing about the offsets of the one that should be in its place.
+    if (gapsAllowed || isOlder(run.from, baseOffset, this.#chain.next)) this.#restartAt(run.end);
+    else this.#advance(run.end, run.to - run.from);
   }
 
   #skipCorruption(): void {
+    const [reader, position] = [this.#reader, this.#position];
+    const claimed = readBaseOffset(reader.headerAt(position), 0);
+    if (claimed > this.#bounds.baseOffset && this.#isInSegment(claimed)) this.#chain.vote(claimed, 1);
+    // Newer batches may have overwritten the rest of a reused file's batch.
     const frame =
-      this.#expected === undefined ? undefined : frameAt(this.#reader, this.#position, this.#expected);
-    this.#advance(frame?.end ?? findBatch(this.#reader, this.#position + 1), frame?.offsets);
+      claimed >= 0 && claimed < this.#bounds.baseOffset
+        ? undefined
+        : frameAt(reader, position, this.#chain.next ?? claimed);
+    if (frame?.isConfirmed && frame.offsets !== undefined && !this.#bounds.gapsAllowed)
+      this.#advance(frame.end, frame.offsets);
+    else this.#restartAt(frame?.end ?? findBatch(reader, position + 1));
   }
 
-  #advance(position: number, offsets: number | undefined): void {
-    const offset =
-      offsets === undefined || this.#expected === undefined ? undefined : this.#expected + offsets;
-    if (offset !== undefined && this.#position === this.#certain.position)
-      this.#certain = { position, offset };
+  #isInSegment(offset: number): boolean {
+    return offset >= this.#bounds.baseOffset && offset - this.#bounds.baseOffset <= MAX_OFFSETS_PER_SEGMENT;
+  }
+
+  #advance(position: number, offsets: number): void {
     this.#position = position;
-    this.#expected = offset;
+    this.#chain.offsets += offsets;
+  }
+
+  #restartAt(position: number): void {
+    const chain = this.#chain;
+    if (endsAt(this.#reader, this.#position)) {
+      const { endOffset, knownEnd = 0 } = this.#bounds;
+      chain.confirm(endOffset ?? knownEnd);
+      // Nothing follows the log's last batch, so that one counts unless another contradicts it.
+      const { next = 0 } = chain;
+      if (endOffset === undefined && next > knownEnd && !chain.isTied) chain.confirm(next);
+    }
+    for (const run of chain.winners()) this.#runs.push(run);
+    this.#chain = new Chain();
+    this.#position = position;
   }
 }
