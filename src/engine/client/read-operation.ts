@@ -329,9 +329,12 @@ export class ReadOperation implements SessionListener {
     this.#lastError = error;
     this.#state = 'waiting';
     this.#session.tickSoon();
+    // A named broker need not lead. It responds with this code while it repairs the segment.
     const isRetriable =
-      isRetried('fetch', error.code) && this.#request.broker === undefined && this.#session.isOpen;
-    if (isRetriable && this.#session.clock.nowMs() < this.#deadlineMs)
+      this.#request.broker === undefined
+        ? isRetried('fetch', error.code)
+        : error.code === 'NOT_LEADER_OR_FOLLOWER';
+    if (isRetriable && this.#session.isOpen && this.#session.clock.nowMs() < this.#deadlineMs)
       this.#session.retries.waitAfter(++this.#failures, this);
     else this.#fail(error);
   }
