@@ -9,9 +9,10 @@ import { isProposal, type RaftEntry } from '../core/raft/index.ts';
 import { brokerName } from '../log/files/file-names.ts';
 import { MemoryDisk } from '../log/files/memory-disk.ts';
 import { QUORUM_DIRECTORY, type QuorumState, QuorumStoreError } from '../log/quorum-store.ts';
+import { FileDisk } from '../platform/file-disk.ts';
 import { noCopyError, originOf, readClusterFile } from './cluster-file.ts';
 import { brokersIn } from './directory-layout.ts';
-import { openVoterFiles } from './voter-files.ts';
+import { openVoterFiles, type VoterFileSettings } from './voter-files.ts';
 
 /** Reads are retried, because a running voter may change its files meanwhile. */
 const MAX_ATTEMPTS = 5;
@@ -32,11 +33,20 @@ export async function readMetadata(
   const cluster = readClusterFile(dataDirectory);
   if (cluster === undefined) throw noCopyError(dataDirectory);
   let best: { readonly state: QuorumState; readonly directory: string } | undefined;
-  for (const broker of brokersIn(dataDirectory).sort((one, other) => one - other)) {
+  const brokers = brokersIn(dataDirectory).sort((one, other) => one - other);
+  for (const broker of brokers) {
     const directory = join(dataDirectory, brokerName(broker), QUORUM_DIRECTORY);
     if (!statSync(directory, { throwIfNoEntry: false })?.isDirectory()) continue;
+    const peers = brokers.flatMap((id) =>
+      id === broker ? [] : new FileDisk(join(dataDirectory, brokerName(id))),
+    );
     try {
-      const state = await readVoterFiles(directory, originOf(cluster), broker);
+      const state = await readVoterFiles(directory, {
+        clusterId: originOf(cluster),
+        broker,
+        peers,
+        isDurable: false,
+      });
       if (best === undefined || reachesFurther(state, best.state)) best = { state, directory };
     } catch (error) {
       const reason = readFailureReason(error, directory);
@@ -48,11 +58,10 @@ export async function readMetadata(
 }
 
 /** Opens a copy of the files as the voter would open them, so that repairs change only the copy. */
-async function readVoterFiles(directory: string, clusterId: string, broker: number): Promise<QuorumState> {
+async function readVoterFiles(directory: string, settings: VoterFileSettings): Promise<QuorumState> {
   for (let attempt = 1; ; attempt++) {
     try {
       const copy = copyToMemory(directory);
-      const settings = { clusterId, broker, isDurable: false };
       const { store } = await openVoterFiles(copy, settings);
       store.release();
       return store.state;
