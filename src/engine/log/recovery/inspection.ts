@@ -80,7 +80,7 @@ export interface InspectedPartition {
 export interface InspectionOptions {
   /** Whether this is a compacted log of Kafka's. */
   readonly gapsAllowed?: boolean;
-  /** The partition's epoch in the metadata: no batch can have a later one. Default: no limit. */
+  /** The partition's epoch in the metadata: only the epoch file can list a later one. Default: no limit. */
   readonly leaderEpoch?: number | undefined;
   /** The directories of the other brokers. */
   readonly peers?: readonly Disk[];
@@ -150,7 +150,8 @@ export function inspectPartition(
     knownEnd: syncedEndOf(checkpoint),
     epochs,
     verifiedTo: new EpochList(epochs).verifiedBy(checkpoint ?? NO_CHECKPOINT),
-    maxEpoch: options.leaderEpoch,
+    // A power loss can take elections from the metadata.
+    maxEpoch: Math.max(options.leaderEpoch ?? Number.POSITIVE_INFINITY, epochs.at(-1)?.epoch ?? -1),
     gapsAllowed: options.gapsAllowed,
     anchor:
       checkpoint && checkpoint.epoch !== -1
