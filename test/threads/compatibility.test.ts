@@ -26,6 +26,7 @@ async function checkTopics(cluster: Cluster): Promise<void> {
   assert.equal(await read('events', 1), ['2 t committed']);
   assert.equal(await read('events', 1, 'read_uncommitted'), ['0 t aborted', '2 t committed']);
   assert.equal(await read('prices', 0), ['0 tea 3']);
+  assert.is((await read('stock', 0))[0], '2 tea 3');
   await assertRejected(
     cluster.producer().send('prices', { value: 'a compacted topic needs a key' }),
     'INVALID_RECORD',
