@@ -220,8 +220,12 @@ class DeferredFile implements DiskFile {
 
 /** Returns false if the file has these bytes already. It is overwritten in place, which changes only its corrupt bytes. */
 async function restoreFile(location: string, bytes: Buffer): Promise<boolean> {
-  if ((await callFs('readFile', location, 'latin1').catch(() => undefined)) === bytes.toString('latin1'))
-    return false;
+  const differs = await callFs('readFile', location, 'latin1').then(
+    (stored) => stored !== bytes.toString('latin1'),
+    // Other errors, such as too many open files, say nothing about the file.
+    ({ code }) => code === 'ENOENT' || code === 'EIO',
+  );
+  if (!differs) return false;
   const descriptor = await callFs('open', location, constants.O_RDWR | constants.O_CREAT, PRIVATE_FILE);
   try {
     await writeAll(descriptor, bytes, 0);

@@ -78,14 +78,18 @@ async function throttled<T>(
 ): Promise<T> {
   const startMs = nowMs();
   let doneBytes = 0;
+  let pausedMs = startMs;
   try {
     for (;;) {
       const step = steps.next();
       if (step.done) return step.value;
       doneBytes += step.value;
       const aheadMs = (doneBytes / bytesPerSecond) * 1000 - (nowMs() - startMs);
-      if (aheadMs >= MIN_SLEEP_MS) await sleep(port, aheadMs);
-      else throwIfAborted(port);
+      throwIfAborted(port);
+      // Even a task without a limit lets the other tasks of this thread run.
+      if (aheadMs < MIN_SLEEP_MS && nowMs() - pausedMs < MIN_SLEEP_MS) continue;
+      await sleep(port, Math.max(0, aheadMs));
+      pausedMs = nowMs();
     }
   } finally {
     // Lets an aborted task remove the files that it has written. Does nothing if the task is done.

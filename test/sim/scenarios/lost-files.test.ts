@@ -69,6 +69,7 @@ for (const moves of [false, true])
         lost = partitionOf(cluster).replicas[0];
       });
       removeLog(diskOf(simulation, lost));
+      diskOf(simulation, lost).remove('logs-checkpoint');
       await withKept(simulation, async (cluster) => {
         assert.is.not(partitionOf(cluster).leader, lost);
         await allInSync(cluster);
@@ -141,6 +142,18 @@ for (const deletes of ['its records', 'its topic'])
       if (deletes === 'its topic') await cluster.admin.deleteTopic('t');
       else await cluster.admin.deleteRecords('t', { 0: 3 });
       await until('the cut is gone', () => diskOf(simulation, 1).list('corrupt').length === 0);
+    }));
+
+for (const id of BROKERS)
+  test(`no offset is used again if all directories are lost, and the checkpoint of broker ${id}`, () =>
+    simulate(async (simulation) => {
+      await filled(simulation);
+      for (const each of BROKERS) removeLog(diskOf(simulation, each));
+      diskOf(simulation, id).remove('logs-checkpoint');
+      await withKept(simulation, async (cluster) => {
+        assert.not.ok(cluster.health().durable.ok);
+        assert.is((await cluster.producer().send('t', { value: 'v' })).offset, RECORDS);
+      });
     }));
 
 test('a partition without records is not taken for a loss', () =>

@@ -211,13 +211,13 @@ export class ReplicaRoles {
       const replica = this.#replicas[info.id];
       if (replica === undefined) continue;
       replica.update(info);
+      replica.cutEnd = cutEnd;
       this.#becomeLeader(replica, hwmAtStart(replica, followers));
-      if (replica.state === 'online' && cutEnd > replica.log.leo) this.#skipTo(replica, cutEnd);
     }
     this.#onChange();
   }
 
-  /** Keeps the offsets of batches that were cut from being used again. No follower reads the ring yet. */
+  /** Appends a filler. It bypasses the ring, because followers begin each epoch by fetching from the log. */
   #skipTo(replica: Replica, offset: number): void {
     const { log, info } = replica;
     const filler = encodeEmptyBatch(
@@ -230,7 +230,6 @@ export class ReplicaRoles {
       this.#context.logs.add(replica, filler.length);
       log.append(filler, 0, filler.length);
       this.#context.flush();
-      this.#commits.watch(replica);
     } catch (error) {
       this.#context.logs.handleError(error);
     }
@@ -447,6 +446,7 @@ export class ReplicaRoles {
     }
     this.#context.logs.republish(replica);
     this.#table.beginLeading(id, info.epoch, hwm);
+    if (replica.cutEnd > log.leo) this.#skipTo(replica, replica.cutEnd);
     if (hwm < log.leo) this.#commits.watch(replica);
   }
 }

@@ -82,9 +82,10 @@ export class CorruptSegments {
 
   /** Starts the next repair that is due, unless one is running. */
   repairNext(): void {
+    if (this.#current !== undefined || this.#isClosed) return;
     for (const [segment, known] of this.#known) if (!isPresent(known)) this.#known.delete(segment);
     const next = [...this.#known.values()].find(({ dueMs }) => dueMs <= this.#context.clock.nowMs());
-    if (next === undefined || this.#current !== undefined || this.#isClosed) return;
+    if (next === undefined) return;
     const abort = new AbortController();
     const done = this.#attempt(next, abort.signal)
       .catch((error) => {
@@ -149,7 +150,7 @@ export class CorruptSegments {
 }
 
 function isPresent({ replica, log, segment }: CorruptSegment): boolean {
-  return replica.state === 'online' && log.segments.includes(segment);
+  return replica.state === 'online' && log.has(segment);
 }
 
 function lossesOn(disk: Disk): string[] {

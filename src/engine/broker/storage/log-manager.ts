@@ -236,7 +236,7 @@ export class LogManager {
       if (!(await this.#corruptSegments.guard(replica, close))) areIntact = false;
     });
     await this.#checkpoint();
-    // A log that could not be opened, or is corrupt, must be checked by the next start.
+    // A log that could not be opened or closed must be checked by the next start.
     const { isSettled, hasFaults } = this.#loader;
     const areOnline = persistent.length === this.#context.replicas.filter(Boolean).length;
     if (areIntact && areOnline && isSettled && !hasFaults)

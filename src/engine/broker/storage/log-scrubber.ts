@@ -139,7 +139,5 @@ export class LogScrubber {
 }
 
 function needsCheck({ replica, log, segment }: Candidate): boolean {
-  return (
-    replica.state === 'online' && segment.bytes > 0 && !segment.corruption && log.segments.includes(segment)
-  );
+  return replica.state === 'online' && segment.bytes > 0 && !segment.corruption && log.has(segment);
 }

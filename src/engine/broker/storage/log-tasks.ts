@@ -37,6 +37,7 @@ export class LogTasks implements SegmentTasks {
   readonly #options: LogTaskOptions;
   #totalBytes = 0;
   #doneBytes = 0;
+  #scannedTo = 0;
   /** The last scan on this thread. Scans run one after the other. */
   #last: Promise<unknown> = Promise.resolve();
 
@@ -65,14 +66,18 @@ export class LogTasks implements SegmentTasks {
       },
     );
     this.#doneBytes += bytes;
+    this.#scannedTo = Math.max(this.#scannedTo, found.nextOffset);
     this.#options.onProgress?.(this.#doneBytes, this.#totalBytes);
     return found;
   }
 
   repair(task: RepairTask): Promise<Repair> {
     const { files, peers, clock } = this.#context;
+    // A torn tail is the usual case. Anything else may read peers that are much larger than what is left of this log.
+    const { endOffset, knownEnd = 0 } = task.bounds;
+    const isTail = endOffset === undefined && this.#scannedTo >= knownEnd;
     return this.#run(
-      this.#totalBytes,
+      isTail ? this.#totalBytes : Number.POSITIVE_INFINITY,
       (root) => ({ kind: 'repair', root, peers: this.#peerRoots, task }),
       () =>
         runInSlices(clock, repairSegment(files, peers, task), Number.POSITIVE_INFINITY, this.#options.signal),

@@ -139,16 +139,16 @@ export class ReplicaLoader {
     return this.#openMissing(assignment);
   }
 
-  /** A replica without its directory waits for a leader, and fetches everything again. If none can come, it is repaired. */
+  /** An in-sync replica may have to lead, so it is repaired. Any other waits for a leader, and fetches everything again. */
   async #openMissing(assignment: PartitionAssignment): Promise<OpenResult> {
     const { isr, adding, replicas } = assignment.info;
     const directory = directoryOf(assignment);
     const message = `${this.disk.locate(directory)} is missing.`;
     // A replica that is being added may still have the checkpoint of an earlier one, which was moved away.
     const hadRecords = this.checkpoints.get(directory).end > 0 && !adding?.includes(this.#brokerId);
-    const isLastInSync =
-      isr.includes(this.#brokerId) && !this.#peerDisks(isr).some((peer) => mayHave(peer, directory));
-    if (isLastInSync && (hadRecords || !this.#peerDisks(replicas).some((peer) => mayHave(peer, directory)))) {
+    // Without a checkpoint, a repair would leave it empty beside peers that have records.
+    const canRepair = hadRecords || !this.#peerDisks(replicas).some((peer) => mayHave(peer, directory));
+    if (isr.includes(this.#brokerId) && canRepair) {
       this.#warn(`${message} The log is created again. Check the disk.`);
       return this.#openLog(assignment);
     }
@@ -268,6 +268,7 @@ export class ReplicaLoader {
     const { replica, opened } = await this.#finishOpen(assignment, log);
     // The files count instead of the events, because a crash may have interrupted the start that made the cut.
     const cutEnd = Math.max(0, ...savedFiles(disk, 'cut', directory).map(({ to }) => to));
+    if (replica !== undefined) replica.cutEnd = cutEnd;
     return { replica, opened: { ...opened, events, cutEnd } };
   }
 

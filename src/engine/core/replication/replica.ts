@@ -65,6 +65,8 @@ export class Replica {
   uncommitted = false;
   /** The bytes appended since the broker last flushed its logs. While there are any, DurableLogs lists this one. */
   stagedBytes = 0;
+  /** The offset after the valid batches that recovery has cut. A leader skips to it, because readers may have seen them. */
+  cutEnd = 0;
   readonly traffic: Traffic = { recordsIn: 0, bytesIn: 0, recordsOut: 0, bytesOut: 0 };
   /** The follower's batches that are in the log, but not below the durable end yet. */
   readonly unpublished = new UnpublishedBatches();
@@ -161,7 +163,7 @@ export class Replica {
   }
 
   /**
-   * Call this after the log was cut back: truncated, restarted, or with a corrupt segment set aside. The remaining
+   * Call this after the log was truncated or restarted. The remaining
    * records stay durable and committed.
    */
   onTruncated(): void {

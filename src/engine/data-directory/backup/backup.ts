@@ -51,14 +51,17 @@ export async function backUp(
     options.signal?.throwIfAborted();
     target = await BackupTarget.open(path, source.path);
     let suspect: SuspectBatch | undefined;
+    const suspects = new Set<string>();
     for (let cuts = 1; ; cuts++) {
       try {
         return await new BackupRun(source, target, options).run(id, suspect);
       } catch (error) {
         if (!(error instanceof StaleCutError)) throw error;
         source.requireOpen();
-        if (cuts === MAX_CUTS) throw error;
         suspect = error.suspect;
+        // The next cut has a corrupt batch repaired, so finding another one is progress.
+        if (suspect !== undefined) suspects.add(`${suspect.log} ${suspect.offset}`);
+        if (cuts >= MAX_CUTS + suspects.size) throw error;
       }
     }
   } catch (error) {

@@ -44,6 +44,10 @@ export class OpenFiles implements Disk {
     return this.#files.size;
   }
 
+  isOpen(path: string): boolean {
+    return this.#files.get(path) !== undefined;
+  }
+
   /** Opens the file if needed. Throws ENOENT if it is missing. */
   get(path: string): DiskFile {
     return this.#use(path);

@@ -72,6 +72,14 @@ export class Copies {
     }
   }
 
+  /** Like partsFrom(), but stops at the first offset without a copy. */
+  *copiesFrom(from: number): Generator<GapPart, void> {
+    for (let part = this.#copyAt(from, false); part !== undefined; part = this.#copyAt(part.to, false)) {
+      yield part;
+      this.#lastEpoch = part.epoch;
+    }
+  }
+
   /** Returns -1 if no list of epochs tells. */
   #listedEpochAt(offset: number): number {
     if (offset >= this.#listedTo) return -1;

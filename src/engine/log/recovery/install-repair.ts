@@ -4,7 +4,7 @@
 import { logPolicy } from '../../common/config.ts';
 import { openIfExists, syncFile } from '../files/checkpoint-files.ts';
 import type { Disk } from '../files/disk.ts';
-import { DiskError, type DiskFile, isDiskFull } from '../files/disk.ts';
+import { DiskError, type DiskFile, isDiskFull, isFileLimitError } from '../files/disk.ts';
 import {
   baseOffsetsIn,
   INDEX_SUFFIXES,
@@ -16,6 +16,7 @@ import {
   segmentPath,
 } from '../files/file-names.ts';
 import type { Segment } from '../segments/segment.ts';
+import { CorruptSegmentError } from '../segments/segment.ts';
 import type { SegmentLog } from '../segments/segment-log.ts';
 import { SegmentReader } from '../segments/segment-reader.ts';
 import { runToEnd } from '../segments/segment-walk.ts';
@@ -63,9 +64,11 @@ export async function repairInPlace(
   const isCurrent = (): boolean => isWanted() && segment.version === version;
   segment.holders += 1;
   try {
+    log.seal(segment);
     if (!hasSpace) throw new DiskError('write', files.locate(repaired), 'ENOSPC');
     files.open(repaired, 'create').close();
-    log.seal(segment);
+    const wasDeleted = segment.restoreIfDeleted();
+    storeIndexes(log, segment);
     // The open file may no longer be the one that has this name.
     segment.close();
     files.create(path);
@@ -82,9 +85,13 @@ export async function repairInPlace(
     await saveRepair(files, path, repair);
     if (!isCurrent()) return { events: [] };
     if (repair.isRewritten) installRepair(files, path, repair);
-    log.replaceRepaired(segment, scanned, repair.changesTransactions);
+    log.replaceRepaired(segment, scanned, repair.staleTo);
     await files.syncDirectory(log.directory);
-    return repair;
+    const restored = {
+      ...unchanged(task, 'The file was deleted while it was open.'),
+      action: 'repaired',
+    } as const;
+    return { events: wasDeleted ? [restored, ...repair.events] : repair.events };
   } catch (error) {
     // Retention or compaction may have removed the file.
     if (error instanceof DiskError && error.code === 'ENOENT' && !isCurrent()) return { events: [] };
@@ -92,6 +99,15 @@ export async function repairInPlace(
   } finally {
     segment.holders -= 1;
     files.remove(repaired);
+  }
+}
+
+/** The transaction index tells the repair which transactions were aborted within a gap. */
+function storeIndexes(log: SegmentLog, segment: Segment): void {
+  try {
+    log.producers.abortedIndex.store(segment);
+  } catch (error) {
+    if (!(error instanceof CorruptSegmentError)) throw error;
   }
 }
 
@@ -126,22 +142,26 @@ async function save(disk: Disk, { file, position, bytes, savedTo = '' }: Recover
 }
 
 /** Replaces the segment at `path`, after the files that were derived from it. The caller syncs the directory. */
-export function installRepair(disk: Disk, path: string, { baseOffset, changesTransactions }: Repair): void {
+export function installRepair(disk: Disk, path: string, { baseOffset, staleTo }: Repair): void {
   const directory = parentOf(path);
   const names = disk.list(directory);
   for (const suffix of [...INDEX_SUFFIXES, SNAPSHOT_SUFFIX]) {
     for (const base of baseOffsetsIn(names, suffix)) {
-      const isStale =
-        base === baseOffset ? suffix !== SNAPSHOT_SUFFIX : base > baseOffset && changesTransactions;
+      const isStale = base === baseOffset ? suffix !== SNAPSHOT_SUFFIX : base > baseOffset && base < staleTo;
       if (isStale) disk.remove(segmentPath(directory, base, suffix));
     }
   }
   disk.rename(`${path}${REPAIRED_SUFFIX}`, segmentPath(directory, baseOffset, LOG_SUFFIX));
 }
 
-/** Describes a repair that had to be given up because the disk is full. Any other error is thrown again. */
+/** Describes a repair that had to be given up for a reason that may pass. Any other error is thrown again. */
 export function postponedBy(error: unknown, task: RepairTask): RecoveryEvent {
-  if (!(error instanceof DiskError) || !isDiskFull(error)) throw error;
+  if (!(error instanceof DiskError)) throw error;
+  // Windows cannot replace a file while a peer or the scrubber reads it.
+  const isInUse = error.operation.startsWith('rename') && ['EPERM', 'EACCES', 'EBUSY'].includes(error.code);
+  if (isInUse || isFileLimitError(error))
+    return unchanged(task, `The segment is corrupt, and its repair has failed: ${error.message}.`);
+  if (!isDiskFull(error)) throw error;
   return unchanged(
     task,
     `The segment is corrupt, and the disk has no space for its repair (${error.code}). Free a segment's worth of space.`,

@@ -139,6 +139,15 @@ export class OpenTransactions {
   }
 }
 
+/** Returns the offset of the first snapshot at which all transactions that began below `end` had ended. */
+export function settledOffset(disk: Disk, directory: string, end: number): number {
+  const isSettled = (offset: number): boolean => {
+    const open = offset >= end ? readSnapshot(disk, directory, offset, -1)?.transactions.open : undefined;
+    return open !== undefined && [...open.values()].every((first) => first >= end);
+  };
+  return baseOffsetsIn(disk.list(directory), SNAPSHOT_SUFFIX).find(isSettled) ?? Number.POSITIVE_INFINITY;
+}
+
 /** Whether a corrupt batch may have been a marker. One flipped bit cannot change both signs of that. */
 export function mayBeMarker(batch: Buffer): boolean {
   return (

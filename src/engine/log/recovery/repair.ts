@@ -46,7 +46,7 @@ import {
   walkSegment,
 } from '../segments/segment-walk.ts';
 import { Copies, type GapPart } from './copies.ts';
-import { mayBeMarker, OpenTransactions } from './open-transactions.ts';
+import { mayBeMarker, OpenTransactions, settledOffset } from './open-transactions.ts';
 import { ReplicaFiles } from './replica-files.ts';
 import { savedPath } from './saved-files.ts';
 
@@ -76,8 +76,8 @@ export interface Repair {
   readonly isRewritten: boolean;
   /** Whether the log ends in this segment. */
   readonly isCut: boolean;
-  /** Whether markers were added or removed, so that later snapshots and transaction indexes are wrong. */
-  readonly changesTransactions: boolean;
+  /** If markers were added or removed, later snapshots and transaction indexes are wrong below this offset. Otherwise 0. */
+  readonly staleTo: number;
   readonly events: readonly RecoveryEvent[];
   /** Set if the segment cannot be repaired now. Then nothing else counts. */
   readonly postponed?: RecoveryEvent | undefined;
@@ -158,7 +158,7 @@ class SegmentRepair {
     this.#own = new ReplicaFiles(disk, task.directory);
     this.#replicas = [...peers.map((peer) => new ReplicaFiles(peer, task.directory)), this.#own];
     this.#mayHoldOlderBytes = task.mayBeReused || peers.length > 0;
-    const unchanged = { isRewritten: false, isCut: false, changesTransactions: false };
+    const unchanged = { isRewritten: false, isCut: false, staleTo: 0 };
     this.#result = { baseOffset, nextOffset: baseOffset, ...unchanged, events: [] };
   }
 
@@ -196,7 +196,7 @@ class SegmentRepair {
       return false;
     };
     const kept = this.#walk.runs.filter((run) => !run.isHole || !hasRecords(run));
-    this.#result.changesTransactions = kept.length < this.#walk.runs.length;
+    if (kept.length < this.#walk.runs.length) this.#result.staleTo = Number.POSITIVE_INFINITY;
     return kept.filter((run) => !this.#isRefuted(run));
   }
 
@@ -395,7 +395,11 @@ class SegmentRepair {
   #writeEmpty(kind: 'filler' | 'hole', { from, to, epoch }: GapPart, aborts: readonly Uint8Array[]): void {
     for (const marker of aborts) this.#write(marker);
     if (from + aborts.length < to) this.#write(encodeEmptyBatch(kind, from + aborts.length, to, epoch));
-    this.#result.changesTransactions ||= aborts.length > 0;
+    if (aborts.length > 0)
+      this.#result.staleTo = Math.max(
+        this.#result.staleTo,
+        settledOffset(this.#disk, this.#task.directory, to),
+      );
   }
 
   #write(batch: Uint8Array): void {

@@ -42,6 +42,8 @@ export class ReplicaFiles {
   readonly #open = new Map<string, WalkedFile>();
   #listed: ListedFile[] = [];
   #epochs: EpochList | undefined;
+  /** The offsets that the last search has found missing. Each further search would list the directory again. */
+  #missing = { from: 0, to: 0 };
 
   constructor(disk: Disk, directory: string) {
     this.#disk = disk;
@@ -55,6 +57,7 @@ export class ReplicaFiles {
 
   /** Returns the batches that hold `offset`. There can be several if the log was cut there. */
   batchesAt(offset: number): StoredBatch[] {
+    if (offset >= this.#missing.from && offset < this.#missing.to) return [];
     const find = (): StoredBatch[] =>
       this.#filesAt(offset).flatMap(
         (file) => this.#attempt(() => this.#walked(file)?.batchesAt(offset)) ?? [],
@@ -66,6 +69,7 @@ export class ReplicaFiles {
       listings++
     )
       found = find();
+    if (found.length === 0) this.#missing = { from: offset, to: this.boundaryAfter(offset) };
     return found;
   }
 

@@ -54,8 +54,8 @@ export interface ScannedProducers {
 
 /**
  * The idempotent producers of a log, and their transactions. Their state is loaded lazily, from the newest
- * snapshot and the headers of the batches after it. If that snapshot is corrupt, an older one and more
- * headers give the same result. Segments that were scanned when the log was opened are not read again.
+ * snapshot and the batches after it. If that snapshot is corrupt, an older one and more
+ * batches give the same result. Segments that were scanned when the log was opened are not read again.
  */
 export class ProducerLog implements KnownProducers {
   readonly #disk: Disk;
@@ -260,12 +260,14 @@ export class ProducerLog implements KnownProducers {
     this.#snapshots.truncateTo(end);
   }
 
-  /** Call it after a repair has changed the markers in the segment at `base`. */
-  onTransactionsChanged(base: number): void {
+  /** Call it after a repair has changed the markers in the segment at `base`, which matters up to `end`. */
+  onTransactionsChanged(base: number, end: number): void {
     this.#states = undefined;
     this.#scanned.clear();
-    this.#snapshots.truncateTo(base);
-    for (const segment of this.#log.segments.filter(({ baseOffset }) => baseOffset > base)) {
+    this.#snapshots.removeBetween(base, end);
+    for (const segment of this.#log.segments.filter(
+      ({ baseOffset }) => baseOffset > base && baseOffset < end,
+    )) {
       segment.removeIndexFiles();
       this.abortedIndex.forget(segment);
     }
@@ -314,7 +316,6 @@ export class ProducerLog implements KnownProducers {
     const found = snapshot?.states ?? new ProducerStates();
     const start = snapshot?.offset ?? firstOffset;
     let from = start;
-    const active = segments.at(-1)?.baseOffset ?? written;
     const visit = (bytes: Uint8Array, at: number): void => {
       const batch = producedBatch(bytes, at);
       if (batch !== undefined) found.apply(batch);
@@ -323,8 +324,7 @@ export class ProducerLog implements KnownProducers {
       const { baseOffset, nextOffset } = segment;
       // This snapshot is kept so that neither housekeeping nor a truncation has to read the batches before it
       // again.
-      const isWorthKeeping = baseOffset === active || this.#scanned.has(baseOffset);
-      if (isWorthKeeping && start < baseOffset && baseOffset <= end && !this.#snapshots.has(baseOffset))
+      if (start < baseOffset && baseOffset <= end && !this.#snapshots.has(baseOffset))
         this.#snapshots.add(baseOffset, found);
       if (nextOffset <= from || baseOffset >= end) continue;
       const scanned = from <= baseOffset ? this.#scannedOf(baseOffset, Math.min(nextOffset, end)) : undefined;
@@ -371,7 +371,7 @@ export class ProducerLog implements KnownProducers {
       const { states } = this;
       this.#snapshots.add(offset, states.end <= offset ? states : this.#statesAt(offset));
     } catch (error) {
-      // Other readers report the corruption. Without this snapshot a later start has to read more headers.
+      // Other readers report the corruption. Without this snapshot a later start has to read more batches.
       if (!(error instanceof CorruptSegmentError)) throw error;
     }
   }

@@ -399,6 +399,7 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     this.#checkpointLimit = undefined;
     if (this.#areEpochsUnwritten) this.#writeEpochs();
     for (const segment of this.#segments) {
+      if (segment.corruption !== undefined) segment.restoreIfDeleted();
       segment.trim();
       if (segment.isStored) continue;
       this.producers.abortedIndex.store(segment);
@@ -423,6 +424,10 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     return this.sealed.filter(({ isStored }) => !isStored);
   }
 
+  has(segment: Segment): boolean {
+    return this.#segments[indexOfSegment(this.#segments, segment.baseOffset)] === segment;
+  }
+
   segmentAt(path: string): Segment | undefined {
     return this.#segments.find((segment) => segment.path === path);
   }
@@ -434,8 +439,8 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     this.#roll();
   }
 
-  /** Replaces a segment after a repair has replaced its file. */
-  replaceRepaired(segment: Segment, scanned: SegmentScan, changesTransactions: boolean): void {
+  /** Replaces a segment after a repair has replaced its file. `staleTo` is as in Repair. */
+  replaceRepaired(segment: Segment, scanned: SegmentScan, staleTo: number): void {
     segment.close();
     segment.removeIndexFiles();
     const repaired = new Segment(this.files, this.directory, segment.baseOffset, this.config);
@@ -444,7 +449,7 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     this.replace([segment], repaired);
     if (!this.files.isVolatile) this.#unsynced.add(repaired);
     if (!scanned.hasTransactions) this.producers.abortedIndex.markEmpty(repaired);
-    if (changesTransactions) this.producers.onTransactionsChanged(segment.baseOffset);
+    if (staleTo > 0) this.producers.onTransactionsChanged(segment.baseOffset, staleTo);
     // A peer may have compacted less.
     this.cleanedTo = Math.min(this.cleanedTo, segment.baseOffset);
   }

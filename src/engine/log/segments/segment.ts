@@ -20,6 +20,8 @@ import {
   INDEX_SUFFIX,
   INDEX_SUFFIXES,
   LOG_SUFFIX,
+  nameOf,
+  REPAIRED_SUFFIX,
   SEAL_SUFFIX,
   segmentPath,
   TIME_INDEX_SUFFIX,
@@ -29,7 +31,7 @@ import type { OpenFiles } from '../files/open-files.ts';
 import { type ScanOptions, scan } from './scan.ts';
 import { encodeIndexFiles, readSeal, readSealedIndex, type Seal } from './seal.ts';
 import { type IndexEntry, SegmentIndex } from './segment-index.ts';
-import { END_MARK } from './segment-reader.ts';
+import { END_MARK, SegmentReader } from './segment-reader.ts';
 import type { SegmentScan } from './segment-scan.ts';
 
 /** A search reads the file in pieces of this size, from the index entry to the batch that it looks for. */
@@ -409,6 +411,21 @@ export class Segment {
     } catch {
       // The failed sync is the error to report.
     }
+  }
+
+  /** Writes the file again if it was deleted while it was open. Closing it would free what may be the only copy. */
+  restoreIfDeleted(): boolean {
+    const files = this.#files;
+    if (!files.isOpen(this.path) || files.list(this.#directory).includes(nameOf(this.path))) return false;
+    const copy = files.open(`${this.path}${REPAIRED_SUFFIX}`, 'create');
+    try {
+      Array.from(new SegmentReader(files.get(this.path)).copyTo(copy, 0, this.bytes));
+    } finally {
+      copy.close();
+    }
+    files.rename(`${this.path}${REPAIRED_SUFFIX}`, this.path);
+    this.#syncedBytes = 0;
+    return true;
   }
 
   /** Closes the segment's files, without removing them. */

@@ -131,7 +131,11 @@ export class SnapshotFiles {
   }
 
   truncateTo(end: number): void {
-    for (const offset of this.#listed().keys()) if (offset > end) this.#remove(offset);
+    this.removeBetween(end, Number.POSITIVE_INFINITY);
+  }
+
+  removeBetween(after: number, before: number): void {
+    for (const offset of this.#listed().keys()) if (offset > after && offset < before) this.#remove(offset);
   }
 
   /** Call it when the log starts at `offset`. The files of earlier snapshots may be reused. */
