@@ -1,4 +1,3 @@
-// @ts-nocheck
 // The replay of a shard whose log has fillers, holes or corruption.
 import { setImmediate } from 'node:timers/promises';
 import { test } from 'uvu';

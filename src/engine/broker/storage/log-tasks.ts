@@ -1,6 +1,6 @@
 import { type Disk, DiskError } from '../../log/files/disk.ts';
 import type { OpenFiles } from '../../log/files/open-files.ts';
-import type { SegmentTasks } from '../../log/recovery/open-log.ts';
+import type { SegmentTasks } from '../../log/recovery/install-repair.ts';
 import { type Repair, type RepairTask, repairSegment, scrubSegment } from '../../log/recovery/repair.ts';
 import { type SegmentScan, type SegmentScanOptions, scanSegment } from '../../log/segments/segment-scan.ts';
 import type { Clock } from '../../platform/ports.ts';

@@ -199,13 +199,6 @@ export function renameIfExists(disk: Disk, from: string, to: string): boolean {
   }
 }
 
-export function sizeOf(disk: Disk, path: string): number {
-  const file = disk.open(path);
-  const { size } = file;
-  file.close();
-  return size;
-}
-
 /** Pass 'create' for a file that can be rebuilt, so that its loss does not count as a failed disk. */
 export async function syncFile(disk: Disk, path: string, mode?: 'create'): Promise<void> {
   const file = disk.open(path, mode);

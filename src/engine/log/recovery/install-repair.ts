@@ -19,10 +19,16 @@ import type { Segment } from '../segments/segment.ts';
 import { CorruptSegmentError } from '../segments/segment.ts';
 import type { SegmentLog } from '../segments/segment-log.ts';
 import { SegmentReader } from '../segments/segment-reader.ts';
+import type { SegmentScan, SegmentScanOptions } from '../segments/segment-scan.ts';
 import { runToEnd } from '../segments/segment-walk.ts';
-import type { SegmentTasks } from './open-log.ts';
 import type { RecoveryEvent, Repair, RepairTask } from './repair.ts';
 import { SAVED_DIRECTORY } from './saved-files.ts';
+
+/** The work that reads whole segments, and so may have to run on another thread. */
+export interface SegmentTasks {
+  scan(path: string, options: SegmentScanOptions): SegmentScan | Promise<SegmentScan>;
+  repair(task: RepairTask): Repair | Promise<Repair>;
+}
 
 /** Describes a segment of an open log, which knows its offsets and epochs for certain. */
 export function taskFor(

@@ -22,10 +22,10 @@ import { readSeal } from '../segments/seal.ts';
 import { Segment } from '../segments/segment.ts';
 import { SegmentLog } from '../segments/segment-log.ts';
 import { SegmentReader } from '../segments/segment-reader.ts';
-import { type SegmentScan, type SegmentScanOptions, scanSegment } from '../segments/segment-scan.ts';
+import { type SegmentScan, scanSegment } from '../segments/segment-scan.ts';
 import { runToEnd, type SegmentBounds, type Walk, walkSegment } from '../segments/segment-walk.ts';
-import { installRepair, postponedBy, saveRepair } from './install-repair.ts';
-import { cutOf, type RecoveryEvent, type Repair, type RepairTask, repairSegment } from './repair.ts';
+import { installRepair, postponedBy, type SegmentTasks, saveRepair } from './install-repair.ts';
+import { cutOf, type RecoveryEvent, type RepairTask, repairSegment } from './repair.ts';
 
 // Recovery: opens a partition's log however the last run ended, and repairs the gaps in the segments that it has to scan.
 
@@ -52,12 +52,6 @@ export type OpenedLog = { readonly events: readonly RecoveryEvent[] } & (
   | { readonly log: SegmentLog; readonly postponed: undefined }
   | { readonly log: undefined; readonly postponed: RecoveryEvent }
 );
-
-/** The work that reads whole segments, and so may have to run on another thread. */
-export interface SegmentTasks {
-  scan(path: string, options: SegmentScanOptions): SegmentScan | Promise<SegmentScan>;
-  repair(task: RepairTask): Repair | Promise<Repair>;
-}
 
 /** Opens a partition's log, and recovers it if the last run has not closed it. */
 export async function openLog(
@@ -284,6 +278,7 @@ class LogLoader {
       config,
       bounds,
       logStart: this.#start,
+      isEndKnown: shutdown === 'clean',
       mayLackWrites: shutdown === 'unknown',
       // Only a log that has dropped segments has files to reuse.
       mayBeReused: logPolicy(config).reusesFiles && this.#start > (isMetadata ? 1 : 0),
@@ -360,7 +355,7 @@ class LogLoader {
     if (fileBytes === 0) return [];
     const path = this.#path(baseOffset);
     const walk = this.#walk({ baseOffset, endOffset: undefined });
-    const whole = { position: 0, end: fileBytes, from: baseOffset };
+    const whole = { position: 0, end: fileBytes, from: baseOffset, to: baseOffset };
     return [cutOf(path, whole, walk, 'The batches before it are missing.')];
   }
 

@@ -12,9 +12,12 @@ import { isCompacted, logPolicy, type TopicConfig } from '../../common/config.ts
 import type { RecoveryReport } from '../../common/status-types.ts';
 import { encodeEmptyBatch, isHole } from '../batch/empty-batch.ts';
 import {
+  BATCH_HEADER_BYTES,
   BatchAttribute,
+  BatchFault,
   CRC_FROM,
   checkBatch,
+  MIN_RECORD_BYTES,
   matchesCrc,
   nextOffset,
   readAttributes,
@@ -33,8 +36,9 @@ import {
 import { openIfExists } from '../files/checkpoint-files.ts';
 import type { Disk, DiskFile } from '../files/disk.ts';
 import { LOG_SUFFIX, parentOf, REPAIRED_SUFFIX, segmentPath } from '../files/file-names.ts';
-import { beginsAt, endsAt, frameAt, isSpliced } from '../segments/framing.ts';
-import { SECTOR_BYTES, SegmentReader } from '../segments/segment-reader.ts';
+import { beginsAt, endsAt, findBatch, frameAt, isSpliced } from '../segments/framing.ts';
+import { MAX_OFFSETS_PER_SEGMENT } from '../segments/segment-index.ts';
+import { END_MARK, SECTOR_BYTES, SegmentReader } from '../segments/segment-reader.ts';
 import {
   CERTAIN,
   isUnused,
@@ -50,6 +54,9 @@ import { mayBeMarker, OpenTransactions, settledOffset } from './open-transaction
 import { ReplicaFiles } from './replica-files.ts';
 import { savedPath } from './saved-files.ts';
 
+/** An index holds positions of 31 bits. */
+const MAX_REPAIRED_BYTES = 3 << 29;
+
 /** Files are named relative to the broker's directory. */
 export type RecoveryEvent = Omit<RecoveryReport, 'broker' | 'topic' | 'partition'>;
 
@@ -60,6 +67,8 @@ export interface RepairTask {
   readonly logStart: number;
   /** Whether a power loss may have dropped writes above `bounds.knownEnd`. */
   readonly mayLackWrites: boolean;
+  /** Whether the log ends at `bounds.knownEnd`, because it was closed cleanly. */
+  readonly isEndKnown?: boolean;
   /** Whether the file may hold the bytes of an earlier segment. */
   readonly mayBeReused: boolean;
   /** False for the metadata log, which cannot skip an entry. */
@@ -112,13 +121,13 @@ export function* scrubSegment(
   }
 }
 
-/** Describes the end of a file that is cut at `position`. Its valid batches are to be saved. */
-export function cutOf(file: string, rest: Omit<Span, 'to'>, { intact }: Walk, reason: string): RecoveryEvent {
+/** Describes the end of a file that is cut. It is to be saved if it has offsets, or valid batches. */
+export function cutOf(file: string, rest: Span, { intact }: Walk, reason: string): RecoveryEvent {
   const { position, from: fromOffset } = rest;
   const dropped = intact.filter((run) => run.position >= position && run.to > fromOffset);
-  const toOffset = dropped.reduce((last, { to }) => Math.max(last, to), fromOffset);
-  const savedTo = dropped.length > 0 ? savedPath(parentOf(file), 'cut', fromOffset, toOffset) : undefined;
-  const bytes = (dropped.at(-1) ?? rest).end - position;
+  const toOffset = dropped.reduce((last, { to }) => Math.max(last, to), rest.to);
+  const savedTo = toOffset > fromOffset ? savedPath(parentOf(file), 'cut', fromOffset, toOffset) : undefined;
+  const bytes = ((rest.to === fromOffset && dropped.at(-1)) || rest).end - position;
   return { action: 'cut', file, position, bytes, fromOffset, toOffset, reason, savedTo };
 }
 
@@ -181,7 +190,7 @@ class SegmentRepair {
       if (gap.from < gap.to)
         yield* this.#repairGap(gap, this.#copiesTo(gap.to, runs[index - 1], runs[index]));
       if (this.#result.nextOffset < gap.to) break;
-      if (isTail && (gap.from === gap.to || this.#walk.intact.some(({ to }) => to > gap.to))) this.#cut(gap);
+      if (isTail) yield* this.#endLog(gap, runs.at(-1));
     }
     if (this.#output !== undefined) yield* this.#reader.copyTo(this.#output, this.#copiedTo, validBytes);
     return this.#result;
@@ -258,9 +267,7 @@ class SegmentRepair {
     const isFirstMissing = mayResize && this.#file === undefined && gap.from === logStart;
     for (const part of copies.partsFrom(gap.from, isFirstMissing)) {
       if (part.copy === undefined && this.#isTorn(gap, part.from)) return this.#cut(gap);
-      const output = this.#openOutput();
-      yield* this.#reader.copyTo(output, this.#copiedTo, gap.position);
-      this.#copiedTo = gap.end;
+      const output = yield* this.#copyUpTo(gap);
       this.#result.baseOffset = Math.min(this.#result.baseOffset, part.from);
       const { size } = output;
       if (part.copy === undefined) this.#fill(gap, { ...part, to: Math.min(part.to, gap.writtenTo) });
@@ -270,6 +277,54 @@ class SegmentRepair {
       // Missing segments look like one gap at the end of the segment before them.
       const isMissing = gap.end === this.#reader.size && output.size > this.#reader.size;
       if (mayResize && isMissing && output.size >= config['segment.bytes'] && part.to < gap.writtenTo) return;
+    }
+  }
+
+  *#copyUpTo(gap: Gap): Generator<number, DiskFile> {
+    const output = this.#openOutput();
+    yield* this.#reader.copyTo(output, this.#copiedTo, gap.position);
+    this.#copiedTo = gap.end;
+    return output;
+  }
+
+  /**
+   * A tail that no crash explains may have been longer than the log knows. This replica may be the next leader, so it
+   * takes all that its peers have there. If destroyed bytes are left, it skips as many offsets as they can have held.
+   */
+  *#endLog(gap: Gap, before: Run | undefined): Generator<number, void> {
+    const { isEndKnown = false, bounds } = this.#task;
+    const destroyedEnd = isEndKnown ? 0 : this.#endOfDestroyed(gap);
+    if (destroyedEnd > 0 || (!isEndKnown && gap.from < (bounds.knownEnd ?? 0)))
+      yield* this.#copyRest(gap, before);
+    const { nextOffset: end } = this.#result;
+    const leftBytes = destroyedEnd - (this.#output?.size ?? gap.position);
+    if (leftBytes >= BATCH_HEADER_BYTES) this.#cut(gap, end + Math.ceil(leftBytes / MIN_RECORD_BYTES));
+    else if (end === gap.from || this.#walk.intact.some(({ to }) => to > end)) this.#cut(gap);
+  }
+
+  /** A kill leaves a batch cut short, or older batches without an end mark before them. Returns the end of any other tail, or 0. */
+  #endOfDestroyed({ position, from, frames }: Gap): number {
+    const { mayLackWrites, mayBeReused } = this.#task;
+    const reader = this.#reader;
+    const { end = position, to = from } = [...frames.values()].at(-1) ?? {};
+    if (mayLackWrites || reader.size - end < BATCH_HEADER_BYTES || reader.hasEndMarkAt(end)) return 0;
+    const header = reader.headerAt(end);
+    const isShort = checkBatch(header, 0, reader.size - end) === BatchFault.BODY_TRUNCATED;
+    if (isShort && readBaseOffset(header, 0) === to) return 0;
+    const older = mayBeReused ? findBatch(reader, reader.batchAt(end) ? end : end + 1) : reader.size;
+    const mark = reader.read(end, older - end).indexOf(END_MARK);
+    if (mark !== -1) return end + mark;
+    return older === reader.size ? older : 0;
+  }
+
+  *#copyRest(gap: Gap, before: Run | undefined): Generator<number, void> {
+    const { baseOffset, maxEpoch = Number.POSITIVE_INFINITY } = this.#task.bounds;
+    const copies = this.#copiesTo(baseOffset + MAX_OFFSETS_PER_SEGMENT, before, undefined);
+    for (const part of copies.copiesFrom(this.#result.nextOffset)) {
+      if (part.copy === undefined || part.epoch > maxEpoch) return;
+      if ((yield* this.#copyUpTo(gap)).size > MAX_REPAIRED_BYTES) return;
+      this.#copy(gap, part, part.copy);
+      yield part.copy.batch.length;
     }
   }
 
@@ -294,14 +349,10 @@ class SegmentRepair {
     return false;
   }
 
-  #cut({ position, reason }: Gap): void {
+  #cut({ position, reason }: Gap, to = this.#result.nextOffset): void {
     const reader = this.#reader;
-    const cut = cutOf(
-      this.#path,
-      { position, end: reader.size, from: this.#result.nextOffset },
-      this.#walk,
-      reason,
-    );
+    const rest = { position, end: reader.size, from: this.#result.nextOffset, to };
+    const cut = cutOf(this.#path, rest, this.#walk, reason);
     if (cut.savedTo !== undefined || !isUnused(reader, position, this.#task.bounds))
       this.#result.events.push(cut);
     this.#result.isCut = true;

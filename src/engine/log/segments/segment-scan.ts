@@ -5,6 +5,7 @@ import type { DiskFile } from '../files/disk.ts';
 import { producedBatch } from './producer-log.ts';
 import { encodeProducers } from './producer-snapshot.ts';
 import { type ScanOptions, scan } from './scan.ts';
+import type { ScannedBatches } from './segment.ts';
 import { SegmentIndex } from './segment-index.ts';
 import { END_MARK, SegmentReader } from './segment-reader.ts';
 
@@ -12,19 +13,12 @@ import { END_MARK, SegmentReader } from './segment-reader.ts';
  * The contents of a segment file, found by checking every byte. It is plain data, because another thread may
  * have scanned the file.
  */
-export interface SegmentScan {
+export interface SegmentScan extends ScannedBatches {
   readonly baseOffset: number;
-  /** The end of the last valid batch, and the offset after it. */
-  readonly bytes: number;
-  readonly nextOffset: number;
   /** The leader epochs of its batches, each with its first offset. */
   readonly epochs: readonly EpochStart[];
-  readonly fileBytes: number;
   /** Whether the end mark follows the valid batches. */
   readonly hasEndMark: boolean;
-  /** The indexes in their stored form. */
-  readonly offsets: Uint8Array;
-  readonly times: Uint8Array;
   /**
    * The idempotent producers of the segment's batches, as a snapshot at its end. Undefined if there are none.
    */

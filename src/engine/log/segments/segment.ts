@@ -32,7 +32,6 @@ import { type ScanOptions, scan } from './scan.ts';
 import { encodeIndexFiles, readSeal, readSealedIndex, type Seal } from './seal.ts';
 import { type IndexEntry, SegmentIndex } from './segment-index.ts';
 import { END_MARK, SegmentReader } from './segment-reader.ts';
-import type { SegmentScan } from './segment-scan.ts';
 
 /** A search reads the file in pieces of this size, from the index entry to the batch that it looks for. */
 const SEARCH_BYTES = 8192;
@@ -62,6 +61,17 @@ interface FoundBatch {
   readonly at: number;
   /** The batch's position in the file. */
   readonly position: number;
+}
+
+/** What a scan has found out about the valid batches of a file. */
+export interface ScannedBatches {
+  /** The end of the last one, and the offset after it. */
+  readonly bytes: number;
+  readonly nextOffset: number;
+  readonly fileBytes: number;
+  /** The indexes in their stored form. */
+  readonly offsets: Uint8Array;
+  readonly times: Uint8Array;
 }
 
 /** A batch whose position is known, and either its base offset or the offset after it. */
@@ -179,7 +189,7 @@ export class Segment {
   }
 
   /** Loads the valid batches that a scan has found, and truncates the rest of the file. */
-  adoptScan({ bytes, nextOffset, fileBytes, offsets, times }: SegmentScan): void {
+  adoptScan({ bytes, nextOffset, fileBytes, offsets, times }: ScannedBatches): void {
     // Buffers from another thread arrive as Uint8Arrays.
     const bufferOf = (view: Uint8Array): Buffer => Buffer.from(view.buffer, view.byteOffset, view.length);
     this.#index = SegmentIndex.decode(

@@ -13,8 +13,11 @@ import {
 } from '../../../../src/engine/log/batch/record-batch.ts';
 import type { Disk } from '../../../../src/engine/log/files/disk.ts';
 import { EPOCHS_FILE, LOG_SUFFIX, segmentPath } from '../../../../src/engine/log/files/file-names.ts';
-import { repairInPlace, taskFor } from '../../../../src/engine/log/recovery/install-repair.ts';
-import type { SegmentTasks } from '../../../../src/engine/log/recovery/open-log.ts';
+import {
+  repairInPlace,
+  type SegmentTasks,
+  taskFor,
+} from '../../../../src/engine/log/recovery/install-repair.ts';
 import { repairSegment, scrubSegment } from '../../../../src/engine/log/recovery/repair.ts';
 import type { SegmentLog } from '../../../../src/engine/log/segments/segment-log.ts';
 import { END_MARK } from '../../../../src/engine/log/segments/segment-reader.ts';
