@@ -2,6 +2,7 @@
 import { spawn } from 'node:child_process';
 import { join } from 'node:path';
 import { clusterFaults } from './cluster/planted-faults.ts';
+import { corruptionFaults } from './corruption/planted-faults.ts';
 import { groupFaults } from './groups/planted-faults.ts';
 import type { Kind } from './kinds.ts';
 import { type PlantedFault, plantedFaults, queueFaults } from './planted-faults.ts';
@@ -16,6 +17,7 @@ export const FAULTS: Readonly<Record<Kind, readonly PlantedFault[]>> = {
   transactions: transactionFaults,
   groups: groupFaults,
   power: powerFaults,
+  corruption: corruptionFaults,
 };
 /** Every fault must be found within so many seeds. */
 export const MAX_SEEDS_PER_FAULT = 500;

@@ -1,11 +1,12 @@
 // The kinds of simulation.
 import type { Violation } from './world.ts';
 
-export const KINDS = ['quorum', 'cluster', 'queue', 'transactions', 'groups', 'power'] as const;
+export const KINDS = ['quorum', 'cluster', 'queue', 'transactions', 'groups', 'power', 'corruption'] as const;
 
 /**
  * quorum: only the voters of the metadata. cluster: a whole cluster with clients. queue: workers and a partition. transactions:
  * a whole cluster with transactional producers. groups: a consumer group. power: power cuts under a mixed workload.
+ * corruption: corrupt and missing files.
  */
 export type Kind = (typeof KINDS)[number];
 
@@ -17,6 +18,7 @@ export const SECONDS: Readonly<Record<Kind, number>> = {
   transactions: 10,
   groups: 10,
   power: 10,
+  corruption: 10,
 };
 
 export interface SimResult {
@@ -57,6 +59,10 @@ export async function runKind(kind: Kind, seed: number, options: SimOptions): Pr
   if (kind === 'power') {
     const { runPower } = await import('./power/simulation.ts');
     return { kind, ...(await runPower(seed, options)) };
+  }
+  if (kind === 'corruption') {
+    const { runCorruption } = await import('./corruption/simulation.ts');
+    return { kind, ...(await runCorruption(seed, options)) };
   }
   if (kind === 'transactions') {
     const { runTransactions } = await import('./transactions/simulation.ts');

@@ -18,6 +18,7 @@ const SEEDS_PER_JOB: Readonly<Record<Kind, number>> = {
   transactions: 20,
   groups: 60,
   power: 4,
+  corruption: 40,
 };
 
 const RANDOM = /tools\/(seed|fast-check)\.ts'|sampleOf\(|fakePlatform|producer-fixtures/;

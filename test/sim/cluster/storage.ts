@@ -147,6 +147,11 @@ export class Storage implements Device {
 
   // Faults.
 
+  /** The disks themselves, until the process ends. */
+  get disks(): ReadonlyMap<number, FaultyDisk> {
+    return this.#disks;
+  }
+
   /** Copies of the disks after a power cut at this moment. */
   crashed(): Map<number, FaultyDisk> {
     return new Map([...this.#disks].map(([id, disk]) => [id, disk.crash()]));

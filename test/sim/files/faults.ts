@@ -85,12 +85,12 @@ export function corruptionsOf(path: string, bytes: Buffer, dice: Dice): Fault[] 
   ];
 }
 
-function flipped(bit: number): Fault {
+export function flipped(bit: number): Fault {
   const range = { from: bit >>> 3, to: (bit >>> 3) + 1 };
   return { kind: 'flip', variant: bit, range, inject: (disk, path) => disk.flipBit(path, bit) };
 }
 
-function badSector(sector: number, fileBytes: number, dice: Dice): Fault[] {
+export function badSector(sector: number, fileBytes: number, dice: Dice): Fault[] {
   const from = sector * SECTOR_BYTES;
   const to = Math.min(from + SECTOR_BYTES, fileBytes);
   const zeros = new Uint8Array(to - from);
@@ -103,7 +103,7 @@ function badSector(sector: number, fileBytes: number, dice: Dice): Fault[] {
   ];
 }
 
-function truncated(size: number, fileBytes: number): Fault {
+export function truncated(size: number, fileBytes: number): Fault {
   const inject: Fault['inject'] = (disk, path) => disk.open(path).truncate(size);
   if (size === 0) return { kind: 'empty', inject };
   return { kind: 'short', variant: size, range: { from: size, to: fileBytes }, inject };
@@ -133,8 +133,10 @@ export function olderVersionsOf(
     variant: n + 1,
     range: { from: bytes.findIndex((byte, at) => byte !== old.bytes[at]), to: bytes.length },
     inject: (disk) => {
-      disk.remove(path);
-      disk.open(old.path, 'create').write(0, [old.bytes]);
+      disk.rename(path, old.path);
+      const file = disk.open(old.path);
+      file.truncate(0);
+      file.write(0, [old.bytes]);
     },
   }));
 }

@@ -39,6 +39,8 @@ export interface SimulationOptions {
   readonly disks?: ReadonlyMap<number, FaultyDisk>;
   /** The simulated time at which the scenario begins. */
   readonly startMs?: number;
+  readonly seed?: number;
+  readonly trace?: ((line: string) => void) | undefined;
 }
 
 /** Tests run one after another, so the functions below can find their simulation here. */
@@ -52,10 +54,10 @@ export class Simulation {
   waits = 0;
   readonly #opened: Pick<Cluster, 'close'>[] = [];
 
-  constructor({ hardware, disks, startMs = 0 }: SimulationOptions = {}) {
-    const scheduler = new Scheduler(process.env.TRACE === '1' ? console.log : undefined);
+  constructor({ hardware, disks, startMs = 0, seed = SEED, trace }: SimulationOptions = {}) {
+    const scheduler = new Scheduler(process.env.TRACE === '1' ? console.log : trace);
     scheduler.nowMs = startMs;
-    this.host = new Host({ ...HARDWARE, ...hardware }, new Dice(SEED), scheduler, disks);
+    this.host = new Host({ ...HARDWARE, ...hardware }, new Dice(seed), scheduler, disks);
     this.strand = this.host.newClientThread('test');
   }
 

@@ -53,6 +53,8 @@ const INVALID_BYTE = 0xdd;
 export class FaultyDisk implements Disk {
   readonly isVolatile = false;
   readonly isPersistent = true;
+  /** The path of the last operation other than a read or a listing. */
+  lastPath = '';
   readonly #random: Random;
   readonly #options: FaultyDiskOptions;
   #names = new Names();
@@ -139,6 +141,17 @@ export class FaultyDisk implements Disk {
 
   snapshot(): Map<string, Buffer> {
     return new Map(this.#names.files().map(([path, inode]) => [path, Buffer.from(inode.bytes)]));
+  }
+
+  /** The files themselves. Reading them is no operation, and cannot fail. */
+  inodes(): Map<string, Inode> {
+    return new Map(this.#names.files());
+  }
+
+  /** Writes everything to the device, as the system may at any time. */
+  writeBack(): void {
+    this.#names.settle();
+    for (const [, inode] of this.#names.files()) inode.settle(inode.capture());
   }
 
   /** Flips a bit, in the cache and on the device. */
@@ -342,6 +355,7 @@ export class FaultyDisk implements Disk {
     // The last write has ended, and can no longer be cut.
     this.#lastWrite = undefined;
     const changes = kind !== 'read' && kind !== 'list';
+    if (changes) this.lastPath = path;
     for (const name of changes ? [kind, 'any'] : [kind])
       this.#counts.set(name, (this.#counts.get(name) ?? 0) + 1);
     let code = this.#isDead ? 'EIO' : undefined;

@@ -55,6 +55,12 @@ export class Names {
     };
   }
 
+  /** Makes all changes durable. */
+  settle(): void {
+    for (const { edits } of this.#pending.splice(0))
+      for (const edit of edits) apply(edit, edit.directory.durable);
+  }
+
   find(names: readonly string[]): Entry | undefined {
     let entry: Entry | undefined = this.root;
     for (const name of names) {

@@ -1,0 +1,190 @@
+// Chooses faults, injects them, and tells the ledgers which copies are left.
+import { METADATA_TOPIC } from '../../../src/engine/core/metadata/topic-name.ts';
+import { CRC_FROM } from '../../../src/engine/log/batch/record-batch.ts';
+import { isMarkerHeader } from '../../../src/engine/log/batch/transaction-marker.ts';
+import { LOG_SUFFIX, nameOf, parentOf } from '../../../src/engine/log/files/file-names.ts';
+import { LOGS_CHECKPOINT_FILE } from '../../../src/engine/log/files/logs-checkpoint.ts';
+import { QUORUM_DIRECTORY } from '../../../src/engine/log/quorum-store.ts';
+import { SECTOR_BYTES } from '../../engine/log/files/faulty-inode.ts';
+import type { Dice } from '../dice.ts';
+import {
+  badSector,
+  corruptionsOf,
+  type Fault,
+  flipped,
+  MISSING,
+  olderVersionsOf,
+  truncated,
+} from '../files/faults.ts';
+import { type Copy, checkpointedEnd, covers, describeCopies, type ExaminedCopy, examine } from './copies.ts';
+import type { Machine } from './machine.ts';
+
+/** Files that the cluster keeps only for the user, or is about to rename. */
+const UNUSED_FILE = /^corrupt\/|\.damaged-|\.(tmp|cleaned|swap|repaired)$/;
+
+/** Each selects the batches of a log at which a fault may aim. */
+const AIMS: readonly ((copy: Copy, n: number, log: readonly Copy[]) => boolean)[] = [
+  () => true,
+  ({ bytes }) => isMarkerHeader(bytes, 0),
+  ({ epoch }, n, log) => [log[n - 1], log[n + 1]].some((other) => other && other.epoch !== epoch),
+  ({ path }, n, log) => log[n - 1]?.path !== path || log[n + 1]?.path !== path,
+  ({ path }, _, log) => path === log[0].path,
+  (_, n, log) => n >= log.length - 5,
+  (_, n, log) => n === log.length - 1,
+];
+
+export class Injector {
+  faults = 0;
+  readonly #machine: Machine;
+  readonly #dice: Dice;
+  /** Maps each disk to its files at earlier moments. */
+  readonly #history = new Map<number, { era: string; versions: Map<string, Buffer>[] }>();
+  /** Maps each topic to its copies before the faults. */
+  #copies = new Map<string, Copy[]>();
+  /** The brokers with a fault in a voter's file that has no copy. */
+  readonly #lostVoters = new Set<number>();
+
+  constructor(machine: Machine, dice: Dice) {
+    this.#machine = machine;
+    this.#dice = dice;
+  }
+
+  /** Keeps the present files, so that a fault can bring one back. */
+  remember(): void {
+    const { ledgers, host } = this.#machine;
+    for (const [id, disk] of host.storage.disks) {
+      const files = disk.snapshot();
+      // A new voter has no earlier files. And above `end`, nothing could tell a cut log from what has replaced it.
+      const era = `${files.get(`${QUORUM_DIRECTORY}/voter-id`)} ${ledgers.map(({ cuts }) => cuts)}`;
+      const known = this.#history.get(id);
+      this.#history.set(id, { era, versions: known?.era === era ? [...known.versions, files] : [files] });
+    }
+  }
+
+  /** Calls `injectAll`, whose faults no power cut will undo. `isr` are the brokers that have all committed batches. */
+  inject(isr: readonly number[], injectAll: () => void): void {
+    const machine = this.#machine;
+    this.#copies = new Map(
+      [...machine.plan.topics, METADATA_TOPIC].map((topic) => [topic, machine.copiesOf(topic)]),
+    );
+    this.#lostVoters.clear();
+    injectAll();
+    for (const disk of machine.host.storage.disks.values()) disk.writeBack();
+    for (const ledger of machine.ledgers) {
+      const ends = isr.map((broker) => checkpointedEnd(machine.diskOf(broker), ledger.topic));
+      const copies = this.#examine(ledger.topic);
+      if (machine.host.scheduler.isTraced) this.#trace(ledger.topic, copies, ends);
+      ledger.corrupted(copies, Math.max(...ends));
+    }
+  }
+
+  /** Corrupts up to so many batches, each on one, two or all replicas. */
+  hitBatches(topic: string, most: number): void {
+    for (let left = this.#dice.below(most); left >= 0; left--) this.#hitBatch(topic);
+  }
+
+  #hitBatch(topic: string): void {
+    const dice = this.#dice;
+    const { brokers } = this.#machine.plan;
+    const copies = this.#copies.get(topic) ?? [];
+    const first = dice.pick(brokers);
+    const log = copies.filter(({ broker }) => broker === first);
+    const aimed = log.filter(dice.pick(AIMS));
+    if (log.length === 0) return;
+    const { from } = dice.pick(aimed.length > 0 ? aimed : log);
+    const victims = [...brokers.slice(first - 1), ...brokers].slice(0, 1 + dice.below(brokers.length));
+    for (const copy of copies) if (victims.includes(copy.broker) && covers(copy, from)) this.#hit(copy);
+  }
+
+  /** Flips a bit in a third of the batches of every replica. */
+  hitThird(topic: string): void {
+    for (const copy of this.#copies.get(topic) ?? [])
+      if (this.#dice.percent(33)) this.apply(copy.broker, copy.path, this.#flipIn(copy));
+  }
+
+  /** Injects a fault into one file that is not a segment. Each kind of file is equally likely. */
+  hitOtherFile(): void {
+    const dice = this.#dice;
+    const id = dice.percent(5) ? 0 : dice.pick(this.#machine.plan.brokers);
+    const paths = this.#machine
+      .diskOf(id)
+      .files()
+      .filter((path) => !path.endsWith(LOG_SUFFIX) && !UNUSED_FILE.test(path));
+    const kindOf = (path: string): string => nameOf(path).replace(/\d+/, '');
+    const kind = dice.pick([...new Set(paths.map(kindOf))]);
+    const path = dice.pick(paths.filter((each) => kindOf(each) === kind));
+    const bytes = this.#bytesOf(id, path) as Buffer;
+    const faults = dice.percent(70)
+      ? corruptionsOf(path, bytes, dice)
+      : this.#olderVersionsOf(id, path, bytes);
+    this.apply(id, path, dice.pick([...faults, MISSING]));
+    if (path === LOGS_CHECKPOINT_FILE) this.#machine.isBootUnknown = true;
+    if (parentOf(path) === QUORUM_DIRECTORY) this.#lostVoters.add(id);
+  }
+
+  apply(disk: number, path: string, fault: Fault): void {
+    this.#machine.note(`fault on disk ${disk}: ${path} ${fault.kind} ${JSON.stringify(fault.range) ?? ''}`);
+    fault.inject(this.#machine.diskOf(disk), path);
+    this.faults++;
+  }
+
+  /** Whether a majority of the voters is intact, or has an intact copy for each of its corrupt entries. */
+  isMetadataRepairable(): boolean {
+    const { brokers } = this.#machine.plan;
+    const copies = this.#examine(METADATA_TOPIC);
+    const lost = copies.filter(
+      ({ from, epoch }) =>
+        !copies.some((other) => other.state === 'intact' && other.from === from && other.epoch === epoch),
+    );
+    return new Set([...this.#lostVoters, ...lost.map(({ broker }) => broker)]).size < brokers.length / 2;
+  }
+
+  /** Whether the last file of every running replica is hit, so that a batch appended now may get no intact copy. */
+  hasHitAllTails(topic: string): boolean {
+    const copies = this.#examine(topic);
+    return this.#machine
+      .replicasOf(topic)
+      .every(({ brokerId }) => copies.findLast(({ broker }) => broker === brokerId)?.state !== 'intact');
+  }
+
+  #hit(copy: Copy): void {
+    const dice = this.#dice;
+    const { broker, path, position } = copy;
+    const file = this.#bytesOf(broker, path);
+    if (file === undefined || file.length < position + copy.bytes.length) return;
+    const at = position + dice.pick([0, dice.below(copy.bytes.length)]);
+    if (dice.percent(55)) this.apply(broker, path, this.#flipIn(copy));
+    else if (dice.percent(55))
+      this.apply(broker, path, dice.pick(badSector(Math.floor(at / SECTOR_BYTES), file.length, dice)));
+    else if (dice.percent(40)) this.apply(broker, path, truncated(at, file.length));
+    else if (dice.percent(85) || this.#machine.isUp || path.startsWith(QUORUM_DIRECTORY))
+      this.apply(broker, path, dice.pick([MISSING, ...this.#olderVersionsOf(broker, path, file)]));
+    else this.apply(broker, parentOf(path), MISSING);
+  }
+
+  /** Half of the flips hit the start of the batch, which its CRC does not cover. */
+  #flipIn({ position, bytes }: Copy): Fault {
+    return flipped(8 * position + this.#dice.below(8 * this.#dice.pick([CRC_FROM, bytes.length])));
+  }
+
+  #bytesOf(disk: number, path: string): Buffer | undefined {
+    return this.#machine.diskOf(disk).inodes().get(path)?.bytes;
+  }
+
+  #olderVersionsOf(disk: number, path: string, bytes: Buffer): Fault[] {
+    return olderVersionsOf(path, bytes, this.#history.get(disk)?.versions ?? []);
+  }
+
+  #examine(topic: string): ExaminedCopy[] {
+    const files = new Map([...this.#machine.host.storage.disks].map(([id, disk]) => [id, disk.inodes()]));
+    return (this.#copies.get(topic) ?? []).map((copy) =>
+      examine(copy, files.get(copy.broker)?.get(copy.path)),
+    );
+  }
+
+  #trace(topic: string, copies: readonly ExaminedCopy[], ends: readonly number[]): void {
+    this.#machine.note(`'${topic}' has the ends ${ends}`);
+    for (const id of this.#machine.plan.brokers)
+      this.#machine.note(`  broker ${id}: ${describeCopies(copies.filter(({ broker }) => broker === id))}`);
+  }
+}

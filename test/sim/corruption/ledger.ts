@@ -1,0 +1,253 @@
+// What was written to one log, and what the faults since the last check allow it to have lost.
+import type { Isolation, ReadRecord } from '../../../src/engine/common/types.ts';
+import { readProducerId, readRecordCount } from '../../../src/engine/log/batch/record-batch.ts';
+import { isMarkerHeader } from '../../../src/engine/log/batch/transaction-marker.ts';
+import { type Copy, covers, type ExaminedCopy, intactOffsets, type Offsets, offsetsIn } from './copies.ts';
+import { BrokenPromise, type PromiseName } from './promises.ts';
+
+const NOWHERE = Number.POSITIVE_INFINITY;
+
+/** What one offset holds: a record, a transaction's marker, or nothing. */
+export interface Entry {
+  readonly epoch: number;
+  readonly key?: Buffer;
+  readonly value?: Buffer;
+  readonly producer?: number | undefined;
+  readonly marker?: 'commit' | 'abort';
+}
+
+export class Ledger {
+  readonly topic: string;
+  /** The entries below this offset were acknowledged. */
+  committed = 0;
+  /** No power cut takes the entries below this offset. */
+  synced = 0;
+  /** The log's start lies between the acknowledged deletion and the requested one. */
+  readonly start = { least: 0, most: 0 };
+  /** How often the log has lost its tail. */
+  cuts = 0;
+  /** The offsets of corrupt batches that only a diverged replica had. It cannot know that they do not matter. */
+  readonly diverged = new Set<number>();
+  /** The lost markers whose holes had too few offsets to abort all open transactions, and have left out theirs. */
+  readonly unreplacedMarkers = new Set<Entry>();
+  /** Indexed by offset. */
+  readonly #entries: Entry[] = [];
+  /** The offsets that no replica has an intact copy of. */
+  #lost = new Set<number>();
+  /** Every offset that was ever among them after a fault. */
+  readonly #reportable = new Set<number>();
+  readonly #reported = new Set<number>();
+  /** The offsets of batches that were corrupted above `end`, where a flipped epoch can go unnoticed. */
+  readonly #unsureEpochs = new Set<number>();
+  /** The entries that compaction may remove. */
+  readonly #superseded = new Set<Entry>();
+  /** The lost offsets above `end`, as far as they allow a cut or leave no trace. */
+  #exposed = { first: NOWHERE, tail: NOWHERE, isFramed: false };
+  #mayCutFrom = NOWHERE;
+  #mayReuseFrom = NOWHERE;
+  #isSettled = true;
+
+  constructor(topic: string) {
+    this.topic = topic;
+  }
+
+  get end(): number {
+    return this.#entries.length;
+  }
+
+  add(offset: number, entry: Entry): void {
+    if (offset !== this.end) throw this.#broken('offsets', `continues at ${offset} instead of ${this.end}`);
+    this.#entries.push(entry);
+    if (this.topic !== 'compacted') return;
+    if (entry.producer === undefined) this.#supersedeBy(offset);
+    if (entry.marker !== 'commit') return;
+    for (const [at, { producer }] of this.#entries.entries())
+      if (producer === entry.producer && this.#markerOf(at) === offset) this.#supersedeBy(at);
+  }
+
+  /** Whether some replica may have an open transaction of this producer. */
+  isOpen(producer: number): boolean {
+    const last = this.#entries.findLast((entry) => entry.producer === producer);
+    return last !== undefined && (last.marker === undefined || this.unreplacedMarkers.has(last));
+  }
+
+  /** Whether the copy belongs to the committed history, and not to a diverged replica. */
+  #isCommitted({ to, epoch }: Copy): boolean {
+    return this.#entries[to - 1]?.epoch === epoch;
+  }
+
+  /** Whether a repaired replica may have this batch. */
+  mayHave(copy: Copy): boolean {
+    const { from, to } = copy;
+    return (
+      this.#isCommitted(copy) ||
+      copy.isHole ||
+      to > Math.min(this.end, this.#mayCutFrom) ||
+      this.#unsureEpochs.has(from)
+    );
+  }
+
+  isReported(offset: number): boolean {
+    return this.#reported.has(offset);
+  }
+
+  /** The offsets that these holes have lost. In a compacted log, a repair also aborts what a peer has dropped. */
+  lossesIn(holes: readonly Copy[]): number[] {
+    const losses = holes.filter(({ bytes }) => this.topic !== 'compacted' || !isMarkerHeader(bytes, 0));
+    return losses.flatMap(offsetsIn).filter((offset) => offset >= this.start.most);
+  }
+
+  // Faults.
+
+  corrupted(copies: readonly ExaminedCopy[], end: number): void {
+    const intact = intactOffsets(copies, (copy) => this.#isCommitted(copy) && !copy.isHole);
+    const lost = offsetsIn({ from: 0, to: this.end }).filter((offset) => !intact.has(offset));
+    const corrupt = copies.filter(({ state }) => state !== 'intact');
+    const diverged = corrupt.filter((copy) => !this.#isCommitted(copy)).flatMap(offsetsIn);
+    for (const offset of lost) this.#lost.add(offset);
+    for (const offset of diverged) this.diverged.add(offset);
+    if (corrupt.length > 0) for (const offset of lost) this.#reportable.add(offset);
+    for (const { from } of corrupt) if (from >= end) this.#unsureEpochs.add(from);
+
+    const isStored = (offset: number): boolean =>
+      offset >= this.start.least || corrupt.some((copy) => covers(copy, offset));
+    const first = lost.find((offset) => offset >= end && isStored(offset)) ?? NOWHERE;
+    const tail = Math.max(end, Math.max(-1, ...intact) + 1);
+    const isFramed = copies
+      .filter(({ from }) => from >= tail)
+      .every(({ to, state, endsFile }) => state === 'framed' && (to < this.end || endsFile));
+    this.#exposed = { first, tail, isFramed };
+    this.#isSettled = false;
+  }
+
+  /** Above `end`, corruption can look like a power cut after a reboot, and a tail can vanish without a trace. */
+  restarted(isBootUnknown: boolean): void {
+    const { first, tail, isFramed } = this.#exposed;
+    if (isBootUnknown) this.#mayCutFrom = Math.min(this.#mayCutFrom, first);
+    if (isBootUnknown || !isFramed) this.mayEndAt(tail);
+  }
+
+  mayEndAt(offset: number): void {
+    this.#mayCutFrom = Math.min(this.#mayCutFrom, offset);
+    this.#mayReuseFrom = Math.min(this.#mayReuseFrom, offset);
+  }
+
+  // Checks.
+
+  /** Checks the response to a read of these offsets. */
+  checkRead(records: readonly ReadRecord[], range: Offsets, isolation: Isolation): void {
+    let next = range.from;
+    for (const record of records) {
+      if (record.offset < next) throw this.#broken('unchanged', `serves ${record.offset} after ${next - 1}`);
+      this.#checkRecord(record, isolation);
+      this.#checkSkipped({ from: next, to: record.offset }, isolation);
+      next = record.offset + 1;
+    }
+    this.#checkSkipped({ from: next, to: range.to }, isolation);
+  }
+
+  checkReportedLoss({ from, to }: Offsets): void {
+    for (let offset = from; offset < to; offset++) {
+      if (!this.#reportable.has(offset) && !this.diverged.has(offset))
+        throw this.#broken('noFalseLoss', `reports ${from} to ${to - 1}, with ${offset}`);
+      this.#reported.add(offset);
+    }
+  }
+
+  /** Checks the repaired log, and from now on expects exactly what it has. `holes` are those of all replicas. */
+  settle(log: Offsets, ofLeader: readonly Copy[], holes: readonly Copy[]): void {
+    const { least, most } = this.start;
+    if (log.from < Math.min(least, this.#mayCutFrom) || log.from > most)
+      throw this.#broken('deleted', `starts at ${log.from}, not at ${least} to ${most}`);
+    if (log.to < Math.min(this.end, this.#mayReuseFrom))
+      throw this.#broken('offsets', `ends at ${log.to}, but had reached ${this.end}`);
+    const isLost = (offset: number): boolean => this.#lost.has(offset) || offset >= this.#mayCutFrom;
+    const needless = this.lossesIn(holes).find((offset) => !isLost(offset));
+    if (needless !== undefined) throw this.#broken('served', `has a hole at ${needless}`);
+
+    this.#adoptCut(log.to, ofLeader);
+    this.#findUnreplacedMarkers(holes);
+    this.#lost = new Set(holes.flatMap(offsetsIn).filter(isLost));
+    this.#isSettled = true;
+    this.#exposed = { first: NOWHERE, tail: NOWHERE, isFramed: false };
+    this.#mayCutFrom = this.#mayReuseFrom = NOWHERE;
+    this.start.least = Math.min(least, log.from);
+    this.start.most = Math.min(most, log.to);
+    this.committed = log.to;
+    this.synced = Math.min(this.synced, log.to);
+  }
+
+  #adoptCut(end: number, copies: readonly Copy[]): void {
+    // The filler over the offsets of a cut has a new epoch.
+    const fillers = copies.filter((copy) => readRecordCount(copy.bytes, 0) === 0 && !this.#isCommitted(copy));
+    const from = Math.min(this.end, this.#mayCutFrom);
+    if (end < this.end || fillers.length > 0) this.cuts++;
+    this.#entries.length = Math.min(this.end, end);
+    for (const filler of fillers)
+      for (const offset of offsetsIn(filler))
+        if (offset >= from) this.#entries[offset] = { epoch: filler.epoch };
+  }
+
+  #findUnreplacedMarkers(holes: readonly Copy[]): void {
+    for (const { broker, from } of holes) {
+      const lost = this.#entries[from];
+      if (lost?.marker === undefined) continue;
+      const producerAt = (offset: number): number | undefined => {
+        const hole = holes.find((each) => each.broker === broker && each.from === offset);
+        return hole && readProducerId(hole.bytes, 0);
+      };
+      // Markers of other producers must fill the rest of the hole.
+      let offset = from;
+      while (![undefined, -1, lost.producer].includes(producerAt(offset))) offset++;
+      if (producerAt(offset) === undefined) this.unreplacedMarkers.add(lost);
+    }
+  }
+
+  #supersedeBy(offset: number): void {
+    const { key } = this.#entries[offset];
+    for (const entry of this.#entries.slice(0, offset))
+      if (key && entry.key?.equals(key)) this.#superseded.add(entry);
+  }
+
+  #checkRecord({ offset, key, value }: ReadRecord, isolation: Isolation): void {
+    const entry = this.#entries[offset];
+    if (!(key && value && entry?.key?.equals(key) && entry.value?.equals(value)))
+      throw this.#broken('unchanged', `serves another record at ${offset}`);
+    if (isolation === 'read_uncommitted' || entry.producer === undefined) return;
+    const at = this.#markerOf(offset);
+    const end = this.#entries[at];
+    const mayBeUnreplaced = this.unreplacedMarkers.has(end) || (!this.#isSettled && this.#lost.has(at));
+    if (end?.marker !== 'commit' && !mayBeUnreplaced)
+      throw this.#broken('aborted', `serves ${offset}, whose marker is at ${at}`);
+  }
+
+  #checkSkipped({ from, to }: Offsets, isolation: Isolation): void {
+    const due = offsetsIn({ from, to: Math.min(to, this.end) }).find((offset) =>
+      this.#isDue(offset, isolation),
+    );
+    if (due !== undefined) throw this.#broken('served', `skips ${due} for a ${isolation} reader`);
+  }
+
+  #isDue(offset: number, isolation: Isolation): boolean {
+    const entry = this.#entries[offset];
+    if (entry.value === undefined || this.#superseded.has(entry)) return false;
+    const last =
+      isolation === 'read_committed' && entry.producer !== undefined ? this.#markerOf(offset) : offset;
+    if (last >= this.#mayCutFrom || this.#entries[last]?.marker === 'abort') return false;
+    // A hole before its marker can abort a committed transaction.
+    return !offsetsIn({ from: offset, to: last + 1 }).some((each) => this.#lost.has(each));
+  }
+
+  /** The offset of the marker that ends the transaction of a record, or else the log's end. */
+  #markerOf(offset: number): number {
+    const { producer } = this.#entries[offset];
+    const found = this.#entries.findIndex(
+      (entry, at) => at > offset && entry.producer === producer && entry.marker,
+    );
+    return found === -1 ? this.end : found;
+  }
+
+  #broken(promise: PromiseName, what: string): BrokenPromise {
+    return new BrokenPromise(promise, `'${this.topic}' ${what}`);
+  }
+}
