@@ -9,10 +9,8 @@ import {
   batchBytes,
   CRC_FROM,
   checkBatch,
-  codecOf,
   MAGIC_AT,
   nextOffset,
-  readAttributes,
   readBaseOffset,
   readCrc,
   readFormat,
@@ -22,13 +20,12 @@ import {
   writeRecordCount,
 } from '../batch/record-batch.ts';
 import { varintBytes, writeVarint } from '../batch/varint.ts';
-import { SECTOR_BYTES, type SegmentReader } from './segment-reader.ts';
+import { MAX_VARINT_BYTES, SECTOR_BYTES, type SegmentReader } from './segment-reader.ts';
 
 const SEARCH_BYTES = 16 << 10;
 /** Once a search has checksummed this much in vain, it tries only small batches. So crafted values cannot stall it. */
 const MAX_SEARCH_EFFORT_BYTES = 1 << 30;
 const LENGTH_BITS = 32;
-const MAX_VARINT_BYTES = 5;
 
 /** The extent of a batch that may be corrupt. */
 export interface Frame {
@@ -75,7 +72,7 @@ export function findBatch(reader: SegmentReader, from: number, limit = reader.si
     const bytes = claimedBytes(reader, position);
     if (bytes === 0 || (effortBytes > MAX_SEARCH_EFFORT_BYTES && bytes > SEARCH_BYTES)) continue;
     effortBytes += bytes;
-    if (endOfRecords(reader, position) !== position + bytes && !reader.batchAt(position)) continue;
+    if (reader.endOfRecords(position) !== position + bytes && !reader.batchAt(position)) continue;
     const valueEnd = endOfValue(reader, position);
     if (valueEnd === undefined) return Math.min(position, limit);
     if (reader.batchAt(position)) position = valueEnd - 1;
@@ -133,7 +130,7 @@ function confirmedEnd(
   offset: number,
 ): number | undefined {
   const bytes = batchBytes(header, 0);
-  const [byLength, byRecords] = [position + bytes, endOfRecords(reader, position)];
+  const [byLength, byRecords] = [position + bytes, reader.endOfRecords(position)];
   if (byLength === byRecords) return byLength;
   const isInFile = (end: number): boolean => end >= position + BATCH_HEADER_BYTES && end <= reader.size;
   const matchesCrc = (end: number): boolean => reader.crcOf(position + CRC_FROM, end) === readCrc(header, 0);
@@ -159,24 +156,9 @@ function confirmedEnd(
   );
 }
 
-/** Follows the lengths of a batch's records, up to the first beyond the file. Returns NaN if they make no sense. */
-function endOfRecords(reader: SegmentReader, position: number): number {
-  const header = reader.headerAt(position);
-  if (codecOf(readAttributes(header, 0)) !== 0) return Number.NaN;
-  let end = position + BATCH_HEADER_BYTES;
-  for (let left = readRecordCount(header, 0); left > 0 && end < reader.size; left--) {
-    const bytes = reader.read(end, MAX_VARINT_BYTES);
-    const varint = bytes.subarray(0, bytes.findIndex((byte) => byte < 0x80) + 1);
-    const zigzag = varint.reduceRight((value, byte) => value * 0x80 + (byte & 0x7f), 0);
-    if (zigzag === 0 || zigzag % 2 === 1) return Number.NaN;
-    end += varint.length + zigzag / 2;
-  }
-  return end;
-}
-
 /** Whether a later batch disproves the claimed `end` of this one: it lies across it, or is the last before it. */
 function isOverrun(reader: SegmentReader, position: number, end: number, offset: number): boolean {
-  const isIncomplete = end > reader.size && endOfRecords(reader, position) >= reader.size;
+  const isIncomplete = end > reader.size && reader.endOfRecords(position) >= reader.size;
   const limit = isIncomplete ? 0 : Math.min(end, reader.size);
   for (let at = findBatch(reader, position + 1, limit); at < limit; ) {
     const isLater = readBaseOffset(reader.headerAt(at), 0) > offset;

@@ -6,13 +6,17 @@ import {
   batchBytes,
   CRC_FROM,
   checkBatch,
+  codecOf,
+  readAttributes,
   readBaseOffset,
   readCrc,
   readLeaderEpoch,
+  readRecordCount,
 } from '../batch/record-batch.ts';
 import { type DiskFile, isBadSector } from '../files/disk.ts';
 
 export const SECTOR_BYTES = 512;
+export const MAX_VARINT_BYTES = 5;
 /** Large enough for few reads, and small enough for the processor's caches. */
 const WINDOW_BYTES = 256 << 10;
 /** Stands in for a sector that cannot be read. Zeros would look like a write that a power loss has dropped. */
@@ -31,6 +35,7 @@ export class SegmentReader {
   #window = Buffer.alloc(0);
   #from = 0;
   #to = 0;
+  #hasSeenCorruption = false;
 
   /** A missing file reads like an empty one. Bytes from `end` on are ignored. */
   constructor(file: DiskFile | undefined, end = Number.POSITIVE_INFINITY) {
@@ -55,9 +60,28 @@ export class SegmentReader {
     if (checkBatch(this.#window, at, this.size - position) !== 0) return undefined;
     const bytes = batchBytes(this.#window, at);
     const expected = readCrc(this.#window, at);
-    return this.crcOf(position + CRC_FROM, position + bytes) === expected
-      ? this.read(position, bytes)
-      : undefined;
+    // A flipped length can claim most of the file. If many do, checksumming it each time would take too long.
+    const end =
+      this.#hasSeenCorruption && bytes > WINDOW_BYTES / 4 ? this.endOfRecords(position) : Number.NaN;
+    if (end < position + bytes && this.crcOf(position + CRC_FROM, end) === expected) return undefined;
+    if (this.crcOf(position + CRC_FROM, position + bytes) === expected) return this.read(position, bytes);
+    this.#hasSeenCorruption = true;
+    return undefined;
+  }
+
+  /** Follows the lengths of a batch's records, up to the first beyond the file. Returns NaN if they make no sense. */
+  endOfRecords(position: number): number {
+    const header = this.headerAt(position);
+    if (codecOf(readAttributes(header, 0)) !== 0) return Number.NaN;
+    let end = position + BATCH_HEADER_BYTES;
+    for (let left = readRecordCount(header, 0); left > 0 && end < this.size; left--) {
+      const bytes = this.read(end, MAX_VARINT_BYTES);
+      const varint = bytes.subarray(0, bytes.findIndex((byte) => byte < 0x80) + 1);
+      const zigzag = varint.reduceRight((value, byte) => value * 0x80 + (byte & 0x7f), 0);
+      if (zigzag === 0 || zigzag % 2 === 1) return Number.NaN;
+      end += varint.length + zigzag / 2;
+    }
+    return end;
   }
 
   /** Reads in pieces, because a corrupt length can be enormous. */
@@ -101,10 +125,11 @@ export class SegmentReader {
       // The window includes the header before a checksummed range, which is usually read next.
       const from = Math.max(0, Math.min(position, this.size) - CRC_FROM);
       const to = Math.min(this.size, position + Math.max(length, WINDOW_BYTES));
+      const kept = this.#window.subarray(from - this.#from, from < this.#from ? 0 : this.#to - this.#from);
       if (this.#window.length < to - from) this.#window = Buffer.allocUnsafe(to - from + CRC_FROM);
       this.#from = from;
-      this.#to = from;
-      this.#fill(from, to);
+      this.#to = from + kept.copy(this.#window);
+      this.#fill(this.#to, to);
       this.#to = to;
     }
     return position - this.#from;
