@@ -166,7 +166,7 @@ export class RandomSegment {
     const isSame = (from: number, to?: number): boolean =>
       found.subarray(from, to).equals(bytes.subarray(from, to));
     const hasFalseOffset = !isSame(0, 8) && isSame(CRC_FROM, BATCH_HEADER_BYTES);
-    const hasFalseLength = isSame(0, 8) && !isSame(8, 12) && isSame(16, 17) && !isSame(17);
+    const hasFalseLength = isSame(0, 8) && !isSame(8, 12) && isSame(16, 17) && this.hasLostHeader(batch);
     const isOlderLast =
       isSame(0, 8) && found.subarray(CRC_FROM).equals(this.older.subarray(position + CRC_FROM));
     const isOlderEnd = found.subarray(0, END_MARK.length).equals(END_MARK);
@@ -269,6 +269,7 @@ export const FAULTS: Record<string, (random: Random, segment: RandomSegment) => 
         randomSector(random, segment),
         oneOf(random, ['zeroed', 'random', 'unreadable']),
       ];
+      if (segment.unreadable.includes(sector)) continue;
       segment.overwrite(
         sector * SECTOR_BYTES,
         kind === 'zeroed' ? Buffer.alloc(SECTOR_BYTES) : noise(random, SECTOR_BYTES),
