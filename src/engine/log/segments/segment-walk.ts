@@ -284,12 +284,11 @@ class RunFinder {
   #skipCorruption(): void {
     const [reader, position] = [this.#reader, this.#position];
     const claimed = readBaseOffset(reader.headerAt(position), 0);
-    if (claimed > this.#bounds.baseOffset && this.#isInSegment(claimed)) this.#chain.vote(claimed, 1);
+    const { baseOffset } = this.#bounds;
+    if (claimed > baseOffset && this.#isInSegment(claimed)) this.#chain.vote(claimed, 1);
     // Newer batches may have overwritten the rest of a reused file's batch.
-    const frame =
-      claimed >= 0 && claimed < this.#bounds.baseOffset
-        ? undefined
-        : frameAt(reader, position, this.#chain.next ?? claimed);
+    const mayBeOlder = claimed >= 0 && claimed < baseOffset;
+    const frame = mayBeOlder ? undefined : frameAt(reader, position, this.#chain.next ?? baseOffset);
     if (frame?.isConfirmed && frame.offsets !== undefined && !this.#bounds.gapsAllowed)
       this.#advance(frame.end, frame.offsets);
     else this.#restartAt(frame?.end ?? findBatch(reader, position + 1));
