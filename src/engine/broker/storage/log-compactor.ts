@@ -11,6 +11,7 @@ import {
 import { type CompactionPlan, planCompaction } from '../../log/compaction/compaction-plan.ts';
 import { dropCleaned, HeldSegments, swapIn } from '../../log/compaction/compaction-swap.ts';
 import { DiskError } from '../../log/files/disk.ts';
+import { nameOf } from '../../log/files/file-names.ts';
 import type { RecoveryEvent } from '../../log/recovery/repair.ts';
 import { CorruptSegmentError } from '../../log/segments/segment.ts';
 import type { SegmentLog } from '../../log/segments/segment-log.ts';
@@ -198,17 +199,26 @@ export class LogCompactor {
       if (error instanceof AbortError || signal.aborted) return undefined;
       // Retention has removed a segment before it was read.
       if (error instanceof DiskError && error.code === 'ENOENT' && !held.isIntact) return undefined;
+      this.#reportError(candidate, error as Error);
       this.#giveUp(log);
-      const { message } = error as Error;
-      const fault = {
-        file: log.directory,
-        position: 0,
-        fromOffset: candidate.plan.firstDirtyOffset,
-        message,
-      };
-      this.#report(candidate, error instanceof DiskError ? error.code : message, fault);
       return undefined;
     }
+  }
+
+  #reportError(candidate: Candidate, error: Error): void {
+    const { log, replica, plan } = candidate;
+    const { message } = error;
+    const { code = message, path = '' } = error instanceof DiskError ? error : {};
+    const missing =
+      code === 'ENOENT' ? log.segments.find((segment) => path.endsWith(nameOf(segment.path))) : undefined;
+    if (missing !== undefined) this.#options.corruptSegments.report(replica, missing);
+    else
+      this.#report(candidate, code, {
+        file: log.directory,
+        position: 0,
+        fromOffset: plan.firstDirtyOffset,
+        message,
+      });
   }
 
   #reportFault(

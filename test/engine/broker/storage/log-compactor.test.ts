@@ -5,14 +5,14 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { BrokerContext } from '../../../../src/engine/broker/broker-services.ts';
-import { CorruptSegments } from '../../../../src/engine/broker/storage/corrupt-segments.ts';
+import type { CorruptSegments } from '../../../../src/engine/broker/storage/corrupt-segments.ts';
 import { LogCompactor } from '../../../../src/engine/broker/storage/log-compactor.ts';
-import type { ReplicaLoader } from '../../../../src/engine/broker/storage/replica-loader.ts';
 import type { TopicConfigInput } from '../../../../src/engine/common/config.ts';
 import { Replica } from '../../../../src/engine/core/replication/replica.ts';
 import { batchBytes } from '../../../../src/engine/log/batch/record-batch.ts';
 import type { Disk } from '../../../../src/engine/log/files/disk.ts';
 import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
+import type { Segment } from '../../../../src/engine/log/segments/segment.ts';
 import type { SegmentLog } from '../../../../src/engine/log/segments/segment-log.ts';
 import { systemClock } from '../../../../src/engine/platform/clock.ts';
 import { BackgroundClient } from '../../../../src/engine/pool/background-client.ts';
@@ -51,6 +51,8 @@ interface Bench {
   readonly notifications: BrokerNotification[];
   /** Errors that take the broker's replicas offline. */
   readonly failures: unknown[];
+  /** The segments that were reported for a repair. */
+  readonly corrupt: Segment[];
   /** All appended records, by offset. */
   readonly model: Map<number, Put>;
   /** How often the cleaner's checkpoint was saved. */
@@ -102,18 +104,19 @@ async function benchOn(
     metrics: { count: () => {} },
     notify: (notification: BrokerNotification) => notifications.push(notification),
   } as unknown as BrokerContext;
+  const corrupt: Segment[] = [];
   let saves = 0;
   const compactor = new LogCompactor(context, {
     root: more.background === undefined ? undefined : '/nowhere',
     background: more.background,
     peers: { refreshHwm: () => {} },
     settings,
-    corruptSegments: new CorruptSegments(context, {} as ReplicaLoader),
+    corruptSegments: { report: (_, segment) => void corrupt.push(segment) } as CorruptSegments,
     saveCleaned: async () => {
       saves += 1;
     },
   });
-  return { disk, log, replica, compactor, notifications, failures, model, saved: () => saves };
+  return { disk, log, replica, compactor, notifications, failures, corrupt, model, saved: () => saves };
 }
 
 function nextIteration(): Promise<void> {
@@ -343,6 +346,14 @@ test('an unreadable batch is reported once, and the log is tried again only afte
   await compactor.start();
   assert.ok(operations > 0);
   assert.is(notifications.length, 1);
+});
+
+test('a segment whose file is missing is reported for a repair', async () => {
+  const { disk, log, compactor, corrupt, notifications } = await benchOn(new FaultyDisk());
+  const { path } = log.sealed[1];
+  disk.remove(path);
+  await compactor.start();
+  assert.equal([corrupt.map((segment) => segment.path), notifications], [[path], []]);
 });
 
 test('a failure of the pool is reported once, and the pool is asked again after the segments have changed', async () => {
