@@ -10,7 +10,7 @@ import { numbered, partitionOf, valuesOf } from '../cluster/helpers.ts';
 import { assertRejected } from '../engine/client/error-assertions.ts';
 import { withDirectory } from '../engine/data-directory/directory-fixtures.ts';
 import { batchesOn, corruptBatch, FAST_SCRUB, recoveryOf, startQuietly } from './corruption-fixtures.ts';
-import { assertReplicated, until } from './fixtures.ts';
+import { allInSync, assertReplicated, until } from './fixtures.ts';
 
 const RECORDS = numbered(100, 500);
 const VALUES = RECORDS.map(({ value }) => value);
@@ -100,20 +100,30 @@ test('a sealed and an active file that vanish are restored', () =>
     assert.equal(await problemsIn(dataDir), []);
   }));
 
-test('a sole replica loses only a corrupt batch and a vanished file, and reports each once', () =>
+test('a sole replica loses only a corrupt batch, and nothing of an open file that vanishes', () =>
   withTopic({ maintenance: FAST_SCRUB, brokers: 1 }, async (cluster, dataDir) => {
     const batches = batchesOn(dataDir, 1);
     corruptBatch(batches[1]);
     await untilReported(cluster, 1);
     rmSync(batches[6].file);
     await untilReported(cluster, 2);
-    assert.equal(await valuesOf(cluster), VALUES.toSpliced(60, 30).toSpliced(10, 10));
+    assert.equal(await valuesOf(cluster), VALUES.toSpliced(10, 10));
     assert.equal(recoveryOf(cluster), [
       [1, 'lost', 10, 20],
-      [1, 'lost', 60, 90],
+      [1, 'repaired', 60, 90],
     ]);
     assert.is(cluster.health().durable.ok, false);
     assert.is((await cluster.producer().send('t', { value: 'next' })).offset, RECORDS.length);
+  }));
+
+test('a gap is no loss if the other replicas have deleted its records', () =>
+  withTopic({}, async (cluster, dataDir) => {
+    await cluster.stopBroker(3);
+    await cluster.admin.deleteRecords('t', { 0: 60 });
+    rmSync(batchesOn(dataDir, 3)[0].file);
+    await cluster.startBroker(3);
+    assert.equal(recoveryOf(cluster), [[3, 'repaired', 0, 30]]);
+    await allInSync(cluster);
   }));
 
 /** Each of these keeps broker 1 from repairing its fifth batch, and returns what ends that. */

@@ -384,7 +384,8 @@ class SegmentRepair {
   }
 
   #lose(gap: Gap, part: GapPart, remains: Buffer | undefined): void {
-    const { logStart, config } = this.#task;
+    const { config } = this.#task;
+    const logStart = this.#deletedTo();
     const isDeleted = part.to <= logStart;
     const isKnown = this.#walk.runs.some((run) => run.isHole && run.from <= part.from && part.to <= run.to);
     if (isDeleted) this.#reportRepaired(gap, part);
@@ -398,6 +399,13 @@ class SegmentRepair {
     const header = gap.frames.has(part.from) ? this.#reader.headerAt(gap.position) : undefined;
     const aborts = mayLackMarker ? this.#openTransactions().abortsForHole(part, remains ?? header) : [];
     this.#writeEmpty(isDeleted ? 'filler' : 'hole', part, aborts);
+  }
+
+  /** Records that all peers have deleted are no loss: this replica is about to delete them too. */
+  #deletedTo(): number {
+    const { logStart, mayHaveHoles } = this.#task;
+    const starts = this.#replicas.flatMap((replica) => (replica === this.#own ? [] : replica.readStart()));
+    return mayHaveHoles && starts.length > 0 ? Math.max(logStart, Math.min(...starts)) : logStart;
   }
 
   /** Postpones the repair instead if a copy may still turn up, or the log cannot have a hole. */

@@ -13,7 +13,7 @@ import { SWAP_SUFFIX } from '../compaction/compaction-swap.ts';
 import { listIfExists, openIfExists } from '../files/checkpoint-files.ts';
 import { type Disk, DiskError, type DiskFile } from '../files/disk.ts';
 import { EpochList, readEpochs } from '../files/epoch-list.ts';
-import { baseOffsetsIn, LOG_SUFFIX, segmentPath } from '../files/file-names.ts';
+import { baseOffsetsIn, LOG_SUFFIX, segmentPath, startsIn } from '../files/file-names.ts';
 import { SegmentReader } from '../segments/segment-reader.ts';
 import { type Run, runToEnd, type SegmentBounds, walkSegment } from '../segments/segment-walk.ts';
 import { savedFiles } from './saved-files.ts';
@@ -53,6 +53,11 @@ export class ReplicaFiles {
   get epochs(): EpochList {
     this.#epochs ??= this.#attempt(() => readEpochs(this.#disk, this.#directory)) ?? new EpochList();
     return this.#epochs;
+  }
+
+  /** Returns 0 if the log's start is unknown. A log raises it before it removes segments. */
+  readStart(): number {
+    return this.#attempt(() => startsIn(listIfExists(this.#disk, this.#directory)).at(0)) ?? 0;
   }
 
   /** Returns the batches that hold `offset`. There can be several if the log was cut there. */
