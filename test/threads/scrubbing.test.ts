@@ -126,6 +126,13 @@ test('a gap is no loss if the other replicas have deleted its records', () =>
     await allInSync(cluster);
   }));
 
+test('a segment whose file has vanished can be deleted', () =>
+  withTopic({ brokers: 1 }, async (cluster, dataDir) => {
+    rmSync(batchesOn(dataDir, 1)[0].file);
+    await cluster.admin.deleteRecords('t', { 0: 60 });
+    assert.equal(await valuesOf(cluster), VALUES.slice(60));
+  }));
+
 /** Each of these keeps broker 1 from repairing its fifth batch, and returns what ends that. */
 const obstacles: Record<string, (cluster: Cluster, dataDir: string) => Promise<() => unknown>> = {
   'a full disk': async (cluster) => {

@@ -374,7 +374,12 @@ export class FileDisk implements Disk {
   }
 
   isLinked(path: string): boolean {
-    return this.#attempt('stat', path, (location) => statSync(location).nlink > 1);
+    // A missing file may have been moved, and cannot be reused either.
+    return this.#attempt(
+      'stat',
+      path,
+      (location) => statSync(location, { throwIfNoEntry: false })?.nlink !== 1,
+    );
   }
 
   /** Opens a segment that is about to be removed, so that its blocks are freed only when the caller closes it. */
