@@ -142,7 +142,11 @@ function mayFollow(before: Run, after: Run, { gapsAllowed }: SegmentBounds): boo
 
 /** Leaves out the runs whose offsets or epochs contradict what the log knows. */
 function possibleRuns(runs: readonly Candidate[], bounds: SegmentBounds, epochs: EpochList): Candidate[] {
-  const { anchor, verifiedTo = 0 } = bounds;
+  const { anchor, verifiedTo = 0, knownEnd = 0 } = bounds;
+  // The list lacks the epochs below the log's start, and a power loss can tear it. A later epoch still limits them.
+  const limits = epochs.entries.slice(0, 1);
+  if (anchor && anchor.startOffset < knownEnd)
+    limits.push({ ...anchor, startOffset: anchor.startOffset + 1 });
   // Epochs that agree with a later batch were not outdated before it.
   const isAnchorListed = anchor !== undefined && epochs.at(anchor.startOffset) === anchor.epoch;
   const listedTo = Math.max(
@@ -151,6 +155,7 @@ function possibleRuns(runs: readonly Candidate[], bounds: SegmentBounds, epochs:
   );
   return runs.filter(({ from, to, epoch, isListed }) => {
     if (to > (bounds.endOffset ?? to) || epoch > (bounds.maxEpoch ?? epoch)) return false;
+    if (limits.some((limit) => from < limit.startOffset && epoch > limit.epoch)) return false;
     if (from >= verifiedTo && epoch < epochs.at(verifiedTo - 1)) return false;
     return isListed || epochs.at(to - 1) === -1 || from >= Math.max(verifiedTo, listedTo);
   });

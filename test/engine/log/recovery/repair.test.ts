@@ -301,4 +301,19 @@ test('a peer that has compacted more, or less, commits no aborted record', async
   );
 });
 
+test('a flipped epoch that the epoch file does not list invalidates no later batch', async () => {
+  const checkpoint = { start: 0, end: 8, epoch: 2, recoveryPoint: 0, cleanedTo: 0 };
+  const disk = replicaOf(WRITTEN.slice(0, 5), WRITTEN.slice(5));
+  flip(disk, FILE, 4 * BATCH_BYTES + 15, 32);
+  disk.remove(`${DIRECTORY}/${EPOCHS_FILE}`);
+  await assertRepaired({ disk, checkpoint, peers: [replicaOf(WRITTEN)] });
+
+  const trimmed = replicaOf(WRITTEN);
+  (await openTestLog({ disk: trimmed })).log.deleteBefore(6);
+  put(trimmed, FILE, get(trimmed, FILE).fill(0, 2 * BATCH_BYTES, 6 * BATCH_BYTES));
+  flip(trimmed, FILE, BATCH_BYTES + 15, 32);
+  const { log } = await openTestLog({ disk: trimmed });
+  assert.equal(readAll(log), Buffer.concat(WRITTEN.slice(6)));
+});
+
 test.run();
