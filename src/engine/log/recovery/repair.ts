@@ -52,7 +52,7 @@ import {
 import { Copies, type GapPart } from './copies.ts';
 import { mayBeMarker, OpenTransactions, settledOffset } from './open-transactions.ts';
 import { ReplicaFiles } from './replica-files.ts';
-import { savedPath } from './saved-files.ts';
+import { savedFiles, savedPath } from './saved-files.ts';
 
 /** An index holds positions of 31 bits. */
 const MAX_REPAIRED_BYTES = 3 << 29;
@@ -399,6 +399,8 @@ class SegmentRepair {
     const header = gap.frames.has(part.from) ? this.#reader.headerAt(gap.position) : undefined;
     const aborts = mayLackMarker ? this.#openTransactions().abortsForHole(part, remains ?? header) : [];
     this.#writeEmpty(isDeleted ? 'filler' : 'hole', part, aborts);
+    // If a transaction has lost all its records, a later repair would not know that it has to abort it.
+    if (remains === undefined || readProducerId(remains, 0) >= 0) this.#markStale(part.to);
   }
 
   /** Records that all peers have deleted are no loss: this replica is about to delete them too. */
@@ -454,11 +456,15 @@ class SegmentRepair {
   #writeEmpty(kind: 'filler' | 'hole', { from, to, epoch }: GapPart, aborts: readonly Uint8Array[]): void {
     for (const marker of aborts) this.#write(marker);
     if (from + aborts.length < to) this.#write(encodeEmptyBatch(kind, from + aborts.length, to, epoch));
-    if (aborts.length > 0)
-      this.#result.staleTo = Math.max(
-        this.#result.staleTo,
-        settledOffset(this.#disk, this.#task.directory, to),
-      );
+    if (aborts.length > 0) this.#markStale(to);
+  }
+
+  /** Call it if the transactions that began below `end` may have changed. */
+  #markStale(end: number): void {
+    this.#result.staleTo = Math.max(
+      this.#result.staleTo,
+      settledOffset(this.#disk, this.#task.directory, end),
+    );
   }
 
   #write(batch: Uint8Array): void {
@@ -472,8 +478,17 @@ class SegmentRepair {
       this.#output = this.#disk.open(`${this.#path}${REPAIRED_SUFFIX}`, 'create');
       this.#output.truncate(0);
       this.#result.isRewritten = true;
+      if (this.#hadHoles()) this.#result.staleTo = Number.POSITIVE_INFINITY;
     }
     return this.#output;
+  }
+
+  /** If so, the fault may have taken their abort markers. */
+  #hadHoles(): boolean {
+    const { baseOffset, endOffset = Number.POSITIVE_INFINITY } = this.#task.bounds;
+    return savedFiles(this.#disk, 'lost', this.#task.directory).some(
+      ({ from, to }) => from < endOffset && to > baseOffset,
+    );
   }
 
   #openTransactions(): OpenTransactions {

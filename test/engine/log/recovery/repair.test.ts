@@ -198,19 +198,24 @@ test('a disk that fills up at any write of a repair stays unchanged', async () =
   assert.equal(actionsOf(await tryOpen({ disk })), ['lost 1-2', 'lost 4-5']);
 });
 
+async function repairFirstSegment(log: SegmentLog, peers: Disk[]): Promise<string[]> {
+  const tasks: SegmentTasks = {
+    scan: (path, options) => scanSegment(log.files.get(path), options),
+    repair: (task) => runToEnd(repairSegment(log.files, peers, task)),
+  };
+  const result = await repairInPlace(log, log.segments[0], tasks, { isWanted: () => true, hasSpace: true });
+  return actionsOf(result);
+}
+
 test('a scrub finds a gap, and a hole for which a copy has turned up', async () => {
   const { disk, log } = await openTestLog({ disk: replicaOf(corrupt(WRITTEN, 4, 5)) });
   const scrub = (peers: Disk[]): boolean =>
     runToEnd(scrubSegment(disk, peers, taskFor(log, log.segments[0]), log.segments[0].bytes));
   const repair = async (peer: Disk): Promise<string[]> => {
     assert.ok(scrub([peer]));
-    const tasks: SegmentTasks = {
-      scan: (path, options) => scanSegment(log.files.get(path), options),
-      repair: (task) => runToEnd(repairSegment(disk, [peer], task)),
-    };
-    const result = await repairInPlace(log, log.segments[0], tasks, { isWanted: () => true, hasSpace: true });
+    const actions = await repairFirstSegment(log, [peer]);
     assert.not.ok(scrub([peer]));
-    return actionsOf(result);
+    return actions;
   };
   assert.not.ok(scrub([]));
   assert.equal(await repair(replicaOf(corrupt(WRITTEN, 4))), ['repaired 5-6']);
@@ -314,6 +319,20 @@ test('a flipped epoch that the epoch file does not list invalidates no later bat
   flip(trimmed, FILE, BATCH_BYTES + 15, 32);
   const { log } = await openTestLog({ disk: trimmed });
   assert.equal(readAll(log), Buffer.concat(WRITTEN.slice(6)));
+});
+
+test('later snapshots do not outlive lost records of a transaction, or their return', async () => {
+  const batches = transactionsOf('records 1', 'plain 0', 'plain 0', 'plain 0');
+  const [disk, peer] = [replicaOf(batches.slice(0, 3), batches.slice(3)), replicaOf(batches)];
+  const { log } = await openTestLog({ disk });
+  const stableEndAfterRepair = async (position: number, peers: Disk[]): Promise<number> => {
+    flip(disk, FILE, position);
+    await repairFirstSegment(log, peers);
+    return log.producers.stableEnd(4);
+  };
+  assert.is(log.producers.stableEnd(4), 0);
+  assert.is(await stableEndAfterRepair(100, []), 4);
+  assert.is(await stableEndAfterRepair(30, [peer]), 0);
 });
 
 test.run();
