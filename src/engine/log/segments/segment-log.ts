@@ -22,7 +22,14 @@ import { LogDirectory, SpareFiles } from '../files/log-directory.ts';
 import { type ClosedLog, type LogCheckpoint, loweredTo } from '../files/logs-checkpoint.ts';
 import type { OpenFiles } from '../files/open-files.ts';
 import { type ProducedLog, ProducerLog, producedBatch, type ScannedProducers } from './producer-log.ts';
-import { HEADER_ONLY, indexOfSegment, limitIndexes, Segment, validPrefix } from './segment.ts';
+import {
+  CorruptSegmentError,
+  HEADER_ONLY,
+  indexOfSegment,
+  limitIndexes,
+  Segment,
+  validPrefix,
+} from './segment.ts';
 import { MAX_OFFSETS_PER_SEGMENT } from './segment-index.ts';
 import type { SegmentScan } from './segment-scan.ts';
 import { firstRecordSince, type SearchBudget } from './timestamp-search.ts';
@@ -534,10 +541,22 @@ export class SegmentLog implements PartitionLog, ProducedLog {
 
   #fits(length: number, next: number): boolean {
     const active = this.#segments.at(-1);
-    if (active === undefined) return false;
+    if (active === undefined || !this.#mayExtend(active)) return false;
     const end = active.bytes + this.#staged.bytes + length;
     const fitsIndex = next - active.baseOffset <= MAX_OFFSETS_PER_SEGMENT;
     return (end <= this.config['segment.bytes'] && fitsIndex) || active.bytes + this.#staged.bytes === 0;
+  }
+
+  /** A write needs the segment's indexes. After a clean start, corruption can keep them from being loaded. */
+  #mayExtend(active: Segment): boolean {
+    if (active.isIndexLoaded && !active.isIndexStored) return true;
+    try {
+      if (active.isIndexStored) this.producers.abortedIndex.reopen(active);
+      return active.index !== undefined;
+    } catch (error) {
+      if (!(error instanceof CorruptSegmentError)) throw error;
+      return false;
+    }
   }
 
   /** Seals the active segment and starts a new one, in a spare file if there is one. Nothing may be staged. */

@@ -335,4 +335,17 @@ test('later snapshots do not outlive lost records of a transaction, or their ret
   assert.is(await stableEndAfterRepair(30, [peer]), 0);
 });
 
+test('a log stays writable if both its active segment and the index are corrupt', async () => {
+  const disk = replicaOf(WRITTEN);
+  await (await openTestLog({ disk })).log.close();
+  flip(disk, FILE, 100);
+  disk.remove(segmentPath(DIRECTORY, 0, '.index'));
+  const { log } = await openTestLog({ disk, isClean: true, recoveryPoint: 8 });
+  const [next] = batchesOf([2], 8);
+  log.append(next, 0, next.length);
+  log.flush();
+  assert.equal(await repairFirstSegment(log, [replicaOf(WRITTEN)]), ['repaired 0-1']);
+  assert.equal(readAll(log), Buffer.concat([...WRITTEN, next]));
+});
+
 test.run();
