@@ -10,6 +10,7 @@ import {
   readBaseTimestamp,
   readFormat,
   readLeaderEpoch,
+  readProducerId,
 } from '../../../src/engine/log/batch/record-batch.ts';
 import { isMarkerHeader } from '../../../src/engine/log/batch/transaction-marker.ts';
 import { readChecked } from '../../../src/engine/log/files/checkpoint-files.ts';
@@ -102,11 +103,13 @@ export function examine(copy: Copy, inode: Inode | undefined): ExaminedCopy {
  */
 export function intactOffsets(copies: readonly ExaminedCopy[], counts: (copy: Copy) => boolean): Set<number> {
   const isIntact = (copy: ExaminedCopy): boolean => copy.state === 'intact' && counts(copy);
-  const isAlone = ({ position }: Copy, n: number): boolean =>
-    position > 0 &&
-    copies[n - 1]?.state !== 'intact' &&
-    copies[n + 1]?.state === 'destroyed' &&
-    copies[n + 1].position > 0;
+  const isAlone = ({ position, bytes, endsFile }: ExaminedCopy, n: number): boolean => {
+    const [before, after] = [copies[n - 1], copies[n + 1]];
+    const hasStart =
+      position === 0 || (before?.state === 'intact' && before.position + before.bytes.length === position);
+    const hasEnd = endsFile || (after?.position === position + bytes.length && after.state !== 'destroyed');
+    return !hasStart && !hasEnd;
+  };
   const confirmed = new Set(
     copies.filter((copy, n) => isIntact(copy) && !isAlone(copy, n)).flatMap(offsetsIn),
   );
@@ -141,7 +144,7 @@ export function lostFilesOn(disk: FaultyDisk, topic: string): Offsets[] {
   });
 }
 
-/** For traces: `|` begins a segment, `e2` an epoch, `!` marks a corrupt batch, `h` a hole and `m` a marker. */
+/** For traces: `|` begins a segment, `e2` an epoch, `!` marks a corrupt batch, `h` a hole, `m` a marker and `p1` a producer. */
 export function describeCopies(copies: readonly (Copy & Partial<ExaminedCopy>)[]): string {
   const words = copies.map(({ from, to, path, position, epoch, bytes, state = 'intact' }, n) => [
     path !== copies[n - 1]?.path && '| ',
@@ -149,6 +152,7 @@ export function describeCopies(copies: readonly (Copy & Partial<ExaminedCopy>)[]
     to - from > 1 ? `${from}-${to - 1}` : `${from}`,
     isHole(bytes, 0) && 'h',
     isMarkerHeader(bytes, 0) && 'm',
+    readProducerId(bytes, 0) >= 0 && `p${readProducerId(bytes, 0)}`,
     state !== 'intact' && `!@${position}`,
   ]);
   return words.map((parts) => parts.filter(Boolean).join('')).join(' ');

@@ -71,10 +71,12 @@ export class Injector {
     injectAll();
     for (const disk of machine.host.storage.disks.values()) disk.writeBack();
     for (const ledger of machine.ledgers) {
-      const ends = isr.map((broker) => checkpointedEnd(machine.diskOf(broker), ledger.topic));
+      const ends = new Map(
+        isr.map((broker) => [broker, checkpointedEnd(machine.diskOf(broker), ledger.topic)]),
+      );
       const copies = this.#examine(ledger.topic);
-      if (machine.host.scheduler.isTraced) this.#trace(ledger.topic, copies, ends);
-      ledger.corrupted(copies, Math.max(...ends));
+      if (machine.host.scheduler.isTraced) this.#trace(ledger.topic, copies, [...ends.values()]);
+      ledger.corrupted(copies, ends);
     }
   }
 
@@ -113,13 +115,17 @@ export class Injector {
     const kindOf = (path: string): string => nameOf(path).replace(/\d+/, '');
     const kind = dice.pick([...new Set(paths.map(kindOf))]);
     const path = dice.pick(paths.filter((each) => kindOf(each) === kind));
-    const bytes = this.#bytesOf(id, path) as Buffer;
-    const faults = dice.percent(70)
-      ? corruptionsOf(path, bytes, dice)
-      : this.#olderVersionsOf(id, path, bytes);
-    this.apply(id, path, dice.pick([...faults, MISSING]));
+    this.#hitFile(id, path);
     if (path === LOGS_CHECKPOINT_FILE) this.#machine.isBootUnknown = true;
     if (parentOf(path) === QUORUM_DIRECTORY) this.#lostVoters.add(id);
+  }
+
+  /** Injects faults into half of a log's indexes, on every replica. */
+  hitIndexes(topic: string): void {
+    for (const id of this.#machine.plan.brokers)
+      for (const path of this.#machine.diskOf(id).files())
+        if (path.startsWith(topic) && path.endsWith('index') && this.#dice.percent(50))
+          this.#hitFile(id, path);
   }
 
   apply(disk: number, path: string, fault: Fault): void {
@@ -145,6 +151,15 @@ export class Injector {
     return this.#machine
       .replicasOf(topic)
       .every(({ brokerId }) => copies.findLast(({ broker }) => broker === brokerId)?.state !== 'intact');
+  }
+
+  #hitFile(disk: number, path: string): void {
+    const dice = this.#dice;
+    const bytes = this.#bytesOf(disk, path) as Buffer;
+    const faults = dice.percent(70)
+      ? corruptionsOf(path, bytes, dice)
+      : this.#olderVersionsOf(disk, path, bytes);
+    this.apply(disk, path, dice.pick([...faults, MISSING]));
   }
 
   #hit(copy: Copy): void {

@@ -99,7 +99,8 @@ export class Ledger {
 
   // Faults.
 
-  corrupted(copies: readonly ExaminedCopy[], end: number): void {
+  /** Notes what the faults have left. `ends` maps each in-sync broker to the `end` in its checkpoint. */
+  corrupted(copies: readonly ExaminedCopy[], ends: ReadonlyMap<number, number>): void {
     const intact = intactOffsets(copies, (copy) => this.#isCommitted(copy) && !copy.isHole);
     const lost = offsetsIn({ from: 0, to: this.end }).filter((offset) => !intact.has(offset));
     const corrupt = copies.filter(({ state }) => state !== 'intact');
@@ -107,16 +108,27 @@ export class Ledger {
     for (const offset of lost) this.#lost.add(offset);
     for (const offset of diverged) this.diverged.add(offset);
     if (corrupt.length > 0) for (const offset of lost) this.#reportable.add(offset);
-    for (const { from } of corrupt) if (from >= end) this.#unsureEpochs.add(from);
+    for (const { broker, from } of corrupt) if (from >= (ends.get(broker) ?? 0)) this.#unsureEpochs.add(from);
 
     const isStored = (offset: number): boolean =>
       offset >= this.start.least || corrupt.some((copy) => covers(copy, offset));
-    const first = lost.find((offset) => offset >= end && isStored(offset)) ?? NOWHERE;
-    const tail = Math.max(end, Math.max(-1, ...intact) + 1);
+    const replicas = [...ends].map(([id, end]) => {
+      const last = copies.findLast(
+        ({ broker, state, from }) => broker === id && state === 'intact' && intact.has(from),
+      );
+      const known = Math.max(end, last?.to ?? 0);
+      return {
+        known,
+        uncut: Math.min(known, lost.find((offset) => offset >= end && isStored(offset)) ?? known),
+      };
+    });
+    // The longest in-sync log leads, and need not look for a tail of which it has no trace.
+    const first = Math.max(...replicas.map(({ uncut }) => uncut));
+    const tail = Math.max(...replicas.map(({ known }) => known));
     const isFramed = copies
       .filter(({ from }) => from >= tail)
       .every(({ to, state, endsFile }) => state === 'framed' && (to < this.end || endsFile));
-    this.#exposed = { first, tail, isFramed };
+    if (corrupt.length > 0) this.#exposed = { first, tail, isFramed };
     this.#isSettled = false;
   }
 
@@ -234,8 +246,10 @@ export class Ledger {
     const last =
       isolation === 'read_committed' && entry.producer !== undefined ? this.#markerOf(offset) : offset;
     if (last >= this.#mayCutFrom || this.#entries[last]?.marker === 'abort') return false;
-    // A hole before its marker can abort a committed transaction.
-    return !offsetsIn({ from: offset, to: last + 1 }).some((each) => this.#lost.has(each));
+    // A hole before its marker can abort a committed transaction. Compaction makes that final, even if a copy turns up.
+    const isLost = (each: number): boolean =>
+      this.#lost.has(each) || (this.topic === 'compacted' && this.#reported.has(each));
+    return !offsetsIn({ from: offset, to: last + 1 }).some(isLost);
   }
 
   /** The offset of the marker that ends the transaction of a record, or else the log's end. */

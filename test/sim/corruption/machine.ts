@@ -149,7 +149,8 @@ export class Machine {
   /** Ends the process a few steps after some operation on one of these paths, or else when the work is done. */
   async interrupt(end: End, paths: RegExp, work: () => Promise<void>): Promise<void> {
     const { storage } = this.host;
-    let matches = this.#dice.below(this.#dice.pick([3, 12, 40]));
+    for (const disk of storage.disks.values()) disk.lastPath = '';
+    let matches = this.#dice.below(this.#dice.pick([1, 3, 12, 40]));
     let steps = this.#dice.below(this.#dice.pick([1, 4, 12]));
     await new Promise<void>((resolve, reject) => {
       const strike = (): void => {

@@ -1,11 +1,11 @@
 // Corrupt and missing files. `npm run sim -- --only corruption` runs many more seeds.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { isSampled } from '../../tools/quick.ts';
+import { isQuick } from '../../tools/quick.ts';
 import { assertSeedsPass } from '../seeds.ts';
 
 /** Every third seed has one broker, from the first on. */
-const SEEDS = isSampled ? 3 : 12;
+const SEEDS = isQuick ? 3 : 12;
 
 test('a record is lost only if every copy of it is, and never in silence', async () => {
   const { counts } = await assertSeedsPass('corruption', SEEDS, 10);

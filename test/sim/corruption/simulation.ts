@@ -20,10 +20,12 @@ import { TOPICS, Workload } from './workload.ts';
 const MAX_ROUND_MS = 300_000;
 /** The length of a run counts in rounds of this average, because one that waits for nothing is as much work. */
 const ROUND_MS = 4_000;
+const MAX_SKIPPED_OFFSETS = 10_000;
 const ENDS = ['kill', 'power loss'] as const;
 const REPAIR_PATHS = /\.repaired$|^corrupt/;
 const START_PATHS = [REPAIR_PATHS, REPAIR_PATHS, /^logs-checkpoint/, /^cluster\.json/];
-const DELETION_PATHS = /\/start-|\.(log|deleted)$/;
+const DELETION_PATHS = /\/start-|\.(log|index|timeindex)$/;
+const LOG_PATHS = new RegExp(`^(${TOPICS.join('|')})-`);
 
 export async function runCorruption(seed: number, { seconds, trace }: RunOptions) {
   const dice = new Dice(seed);
@@ -117,11 +119,15 @@ class Run {
 
   /** Kills and power cuts alone. */
   async #crashRound(): Promise<void> {
-    const isDeleting = this.#dice.percent(50);
-    await this.#machine.interrupt(this.#dice.pick(ENDS), DELETION_PATHS, () =>
-      isDeleting ? this.#workload.deleteRecords() : this.#workload.write(20),
-    );
-    await this.#recover(70);
+    const machine = this.#machine;
+    await this.#workload.write(20);
+    if (this.#dice.percent(50))
+      await machine.interrupt(this.#dice.pick(ENDS), DELETION_PATHS, () => this.#workload.deleteRecords());
+    else {
+      machine.end('power loss');
+      await machine.interrupt('kill', LOG_PATHS, () => this.#repair());
+    }
+    await this.#recover(40);
   }
 
   /** A broker's disk is replaced, or is dead for a while, and its peers have faults too. */
@@ -147,8 +153,7 @@ class Run {
 
   async #fileRound(): Promise<void> {
     const [machine, dice, injector] = [this.#machine, this.#dice, this.#injector];
-    const isr = await this.#prepare();
-    await this.#halt(isr);
+    const isr = await this.#halt(await this.#prepare());
     const hitsOtherFile = dice.percent(35);
     injector.inject(isr, () => {
       if (!hitsOtherFile || dice.percent(50)) this.#hitLogs();
@@ -200,8 +205,8 @@ class Run {
     return broker;
   }
 
-  /** Ends the process, or a broker, or nothing. */
-  async #halt(isr: readonly number[]): Promise<void> {
+  /** Ends the process, or a broker, or nothing. Returns the brokers that stay in sync. */
+  async #halt(isr: readonly number[]): Promise<readonly number[]> {
     const machine = this.#machine;
     const how = this.#dice.pick(['none', 'none', 'broker', 'stop', 'kill', ...ENDS] as const);
     if (how === 'stop') await machine.stop();
@@ -210,11 +215,14 @@ class Run {
       const broker = this.#dice.pick(isr);
       machine.note(`broker ${broker} is killed`);
       await machine.cluster.faults.kill(broker);
+      if (isr.length > 1) return isr.filter((other) => other !== broker);
     }
+    return isr;
   }
 
   #hitLogs(): void {
     for (const topic of this.#machine.plan.topics) {
+      if (this.#dice.percent(15)) this.#injector.hitIndexes(topic);
       if (this.#dice.percent(10)) this.#injector.hitThird(topic);
       else if (this.#dice.percent(85)) this.#injector.hitBatches(topic, 3);
     }
@@ -230,6 +238,11 @@ class Run {
     await this.#repair();
     // The reports of the last repair are on their way.
     await machine.pause(50);
+    // A cut skips the offsets that its batches claim. With a flipped one, those are harmless, but too many for a ledger.
+    this.#isOver = machine.ledgers.some(
+      ({ topic, end }) => (machine.leaderOf(topic)?.hwm ?? 0) > end + MAX_SKIPPED_OFFSETS,
+    );
+    if (this.#isOver) return;
     this.#checker.settle();
     await this.#workload.write(3);
     await this.#workload.endTransactions();
