@@ -659,7 +659,7 @@ export const steps: Features = {
     },
 
     async 'a wait begins when it is called, and stays open if the handler throws'({ open }) {
-      const queue = await open(NO_BACKOFF);
+      const queue = await open({ backoff: { baseMs: 40 } });
       const held = new HeldJobs();
       queue.process(async (job) => {
         const nap = job.sleep('nap', MONTH);
@@ -670,7 +670,8 @@ export const steps: Features = {
       const id = await queue.send('a');
       await held.started(1);
       const { steps, errors } = (await queue.get(id)) as JobInfo;
-      assert.ok(steps[0].state === 'waiting' && steps[0].times.started <= errors[0].time);
+      // The two times come from clocks that round differently. The second attempt comes much later.
+      assert.ok(steps[0].state === 'waiting' && steps[0].times.started <= errors[0].time + 1);
       held.release();
     },
 
