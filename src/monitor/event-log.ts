@@ -33,7 +33,7 @@ export function logRecovery(logger: Logger | undefined, report: RecoveryReport):
     lost: ` No replica has an intact copy, so records at ${offsets} are lost. Check the disk.`,
     reported: '',
   }[action];
-  const message = `${file}: ${reason}${outcome}${savedTo === undefined ? '' : ` The bytes are kept in ${savedTo}.`}`;
+  const message = `${file}: ${reason}${outcome}${savedTo === undefined || bytes === 0 ? '' : ` The bytes are kept in ${savedTo}.`}`;
   const fields = { event: 'damage', ...report };
   if (action === 'cut' && savedTo === undefined) logger?.info(fields, message);
   else logWarning(logger, message, fields);

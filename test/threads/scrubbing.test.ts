@@ -1,6 +1,14 @@
 // time limit: 120 s
 // The files of a running cluster become corrupt. A scrub or a read finds that, and the broker repairs them in place.
-import { readdirSync, readFileSync, renameSync, rmSync, symlinkSync } from 'node:fs';
+import {
+  copyFileSync,
+  readdirSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs';
 import { dirname, join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
@@ -114,6 +122,34 @@ test('a sole replica loses only a corrupt batch, and nothing of an open file tha
     ]);
     assert.is(cluster.health().durable.ok, false);
     assert.is((await cluster.producer().send('t', { value: 'next' })).offset, RECORDS.length);
+  }));
+
+test('records that went to a file that was replaced while it was open are kept', () =>
+  withTopic({ brokers: 1 }, async (cluster, dataDir) => {
+    const { file } = batchesOn(dataDir, 1)[9];
+    copyFileSync(file, `${file}.copy`);
+    renameSync(`${file}.copy`, file);
+    await cluster.producer().send('t', { value: 'next' });
+    await cluster.close();
+    assert.equal([batchesOn(dataDir, 1).length, await problemsIn(dataDir)], [11, []]);
+  }));
+
+test('a batch that was written over another one is not renumbered', () =>
+  withTopic({ maintenance: FAST_SCRUB, brokers: 1 }, async (cluster, dataDir) => {
+    const { file } = batchesOn(dataDir, 1)[3];
+    const bytes = readFileSync(file);
+    writeFileSync(file, bytes.subarray(bytes.length / 3, (2 * bytes.length) / 3), { flag: 'r+' });
+    await untilReported(cluster, 1);
+    assert.equal(await valuesOf(cluster), VALUES.toSpliced(30, 10));
+  }));
+
+test('a backup waits for the repair of a missing segment, and of more corrupt ones than it has attempts', () =>
+  withTopic({}, async (cluster, dataDir) => {
+    const batches = batchesOn(dataDir, 1);
+    rmSync(batches[0].file);
+    for (const n of [3, 6, 9]) corruptBatch(batches[n]);
+    await cluster.backup(join(dataDir, '../backup'));
+    assert.equal(await problemsIn(join(dataDir, '../backup')), []);
   }));
 
 test('a gap is no loss if the other replicas have deleted its records', () =>

@@ -382,6 +382,18 @@ export class FileDisk implements Disk {
     );
   }
 
+  isDetached(path: string): boolean {
+    const node = this.#open.get(path);
+    return (
+      node !== undefined &&
+      this.#attempt(
+        'stat',
+        path,
+        (location) => statSync(location, { throwIfNoEntry: false })?.ino !== fstatSync(node.descriptor).ino,
+      )
+    );
+  }
+
   /** Opens a segment that is about to be removed, so that its blocks are freed only when the caller closes it. */
   #holdSegment(path: string): number | undefined {
     if (!path.endsWith(LOG_SUFFIX) || this.#backgroundRemovals >= MAX_BACKGROUND_REMOVALS) return undefined;

@@ -3,7 +3,13 @@ import type { ErrorCode } from '../../common/errors.ts';
 import type { Replica } from '../../core/replication/replica.ts';
 import { batchBytes, nextOffset, readCrc, readLeaderEpoch } from '../../log/batch/record-batch.ts';
 import { type Disk, type DiskError, diskErrorHint } from '../../log/files/disk.ts';
-import { indexOfSegment, limitIndexes, type Segment } from '../../log/segments/segment.ts';
+import { nameOf, parentOf } from '../../log/files/file-names.ts';
+import {
+  CorruptSegmentError,
+  indexOfSegment,
+  limitIndexes,
+  type Segment,
+} from '../../log/segments/segment.ts';
 import type { SegmentLog } from '../../log/segments/segment-log.ts';
 import type { LastBatch, LedPartition, LogCut } from '../../shared/backup-cut.ts';
 import type { BrokerServices } from '../broker-services.ts';
@@ -74,7 +80,8 @@ export class BackupLinks {
       // The segments are listed again after each yield, because retention and compaction go on meanwhile.
       for (let isDone = false; !isDone; ) {
         const missing = segmentsOf(prepared).filter((segment) => !this.#links.has(segment));
-        for (const segment of missing.slice(0, STEPS_PER_YIELD)) this.#link(segment);
+        if (!missing.slice(0, STEPS_PER_YIELD).every((segment) => this.#tryLink(replica, segment)))
+          return false;
         isDone = missing.length <= STEPS_PER_YIELD;
         steps += 1 + missing.length;
         if (steps < STEPS_PER_YIELD) continue;
@@ -160,6 +167,24 @@ export class BackupLinks {
     } catch (error) {
       this.#broker.handleReadError(replica, error);
       return undefined;
+    }
+  }
+
+  /** Returns false if the segment's file is missing, and is being repaired. */
+  #tryLink(replica: Replica, segment: Segment): boolean {
+    try {
+      this.#link(segment);
+      return true;
+    } catch (error) {
+      const { code, operation } = (error as BackupLinkError).cause as DiskError;
+      const isMissing =
+        code === 'ENOENT' &&
+        operation.startsWith('link') &&
+        !this.#disk.list(parentOf(segment.path)).includes(nameOf(segment.path));
+      const corruption = new CorruptSegmentError(segment.path, 0, 'The file is missing.');
+      if (isMissing && this.#broker.handleReadError(replica, corruption) === 'NOT_LEADER_OR_FOLLOWER')
+        return false;
+      throw error;
     }
   }
 

@@ -12,7 +12,7 @@ import { type Disk, DiskError } from '../../log/files/disk.ts';
 import { nameOf } from '../../log/files/file-names.ts';
 import type { ClosedLog } from '../../log/files/logs-checkpoint.ts';
 import { removeCuts } from '../../log/recovery/saved-files.ts';
-import { CorruptSegmentError } from '../../log/segments/segment.ts';
+import { CorruptSegmentError, type Segment } from '../../log/segments/segment.ts';
 import type { SegmentLog } from '../../log/segments/segment-log.ts';
 import { pause } from '../../platform/timers.ts';
 import type { BackgroundClient } from '../../pool/background-client.ts';
@@ -460,7 +460,9 @@ export class LostFiles {
     for (let left = Math.min(LOGS_PER_CHECK, logs.length); left > 0; left--) {
       const { directory, segments } = logs[this.#next++ % logs.length];
       const names = new Set(this.#disk.list(directory));
-      for (const segment of segments.filter(({ path }) => !names.has(nameOf(path))))
+      const isGone = ({ path }: Segment): boolean =>
+        !names.has(nameOf(path)) || this.#disk.isDetached?.(path) === true;
+      for (const segment of segments.filter(isGone))
         segment.corruption ??= new CorruptSegmentError(segment.path, 0, 'The file is missing.');
     }
   }

@@ -44,8 +44,8 @@ export class OpenFiles implements Disk {
     return this.#files.size;
   }
 
-  isOpen(path: string): boolean {
-    return this.#files.get(path) !== undefined;
+  isDetached(path: string): boolean {
+    return this.#disk.isDetached?.(path) === true;
   }
 
   /** Opens the file if needed. Throws ENOENT if it is missing. */

@@ -73,7 +73,7 @@ export async function repairInPlace(
     log.seal(segment);
     if (!hasSpace) throw new DiskError('write', files.locate(repaired), 'ENOSPC');
     files.open(repaired, 'create').close();
-    const wasDeleted = segment.restoreIfDeleted();
+    const wasDetached = segment.restoreIfDetached();
     storeIndexes(log, segment);
     // The open file may no longer be the one that has this name.
     segment.close();
@@ -94,10 +94,10 @@ export async function repairInPlace(
     log.replaceRepaired(segment, scanned, repair.staleTo);
     await files.syncDirectory(log.directory);
     const restored = {
-      ...unchanged(task, 'The file was deleted while it was open.'),
+      ...unchanged(task, 'The file was deleted or replaced while it was open.'),
       action: 'repaired',
     } as const;
-    return { events: wasDeleted ? [restored, ...repair.events] : repair.events };
+    return { events: wasDetached ? [restored, ...repair.events] : repair.events };
   } catch (error) {
     // Retention or compaction may have removed the file.
     if (error instanceof DiskError && error.code === 'ENOENT' && !isCurrent()) return { events: [] };

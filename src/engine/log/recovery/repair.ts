@@ -373,11 +373,11 @@ class SegmentRepair {
     }
   }
 
-  /** Returns a corrupt batch with the right header fields, or undefined if it may be an older batch instead. */
+  /** Returns a corrupt batch with the right header fields, or undefined if it may be another batch in its place. */
   #restamped({ position, end, from, to }: Span, epoch: number): Buffer | undefined {
     const batch = Buffer.from(this.#reader.read(position, end - position));
-    const isOurs = readBaseOffset(batch, 0) === from && readLeaderEpoch(batch, 0) === epoch;
-    if (!isOurs && this.#mayHoldOlderBytes) return undefined;
+    if (readBaseOffset(batch, 0) !== from) return undefined;
+    if (readLeaderEpoch(batch, 0) !== epoch && this.#mayHoldOlderBytes) return undefined;
     writeBatchPrefix(batch, 0, from, batch.length, epoch);
     writeLastOffsetDelta(batch, 0, to - from - 1);
     return batch;

@@ -406,7 +406,7 @@ export class SegmentLog implements PartitionLog, ProducedLog {
     this.#checkpointLimit = undefined;
     if (this.#areEpochsUnwritten) this.#writeEpochs();
     for (const segment of this.#segments) {
-      if (segment.corruption !== undefined) segment.restoreIfDeleted();
+      if (segment.corruption !== undefined) segment.restoreIfDetached();
       segment.trim();
       if (segment.isStored) continue;
       this.producers.abortedIndex.store(segment);

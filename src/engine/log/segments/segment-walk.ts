@@ -83,6 +83,14 @@ export function* walkSegment(reader: SegmentReader, bounds: SegmentBounds): Gene
   const fits = (run: Run): boolean => {
     const before = lastNotAbove(positions, run.position);
     const [previous = startOf(bounds), next] = [runs[before], runs.at(before + 1)];
+    // Bytes after what claims to be a segment's last batch are the rest of the batch that contains it.
+    if (
+      run.to === bounds.endOffset &&
+      run.witnesses !== CERTAIN &&
+      !bounds.gapsAllowed &&
+      !endsAt(reader, run.end)
+    )
+      return false;
     return mayFollow(previous, run, bounds) && (next === undefined || mayFollow(run, next, bounds));
   };
   const isConfirmed = ({ witnesses }: Candidate): boolean => witnesses > 1 || bounds.gapsAllowed === true;

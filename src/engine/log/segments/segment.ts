@@ -20,7 +20,6 @@ import {
   INDEX_SUFFIX,
   INDEX_SUFFIXES,
   LOG_SUFFIX,
-  nameOf,
   REPAIRED_SUFFIX,
   SEAL_SUFFIX,
   segmentPath,
@@ -423,10 +422,10 @@ export class Segment {
     }
   }
 
-  /** Writes the file again if it was deleted while it was open. Closing it would free what may be the only copy. */
-  restoreIfDeleted(): boolean {
+  /** Writes the file again if it was deleted or replaced while it was open. Closing it would free what may be the only copy. */
+  restoreIfDetached(): boolean {
     const files = this.#files;
-    if (!files.isOpen(this.path) || files.list(this.#directory).includes(nameOf(this.path))) return false;
+    if (!files.isDetached(this.path)) return false;
     const copy = files.open(`${this.path}${REPAIRED_SUFFIX}`, 'create');
     try {
       Array.from(new SegmentReader(files.get(this.path)).copyTo(copy, 0, this.bytes));

@@ -1,7 +1,7 @@
 // The rules of a repair, one by one. repair-fuzz.test.ts combines faults.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { encodeEmptyBatch } from '../../../../src/engine/log/batch/empty-batch.ts';
+import { encodeEmptyBatch, isHole } from '../../../../src/engine/log/batch/empty-batch.ts';
 import {
   BATCH_HEADER_BYTES,
   BatchAttribute,
@@ -225,7 +225,7 @@ test('a scrub finds a gap, and a hole for which a copy has turned up', async () 
   assert.equal(readAll(log), Buffer.concat(WRITTEN));
 });
 
-test("a queue's batch without a copy keeps its offsets and entries, whichever byte is corrupt", async () => {
+test("a queue's batch without a copy keeps its offsets and entries, unless its base offset is corrupt", async () => {
   const batches = [0, 2].map((baseOffset) =>
     encodeBatch([{}, { value: Buffer.from('entry') }], {
       baseOffset,
@@ -243,6 +243,10 @@ test("a queue's batch without a copy keeps its offsets and entries, whichever by
       config: { 'cleanup.policy': 'queue' },
     });
     const found = batchesIn(log);
+    if (at % batches[0].length < 8) {
+      assert.equal([opened.events[0].action, found.filter((batch) => isHole(batch, 0)).length], ['lost', 1]);
+      continue;
+    }
     assert.equal(
       found.map((batch) => matchesCrc(batch, 0) && readRecordCount(batch, 0)),
       [2, 2],
