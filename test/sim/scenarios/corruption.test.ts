@@ -6,7 +6,7 @@ import type { Disk } from '../../../src/engine/log/files/disk.ts';
 import type { Cluster, ClusterOptions } from '../../../src/index.ts';
 import { numbered, partitionOf } from '../../cluster/helpers.ts';
 import { assertRejected } from '../../engine/client/error-assertions.ts';
-import { diskOf, flip, readFile, segmentsOf } from './files.ts';
+import { diskOf, flip, logDirectoryOf, readFile, segmentsOf } from './files.ts';
 import { simulate, sleep, until } from './fixtures.ts';
 
 const RECORDS = 600;
@@ -128,6 +128,33 @@ test('an only replica repairs a flipped length from its own bytes', () =>
     assert.ok((await cluster.read('t', { partition: 0, offset: 0 })).records.length > 0);
     await fill(cluster, RECORDS);
     assert.is(cluster.status().brokers[0].state, 'running');
+  }));
+
+test('an earlier snapshot does not reopen a transaction whose marker compaction has dropped', () =>
+  simulate(async (simulation) => {
+    const cluster = await simulation.start({ brokers: 1 });
+    const compacted = {
+      'cleanup.policy': 'compact',
+      'min.cleanable.dirty.ratio': 0,
+      'delete.retention.ms': 1,
+    } as const;
+    await cluster.admin.createTopic('t', { config: { ...compacted, 'segment.bytes': 16_384 } });
+    const fillSegment = (key: string) => cluster.producer().send('t', { key, value: '.'.repeat(10_000) });
+    await cluster.producer({ transactionalId: 'id' }).transaction(async (transaction) => {
+      await transaction.send('t', { key: 'a', value: 'superseded' });
+      for (const key of 'ab') await fillSegment(key);
+    });
+    for (const key of 'cde') {
+      await fillSegment(key);
+      await sleep(30_000);
+    }
+    await cluster.close();
+    const disk = diskOf(simulation, 1);
+    const directory = logDirectoryOf(disk);
+    for (const name of disk.list(directory))
+      if (name.endsWith('.snapshot') && Number.parseInt(name, 10) > 2) disk.remove(`${directory}/${name}`);
+    const restarted = await simulation.start({ brokers: 1 });
+    assert.is((await restarted.read('t', { partition: 0, offset: 0 })).hwm, 7);
   }));
 
 test.run();

@@ -194,6 +194,7 @@ export class HeldSegments implements SwapOwner {
     const cleaned = new Segment(files, directory, group.baseOffset, config);
     cleaned.adopt(group);
     this.#log.replace(replaced, cleaned);
+    this.#log.producers.onCompacted(cleaned.nextOffset);
   }
 
   #segmentsOf({ baseOffset: from, nextOffset }: CleanedGroup): Segment[] {

@@ -260,6 +260,11 @@ export class ProducerLog implements KnownProducers {
     this.#snapshots.truncateTo(end);
   }
 
+  /** Call it after compaction up to `end`. An earlier snapshot may have an open transaction whose marker is gone. */
+  onCompacted(end: number): void {
+    this.#snapshots.removeBetween(this.#log.segments[0].baseOffset, end);
+  }
+
   /** Call it after a repair has changed the markers in the segment at `base`, which matters up to `end`. */
   onTransactionsChanged(base: number, end: number): void {
     this.#states = undefined;
