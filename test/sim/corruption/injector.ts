@@ -54,8 +54,8 @@ export class Injector {
     const { ledgers, host } = this.#machine;
     for (const [id, disk] of host.storage.disks) {
       const files = disk.snapshot();
-      // A new voter has no earlier files. And above `end`, nothing could tell a cut log from what has replaced it.
-      const era = `${files.get(`${QUORUM_DIRECTORY}/voter-id`)} ${ledgers.map(({ cuts }) => cuts)}`;
+      // A new voter has no earlier files, and no lost write brings back what a log has lost.
+      const era = `${files.get(`${QUORUM_DIRECTORY}/voter-id`)} ${ledgers.map(({ losses }) => losses)}`;
       const known = this.#history.get(id);
       this.#history.set(id, { era, versions: known?.era === era ? [...known.versions, files] : [files] });
     }
@@ -168,12 +168,14 @@ export class Injector {
     const file = this.#bytesOf(broker, path);
     if (file === undefined || file.length < position + copy.bytes.length) return;
     const at = position + dice.pick([0, dice.below(copy.bytes.length)]);
-    if (dice.percent(55)) this.apply(broker, path, this.#flipIn(copy));
-    else if (dice.percent(55))
+    const roll = dice.below(100);
+    if (roll < 55) this.apply(broker, path, this.#flipIn(copy));
+    else if (roll < 80)
       this.apply(broker, path, dice.pick(badSector(Math.floor(at / SECTOR_BYTES), file.length, dice)));
-    else if (dice.percent(40)) this.apply(broker, path, truncated(at, file.length));
-    else if (dice.percent(85) || this.#machine.isUp || path.startsWith(QUORUM_DIRECTORY))
+    else if (roll < 88) this.apply(broker, path, truncated(at, file.length));
+    else if (roll < 98 || this.#machine.isUp || path.startsWith(QUORUM_DIRECTORY))
       this.apply(broker, path, dice.pick([MISSING, ...this.#olderVersionsOf(broker, path, file)]));
+    // A running broker goes offline if a directory vanishes.
     else this.apply(broker, parentOf(path), MISSING);
   }
 

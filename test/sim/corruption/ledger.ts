@@ -24,8 +24,8 @@ export class Ledger {
   synced = 0;
   /** The log's start lies between the acknowledged deletion and the requested one. */
   readonly start = { least: 0, most: 0 };
-  /** How often the log has lost its tail. */
-  cuts = 0;
+  /** Rises whenever the log has lost its tail, or has holes. */
+  losses = 0;
   /** The offsets of corrupt batches that only a diverged replica had. It cannot know that they do not matter. */
   readonly diverged = new Set<number>();
   /** The lost markers whose holes had too few offsets to abort all open transactions, and have left out theirs. */
@@ -56,7 +56,9 @@ export class Ledger {
   }
 
   add(offset: number, entry: Entry): void {
-    if (offset !== this.end) throw this.#broken('offsets', `continues at ${offset} instead of ${this.end}`);
+    if (offset < this.end) throw this.#broken('offsets', `continues at ${offset} instead of ${this.end}`);
+    // A new leader skips the offsets that it has once cut.
+    while (this.end < offset) this.#entries.push({ epoch: entry.epoch });
     this.#entries.push(entry);
     if (this.topic !== 'compacted') return;
     if (entry.producer === undefined) this.#supersedeBy(offset);
@@ -180,6 +182,7 @@ export class Ledger {
     this.#adoptCut(log.to, ofLeader);
     this.#findUnreplacedMarkers(holes);
     this.#lost = new Set(holes.flatMap(offsetsIn).filter(isLost));
+    this.losses += holes.length;
     this.#isSettled = true;
     this.#exposed = { first: NOWHERE, tail: NOWHERE, isFramed: false };
     this.#mayCutFrom = this.#mayReuseFrom = NOWHERE;
@@ -193,7 +196,7 @@ export class Ledger {
     // The filler over the offsets of a cut has a new epoch.
     const fillers = copies.filter((copy) => readRecordCount(copy.bytes, 0) === 0 && !this.#isCommitted(copy));
     const from = Math.min(this.end, this.#mayCutFrom);
-    if (end < this.end || fillers.length > 0) this.cuts++;
+    if (end < this.end || fillers.length > 0) this.losses++;
     this.#entries.length = Math.min(this.end, end);
     for (const filler of fillers)
       for (const offset of offsetsIn(filler))
