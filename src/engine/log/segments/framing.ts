@@ -49,7 +49,7 @@ export function frameAt(reader: SegmentReader, position: number, offset: number)
   if (confirmed === undefined && (!isPlausible || isOverrun(reader, position, end, offset))) return undefined;
   const claimed = readLastOffsetDelta(header, 0) + 1;
   const isContinued = claimed > 0 && beginsAt(reader, end, offset + claimed);
-  const offsets = countOffsets(reader, position, end, header) ?? (isContinued ? claimed : undefined);
+  const offsets = countOffsets(reader, position, end, offset) ?? (isContinued ? claimed : undefined);
   return { end, offsets, isConfirmed: confirmed !== undefined };
 }
 
@@ -174,10 +174,10 @@ function countOffsets(
   reader: SegmentReader,
   position: number,
   end: number,
-  header: Buffer,
+  offset: number,
 ): number | undefined {
+  const header = reader.headerAt(position);
   const [offsets, records] = [readLastOffsetDelta(header, 0) + 1, readRecordCount(header, 0)];
-  if (offsets === records) return offsets > 0 ? offsets : undefined;
   const matchesWith = (offsetCount: number, recordCount: number): boolean => {
     writeLastOffsetDelta(header, 0, offsetCount - 1);
     writeRecordCount(header, 0, recordCount);
@@ -188,7 +188,13 @@ function countOffsets(
       reader.crcOf(position + header.length, end, seed) === readCrc(header, 0)
     );
   };
-  return matchesWith(offsets, records)
-    ? offsets
-    : [offsets, records].find((count) => matchesWith(count, count));
+  if (offsets !== records)
+    return matchesWith(offsets, records)
+      ? offsets
+      : [offsets, records].find((count) => matchesWith(count, count));
+  if (offsets <= 0) return undefined;
+  if (beginsAt(reader, end, offset + offsets)) return offsets;
+  // In a compacted batch, a flipped bit may have made the two agree.
+  const unflipped = Array.from({ length: 16 }, (_, bit) => ((offsets - 1) | (1 << bit)) + 1);
+  return unflipped.find((count) => matchesWith(count, records)) ?? offsets;
 }

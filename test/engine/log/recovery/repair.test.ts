@@ -10,6 +10,7 @@ import {
   readBaseOffset,
   readLeaderEpoch,
   readRecordCount,
+  writeLastOffsetDelta,
 } from '../../../../src/engine/log/batch/record-batch.ts';
 import type { Disk } from '../../../../src/engine/log/files/disk.ts';
 import { EPOCHS_FILE, LOG_SUFFIX, segmentPath } from '../../../../src/engine/log/files/file-names.ts';
@@ -24,6 +25,7 @@ import { END_MARK } from '../../../../src/engine/log/segments/segment-reader.ts'
 import { scanSegment } from '../../../../src/engine/log/segments/segment-scan.ts';
 import { runToEnd } from '../../../../src/engine/log/segments/segment-walk.ts';
 import { encodeBatch } from '../batch/record-batch-fixtures.ts';
+import { sealed } from '../compaction/compaction-fixtures.ts';
 import { FaultyDisk } from '../files/faulty-disk.ts';
 import {
   actionsOf,
@@ -350,6 +352,15 @@ test('a log stays writable if both its active segment and the index are corrupt'
   log.flush();
   assert.equal(await repairFirstSegment(log, [replicaOf(WRITTEN)]), ['repaired 0-1']);
   assert.equal(readAll(log), Buffer.concat([...WRITTEN, next]));
+});
+
+test('a compacted batch whose flipped last offset agrees with its records costs no later batch', async () => {
+  const compacted = Buffer.from(WRITTEN[0]);
+  writeLastOffsetDelta(compacted, 0, 1);
+  const disk = replicaOf([sealed(compacted), ...WRITTEN.slice(2)]);
+  writeLastOffsetDelta(compacted, 0, 0);
+  put(disk, FILE, Buffer.concat([compacted, ...WRITTEN.slice(2)]));
+  assert.equal(actionsOf(await tryOpen({ disk, syncedEnd: 8 })), ['repaired 0-2']);
 });
 
 test.run();
