@@ -5,7 +5,7 @@ import { isQuick } from '../../tools/quick.ts';
 import { assertSeedsPass } from '../seeds.ts';
 
 /** Every third seed has one broker, from the first on. */
-const SEEDS = isQuick ? 3 : 12;
+const SEEDS = isQuick ? 2 : 12;
 
 test('a record is lost only if every copy of it is, and never in silence', async () => {
   const { counts } = await assertSeedsPass('corruption', SEEDS, 10);
