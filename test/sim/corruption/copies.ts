@@ -107,7 +107,7 @@ export function intactOffsets(copies: readonly ExaminedCopy[], counts: (copy: Co
     const [before, after] = [copies[n - 1], copies[n + 1]];
     const hasStart =
       position === 0 || (before?.state === 'intact' && before.position + before.bytes.length === position);
-    const hasEnd = endsFile || (after?.position === position + bytes.length && after.state !== 'destroyed');
+    const hasEnd = (endsFile || after?.position === position + bytes.length) && after?.state !== 'destroyed';
     return !hasStart && !hasEnd;
   };
   const confirmed = new Set(
