@@ -9,9 +9,9 @@ import { clients } from './client-features.ts';
 import { findClient, otherClients } from './other-clients.ts';
 import type { Connect, TestedClient } from './tested-client.ts';
 
-/** Empty batches at the start, between records, as whole segments, within an aborted transaction, and at the end. */
-const LAYOUT = 'fh|hrfrhr|f|h|fr|thafrf|hf';
-const COMMITTED = ['30', '41', '52', '83', '106'];
+/** Empty batches at the start, between records, as whole segments, within an aborted transaction, instead of its marker, and at the end. */
+const LAYOUT = 'fh|hrfrhr|f|h|fr|thafrf|tdrhtc|hf';
+const COMMITTED = ['30', '41', '52', '83', '106', '128', '139'];
 
 export async function emptyBatchChecks(checks: Checks, print: (line: string) => void): Promise<void> {
   for (const name of ['kafkajs', ...otherClients]) {

@@ -137,8 +137,8 @@ export interface ProducedBatch {
   readonly nextOffset: number;
   /** The largest timestamp of the batch's records. */
   readonly timestamp: number;
-  /** 'records' if the batch starts or continues a transaction. A marker ends it. */
-  readonly transaction?: 'records' | TransactionMarker;
+  /** 'records' if the batch starts or continues a transaction. A marker ends it. A hole has no producer, and aborts all. */
+  readonly transaction?: 'records' | 'hole' | TransactionMarker;
 }
 
 export interface TransactionMarker {

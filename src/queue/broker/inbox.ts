@@ -1,5 +1,6 @@
 import { messageOfThrown, requireOptions, TidemarkError } from '../../engine/common/errors.ts';
 import { decompressAny } from '../../engine/log/batch/codecs.ts';
+import { abortsTransactions } from '../../engine/log/batch/empty-batch.ts';
 import {
   CorruptBatchError,
   isTransactional,
@@ -7,6 +8,7 @@ import {
   readAttributes,
   readBaseOffset,
   readProducerId,
+  readRecordCount,
   UnsupportedCompressionError,
 } from '../../engine/log/batch/record-batch.ts';
 import { type RecordVisitor, readRecords } from '../../engine/log/batch/record-batch-reader.ts';
@@ -64,8 +66,10 @@ export class Inbox {
     return this.#starts.first ?? Number.POSITIVE_INFINITY;
   }
 
-  /** Call this for each batch of a producer and each transaction marker, in order. */
+  /** Call this for each batch that has no entries of the queue, in order. */
   readonly add = (batch: Uint8Array): void => {
+    if (abortsTransactions(batch, 0)) this.#abortAll();
+    if (readRecordCount(batch, 0) === 0) return;
     const offset = readBaseOffset(batch, 0);
     if (!isTransactional(readAttributes(batch, 0))) {
       this.#starts.add(offset);
@@ -83,6 +87,11 @@ export class Inbox {
       else this.#starts.delete(offsets[0]);
     }
   };
+
+  #abortAll(): void {
+    for (const [first] of this.#open.values()) this.#starts.delete(first);
+    this.#open.clear();
+  }
 
   /** Adds some of the records that are not jobs yet. */
   *drain(queue: QueueStateMachine): Task {

@@ -3,14 +3,7 @@ import { DEFAULT_REQUEST_TIMEOUT_MS } from '../../engine/common/limits.ts';
 import { sinceEpochMs, wallTime } from '../../engine/common/wall-time.ts';
 import type { Replica } from '../../engine/core/replication/replica.ts';
 import { isHole } from '../../engine/log/batch/empty-batch.ts';
-import {
-  batchBytes,
-  copyBytes,
-  nextOffset,
-  readBaseOffset,
-  readRecordCount,
-} from '../../engine/log/batch/record-batch.ts';
-import { isMarkerHeader } from '../../engine/log/batch/transaction-marker.ts';
+import { batchBytes, copyBytes, nextOffset, readBaseOffset } from '../../engine/log/batch/record-batch.ts';
 import {
   type EventType,
   IndexedJob,
@@ -226,7 +219,7 @@ export class QueueLog implements Journal {
     const batches: Buffer[] = [];
     for (let at = 0; at < bytes.length; at += batchBytes(bytes, at))
       batches.push(bytes.subarray(at, at + batchBytes(bytes, at)));
-    for (const batch of batches) if (isHole(batch, 0)) this.#noteHole(batch);
+    for (const batch of batches) if (isHole(batch, 0)) this.#noteLoss(readBaseOffset(batch, 0), 0);
     return batches;
   }
 
@@ -247,7 +240,7 @@ export class QueueLog implements Journal {
       const offset = readBaseOffset(batch, 0);
       if (isReplay) this.#usage.cut(offset, this.#regionBytes);
       if (isReplay || !isOwn) this.#usage.addBatch(offset, batch.length);
-      if (!isOwn && readRecordCount(batch, 0) > 0) onProduced(batch);
+      if (!isOwn) onProduced(batch);
       if (isReplay) this.#replayBatch(batch);
       this.scannedTo = nextOffset(batch, 0);
       yield;
@@ -287,13 +280,6 @@ export class QueueLog implements Journal {
   /** Returns the ids of the failed jobs that have to be added. */
   takeLosses(): string[] {
     return this.#unreportedLosses.splice(0);
-  }
-
-  #noteHole(batch: Uint8Array): void {
-    const { log } = this.#replica;
-    // A hole may begin with abort markers. Only its last batch counts.
-    const next = isMarkerHeader(batch, 0) ? log.read(nextOffset(batch, 0), 1, log.written, true) : undefined;
-    if (next === undefined || !isHole(next.bytes, next.from)) this.#noteLoss(readBaseOffset(batch, 0), 0);
   }
 
   #noteLoss(offset: number, position: number): void {

@@ -5,6 +5,7 @@ import { DEFAULT_MESSAGE_BYTES, MAX_READ_BYTES, RESTORE_EPOCH_GAP } from '../../
 import { sinceEpochMs } from '../../engine/common/wall-time.ts';
 import type { Replica } from '../../engine/core/replication/replica.ts';
 import { decompress } from '../../engine/log/batch/codecs.ts';
+import { abortsTransactions } from '../../engine/log/batch/empty-batch.ts';
 import {
   BatchAttribute,
   batchBytes,
@@ -86,6 +87,8 @@ interface LedShard<S> {
   state: 'loading' | 'active';
   /** Whether the last replayed record comes from a backup. */
   isFromBackup: boolean;
+  /** The producers whose transactions are open where the replay has got to. */
+  readonly openProducers: Set<number>;
   nextExpiryMs: number;
 }
 
@@ -192,6 +195,7 @@ export class LedShards<S extends Shard> {
       shard: this.#kind.create((...records) => this.#append(led, ...records), epoch, isCurrent),
       state: 'loading',
       isFromBackup: false,
+      openProducers: new Set(),
       nextExpiryMs: this.#broker.steadyClock.nowMs() + EXPIRY_INTERVAL_MS,
     };
     this.#led.set(replica.id, led);
@@ -246,13 +250,15 @@ export class LedShards<S extends Shard> {
     let next = offset;
     for (let at = from; at < to; at += batchBytes(bytes, at)) {
       next = nextOffset(bytes, at);
+      if (abortsTransactions(bytes, at)) for (const id of led.openProducers) this.#replayEnd(led, id, false);
       // A filler can have a new leader's epoch, and says nothing about the origin of the last record.
       if (readRecordCount(bytes, at) === 0) continue;
       const producerId = readProducerId(bytes, at);
-      const marker = readMarker(bytes, at);
-      if (marker !== undefined) this.#kind.transactionEnded?.(shard, producerId, marker.isCommit);
-      else led.isFromBackup = led.epoch - readLeaderEpoch(bytes, at) >= RESTORE_EPOCH_GAP;
       const transaction = isTransactional(readAttributes(bytes, at)) ? producerId : undefined;
+      if (transaction !== undefined) led.openProducers.add(producerId);
+      const marker = readMarker(bytes, at);
+      if (marker !== undefined) this.#replayEnd(led, producerId, marker.isCommit);
+      else led.isFromBackup = led.epoch - readLeaderEpoch(bytes, at) >= RESTORE_EPOCH_GAP;
       readRecords(
         bytes,
         at,
@@ -264,6 +270,11 @@ export class LedShards<S extends Shard> {
       );
     }
     return next;
+  }
+
+  #replayEnd(led: LedShard<S>, producerId: number, isCommit: boolean): void {
+    led.openProducers.delete(producerId);
+    this.#kind.transactionEnded?.(led.shard, producerId, isCommit);
   }
 
   /** Appends the records as one batch, or as several if they do not fit into one. */

@@ -2,16 +2,12 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { wallTime } from '../../../src/engine/common/wall-time.ts';
-import { encodeEmptyBatch, HOLE_TIMESTAMP } from '../../../src/engine/log/batch/empty-batch.ts';
-import {
-  BatchAttribute,
-  CRC_FROM,
-  writeBaseOffset,
-  writeLeaderEpoch,
-} from '../../../src/engine/log/batch/record-batch.ts';
+import { encodeEmptyBatch } from '../../../src/engine/log/batch/empty-batch.ts';
+import { BatchAttribute, CRC_FROM, writeBatchPrefix } from '../../../src/engine/log/batch/record-batch.ts';
 import { encodeMarker } from '../../../src/engine/log/batch/transaction-marker.ts';
 import { QueueLog, READ_BYTES } from '../../../src/queue/broker/queue-log.ts';
 import { encodeJson, sendJobs, settleJobs, watchJobs } from '../../../src/queue/protocol/requests.ts';
+import { encodeBatch } from '../../engine/log/batch/record-batch-fixtures.ts';
 import { finish } from '../core/test-queue.ts';
 import { readEntries } from '../protocol/read-entries.ts';
 import { codeOf, encodeJob, JOIN, ServedQueue } from './served-queue.ts';
@@ -100,15 +96,26 @@ test('a job does not fail because its batch was cached before a repair', () => {
   assert.equal(queue.work(), ['b']);
 });
 
+test("a hole aborts an open transaction, so the producer's next commit adds only its own jobs", async () => {
+  const records = (): Uint8Array =>
+    encodeBatch([{ value: Buffer.from('1') }], {
+      attributes: BatchAttribute.TRANSACTIONAL,
+      producer: [7, 0, 0],
+    });
+  const commit = encodeMarker(7, 0, { isCommit: true, coordinatorEpoch: 0 }, wallTime(1));
+  const batches = [records(), encodeEmptyBatch('hole', 1, 2, 0), records(), commit];
+  for (const [offset, batch] of batches.entries()) writeBatchPrefix(batch, 0, offset, batch.length, 0);
+  const queue = purging();
+  queue.leader.replaceBatches(batches.map((batch) => Buffer.from(batch)));
+  queue.restart();
+  await queue.pass(100);
+  assert.equal(queue.work(), ['record-2']);
+});
+
 test('a replay adds one failed job for a hole, and none for a filler', async () => {
-  const abort = encodeMarker(1, 0, { isCommit: false, coordinatorEpoch: 0 }, wallTime(HOLE_TIMESTAMP));
-  writeBaseOffset(abort, 0, 1);
-  writeLeaderEpoch(abort, 0, 0);
   for (const [replacements, ids] of [
     [[encodeEmptyBatch('filler', 1, 3, 0)], []],
     [[encodeEmptyBatch('hole', 1, 3, 0)], ['corrupt-1-0']],
-    [[abort, encodeEmptyBatch('hole', 2, 3, 0)], ['corrupt-2-0']],
-    [[abort, encodeEmptyBatch('filler', 2, 3, 0)], ['corrupt-1-0']],
   ] as const) {
     const queue = purging();
     queue.leader.replaceBatches(sendAround(queue, ...replacements));

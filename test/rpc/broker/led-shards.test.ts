@@ -9,11 +9,16 @@ import { RESTORE_EPOCH_GAP } from '../../../src/engine/common/limits.ts';
 import { wallTime } from '../../../src/engine/common/wall-time.ts';
 import { Replica } from '../../../src/engine/core/replication/replica.ts';
 import { encodeEmptyBatch, HOLE_TIMESTAMP } from '../../../src/engine/log/batch/empty-batch.ts';
-import { writeBaseOffset, writeLeaderEpoch } from '../../../src/engine/log/batch/record-batch.ts';
+import {
+  BatchAttribute,
+  writeBaseOffset,
+  writeLeaderEpoch,
+} from '../../../src/engine/log/batch/record-batch.ts';
 import { BatchWriter } from '../../../src/engine/log/batch/record-batch-writer.ts';
 import { encodeMarker } from '../../../src/engine/log/batch/transaction-marker.ts';
 import { CorruptSegmentError } from '../../../src/engine/log/segments/segment.ts';
 import { LedShards } from '../../../src/rpc/broker/led-shards.ts';
+import { encodeBatch } from '../../engine/log/batch/record-batch-fixtures.ts';
 import { newTestLog } from '../../engine/log/log-fixtures.ts';
 
 const EPOCH = RESTORE_EPOCH_GAP;
@@ -68,6 +73,20 @@ test('a shard replays across fillers and holes, which do not hide that it is fro
     encodeEmptyBatch('filler', 11, 20, EPOCH),
   ]);
   assert.equal(calls, ['key 3', 'key 9', { producerId: 7, isCommit: false }, { isFromBackup: true }]);
+});
+
+test('a hole aborts the open transactions of a shard, unless it has held only data', async () => {
+  const pending = encodeBatch([{ key: Buffer.from('pending') }], {
+    attributes: BatchAttribute.TRANSACTIONAL,
+    producer: [7, 0, 0],
+  });
+  const calls = await load([
+    placed(pending, 0),
+    encodeEmptyBatch('data hole', 1, 2, 0),
+    recordAt(2),
+    encodeEmptyBatch('hole', 3, 4, 0),
+  ]);
+  assert.equal(calls, ['pending', 'key 2', { producerId: 7, isCommit: false }, { isFromBackup: true }]);
 });
 
 test('a shard reports a corrupt batch, and does not begin without it', async () => {

@@ -1,6 +1,6 @@
 // What was written to one log, and what the faults since the last check allow it to have lost.
 import type { Isolation, ReadRecord } from '../../../src/engine/common/types.ts';
-import { readProducerId, readRecordCount } from '../../../src/engine/log/batch/record-batch.ts';
+import { readRecordCount } from '../../../src/engine/log/batch/record-batch.ts';
 import { isMarkerHeader } from '../../../src/engine/log/batch/transaction-marker.ts';
 import { type Copy, covers, type ExaminedCopy, intactOffsets, type Offsets, offsetsIn } from './copies.ts';
 import { BrokenPromise, type PromiseName } from './promises.ts';
@@ -28,8 +28,6 @@ export class Ledger {
   losses = 0;
   /** The offsets of corrupt batches that only a diverged replica had. It cannot know that they do not matter. */
   readonly diverged = new Set<number>();
-  /** The lost markers whose holes had too few offsets to abort all open transactions, and have left out theirs. */
-  readonly unreplacedMarkers = new Set<Entry>();
   /** Indexed by offset. */
   readonly #entries: Entry[] = [];
   /** The offsets that no replica has an intact copy of. */
@@ -45,7 +43,6 @@ export class Ledger {
   #exposed = { first: NOWHERE, tail: NOWHERE, isFramed: false };
   #mayCutFrom = NOWHERE;
   #mayReuseFrom = NOWHERE;
-  #isSettled = true;
 
   constructor(topic: string) {
     this.topic = topic;
@@ -70,7 +67,7 @@ export class Ledger {
   /** Whether some replica may have an open transaction of this producer. */
   isOpen(producer: number): boolean {
     const last = this.#entries.findLast((entry) => entry.producer === producer);
-    return last !== undefined && (last.marker === undefined || this.unreplacedMarkers.has(last));
+    return last !== undefined && last.marker === undefined;
   }
 
   /** Whether the copy belongs to the committed history, and not to a diverged replica. */
@@ -131,7 +128,6 @@ export class Ledger {
       .filter(({ from }) => from >= tail)
       .every(({ to, state, endsFile }) => state === 'framed' && (to < this.end || endsFile));
     if (corrupt.length > 0) this.#exposed = { first, tail, isFramed };
-    this.#isSettled = false;
   }
 
   /** Above `end`, corruption can look like a power cut after a reboot, and a tail can vanish without a trace. */
@@ -180,10 +176,8 @@ export class Ledger {
     if (needless !== undefined) throw this.#broken('served', `has a hole at ${needless}`);
 
     this.#adoptCut(log.to, ofLeader);
-    this.#findUnreplacedMarkers(holes);
     this.#lost = new Set(holes.flatMap(offsetsIn).filter(isLost));
     this.losses += holes.length;
-    this.#isSettled = true;
     this.#exposed = { first: NOWHERE, tail: NOWHERE, isFramed: false };
     this.#mayCutFrom = this.#mayReuseFrom = NOWHERE;
     this.start.least = Math.min(least, log.from);
@@ -203,21 +197,6 @@ export class Ledger {
         if (offset >= from) this.#entries[offset] = { epoch: filler.epoch };
   }
 
-  #findUnreplacedMarkers(holes: readonly Copy[]): void {
-    for (const { broker, from } of holes) {
-      const lost = this.#entries[from];
-      if (lost?.marker === undefined) continue;
-      const producerAt = (offset: number): number | undefined => {
-        const hole = holes.find((each) => each.broker === broker && each.from === offset);
-        return hole && readProducerId(hole.bytes, 0);
-      };
-      // Markers of other producers must fill the rest of the hole.
-      let offset = from;
-      while (![undefined, -1, lost.producer].includes(producerAt(offset))) offset++;
-      if (producerAt(offset) === undefined) this.unreplacedMarkers.add(lost);
-    }
-  }
-
   #supersedeBy(offset: number): void {
     const { key } = this.#entries[offset];
     for (const entry of this.#entries.slice(0, offset))
@@ -231,9 +210,7 @@ export class Ledger {
     if (isolation === 'read_uncommitted' || entry.producer === undefined) return;
     const at = this.#markerOf(offset);
     const end = this.#entries[at];
-    const mayBeUnreplaced = this.unreplacedMarkers.has(end) || (!this.#isSettled && this.#lost.has(at));
-    if (end?.marker !== 'commit' && !mayBeUnreplaced)
-      throw this.#broken('aborted', `serves ${offset}, whose marker is at ${at}`);
+    if (end?.marker !== 'commit') throw this.#broken('aborted', `serves ${offset}, whose marker is at ${at}`);
   }
 
   #checkSkipped({ from, to }: Offsets, isolation: Isolation): void {

@@ -31,7 +31,7 @@ export const corruptionFaults: readonly PlantedFault[] = [
     replace: 'void (',
   },
   {
-    name: 'a hole has no abort markers',
+    name: 'a hole aborts no transaction',
     seed: 1,
     module: 'engine/log/recovery/repair',
     find: 'mayLackMarker ?',

@@ -101,24 +101,27 @@ export class ProducerStates {
     return undefined;
   }
 
-  /**
-   * Applies a batch that is in the log, unless it was applied before. Returns the transaction that it aborts,
-   * if any.
-   */
-  apply(batch: ProducedBatch): AbortedTransaction | undefined {
+  /** Applies a batch that is in the log, unless it was applied before. Returns the transactions that it aborts, if any. */
+  apply(batch: ProducedBatch): AbortedTransaction[] | undefined {
     if (batch.nextOffset <= this.#end) return undefined;
     if (batch.transaction === undefined) {
       this.#add(batch);
       return undefined;
     }
     const { transaction, ...plain } = batch;
-    const { producerId, baseOffset } = batch;
+    const { producerId, baseOffset, nextOffset } = batch;
+    const transactions = this.#transactions;
+    if (transaction === 'hole') {
+      this.#end = nextOffset;
+      return [...transactions.open.keys()].flatMap((id) => transactions.end(id, nextOffset - 1, false) ?? []);
+    }
     // The transaction is added first, so that its producer is not evicted.
-    if (transaction === 'records') this.#transactions.addBatch(producerId, baseOffset);
+    if (transaction === 'records') transactions.addBatch(producerId, baseOffset);
     const producer = this.#add(plain);
     if (transaction === 'records') return undefined;
     producer.coordinatorEpoch = transaction.coordinatorEpoch;
-    return this.#transactions.end(producerId, baseOffset, transaction.isCommit);
+    const aborted = transactions.end(producerId, baseOffset, transaction.isCommit);
+    return aborted && [aborted];
   }
 
   /** Adds a producer from a snapshot file. */

@@ -1,5 +1,8 @@
 // A log's offsets run without a break, so a batch without records stands in where there are none. A *filler* replaces
 // batches that were dropped on purpose. A *hole* stands for records that were lost. The base timestamp tells them apart.
+//
+// A hole aborts all transactions that are open before it, because their markers may be among the lost batches. It can
+// have fewer offsets than they would need for new markers. A *data hole*, with producer epoch 0, is known to have held none.
 import { Buffer } from 'node:buffer';
 import { crc32c } from '../../../../native-free/crc32c/index.ts';
 import {
@@ -8,6 +11,7 @@ import {
   nextOffset,
   readBaseTimestamp,
   readLeaderEpoch,
+  readProducerEpoch,
   readProducerId,
   readRecordCount,
   writeBaseOffset,
@@ -15,15 +19,19 @@ import {
   writeCrc,
   writeLastOffsetDelta,
   writeLeaderEpoch,
+  writeProducer,
 } from './record-batch.ts';
 import { isMarkerHeader } from './transaction-marker.ts';
 
 export const HOLE_TIMESTAMP = 0;
 
+export type EmptyKind = 'filler' | 'hole' | 'data hole';
+
 /** `to` is exclusive, and at most 2^31 above `from`. */
-export function encodeEmptyBatch(kind: 'filler' | 'hole', from: number, to: number, epoch: number): Buffer {
+export function encodeEmptyBatch(kind: EmptyKind, from: number, to: number, epoch: number): Buffer {
   const batch = Buffer.alloc(BATCH_HEADER_BYTES);
-  writeBatchHeader(batch, 0, batch.length, 0, kind === 'hole' ? HOLE_TIMESTAMP : -1, -1);
+  writeBatchHeader(batch, 0, batch.length, 0, kind === 'filler' ? -1 : HOLE_TIMESTAMP, -1);
+  if (kind === 'data hole') writeProducer(batch, 0, -1, 0, -1);
   writeBaseOffset(batch, 0, from);
   writeLeaderEpoch(batch, 0, epoch);
   writeLastOffsetDelta(batch, 0, to - from - 1);
@@ -38,12 +46,18 @@ export function isFillerOrHole(bytes: Uint8Array, at: number): boolean {
 
 /** Returns the part of a filler or hole that begins at offset `from`. */
 export function shortenEmptyBatch(bytes: Uint8Array, at: number, from: number): Buffer {
-  const kind = isHole(bytes, at) ? 'hole' : 'filler';
+  const hole = abortsTransactions(bytes, at) ? 'hole' : 'data hole';
+  const kind = isHole(bytes, at) ? hole : 'filler';
   return encodeEmptyBatch(kind, from, nextOffset(bytes, at), readLeaderEpoch(bytes, at));
 }
 
-/** Whether the batch is a hole, or one of the abort markers with which a repair begins a hole. */
+/** Whether the batch is a hole, or an abort marker that a repair has written. */
 export function isHole(bytes: Uint8Array, at: number): boolean {
   if (readBaseTimestamp(bytes, at) !== HOLE_TIMESTAMP) return false;
   return readProducerId(bytes, at) < 0 ? readRecordCount(bytes, at) === 0 : isMarkerHeader(bytes, at);
+}
+
+/** Whether the batch is a hole that may have held transaction markers. */
+export function abortsTransactions(bytes: Uint8Array, at: number): boolean {
+  return readRecordCount(bytes, at) === 0 && isHole(bytes, at) && readProducerEpoch(bytes, at) < 0;
 }

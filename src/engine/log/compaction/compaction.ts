@@ -16,7 +16,7 @@
 import { Buffer } from 'node:buffer';
 import type { AbortedTransaction } from '../../common/types.ts';
 import { decompress } from '../batch/codecs.ts';
-import { encodeEmptyBatch, isFillerOrHole } from '../batch/empty-batch.ts';
+import { abortsTransactions, encodeEmptyBatch, isFillerOrHole } from '../batch/empty-batch.ts';
 import {
   batchBytes,
   CorruptBatchError,
@@ -421,7 +421,7 @@ class CleanedSegment {
     const next = nextOffset(bytes, at);
     this.#index.add(this.bytes, next - 1, readMaxTimestamp(bytes, at));
     this.nextOffset = next;
-    if (isMarkerHeader(bytes, at)) this.#markers.add(next - 1);
+    if (isMarkerHeader(bytes, at) || abortsTransactions(bytes, at)) this.#markers.add(next - 1);
     if (this.#staged + length > STAGING_BYTES) this.#flush();
     const batch = bytes.subarray(at, at + length);
     if (length > STAGING_BYTES) {

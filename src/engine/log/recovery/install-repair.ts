@@ -16,7 +16,6 @@ import {
   segmentPath,
 } from '../files/file-names.ts';
 import type { Segment } from '../segments/segment.ts';
-import { CorruptSegmentError } from '../segments/segment.ts';
 import type { SegmentLog } from '../segments/segment-log.ts';
 import { SegmentReader } from '../segments/segment-reader.ts';
 import type { SegmentScan, SegmentScanOptions } from '../segments/segment-scan.ts';
@@ -74,7 +73,6 @@ export async function repairInPlace(
     if (!hasSpace) throw new DiskError('write', files.locate(repaired), 'ENOSPC');
     files.open(repaired, 'create').close();
     const wasDetached = segment.restoreIfDetached();
-    storeIndexes(log, segment);
     // The open file may no longer be the one that has this name.
     segment.close();
     files.create(path);
@@ -105,15 +103,6 @@ export async function repairInPlace(
   } finally {
     segment.holders -= 1;
     files.remove(repaired);
-  }
-}
-
-/** The transaction index tells the repair which transactions were aborted within a gap. */
-function storeIndexes(log: SegmentLog, segment: Segment): void {
-  try {
-    log.producers.abortedIndex.store(segment);
-  } catch (error) {
-    if (!(error instanceof CorruptSegmentError)) throw error;
   }
 }
 

@@ -1,88 +1,47 @@
 // Keeps transactions right across a repair. If a transaction's marker is gone, its producer's next commit would commit
 // its records too, and until then no `read_committed` reader would get past them.
 import type { Buffer } from 'node:buffer';
-import type { AbortedTransaction, ProducerState } from '../../common/types.ts';
+import type { ProducerState } from '../../common/types.ts';
 import { wallTime } from '../../common/wall-time.ts';
 import { ProducerStates } from '../../core/replication/producer-states.ts';
 import { HOLE_TIMESTAMP, isHole } from '../batch/empty-batch.ts';
 import {
+  BATCH_HEADER_BYTES,
   isControl,
-  matchesCrc,
   nextOffset,
   readAttributes,
   readBaseOffset,
   readBaseSequence,
-  readProducerEpoch,
   readProducerId,
   readRecordCount,
   writeBaseOffset,
   writeLeaderEpoch,
-  writeProducer,
 } from '../batch/record-batch.ts';
 import { encodeMarker, isMarkerHeader } from '../batch/transaction-marker.ts';
-import { readIfReadable } from '../files/checkpoint-files.ts';
 import type { Disk, DiskFile } from '../files/disk.ts';
 import type { EpochList } from '../files/epoch-list.ts';
-import {
-  baseOffsetsIn,
-  LOG_SUFFIX,
-  parentOf,
-  SNAPSHOT_SUFFIX,
-  segmentPath,
-  TRANSACTION_INDEX_SUFFIX,
-} from '../files/file-names.ts';
-import { decodeAborted } from '../segments/aborted-index.ts';
+import { baseOffsetsIn, LOG_SUFFIX, parentOf, SNAPSHOT_SUFFIX } from '../files/file-names.ts';
 import { producedBatch } from '../segments/producer-log.ts';
 import { scan } from '../segments/scan.ts';
 import { readSnapshot } from '../segments/snapshot-files.ts';
 import type { GapPart } from './copies.ts';
 import type { ReplicaFiles } from './replica-files.ts';
 
-/** How far to look for a producer's next batch after a hole. */
-const MAX_LOOKAHEAD_OFFSETS = 100_000;
-
 /** The transactions that are open at the end of a segment while a repair writes it. */
 export class OpenTransactions {
   readonly #own: ReplicaFiles;
   readonly #output: DiskFile;
   readonly #states: ProducerStates;
-  /** The aborted transactions in the segment's old index, if it has one. */
-  readonly #indexed: readonly AbortedTransaction[];
   #scanned: { readonly position: number; readonly nextOffset: number };
 
   constructor(disk: Disk, own: ReplicaFiles, output: DiskFile, baseOffset: number) {
     const directory = parentOf(output.path);
     const { offset, states } = snapshotUpTo(disk, directory, baseOffset, own.epochs);
-    const index = readIfReadable(disk, segmentPath(directory, baseOffset, TRANSACTION_INDEX_SUFFIX));
     this.#own = own;
     this.#output = output;
     this.#states = states;
-    this.#indexed =
-      (index && decodeAborted(index, { baseOffset, nextOffset: Number.POSITIVE_INFINITY })) ?? [];
     this.#scanned = { position: 0, nextOffset: baseOffset };
     for (const batch of own.batches(offset, baseOffset)) this.#apply(batch, 0);
-  }
-
-  /**
-   * Returns the markers with which a hole begins. Each needs an offset, so the transactions that are likeliest to have
-   * ended there come first. `remains` are the corrupt bytes of the first lost batch.
-   */
-  abortsForHole(part: GapPart, remains: Buffer | undefined): Uint8Array[] {
-    const isInHole = (offset: number): boolean => offset >= part.from && offset < part.to;
-    const rankOf = (id: number): number => {
-      if (this.#indexed.some(({ producerId, lastOffset }) => producerId === id && isInHole(lastOffset)))
-        return 0;
-      if (remains !== undefined && matchesCrcWithProducer(remains, id)) return 0;
-      if (remains !== undefined && readProducerId(remains, 0) === id) return 1;
-      const next = firstOf(id, this.#own.batches(part.to, part.to + MAX_LOOKAHEAD_OFFSETS));
-      if (next === undefined) return 3;
-      return isMarkerHeader(next, 0) ? 4 : 2;
-    };
-    const ranked = [...this.#open().keys()].map((id) => ({ id, rank: rankOf(id) }));
-    return this.#aborts(
-      part,
-      ranked.sort((one, other) => one.rank - other.rank).map(({ id }) => id),
-    );
   }
 
   /**
@@ -90,10 +49,11 @@ export class OpenTransactions {
    * its transaction, and aborting such records loses nothing.
    */
   abortsForCompacted(part: GapPart, peer: ReplicaFiles): Uint8Array[] {
-    const dropped = [...this.#open()].filter(([id, first]) => {
+    const dropped = [...this.open()].filter(([id, first]) => {
       let end = first;
       for (const batch of peer.batches(first, part.from)) {
-        if (readBaseOffset(batch, 0) > end || firstOf(id, [batch]) !== undefined) return false;
+        const hasRecords = readProducerId(batch, 0) === id && readRecordCount(batch, 0) > 0;
+        if (readBaseOffset(batch, 0) > end || hasRecords) return false;
         end = nextOffset(batch, 0);
       }
       return end >= part.from;
@@ -116,7 +76,7 @@ export class OpenTransactions {
   }
 
   /** Maps a producer id to the first offset of its transaction. */
-  #open(): ReadonlyMap<number, number> {
+  open(): ReadonlyMap<number, number> {
     const { position, nextOffset: offset } = this.#scanned;
     this.#scanned = scan(this.#output, { position, offset, onBatch: this.#apply });
     return this.#states.transactions.open;
@@ -148,24 +108,10 @@ export function settledOffset(disk: Disk, directory: string, end: number): numbe
   return baseOffsetsIn(disk.list(directory), SNAPSHOT_SUFFIX).find(isSettled) ?? Number.POSITIVE_INFINITY;
 }
 
-/** Whether a corrupt batch may have been a marker. One flipped bit cannot change both signs of that. */
-export function mayBeMarker(batch: Buffer): boolean {
-  return (
-    isControl(readAttributes(batch, 0)) || (readProducerId(batch, 0) >= 0 && readBaseSequence(batch, 0) < 0)
-  );
-}
-
-function firstOf(producerId: number, batches: Iterable<Buffer>): Buffer | undefined {
-  for (const batch of batches)
-    if (readProducerId(batch, 0) === producerId && readRecordCount(batch, 0) > 0) return batch;
-  return undefined;
-}
-
-/** The corrupt bits may be those of the producer id itself. */
-function matchesCrcWithProducer(remains: Buffer, producerId: number): boolean {
-  const batch = Uint8Array.from(remains);
-  writeProducer(batch, 0, producerId, readProducerEpoch(batch, 0), readBaseSequence(batch, 0));
-  return matchesCrc(batch, 0);
+/** Whether a corrupt batch may have been a marker or a hole. One flipped bit cannot change both signs of a marker. */
+export function mayEndTransactions(batch: Buffer): boolean {
+  const lacksSequence = readProducerId(batch, 0) >= 0 && readBaseSequence(batch, 0) < 0;
+  return batch.length === BATCH_HEADER_BYTES || isControl(readAttributes(batch, 0)) || lacksSequence;
 }
 
 /** Returns the newest valid snapshot up to `end`, or no producers at the first segment. */

@@ -50,7 +50,7 @@ import {
   walkSegment,
 } from '../segments/segment-walk.ts';
 import { Copies, type GapPart } from './copies.ts';
-import { mayBeMarker, OpenTransactions, settledOffset } from './open-transactions.ts';
+import { mayEndTransactions, OpenTransactions, settledOffset } from './open-transactions.ts';
 import { ReplicaFiles } from './replica-files.ts';
 import { savedFiles, savedPath } from './saved-files.ts';
 
@@ -331,8 +331,7 @@ class SegmentRepair {
   #copy(gap: Gap, part: GapPart, { batch, replica }: NonNullable<GapPart['copy']>): void {
     const transactions = isCompacted(this.#task.config) ? this.#openTransactions() : undefined;
     const aborts = (readRecordCount(batch, 0) === 0 && transactions?.abortsForCompacted(part, replica)) || [];
-    if (aborts.length > 0 || transactions?.isObsolete(batch, replica))
-      this.#writeEmpty('filler', part, aborts);
+    if (aborts.length > 0 || transactions?.isObsolete(batch, replica)) this.#writeFiller(part, aborts);
     else this.#write(batch);
     this.#reportRepaired(gap, part);
   }
@@ -395,12 +394,12 @@ class SegmentRepair {
       this.#write(resealed);
       return;
     }
-    const mayLackMarker = remains === undefined || isKnown || mayBeMarker(remains);
-    const header = gap.frames.has(part.from) ? this.#reader.headerAt(gap.position) : undefined;
-    const aborts = mayLackMarker ? this.#openTransactions().abortsForHole(part, remains ?? header) : [];
-    this.#writeEmpty(isDeleted ? 'filler' : 'hole', part, aborts);
-    // If a transaction has lost all its records, a later repair would not know that it has to abort it.
-    if (remains === undefined || readProducerId(remains, 0) >= 0) this.#markStale(part.to);
+    const mayLackMarker = remains === undefined || mayEndTransactions(remains);
+    const hole = mayLackMarker ? 'hole' : 'data hole';
+    const isHarmless = isDeleted && this.#openTransactions().open().size === 0;
+    this.#write(encodeEmptyBatch(isHarmless ? 'filler' : hole, part.from, part.to, part.epoch));
+    // A transaction may also have lost all its records, and then must not stay open.
+    if (mayLackMarker || readProducerId(remains, 0) >= 0) this.#markStale(part.to);
   }
 
   /** Records that all peers have deleted are no loss: this replica is about to delete them too. */
@@ -453,9 +452,9 @@ class SegmentRepair {
     };
   }
 
-  #writeEmpty(kind: 'filler' | 'hole', { from, to, epoch }: GapPart, aborts: readonly Uint8Array[]): void {
+  #writeFiller({ from, to, epoch }: GapPart, aborts: readonly Uint8Array[]): void {
     for (const marker of aborts) this.#write(marker);
-    if (from + aborts.length < to) this.#write(encodeEmptyBatch(kind, from + aborts.length, to, epoch));
+    if (from + aborts.length < to) this.#write(encodeEmptyBatch('filler', from + aborts.length, to, epoch));
     if (aborts.length > 0) this.#markStale(to);
   }
 
@@ -483,7 +482,7 @@ class SegmentRepair {
     return this.#output;
   }
 
-  /** If so, the fault may have taken their abort markers. */
+  /** If so, records may now replace a corrupt hole that had aborted transactions. */
   #hadHoles(): boolean {
     const { baseOffset, endOffset = Number.POSITIVE_INFINITY } = this.#task.bounds;
     return savedFiles(this.#disk, 'lost', this.#task.directory).some(

@@ -4,7 +4,7 @@
 //   .txnindex   | version i16 = 0 | an aborted transaction ...
 //               | producer id i64 | first offset i64 | last offset i64 | last stable offset i64 |
 //
-// The last offset is that of the marker, so the entries ascend by it. Clients that read committed records get
+// The last offset is that of the marker or hole, so the entries ascend by it. Clients that read committed records get
 // only the entries that concern them, together with the records.
 import { Buffer } from 'node:buffer';
 import type { AbortedTransaction } from '../../common/types.ts';
@@ -63,11 +63,12 @@ export class AbortedIndex {
     return list;
   }
 
-  /** Adds the transaction of a marker that was appended to the log's last segment. */
-  add(segment: Segment, aborted: AbortedTransaction): void {
+  /** Adds the transactions of a marker or hole that was appended to the log's last segment. */
+  add(segment: Segment, aborted: readonly AbortedTransaction[]): void {
     const list = this.#lists.get(segment) ?? this.reopen(segment);
     // The marker may just have been found in the batches.
-    if (aborted.lastOffset > (list.at(-1)?.lastOffset ?? -1)) list.push(aborted);
+    const known = list.at(-1)?.lastOffset ?? -1;
+    list.push(...aborted.filter(({ lastOffset }) => lastOffset > known));
   }
 
   /** Makes the next use read the segment's list again. */
@@ -124,7 +125,7 @@ export function decodeAborted(
 ): AbortedTransaction[] | undefined {
   if (bytes.length % ENTRY_BYTES !== 0) return undefined;
   const list: AbortedTransaction[] = [];
-  let before = segment.baseOffset - 1;
+  let before = segment.baseOffset;
   for (let at = 0; at < bytes.length; at += ENTRY_BYTES) {
     const [producerId, firstOffset, lastOffset, lastStableOffset] = [2, 10, 18, 26].map((field) =>
       Number(bytes.readBigInt64BE(at + field)),
@@ -134,7 +135,7 @@ export function decodeAborted(
       producerId >= 0 &&
       firstOffset >= 0 &&
       firstOffset < lastOffset &&
-      lastOffset > before &&
+      lastOffset >= before &&
       lastOffset < segment.nextOffset &&
       lastStableOffset <= lastOffset + 1;
     if (!isValid) return undefined;

@@ -7,6 +7,7 @@ import type {
   SequenceResult,
 } from '../../common/types.ts';
 import { ProducerStates } from '../../core/replication/producer-states.ts';
+import { abortsTransactions } from '../batch/empty-batch.ts';
 import {
   isControl,
   isTransactional,
@@ -308,7 +309,7 @@ export class ProducerLog implements KnownProducers {
     segment.eachBatch(segment.baseOffset, segment.nextOffset, (bytes, at) => {
       const batch = producedBatch(bytes, at);
       const aborted = batch && states.apply(batch);
-      if (aborted !== undefined) found.push(aborted);
+      if (aborted !== undefined) found.push(...aborted);
     });
     return found;
   }
@@ -387,10 +388,10 @@ export class ProducerLog implements KnownProducers {
   }
 }
 
-/** Returns the batch's producer state entry, or undefined if its producer is not idempotent. */
+/** Returns the batch's producer state entry, or undefined if it concerns no idempotent producer. */
 export function producedBatch(bytes: Uint8Array, at: number): ProducedBatch | undefined {
   const producerId = readProducerId(bytes, at);
-  if (producerId < 0 || !Number.isSafeInteger(producerId)) return undefined;
+  if (producerId < 0 ? !abortsTransactions(bytes, at) : !Number.isSafeInteger(producerId)) return undefined;
   const batch = {
     producerId,
     producerEpoch: readProducerEpoch(bytes, at),
@@ -399,6 +400,7 @@ export function producedBatch(bytes: Uint8Array, at: number): ProducedBatch | un
     nextOffset: nextOffset(bytes, at),
     timestamp: readMaxTimestamp(bytes, at),
   };
+  if (producerId < 0) return { ...batch, transaction: 'hole' };
   const attributes = readAttributes(bytes, at);
   // An empty batch was emptied by compaction, so its transaction has ended.
   if (!isTransactional(attributes) || readRecordCount(bytes, at) === 0) return batch;

@@ -1,6 +1,7 @@
 import { Buffer } from 'node:buffer';
 import type { TopicConfig } from '../../common/config.ts';
 import type { Extent, Guard } from '../../common/types.ts';
+import { abortsTransactions } from '../batch/empty-batch.ts';
 import {
   BATCH_HEADER_BYTES,
   batchBytes,
@@ -253,7 +254,8 @@ export class Segment {
     }
     let to = from + batchBytes(bytes, from);
     let last = from;
-    while (to + BATCH_HEADER_BYTES <= bytes.length) {
+    // A client skips an aborted producer's records up to its marker, or else to the end of the response.
+    while (to + BATCH_HEADER_BYTES <= bytes.length && !abortsTransactions(bytes, last)) {
       // The valid batches before a corruption are returned. The next read starts there, and throws.
       const left = this.bytes - found.position - (to - from);
       if (checkBatch(bytes, to, left, left) !== 0) break;

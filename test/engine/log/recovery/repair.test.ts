@@ -290,12 +290,18 @@ test('a lost batch that was no marker aborts nothing', async () => {
   );
 });
 
-test('a hole with too few offsets for all open transactions aborts the one that has ended there', async () => {
+test('a hole of one offset aborts all open transactions', async () => {
   const batches = transactionsOf('records 1', 'records 2', 'abort 2', 'records 2', 'commit 1', 'commit 2');
   const disk = replicaOf(corrupt(batches, 2));
-  assert.equal(await abortedIn({ disk: disk.clone() }), [[2, 1]]);
+  assert.equal(await abortedIn({ disk: disk.clone() }), [
+    [1, 0],
+    [2, 1],
+  ]);
   put(disk, FILE, Buffer.concat(batches.with(2, Buffer.alloc(batches[2].length))));
-  assert.equal(await abortedIn({ disk }), [[2, 1]]);
+  assert.equal(await abortedIn({ disk }), [
+    [1, 0],
+    [2, 1],
+  ]);
 });
 
 test('a peer that has compacted more, or less, commits no aborted record', async () => {

@@ -23,8 +23,10 @@ const BATCHES: Readonly<Record<string, (offset: number) => Uint8Array>> = {
   /** The same in a transaction. */
   t: (offset) =>
     encodeBatch([recordAt(offset)], { attributes: BatchAttribute.TRANSACTIONAL, producer: [7, 0, 0] }),
-  /** The marker that aborts it. */
+  /** The markers that abort and commit it. */
   a: () => encodeMarker(7, 0, { isCommit: false, coordinatorEpoch: 0 }, wallTime(Date.now())),
+  c: () => encodeMarker(7, 0, { isCommit: true, coordinatorEpoch: 0 }, wallTime(Date.now())),
+  d: (offset) => encodeEmptyBatch('data hole', offset, offset + 10, 0),
   f: (offset) => encodeEmptyBatch('filler', offset, offset + 10, 0),
   h: (offset) => encodeEmptyBatch('hole', offset, offset + 10, 0),
 };
