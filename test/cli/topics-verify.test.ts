@@ -4,8 +4,16 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { crc32cByTable } from '../../native-free/crc32c/index.ts';
 import { compareReplicas, type ReadReplicas } from '../../src/cli/replica-comparison.ts';
-import { nextOffset, writeLeaderEpoch, writeProducer } from '../../src/engine/log/batch/record-batch.ts';
+import {
+  batchBytes,
+  CRC_FROM,
+  nextOffset,
+  writeCrc,
+  writeLeaderEpoch,
+  writeProducer,
+} from '../../src/engine/log/batch/record-batch.ts';
 import type { Cluster, TopicConfigInput } from '../../src/index.ts';
 import { numbered, partitionOf } from '../cluster/helpers.ts';
 import { logPath, withDirectory } from '../engine/data-directory/directory-fixtures.ts';
@@ -137,6 +145,9 @@ test('a byte that was changed in a file is found, and a replica that is down is 
         const path = join(logPath(join(dataDir, `broker-${follower}`)), `${'0'.repeat(20)}.log`);
         const bytes = readFileSync(path);
         bytes.write('!', bytes.indexOf('123....') + 5);
+        // With a wrong CRC, the broker would repair the batch instead of sending it.
+        for (let at = 0; at < bytes.length; at += batchBytes(bytes, at))
+          writeCrc(bytes, at, crc32cByTable(bytes.subarray(at + CRC_FROM, at + batchBytes(bytes, at))));
         writeFileSync(path, bytes, { flag: 'r+' });
         const difference = { offset: 123, brokers: [follower] };
         for (const args of [over(cluster), ['--data', dataDir]]) {

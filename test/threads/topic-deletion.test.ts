@@ -13,7 +13,7 @@ import { assertReplicated, LONG_SESSION, until, withCluster } from './fixtures.t
 /** The partition directories of a broker, without their topic ids. */
 function directoriesOf(path: string, broker: number): string[] {
   return readdirSync(join(path, `broker-${broker}`), { withFileTypes: true })
-    .filter((entry) => entry.isDirectory() && entry.name !== '__cluster_metadata-0')
+    .filter((entry) => entry.isDirectory() && !['__cluster_metadata-0', 'corrupt'].includes(entry.name))
     .map(({ name }) => name.split('.')[0]);
 }
 
@@ -81,7 +81,10 @@ test('a topic whose only replica is corrupt can be deleted and created again', (
     rmSync(join(logDir, 'closed-logs-checkpoint'));
     const cluster = await Cluster.start({ dataDir, config: LONG_SESSION });
     try {
-      assert.is(partitionOf(cluster).leader, -1);
+      assert.equal(
+        cluster.recovery.map(({ action }) => action),
+        ['lost'],
+      );
       await cluster.admin.deleteTopic('t');
       await until('the files are gone', () => directoriesOf(dataDir, 1).length === 0);
       await cluster.admin.createTopic('t');

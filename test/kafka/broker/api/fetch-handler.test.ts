@@ -134,6 +134,8 @@ async function assertUnreadable(topic: string, offset: number, options?: FetchOp
 
 for (const [isolationLevel, topic] of ['corrupt', 'corruptTransaction'].entries()) {
   test(`a corrupt value is never sent, and checked only if it would be, at isolation level ${isolationLevel}`, async () => {
+    // The first fetch loads the log's transactions, and checks their batches for that.
+    await batchesFrom({ [topic]: 0 }, { isolationLevel });
     flip(topic, 2);
     assert.equal(await batchesFrom({ [topic]: 0 }, { isolationLevel }), [[0]]);
     assert.equal(await batchesFrom({ mixed: 0, [topic]: 1 }, { isolationLevel, maxBytes: 1 }), [[40], []]);
