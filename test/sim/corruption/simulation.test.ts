@@ -3,6 +3,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { isQuick } from '../../tools/quick.ts';
 import { assertSeedsPass } from '../seeds.ts';
+import { runCorruption } from './simulation.ts';
 
 /** Every third seed has one broker, from the first on. */
 const SEEDS = isQuick ? 2 : 12;
@@ -10,6 +11,10 @@ const SEEDS = isQuick ? 2 : 12;
 test('a record is lost only if every copy of it is, and never in silence', async () => {
   const { counts } = await assertSeedsPass('corruption', SEEDS, 10);
   assert.ok(counts.repaired > 0 && counts.lost > 0, JSON.stringify(counts));
+});
+
+test("a batch in a value is no copy, even if its length and its outer batch's header are destroyed", async () => {
+  assert.is((await runCorruption(84_380, { seconds: 10 })).violation, undefined);
 });
 
 test.run();

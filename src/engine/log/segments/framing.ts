@@ -7,6 +7,7 @@ import {
   BATCH_LENGTH_FROM,
   BATCH_MAGIC,
   batchBytes,
+  CorruptBatchError,
   CRC_FROM,
   checkBatch,
   MAGIC_AT,
@@ -19,7 +20,7 @@ import {
   writeLastOffsetDelta,
   writeRecordCount,
 } from '../batch/record-batch.ts';
-import { varintBytes, writeVarint } from '../batch/varint.ts';
+import { VarintReader, varintBytes, writeVarint } from '../batch/varint.ts';
 import { MAX_VARINT_BYTES, SECTOR_BYTES, type SegmentReader } from './segment-reader.ts';
 
 const SEARCH_BYTES = 16 << 10;
@@ -90,6 +91,21 @@ export function isSpliced(reader: SegmentReader, position: number, baseOffset: n
   const expected = nextOffset(batch, 0);
   const header = reader.headerAt(position + batch.length);
   return readFormat(header, 0) === BATCH_MAGIC && isOlder(readBaseOffset(header, 0), baseOffset, expected);
+}
+
+/** Whether `position` looks like the end of a record's value: no headers follow, and then another record or batch. */
+export function endsValue(reader: SegmentReader, position: number): boolean {
+  const fields = new VarintReader(reader.headerAt(position), 0, BATCH_HEADER_BYTES);
+  if (fields.readByte() !== 0) return false;
+  if (endsAt(reader, position + 1) || claimedBytes(reader, position + 1) > 0) return true;
+  try {
+    const [length, attributes] = [fields.readVarint(), fields.readByte()];
+    fields.readVarlong();
+    return length > 0 && attributes === 0 && fields.readVarint() > 0;
+  } catch (error) {
+    if (!(error instanceof CorruptBatchError)) throw error;
+    return false;
+  }
 }
 
 /** Whether an offset is left over in a reused file, rather than the expected one with a flipped bit. */

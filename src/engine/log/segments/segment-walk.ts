@@ -10,7 +10,7 @@ import { isHole } from '../batch/empty-batch.ts';
 import { nextOffset, readBaseOffset, readLeaderEpoch } from '../batch/record-batch.ts';
 import type { EpochStart } from '../files/checkpoint-files.ts';
 import { EpochList } from '../files/epoch-list.ts';
-import { endsAt, findBatch, frameAt, isOlder, isSpliced } from './framing.ts';
+import { endsAt, endsValue, findBatch, frameAt, isOlder, isSpliced } from './framing.ts';
 import { MAX_OFFSETS_PER_SEGMENT } from './segment-index.ts';
 import { END_MARK, type SegmentReader } from './segment-reader.ts';
 
@@ -100,7 +100,11 @@ export function* walkSegment(reader: SegmentReader, bounds: SegmentBounds): Gene
     runs.splice(index, 0, run);
     positions.splice(index, 0, run.position);
   }
-  return { runs, unconfirmed: possible.filter((run) => !isConfirmed(run) && fits(run)), intact };
+  return {
+    runs,
+    unconfirmed: possible.filter((run) => !isConfirmed(run) && fits(run) && !endsValue(reader, run.end)),
+    intact,
+  };
 }
 
 /** Returns what lies before each run, and after the last one. These spans are gaps unless they have no offsets. */
