@@ -2,7 +2,8 @@
 import { METADATA_TOPIC } from '../../../src/engine/core/metadata/topic-name.ts';
 import { CRC_FROM } from '../../../src/engine/log/batch/record-batch.ts';
 import { isMarkerHeader } from '../../../src/engine/log/batch/transaction-marker.ts';
-import { LOG_SUFFIX, nameOf, parentOf } from '../../../src/engine/log/files/file-names.ts';
+import { listIfExists } from '../../../src/engine/log/files/checkpoint-files.ts';
+import { LOG_SUFFIX, nameOf, parentOf, startsIn } from '../../../src/engine/log/files/file-names.ts';
 import { LOGS_CHECKPOINT_FILE } from '../../../src/engine/log/files/logs-checkpoint.ts';
 import { QUORUM_DIRECTORY } from '../../../src/engine/log/quorum-store.ts';
 import { SECTOR_BYTES } from '../../engine/log/files/faulty-inode.ts';
@@ -129,6 +130,7 @@ export class Injector {
   }
 
   apply(disk: number, path: string, fault: Fault): void {
+    if (fault === MISSING && this.#wouldHideStart(disk, path)) return;
     this.#machine.note(`fault on disk ${disk}: ${path} ${fault.kind} ${JSON.stringify(fault.range) ?? ''}`);
     fault.inject(this.#machine.diskOf(disk), path);
     this.faults++;
@@ -151,6 +153,17 @@ export class Injector {
     return this.#machine
       .replicasOf(topic)
       .every(({ brokerId }) => copies.findLast(({ broker }) => broker === brokerId)?.state !== 'intact');
+  }
+
+  /** A documented limit: without its start file, a log takes a missing first segment for one that retention has deleted. */
+  #wouldHideStart(disk: number, path: string): boolean {
+    const directory = parentOf(path);
+    const first = [...this.#copies.values()]
+      .flat()
+      .find((copy) => copy.broker === disk && parentOf(copy.path) === directory);
+    if (first === undefined) return false;
+    const left = listIfExists(this.#machine.diskOf(disk), directory).filter((name) => name !== nameOf(path));
+    return startsIn(left).length === 0 && !left.includes(nameOf(first.path));
   }
 
   #hitFile(disk: number, path: string): void {
