@@ -13,8 +13,13 @@ test('a record is lost only if every copy of it is, and never in silence', async
   assert.ok(counts.repaired > 0 && counts.lost > 0, JSON.stringify(counts));
 });
 
-test("a batch in a value is no copy, even if its length and its outer batch's header are destroyed", async () => {
-  assert.is((await runCorruption(84_380, { seconds: 10 })).violation, undefined);
-});
+const REGRESSIONS: Record<string, number> = {
+  "a batch in a value is no copy, even if its length and its outer batch's header are destroyed": 84_380,
+  'batches that a replica has cut do not return into its holes': 86_293,
+  'a guessed epoch does not replace that of a batch with another fault': 86_398,
+};
+
+for (const [name, seed] of Object.entries(isQuick ? {} : REGRESSIONS))
+  test(name, async () => assert.is((await runCorruption(seed, { seconds: 10 })).violation, undefined));
 
 test.run();

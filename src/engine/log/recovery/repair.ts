@@ -146,7 +146,7 @@ class SegmentRepair {
   readonly #file: DiskFile | undefined;
   readonly #reader: SegmentReader;
   readonly #own: ReplicaFiles;
-  /** This replica comes last. It can have unconfirmed batches, and files that are not part of its log. */
+  /** This replica comes last. It can have unconfirmed batches, or an unfinished swap. What it has cut is no part of its log. */
   readonly #replicas: readonly ReplicaFiles[];
   /** Only a replica with peers ever truncates, and a power loss can undo that. */
   readonly #mayHoldOlderBytes: boolean;
@@ -164,7 +164,7 @@ class SegmentRepair {
     this.#path = segmentPath(task.directory, baseOffset, LOG_SUFFIX);
     this.#file = openIfExists(disk, this.#path);
     this.#reader = new SegmentReader(this.#file, bytes);
-    this.#own = new ReplicaFiles(disk, task.directory);
+    this.#own = new ReplicaFiles(disk, task.directory, 'without cuts');
     this.#replicas = [...peers.map((peer) => new ReplicaFiles(peer, task.directory)), this.#own];
     this.#mayHoldOlderBytes = task.mayBeReused || peers.length > 0;
     const unchanged = { isRewritten: false, isCut: false, staleTo: 0 };
@@ -376,7 +376,9 @@ class SegmentRepair {
   #restamped({ position, end, from, to }: Span, epoch: number): Buffer | undefined {
     const batch = Buffer.from(this.#reader.read(position, end - position));
     if (readBaseOffset(batch, 0) !== from) return undefined;
-    if (readLeaderEpoch(batch, 0) !== epoch && this.#mayHoldOlderBytes) return undefined;
+    // Without the epoch file, `epoch` is a guess. It overrules the header only if nothing else explains the gap.
+    if (readLeaderEpoch(batch, 0) !== epoch && (this.#mayHoldOlderBytes || !this.#reader.batchAt(position)))
+      return undefined;
     writeBatchPrefix(batch, 0, from, batch.length, epoch);
     writeLastOffsetDelta(batch, 0, to - from - 1);
     return batch;

@@ -39,13 +39,15 @@ export class ReplicaFiles {
   failure: DiskError | undefined;
   readonly #disk: Disk;
   readonly #directory: string;
+  readonly #readsCuts: boolean;
   readonly #open = new Map<string, WalkedFile>();
   #listed: ListedFile[] = [];
   #epochs: EpochList | undefined;
   /** The offsets that the last search has found missing. Each further search would list the directory again. */
   #missing = { from: 0, to: 0 };
 
-  constructor(disk: Disk, directory: string) {
+  constructor(disk: Disk, directory: string, mode?: 'without cuts') {
+    this.#readsCuts = mode === undefined;
     this.#disk = disk;
     this.#directory = directory;
   }
@@ -123,6 +125,7 @@ export class ReplicaFiles {
         return { path: segmentPath(directory, from, suffix), from, to: bases.at(index + 1), isCut: false };
       }),
     );
+    if (!this.#readsCuts) return segments;
     return [...segments, ...savedFiles(disk, 'cut', directory).map((file) => ({ ...file, isCut: true }))];
   }
 
