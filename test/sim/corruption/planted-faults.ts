@@ -4,7 +4,7 @@ import type { PlantedFault } from '../planted-faults.ts';
 export const corruptionFaults: readonly PlantedFault[] = [
   {
     name: 'a repair copies a batch of any epoch',
-    seed: 9,
+    seed: 1,
     module: 'engine/log/recovery/copies',
     find: 'readLeaderEpoch(batch, 0) !== epoch ||',
     replace: '',
@@ -39,7 +39,7 @@ export const corruptionFaults: readonly PlantedFault[] = [
   },
   {
     name: 'a segment is removed before the start file is renamed',
-    seed: 115,
+    seed: 74,
     module: 'engine/log/segments/segment-log',
     find: 'this.#directory.raiseStart(start);',
     replace: '',
