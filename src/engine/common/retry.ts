@@ -60,3 +60,42 @@ export async function retry<T>(
     await backoff?.(failures);
   }
 }
+
+/** Longer than a failover, which is no reason to warn. */
+const WARN_AFTER_MS = 5_000;
+
+/** Warns about an operation that is retried without a limit, once it has kept failing. Each error code warns once. */
+export class RetryWarning {
+  readonly #clock: { nowMs(): number };
+  readonly #subject: string;
+  readonly #warn: (error: TidemarkError) => void;
+  readonly #warnedCodes = new Set<ErrorCode>();
+  #failingSinceMs: number | undefined;
+  #failedAtMs = 0;
+
+  /** `subject` begins the warning, such as "The commit of group 'billing'". */
+  constructor(clock: { nowMs(): number }, subject: string, warn: (error: TidemarkError) => void) {
+    this.#clock = clock;
+    this.#subject = subject;
+    this.#warn = warn;
+  }
+
+  /** `startedAtMs` is when the failed attempt began. */
+  failed(cause: TidemarkError, startedAtMs = this.#clock.nowMs()): void {
+    // After such a pause, the earlier failures were those of an operation that was given up.
+    if (startedAtMs - this.#failedAtMs > 2 * WARN_AFTER_MS) this.succeeded();
+    this.#failedAtMs = this.#clock.nowMs();
+    this.#failingSinceMs ??= startedAtMs;
+    const failingMs = this.#failedAtMs - this.#failingSinceMs;
+    if (failingMs < WARN_AFTER_MS || this.#warnedCodes.has(cause.code)) return;
+    this.#warnedCodes.add(cause.code);
+    const message = `${this.#subject} has been failing for ${Math.round(failingMs / 1_000)} s, and is retried. ${cause.message}`;
+    this.#warn(new TidemarkError(cause.code, message, { cause }));
+  }
+
+  succeeded(): void {
+    if (this.#failingSinceMs === undefined) return;
+    this.#failingSinceMs = undefined;
+    this.#warnedCodes.clear();
+  }
+}
