@@ -251,7 +251,7 @@ test('a transaction that takes too long is aborted, and cannot be committed', ()
       return (await producer.coordinate(describeTransactions, 0, request)).transactionStates[0];
     };
     await until('it is aborted', async () => (await state()).transactionState === 'CompleteAbort');
-    assert.is(await producer.finish(true), 'PRODUCER_FENCED');
+    assert.is(await producer.finish(true), 'INVALID_TXN_STATE');
     assert.is(await producer.begin(), 'NONE');
     await producer.send('b', 0);
     await producer.finish(true);

@@ -90,7 +90,9 @@ const txnOffsetCommitHandler = (coordinator: GroupCoordinator, transactions: Tra
         if (lacksEpoch(topics) && !coordinator.bounds.isOpenFor(context)) await coordinator.bounds.open();
         const shouldAdd = context.version >= TXN_IMPLICIT_ADD_VERSION;
         const error = await transactions.join(transactionalId, producer, [topic], shouldAdd);
-        if (error !== 'NONE') return respondAll(error);
+        // Kafka responds to a stale epoch as it does in Produce.
+        if (error !== 'NONE')
+          return respondAll(error === 'PRODUCER_FENCED' ? 'INVALID_PRODUCER_EPOCH' : error);
         // The shard may have moved meanwhile.
         const shard = coordinator.shardOf(context, groupId);
         if (typeof shard === 'string') return respondAll(shard);

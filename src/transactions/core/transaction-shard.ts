@@ -9,8 +9,8 @@ import {
   newTransaction,
   type PartitionsOfTopic,
   type ProducerIdentity,
+  prepareAbort,
   prepareEnd,
-  prepareFence,
   successorOf,
   type TransactionMetadata,
   type Transition,
@@ -221,7 +221,10 @@ export class TransactionShard {
       const { state, startedAtMs, timeoutMs } = transaction;
       if (entry.hasMarkers) this.#complete(entry, nowMs);
       else if (state === 'Ongoing' && startedAtMs + timeoutMs <= nowMs)
-        this.#store(entry, prepareFence(transaction, nowMs), () => undefined);
+        this.#transition(entry, isExhausted(transaction), nowMs, {
+          decide: (_, newProducerId, atMs) => prepareAbort(transaction, newProducerId, atMs),
+          respond: () => undefined,
+        });
     }
     return isBusy;
   }

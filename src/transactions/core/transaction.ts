@@ -35,10 +35,6 @@ export interface TransactionMetadata extends ProducerIdentity {
   readonly previousProducerId: number;
   /** The producer id that takes over after this transaction, because the current one has no epochs left. */
   readonly nextProducerId: number;
-  /**
-   * An older epoch that the producer may still send if it missed the response with the new one. Not stored.
-   */
-  readonly lastEpoch: number;
   readonly timeoutMs: number;
   /** The partitions that have records or offsets of the transaction. */
   readonly topics: readonly PartitionsOfTopic[];
@@ -47,7 +43,8 @@ export interface TransactionMetadata extends ProducerIdentity {
   readonly updatedAtMs: number;
   /**
    * The version of the transaction protocol that ended the transaction: 0, or 2 for KIP-890. With 2, markers
-   * have a newer epoch than the records, so that no partition accepts a late record.
+   * have a newer epoch than the records, so that no partition accepts a late record. Between transactions, 2 also
+   * means that the current epoch belongs to the producer of the previous one, which may not know it yet.
    */
   readonly version: number;
   /** The epoch and version for the markers of a commit that was unfinished in a backup. Not stored. */
@@ -64,7 +61,6 @@ export function newTransaction(producerId: number, timeoutMs: number, nowMs: num
     producerEpoch: 0,
     previousProducerId: NO_ID,
     nextProducerId: NO_ID,
-    lastEpoch: NO_ID,
     timeoutMs,
     topics: [],
     startedAtMs: -1,
@@ -93,24 +89,21 @@ export function initProducer(
   newProducerId: number,
   nowMs: number,
 ): Transition {
-  const { producerId, producerEpoch, previousProducerId, lastEpoch } = transaction;
-  if (expected !== undefined && !isCurrentProducer(transaction, expected))
+  const { producerId, producerEpoch } = transaction;
+  const isRetry = expected !== undefined && hasMissedEpoch(transaction, expected);
+  if (expected !== undefined && !isRetry && !hasCurrentEpoch(transaction, expected))
     return { error: 'PRODUCER_FENCED' };
   if (isEnding(transaction)) return { error: 'CONCURRENT_TRANSACTIONS' };
   // The producer retries, and gets its epoch once the transaction has been aborted.
   if (transaction.state === 'Ongoing')
-    return { next: prepareFence(transaction, nowMs, expected?.producerEpoch) };
+    return expected === undefined
+      ? { next: prepareFence(transaction, nowMs) }
+      : prepareAbort(transaction, newProducerId, nowMs);
   const begun = { ...transaction, state: 'Empty', timeoutMs, topics: [], startedAtMs: -1 } as const;
-  const common = { ...begun, updatedAtMs: nowMs, nextProducerId: NO_ID };
-  // The producer has missed the response that gave it the current epoch.
-  const isRetry =
-    expected !== undefined && (expected.producerId !== producerId || expected.producerEpoch === lastEpoch);
+  const common = { ...begun, updatedAtMs: nowMs, version: expected === undefined ? 0 : 2 };
   if (isRetry) return { next: common };
-  const last = expected?.producerEpoch ?? NO_ID;
-  if (newProducerId === NO_ID)
-    return { next: { ...common, previousProducerId, producerEpoch: producerEpoch + 1, lastEpoch: last } };
-  const fresh = { producerId: newProducerId, producerEpoch: 0, previousProducerId: producerId };
-  return { next: { ...common, ...fresh, lastEpoch: last } };
+  if (newProducerId === NO_ID) return { next: { ...common, producerEpoch: producerEpoch + 1 } };
+  return { next: { ...common, producerId: newProducerId, producerEpoch: 0, previousProducerId: producerId } };
 }
 
 /** AddPartitionsToTxn and AddOffsetsToTxn: the first partition starts the transaction. */
@@ -155,11 +148,9 @@ export function prepareEnd(
   nowMs: number,
 ): Transition {
   const { state, producerEpoch } = transaction;
-  const isRetry = version >= 2 && isEndRetry(transaction, producer);
-  if (!isRetry && transaction.producerId !== producer.producerId)
-    return { error: wrongIdError(transaction, producer.producerId) };
-  if (!isRetry && (producerEpoch !== producer.producerEpoch || producerEpoch === MAX_EPOCH))
-    return { error: 'PRODUCER_FENCED' };
+  const isRetry = version >= 2 && state !== 'Empty' && hasMissedEpoch(transaction, producer);
+  if (!isRetry && !hasCurrentEpoch(transaction, producer))
+    return { error: fencingError(transaction, producer) };
   const wanted = isCommit ? 'Commit' : 'Abort';
   if (isEnding(transaction)) {
     // A new epoch means the next transaction, which has to wait for this one to complete.
@@ -181,22 +172,28 @@ export function prepareEnd(
   };
   if (version < 2) return { next };
   const nextProducerId = isExhausted(transaction) ? newProducerId : NO_ID;
-  return { next: { ...next, producerEpoch: producerEpoch + 1, lastEpoch: producerEpoch, nextProducerId } };
+  return { next: { ...next, producerEpoch: producerEpoch + 1, nextProducerId } };
 }
 
 /**
- * Aborts the transaction because it has timed out or another producer has started. The epoch is bumped by
- * two: with one, the fenced producer could mistake it for a response that it missed. `requesterEpoch` is the
- * epoch of the producer that requested the abort.
+ * Aborts an ongoing transaction on behalf of its producer, as after a timeout. The producer is not fenced: it gets the
+ * next epoch with its own abort, or with InitProducerId.
  */
-export function prepareFence(
+export function prepareAbort(
   transaction: TransactionMetadata,
+  newProducerId: number,
   nowMs: number,
-  requesterEpoch = NO_ID,
-): TransactionMetadata {
+): Transition {
+  return prepareEnd(transaction, transaction, false, 2, newProducerId, nowMs);
+}
+
+/**
+ * Aborts the transaction because another producer has started. The epoch is bumped by two, because the next one
+ * would still belong to the fenced producer.
+ */
+function prepareFence(transaction: TransactionMetadata, nowMs: number): TransactionMetadata {
   const producerEpoch = Math.min(transaction.producerEpoch + 2, MAX_EPOCH);
-  const fence = { producerEpoch, lastEpoch: requesterEpoch, nextProducerId: NO_ID, version: 2 };
-  return { ...transaction, ...fence, state: 'PrepareAbort', updatedAtMs: nowMs };
+  return { ...transaction, producerEpoch, version: 2, state: 'PrepareAbort', updatedAtMs: nowMs };
 }
 
 /**
@@ -206,12 +203,7 @@ export function prepareFence(
  */
 export function fenceRestored(transaction: TransactionMetadata): TransactionMetadata {
   const state = transaction.state === 'Ongoing' ? 'PrepareAbort' : transaction.state;
-  const ids = {
-    producerEpoch: MAX_EPOCH,
-    lastEpoch: NO_ID,
-    previousProducerId: NO_ID,
-    nextProducerId: NO_ID,
-  };
+  const ids = { producerEpoch: MAX_EPOCH, previousProducerId: NO_ID, nextProducerId: NO_ID };
   const fenced = { ...transaction, ...ids, state, version: 2 };
   // A marker commits only the records of its own epoch, so the remaining ones must equal those that were written.
   const { producerEpoch, version } = transaction;
@@ -244,26 +236,23 @@ export function successorOf({
     : { producerId: nextProducerId, producerEpoch: 0 };
 }
 
-/** Whether no other producer has started since this one. */
-function isCurrentProducer(
+function hasCurrentEpoch(
   transaction: TransactionMetadata,
   { producerId, producerEpoch }: ProducerIdentity,
 ): boolean {
-  const isKnownEpoch = producerEpoch === transaction.producerEpoch || producerEpoch === transaction.lastEpoch;
-  if (producerId === transaction.producerId) return isKnownEpoch;
-  return producerId === transaction.previousProducerId && producerEpoch === transaction.lastEpoch;
+  const isCurrent = producerId === transaction.producerId && producerEpoch === transaction.producerEpoch;
+  return isCurrent && producerEpoch !== MAX_EPOCH;
 }
 
 /**
- * Whether a producer that gets a new epoch per transaction has already ended this one, but missed the
- * response.
+ * Whether the current epoch belongs to this producer, which still has the previous one: it has missed a response, or its
+ * transaction has timed out. This follows from the stored state, so that a new coordinator decides the same.
  */
-function isEndRetry(
+function hasMissedEpoch(
   transaction: TransactionMetadata,
   { producerId, producerEpoch }: ProducerIdentity,
 ): boolean {
-  const { state } = transaction;
-  if (state === 'Empty' || state === 'Ongoing') return false;
+  if (transaction.state === 'Ongoing' || transaction.version < 2) return false;
   // A producer that reaches the last epoch by itself gets a new id. Without one, it was fenced.
   if (transaction.producerEpoch === MAX_EPOCH && transaction.nextProducerId === NO_ID) return false;
   if (producerId === transaction.producerId) return producerEpoch + 1 === transaction.producerEpoch;
@@ -271,18 +260,14 @@ function isEndRetry(
   return isRenewed && producerId === transaction.previousProducerId;
 }
 
-function validateProducer(
-  transaction: TransactionMetadata,
-  { producerId, producerEpoch }: ProducerIdentity,
-): ErrorCode {
-  if (producerId !== transaction.producerId) return wrongIdError(transaction, producerId);
-  if (producerEpoch !== transaction.producerEpoch || producerEpoch === MAX_EPOCH) return 'PRODUCER_FENCED';
+function validateProducer(transaction: TransactionMetadata, producer: ProducerIdentity): ErrorCode {
+  if (!hasCurrentEpoch(transaction, producer)) return fencingError(transaction, producer);
   return isEnding(transaction) ? 'CONCURRENT_TRANSACTIONS' : 'NONE';
 }
 
-function wrongIdError({ previousProducerId }: TransactionMetadata, producerId: number): ErrorCode {
-  const isReplaced = producerId !== NO_ID && producerId === previousProducerId;
-  return isReplaced ? 'PRODUCER_FENCED' : 'INVALID_PRODUCER_ID_MAPPING';
+function fencingError(transaction: TransactionMetadata, { producerId }: ProducerIdentity): ErrorCode {
+  const isKnown = producerId === transaction.producerId || producerId === transaction.previousProducerId;
+  return isKnown && producerId !== NO_ID ? 'PRODUCER_FENCED' : 'INVALID_PRODUCER_ID_MAPPING';
 }
 
 function includes(topics: readonly PartitionsOfTopic[], { topic, partitions }: PartitionsOfTopic): boolean {

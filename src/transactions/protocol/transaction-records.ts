@@ -13,7 +13,7 @@ import {
 } from '../../rpc/protocol/schema/fields.ts';
 import { VersionedSchema } from '../../rpc/protocol/schema/message.ts';
 import { unlessMalformed } from '../../rpc/protocol/schema/reader.ts';
-import { NO_ID, TRANSACTION_STATES, type TransactionMetadata } from '../core/transaction.ts';
+import { TRANSACTION_STATES, type TransactionMetadata } from '../core/transaction.ts';
 
 export const transactionKey = new VersionedSchema({ transactionalId: string() }, { versions: [0, 0] });
 
@@ -79,7 +79,6 @@ export function decodeState(
       producerEpoch,
       previousProducerId,
       nextProducerId,
-      lastEpoch: NO_ID,
       timeoutMs: stored.transactionTimeoutMs,
       topics: (stored.transactionPartitions ?? []).map(({ topic, partitionIds: partitions }) => ({
         topic,

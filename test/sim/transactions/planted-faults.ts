@@ -21,8 +21,8 @@ export const transactionFaults: readonly PlantedFault[] = [
     name: 'a producer that begins does not fence the last one',
     seed: 4,
     module: 'transactions/core/transaction',
-    find: 'return { next: { ...common, previousProducerId, producerEpoch: producerEpoch + 1, lastEpoch: last } };',
-    replace: 'return { next: { ...common, previousProducerId, producerEpoch, lastEpoch: last } };',
+    find: 'return { next: { ...common, producerEpoch: producerEpoch + 1 } };',
+    replace: 'return { next: common };',
   },
   {
     name: 'a partition that did not respond counts as one with the marker',

@@ -209,6 +209,8 @@ export class Transactor {
     errorOf = (response: Message<A>): number => (response as { errorCode: number }).errorCode,
   ): Promise<Message<A>> {
     let response: Message<A> | undefined;
+    // The coordinator rejects a commit this way after it has aborted the transaction on timeout.
+    const rejection = 'committed' in request && request.committed === true ? 'INVALID_TXN_STATE' : undefined;
     await this.#retry(async () => {
       const partitions = this.#client.partitions(topic);
       const info = partitions[coordinatorPartition(this.id, partitions.length)];
@@ -221,17 +223,18 @@ export class Transactor {
         return (error as TidemarkError).code;
       }
       return responseError(errorOf(response));
-    });
+    }, rejection);
     return response as Message<A>;
   }
 
-  async #retry(attempt: () => Promise<ErrorCode>): Promise<void> {
+  /** `rejection` is a further error that ends the producer's epoch. */
+  async #retry(attempt: () => Promise<ErrorCode>, rejection?: ErrorCode): Promise<void> {
     const { dice, strand, world, name } = this.#client;
     for (;;) {
       const error = await attempt();
       world.scheduler.mix(error.length + 17);
       if (error === 'NONE') return;
-      if (FENCED.has(error)) throw new Fenced(error);
+      if (FENCED.has(error) || error === rejection) throw new Fenced(error);
       if (!TRANSIENT.has(error))
         this.#ledger.violate('A producer gets only errors that it can expect', `${name}: ${error}`);
       await pause(strand.clock, dice.between(...RETRY_MS));

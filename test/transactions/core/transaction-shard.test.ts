@@ -82,8 +82,50 @@ test('a transaction is aborted when its time is up, and can then not be committe
   coordinator.advance(2_000);
   assert.is(coordinator.markers[0].isCommit, false);
   assert.is(coordinator.state.state, 'CompleteAbort');
-  assert.is(coordinator.finish(producer).error, 'PRODUCER_FENCED');
+  assert.is(coordinator.finish(producer).error, 'INVALID_TXN_STATE');
   assert.is(coordinator.add(producer).error, 'PRODUCER_FENCED');
+});
+
+test('a timeout fences no producer, nor does a response that was lost in a failover', () => {
+  const coordinator = new TestTransactions();
+  const producer = coordinator.begin();
+  coordinator.add(producer);
+  coordinator.advance(TIMEOUT_MS + 1_000);
+  const next = { error: 'NONE', ...producer, producerEpoch: 1 };
+  coordinator.failOver();
+  assert.equal(coordinator.finish(producer, false), next);
+  assert.equal(coordinator.initialize(producer), next);
+  coordinator.failOver();
+  assert.equal(coordinator.initialize(producer), next);
+});
+
+test('a timeout in the last epoch gives the producer a new id', () => {
+  const coordinator = new TestTransactions();
+  const producer = { ...coordinator.begin(), producerEpoch: 32_766 };
+  coordinator.shard.replay(ID, { ...coordinator.state, ...producer });
+  coordinator.add(producer);
+  coordinator.advance(TIMEOUT_MS + 1_000);
+  assert.equal(coordinator.finish(producer, false), { error: 'NONE', producerId: 2, producerEpoch: 0 });
+});
+
+test('a zombie does not get the epoch that follows its own from a successor', () => {
+  const coordinator = new TestTransactions();
+  const zombie = coordinator.begin();
+  const next = coordinator.begin();
+  coordinator.add(next);
+  coordinator.finish(next, false, 0);
+  assert.is(coordinator.finish(zombie, false).error, 'PRODUCER_FENCED');
+  assert.is(coordinator.initialize(zombie).error, 'PRODUCER_FENCED');
+});
+
+test('a zombie is not taken for a successor that has another id, and had the same epoch', () => {
+  const coordinator = new TestTransactions();
+  const zombie = coordinator.begin();
+  coordinator.failOver();
+  const next = coordinator.begin();
+  coordinator.add(next);
+  coordinator.finish(next);
+  assert.is(coordinator.initialize(zombie).error, 'PRODUCER_FENCED');
 });
 
 test('a producer without a transaction is not aborted', () => {

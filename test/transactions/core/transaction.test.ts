@@ -10,8 +10,8 @@ import {
   isExhausted,
   newTransaction,
   type ProducerIdentity,
+  prepareAbort,
   prepareEnd,
-  prepareFence,
   successorOf,
   type TransactionMetadata,
   type TransactionState,
@@ -27,7 +27,13 @@ const topics = [{ topic, partitions }];
 
 function at(state: TransactionState, fields: Partial<TransactionMetadata> = {}): TransactionMetadata {
   const isOpen = state === 'Ongoing' || state.startsWith('Prepare');
-  const common = { state, producerEpoch: 5, topics: isOpen ? topics : [], startedAtMs: isOpen ? 1 : -1 };
+  const common = {
+    state,
+    producerEpoch: 5,
+    topics: isOpen ? topics : [],
+    startedAtMs: isOpen ? 1 : -1,
+    version: 2,
+  };
   return { ...newTransaction(7, 60_000, 1), ...common, ...fields };
 }
 
@@ -94,7 +100,8 @@ test('when epochs run out, the producer goes on with another id', () => {
 });
 
 test('no producer gets the last epoch, which fences its predecessor', () => {
-  const aborted = completeEnd(prepareFence(at('Ongoing', { producerEpoch: LAST_EPOCH }), NOW_MS), NOW_MS);
+  const fence = initProducer(at('Ongoing', { producerEpoch: LAST_EPOCH }), undefined, 1, 8, NOW_MS);
+  const aborted = completeEnd(nextOf(fence), NOW_MS);
   assert.is(aborted.producerEpoch, LAST_EPOCH + 1);
   const stolen = by(LAST_EPOCH + 1);
   assert.is(errorOf(addPartitions(aborted, stolen, topics, NOW_MS)), 'PRODUCER_FENCED');
@@ -152,9 +159,7 @@ function step(
         NOW_MS,
       );
     case 1:
-      return transaction.state === 'Ongoing'
-        ? { next: prepareFence(transaction, NOW_MS) }
-        : { error: 'NONE' };
+      return transaction.state === 'Ongoing' ? prepareAbort(transaction, newId, NOW_MS) : { error: 'NONE' };
     case 2:
       return prepareEnd(transaction, producer, dice.percent(50), dice.pick([0, 2]), newId, NOW_MS);
     default:
