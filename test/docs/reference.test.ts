@@ -251,6 +251,7 @@ test('the documentation mentions every public method', () => {
     'closeFully',
     'commitIn',
     'decodeSchedule',
+    'endTransactions',
     'lagHistograms',
     'onClosed',
     'listStored',

@@ -15,6 +15,7 @@ import { assertDocumented, CHECK_NAMES, type Findings, tryAll } from '../everywh
 import { type AnyClient, trialOf } from '../everywhere/trial.ts';
 import { sleep, until } from '../threads/fixtures.ts';
 import { readPage } from '../tools/examples.ts';
+import { assertFencingResponses, assertSuccessorKeepsId } from '../transactions/fencing-checks.ts';
 import { runProgram } from './programs.ts';
 import { startKafka, startMirrorMaker, testWith } from './servers.ts';
 
@@ -69,6 +70,21 @@ testWithKafka(
     assert.is(topicIdIn(`${partitions[0].metadata}`, 'another'), undefined);
   },
 );
+
+testWithKafka(
+  'a producer whose transaction has timed out, or that has a successor, gets the responses of Tidemark',
+  async () => {
+    const { server, kafka } = await useKafka();
+    await kafka.admin.createTopic('fencing');
+    await assertFencingResponses(server.url.split(',')[0], 'fencing', 'fencing');
+  },
+);
+
+testWithKafka('a fenced producer does not disturb a KafkaJS successor', async () => {
+  const { server, kafka } = await useKafka();
+  await kafka.admin.createTopic('successor');
+  await assertSuccessorKeepsId(kafka, server.url.split(','), 'successor');
+});
 
 function orders(from: number, count: number): RecordInput[] {
   return Array.from({ length: count }, (_, n) => ({

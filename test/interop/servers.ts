@@ -149,6 +149,7 @@ export async function startKafka(jars?: string): Promise<Server> {
       'broker.session.timeout.ms': 60_000,
       // The rest saves time and memory.
       'group.initial.rebalance.delay.ms': 0,
+      'transaction.abort.timed.out.transaction.cleanup.interval.ms': 200,
       'offsets.topic.num.partitions': 3,
       'transaction.state.log.num.partitions': 3,
       'log.cleaner.dedupe.buffer.size': 4 << 20,

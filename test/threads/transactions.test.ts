@@ -25,6 +25,7 @@ import {
 import { partitionOf } from '../cluster/helpers.ts';
 import { encodeBatch } from '../engine/log/batch/record-batch-fixtures.ts';
 import { newKafka } from '../tools/kafkajs.ts';
+import { assertFencingResponses, assertSuccessorKeepsId } from '../transactions/fencing-checks.ts';
 import { until, withCluster } from './fixtures.ts';
 import { WireClient } from './wire-client.ts';
 
@@ -257,6 +258,12 @@ test('a transaction that takes too long is aborted, and cannot be committed', ()
     await producer.finish(true);
     assert.equal(await committed(cluster, 1), ['b']);
   }));
+
+test('a producer whose transaction has timed out, or that has a successor, gets the responses of Apache Kafka', () =>
+  withCluster(options, (cluster) => assertFencingResponses(cluster.addresses[0], 't', 'fencing')));
+
+test('a fenced producer does not disturb a KafkaJS successor', () =>
+  withCluster(options, (cluster) => assertSuccessorKeepsId(cluster, cluster.addresses, 't')));
 
 test('offsets become valid with the transaction that commits them', () =>
   withProducer(3, async (producer) => {

@@ -38,7 +38,7 @@ export class BaseProducer<V = Uint8Array | string> {
   #exhausted: PromiseLike<never> | undefined;
 
   /**
-   * `transaction` is set if the producer writes the records of transactions.
+   * `transactional` is set if the producer writes the records of transactions: see writeIn().
    *
    * @internal
    */
@@ -46,16 +46,18 @@ export class BaseProducer<V = Uint8Array | string> {
     session: Session,
     options: ProducerOptions<V>,
     onClosed?: () => void,
-    transaction?: TransactionContext,
+    transactional?: { readonly id: string; readonly timeoutMs: number },
   ) {
     const given = settingsOf(options, session.deliveryTimeoutMs);
     const settings =
-      transaction === undefined ? given : transactionSettings(given, transaction.id, transaction.timeoutMs);
+      transactional === undefined
+        ? given
+        : transactionSettings(given, transactional.id, transactional.timeoutMs);
     requireSerializer(options.value, 'encode');
     this.#encoder = options.value;
     this.session = session;
     this.#onClosed = onClosed;
-    this.#buffer = new SendBuffer(session, settings, transaction);
+    this.#buffer = new SendBuffer(session, settings);
     this.#lookups = new TopicLookups(session, settings);
     this.#listener = {
       tick: () => this.#expire(),
@@ -64,7 +66,7 @@ export class BaseProducer<V = Uint8Array | string> {
     };
     session.listen(this.#listener);
     // Requested early, so that the first send does not wait for it.
-    if (settings.isIdempotent && transaction === undefined) this.#buffer.identity.request();
+    if (settings.isIdempotent && transactional === undefined) this.#buffer.identity.request();
   }
 
   /** The size of the unacknowledged records, without those that wait for capacity. */
@@ -156,6 +158,15 @@ export class BaseProducer<V = Uint8Array | string> {
 
   [Symbol.asyncDispose](): Promise<void> {
     return this.close();
+  }
+
+  /**
+   * Lets all further records belong to this transaction. Those of the previous one must have been acknowledged.
+   *
+   * @internal
+   */
+  writeIn(transaction: TransactionContext): void {
+    this.#buffer.writeIn(transaction);
   }
 
   /**

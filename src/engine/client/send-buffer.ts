@@ -12,8 +12,6 @@ import { WaitingBatches, type WaitingPartition } from './waiting-batches.ts';
 
 /** The transaction to which the records of a producer belong. */
 export interface TransactionContext {
-  readonly id: string;
-  readonly timeoutMs: number;
   /** Returns the identity for batches to this partition, or undefined until it has joined the transaction. */
   join(partition: PartitionInfo): NewProducer | undefined;
   listener?: {
@@ -41,8 +39,8 @@ export class SendBuffer {
   readonly settings: SendSettings;
   readonly session: Session;
   readonly identity: ProducerIdSource;
-  /** Set if the records belong to transactions, which then provide the producer id and epoch. */
-  readonly transaction: TransactionContext | undefined;
+  /** Set if the records belong to a transaction, which then provides the producer id and epoch. */
+  transaction: TransactionContext | undefined;
   readonly writers: WriterPool;
   readonly waiting = new WaitingBatches();
   /** Sealed batches that have been neither acknowledged nor failed permanently. */
@@ -56,18 +54,20 @@ export class SendBuffer {
   /** With acks 0: when the first batch was sent since the event loop last ran, and the senders that wait for it. */
   #slice: { readonly startedMs: number; readonly waiting: Set<Sender> } | undefined;
 
-  constructor(session: Session, settings: SendSettings, transaction?: TransactionContext) {
+  constructor(session: Session, settings: SendSettings) {
     this.session = session;
     this.settings = settings;
     this.#lingerTimer = new DeadlineTimer(session.clock, () => this.#endLinger());
     this.writers = new WriterPool(settings.batchBytes, settings.bufferBytes);
     this.identity = new ProducerIdSource(session, (error) => this.#identityChanged(error));
+  }
+
+  writeIn(transaction: TransactionContext): void {
     this.transaction = transaction;
-    if (transaction !== undefined)
-      transaction.listener = {
-        joined: () => this.#identityChanged(undefined),
-        failed: (error) => this.end(error),
-      };
+    transaction.listener = {
+      joined: () => this.#identityChanged(undefined),
+      failed: (error) => this.end(error),
+    };
   }
 
   /** The size of the admitted records that are not yet acknowledged. */

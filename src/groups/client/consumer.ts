@@ -5,8 +5,8 @@ import type { Session, SessionListener } from '../../engine/client/session.ts';
 import { show, TidemarkError } from '../../engine/common/errors.ts';
 import { pause } from '../../engine/platform/timers.ts';
 import { CoordinatorClient } from '../../rpc/client/coordinator-client.ts';
+import type { OpenTransaction } from '../../transactions/client/open-transaction.ts';
 import type { RecordPosition } from '../../transactions/client/transaction.ts';
-import type { TransactionalId } from '../../transactions/client/transactional-id.ts';
 import type { TopicPartitions } from '../core/assignors/assignor.ts';
 import { Assignment } from './assignment.ts';
 import {
@@ -49,6 +49,7 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
   readonly #session: Session;
   readonly #options: CheckedConsumerOptions<V>;
   readonly #assignment: Assignment;
+  readonly #client: CoordinatorClient | undefined;
   readonly #offsets: OffsetStore | undefined;
   readonly #membership: Membership | undefined;
   readonly #listener: SessionListener;
@@ -96,7 +97,8 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
     session.listen(this.#listener);
     session.hold();
     if (group !== undefined) {
-      const client = new CoordinatorClient(session, group, clientId);
+      const client = new CoordinatorClient(session, group, clientId, 'group', (error) => this.#warn(error));
+      this.#client = client;
       const membership = new Membership(
         client,
         { ...this.#options, rack: session.rack ?? null },
@@ -167,11 +169,11 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
    *
    * @internal
    */
-  async commitIn(id: TransactionalId, records: readonly RecordPosition[]): Promise<TransactionPart> {
+  async commitIn(transaction: OpenTransaction, records: readonly RecordPosition[]): Promise<TransactionPart> {
     const offsets = this.#requireGroup('commitOffsets');
     const fetchers = [...this.#assignment.fetchers, ...this.#revoking];
     const part = new TransactionPart(offsets, records, fetchers);
-    await retryDuringRebalance(this.#session.clock, () => part.commit(id), COMMIT_TIMEOUT_MS);
+    await retryDuringRebalance(this.#session.clock, () => part.commit(transaction), COMMIT_TIMEOUT_MS);
     return part;
   }
 
@@ -247,10 +249,12 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
       const message = `The consumer has closed before it could commit, so records may be delivered again. ${error.message}`;
       this.#warn(new TidemarkError(error.code, message));
     }
+    void this.#client?.close();
     this.#topics.close();
     this.#session.unlisten(this.#listener);
     this.#session.release();
     this.#state = 'closed';
+    this.#assignment.wake();
     this.#onClosed();
   }
 
@@ -533,16 +537,14 @@ class TransactionPart {
       const message = `Handlers of run() finish the records of partition ${partition} of '${topic}' in any order, so none of them can commit an offset. Use the option exactlyOnce of run(), or a loop over batches().`;
       throw new TidemarkError('INVALID_ARGUMENT', message);
     }
+    // Until one succeeds, only transactions may commit these partitions: a lower offset that arrived later would
+    // cause the records to be delivered again.
+    for (const fetcher of this.#ends.keys()) fetcher.isInTransaction = true;
   }
 
-  /**
-   * Commits the offsets in the transaction. Until one succeeds, only transactions may commit these
-   * partitions: a lower offset that arrived later would cause the records to be delivered again.
-   */
-  async commit(id: TransactionalId): Promise<void> {
+  async commit(transaction: OpenTransaction): Promise<void> {
     const ends = [...this.#ends.values()];
     if (ends.length === 0) return;
-    for (const { fetcher } of ends) fetcher.isInTransaction = true;
     const offsets = () =>
       ends.map(({ fetcher, first, offset, progress }) => {
         const { topic, partition, topicId, leaderEpoch } = fetcher;
@@ -551,7 +553,7 @@ class TransactionPart {
         if (!progress.hasDelivered(first, offset)) throw partitionLost(topic, partition);
         return { topic, partition, topicId, offset, leaderEpoch };
       });
-    await this.#offsets.commitIn(id, offsets);
+    await this.#offsets.commitIn(transaction, offsets);
   }
 
   committed(): void {

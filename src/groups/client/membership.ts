@@ -48,6 +48,7 @@ export class Membership {
   readonly #client: CoordinatorClient;
   readonly #options: MembershipOptions;
   readonly #listener: RebalanceListener;
+  readonly #running: Promise<void>;
   #memberId = '';
   #generation = -1;
   #owned: TopicPartitions = NO_PARTITIONS;
@@ -62,7 +63,7 @@ export class Membership {
     this.#client = client;
     this.#options = options;
     this.#listener = listener;
-    void this.#run();
+    this.#running = this.#run();
     void this.#sendHeartbeats();
   }
 
@@ -87,12 +88,12 @@ export class Membership {
     this.#interrupt('NONE');
     await this.#listener.revoke(this.#owned);
     this.#state = 'left';
-    await this.#sendLeaveGroup();
-  }
-
-  /** A static member sends no LeaveGroup: it keeps its partitions until it returns or its session expires. */
-  async #sendLeaveGroup(): Promise<void> {
-    if (this.#memberId === '' || this.#options.instanceId !== null) return;
+    // A static member sends no LeaveGroup: it keeps its partitions until it returns or its session expires.
+    if (this.#options.instanceId !== null) return;
+    // A JoinGroup may be about to bring the member's id. Without LeaveGroup, the group would wait for that member.
+    if (this.#memberId === '')
+      await Promise.race([this.#running, pause(this.#client.clock, LEAVE_TIMEOUT_MS)]);
+    if (this.#memberId === '') return;
     const members = [{ memberId: this.#memberId, groupInstanceId: null }];
     await this.#client
       .send(
@@ -181,8 +182,7 @@ export class Membership {
         const { error } = await this.#client.send(heartbeat, request, options);
         if (error !== 'NONE' && generation === this.#generation) this.#interrupt(error);
       } catch {
-        // The next heartbeat retries. If none gets through, the session expires, and the next response says
-        // so.
+        // The next heartbeat retries, and the client warns if they keep failing.
       }
     }
   }
@@ -216,8 +216,6 @@ export class Membership {
     );
     if (error === 'MEMBER_ID_REQUIRED') {
       this.#memberId = response.memberId;
-      // The member left before it had an id. Without LeaveGroup, the group would wait for it to join.
-      if (this.#state === 'left') await this.#sendLeaveGroup();
       return undefined;
     }
     if (error !== 'NONE') {

@@ -3,7 +3,7 @@ import { retry } from '../../engine/common/retry.ts';
 import type { Clock } from '../../engine/platform/ports.ts';
 import { pause } from '../../engine/platform/timers.ts';
 import { COMMIT_OPTIONS, type CoordinatorClient } from '../../rpc/client/coordinator-client.ts';
-import type { TransactionalId } from '../../transactions/client/transactional-id.ts';
+import type { OpenTransaction } from '../../transactions/client/open-transaction.ts';
 import type { TopicPartitions } from '../core/assignors/assignor.ts';
 import { metadataForTopic, scopedTopicId, topicIdIn } from '../core/offset-metadata.ts';
 import { offsetCommit, offsetDelete, offsetFetch } from '../protocol/groups.ts';
@@ -183,10 +183,10 @@ export class OffsetStore {
   }
 
   /** Commits offsets as part of a transaction. */
-  commitIn(id: TransactionalId, offsets: () => readonly OffsetToCommit[]): Promise<void> {
+  commitIn(transaction: OpenTransaction, offsets: () => readonly OffsetToCommit[]): Promise<void> {
     const client = this.#client;
     return this.#enqueue(() =>
-      id.commitOffsets(client, () => ({
+      transaction.commitOffsets(client, () => ({
         ...this.#committer(),
         topics: topicsOf(client, offsets()),
       })),

@@ -2,7 +2,7 @@ import { inTime } from '../../engine/client/host-watch.ts';
 import type { CoordinatedKind, Session } from '../../engine/client/session.ts';
 import { type ErrorCode, errorNumber, responseError, TidemarkError } from '../../engine/common/errors.ts';
 import { REQUEST_GRACE_MS } from '../../engine/common/limits.ts';
-import { isRetried, retry } from '../../engine/common/retry.ts';
+import { isRetried, RetryWarning, retry } from '../../engine/common/retry.ts';
 import type { Clock } from '../../engine/platform/ports.ts';
 import { pause } from '../../engine/platform/timers.ts';
 import type { Api } from '../protocol/schema/message.ts';
@@ -25,8 +25,15 @@ export interface CoordinatorRequestOptions<A extends Fields> {
    * because it may hear of a new topic later than this client.
    */
   resultsOf?(response: Message<A>): TopicResults;
-  /** Stops the retries early. */
+  /** Once this returns true, no further attempt is sent. */
   isCancelled?(): boolean;
+}
+
+export interface CoordinatorResult<A extends Fields> {
+  readonly response: Message<A>;
+  readonly error: ErrorCode;
+  /** Whether an earlier attempt was sent, which may have taken effect. */
+  readonly wasResent: boolean;
 }
 
 export type TopicResults = readonly {
@@ -50,14 +57,13 @@ export function retryTransient<T>(
   session: Session,
   attempt: () => Promise<T>,
   timeoutMs: number,
-  isCancelled: () => boolean = () => false,
   isTransient: (code: ErrorCode) => boolean = (code) => isRetried('coordinator', code),
 ): Promise<T> {
   const { clock } = session;
   const deadlineMs = clock.nowMs() + timeoutMs;
   return retry(
     attempt,
-    ({ code }) => isTransient(code) && clock.nowMs() < deadlineMs && !isCancelled() && session.isOpen,
+    ({ code }) => isTransient(code) && clock.nowMs() < deadlineMs && session.isOpen,
     () => pause(clock, RETRY_MS),
   );
 }
@@ -70,8 +76,21 @@ export class CoordinatorClient {
   readonly clock: Clock;
   readonly #kind: CoordinatedKind;
   readonly #session: Session;
+  readonly #warn: ((error: TidemarkError) => void) | undefined;
+  /** Each API has its own, because heartbeats can succeed while other requests keep failing. */
+  readonly #warnings = new Map<number, RetryWarning>();
+  readonly #inFlight = new Set<Promise<unknown>>();
+  #isClosed = false;
 
-  constructor(session: Session, key: string, clientId: string, kind: CoordinatedKind = 'group') {
+  /** `warn` is for a caller that repeats its failed requests without a limit. */
+  constructor(
+    session: Session,
+    key: string,
+    clientId: string,
+    kind: CoordinatedKind = 'group',
+    warn?: (error: TidemarkError) => void,
+  ) {
+    this.#warn = warn;
     this.#session = session;
     this.clock = session.clock;
     this.key = key;
@@ -87,31 +106,48 @@ export class CoordinatorClient {
     api: Api<Q, A>,
     request: Partially<Message<Q>>,
     options: CoordinatorRequestOptions<A>,
-  ): Promise<{ readonly response: Message<A>; readonly error: ErrorCode }> {
-    const { timeoutMs, attemptMs, version, isCancelled } = options;
+  ): Promise<CoordinatorResult<A>> {
+    const { timeoutMs, attemptMs, version } = options;
     const deadlineMs = this.clock.nowMs() + timeoutMs;
     const errorOf = options.errorOf ?? ((response) => (response as { errorCode: number }).errorCode);
     const { key, clientId } = this;
     let attempts = 0;
-    const attempt = async (): Promise<{ response: Message<A>; error: ErrorCode }> => {
+    let sent = 0;
+    const requireWanted = (): void => {
+      if (this.#isClosed || options.isCancelled?.() === true)
+        throw new TidemarkError('CLOSED', `The request of ${this.#kind} '${key}' was cancelled.`);
+    };
+    const attempt = async (): Promise<CoordinatorResult<A>> => {
+      requireWanted();
       const found = this.#session.coordinatorOf(key, attempts++ > 0, this.#kind);
       const coordinator = await inTime(this.#session, found, deadlineMs - this.clock.nowMs());
+      // The search for the coordinator can last as long as an outage.
+      requireWanted();
       const leftMs = Math.max(REQUEST_GRACE_MS, Math.ceil(deadlineMs - this.clock.nowMs()));
       const settings = { clientId, version, timeoutMs: Math.min(attemptMs ?? timeoutMs, timeoutMs, leftMs) };
-      const response = await coordinator.request(api, request, settings);
+      const responded = coordinator.request(api, request, settings);
+      sent++;
+      this.#inFlight.add(responded);
+      const response = await responded.finally(() => this.#inFlight.delete(responded));
       const error = responseError(errorOf(response));
       if (isRetried('coordinator', error))
         throw new TidemarkError(error, `The coordinator of ${this.#kind} '${key}' is not ready: ${error}.`);
       const hasOtherError = error !== 'NONE' && error !== 'UNKNOWN_TOPIC_OR_PARTITION';
       if (options.resultsOf !== undefined && !hasOtherError)
         await this.#requireKnown(options.resultsOf(response), deadlineMs);
-      return { response, error };
+      return { response, error, wasResent: sent > 1 };
     };
     const isTransient = (code: ErrorCode): boolean =>
       isRetried('coordinator', code) ||
       code === 'UNKNOWN_TOPIC_OR_PARTITION' ||
       (attemptMs !== undefined && code === 'REQUEST_TIMED_OUT');
-    return retryTransient(this.#session, attempt, timeoutMs, isCancelled, isTransient);
+    return retryTransient(this.#session, () => this.#watched(api.key, attempt), timeoutMs, isTransient);
+  }
+
+  /** Sends nothing from now on. Resolves when the requests in flight have got their responses, or have timed out. */
+  async close(): Promise<void> {
+    this.#isClosed = true;
+    await Promise.allSettled(this.#inFlight);
   }
 
   get clusterId(): string | undefined {
@@ -124,6 +160,25 @@ export class CoordinatorClient {
 
   isReplaced(topic: string, id: string): boolean {
     return this.#session.isReplaced(topic, id);
+  }
+
+  /** Makes one attempt, and warns if such requests keep failing. */
+  async #watched<T>(apiKey: number, attempt: () => Promise<T>): Promise<T> {
+    const startedAtMs = this.clock.nowMs();
+    try {
+      const result = await attempt();
+      this.#warnings.delete(apiKey);
+      return result;
+    } catch (error) {
+      if (this.#warn === undefined || this.#isClosed || !(error instanceof TidemarkError && error.retriable))
+        throw error;
+      const warning =
+        this.#warnings.get(apiKey) ??
+        new RetryWarning(this.clock, `A request of ${this.#kind} '${this.key}'`, this.#warn);
+      this.#warnings.set(apiKey, warning);
+      warning.failed(error, startedAtMs);
+      throw error;
+    }
   }
 
   /** Rejects if the coordinator does not know a partition that exists. */

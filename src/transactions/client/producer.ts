@@ -5,11 +5,16 @@ import type { ProducerOptions } from '../../engine/client/producer-options.ts';
 import type { Session } from '../../engine/client/session.ts';
 import { requireInteger, show, TidemarkError } from '../../engine/common/errors.ts';
 import { pause } from '../../engine/platform/timers.ts';
+import { CoordinatorClient } from '../../rpc/client/coordinator-client.ts';
+import { OpenTransaction } from './open-transaction.ts';
 import { Transaction } from './transaction.ts';
 import { TransactionalId } from './transactional-id.ts';
 
 /** After a producer crashes, readers are blocked for this long. Kafka's default is a minute. */
 const DEFAULT_TRANSACTION_TIMEOUT_MS = 10_000;
+/** How long a closing producer tries to abort its transactions, which would block readers until their timeout. */
+const ABORT_TIMEOUT_MS = 1_000;
+const CLIENT_ID = 'tidemark';
 
 /**
  * Writes records: collects them into a batch per partition, and sends each batch to the partition's leader.
@@ -18,13 +23,25 @@ export class Producer<V = Uint8Array | string> extends BaseProducer<V> {
   readonly #options: ProducerOptions<V>;
   readonly #transactionalId: string | undefined;
   readonly #timeoutMs: number;
+  readonly #warn: ((error: TidemarkError) => void) | undefined;
+  readonly #runners: TransactionRunner<V>[] = [];
   /** Without a transactionalId, concurrent transactions each take a generated id from this pool. */
   readonly #idle: TransactionRunner<V>[] = [];
   readonly #running = new Set<Promise<unknown>>();
 
-  /** @internal */
-  constructor(session: Session, options: ProducerOptions<V>, onClosed?: () => void) {
+  /**
+   * `warn` is for a caller that retries its transactions without a limit.
+   *
+   * @internal
+   */
+  constructor(
+    session: Session,
+    options: ProducerOptions<V>,
+    onClosed?: () => void,
+    warn?: (error: TidemarkError) => void,
+  ) {
     super(session, options, onClosed);
+    this.#warn = warn;
     this.#options = options;
     const { transactionalId, transactionTimeoutMs = DEFAULT_TRANSACTION_TIMEOUT_MS } = options;
     if (transactionalId !== undefined && (typeof transactionalId !== 'string' || transactionalId === ''))
@@ -81,66 +98,86 @@ export class Producer<V = Uint8Array | string> extends BaseProducer<V> {
   protected override async drain(): Promise<void> {
     if (this.#running.size > 0)
       await Promise.race([Promise.allSettled(this.#running), pause(this.session.clock, this.#timeoutMs)]);
-    for (const runner of this.#idle) runner.close();
-    await super.drain();
+    await Promise.all([this.endTransactions(), super.drain()]);
+  }
+
+  /**
+   * Aborts the running transactions. No request of any transaction is sent after this has resolved.
+   *
+   * @internal
+   */
+  async endTransactions(): Promise<void> {
+    await Promise.all(this.#runners.map((runner) => runner.close(true)));
+  }
+
+  /** @internal */
+  override abandon(error: TidemarkError): void {
+    for (const runner of this.#runners) void runner.close(false);
+    super.abandon(error);
   }
 
   #newRunner(id: string): TransactionRunner<V> {
-    const isShared = this.#transactionalId !== undefined;
-    const context = new TransactionalId(this.session, id, isShared, this.#timeoutMs);
-    return new TransactionRunner(
-      context,
-      () => new BaseProducer(this.session, this.#options, undefined, context),
+    const { session } = this;
+    const timeoutMs = this.#timeoutMs;
+    const client = new CoordinatorClient(session, id, CLIENT_ID, 'transactional id', this.#warn);
+    const runner = new TransactionRunner(
+      new TransactionalId(session, client, this.#transactionalId !== undefined, timeoutMs),
+      () => new BaseProducer(session, this.#options, undefined, { id, timeoutMs }),
     );
+    this.#runners.push(runner);
+    return runner;
   }
 }
 
 /** Runs the transactions of one id in sequence, on a producer whose batches carry that id. */
 class TransactionRunner<V> {
   readonly id: TransactionalId;
-  readonly #open: () => BaseProducer<V>;
-  /** Replaced after an abort, so that nothing of the aborted transaction carries over to the next one. */
+  readonly #newProducer: () => BaseProducer<V>;
+  /** Passes to the next transaction only after a commit, when it has no records left. */
   #producer: BaseProducer<V> | undefined;
+  #current: { readonly transaction: Transaction<V>; readonly open: OpenTransaction } | undefined;
+  #closed: TidemarkError | undefined;
 
-  constructor(id: TransactionalId, open: () => BaseProducer<V>) {
+  constructor(id: TransactionalId, newProducer: () => BaseProducer<V>) {
     this.id = id;
-    this.#open = open;
+    this.#newProducer = newProducer;
   }
 
   async run<T>(work: (transaction: Transaction<V>) => T | Promise<T>): Promise<T> {
-    const { session, timeoutMs } = this.id;
-    await inTime(session, this.id.begin(), timeoutMs);
-    const deadlineMs = session.clock.nowMs() + timeoutMs;
-    this.#producer ??= this.#open();
-    const transaction = new Transaction(this.#producer, this.id);
-    let isCommitSent = false;
+    const { session, timeouts } = this.id;
+    const open = new OpenTransaction(this.id, await inTime(session, this.id.begin(), timeouts.timeoutMs));
+    if (this.#closed !== undefined) throw this.#closed;
+    const deadlineMs = session.clock.nowMs() + timeouts.timeoutMs;
+    this.#producer ??= this.#newProducer();
+    this.#producer.writeIn(open);
+    const transaction = new Transaction(this.#producer, open);
+    this.#current = { transaction, open };
     try {
       const result = await work(transaction);
-      await transaction.finish();
-      isCommitSent = true;
-      await this.id.commit();
-      transaction.committed();
+      await transaction.commit();
       return result;
     } catch (error) {
-      transaction.end();
-      const reason = await this.id.diagnose(error, isCommitSent);
-      await this.#abort(deadlineMs);
-      throw reason;
+      const message = 'The transaction was aborted: readers of committed records see nothing of it.';
+      transaction.cancel(new TidemarkError('INVALID_TXN_STATE', message));
+      this.#producer = undefined;
+      throw await open.abort(error, deadlineMs - session.clock.nowMs());
+    } finally {
+      this.#current = undefined;
     }
   }
 
-  close(): void {
-    this.#producer?.abandon(new TidemarkError('CLOSED', 'The producer is closed.'));
-    this.#producer = undefined;
-  }
-
-  /** Never rejects: a coordinator that does not get the request aborts the transaction on timeout. */
-  async #abort(deadlineMs: number): Promise<void> {
-    const message = 'The transaction was aborted: readers of committed records do not see this record.';
-    this.#producer?.abandon(new TidemarkError('INVALID_TXN_STATE', message));
-    this.#producer = undefined;
-    await inTime(this.id.session, this.id.abort(), deadlineMs - this.id.session.clock.nowMs()).catch(
-      () => undefined,
-    );
+  async close(shouldAbort: boolean): Promise<void> {
+    const { session, client, isShared } = this.id;
+    this.#closed ??= new TidemarkError('CLOSED', 'The producer was closed before the transaction had ended.');
+    this.#current?.transaction.cancel(this.#closed);
+    this.#producer?.abandon(this.#closed);
+    if (shouldAbort && this.#current !== undefined)
+      await Promise.race([
+        Promise.allSettled([this.#current.open.sendAbort()]),
+        pause(session.clock, ABORT_TIMEOUT_MS),
+      ]);
+    const responded = client.close();
+    // An InitProducerId that is still under way could fence a successor that starts after close().
+    if (isShared) await responded;
   }
 }

@@ -1,7 +1,7 @@
 import type { BaseProducer } from '../../engine/client/producer.ts';
 import { show, TidemarkError } from '../../engine/common/errors.ts';
 import type { RecordInput, RecordPlace } from '../../engine/common/types.ts';
-import type { TransactionalId } from './transactional-id.ts';
+import type { OpenTransaction } from './open-transaction.ts';
 
 /** The part of a producer that a queue uses. @internal */
 export type JobWriter = Pick<BaseProducer, 'session' | 'sendEncoded'>;
@@ -17,7 +17,7 @@ export interface RecordPosition {
 export interface GroupReader {
   commit(): Promise<void>;
   /** @internal */
-  commitIn(id: TransactionalId, records: readonly RecordPosition[]): Promise<{ committed(): void }>;
+  commitIn(transaction: OpenTransaction, records: readonly RecordPosition[]): Promise<{ committed(): void }>;
 }
 
 /** A queue to which a transaction can send jobs. */
@@ -30,17 +30,20 @@ export interface JobQueue<J, Options> {
 /** Writes the records of one transaction: readers of committed records see all of them, or none. */
 export class Transaction<V = Uint8Array | string> {
   readonly #producer: BaseProducer<V>;
-  readonly #id: TransactionalId;
+  readonly #open: OpenTransaction;
   readonly #parts: { committed(): void }[] = [];
   #pendingCalls = 0;
   #onDrained: () => void = () => undefined;
   #firstError: unknown;
-  #state: 'open' | 'ended' = 'open';
+  /** While 'committing', the application's function has returned, and the outcome is not known yet. */
+  #state: 'open' | 'committing' | 'committed' | 'aborted' = 'open';
+  /** Rejects the calls that were made while 'committing'. */
+  readonly #lateCalls: (() => void)[] = [];
 
   /** @internal */
-  constructor(producer: BaseProducer<V>, id: TransactionalId) {
+  constructor(producer: BaseProducer<V>, open: OpenTransaction) {
     this.#producer = producer;
-    this.#id = id;
+    this.#open = open;
   }
 
   /**
@@ -84,7 +87,7 @@ export class Transaction<V = Uint8Array | string> {
    */
   commitOffsets(consumer: GroupReader, records: readonly RecordPosition[]): Promise<void> {
     return this.#call(async () => {
-      this.#parts.push(await consumer.commitIn(this.#id, records));
+      this.#parts.push(await consumer.commitIn(this.#open, records));
     });
   }
 
@@ -93,17 +96,17 @@ export class Transaction<V = Uint8Array | string> {
    *
    * @internal
    */
-  addOffsets(commit: (id: TransactionalId) => Promise<void>): Promise<void> {
-    return this.#call(() => commit(this.#id));
+  addOffsets(commit: (transaction: OpenTransaction) => Promise<void>): Promise<void> {
+    return this.#call(() => commit(this.#open));
   }
 
   /**
-   * Rejects further calls, and waits for the pending ones. Throws the first error among them.
+   * Waits for the pending calls, and commits unless one of them has failed.
    *
    * @internal
    */
-  async finish(): Promise<void> {
-    this.end();
+  async commit(): Promise<void> {
+    if (this.#state === 'open') this.#state = 'committing';
     if (this.#pendingCalls > 0) {
       const drained = new Promise<void>((resolve) => {
         this.#onDrained = resolve;
@@ -112,24 +115,47 @@ export class Transaction<V = Uint8Array | string> {
       await drained;
     }
     if (this.#firstError !== undefined) throw this.#firstError;
-  }
-
-  /** @internal */
-  end(): void {
-    this.#state = 'ended';
-  }
-
-  /** @internal */
-  committed(): void {
+    await this.#open.commit();
     for (const part of this.#parts) part.committed();
+    this.#end('committed');
+  }
+
+  /**
+   * Fails all pending and later calls. The producer cannot be used again.
+   *
+   * @internal
+   */
+  cancel(reason: TidemarkError): void {
+    this.#open.cancel(reason);
+    this.#producer.abandon(reason);
+    this.#end('aborted');
+  }
+
+  #end(state: 'committed' | 'aborted'): void {
+    this.#state = state;
+    for (const reject of this.#lateCalls.splice(0)) reject();
+  }
+
+  /**
+   * Rejects a call that comes after the application's function has ended. After a commit, its record is missing, and
+   * nothing else says so. After an abort, transaction() has rejected, so this rejection must not end the process.
+   */
+  #rejectLate(): Promise<never> {
+    const late = new Promise<never>((_, reject) => {
+      const message =
+        'This transaction has ended: nothing more can be written in it. Await all your work inside the function that you pass to transaction().';
+      const error = new TidemarkError('INVALID_TXN_STATE', message);
+      this.#lateCalls.push(() => {
+        if (this.#state === 'aborted') late.catch(() => undefined);
+        reject(error);
+      });
+    });
+    if (this.#state === 'committed' || this.#state === 'aborted') this.#end(this.#state);
+    return late;
   }
 
   #call<T>(write: () => Promise<T>): Promise<T> {
-    if (this.#state === 'ended') {
-      const message =
-        'This transaction has ended: nothing more can be written in it. Await all your work inside the function that you pass to transaction().';
-      return Promise.reject(new TidemarkError('INVALID_TXN_STATE', message));
-    }
+    if (this.#state !== 'open') return this.#rejectLate();
     this.#pendingCalls++;
     const written = write();
     written.then(this.#onSettled, this.#onError);

@@ -45,6 +45,23 @@ export const transactions: Checks = {
     await assertCommitted({ values }, target, ['old', 'new']);
   },
 
+  async 'a transaction that times out is aborted, and its producer goes on'({ client, name, topic, values }) {
+    const checks = [undefined, name()].map(async (transactionalId) => {
+      const target = await topic();
+      const producer = client.producer({ transactionalId, transactionTimeoutMs: 2_000 });
+      const late = producer.transaction(async (tx) => {
+        await tx.send(target, { value: 'late' });
+        const read = () => client.read(target, { partition: 0, offset: 0, isolation: 'read_uncommitted' });
+        await until('the abort marker follows the record', async () => (await read()).hwm > 1);
+        if (transactionalId !== undefined) await tx.send(target, { value: 'later' });
+      });
+      await assertRejected(late, 'TRANSACTION_ABORTABLE');
+      await producer.transaction((tx) => tx.send(target, { value: 'next' }));
+      await assertCommitted({ values }, target, ['next']);
+    });
+    await Promise.all(checks);
+  },
+
   async 'a transaction that takes too long is rejected'({ client, topic }) {
     const target = await topic();
     const producer = client.producer({ transactionTimeoutMs: 100_000_000 });

@@ -1,8 +1,8 @@
 // Transactions of producers, and what readers get of them.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import type { ErrorCode, TidemarkError } from '../../../src/index.ts';
-import { partitionOf, valuesOf } from '../../cluster/helpers.ts';
+import type { ErrorCode, Producer, TidemarkError } from '../../../src/index.ts';
+import { numbered, partitionOf, valuesOf } from '../../cluster/helpers.ts';
 import { outcomeOf } from '../../engine/client/error-assertions.ts';
 import { GROUP } from '../../threads/consumer-fixtures.ts';
 import { sleep, takes, until, withCluster } from './fixtures.ts';
@@ -73,6 +73,107 @@ test('nothing can be written after the end of a transaction', () =>
       late = () => tx.send('t', { value: 'late' });
     });
     assert.is(await codeOf(late()), 'INVALID_TXN_STATE');
+  }));
+
+test('a late call is an unhandled rejection after a commit, but not after an abort', () =>
+  withCluster(options, async (cluster, { host }) => {
+    const producer = cluster.producer();
+    const unhandled: string[] = [];
+    const onUnhandled = (error: unknown): void => void unhandled.push((error as TidemarkError).code);
+    process.off('unhandledRejection', host.unhandled).on('unhandledRejection', onUnhandled);
+    try {
+      for (const end of ['throw', 'failed record', 'commit']) {
+        const calls: Promise<unknown>[] = [];
+        const ended = producer.transaction((tx) => {
+          // The first one comes while the transaction is ending.
+          for (const delayMs of [0, 500])
+            void sleep(delayMs).then(() => void calls.push(tx.send('t', { value: 'late' })));
+          void tx.send('t', { value: end, partition: 0 });
+          if (end === 'failed record') void tx.send('t', { value: 'nowhere', partition: 99 });
+          if (end === 'throw') throw new Error('no');
+        });
+        await outcomeOf(ended);
+        await sleep(1_000);
+        assert.is(unhandled.length, end === 'commit' ? 2 : 0, end);
+        for (const call of calls) assert.is(await codeOf(call), 'INVALID_TXN_STATE');
+      }
+    } finally {
+      process.off('unhandledRejection', onUnhandled).on('unhandledRejection', host.unhandled);
+    }
+    assert.equal([...(await valuesOf(cluster, 0)), ...(await valuesOf(cluster, 1))], ['commit']);
+  }));
+
+test('the next transaction does not commit the offsets that an aborted one has left unawaited', () =>
+  withCluster({}, async (cluster) => {
+    const producer = cluster.producer();
+    await producer.sendBatch('t', numbered(3));
+    const consumer = cluster.consumer(GROUP);
+    for await (const { records } of consumer.batches()) {
+      const aborted = producer.transaction((tx) => {
+        for (const record of records) void tx.commitOffsets(consumer, [record]);
+        throw new Error('no');
+      });
+      await outcomeOf(aborted);
+      await producer.transaction(async (tx) => {
+        await tx.send('errors', { value: 'failed' });
+        await sleep(100);
+      });
+      break;
+    }
+    await consumer.close();
+    const { partitions } = await cluster.admin.describeGroup(GROUP.group);
+    assert.equal(
+      partitions.filter(({ offset }) => offset > 0),
+      [],
+    );
+  }));
+
+test('a producer that was closed during an outage does not fence its successor', () =>
+  withCluster({ durability: 'os' }, async (cluster) => {
+    const write = (producer: Producer): Promise<unknown> =>
+      producer.transaction((tx) => tx.send('t', { value: 'v' }));
+    await write(cluster.producer());
+    for (const broker of [1, 2, 3]) await cluster.faults.kill(broker);
+    const closed = Array.from({ length: 5 }, () => cluster.producer({ transactionalId: 'same' }));
+    for (const producer of closed) {
+      await sleep(3);
+      await producer.close();
+    }
+    const successor = cluster.producer({ transactionalId: 'same' });
+    await Promise.all([1, 2, 3].map((broker) => cluster.faults.restart(broker)));
+    await write(successor);
+    await sleep(10_000);
+    await write(successor);
+  }));
+
+test('a producer that closes aborts the transaction that is still running', () =>
+  withCluster({}, async (cluster) => {
+    const producer = cluster.producer();
+    const running = producer.transaction(async (tx) => {
+      await sleep(9_000);
+      await tx.send('t', { value: 'lost' });
+      await sleep(2_000);
+    });
+    await producer.close();
+    assert.is(partitionOf(cluster).hwm, 2, 'the abort marker follows the record');
+    assert.is(await codeOf(running), 'CLOSED');
+    assert.equal(await valuesOf(cluster), []);
+  }));
+
+test('a timeout in an outage does not fence a producer', () =>
+  withCluster({ durability: 'os' }, async (cluster) => {
+    const producer = cluster.producer({ transactionalId: 'one' });
+    const interrupted = producer.transaction(async (tx) => {
+      await tx.send('t', { value: 'lost' });
+      for (const broker of [1, 2, 3]) await cluster.faults.kill(broker);
+      throw new Error('no');
+    });
+    await outcomeOf(interrupted);
+    await sleep(15_000);
+    await Promise.all([1, 2, 3].map((broker) => cluster.faults.restart(broker)));
+    await sleep(15_000);
+    await producer.transaction((tx) => tx.send('t', { value: 'next' }));
+    assert.equal(await valuesOf(cluster), ['next']);
   }));
 
 test('a producer is fenced by the next one with its id', () =>
