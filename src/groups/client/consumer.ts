@@ -254,6 +254,7 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
     this.#session.unlisten(this.#listener);
     this.#session.release();
     this.#state = 'closed';
+    this.#delivery.producer?.abandon(new TidemarkError('CLOSED', 'The consumer is closed.'));
     this.#assignment.wake();
     this.#onClosed();
   }
@@ -261,6 +262,7 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
   async #leave(): Promise<void> {
     await this.#membership?.leave();
     await this.#drain(this.#assignment.clear());
+    await this.#delivery.producer?.endTransactions();
   }
 
   #view(): ConsumerView {

@@ -6,13 +6,8 @@ import { pause } from '../../engine/platform/timers.ts';
 import { Producer } from '../../transactions/client/producer.ts';
 import type { Assignment } from './assignment.ts';
 import type { CheckedConsumerOptions } from './consumer-options.ts';
-import { ExactlyOnce, type RecordOutput } from './exactly-once.ts';
-import {
-  type CheckedRunOptions,
-  checkRunOptions,
-  RecordProcessor,
-  type RunOptions,
-} from './failure-policy.ts';
+import { ExactlyOnce, OUTPUT_OPTIONS, outputRecord, type RecordOutput } from './exactly-once.ts';
+import { checkRunOptions, RecordProcessor, type RunOptions } from './failure-policy.ts';
 import type { OffsetStore } from './offsets.ts';
 import type { FetchedBatch } from './partition-fetcher.ts';
 import { RecordRunner } from './record-runner.ts';
@@ -53,6 +48,8 @@ export class RecordDelivery<V> {
   readonly #options: CheckedConsumerOptions<V>;
   #isActive = false;
   #isInLoopBody = false;
+  /** Writes the output and the dead letters of the current run. */
+  producer: Producer | undefined;
 
   constructor(consumer: ConsumerView, options: CheckedConsumerOptions<V>) {
     this.#consumer = consumer;
@@ -121,8 +118,14 @@ export class RecordDelivery<V> {
     this.#activate();
     const { session, assignment } = this.#consumer;
     const { exactlyOnce, onFailure } = checked;
-    const producer = exactlyOnce || typeof onFailure === 'object' ? new Producer(session, {}) : undefined;
-    const rounds = exactlyOnce ? this.#createRounds(producer as Producer, checked) : undefined;
+    const warn = (error: TidemarkError): void => this.#consumer.warn(error);
+    const isClosed = (): boolean => this.#consumer.state === 'closed';
+    const needsProducer = exactlyOnce || typeof onFailure === 'object';
+    const producer = needsProducer
+      ? new Producer(session, exactlyOnce ? OUTPUT_OPTIONS : {}, undefined, warn)
+      : undefined;
+    this.producer = producer;
+    const rounds = exactlyOnce ? this.#createRounds(producer as Producer) : undefined;
     const call = handler as (record: ConsumedRecord<V>, output?: RecordOutput) => unknown;
     const handle = (record: ReadRecord): unknown =>
       rounds === undefined
@@ -130,9 +133,11 @@ export class RecordDelivery<V> {
         : rounds.handle(record, (output) => call(this.#decode(record), output));
     const processor = new RecordProcessor(handle, checked, session.platform, {
       onAttemptFailed: (attempt) => this.#consumer.onAttemptFailed(attempt),
-      warn: (error) => this.#consumer.warn(error),
+      warn,
       sendDeadLetter: async (topic, record, from) =>
-        rounds === undefined ? producer?.send(topic, record) : rounds.write(from, topic, record),
+        rounds === undefined
+          ? producer?.send(topic, record).catch((error) => isClosed() || Promise.reject(error))
+          : rounds.write(from, [outputRecord(topic, record)]),
     });
     const runner = new RecordRunner({
       ...checked,
@@ -148,7 +153,7 @@ export class RecordDelivery<V> {
       }
     } finally {
       // A handler that never finishes delays the end of the run no longer than it delays close().
-      while (runner.isBusy && this.#consumer.state !== 'closed') await pause(session.clock, IDLE_POLL_MS);
+      while (runner.isBusy && !isClosed()) await pause(session.clock, IDLE_POLL_MS);
       for (const fetcher of assignment.fetchers) fetcher.rewind();
       await producer?.close();
       this.#isActive = false;
@@ -158,12 +163,12 @@ export class RecordDelivery<V> {
     await this.#consumer.closing;
   }
 
-  #createRounds(producer: Producer, { concurrency }: CheckedRunOptions): ExactlyOnce {
-    const { session, assignment, offsets } = this.#consumer;
+  #createRounds(producer: Producer): ExactlyOnce {
+    const { session, assignment, offsets, warn } = this.#consumer;
     if (offsets === undefined) throw new Error('exactlyOnce requires a group');
     const isCancelled = (): boolean =>
       this.#consumer.state === 'closed' || this.#consumer.error !== undefined;
-    return new ExactlyOnce({ clock: session.clock, assignment, offsets, producer, concurrency, isCancelled });
+    return new ExactlyOnce({ platform: session.platform, assignment, offsets, producer, isCancelled, warn });
   }
 
   #activate(): void {

@@ -5,25 +5,36 @@
 // offsets. An aborted transaction is retried without calling the handlers again.
 
 import { ANY_TOPIC, checkRecord, snapshotOf, throwInvalidCall } from '../../engine/client/record-check.ts';
+import { backoffMs } from '../../engine/client/session.ts';
 import { TidemarkError } from '../../engine/common/errors.ts';
-import { retry } from '../../engine/common/retry.ts';
+import { RetryWarning, retry } from '../../engine/common/retry.ts';
 import type { ReadRecord, RecordInput } from '../../engine/common/types.ts';
-import type { Clock } from '../../engine/platform/ports.ts';
+import { singleRecordBatchBytes } from '../../engine/log/batch/record-batch-writer.ts';
+import type { Platform } from '../../engine/platform/ports.ts';
 import { pause } from '../../engine/platform/timers.ts';
 import { byTopic } from '../../rpc/protocol/by-topic.ts';
 import type { Producer } from '../../transactions/client/producer.ts';
+import type { Transaction } from '../../transactions/client/transaction.ts';
 import type { Assignment } from './assignment.ts';
 import { isPromise } from './failure-policy.ts';
 import type { OffsetStore, OffsetToCommit } from './offsets.ts';
 import type { FetchedBatch, PartitionFetcher } from './partition-fetcher.ts';
 import { PartitionProgress } from './progress.ts';
-import type { RecordRunner, WorkBatch } from './record-runner.ts';
+import type { RecordRunner } from './record-runner.ts';
 
-/** A round ends after this time, so that its output becomes visible soon. */
+/** A round starts no further handler after this time, so that its output becomes visible soon. */
 const ROUND_MS = 100;
-/** A round also ends at this many output records, because they are buffered in memory. */
-const MAX_OUTPUT_RECORDS = 20_000;
-const RETRY_MS = 50;
+/** Nor does it with this much output, which is buffered in memory. */
+const ROUND_BYTES = 4 << 20;
+/**
+ * The output of a transaction, unless one record alone has more. That is then written in parts of this size, so that
+ * each fits into the producer's buffer.
+ */
+const MAX_WRITE_BYTES = 2 * ROUND_BYTES;
+/** Each failed attempt to write such a record leaves its parts in the log, so the attempts are limited. */
+const MAX_LARGE_WRITES = 3;
+/** A write fails early enough for a warning with its cause within ten seconds. */
+export const OUTPUT_OPTIONS = { deliveryTimeoutMs: 8_000, maxBlockMs: 8_000 };
 
 /** After these errors the transaction is retried with the partitions that this member still owns. */
 const REBALANCE_ERRORS: ReadonlySet<string> = new Set([
@@ -33,106 +44,134 @@ const REBALANCE_ERRORS: ReadonlySet<string> = new Set([
 ]);
 
 export interface ExactlyOnceOptions {
-  readonly clock: Clock;
+  readonly platform: Platform;
   readonly assignment: Assignment;
   readonly offsets: OffsetStore;
   readonly producer: Producer;
-  readonly concurrency: number;
   isCancelled(): boolean;
+  warn(error: TidemarkError): void;
 }
+
+interface OutputRecord {
+  readonly topic: string;
+  readonly record: RecordInput;
+  readonly bytes: number;
+}
+
+/** All that the handler has written for the input record at `offset`. */
+interface Output {
+  readonly offset: number;
+  readonly records: readonly OutputRecord[];
+  readonly bytes: number;
+}
+
+/** The offsets that one transaction commits. */
+type Ends = readonly (readonly [RoundPartition, number])[];
 
 export class ExactlyOnce {
   readonly #options: ExactlyOnceOptions;
-  readonly #parts = new Map<string, RoundPartition>();
-  readonly #output: { readonly from: ReadRecord; readonly topic: string; readonly record: RecordInput }[] =
-    [];
+  readonly #warning: RetryWarning;
+  /** The output for the batch whose handlers are running. */
+  readonly #written: Output[] = [];
+  #roundBytes = 0;
 
   constructor(options: ExactlyOnceOptions) {
     this.#options = options;
+    this.#warning = new RetryWarning(options.platform.clock, 'The transaction of exactlyOnce', options.warn);
   }
 
   /** Calls the handler for the record `from`, and buffers its output if it succeeds. */
   handle(from: ReadRecord, handler: (output: RecordOutput) => unknown): unknown {
     const output = new RecordOutput();
-    const succeeded = (): void => {
-      for (const [topic, record] of output.end()) this.write(from, topic, record);
-    };
+    const succeeded = (): void => this.write(from, output.end());
     const result = handler(output);
-    if (isPromise(result)) return result.then(succeeded);
-    succeeded();
-    return undefined;
+    return isPromise(result) ? result.then(succeeded) : succeeded();
   }
 
-  /** Buffers an output record of the input record `from`. */
-  write(from: ReadRecord, topic: string, record: RecordInput): void {
-    this.#output.push({ from, topic, record });
+  /** Buffers the output of an input record. */
+  write({ offset }: ReadRecord, records: readonly OutputRecord[]): void {
+    const bytes = records.reduce((sum, record) => sum + record.bytes, 0);
+    this.#written.push({ offset, records, bytes });
+    this.#roundBytes += bytes;
   }
 
   /** Processes these records and others that are ready, and commits what is done. */
   async round(first: FetchedBatch, runner: RecordRunner): Promise<void> {
-    const { assignment, concurrency } = this.#options;
-    const endMs = this.#options.clock.nowMs() + ROUND_MS;
+    const { assignment, platform, isCancelled } = this.#options;
+    const endMs = platform.clock.nowMs() + ROUND_MS;
+    const isFull = (): boolean => this.#roundBytes >= ROUND_BYTES || platform.clock.nowMs() >= endMs;
+    const parts = new Map<PartitionFetcher, RoundPartition>();
+    const outputs: (Output & { readonly part: RoundPartition })[] = [];
+    this.#roundBytes = 0;
     try {
-      let batch: FetchedBatch | undefined = first;
-      // Slices start small and grow, because the handler's duration is not known in advance.
-      for (let size = concurrency; batch !== undefined; size *= 2) {
-        const part = this.#partOf(batch.fetcher);
-        if (!part.isCurrent) {
-          batch.fetcher.requeue(batch);
-          break;
-        }
-        await runner.add(part.take(batch, size));
-        await runner.settled();
-        if (
-          runner.isFailed ||
-          this.#options.clock.nowMs() >= endMs ||
-          this.#output.length >= MAX_OUTPUT_RECORDS
-        )
-          break;
-        batch = assignment.take();
+      for (let batch: FetchedBatch | undefined = first; batch !== undefined; batch = assignment.take()) {
+        const part = parts.get(batch.fetcher) ?? new RoundPartition(batch.fetcher);
+        parts.set(batch.fetcher, part);
+        await part.process(batch, runner, isFull);
+        await runner.settled(isCancelled);
+        const written = this.#written.splice(0).sort((one, other) => one.offset - other.offset);
+        for (const { offset, records, bytes } of written) outputs.push({ part, offset, records, bytes });
+        if (runner.isFailed || !part.isCurrent || isFull()) break;
       }
-      await this.#commit();
+      await this.#commitAll([...parts.values()], outputs);
     } finally {
-      for (const part of this.#parts.values()) part.end();
-      this.#parts.clear();
-      this.#output.length = 0;
+      for (const part of parts.values()) part.end();
     }
   }
 
-  #partOf(fetcher: PartitionFetcher): RoundPartition {
-    const key = keyOf(fetcher);
-    const part = this.#parts.get(key) ?? new RoundPartition(fetcher);
-    this.#parts.set(key, part);
-    return part;
-  }
-
-  async #commit(): Promise<void> {
-    const { producer, offsets, isCancelled } = this.#options;
-    for (;;) {
-      const parts = [...this.#parts.values()].filter((part) => part.isCurrent && part.hasDone);
-      if (parts.length === 0) return;
-      const currentOffsets = (): OffsetToCommit[] => {
-        if (parts.every((part) => part.isCurrent)) return parts.map((part) => part.offset);
-        throw new TidemarkError('REBALANCE_IN_PROGRESS', 'A partition of the transaction has another owner.');
-      };
+  /** Commits the done records, normally in one transaction. `outputs` is in the order of the input. */
+  async #commitAll(
+    parts: readonly RoundPartition[],
+    outputs: readonly (Output & { readonly part: RoundPartition })[],
+  ): Promise<void> {
+    const { platform, isCancelled } = this.#options;
+    let failures = 0;
+    let largeWrites = 0;
+    while (!isCancelled()) {
+      // Records after an unfinished one are delivered again, so their output is dropped.
+      const rest = outputs.filter(({ part, offset }) => part.isCommittable(offset));
+      const taken = takeOneWrite(rest);
+      const ends = parts
+        .map((part) => [part, rest.find((output) => output.part === part)?.offset ?? part.done] as const)
+        .filter(([part, end]) => part.isCommittable(end - 1));
+      if (ends.length === 0) return;
+      const startedAtMs = platform.clock.nowMs();
+      const attempt = { hasWrittenPart: false };
       try {
-        await producer.transaction(async (transaction) => {
-          for (const [topic, records] of this.#outputOf(parts)) void transaction.sendBatch(topic, records);
-          await transaction.addOffsets((id) => offsets.commitIn(id, currentOffsets));
-        });
-        for (const part of parts) part.committed();
-        return;
+        await this.#commit(ends, (transaction) => writeAll(transaction, taken, attempt));
+        for (const [part, end] of ends) part.committed(end);
+        this.#warning.succeeded();
+        failures = largeWrites = 0;
       } catch (error) {
+        // The consumer has warned that it closed before the commit.
+        if (isCancelled() || (error as TidemarkError).code === 'CLOSED') return;
         if (!(error instanceof TidemarkError) || !(error.retriable || REBALANCE_ERRORS.has(error.code)))
           throw error;
-        if (isCancelled()) throw error;
+        if (attempt.hasWrittenPart && !REBALANCE_ERRORS.has(error.code) && ++largeWrites === MAX_LARGE_WRITES)
+          throw tooLarge(taken[0].part.offsetAt(taken[0].offset), taken[0].bytes, error);
+        this.#warning.failed(error, startedAtMs);
+        await pause(platform.clock, backoffMs(++failures, platform.random()));
       }
-      await pause(this.#options.clock, RETRY_MS);
+    }
+  }
+
+  /** Runs one transaction. If it rejects, the transaction has not committed the partitions that this member owns. */
+  async #commit(ends: Ends, write: (transaction: Transaction) => Promise<void>): Promise<void> {
+    const { producer, offsets } = this.#options;
+    const currentOffsets = (): OffsetToCommit[] => {
+      if (ends.every(([part]) => part.isCurrent)) return ends.map(([part, end]) => part.offsetAt(end));
+      throw new TidemarkError('REBALANCE_IN_PROGRESS', 'A partition of the transaction has another owner.');
+    };
+    try {
+      await producer.transaction(async (transaction) => {
+        await write(transaction);
+        void transaction.addOffsets((open) => offsets.commitIn(open, currentOffsets));
+      });
+    } catch (error) {
       // If the response was lost, the transaction may have committed anyway.
-      if (await this.#isCommitted(parts)) {
-        for (const part of parts) part.committed();
-        return;
-      }
+      if ((error as TidemarkError).code !== 'REQUEST_TIMED_OUT') throw error;
+      this.#warning.failed(error as TidemarkError);
+      if (!(await this.#isCommitted(ends))) throw error;
     }
   }
 
@@ -140,32 +179,61 @@ export class ExactlyOnce {
    * Waits until no transaction is pending, and returns whether the offsets were committed. Checks only the
    * partitions that this member still owns: the next owner of any other may have committed further.
    */
-  async #isCommitted(parts: readonly RoundPartition[]): Promise<boolean> {
-    const partitions = new Map<string, number[]>();
-    for (const { offset } of parts)
-      partitions.set(offset.topic, [...(partitions.get(offset.topic) ?? []), offset.partition]);
-    const { clock, offsets, isCancelled } = this.#options;
+  async #isCommitted(ends: Ends): Promise<boolean> {
+    const { platform, offsets, isCancelled } = this.#options;
+    const topics = byTopic(ends.map(([part, end]) => part.offsetAt(end)));
+    const partitions = new Map(
+      Array.from(topics, ([topic, each]) => [topic, each.map(({ partition }) => partition)]),
+    );
     const found = await retry(
       () => offsets.fetch(partitions),
       ({ retriable }) => retriable && !isCancelled(),
-      () => pause(clock, RETRY_MS),
+      (failures) => pause(platform.clock, backoffMs(failures, platform.random())),
     );
-    return parts
-      .filter((part) => part.isCurrent)
-      .every(
-        ({ offset: { topic, partition, offset } }) => found.get(topic)?.get(partition)?.offset === offset,
-      );
+    return ends.every(([part, end]) => {
+      const { topic, partition } = part.offsetAt(end);
+      return !part.isCurrent || found.get(topic)?.get(partition)?.offset === end;
+    });
   }
+}
 
-  /**
-   * Groups the output of done records by topic. Records after an unfinished one are redelivered, so their
-   * output is dropped.
-   */
-  #outputOf(parts: readonly RoundPartition[]): [topic: string, records: RecordInput[]][] {
-    const ends = new Map(parts.map(({ offset }) => [keyOf(offset), offset.offset]));
-    const done = this.#output.filter(({ from }) => from.offset < (ends.get(keyOf(from)) ?? 0));
-    return Array.from(byTopic(done), ([topic, output]) => [topic, output.map(({ record }) => record)]);
+/** Removes and returns the first item, and as many further ones as fit into one write. */
+function takeOneWrite<T extends { readonly bytes: number }>(items: T[]): T[] {
+  let bytes = 0;
+  const end = items.findIndex((item, n) => {
+    bytes += item.bytes;
+    return n > 0 && bytes > MAX_WRITE_BYTES;
+  });
+  return items.splice(0, end === -1 ? items.length : end);
+}
+
+/** Waits for each part before it sends the next. The commit waits for the last one. */
+async function writeAll(
+  transaction: Transaction,
+  outputs: readonly Output[],
+  attempt: { hasWrittenPart: boolean },
+): Promise<void> {
+  const unsent = outputs.flatMap(({ records }) => records);
+  for (;;) {
+    const sent = Array.from(byTopic(takeOneWrite(unsent)), ([topic, records]) =>
+      transaction.sendBatch(
+        topic,
+        records.map(({ record }) => record),
+      ),
+    );
+    if (unsent.length === 0) return;
+    await Promise.all(sent);
+    attempt.hasWrittenPart = true;
   }
+}
+
+function tooLarge(
+  { topic, partition, offset }: OffsetToCommit,
+  bytes: number,
+  cause: TidemarkError,
+): TidemarkError {
+  const message = `The record at offset ${offset} in partition ${partition} of '${topic}' has ${bytes} bytes of output, which ${MAX_LARGE_WRITES} transactions have failed to commit. Write less for one record. The last attempt failed with: ${cause.message}`;
+  return new TidemarkError('MESSAGE_TOO_LARGE', message, { cause });
 }
 
 /**
@@ -174,46 +242,46 @@ export class ExactlyOnce {
 class RoundPartition {
   readonly #fetcher: PartitionFetcher;
   /** The fetcher's progress at the start of the round. A seek or the loss of the partition replaces it. */
-  readonly #committed: PartitionProgress;
+  readonly #progress: PartitionProgress;
   readonly #done: PartitionProgress;
-  readonly #start: number;
-  /** The offset after the records that were taken. */
+  /** The offsets after the records that are committed, and after those that were taken. */
+  #committed: number;
   #taken: number;
 
   constructor(fetcher: PartitionFetcher) {
     if (fetcher.progress === undefined) throw new Error('a partition with records has no progress');
     this.#fetcher = fetcher;
-    this.#committed = fetcher.progress;
-    this.#start = fetcher.progress.done;
-    this.#taken = this.#start;
-    this.#done = new PartitionProgress(this.#start);
+    this.#progress = fetcher.progress;
+    this.#committed = fetcher.progress.done;
+    this.#taken = this.#committed;
+    this.#done = new PartitionProgress(this.#committed);
     fetcher.inFlight++;
     fetcher.isInTransaction = true;
   }
 
   get isCurrent(): boolean {
-    return this.#fetcher.progress === this.#committed;
+    return this.#fetcher.progress === this.#progress;
   }
 
-  get hasDone(): boolean {
-    return this.#done.done > this.#start;
+  get done(): number {
+    return this.#done.done;
   }
 
-  get offset(): OffsetToCommit {
+  /** Whether this record and all before it are done, and it is not committed yet. */
+  isCommittable(offset: number): boolean {
+    return this.isCurrent && offset >= this.#committed && offset < this.done;
+  }
+
+  offsetAt(offset: number): OffsetToCommit {
     const { topic, partition, topicId, leaderEpoch } = this.#fetcher;
-    return { topic, partition, topicId, leaderEpoch, offset: this.#done.done };
+    return { topic, partition, topicId, leaderEpoch, offset };
   }
 
-  /** Takes the first `size` records of the batch, and returns the rest to the fetcher. */
-  take(batch: FetchedBatch, size: number): WorkBatch {
+  /** Starts the handlers for the batch until the round is full, and returns the rest to the fetcher. */
+  async process(batch: FetchedBatch, runner: RecordRunner, isFull: () => boolean): Promise<void> {
     const fetcher = this.#fetcher;
-    const records = batch.records.slice(0, size);
-    const rest = batch.records.slice(size);
-    if (rest.length > 0) fetcher.requeue({ ...batch, records: rest });
-    const nextOffset = rest[0]?.offset ?? batch.nextOffset;
-    this.#taken = nextOffset;
+    const { progress, topic, partition } = fetcher;
     const part = this;
-    const { topic, partition } = fetcher;
     const source = {
       topic,
       partition,
@@ -223,12 +291,15 @@ class RoundPartition {
         return fetcher.isOpen && part.isCurrent;
       },
     };
-    return { fetcher: source, records, nextOffset };
+    const rest = batch.records.slice(await runner.add({ ...batch, fetcher: source }, isFull));
+    this.#taken = rest[0]?.offset ?? batch.nextOffset;
+    // After a seek by a handler, the rest is obsolete.
+    if (rest.length > 0 && fetcher.progress === progress) fetcher.requeue({ ...batch, records: rest });
   }
 
-  committed(): void {
-    const { offset } = this.offset;
-    this.#committed.advance(offset);
+  committed(offset: number): void {
+    this.#committed = offset;
+    this.#progress.advance(offset);
     if (this.isCurrent) this.#fetcher.committed = offset;
   }
 
@@ -237,18 +308,18 @@ class RoundPartition {
     const fetcher = this.#fetcher;
     fetcher.inFlight--;
     fetcher.isInTransaction = false;
-    if (fetcher.isOpen && this.isCurrent && this.#committed.done < this.#taken)
-      fetcher.seek({ offset: this.#committed.done, leaderEpoch: fetcher.leaderEpoch });
+    if (fetcher.isOpen && this.isCurrent && this.#progress.done < this.#taken)
+      fetcher.seek({ offset: this.#progress.done, leaderEpoch: fetcher.leaderEpoch });
   }
 }
 
-function keyOf({ topic, partition }: { readonly topic: string; readonly partition: number }): string {
-  return `${partition} ${topic}`;
+export function outputRecord(topic: string, record: RecordInput): OutputRecord {
+  return { topic, record, bytes: singleRecordBatchBytes(record.key, record.value, record.headers) };
 }
 
 /** Buffers the output of a handler for one record until the handler has succeeded. */
 export class RecordOutput {
-  #records: [topic: string, record: RecordInput][] | undefined = [];
+  #records: OutputRecord[] | undefined = [];
 
   /** Writes a record once the handler has succeeded. There is nothing to await. */
   send(topic: string, record: RecordInput): void;
@@ -260,7 +331,7 @@ export class RecordOutput {
         'The handler has ended: its output is complete. Await all your work inside the handler.';
       throw new TidemarkError('INVALID_TXN_STATE', message);
     }
-    this.#records.push([topic, snapshotOf(record)]);
+    this.#records.push(outputRecord(topic, snapshotOf(record)));
   }
 
   /**
@@ -268,7 +339,7 @@ export class RecordOutput {
    *
    * @internal
    */
-  end(): readonly (readonly [topic: string, record: RecordInput])[] {
+  end(): readonly OutputRecord[] {
     const records = this.#records ?? [];
     this.#records = undefined;
     return records;

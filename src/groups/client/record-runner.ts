@@ -57,29 +57,31 @@ export class RecordRunner {
 
   /**
    * Queues the records of a batch. Resolves when there is capacity for more, when a record has failed, or
-   * when the partition is revoked, because a handler may never finish.
+   * when the partition is revoked, because a handler may never finish. With `isFull`, no more records are queued
+   * than can run, and none once it returns true. Resolves to the number of records that were taken.
    */
-  async add(batch: WorkBatch): Promise<void> {
+  async add(batch: WorkBatch, isFull?: () => boolean): Promise<number> {
     const { fetcher, records, nextOffset } = batch;
     const { progress } = fetcher;
+    const { concurrency } = this.#options;
     const isCurrent = (): boolean => fetcher.isOpen && fetcher.progress === progress;
+    const hasCapacity = (): boolean =>
+      isFull === undefined
+        ? this.#waiting < concurrency * QUEUED_PER_SLOT
+        : this.#waiting + this.#running < concurrency;
     for (const [n, record] of records.entries()) {
-      if (progress === undefined || !isCurrent()) return;
-      const end = n === records.length - 1 ? nextOffset : record.offset + 1;
+      if (progress === undefined || !isCurrent() || (n > 0 && isFull?.() === true)) return n;
+      const end = records[n + 1]?.offset ?? nextOffset;
       const ticket = progress.begin(end);
       this.#enqueue({ fetcher, record, progress, ticket, lane: this.#laneOf(batch, n) });
-      while (
-        this.#error === undefined &&
-        isCurrent() &&
-        this.#waiting >= this.#options.concurrency * QUEUED_PER_SLOT
-      )
-        await this.#options.changed();
+      while (this.#error === undefined && isCurrent() && !hasCapacity()) await this.#options.changed();
       if (this.#error !== undefined) {
         // The rest counts as unfinished, so that the next run starts with it.
         if (end !== nextOffset) progress.begin(nextOffset);
-        return;
+        break;
       }
     }
+    return records.length;
   }
 
   get isBusy(): boolean {
@@ -87,8 +89,9 @@ export class RecordRunner {
   }
 
   /** Resolves once all records are processed or cancelled. */
-  async settled(): Promise<void> {
-    while (this.isBusy || (this.#waiting > 0 && !this.isFailed)) await this.#options.changed();
+  async settled(isCancelled: () => boolean): Promise<void> {
+    while ((this.isBusy || (this.#waiting > 0 && !this.isFailed)) && !isCancelled())
+      await this.#options.changed();
   }
 
   throwIfFailed(): void {

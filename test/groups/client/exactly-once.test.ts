@@ -2,8 +2,12 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { TidemarkError } from '../../../src/engine/common/errors.ts';
 import type { RecordInput } from '../../../src/engine/common/types.ts';
-import { systemClock } from '../../../src/engine/platform/clock.ts';
-import { ExactlyOnce, type ExactlyOnceOptions } from '../../../src/groups/client/exactly-once.ts';
+import { systemPlatform } from '../../../src/engine/platform/system.ts';
+import {
+  ExactlyOnce,
+  type ExactlyOnceOptions,
+  outputRecord,
+} from '../../../src/groups/client/exactly-once.ts';
 import type { FetchedBatch, PartitionFetcher } from '../../../src/groups/client/partition-fetcher.ts';
 import { PartitionProgress } from '../../../src/groups/client/progress.ts';
 import type { RecordRunner, WorkBatch } from '../../../src/groups/client/record-runner.ts';
@@ -41,17 +45,19 @@ test('output whose commit got no response is not written again after another mem
     [1, { offset: 2 }],
   ]);
   const once = new ExactlyOnce({
-    clock: systemClock,
+    // The round does not end by time.
+    platform: { ...systemPlatform, clock: { ...systemPlatform.clock, nowMs: () => 0 } },
     assignment: { take: () => batches.pop() },
     offsets: { commitIn: () => Promise.resolve(), fetch: () => Promise.resolve(new Map([['t', committed]])) },
     producer: { transaction },
-    concurrency: 1,
     isCancelled: () => false,
   } as unknown as ExactlyOnceOptions);
   const work = {
     add: ({ fetcher, records, nextOffset }: WorkBatch) => {
-      for (const record of records) once.write(record, 'out', { value: `${record.partition}` });
+      for (const record of records)
+        once.write(record, [outputRecord('out', { value: `${record.partition}` })]);
       fetcher.progress?.advance(nextOffset);
+      return records.length;
     },
     settled: () => Promise.resolve(),
     isFailed: false,

@@ -3,12 +3,19 @@ import { once } from 'node:events';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { pause } from '../../../src/engine/platform/timers.ts';
-import type { Cluster, ConsumedRecord, Consumer, RecordOutput, RunOptions } from '../../../src/index.ts';
+import type {
+  Cluster,
+  ConsumedRecord,
+  Consumer,
+  RecordOutput,
+  RunOptions,
+  TidemarkError,
+} from '../../../src/index.ts';
 import { numbered, partitionOf, text, valuesOf } from '../../cluster/helpers.ts';
 import { GROUP } from '../../threads/consumer-fixtures.ts';
 import { startClientThread } from './client-thread.ts';
 import { committedValues } from './committed-values.ts';
-import { allInSync, sleep, until, withCluster } from './fixtures.ts';
+import { allInSync, sleep, takes, until, withCluster } from './fixtures.ts';
 
 const options = { partitions: 4 };
 const exactlyOnce = true as const;
@@ -277,6 +284,121 @@ test('threads that hang leave no record without its output, and none with two wh
     for (const { client } of threads) await client.close();
     await consumer.close();
     await running;
+  }));
+
+/** Collects the warnings of a consumer. */
+function warningsOf(consumer: Consumer): TidemarkError[] {
+  const warnings: TidemarkError[] = [];
+  consumer.on('warning', (warning) => warnings.push(warning));
+  return warnings;
+}
+
+test('a missing output topic causes one warning, and the output is written once it exists', () =>
+  withCluster({ config: { 'auto.create.topics.enable': false } }, async (cluster) => {
+    await sendInput(cluster, 5);
+    const consumer = cluster.consumer(GROUP);
+    const warnings = warningsOf(consumer);
+    void consumer.run(copy, { exactlyOnce });
+    await until('it warns', () => warnings.length > 0, 10_000);
+    await sleep(60_000);
+    assert.equal(
+      warnings.map(({ code }) => code),
+      ['UNKNOWN_TOPIC_OR_PARTITION'],
+    );
+    await cluster.admin.createTopic('out');
+    await assertOnce(cluster, 5);
+  }));
+
+test('output without a leader causes a warning within ten seconds, and closing ends the retries', () =>
+  withCluster({ durability: 'os' }, async (cluster) => {
+    await cluster.admin.createTopic('out', { replicationFactor: 1 });
+    await cluster.faults.kill(partitionOf(cluster, 0, 'out').leader);
+    await sendInput(cluster, 5);
+    const consumer = cluster.consumer(GROUP);
+    const warnings = warningsOf(consumer);
+    const running = consumer.run(copy, { exactlyOnce });
+    await until('it warns', () => warnings.length > 0, 10_000);
+    await consumer.close({ timeoutMs: 0 });
+    await takes(0, 100, running);
+  }));
+
+test('a consumer that cannot reach its coordinator warns within ten seconds', () =>
+  withCluster({ durability: 'os' }, async (cluster) => {
+    await cluster.admin.resetOffsets('other', { topics: 't', to: 'earliest' });
+    for (const broker of [1, 2, 3]) await cluster.faults.kill(broker);
+    const consumer = cluster.consumer(GROUP);
+    const warnings = warningsOf(consumer);
+    await until('it warns', () => warnings.length > 0, 10_000);
+    assert.ok(warnings[0].retriable && warnings[0].cause);
+  }));
+
+test('a handler that never ends does not keep the run of a closed consumer from ending', () =>
+  withCluster({}, async (cluster) => {
+    await sendInput(cluster, 1);
+    const consumer = cluster.consumer(GROUP).on('warning', () => undefined);
+    const running = consumer.run(() => new Promise(() => undefined), { exactlyOnce });
+    await sleep(1_000);
+    await consumer.close({ timeoutMs: 0 });
+    await takes(0, 100, running);
+  }));
+
+const LARGE = Buffer.alloc(500_000);
+
+/** The sizes of the transactions in the topic 'large', in records. A marker takes one offset. */
+async function transactionSizes(cluster: Cluster): Promise<number[]> {
+  const sizes: number[] = [];
+  let last = -2;
+  for (let offset = 0; offset < partitionOf(cluster, 0, 'large').hwm; ) {
+    const { records, nextOffset } = await cluster.read('large', { partition: 0, offset });
+    for (const record of records) {
+      if (record.offset === last + 1) sizes[sizes.length - 1]++;
+      else sizes.push(1);
+      last = record.offset;
+    }
+    offset = nextOffset;
+  }
+  return sizes;
+}
+
+test('large output is committed in several transactions, and no handler runs twice', () =>
+  withCluster({ brokers: 1 }, async (cluster) => {
+    await sendInput(cluster, 140);
+    let calls = 0;
+    const expand: Handler = async (record, output) => {
+      calls++;
+      copy(record, output);
+      if (record.offset >= 100) output.send('large', { value: LARGE });
+    };
+    void cluster.consumer(GROUP).run(expand, { exactlyOnce, concurrency: 64 });
+    await assertOnce(cluster, 140);
+    assert.is(calls, 140);
+    const sizes = await transactionSizes(cluster);
+    assert.is(
+      sizes.reduce((sum, size) => sum + size),
+      40,
+    );
+    assert.ok(Math.max(...sizes) * LARGE.length <= 8 << 20, `${sizes}`);
+  }));
+
+test('a run fails if the large output of one record cannot be committed, and keeps the records before it', () =>
+  withCluster({ brokers: 1, config: { 'auto.create.topics.enable': false } }, async (cluster) => {
+    for (const topic of ['out', 'large']) await cluster.admin.createTopic(topic);
+    await sendInput(cluster, 3);
+    const expand: Handler = (record, output) => {
+      copy(record, output);
+      if (record.offset < 2) return;
+      for (let n = 0; n < 20; n++) output.send('large', { value: LARGE });
+      output.send('missing', { value: 'v' });
+    };
+    const error = await cluster
+      .consumer(GROUP)
+      .run(expand, { exactlyOnce })
+      .catch((reason) => reason);
+    assert.equal(
+      [error.code, error.retriable, error.cause.code],
+      ['MESSAGE_TOO_LARGE', false, 'UNKNOWN_TOPIC_OR_PARTITION'],
+    );
+    await assertOnce(cluster, 2);
   }));
 
 test('exactlyOnce needs a group and committed records, and output needs exactlyOnce', () =>
