@@ -1,6 +1,7 @@
 // Runs seeds with a planted fault, in a process of their own, until one shows it.
 import { spawn } from 'node:child_process';
 import { join } from 'node:path';
+import { clientFaults } from './clients/planted-faults.ts';
 import { clusterFaults } from './cluster/planted-faults.ts';
 import { corruptionFaults } from './corruption/planted-faults.ts';
 import { groupFaults } from './groups/planted-faults.ts';
@@ -18,6 +19,7 @@ export const FAULTS: Readonly<Record<Kind, readonly PlantedFault[]>> = {
   groups: groupFaults,
   power: powerFaults,
   corruption: corruptionFaults,
+  clients: clientFaults,
 };
 /** Every fault must be found within so many seeds. */
 export const MAX_SEEDS_PER_FAULT = 500;

@@ -1,12 +1,21 @@
 // The kinds of simulation.
 import type { Violation } from './world.ts';
 
-export const KINDS = ['quorum', 'cluster', 'queue', 'transactions', 'groups', 'power', 'corruption'] as const;
+export const KINDS = [
+  'quorum',
+  'cluster',
+  'queue',
+  'transactions',
+  'groups',
+  'power',
+  'corruption',
+  'clients',
+] as const;
 
 /**
  * quorum: only the voters of the metadata. cluster: a whole cluster with clients. queue: workers and a partition. transactions:
  * a whole cluster with transactional producers. groups: a consumer group. power: power cuts under a mixed workload.
- * corruption: corrupt and missing files.
+ * corruption: corrupt and missing files. clients: a careless application with Tidemark's producers and consumers.
  */
 export type Kind = (typeof KINDS)[number];
 
@@ -19,6 +28,7 @@ export const SECONDS: Readonly<Record<Kind, number>> = {
   groups: 10,
   power: 10,
   corruption: 10,
+  clients: 10,
 };
 
 export interface SimResult {
@@ -63,6 +73,10 @@ export async function runKind(kind: Kind, seed: number, options: SimOptions): Pr
   if (kind === 'corruption') {
     const { runCorruption } = await import('./corruption/simulation.ts');
     return { kind, ...(await runCorruption(seed, options)) };
+  }
+  if (kind === 'clients') {
+    const { runClients } = await import('./clients/simulation.ts');
+    return { kind, ...(await runClients(seed, options)) };
   }
   if (kind === 'transactions') {
     const { runTransactions } = await import('./transactions/simulation.ts');

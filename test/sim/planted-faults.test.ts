@@ -8,7 +8,7 @@ import * as assert from 'uvu/assert';
 import { sampleOf } from '../tools/quick.ts';
 import { FAULTS, findFault, simulateWith } from './fault-run.ts';
 
-for (const kind of ['quorum', 'queue', 'transactions', 'groups', 'corruption'] as const)
+for (const kind of ['quorum', 'queue', 'transactions', 'groups', 'corruption', 'clients'] as const)
   for (const { name, seed } of sampleOf(FAULTS[kind], FAULTS[kind].length / 6))
     test(`the simulator finds that ${name}`, async () => {
       assert.ok(await findFault(kind, name, seed), 'no seed has found it');

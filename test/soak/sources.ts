@@ -19,6 +19,7 @@ const SEEDS_PER_JOB: Readonly<Record<Kind, number>> = {
   groups: 60,
   power: 4,
   corruption: 40,
+  clients: 15,
 };
 
 const RANDOM = /tools\/(seed|fast-check)\.ts'|sampleOf\(|fakePlatform|producer-fixtures/;

@@ -1,0 +1,27 @@
+import type { PlantedFault } from '../planted-faults.ts';
+
+/** Faults that the careless application must find. */
+export const clientFaults: readonly PlantedFault[] = [
+  {
+    name: 'offsets that have waited join the next transaction',
+    seed: 1,
+    module: 'transactions/client/open-transaction',
+    find: 'commitOffsets(group, offsets) {',
+    replace:
+      'commitOffsets(group, offsets) { if (this.#cancelled) return this.#id.begin().then((identity) => new OpenTransaction(this.#id, identity).commitOffsets(group, offsets));',
+  },
+  {
+    name: 'a call after an abort is an unhandled rejection',
+    seed: 1,
+    module: 'transactions/client/transaction',
+    find: 'late.catch(() => undefined);',
+    replace: ';',
+  },
+  {
+    name: 'a closed producer goes on with InitProducerId',
+    seed: 3,
+    module: 'transactions/client/producer',
+    find: 'const responded = client.close();',
+    replace: 'const responded = undefined;',
+  },
+];
