@@ -152,7 +152,12 @@ test('a subscription and a consumer stop trying once their queue has given up it
   );
   const subscribed = subscription.setTypes(['completed']).catch((error) => error);
   const options = { name: undefined, concurrency: 1, batchSize: 1, leaseMs: 1_000, onWarning, run: ignore };
-  new TidemarkConsumer(leader, options, { ready, readEntries: ignore as never, onStopped: ignore });
+  new TidemarkConsumer(leader, options, {
+    flush: async () => undefined,
+    ready,
+    readEntries: ignore as never,
+    onStopped: ignore,
+  });
   await yieldToEventLoop();
   const [before, error] = [tries, new TidemarkError('REQUEST_TIMED_OUT', 'The host does not respond.')];
   leader.abandon(error);

@@ -12,6 +12,12 @@ const CHECK_INTERVAL_MS = 100;
 const MAX_GAP_MS = 1_000;
 /** A close() gives up after this much silence by default, so that it ends within ten seconds. */
 export const MAX_SILENCE_MS = 8_000;
+/**
+ * The longest wait of a long poll in the background. Only after it can a client tell a silent broker from an idle
+ * one, and a RetryWarning needs five more seconds. Together they stay below ten.
+ */
+export const LONG_POLL_MS = 4_000;
+const OVERDUE_INTERVAL_MS = 250;
 
 export interface WatchedHost {
   /** Whether the host runs in this process. */
@@ -145,6 +151,42 @@ export function inTime<T>({ clock, watch }: Watched, step: Promise<T>, leftMs: n
   if (error === undefined) return step;
   const limitMs = Math.min(Math.ceil(Math.max(0, leftMs)) + REQUEST_GRACE_MS, MAX_TIMEOUT_MS);
   return withTimeout(clock, step, limitMs, () => error(limitMs));
+}
+
+/**
+ * Reports again and again that a response is overdue, so that a background loop can warn long before its request
+ * times out. A single report means little, because this thread may have been blocked while the response arrived.
+ */
+export class OverdueTimer {
+  readonly #session: Watched;
+  readonly #onOverdue: (cause: TidemarkError) => void;
+  #cancel: (() => void) | undefined;
+
+  constructor(session: Watched, onOverdue: (cause: TidemarkError) => void) {
+    this.#session = session;
+    this.#onOverdue = onOverdue;
+  }
+
+  /** Starts over, for a request whose response is due after `waitMs`. */
+  start(waitMs = 0): void {
+    const { clock, watch } = this.#session;
+    const dueMs = clock.nowMs() + waitMs;
+    const report = (): void => {
+      this.#cancel = clock.schedule(OVERDUE_INTERVAL_MS, report);
+      const forMs = Math.round(clock.nowMs() - dueMs);
+      this.#onOverdue(
+        watch?.host.error?.(forMs) ??
+          new TidemarkError('REQUEST_TIMED_OUT', `The cluster has not responded in ${forMs} ms.`),
+      );
+    };
+    this.stop();
+    this.#cancel = clock.schedule(waitMs + OVERDUE_INTERVAL_MS, report);
+  }
+
+  stop(): void {
+    this.#cancel?.();
+    this.#cancel = undefined;
+  }
 }
 
 /** Waits for the work of a close(). Resolves to an error if the caller must abandon that work instead. */

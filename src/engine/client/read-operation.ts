@@ -101,6 +101,11 @@ export class ReadOperation implements SessionListener {
     this.resume();
   }
 
+  /** Why the latest failed attempt has failed. */
+  get lastError(): TidemarkError | undefined {
+    return this.#lastError;
+  }
+
   /** Makes another attempt. */
   resume(): void {
     this.#state = 'requesting';

@@ -1,7 +1,9 @@
+import { LONG_POLL_MS, OverdueTimer } from '../../engine/client/host-watch.ts';
 import { LogTruncatedError, ReadOperation } from '../../engine/client/read-operation.ts';
 import type { RecordDecoder } from '../../engine/client/record-decoding.ts';
 import type { Session } from '../../engine/client/session.ts';
 import { TidemarkError, UnreadableBatchError } from '../../engine/common/errors.ts';
+import { isRetried, RetryWarning } from '../../engine/common/retry.ts';
 import type { Isolation, ReadRecord, ReadResult } from '../../engine/common/types.ts';
 import { TIMESTAMP } from '../../engine/shared/client-requests.ts';
 import { PartitionProgress } from './progress.ts';
@@ -21,6 +23,10 @@ interface Fetched extends FetchedBatch {
   readonly rest?: RecordDecoder;
 }
 
+interface Reading<T> extends Partial<Pick<ReadOperation, 'cancel' | 'lastError'>> {
+  readonly result: Promise<T>;
+}
+
 export interface FetcherOptions {
   readonly session: Session;
   readonly maxBytes: number;
@@ -33,8 +39,10 @@ export interface FetcherOptions {
   onRecords(): void;
   /** Called when retention has deleted the records at `offset`. */
   onReset(fetcher: PartitionFetcher, offset: number): void;
-  /** Called when a fetch has failed and will be retried. */
+  /** Called for a problem of this partition alone, such as a batch that cannot be read. */
   warn(error: TidemarkError): void;
+  /** Called when the partition's leader has been missing or silent for longer than a failover takes. */
+  onOutage(error: TidemarkError): void;
   onError(error: TidemarkError): void;
 }
 
@@ -42,7 +50,6 @@ export interface FetcherOptions {
 const MAX_PREFETCHED = 1;
 /** Decoding this many records takes about a millisecond. Timers and I/O can run between slices. */
 const RECORDS_PER_SLICE = 1_000;
-const FETCH_WAIT_MS = 5_000;
 const RETRY_MS = 100;
 
 /** Fetches one partition. It prefetches, so that a fast consumer does not wait for a round trip. */
@@ -51,8 +58,10 @@ export class PartitionFetcher {
   readonly partition: number;
   readonly #options: FetcherOptions;
   readonly #fetched: Fetched[] = [];
+  readonly #outage: RetryWarning;
+  readonly #overdue: OverdueTimer;
   /** The in-flight fetch, or the lookup of the start offset. */
-  #reading: Pick<ReadOperation, 'cancel'> | undefined;
+  #reading: Reading<unknown> | undefined;
   /** Where the next fetch starts. */
   #next: StartPosition;
   #isPaused = false;
@@ -86,6 +95,11 @@ export class PartitionFetcher {
     this.#next = start;
     this.leaderEpoch = epochOf(start);
     this.progress = progressFrom(start);
+    const { session, onOutage } = options;
+    this.#outage = new RetryWarning(session.clock, `Reading partition ${partition} of '${topic}'`, onOutage);
+    this.#overdue = new OverdueTimer(session, (cause) =>
+      this.#outage.failed(this.#reading?.lastError ?? cause),
+    );
     this.#fetch();
   }
 
@@ -150,8 +164,7 @@ export class PartitionFetcher {
 
   close(): void {
     this.#state = 'closed';
-    this.#reading?.cancel();
-    this.#fetched.length = 0;
+    this.#moveTo(this.#next);
   }
 
   /** Decodes the next slice of a fetch, starting at `offset`. */
@@ -176,10 +189,29 @@ export class PartitionFetcher {
   }
 
   #moveTo(start: StartPosition): void {
-    this.#reading?.cancel();
+    this.#reading?.cancel?.();
     this.#reading = undefined;
+    this.#overdue.stop();
     this.#fetched.length = 0;
     this.#next = start;
+  }
+
+  /** Handles the outcome of a request, unless the fetcher has moved or closed by then. */
+  #await<T>(reading: Reading<T>, waitMs: number, onResult: (result: T) => void): void {
+    this.#reading = reading;
+    this.#overdue.start(waitMs);
+    const ifCurrent =
+      <V>(handle: (outcome: V) => void) =>
+      (outcome: V): void => {
+        if (this.#reading !== reading) return;
+        this.#reading = undefined;
+        this.#overdue.stop();
+        handle(outcome);
+      };
+    reading.result.then(
+      ifCurrent(onResult),
+      ifCurrent((error: TidemarkError) => this.#handleError(error)),
+    );
   }
 
   #fetch(): void {
@@ -197,42 +229,34 @@ export class PartitionFetcher {
       return;
     }
     const offset = offsetOf(this.#next);
+    // The lookup of the start offset does not wait for records, so that the offset is known and committed
+    // before the first record arrives.
+    const waitMs = offset === undefined ? 0 : LONG_POLL_MS;
     const reading = new ReadOperation(session, {
       topic,
       partition,
       ...positionOf(this.#next),
       leaderEpoch: this.leaderEpoch,
       maxBytes,
-      // The lookup of the start offset does not wait for records, so that the offset is known and committed
-      // before the first record arrives.
-      waitMs: offset === undefined ? 0 : FETCH_WAIT_MS,
+      waitMs,
       timeoutMs: session.deliveryTimeoutMs,
       broker: undefined,
       rack: session.rack,
       isolation,
       decodeAtOnce: RECORDS_PER_SLICE,
     });
-    this.#reading = reading;
-    reading.result.then(
-      ({ records, nextOffset, hwm, rest }) => {
-        if (this.#reading !== reading) return;
-        this.#reading = undefined;
-        this.#lastError = undefined;
-        this.hwm = hwm;
-        this.leaderEpoch = reading.leaderEpoch;
-        if (records.length === 0 && offset !== undefined) this.progress?.skip(offset, nextOffset);
-        this.#next = { offset: rest?.endOffset ?? nextOffset };
-        this.progress ??= new PartitionProgress(records[0]?.offset ?? nextOffset);
-        if (records.length > 0) this.#fetched.push({ fetcher: this, records, nextOffset, rest });
-        this.#fetch();
-        if (records.length > 0) this.#options.onRecords();
-      },
-      (error) => {
-        if (this.#reading !== reading) return;
-        this.#reading = undefined;
-        this.#handleError(error as TidemarkError);
-      },
-    );
+    this.#await(reading, waitMs, ({ records, nextOffset, hwm, rest }) => {
+      this.#outage.succeeded();
+      this.#lastError = undefined;
+      this.hwm = hwm;
+      this.leaderEpoch = reading.leaderEpoch;
+      if (records.length === 0 && offset !== undefined) this.progress?.skip(offset, nextOffset);
+      this.#next = { offset: rest?.endOffset ?? nextOffset };
+      this.progress ??= new PartitionProgress(records[0]?.offset ?? nextOffset);
+      if (records.length > 0) this.#fetched.push({ fetcher: this, records, nextOffset, rest });
+      this.#fetch();
+      if (records.length > 0) this.#options.onRecords();
+    });
   }
 
   /** Whether the topic that the offsets belong to was deleted and recreated. */
@@ -252,21 +276,11 @@ export class PartitionFetcher {
     this.progress = undefined;
     this.#fetched.length = 0;
     const topicId = this.#options.session.topicId(this.topic);
-    const lookup = { cancel: () => undefined };
-    this.#reading = lookup;
-    this.#options.startOf(this.topic, this.partition).then(
-      (start) => {
-        if (this.#reading !== lookup) return;
-        this.topicId = topicId;
-        this.committed = offsetOf(start) ?? -1;
-        this.seek(start);
-      },
-      (error) => {
-        if (this.#reading !== lookup) return;
-        this.#reading = undefined;
-        this.#handleError(error as TidemarkError);
-      },
-    );
+    this.#await({ result: this.#options.startOf(this.topic, this.partition) }, 0, (start) => {
+      this.topicId = topicId;
+      this.committed = offsetOf(start) ?? -1;
+      this.seek(start);
+    });
   }
 
   #handleError(error: TidemarkError): void {
@@ -284,9 +298,8 @@ export class PartitionFetcher {
       this.#options.onReset(this, offset);
       this.seek(this.#options.from);
     } else if (error instanceof TidemarkError && error.retriable) {
-      // A deleted topic is dropped from the next assignment, unless it is recreated.
-      if (error.code !== 'UNKNOWN_TOPIC_OR_PARTITION' && error.code !== this.#lastError)
-        this.#options.warn(error);
+      if (isRetried('fetch', error.code)) this.#outage.failed(error);
+      else if (error.code !== this.#lastError) this.#options.warn(error);
       this.#lastError = error.code;
       this.#options.session.clock.schedule(RETRY_MS, () => this.#fetch());
     } else {

@@ -101,6 +101,7 @@ async function takeAll(
       onRecords: () => undefined,
       onReset: unexpected,
       warn: unexpected,
+      onOutage: unexpected,
       onError: unexpected,
       ...overrides,
     },

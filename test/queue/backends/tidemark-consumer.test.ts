@@ -28,6 +28,7 @@ async function waitingWorker() {
   };
   let isStopped = false;
   const host = {
+    flush: async () => undefined,
     ready: async () => undefined,
     readEntries: () => Promise.reject(new TidemarkError('CORRUPT_MESSAGE', 'The repair is postponed.')),
     onStopped: () => {
@@ -39,6 +40,7 @@ async function waitingWorker() {
     concurrency: 1,
     batchSize: 1,
     leaseMs: 30_000,
+    onWarning: ignore,
     run: (started: Lease[]) => leases.push(...started),
   };
   const consumer = new TidemarkConsumer(leader as never, options as never, host as never);

@@ -296,14 +296,10 @@ export class TidemarkBackend implements QueueBackend {
 
   consume(options: JobConsumerOptions): JobConsumer {
     this.#session.requireOpen();
-    const ready = async (isFirst: boolean): Promise<void> => {
-      // Listeners that are added right after the worker is started must not miss its first jobs.
-      await null;
-      if (isFirst) await this.flush();
-      await this.#ready(isFirst);
-    };
     const consumer = new TidemarkConsumer(this.#leader, options, {
-      ready,
+      // Listeners that are added right after the worker is started must not miss its first jobs.
+      flush: () => Promise.resolve().then(() => this.flush()),
+      ready: this.#ready,
       readEntries: this.#entries,
       onStopped: () => this.#consumers.delete(consumer),
     });

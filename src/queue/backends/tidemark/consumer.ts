@@ -1,5 +1,5 @@
 import { AsyncResource } from 'node:async_hooks';
-import { inTime } from '../../../engine/client/host-watch.ts';
+import { inTime, LONG_POLL_MS } from '../../../engine/client/host-watch.ts';
 import type { Session } from '../../../engine/client/session.ts';
 import { TidemarkError } from '../../../engine/common/errors.ts';
 import { DEFAULT_REQUEST_TIMEOUT_MS } from '../../../engine/common/limits.ts';
@@ -38,7 +38,6 @@ import { Failures, type QueueLeader } from './leader.ts';
 
 /** How long close() tries to store the last outcomes. */
 const CLOSE_TIMEOUT_MS = 10_000;
-const MAX_POLL_MS = 30_000;
 /** How long a job waits if this worker still runs a handler for it or its key, under a lease that it has lost. */
 const CONFLICT_DELAY_MS = 500;
 /** Fewer reports than this are not worth a request of their own. */
@@ -66,8 +65,10 @@ interface PendingReport {
 }
 
 export interface ConsumerCallbacks {
-  /** Resolves when the worker may join a leader. */
-  ready(isFirst: boolean): Promise<void>;
+  /** Resolves when the earlier calls of the queue have ended. The worker's first join waits for that. */
+  flush(): Promise<void>;
+  /** Opens the queue. A missing one is created only with `mayCreate`. */
+  ready(mayCreate: boolean): Promise<void> | undefined;
   readEntries(id: string, lease: { worker: string; number: number }): Promise<StepEntries>;
   onStopped(): void;
 }
@@ -259,7 +260,7 @@ export class TidemarkConsumer implements JobConsumer {
       worker: this.#id,
       report: this.#addReport,
     };
-    this.#failures = new Failures(leader, 'process the jobs', options.onWarning);
+    this.#failures = new Failures(leader, 'Processing the jobs', options.onWarning);
     leader.session.hold();
     void this.#join();
   }
@@ -291,9 +292,13 @@ export class TidemarkConsumer implements JobConsumer {
 
   async #join(): Promise<void> {
     const epoch = this.#epoch;
+    const isFirst = this.#nextLease === 0 && this.#renewedAtMs === 0;
     try {
       if (this.#failures.count > 1) await this.#leader.backoff(this.#failures.count - 1);
-      if (epoch === this.#epoch) await this.#backend.ready(this.#nextLease === 0 && this.#renewedAtMs === 0);
+      if (isFirst) await this.#backend.flush();
+      if (epoch !== this.#epoch) return;
+      this.#failures.overdue.start();
+      await this.#backend.ready(isFirst);
     } catch (error) {
       this.#onError(epoch, error as TidemarkError);
     }
@@ -424,11 +429,12 @@ export class TidemarkConsumer implements JobConsumer {
   }
 
   async #poll(epoch: number): Promise<void> {
-    const maxWaitMs = Math.floor(Math.min(this.#options.leaseMs / 3, MAX_POLL_MS));
+    const maxWaitMs = Math.floor(Math.min(this.#options.leaseMs / 3, LONG_POLL_MS));
     const request = { topic: this.#leader.topic, worker: this.#id, epoch, maxWaitMs };
     try {
       while (epoch === this.#epoch) {
         const sentAtMs = this.#leader.nowMs();
+        this.#failures.overdue.start(maxWaitMs);
         const { jobs, losses } = await this.#leader.attempt(pollJobs, request, maxWaitMs);
         if (epoch !== this.#epoch) return;
         // A cancellation may have overtaken the response that brings its job.
@@ -544,6 +550,7 @@ export class TidemarkConsumer implements JobConsumer {
   stop(): void {
     if (this.#state === 'stopped') return;
     this.#state = 'stopped';
+    this.#failures.overdue.stop();
     this.#endEpoch();
     const unstored = this.#reports.filter(
       ({ report, onStored }) => report.type !== 'released' && onStored === undefined,

@@ -1,19 +1,20 @@
 import {
   deletedTopic,
   leaderStopped,
+  noLeader,
   notAuthorizedMessage,
   requireLeader,
 } from '../../../engine/client/common-errors.ts';
-import { inTime } from '../../../engine/client/host-watch.ts';
+import { inTime, OverdueTimer } from '../../../engine/client/host-watch.ts';
 import type { Session, SessionListener } from '../../../engine/client/session.ts';
 import { responseError, TidemarkError } from '../../../engine/common/errors.ts';
 import { DEFAULT_REQUEST_TIMEOUT_MS } from '../../../engine/common/limits.ts';
-import { retry } from '../../../engine/common/retry.ts';
+import { RetryWarning, retry } from '../../../engine/common/retry.ts';
 import type { PartitionInfo } from '../../../engine/common/types.ts';
 import type { RequestType } from '../../../engine/shared/client-requests.ts';
 
-/** A takeover or a failover takes less time than this, and needs no warning. */
-const QUIET_FAILURE_MS = 10_000;
+/** A takeover or a failover takes less time than this. */
+const LASTING_FAILURE_MS = 10_000;
 const MIN_ATTEMPT_MS = 1_000;
 
 export interface QueueResponse {
@@ -189,37 +190,55 @@ export class QueueLeader implements SessionListener {
 /** Counts the failures of a loop that never gives up, and warns once of each kind that lasts. */
 export class Failures {
   count = 0;
+  /** The loop starts this with each request, and stops it when it ends. */
+  readonly overdue: OverdueTimer;
   readonly #leader: QueueLeader;
-  readonly #what: string;
+  readonly #subject: string;
   readonly #warn: (error: TidemarkError) => void;
+  readonly #outage: RetryWarning;
+  /** The codes of the errors that are not transient. These warn at once. */
   readonly #warned = new Set<string>();
   #sinceMs = 0;
+  /** The last transient error of this outage. It says more than the silence of the attempt after it. */
+  #lastError: TidemarkError | undefined;
 
-  /** `what` completes the sentence "This process cannot …". */
+  /** `what` begins the warning, such as "Processing the jobs". */
   constructor(leader: QueueLeader, what: string, warn: (error: TidemarkError) => void) {
     this.#leader = leader;
-    this.#what = what;
+    this.#subject = `${what} of the queue '${leader.topic}'`;
     this.#warn = warn;
+    this.#outage = new RetryWarning(leader.session.clock, this.#subject, warn);
+    this.overdue = new OverdueTimer(leader.session, (cause) => {
+      const { partition, isOpen } = leader;
+      if (!isOpen) return;
+      this.#outage.failed(
+        partition?.unavailable === undefined ? (this.#lastError ?? cause) : noLeader(partition),
+      );
+    });
   }
 
   /** Returns whether the failure is a lasting one. */
   add(cause: TidemarkError): boolean {
+    this.overdue.stop();
     if (!this.#leader.isOpen) return true;
     if (this.count++ === 0) this.#sinceMs = this.#leader.nowMs();
-    const isTransient = this.#leader.isTransient(cause) || cause.code === 'UNKNOWN_MEMBER_ID';
-    if (isTransient && this.#leader.nowMs() - this.#sinceMs < QUIET_FAILURE_MS) return false;
+    if (this.#leader.isTransient(cause) || cause.code === 'UNKNOWN_MEMBER_ID') {
+      this.#lastError = cause;
+      this.#outage.failed(cause);
+      return this.#leader.nowMs() - this.#sinceMs >= LASTING_FAILURE_MS;
+    }
     if (this.#warned.has(cause.code)) return true;
     this.#warned.add(cause.code);
-    const message = `This process cannot ${this.#what} of the queue '${this.#leader.topic}', and keeps trying. ${cause.message}`;
+    const code = cause instanceof TidemarkError ? cause.code : 'UNKNOWN_SERVER_ERROR';
     this.#warn(
-      new TidemarkError(cause instanceof TidemarkError ? cause.code : 'UNKNOWN_SERVER_ERROR', message, {
-        cause,
-      }),
+      new TidemarkError(code, `${this.#subject} has failed, and is retried. ${cause.message}`, { cause }),
     );
     return true;
   }
 
   reset(): void {
+    this.#outage.succeeded();
+    this.#lastError = undefined;
     if (this.count > 0) this.#warned.clear();
     this.count = 0;
   }

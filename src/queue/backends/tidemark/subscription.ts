@@ -1,3 +1,4 @@
+import { LONG_POLL_MS } from '../../../engine/client/host-watch.ts';
 import { TidemarkError } from '../../../engine/common/errors.ts';
 import { newShortId } from '../../../engine/platform/random.ts';
 import { pause } from '../../../engine/platform/timers.ts';
@@ -8,7 +9,6 @@ import { EVENT_TYPES, type EventType } from '../../core/job.ts';
 import { watchJobs } from '../../protocol/requests.ts';
 import { Failures, type QueueLeader } from './leader.ts';
 
-const POLL_MS = 30_000;
 /** Over TCP, the request that interrupts a poll can overtake it, so it is repeated at this interval. */
 const INTERRUPT_INTERVAL_MS = 50;
 const UNKNOWN_OFFSET = -1;
@@ -51,7 +51,7 @@ export class TidemarkSubscription implements Subscription {
     this.#id = newShortId(leader.session.platform);
     this.#listener = listener;
     this.#backend = backend;
-    this.#failures = new Failures(leader, 'receive the events', backend.onWarning);
+    this.#failures = new Failures(leader, 'Receiving the events', backend.onWarning);
   }
 
   setTypes(types: readonly EventType[]): Promise<void> {
@@ -89,17 +89,20 @@ export class TidemarkSubscription implements Subscription {
     await null;
     while (this.#waiters.length > 0 || (this.#types !== 0 && !this.#isClosed && this.#leader.isOpen)) {
       const waiters = this.#waiters.splice(0);
+      this.#failures.overdue.start();
       try {
         // A deleted queue is created again only for a waiting call, and never by the background poll.
         await this.#backend.ready(this.#topicId === undefined || (waiters.length > 0 && !this.#isClosed));
         if (waiters.length > 0 || this.#offset === UNKNOWN_OFFSET) await this.#fetchAll();
-        else await this.#fetch(this.#waiters.length > 0 || this.#types === 0 ? 0 : POLL_MS);
+        else await this.#fetch(this.#waiters.length > 0 || this.#types === 0 ? 0 : LONG_POLL_MS);
         this.#failures.reset();
         for (const { resolve } of waiters) resolve();
       } catch (error) {
         await this.#onError(error as TidemarkError, waiters);
       }
     }
+    this.#failures.overdue.stop();
+    this.#failures.reset();
     if (!this.#leader.isOpen) this.#listener.onGap();
     this.#offset = UNKNOWN_OFFSET;
     this.#topicId = undefined;
@@ -175,6 +178,7 @@ export class TidemarkSubscription implements Subscription {
       }
     };
     if (maxWaitMs > 0) this.#interrupt = interrupt;
+    this.#failures.overdue.start(maxWaitMs);
     try {
       const { offset, events } = await this.#leader.attempt(watchJobs, request, maxWaitMs);
       this.#interrupt = undefined;
