@@ -86,7 +86,7 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
     });
     const { names, patterns } = this.#options;
     this.#topics = new TopicWatch(session, names, patterns, {
-      onChange: () => this.#onTopicsChanged(),
+      onChange: (counts) => this.#onTopicsChanged(counts),
       warn: (error) => this.#warn(error),
     });
     this.#listener = {
@@ -341,13 +341,12 @@ export class Consumer<V = Buffer | null> extends EventEmitter<ConsumerEvents> {
   }
 
   /** In a group, the leader reassigns the partitions. A consumer without a group assigns them to itself. */
-  #onTopicsChanged(): void {
+  #onTopicsChanged(counts: ReadonlyMap<string, number>): void {
     if (this.#membership !== undefined) this.#membership.rejoin();
-    else void this.#assignAll().catch(ignore);
+    else this.#assignAll(counts).catch((error) => this.#fail(error));
   }
 
-  async #assignAll(): Promise<void> {
-    const counts = await this.#topics.partitionCounts(await this.#topics.topics());
+  async #assignAll(counts: ReadonlyMap<string, number>): Promise<void> {
     const added = new Map<string, number[]>();
     for (const [topic, count] of counts) {
       const numbers = Array.from({ length: count }, (_, partition) => partition);

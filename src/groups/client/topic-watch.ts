@@ -1,6 +1,8 @@
+import { OverdueTimer } from '../../engine/client/host-watch.ts';
 import type { Session } from '../../engine/client/session.ts';
 import { didYouMean } from '../../engine/common/did-you-mean.ts';
 import { TidemarkError } from '../../engine/common/errors.ts';
+import { RetryWarning } from '../../engine/common/retry.ts';
 import { isInternalTopic } from '../../engine/core/coordinator-partition.ts';
 
 /** How often to poll for topics that do not exist yet, or that a pattern may match. */
@@ -9,7 +11,7 @@ const WARN_AFTER_MS = 2_000;
 
 export interface TopicListener {
   /** Called when topics were created or deleted, or their partition counts have changed. */
-  onChange(): void;
+  onChange(counts: ReadonlyMap<string, number>): void;
   warn(error: TidemarkError): void;
 }
 
@@ -25,16 +27,19 @@ export class TopicWatch {
    */
   readonly #counts = new Map<string, number>();
   readonly #sinceMs: number;
-  readonly close: () => void;
+  readonly #stopPolling: () => void;
+  readonly #outage: RetryWarning;
+  readonly #overdue: OverdueTimer;
   /** The topics that existed when the consumer started. */
   readonly #initial = new Map<string, { readonly id: string; readonly partitions: number }>();
   #hasStarted = false;
   #matched: readonly string[] = [];
   readonly #firstRefresh: Promise<void>;
   #isRefreshing = false;
-  /** Whether topics have changed since the last refresh started. */
+  /** Whether topics have changed since the last refresh started, or that refresh has failed. */
   #isOutdated = false;
   #hasWarned = false;
+  #isClosed = false;
 
   constructor(
     session: Session,
@@ -48,10 +53,23 @@ export class TopicWatch {
     this.#listener = listener;
     this.#sinceMs = session.clock.nowMs();
     for (const name of names) this.#counts.set(name, 0);
-    this.close = session.clock.every(POLL_INTERVAL_MS, () => {
-      if (this.#patterns.length > 0 || [...this.#counts.values()].includes(0)) void this.refresh();
+    this.#outage = new RetryWarning(session.clock, "The lookup of the consumer's topics", listener.warn);
+    this.#overdue = new OverdueTimer(session, (cause) => this.#outage.failed(cause));
+    this.#stopPolling = session.clock.every(POLL_INTERVAL_MS, () => {
+      if (this.#isOutdated || this.#patterns.length > 0 || [...this.#counts.values()].includes(0))
+        void this.refresh();
     });
     this.#firstRefresh = this.refresh();
+  }
+
+  close(): void {
+    this.#isClosed = true;
+    this.#stopPolling();
+    this.#overdue.stop();
+  }
+
+  get #isOpen(): boolean {
+    return !this.#isClosed && this.#session.isOpen;
   }
 
   /** Resolves to the names of the consumer's topics, including those that do not exist yet. */
@@ -76,10 +94,11 @@ export class TopicWatch {
     const { metadata } = this.#session;
     const counts = new Map<string, number>();
     for (const name of topics) {
-      const topic = metadata.known(name) ?? (await metadata.find(name));
-      this.#counts.set(name, topic?.partitions.length ?? 0);
+      const topic = metadata.known(name) ?? (this.#isClosed ? undefined : await metadata.find(name));
       if (topic !== undefined) counts.set(name, topic.partitions.length);
     }
+    // The counts change only after all lookups have succeeded, or the retry would not see that they have changed.
+    for (const name of topics) this.#counts.set(name, counts.get(name) ?? 0);
     return counts;
   }
 
@@ -88,14 +107,18 @@ export class TopicWatch {
     if (this.#isRefreshing) return;
     this.#isRefreshing = true;
     try {
-      while (this.#isOutdated && this.#session.isOpen) {
+      while (this.#isOutdated && this.#isOpen) {
         this.#isOutdated = false;
+        this.#overdue.start();
         await this.#detectChanges();
+        this.#outage.succeeded();
       }
-      await this.#warnIfMissing();
-    } catch {
-      // The cluster is closing or not responding. The next poll retries.
+      if (this.#isOpen) await this.#warnIfMissing();
+    } catch (error) {
+      this.#isOutdated = true;
+      if (this.#isOpen) this.#outage.failed(error as TidemarkError);
     } finally {
+      this.#overdue.stop();
       this.#isRefreshing = false;
     }
   }
@@ -109,10 +132,10 @@ export class TopicWatch {
       const isMatched = (name: string): boolean => this.#patterns.some((pattern) => matches(pattern, name));
       this.#matched = all.filter((name) => !isInternalTopic(name) && isMatched(name));
     }
-    await this.partitionCounts([...new Set([...this.#counts.keys(), ...this.#subscribed])]);
+    const counts = await this.partitionCounts([...new Set([...this.#counts.keys(), ...this.#subscribed])]);
     if (!this.#hasStarted) this.#start();
     const isChanged = [...this.#counts].some(([name, count]) => (before.get(name) ?? 0) !== count);
-    if (isChanged) this.#listener.onChange();
+    if (isChanged && this.#isOpen) this.#listener.onChange(counts);
   }
 
   #start(): void {
