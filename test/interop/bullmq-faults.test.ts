@@ -4,6 +4,7 @@
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
+import { connect } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
@@ -286,5 +287,33 @@ testFaults('an outage that outlasts timeoutMs costs a job no attempt', async (se
   assert.equal([result, (await queue.get(id))?.attempts], [{ n: 1, pid: worker.child.pid }, 1]);
   await worker.close();
 });
+
+testWith('Redis')(
+  'Redis: a listener of events warns if it may not read them, or the server is silent',
+  async () => {
+    const faults = {
+      ACCESS_DENIED: 'ACL SETUSER default -xread',
+      QUEUE_UNAVAILABLE: 'CLIENT PAUSE 8000',
+    };
+    const warnsOf = async ([code, command]: [string, string]): Promise<void> => {
+      const server = await startRedis();
+      const queue = await openQueue(NAME, { backend: bullmq({ connection: server.url }) });
+      const admin = connect(Number(new URL(server.url).port), '127.0.0.1').on('error', () => undefined);
+      try {
+        admin.write(`${command}\r\n`);
+        await once(admin, 'data');
+        const warnings: string[] = [];
+        queue.on('warning', (warning) => warnings.push(warning.code)).on('completed', () => undefined);
+        await until('the queue warns', () => warnings.length > 0, 20_000);
+        assert.equal(warnings, [code]);
+      } finally {
+        admin.destroy();
+        await queue.close({ timeoutMs: 0 });
+        await server.stop();
+      }
+    };
+    await Promise.all(Object.entries(faults).map(warnsOf));
+  },
+);
 
 test.run();

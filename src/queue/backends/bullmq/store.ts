@@ -121,13 +121,13 @@ export class Store {
     try {
       this.queue = new this.bull.Queue(name, { ...this.#options, skipMetasUpdate: true }, this.#factory);
     } catch (error) {
-      throw this.#convert(error);
+      throw this.convert(error);
     }
     this.place = `${options.name} ${(this.backend as Bull.PostgresQueueBackend).connection.schema}`;
     const ready = new Promise<void>((resolve, reject) => {
       this.queue.on('error', reject).waitUntilReady().then(resolve, reject);
     });
-    this.connected = withTimeout(systemClock, ready, timeoutMs, () => this.#timeoutError()).then(
+    this.connected = withTimeout(systemClock, ready, timeoutMs, () => this.timeoutError()).then(
       () => {
         this.queue.on('error', this.warn);
         warnOfUntestedVersion(onWarning);
@@ -135,7 +135,7 @@ export class Store {
       (error) => {
         // pg leaves its socket open if the server asks for a password and there is none.
         this.#destroySockets();
-        throw this.#convert(error);
+        throw this.convert(error);
       },
     );
   }
@@ -225,10 +225,10 @@ export class Store {
     const deadlineMs = nowMs() + timeoutMs;
     for (;;) {
       try {
-        return await withTimeout(systemClock, operation(), deadlineMs - nowMs(), () => this.#timeoutError());
+        return await withTimeout(systemClock, operation(), deadlineMs - nowMs(), () => this.timeoutError());
       } catch (thrown) {
         if (isRejection(thrown)) throw thrown;
-        const error = this.#convert(thrown);
+        const error = this.convert(thrown);
         const isLast = this.#isClosed || nowMs() + RETRY_DELAY_MS >= deadlineMs;
         if (isLast || error.code !== 'QUEUE_UNAVAILABLE') throw error;
       }
@@ -254,7 +254,7 @@ export class Store {
   }
 
   readonly warn = (thrown: unknown): void => {
-    const error = this.#convert(thrown);
+    const error = this.convert(thrown);
     const lastMs = this.#warnedMs.get(error.code) ?? Number.NEGATIVE_INFINITY;
     if (this.#isClosed || nowMs() - lastMs < WARNING_INTERVAL_MS) return;
     this.#warnedMs.set(error.code, nowMs());
@@ -277,7 +277,7 @@ export class Store {
     return `The ${this.isPostgres ? 'PostgreSQL' : 'Redis'} server of the queue`;
   }
 
-  #timeoutError(): TidemarkError {
+  timeoutError(): TidemarkError {
     const message = `${this.#subject} has not responded in time. Check that it is running. A change may still take effect.`;
     return new TidemarkError('REQUEST_TIMED_OUT', message);
   }
@@ -286,11 +286,11 @@ export class Store {
    * Converts a client's error. It is not kept as the cause, because it contains its command, and so perhaps the
    * password.
    */
-  #convert(thrown: unknown): TidemarkError {
+  convert(thrown: unknown): TidemarkError {
     if (thrown instanceof TidemarkError) return thrown;
     const { code = '', previousErrors } = thrown as { code?: string; previousErrors?: unknown[] };
     // Redis aborts a transaction with EXECABORT, and gives the reason in its reply to an earlier command.
-    if (previousErrors?.length) return this.#convert(previousErrors[0]);
+    if (previousErrors?.length) return this.convert(previousErrors[0]);
     const text = messageOfThrown(thrown) || code;
     const reason = this.#secrets.reduce((rest, secret) => rest.replaceAll(secret, '***'), text);
     const error = (errorCode: ErrorCode, what: string, hint = ''): TidemarkError =>

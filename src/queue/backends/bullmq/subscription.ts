@@ -1,6 +1,8 @@
 // Events come from BullMQ's event stream. It has none for retries and cancellations, so we publish those.
 
 import type * as Bull from 'bullmq';
+import { LONG_POLL_MS, OverdueTimer } from '../../../engine/client/host-watch.ts';
+import { RetryWarning } from '../../../engine/common/retry.ts';
 import { epochMs, nowMs, systemClock } from '../../../engine/platform/clock.ts';
 import { newShortId } from '../../../engine/platform/random.ts';
 import type { EventListener, Subscription } from '../../client/backend.ts';
@@ -72,6 +74,8 @@ export class BullMQSubscription implements Subscription {
   readonly #listener: EventListener;
   /** Runs an operation before all later changes of the queue. */
   readonly #enqueue: (operation: () => Promise<void>) => Promise<void>;
+  readonly #outage: RetryWarning;
+  readonly #overdue: OverdueTimer;
   readonly #markers = new Map<string, () => void>();
   /** The announced reasons of removals, by job id. */
   readonly #announced = new Map<string, string>();
@@ -89,6 +93,9 @@ export class BullMQSubscription implements Subscription {
     this.#store = store;
     this.#listener = listener;
     this.#enqueue = enqueue;
+    const subject = `Receiving the events of the queue '${store.queue.name}'`;
+    this.#outage = new RetryWarning(systemClock, subject, store.warn);
+    this.#overdue = new OverdueTimer({ clock: systemClock }, () => this.#outage.failed(store.timeoutError()));
   }
 
   async setTypes(types: readonly EventType[]): Promise<void> {
@@ -96,7 +103,7 @@ export class BullMQSubscription implements Subscription {
     if (types.length === 0 || this.#isClosed) return;
     this.#stopTimer ??= systemClock.every(GAP_INTERVAL_MS, () => this.#onInterval());
     this.#started ??= this.#enqueue(async () => {
-      const from = await this.#store.publish(MARKER, { marker: '' });
+      const from = await this.#watch(this.#store.publish(MARKER, { marker: '' }), 0);
       if (this.#reader === undefined && this.#stopTimer !== undefined) void this.#read(from);
     }).catch((error) => {
       this.#started = undefined;
@@ -122,6 +129,8 @@ export class BullMQSubscription implements Subscription {
   async #stop(): Promise<void> {
     const reader = this.#reader;
     this.#stopTimer?.();
+    this.#overdue.stop();
+    this.#outage.succeeded();
     this.#reader = this.#started = this.#stopTimer = undefined;
     for (const onArrived of this.#markers.values()) onArrived();
     this.#markers.clear();
@@ -138,14 +147,32 @@ export class BullMQSubscription implements Subscription {
     this.#listener.onGap();
   }
 
+  /** Awaits a request that is repeated without a limit, and warns if it keeps failing or gets no response. */
+  async #watch<T>(request: Promise<T>, waitMs: number): Promise<T> {
+    const timer = this.#stopTimer;
+    const isCurrent = (): boolean => timer !== undefined && timer === this.#stopTimer;
+    if (isCurrent()) this.#overdue.start(waitMs);
+    try {
+      const response = await request;
+      this.#outage.succeeded();
+      return response;
+    } catch (error) {
+      if (isCurrent()) this.#outage.failed(this.#store.convert(error));
+      throw error;
+    } finally {
+      if (isCurrent()) this.#overdue.stop();
+    }
+  }
+
   async #read(from: string): Promise<void> {
     const { isPostgres, bull } = this.#store;
     const reader = this.#store.newReader();
     this.#reader = reader;
     const seen = new Set<string>();
     const positions = [from, from];
+    const waitMs = isPostgres ? REWIND_INTERVAL_MS : LONG_POLL_MS;
     for (let cursor = from, rewindMs = 0; this.#reader === reader; ) {
-      const read = reader.readEvents(cursor, isPostgres ? REWIND_INTERVAL_MS : GAP_INTERVAL_MS);
+      const read = this.#watch(reader.readEvents(cursor, waitMs), waitMs);
       const page = await read.catch(() => (this.#reader === reader ? this.#store.pause() : undefined));
       for (const [id, list] of page?.[0][1] ?? []) {
         const fields = bull.array2obj(list);
