@@ -89,6 +89,22 @@ export const consuming: Checks = {
     await running;
   },
 
+  async 'a late commit for a deleted topic does not count for its successor'({ client, name, topic }) {
+    const [source, group] = [await topic(), name()];
+    await client.producer().sendBatch(source, numbered(5));
+    const first = client.consumer({ group, topics: source, commitEveryMs: 60_000 });
+    first.on('warning', () => undefined);
+    await take(first, 4);
+    first.pause();
+    await client.admin.deleteTopic(source);
+    await client.admin.createTopic(source);
+    await client.producer().sendBatch(source, numbered(10, 0, 5));
+    await first.close();
+    const second = client.consumer({ group, topics: source });
+    assert.equal(await take(second, 1), ['5']);
+    await second.close();
+  },
+
   async 'the offsets of a group are reset, and it is deleted'({ client, name, topic }) {
     const [source, group] = [await topic(), name()];
     const { admin } = client;
