@@ -13,6 +13,7 @@ import { outcomeOf } from '../engine/client/error-assertions.ts';
 import { queues } from '../everywhere/checks/queues.ts';
 import { assertDocumented, CHECK_NAMES, type Findings, tryAll } from '../everywhere/suite.ts';
 import { type AnyClient, trialOf } from '../everywhere/trial.ts';
+import { checkRecreatedTopic, RECREATED_TOPIC_CHECKS } from '../kafka/broker/recreated-topic.ts';
 import { sleep, until } from '../threads/fixtures.ts';
 import { readPage } from '../tools/examples.ts';
 import { assertFencingResponses, assertSuccessorKeepsId } from '../transactions/fencing-checks.ts';
@@ -85,6 +86,12 @@ testWithKafka('a fenced producer does not disturb a KafkaJS successor', async ()
   await kafka.admin.createTopic('successor');
   await assertSuccessorKeepsId(kafka, server.url.split(','), 'successor');
 });
+
+for (const check of RECREATED_TOPIC_CHECKS)
+  testWithKafka(`a recreated topic: ${check}`, async () => {
+    const { server, kafka } = await useKafka();
+    await checkRecreatedTopic(check, kafka, server.url.split(','));
+  });
 
 function orders(from: number, count: number): RecordInput[] {
   return Array.from({ length: count }, (_, n) => ({

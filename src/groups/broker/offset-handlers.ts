@@ -122,7 +122,7 @@ function store(
   const { groupId: group, memberId, groupInstanceId: instanceId, producer } = sender;
   const generation = sender.generationIdOrMemberEpoch;
   const nowMs = context.nowMs();
-  const offsets = committedOffsets(coordinator, context, topics, nowMs, shard, sender);
+  const offsets = committedOffsets(coordinator, context, topics, nowMs);
   throttle(coordinator, context, shard, group, offsets);
   shard.commit({ group, memberId, instanceId, generation, offsets, producer }, nowMs, done);
 }
@@ -253,18 +253,14 @@ function commitResults(topics: readonly CheckedTopic[], groupError: ErrorCode) {
 
 /**
  * Converts the offsets of a request to their stored form, omitting rejected ones. Each offset is stored with
- * the id of the topic that the member reads.
+ * a topic id: the one that the client names, or else that of the topic which has this name now.
  */
 function committedOffsets(
   { bounds }: GroupCoordinator,
   { cluster }: RequestContext,
   topics: readonly CheckedTopic[],
   committedAtMs: number,
-  shard: GroupShard,
-  { groupId, memberId }: CommitSender,
 ): OffsetCommit['offsets'] {
-  const readId = (topic: string, partition: number): string | undefined =>
-    cluster === undefined || memberId === '' ? undefined : shard.topicReadBy(groupId, topic, partition);
   return topics.flatMap(({ name: topic, currentId, partitions }) => {
     if (topic === undefined) return [];
     return partitions
@@ -275,8 +271,7 @@ function committedOffsets(
           committedOffset: offset,
           committedLeaderEpoch: leaderEpoch,
         } = each;
-        const topicId = readId(topic, partition) ?? currentId;
-        const withId = withTopicId(each.committedMetadata ?? '', topicId, cluster?.clusterId);
+        const withId = withTopicId(each.committedMetadata ?? '', currentId, cluster?.clusterId);
         const noted = leaderEpoch < 0 ? bounds.epochOf({ cluster }, topic, partition, offset) : undefined;
         const metadata = withNotedEpoch(withId, noted);
         return { topic, partition, value: { offset, leaderEpoch, metadata, committedAtMs } };
@@ -345,12 +340,7 @@ function fetchCommitted(
     if (isRejected) return { ...nothing, errorCode };
     if (requireStable && shard.offsets.isUnstable(groupId, name, partitionIndex))
       return { ...nothing, errorCode: errorNumber('UNSTABLE_OFFSET_COMMIT') };
-    const topic = context.cluster?.topics.get(name);
-    // Members list their partitions, while tools request all offsets of a group.
-    const isMember = requested !== null && topic?.partitions[partitionIndex] !== undefined;
-    const isRecreated = isMember && shard.startReading(groupId, name, partitionIndex, topic.topicId);
     const found = toClientOffset(context, name, shard.offsets.committed(groupId, name, partitionIndex));
-    if (isRecreated && (found?.offset ?? -1) < 0) return { ...nothing, committedOffset: 0, errorCode };
     if (found === undefined) return { ...nothing, errorCode };
     const { offset: committedOffset, leaderEpoch: committedLeaderEpoch, metadata, notedEpoch } = found;
     return { partitionIndex, committedOffset, committedLeaderEpoch, metadata, errorCode, notedEpoch };
@@ -365,27 +355,23 @@ function fetchCommitted(
   return { groupId, errorCode, topics };
 }
 
-/** Returns all topics with offsets. Versions that identify topics by id omit deleted topics. */
-function topicsWithOffsets(
-  { cluster, version }: RequestContext,
-  shard: GroupShard,
-  groupId: string,
-): FetchedTopic[] {
-  const all = Array.from(shard.offsets.allCommitted(groupId), ([name, offsets]) => ({
+/** Returns all partitions with offsets, except those of deleted topics. */
+function topicsWithOffsets(context: RequestContext, shard: GroupShard, groupId: string): FetchedTopic[] {
+  return Array.from(shard.offsets.allCommitted(groupId), ([name, offsets]) => ({
     name,
-    topicId: cluster?.topics.get(name)?.topicId ?? NO_ID,
-    partitionIndexes: [...offsets.keys()],
-  }));
-  return version >= TOPIC_IDS_VERSION ? all.filter(({ topicId }) => topicId !== NO_ID) : all;
+    topicId: context.cluster?.topics.get(name)?.topicId ?? NO_ID,
+    partitionIndexes: [...offsets.keys()].filter((each) => toClientOffset(context, name, offsets.get(each))),
+  })).filter(({ partitionIndexes }) => partitionIndexes.length > 0);
 }
 
 /** Strips what the coordinator has added to the metadata. Returns undefined for the offset of a deleted topic. */
 function toClientOffset({ cluster }: RequestContext, topic: string, stored?: CommittedOffset) {
   const committed = stored && { ...stored, ...splitNotedEpoch(stored.metadata) };
   if (committed === undefined || cluster === undefined) return committed;
+  const currentId = cluster.topics.get(topic)?.topicId;
   // The metadata may name the cluster from which this one was restored.
-  const id = topicIdIn(committed.metadata, undefined);
-  if (id !== undefined && id !== cluster.topics.get(topic)?.topicId) return undefined;
+  const id = topicIdIn(committed.metadata, undefined) ?? currentId;
+  if (id === undefined || id !== currentId) return undefined;
   return { ...committed, metadata: withoutTopicId(committed.metadata) };
 }
 

@@ -78,12 +78,6 @@ export interface OffsetCommit extends MemberIdentity {
   readonly producer?: ProducerIdentity | undefined;
 }
 
-interface ReadTopic {
-  readonly topicId: string;
-  /** Whether the group has previously read another topic with the same name. */
-  readonly isRecreated: boolean;
-}
-
 /**
  * The groups of one partition of __consumer_offsets, on the broker that leads it. An assignment or an offset
  * is acknowledged only once its record is committed there.
@@ -95,8 +89,6 @@ export class GroupShard {
   readonly #classicGroups = new Map<string, Group>();
   /** An id is never in both this map and #classicGroups. */
   readonly #consumerGroups = new Map<string, ConsumerGroup>();
-  /** For each group and partition, the topic for which a member last fetched the offset. */
-  readonly #reading = new WeakMap<Group | ConsumerGroup, Map<string, ReadTopic>>();
 
   constructor(services: GroupShardServices) {
     this.#services = services;
@@ -279,31 +271,6 @@ export class GroupShard {
       this.#downgrade(id, nowMs);
     } else if (group !== undefined) group.leave(members, nowMs, respond);
     else respond(members.map(() => 'UNKNOWN_MEMBER_ID'));
-  }
-
-  /**
-   * Records that a member starts reading this partition from the group's offset. Returns whether the group
-   * has previously read a deleted topic of the same name, in which case all records of this one are new.
-   */
-  startReading(id: string, topic: string, partition: number, topicId: string): boolean {
-    const group = this.get(id);
-    if (group === undefined || group.members.size === 0) return false;
-    const topics = this.#reading.get(group) ?? new Map<string, ReadTopic>();
-    this.#reading.set(group, topics);
-    const name = `${topic} ${partition}`;
-    const before = topics.get(name);
-    const isRecreated = before !== undefined && (before.isRecreated || before.topicId !== topicId);
-    topics.set(name, { topicId, isRecreated });
-    return isRecreated;
-  }
-
-  /**
-   * Returns the id of the topic that a member reads under this name, if known. That topic may since have been
-   * deleted and recreated.
-   */
-  topicReadBy(id: string, topic: string, partition: number): string | undefined {
-    const group = this.get(id);
-    return group && this.#reading.get(group)?.get(`${topic} ${partition}`)?.topicId;
   }
 
   /** Responds with GROUP_ID_NOT_FOUND to a member of a group that is gone. Non-members need no group. */

@@ -396,7 +396,6 @@ export class Connection implements RemoteClient, BudgetClient {
     // not acquire them.
     for (const cancel of [...this.waits].reverse()) cancel();
     this.session.close();
-    this.session.positions.clear();
     // A cancelled long poll never responds, so the produce requests must not wait for it.
     this.#isProducing = true;
     this.#owner.onClose(this);

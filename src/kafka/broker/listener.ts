@@ -29,7 +29,7 @@ export class Listener implements ClientConnection, ConnectionOwner {
   readonly client = CONNECTION_NUMBERS.firstOfExtension;
   readonly buffers = new BufferPool();
   readonly budget: RequestBudget;
-  readonly sessions = { created: 0, partitions: 0, positions: 0, waiting: 0 };
+  readonly sessions = { created: 0, partitions: 0, topics: 0, waiting: 0 };
   readonly #broker: BrokerServices;
   readonly #services: Services;
   readonly #checks: BatchChecks;
@@ -118,9 +118,7 @@ export class Listener implements ClientConnection, ConnectionOwner {
   }
 
   get fetchedTopics(): string[] {
-    return [
-      ...new Set([...this.#connections.values()].flatMap(({ session }) => [...session.positions.topics])),
-    ];
+    return [...new Set([...this.#connections.values()].flatMap(({ session }) => [...session.fetchedTopics]))];
   }
 
   /** How much of each limit is used, from 0 to 1. */

@@ -57,7 +57,7 @@ async function withConnection(run: (served: Served) => Promise<void>): Promise<v
     cluster: {} as MetadataCache,
     buffers: new BufferPool(),
     budget,
-    sessions: { created: 0, partitions: 0, positions: 0, waiting: 0 },
+    sessions: { created: 0, partitions: 0, topics: 0, waiting: 0 },
     onStalled: () => undefined,
     onRequests: () => undefined,
     onResponses: () => undefined,

@@ -3,7 +3,7 @@
 
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { errorCode, errorNumber } from '../../../src/engine/common/errors.ts';
+import { errorCode } from '../../../src/engine/common/errors.ts';
 import { offsetForLeaderEpoch } from '../../../src/groups/protocol/groups.ts';
 import type { Cluster } from '../../../src/index.ts';
 import { fetch, listOffsets, produce } from '../../../src/kafka/protocol/records.ts';
@@ -14,8 +14,6 @@ import { type FixtureOptions, until, withCluster } from '../../threads/fixtures.
 import { WireClient } from '../../threads/wire-client.ts';
 import { ENDLESS_MS, untilServed } from './long-polls.ts';
 
-/** A broker waits longer than this for the successor of a deleted topic. */
-const RECREATE_MS = 250;
 const VALUE_BYTES = 1_000;
 const BATCH_BYTES = encodeBatch([{ value: Buffer.alloc(VALUE_BYTES) }]).length;
 
@@ -255,29 +253,6 @@ test('a client that asks the wrong broker learns who leads', () =>
     const [{ nodeId, host, port }] = sent.nodeEndpoints;
     assert.equal([nodeId, `${host}:${port}`], [leader, cluster.addresses[leader - 1]]);
     await other.client.close();
-  }));
-
-test('a client that goes on at its offset in a deleted topic does not skip the first records of the next one', () =>
-  withReader({}, async (cluster, reader) => {
-    const outOfRange = errorNumber('OFFSET_OUT_OF_RANGE');
-    await until('the topic is recreated before the broker reports it as missing', async () => {
-      await send(cluster, 3);
-      assert.equal(await reader.count({ offset: 0 }), [3]);
-      const waiting = reader.fetch({ offset: 3, maxWaitMs: ENDLESS_MS });
-      const begunMs = performance.now();
-      await Promise.all([cluster.admin.deleteTopic('t'), cluster.admin.createTopic('t')]);
-      const isInTime = performance.now() - begunMs < RECREATE_MS;
-      const [response] = (await waiting).partitions;
-      if (isInTime) assert.is(response.errorCode, outOfRange);
-      return response.errorCode === outOfRange;
-    });
-    await send(cluster, 5);
-    assert.is((await reader.fetch({ offset: 3 })).partitions[0].errorCode, outOfRange);
-    // Clients that begin with the latest record have missed none of these either.
-    assert.is((await reader.offsetAt(-1)).offset, 0);
-    assert.equal(await reader.count({ offset: 0 }), [5]);
-    assert.equal(await reader.count({ offset: 3 }), [2]);
-    assert.is((await reader.offsetAt(-1)).offset, 5);
   }));
 
 test.run();

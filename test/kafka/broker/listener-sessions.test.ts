@@ -125,7 +125,7 @@ test('a session belongs to its connection, and counts its requests', () =>
   }));
 
 test('all sessions together have a limited number of partitions', () => {
-  const usage = { created: 0, partitions: 0, positions: 0, waiting: 0 };
+  const usage = { created: 0, partitions: 0, topics: 0, waiting: 0 };
   const request = (sessionId: number, sessionEpoch: number, from: number, count: number) => {
     const partitions = Array.from({ length: count }, (_, n) => ({ partition: from + n }));
     const topics = [{ topic: 't', topicId: '', partitions }];
@@ -146,7 +146,7 @@ test('all sessions together have a limited number of partitions', () => {
 });
 
 test('requests for very many partitions wait only while there is capacity, and those for a few always', () => {
-  const usage = { created: 0, partitions: 0, positions: 0, waiting: 0 };
+  const usage = { created: 0, partitions: 0, topics: 0, waiting: 0 };
   const [first, second] = [new FetchSession(usage), new FetchSession(usage)];
   assert.ok(first.startWait(MAX_WAITING_PARTITIONS));
   assert.equal([second.startWait(1_000), second.startWait(3)], [false, true]);

@@ -96,21 +96,17 @@ export function readRecords(
 }
 
 /**
- * Counts the records sent to a client, and returns the offset after them. This is separate from reading,
- * because records may be read several times before their response fits into the channel.
+ * Counts the records sent to a client. This is separate from reading, because records may be read several
+ * times before their response fits into the channel.
  */
 export function countServed(
   replica: Replica | undefined,
   { bytes, from, to }: Pick<FetchResponse, 'bytes' | 'from' | 'to'>,
-): number {
-  let next = -1;
-  if (replica === undefined) return next;
+): void {
+  if (replica === undefined) return;
   replica.traffic.bytesOut += to - from;
-  for (let at = from; at < to; at += batchBytes(bytes, at)) {
+  for (let at = from; at < to; at += batchBytes(bytes, at))
     replica.traffic.recordsOut += readRecordCount(bytes, at);
-    next = nextOffset(bytes, at);
-  }
-  return next;
 }
 
 function readExtent(

@@ -5,7 +5,7 @@ import {
   fetch,
   readRecords,
 } from '../../../engine/broker/api/fetch.ts';
-import { type ErrorCode, errorNumber } from '../../../engine/common/errors.ts';
+import { errorNumber } from '../../../engine/common/errors.ts';
 import type { EpochEnd } from '../../../engine/common/types.ts';
 import { ANY_EPOCH } from '../../../engine/core/replication/partition-leader.ts';
 import { BATCH_HEADER_BYTES } from '../../../engine/log/batch/record-batch.ts';
@@ -29,11 +29,6 @@ const ANY_REPLICA_FROM = 11;
 /** Since this version, requests name topics by their ids. */
 const TOPIC_IDS_FROM = 13;
 const NO_BYTES = Buffer.alloc(0);
-/**
- * A deleted topic may be recreated at once. Its readers wait this long for the new topic before they get an
- * error.
- */
-const RECREATE_GRACE_MS = 300;
 const RETRY_MS = 10;
 /** How long a client is muted when too many fetches are already waiting. */
 const BACKOFF_MS = 500;
@@ -51,8 +46,6 @@ interface FetchTarget {
   readonly preferredReplica: number | undefined;
   /** Set if the client has read records that were truncated since (KIP-595). */
   readonly divergence: EpochEnd | undefined;
-  /** Whether the offset comes from a deleted topic with the same name. */
-  readonly isOutdated: boolean;
 }
 
 /**
@@ -81,8 +74,6 @@ class PendingFetch {
   #targets: readonly FetchTarget[] = [];
   /** The fetches of the targets, without the empty batches that were skipped so far. */
   #fetches: readonly PartitionFetch[] = [];
-  /** When the wait for a deleted topic to be recreated ends. */
-  #graceEndMs: number | undefined;
 
   constructor(
     context: ConnectionContext,
@@ -158,21 +149,6 @@ class PendingFetch {
     const targets = this.#targets;
     const { session } = context.client;
     session.endWait();
-    const missing = targets.filter((each, n) => isAwaitingRecreation(context, each, partitions[n].error));
-    if (missing.length > 0) {
-      const nowMs = context.broker.clock.nowMs();
-      this.#graceEndMs ??= nowMs + RECREATE_GRACE_MS;
-      if (nowMs < this.#graceEndMs) {
-        serveLater(context, () => this.start());
-        return;
-      }
-      for (const { topic, partition } of missing) session.positions.delete(topic, partition);
-    }
-    for (const [n, { topic, partition, isOutdated }] of targets.entries()) {
-      if (!isOutdated) continue;
-      session.positions.countRejection(topic, partition);
-      partitions[n].error = 'OFFSET_OUT_OF_RANGE';
-    }
     const leaders = targets.flatMap(
       ({ topic, partition }, n) =>
         currentLeaderOf(context, topic, partition, partitions[n].error)?.leaderId ?? [],
@@ -209,28 +185,13 @@ function targetOf(
   };
   const preferredReplica = rackId === '' ? undefined : preferredReplicaOf(context, fetch, rackId);
   const divergence = divergenceOf(context, fetch, lastFetchedEpoch);
-  const isOutdated = client.session.positions.isOutdated(topic, partition, fetch.partitionId, fetchOffset);
-  return { from, topic, partition, fetch, preferredReplica, divergence, isOutdated };
+  if (fetch.partitionId !== -1) client.session.addFetchedTopic(topic);
+  return { from, topic, partition, fetch, preferredReplica, divergence };
 }
 
 /** Whether the client has to read from another replica or offset, so that waiting for records is pointless. */
-function mustRedirect({ preferredReplica, divergence, isOutdated }: FetchTarget): boolean {
-  return isOutdated || preferredReplica !== undefined || divergence !== undefined;
-}
-
-/** Whether the client has read a deleted topic of this name, and the new topic is not known yet. */
-function isAwaitingRecreation(
-  { client, cluster, broker }: ConnectionContext,
-  { topic, partition, fetch }: FetchTarget,
-  error: ErrorCode,
-): boolean {
-  if (error === 'NONE' || !client.session.positions.has(topic, partition)) return false;
-  const known = cluster.topics.get(topic)?.partitions[partition];
-  // Brokers drop a deleted partition before clients learn of it. A partition that has moved has another
-  // leader by then.
-  const isDropped = known?.leader === broker.id && broker.replicas[known.id] === undefined;
-  const isDeleted = known?.id === fetch.partitionId && error === 'UNKNOWN_TOPIC_OR_PARTITION';
-  return known === undefined || isDropped || isDeleted;
+function mustRedirect({ preferredReplica, divergence }: FetchTarget): boolean {
+  return preferredReplica !== undefined || divergence !== undefined;
 }
 
 /** Calls `serve` again after a short delay, unless the connection closes first. */
@@ -358,7 +319,7 @@ function limitedReader(
     }
     if (preferredReplica !== undefined) return { ...bounds, preferredReadReplica: preferredReplica };
     if (!isSent) return { ...bounds, records: NO_BYTES };
-    session.positions.served(request.partitionId, targets[n].fetch.offset, countServed(replica, found));
+    countServed(replica, found);
     remainingBytes = Math.max(0, remainingBytes - (to - from));
     isEmpty &&= !hasRecords(to - from);
     return { ...bounds, records: bytes as Buffer };

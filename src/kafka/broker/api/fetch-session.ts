@@ -21,99 +21,10 @@ export interface SessionUsage {
   created: number;
   /** The number of partitions in all current sessions. */
   partitions: number;
-  /** The number of read positions of all current connections. */
-  positions: number;
+  /** The number of entries in the `fetchedTopics` of all current connections. */
+  topics: number;
   /** The number of partitions that long polls are waiting on. */
   waiting: number;
-}
-
-/** A client's position in a partition: it has fetched from `from`, and got the records up to `to`. */
-interface ReadPosition {
-  from: number;
-  to: number;
-  /** How many fetches were rejected because a new topic has replaced this one. */
-  rejections: number;
-}
-
-/**
- * Tracks where the client of a connection reads. Clients that know topics by name would otherwise keep their
- * old offset when a topic is deleted and recreated, and miss the first records of the new topic.
- */
-class ReadPositions {
-  readonly #usage: SessionUsage;
-  /** Keyed by partition id. Ids are never reused. */
-  readonly #positions = new Map<number, ReadPosition>();
-  /** The id of the partition that the client has read, by topic name and partition number. */
-  readonly #ids = new Map<string, number>();
-  readonly topics = new Set<string>();
-
-  constructor(usage: SessionUsage) {
-    this.#usage = usage;
-  }
-
-  /** Records the offset that a client fetches. Returns whether it comes from a deleted topic. */
-  isOutdated(topic: string, partition: number, id: number, offset: number): boolean {
-    if (id === -1) return false;
-    const known = this.#positions.get(id);
-    if (known !== undefined) {
-      if (offset < known.from || offset > known.to) Object.assign(known, { from: offset, to: offset });
-      return false;
-    }
-    const name = `${topic} ${partition}`;
-    const idBefore = this.#ids.get(name) ?? -1;
-    const before = this.#positions.get(idBefore);
-    const isSame = before !== undefined && offset > 0 && offset >= before.from && offset <= before.to;
-    if (isSame && before.rejections < MAX_REJECTIONS) return true;
-    if (this.#positions.delete(idBefore)) this.#usage.positions--;
-    if (this.#usage.positions >= MAX_FETCH_SESSION_PARTITIONS) return false;
-    this.#usage.positions++;
-    this.#ids.set(name, id);
-    this.topics.add(topic);
-    this.#positions.set(id, { from: offset, to: offset, rejections: 0 });
-    return false;
-  }
-
-  /** Whether the client has read this partition, or an earlier one with the same name. */
-  has(topic: string, partition: number): boolean {
-    return this.#ids.has(`${topic} ${partition}`);
-  }
-
-  /** Counts a fetch that was rejected for its outdated offset. */
-  countRejection(topic: string, partition: number): void {
-    const before = this.#positionIn(topic, partition);
-    if (before !== undefined) before.rejections++;
-  }
-
-  /**
-   * Whether the client is resetting its offset in a topic that has replaced a deleted one. All records there
-   * are new to it, even if it normally starts at the latest offset.
-   */
-  isResetting(topic: string, partition: number): boolean {
-    return (this.#positionIn(topic, partition)?.rejections ?? 0) > 0;
-  }
-
-  delete(topic: string, partition: number): void {
-    const name = `${topic} ${partition}`;
-    if (this.#positions.delete(this.#ids.get(name) ?? -1)) this.#usage.positions--;
-    this.#ids.delete(name);
-    this.topics.delete(topic);
-  }
-
-  served(id: number, from: number, to: number): void {
-    const known = this.#positions.get(id);
-    if (known !== undefined) Object.assign(known, { from, to });
-  }
-
-  clear(): void {
-    this.#usage.positions -= this.#positions.size;
-    this.#positions.clear();
-    this.#ids.clear();
-    this.topics.clear();
-  }
-
-  #positionIn(topic: string, partition: number): ReadPosition | undefined {
-    return this.#positions.get(this.#ids.get(`${topic} ${partition}`) ?? -1);
-  }
 }
 
 /** The session epochs of full fetch requests: -1 requests no session, and 0 a new one. */
@@ -122,11 +33,6 @@ const FIRST_EPOCH = 0;
 const LAST_EPOCH = 0x7fff_ffff;
 const UNKNOWN = -1;
 const MAX_ALWAYS_ADMITTED_PARTITIONS = 100;
-/**
- * How often an offset from a deleted topic is rejected. A client may repeat it a few times before it resets.
- * One that persists means that offset in the new topic, which may have as many records as the old one.
- */
-const MAX_REJECTIONS = 100;
 
 /**
  * Caches the partitions that a client fetches, so that requests and responses name only those that have
@@ -143,16 +49,27 @@ export class FetchSession {
   /** In the order in which they fill a response. */
   readonly #partitions = new Map<string, CachedPartition>();
   #isIncremental = false;
-  readonly positions: ReadPositions;
+  /** The topics that the connection has fetched, with or without a session. */
+  readonly #fetchedTopics = new Set<string>();
 
   constructor(usage: SessionUsage) {
     this.#usage = usage;
-    this.positions = new ReadPositions(usage);
   }
 
   /** The id of the session, or 0 if there is none. */
   get id(): number {
     return this.#id;
+  }
+
+  get fetchedTopics(): ReadonlySet<string> {
+    return this.#fetchedTopics;
+  }
+
+  /** Records that the client fetches a topic that exists. */
+  addFetchedTopic(topic: string): void {
+    if (this.#fetchedTopics.has(topic) || this.#usage.topics >= MAX_FETCH_SESSION_PARTITIONS) return;
+    this.#fetchedTopics.add(topic);
+    this.#usage.topics++;
   }
 
   /** Applies the changes in a request. Returns all partitions to fetch, or an error. */
@@ -169,7 +86,7 @@ export class FetchSession {
     );
     this.#isIncremental = sessionEpoch !== WITHOUT_SESSION && sessionEpoch !== FIRST_EPOCH;
     if (!this.#isIncremental) {
-      this.close();
+      this.#endSession();
       const hasCapacity = this.#usage.partitions + named.length <= MAX_FETCH_SESSION_PARTITIONS;
       if (sessionEpoch === WITHOUT_SESSION || named.length === 0 || !hasCapacity) return named;
       this.#id = ++this.#usage.created;
@@ -191,7 +108,7 @@ export class FetchSession {
     }
     this.#usage.partitions += this.#partitions.size - before;
     if (this.#usage.partitions <= MAX_FETCH_SESSION_PARTITIONS) return [...this.#partitions.values()];
-    this.close();
+    this.#endSession();
     return 'FETCH_SESSION_ID_NOT_FOUND';
   }
 
@@ -232,7 +149,14 @@ export class FetchSession {
     this.#waiting = 0;
   }
 
+  /** Called when the connection closes. */
   close(): void {
+    this.#endSession();
+    this.#usage.topics -= this.#fetchedTopics.size;
+    this.#fetchedTopics.clear();
+  }
+
+  #endSession(): void {
     this.endWait();
     this.#usage.partitions -= this.#partitions.size;
     this.#partitions.clear();

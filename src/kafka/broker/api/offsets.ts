@@ -4,7 +4,6 @@ import type { ProducerState } from '../../../engine/common/types.ts';
 import { isInternalTopic } from '../../../engine/core/coordinator-partition.ts';
 import { ANY_EPOCH } from '../../../engine/core/replication/partition-leader.ts';
 import { sequenceAfter } from '../../../engine/core/replication/producer-states.ts';
-import { TIMESTAMP } from '../../../engine/shared/client-requests.ts';
 import { asyncHandler, handler, type RemoteContext } from '../../../rpc/broker/context.ts';
 import { isolationOf } from '../../../rpc/protocol/numbers.ts';
 import { deleteRecords, describeProducers, listOffsets as listOffsetsApi } from '../../protocol/records.ts';
@@ -19,13 +18,9 @@ const listOffsetsHandler = handler(
     respond({
       topics: topics.map(({ name, partitions }) => ({
         name,
-        partitions: partitions.map(({ partitionIndex, timestamp: requested, currentLeaderEpoch: epoch }) => {
+        partitions: partitions.map(({ partitionIndex, timestamp, currentLeaderEpoch: epoch }) => {
           const partitionId = partitionIdOf(context, name, partitionIndex) ?? -1;
           const isolation = isolationOf(isolationLevel);
-          const isResetting =
-            requested === TIMESTAMP.latest &&
-            context.client.session.positions.isResetting(name, partitionIndex);
-          const timestamp = isResetting ? TIMESTAMP.earliest : requested;
           const request = { partitionId, timestamp, epoch, fromAnyReplica: false, isolation };
           const found = listOffsets(context.broker, request);
           const { error, offset } = found;

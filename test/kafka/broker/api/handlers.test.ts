@@ -177,29 +177,6 @@ test('a commit is rejected for partitions that do not exist, but not for one tha
   assert.equal([...coordinator.shard.offsets.allCommitted(GROUP).keys()], ['t']);
 });
 
-test('what a member commits belongs to the topic that it reads, though that was deleted and created again', () => {
-  const coordinator = new TestCoordinator();
-  const [old, next] = ['old', 'next'].map((id) => clusterWith(idOf(id)));
-  const { memberId, generationId } = call(coordinator, joinGroup, 3, joining);
-  const member = { memberId, generationIdOrMemberEpoch: generationId };
-  const assignments = [{ memberId, assignment: Buffer.from('all') }];
-  call(coordinator, syncGroup, 3, { ...group, memberId, generationId, assignments });
-  const committed = (options = next): number => {
-    const asked = { ...group, topics: [{ name: 't', partitionIndexes: [0] }] };
-    return call(coordinator, offsetFetch, 5, asked, options).topics[0].partitions[0].committedOffset;
-  };
-  const commit = (offset: number): void => {
-    const { topics } = call(coordinator, offsetCommit, 7, { ...commitOf(offset), ...member }, next);
-    assert.is(topics[0].partitions[0].errorCode, 0);
-  };
-  assert.is(committed(old), -1);
-  commit(7);
-  // To this group, all records of the next topic are new.
-  assert.equal([committed(), committed()], [0, 0]);
-  commit(3);
-  assert.is(committed(), 3);
-});
-
 test('an offset of a topic that was deleted does not count in a new one of its name', () => {
   const coordinator = new TestCoordinator();
   const [old, next] = ['old', 'next'].map(idOf);

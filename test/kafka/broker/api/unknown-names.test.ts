@@ -51,7 +51,7 @@ test('a broker does not look through its replicas for each unknown name', () =>
     const open = { authorizer: { isOpen: true }, partitionCount: PARTITIONS };
     const config = { 'fetch.max.wait.ms': { value: '500' } };
     const cluster = { topics: new Map(), brokers: new Map(), config, ...open };
-    const session = new FetchSession({ created: 0, partitions: 0, positions: 0, waiting: 0 });
+    const session = new FetchSession({ created: 0, partitions: 0, topics: 0, waiting: 0 });
     const scheduler = new SliceScheduler(systemClock);
     const services = {
       handlers: remoteHandlers(
