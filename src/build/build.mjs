@@ -194,6 +194,18 @@ function packageScript([name, [packageName, file]], options) {
 }
 
 /**
+ * Returns zstd's decoder as the package zstddec has compiled it, and its license. The package has it only as a string
+ * in its JavaScript, which is of no use here: it starts asynchronously, and ignores the decoder's errors.
+ */
+function zstdDecoder() {
+  const path = require.resolve('zstddec');
+  // Every WebAssembly module starts with these characters in base64.
+  const [base64] = /AGFzbQ[\w+/=]+/.exec(readFileSync(path, 'utf8')) ?? [];
+  if (base64 === undefined) throw new Error(`${relative(root, path)} contains no WebAssembly`);
+  return { code: Buffer.from(base64, 'base64'), license: readFileSync(join(dirname(path), '../LICENSE')) };
+}
+
+/**
  * Returns the page with its script and style inlined. The replacements are functions, so that `$` in the text
  * has no special meaning.
  */
@@ -271,6 +283,7 @@ const compiled = sources
   )
   .map((path) => join('dist', path).replace(/\.ts$/, '.js'));
 const wasm = join('dist', KERNELS, 'kernels.wasm');
+const zstdWasm = join('dist', 'native-free', 'zstd', 'zstd.wasm');
 const scripts = namesOf({ ...SCRIPTS, ...PACKAGE_SCRIPTS }, '.cjs');
 const pageInputs = filesIn(PAGE).filter((path) => !path.endsWith('.ts'));
 const inputs = [
@@ -284,6 +297,7 @@ const inputs = [
   'src/build/require.cjs',
   ...tools,
   ...Object.values(PACKAGE_SCRIPTS).map(([packageName]) => require.resolve(packageName)),
+  require.resolve('zstddec'),
 ];
 
 /** Identifies what the package is built from, wherever and whenever it is built. See requireSameBuild(). */
@@ -321,6 +335,11 @@ async function build() {
   files.set('build-id.txt', id);
   files.set('page.html', html);
   files.set('kernels.wasm', readFileSync(join(root, wasm)));
+  const zstd = zstdDecoder();
+  mkdirSync(join(root, dirname(zstdWasm)), { recursive: true });
+  writeFileSync(join(root, zstdWasm), zstd.code);
+  files.set('zstd.wasm', zstd.code);
+  files.set('zstd-license.txt', zstd.license);
   const commonJs = readFileSync(join(root, 'src/build/require.cjs'));
   for (const [name, types] of publicTypes(join(root, 'dist'), EXPORTED)) {
     files.set(`${name}.cjs`, commonJs);
@@ -343,7 +362,7 @@ try {
   if (clean) rmSync(join(root, 'dist'), { recursive: true, force: true });
   mkdirSync(join(root, 'dist', KERNELS), { recursive: true });
   const bundles = [...namesOf({ ...MAIN_THREAD, ...JOB_THREAD }, '.js'), ...scripts];
-  const outputs = [...compiled, wasm, ...bundles.map((name) => join(PACKAGE, name))];
+  const outputs = [...compiled, wasm, zstdWasm, ...bundles.map((name) => join(PACKAGE, name))];
   await ifChanged('everything', inputs, outputs, build);
 } catch (error) {
   fail(`the build failed: ${error.message}`);

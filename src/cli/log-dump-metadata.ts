@@ -10,7 +10,6 @@ import {
   readBaseOffset,
   readCrc,
   readLeaderEpoch,
-  UnsupportedCompressionError,
 } from '../engine/log/batch/record-batch.ts';
 import { readRecords } from '../engine/log/batch/record-batch-reader.ts';
 import { decodeChecked } from '../engine/log/files/checkpoint-files.ts';
@@ -109,7 +108,7 @@ function valuesIn(bytes: Uint8Array, at: number): KeyedValue[] | undefined {
     });
     return found;
   } catch (error) {
-    if (error instanceof CorruptBatchError || error instanceof UnsupportedCompressionError) return undefined;
+    if (error instanceof CorruptBatchError) return undefined;
     throw error;
   }
 }

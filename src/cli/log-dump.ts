@@ -3,7 +3,7 @@ import { dirname, join } from 'node:path';
 import { Command, Option } from 'commander';
 import { printable } from '../engine/common/errors.ts';
 import type { TransactionMarker } from '../engine/common/types.ts';
-import { decompressAny } from '../engine/log/batch/codecs.ts';
+import { decompress } from '../engine/log/batch/codecs.ts';
 import {
   BatchAttribute,
   batchBytes,
@@ -267,11 +267,10 @@ function dumpRecords(bytes: Uint8Array, at: number, from: number, output: Output
           },
         );
       },
-      { decompress: decompressAny, includeControl: true, fromOffset: from },
+      { decompress, includeControl: true, fromOffset: from },
     );
   } catch (error) {
-    // The CRC matches, so this is not corruption: the producer wrote invalid records, or the codec is
-    // unsupported.
+    // The CRC matches, so this is not corruption: the producer wrote invalid records.
     const { message } = error as Error;
     output.line(`  (records not decoded: ${message})`, { notDecoded: message });
   }

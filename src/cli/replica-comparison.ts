@@ -1,5 +1,5 @@
 // Compares the committed records of a partition's replicas, while they are written, deleted and compacted.
-import { decompressAny } from '../engine/log/batch/codecs.ts';
+import { decompress } from '../engine/log/batch/codecs.ts';
 import {
   batchBytes,
   checkBatch,
@@ -204,7 +204,7 @@ function recordsOf(batches: readonly Buffer[], from: number, to: number): Map<nu
     try {
       readRecords(batch, 0, batch.length, visit, {
         fromOffset: from,
-        decompress: decompressAny,
+        decompress,
         includeControl: true,
       });
     } catch {

@@ -31,6 +31,7 @@ import {
 } from '../engine/data-directory/voter-fixtures.ts';
 import { encodeBatch, goldenBatches } from '../engine/log/batch/record-batch-fixtures.ts';
 import { flip, put, putCheckpoint } from '../engine/log/partition-fixtures.ts';
+import { storedFrame } from '../native-free/zstd/fixtures.ts';
 import {
   CLUSTER_ID,
   LOG_NAME,
@@ -115,10 +116,10 @@ test('records are printed as text if they are valid UTF-8, and as bytes otherwis
   });
 });
 
-test('compressed records are decoded, except for zstd', async () => {
+test('compressed records are decoded, whatever their codec', async () => {
   const plain = encodeBatch([{ value: Buffer.from('within') }]);
   const section = plain.subarray(BATCH_HEADER_BYTES);
-  const encoders = [gzipSync, snappyCompress, lz4CompressFrame, (bytes: Uint8Array) => bytes];
+  const encoders = [gzipSync, snappyCompress, lz4CompressFrame, storedFrame];
   await withDataDirectory({ segments: 1 }, async ({ at, disk, segments }) => {
     for (const [n, encode] of encoders.entries()) {
       const batch = Buffer.concat([plain.subarray(0, BATCH_HEADER_BYTES), encode(section)]);
@@ -128,8 +129,7 @@ test('compressed records are decoded, except for zstd', async () => {
       put(disk, segments[0].path, batch);
       const { exitCode, out } = await tidemark('log', 'dump', at(segments[0].path), '--records');
       assert.is(exitCode, 0);
-      if (n < 3) assert.match(out, /codec (gzip|snappy|lz4) .*\n {2}offset 0 .* value "within"/);
-      else assert.match(out, /codec zstd .*\n {2}\(records not decoded: .*zstd/);
+      assert.match(out, /codec (gzip|snappy|lz4|zstd) .*\n {2}offset 0 .* value "within"/);
     }
   });
 });

@@ -18,6 +18,7 @@ import { diskSpaceOf } from '../platform/disk-space.ts';
 import { FileDisk } from '../platform/file-disk.ts';
 import { HeldLock } from '../platform/held-lock.ts';
 import { prepareIoThread, useIoThreads } from '../platform/io-threads.ts';
+import { findZstd } from '../platform/kept-files.ts';
 import { leadsTo } from '../platform/open-directory.ts';
 import { beforeThreadExit } from '../platform/thread-end.ts';
 import { BackgroundClient } from '../pool/background-client.ts';
@@ -47,6 +48,7 @@ export async function runBrokerThread(loadExtension?: ExtensionLoader): Promise<
   );
   if (data.logDir?.isTemporary === false) prepareIoThread();
   useKernels(data.module);
+  findZstd();
   const background = new BackgroundClient((message) => parent.postMessage(message));
   const { logDir } = data;
   const lock = logDir?.lock && new HeldLock(logDir.lock);

@@ -109,8 +109,7 @@ const MESSAGES: Partial<Record<ErrorCode, string>> = {
     'The header of the batch does not match its records, or the topic is compacted and a record has no key.',
   INVALID_TXN_STATE:
     'The producer has begun a transaction in this partition, and the batch does not belong to it.',
-  UNSUPPORTED_COMPRESSION_TYPE:
-    'The topic is compacted, and compaction cannot read this codec. Use gzip, snappy, lz4 or none.',
+  UNSUPPORTED_COMPRESSION_TYPE: 'The broker does not accept this codec. Choose another `compression`.',
   FENCED_LEADER_EPOCH: 'The partition has a newer leader epoch.',
   UNKNOWN_LEADER_EPOCH: 'The broker does not know yet that it leads the partition.',
   NOT_LEADER_OR_FOLLOWER: 'Another broker leads the partition now.',

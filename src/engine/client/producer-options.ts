@@ -8,7 +8,7 @@ import {
   MAX_MESSAGE_BYTES,
 } from '../common/limits.ts';
 import type { Acks, Compression } from '../common/types.ts';
-import { isCodecAvailable, ZSTD_MISSING } from '../log/batch/codecs.ts';
+import { canCompress, ZSTD_MISSING } from '../log/batch/codecs.ts';
 import { CODEC_NAMES, CODECS } from '../log/batch/record-batch.ts';
 import { MAX_TIMEOUT_MS } from './argument-checks.ts';
 import type { ValueEncoder } from './serializers.ts';
@@ -157,7 +157,7 @@ export function transactionSettings(settings: SendSettings, id: string, timeoutM
 function codecOf(compression: Compression): number {
   requireOneOf('compression', compression, CODEC_NAMES);
   const codec = CODECS[compression];
-  if (isCodecAvailable(codec)) return codec;
+  if (canCompress(codec)) return codec;
   throw new TidemarkError(
     'UNSUPPORTED_COMPRESSION_TYPE',
     `${ZSTD_MISSING} Use 'lz4', 'gzip' or 'snappy' instead.`,

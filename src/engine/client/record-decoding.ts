@@ -1,13 +1,12 @@
 import { UnreadableBatchError } from '../common/errors.ts';
 import type { PartitionInfo, ReadRecord, ReadResult } from '../common/types.ts';
-import { decompressAny } from '../log/batch/codecs.ts';
+import { decompress } from '../log/batch/codecs.ts';
 import {
   batchBytes,
   CorruptBatchError,
   matchesCrc,
   nextOffset,
   readLeaderEpoch,
-  UnsupportedCompressionError,
 } from '../log/batch/record-batch.ts';
 import { MAX_DECOMPRESSED_BATCH_BYTES, readRecords } from '../log/batch/record-batch-reader.ts';
 import { AbortedBatches } from '../log/batch/transaction-marker.ts';
@@ -73,7 +72,7 @@ export class RecordDecoder {
     const options = {
       fromOffset: offset,
       decompress: (codec: number, section: Uint8Array, limitBytes: number): Uint8Array => {
-        const decompressed = decompressAny(codec, section, limitBytes);
+        const decompressed = decompress(codec, section, limitBytes);
         decompressedBytes += decompressed.length;
         return decompressed;
       },
@@ -113,6 +112,6 @@ export class RecordDecoder {
 
 /** The error for a batch that has a valid checksum but cannot be decoded: its producer wrote it that way. */
 function undecodable(info: PartitionInfo, offset: number, next: number, cause: unknown): unknown {
-  if (!(cause instanceof UnsupportedCompressionError || cause instanceof CorruptBatchError)) return cause;
+  if (!(cause instanceof CorruptBatchError)) return cause;
   return new UnreadableBatchError(cause.code, info, offset, next, cause);
 }

@@ -4,6 +4,7 @@ import { readFileSync } from 'node:fs';
 import { dirname } from 'node:path';
 import { type WorkerOptions, workerData } from 'node:worker_threads';
 import { useKernels } from '../../../native-free/kernels/index.ts';
+import { useZstdCode } from '../../../native-free/zstd/index.ts';
 import { packageFile } from '../common/package-files.ts';
 import { requireSameBuild } from './deployment.ts';
 
@@ -95,4 +96,10 @@ export function keptThread(name: string, options: WorkerOptions): [code: string,
 export function findKernels(): void {
   kernels ??= new WebAssembly.Module(keepFile('./kernels.wasm').bytes);
   useKernels(kernels);
+  findZstd();
+}
+
+/** Must be called in each thread before it decompresses zstd. findKernels() includes it. */
+export function findZstd(): void {
+  useZstdCode(keepFile('./zstd.wasm').bytes);
 }

@@ -1,5 +1,5 @@
 import { messageOfThrown, requireOptions, TidemarkError } from '../../engine/common/errors.ts';
-import { decompressAny } from '../../engine/log/batch/codecs.ts';
+import { decompress } from '../../engine/log/batch/codecs.ts';
 import { abortsTransactions } from '../../engine/log/batch/empty-batch.ts';
 import {
   CorruptBatchError,
@@ -9,7 +9,6 @@ import {
   readBaseOffset,
   readProducerId,
   readRecordCount,
-  UnsupportedCompressionError,
 } from '../../engine/log/batch/record-batch.ts';
 import { type RecordVisitor, readRecords } from '../../engine/log/batch/record-batch-reader.ts';
 import { readMarker } from '../../engine/log/batch/transaction-marker.ts';
@@ -135,9 +134,9 @@ export class Inbox {
     const add: RecordVisitor = (...record) => void records.push(record);
     const maxRecords = MAX_RECORDS_PER_READ;
     try {
-      readRecords(batch, 0, batch.length, add, { decompress: decompressAny, fromOffset: from, maxRecords });
+      readRecords(batch, 0, batch.length, add, { decompress, fromOffset: from, maxRecords });
     } catch (cause) {
-      if (!(cause instanceof CorruptBatchError || cause instanceof UnsupportedCompressionError)) throw cause;
+      if (!(cause instanceof CorruptBatchError)) throw cause;
       const error = new TidemarkError('CORRUPT_MESSAGE', `The record cannot be read. ${cause.message}`);
       while (records.length < Math.min(nextOffset(batch, 0) - from, maxRecords)) records.push(error);
     }

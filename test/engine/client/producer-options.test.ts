@@ -4,7 +4,7 @@ import type { ProducerOptions } from '../../../src/engine/client/producer-option
 import { json, requireSerializer } from '../../../src/engine/client/serializers.ts';
 import { TidemarkError } from '../../../src/engine/common/errors.ts';
 import type { Compression, RecordPlace } from '../../../src/engine/common/types.ts';
-import { decompressAny, isCodecAvailable } from '../../../src/engine/log/batch/codecs.ts';
+import { canCompress, decompress } from '../../../src/engine/log/batch/codecs.ts';
 import {
   batchBytes,
   CODECS,
@@ -21,7 +21,7 @@ import { assertRejected, outcomeOf, rejection } from './error-assertions.ts';
 import { nextIteration, ProducerBench } from './producer-fixtures.ts';
 
 const MAX_BYTES = 2_000;
-const codecs = Object.entries(CODECS).filter(([, codec]) => isCodecAvailable(codec));
+const codecs = Object.entries(CODECS).filter(([, codec]) => canCompress(codec));
 const rejected = () => new TidemarkError('NOT_LEADER_OR_FOLLOWER', 'Another broker leads the partition.');
 
 /** A producer whose batches go to a list. The first attempt at each of them fails. */
@@ -60,7 +60,7 @@ test('batches of every codec are valid and carry their codec, also when they are
       assert.is(readBaseSequence(bytes, 0), 0);
     }
     assert.equal(attempts[0], attempts[1]);
-    const read = readBatch(attempts[1], { decompress: decompressAny });
+    const read = readBatch(attempts[1], { decompress });
     assert.equal(
       read.map(({ value }) => Buffer.from(value ?? []).toString()),
       records.map(({ value }) => value),
@@ -85,7 +85,7 @@ test('records that compression would make larger are sent as they are', async ()
 });
 
 test('zstd is rejected at once where Node has none', () => {
-  if (isCodecAvailable(CODECS.zstd)) return;
+  if (canCompress(CODECS.zstd)) return;
   assert.throws(
     () => new ProducerBench({ compression: 'zstd' }),
     rejection('UNSUPPORTED_COMPRESSION_TYPE', /22\.15/),

@@ -5,7 +5,6 @@ import { crc32c } from '../../../native-free/crc32c/index.ts';
 import { RecordDecoder } from '../../../src/engine/client/record-decoding.ts';
 import type { ReadResult } from '../../../src/engine/common/types.ts';
 import { wallTime } from '../../../src/engine/common/wall-time.ts';
-import { compress, isCodecAvailable } from '../../../src/engine/log/batch/codecs.ts';
 import {
   BATCH_HEADER_BYTES,
   BatchAttribute,
@@ -16,7 +15,7 @@ import {
 import { encodeMarker } from '../../../src/engine/log/batch/transaction-marker.ts';
 import type { FetchResponse } from '../../../src/engine/shared/client-requests.ts';
 import { isQuick } from '../../tools/quick.ts';
-import { encodeBatch } from '../log/batch/record-batch-fixtures.ts';
+import { compressAny, encodeBatch } from '../log/batch/record-batch-fixtures.ts';
 import { rejection } from './error-assertions.ts';
 
 const INFO = { id: 0, topic: 't', partition: 3, replicas: [1], isr: [1], leader: 1, epoch: 0 };
@@ -58,9 +57,9 @@ function valuesOf(result: ReadResult | 'corrupt'): string[] {
 }
 
 test('batches of all codecs are decoded', () => {
-  const codecs = Object.values(CODECS).filter((codec) => codec !== 0 && isCodecAvailable(codec));
+  const codecs = Object.values(CODECS).filter((codec) => codec !== 0);
   const batches = codecs.map((codec, n) =>
-    batchWith(n, codec, (section) => compress(codec, section), `by ${codec}`),
+    batchWith(n, codec, (section) => compressAny(codec, section), `by ${codec}`),
   );
   assert.equal(valuesOf(decode([...batches, plainBatch(codecs.length, 'plain')])), [
     ...codecs.map((codec, n) => `${n} by ${codec}`),
@@ -79,16 +78,6 @@ test('a batch that cannot be decoded ends a read before it, and fails one that b
     rejection('CORRUPT_MESSAGE', /offset 1 of partition 3 of 't'.*from offset 2/),
   );
   assert.equal(valuesOf(decode(batches.slice(2), 2)), ['2 last']);
-});
-
-test('without zstd in Node, the error of a read says which version has it', () => {
-  if (isCodecAvailable(CODECS.zstd)) return;
-  const frame = Uint8Array.of(0x28, 0xb5, 0x2f, 0xfd, 0);
-  const batch = batchWith(0, CODECS.zstd, () => frame, 'packed');
-  assert.throws(
-    () => decode([batch]),
-    rejection('UNSUPPORTED_COMPRESSION_TYPE', /zstd needs Node\.js 22\.15/),
-  );
 });
 
 test('a corrupt batch ends a read before it, and is reported if it is the first', () => {

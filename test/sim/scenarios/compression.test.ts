@@ -1,13 +1,12 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
-import { isCodecAvailable } from '../../../src/engine/log/batch/codecs.ts';
+import { canCompress } from '../../../src/engine/log/batch/codecs.ts';
 import { CODECS } from '../../../src/engine/log/batch/record-batch.ts';
 import { type Compression, json } from '../../../src/index.ts';
 import { partitionOf } from '../../cluster/helpers.ts';
-import { assertRejected } from '../../engine/client/error-assertions.ts';
 import { assertReplicated, withCluster } from './fixtures.ts';
 
-const compressions = (Object.keys(CODECS) as Compression[]).filter((name) => isCodecAvailable(CODECS[name]));
+const compressions = (Object.keys(CODECS) as Compression[]).filter((name) => canCompress(CODECS[name]));
 
 for (const compression of compressions) {
   test(`with compression ${compression} every record is there once and in order, also after a failover`, () =>
@@ -78,12 +77,11 @@ test('a consumer decodes what a producer has encoded, and what it gets can be se
     );
   }));
 
-test('a compacted topic takes compressed batches, except for zstd', () =>
+test('a compacted topic takes compressed batches', () =>
   withCluster({ topicConfig: { 'cleanup.policy': 'compact' } }, async (cluster) => {
     for (const compression of compressions) {
       const sent = cluster.producer({ compression }).send('t', { key: 'k', value: 'v'.repeat(500) });
-      if (compression === 'zstd') await assertRejected(sent, 'UNSUPPORTED_COMPRESSION_TYPE');
-      else assert.is((await sent).partition, 0);
+      assert.is((await sent).partition, 0);
     }
   }));
 

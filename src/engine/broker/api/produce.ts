@@ -5,7 +5,7 @@ import type { KnownProducers, ProducedBatch } from '../../common/types.ts';
 import { NO_CLIENT } from '../../core/replication/commit-queue.ts';
 import { ANY_EPOCH, isEpochMismatch, leadershipError } from '../../core/replication/partition-leader.ts';
 import type { Replica } from '../../core/replication/replica.ts';
-import { checkRecords, decompressAny, inputCostOf } from '../../log/batch/codecs.ts';
+import { checkRecords, decompress, inputCostOf } from '../../log/batch/codecs.ts';
 import {
   BATCH_HEADER_BYTES,
   BatchFault,
@@ -18,7 +18,6 @@ import {
   readCrc,
   readProducerId,
   readRecordCount,
-  UnsupportedCompressionError,
 } from '../../log/batch/record-batch.ts';
 import { readRecords } from '../../log/batch/record-batch-reader.ts';
 import type { InboundBatch } from '../../shared/client-requests.ts';
@@ -157,7 +156,7 @@ function haveSameRecordBytes(one: BatchSlice, other: BatchSlice): boolean {
   return Buffer.from(records[0]).equals(records[1]);
 }
 
-/** Returns a hash of the keys and values of a batch, or undefined if it is too large, or cannot be read here. */
+/** Returns a hash of the keys and values of a batch, or undefined if it is too large or invalid. */
 function hashRecords({ bytes, at, end }: BatchSlice): string | undefined {
   if (inputCostOf(codecOf(readAttributes(bytes, at)), end - at) > MAX_COMPARED_BYTES) return undefined;
   const { createHash } = process.getBuiltinModule('node:crypto');
@@ -175,7 +174,7 @@ function hashRecords({ bytes, at, end }: BatchSlice): string | undefined {
         add(key);
         add(value);
       },
-      { decompress: decompressAny, maxDecompressedBytes: MAX_COMPARED_BYTES },
+      { decompress, maxDecompressedBytes: MAX_COMPARED_BYTES },
     );
   } catch {
     return undefined;
@@ -211,17 +210,11 @@ function validateRecords({ config }: Replica, batch: InboundBatch): ErrorCode {
   const needsKeys = isCompacted(config);
   if (origin === 'local' && !needsKeys) return 'NONE';
   const codec = codecOf(readAttributes(bytes, at));
-  if (codec === CODECS.zstd && needsKeys) return 'UNSUPPORTED_COMPRESSION_TYPE';
   // This request has used up its decompression budget. The producer retries in another request.
   const isOverBudget = origin === 'remote' && decompressed.bytes >= MAX_DECOMPRESSED_BYTES;
   if (codec !== CODECS.none && batch.withoutKey === undefined && isOverBudget) return 'REQUEST_TIMED_OUT';
-  try {
-    const withoutKey = batch.withoutKey ?? checkRecords(bytes, at, decompressed);
-    return withoutKey === -1 || (needsKeys && withoutKey > 0) ? 'INVALID_RECORD' : 'NONE';
-  } catch (error) {
-    if (error instanceof UnsupportedCompressionError) return 'NONE';
-    throw error;
-  }
+  const withoutKey = batch.withoutKey ?? checkRecords(bytes, at, decompressed);
+  return withoutKey === -1 || (needsKeys && withoutKey > 0) ? 'INVALID_RECORD' : 'NONE';
 }
 
 /** Responds to a duplicate with the offset of the original, once that is as durable as `acks` requires. */

@@ -1,23 +1,20 @@
 import { type OutputConsumer, withScratchMemory } from '../../../../native-free/kernels/scratch-memory.ts';
 import { lz4CompressFrame, lz4DecompressFrame } from '../../../../native-free/lz4/index.ts';
 import { snappyCompressXerial, snappyDecompress } from '../../../../native-free/snappy/index.ts';
+import { zstdCostBytes, zstdDecompress } from '../../../../native-free/zstd/index.ts';
 import {
   BATCH_HEADER_BYTES,
   batchBytes,
-  CODEC_NAMES,
   CODECS,
-  CorruptBatchError,
   codecOf,
   readAttributes,
   readRecordCount,
-  UnsupportedCompressionError,
 } from './record-batch.ts';
 import { type Decompress, MAX_DECOMPRESSED_BATCH_BYTES } from './record-batch-reader.ts';
 
 /** Available in zlib from Node 22.15 on. */
 interface Zstd {
   readonly zstdCompressSync?: (bytes: Uint8Array) => Uint8Array;
-  readonly zstdDecompressSync?: (bytes: Uint8Array, options: { maxOutputLength: number }) => Uint8Array;
 }
 
 /**
@@ -30,17 +27,11 @@ const MAX_GZIP_CHUNK_BYTES = 1 << 20;
 /** The cost of one byte of gzip or zstd. A megabyte of empty blocks with their own Huffman codes takes over 100 ms. */
 const HUFFMAN_INPUT_COST = 16;
 
-const ZSTD_MAGIC = [0x28, 0xb5, 0x2f, 0xfd];
-
-export const ZSTD_MISSING = `zstd needs Node.js 22.15 or newer; this is ${process.version}.`;
+export const ZSTD_MISSING = `Compressing with zstd needs Node.js 22.15 or newer; this is ${process.version}.`;
 
 // zlib is loaded with the first batch that needs it, to keep thread startup fast.
 const zlib = (): typeof import('node:zlib') => process.getBuiltinModule('node:zlib');
 
-/**
- * Decompresses for the log. Excludes zstd, because what compaction can clean must not depend on the Node
- * version.
- */
 export const decompress: Decompress = (codec, bytes, limitBytes) => {
   if (codec === CODECS.gzip) {
     const chunkSize = Math.max(
@@ -51,9 +42,8 @@ export const decompress: Decompress = (codec, bytes, limitBytes) => {
   }
   if (codec === CODECS.snappy) return snappyDecompress(bytes, limitBytes);
   if (codec === CODECS.lz4) return lz4DecompressFrame(bytes, limitBytes);
-  throw new UnsupportedCompressionError(
-    `Records that are compressed with ${CODEC_NAMES[codec] ?? `codec ${codec}`} cannot be read here.`,
-  );
+  if (codec === CODECS.zstd) return zstdDecompress(bytes, limitBytes);
+  throw new RangeError(`There is no codec ${codec}.`);
 };
 
 /** Returns the uncompressed size from the gzip trailer, which is untrusted. */
@@ -62,20 +52,6 @@ function gzipContentBytes(bytes: Uint8Array): number {
   return (a | (b << 8) | (c << 16) | (d << 24)) >>> 0;
 }
 
-/** Decompresses for readers: like `decompress`, and also zstd if this version of Node has it. */
-export const decompressAny: Decompress = (codec, bytes, limitBytes) => {
-  if (codec !== CODECS.zstd) return decompress(codec, bytes, limitBytes);
-  const { zstdDecompressSync } = zlib() as Zstd;
-  if (zstdDecompressSync === undefined) {
-    // Brokers accept batches that they cannot decompress, but only if they start like a zstd frame.
-    const isFrame = ZSTD_MAGIC.every((byte, at) => bytes[at] === byte);
-    throw isFrame
-      ? new UnsupportedCompressionError(ZSTD_MISSING)
-      : new CorruptBatchError('The records are not compressed with zstd.');
-  }
-  return zstdDecompressSync(bytes, { maxOutputLength: limitBytes });
-};
-
 /** The worst-case cost of decompressing this input, in equivalent output bytes. */
 export function inputCostOf(codec: number, inputBytes: number): number {
   return codec === CODECS.gzip || codec === CODECS.zstd ? HUFFMAN_INPUT_COST * inputBytes : inputBytes;
@@ -83,8 +59,8 @@ export function inputCostOf(codec: number, inputBytes: number): number {
 
 /**
  * Validates the records of a produced batch whose header is valid. Returns how many have no key, or -1 if
- * readers could not decode all of them. Adds the decompressed size to `decompressed`. Throws an
- * UnsupportedCompressionError if this version of Node lacks the codec.
+ * readers could not decode all of them. Adds the decompressed size to `decompressed`, or for zstd the cost
+ * of its sequences and tables if that is higher.
  */
 export function checkRecords(
   bytes: Uint8Array,
@@ -109,11 +85,11 @@ export function checkRecords(
   try {
     if (codec === CODECS.snappy) return snappyDecompress(section, limitBytes, checkInPlace);
     if (codec === CODECS.lz4) return lz4DecompressFrame(section, limitBytes, checkInPlace);
-    const records = decompressAny(codec, section, limitBytes);
-    decompressed.bytes += records.length - limitBytes;
+    const records = decompress(codec, section, limitBytes);
+    const costBytes = codec === CODECS.zstd ? zstdCostBytes(section) : 0;
+    decompressed.bytes += Math.max(records.length, costBytes) - limitBytes;
     return check(records);
-  } catch (error) {
-    if (error instanceof UnsupportedCompressionError) throw error;
+  } catch {
     return -1;
   }
 }
@@ -124,10 +100,10 @@ export function compress(codec: number, bytes: Uint8Array): Uint8Array {
   if (codec === CODECS.snappy) return snappyCompressXerial(bytes);
   if (codec === CODECS.lz4) return lz4CompressFrame(bytes);
   const { zstdCompressSync } = zlib() as Zstd;
-  if (zstdCompressSync === undefined) throw new UnsupportedCompressionError(ZSTD_MISSING);
+  if (zstdCompressSync === undefined) throw new Error(ZSTD_MISSING);
   return zstdCompressSync(bytes);
 }
 
-export function isCodecAvailable(codec: number): boolean {
+export function canCompress(codec: number): boolean {
   return codec !== CODECS.zstd || (zlib() as Zstd).zstdCompressSync !== undefined;
 }

@@ -22,7 +22,6 @@ import {
   readLastOffsetDelta,
   readMaxTimestamp,
   readRecordCount,
-  UnsupportedCompressionError,
 } from './record-batch.ts';
 import { VarintReader } from './varint.ts';
 
@@ -46,6 +45,7 @@ export interface BatchReadOptions {
   readonly fromOffset?: number;
   /** The rest of the batch is neither visited nor checked. */
   readonly maxRecords?: number;
+  /** Without this, a compressed batch counts as corrupt. */
   readonly decompress?: Decompress;
   readonly maxDecompressedBytes?: number;
   /** Control records are skipped by default. */
@@ -106,16 +106,12 @@ export function readRecords(
 
 function decompressSection(codec: number, section: Uint8Array, options: BatchReadOptions): Uint8Array {
   const { decompress, maxDecompressedBytes = MAX_DECOMPRESSED_BATCH_BYTES } = options;
-  if (decompress === undefined) {
-    throw new UnsupportedCompressionError(
-      `Batches compressed with ${CODEC_NAMES[codec]} cannot be read here.`,
-    );
-  }
+  if (decompress === undefined)
+    throw new CorruptBatchError(`The batch is compressed with ${CODEC_NAMES[codec]}, and must not be.`);
   let records: Uint8Array;
   try {
     records = decompress(codec, section, maxDecompressedBytes);
   } catch (error) {
-    if (error instanceof UnsupportedCompressionError) throw error;
     throw new CorruptBatchError(`The records do not decompress with ${CODEC_NAMES[codec]}.`, {
       cause: error,
     });

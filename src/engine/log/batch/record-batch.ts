@@ -364,8 +364,3 @@ export class CorruptBatchError extends Error {
   override readonly name = 'CorruptBatchError';
   readonly code = 'CORRUPT_MESSAGE';
 }
-
-export class UnsupportedCompressionError extends Error {
-  override readonly name = 'UnsupportedCompressionError';
-  readonly code = 'UNSUPPORTED_COMPRESSION_TYPE';
-}

@@ -1,13 +1,16 @@
 import { Buffer } from 'node:buffer';
 import { crc32c } from '../../../../native-free/crc32c/index.ts';
+import { MAX_LARGE_MESSAGE_BYTES } from '../../common/limits.ts';
 import type { AbortedTransaction } from '../../common/types.ts';
 import { sequenceAfter } from '../../core/replication/producer-states.ts';
-import { compress, decompress } from '../batch/codecs.ts';
+import { compress } from '../batch/codecs.ts';
 import { isHole } from '../batch/empty-batch.ts';
 import {
   BATCH_HEADER_BYTES,
   BatchAttribute,
   batchBytes,
+  CODECS,
+  CorruptBatchError,
   CRC_FROM,
   codecOf,
   copyBytes,
@@ -119,7 +122,7 @@ export class BatchCleaner {
     const hasHorizon = (attributes & BatchAttribute.DELETE_HORIZON) !== 0;
     const isExpired = hasHorizon && this.#isPastHorizon(baseTimestamp);
     const { keys } = this.#rules;
-    this.#clear(sectionOf(bytes, at, decompress));
+    this.#clear(sectionOf(bytes, at));
     const records = new RecordWalker(this.#section, bytes, at);
     let count = 0;
     let hasTombstone = false;
@@ -153,7 +156,7 @@ export class BatchCleaner {
     const baseTimestamp = readBaseTimestamp(bytes, at);
     if ((readAttributes(bytes, at) & BatchAttribute.DELETE_HORIZON) !== 0)
       return this.#isPastHorizon(baseTimestamp) ? 'none' : 'all';
-    this.#clear(sectionOf(bytes, at, decompress));
+    this.#clear(sectionOf(bytes, at));
     for (const records = new RecordWalker(this.#section, bytes, at); records.next(); ) this.#keep(records);
     this.#setsHorizon = this.#moveToHorizon(baseTimestamp);
     return this.#setsHorizon ? 'some' : 'all';
@@ -236,8 +239,11 @@ export class BatchCleaner {
     next: number,
     onBatch: (bytes: Buffer, length: number) => void,
   ): void {
-    const attributes = readAttributes(bytes, at);
-    const codec = codecOf(attributes);
+    const original = codecOf(readAttributes(bytes, at));
+    // Not every version of Node.js can write zstd, and its output may have more sequences than zstdDecompress()
+    // allows. Of the other codecs, gzip comes closest to its sizes.
+    const codec = original === CODECS.zstd ? CODECS.gzip : original;
+    const attributes = readAttributes(bytes, at) - original + codec;
     const batchBase = readBaseOffset(bytes, at);
     let size = this.#writeRecords(from, to, base - batchBase);
     if (codec !== 0) {
@@ -253,6 +259,11 @@ export class BatchCleaner {
       this.#encode(bytes, at, middle, to, middleOffset, next, onBatch);
       return;
     }
+    // A huge record may be small only thanks to the large window of zstd.
+    if (size > MAX_LARGE_MESSAGE_BYTES)
+      throw new CorruptBatchError(
+        `Compressed again, a record takes ${size} bytes, more than a batch may have.`,
+      );
     writeBatchHeader(
       this.#out,
       0,

@@ -1,3 +1,4 @@
+import { decompress } from '../batch/codecs.ts';
 import {
   BATCH_HEADER_BYTES,
   batchBytes,
@@ -8,16 +9,14 @@ import {
   readBaseOffset,
   readLastOffsetDelta,
   readRecordCount,
-  UnsupportedCompressionError,
 } from '../batch/record-batch.ts';
-import { type Decompress, MAX_DECOMPRESSED_BATCH_BYTES } from '../batch/record-batch-reader.ts';
+import { MAX_DECOMPRESSED_BATCH_BYTES } from '../batch/record-batch-reader.ts';
 import { VarintReader } from '../batch/varint.ts';
 
 /** Returns the decompressed records of a batch. Throws if they cannot be decompressed. */
 export function sectionOf(
   bytes: Uint8Array,
   at: number,
-  decompress: Decompress,
   limitBytes = MAX_DECOMPRESSED_BATCH_BYTES,
 ): Uint8Array {
   const section = bytes.subarray(at + BATCH_HEADER_BYTES, at + batchBytes(bytes, at));
@@ -26,7 +25,6 @@ export function sectionOf(
   try {
     return decompress(codec, section, limitBytes);
   } catch (cause) {
-    if (cause instanceof UnsupportedCompressionError) throw cause;
     const base = readBaseOffset(bytes, at);
     throw new CorruptBatchError(`The records of the batch at offset ${base} do not decompress.`, { cause });
   }

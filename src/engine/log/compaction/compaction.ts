@@ -15,7 +15,6 @@
 
 import { Buffer } from 'node:buffer';
 import type { AbortedTransaction } from '../../common/types.ts';
-import { decompress } from '../batch/codecs.ts';
 import { abortsTransactions, encodeEmptyBatch, isFillerOrHole } from '../batch/empty-batch.ts';
 import {
   batchBytes,
@@ -28,7 +27,6 @@ import {
   readLeaderEpoch,
   readMaxTimestamp,
   readRecordCount,
-  UnsupportedCompressionError,
 } from '../batch/record-batch.ts';
 import { isMarkerHeader } from '../batch/transaction-marker.ts';
 import type { EpochStart } from '../files/checkpoint-files.ts';
@@ -187,7 +185,7 @@ class Compaction {
     // Control records and aborted ones supersede nothing.
     if (isControl(readAttributes(bytes, at)) || this.#transactions.isAborted(bytes, at)) return true;
     const keys = this.#keys;
-    const section = sectionOf(bytes, at, decompress);
+    const section = sectionOf(bytes, at);
     if (!keys.hasCapacityFor(readRecordCount(bytes, at), section.length)) return false;
     for (const records = new RecordWalker(section, bytes, at); records.next(); );
     const base = readBaseOffset(bytes, at);
@@ -323,7 +321,7 @@ class Compaction {
       return undefined;
     } catch (error) {
       // A producer may have written anything under a matching CRC.
-      if (!(error instanceof CorruptBatchError || error instanceof UnsupportedCompressionError)) throw error;
+      if (!(error instanceof CorruptBatchError)) throw error;
       return { message: error.message, isCorruption: false };
     }
   }

@@ -1,5 +1,4 @@
 import type { TimestampedOffset } from '../../common/types.ts';
-import { decompress } from '../batch/codecs.ts';
 import {
   BatchAttribute,
   CorruptBatchError,
@@ -8,7 +7,6 @@ import {
   readBaseOffset,
   readBaseTimestamp,
   readMaxTimestamp,
-  UnsupportedCompressionError,
 } from '../batch/record-batch.ts';
 import { RecordWalker, sectionOf } from '../compaction/compaction-records.ts';
 import { limitIndexes, type Segment } from './segment.ts';
@@ -53,7 +51,7 @@ export function firstRecordSince(
 
 /**
  * Finds the first record of the batch at `at`, from the offset `from` on, that is not older than `timestamp`.
- * If the batch cannot be decoded here, returns the first of these offsets: a reader that starts there misses
+ * If the batch is invalid or too large, returns the first of these offsets: a reader that starts there misses
  * nothing, and gets the error.
  */
 export function firstRecordIn(
@@ -69,7 +67,7 @@ export function firstRecordIn(
   const baseTimestamp = readBaseTimestamp(bytes, at);
   let found: TimestampedOffset | undefined;
   try {
-    const section = sectionOf(bytes, at, decompress, MAX_SEARCH_DECOMPRESSED_BYTES);
+    const section = sectionOf(bytes, at, MAX_SEARCH_DECOMPRESSED_BYTES);
     // The loop goes through all records, because some corrupt batches are only detected at their end.
     for (const records = new RecordWalker(section, bytes, at); records.next(); ) {
       const offset = base + records.offsetDelta;
@@ -78,8 +76,7 @@ export function firstRecordIn(
         found = { offset, timestamp: recordTimestamp };
     }
   } catch (error) {
-    const isUnreadable = error instanceof UnsupportedCompressionError || error instanceof CorruptBatchError;
-    if (!isUnreadable) throw error;
+    if (!(error instanceof CorruptBatchError)) throw error;
     return { offset: Math.max(base, from), timestamp: newest };
   }
   return found;

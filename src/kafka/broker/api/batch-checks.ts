@@ -6,7 +6,7 @@ import {
   MAX_DECOMPRESSED_BYTES,
   MIN_BATCH_COST_BYTES,
 } from '../../../engine/common/limits.ts';
-import { checkRecords, inputCostOf, isCodecAvailable } from '../../../engine/log/batch/codecs.ts';
+import { checkRecords, inputCostOf } from '../../../engine/log/batch/codecs.ts';
 import {
   CODECS,
   checkProducedBatch,
@@ -179,6 +179,5 @@ function needsCheck(
   if (codec === CODECS.none || context.decompressed.bytes >= MAX_DECOMPRESSED_BYTES) return false;
   const replica = context.broker.replicas[partitionIdOf(context, topic, index) ?? -1];
   if (replica?.isLeader !== true) return false;
-  const fault = checkProducedBatch(records, 0, records.length, replica.config['max.message.bytes']);
-  return fault === 0 && isCodecAvailable(codec);
+  return checkProducedBatch(records, 0, records.length, replica.config['max.message.bytes']) === 0;
 }

@@ -1,4 +1,4 @@
-import { decompressAny, inputCostOf } from '../../../engine/log/batch/codecs.ts';
+import { decompress, inputCostOf } from '../../../engine/log/batch/codecs.ts';
 import {
   checkProducedBatch,
   codecOf,
@@ -23,10 +23,10 @@ export function recordsWithoutKey(batch: Uint8Array, decompressed: { bytes: numb
   if (inputCost > MAX_INLINE_DECOMPRESSED_BYTES || decompressed.bytes + cost > DECOMPRESSED_BURST_BYTES)
     return [];
   decompressed.bytes += cost;
-  const decompress: Decompress = (codec, bytes, limitBytes) => {
+  const counting: Decompress = (codec, bytes, limitBytes) => {
     // A failed decompression may have taken as long as the largest one.
     decompressed.bytes += limitBytes;
-    const records = decompressAny(codec, bytes, limitBytes);
+    const records = decompress(codec, bytes, limitBytes);
     decompressed.bytes += records.length - limitBytes;
     return records;
   };
@@ -41,7 +41,7 @@ export function recordsWithoutKey(batch: Uint8Array, decompressed: { bytes: numb
         if (key === null) indexes.push(index);
         index++;
       },
-      { decompress, maxDecompressedBytes: MAX_INLINE_DECOMPRESSED_BYTES },
+      { decompress: counting, maxDecompressedBytes: MAX_INLINE_DECOMPRESSED_BYTES },
     );
   } catch {
     return [];

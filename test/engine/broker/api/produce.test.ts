@@ -8,7 +8,6 @@ import type { KnownProducers, ProducedBatch, SequenceResult } from '../../../../
 import { NO_CLIENT } from '../../../../src/engine/core/replication/commit-queue.ts';
 import { ANY_EPOCH } from '../../../../src/engine/core/replication/partition-leader.ts';
 import type { Replica } from '../../../../src/engine/core/replication/replica.ts';
-import { compress } from '../../../../src/engine/log/batch/codecs.ts';
 import {
   BATCH_HEADER_BYTES,
   BatchAttribute,
@@ -17,7 +16,8 @@ import {
   writeAttributes,
   writeCrc,
 } from '../../../../src/engine/log/batch/record-batch.ts';
-import { encodeBatch, goldenBatches } from '../../log/batch/record-batch-fixtures.ts';
+import { repeating, SEQUENCES_BLOCK } from '../../../native-free/zstd/fixtures.ts';
+import { compressAny, encodeBatch, goldenBatches } from '../../log/batch/record-batch-fixtures.ts';
 import { EPOCH, replicaOf, TestConnection, TestHost } from './fixtures.ts';
 
 const AT = 16;
@@ -186,13 +186,10 @@ for (const policy of ['compact', 'compact,delete'] as const) {
     assert.is(admitted(keyed), 'NONE');
     assert.is(admitted(encodeBatch([{ key, value: key }, { value: key }])), 'INVALID_RECORD');
     assert.is(admitted(valid), 'INVALID_RECORD');
-    for (const codec of [1, 2, 3]) {
+    for (const codec of [1, 2, 3, 4]) {
       assert.is(admitted(compressed(keyed, codec)), 'NONE');
       assert.is(admitted(compressed(valid, codec)), 'INVALID_RECORD');
     }
-    const zstd = compressed(keyed, 3);
-    writeAttributes(zstd, 0, 4);
-    assert.is(admitted(withValidCrc(zstd)), 'UNSUPPORTED_COMPRESSION_TYPE');
     // A codec other than that of the records, and a record that is longer than its batch.
     const lie = keyed.slice();
     writeAttributes(lie, 0, 1);
@@ -209,7 +206,7 @@ test('a batch of another process is rejected if consumers could not decode all o
   const short = withValidCrc(withByte(BATCH_HEADER_BYTES, (byte) => byte - 2));
   for (const batch of [garbage, short]) {
     assert.is(admit({ batch, decompressed: { bytes: 0 } }), 'INVALID_RECORD');
-    for (const codec of [1, 2, 3])
+    for (const codec of [1, 2, 3, 4])
       assert.is(admit({ batch: compressed(batch, codec), decompressed: { bytes: 0 } }), 'INVALID_RECORD');
   }
   // Garbage instead of compressed records.
@@ -238,6 +235,15 @@ test('a batch that another implementation has encoded is taken', () => {
     taken++;
   }
   assert.ok(taken > 50, `${taken}`);
+});
+
+test('the sequences of zstd count toward the budget of a request, though they decompress to little', () => {
+  const batch = Buffer.concat([valid.subarray(0, BATCH_HEADER_BYTES), repeating(SEQUENCES_BLOCK, 1)]);
+  batch.writeInt32BE(batch.length - 12, 8);
+  writeAttributes(batch, 0, 4);
+  const decompressed = { bytes: MAX_DECOMPRESSED_BYTES - 500_000 };
+  const codes = [1, 2].map(() => admit({ batch: withValidCrc(batch), decompressed }));
+  assert.equal(codes, ['INVALID_RECORD', 'REQUEST_TIMED_OUT']);
 });
 
 test('a request whose batches decompress to very much is served in parts', () => {
@@ -334,7 +340,7 @@ test('a batch that is rejected for another reason is not checked by its sequence
 });
 
 function compressed(batch: Uint8Array, codec: number): Uint8Array {
-  const packed = compress(codec, batch.subarray(BATCH_HEADER_BYTES));
+  const packed = compressAny(codec, batch.subarray(BATCH_HEADER_BYTES));
   const bytes = Buffer.concat([batch.subarray(0, BATCH_HEADER_BYTES), packed]);
   bytes.writeInt32BE(bytes.length - 12, 8);
   writeAttributes(bytes, 0, codec);

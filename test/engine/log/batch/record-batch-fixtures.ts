@@ -1,5 +1,6 @@
 import { readFileSync } from 'node:fs';
 import { crc32cByTable } from '../../../../native-free/crc32c/index.ts';
+import { canCompress, compress } from '../../../../src/engine/log/batch/codecs.ts';
 import {
   BatchAttribute,
   writeBaseOffset,
@@ -7,6 +8,7 @@ import {
 } from '../../../../src/engine/log/batch/record-batch.ts';
 import { type BatchReadOptions, readRecords } from '../../../../src/engine/log/batch/record-batch-reader.ts';
 import { BatchWriter } from '../../../../src/engine/log/batch/record-batch-writer.ts';
+import { storedFrame } from '../../../native-free/zstd/fixtures.ts';
 
 /** A record as plain bytes, for comparison. */
 export interface PlainRecord {
@@ -148,4 +150,9 @@ export function readBatch(
 /** The attributes of a case. */
 export function attributesOf(golden: GoldenCase): number {
   return (golden.transactional ? BatchAttribute.TRANSACTIONAL : 0) + (golden.codec ?? 0);
+}
+
+/** Like compress(), and also with zstd where Node.js cannot compress it. */
+export function compressAny(codec: number, section: Uint8Array): Uint8Array {
+  return canCompress(codec) ? compress(codec, section) : storedFrame(section);
 }

@@ -1,7 +1,7 @@
-import { gunzipSync } from 'node:zlib';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { crc32cByTable } from '../../../../native-free/crc32c/index.ts';
+import { decompress } from '../../../../src/engine/log/batch/codecs.ts';
 import * as header from '../../../../src/engine/log/batch/record-batch.ts';
 import { BatchFault, batchFaultMessage } from '../../../../src/engine/log/batch/record-batch.ts';
 import { attributesOf, encodeBatch, goldenBatch, goldenBatches, readBatch } from './record-batch-fixtures.ts';
@@ -65,10 +65,9 @@ test("a control batch has the same bytes as Java's", () => {
 test('the reader decodes the batches of other clients', () => {
   let read = 0;
   for (const { source, golden, bytes } of goldenBatches()) {
-    if ((golden.codec ?? 0) > 1) continue;
     const records = readBatch(bytes, {
       includeControl: true,
-      decompress: (_codec, section) => gunzipSync(section),
+      decompress,
     });
     const expected = golden.records.map((record, index) => ({
       ...record,
@@ -78,7 +77,7 @@ test('the reader decodes the batches of other clients', () => {
     assert.equal(records, expected, `${source}: ${golden.name}`);
     read++;
   }
-  assert.is(read, 87);
+  assert.is(read, 93);
 });
 
 test("the header fields of other clients' batches are read correctly", () => {

@@ -4,7 +4,6 @@ import {
   BATCH_HEADER_BYTES,
   BatchAttribute,
   CorruptBatchError,
-  UnsupportedCompressionError,
 } from '../../../../src/engine/log/batch/record-batch.ts';
 import { type Decompress, readRecords } from '../../../../src/engine/log/batch/record-batch-reader.ts';
 import { encodeBatch, goldenBatch, type PlainRecord, readBatch } from './record-batch-fixtures.ts';
@@ -150,8 +149,7 @@ test('without a decoder a compressed batch throws an error that names its codec'
       readBatch(bytes);
       assert.unreachable();
     } catch (error) {
-      assert.instance(error, UnsupportedCompressionError);
-      assert.is((error as UnsupportedCompressionError).code, 'UNSUPPORTED_COMPRESSION_TYPE');
+      assert.instance(error, CorruptBatchError);
       assert.match((error as Error).message, name);
     }
   }
@@ -198,10 +196,6 @@ test('a batch is corrupt if its decoder fails or exceeds the limit', () => {
   const read = (): unknown =>
     readBatch(compressed(ten), { decompress: excessive, maxDecompressedBytes: 100 });
   assert.throws(read, /more than 100 bytes/);
-  const rejecting: Decompress = () => {
-    throw new UnsupportedCompressionError('not this one');
-  };
-  assert.throws(() => readBatch(compressed(ten), { decompress: rejecting }), /not this one/);
 });
 
 test('each fault of a record has its own message', () => {

@@ -1,6 +1,6 @@
 import * as assert from 'uvu/assert';
 import { crc32c } from '../../../../native-free/crc32c/index.ts';
-import { compress, decompress } from '../../../../src/engine/log/batch/codecs.ts';
+import { decompress } from '../../../../src/engine/log/batch/codecs.ts';
 import {
   BATCH_HEADER_BYTES,
   BatchAttribute,
@@ -35,7 +35,7 @@ import {
 import { encodeIndexFiles } from '../../../../src/engine/log/segments/seal.ts';
 import { SegmentIndex } from '../../../../src/engine/log/segments/segment-index.ts';
 import { type SegmentScan, scanSegment } from '../../../../src/engine/log/segments/segment-scan.ts';
-import { encodeBatch, readBatch } from '../batch/record-batch-fixtures.ts';
+import { compressAny, encodeBatch, readBatch } from '../batch/record-batch-fixtures.ts';
 
 export const DIRECTORY = 'topic-0';
 export const INTERVAL_BYTES = 200;
@@ -80,7 +80,7 @@ export function batchOf(base: number, puts: readonly Put[], shape: BatchShape = 
   }));
   const plain = encodeBatch(records, { baseOffset: base, leaderEpoch: epoch, attributes, producer });
   if (codec === 0) return Buffer.from(plain);
-  const packed = compress(codec, plain.subarray(BATCH_HEADER_BYTES));
+  const packed = compressAny(codec, plain.subarray(BATCH_HEADER_BYTES));
   const bytes = Buffer.concat([plain.subarray(0, BATCH_HEADER_BYTES), packed]);
   bytes.writeInt32BE(bytes.length - 12, 8);
   writeAttributes(bytes, 0, attributes | codec);

@@ -1,16 +1,20 @@
+import { createHash } from 'node:crypto';
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import type { AbortedTransaction } from '../../../../src/engine/common/types.ts';
 import { wallTime } from '../../../../src/engine/common/wall-time.ts';
 import { encodeEmptyBatch, HOLE_TIMESTAMP } from '../../../../src/engine/log/batch/empty-batch.ts';
 import {
+  BATCH_HEADER_BYTES,
   BatchAttribute,
+  CODECS,
   checkBatch,
   nextOffset,
   readBaseOffset,
   readBaseSequence,
   readProducerId,
   readRecordCount,
+  writeAttributes,
   writeBaseOffset,
   writeLeaderEpoch,
 } from '../../../../src/engine/log/batch/record-batch.ts';
@@ -26,8 +30,10 @@ import {
 } from '../../../../src/engine/log/files/file-names.ts';
 import { MemoryDisk } from '../../../../src/engine/log/files/memory-disk.ts';
 import { decodeAborted } from '../../../../src/engine/log/segments/aborted-index.ts';
+import { FAR_MATCH_BLOCK, frameOf, rawBlock } from '../../../native-free/zstd/fixtures.ts';
 import * as fc from '../../../tools/fast-check.ts';
 import { isQuick } from '../../../tools/quick.ts';
+import { encodeBatch } from '../batch/record-batch-fixtures.ts';
 import {
   type BatchShape,
   basesOf,
@@ -240,12 +246,16 @@ for (const [codec, name] of [
   [1, 'gzip'],
   [2, 'snappy'],
   [3, 'lz4'],
+  [4, 'zstd'],
 ] as const) {
   test(`batches compressed with ${name} are cleaned, and compressed anew`, async () => {
     const disk = logOf(['a=1 b=1 c=1', 'a=2'], { codec });
     await compactNow(disk);
     assert.is(show(disk), '1:b=1 2:c=1 3:a=2');
-    for (const { attributes } of readLog(disk)) assert.is(attributes, codec);
+    assert.equal(
+      readLog(disk).map(({ attributes }) => attributes),
+      [name === 'zstd' ? CODECS.gzip : codec, codec],
+    );
   });
 }
 
@@ -260,9 +270,39 @@ test('compaction stops before a batch that cannot be decompressed, and reports i
   assert.is(groups.length, 1);
   assert.is(
     fault?.message,
-    `topic-0/00000000000000000000.log, byte ${file.size - third.bytes.length}, offset 2: Records that are compressed with zstd cannot be read here.`,
+    `topic-0/00000000000000000000.log, byte ${file.size - third.bytes.length}, offset 2: The records of the batch at offset 2 do not decompress.`,
   );
 });
+
+if (!isQuick)
+  test('compaction stops before a record that would outgrow the largest batch', () => {
+    // The value is 3 MiB of noise, six times. Only a large window compresses that.
+    const [blockBytes, periodBytes] = [128 << 10, 3 << 20];
+    const noise = createHash('shake128', { outputLength: periodBytes }).digest();
+    const records = [
+      { key: Buffer.from('a'), value: Buffer.from('1') },
+      { key: Buffer.from('b'), value: Buffer.alloc(6 * periodBytes, noise) },
+    ];
+    const plain = encodeBatch(records, { leaderEpoch: 3, capacityBytes: 7 * periodBytes });
+    const blocks = [
+      rawBlock(plain.subarray(BATCH_HEADER_BYTES, -1 - 6 * periodBytes)),
+      ...Array.from({ length: 6 * 24 }, (_, n) =>
+        n < 24 ? rawBlock(noise.subarray(n * blockBytes, (n + 1) * blockBytes)) : FAR_MATCH_BLOCK,
+      ),
+      rawBlock(plain.subarray(-1)),
+    ];
+    const batch = Buffer.concat([plain.subarray(0, BATCH_HEADER_BYTES), frameOf(blocks, 22)]);
+    batch.writeInt32BE(batch.length - 12, 8);
+    writeAttributes(batch, 0, CODECS.zstd);
+    const disk = new MemoryDisk();
+    writeSegments(disk, [[sealed(batch)], [batchOf(2, puts('a=2'))]]);
+    const running = compact(disk, taskOf(disk, { maxMapBytes: 64 << 20 }));
+    let step = running.next();
+    while (!step.done) step = running.next();
+    const { cleanedTo, groups, fault } = step.value;
+    assert.equal([cleanedTo, groups.length, fault?.offset, fault?.isCorruption], [0, 0, 0, false]);
+    assert.is(recordsOf(disk)[1].value?.length, records[1].value.toString().length);
+  });
 
 test('compaction stops before a batch with invalid records, which supersede nothing', async () => {
   const disk = logOf(['b=0 a=1 b=1 d=1 | c=1 a=2 b=2', 'c=2']);

@@ -201,14 +201,7 @@ function checkResults(log: SegmentLog, name: string): void {
       assert.is(found, undefined);
       continue;
     }
-    const batch = batches.find((each) => nextOffset(each, 0) > offset) as Buffer;
-    // In a batch compressed with zstd, Kafka finds the record. Tidemark cannot decode it, and returns the
-    // start of the batch.
-    const isUnreadable = codecOf(readAttributes(batch, 0)) === 4;
-    const expected = isUnreadable
-      ? { offset: readBaseOffset(batch, 0), timestamp: readMaxTimestamp(batch, 0) }
-      : { offset, timestamp };
-    assert.equal(found, expected, `timestamp ${asked}`);
+    assert.equal(found, { offset, timestamp }, `timestamp ${asked}`);
   }
 }
 

@@ -5,7 +5,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { crc32cByTable } from '../../../../native-free/crc32c/index.ts';
 import { type ErrorCode, errorNumber } from '../../../../src/engine/common/errors.ts';
-import { compress, isCodecAvailable } from '../../../../src/engine/log/batch/codecs.ts';
+import { compress } from '../../../../src/engine/log/batch/codecs.ts';
 import {
   BATCH_HEADER_BYTES,
   CODECS,
@@ -17,6 +17,7 @@ import { Cluster } from '../../../../src/index.ts';
 import { apiVersions } from '../../../../src/kafka/protocol/cluster.ts';
 import { produce } from '../../../../src/kafka/protocol/records.ts';
 import { encodeBatch } from '../../../engine/log/batch/record-batch-fixtures.ts';
+import { frameOf, storedFrame, zerosBlock } from '../../../native-free/zstd/fixtures.ts';
 import { until } from '../../../threads/fixtures.ts';
 import { encodeRequest, WireClient } from '../../../threads/wire-client.ts';
 import { threadCpuMs, threadIds } from '../../../tools/cpu-time.ts';
@@ -39,9 +40,9 @@ test.before(async () => {
 
 test.after(() => cluster.close());
 
-/** A batch of one record, with this section in the place of its records. */
-function batchOf(codec: number, section: Uint8Array): Buffer {
-  const bytes = Buffer.concat([encodeBatch([{}]).subarray(0, BATCH_HEADER_BYTES), section]);
+/** A batch, by default of one record, with this section in the place of its records. */
+function batchOf(codec: number, section: Uint8Array, plain = encodeBatch([{}])): Buffer {
+  const bytes = Buffer.concat([plain.subarray(0, BATCH_HEADER_BYTES), section]);
   bytes.writeInt32BE(bytes.length - 12, 8);
   writeAttributes(bytes, 0, codec);
   writeCrc(bytes, 0, crc32cByTable(bytes.subarray(CRC_FROM)));
@@ -118,10 +119,10 @@ async function longestWaitMs(
 
 for (const name of ['gzip', 'snappy', 'lz4', 'zstd'] as const) {
   const codec = CODECS[name];
-  if (!isCodecAvailable(codec)) continue;
   timedTest(`others are served during ${name} bombs`, () => {
     // Gzip members and the frames of LZ4 and zstd can be concatenated. Snappy's blocks follow one header.
-    const part = compress(codec, Buffer.alloc(MIB));
+    const part =
+      name === 'zstd' ? frameOf(Array(8).fill(zerosBlock()), 27) : compress(codec, Buffer.alloc(MIB));
     const more = part.subarray(name === 'snappy' ? 16 : 0);
     const bomb = batchOf(codec, Buffer.concat([part, ...Array(65).fill(more)]));
     return assertOthersAreServed([bomb, bomb, bomb], ['INVALID_RECORD', 'REQUEST_TIMED_OUT']);
@@ -193,6 +194,22 @@ test('large batches are appended, and later requests do not overtake them', asyn
   );
   const { records } = await cluster.read(topic, { partition: 0, offset: 1 });
   assert.is(records[0].value?.length, 3 * MIB);
+});
+
+test('a compacted topic takes zstd, and the thread of its broker finds a record in it by time', async () => {
+  const topic = await newTopic({ 'cleanup.policy': 'compact' });
+  const plain = encodeBatch([100, 200, 300].map((timestamp) => ({ key: Buffer.from('k'), timestamp })));
+  // Two frames need the WebAssembly decoder on every version of Node.js.
+  const frames = [storedFrame(plain.subarray(BATCH_HEADER_BYTES)), frameOf([])];
+  const client = await WireClient.connect(cluster.addresses[0]);
+  const [{ errorCode }] = await send(client, topic, [batchOf(CODECS.zstd, Buffer.concat(frames), plain)]);
+  await client.close();
+  assert.is(errorCode, 0);
+  const { records } = await cluster.read(topic, { partition: 0, timestamp: 150 });
+  assert.equal(
+    records.map(({ offset }) => offset),
+    [1, 2],
+  );
 });
 
 test('a large batch needs keys in a compacted topic', async () => {
