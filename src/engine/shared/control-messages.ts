@@ -73,7 +73,7 @@ export interface BrokerThreadData {
   readonly maintenance?: Partial<MaintenanceSettings> | undefined;
 }
 
-/** How often and how fast sealed segments are compacted and scrubbed. */
+/** How often and how fast sealed segments are compacted and scrubbed, and how soon they may expire. */
 export interface MaintenanceSettings {
   /** How often the broker checks for segments that need maintenance. */
   readonly intervalMs: number;
@@ -81,6 +81,8 @@ export interface MaintenanceSettings {
   /** The shortest time between two scrubs of a segment. */
   readonly scrubIntervalMs: number;
   readonly scrubBytesPerSecond: number;
+  /** Default: RETENTION_GRACE_MS. */
+  readonly retentionGraceMs?: number;
 }
 
 export interface PartitionAssignment {

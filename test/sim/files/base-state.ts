@@ -51,9 +51,16 @@ export interface BaseState {
   readonly history: readonly Files[];
 }
 
-/** The options of every start. Compaction runs as often as housekeeping, so that one wait covers both. */
+/**
+ * The options of every start. Compaction runs as often as housekeeping, and retention acts in its first round, so that
+ * one wait covers all of them.
+ */
 export function startOptions(brokers: number): ClusterOptions {
-  return { brokers, logger: SILENT, maintenance: { intervalMs: CHECKPOINT_INTERVAL_MS } };
+  return {
+    brokers,
+    logger: SILENT,
+    maintenance: { intervalMs: CHECKPOINT_INTERVAL_MS, retentionGraceMs: 0 },
+  };
 }
 
 /** Runs the workloads together. Returns the states of each cluster size after a kill and after a clean stop. */

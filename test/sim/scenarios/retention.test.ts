@@ -1,9 +1,10 @@
-// Retention while producers write and consumers read.
+// Retention while producers write and consumers read, and of records that arrive with old timestamps.
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
+import { CHECKPOINT_INTERVAL_MS } from '../../../src/engine/common/limits.ts';
 import { type Cluster, type Durability, TidemarkError } from '../../../src/index.ts';
 import { numbered, partitionOf, text } from '../../cluster/helpers.ts';
-import { sleep, until, withCluster } from './fixtures.ts';
+import { allInSync, simulate, sleep, until, withCluster } from './fixtures.ts';
 
 const SLOW_MS = 60;
 
@@ -96,5 +97,60 @@ for (const durability of ['memory', 'os'] satisfies Durability[]) {
       },
     ));
 }
+
+const MINUTE_MS = 60_000;
+/** Retention notices an append at its next check, and deletes at a later one. */
+const CHECKS_MS = 2 * CHECKPOINT_INTERVAL_MS + 100;
+/** A record from 1970 that fills most of a small segment. */
+const FIXTURE = { value: Buffer.alloc(10_000), timestamp: 1 };
+const SMALL_SEGMENTS = { 'segment.bytes': 16_384 };
+
+/** Asserts that the log starts at `from` for this long, and then at `to`. */
+async function assertExpires(cluster: Cluster, afterMs: number, from: number, to: number): Promise<void> {
+  await sleep(afterMs - 100);
+  assert.is(partitionOf(cluster).logStart, from);
+  await sleep(100 + CHECKS_MS);
+  assert.is(partitionOf(cluster).logStart, to);
+}
+
+test('a segment with old timestamps stays for five minutes after its last append, also at a new leader', () =>
+  withCluster({ durability: 'os', topicConfig: SMALL_SEGMENTS }, async (cluster) => {
+    const producer = cluster.producer();
+    // The second record seals the first one's segment, and the third joins it in the active one.
+    for (const record of [FIXTURE, FIXTURE]) await producer.send('t', record);
+    await sleep(MINUTE_MS / 2);
+    await cluster.faults.kill(partitionOf(cluster).leader);
+    await producer.send('t', { ...FIXTURE, value: 'small' });
+    await assertExpires(cluster, 4.5 * MINUTE_MS - 1_000, 0, 1);
+    await assertExpires(cluster, MINUTE_MS / 2 - CHECKS_MS, 1, 3);
+  }));
+
+test('after a start, old records stay for retention.ms if that is shorter', () =>
+  simulate(async (simulation) => {
+    const first = await simulation.start({ durability: 'os' });
+    await first.admin.createTopic('t', { config: { 'retention.ms': MINUTE_MS } });
+    await first.producer().send('t', FIXTURE);
+    await sleep(MINUTE_MS / 2);
+    await first.close();
+    const cluster = await simulation.start({});
+    await allInSync(cluster);
+    await assertExpires(cluster, MINUTE_MS, 0, 1);
+  }));
+
+test('with retentionGraceMs 0, as in the simulation of file faults, old records go at the first check', () =>
+  withCluster({ brokers: 1, durability: 'os', maintenance: { retentionGraceMs: 0 } }, async (cluster) => {
+    await cluster.producer().send('t', FIXTURE);
+    await sleep(CHECKPOINT_INTERVAL_MS + 100);
+    assert.is(partitionOf(cluster).logStart, 1);
+  }));
+
+test('retention.bytes deletes segments that were just written', () =>
+  withCluster({ brokers: 1, durability: 'os', topicConfig: SMALL_SEGMENTS }, async (cluster) => {
+    const producer = cluster.producer();
+    for (const record of [FIXTURE, FIXTURE, FIXTURE]) await producer.send('t', record);
+    await cluster.admin.alterTopicConfig('t', { set: { 'retention.bytes': 1 } });
+    await sleep(CHECKPOINT_INTERVAL_MS + 100);
+    assert.is(partitionOf(cluster).logStart, 2);
+  }));
 
 test.run();

@@ -55,6 +55,7 @@ export class LogManager {
   readonly #corruptSegments: CorruptSegments;
   readonly #loader: ReplicaLoader;
   readonly #logDir: BrokerLogDir | undefined;
+  readonly #retentionGraceMs: number | undefined;
   readonly #lostFiles: LostFiles;
   readonly #stopMaintenance: () => void;
   #maintaining: Promise<void> | undefined;
@@ -72,6 +73,7 @@ export class LogManager {
     this.#corruptSegments = corruptSegments;
     this.#loader = loader;
     this.#logDir = logDir;
+    this.#retentionGraceMs = maintenance?.retentionGraceMs;
     this.#lostFiles = new LostFiles(loader.disk);
     this.maintenance = new LogMaintenance(context, {
       peers,
@@ -249,14 +251,16 @@ export class LogManager {
     this.#lostFiles.check(this.#persistentLogs().map(({ log }) => log));
     this.#repairCorrupt();
     const { steadyClock } = this.#context;
-    const nowMs = steadyClock.nowMs();
-    const ageOf = (timestamp: number): number => nowMs - steadyClock.fromWall(wallTime(timestamp));
+    const ageOf = (timestamp: number): number =>
+      steadyClock.nowMs() - steadyClock.fromWall(wallTime(timestamp));
     for (const replica of this.#context.replicas) {
       await this.#maybeYield(1);
       if (replica?.state !== 'online') continue;
       if (!this.#needsSync(replica)) this.#followLogStart(replica);
       else if (this.#leaderStartOf(replica) > replica.log.logStart) this.followLogStarts();
-      await this.#corruptSegments.guard(replica, () => segmentLogOf(replica)?.applyRetention(nowMs, ageOf));
+      await this.#corruptSegments.guard(replica, () =>
+        segmentLogOf(replica)?.applyRetention(steadyClock.nowMs(), ageOf, this.#retentionGraceMs),
+      );
       if (replica.isLeader) this.#context.logs.publishLogStart(replica, replica.log.logStart);
     }
     for (const { log, replica } of this.#persistentLogs())

@@ -1,5 +1,5 @@
 import { isCompacted, logPolicy, type TopicConfig } from '../../common/config.ts';
-import { FLUSH_THRESHOLD_BYTES } from '../../common/limits.ts';
+import { FLUSH_THRESHOLD_BYTES, RETENTION_GRACE_MS } from '../../common/limits.ts';
 import type {
   EpochEnd,
   Extent,
@@ -337,16 +337,25 @@ export class SegmentLog implements PartitionLog, ProducedLog {
   }
 
   /**
-   * Seals the active segment if it is old enough, and drops old segments. `ageOf` returns the age of a record
-   * timestamp: the wall clock may have been adjusted since.
+   * Seals the active segment if it is old enough, and drops old segments. `nowMs` is monotonic. `ageOf` returns the
+   * age of a record timestamp: the wall clock may have been adjusted since.
    */
-  applyRetention(nowMs: number, ageOf = (timestamp: number): number => nowMs - timestamp): void {
+  applyRetention(
+    nowMs: number,
+    ageOf = (timestamp: number): number => nowMs - timestamp,
+    maxGraceMs = RETENTION_GRACE_MS,
+  ): void {
     const { config } = this;
     const active = this.#segments.at(-1);
     const retentionMs = this.#isDeleting ? config['retention.ms'] : -1;
+    const graceMs = Math.min(maxGraceMs, retentionMs);
+    for (const segment of this.#segments) segment.idleSinceMs ??= nowMs;
     // Records without a timestamp do not expire.
-    const isExpired = ({ maxTimestamp }: Segment): boolean =>
-      retentionMs >= 0 && maxTimestamp >= 0 && ageOf(maxTimestamp) > retentionMs;
+    const isExpired = ({ maxTimestamp, idleSinceMs = nowMs }: Segment): boolean =>
+      retentionMs >= 0 &&
+      nowMs - idleSinceMs >= graceMs &&
+      maxTimestamp >= 0 &&
+      ageOf(maxTimestamp) > retentionMs;
     if (active !== undefined && active.bytes > 0 && (this.#isOld(active, nowMs) || isExpired(active))) {
       this.flush();
       this.#roll();
@@ -469,6 +478,8 @@ export class SegmentLog implements PartitionLog, ProducedLog {
       this.#unsynced.delete(segment);
     }
     this.#bytes += cleaned.bytes;
+    // Rewriting is no append. Otherwise frequent compaction would keep a segment from ever expiring.
+    cleaned.idleSinceMs = replaced.at(-1)?.idleSinceMs;
     this.#directory.markChanged();
   }
 

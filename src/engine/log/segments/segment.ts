@@ -103,6 +103,11 @@ export class Segment {
   holders = 0;
   /** Whether this run created the segment, so that its bytes may still be in the page cache. */
   isRecent = false;
+  /**
+   * When retention first saw the segment after its last append, on the monotonic clock. An append clears it, and so
+   * need not read the clock.
+   */
+  idleSinceMs: number | undefined;
   /** The corruption that a read has found. A repair replaces the segment. */
   corruption: CorruptSegmentError | undefined;
   #index: SegmentIndex | undefined;
@@ -235,6 +240,7 @@ export class Segment {
     this.index.add(this.bytes, next - 1, maxTimestamp);
     this.bytes += length;
     this.nextOffset = next;
+    this.idleSinceMs = undefined;
   }
 
   /**

@@ -130,26 +130,28 @@ test('a deletion reports what it has deleted, not what a later one deletes meanw
     });
   }));
 
-test('records are kept for as long as they should be although the wall clock is set', () =>
-  withDirectory(async (path) => {
-    const logDirOf = () => ({ path, isTemporary: false });
-    const clock = new FakeClock();
-    clock.step(1_700_000_000_000 - clock.nowMs());
-    await withBrokers({ count: 1, durability: 'os', logDirOf, clock }, async (brokers) => {
-      const config = topicConfig({ 'retention.ms': 60_000 });
-      await brokers.get(1).assign([{ ...assigned, config, isKept: false }], new Map());
-      brokers.append(0, 1);
-      await brokers.settle();
-      const { log } = brokers.replica(1, 0);
-      for (const hours of [24, -48]) {
-        clock.step(hours * 3_600_000);
-        await brokers.keepHouse();
-        assert.is(log.logStart, 0);
-      }
-      for (let passedMs = 0; passedMs < 60_000; passedMs += CHECKPOINT_INTERVAL_MS) await brokers.keepHouse();
-      assert.is(log.logStart, 1);
-    });
-  }));
+for (const ageMs of [0, 1e9])
+  test(`records that are ${ageMs} ms old are kept for retention.ms although the wall clock is set`, () =>
+    withDirectory(async (path) => {
+      const logDirOf = () => ({ path, isTemporary: false });
+      const clock = new FakeClock();
+      clock.step(1_700_000_000_000 + ageMs - clock.nowMs());
+      await withBrokers({ count: 1, durability: 'os', logDirOf, clock }, async (brokers) => {
+        const config = topicConfig({ 'retention.ms': 60_000 });
+        await brokers.get(1).assign([{ ...assigned, config, isKept: false }], new Map());
+        brokers.append(0, 1);
+        await brokers.settle();
+        const { log } = brokers.replica(1, 0);
+        for (const hours of [0, 24, -48]) {
+          clock.step(hours * 3_600_000);
+          await brokers.keepHouse();
+          assert.is(log.logStart, 0);
+        }
+        for (let passedMs = 0; passedMs < 60_000; passedMs += CHECKPOINT_INTERVAL_MS)
+          await brokers.keepHouse();
+        assert.is(log.logStart, 1);
+      });
+    }));
 
 test('many small segments are stored, however few bytes they hold', async () => {
   const found = await indexFiles({

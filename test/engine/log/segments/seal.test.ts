@@ -41,7 +41,7 @@ for (const suffix of INDEX_SUFFIXES) {
 
       const { log } = await openTestLog({ disk, config, isClean: true, recoveryPoint });
       log.committed = log.leo;
-      log.applyRetention(NOW_MS);
+      for (const nowMs of [NOW_MS - config['retention.ms'], NOW_MS]) log.applyRetention(nowMs);
       assert.is(log.logStart, 0);
       assert.equal(log.producers.aborted(0, log.leo), aborted);
       await log.close();

@@ -3,6 +3,7 @@ import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { topicConfig } from '../../../../src/engine/common/config.ts';
 import { encodeEmptyBatch } from '../../../../src/engine/log/batch/empty-batch.ts';
+import { Segment } from '../../../../src/engine/log/segments/segment.ts';
 import type { SegmentLog } from '../../../../src/engine/log/segments/segment-log.ts';
 import { yieldToEventLoop } from '../../../../src/engine/platform/clock.ts';
 import { FaultyDisk } from '../files/faulty-disk.ts';
@@ -94,10 +95,37 @@ test('a segment of empty batches expires with the next one, but records without 
   for (const timestamp of [NOW_MS, -1, NOW_MS]) fill(log, 1, { valueBytes: 6_000, timestamp });
   assert.is(log.segments.length, 4);
   log.committed = log.leo;
-  log.applyRetention(NOW_MS + 1_000);
+  for (const laterMs of [0, 1_000]) log.applyRetention(NOW_MS + laterMs);
   assert.is(log.logStart, 0);
   log.applyRetention(NOW_MS + 1_001);
   assert.is(log.logStart, 13);
+});
+
+test('retention does not wait again for a segment that compaction or a repair has replaced', async () => {
+  const { log } = await openTestLog({ config: COMPACTED });
+  log.committed = Number.MAX_SAFE_INTEGER;
+  for (const laterMs of [0, 400, 800]) {
+    fill(log, 1, { valueBytes: 12_000, timestamp: 1 });
+    log.applyRetention(NOW_MS + laterMs);
+  }
+  const cleaned = new Segment(log.files, log.directory, 0, log.config);
+  cleaned.adopt({ bytes: 100, nextOffset: 6, firstTimestamp: 1, maxTimestamp: 1 });
+  log.replace(log.sealed, cleaned);
+  log.applyRetention(NOW_MS + 1_399);
+  assert.is(log.logStart, 0);
+  log.applyRetention(NOW_MS + 1_400);
+  assert.is(log.logStart, 6);
+});
+
+test('a staged batch keeps the active segment from expiring', async () => {
+  const { log } = await openTestLog({ config: COMPACTED });
+  log.committed = Number.MAX_SAFE_INTEGER;
+  fill(log, 1, { timestamp: 1 });
+  log.applyRetention(NOW_MS);
+  append(log, batchAt(log.leo, { timestamp: 1 }));
+  assert.ok(log.written < log.leo);
+  log.applyRetention(NOW_MS + 1_000);
+  assert.is(log.logStart, 0);
 });
 
 test('a log can start within a filler, also after a kill', async () => {

@@ -319,7 +319,7 @@ test('retain() seals and drops segments by their age', async () => {
   log.applyRetention(start + 1_000);
   assert.is(segmentFiles(disk).length, 2);
   fill(log, 2, { timestamp: start + 5_000 });
-  log.applyRetention(start + 10_000);
+  for (const laterMs of [5_000, 10_000]) log.applyRetention(start + laterMs);
   assert.is(log.logStart, 0);
   log.applyRetention(start + 10_001);
   assert.is(log.logStart, 6);
@@ -344,10 +344,10 @@ test('old timestamps do not seal a segment in every round, and records without o
 test('uncommitted records do not expire', async () => {
   const { log } = await openTestLog({ config: { 'retention.ms': 1 } });
   fill(log, 2);
-  log.applyRetention(2_000_000_000_000);
+  for (const laterMs of [0, 1]) log.applyRetention(2_000_000_000_000 + laterMs);
   assert.is(log.logStart, 0);
   log.committed = 6;
-  log.applyRetention(2_000_000_000_000);
+  log.applyRetention(2_000_000_000_001);
   assert.is(log.logStart, 6);
 });
 
