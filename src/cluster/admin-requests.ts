@@ -1,9 +1,4 @@
-import {
-  deletedTopic,
-  requireLeader,
-  unknownPartition,
-  unknownTopic,
-} from '../engine/client/common-errors.ts';
+import { unknownTopic } from '../engine/client/common-errors.ts';
 import { type ClusterConfigDescription, parseDynamicProperties } from '../engine/common/cluster-config.ts';
 import {
   checkPropertyName,
@@ -14,10 +9,9 @@ import {
   propertyNames,
   topicProperties,
 } from '../engine/common/config.ts';
-import { type ErrorCode, TidemarkError } from '../engine/common/errors.ts';
+import { TidemarkError } from '../engine/common/errors.ts';
 import { SettingWarnings } from '../engine/common/ignored-settings.ts';
 import { brokerNameOf, kafkaSetting, topicNameOf } from '../engine/common/kafka-settings.ts';
-import type { PartitionInfo } from '../engine/common/types.ts';
 import type { Coordinator } from '../engine/coordinator/coordinator.ts';
 import type { KnownTopic } from '../engine/coordinator/topic-registry.ts';
 import { matchesFilter } from '../engine/core/access/acl.ts';
@@ -32,16 +26,12 @@ import type {
   ConfigChange,
   ConfigOverrides,
   CreateTopicRequest,
-  DeleteRecordsRequest,
   TopicConfigDescription,
   TopicCreated,
 } from '../engine/shared/admin-requests.ts';
 import { dispatch } from '../engine/shared/calls.ts';
 import { Users } from '../kafka/main/users.ts';
-import { isQueue } from '../queue/core/topic-policy.ts';
-
-/** Added to the leader's own timeout, because its response is more informative than a local timeout. */
-const RESPONSE_GRACE_MS = 1_000;
+import { deleteRecords } from './delete-records.ts';
 
 /** Kafka's tools set this on the brokers before they start a reassignment. */
 const THROTTLE_RATE = 'follower.replication.throttled.rate';
@@ -105,7 +95,7 @@ export class AdminRequests {
       },
       'create-partitions': ({ name, total, assignments, validateOnly, timeoutMs }) =>
         topicChanges.createPartitions(name, total, { assignments, validateOnly, timeoutMs }),
-      'delete-records': (request) => this.#deleteRecords(request),
+      'delete-records': (request) => deleteRecords(coordinator, request),
       'list-topics': () => coordinator.topicNames,
 
       'alter-config': (request) => this.#alterConfig(request),
@@ -249,40 +239,6 @@ export class AdminRequests {
     ]);
     return Object.fromEntries(rows);
   }
-
-  async #deleteRecords({ topic, offsets, timeoutMs }: DeleteRecordsRequest): Promise<Map<number, number>> {
-    const found = this.#coordinator.topics.get(topic);
-    if (found === undefined) throw unknownTopic(topic);
-    if (isQueue(found.config))
-      throw new TidemarkError(
-        'INVALID_TOPIC_EXCEPTION',
-        `The topic '${topic}' is a queue, and deleting its records would destroy jobs, settings and schedules. Remove jobs with queue.remove(), or delete the topic.`,
-      );
-    const { partitions, topicId } = found;
-    const infos = offsets.map(([partition, offset]) => {
-      const info = partitions[partition];
-      if (info !== undefined) return { info, offset };
-      throw unknownPartition(topic, partition, partitions.length);
-    });
-    const starts = infos.map(async ({ info, offset }): Promise<[number, number]> => {
-      requireLeader(info);
-      const request = { type: 'delete-records', partition: info.id, offset, timeoutMs } as const;
-      const response = this.#coordinator.request(info.leader, request, timeoutMs + RESPONSE_GRACE_MS);
-      const { error, logStart, hwm } = await response.catch((cause: TidemarkError) => {
-        this.#requireTopicExists(topic, topicId);
-        throw new TidemarkError(cause.code, `${partialDeletionMessage(info)} ${cause.message}`, { cause });
-      });
-      if (error === 'NONE') return [info.partition, logStart];
-      this.#requireTopicExists(topic, topicId);
-      throw new TidemarkError(error, deletionErrorMessage(error, info, offset, hwm));
-    });
-    return new Map(await Promise.all(starts));
-  }
-
-  /** Throws if the topic was deleted in the meantime, for which brokers report misleading errors. */
-  #requireTopicExists(topic: string, topicId: string): void {
-    if (this.#coordinator.knownTopic(topic)?.topicId !== topicId) throw deletedTopic(topic);
-  }
 }
 
 /** The partitions of a topic can have different numbers of replicas, and the lowest decides what it guarantees. */
@@ -296,26 +252,8 @@ function lowestReplicationFactor({ partitions }: KnownTopic): number {
  */
 function protectTransactionsTopic(request: AdminRequest): void {
   const { type } = request;
-  let topic: string | undefined;
-  if (type === 'delete-records') ({ topic } = request);
-  else if (type === 'delete-topic' || type === 'create-partitions') topic = request.name;
-  if (topic !== TRANSACTIONS_TOPIC) return;
-  const message = `The topic '${TRANSACTIONS_TOPIC}' cannot be deleted, emptied or given more partitions: it records the open transactions, and consumers would wait forever for them to end.`;
+  if ((type !== 'delete-topic' && type !== 'create-partitions') || request.name !== TRANSACTIONS_TOPIC)
+    return;
+  const message = `The topic '${TRANSACTIONS_TOPIC}' cannot be deleted or given more partitions: it records the open transactions, and consumers would wait forever for them to end.`;
   throw new TidemarkError('INVALID_TOPIC_EXCEPTION', message);
-}
-
-function partialDeletionMessage({ partition, topic }: PartitionInfo): string {
-  return `Not all replicas have deleted the records of partition ${partition} of '${topic}', so they may reappear. Call deleteRecords again.`;
-}
-
-function deletionErrorMessage(error: ErrorCode, info: PartitionInfo, offset: number, hwm: number): string {
-  const none = `No records of partition ${info.partition} of '${info.topic}' were deleted:`;
-  switch (error) {
-    case 'OFFSET_OUT_OF_RANGE':
-      return `${none} offset ${offset} is above the high watermark of ${hwm}, and only committed records can be deleted.`;
-    case 'NOT_ENOUGH_REPLICAS':
-      return `${none} fewer replicas are in sync than min.insync.replicas requires. Start the brokers that are down.`;
-    default:
-      return `${partialDeletionMessage(info)} Its leader, broker ${info.leader}, responded with ${error}.`;
-  }
 }

@@ -2,6 +2,7 @@
 // clients. So reset() keeps the topics that consumers read, and only deletes their records.
 import type { SkipRequest } from '../cluster/broker/message-server.ts';
 import type { Cluster } from '../cluster/cluster.ts';
+import { raiseLogStart } from '../cluster/delete-records.ts';
 import { DEFAULT_ADMIN_TIMEOUT_MS } from '../engine/common/limits.ts';
 import type { Measurements } from '../monitor/extension-measurements.ts';
 import { isQueue } from '../queue/core/topic-policy.ts';
@@ -31,7 +32,7 @@ export async function emptyTopic(
   topic: string,
   resetAt: Map<number, number>,
 ): Promise<boolean> {
-  const { coordinator, admin } = cluster;
+  const { coordinator } = cluster;
   const info = coordinator.topics.get(topic);
   if (info === undefined || isQueue(info.config)) return false;
   const written = partitionsOf(cluster, topic).map(({ leo, leader }) => leo[leader] ?? 0);
@@ -57,7 +58,13 @@ export async function emptyTopic(
     await Promise.all(
       coordinator.brokers.alive.map(({ handle }) => handle.request({ type: 'extension', request })),
     );
-    await admin.deleteRecords(topic, Object.fromEntries(partitions.map(({ id, hwm }) => [id, hwm])));
+    // admin.deleteRecords() would reject a compacted topic. Leaders may have changed since `info` was read.
+    const current = (coordinator.topics.get(topic) ?? info).partitions;
+    await Promise.all(
+      partitions.map(({ id, hwm }) =>
+        raiseLogStart(coordinator, info.topicId, current[id], hwm, DEFAULT_ADMIN_TIMEOUT_MS),
+      ),
+    );
     for (const [id, offset] of offsets) resetAt.set(id, offset);
     isEmptied = true;
     return undefined;

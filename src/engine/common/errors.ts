@@ -38,6 +38,7 @@ export const errorCodes = {
   UNSUPPORTED_SASL_MECHANISM: { kafka: 33, retriable: false },
   ILLEGAL_SASL_STATE: { kafka: 34, retriable: false },
   UNSUPPORTED_FOR_MESSAGE_FORMAT: { kafka: 43, retriable: false },
+  POLICY_VIOLATION: { kafka: 44, retriable: false },
   OUT_OF_ORDER_SEQUENCE_NUMBER: { kafka: 45, retriable: false },
   DUPLICATE_SEQUENCE_NUMBER: { kafka: 46, retriable: false },
   INVALID_PRODUCER_EPOCH: { kafka: 47, retriable: false },

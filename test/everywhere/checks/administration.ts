@@ -60,6 +60,32 @@ export const administration: Checks = {
     assert.equal(await admin.deleteRecords(known, { 0: -1 }), { 0: 10 });
   },
 
+  async 'records of a topic that is only compacted cannot be deleted'({ client, topic, values }) {
+    const { admin } = client;
+    const producer = client.producer();
+    const filled = async (policy: 'compact' | 'delete,compact' | ''): Promise<string> => {
+      const name = await topic(1, { 'cleanup.policy': policy });
+      await producer.send(name, { key: 'k', value: 'v' });
+      return name;
+    };
+    const [compacted, ...others] = await Promise.all([
+      filled('compact'),
+      filled('delete,compact'),
+      filled(''),
+    ]);
+    for (const offset of [0, 1, -1, 2])
+      await assertRejected(admin.deleteRecords(compacted, { 0: offset }), 'POLICY_VIOLATION');
+    await assertRejected(admin.deleteRecords(compacted, { 3: 1 }), 'UNKNOWN_TOPIC_OR_PARTITION');
+    assert.equal(await values(compacted), ['v']);
+    for (const name of others) assert.equal(await admin.deleteRecords(name, { 0: 1 }), { 0: 1 });
+  },
+
+  async 'committed offsets cannot be deleted as records'({ client, name, topic }) {
+    await client.admin.resetOffsets(name(), { topics: await topic(), to: 'earliest' });
+    const deletion = client.admin.deleteRecords('__consumer_offsets', { 0: -1 });
+    await assertRejected(deletion, 'INVALID_TOPIC_EXCEPTION');
+  },
+
   async 'replicas move, and leaders are elected'({ client, name }) {
     const { admin } = client;
     const topic = name();

@@ -136,7 +136,7 @@ test('a duplicate that the broker cannot find any more counts as written, at an 
 test('an error that only Apache Kafka has is reported with its reason', () =>
   withFakeBroker(
     (broker) =>
-      broker.serve(produce, (request) => respondWith(request, { errorCode: 44, errorMessage: 'No cats' })),
+      broker.serve(produce, (request) => respondWith(request, { errorCode: 89, errorMessage: 'No cats' })),
     async (client) => {
       await assertRejected(client.producer().send('t', { value: 'v' }), 'UNKNOWN_SERVER_ERROR', /No cats/);
     },

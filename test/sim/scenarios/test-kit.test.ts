@@ -2,6 +2,7 @@
 import { test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { TestKafka } from '../../../src/test-kit/index.ts';
+import { partitionOf } from '../../cluster/helpers.ts';
 import { assertRejected } from '../../engine/client/error-assertions.ts';
 import { SILENT } from '../../queue/api-fixtures.ts';
 import { simulate, sleep, takes, until } from './fixtures.ts';
@@ -159,6 +160,24 @@ test('the consumers of a group get what follows a reset() at once, without joini
     }
     await sleep(30_000);
     assert.equal([changes, found], [0, []]);
+  }));
+
+test('reset() empties a compacted topic with consumers, although deleteRecords() rejects it', () =>
+  withKafka(1, async (kafka) => {
+    const { cluster } = kafka;
+    await cluster.admin.createTopic('table', { config: { 'cleanup.policy': 'compact' } });
+    void cluster.consumer({ group: 'g', topics: 'table' }).run(() => undefined);
+    const producer = cluster.producer();
+    await producer.send('table', { key: 'a', value: 'old' });
+    await kafka.waitForGroup('g');
+    await assertRejected(cluster.admin.deleteRecords('table', { 0: -1 }), 'POLICY_VIOLATION');
+    await kafka.reset();
+    assert.is(partitionOf(cluster, 0, 'table').logStart, 1);
+    await producer.send('table', { key: 'b', value: 'new' });
+    assert.equal(
+      (await kafka.records('table')).map(({ offset }) => offset),
+      [1],
+    );
   }));
 
 test('a topic with consumers is in sync after reset(), and is recreated if emptying it is not enough', () =>

@@ -1,7 +1,6 @@
 import { listOffsets, readLog, validateReader } from '../../../engine/broker/api/fetch.ts';
 import { errorNumber } from '../../../engine/common/errors.ts';
 import type { ProducerState } from '../../../engine/common/types.ts';
-import { isInternalTopic } from '../../../engine/core/coordinator-partition.ts';
 import { ANY_EPOCH } from '../../../engine/core/replication/partition-leader.ts';
 import { sequenceAfter } from '../../../engine/core/replication/producer-states.ts';
 import { asyncHandler, handler, type RemoteContext } from '../../../rpc/broker/context.ts';
@@ -46,8 +45,6 @@ const deleteRecordsHandler = asyncHandler(
   deleteRecords,
   async ({ cluster }: RemoteContext, { topics, timeoutMs }) => {
     const deleted = async (topic: string, partition: number, offset: number) => {
-      if (isInternalTopic(topic))
-        return failure('INVALID_TOPIC_EXCEPTION', 'Only brokers change this topic.');
       if (offset < ALL_COMMITTED) return failure('OFFSET_OUT_OF_RANGE', 'An offset cannot be negative.');
       const offsets = [[partition, offset]] as const;
       const request = { type: 'delete-records', topic, offsets, timeoutMs: adminTimeout(timeoutMs) } as const;
