@@ -53,6 +53,8 @@ test('single properties are set and reset', () =>
 
       assert.is(await change([['cleanup.policy', APPEND, 'delete']]), 'NONE');
       assert.is((await current('cleanup.policy')).value, 'compact,delete');
+      assert.is(await change([['cleanup.policy', APPEND, 'compact']]), 'NONE');
+      assert.is((await current('cleanup.policy')).value, 'compact,delete');
       assert.is(await change([['cleanup.policy', SUBTRACT, 'delete']]), 'NONE');
       assert.is((await current('cleanup.policy')).value, 'compact');
 

@@ -83,6 +83,25 @@ test('ignored settings are stored and shown, apart from passwords', () =>
       assert.equal(await shown(cluster, resource, name), [value, CONFIG_SOURCE[source]], name);
   }));
 
+test("cleanup.policy keeps its order after a restart, as a topic's own and as the default", () =>
+  withDirectory(async (dataDir) => {
+    const policy = 'delete,compact';
+    {
+      await using cluster = await Cluster.start({ dataDir, config: { 'log.cleanup.policy': policy } });
+      await cluster.admin.createTopic('t', { config: { 'cleanup.policy': policy } });
+      await cluster.admin.createTopic('inheriting');
+    }
+    await using cluster = await Cluster.start({ dataDir, listen });
+    for (const [resource, name, source] of [
+      [TOPIC, 'cleanup.policy', 'topic'],
+      [{ ...TOPIC, resourceName: 'inheriting' }, 'cleanup.policy', 'cluster'],
+      [BROKER, 'log.cleanup.policy', 'cluster'],
+    ] as const)
+      assert.equal(await shown(cluster, resource, name), [policy, CONFIG_SOURCE[source]]);
+    for (const topic of ['t', 'inheriting'])
+      assert.is((await cluster.admin.describeTopicConfig(topic))['cleanup.policy'].value, policy);
+  }));
+
 test("a broker shows the cluster's options as settings that were given at the start", () =>
   withDirectory(async (dataDir) => {
     const config: Record<string, string> = { 'node.id': '7' };

@@ -43,7 +43,7 @@ interface Fraction {
 interface Choice {
   readonly kind: 'choice' | 'list';
   readonly default: string;
-  /** For a list: every combination, with its parts sorted. */
+  /** For a list: every combination in every order, because a list is read back as it was written. */
   readonly choices: readonly string[];
   readonly help: string;
 }
@@ -70,7 +70,7 @@ export const topicProperties = {
   'cleanup.policy': {
     kind: 'list',
     default: 'delete',
-    choices: ['delete', 'compact', 'compact,delete', 'queue', ''],
+    choices: ['delete', 'compact', 'compact,delete', 'delete,compact', 'queue', ''],
     help: 'What happens to old records: delete removes segments by age and size, compact keeps the last record of each key, queue keeps jobs until they are done. Without a policy, all are kept.',
   },
   'delete.retention.ms': {
@@ -216,11 +216,10 @@ export type PropertyName = keyof Table;
 
 type ValueOf<Row> = Row extends { readonly choices: readonly (infer Value)[] } ? Value : number;
 /**
- * The accepted input. Numbers and booleans may be strings, as Kafka's clients send them. Lists may be arrays,
- * in any order.
+ * The accepted input. Numbers and booleans may be strings, as Kafka's clients send them. Lists may be arrays.
  */
 type InputOf<Row> = Row extends { readonly kind: 'list' }
-  ? ValueOf<Row> | 'delete,compact' | readonly ('delete' | 'compact')[]
+  ? ValueOf<Row> | readonly ('delete' | 'compact')[]
   : Row extends { readonly kind: 'choice' }
     ? ValueOf<Row> | ('true' extends ValueOf<Row> ? boolean : never)
     : number | `${number}`;
@@ -395,12 +394,11 @@ function parseOther(property: Fraction | Choice | Text, value: unknown): number 
   return property.choices.find((choice) => choice === parts);
 }
 
-/** Returns the sorted parts of a list, or undefined if one occurs twice. */
+/** Returns a list as a string without spaces, or undefined if it is no list of strings. */
 function normalizeList(value: unknown): string | undefined {
   const parts = typeof value === 'string' ? value.split(',') : value;
   if (!Array.isArray(parts) || !parts.every((part) => typeof part === 'string')) return undefined;
-  const trimmed = parts.map((part) => part.trim());
-  return new Set(trimmed).size === trimmed.length ? trimmed.sort().join(',') : undefined;
+  return parts.map((part) => part.trim()).join(',');
 }
 
 function expectedValues(property: Property): string {

@@ -131,7 +131,7 @@ test('a choice accepts its listed values only', () => {
     [
       'cleanup.policy',
       'keep',
-      /must be one of 'delete', 'compact', 'compact,delete', 'queue', ''; got 'keep'/,
+      /must be one of 'delete', 'compact', 'compact,delete', 'delete,compact', 'queue', ''; got 'keep'/,
     ],
     ['cleanup.policy', ['delete', 1], /must be one of 'delete'/],
     ['cleanup.policy', 'delete,', /must be one of 'delete'/],
@@ -145,10 +145,15 @@ test('a choice accepts its listed values only', () => {
   );
 });
 
-test('cleanup.policy accepts both policies in any order, as a string or an array', () => {
-  for (const value of ['compact,delete', 'delete,compact', ' delete , compact ', ['delete', 'compact']]) {
-    assert.is(topicConfig(anything({ 'cleanup.policy': value }))['cleanup.policy'], 'compact,delete');
-  }
+test('cleanup.policy accepts both policies as a string or an array, and keeps their order', () => {
+  for (const value of [
+    'delete,compact',
+    ' delete , compact ',
+    ['delete', 'compact'],
+    'delete,compact,delete',
+  ])
+    assert.is(topicConfig(anything({ 'cleanup.policy': value }))['cleanup.policy'], 'delete,compact');
+  assert.is(topicConfig({ 'cleanup.policy': 'compact,delete' })['cleanup.policy'], 'compact,delete');
   assert.is(topicConfig({ 'cleanup.policy': ['compact'] })['cleanup.policy'], 'compact');
   for (const value of ['delete', 'delete,delete'])
     assert.is(topicConfig(anything({ 'cleanup.policy': value }))['cleanup.policy'], 'delete');

@@ -44,6 +44,18 @@ export const administration: Checks = {
     await assertRejected(admin.describeTopicConfig(name()), 'UNKNOWN_TOPIC_OR_PARTITION');
   },
 
+  async 'cleanup.policy is read back in the order in which it was written'({ client, topic }) {
+    const { admin } = client;
+    const known = await topic(1, { 'cleanup.policy': 'delete,compact' });
+    const policy = async (): Promise<unknown> =>
+      (await admin.describeTopicConfig(known))['cleanup.policy'].value;
+    assert.is(await policy(), 'delete,compact');
+    await admin.alterTopicConfig(known, { set: { 'cleanup.policy': 'compact,delete' } });
+    assert.is(await policy(), 'compact,delete');
+    await admin.alterTopicConfig(known, { set: { 'cleanup.policy': ['delete', 'compact'] } });
+    assert.is(await policy(), 'delete,compact');
+  },
+
   async 'records are deleted from the beginning'({ client, topic, values }) {
     const known = await topic();
     const { admin } = client;

@@ -318,8 +318,8 @@ async function editedList(
   const entry = (await entriesOf(cluster, resource)).find((each) => each.name === name);
   const before = (entry?.value ?? setting.default ?? '').split(',').filter((part) => part !== '');
   const given = (value ?? '').split(',').map((part) => part.trim());
-  const rest = before.filter((part) => !given.includes(part));
-  return (isSubtraction ? rest : [...rest, ...given]).join(',');
+  if (isSubtraction) return before.filter((part) => !given.includes(part)).join(',');
+  return [...new Set([...before, ...given])].join(',');
 }
 
 /** The type of an election that may lose records. Version 0 has only preferred elections. */

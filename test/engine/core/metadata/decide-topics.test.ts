@@ -150,7 +150,7 @@ test('the validated configuration is stored, with only the given properties', ()
   const config = { 'segment.bytes': '1048576', 'cleanup.policy': ['delete', 'compact'] };
   cluster.run(creation({ config: { ...config, 'retention.ms': undefined } }));
   assert.equal(cluster.image.topic('t')?.config, {
-    'cleanup.policy': 'compact,delete',
+    'cleanup.policy': 'delete,compact',
     'segment.bytes': 1_048_576,
   });
 });
